@@ -15,6 +15,7 @@ mod compat;
 pub mod config;
 pub mod metrics;
 pub mod node;
+mod rollouts;
 mod sso;
 #[doc(hidden)]
 pub mod workers;

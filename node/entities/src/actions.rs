@@ -19,7 +19,9 @@ use protocol::{
     level::Feature,
     messages,
 };
+use whisp_cluster::audit::current_actor;
 
+pub(super) use self::apps::check_app;
 pub use self::put::PutAction;
 use self::put::{Planned, Replaced};
 pub(super) use self::put::{PlannedCode, check_kind_allowed, plan_write};
@@ -29,7 +31,8 @@ use super::{
     precondition::{self, IfMatch},
     reach::{Reached, reach},
     resolve::{entity_with_code, stored_action},
-    versions::{HistoryEdit, Weight},
+    rollouts::Delivery,
+    versions::HistoryEdit,
 };
 
 const LOG_TARGET: &str = "node::entities::actions";
@@ -101,29 +104,30 @@ impl Entities {
     /// # Errors
     /// What `PUT` refuses after its body was decoded.
     pub async fn put_action(&self, name: FullyQualifiedName, put: PutAction) -> Result<ActionWithCode, EntityError> {
-        self.put_version(name, put, None, None).await
+        self.put_version(name, put, Delivery::Direct, None).await
     }
 
-    /// [`Self::put_action`]. With a `canary` weight, the new version receives only that share of invocations.
+    /// [`Self::put_action`], with a choice of how the new version enters service.
     #[doc(hidden)]
     pub async fn put_version(
         &self,
         name: FullyQualifiedName,
         put: PutAction,
-        canary: Option<Weight>,
+        delivery: Delivery,
         if_match: Option<IfMatch>,
     ) -> Result<ActionWithCode, EntityError> {
-        self.put_built(name, put, canary, if_match, BuildParts::default()).await
+        self.put_built(name, put, delivery, if_match, BuildParts::default()).await
     }
 
     async fn put_built(
         &self,
         name: FullyQualifiedName,
         mut put: PutAction,
-        canary: Option<Weight>,
+        delivery: Delivery,
         if_match: Option<IfMatch>,
         parts: BuildParts,
     ) -> Result<ActionWithCode, EntityError> {
+        let canary = delivery.canary_weight();
         if canary.is_some() {
             self.0.groups.require(Feature::Versions)?;
         }
@@ -145,7 +149,7 @@ impl Entities {
         }
         // Read and plan small requests on this thread, which saves two thread wakeups.
         let cached = if put.is_brief() && canary.is_none() {
-            self.read_replaced(&CachedSource(&self.0.meta), &name).ok()
+            self.read_replaced(&CachedSource(&self.0.meta), &name).ok().filter(|replaced| !replaced.is_app())
         } else {
             None
         };
@@ -155,11 +159,13 @@ impl Entities {
             None => self.replaced(&name).await?,
         };
         let has_canary = |replaced: &Replaced| replaced.history.as_ref().is_some_and(HistoryEdit::has_canary);
-        if !put.suits(replaced.known.is_some()) || has_canary(&replaced) || canary.is_some() || if_match.is_some() {
+        let is_conditional = has_canary(&replaced) || replaced.is_app() || canary.is_some() || if_match.is_some();
+        if !put.suits(replaced.known.is_some()) || is_conditional {
             // Catch up with the leader before rejecting the request.
             self.up_to_date().await?;
             replaced = self.replaced(&name).await?;
         }
+        replaced.check_no_rollout()?;
         precondition::check(if_match, replaced.known.as_ref().map(|(_, it)| (it.version, it.updated_ms)))?;
         if replaced.known.is_some() && !put.overwrite {
             return Err(EntityError::conflict(messages::ALREADY_EXISTS));
@@ -179,7 +185,8 @@ impl Entities {
         let package = name.package();
         let replaced_build =
             replaced.known.as_ref().and_then(|(_, action)| BuildRecord::of(action)).unwrap_or_default();
-        let plan = move |entities: &Self| entities.plan_put(name, put, replaced, canary, &limits);
+        let actor = current_actor();
+        let plan = move |entities: &Self| entities.plan_put(name, put, replaced, &delivery, actor, &limits);
         let Planned { action, code, mut txn } = if is_brief { plan(self)? } else { self.reading(plan).await? };
         if action.annotations.get(SECRETS).is_some() {
             let action = action.clone();
@@ -230,7 +237,10 @@ impl Entities {
             None => Ok(Replaced::default()),
             Some((revision, Entity::Action(action), inline_code)) => {
                 let keeps_history = self.0.groups.require(Feature::Versions).is_ok();
-                let history = keeps_history.then(|| HistoryEdit::read(source, name)).transpose()?;
+                let mut history = keeps_history.then(|| HistoryEdit::read(source, name)).transpose()?;
+                if let Some(history) = &mut history {
+                    history.log = self.rollout_log(source, &action)?;
+                }
                 Ok(Replaced { known: Some((revision, action)), inline_code, history })
             }
             Some(_) => Err(EntityError::conflict(messages::WRONG_COLLECTION)),

@@ -5,6 +5,7 @@
 //! - `actions`, `packages`, `triggers`, `rules`: operations on a collection. Each write is one conditional transaction
 //!   (`transactions`), to which a client can add a `precondition`.
 //! - `versions`: earlier versions of actions, rollback and canaries.
+//! - `rollouts`: how a version of an app enters service.
 //! - `sequences`, `references`: validation of the names by which entities refer to each other.
 //! - `resolve`, `resolved`, `reach`: name resolution and package access control.
 //! - `arguments`, `encryption`: parameter merging and encryption at rest.
@@ -12,6 +13,7 @@
 //! - `secrets`: write-only values, and the actions that get them.
 //! - `cache`, `limits`: the read cache and effective namespace limits.
 //! - `quotas`: how much a namespace may store.
+//! - `scales`: how many workers each app runs.
 //! - `lists`: pagination.
 //! - `stored_kinds`: the kinds that actions may have, and do have.
 //! - `collect`: garbage collection of code blobs.
@@ -40,7 +42,11 @@ pub mod resolve;
 pub mod resolved;
 #[doc(hidden)]
 pub mod retry_policy;
+#[doc(hidden)]
+pub mod rollouts;
 mod rules;
+#[doc(hidden)]
+pub mod scales;
 #[doc(hidden)]
 pub mod secrets;
 mod sequences;
@@ -113,7 +119,7 @@ impl EntityCaches {
                     MetaKey::Setting(name) if name == protocol::throttle::SETTING => self.limits.0.clear(),
                     // Code changes with the revision of its action only.
                     MetaKey::Code(_) | MetaKey::Subject(_) | MetaKey::AuthKey(_) | MetaKey::Setting(_) => {}
-                    MetaKey::Document(Table::ACTION_HISTORIES, name) => {
+                    MetaKey::Document(Table::ACTION_HISTORIES | Table::APP_ROLLOUTS, name) => {
                         if let Ok(name) = FullyQualifiedName::parse(name) {
                             self.invalidate(&name);
                         }

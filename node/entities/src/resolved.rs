@@ -16,6 +16,7 @@ use protocol::{
     app::{App, processes::AppProcesses},
     built::BuildRecord,
     entity::{Action, ActionLimits, Exec, Parameters},
+    task::Task,
 };
 use serde_json::json;
 
@@ -61,6 +62,12 @@ pub struct ResolvedAction {
     /// The defaults, unless the action is an app.
     #[doc(hidden)]
     pub processes: AppProcesses,
+    /// Whether the app's source never reads `PORT`, once a start has searched it.
+    #[doc(hidden)]
+    pub ignores_port_variable: std::sync::OnceLock<bool>,
+    /// Set by [`Self::for_task`].
+    #[doc(hidden)]
+    pub task: Option<Arc<Task>>,
     /// Set if a node has built the action.
     #[doc(hidden)]
     pub build: Option<Arc<BuildRecord>>,
@@ -73,6 +80,7 @@ pub struct ResolvedAction {
     /// The one namespace whose calls give the code a credential for their state.
     pub(super) state_namespace: Option<EntityName>,
     pub(super) role: Role,
+    pub(super) is_in_rollout: bool,
 }
 
 /// What invoking an action does.
@@ -151,6 +159,8 @@ impl ResolvedAction {
             app,
             build: BuildRecord::of(&action).map(Arc::new),
             built_label: whisp_containers::kinds::labels::built_label(&action),
+            ignores_port_variable: Default::default(),
+            task: None,
             secrets: None,
             state_namespace: None,
             recorded: Recorded::of(&action, binding.as_ref()),
@@ -159,6 +169,7 @@ impl ResolvedAction {
             pace: Arc::default(),
             action_type: ActionType::of(&action),
             role: Role::default(),
+            is_in_rollout: false,
             encrypted_binding_keys: HashSet::new(),
             revision,
             inline_code,
@@ -170,6 +181,20 @@ impl ResolvedAction {
             provides_api_key: annotations::provides_api_key(&action.annotations),
             is_final: annotations::is_final(&action.annotations),
             action,
+        }
+    }
+
+    /// This version of an app as `task` runs it. The records show the task's time limit, and count for no canary.
+    #[doc(hidden)]
+    pub fn for_task(&self, task: &Arc<Task>) -> Self {
+        let timeout_ms = u32::try_from(task.timeout_ms).unwrap_or(u32::MAX);
+        let limits = limits_annotation(&ActionLimits { timeout_ms, concurrency: 1, ..self.action.limits });
+        Self {
+            task: Some(Arc::clone(task)),
+            recorded: Recorded { limits, ..self.recorded.clone() },
+            pace: Arc::default(),
+            role: Role::default(),
+            ..self.clone()
         }
     }
 

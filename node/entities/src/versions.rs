@@ -1,9 +1,9 @@
 //! Earlier versions of actions. [`protocol::entity::history`] describes how they are stored.
 //!
 //! - `index`: edits of an action's history, as part of a transaction.
-//! - `history`: listing and deleting versions.
+//! - `history`: listing and deleting versions; `retention`: how many are kept.
 //! - `rollback`, `canary`: the operations that return an earlier version to service, and `checks` for both.
-//! - `rollout`: ends the canary of an app's version once that has been probed.
+//! - `rollout`: ends the canary of an app's version that a client has had probed. [`crate::rollouts`] need no client.
 //! - `lookup`: which version an activation runs.
 //!
 //! Only an action's own namespace may read its history or choose a version.
@@ -13,6 +13,7 @@ mod checks;
 mod history;
 mod index;
 mod lookup;
+mod retention;
 mod rollback;
 mod rollout;
 
@@ -20,9 +21,8 @@ use std::{fmt, str::FromStr};
 
 use protocol::{
     ErrorCode, FullyQualifiedName, Revision,
-    annotations::KEEP_VERSIONS,
     command::MetaTxn,
-    entity::{Action, Parameters, SemVer, history::VersionId},
+    entity::{Action, SemVer, history::VersionId},
     level::Feature,
     messages,
 };
@@ -31,21 +31,21 @@ use protocol::{
 pub use self::{
     canary::Weight,
     lookup::{CANARY_ANNOTATION, PINNED_ANNOTATION},
+    retention::MAX_KEPT,
     rollback::Rollback,
     rollout::Verdict,
 };
 pub(super) use self::{
     canary::{stable_version, visit_stable_versions},
-    index::HistoryEdit,
+    index::{HistoryEdit, archived},
     lookup::{PinnedCache, Role, read_live},
+    retention::kept_by_annotation,
 };
 use super::{DiskUse, Entities, EntityError, resolve::stored_action, transactions::unchanged};
 
 /// Completes an error about a missing version of an action that keeps none.
 const HISTORY_OFF: &str = "Its history is off. To keep versions from now on, set its annotation 'keep-versions', for \
                            example with `whisp action update NAME -a keep-versions 5`.";
-#[doc(hidden)]
-pub const MAX_KEPT: u8 = 50;
 
 /// How a request names a version: `0.0.3`, or `r1234` for a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -95,12 +95,12 @@ impl fmt::Display for Selector {
 }
 
 /// An action's current version and its history, as an operation read them.
-struct Versions {
-    id: VersionId,
-    current: Action,
-    edit: HistoryEdit,
+pub(crate) struct Versions {
+    pub id: VersionId,
+    pub current: Action,
+    pub edit: HistoryEdit,
     /// How many earlier versions the action keeps.
-    keep: u8,
+    pub keep: u8,
 }
 
 impl Versions {
@@ -108,8 +108,22 @@ impl Versions {
     fn earlier(&self, selector: Selector) -> Result<VersionId, EntityError> {
         selector.find(self.edit.history.versions.iter().copied()).map_err(|error| match selector.find([self.id]) {
             Ok(_) => EntityError::bad_request(format!("Version {selector} is the current one; choose an earlier one.")),
+            Err(_) if self.has_failed(selector) => {
+                EntityError::conflict(format!("Version {selector} failed, so it was not kept."))
+            }
             Err(_) => with_history_hint(error, self.keep),
         })
+    }
+
+    fn has_failed(&self, selector: Selector) -> bool {
+        self.edit.log.iter().flat_map(|log| log.failed()).any(|rollout| Selector::Version(rollout.version) == selector)
+    }
+
+    pub fn check_current(&self, expected: Revision) -> Result<(), EntityError> {
+        if self.id.revision == expected {
+            return Ok(());
+        }
+        Err(EntityError::conflict(format!("Version {} has replaced this one.", self.id.version)))
     }
 
     /// The version that was in service before the current one. During a canary that is the stable version.
@@ -120,47 +134,55 @@ impl Versions {
     }
 
     /// The transaction that stores the edited history, if the action is unchanged.
-    fn into_txn(self) -> MetaTxn {
-        let mut txn = self.edit.into_txn(self.keep);
+    pub fn into_txn(self) -> MetaTxn {
+        let mut txn = self.edit.into_txn_for(&self.current, self.keep);
         txn.conditions.push(unchanged(&self.current.fqn(), Some(self.id.revision)));
         txn
     }
 }
 
 impl Entities {
-    fn kept_versions(&self, action: &Action) -> u8 {
-        // An action that is older than the annotation may have any value under its name.
-        let own = kept_by_annotation(&action.annotations).ok().flatten();
-        own.unwrap_or(self.0.kept_versions)
-    }
-
     /// Runs `read` on a consistent view of the versions of `name`, on the blocking pool.
-    async fn read_versions<T: Send + 'static>(
+    pub(crate) async fn read_versions<T: Send + 'static>(
         &self,
         name: FullyQualifiedName,
         read: impl Fn(&Self, Versions) -> Result<T, EntityError> + Send + 'static,
     ) -> Result<T, EntityError> {
         self.0.groups.require(Feature::Versions)?;
-        self.reading(move |entities| {
-            index::consistently(&entities.0.meta, &name, |edit| {
-                let (revision, current, _) = stored_action(&entities.0.meta, &name)?;
-                let (id, keep) = (VersionId { revision, version: current.version }, entities.kept_versions(&current));
-                read(entities, Versions { id, current, edit, keep })
-            })
+        self.reading(move |entities| entities.with_versions(&name, |versions| read(entities, versions))).await
+    }
+
+    /// [`Self::read_versions`] on this thread.
+    pub(crate) fn with_versions<T>(
+        &self,
+        name: &FullyQualifiedName,
+        read: impl Fn(Versions) -> Result<T, EntityError>,
+    ) -> Result<T, EntityError> {
+        index::consistently(&self.0.meta, name, |mut edit| {
+            let (revision, current, _) = stored_action(&self.0.meta, name)?;
+            edit.log = self.rollout_log(&self.0.meta, &current)?;
+            let (id, keep) = (VersionId { revision, version: current.version }, self.kept_versions(&current));
+            read(Versions { id, current, edit, keep })
         })
-        .await
     }
 
     /// Commits the transaction that `plan` builds. A conflict is not retried: the request would then promote or
-    /// replace a version that its sender has not seen.
-    async fn write_versions<T: Send + 'static>(
+    /// replace a version that its sender has not seen. An app in a rollout is refused.
+    pub(crate) async fn write_versions<T: Send + 'static>(
         &self,
         name: FullyQualifiedName,
         disk_use: DiskUse,
         plan: impl Fn(&Self, Versions) -> Result<(T, MetaTxn), EntityError> + Send + 'static,
     ) -> Result<T, EntityError> {
         self.up_to_date().await?;
-        let (outcome, txn) = self.read_versions(name, plan).await?;
+        let planned = self.read_versions(name, move |entities, versions| {
+            versions.edit.check_no_rollout()?;
+            plan(entities, versions)
+        });
+        let (outcome, txn) = planned.await?;
+        if txn == MetaTxn::default() {
+            return Ok(outcome);
+        }
         match self.write(txn, disk_use).await? {
             Ok(_) => Ok(outcome),
             Err(_) => Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION)),
@@ -173,17 +195,6 @@ fn with_history_hint(error: EntityError, keep: u8) -> EntityError {
     match error {
         EntityError::Refused(code, text) if keep == 0 => EntityError::refused(code, format!("{text} {HISTORY_OFF}")),
         error => error,
-    }
-}
-
-/// The value of [`KEEP_VERSIONS`], if it is set.
-pub(super) fn kept_by_annotation(annotations: &Parameters) -> Result<Option<u8>, EntityError> {
-    let Some(value) = annotations.get(KEEP_VERSIONS) else { return Ok(None) };
-    match value.read::<u8>() {
-        Ok(count @ ..=MAX_KEPT) => Ok(Some(count)),
-        _ => Err(EntityError::bad_request(format!(
-            "The annotation '{KEEP_VERSIONS}' must be a whole number from 0 to {MAX_KEPT}."
-        ))),
     }
 }
 

@@ -107,9 +107,9 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
     shown(found, !with_code, permit).await
 }
 
-/// `PUT …/actions/[{package}/]{name}?overwrite=&canary=&build=&stream=&noCache=&ifMatch=`: 200 the stored action ·
+/// `PUT …/actions/[{package}/]{name}?overwrite=&canary=&rollout=&build=&stream=&noCache=&ifMatch=`: 200 the stored action ·
 /// 400 · 403 · 404 no such package · 409 already exists, wrong entity type, no code during a canary, or
-/// concurrent update · 413 · 429 too many builds.
+/// a rollout or concurrent update · 413 · 429 too many builds.
 pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     let entities = &call.state.entities;
     entities.check_home(&call.caller.namespace, &name).await?;
@@ -123,9 +123,9 @@ pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Resu
     let overwrite = call.query.boolean("overwrite", false);
     let decoding = entities.clone();
     let (mut put, mut permit) = body.decode(move |body| decode(body, &decoding, sizes, overwrite)).await?;
-    let (canary, if_match) = (versions::canary_weight(call)?, collections::if_match(call)?);
+    let (delivery, if_match) = (versions::delivery(call)?, collections::if_match(call)?);
     if let Some(scope) = entities.needs_build(&name, &mut put, call.query.boolean("build", false)?).await? {
-        return Box::pin(builds::put(call, name, put, scope, canary, if_match, permit)).await;
+        return Box::pin(builds::put(call, name, put, scope, delivery, if_match, permit)).await;
     }
     let mut _reading = None;
     if put.content.exec.is_none() {
@@ -135,7 +135,7 @@ pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Resu
         permit = call.bodies.reserve(&call.caller.namespace, size).await?;
         _reading = builds::admit_read(size).await;
     }
-    let written = entities.put_version(name, put, canary, if_match).await?;
+    let written = entities.put_version(name, put, delivery, if_match).await?;
     shown(written, false, permit).await
 }
 

@@ -19,7 +19,7 @@ use whisp_entities::{
         build::{BuildScope, CacheUse, FinishedBuild, PendingBuild},
     },
     precondition::IfMatch,
-    versions::Weight,
+    rollouts::Delivery,
 };
 
 use super::{
@@ -64,7 +64,7 @@ pub async fn put(
     name: FullyQualifiedName,
     put: PutAction,
     scope: BuildScope,
-    canary: Option<Weight>,
+    delivery: Delivery,
     if_match: Option<IfMatch>,
     body: Option<BodyPermit>,
 ) -> Result<HttpResponse, ApiError> {
@@ -75,13 +75,13 @@ pub async fn put(
         transaction: call.transaction.clone(),
         builder: Arc::clone(builder(call)?),
         name: name.clone(),
-        canary,
+        delivery: delivery.clone(),
         if_match,
         cache_use: if call.query.boolean("noCache", false)? { CacheUse::Replace } else { CacheUse::Reuse },
         is_static_only: call.query.boolean("staticOnly", false)?,
     };
     let key = call.state.services()?.builds.key.clone();
-    let build = call.state.entities.check_build(name.clone(), put, scope, canary, key).await?;
+    let build = call.state.entities.check_build(name.clone(), put, scope, delivery, key).await?;
     let queued = deployment.builder.enqueue(call.caller.namespace.as_str()).map_err(|error| refusal(&error))?;
     // From here on the queue bounds the memory, and other requests need not wait for a build.
     drop(body);
@@ -101,7 +101,7 @@ struct Deployment {
     transaction: TransactionId,
     builder: Arc<Builder>,
     name: FullyQualifiedName,
-    canary: Option<Weight>,
+    delivery: Delivery,
     if_match: Option<IfMatch>,
     cache_use: CacheUse,
     is_static_only: bool,
@@ -144,7 +144,7 @@ impl Deployment {
         }
         let shown_size = if shows_code { built.source_size() as u64 } else { 0 };
         let body = self.bodies.reserve(&self.name.path.namespace, shown_size).await?;
-        let mut written = self.state.entities.store_build(built, self.canary, self.if_match).await?;
+        let mut written = self.state.entities.store_build(built, self.delivery.clone(), self.if_match).await?;
         written.code = written.code.filter(|_| shows_code);
         actions::shown(written, false, body).await
     }

@@ -4,22 +4,34 @@
 //! Every route: 400 invalid request, a binding, or below feature level 2 · 403 not the caller's · 404 no such action,
 //! version or canary · 409 another kind of entity, or a concurrent change.
 
-use actix_web::{HttpResponse, http::Method};
+use actix_web::{
+    HttpResponse,
+    http::{Method, StatusCode},
+};
 use protocol::{ByteSize, EntityName, FullyQualifiedName};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use whisp_entities::versions::{Rollback, Selector, Weight};
+use whisp_entities::{
+    rollouts::{Delivery, machine::RolloutState},
+    versions::{Rollback, Selector, Weight},
+};
 
-use super::{body::Body, error::ApiError, extract::Call, respond};
+use super::{apps::rollout, body::Body, error::ApiError, extract::Call, respond};
 
 const MAX_BODY: ByteSize = ByteSize::kib(4);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RollbackBody {
+pub(super) struct RollbackBody {
     version: Option<String>,
     #[serde(default)]
     force: bool,
+}
+
+impl RollbackBody {
+    pub(super) fn checked(self) -> Result<Rollback, ApiError> {
+        Ok(Rollback { to: selector("version", self.version)?, force: self.force })
+    }
 }
 
 #[derive(Deserialize)]
@@ -57,7 +69,7 @@ pub async fn route(
     let entities = &call.state.entities;
     let owned = async || entities.check_home(&call.caller.namespace, &name).await.map(|()| name.clone());
     match (call.method(), collection) {
-        (&Method::GET, "versions") => Ok(respond::ok(&entities.versions(owned().await?).await?)),
+        (&Method::GET, "versions") => list(call, owned().await?).await,
         (&Method::POST, "versions") => rollback(call, owned().await?, body).await,
         (&Method::DELETE, "versions") => {
             let deleted = entities.delete_versions(owned().await?, pinned_version(call)?).await?;
@@ -75,16 +87,37 @@ pub fn pinned_version(call: &Call) -> Result<Option<Selector>, ApiError> {
     call.query.parsed_unless_absent("version", Selector::EXPECTED)
 }
 
-/// The query parameter `canary` of an update.
-pub fn canary_weight(call: &Call) -> Result<Option<Weight>, ApiError> {
-    call.query.parsed_unless_absent("canary", Weight::EXPECTED)
+/// The query parameters `canary` and `rollout` of an update.
+pub fn delivery(call: &Call) -> Result<Delivery, ApiError> {
+    match (call.query.parsed_unless_absent("canary", Weight::EXPECTED)?, rollout::requested(call)?) {
+        (None, None) => Ok(Delivery::Direct),
+        (Some(weight), None) => Ok(Delivery::Canary(weight)),
+        (None, Some(request)) => Ok(Delivery::Rollout(request)),
+        (Some(_), Some(_)) => Err(ApiError::query("canary", "a rollout takes 'weight' instead")),
+    }
 }
 
-/// 200 the new version · 409 no earlier version, or one that allows more than the current one.
+/// With `failed=true`, the failed versions of an app follow those that are kept.
+async fn list(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+    let kept = call.state.entities.versions(name.clone()).await?;
+    if !call.query.boolean("failed", false)? {
+        return Ok(respond::ok(&kept));
+    }
+    let failed = call.state.entities.failed_versions(name).await?;
+    Ok(respond::ok(&kept.iter().map(|version| json!(version)).chain(failed).collect::<Vec<_>>()))
+}
+
+/// 200 the new version · 409 no earlier version, or one that allows more than the current one · 502 an app's version
+/// did not start.
 async fn rollback(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
-    let RollbackBody { version, force } = read(call, body).await?;
-    let rollback = Rollback { to: selector("version", version)?, force };
-    Ok(respond::ok(&call.state.entities.rollback(name, rollback).await?))
+    let request = read::<RollbackBody>(call, body).await?.checked()?;
+    let rolled_back = call.state.entities.rollback(name.clone(), request).await?;
+    if let Some(started) = &rolled_back.rollout
+        && let RolloutState::Failed { cause, output } = rollout::outcome(call, &name, started).await?
+    {
+        return Ok(rollout::failure(call, StatusCode::BAD_GATEWAY, &cause, &output));
+    }
+    Ok(respond::ok(&rolled_back))
 }
 
 /// 200 the canary · 409 no earlier version.

@@ -9,7 +9,7 @@ use super::ConfigError;
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Versions {
     /// Earlier versions to keep of an action without the annotation `keep-versions`. 0, the default, keeps none:
-    /// earlier versions retain secrets and slow down updates.
+    /// earlier versions retain secrets and slow down updates. Apps then have a default of their own.
     pub keep: u8,
 }
 

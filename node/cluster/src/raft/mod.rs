@@ -449,6 +449,12 @@ impl Groups {
         matches!(self.leader(GroupId::Shard(shard)), Leader::Here(_))
     }
 
+    /// Whether this node believes that it leads `meta`.
+    #[doc(hidden)]
+    pub fn leads_meta(&self) -> bool {
+        matches!(self.leader(GroupId::Meta), Leader::Here(_))
+    }
+
     /// The group, if this node holds it.
     pub(crate) fn hosted(&self, group: GroupId) -> Option<Raft> {
         self.0.hosted.read().get(&group).cloned()

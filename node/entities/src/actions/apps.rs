@@ -1,7 +1,10 @@
 //! What a `PUT` checks if the action is an app.
 
 use protocol::{
-    app::{self, App, Base, DEFAULT_CONCURRENCY, Form},
+    app::{
+        self, App, Base, DEFAULT_CONCURRENCY, Form,
+        processes::{self, AppProcesses},
+    },
     built::BuildRecord,
     entity::Action,
     level::FeatureLevel,
@@ -26,12 +29,28 @@ impl Entities {
         given: &LimitsBody,
         limits: &EffectiveLimits,
     ) -> Result<(), EntityError> {
-        let Some(app) = App::of(action).map_err(EntityError::bad_request)? else { return Ok(()) };
+        let settings = action.annotations.get(processes::ANNOTATION);
+        let sets_processes =
+            settings.is_some() && settings != stored.and_then(|it| it.annotations.get(processes::ANNOTATION));
+        let Some(app) = App::of(action).map_err(EntityError::bad_request)? else {
+            if sets_processes {
+                return Err(EntityError::bad_request(format!(
+                    "Only an app can have the annotation '{}'.",
+                    processes::ANNOTATION
+                )));
+            }
+            return Ok(());
+        };
         self.0.groups.require_level(FeatureLevel::APPLICATIONS, "Apps need")?;
         if app.port.is_some_and(|port| port < 1024) {
             self.0.groups.require_level(FeatureLevel::OPERATIONS, "Ports below 1024 need")?;
         }
-        check(&app, action).map_err(EntityError::bad_request)?;
+        if sets_processes {
+            self.0
+                .groups
+                .require_level(FeatureLevel::OPERATIONS, "Release commands, workers and other process settings need")?;
+        }
+        check_app(&app, action).map_err(EntityError::bad_request)?;
         if stored.is_some_and(|stored| stored.annotations.get(app::ANNOTATION).is_some()) {
             return Ok(());
         }
@@ -53,8 +72,13 @@ fn runs_on_java(action: &Action) -> bool {
     toolchains.iter().any(|pin| pin.tool == Tool::Java && pin.at_runtime)
 }
 
-fn check(app: &App, action: &Action) -> Result<(), String> {
-    if app.form == Form::Static && whisp_containers::min_warm::of(action).is_ok_and(|count| count > 0) {
+pub(crate) fn check_app(app: &App, action: &Action) -> Result<(), String> {
+    AppProcesses::of(action, app)?;
+    let has_minimum = whisp_containers::min_warm::of(action).is_ok_and(|count| count > 0);
+    if processes::is_without_web(app) && (has_minimum || app.probe.is_some() || app.files.is_some()) {
+        return Err("An app without a web process cannot have 'min-warm', a probe or static files.".to_owned());
+    }
+    if app.form == Form::Static && has_minimum {
         return Err("A static app has no containers, so it cannot have 'min-warm'.".to_owned());
     }
     let plain = || action.parameters.0.iter().filter(|parameter| parameter.encryption.is_none());

@@ -156,7 +156,16 @@ mod tests {
         let content = ActionContent { exec: Some(exec), annotations: Some(annotations), parameters: None };
         let put = PutAction { overwrite: true, content, settings: Default::default() };
         let parts = BuildParts { layer, same_owner: None };
-        Ok(entities.put_built(FullyQualifiedName::parse("guest/a").unwrap(), put, None, None, parts).await?.action)
+        Ok(entities
+            .put_built(
+                FullyQualifiedName::parse("guest/a").unwrap(),
+                put,
+                crate::rollouts::Delivery::Direct,
+                None,
+                parts,
+            )
+            .await?
+            .action)
     }
 
     fn collect(entities: &Entities) -> u64 {

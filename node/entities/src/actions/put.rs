@@ -1,12 +1,13 @@
 //! Plans an action `PUT`: merges the request with the stored action, if any, and builds the transaction.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, sync::Arc};
 
 use bytes::Bytes;
 use protocol::{
     EntityName, ErrorCode, FullyQualifiedName, RawJson, Revision,
     annotations::{EXEC, PROVIDE_API_KEY},
-    app, built, codec,
+    app::{self, App, Form, processes},
+    built, codec,
     command::{ListEntry, MAX_ENTRY, MetaKey, MetaOp, MetaTxn},
     entity::{
         Action, CodeRef, Collection, Entity, Exec, ExecBody, Parameter, Parameters, SemVer,
@@ -17,12 +18,13 @@ use protocol::{
     messages,
 };
 use whisp_base::clock;
-use whisp_cluster::blobs::files;
+use whisp_cluster::{audit::Actor, blobs::files};
 
 use crate::{
     Entities, EntityError,
+    rollouts::{self, Delivery, Operation, Provenance},
     transactions::unchanged,
-    versions::{self, HistoryEdit, Weight},
+    versions::{self, HistoryEdit},
 };
 
 /// Bytes of a Raft entry available for an action and its code, after overhead.
@@ -57,6 +59,16 @@ pub(super) struct Replaced {
     pub history: Option<HistoryEdit>,
 }
 
+impl Replaced {
+    pub fn is_app(&self) -> bool {
+        self.known.as_ref().is_some_and(|(_, action)| rollouts::is_app(action))
+    }
+
+    pub fn check_no_rollout(&self) -> Result<(), EntityError> {
+        self.history.as_ref().map_or(Ok(()), HistoryEdit::check_no_rollout)
+    }
+}
+
 /// Where the code of a planned action is.
 pub(crate) enum PlannedCode {
     /// The image brings its own.
@@ -84,7 +96,9 @@ impl PutAction {
         let weight = |given: &Parameters| given.size() + given.0.len() as u64 * PER_PARAMETER;
         let parameters = [parameters, annotations].into_iter().flatten().map(weight).sum::<u64>();
         let size = exec.as_ref().map_or(0, ExecBody::size) + parameters;
-        size <= BRIEF && self.settings.del_annotations.is_empty()
+        // Planning an app reads the store.
+        let is_app = annotations.as_ref().is_some_and(|annotations| annotations.get(app::ANNOTATION).is_some());
+        size <= BRIEF && !is_app && self.settings.del_annotations.is_empty()
     }
 
     /// The components, if the request defines a sequence.
@@ -115,7 +129,8 @@ impl Entities {
         name: FullyQualifiedName,
         mut put: PutAction,
         replaced: Replaced,
-        canary: Option<Weight>,
+        delivery: &Delivery,
+        actor: Option<Arc<Actor>>,
         limits: &EffectiveLimits,
     ) -> Result<Planned, EntityError> {
         let Replaced { known, inline_code, history } = replaced;
@@ -134,6 +149,11 @@ impl Entities {
         let new_exec = sent.as_ref().map(|(exec, _)| exec.clone());
         let now_ms = clock::unix_ms();
         let given_limits = put.settings.limits.unwrap_or_default();
+        if let (None, Some(stored), Some(history)) = (put.settings.version, stored, &history) {
+            put.settings.version = Some(history.next_number(stored));
+        }
+        let operation = if matches!(delivery, Delivery::Rollout(_)) { Operation::Deploy } else { Operation::Update };
+        let provenance = Provenance { operation, actor, source: stored.filter(|_| sent.is_none()) };
         let mut action = merge(&name, put, new_exec, stored, &self.0.limits, now_ms)?;
         self.plan_app(&mut action, stored, &given_limits, limits)?;
         if !matches!(action.exec, Exec::Sequence { .. }) {
@@ -148,9 +168,24 @@ impl Entities {
         };
         self.check_level(&Entity::Action(action.clone()))?;
         let mut planned = plan_write(action, code, known.as_ref().map(|(revision, _)| *revision))?;
-        if let (Some(known), Some(history)) = (&known, history) {
-            planned.prepend(self.plan_update(history, known, &planned.action, canary)?);
+        let action = &planned.action;
+        let mut edit = match history {
+            Some(edit) => edit,
+            None if rollouts::is_app(action) || operation == Operation::Deploy => {
+                HistoryEdit::read(&self.0.meta, &name)?
+            }
+            None => return Ok(planned),
+        };
+        if edit.log.is_none() {
+            // A new app continues the log of its failed first deployments.
+            edit.log = self.rollout_log(&self.0.meta, action)?;
         }
+        self.record_version(&mut edit, stored, action, delivery, provenance)?;
+        let history_txn = match &known {
+            Some(known) => self.plan_update(edit, known, action, delivery)?,
+            None => edit.into_txn_for(action, 0),
+        };
+        planned.prepend(history_txn);
         Ok(planned)
     }
 }
@@ -263,11 +298,14 @@ fn merge(
             let mut kept = stored.annotations.clone();
             let gone: HashSet<&str> = settings.del_annotations.iter().map(String::as_str).collect();
             let is_app = [&stored.annotations, &given].iter().any(|set| set.get(app::ANNOTATION).is_some());
+            let new_app = given.get(app::ANNOTATION).and_then(|app| app.read::<App>().ok());
             let is_kept = |key: &str| match key {
                 // The record of a build stays exactly as long as the code that it describes.
                 built::ANNOTATION => exec.is_none(),
                 // A client that does not know an app's flags must not have its new code planned with the old ones.
                 whisp_plan::settings::ANNOTATION if is_app && exec.is_some() => false,
+                // A client that does not know these settings could not turn the app into a static site otherwise.
+                processes::ANNOTATION if new_app.as_ref().is_some_and(|app| app.form == Form::Static) => false,
                 _ => !gone.contains(key),
             };
             kept.0.retain(|annotation| is_kept(&annotation.key));

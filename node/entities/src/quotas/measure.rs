@@ -85,7 +85,7 @@ fn stored_size(meta: &MetaReader, key: &MetaKey) -> Result<Option<u64>, StoreErr
 }
 
 /// A corrupt entity counts without code, and is reported when it is used.
-fn size(entity: &[u8]) -> u64 {
+pub(crate) fn size(entity: &[u8]) -> u64 {
     let code = match codec::decode(entity) {
         Ok(Entity::Action(action)) => {
             let layer = BuildRecord::of(&action).and_then(|record| record.layer);

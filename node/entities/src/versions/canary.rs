@@ -21,7 +21,11 @@ use super::{
     index::{archived, consistently},
     rollback::RolledBack,
 };
-use crate::{DiskUse, Entities, EntityError, Source, sequences::Missing};
+use crate::{
+    DiskUse, Entities, EntityError, Source,
+    rollouts::{Delivery, machine::RolloutState},
+    sequences::Missing,
+};
 
 /// The percentage of invocations that run a canary's candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +36,7 @@ impl Weight {
     /// Completes "it must be".
     pub const EXPECTED: &str = "a whole percentage from 0 to 100";
 
-    pub(super) const fn percent(self) -> u8 {
+    pub(crate) const fn percent(self) -> u8 {
         self.0
     }
 }
@@ -123,29 +127,36 @@ impl Entities {
     #[doc(hidden)]
     pub async fn abort_canary(&self, name: FullyQualifiedName) -> Result<RolledBack, EntityError> {
         self.write_versions(name, DiskUse::Shrinks, |entities, versions| {
-            let stable = running(&versions)?.stable;
-            entities.plan_rollback(versions, stable, false)
+            entities.plan_abort(versions, RolloutState::failed("The canary was aborted.".to_owned(), Vec::new()), false)
         })
         .await
     }
 
-    /// The history's part of the transaction that replaces `current` by `new`. With a `weight`, `new` becomes the
-    /// candidate of a canary, so it never receives more than that. Without one, it receives all invocations, as in
-    /// OpenWhisk, and any canary ends.
+    /// The history's part of the transaction that replaces `current` by `new`. A direct delivery ends any canary.
+    /// Otherwise `new` becomes the candidate of one, so it never receives more than its weight.
     pub(crate) fn plan_update(
         &self,
         mut edit: HistoryEdit,
         (revision, current): &(Revision, Action),
         new: &Action,
-        weight: Option<Weight>,
+        delivery: &Delivery,
     ) -> Result<MetaTxn, EntityError> {
         let replaced = VersionId { revision: *revision, version: current.version };
-        edit.archive(replaced);
+        if !edit.is_unpromoted(current) {
+            edit.archive(replaced);
+        }
+        let weight = match delivery {
+            Delivery::Direct => None,
+            Delivery::Canary(Weight(weight)) => Some(*weight),
+            Delivery::Rollout(_) => Some(0),
+        };
+        if delivery.canary_weight().is_some() {
+            // A current candidate agrees with its stable version, so it can stand in for it.
+            check_pair(new, current)?;
+        }
         match weight {
             None => edit.end_canary(),
-            Some(Weight(weight)) => {
-                // A current candidate agrees with its stable version, so it can stand in for it.
-                check_pair(new, current)?;
+            Some(weight) => {
                 let stable = edit.history.canary.map_or(replaced, |canary| canary.stable);
                 check_distinct(new.version, stable.version)?;
                 if stable == replaced {
@@ -156,7 +167,8 @@ impl Entities {
                 edit.history.canary = Some(Canary { stable, weight, started_ms: new.updated_ms });
             }
         }
-        Ok(edit.into_txn(self.kept_versions(new)))
+        self.fit_default_history(&mut edit, replaced, current, new)?;
+        Ok(edit.into_txn_for(new, self.kept_versions(new)))
     }
 
     /// Checks that no version which gets invocations at `weight` is a cyclic or overlong sequence. Its components may
@@ -197,7 +209,7 @@ pub(crate) fn visit_stable_versions(
     })?)
 }
 
-fn running(versions: &Versions) -> Result<Canary, EntityError> {
+pub(super) fn running(versions: &Versions) -> Result<Canary, EntityError> {
     versions.edit.history.canary.ok_or_else(|| EntityError::refused(ErrorCode::NotFound, "The action has no canary."))
 }
 

@@ -15,7 +15,7 @@ use crate::{Entities, EntityError, actions::check_kind_allowed, sequences::Missi
 impl Entities {
     /// Repeats the checks of an update, because limits, kinds, keys and components may have changed since `action`
     /// was current. Blocks on the store.
-    pub(super) fn check_servable(&self, action: &Action) -> Result<(), EntityError> {
+    pub(crate) fn check_servable(&self, action: &Action) -> Result<(), EntityError> {
         check_kind_allowed(action.exec.kind(), &self.limits_in_effect(&action.path.namespace), &self.0.limits)?;
         self.check_runnable(action, Missing::Refuse)
     }

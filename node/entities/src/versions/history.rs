@@ -7,9 +7,13 @@ use protocol::{
     entity::{Action, SemVer, history::VersionId},
 };
 use serde::Serialize;
+use serde_json::{Value, json};
 
 use super::{Selector, index::archived};
-use crate::{DiskUse, Entities, EntityError};
+use crate::{
+    DiskUse, Entities, EntityError,
+    rollouts::{Rollout, RolloutLog},
+};
 
 /// One version as the API lists it. It has no parameters or annotations, so that a listing stays small.
 #[derive(Debug, Serialize)]
@@ -31,10 +35,13 @@ pub struct VersionSummary {
     /// How many earlier versions the action keeps. Only the current version has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     keep_versions: Option<u8>,
+    /// Who made this version of an app, and how.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rollout: Option<Value>,
 }
 
 impl VersionSummary {
-    fn new(id: VersionId, action: &Action, weight: u8) -> Self {
+    fn new(id: VersionId, action: &Action, weight: u8, log: &RolloutLog) -> Self {
         let code = action.exec.code();
         Self {
             version: id.version,
@@ -48,6 +55,7 @@ impl VersionSummary {
             code_sha256: code.map(|code| hex::encode(code.sha256)),
             encryption_keys: action.parameters.0.iter().filter_map(|parameter| parameter.encryption.clone()).collect(),
             keep_versions: None,
+            rollout: log.of(action).map(Rollout::to_json),
         }
     }
 }
@@ -58,16 +66,28 @@ impl Entities {
     pub async fn versions(&self, name: FullyQualifiedName) -> Result<Vec<VersionSummary>, EntityError> {
         self.read_versions(name, |entities, versions| {
             let (name, history) = (versions.current.fqn(), &versions.edit.history);
-            let weight = history.canary.map_or(100, |canary| canary.weight);
-            let current = VersionSummary::new(versions.id, &versions.current, weight);
+            let log = versions.edit.log.unwrap_or_default();
+            let weight =
+                if log.withholds(&versions.current) { 0 } else { history.canary.map_or(100, |canary| canary.weight) };
+            let current = VersionSummary::new(versions.id, &versions.current, weight, &log);
             let mut summaries = vec![VersionSummary { current: true, keep_versions: Some(versions.keep), ..current }];
             for &id in &history.versions {
                 let stable = history.canary.is_some_and(|canary| canary.stable == id);
                 let (action, _) = archived(&entities.0.meta, &name, id)?;
                 let weight = if stable { 100 - weight } else { 0 };
-                summaries.push(VersionSummary { stable, ..VersionSummary::new(id, &action, weight) });
+                summaries.push(VersionSummary { stable, ..VersionSummary::new(id, &action, weight, &log) });
             }
             Ok(summaries)
+        })
+        .await
+    }
+
+    /// The last versions of the app `name` that failed, newest first. Only their rollouts are kept.
+    #[doc(hidden)]
+    pub async fn failed_versions(&self, name: FullyQualifiedName) -> Result<Vec<Value>, EntityError> {
+        let summary = |it: &Rollout| json!({ "version": it.version, "updated": it.started_ms, "failed": true, "rollout": it.to_json() });
+        self.read_versions(name, move |_, versions| {
+            Ok(versions.edit.log.unwrap_or_default().failed().map(summary).collect())
         })
         .await
     }

@@ -6,17 +6,23 @@ use protocol::{
     command::{MetaKey, MetaOp, MetaTxn},
     document::Document,
     entity::{
-        Action, Entity,
+        Action, Entity, SemVer,
         history::{History, VersionId, archive_keys},
     },
 };
 use whisp_cluster::{blobs::files::sha256, entities::decode};
 
-use crate::{EntityError, Source, resolve::READ_ATTEMPTS};
+use crate::{
+    EntityError, Source,
+    resolve::READ_ATTEMPTS,
+    rollouts::{RolloutLog, is_app},
+};
 
 /// An action's history as it was read, and then changed in memory.
 pub(crate) struct HistoryEdit {
-    pub(super) history: History,
+    pub history: History,
+    /// The rollouts of an app, which are written with its history. Whoever changes an app must read them.
+    pub log: Option<RolloutLog>,
     name: FullyQualifiedName,
     /// The revision of the stored history, if there is one.
     read_at: Option<Revision>,
@@ -33,6 +39,7 @@ impl HistoryEdit {
         let history = stored.as_ref().map(|stored| codec::decode(&stored.value)).transpose().map_err(corrupted)?;
         Ok(Self {
             history: history.unwrap_or_default(),
+            log: None,
             name: name.clone(),
             read_at: stored.map(|stored| stored.revision),
             replaced: None,
@@ -44,6 +51,27 @@ impl HistoryEdit {
         self.history.canary.is_some()
     }
 
+    /// Whether there is a candidate that gets no invocations.
+    pub(crate) fn has_idle_candidate(&self) -> bool {
+        self.history.canary.is_some_and(|canary| canary.weight == 0)
+    }
+
+    /// Whether `current` is a version of an app that has only ever been a candidate. It may never have started, so it
+    /// must not become the target of a rollback.
+    pub(crate) fn is_unpromoted(&self, current: &Action) -> bool {
+        is_app(current) && self.history.canary.is_some_and(|canary| canary.started_ms == current.updated_ms)
+    }
+
+    pub(crate) fn check_no_rollout(&self) -> Result<(), EntityError> {
+        self.log.as_ref().map_or(Ok(()), RolloutLog::check_idle)
+    }
+
+    /// The number of the version after `current`. It skips those that have failed since.
+    pub(crate) fn next_number(&self, current: &Action) -> SemVer {
+        let failed = self.log.as_ref().and_then(RolloutLog::last_failed_number);
+        failed.map_or(current.version, |failed| failed.max(current.version)).next_patch()
+    }
+
     /// Adds the `current` version, which the same transaction replaces.
     pub(super) fn archive(&mut self, current: VersionId) {
         self.history.versions.insert(0, current);
@@ -51,7 +79,7 @@ impl HistoryEdit {
     }
 
     /// Ends any canary. Its stable version becomes the default of a rollback.
-    pub(super) fn end_canary(&mut self) {
+    pub(crate) fn end_canary(&mut self) {
         self.sort_stable_first();
         self.history.canary = None;
     }
@@ -63,16 +91,23 @@ impl HistoryEdit {
         }
     }
 
-    pub(super) fn delete(&mut self, version: VersionId) {
+    pub(crate) fn delete(&mut self, version: VersionId) {
         self.history.versions.retain(|id| *id != version);
         self.deleted.push(version);
     }
 
+    /// [`Self::into_txn`] for the history of `current`. An app's versions do not expire for a candidate that may still
+    /// fail.
+    pub(crate) fn into_txn_for(self, current: &Action, keep: u8) -> MetaTxn {
+        let keep = if self.is_unpromoted(current) { super::MAX_KEPT + 1 } else { keep };
+        self.into_txn(keep)
+    }
+
     /// The transaction that stores this history with at most `keep` versions, or with the stable version of its
     /// canary alone. Its ops must precede those that replace the action, because they copy the stored one.
-    pub(super) fn into_txn(mut self, keep: u8) -> MetaTxn {
+    fn into_txn(mut self, keep: u8) -> MetaTxn {
         self.sort_stable_first();
-        let Self { mut history, name, read_at, replaced, mut deleted } = self;
+        let Self { mut history, log, name, read_at, replaced, mut deleted } = self;
         let kept = usize::from(keep).max(usize::from(history.canary.is_some())).min(history.versions.len());
         deleted.extend(history.versions.drain(kept..).filter(|id| Some(*id) != replaced));
 
@@ -89,7 +124,11 @@ impl HistoryEdit {
         } else if read_at.is_some() {
             ops.push(History::delete(&key));
         }
-        MetaTxn { conditions: vec![History::unchanged(&key, read_at)], ops }
+        let mut txn = MetaTxn { conditions: vec![History::unchanged(&key, read_at)], ops };
+        if let Some(log) = log {
+            log.write(&key, &history, &mut txn);
+        }
+        txn
     }
 }
 
@@ -112,7 +151,7 @@ pub(super) fn consistently<T>(
 }
 
 /// An earlier version that the history lists, with its inline code.
-pub(super) fn archived(
+pub(crate) fn archived(
     source: &impl Source,
     name: &FullyQualifiedName,
     id: VersionId,
@@ -130,7 +169,7 @@ pub(super) fn archived(
 
 #[cfg(test)]
 mod tests {
-    use protocol::entity::{SemVer, history::Canary};
+    use protocol::entity::history::Canary;
 
     use super::*;
 
@@ -143,6 +182,7 @@ mod tests {
         let canary = stable.map(|stable| Canary { stable: id(stable), weight: 1, started_ms: 0 });
         let mut edit = HistoryEdit {
             history: History { versions: stored.iter().copied().map(id).collect(), canary },
+            log: None,
             name: FullyQualifiedName::parse("n/a").unwrap(),
             read_at: stored.first().map(|_| Revision(9)),
             replaced: None,

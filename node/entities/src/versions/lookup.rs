@@ -13,10 +13,11 @@ use std::sync::Arc;
 
 use protocol::{
     Activation, EntityName, FullyQualifiedName, RawJson, Revision,
-    command::AcceptedWork,
-    entity::{Parameter, history::VersionId},
+    command::{AcceptedWork, MetaKey},
+    entity::{Action, Parameter, history::VersionId},
     level::Feature,
 };
+use raft_store::mistakes::{self, Regression};
 
 use super::{
     Selector,
@@ -28,6 +29,7 @@ use crate::{
     cache::ReadCache,
     resolve::{Location, locate, stored_action},
     resolved::ResolvedAction,
+    rollouts::{RolloutLog, is_app},
 };
 
 /// The record annotation that names an activation's side of a canary: `candidate` or `stable`.
@@ -84,6 +86,29 @@ impl ResolvedAction {
             Role::Candidate(split) => Some(&split.stable),
             Role::Current | Role::Stable | Role::Pinned => None,
         }
+    }
+
+    /// Whether this is the candidate of an unfinished rollout, in which only its release command and its probe may run.
+    /// Always false for a pinned version.
+    #[doc(hidden)]
+    pub fn is_in_rollout(&self) -> bool {
+        self.is_in_rollout
+    }
+
+    /// The last version that was promoted: this one, the stable one, or none during a first rollout.
+    #[doc(hidden)]
+    pub fn serving(self: Arc<Self>) -> Option<Arc<Self>> {
+        if mistakes::has(Regression::ServesNewestVersion) {
+            return Some(self);
+        }
+        Some(self.or_stable(|_| false)).filter(|version| !version.is_in_rollout)
+    }
+
+    /// The version that `min-warm` applies to. An app's candidate without requests may still await its release command.
+    #[doc(hidden)]
+    pub fn kept_warm(self: Arc<Self>) -> Option<Arc<Self>> {
+        let version = if self.app.is_some() { self.or_stable(|_| true) } else { self };
+        (!version.is_in_rollout).then_some(version)
     }
 
     pub(crate) fn stable_version_mut(&mut self) -> Option<&mut Self> {
@@ -196,8 +221,16 @@ pub(crate) fn read_live(source: &impl Source, location: &Location) -> Result<Res
                 Role::Candidate(Split { stable, weight: canary.weight })
             }
         };
-        Ok(location.resolved(action, revision, code, role))
+        let is_in_rollout = is_app(&action) && is_withheld(source, &action)?;
+        Ok(ResolvedAction { is_in_rollout, ..location.resolved(action, revision, code, role) })
     })
+}
+
+fn is_withheld(source: &impl Source, app: &Action) -> Result<bool, EntityError> {
+    let is_withheld = RolloutLog::read(source, &app.fqn())?.withholds(app);
+    // A deletion since `app` was read has taken its log along.
+    source.stored(&MetaKey::Entity(app.fqn()))?.ok_or_else(EntityError::missing)?;
+    Ok(is_withheld)
 }
 
 fn read_pinned(entities: &Entities, location: &Location, selector: Selector) -> Result<ResolvedAction, EntityError> {

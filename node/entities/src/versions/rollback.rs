@@ -1,18 +1,23 @@
 //! Makes a copy of an earlier version the current one.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
 use protocol::{
     FullyQualifiedName,
     annotations::KEEP_VERSIONS,
     command::MetaTxn,
-    entity::{Action, Exec, SemVer, history::VersionId},
+    entity::{Action, Exec, SemVer},
 };
 use serde::Serialize;
 use whisp_base::clock;
+use whisp_cluster::audit::{Actor, current_actor};
 
-use super::{Selector, Versions, checks::Access, index::archived};
+use super::{Selector, Versions, canary::running, checks::Access, index::archived};
 use crate::{
     DiskUse, Entities, EntityError,
     actions::{PlannedCode, plan_write},
+    rollouts::{Delivery, Operation, Provenance, Rollout, RolloutRequest, is_app, machine::RolloutState},
     sequences::Missing,
 };
 
@@ -31,55 +36,111 @@ pub struct RolledBack {
     version: SemVer,
     /// The version that it is a copy of.
     restored: SemVer,
+    /// Set for an app, whose version is not in service before this has succeeded.
+    #[serde(skip)]
+    pub rollout: Option<Rollout>,
 }
 
 impl Entities {
     /// Restores the code, parameters, annotations and limits of an earlier version as a new one, and ends any canary.
     #[doc(hidden)]
     pub async fn rollback(&self, name: FullyQualifiedName, request: Rollback) -> Result<RolledBack, EntityError> {
+        let actor = current_actor();
         self.write_versions(name, DiskUse::Grows, move |entities, versions| {
-            let target = request.to.map_or_else(|| versions.previous(), |selector| versions.earlier(selector))?;
-            entities.plan_rollback(versions, target, request.force)
+            let target = entities.rollback_target(&versions, request)?;
+            let is_probed = versions.edit.log.is_some() && is_app(&target.0);
+            let delivery = if is_probed { Delivery::Rollout(RolloutRequest::default()) } else { Delivery::Direct };
+            entities.plan_rollback(versions, target, &delivery, actor.clone())
         })
         .await
     }
 
-    pub(super) fn plan_rollback(
+    /// Gives all invocations to the stable version of the canary. An app's candidate is recorded with its `failure`.
+    pub(super) fn plan_abort(
         &self,
-        versions: Versions,
-        target: VersionId,
+        mut versions: Versions,
+        failure: RolloutState,
         force: bool,
     ) -> Result<(RolledBack, MetaTxn), EntityError> {
-        let Versions { id, current, mut edit, keep } = versions;
-        let (earlier, code) = archived(&self.0.meta, &current.fqn(), target)?;
-        if edit.history.canary.take().is_none_or(|canary| canary.stable != target) {
+        let stable = running(&versions)?.stable;
+        let target =
+            self.rollback_target(&versions, Rollback { to: Some(Selector::Revision(stable.revision)), force })?;
+        if versions.edit.is_unpromoted(&versions.current) {
+            if versions.edit.log.is_some() {
+                let outcome = RolledBack { version: stable.version, restored: stable.version, rollout: None };
+                return Ok((outcome, self.plan_undo(versions, failure)?));
+            }
+            // Below feature level 4, a copy takes the place of the stable version.
+            versions.edit.delete(stable);
+        }
+        self.plan_rollback(versions, target, &Delivery::Direct, None)
+    }
+
+    /// The version that `request` restores, with its inline code, if it may return to service.
+    pub(crate) fn rollback_target(
+        &self,
+        versions: &Versions,
+        request: Rollback,
+    ) -> Result<(Action, Option<Bytes>), EntityError> {
+        let target = request.to.map_or_else(|| versions.previous(), |selector| versions.earlier(selector))?;
+        let (earlier, code) = archived(&self.0.meta, &versions.current.fqn(), target)?;
+        if versions.edit.history.canary.is_none_or(|canary| canary.stable != target) {
             self.check_servable(&earlier)?;
-            let widened = Access::of(&earlier).wider_than(&Access::of(&current));
-            if !widened.is_empty() && !force {
+            let widened = Access::of(&earlier).wider_than(&Access::of(&versions.current));
+            if !widened.is_empty() && !request.force {
                 return Err(EntityError::conflict(format!(
                     "Version {} allows more than the current one, by its annotations {}. Force the rollback to restore them.",
                     target.version,
                     widened.join(", ")
                 )));
             }
-        } else if !force {
+        } else if !request.force {
             // A stable version is in service already, so it needs no other check.
             self.check_runnable(&earlier, Missing::Refuse)?;
         }
-        let mut action = Action { version: current.version.next_patch(), updated_ms: clock::unix_ms(), ..earlier };
+        Ok((earlier, code))
+    }
+
+    fn plan_rollback(
+        &self,
+        mut versions: Versions,
+        (earlier, code): (Action, Option<Bytes>),
+        delivery: &Delivery,
+        actor: Option<Arc<Actor>>,
+    ) -> Result<(RolledBack, MetaTxn), EntityError> {
+        if !is_app(&versions.current) {
+            // The replaced version becomes the default of the next rollback, even if it was a candidate.
+            versions.edit.history.canary = None;
+        }
+        let version = versions.edit.next_number(&versions.current);
+        let provenance = Provenance { operation: Operation::Rollback, actor, source: Some(&earlier) };
+        let (rollout, txn) = self.plan_copy(versions, earlier.clone(), code, delivery, provenance)?;
+        Ok((RolledBack { version, restored: earlier.version, rollout }, txn))
+    }
+
+    /// Stores `copy`, which has the inline `code` or the blob of a kept version, as the next version.
+    pub(crate) fn plan_copy(
+        &self,
+        versions: Versions,
+        copy: Action,
+        code: Option<Bytes>,
+        delivery: &Delivery,
+        provenance: Provenance<'_>,
+    ) -> Result<(Option<Rollout>, MetaTxn), EntityError> {
+        let Versions { id, current, mut edit, .. } = versions;
+        let mut action = Action { version: edit.next_number(&current), updated_ms: clock::unix_ms(), ..copy };
         // Retention belongs to the action. Restoring a version from before the annotation must not turn history off.
         match current.annotations.get(KEEP_VERSIONS) {
             Some(count) => action.annotations.set(KEEP_VERSIONS, count.clone()),
             None => action.annotations.remove(KEEP_VERSIONS),
         }
-        let outcome = RolledBack { version: action.version, restored: target.version };
         let mut planned = plan_write(self.with_current_key(action), code, Some(id.revision))?;
         if matches!(planned.code, PlannedCode::New(..)) {
             return Err(EntityError::conflict("The version is too large to restore with encrypted parameters."));
         }
-        edit.archive(id);
-        planned.prepend(edit.into_txn(keep));
-        Ok((outcome, planned.txn))
+        let rollout = self.record_version(&mut edit, Some(&current), &planned.action, delivery, provenance)?;
+        planned.prepend(self.plan_update(edit, &(id.revision, current), &planned.action, delivery)?);
+        Ok((rollout, planned.txn))
     }
 
     /// Encrypts the parameters with the current key, so that a rollback does not undo a key rotation.

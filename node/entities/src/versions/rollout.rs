@@ -3,15 +3,15 @@
 use protocol::{FullyQualifiedName, Revision, entity::history::Canary};
 
 use super::Weight;
-use crate::{DiskUse, Entities, EntityError};
+use crate::{DiskUse, Entities, EntityError, rollouts::machine::RolloutState};
 
 /// What happens to the canary of a probed version.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum Verdict {
     Promote,
     Shift(Weight),
-    Abort,
+    Abort { cause: String, output: Vec<String> },
 }
 
 impl Entities {
@@ -28,13 +28,10 @@ impl Entities {
         verdict: Verdict,
     ) -> Result<(), EntityError> {
         self.write_versions(name, DiskUse::Shrinks, move |entities, mut versions| {
-            if versions.id.revision != probed {
-                let current = versions.id.version;
-                return Err(EntityError::conflict(format!("Version {current} has replaced this one.")));
-            }
-            match (versions.edit.history.canary, verdict) {
-                (Some(canary), Verdict::Abort) => {
-                    return Ok(((), entities.plan_rollback(versions, canary.stable, true)?.1));
+            versions.check_current(probed)?;
+            match (versions.edit.history.canary, verdict.clone()) {
+                (Some(_), Verdict::Abort { cause, output }) => {
+                    return Ok(((), entities.plan_abort(versions, RolloutState::failed(cause, output), true)?.1));
                 }
                 (Some(_), Verdict::Promote) => versions.edit.end_canary(),
                 (Some(canary), Verdict::Shift(weight)) => {
@@ -43,7 +40,7 @@ impl Entities {
                 (None, Verdict::Shift(_)) => {
                     return Err(EntityError::conflict("The app has no canary, so this version gets all requests."));
                 }
-                (None, Verdict::Promote | Verdict::Abort) => {}
+                (None, Verdict::Promote | Verdict::Abort { .. }) => {}
             }
             Ok(((), versions.into_txn()))
         })

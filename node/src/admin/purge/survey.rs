@@ -16,7 +16,7 @@ use protocol::{
 use raft_store::{MetaReader, StoreError};
 use whisp_base::{clock, task};
 use whisp_cluster::raft::ProposeError;
-use whisp_entities::EntityError;
+use whisp_entities::{EntityError, quotas::WorkerQuota};
 use whisp_gateway::{domains, hosts};
 use whisp_invoke::activations::query::Activations;
 
@@ -36,10 +36,11 @@ pub(super) const COLLECTIONS: [(Collection, &str); 4] = [
 ];
 
 /// Tables whose keys begin with `{namespace}/`, and whose documents nothing else refers to.
-pub(super) const PLAIN_TABLES: [(Table, &str); 4] = [
+pub(super) const PLAIN_TABLES: [(Table, &str); 5] = [
     (Table::ROLE_KEYS, "role_keys"),
     (Table::KEY_USES, "key_use_records"),
     (Table::SECRETS, "secrets"),
+    (Table::APP_ROLLOUTS, "rollout_logs"),
     (Table::AUDIT, "audit_records"),
 ];
 
@@ -92,11 +93,12 @@ pub(super) fn all_active(namespace: &EntityName) -> ActiveQuery {
 }
 
 /// What an operator has set for the namespace.
-pub(super) fn settings(namespace: &EntityName) -> [(MetaKey, &'static str); 3] {
+pub(super) fn settings(namespace: &EntityName) -> [(MetaKey, &'static str); 4] {
     [
         (MetaKey::Limits(namespace.clone()), LIMITS),
         (MetaKey::EnforcedRates(namespace.clone()), LIMITS),
         (MetaKey::Document(Table::QUOTAS, namespace.to_string()), QUOTAS),
+        (MetaKey::Document(Table::QUOTAS, WorkerQuota::key(namespace)), QUOTAS),
     ]
 }
 

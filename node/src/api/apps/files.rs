@@ -49,6 +49,7 @@ use super::{
 use crate::api::body::Body;
 
 /// The static files of all apps on this node.
+#[derive(Clone)]
 pub(crate) struct Files(Arc<Cache>);
 
 /// Where unpacked files are kept.

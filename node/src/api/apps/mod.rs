@@ -8,7 +8,7 @@
 //! - `download`, `websocket`: what follows the head.
 //! - `files`: static files, which the node serves itself.
 //! - `report`: the request's outcome, for statistics and for the client.
-//! - `rollout`: probes and promotes a version.
+//! - `rollout`: the routes of rollouts.
 
 mod download;
 mod exchange;
@@ -17,22 +17,42 @@ mod proxy;
 mod report;
 mod request;
 mod response;
-mod rollout;
+pub(super) mod rollout;
 mod websocket;
 
-use actix_web::{HttpRequest, HttpResponse, http::Method};
-use protocol::{ByteSize, EntityName, FullyQualifiedName, TransactionId, messages};
+use std::sync::Arc;
+
+use actix_web::{HttpRequest, HttpResponse};
+use protocol::{
+    ByteSize, EntityName, FullyQualifiedName, Revision, TransactionId, app::processes::is_without_web, messages,
+};
+use whisp_entities::{Entities, resolved::ResolvedAction, versions::Selector};
 use whisp_gateway::AppHost;
-use whisp_invoke::apps::Apps;
+use whisp_invoke::apps::{Apps, Failure, Probed};
 
 use super::{ApiState, body::Body, error::ApiError, extract::Call, gateway, respond};
 
-/// What serves apps on a node.
+/// What serves apps on a node. Cheap to clone.
+#[derive(Clone)]
 pub(crate) struct AppService {
     pub apps: Apps,
     pub files: files::Files,
     /// The largest request body.
     pub max_body: ByteSize,
+}
+
+impl AppService {
+    /// Checks that a version of the app `name` can serve its static files, and that its server starts and answers.
+    pub async fn start_and_probe(
+        &self,
+        entities: &Entities,
+        name: &FullyQualifiedName,
+        revision: Revision,
+    ) -> Result<Probed, Failure> {
+        let target = self.apps.target(name, Some(Selector::Revision(revision))).await?;
+        self.files.check(entities, &target).await?;
+        self.apps.probe(&target).await
+    }
 }
 
 /// A request for an app, without its body.
@@ -108,6 +128,7 @@ pub(super) async fn serve(incoming: &Incoming<'_>, body: &mut Body) -> HttpRespo
         Err(error) => return error.respond(incoming.transaction),
     };
     let target = match service.apps.target(incoming.action, None).await {
+        Ok(target) if is_without_web(&target.app) => return report::no_app(incoming.transaction),
         Ok(target) => target,
         Err(failure) => return report::respond(&failure, incoming.transaction),
     };
@@ -117,26 +138,27 @@ pub(super) async fn serve(incoming: &Incoming<'_>, body: &mut Body) -> HttpRespo
     proxy::proxy(incoming, service, target, body).await
 }
 
-/// `…/rollouts/[{package}/]{name}` and `…/appstats/[{package}/]{name}`. `path` begins with the collection.
-///
-/// 400 not an app · 403 not the caller's · 404 no such action.
-pub(super) async fn route(call: &Call, namespace: EntityName, path: &[&str]) -> Result<HttpResponse, ApiError> {
-    let (collection, name) = match *path {
-        [collection, name] if !name.is_empty() => (collection, call.entity(namespace, None, name)?),
-        [collection, package, name] if !name.is_empty() => (collection, call.entity(namespace, Some(package), name)?),
-        _ => return Err(ApiError::no_route()),
-    };
-    if !matches!((call.method(), collection), (&Method::POST, "rollouts") | (&Method::GET, "appstats")) {
-        return Err(ApiError::no_route());
+/// `GET …/appstats/[{package}/]{name}`: 200 · 400 not an app · 403 not the caller's · 404 no such action.
+pub(super) async fn stats(call: &Call, namespace: EntityName, path: &[&str]) -> Result<HttpResponse, ApiError> {
+    let (name, service) = (app_name(call, namespace, path)?, &call.state.services()?.apps);
+    call.state.entities.check_home(&call.caller.namespace, &name).await?;
+    current_app(call, &name).await?;
+    Ok(respond::ok(&service.apps.stats(&name).await))
+}
+
+/// Reads `[{package}/]{name}`.
+fn app_name(call: &Call, namespace: EntityName, path: &[&str]) -> Result<FullyQualifiedName, ApiError> {
+    match *path {
+        [name] if !name.is_empty() => call.entity(namespace, None, name),
+        [package, name] if !name.is_empty() => call.entity(namespace, Some(package), name),
+        _ => Err(ApiError::no_route()),
     }
-    let (entities, service) = (&call.state.entities, &call.state.services()?.apps);
-    entities.check_home(&call.caller.namespace, &name).await?;
-    let current = entities.resolve(&call.caller.namespace, &name).await?;
+}
+
+async fn current_app(call: &Call, name: &FullyQualifiedName) -> Result<Arc<ResolvedAction>, ApiError> {
+    let current = call.state.entities.resolve(&call.caller.namespace, name).await?;
     if current.app.is_none() {
         return Err(ApiError::bad_request(format!("The action '{name}' is not an app.")));
     }
-    match collection {
-        "rollouts" => rollout::roll_out(call, service, &current).await,
-        _ => Ok(respond::ok(&service.apps.stats(&name).await)),
-    }
+    Ok(current)
 }

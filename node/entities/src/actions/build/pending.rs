@@ -21,7 +21,7 @@ use crate::{
     Entities, EntityError,
     actions::{PutAction, put},
     resolved::ResolvedAction,
-    versions::Weight,
+    rollouts::Delivery,
 };
 
 /// A valid `PUT` that waits for its output.
@@ -69,7 +69,7 @@ impl Entities {
         name: FullyQualifiedName,
         mut put: PutAction,
         scope: BuildScope,
-        canary: Option<Weight>,
+        delivery: Delivery,
         key: DataKey,
     ) -> Result<PendingBuild, EntityError> {
         self.check_disk_space()?;
@@ -77,6 +77,7 @@ impl Entities {
         put::check_content(&put, &limits, &self.0.limits)?;
         self.up_to_date().await?;
         let replaced = self.replaced(&name).await?;
+        replaced.check_no_rollout()?;
         if replaced.known.is_some() && !put.overwrite {
             return Err(EntityError::conflict(messages::ALREADY_EXISTS));
         }
@@ -86,7 +87,7 @@ impl Entities {
                 (ResolvedAction::new(action, revision, replaced.inline_code.clone(), None, None), record)
             });
             let trial = PutAction { content: put.content.clone(), settings: put.settings.clone(), ..put };
-            let action = entities.plan_put(name.clone(), trial, replaced, canary, &limits)?.action;
+            let action = entities.plan_put(name.clone(), trial, replaced, &delivery, None, &limits)?.action;
             entities.check_named_secrets(&action)?;
             let (Some(named), Some(code)) = (action.exec.code(), code_of(&mut put)) else {
                 return Err(EntityError::Internal("a build was planned without code".to_owned()));

@@ -23,7 +23,7 @@ use crate::{
     actions::{ActionWithCode, BuildParts, PutAction},
     precondition::IfMatch,
     resolved::ResolvedAction,
-    versions::Weight,
+    rollouts::Delivery,
 };
 
 const LOG_TARGET: &str = "node::entities::actions";
@@ -119,7 +119,7 @@ impl Entities {
     pub async fn store_build(
         &self,
         build: FinishedBuild,
-        canary: Option<Weight>,
+        delivery: Delivery,
         if_match: Option<IfMatch>,
     ) -> Result<ActionWithCode, EntityError> {
         let FinishedBuild { name, mut put, output, binary, record, digests, prepared, permit: _permit } = build;
@@ -133,7 +133,7 @@ impl Entities {
             *kind = chosen;
         }
         let parts = BuildParts { layer: output.layer_zip, same_owner: Some(digests.same_owner()) };
-        self.put_built(name, put, canary, if_match, parts).await
+        self.put_built(name, put, delivery, if_match, parts).await
     }
 
     /// The output of the `replaced` version, if building would only repeat it and it can be read.

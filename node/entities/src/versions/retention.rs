@@ -1,0 +1,69 @@
+//! How many earlier versions an action keeps.
+
+use protocol::{
+    annotations::KEEP_VERSIONS,
+    codec,
+    entity::{Action, Entity, Parameters, history::VersionId},
+};
+
+use super::{HistoryEdit, archived};
+use crate::{Entities, EntityError, quotas, rollouts::is_app};
+
+#[doc(hidden)]
+pub const MAX_KEPT: u8 = 50;
+const DEFAULT_KEPT_OF_APPS: u8 = 10;
+
+impl Entities {
+    pub(crate) fn kept_versions(&self, action: &Action) -> u8 {
+        self.requested_versions(action).unwrap_or(if is_app(action) { DEFAULT_KEPT_OF_APPS } else { 0 })
+    }
+
+    /// The number that the action's owner or the operator has chosen.
+    fn requested_versions(&self, action: &Action) -> Option<u8> {
+        // An action that is older than the annotation may have any value under its name.
+        let own = kept_by_annotation(&action.annotations).ok().flatten();
+        own.or((self.0.kept_versions > 0).then_some(self.0.kept_versions))
+    }
+
+    /// Deletes the oldest versions of an app until `new` fits into its namespace's quota, because a history that nobody
+    /// asked for must not block a deployment. `new` replaces `current`, which has the ID `replaced`. Blocks on the store.
+    pub(super) fn fit_default_history(
+        &self,
+        edit: &mut HistoryEdit,
+        replaced: VersionId,
+        current: &Action,
+        new: &Action,
+    ) -> Result<(), EntityError> {
+        if !is_app(new) || self.requested_versions(new).is_some() {
+            return Ok(());
+        }
+        let Some(mut free) = quotas::free_bytes(&self.0.meta, &new.path.namespace)? else { return Ok(()) };
+        if !edit.history.versions.contains(&replaced) {
+            free += size(current);
+        }
+        let stable = edit.history.canary.map(|canary| canary.stable);
+        while free < size(new)
+            && let Some(&oldest) = edit.history.versions.iter().rfind(|id| Some(**id) != stable)
+        {
+            free +=
+                if oldest == replaced { size(current) } else { size(&archived(&self.0.meta, &new.fqn(), oldest)?.0) };
+            edit.delete(oldest);
+        }
+        Ok(())
+    }
+}
+
+/// The value of [`KEEP_VERSIONS`], if it is set.
+pub(crate) fn kept_by_annotation(annotations: &Parameters) -> Result<Option<u8>, EntityError> {
+    let Some(value) = annotations.get(KEEP_VERSIONS) else { return Ok(None) };
+    match value.read::<u8>() {
+        Ok(count @ ..=MAX_KEPT) => Ok(Some(count)),
+        _ => Err(EntityError::bad_request(format!(
+            "The annotation '{KEEP_VERSIONS}' must be a whole number from 0 to {MAX_KEPT}."
+        ))),
+    }
+}
+
+fn size(version: &Action) -> u64 {
+    quotas::size(&codec::encode(&Entity::Action(version.clone())))
+}
