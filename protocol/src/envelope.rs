@@ -18,6 +18,7 @@ use crate::{
     flow::Flow,
     level::FeatureLevel,
     retry::RetryTerms,
+    task::Task,
     trace::{self, TraceContext},
 };
 
@@ -87,6 +88,8 @@ pub enum Input {
     Own { arguments: Guarded<String>, init_env: Guarded<Vec<(String, String)>> },
     /// The [input](crate::work::FireInput) that all activations of this fire share.
     Fire(ActivationId),
+    /// The command of a task, whose action is an app. From feature level 4.
+    Task(Arc<Task>),
 }
 
 /// A value that is encrypted with the data key if it may hold credentials.

@@ -42,6 +42,8 @@ pub mod peer;
 pub mod purge;
 pub mod retry;
 pub mod size;
+#[doc(hidden)]
+pub mod task;
 pub mod throttle;
 #[doc(hidden)]
 pub mod toolchain;

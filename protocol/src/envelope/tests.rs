@@ -83,6 +83,13 @@ fn an_envelope_has_its_frozen_bytes_even_at_a_stale_level() {
 }
 
 #[test]
+fn a_task_has_its_frozen_bytes() {
+    let input = Input::Task(Arc::new(Task { process: "p".into(), command: "c".into(), timeout_ms: 5 }));
+    let fields = "01 02000000 010000000000000070 010000000000000063 0500000000000000";
+    assert_eq!(hex::encode(codec::encode(&input)), fields.replace(' ', ""));
+}
+
+#[test]
 fn an_unknown_version_is_an_error() {
     let mut bytes = Envelope { terms: Some(TERMS), work: None }.encode(FeatureLevel::APPLICATIONS);
     bytes[2] = 1;

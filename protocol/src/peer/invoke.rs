@@ -8,6 +8,7 @@ use crate::{
     command::AcceptedWork,
     flow::Flow,
     ids::{ActivationId, ShardId},
+    task::Task,
 };
 
 /// Runs an activation on the receiver, with exactly the revision that `work` names.
@@ -40,6 +41,20 @@ pub struct RunStep {
 
 impl PeerCall for RunStep {
     const ID: u16 = 52;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = RanHere;
+}
+
+/// [`RunHere`] for a task, which is always accepted work.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RunTask {
+    pub run: RunHere,
+    pub task: Task,
+}
+
+impl PeerCall for RunTask {
+    const ID: u16 = 53;
     const LANE: Lane = Lane::Invocations;
     type Answer = RanHere;
 }

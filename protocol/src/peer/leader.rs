@@ -6,7 +6,7 @@ use super::{Lane, PeerCall};
 use crate::{
     activation::Activation,
     api_usage::{ApiResponsesQuery, ApiUsage, ApiUsageQuery, LoggedResponse},
-    cancel::{Active, ActiveQuery},
+    cancel::{Active, ActiveQuery, ActiveState},
     command::{MetaCommand, MetaReply, Origin, ShardOp, ShardReply},
     feed::{FeedId, FeedState},
     idempotency::{Binding, KeyDigest, Outcome},
@@ -109,6 +109,9 @@ pub enum Query {
     /// Answered with [`Found::Kv`]. From feature level 3.
     #[doc(hidden)]
     Kv { namespace: EntityName, read: kv::Read },
+    /// Selects unfinished tasks. Answered with [`Found::Tasks`]. From feature level 4.
+    #[doc(hidden)]
+    Tasks(ActiveQuery),
 }
 
 /// A filter on a namespace's records; `None` is unbounded. Times are inclusive, in milliseconds since the epoch.
@@ -143,6 +146,9 @@ pub enum Found {
     Remainder(Remainder),
     #[doc(hidden)]
     Kv(kv::Answer),
+    /// Each task is described by the record that it would get if it were lost.
+    #[doc(hidden)]
+    Tasks(Vec<(Activation, ActiveState)>),
 }
 
 impl PeerCall for QueryShard {

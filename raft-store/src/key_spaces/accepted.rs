@@ -69,3 +69,8 @@ key_space!(
 key_space!(
     /// The number of unfinished activations of each fire.
     FireReferences = 0x2a: ActivationId => u64, |key, out| { out.id(key); }, |from| from.id());
+key_space!(
+    /// Unfinished tasks by namespace, app and process.
+    UnfinishedTasks = 0x37: (EntityName, String, String, ActivationId) => (),
+    |key, out| { out.text(key.0.as_str()).text(&key.1).text(&key.2).id(&key.3); },
+    |from| Some((from.name()?, from.text()?.to_owned(), from.text()?.to_owned(), from.id()?)));

@@ -27,7 +27,8 @@ day_space!(
     |out| out.text(namespace.as_str()).newest_first(*start_ms).id(id),
     |from, day| (day, from.name()?, from.newest_first()?, from.id()?));
 day_space!(
-    /// An index by the names that the `name` filter matches, newest start first.
+    /// An index by the names that the `name` filter matches, newest start first. The record of a task is also listed
+    /// under the names of `protocol::task::filter_name`, which have no counts.
     ByName = 3: (namespace: EntityName, name: Arc<str>, start_ms: u64, id: ActivationId) => (),
     |out| out.text(namespace.as_str()).text(name).newest_first(*start_ms).id(id),
     |from, day| (day, from.name()?, from.text()?.into(), from.newest_first()?, from.id()?));

@@ -3,13 +3,18 @@
 use std::ops::ControlFlow;
 
 use protocol::{
-    ActivationId,
+    Activation, ActivationId,
     cancel::{Active, ActiveQuery, ActiveState, Named},
     retry::annotation,
+    task::Task,
 };
 
 use crate::{
-    apply::{self, ReadState, activations::retries, scan_prefix},
+    apply::{
+        self, ReadState,
+        activations::{retries, tasks},
+        scan_prefix,
+    },
     error::StoreError,
     key_spaces::{Backlog, IfLost, KeySpace, Parent, Parents, UnfinishedSpace, UnfinishedValue},
 };
@@ -38,6 +43,29 @@ pub(crate) fn list(state: &impl ReadState, query: &ActiveQuery) -> Result<Vec<Ac
     Ok(query.select(found))
 }
 
+/// The unfinished tasks that `query` selects. An id selects only that attempt.
+pub(crate) fn list_tasks(
+    state: &impl ReadState,
+    query: &ActiveQuery,
+) -> Result<Vec<(Activation, ActiveState)>, StoreError> {
+    let scope = [query.namespace.as_str()].into_iter().chain(query.name.as_deref());
+    let ids = match query.id {
+        Some(id) => vec![id],
+        None => tasks::unfinished(state, scope, query.limit as usize)?,
+    };
+    let mut found = Vec::new();
+    for id in ids {
+        if let Some(unfinished) = apply::get::<UnfinishedSpace>(state, &id)?
+            && unfinished.namespace == query.namespace
+            && let Some(record) = apply::get::<IfLost>(state, &id)?
+            && Task::of(&record).is_some()
+        {
+            found.push((record, state_of(state, id, &unfinished)?));
+        }
+    }
+    Ok(found)
+}
+
 fn describe(
     state: &impl ReadState,
     id: ActivationId,
@@ -53,9 +81,12 @@ fn describe(
         let first_attempt = record.annotations.get(annotation::RETRY_OF).and_then(|id| id.read().ok());
         Named { id: first_attempt.unwrap_or(id), ..current.clone() }
     });
-    let state = match unfinished.started {
+    Ok(Some(Active { root, current, state: state_of(state, id, unfinished)? }))
+}
+
+fn state_of(state: &impl ReadState, id: ActivationId, unfinished: &UnfinishedValue) -> Result<ActiveState, StoreError> {
+    Ok(match unfinished.started {
         Some(session) => ActiveState::Running { node: session.node, start_ms: None },
         None => retries::due_ms(state, &id)?.map_or(ActiveState::Queued, |due_ms| ActiveState::Backoff { due_ms }),
-    };
-    Ok(Some(Active { root, current, state }))
+    })
 }

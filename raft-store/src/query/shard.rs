@@ -12,7 +12,7 @@ use protocol::retry::{DeadLetterPage, DeadLetterQuery, DeadLetterSize};
 use protocol::usage::{Totals, UsageKey, UsageQuery};
 use protocol::{
     Activation, ActivationId, EntityName, NodeId, SessionId, ShardId,
-    cancel::{Active, ActiveQuery},
+    cancel::{Active, ActiveQuery, ActiveState},
     feed::{FeedId, FeedState},
     idempotency::{Binding, KeyDigest, Outcome},
     kv,
@@ -251,6 +251,12 @@ impl ShardReader {
     /// The unfinished work that `query` selects, the oldest first.
     pub fn active(&self, query: &ActiveQuery) -> Result<Vec<Active>, StoreError> {
         super::active::list(&self.frozen(), query)
+    }
+
+    /// The unfinished tasks that `query` selects.
+    #[doc(hidden)]
+    pub fn tasks(&self, query: &ActiveQuery) -> Result<Vec<(Activation, ActiveState)>, StoreError> {
+        super::active::list_tasks(&self.frozen(), query)
     }
 
     /// The shard's feature level.

@@ -116,6 +116,7 @@ pub(super) fn read(reader: &ShardReader, query: Query) -> Result<Found, StoreErr
         Query::IdempotencyKey { namespace, digest } => Found::Binding(reader.idempotency_key(&namespace, digest)?),
         Query::Outcome { namespace, id } => Found::Outcome(reader.outcome(&namespace, id)?),
         Query::Active(query) => Found::Active(reader.active(&query)?),
+        Query::Tasks(query) => Found::Tasks(reader.tasks(&query)?),
         Query::DeadLetters(query) => Found::DeadLetters(reader.dead_letters(&query)?),
         Query::Usage(query) => Found::Usage(reader.usage(&query)?),
         Query::Remainder { namespace } => Found::Remainder(reader.remainder(&namespace)?),

@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::{
     Batch, ID_RANGE_MS, ShardChange, dead_letters, fires, records,
     retries::{self, Outcome},
-    run_times, steps,
+    run_times, steps, tasks,
 };
 use crate::{
     apply::{self, State},
@@ -42,8 +42,19 @@ pub fn accept(
     if let Some(refusal) = dead_letters::refusal(state, &accept.if_lost.namespace, &accept.work)? {
         return Ok(refusal);
     }
-    insert(state, accept.owner, &accept.work, &accept.if_lost, accept.started, batch)?;
+    if !skip(state, &accept.if_lost, batch)? {
+        insert(state, accept.owner, &accept.work, &accept.if_lost, accept.started, batch)?;
+    }
     Ok(ShardReply::Accepted)
+}
+
+/// Records the new work of `record` as skipped if it is a tick that meets an unfinished one. Returns whether it did.
+pub fn skip(state: &mut impl State, record: &Activation, batch: &mut Batch) -> Result<bool, StoreError> {
+    let Some(skipped) = tasks::skipped(state, record)? else { return Ok(false) };
+    batch.forget(&record.activation_id);
+    records::store(state, Arc::new(skipped), 0, None)?;
+    batch.changes.push(ShardChange::Finished(record.activation_id));
+    Ok(true)
 }
 
 /// Why the activation of `record` cannot be accepted, or `None` if it can.
@@ -85,6 +96,7 @@ pub fn insert(
     schedule(state, &id, unfinished, batch)?;
     apply::put_as::<Work>(state, &id, &WorkOf { work });
     apply::put::<IfLost>(state, &id, if_lost);
+    tasks::begin(state, if_lost);
     retries::register(state, namespace, id, work)
 }
 

@@ -8,6 +8,7 @@ use protocol::{
     activation::Response,
     cancel::{self, Cancel},
     command::ShardReply,
+    task::Task,
 };
 
 use super::{Batch, ShardChange, accepted, idempotency, records, run_times};
@@ -39,7 +40,8 @@ pub fn cancel(state: &mut impl State, now_ms: u64, op: &Cancel, batch: &mut Batc
             continue;
         }
         let record = Arc::new(cancelled(record, now_ms, ran_ms));
-        if op.store {
+        // A rollout or a client waits for the outcome of a task.
+        if op.store || Task::of(&record).is_some() {
             records::store(state, record, 0, None)?;
         } else {
             apply::put::<Ended>(state, &(id.day(), id), &());

@@ -30,21 +30,26 @@ pub fn fire(state: &mut impl State, now_ms: u64, fire: &Fire, batch: &mut Batch)
 pub fn accept(state: &mut impl State, fire: &Fire, batch: &mut Batch) -> Result<(), StoreError> {
     let record = &fire.trigger.record;
     records::finish(state, &fire.trigger, batch)?;
-    if fire.activations.is_empty() {
+    let id = record.activation_id;
+    let mut references = 0;
+    for new in &fire.activations {
+        if accepted::skip(state, &new.if_lost, batch)? {
+            continue;
+        }
+        accepted::insert(state, fire.trigger.session, &new.work, &new.if_lost, new.started, batch)?;
+        apply::put::<Parents>(state, &new.if_lost.activation_id, &Parent::Fire(id));
+        references += 1;
+    }
+    if references == 0 {
         return Ok(());
     }
-    let id = record.activation_id;
     let input = FireInput {
         parameters: fire.parameters.clone(),
         sealed_headers: fire.sealed_headers.clone(),
         payload: record.response.result.clone().unwrap_or_else(RawJson::empty_object),
     };
     apply::put::<FireInputs>(state, &id, &input);
-    apply::put::<FireReferences>(state, &id, &(fire.activations.len() as u64));
-    for new in &fire.activations {
-        accepted::insert(state, fire.trigger.session, &new.work, &new.if_lost, new.started, batch)?;
-        apply::put::<Parents>(state, &new.if_lost.activation_id, &Parent::Fire(id));
-    }
+    apply::put::<FireReferences>(state, &id, &references);
     Ok(())
 }
 

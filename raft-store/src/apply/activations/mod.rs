@@ -17,6 +17,7 @@ mod retention;
 pub(crate) mod retries;
 mod run_times;
 mod steps;
+pub(crate) mod tasks;
 #[cfg(test)]
 mod tests;
 mod usage;

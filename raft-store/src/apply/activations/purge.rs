@@ -8,7 +8,7 @@ use protocol::{
     purge::{PurgeOp, Remainder},
 };
 
-use super::{find_summary, hour_of, idempotency, kv};
+use super::{find_summary, hour_of, idempotency, kv, tasks};
 use crate::{
     apply::{self, ReadState, State, after_prefix},
     error::StoreError,
@@ -58,6 +58,9 @@ fn delete_record(
     let Some(summary) = find_summary(state, &by_start)? else { return Ok(()) };
     apply::delete::<ByStart>(state, &by_start);
     apply::delete::<ByName>(state, &(day, namespace.clone(), summary.filter_name.clone(), start_ms, id));
+    for name in tasks::filter_names(&summary) {
+        apply::delete::<ByName>(state, &(day, namespace.clone(), name, start_ms, id));
+    }
     count_down::<CountByHour>(state, &(day, namespace.clone(), hour))?;
     count_down::<CountByName>(state, &(day, namespace.clone(), summary.filter_name, hour))?;
     apply::delete::<Records>(state, &(day, id));

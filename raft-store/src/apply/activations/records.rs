@@ -12,7 +12,7 @@ use protocol::{
 };
 use serde::Serialize;
 
-use super::{Batch, ShardChange, accepted, level, steps, usage};
+use super::{Batch, ShardChange, accepted, level, steps, tasks, usage};
 use crate::{
     apply::{self, ReadState, State},
     error::StoreError,
@@ -49,6 +49,7 @@ pub fn finish(state: &mut impl State, finish: &Finish, batch: &mut Batch) -> Res
         store(state, Arc::clone(&finish.record), finish.log_parts, Some(finish.session))?;
     } else {
         apply::put::<Ended>(state, &(id.day(), id), &());
+        tasks::end(state, &finish.record);
         super::idempotency::keep_result(state, &finish.record)?;
     }
     batch.changes.push(ShardChange::Finished(id));
@@ -93,6 +94,10 @@ pub fn store(
         apply::put_as::<ByStart>(state, &by_start, &Summary::of(&record));
     }
     apply::put::<ByName>(state, &(day, namespace.clone(), name.clone(), start_ms, id), &());
+    for name in tasks::filter_names(&record) {
+        apply::put::<ByName>(state, &(day, namespace.clone(), name, start_ms, id), &());
+    }
+    tasks::end(state, &record);
     apply::count_up::<CountByHour>(state, &(day, namespace.clone(), hour))?;
     apply::count_up::<CountByName>(state, &(day, namespace, name, hour))?;
     apply::put::<Records>(state, &(day, id), &RecordValue { record, log_parts, session });

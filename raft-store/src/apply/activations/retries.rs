@@ -9,7 +9,7 @@ use protocol::{
     retry::{RetryOp, RetryReply, RetryTerms, WhenFull, annotation},
 };
 
-use super::{Batch, ShardChange, accepted, dead_letters, records, steps};
+use super::{Batch, ShardChange, accepted, dead_letters, records, steps, tasks};
 use crate::{
     apply::{self, ReadState, State},
     error::StoreError,
@@ -131,6 +131,7 @@ pub fn schedule(
     accepted::schedule(state, &id, unfinished, batch)?;
     apply::put::<Work>(state, &id, &work);
     apply::put::<IfLost>(state, &id, &if_lost);
+    tasks::begin(state, &if_lost);
     apply::put::<Retries>(state, &id, retry);
     if id != retry.first {
         apply::put::<CurrentAttempts>(state, &retry.first, &id);

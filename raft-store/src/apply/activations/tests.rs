@@ -8,6 +8,7 @@ mod idempotency;
 mod kv;
 mod purge;
 mod retries;
+mod tasks;
 mod usage;
 
 use proptest::prelude::*;
