@@ -94,6 +94,7 @@ pub struct Node {
     identity_check: IdentityCheck,
     /// Cancelled at shutdown to stop session renewal.
     session_renewal: CancellationToken,
+    rollout_driver: CancellationToken,
     servers: Vec<ServerHandle>,
     pub(crate) admin: AdminState,
     /// Backs [`Node::admin`], which returns a reference.
@@ -223,7 +224,10 @@ impl Node {
         let minimum = if has_peers { MIN_CLUSTER_DELAY } else { Duration::ZERO };
         self.serving.shutdown_delay(self.config.proxy.shutdown_delay, minimum).await;
         self.feeds.stop().await;
+        // The next leader repeats a probe, so the shutdown need not wait for one.
+        self.rollout_driver.cancel();
         self.invoker.stop_placing();
+        self.invoker.stop_tasks_within(self.config.drain_timeout);
         let ended = async {
             if has_peers {
                 // Actions call the API of the node that runs them.
@@ -255,6 +259,7 @@ impl Node {
     /// finish.
     pub async fn stop(self, drained: bool) {
         self.serving.drain();
+        self.rollout_driver.cancel();
         // Its descriptors would keep the API's sockets listening after the server has stopped.
         drop(self.listeners);
         for server in &self.servers {

@@ -104,6 +104,11 @@ pub fn acting<F: Future>(actor: Option<Actor>, future: F) -> TaskLocalFuture<Opt
     ACTOR.scope(actor.map(Arc::new), future)
 }
 
+/// The actor of this task, if it runs in [`acting`].
+pub fn current_actor() -> Option<Arc<Actor>> {
+    ACTOR.try_with(Clone::clone).ok().flatten()
+}
+
 /// How many entries this node has proposed for each trail since it last trimmed it.
 #[derive(Default)]
 pub(crate) struct Untrimmed(Mutex<HashMap<String, u32>>);
@@ -122,11 +127,28 @@ impl Untrimmed {
 impl Groups {
     /// Adds the entry of this task's actor, if it has one, to `txn`.
     pub(crate) async fn add_audit_entry(&self, txn: &mut MetaTxn) -> Result<(), ProposeError> {
-        let Some(actor) = ACTOR.try_with(Clone::clone).ok().flatten() else { return Ok(()) };
+        let Some(actor) = current_actor() else { return Ok(()) };
         // Trimming and purging a trail add nothing to it.
         if txn.ops.iter().all(changes::is_of_trail) || !self.has_level(FeatureLevel::APPLICATIONS) {
             return Ok(());
         }
+        let entry = self.audit_entry(&actor, changes::describe(&txn.ops)).await?;
+        txn.ops.push(entry);
+        Ok(())
+    }
+
+    /// Commits an entry for a `change` that is no write to `meta`. Call it first, so that no change lacks its entry.
+    #[doc(hidden)]
+    #[task::boxed]
+    pub async fn audit(&self, change: String) -> Result<(), ProposeError> {
+        let Some(actor) = current_actor() else { return Ok(()) };
+        let entry = self.audit_entry(&actor, vec![cut(&change, MAX_TEXT)]).await?;
+        let written = acting(None, self.write_if(Vec::new(), vec![entry])).await?;
+        written.map(drop).ok_or(ProposeError::Timeout)
+    }
+
+    /// The op that stores an entry. Trims the trail first, if that is due.
+    async fn audit_entry(&self, actor: &Actor, changes: Vec<String>) -> Result<MetaOp, ProposeError> {
         let prefix = prefix(actor.namespace.as_ref());
         if self.untrimmed().count(&prefix) {
             let trail = prefix.clone();
@@ -141,10 +163,9 @@ impl Groups {
             key: actor.key.as_deref().map(|name| cut(name, MAX_TEXT)),
             from: cut(&actor.from, MAX_TEXT),
             request: cut(&actor.request, MAX_REQUEST),
-            changes: changes::describe(&txn.ops),
+            changes,
         };
-        txn.ops.push(entry.put(&format!("{prefix}{:016x}", rand::random::<u64>())));
-        Ok(())
+        Ok(entry.put(&format!("{prefix}{:016x}", rand::random::<u64>())))
     }
 
     /// The newest `limit` entries with an id below `before`, newest first.

@@ -2,14 +2,15 @@
 
 mod active;
 mod detach;
+mod members;
 mod traces;
 
 use std::sync::{
-    Arc,
+    Arc, OnceLock,
     atomic::{AtomicBool, Ordering},
 };
 
-use protocol::{Activation, ActivationStatus, NodeId, activation::Response, command::AcceptedWork};
+use protocol::{Activation, ActivationStatus, NodeId, activation::Response, command::AcceptedWork, task::Task};
 use raft_store::Space;
 use tokio::{
     runtime::Handle,
@@ -25,6 +26,7 @@ use whisp_containers::{AcquireError, Lease, Pools};
 use whisp_entities::{Entities, auth::Authenticator, resolved::ResolvedAction};
 use whisp_transport::liveness::Members;
 
+pub use self::members::MemberAnswer;
 pub(crate) use self::{
     active::{ActiveGuard, ActiveTable},
     detach::DetachOnDrop,
@@ -33,13 +35,16 @@ pub(crate) use self::{
 use crate::{
     FULL_PAUSE, InvocationError, Invoked,
     activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, store::Records},
+    apps::events::AppEvents,
     config::{InvokeConfig, StoreLevel},
     job::{failure, need},
     kv::grants::Grants,
     logs::{AppLogs, RunningLogs},
+    tasks::LocalTasks,
     telemetry::{in_this_transaction, tracer::Tracer},
     usage::Meter,
     web,
+    workers::Workers,
 };
 
 const LOG_TARGET: &str = "node::invoke";
@@ -63,9 +68,14 @@ pub(crate) struct Context {
     pub tracer: Option<Tracer>,
     pub check_web_result: web::Check,
     pub active: ActiveTable,
+    pub app_events: AppEvents,
     pub running_logs: RunningLogs,
+    pub app_tasks: LocalTasks,
+    pub workers: Workers,
     /// `None` in a program that has no data directory.
     pub app_logs: Option<AppLogs>,
+    /// Set once the gateway has started.
+    pub app_origins: OnceLock<crate::apps::AppOrigins>,
     /// `None` in a program that serves no state.
     pub grants: Option<Grants>,
     /// The runtime for tasks that are not tied to an HTTP worker.
@@ -110,6 +120,11 @@ impl Context {
     /// Whether this node is to take no new work, if another can.
     pub fn is_draining(&self) -> bool {
         self.is_drained() || self.pools.cannot_create()
+    }
+
+    /// The leases that compete for cores. Those of workers do not count, because workers mostly wait. Cheap.
+    pub fn busy_leases(&self) -> usize {
+        self.pools.leases().saturating_sub(self.workers.leases())
     }
 
     /// The free disk space monitor.
@@ -169,9 +184,9 @@ impl Context {
         if let Some(tracer) = &self.tracer {
             tracer.activation(&work.transaction_id, record);
         }
-        let limits = self.entities.limits_in_effect(&work.namespace);
         let response = &record.response;
-        let stores = limits.store_activations.unwrap_or(true) && (work.extra_logging || level.stores(response.status));
+        // A rollout or a client waits for the outcome of a task.
+        let stores = self.wants_record(level, work, response.status) || Task::of(record).is_some();
         if !stores {
             self.meter.add(record);
         }
@@ -184,6 +199,12 @@ impl Context {
             );
         }
         stores
+    }
+
+    /// Whether `level` and the namespace's limits ask for the record of `work`, which has ended with `status`.
+    pub fn wants_record(&self, level: StoreLevel, work: &AcceptedWork, status: ActivationStatus) -> bool {
+        let limits = self.entities.limits_in_effect(&work.namespace);
+        limits.store_activations.unwrap_or(true) && (work.extra_logging || level.stores(status))
     }
 
     /// Whether the record of unstarted `work` might not fit into the outbox. The outcome is still unknown, so this

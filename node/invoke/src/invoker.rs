@@ -7,10 +7,11 @@
 //! | `fire`, `rules` | persist a trigger fire and the activations of its rules |
 //! | `feed_admission`, `feed_commit` | do the same for a batch of a feed's events, together with its position |
 //! | `redrive`, `cancel` | accept a dead letter again, and list or stop active work |
+//! | `tasks`, `task_output` | submit, list and follow commands that run in apps |
 //! | `logs` | follow and search logs on all nodes |
 //! | `purge` | flush or delete what this node holds of a namespace |
 //! | `serve`, `serve_streams` | run what peers forward |
-//! | `kinds`, `min_warm` | background tasks for this node's kinds and warm containers |
+//! | `kinds`, `min_warm`, `workers` | background tasks for this node's kinds, warm containers and workers |
 
 mod blocking;
 mod cancel;
@@ -28,8 +29,12 @@ mod redrive;
 mod rules;
 mod serve;
 mod serve_streams;
+mod task_output;
+mod tasks;
 #[cfg(test)]
 mod tests;
+mod ticks;
+mod workers;
 
 use std::{
     convert::Infallible,
@@ -56,14 +61,13 @@ pub use self::{
     cancel::Cancellation,
     feed_admission::FeedHost,
     fire::{FireError, Firing},
-    logs::MemberAnswer,
     redrive::RedriveError,
     rules::{RuleOutcome, has_active_rule, parameters_json},
 };
 use crate::{
     FULL_PAUSE, Invocation, InvocationError, InvokeConfig, Invoked,
     activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, store::Records},
-    apps::{AppLimits, Apps},
+    apps::{AppLimits, Apps, events::AppEvents},
     backlog::Backlog,
     context::{ARGUMENT_BYTES, ActiveTable, Context, DetachOnDrop},
     job::Job,
@@ -71,9 +75,11 @@ use crate::{
     logs::{AppLogs, RunningLogs},
     scheduler::Scheduler,
     stream::{self, Answered, First, Sink},
+    tasks::LocalTasks,
     telemetry::tracer::Tracer,
     throttle::{Permit, Throttle},
     usage::Meter,
+    workers::Workers,
 };
 
 /// How long interrupted activations may take to commit their records.
@@ -140,7 +146,11 @@ impl Invoker {
         let context = Arc::new(Context {
             meter: Meter::start(&groups, &background),
             active: ActiveTable::default(),
+            app_events: AppEvents::default(),
             running_logs: RunningLogs::default(),
+            app_tasks: LocalTasks::observing(&groups),
+            workers: Workers::default(),
+            app_origins: std::sync::OnceLock::new(),
             app_logs,
             grants,
             tasks: TaskTracker::new(),
@@ -370,6 +380,7 @@ impl Invoker {
     pub async fn drained(&self) {
         self.0.context.tasks.close();
         self.0.context.tasks.wait().await;
+        self.0.context.workers.ended(|_| true).await;
         tokio::join!(self.0.context.records.settled(), self.0.context.meter.flush());
     }
 
@@ -378,6 +389,7 @@ impl Invoker {
     #[doc(hidden)]
     pub async fn interrupt(&self) {
         self.0.context.active.interrupt_all();
+        self.0.context.workers.all().iter().for_each(|worker| worker.shorten_grace());
         // After a timeout, the shard records the accepted ones when the session ends.
         let _ = tokio::time::timeout(INTERRUPT_TIMEOUT, self.drained()).await;
     }

@@ -5,15 +5,18 @@ use std::{sync::Arc, time::Duration};
 use protocol::{
     Activation, ActivationId, ActivationStatus, EntityName, FullyQualifiedName, RawJson, TransactionId,
     activation::Response, command::AcceptedWork, envelope::UNRESOLVED, flow::Flow, identity::Identity, json::Members,
-    messages,
+    messages, task::Task,
 };
 use whisp_base::clock;
 use whisp_containers::{AcquireError, Need, PoolKey, Pools, backend::CreateError};
-use whisp_entities::resolved::ResolvedAction;
+use whisp_entities::{Entities, EntityError, resolved::ResolvedAction};
 
 use crate::{
     activations::record::{self, Times},
-    apps::api_key,
+    apps::{
+        api_key,
+        start::{command_key, command_need},
+    },
     start::Unmerged,
     stream::Sink,
     telemetry::Transaction,
@@ -56,6 +59,8 @@ pub(crate) struct Job {
     pub flow: Option<Arc<Flow>>,
     /// Set if the caller accepts a streamed body.
     pub stream: Option<Sink>,
+    /// Set if the job is a command in an app instead of an invocation.
+    pub task: Option<Arc<Task>>,
     pub unmerged: Option<Box<Unmerged>>,
     /// When the caller made the invocation that this step or attempt belongs to, in milliseconds since the epoch.
     pub invoked_ms: u64,
@@ -64,13 +69,46 @@ pub(crate) struct Job {
 impl Job {
     pub fn new(work: AcceptedWork, flow: Option<Arc<Flow>>) -> Self {
         let invoked_ms = flow.as_ref().map_or(work.received_ms, |flow| flow.outermost().start_ms);
-        Self { work, flow, stream: None, unmerged: None, invoked_ms }
+        Self { work, flow, stream: None, task: None, unmerged: None, invoked_ms }
+    }
+
+    /// The version that the job would run now, if there is one.
+    pub async fn action(&self, entities: &Entities) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
+        action_of(entities, &self.work, self.task.as_ref()).await
     }
 
     /// Whether this step stands for an action that its flow could not resolve.
     pub fn is_unresolved(&self) -> bool {
         self.work.revision == UNRESOLVED
     }
+}
+
+/// [`Job::action`] for the parts of a job.
+pub(crate) async fn action_of(
+    entities: &Entities,
+    work: &AcceptedWork,
+    task: Option<&Arc<Task>>,
+) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
+    match task {
+        Some(task) => Box::pin(app_of(entities, work, task)).await,
+        None => entities.action_for(work).await,
+    }
+}
+
+/// A release runs in its candidate, and only while the rollout waits for it. Other tasks run in the version that serves.
+async fn app_of(
+    entities: &Entities,
+    work: &AcceptedWork,
+    task: &Arc<Task>,
+) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
+    let app = if !task.is_release() {
+        entities.serving_app(&work.action).await?
+    } else if entities.awaits_release(&work.action, work.activation_id).await? {
+        entities.action_for(work).await?
+    } else {
+        None
+    };
+    Ok(app.map(|app| Arc::new(app.for_task(task))))
 }
 
 /// The member of a payload that holds the headers of an HTTP request.
@@ -116,6 +154,11 @@ pub(crate) fn unresolved(work: &AcceptedWork, name: FullyQualifiedName) -> Accep
 
 /// The container request for `work`.
 pub(crate) fn need(pools: &Pools, work: &AcceptedWork, action: &ResolvedAction) -> Need {
+    if action.task.is_some() { command_need(pools, work, action) } else { server_need(pools, work, action) }
+}
+
+/// The request for a container that serves calls or HTTP requests.
+pub(crate) fn server_need(pools: &Pools, work: &AcceptedWork, action: &ResolvedAction) -> Need {
     let image = match &action.action.exec {
         protocol::entity::Exec::Blackbox { image, .. } => Some(image.clone()),
         _ => None,
@@ -127,7 +170,7 @@ pub(crate) fn need(pools: &Pools, work: &AcceptedWork, action: &ResolvedAction) 
         Some(_) => (format!("{}{kind}", whisp_containers::app::KIND_PREFIX), limits.concurrency.max(1) as usize),
         None => (kind.clone(), pools.slots(&kind, limits.concurrency)),
     };
-    Need { key: pool_key(work, action), kind, image, memory: protocol::ByteSize::mib(limits.memory_mb.into()), slots }
+    Need { key: server_key(work, action), kind, image, memory: protocol::ByteSize::mib(limits.memory_mb.into()), slots }
 }
 
 /// The logging context of `work`.
@@ -135,9 +178,14 @@ pub(crate) fn transaction(work: &AcceptedWork) -> Transaction {
     Transaction { id: TransactionId(work.transaction_id.as_str().into()), extra_logging: work.extra_logging }
 }
 
+/// The key of the [`need`] of `work`.
+pub(crate) fn pool_key(work: &AcceptedWork, action: &ResolvedAction) -> PoolKey {
+    if action.task.is_some() { command_key(work, action) } else { server_key(work, action) }
+}
+
 /// Containers are shared by one revision of an action, with the same stored init parameters, and one invoking namespace
 /// only.
-pub(crate) fn pool_key(work: &AcceptedWork, action: &ResolvedAction) -> PoolKey {
+pub(crate) fn server_key(work: &AcceptedWork, action: &ResolvedAction) -> PoolKey {
     PoolKey {
         namespace: work.namespace.clone(),
         action: action.action.fqn(),

@@ -37,6 +37,8 @@ mod scheduler;
 mod start;
 #[doc(hidden)]
 pub mod stream;
+#[doc(hidden)]
+pub mod tasks;
 pub mod telemetry;
 #[doc(hidden)]
 pub mod throttle;
@@ -44,6 +46,8 @@ pub mod throttle;
 pub mod usage;
 #[doc(hidden)]
 pub mod web;
+#[doc(hidden)]
+pub mod workers;
 
 use std::time::Duration;
 
@@ -55,10 +59,10 @@ pub use self::{
 };
 #[doc(hidden)]
 pub use self::{
+    context::MemberAnswer,
     error::InvocationError,
     invoker::{
-        Cancellation, FeedHost, FireError, Firing, MemberAnswer, RedriveError, RuleOutcome, Setup, has_active_rule,
-        parameters_json,
+        Cancellation, FeedHost, FireError, Firing, RedriveError, RuleOutcome, Setup, has_active_rule, parameters_json,
     },
 };
 

@@ -28,6 +28,7 @@ use crate::{
     context::Context,
     flow,
     job::{Job, failure},
+    tasks,
 };
 
 const LOG_TARGET: &str = "node::invoke::accepted::dispatch";
@@ -78,7 +79,7 @@ impl Facts {
             Some(position) if job.is_unresolved() => flow::resolve_again(entities, work, position)
                 .await
                 .map_err(|error| flow::unresolved_response(position, &work.action, &error)),
-            _ => match entities.action_for(work).await {
+            _ => match job.action(entities).await {
                 Ok(action) => {
                     action.ok_or_else(|| failure(ActivationStatus::ApplicationError, messages::ACTION_REMOVED))
                 }
@@ -131,8 +132,13 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
         Err(response) => return reject(&job.work, None, response, Visibility::Normal),
     };
 
-    if action.app.is_some() {
-        let response = failure(ActivationStatus::ApplicationError, crate::apps::NOT_INVOCABLE);
+    if let Some(app) = &action.app {
+        let checked = match job.task {
+            Some(_) => tasks::check_form(app).and_then(|()| check_limits(&action, &limits)),
+            None => Err(crate::apps::NOT_INVOCABLE.to_owned()),
+        };
+        let Err(text) = checked else { return Verdict::Run(action) };
+        let response = failure(ActivationStatus::ApplicationError, &text);
         return reject(&job.work, version, response, Visibility::Normal);
     }
 

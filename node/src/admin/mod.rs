@@ -15,6 +15,7 @@
 //! | `GET /users/leftovers`, `POST /users/purge` | see `purge.rs` |
 //! | `GET /nodes` | list of [`NodeInfo`] |
 //! | `/token` | see `cluster_token.rs` |
+//! | `GET /nodes/tasks?node=` | the tasks that run on a node |
 //! | `POST /nodes/drain` [`DrainNode`], `POST /nodes/remove` [`WhichNode`] | `{}`, plus `waits_for` if a removal waits |
 //! | `POST /backup` [`TakeBackup`], optionally with `toolchains` | a self-delimiting backup stream ([`crate::backup`]) |
 //! | `POST /cluster/verify` [`CompareReplicas`] | list of [`Compared`] |
@@ -57,7 +58,7 @@ use actix_web::{
     App, HttpResponse, HttpServer,
     dev::{Server, ServiceFactory, ServiceRequest, ServiceResponse},
     middleware::from_fn,
-    web::{Data, Json, JsonConfig, get, post},
+    web::{Data, Json, JsonConfig, Query, get, post},
 };
 use futures_util::stream;
 use prometheus_client::registry::Registry;
@@ -65,7 +66,7 @@ use serde::{Deserialize, Serialize};
 use whisp_base::task;
 use whisp_cluster::raft::consistency::Compared;
 use whisp_entities::auth::{Credentials, IdentityEntry, LimitsUpdate, NamespaceCredentials, NewUser, Users};
-use whisp_invoke::usage::Reports;
+use whisp_invoke::{tasks::RunningTask, usage::Reports};
 
 use self::error::AdminError;
 pub(crate) use self::{
@@ -225,6 +226,7 @@ fn app(
         .route("/users/delete", post().to(departures::delete))
         .route("/users/block", post().to(departures::block))
         .route("/nodes", get().to(nodes))
+        .route("/nodes/tasks", get().to(node_tasks))
         .route("/nodes/drain", post().to(drain_node))
         .route("/nodes/remove", post().to(remove_node))
         .route("/cluster/verify", post().to(verify))
@@ -251,6 +253,10 @@ type Answer<T> = Result<Json<T>, AdminError>;
 
 async fn nodes(admin: Data<AdminState>) -> Answer<Vec<NodeInfo>> {
     Ok(Json(admin.nodes.list()?))
+}
+
+async fn node_tasks(admin: Data<AdminState>, which: Query<WhichNode>) -> Answer<Vec<RunningTask>> {
+    Ok(Json(admin.nodes.tasks(&which).await?))
 }
 
 async fn drain_node(admin: Data<AdminState>, which: Json<DrainNode>) -> Answer<Done> {

@@ -18,7 +18,7 @@ use whisp_cluster::{
         consistency::{CompareError, Compared},
     },
 };
-use whisp_invoke::Invoker;
+use whisp_invoke::{Invoker, tasks::RunningTask};
 use whisp_transport::liveness::Members;
 
 use super::{
@@ -227,6 +227,12 @@ impl Nodes {
         }
         let told = self.groups.peers().call(node, &Drain { on: which.on }, DRAIN_TIMEOUT).await;
         told.map_err(|error| NodesError::Unreachable(node, error.to_string()))
+    }
+
+    /// The tasks that run on a node.
+    pub(super) async fn tasks(&self, which: &WhichNode) -> Result<Vec<RunningTask>, NodesError> {
+        let node = self.find(&which.node)?;
+        self.invoker.tasks_on(node).await.map_err(|error| NodesError::Unreachable(node, error.to_string()))
     }
 
     /// Removes a node permanently.

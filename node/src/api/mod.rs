@@ -49,11 +49,14 @@ mod remote_admin;
 mod respond;
 mod roles;
 mod rules;
+mod scales;
+mod schedules;
 mod secrets;
 mod server;
 mod serving;
 mod sso;
 mod state;
+mod tasks;
 mod tls;
 mod traces;
 mod triggers;
@@ -88,6 +91,7 @@ pub(crate) use self::{
     },
     dashboard::{Dashboard, DashboardListener},
     exposition::{metrics_response, serve_metrics},
+    hosts::url::probe_origins,
     idempotency::Idempotency,
     listeners::Listeners,
     server::{descriptors, start_server},
@@ -347,7 +351,11 @@ async fn resource(
         (&Method::GET, ["activationstats"]) => activation_stats::get(call, namespace).await,
 
         (&Method::GET, ["apps", rest @ ..]) => app_list::get(call, namespace, rest).await,
-        (_, ["rollouts" | "appstats", ..]) => apps::route(call, namespace, path).await,
+        (&Method::GET, ["appstats", rest @ ..]) => apps::stats(call, namespace, rest).await,
+        (_, ["rollouts", rest @ ..]) => apps::rollout::route(call, namespace, rest, body).await,
+        (_, ["schedules", rest @ ..]) => schedules::route(call, namespace, rest, body).await,
+        (_, ["scales", rest @ ..]) => scales::route(call, namespace, rest, body).await,
+        (_, ["tasks", rest @ ..]) => tasks::route(call, namespace, rest, body).await,
         (_, ["secrets", rest @ ..]) => secrets::route(call, namespace, rest, body).await,
         (_, ["hosts", rest @ ..]) => hosts::route(call, namespace, rest, body).await,
 

@@ -22,14 +22,14 @@ pub(super) fn needed(method: &Method, path: &[&str]) -> Role {
             "actions" | "packages" | "triggers" | "rules" | "feeds" | "versions" | "canaries" | "builds" | "secrets"
             | "activations" | "active-activations" | "activationsearch" | "activationstats" | "livelogs" | "logsearch"
             | "apps" | "appstats" | "hosts" | "apis" | "apiusage" | "apilogs" | "apikeys" | "apisharing" | "sharedapis"
-            | "usage" | "limits",
+            | "scales" | "tasks" | "usage" | "limits" | "rollouts" | "schedules",
             _,
         ) => Role::Viewer,
         // Dead letters show their payloads, so reading them needs this role too.
         (
             _,
             "actions" | "packages" | "triggers" | "rules" | "versions" | "canaries" | "secrets" | "activations"
-            | "dead-letters" | "rollouts" | "hosts" | "apikeys" | "apisharing",
+            | "scales" | "tasks" | "dead-letters" | "schedules" | "rollouts" | "hosts" | "apikeys" | "apisharing",
             _,
         ) => Role::Deployer,
         _ => Role::Owner,

@@ -32,15 +32,17 @@ fn template(path: &str) -> String {
         ["actions", "p", ""] => "actions/{packageName}/".to_owned(),
         ["actions", "p", _] => "actions/{packageName}/{actionName}".to_owned(),
         ["actions", "a"] => "actions/{actionName}".to_owned(),
-        [collection @ ("versions" | "canaries" | "apps" | "rollouts" | "appstats"), "a"] => {
+        [collection @ ("versions" | "canaries" | "scales" | "apps" | "rollouts" | "appstats"), "a"] => {
             format!("{collection}/{{actionName}}")
         }
-        [collection @ ("versions" | "canaries" | "apps" | "rollouts" | "appstats"), "p", "a"] => {
+        [collection @ ("versions" | "canaries" | "scales" | "apps" | "rollouts" | "appstats"), "p", "a"] => {
             format!("{collection}/{{packageName}}/{{actionName}}")
         }
         ["triggers", "t"] => "triggers/{triggerName}".to_owned(),
         ["dead-letters", _] => "dead-letters/{activationId}".to_owned(),
         ["dead-letters", _, "redrive"] => "dead-letters/{activationId}/redrive".to_owned(),
+        ["tasks", _] => "tasks/{activationId}".to_owned(),
+        ["tasks", _, "output"] => "tasks/{activationId}/output".to_owned(),
         ["secrets", "S"] => "secrets/{secretName}".to_owned(),
         ["hosts", "h"] => "hosts/{host}".to_owned(),
         ["apikeys", "k"] => "apikeys/{keyId}".to_owned(),

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use protocol::{
     Activation, ActivationId, EntityName,
-    cancel::{Active, ActiveQuery},
+    cancel::{Active, ActiveQuery, ActiveState},
     idempotency::{Binding, KeyDigest, Outcome},
     peer::leader::{Found, Query, Which},
 };
@@ -96,6 +96,17 @@ impl Activations {
     pub async fn unfinished(&self, query: ActiveQuery) -> Result<Vec<Active>, ProposeError> {
         match self.ask(&query.namespace.clone(), Query::Active(query)).await? {
             Found::Active(active) => Ok(active),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// The unfinished tasks that `query` selects. It needs feature level 4.
+    pub(crate) async fn unfinished_tasks(
+        &self,
+        query: ActiveQuery,
+    ) -> Result<Vec<(Activation, ActiveState)>, ProposeError> {
+        match self.ask(&query.namespace.clone(), Query::Tasks(query)).await? {
+            Found::Tasks(tasks) => Ok(tasks),
             other => Err(unexpected(&other)),
         }
     }

@@ -50,6 +50,7 @@ pub fn record(work: &AcceptedWork, action: &ResolvedAction, response: Response, 
         annotations.push(Parameter::new("binding", binding.clone()));
     }
     annotations.extend(action.version_annotation());
+    annotations.extend(action.task.as_ref().map(|task| task.annotation()));
     annotations.extend(caused_by(work));
     Activation {
         namespace: work.namespace.clone(),

@@ -11,7 +11,10 @@ use protocol::{
 };
 use raft_store::mistakes::{self, Regression};
 use tokio::sync::OwnedSemaphorePermit;
-use whisp_cluster::raft::{PROPOSE_TIMEOUT, ProposeError};
+use whisp_cluster::{
+    raft::{PROPOSE_TIMEOUT, ProposeError},
+    sessions::lifecycle::Waiting,
+};
 use whisp_entities::resolved::{ActionType, ResolvedAction};
 
 use super::{
@@ -60,11 +63,22 @@ impl Backlog {
         _permit: Option<OwnedSemaphorePermit>,
         key: Option<KeyClaim>,
     ) -> Result<Invoked, InvocationError> {
+        let terms = self.terms_of(&job, action.as_deref()).await;
+        self.accept_on_terms(job, action, terms, key).await
+    }
+
+    /// [`Self::accept`] for work whose retry policy is not that of its action.
+    pub async fn accept_on_terms(
+        self: Arc<Self>,
+        job: Job,
+        action: Option<Arc<ResolvedAction>>,
+        terms: Option<RetryTerms>,
+        key: Option<KeyClaim>,
+    ) -> Result<Invoked, InvocationError> {
         if self.context.space().is_short() {
             return Err(InvocationError::NoSpace);
         }
         let id = job.work.activation_id;
-        let terms = self.terms_of(&job, action.as_deref()).await;
         let limit = self.backlog_limit(terms, job.flow.as_ref().is_some_and(|flow| flow.steps > 1));
         let mut candidate = self.candidate(job, action);
         let Candidate { job, action, started, .. } = &candidate;
@@ -87,6 +101,31 @@ impl Backlog {
                 Err(self.refusal(refused))
             }
         }
+    }
+
+    /// Persists and queues `job`, whose id this node or another may be accepting too, or may have accepted before. The
+    /// work has no retries, and is never withdrawn, because that would use up its id. Not cancel safe.
+    pub async fn accept_repeatable(self: Arc<Self>, job: Job, action: ResolvedAction) -> Result<(), InvocationError> {
+        if self.context.space().is_short() {
+            return Err(InvocationError::NoSpace);
+        }
+        let shard = self.context.groups.shard_of(&job.work.namespace);
+        let waiting = Waiting { id: job.work.activation_id, shard, attempt: 0 };
+        // The shard grants a start again to the session that has it, so only the claim prevents a second run here.
+        let Some(claim) = self.in_flight.take(waiting) else { return Ok(()) };
+        // An app has one release at a time, and it may be the fix for a full backlog.
+        let op = |owner| accept_op(&job, self.new_work(&job, Some(&action), None, false), owner, u32::MAX);
+        loop {
+            match self.propose_in_session(&job.work, op).await {
+                Ok(Proposed { reply: ShardReply::Accepted | ShardReply::Duplicate, .. }) => break,
+                Err(error) if error.may_pass() && !self.context.is_stopping() => {}
+                refused => return Err(self.refusal(refused)),
+            }
+            tokio::time::sleep(FULL_PAUSE).await;
+        }
+        // If a duplicate has started elsewhere or has ended, the shard denies its start.
+        self.enqueue(queue_key(&job.work), OwnedActivation { waiting, claim });
+        Ok(())
     }
 
     /// Persists the blocking call `job`, which has run since `start_ms` and has outlasted its caller's wait. It then
@@ -137,6 +176,7 @@ impl Backlog {
         let (work, context) = (&job.work, &self.context);
         let may_start = |action: &&ResolvedAction| {
             (job.flow.is_some() || action.action_type == ActionType::Primitive)
+                && job.task.is_none()
                 && !self.queues.has_waiting(&queue_key(work))
                 && !context.is_draining()
                 && !context.space().was_short()

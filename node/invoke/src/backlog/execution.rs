@@ -12,6 +12,7 @@ use crate::{
     job::{Job, transaction},
     run::{self, Ending, Ran, Used},
     start::{Rejection, Visibility},
+    tasks,
     telemetry::in_transaction,
 };
 
@@ -45,8 +46,13 @@ impl Backlog {
         let (id, transaction) = (job.work.activation_id, transaction(&job.work));
         let run = async {
             let ReservedContainer { key, lease, turn } = held;
-            let Ran { response, times, used } = run::run(&self.context, &job, &action, lease).await;
-            let record = record::record(&job.work, &action, response, &times);
+            let (record, used) = match &job.task {
+                Some(task) => (tasks::run(&self.context, &job, task, &action, lease).await, Used::NOTHING),
+                None => {
+                    let Ran { response, times, used } = run::run(&self.context, &job, &action, lease).await;
+                    (record::record(&job.work, &action, response, &times), used)
+                }
+            };
             let free = |lease| self.pass_on(key, lease, turn);
             self.end(job, Ended { record, visibility: Visibility::Normal, used }, free, claim, &session).await;
         };
@@ -72,7 +78,11 @@ impl Backlog {
         session: &Session,
     ) {
         claim.begins();
-        let Rejection { record, visibility } = *rejection;
+        let Rejection { mut record, visibility } = *rejection;
+        // The shard recognizes a task by its record, even if its app is gone.
+        if let Some(annotation) = job.task.as_ref().map(|task| task.annotation()) {
+            record.annotations.set(annotation.key, annotation.value);
+        }
         self.end(job, Ended { record, visibility, used: Used::NOTHING }, drop, claim, session).await;
     }
 

@@ -69,7 +69,7 @@ impl Backlog {
     }
 
     /// `job` as its shard stores it. Work that has `started` needs no input unless it is retryable.
-    pub(super) fn new_work(
+    pub fn new_work(
         &self,
         job: &Job,
         action: Option<&ResolvedAction>,
@@ -97,6 +97,9 @@ impl Backlog {
     /// Encrypts what may hold credentials: the input of steps, feed actions and built-in actions, request headers, and
     /// values that override init parameters.
     fn own_input(&self, job: &Job, action: Option<&ResolvedAction>, arguments: &str) -> Input {
+        if let Some(task) = &job.task {
+            return Input::Task(Arc::clone(task));
+        }
         let (work, groups) = (&job.work, &self.context.groups);
         let is_feed_or_builtin = |action: &ResolvedAction| {
             action.action.exec.kind() == BUILTIN || action.action.annotations.get(annotations::FEED).is_some()
@@ -130,6 +133,10 @@ impl Backlog {
         let (input, origin) = match stored.input {
             Input::Own { arguments, init_env } => {
                 (self.unseal_own(stored.id, arguments, init_env), policy.map(|_| Origin::Attempt))
+            }
+            Input::Task(task) => {
+                job.task = Some(task);
+                (Some(Default::default()), None)
             }
             Input::Fire(fire) => {
                 let read = || self.context.groups.fire_input(waiting.shard, fire);

@@ -4,15 +4,12 @@
 //! both operations ask every live node and the shard. A node that holds a cancelled activation stops it and writes its
 //! record, with the logs so far. The shard ends what no node holds.
 
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use protocol::{
-    ActivationId, EntityName, NodeId,
-    cancel::{Active, ActiveQuery, Cancel},
+    ActivationId, EntityName,
+    cancel::{Active, ActiveQuery, ActiveState, Cancel},
     command::ShardOp,
     idempotency::Outcome,
     peer::{Lane, PeerCall},
@@ -20,7 +17,6 @@ use protocol::{
 };
 use raft_store::mistakes::{self, Regression};
 use serde::{Deserialize, Serialize};
-use whisp_base::task;
 use whisp_cluster::raft::ProposeError;
 
 use super::Invoker;
@@ -96,18 +92,24 @@ impl Invoker {
         };
         let (groups, began) = (&self.0.context.groups, Instant::now());
         let store = self.0.context.entities.limits_in_effect(namespace).store_activations.unwrap_or(true);
+        let is_task = self.task(namespace, target.current.id).await?.is_some();
         let mut is_held = false;
         // A flow may move to its next step, and failed work to its next attempt, between the survey and the signal.
         loop {
             let elapsed = began.elapsed();
             // Signal before the shard ends the work, so that a start that has just been granted runs no code.
             is_held |= self.stop_everywhere(&target).await;
-            if !is_held || elapsed >= RECORD_GRACE {
+            // A task has its grace period, and must stay unfinished for as long as its command may run.
+            let awaits_node = is_task && matches!(target.state, ActiveState::Running { .. });
+            if !awaits_node && (!is_held || elapsed >= RECORD_GRACE) {
                 let op = ShardOp::Cancel(Cancel { namespace: namespace.clone(), id: target.current.id, store });
                 groups.propose_shard(groups.shard_of(namespace), op).await?;
             }
             match self.active(query_for(namespace, target.root.id)).await?.pop() {
                 None => break,
+                Some(_) if elapsed >= CONFIRM_TIMEOUT && awaits_node && !is_held => {
+                    return Ok(Cancellation::Unreachable);
+                }
                 Some(_) if elapsed >= CONFIRM_TIMEOUT => return Ok(Cancellation::Requested(target.root.id)),
                 Some(remaining) => target = remaining,
             }
@@ -194,22 +196,9 @@ impl Invoker {
 
     /// The answer of each live peer, or `None` if it gave none.
     async fn call_peers<C: PeerCall>(&self, call: &C) -> Vec<Option<C::Answer>> {
-        let (peers, live) = (self.0.context.groups.peers(), self.live_peers().await);
+        let (peers, live) = (self.0.context.groups.peers(), self.0.context.live_peers().await);
         let answers = join_all(live.into_iter().map(|node| peers.call(node, call, PEER_TIMEOUT))).await;
         answers.into_iter().map(Result::ok).collect()
-    }
-
-    /// The peers that are live in gossip or have a session. Gossip alone misses a node that is slow or has just
-    /// started.
-    pub(super) async fn live_peers(&self) -> BTreeSet<NodeId> {
-        let groups = &self.0.context.groups;
-        let mut nodes: BTreeSet<NodeId> = self.0.context.members.live().iter().map(|member| member.node).collect();
-        let meta = groups.store().meta();
-        if let Ok(Ok(sessions)) = task::blocking(move || meta.sessions()).await {
-            nodes.extend(sessions.iter().filter(|newest| newest.open).map(|newest| newest.session.node));
-        }
-        nodes.remove(&groups.node());
-        nodes
     }
 
     fn active_here(&self, query: &ActiveQuery) -> Vec<Active> {

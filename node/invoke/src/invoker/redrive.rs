@@ -6,7 +6,7 @@ use std::sync::Arc;
 use protocol::{
     ActivationId, ErrorCode, FullyQualifiedName,
     command::{ShardOp, ShardReply},
-    envelope::{Caller, Envelope, Version, Work},
+    envelope::{Caller, Envelope, Input, Version, Work},
     identity::Identity,
     retry::{Redrive, RedrivenWork, RetryOp, RetryReply},
 };
@@ -60,6 +60,9 @@ impl Invoker {
         self.renew_caller(&mut work.caller, caller);
         let new_id = ActivationId::new(clock::unix_ms());
         work.received_ms = new_id.unix_ms();
+        if let Input::Task(task) = &work.input {
+            self.audit_task(new_id, &work.action, &task.command).await?;
+        }
 
         // The work keeps the id that its input is sealed with.
         let reopened =

@@ -10,8 +10,9 @@ use protocol::{
     flow::Flow,
     peer::{
         gossip::NodeLoad,
-        invoke::{RanHere, RunHere, RunOutcome, RunStep},
+        invoke::{RanHere, RunHere, RunOutcome, RunStep, RunTask},
     },
+    task::Task,
 };
 use whisp_cluster::sessions::lifecycle::Waiting;
 use whisp_entities::resolved::ResolvedAction;
@@ -20,7 +21,7 @@ use whisp_transport::liveness::Conditions;
 use super::Invoker;
 use crate::{
     InvocationError, Invoked,
-    job::{Job, pool_key, transaction},
+    job::{Job, action_of, pool_key, transaction},
     stream::Sink,
     telemetry::in_transaction,
 };
@@ -30,34 +31,42 @@ const CATCH_UP: Duration = Duration::from_millis(500);
 /// Interval between load reports.
 const LOAD_REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
+/// What a forwarded [`Job`] may have besides its work.
+#[derive(Default)]
+pub(super) struct JobParts {
+    pub flow: Option<Arc<Flow>>,
+    pub stream: Option<Sink>,
+    pub task: Option<Arc<Task>>,
+}
+
 impl Invoker {
     /// Registers the handlers for forwarded activations.
     pub fn run_for_others(&self) {
         let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
         let invoker = self.clone();
-        peers.serve(runtime, move |caller, call: RunHere| invoker.clone().serve(caller.node, call, None, None));
+        peers
+            .serve(runtime, move |caller, call: RunHere| invoker.clone().serve(caller.node, call, JobParts::default()));
         self.stream_for_others();
         let invoker = self.clone();
         peers.serve(runtime, move |caller, call: RunStep| {
-            invoker.clone().serve(caller.node, call.run, Some(Arc::new(call.flow)), None)
+            let parts = JobParts { flow: Some(Arc::new(call.flow)), ..JobParts::default() };
+            invoker.clone().serve(caller.node, call.run, parts)
         });
+        let invoker = self.clone();
+        peers.serve(runtime, move |caller, call: RunTask| {
+            let parts = JobParts { task: Some(Arc::new(call.task)), ..JobParts::default() };
+            invoker.clone().serve(caller.node, call.run, parts)
+        });
+        self.serve_task_reads();
     }
 
-    pub(super) async fn serve(
-        self,
-        sender: Option<NodeId>,
-        call: RunHere,
-        flow: Option<Arc<Flow>>,
-        stream: Option<Sink>,
-    ) -> RanHere {
+    pub(super) async fn serve(self, sender: Option<NodeId>, call: RunHere, parts: JobParts) -> RanHere {
         // Register the task before checking for shutdown, so that a drain cannot miss it.
         let _under_way = self.0.context.tasks.token();
-        let action = if self.0.context.is_stopping() { None } else { self.forwarded_action(&call).await };
+        let action = if self.0.context.is_stopping() { None } else { self.forwarded_action(&call, &parts).await };
         let key = action.as_ref().map(|action| pool_key(&call.work, action));
         let outcome = match action {
-            Some(action) => {
-                in_transaction(transaction(&call.work), self.run_for(sender, call, action, flow, stream)).await
-            }
+            Some(action) => in_transaction(transaction(&call.work), self.run_for(sender, call, action, parts)).await,
             None => RunOutcome::Bounced,
         };
         let pools = &self.0.context.pools;
@@ -71,10 +80,10 @@ impl Invoker {
     }
 
     /// The action of `call`, if this node has its revision and can run it.
-    async fn forwarded_action(&self, call: &RunHere) -> Option<Arc<ResolvedAction>> {
+    async fn forwarded_action(&self, call: &RunHere, parts: &JobParts) -> Option<Arc<ResolvedAction>> {
         let (context, work) = (&self.0.context, &call.work);
         context.groups.applied(call.applied, CATCH_UP).await.ok()?;
-        let action = context.entities.action_for(work).await.ok()??;
+        let action = action_of(&context.entities, work, parts.task.as_ref()).await.ok()??;
         (action.revision == work.revision && self.0.scheduler.runs_here(&action)).then_some(action)
     }
 
@@ -83,8 +92,7 @@ impl Invoker {
         sender: Option<NodeId>,
         call: RunHere,
         action: Arc<ResolvedAction>,
-        flow: Option<Arc<Flow>>,
-        stream: Option<Sink>,
+        JobParts { flow, stream, task }: JobParts,
     ) -> RunOutcome {
         let RunHere { work, wait_ms, must_stay, accepted, .. } = call;
         let own = self.with_accepted(self.0.scheduler.own_load(&work, &action));
@@ -94,7 +102,7 @@ impl Invoker {
             return RunOutcome::Elsewhere;
         }
         let (id, deadline) = (work.activation_id, Instant::now() + Duration::from_millis(wait_ms));
-        let job = Job { stream, ..Job::new(work, flow) };
+        let job = Job { stream, task, ..Job::new(work, flow) };
         if let Some((shard, attempt)) = accepted {
             return self.0.backlog.start_for_owner(sender, Waiting { id, shard, attempt }, job, action, deadline).await;
         }

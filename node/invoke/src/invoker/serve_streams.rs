@@ -11,7 +11,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::Invoker;
+use super::{Invoker, serve::JobParts};
 use crate::stream::{
     self, First, Opened, Opening, Reader,
     calls::{Began, PULL_INTERVAL, Pull, Pulled, RunStreaming, Want},
@@ -34,7 +34,7 @@ impl Invoker {
         let (invoker, of_runs) = (self.clone(), streams.clone());
         peers.serve(runtime, move |caller, RunStreaming(call)| {
             let (sink, opening) = stream::sink();
-            let run = invoker.clone().serve(caller.node, call, None, Some(sink));
+            let run = invoker.clone().serve(caller.node, call, JobParts { stream: Some(sink), ..JobParts::default() });
             of_runs.clone().begin(invoker.clone(), opening, run)
         });
         peers.serve(runtime, move |_, pull: Pull| streams.clone().pull(pull));

@@ -659,3 +659,23 @@ async fn only_containers_of_current_versions_are_kept() {
     removal.abort();
     rig.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn work_with_a_fixed_id_runs_once_however_often_it_is_accepted() {
+    let rig = Rig::start(4).await;
+    let (work, action) = rig.invoker.new_work(rig.invocation(&rig.gated_action().await, None));
+    let accept = async || {
+        let (job, backlog) = (Job::new(work.clone(), None), Arc::clone(&rig.invoker.0.backlog));
+        backlog.accept_repeatable(job, ResolvedAction::clone(&action)).await.expect("it is accepted");
+    };
+    tokio::join!(accept(), accept());
+    rig.until("it to run", async |rig| rig.backend.runs() > 0).await;
+    accept().await;
+    rig.until("only the run to remain", async |rig| rig.invoker.running() == 1).await;
+    rig.open_gate();
+    rig.until("it to end", async |rig| rig.backlog() == 0 && rig.invoker.running() == 0).await;
+    accept().await;
+    rig.until("the duplicate to be dropped", async |rig| rig.invoker.running() == 0).await;
+    assert_eq!((rig.backend.runs(), rig.records().await.len()), (1, 1));
+    rig.stop().await;
+}

@@ -12,8 +12,9 @@ use protocol::{
     flow::Flow,
     peer::{
         gossip::NodeLoad,
-        invoke::{RanHere, RunHere, RunOutcome, RunStep},
+        invoke::{RanHere, RunHere, RunOutcome, RunStep, RunTask},
     },
+    task::Task,
 };
 use rand::seq::IndexedRandom;
 use whisp_containers::placement::rules::{self, Known, Wish};
@@ -56,8 +57,7 @@ impl Scheduler {
     /// Whether `work` should pass over a local warm container: this node is draining, or it has no free core and a
     /// peer has both a free core and a warm container.
     pub fn prefers_peer(&self, work: &AcceptedWork, action: &ResolvedAction) -> bool {
-        let pools = &self.context.pools;
-        let is_saturated = pools.leases() >= usize::from(self.cores) && !self.is_brief(action);
+        let is_saturated = self.context.busy_leases() >= usize::from(self.cores) && !self.is_brief(action);
         (is_saturated || self.context.is_draining())
             && !self.context.members.live().is_empty()
             && self.better_place(&self.own_load(work, action), action, &self.wish(work, action, None), &[]).is_some()
@@ -137,10 +137,11 @@ impl Scheduler {
             let sent = AcceptedWork { revision: action.revision, ..work.clone() };
             let run = RunHere { work: sent, applied, wait_ms, must_stay, accepted };
             let (peers, within) = (groups.peers(), wait + GRACE);
-            let answer = match (&job.flow, &job.stream) {
-                (None, None) => peers.call(node, &run, within).await,
-                (None, Some(sink)) => sink.forward(peers, node, run, within).await,
-                (Some(flow), _) => peers.call(node, &RunStep { run, flow: Flow::clone(flow) }, within).await,
+            let answer = match (&job.task, &job.flow, &job.stream) {
+                (Some(task), ..) => peers.call(node, &RunTask { run, task: Task::clone(task) }, within).await,
+                (None, None, None) => peers.call(node, &run, within).await,
+                (None, None, Some(sink)) => sink.forward(peers, node, run, within).await,
+                (None, Some(flow), _) => peers.call(node, &RunStep { run, flow: Flow::clone(flow) }, within).await,
             };
             match answer {
                 Ok(RanHere { load, outcome }) => {
@@ -185,7 +186,8 @@ impl Scheduler {
         None
     }
 
-    /// Another node, none of the `unable`, that is better for `wish` than this one with the load `own`.
+    /// Another node, none of the `unable`, that is better for `wish` than this one with the load `own`. This
+    /// node may be among the `unable`.
     pub fn better_place(
         &self,
         own: &NodeLoad,
@@ -198,7 +200,7 @@ impl Scheduler {
         let loads: Vec<Cow<'_, NodeLoad>> = others.iter().map(|other| self.load_for(other, wish)).collect();
         let known = || others.iter().zip(&loads).map(|(other, load)| Known { load, ..known(other) });
         let best = |own| rules::better_place(own, known(), wish);
-        if self.runs_here(action) {
+        if self.runs_here(action) && !unable.contains(&self.context.groups.node()) {
             return best(own);
         }
         // The work cannot stay, so any peer is better than this node, even a draining one.
@@ -231,7 +233,11 @@ impl Scheduler {
     pub fn node_load(&self, pools: NodeLoad) -> NodeLoad {
         // The format is frozen, so lossy links use the flag that has the right effect: no work and no leadership.
         let disk_short = self.context.space().was_short() || self.context.members.is_lossy_outlier();
-        NodeLoad { cores: self.cores, draining: self.context.is_draining(), disk_short, ..pools }
+        // Workers mostly wait, so they are no load. A drain waits for them, though.
+        let draining = self.context.is_draining();
+        let running =
+            if draining { pools.running } else { pools.running.saturating_sub(self.context.workers.leases() as u32) };
+        NodeLoad { running, cores: self.cores, draining, disk_short, ..pools }
     }
 
     /// The placement request for `work`. It is `owned` if it is accepted work of this node.
@@ -249,8 +255,7 @@ impl Scheduler {
 
     /// Whether `action` is known to cost less than forwarding it.
     fn is_brief(&self, action: &ResolvedAction) -> bool {
-        let pools = &self.context.pools;
-        action.pace.is_below(rules::brief_limit(pools.leases(), self.cores))
+        action.pace.is_below(rules::brief_limit(self.context.busy_leases(), self.cores))
     }
 }
 

@@ -1,4 +1,4 @@
-//! `whisp node drain`, and waiting for the node's activations to finish.
+//! `whisp node drain`, and waiting for the node's activations and tasks to finish.
 
 use std::{
     io::{IsTerminal, stderr},
@@ -6,7 +6,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use whisp_base::clock;
 use whisp_client::progress::Progress;
+use whisp_invoke::tasks::RunningTask;
 
 use super::One;
 use crate::{
@@ -15,24 +17,31 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(330);
 
 #[derive(Debug, clap::Args)]
 pub struct Drain {
     #[command(flatten)]
     which: One,
-    /// Wait until the node has finished its activations; Ctrl-C does not undo the drain [default: on a terminal]
+    /// Wait until the node has finished its activations and tasks; Ctrl-C does not undo the drain [default: on a terminal]
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     wait: Option<bool>,
-    /// Stop waiting after this many seconds; with --wait, the exit code is then 1
-    #[arg(long, value_name = "SECONDS", default_value_t = 330)]
-    timeout: u64,
+    /// Stop waiting after this many seconds; with --wait, the exit code is then 1 [default: 330, plus the time that its
+    /// tasks have left]
+    #[arg(long, value_name = "SECONDS")]
+    timeout: Option<u64>,
 }
 
 impl Drain {
     pub fn run(self) -> Result<(), CliError> {
         self.which.set_draining(true)?;
         let One { node, target } = &self.which;
-        let wait = || wait_until_idle(target, node.as_deref(), Duration::from_secs(self.timeout));
+        let task_time = name_tasks(target, node.as_deref()).unwrap_or_else(|error| {
+            eprintln!("whisp: cannot list the node's tasks: {error}");
+            Duration::ZERO
+        });
+        let timeout = self.timeout.map_or(DEFAULT_TIMEOUT + task_time, Duration::from_secs);
+        let wait = || wait_until_idle(target, node.as_deref(), timeout);
         match self.wait {
             Some(true) => wait(),
             // Without the flag, the exit code says only whether the drain began.
@@ -45,17 +54,42 @@ impl Drain {
     }
 }
 
-fn wait_until_idle(target: &Target, name: Option<&str>, timeout: Duration) -> Result<(), CliError> {
-    let id = match name {
+/// Prints the tasks that run on the node, and returns how long they may still take.
+fn name_tasks(target: &Target, name: Option<&str>) -> Result<Duration, CliError> {
+    let node = find_node(target, node_id(target, name)?, name)?;
+    let tasks: Vec<RunningTask> = match client::get(target, &format!("/nodes/tasks?node={}", node.id)) {
+        // A release without this route runs no tasks.
+        Err(CliError::Failed(_)) => Vec::new(),
+        tasks => tasks?,
+    };
+    let mut longest = Duration::ZERO;
+    for RunningTask { id, app, process, ends_by_ms } in tasks {
+        let left = Duration::from_millis(ends_by_ms.saturating_sub(clock::unix_ms()));
+        let minutes = left.as_secs().div_ceil(60);
+        eprintln!("{} still runs task {id} ({process} of {app}), for at most {minutes} min", node.name);
+        longest = longest.max(left);
+    }
+    Ok(longest)
+}
+
+/// The id of the local node, or `name` if that is a number.
+fn node_id(target: &Target, name: Option<&str>) -> Result<Option<u64>, CliError> {
+    Ok(match name {
         Some(name) => name.parse().ok(),
         None => Some(client::get::<Status>(target, "/status")?.node),
-    };
-    let look = || {
-        let nodes: Vec<NodeInfo> = client::get(target, "/nodes")?;
-        let node = nodes.into_iter().find(|node| Some(node.id) == id || Some(node.name.as_str()) == name);
-        let gone = || CliError::NoNode("the drained node no longer responds; see `whisp node list`".to_owned());
-        node.filter(|node| node.state != NodeState::Silent).ok_or_else(gone)
-    };
+    })
+}
+
+fn find_node(target: &Target, id: Option<u64>, name: Option<&str>) -> Result<NodeInfo, CliError> {
+    let nodes: Vec<NodeInfo> = client::get(target, "/nodes")?;
+    let node = nodes.into_iter().find(|node| Some(node.id) == id || Some(node.name.as_str()) == name);
+    let gone = || CliError::NoNode("the drained node no longer responds; see `whisp node list`".to_owned());
+    node.filter(|node| node.state != NodeState::Silent).ok_or_else(gone)
+}
+
+fn wait_until_idle(target: &Target, name: Option<&str>, timeout: Duration) -> Result<(), CliError> {
+    let id = node_id(target, name)?;
+    let look = || find_node(target, id, name);
     let remaining = |node: &NodeInfo| u64::from(node.running) + u64::from(node.queued);
     let (began, mut node) = (Instant::now(), look()?);
     let total = remaining(&node);

@@ -67,6 +67,7 @@ fn visible_payload(stored: &StoredPayload) -> Result<RawJson, Omitted> {
     match work.input {
         Input::Own { arguments: Guarded::Plain(text), .. } => RawJson::parse(&text).map_err(|_| Omitted::Unreadable),
         Input::Own { arguments: Guarded::Sealed(_), .. } => Err(Omitted::Encrypted),
+        Input::Task(task) => Ok(task.annotation().value),
         Input::Fire(_) => stored.event.clone().ok_or(Omitted::Unreadable),
     }
 }
