@@ -2,28 +2,39 @@
 //!
 //! | Module | Job |
 //! | --- | --- |
-//! | `settings`, `environment` | What the user says about the app, and its variables |
+//! | `settings`, `processes`, `environment` | What the user says about the app, and its variables |
 //! | `upload` | Which files go into the archive |
 //! | `bundle` | Plans with `whisp-plan` and zips, without a host |
 //! | `fit`, `local_go` | Adapt a bundle to a host that cannot execute its plan |
 //! | `describe` | Prints a plan |
 //! | `hosts` | The namespace's host names, and `whisp app host` |
-//! | `release` | Stores a version and puts it into service |
+//! | `release`, `commit` | Store a version, with its Git commit |
+//! | `rollout` | Watches the cluster put a version into service |
+//! | `versions`, `env_command` | `whisp app versions`, `rollback`, `restart` and `abort`; `whisp app env` |
+//! | `tasks` | `whisp app run`, `attach`, `tasks` and `cancel` |
 //! | `deploy`, `manage` | `whisp app deploy`; `list`, `get` and `delete` |
 
 pub(crate) mod bundle;
+mod commit;
 mod deploy;
 mod describe;
-mod environment;
+mod env_command;
+pub(crate) mod environment;
 mod fit;
 pub(crate) mod hosts;
 mod local_go;
 mod manage;
+pub(crate) mod processes;
 pub(crate) mod release;
+pub(crate) mod rollout;
+mod scale;
+pub(crate) mod schedule;
 pub(crate) mod settings;
+pub(crate) mod tasks;
 #[cfg(test)]
 mod tests;
-mod upload;
+pub(crate) mod upload;
+mod versions;
 
 use protocol::app::ANNOTATION;
 use whisp_client::{Connection, DEFAULT_NAMESPACE, Name, Route, commands::logs};
@@ -45,17 +56,52 @@ pub enum AppCommand {
   whisp app deploy docs ./site --static dist --build 'npm run docs'
   whisp app deploy whoami --image traefik/whoami --port 8080")]
     Deploy(Box<deploy::Arguments>),
-    /// List the apps of the namespace with their URLs
+    /// List the apps of the namespace with their health and URLs
     List(Connection),
-    /// Show an app with its requests of the last hour
+    /// Show an app's health, settings, workers, tasks, and requests of the last hour
     Get(manage::Target),
     /// Show, follow or search what an app writes to stdout and stderr
     Logs(Box<logs::AppArguments>),
+    /// Run a command with an app's code, variables and secrets, and exit with its code
+    ///
+    /// The command runs in a container of its own and gets no input. It continues after Ctrl-C or a lost connection.
+    #[command(after_help = "Examples:
+  whisp app run shop -- python manage.py clearsessions
+  whisp app run shop -- 'node report.js | sort' > report.csv
+  whisp app run shop --detach --timeout 6h --retries 2 -- node reindex.js")]
+    Run(tasks::Run),
+    /// List an app's tasks: releases, commands and scheduled runs
+    Tasks(tasks::List),
+    /// Print a task's output until it ends, and exit with its code
+    Attach(tasks::Attach),
+    /// Stop a task, with SIGTERM first
+    Cancel(tasks::Cancel),
+    /// Show or set how many workers an app runs
+    #[command(after_help = "Examples:
+  whisp app scale shop
+  whisp app scale shop worker=2 clock=1")]
+    Scale(scale::Scale),
+    /// List an app's versions, with who deployed them and their Git commits
+    Versions(manage::Target),
+    /// Serve an earlier version again, with its code, variables and settings
+    ///
+    /// The release command does not run, and no migration is undone.
+    Rollback(versions::Rollback),
+    /// Replace an app's containers and workers without failing a request
+    Restart(manage::Target),
+    /// End the rollout in progress, and keep the previous version
+    Abort(manage::Target),
+    /// List, set and remove an app's environment variables
+    #[command(subcommand)]
+    Env(env_command::Command),
     /// Delete an app; its host names stay reserved unless they are released
     Delete(manage::Delete),
     /// List, add and remove the host names of apps
     #[command(subcommand)]
     Host(hosts::Command),
+    /// List, set and remove the commands that an app runs periodically
+    #[command(subcommand)]
+    Schedule(schedule::Command),
 }
 
 impl AppCommand {
@@ -66,8 +112,19 @@ impl AppCommand {
             Self::List(connection) => manage::list(&connection),
             Self::Get(target) => manage::get(&target),
             Self::Logs(arguments) => Ok(arguments.run()?),
+            Self::Run(arguments) => arguments.run(),
+            Self::Tasks(arguments) => arguments.run(),
+            Self::Attach(arguments) => arguments.run(),
+            Self::Cancel(arguments) => arguments.run(),
+            Self::Scale(arguments) => arguments.run(),
+            Self::Versions(target) => versions::list(&target),
+            Self::Rollback(arguments) => arguments.run(),
+            Self::Restart(target) => versions::restart(&target),
+            Self::Abort(target) => versions::abort(&target),
+            Self::Env(command) => command.run(),
             Self::Delete(arguments) => arguments.run(),
             Self::Host(command) => command.run(),
+            Self::Schedule(command) => command.run(),
         }
     }
 }
@@ -89,11 +146,15 @@ fn own_name(host: &Host, text: &str) -> Result<String, Error> {
 /// Every entry of the namespace's `apps` or `hosts`.
 fn list<T: serde::de::DeserializeOwned>(host: &Host, collection: &str) -> Result<Vec<T>, whisp_client::Error> {
     let listed = host.client.get_as(&Route::new(["namespaces", &host.namespace, collection]));
-    listed.map_err(|error| match error.status() {
+    listed.map_err(|error| list_error(host, collection, error))
+}
+
+fn list_error(host: &Host, collection: &str, error: whisp_client::Error) -> whisp_client::Error {
+    match error.status() {
         Some(404 | 405) => whisp_client::Error::Failed(format!(
             "{} does not run apps; they need a newer release of Whisp on every node, and `whisp cluster finalize`",
             host.client.host()
         )),
         _ => error.context(format_args!("cannot list the {collection}")),
-    })
+    }
 }

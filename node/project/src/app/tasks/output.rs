@@ -1,0 +1,175 @@
+//! Prints the output of a task as it arrives.
+
+use std::{
+    io::{self, IsTerminal, Write, stderr, stdout},
+    thread,
+    time::{Duration, Instant},
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use protocol::ActivationId;
+use serde::Deserialize;
+use whisp_client::{Error, output};
+
+use crate::host::Host;
+
+/// How long a follower keeps trying a host that does not answer.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
+/// An unfinished line of this size is printed without waiting for its end.
+const MAX_PARTIAL_LINE: usize = 16 << 10;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Destination {
+    /// Each stream goes to this program's own. A pipe or a file gets the exact bytes.
+    Streams,
+    /// Both go to stderr, as text.
+    Log,
+}
+
+/// What a follower needs to know of a task.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Summary {
+    pub id: ActivationId,
+    pub state: String,
+    pub exit_code: Option<i32>,
+    #[serde(default)]
+    pub error: String,
+    pub next_attempt: Option<ActivationId>,
+}
+
+#[derive(Deserialize)]
+struct Page {
+    task: Summary,
+    output: Vec<Chunk>,
+    offset: u64,
+    gap: bool,
+    done: bool,
+}
+
+#[derive(Deserialize)]
+struct Chunk {
+    stream: String,
+    data: String,
+}
+
+/// A position in the output of one task.
+pub(crate) struct Follower {
+    id: String,
+    offset: u64,
+    has_gap: bool,
+    stdout: Printer,
+    stderr: Printer,
+}
+
+impl Follower {
+    pub fn new(id: &str, destination: Destination) -> Self {
+        let stdout = match destination {
+            Destination::Streams => Printer::new(stdout(), destination),
+            Destination::Log => Printer::new(stderr(), destination),
+        };
+        Self { id: id.to_owned(), offset: 0, has_gap: false, stdout, stderr: Printer::new(stderr(), destination) }
+    }
+
+    /// Prints the next output, for which the host waits briefly. Returns the task once it has ended and all is printed.
+    /// It can be repeated after a failed request.
+    pub fn poll(&mut self, host: &Host) -> Result<Option<Summary>, Error> {
+        let route = super::route(host).join(&self.id).join("output").query("offset", self.offset);
+        let page: Page = host.client.get_as(&route)?;
+        self.offset = page.offset;
+        if page.gap && !std::mem::replace(&mut self.has_gap, true) {
+            output::warning("some of the task's output is no longer available, so what is shown is incomplete");
+        }
+        self.print(&page).map_err(|error| match error.kind() {
+            io::ErrorKind::BrokenPipe => Error::OutputClosed,
+            _ => Error::Failed(format!("cannot print the task's output: {error}")),
+        })?;
+        Ok(page.done.then_some(page.task))
+    }
+
+    /// Repeats [`Self::poll`], also through a short outage.
+    pub(super) fn until_end(&mut self, host: &Host) -> Result<Summary, Error> {
+        let mut failing_since = None;
+        loop {
+            let error = match self.poll(host) {
+                Ok(Some(task)) => return Ok(task),
+                Ok(None) => {
+                    failing_since = None;
+                    continue;
+                }
+                Err(error) => error,
+            };
+            let may_pass = matches!(error, Error::Unreachable(_)) || matches!(error.status(), Some(502..=504));
+            if !may_pass || failing_since.get_or_insert_with(Instant::now).elapsed() >= RECONNECT_TIMEOUT {
+                return Err(error);
+            }
+            thread::sleep(RECONNECT_DELAY);
+        }
+    }
+
+    /// Whether some output could not be printed.
+    pub(super) fn has_gap(&self) -> bool {
+        self.has_gap
+    }
+
+    fn print(&mut self, page: &Page) -> io::Result<()> {
+        for chunk in &page.output {
+            let printer = if chunk.stream == "stdout" { &mut self.stdout } else { &mut self.stderr };
+            printer.write(&STANDARD.decode(&chunk.data).map_err(io::Error::other)?)?;
+        }
+        if page.done {
+            self.stdout.finish()?;
+            self.stderr.finish()?;
+        }
+        Ok(())
+    }
+}
+
+/// Writes one stream, either as it is or as text without escape sequences other than colours.
+struct Printer {
+    writer: Box<dyn Write>,
+    is_text: bool,
+    keeps_colour: bool,
+    /// Text is converted by lines, so that no character or colour is split.
+    partial_line: Vec<u8>,
+}
+
+impl Printer {
+    fn new(writer: impl Write + IsTerminal + 'static, destination: Destination) -> Self {
+        Self {
+            is_text: destination == Destination::Log || writer.is_terminal(),
+            keeps_colour: output::wants_colour(writer.is_terminal()),
+            writer: Box::new(writer),
+            partial_line: Vec::new(),
+        }
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.is_text {
+            // Progress bars end their lines with a carriage return.
+            let is_end = |byte: &u8| b"\r\n".contains(byte);
+            for piece in bytes.split_inclusive(is_end) {
+                self.partial_line.extend_from_slice(piece);
+                let end = self.partial_line.pop_if(|last| is_end(last));
+                if end.is_some() || self.partial_line.len() >= MAX_PARTIAL_LINE {
+                    self.print_line(end)?;
+                }
+            }
+        } else {
+            self.writer.write_all(bytes)?;
+        }
+        self.writer.flush()
+    }
+
+    fn finish(&mut self) -> io::Result<()> {
+        if self.partial_line.is_empty() { Ok(()) } else { self.print_line(Some(b'\n')) }
+    }
+
+    fn print_line(&mut self, end: Option<u8>) -> io::Result<()> {
+        let mut line = output::log_text(&String::from_utf8_lossy(&self.partial_line), self.keeps_colour).into_bytes();
+        self.partial_line.clear();
+        line.extend(end);
+        self.writer.write_all(&line)
+    }
+}
