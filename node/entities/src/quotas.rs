@@ -1,9 +1,11 @@
 //! Quotas: how many entities a namespace may have, and how many bytes they may take. There is none by default.
 //!
-//! This file stores them. `measure` says what a namespace uses, and `enforce` refuses writes.
+//! This file stores them. `measure` says what a namespace uses, and `enforce` refuses writes. `workers` adds a quota
+//! for the memory of workers.
 
 mod enforce;
 mod measure;
+mod workers;
 
 use protocol::{
     EntityName, Revision, codec,
@@ -11,13 +13,16 @@ use protocol::{
     level::FeatureLevel,
     messages,
 };
-use raft_store::StoreError;
+use raft_store::{MetaReader, StoreError};
 use serde::{Deserialize, Serialize};
 use whisp_base::task;
 use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT};
 
-pub(crate) use self::enforce::WriteLocks;
-pub use self::measure::Used;
+pub(crate) use self::{enforce::WriteLocks, measure::size};
+pub use self::{
+    measure::Used,
+    workers::{WorkerMemory, WorkerQuota},
+};
 use crate::{EntityError, Source};
 
 /// Maximum attempts of a conflicting change of a quota.
@@ -46,6 +51,12 @@ pub async fn get(groups: &Groups, namespace: &EntityName) -> Result<(Quota, Used
     .await
 }
 
+/// The bytes that `namespace` may still add, if it has such a quota. Blocks on the store.
+pub(crate) fn free_bytes(meta: &MetaReader, namespace: &EntityName) -> Result<Option<u64>, EntityError> {
+    let Some(limit) = read(meta, namespace)?.and_then(|(_, quota)| quota.bytes) else { return Ok(None) };
+    Ok(Some(limit.saturating_sub(measure::bytes(meta, namespace)?)))
+}
+
 /// Sets the parts that `update` names and keeps the others. The namespace need not exist yet, and may use more already.
 pub async fn set(groups: &Groups, namespace: &EntityName, update: Quota) -> Result<(), EntityError> {
     for _ in 0..ATTEMPTS {
@@ -63,11 +74,30 @@ pub async fn set(groups: &Groups, namespace: &EntityName, update: Quota) -> Resu
     Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION))
 }
 
+/// The quota for the workers of `namespace`, and what they use, as applied on this node.
+pub async fn worker_memory(groups: &Groups, namespace: &EntityName) -> Result<WorkerMemory, EntityError> {
+    let (meta, namespace) = (groups.store().meta(), namespace.clone());
+    blocking(move || {
+        Ok(WorkerMemory { quota: workers::quota(&meta, &namespace)?, used: workers::used(&meta, &namespace)? })
+    })
+    .await
+}
+
+pub async fn set_worker_memory(groups: &Groups, namespace: &EntityName, bytes: u64) -> Result<(), EntityError> {
+    groups.up_to_date(PROPOSE_TIMEOUT).await?;
+    groups.require_level(FeatureLevel::OPERATIONS, "Quotas for workers need")?;
+    groups.write_if(Vec::new(), vec![WorkerQuota(bytes).put(&WorkerQuota::key(namespace))]).await?;
+    Ok(())
+}
+
 /// Also succeeds if there is none.
 pub async fn delete(groups: &Groups, namespace: &EntityName) -> Result<(), EntityError> {
     groups.up_to_date(PROPOSE_TIMEOUT).await?;
     if groups.has_level(FeatureLevel::APPLICATIONS) {
-        groups.write_if(Vec::new(), vec![Quota::delete(namespace.as_str())]).await?;
+        let mut ops = vec![Quota::delete(namespace.as_str())];
+        let of_workers = worker_memory(groups, namespace).await?.quota;
+        ops.extend(of_workers.map(|_| WorkerQuota::delete(&WorkerQuota::key(namespace))));
+        groups.write_if(Vec::new(), ops).await?;
     }
     Ok(())
 }
@@ -92,5 +122,6 @@ mod tests {
     fn stored_bytes_are_frozen() {
         let quota = Quota { entities: Some(2), bytes: None };
         assert_eq!(hex::encode(codec::encode(&quota)), "0101020000000000000000");
+        assert_eq!(hex::encode(codec::encode(&WorkerQuota(2))), "010200000000000000");
     }
 }

@@ -8,7 +8,7 @@
 use actix_web::web::{Data, Json, Query, ServiceConfig, get, post};
 use protocol::EntityName;
 use serde::{Deserialize, Serialize};
-use whisp_entities::quotas::{self, Quota, Used};
+use whisp_entities::quotas::{self, Quota, Used, WorkerMemory};
 
 use super::{AdminState, Answer, OfNamespace, error::AdminError, purge::parse_namespace};
 
@@ -17,6 +17,8 @@ pub(crate) struct QuotaReport {
     pub namespace: EntityName,
     pub quota: Quota,
     pub used: Used,
+    #[serde(default)]
+    pub worker_memory: WorkerMemory,
 }
 
 /// What is `None` stays unchanged.
@@ -26,6 +28,9 @@ pub(crate) struct SetQuota {
     pub namespace: String,
     pub entities: Option<u64>,
     pub bytes: Option<u64>,
+    /// In bytes. Release 0.3.0 rejects this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub worker_memory: Option<u64>,
 }
 
 pub(super) fn routes(config: &mut ServiceConfig) {
@@ -42,10 +47,15 @@ async fn show(admin: Data<AdminState>, request: Query<OfNamespace>) -> Answer<Qu
 async fn set(admin: Data<AdminState>, request: Json<SetQuota>) -> Answer<QuotaReport> {
     let namespace = parse_namespace(&request.namespace)?;
     let update = Quota { entities: request.entities, bytes: request.bytes };
-    if update == Quota::default() {
-        return Err(AdminError::refused("no quota is given: set `entities`, `bytes` or both".to_owned()));
+    if update == Quota::default() && request.worker_memory.is_none() {
+        return Err(AdminError::refused("no quota is given: set `entities`, `bytes` or `worker_memory`".to_owned()));
     }
-    quotas::set(&admin.nodes.groups, &namespace, update).await?;
+    if let Some(bytes) = request.worker_memory {
+        quotas::set_worker_memory(&admin.nodes.groups, &namespace, bytes).await?;
+    }
+    if update != Quota::default() {
+        quotas::set(&admin.nodes.groups, &namespace, update).await?;
+    }
     report(&admin, namespace).await
 }
 
@@ -57,5 +67,6 @@ async fn delete(admin: Data<AdminState>, request: Json<OfNamespace>) -> Answer<Q
 
 async fn report(admin: &AdminState, namespace: EntityName) -> Answer<QuotaReport> {
     let (quota, used) = quotas::get(&admin.nodes.groups, &namespace).await?;
-    Ok(Json(QuotaReport { namespace, quota, used }))
+    let worker_memory = quotas::worker_memory(&admin.nodes.groups, &namespace).await?;
+    Ok(Json(QuotaReport { namespace, quota, used, worker_memory }))
 }

@@ -267,6 +267,12 @@ impl Groups {
         self.has_lease() || self.up_to_date(within).await.is_ok()
     }
 
+    /// For how long this node has had no read lease. Unlike [`Self::fresh`], it causes no traffic.
+    #[doc(hidden)]
+    pub fn isolated_for(&self) -> Duration {
+        if self.reads().valid() { Duration::ZERO } else { self.cut_off_for() }
+    }
+
     /// For how long this node has been without a leader: it counts from the first time that this is called.
     pub(crate) fn cut_off_for(&self) -> Duration {
         let now = clock::boot_now().as_millis() as u64;

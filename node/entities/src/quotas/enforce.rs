@@ -10,15 +10,16 @@ use std::{
 
 use parking_lot::Mutex;
 use protocol::{
-    EntityName, ErrorCode,
+    EntityName, ErrorCode, FullyQualifiedName,
     command::{MetaKey, MetaOp, MetaTxn},
+    document::Table,
     level::FeatureLevel,
 };
 use raft_store::MetaReader;
 use tokio::sync::OwnedMutexGuard;
 
-use super::{Quota, measure, read};
-use crate::{CachedSource, Entities, EntityError};
+use super::{Quota, measure, read, workers};
+use crate::{CachedSource, Entities, EntityError, Source};
 
 /// Queues the writes of each namespace on this node.
 #[derive(Default)]
@@ -39,34 +40,42 @@ impl WriteLocks {
 impl Entities {
     /// Refuses `txn` if it exceeds a quota. Other writes of the namespace wait until the result is dropped.
     pub(crate) async fn check_quota(&self, txn: &MetaTxn) -> Result<Option<OwnedMutexGuard<()>>, EntityError> {
-        let Some(namespace) = self.limited_namespace(txn).await? else { return Ok(None) };
-        let guard = self.0.quota_locks.of(&namespace).lock_owned().await;
+        let Some(name) = self.limited_entity(txn).await? else { return Ok(None) };
+        let guard = self.0.quota_locks.of(&name.path.namespace).lock_owned().await;
         let txn = Arc::new(txn.clone());
-        let checked = self.reading_twice(move |entities| match read(&entities.0.meta, &namespace)? {
-            Some((_, quota)) => check(&entities.0.meta, &namespace, quota, &txn),
-            None => Ok(()),
+        let checked = self.reading_twice(move |entities| {
+            let (meta, namespace) = (&entities.0.meta, &name.path.namespace);
+            workers::check(meta, &name, &txn.ops)?;
+            read(meta, namespace)?.map_or(Ok(()), |(_, quota)| check(meta, namespace, quota, &txn))
         });
         Box::pin(checked).await.map(|()| Some(guard))
     }
 
-    /// The namespace in which `txn` stores an entity, if it has a quota.
-    async fn limited_namespace(&self, txn: &MetaTxn) -> Result<Option<EntityName>, EntityError> {
+    /// The entity that `txn` stores, or whose canary or workers it changes, if its namespace has a quota.
+    async fn limited_entity(&self, txn: &MetaTxn) -> Result<Option<FullyQualifiedName>, EntityError> {
         let written = txn.ops.iter().find_map(|op| match op {
-            MetaOp::Put { key: MetaKey::Entity(name), .. } => Some(&name.path.namespace),
+            MetaOp::Put { key: MetaKey::Entity(name), .. } => Some(name.clone()),
+            MetaOp::Put { key: MetaKey::Document(Table::ACTION_HISTORIES | Table::APP_SCALES, name), .. } => {
+                FullyQualifiedName::parse(name).ok()
+            }
             _ => None,
         });
-        let Some(namespace) = written.filter(|_| self.0.groups.has_level(FeatureLevel::APPLICATIONS)) else {
+        let Some(name) = written.filter(|_| self.0.groups.has_level(FeatureLevel::APPLICATIONS)) else {
             return Ok(None);
         };
-        let quota = match read(&CachedSource(&self.0.meta), namespace) {
-            Ok(quota) => quota,
+        let is_limited = match has_quota(&CachedSource(&self.0.meta), &name.path.namespace) {
+            Ok(is_limited) => is_limited,
             Err(_) => {
-                let namespace = namespace.clone();
-                self.reading(move |entities| read(&entities.0.meta, &namespace)).await?
+                let namespace = name.path.namespace.clone();
+                self.reading(move |entities| has_quota(&entities.0.meta, &namespace)).await?
             }
         };
-        Ok(quota.map(|_| namespace.clone()))
+        Ok(is_limited.then_some(name))
     }
+}
+
+fn has_quota(source: &impl Source, namespace: &EntityName) -> Result<bool, EntityError> {
+    Ok(read(source, namespace)?.is_some() || workers::quota(source, namespace)?.is_some())
 }
 
 fn check(meta: &MetaReader, namespace: &EntityName, quota: Quota, txn: &MetaTxn) -> Result<(), EntityError> {

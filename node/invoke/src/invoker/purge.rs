@@ -15,6 +15,10 @@ impl Invoker {
     /// If the shard cannot be written, or the outbox cannot be read.
     pub async fn flush_activity(&self, namespace: &EntityName) -> Result<(), ProposeError> {
         let context = &self.0.context;
+        if matches!(context.keys.owner(namespace), Ok(None)) {
+            // They are about to stop, and add usage and logs until then.
+            context.workers.ended(|worker| worker.namespace() == namespace).await;
+        }
         let shard = context.groups.shard_of(namespace);
         // This changes nothing, and follows the records that are queued in the proposer.
         let barrier = PurgeOp::Records { namespace: namespace.clone(), records: Vec::new() };

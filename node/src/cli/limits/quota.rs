@@ -21,8 +21,11 @@ pub struct Quota {
     /// Maximum size of the entities with their code and earlier versions, such as "500 MB"
     #[arg(long, value_name = "SIZE")]
     storage: Option<HumanSize>,
-    /// Remove both quotas
-    #[arg(long, conflicts_with_all = ["entities", "storage"])]
+    /// Maximum sum of the memory limits of the apps' workers, such as "2 GB"
+    #[arg(long, value_name = "SIZE")]
+    worker_memory: Option<HumanSize>,
+    /// Remove all quotas
+    #[arg(long, conflicts_with_all = ["entities", "storage", "worker_memory"])]
     delete: bool,
     #[command(flatten)]
     target: Target,
@@ -30,12 +33,12 @@ pub struct Quota {
 
 impl Quota {
     pub fn run(self) -> Result<(), CliError> {
-        let Self { namespace, entities, storage, delete, target } = self;
+        let Self { namespace, entities, storage, worker_memory, delete, target } = self;
         let report: QuotaReport = if delete {
             client::post(&target, "/quotas/delete", &OfNamespace { namespace })?
-        } else if entities.is_some() || storage.is_some() {
-            let bytes = storage.map(|HumanSize(size)| size.bytes());
-            client::post(&target, "/quotas/set", &SetQuota { namespace, entities, bytes })?
+        } else if entities.is_some() || storage.is_some() || worker_memory.is_some() {
+            let [bytes, worker_memory] = [storage, worker_memory].map(|size| size.map(|HumanSize(size)| size.bytes()));
+            client::post(&target, "/quotas/set", &SetQuota { namespace, entities, bytes, worker_memory })?
         } else {
             let namespace: String = byte_serialize(namespace.as_bytes()).collect();
             client::get(&target, &format!("/quotas?namespace={namespace}"))?
@@ -45,8 +48,15 @@ impl Quota {
             Some(limit) if used > limit => format!("{name}: {used} of {limit} (over the quota)\n"),
             Some(limit) => format!("{name}: {used} of {limit}\n"),
         };
-        let QuotaReport { quota, used, .. } = &report;
-        let lines = [line("entities", used.entities, quota.entities), line("bytes", used.bytes, quota.bytes)];
+        let QuotaReport { quota, used, worker_memory, .. } = &report;
+        let mut lines = vec![line("entities", used.entities, quota.entities), line("bytes", used.bytes, quota.bytes)];
+        if worker_memory.quota.is_some() || worker_memory.used > 0 {
+            lines.push(line(
+                "worker memory in MB",
+                worker_memory.used >> 20,
+                worker_memory.quota.map(|bytes| bytes >> 20),
+            ));
+        }
         print(&target, &lines.concat(), &report)
     }
 }

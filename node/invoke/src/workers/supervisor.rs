@@ -1,0 +1,231 @@
+//! Runs one worker of one version until it is told to stop.
+
+use std::{
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use protocol::{
+    EntityName,
+    command::AcceptedWork,
+    usage::{DAY_MS, Totals, UsageKey},
+};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use whisp_base::{clock, task};
+use whisp_containers::{
+    AcquireError, Lease, Need,
+    app::{AppServer, ProcessExit},
+};
+use whisp_entities::resolved::ResolvedAction;
+
+use super::{WorkerReport, WorkerState};
+use crate::{
+    apps::{
+        Failure, FailureKind,
+        events::AppEvent,
+        start::{self, AppCommand},
+    },
+    context::Context,
+};
+
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+/// A worker that has run for this long begins again with [`MIN_BACKOFF`].
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// How long a worker waits for memory before that is reported.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The grace period after [`Worker::shorten_grace`].
+const SHORT_GRACE: Duration = Duration::from_secs(1);
+
+/// What all workers of an app run with. They are replaced when the key of `need` changes.
+pub(crate) struct WorkerSpec {
+    pub action: Arc<ResolvedAction>,
+    pub work: AcceptedWork,
+    pub need: Need,
+}
+
+pub(crate) struct Worker {
+    pub spec: Arc<WorkerSpec>,
+    process: String,
+    command: String,
+    report: Mutex<WorkerReport>,
+    is_node_at_fault: AtomicBool,
+    stop: CancellationToken,
+    short_grace: CancellationToken,
+}
+
+impl Worker {
+    /// Starts a worker, which the context lists until it has stopped. The node's shutdown stops it too.
+    pub fn spawn(context: &Arc<Context>, spec: Arc<WorkerSpec>, process: String, command: String) -> Arc<Self> {
+        let report = WorkerReport {
+            app: spec.work.action.clone(),
+            process: process.clone(),
+            version: spec.action.version.clone(),
+            state: WorkerState::Starting,
+            since_ms: clock::unix_ms(),
+            restarts: 0,
+            memory_mb: spec.action.action.limits.memory_mb,
+            error: None,
+        };
+        let worker = Arc::new(Self {
+            spec,
+            process,
+            command,
+            report: Mutex::new(report),
+            is_node_at_fault: AtomicBool::new(false),
+            stop: context.stopping.child_token(),
+            short_grace: CancellationToken::new(),
+        });
+        context.workers.all.lock().push(Arc::clone(&worker));
+        task::spawn_on(&context.background, Arc::clone(&worker).supervise(Arc::clone(context)));
+        worker
+    }
+
+    /// Sends SIGTERM, and SIGKILL after the app's grace period.
+    pub fn stop(&self) {
+        self.stop.cancel();
+    }
+
+    /// Overrides the app's grace period, even if that has begun.
+    pub fn shorten_grace(&self) {
+        self.short_grace.cancel();
+    }
+
+    pub fn namespace(&self) -> &EntityName {
+        &self.spec.work.namespace
+    }
+
+    pub fn report(&self) -> WorkerReport {
+        self.report.lock().clone()
+    }
+
+    pub fn state(&self) -> WorkerState {
+        self.report.lock().state
+    }
+
+    /// Whether it is down for a reason that another node may not have.
+    pub fn is_node_at_fault(&self) -> bool {
+        self.is_node_at_fault.load(Ordering::Relaxed)
+    }
+
+    async fn supervise(self: Arc<Self>, context: Arc<Context>) {
+        let mut backoff = Duration::ZERO;
+        while let Some(uptime) = self.attempt(&context).await {
+            backoff = next_backoff(backoff, uptime);
+            if self.stop.run_until_cancelled(sleep(backoff)).await.is_none() {
+                break;
+            }
+            self.report.lock().restarts += 1;
+            self.enter(WorkerState::Starting);
+        }
+        context.workers.all.lock().retain(|worker| !Arc::ptr_eq(worker, &self));
+    }
+
+    /// Runs the command once, in a new container. Returns how long it ran, or `None` if it was told to stop.
+    async fn attempt(&self, context: &Context) -> Option<Duration> {
+        let (lease, server) = match self.stop.run_until_cancelled(self.start(context)).await? {
+            Ok(started) => started,
+            Err(failure) => {
+                context.app_events.report(&self.spec.action, &self.process, AppEvent::DidNotStart(&failure));
+                self.fail(WorkerState::Backoff, failure);
+                return Some(Duration::ZERO);
+            }
+        };
+        let began = Instant::now();
+        self.is_node_at_fault.store(false, Ordering::Relaxed);
+        self.enter(WorkerState::Running);
+        context.workers.leases.fetch_add(1, Ordering::Relaxed);
+        self.meter(context, &Totals { activations: 1, cold_starts: 1, ..Totals::default() });
+        let exit = context.meter.bill_while(&self.spec.action.action, self.run(&server)).await;
+        context.workers.leases.fetch_sub(1, Ordering::Relaxed);
+        lease.destroy();
+
+        let cause = format!("The process {} {}.", self.process, exit?);
+        let failure = Failure { kind: FailureKind::Crashed, cause, output: server.last_output() };
+        context.app_events.report(&self.spec.action, &self.process, AppEvent::Crashed(&failure));
+        self.meter(context, &Totals { failures: 1, ..Totals::default() });
+        self.fail(WorkerState::Backoff, failure);
+        Some(began.elapsed())
+    }
+
+    async fn start(&self, context: &Context) -> Result<(Lease, Arc<AppServer>), Failure> {
+        let WorkerSpec { action, work, .. } = &*self.spec;
+        let mut lease = self.acquire(context).await.map_err(|error| match error {
+            AcquireError::Create(error) => start::failure(action, error),
+            error => Failure::new(FailureKind::Unavailable, format!("The worker got no container: {error}.")),
+        })?;
+        let command = AppCommand { process: &self.process, command: &self.command, task: None, tee: None };
+        let server = start::start_command(context, work, action, &mut lease, command).await?;
+        Ok((lease, server))
+    }
+
+    /// Reports a lack of memory without giving up its place in the queue.
+    async fn acquire(&self, context: &Context) -> Result<Lease, AcquireError> {
+        let need = &self.spec.need;
+        let mut acquired = pin!(context.pools.acquire(need.clone(), None));
+        loop {
+            if let Ok(outcome) = timeout(MEMORY_TIMEOUT, &mut acquired).await {
+                return outcome;
+            }
+            if context.pools.lacks_memory(&need.key) {
+                let cause = format!("The worker waits for {} MB of memory on its node.", need.memory.as_mib());
+                self.fail(WorkerState::NoMemory, Failure::new(FailureKind::Unavailable, cause));
+                return acquired.await;
+            }
+        }
+    }
+
+    /// Waits until the process has ended. Returns `None` if it was told to.
+    async fn run(&self, server: &AppServer) -> Option<ProcessExit> {
+        if let Some(exit) = self.stop.run_until_cancelled(server.ended()).await {
+            return Some(exit.clone());
+        }
+        self.enter(WorkerState::Stopping);
+        server.begin_stop(self.spec.action.processes.stop_grace());
+        if self.short_grace.run_until_cancelled(server.ended()).await.is_none() {
+            server.stop(SHORT_GRACE).await;
+        }
+        None
+    }
+
+    fn meter(&self, context: &Context, totals: &Totals) {
+        let day = (clock::unix_ms() / DAY_MS) as u32;
+        let key = UsageKey { day, namespace: self.namespace().clone(), action: self.spec.work.action.to_string() };
+        context.meter.add_totals(key, totals);
+    }
+
+    fn fail(&self, state: WorkerState, failure: Failure) {
+        self.is_node_at_fault.store(failure.kind == FailureKind::Unavailable, Ordering::Relaxed);
+        self.report.lock().error = Some(self.spec.action.log_mask(&[]).apply(&failure.cause));
+        self.enter(state);
+    }
+
+    fn enter(&self, state: WorkerState) {
+        let mut report = self.report.lock();
+        (report.state, report.since_ms) = (state, clock::unix_ms());
+    }
+}
+
+fn next_backoff(previous: Duration, uptime: Duration) -> Duration {
+    if uptime >= MAX_BACKOFF { MIN_BACKOFF } else { (2 * previous).clamp(MIN_BACKOFF, MAX_BACKOFF) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_backoff_doubles_until_a_worker_stays_up() {
+        let mut backoff = Duration::ZERO;
+        let delays = [0, 0, 59, 0, 0, 0, 0, 0, 60, 0].map(|uptime| {
+            backoff = next_backoff(backoff, Duration::from_secs(uptime));
+            backoff.as_secs()
+        });
+        assert_eq!(delays, [1, 2, 4, 8, 16, 32, 60, 60, 1, 2]);
+    }
+}

@@ -1,0 +1,138 @@
+//! `whisp app scale`.
+
+use std::{
+    collections::BTreeMap,
+    thread,
+    time::{Duration, Instant},
+};
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use whisp_client::{Connection, Route, commands::table::print_table, output};
+
+use super::own_name;
+use crate::{
+    Error,
+    host::{self, Host},
+};
+
+/// Nodes that have room take a worker within 3 s.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(clap::Args)]
+pub struct Scale {
+    /// The app, as [PACKAGE/]NAME
+    name: String,
+    /// How many workers of a type to run, such as worker=2; other types keep their counts
+    #[arg(value_name = "TYPE=COUNT", value_parser = parse_count)]
+    counts: Vec<(String, u32)>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Report {
+    workers: BTreeMap<String, WorkerType>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct WorkerType {
+    count: u32,
+    command: Option<String>,
+    nodes: Vec<Option<String>>,
+}
+
+impl Scale {
+    pub(super) fn run(self) -> Result<(), Error> {
+        let mut counts = BTreeMap::new();
+        for (worker_type, count) in &self.counts {
+            if counts.insert(worker_type.as_str(), *count).is_some() {
+                return Err(Error::Failed(format!("`{worker_type}` is given more than once")));
+            }
+        }
+        let host = Host::open(&self.connection)?;
+        let name = own_name(&host, &self.name)?;
+        let route = host::route("scales", &host.own(&name));
+        let report = if counts.is_empty() { host.client.get_as(&route) } else { set(&host, &route, &counts) };
+        let report = report.map_err(|error| explain(&host, &name, error))?;
+        if self.connection.json {
+            output::json(&report)?;
+        } else {
+            report.print()?;
+        }
+        let unplaced = report.unplaced();
+        if !unplaced.is_empty() {
+            output::warning(format_args!(
+                "no node has taken {} yet: none has memory for it, or none can run it; a namespace's workers may use \
+                 up to half of each node's memory",
+                unplaced.join(", ")
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl Report {
+    /// The names of the workers that wait for a node.
+    fn unplaced(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for (name, workers) in self.workers.iter().filter(|(_, workers)| workers.command.is_some()) {
+            let vacant = workers.nodes.iter().enumerate().filter(|(_, node)| node.is_none());
+            names.extend(vacant.map(|(index, _)| format!("{name}.{}", index + 1)));
+        }
+        names
+    }
+
+    fn print(&self) -> Result<(), whisp_client::Error> {
+        if self.workers.is_empty() {
+            return output::line(
+                "The app has no workers. Add a line `worker: COMMAND` to its Procfile, and deploy it.",
+            );
+        }
+        let row = |(name, workers): (&String, &WorkerType)| {
+            let mut nodes: Vec<&str> = workers.nodes.iter().flatten().map(String::as_str).collect();
+            nodes.sort_unstable();
+            nodes.dedup();
+            let nodes = if nodes.is_empty() { "-".to_owned() } else { nodes.join(", ") };
+            let command = workers.command.as_deref().unwrap_or("(not in this version)");
+            let count = workers.count.to_string();
+            [name.as_str(), &count, &nodes, command].map(|text| output::clean(text).into_owned()).to_vec()
+        };
+        print_table(&["TYPE", "COUNT", "NODES", "COMMAND"], self.workers.iter().map(row))
+    }
+}
+
+/// Stores the counts, and waits briefly for nodes to take the workers.
+fn set(host: &Host, route: &Route, counts: &BTreeMap<&str, u32>) -> Result<Report, whisp_client::Error> {
+    let mut report: Report = host.client.put(route, &json!({ "workers": counts }))?.success()?.json()?;
+    let began = Instant::now();
+    while !report.unplaced().is_empty() && began.elapsed() < PLACEMENT_TIMEOUT {
+        thread::sleep(POLL_INTERVAL);
+        // The counts are stored, so a failed read must not fail the command.
+        let Ok(newer) = host.client.get_as(route) else { break };
+        report = newer;
+    }
+    Ok(report)
+}
+
+fn explain(host: &Host, name: &str, error: whisp_client::Error) -> whisp_client::Error {
+    let app_exists = || host.client.get(&host::route("apps", &host.own(name))).is_ok();
+    if matches!(error.status(), Some(404 | 405)) && app_exists() {
+        return whisp_client::Error::Failed(format!(
+            "{} does not run workers; they need a newer release of Whisp on every node, and `whisp cluster finalize`",
+            host.client.host()
+        ));
+    }
+    error.context(format_args!("cannot scale app {name}"))
+}
+
+fn parse_count(text: &str) -> Result<(String, u32), &'static str> {
+    const EXPECTED: &str = "expected a type and a whole number, such as worker=2";
+    let (worker_type, count) = text.split_once('=').ok_or(EXPECTED)?;
+    // `+1` would parse as 1, but reads as one more.
+    if worker_type.is_empty() || count.starts_with('+') {
+        return Err(EXPECTED);
+    }
+    Ok((worker_type.to_owned(), count.parse().map_err(|_| EXPECTED)?))
+}
