@@ -6,7 +6,7 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -19,12 +19,12 @@ use tokio::{
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use whisp_containers::{Lease, app::AppServer};
 
-use super::tunnel::Tunnel;
+use super::{tunnel::Tunnel, watchdog::Watchdog};
 
 /// The most bytes that one read takes.
 pub(super) const CHUNK: usize = 64 << 10;
 /// How long a process may take to be seen as exited after its connection has closed.
-const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
+pub(super) const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Reads what is available; empty at the end. The buffer exists only during the call, so an idle connection has none.
 pub fn poll_chunk(from: &mut (impl AsyncRead + Unpin), cx: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
@@ -64,8 +64,8 @@ impl Slot {
         self.lease.as_ref()?.container.app()
     }
 
-    fn running_server(&self) -> Option<&Arc<AppServer>> {
-        self.server().filter(|server| server.exit().is_none())
+    pub fn running_server(&self) -> Option<&Arc<AppServer>> {
+        self.server().filter(|server| server.exit().is_none() && !server.is_stopping())
     }
 
     pub fn take_idle(&self, max_idle: Duration) -> Option<TcpStream> {
@@ -113,28 +113,82 @@ pub enum Location {
 
 /// A connection to an app's server. Its container counts as busy until it is dropped.
 pub struct Upstream {
-    route: Route,
+    /// `None` once the connection was passed on.
+    route: Option<Route>,
     /// The connection has served a request before, so the server may have closed it since.
     pub is_reused: bool,
     _permits: Permits,
 }
 
 enum Route {
-    Local(TcpStream, Box<Slot>),
+    Local(Box<Local>),
     Remote(Tunnel),
 }
 
+struct Local {
+    stream: TcpStream,
+    slot: Slot,
+    /// When the request began to be sent.
+    sent_at: Option<Instant>,
+    /// `None` once the server has reacted.
+    watchdog: Option<Watchdog>,
+}
+
+impl Local {
+    fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
+        self.watchdog = None;
+        if buffer.filled().len() > before
+            && let Some(server) = self.slot.server()
+        {
+            server.silence().end();
+        }
+        Poll::Ready(read)
+    }
+}
+
+/// A timeout, a visitor who leaves and a closed tunnel have only this in common: they drop the connection.
+impl Drop for Upstream {
+    fn drop(&mut self) {
+        if let Some(Route::Local(local)) = self.route.take()
+            && let Local { stream, slot, sent_at: Some(sent_at), watchdog: Some(watchdog) } = *local
+        {
+            watchdog.unanswered(slot, Some(stream), sent_at.elapsed());
+        }
+    }
+}
+
+const HAS_ROUTE: &str = "a connection has its route until it is consumed";
+
 impl Upstream {
-    pub(super) fn local(stream: TcpStream, slot: Slot, is_reused: bool, permits: Permits) -> Self {
-        Self { route: Route::Local(stream, Box::new(slot)), is_reused, _permits: permits }
+    pub(super) fn local(stream: TcpStream, slot: Slot, is_reused: bool, watchdog: Watchdog, permits: Permits) -> Self {
+        let local = Local { stream, slot, sent_at: None, watchdog: Some(watchdog) };
+        Self { route: Some(Route::Local(Box::new(local))), is_reused, _permits: permits }
     }
 
     pub(super) fn remote(tunnel: Tunnel, permits: Permits) -> Self {
-        Self { route: Route::Remote(tunnel), is_reused: false, _permits: permits }
+        Self { route: Some(Route::Remote(tunnel)), is_reused: false, _permits: permits }
+    }
+
+    fn route(&self) -> &Route {
+        self.route.as_ref().expect(HAS_ROUTE)
+    }
+
+    fn route_mut(&mut self) -> &mut Route {
+        self.route.as_mut().expect(HAS_ROUTE)
+    }
+
+    /// Whether the server is on a peer that can no longer be asked about it.
+    pub(super) async fn is_peer_lost(&self) -> bool {
+        match self.route() {
+            Route::Local(_) => false,
+            Route::Remote(tunnel) => tunnel.inspect().await.is_none(),
+        }
     }
 
     pub fn location(&self) -> Location {
-        match &self.route {
+        match self.route() {
             Route::Local(..) => Location::Here,
             Route::Remote(tunnel) => Location::Peer(tunnel.node),
         }
@@ -142,26 +196,26 @@ impl Upstream {
 
     /// How long the server took to start, if it was started for this connection.
     pub fn start_time(&self) -> Option<Duration> {
-        match &self.route {
-            Route::Local(_, slot) => slot.start_time,
+        match self.route() {
+            Route::Local(local) => local.slot.start_time,
             Route::Remote(tunnel) => tunnel.start_time,
         }
     }
 
     /// Keeps the connection for another request. Its last exchange must be complete.
-    pub fn keep(self) {
-        if let Route::Local(stream, slot) = self.route
-            && let Some(server) = slot.running_server()
+    pub fn keep(mut self) {
+        if let Some(Route::Local(local)) = self.route.take()
+            && let Some(server) = local.slot.running_server()
         {
-            server.put_idle(stream);
+            server.put_idle(local.stream);
         }
     }
 
     /// How the server's process ended, as a predicate, if that is why the connection has closed.
     pub async fn exit(&self) -> Option<String> {
-        match &self.route {
-            Route::Local(_, slot) => {
-                tokio::time::timeout(EXIT_TIMEOUT, slot.server()?.exited()).await.ok().map(str::to_owned)
+        match self.route() {
+            Route::Local(local) => {
+                tokio::time::timeout(EXIT_TIMEOUT, local.slot.server()?.exited()).await.ok().map(str::to_owned)
             }
             Route::Remote(tunnel) => tunnel.inspect().await.and_then(|inspected| inspected.exit),
         }
@@ -169,8 +223,8 @@ impl Upstream {
 
     /// The last lines that the server has written.
     pub async fn last_output(&self) -> Vec<String> {
-        match &self.route {
-            Route::Local(_, slot) => slot.server().map(|server| server.last_output()),
+        match self.route() {
+            Route::Local(local) => local.slot.server().map(|server| server.last_output()),
             Route::Remote(tunnel) => tunnel.inspect().await.map(|inspected| inspected.output),
         }
         .unwrap_or_default()
@@ -178,8 +232,8 @@ impl Upstream {
 
     /// The server, if it runs on this node.
     pub(super) fn server(&self) -> Option<Arc<AppServer>> {
-        match &self.route {
-            Route::Local(_, slot) => slot.server().cloned(),
+        match self.route() {
+            Route::Local(local) => local.slot.server().cloned(),
             Route::Remote(_) => None,
         }
     }
@@ -187,8 +241,8 @@ impl Upstream {
 
 impl AsyncRead for Upstream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().route {
-            Route::Local(stream, _) => Pin::new(stream).poll_read(cx, buffer),
+        match self.get_mut().route_mut() {
+            Route::Local(local) => local.poll_read(cx, buffer),
             Route::Remote(tunnel) => tunnel.poll_read(cx, buffer),
         }
     }
@@ -196,8 +250,11 @@ impl AsyncRead for Upstream {
 
 impl AsyncWrite for Upstream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match &mut self.get_mut().route {
-            Route::Local(stream, _) => Pin::new(stream).poll_write(cx, bytes),
+        match self.get_mut().route_mut() {
+            Route::Local(local) => {
+                local.sent_at.get_or_insert_with(Instant::now);
+                Pin::new(&mut local.stream).poll_write(cx, bytes)
+            }
             Route::Remote(tunnel) => Pin::new(&mut tunnel.pipe).poll_write(cx, bytes),
         }
     }
@@ -207,8 +264,8 @@ impl AsyncWrite for Upstream {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().route {
-            Route::Local(stream, _) => Pin::new(stream).poll_shutdown(cx),
+        match self.get_mut().route_mut() {
+            Route::Local(local) => Pin::new(&mut local.stream).poll_shutdown(cx),
             Route::Remote(tunnel) => Pin::new(&mut tunnel.pipe).poll_shutdown(cx),
         }
     }

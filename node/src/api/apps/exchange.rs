@@ -24,7 +24,7 @@ use tokio::{
 use whisp_invoke::apps::{Upstream, poll_chunk};
 
 use super::{
-    request::{self, WAIT_UNTIL},
+    request,
     response::{Head, Invalid},
 };
 use crate::api::{body::BodyStream, connection::Requests};
@@ -175,7 +175,7 @@ impl Exchange {
             return;
         }
         let Some(id) = wait_until.as_ref().and_then(|id| id.to_str().ok()) else { return self.upstream.keep() };
-        let mut exchange = Self::new(self.upstream, request::own("/", &format!("{WAIT_UNTIL}: {id}\r\n")), None, None);
+        let mut exchange = Self::new(self.upstream, request::wait_until(id), None, None);
         actix_web::rt::spawn(async move {
             if let Ok(head) = exchange.head(timeout).await {
                 exchange.finish(head.keep_alive && !head.may_have_body(), None, timeout);

@@ -10,7 +10,7 @@ use actix_web::{
 use protocol::{ErrorCode, app::Form};
 use whisp_base::clock;
 use whisp_invoke::{
-    apps::{Failure, FailureKind, Reuse, Target, Upstream},
+    apps::{Failure, FailureKind, ForwardedHeaders, Reuse, Target, Upstream},
     telemetry::current_trace,
 };
 
@@ -166,17 +166,19 @@ fn head(incoming: &Incoming<'_>, target: &Target, content: Content) -> Bytes {
         target: incoming.target,
         headers: request.headers(),
         content,
-        authority: gateway::authority(request).unwrap_or("localhost"),
-        scheme: if tls::is_secure(request) { "https" } else { "http" },
-        client: client_address(request),
-        request_id: &incoming.transaction.0,
+        forwarded: ForwardedHeaders {
+            authority: gateway::authority(request).unwrap_or("localhost"),
+            scheme: if tls::is_secure(request) { "https" } else { "http" },
+            client: client_address(request),
+            request_id: &incoming.transaction.0,
+        },
         replaced: &replaced,
     };
     head.encode()
 }
 
 /// Why the server of `target` gave no response.
-pub(super) async fn failure(broken: Broken, upstream: &Upstream, target: &Target) -> Failure {
+async fn failure(broken: Broken, upstream: &Upstream, target: &Target) -> Failure {
     match broken {
         Broken::Invalid(cause) => invalid(&cause),
         Broken::ServerTimedOut => {

@@ -3,7 +3,7 @@
 //! The head is written anew from what actix-http has parsed, with the framing that the node itself will use. So the
 //! server cannot disagree with the node about where a request ends.
 
-use std::{io::Write, net::IpAddr};
+use std::io::Write;
 
 use actix_web::{
     http::{
@@ -13,6 +13,7 @@ use actix_web::{
     web::Bytes,
 };
 use whisp_gateway::policy::is_identity_header;
+use whisp_invoke::apps::ForwardedHeaders;
 
 /// The fetch launcher's header for work that continues after a response.
 pub(super) const WAIT_UNTIL: &str = "x-whisp-wait-until";
@@ -85,11 +86,7 @@ pub(super) struct Head<'a> {
     pub target: &'a str,
     pub headers: &'a HeaderMap,
     pub content: Content,
-    /// The host and port that the client addressed.
-    pub authority: &'a str,
-    pub scheme: &'a str,
-    pub client: IpAddr,
-    pub request_id: &'a str,
+    pub forwarded: ForwardedHeaders<'a>,
     /// Headers that replace the client's and the node's. The first of a name counts.
     pub replaced: &'a [(&'a str, &'a str)],
 }
@@ -106,18 +103,11 @@ impl Head<'_> {
             }
         };
         let is_replaced = |name: &str| self.replaced.iter().any(|(other, _)| *other == name);
-        let client = self.client.to_string();
-        let (before, after) = if self.client.is_ipv6() { ("for=\"[", "]\"") } else { ("for=", "") };
-        let forwarded = [before, &client, after, ";host=\"", self.authority, "\";proto=", self.scheme].concat();
-        let own = [
-            ("host", self.authority),
-            ("forwarded", &forwarded),
-            ("x-forwarded-for", &client),
-            ("x-forwarded-host", self.authority),
-            ("x-forwarded-proto", self.scheme),
-            ("x-request-id", self.request_id),
-        ];
-        own.into_iter().filter(|(name, _)| !is_replaced(name)).for_each(|(name, value)| put(name, value.as_bytes()));
+        self.forwarded.for_each(|name, value| {
+            if !is_replaced(name) {
+                put(name, value.as_bytes());
+            }
+        });
         for (index, (name, value)) in self.replaced.iter().enumerate() {
             let is_first = self.replaced[..index].iter().all(|(earlier, _)| earlier != name);
             let is_framing = *name == "content-length" || is_hop_by_hop(name);
@@ -144,9 +134,9 @@ impl Head<'_> {
     }
 }
 
-/// A request of the node's own, without a body. `headers` are complete lines.
-pub(super) fn own(target: &str, headers: &str) -> Bytes {
-    format!("GET {target} HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n").into()
+/// Asks the fetch launcher to answer once the work `id` is done.
+pub(super) fn wait_until(id: &str) -> Bytes {
+    format!("GET / HTTP/1.1\r\nhost: localhost\r\n{WAIT_UNTIL}: {id}\r\n\r\n").into()
 }
 
 #[cfg(test)]
@@ -170,10 +160,12 @@ mod tests {
             target: "/a%20b?c",
             headers: &headers,
             content: Content::of(&Method::POST, &headers).unwrap(),
-            authority: "shop.test:8",
-            scheme: "https",
-            client: "2001:db8::1".parse().unwrap(),
-            request_id: "id",
+            forwarded: ForwardedHeaders {
+                authority: "shop.test:8",
+                scheme: "https",
+                client: "2001:db8::1".parse().unwrap(),
+                request_id: "id",
+            },
             replaced,
         };
         let head = String::from_utf8(head.encode().into()).unwrap();

@@ -1,6 +1,8 @@
 //! The URL of an app's host name.
 
 use actix_web::HttpRequest;
+use protocol::FullyQualifiedName;
+use url::Url;
 use whisp_gateway::{Gateway, hosts::HostNames};
 
 use crate::api::{Dashboard, gateway::authority, tls};
@@ -24,13 +26,30 @@ pub fn of(request: &HttpRequest, gateway: &Gateway, host: &str) -> String {
     format(gateway.host_names(), host, config.is_public_url_configured.then_some(&config.public_url), used)
 }
 
+/// The URLs with which `app` is probed: its domains, its labels, and then the other domains of its namespace, because
+/// a deployment binds a domain only after it has succeeded. An app without a host name is reached through the gateway.
+pub fn probe_origins(gateway: &Gateway, app: &FullyQualifiedName) -> Vec<Url> {
+    let (namespace, config) = (&app.path.namespace, gateway.config());
+    let bound = gateway.hosts(namespace).into_iter().filter(|(_, action)| **action == *app);
+    let mut own: Vec<String> = bound.map(|(host, _)| host).collect();
+    own.sort_by_key(|host| !host.contains('.'));
+    let mut others = gateway.domains(namespace);
+    others.retain(|domain| !own.contains(domain));
+    others.sort_by_key(|domain| gateway.app_at(domain).is_some());
+
+    let public_url = config.is_public_url_configured.then_some(config.public_url.as_str());
+    let urls = own.iter().chain(&others).map(|host| format(gateway.host_names(), host, public_url, None));
+    let gateway_url = own.is_empty().then(|| config.public_url.clone());
+    urls.chain(gateway_url).filter_map(|url| Url::parse(&url).ok()).collect()
+}
+
 /// Whether the label or domain `host` resolves only on the client's own machine.
 pub fn is_local(names: &HostNames, host: &str) -> bool {
     names.is_local() && !host.contains('.')
 }
 
 fn format(names: &HostNames, host: &str, public_url: Option<&str>, used: Option<Endpoint>) -> String {
-    let public = public_url.and_then(|url| url::Url::parse(url).ok());
+    let public = public_url.and_then(|url| Url::parse(url).ok());
     let public = public.map(|url| Endpoint { is_secure: url.scheme() == "https", port: url.port() });
     let tls = names.https_port.map(|port| Endpoint { is_secure: true, port: Some(port) });
     let chosen = match is_local(names, host) {

@@ -1,0 +1,204 @@
+//! Probes, hung servers, and requests during changes of an app.
+
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use cluster_tests::{
+    apps::{TIMEOUT, Visitor, read_until},
+    client_command::ClientCommand,
+    cluster::{Cluster, RELAXED},
+    node::{Options, TestNode, program},
+    wait,
+};
+use reqwest::Method;
+use serde_json::Value;
+
+use super::http::assert_closes;
+
+/// The server answers 503 until it has been probed three times.
+const LOADS_SLOWLY: &str = "--probe /ready --env READY_AT_PROBE=3";
+
+fn user_of(node: &TestNode) -> ClientCommand {
+    let user = ClientCommand::new(node);
+    user.write("app/server.js", include_str!("../../../inputs/health-app.js"));
+    user
+}
+
+#[track_caller]
+fn run(user: &ClientCommand, line: &str) -> String {
+    let finished = user.run(&line.split_whitespace().collect::<Vec<_>>());
+    assert_eq!(finished.code, 0, "{finished:#?}");
+    finished.stdout
+}
+
+fn instance(visitor: &Visitor) -> Value {
+    visitor.json("/state")["instance"].take()
+}
+
+#[test]
+fn every_container_passes_a_probe_that_looks_like_a_request() {
+    let node = TestNode::start(program(), Options::default());
+    let (user, visitor) = (user_of(&node), Visitor::new(node.address(), "shop"));
+    run(&user, &format!("app deploy shop app --concurrency 1 {LOADS_SLOWLY}"));
+    let first = visitor.json("/");
+    for header in ["host", "forwarded", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"] {
+        assert_eq!(first["probe"][header], first["headers"][header].as_str().unwrap());
+    }
+    assert!(first["probe"]["x-request-id"].is_string(), "{first}");
+
+    println!("a first deployment is probed with the domain that it is about to get");
+    node.command(&["domain", "grant", "shop.test", "tester"]);
+    node.command(&["domain", "grant", "blog.test", "tester"]);
+    run(&user, "app deploy other app --domain shop.test --env ALLOWED=shop.test --probe /ready");
+
+    println!("after a crash, and with a host name that the app refuses");
+    run(&user, "app host add shop blog.test");
+    assert_eq!(visitor.get("/exit").status(), 502);
+    let second = instance(&visitor);
+    assert_ne!(second, first["instance"]);
+
+    println!("when the app grows");
+    let mut events = visitor.send_head("GET", "/events", "");
+    read_until(&mut events, "first");
+    assert_ne!(instance(&visitor), second);
+}
+
+mod slow {
+    use super::*;
+
+    /// One worker, which needs 8 s for `/slow`.
+    const SYNC_SERVER: &str = r#"
+import http.server, json, os, time, uuid
+instance = str(uuid.uuid4())
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        time.sleep(8 if self.path == "/slow" else 0)
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(json.dumps({"instance": instance}).encode())
+http.server.HTTPServer.request_queue_size = 128
+http.server.HTTPServer(("", int(os.environ["PORT"])), Handler).serve_forever()
+"#;
+
+    fn three_nodes(memory: &'static str) -> Cluster {
+        Cluster::start_like(program(), 3, Options { memory, config: RELAXED.to_owned(), ..Options::default() })
+    }
+
+    fn wait_for_replacement(user: &ClientCommand, app: &str) {
+        wait::until(TIMEOUT, "the line in the log", || {
+            std::thread::sleep(Duration::from_secs(1));
+            run(user, &format!("app logs {app}")).contains("whisp: the app is hung")
+        });
+    }
+
+    #[test]
+    fn a_hung_server_is_replaced_and_a_slow_one_is_not() {
+        let node = TestNode::start(program(), Options::default());
+        let user = user_of(&node);
+        user.write("sync/serve.py", SYNC_SERVER);
+        user.write("sync/Procfile", "web: python serve.py");
+        run(&user, "app deploy sync sync --timeout 3000 --probe /ready");
+        run(&user, "app deploy stalled app --timeout 3000 --env ALLOWED=*");
+        run(&user, "app deploy probed app --timeout 3000 --env ALLOWED=* --probe /ready");
+        run(&user, "app deploy left app --env ALLOWED=*");
+        let visitors = ["sync", "stalled", "probed", "left"].map(|app| Visitor::new(node.address(), app));
+        let before = visitors.each_ref().map(instance);
+        let [sync, stalled, probed, left] = &visitors;
+
+        // The probe waits behind 80 s of work.
+        let mut queued: Vec<_> = (0..10).map(|_| sync.send_head("GET", "/slow", "")).collect();
+        queued.iter_mut().for_each(|stream| assert!(read_until(stream, "\r\n").contains(" 504 ")));
+        assert_eq!(stalled.get("/?stall").status(), 504);
+        let mut events = probed.send_head("GET", "/events", "");
+        read_until(&mut events, "first");
+        assert_eq!(probed.get("/hang").status(), 504);
+        assert!(left.request(Method::GET, "/hang").timeout(Duration::from_secs(3)).send().unwrap_err().is_timeout());
+
+        wait_for_replacement(&user, "probed");
+        wait_for_replacement(&user, "left");
+        assert_closes(&mut events);
+        wait::until(TIMEOUT, "the worker's queue to empty", || sync.get("/").status() == 200);
+        let kept: Vec<bool> = visitors.iter().zip(before).map(|(visitor, old)| instance(visitor) == old).collect();
+        assert_eq!(kept, [true, true, false, false]);
+    }
+
+    #[test]
+    fn a_peer_probes_and_replaces_the_server_behind_a_tunnel() {
+        let cluster = three_nodes("2GB");
+        let user = user_of(&cluster.nodes[0]);
+        run(&user, &format!("app deploy shop app --sticky --timeout 3000 {LOADS_SLOWLY}"));
+        let mut events = Visitor::new(cluster.nodes[0].address(), "shop").send_head("GET", "/events", "");
+        read_until(&mut events, "first");
+        let front = cluster.nodes.iter().find(|node| node.busy("shop") == 0).unwrap();
+        let visitor = Visitor::new(front.address(), "shop");
+        let first = instance(&visitor);
+        assert_eq!(visitor.get("/hang").status(), 504);
+        wait_for_replacement(&user, "shop");
+        assert_ne!(instance(&visitor), first);
+    }
+
+    #[test]
+    fn warm_containers_are_probed_and_a_failing_probe_names_its_cause() {
+        let node = TestNode::start(program(), Options::default());
+        let (user, visitor) = (user_of(&node), Visitor::new(node.address(), "shop"));
+        run(&user, &format!("app deploy shop app --min-warm 3 --concurrency 1 {LOADS_SLOWLY}"));
+        wait::until(TIMEOUT, "three containers", || node.api().get("/appstats/shop").expect(200)["containers"] == 3);
+        let mut streams = [(); 3].map(|()| visitor.send_head("GET", "/events", ""));
+        streams.iter_mut().for_each(|stream| assert!(read_until(stream, "\r\n").contains(" 200 ")));
+
+        let refused = user.run(&["app", "deploy", "other", "app", "--probe", "/ready"]);
+        assert!(refused.code != 0 && refused.stderr.contains("accepts the host name other.localhost"), "{refused:#?}");
+    }
+
+    /// Changes the app in every way while each node gets requests that cannot be repeated.
+    fn assert_changes_fail_no_request(nodes: &[TestNode], flags: &str) {
+        let user = user_of(&nodes[0]);
+        let deploy = format!("app deploy shop app --memory 256 {LOADS_SLOWLY} {flags}");
+        run(&user, &format!("{deploy} --env V=1"));
+        let visitors: Vec<_> = nodes.iter().map(|node| Visitor::new(node.address(), "shop")).collect();
+        let is_done = AtomicBool::new(false);
+        let visit = |visitor: &Visitor| {
+            while !is_done.load(Ordering::SeqCst) {
+                let response = visitor.request(Method::POST, "/").body("order").send().unwrap();
+                assert_eq!(response.status(), 200, "{:#?}", nodes[0].api().all_records());
+                response.bytes().unwrap();
+            }
+        };
+        let change = || {
+            let update = format!("{deploy} --env V=2");
+            for (line, version) in
+                [(&*update, "2"), ("app env set shop V=3", "3"), ("app rollback shop", "2"), ("app restart shop", "2")]
+            {
+                run(&user, line);
+                visitors.iter().for_each(|visitor| assert_eq!(visitor.json("/")["V"], version, "after {line}"));
+            }
+            assert_ne!(user.run(&["app", "deploy", "shop", "app", "--probe", "/exit"]).code, 0);
+            visitors.iter().for_each(|visitor| assert_eq!(visitor.json("/")["V"], "2"));
+        };
+        std::thread::scope(|scope| {
+            for visitor in visitors.iter().cycle().take(6) {
+                scope.spawn(move || visit(visitor));
+            }
+            let changed = scope.spawn(change).join();
+            is_done.store(true, Ordering::SeqCst);
+            changed.unwrap();
+        });
+    }
+
+    #[test]
+    fn changes_fail_no_request_on_one_node() {
+        for memory in ["2GB", "256MB"] {
+            let node = TestNode::start(program(), Options { memory, ..Options::default() });
+            assert_changes_fail_no_request(&[node], "");
+        }
+    }
+
+    #[test]
+    fn changes_fail_no_request_on_three_nodes() {
+        for (memory, flags) in [("2GB", "--sticky"), ("256MB", "")] {
+            assert_changes_fail_no_request(&three_nodes(memory).nodes, flags);
+        }
+    }
+}

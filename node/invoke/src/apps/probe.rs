@@ -1,0 +1,272 @@
+//! Asks a server whether it is ready: every new container if the app has a probe, and one container in a rollout.
+
+use std::{
+    future::poll_fn,
+    net::Ipv4Addr,
+    time::{Duration, Instant},
+};
+
+use protocol::{
+    FullyQualifiedName,
+    app::{Form, processes::is_without_web},
+};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    time::{sleep, timeout},
+};
+use url::{Position, Url};
+use whisp_base::{http1::MAX_HEAD, task::boxed};
+use whisp_containers::{app::AppServer, backend::CreateError};
+use whisp_entities::resolved::ResolvedAction;
+
+use super::{Apps, Failure, FailureKind, ForwardedHeaders, Reuse, Target, poll_chunk, start_timeout};
+use crate::context::Context;
+
+/// The delay between attempts doubles within these bounds.
+const MIN_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_INTERVAL: Duration = Duration::from_millis(250);
+/// The least time that an attempt gets, so that the last one can still report a status.
+const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How much of a body is read, and for how long. Many servers log an error if a client leaves earlier.
+const MAX_BODY: u64 = 1 << 20;
+const BODY_TIMEOUT: Duration = Duration::from_millis(100);
+const MAX_HEADERS: usize = 128;
+
+/// Returns the URLs at which visitors may reach an app, the likeliest first.
+#[doc(hidden)]
+pub type AppOrigins = Box<dyn Fn(&FullyQualifiedName) -> Vec<Url> + Send + Sync>;
+
+/// A version that has started and answered.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Probed {
+    pub start_time: Duration,
+    /// `None` for an app without a server.
+    pub status: Option<u16>,
+}
+
+/// Why an attempt got no status. The text is a predicate of the request.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum NoStatus {
+    #[error("found the port closed")]
+    Refused,
+    #[error("was disconnected without a response")]
+    Closed,
+    #[error("got a response that is not valid HTTP")]
+    Invalid,
+    #[error("got no response")]
+    TimedOut,
+}
+
+/// Returns once a new `server` has passed the probe of its app, if that has one.
+pub(super) async fn gate(
+    context: &Context,
+    action: &ResolvedAction,
+    server: &AppServer,
+    deadline: Instant,
+) -> Result<(), CreateError> {
+    let Some(path) = action.app.as_ref().and_then(|app| app.probe.as_deref()) else { return Ok(()) };
+    let mut probe = Probe::new(context, action, path);
+    loop {
+        let outcome = attempt(deadline, probe.connect_and_send(server)).await;
+        if let Ok(..400) = outcome {
+            return Ok(());
+        }
+        if let Some(exit) = server.exit() {
+            return Err(CreateError::Developer(format!("The app {exit} before it passed the probe {path}.")));
+        }
+        if Instant::now() >= deadline {
+            return Err(CreateError::Developer(probe.describe(&outcome)));
+        }
+        probe.prepare_retry(&outcome).await;
+    }
+}
+
+impl Apps {
+    /// Sets where probes get their host names. Only the first call counts.
+    #[doc(hidden)]
+    pub fn set_origins(&self, origins: AppOrigins) {
+        self.0.context.app_origins.get_or_init(|| origins);
+    }
+
+    /// Starts a server of `target`, here or on a peer, and probes it. Cancel safe.
+    ///
+    /// Without a configured probe any response will do, because an app need not serve `GET /`. But there must be one: a
+    /// server such as gunicorn opens its port before it loads the app.
+    ///
+    /// # Errors
+    /// [`FailureKind::Unavailable`] says nothing about the version.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn probe(&self, target: &Target) -> Result<Probed, Failure> {
+        if target.app.form == Form::Static || is_without_web(&target.app) {
+            return Ok(Probed::default());
+        }
+        let is_configured = target.app.probe.is_some();
+        let mut probe = Probe::new(&self.0.context, &target.action, target.app.probe.as_deref().unwrap_or("/"));
+        let mut upstream = self.connect(target, Reuse::Never).await?;
+        let start_time = upstream.start_time().unwrap_or_default();
+        // The container may be an old one, or on a peer of release 0.3.0, so it need not have passed the gate just now.
+        let deadline = Instant::now() + start_timeout(&target.action);
+        loop {
+            let outcome = attempt(deadline, exchange(&mut upstream, &probe.request())).await;
+            let exit = match outcome {
+                Ok(400) if !is_configured && probe.has_untried_origin() => None,
+                Ok(status) if status < 400 || !is_configured => return Ok(Probed { start_time, status: Some(status) }),
+                Ok(_) => None,
+                Err(_) if upstream.is_peer_lost().await => {
+                    return Err(Failure::unavailable("The node that started the app was lost."));
+                }
+                Err(_) => upstream.exit().await,
+            };
+            let may_retry = if is_configured { Instant::now() < deadline } else { outcome.is_ok() };
+            if exit.is_some() || !may_retry {
+                let exited = |exit| format!("The app {exit} before it answered.");
+                let cause = exit.map_or_else(|| probe.describe(&outcome), exited);
+                let output = target.action.mask_lines(upstream.last_output().await);
+                return Err(Failure { kind: FailureKind::DidNotStart, cause, output });
+            }
+            drop(upstream);
+            probe.prepare_retry(&outcome).await;
+            upstream = self.connect(target, Reuse::Never).await?;
+        }
+    }
+}
+
+/// Repeated requests for one path of an app.
+pub(super) struct Probe<'a> {
+    path: &'a str,
+    /// Empty in a program without a gateway.
+    origins: Vec<Url>,
+    /// How often the probe has moved on to the next origin.
+    turn: usize,
+    interval: Duration,
+}
+
+impl<'a> Probe<'a> {
+    pub fn new(context: &Context, action: &ResolvedAction, path: &'a str) -> Self {
+        let origins = context.app_origins.get().map(|origins| origins(&action.action.fqn())).unwrap_or_default();
+        Self { path, origins, turn: 0, interval: MIN_INTERVAL }
+    }
+
+    pub async fn connect_and_send(&self, server: &AppServer) -> Result<u16, NoStatus> {
+        let mut stream = server.connect().await.map_err(|_| NoStatus::Refused)?;
+        exchange(&mut stream, &self.request()).await
+    }
+
+    /// The scheme and the authority of the current attempt.
+    fn origin(&self) -> (&str, &str) {
+        match self.origins.iter().cycle().nth(self.turn) {
+            Some(url) => (url.scheme(), &url[Position::BeforeHost..Position::AfterPort]),
+            None => ("http", "localhost"),
+        }
+    }
+
+    fn has_untried_origin(&self) -> bool {
+        self.turn + 1 < self.origins.len()
+    }
+
+    fn request(&self) -> String {
+        let (scheme, authority) = self.origin();
+        let request_id = format!("{:032x}", rand::random::<u128>());
+        let headers =
+            ForwardedHeaders { authority, scheme, client: Ipv4Addr::LOCALHOST.into(), request_id: &request_id };
+        let mut head = format!("GET {} HTTP/1.1\r\n", self.path);
+        headers.for_each(|name, value| head.extend([name, ": ", value, "\r\n"]));
+        head + "user-agent: whisp-probe\r\naccept: */*\r\nconnection: close\r\n\r\n"
+    }
+
+    /// An app may accept only some of its host names, so the next attempt uses another. But a server that is still
+    /// loading keeps its name, because the redirect from another one would pass.
+    async fn prepare_retry(&mut self, outcome: &Result<u16, NoStatus>) {
+        if !matches!(outcome, Ok(502..=504) | Err(NoStatus::Refused)) {
+            self.turn += 1;
+        }
+        sleep(self.interval).await;
+        self.interval = (2 * self.interval).min(MAX_INTERVAL);
+    }
+
+    /// The cause of a failure whose last attempt had this `outcome`.
+    fn describe(&self, outcome: &Result<u16, NoStatus>) -> String {
+        let path = self.path;
+        match outcome {
+            Ok(status @ (400 | 403 | 421)) => {
+                let host = self.origins.first().and_then(Url::host_str).unwrap_or("localhost");
+                format!("The probe {path} answered {status}. Check that the app accepts the host name {host}.")
+            }
+            Ok(status) => format!("The probe {path} answered {status}."),
+            Err(error) => format!("The probe {path} {error}."),
+        }
+    }
+}
+
+async fn attempt(deadline: Instant, exchange: impl Future<Output = Result<u16, NoStatus>>) -> Result<u16, NoStatus> {
+    let limit = deadline.saturating_duration_since(Instant::now()).max(MIN_ATTEMPT_TIMEOUT);
+    timeout(limit, exchange).await.unwrap_or(Err(NoStatus::TimedOut))
+}
+
+/// Sends `request`, and returns the status of the final response.
+async fn exchange(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), request: &str) -> Result<u16, NoStatus> {
+    stream.write_all(request.as_bytes()).await.map_err(|_| NoStatus::Closed)?;
+    let mut received = Vec::new();
+    while received.len() < MAX_HEAD {
+        let chunk = poll_fn(|cx| poll_chunk(stream, cx)).await.unwrap_or_default();
+        if chunk.is_empty() {
+            return Err(NoStatus::Closed);
+        }
+        received.extend_from_slice(&chunk);
+        if chunk.contains(&b'\n')
+            && let Some(status) = final_status(&received)?
+        {
+            // The status decides, whatever becomes of the body.
+            let _ = timeout(BODY_TIMEOUT, tokio::io::copy(&mut stream.take(MAX_BODY), &mut tokio::io::sink())).await;
+            return Ok(status);
+        }
+    }
+    Err(NoStatus::Invalid)
+}
+
+/// Skips interim responses. `None` while the final head is incomplete.
+fn final_status(mut bytes: &[u8]) -> Result<Option<u16>, NoStatus> {
+    loop {
+        let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
+        let mut response = httparse::Response::new(&mut headers);
+        let parsed = response.parse(bytes).map_err(|_| NoStatus::Invalid)?;
+        match (parsed, response.code) {
+            (httparse::Status::Partial, _) => return Ok(None),
+            (httparse::Status::Complete(size), Some(..200)) => bytes = &bytes[size..],
+            (httparse::Status::Complete(_), status) => return Ok(status),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_complete_final_head_has_a_status() {
+        let endless = "HTTP/1.1 102 Processing\r\n\r\n".repeat(5000);
+        for (response, expected) in [
+            ("HTTP/1.0 204\r\n\r\n", Ok(204)),
+            ("HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\nHTTP/1.1 503 Loading\r\n\r\nwait", Ok(503)),
+            ("HTTP/1.1 200 OK\r\n", Err(NoStatus::Closed)),
+            ("SSH-2.0\r\n", Err(NoStatus::Invalid)),
+            (endless.as_str(), Err(NoStatus::Invalid)),
+        ] {
+            let mut stream = tokio::io::join(response.as_bytes(), tokio::io::sink());
+            assert_eq!(exchange(&mut stream, "").await, expected, "{response:.40}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_changes_the_host_name_and_loading_does_not() {
+        let origins = ["https://shop.test", "http://shop.localhost:81"].map(|url| Url::parse(url).unwrap());
+        let mut probe = Probe { path: "/", origins: origins.into(), turn: 0, interval: MIN_INTERVAL };
+        let (domain, label) = (("https", "shop.test"), ("http", "shop.localhost:81"));
+        for (status, next) in [(503, domain), (400, label), (503, label), (404, domain)] {
+            probe.prepare_retry(&Ok(status)).await;
+            assert_eq!(probe.origin(), next);
+        }
+    }
+}

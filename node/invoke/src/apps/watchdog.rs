@@ -1,0 +1,122 @@
+//! Probes a server that has left requests unanswered, and replaces it if it is hung.
+//!
+//! A server with one worker looks the same on a slow route as when it is hung, and only time tells them apart. So a
+//! server counts as hung once it has sent nothing, on any connection, for as long as it may take to start.
+
+use std::{sync::Arc, time::Duration};
+
+use protocol::app::processes::WEB;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    time::{sleep, timeout},
+};
+use whisp_base::task;
+use whisp_containers::app::AppServer;
+use whisp_entities::resolved::ResolvedAction;
+
+use super::{
+    Apps, Failure, FailureKind, Target,
+    events::AppEvent,
+    probe::Probe,
+    replaced::is_replaced,
+    start_timeout,
+    upstream::{EXIT_TIMEOUT, Slot},
+};
+
+/// Requested if the app has no probe. Most apps answer 404 at once, whereas `/` may be the slow route.
+const DEFAULT_PATH: &str = "/.well-known/whisp-probe";
+/// Browsers cancel requests all the time. So a probe needs one request that waited this long, or several in a row.
+const SUSPICIOUS_WAIT: Duration = Duration::from_secs(1);
+const SUSPICIOUS_COUNT: u32 = 3;
+/// How long an abandoned connection is kept for a late response.
+const LATE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
+/// How often a check looks whether its version still serves.
+const VERSION_INTERVAL: Duration = Duration::from_secs(1);
+/// The most time between SIGTERM and SIGKILL. A hung process rarely handles signals, and requests are stuck in it.
+const MAX_STOP_GRACE: Duration = Duration::from_secs(2);
+
+/// Acts on a request that a server of this node did not answer.
+pub(super) struct Watchdog {
+    apps: Apps,
+    action: Arc<ResolvedAction>,
+}
+
+impl Watchdog {
+    pub fn new(apps: &Apps, target: &Target) -> Self {
+        Self { apps: apps.clone(), action: Arc::clone(&target.action) }
+    }
+
+    /// The request has timed out, or its visitor has left. It has no `stream` if the server accepted no connection.
+    pub fn unanswered(self, slot: Slot, stream: Option<TcpStream>, waited: Duration) {
+        let Some(server) = slot.running_server().cloned() else { return };
+        let runtime = self.apps.0.context.background.clone();
+        let unanswered = server.silence().add_unanswered();
+        if let Some(stream) = stream {
+            task::spawn_on(&runtime, await_late_response(self.apps.clone(), Arc::clone(&server), stream));
+        }
+        if (waited >= SUSPICIOUS_WAIT || unanswered >= SUSPICIOUS_COUNT) && server.silence().begin_check() {
+            task::spawn_on(&runtime, self.check(slot, server));
+        }
+    }
+
+    /// The server has refused the request's connection. Its other requests may finish.
+    pub async fn refused(self, slot: Slot) {
+        // An exit is reported where the server was started.
+        if let Some(server) = slot.running_server()
+            && timeout(EXIT_TIMEOUT, server.exited()).await.is_err()
+            && server.silence().begin_check()
+        {
+            self.report(server, "stopped listening");
+        }
+        slot.destroy();
+    }
+
+    /// Holds `slot`, because a container without requests would be paused.
+    async fn check(self, slot: Slot, server: Arc<AppServer>) {
+        let context = &self.apps.0.context;
+        let path = self.action.app.as_ref().and_then(|app| app.probe.as_deref()).unwrap_or(DEFAULT_PATH);
+        let probe = Probe::new(context, &self.action, path);
+        let limit = start_timeout(&self.action);
+        tokio::select! {
+            biased;
+            () = server.silence().ended() => {}
+            // Any status will do: a new container would not repair the database behind a 503.
+            _ = probe.connect_and_send(&server) => server.silence().end(),
+            () = context.stopping.cancelled() => {}
+            () = self.version_replaced() => {}
+            () = sleep(limit) => {
+                self.report(&server, &format!("is hung: it answered no request or probe for {} s", limit.as_secs()));
+                server.begin_stop(self.action.processes.stop_grace().min(MAX_STOP_GRACE));
+                return slot.destroy();
+            }
+        }
+        server.silence().pass_check();
+    }
+
+    /// Returns once the version is replaced or deleted, so that the check does not delay the container's stop.
+    async fn version_replaced(&self) {
+        let Ok(target) = self.apps.target_of(Arc::clone(&self.action)) else { return };
+        let key = target.pool_key();
+        while !is_replaced(&self.apps.0.context, &key).await {
+            sleep(VERSION_INTERVAL).await;
+        }
+    }
+
+    fn report(&self, server: &AppServer, predicate: &str) {
+        let cause = format!("The app {predicate}.");
+        let failure = Failure { kind: FailureKind::Crashed, cause, output: server.last_output() };
+        server.note(&format!("whisp: the app {predicate}, so its container is replaced"));
+        self.apps.0.context.app_events.report(&self.action, WEB, AppEvent::Crashed(&failure));
+    }
+}
+
+/// A worker that is busy with a queue of abandoned requests shows its progress only by answering them. So only the
+/// sending half of `stream` is closed, which the server cannot tell from a disconnect until it writes.
+async fn await_late_response(apps: Apps, server: Arc<AppServer>, mut stream: TcpStream) {
+    let Some(_abandoned) = server.silence().permit_abandoned() else { return };
+    let Ok(_connection) = apps.0.connections.try_acquire() else { return };
+    if stream.shutdown().await.is_ok() && matches!(timeout(LATE_RESPONSE_TIMEOUT, stream.read_u8()).await, Ok(Ok(_))) {
+        server.silence().end();
+    }
+}
