@@ -1,4 +1,4 @@
-//! Finds a container or a peer for an activation that missed the warm path.
+//! Finds a container or a peer for an activation, or a request to an app, that missed the warm path.
 //!
 //! 1. The action's actor answers "run here" or "forward to that peer". It consults [`PeerChoice`].
 //! 2. If no peer takes the activation, it queues for a local container.
@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::future::OptionFuture;
+use async_trait::async_trait;
 use protocol::{NodeId, activation::Response, command::AcceptedWork};
 use tokio::sync::Notify;
 use whisp_cluster::sessions::lifecycle::Waiting;
@@ -63,7 +63,7 @@ pub(crate) struct Owned {
 /// Where an activation came from, which determines how long it waits and how it leaves this node.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Source {
-    /// A blocking call that this node received.
+    /// A blocking call, or a request to an app, that this node received.
     Caller { deadline: Instant },
     /// It waits without a deadline.
     Shard(Owned),
@@ -73,13 +73,32 @@ pub(crate) enum Source {
 
 /// The outcome of scheduling.
 #[allow(clippy::large_enum_variant, reason = "the large variant is the usual one, and a box would cost every call")]
-pub(crate) enum Scheduled {
+pub(crate) enum Scheduled<T = Result<Invoked, InvocationError>> {
     /// A container of this node, or the reason why there is none.
     Here(Result<Lease, AcquireError>),
     /// The activation has left this node, with this outcome for its source.
-    Left(Result<Invoked, InvocationError>),
+    Left(T),
     /// Its action has changed while it waited, so it must be decided again before it goes to a peer.
     Outdated,
+}
+
+/// What differs between an activation and a request to an app in [`Scheduler::place`]. `Outcome` is the result of a
+/// call that does not run on this node.
+#[async_trait]
+pub(crate) trait Placeable<Outcome: Send>: Sync {
+    /// Adjusts `wish` to what the actor knows. `None` if the call stays whatever the peers offer.
+    fn adjust(wish: Wish, local: &LocalState) -> Option<Wish>;
+
+    /// Passes the call to another node, trying the peer `first` before others. `None` if no node took it.
+    async fn leave(&self, first: Option<NodeId>) -> Option<Outcome>;
+
+    /// Whether the call still resolves to the version that is being placed.
+    async fn is_current(&self) -> bool;
+
+    /// Ends the wait for a container.
+    async fn cancelled(&self) -> Outcome {
+        std::future::pending().await
+    }
 }
 
 impl Scheduler {
@@ -90,7 +109,7 @@ impl Scheduler {
 
     /// Whether `job` still resolves to `action` on this node.
     pub async fn is_current(&self, job: &Job, action: &Arc<ResolvedAction>) -> bool {
-        let current = self.context.entities.action_for(&job.work).await;
+        let current = job.action(&self.context.entities).await;
         current.is_ok_and(|current| current.is_some_and(|current| start::is_unchanged(action, &current)))
     }
 
@@ -103,35 +122,42 @@ impl Scheduler {
         source: Source,
         active: Option<&ActiveGuard>,
     ) -> Scheduled {
+        let call = ActivationCall { scheduler: self, job, action, source, active };
+        self.place(&call, &job.work, action, source).await
+    }
+
+    /// The placement loop, for the `call` that `work` describes.
+    pub async fn place<Outcome: Send + 'static, P: Placeable<Outcome>>(
+        self: &Arc<Self>,
+        call: &P,
+        work: &AcceptedWork,
+        action: &Arc<ResolvedAction>,
+        source: Source,
+    ) -> Scheduled<Outcome> {
         let could_create = !self.context.pools.cannot_create();
         let mut placement: Option<Box<dyn Placement>> = None;
         if !matches!(source, Source::Peer { .. }) && !self.context.members.live().is_empty() {
             if !self.context.is_draining() && !self.context.space().was_short() {
                 let owned = if let Source::Shard(owned) = source { Some(owned) } else { None };
-                let wish = self.wish(&job.work, action, owned);
-                placement =
-                    Some(Box::new(PeerChoice { scheduler: Arc::clone(self), action: Arc::clone(action), wish }));
-            } else if let Some(outcome) = self.leave(job, action, source, None).await {
+                let wish = self.wish(work, action, owned);
+                let (scheduler, action) = (Arc::clone(self), Arc::clone(action));
+                placement = Some(Box::new(PeerChoice { scheduler, action, wish, adjust: P::adjust }));
+            } else if let Some(outcome) = call.leave(None).await {
                 // This node takes no work, so the actor had nothing to decide.
                 return Scheduled::Left(outcome);
             }
         }
 
+        let mut cancelled = call.cancelled();
         let load_changed = &self.load_changed;
-        let request = |placement| self.request_container(&job.work, action, source, placement);
+        let request = |placement| self.request_container(work, action, source, placement);
         let (mut answer, mut backoff) = (Box::pin(request(placement)), MIN_BACKOFF);
         loop {
             let placed = tokio::select! {
                 biased;
-                Some(()) = OptionFuture::from(active.map(ActiveGuard::cancelled)) => {
-                    if active.is_some_and(ActiveGuard::is_interrupted) {
-                        return Scheduled::Left(Err(InvocationError::Stopping));
-                    }
-                    let record = never_ran(&job.work, action, Response::cancelled());
-                    return Scheduled::Left(Ok(self.context.end_without_run(&job.work, record)));
-                }
+                outcome = &mut cancelled => return Scheduled::Left(outcome),
                 placed = &mut answer => Some(placed),
-                () = self.peer_has_capacity(&job.work, action, backoff) => None,
+                () = self.peer_has_capacity(work, action, backoff) => None,
             };
             let left = match placed {
                 Some(Ok(Placed::Here(lease))) => return Scheduled::Here(Ok(lease)),
@@ -141,21 +167,21 @@ impl Scheduler {
                         && matches!(error, AcquireError::Create(CreateError::Platform(_)))
                         && !self.context.members.live().is_empty()
                         && self.context.pools.trial_fails().await;
-                    let left = if may_leave { self.leave(job, action, source, None).await } else { None };
+                    let left = if may_leave { call.leave(None).await } else { None };
                     return left.map_or(Scheduled::Here(Err(error)), Scheduled::Left);
                 }
                 Some(Ok(Placed::Forward(peer))) => {
                     // The new request joins the local queue only when polled, that is, if no peer takes the work.
                     answer.set(request(None));
-                    self.leave(job, action, source, Some(peer)).await
+                    call.leave(Some(peer)).await
                 }
-                None if !self.is_current(job, action).await => {
+                None if !call.is_current().await => {
                     load_changed.notify_one();
                     return Scheduled::Outdated;
                 }
                 None => {
                     backoff = (2 * backoff).min(MAX_BACKOFF);
-                    let mut leaving = Box::pin(self.leave(job, action, source, None));
+                    let mut leaving = Box::pin(call.leave(None));
                     match tokio::time::timeout(POSITION_TIMEOUT, &mut leaving).await {
                         Ok(left) => left,
                         Err(_elapsed) => {
@@ -208,24 +234,6 @@ impl Scheduler {
         }
     }
 
-    /// Passes `job` to another node, trying the peer `first` before others. `None` if no node took it.
-    async fn leave(
-        &self,
-        job: &Job,
-        action: &ResolvedAction,
-        source: Source,
-        first: Option<NodeId>,
-    ) -> Option<Result<Invoked, InvocationError>> {
-        match source {
-            Source::Caller { deadline } => self.run_elsewhere(job, action, deadline, first).await,
-            Source::Shard(owned) => {
-                let offered = self.start_elsewhere(owned, job, action, first).await;
-                (offered == Offered::Started).then_some(Ok(Invoked::Accepted(owned.waiting.id)))
-            }
-            Source::Peer { .. } => Some(Err(InvocationError::SentBack)),
-        }
-    }
-
     /// Sleeps for `backoff`, then waits for a load update that shows capacity for `work` elsewhere.
     async fn peer_has_capacity(&self, work: &AcceptedWork, action: &ResolvedAction, backoff: Duration) {
         tokio::time::sleep(backoff).await;
@@ -238,16 +246,58 @@ impl Scheduler {
     }
 }
 
-/// The placement that an actor consults for one activation.
+/// An activation that needs a container.
+struct ActivationCall<'a> {
+    scheduler: &'a Scheduler,
+    job: &'a Job,
+    action: &'a Arc<ResolvedAction>,
+    source: Source,
+    active: Option<&'a ActiveGuard>,
+}
+
+#[async_trait]
+impl Placeable<Result<Invoked, InvocationError>> for ActivationCall<'_> {
+    fn adjust(wish: Wish, local: &LocalState) -> Option<Wish> {
+        rules::for_miss(wish, local)
+    }
+
+    async fn leave(&self, first: Option<NodeId>) -> Option<Result<Invoked, InvocationError>> {
+        match self.source {
+            Source::Caller { deadline } => self.scheduler.run_elsewhere(self.job, self.action, deadline, first).await,
+            Source::Shard(owned) => {
+                let offered = self.scheduler.start_elsewhere(owned, self.job, self.action, first).await;
+                (offered == Offered::Started).then_some(Ok(Invoked::Accepted(owned.waiting.id)))
+            }
+            Source::Peer { .. } => Some(Err(InvocationError::SentBack)),
+        }
+    }
+
+    async fn is_current(&self) -> bool {
+        self.scheduler.is_current(self.job, self.action).await
+    }
+
+    async fn cancelled(&self) -> Result<Invoked, InvocationError> {
+        let Some(active) = self.active else { return std::future::pending().await };
+        active.cancelled().await;
+        if active.is_interrupted() {
+            return Err(InvocationError::Stopping);
+        }
+        let record = never_ran(&self.job.work, self.action, Response::cancelled());
+        Ok(self.scheduler.context.end_without_run(&self.job.work, record))
+    }
+}
+
+/// The placement that an actor consults for one call.
 struct PeerChoice {
     scheduler: Arc<Scheduler>,
     action: Arc<ResolvedAction>,
     wish: Wish,
+    adjust: fn(Wish, &LocalState) -> Option<Wish>,
 }
 
 impl Placement for PeerChoice {
     fn better_peer(&self, local: LocalState) -> Option<NodeId> {
-        let wish = rules::for_miss(self.wish, &local)?;
+        let wish = (self.adjust)(self.wish, &local)?;
         self.scheduler.better_place(&self.scheduler.node_load(local.load), &self.action, &wish, &[])
     }
 }

@@ -79,6 +79,12 @@ pub fn for_miss(wish: Wish, local: &LocalState) -> Option<Wish> {
     Some(Wish { is_brief: wish.is_brief && local.forwarded >= FORWARDS_PER_START, ..wish })
 }
 
+/// [`for_miss`] for a request to an app. A peer's container serves light traffic. Once a node has forwarded as much as
+/// a start costs, it starts its own containers while it has memory.
+pub fn for_app_miss(wish: Wish, local: &LocalState) -> Wish {
+    Wish { is_brief: local.containers > 0 || local.forwarded >= FORWARDS_PER_START, ..wish }
+}
+
 /// Returns a peer that suits `wish` better than this node, whose load is `own`. A draining node gets no work unless all
 /// are draining.
 pub fn better_place<'a>(own: &NodeLoad, others: impl Iterator<Item = Known<'a>>, wish: &Wish) -> Option<NodeId> {

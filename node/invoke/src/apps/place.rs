@@ -4,28 +4,35 @@
 
 use std::{
     collections::HashMap,
+    io,
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use async_trait::async_trait;
 use parking_lot::Mutex;
-use protocol::{NodeId, messages};
+use protocol::{NodeId, app::Form, command::AcceptedWork, messages};
 use whisp_containers::{
     AcquireError, Lease, PoolKey, min_warm,
     placement::{
-        LocalState, Placed, Placement,
+        LocalState,
         rules::{self, Wish},
     },
 };
-use whisp_entities::resolved::ResolvedAction;
 
 use super::{
     Apps, Failure, FailureKind, Target, Upstream, api_key,
     start::{self, start},
     start_timeout,
+    tunnel::Tunnel,
     upstream::{Permits, Slot},
+    watchdog::Watchdog,
 };
-use crate::{job::need, scheduler::Scheduler, start::check_limits};
+use crate::{
+    job::need,
+    scheduler::{Placeable, Scheduled, Source, is_over, kinds::Attempts},
+    start::check_limits,
+};
 
 /// Containers that a request tries if their servers refuse the connection.
 const MAX_ATTEMPTS: usize = 3;
@@ -33,6 +40,8 @@ const MAX_ATTEMPTS: usize = 3;
 const START_BACKOFF: Duration = Duration::from_secs(1);
 /// Lets a server that does not listen fail with its own cause before its request gives up.
 const START_MARGIN: Duration = Duration::from_secs(5);
+/// How long a request that cannot run on this node waits for peers that lag behind.
+const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Which idle connections a request may use. A server may close one just as the request arrives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +79,7 @@ impl FailedStarts {
 }
 
 impl Target {
-    fn pool_key(&self) -> PoolKey {
+    pub(super) fn pool_key(&self) -> PoolKey {
         PoolKey {
             namespace: self.owner.namespace.clone(),
             action: self.action.action.fqn(),
@@ -97,7 +106,7 @@ impl Apps {
             if let Some(stream) = idle
                 && let Some(slot) = warm.take()
             {
-                return Ok(Upstream::local(stream, slot, true, permits));
+                return Ok(Upstream::local(stream, slot, true, Watchdog::new(self, target), permits));
             }
         }
         // Boxed to keep this path out of every request's future.
@@ -116,136 +125,193 @@ impl Apps {
     async fn connect_anywhere(
         &self,
         target: &Target,
-        mut warm: Option<Slot>,
+        warm: Option<Slot>,
         reuse: Reuse,
         permits: Permits,
     ) -> Result<Upstream, Failure> {
         let deadline = Instant::now() + start_timeout(&target.action) + START_MARGIN;
-        // The nodes that cannot serve the request, and why this one cannot.
-        let (mut unable, mut refusal) = (Vec::new(), None);
+        let mut target = target.clone();
+        let mut scheduled = match warm {
+            Some(slot) => Scheduled::Here(Ok(slot.into_lease())),
+            None => self.schedule(&target, deadline).await,
+        };
         loop {
-            let placed = match warm.take() {
-                Some(slot) => Ok(Choice::Here(slot)),
-                None => self.choose(target, &unable, deadline).await,
-            };
-            match placed {
-                Ok(Choice::Here(slot)) => return self.connect_here(target, Some(slot), reuse, deadline, permits).await,
-                Ok(Choice::Peer(node)) => match self.open_tunnel(target, node, deadline).await? {
-                    Some(tunnel) => return Ok(Upstream::remote(tunnel, permits)),
-                    None => unable.push(node),
-                },
-                Ok(Choice::Nowhere) => {
-                    let kind = target.action.action.exec.kind();
-                    let nowhere =
-                        || Failure::unavailable(format!("No node that runs the kind '{kind}' took the request."));
-                    return Err(refusal.unwrap_or_else(nowhere));
+            scheduled = match scheduled {
+                Scheduled::Here(Ok(lease)) => {
+                    return self.connect_here(target, Slot::new(lease), reuse, deadline, permits).await;
                 }
                 // A peer may have another backend, or more memory.
-                Err(failure) if Instant::now() < deadline => {
-                    unable.push(self.0.context.groups.node());
-                    refusal = Some(failure);
+                Scheduled::Here(Err(error)) => {
+                    let tunnel = self.forward(&target, None, vec![self.0.context.groups.node()], deadline).await;
+                    Scheduled::Left(tunnel.unwrap_or_else(|| Err(no_container(&target, error))))
                 }
-                Err(failure) => return Err(failure),
-            }
-        }
-    }
-
-    async fn choose(&self, target: &Target, unable: &[NodeId], deadline: Instant) -> Result<Choice, Failure> {
-        let (context, scheduler, action) = (&self.0.context, &self.0.scheduler, &target.action);
-        let (own, live) = (context.groups.node(), context.members.live());
-        let is_able = scheduler.runs_here(action) && !unable.contains(&own);
-        let peers = scheduler.candidates(live.iter().filter(|peer| !unable.contains(&peer.node)), action);
-        let takes_work = is_able && !context.is_draining();
-        if target.app.sticky {
-            let willing = peers.iter().filter(|peer| !peer.load.draining).map(|peer| peer.node);
-            let nodes: Vec<NodeId> = willing.chain(takes_work.then_some(own)).collect();
-            // The home node is the one that keeps a minimum of one container warm.
-            let name = action.action.fqn();
-            match nodes.iter().find(|node| min_warm::share(&name, 1, **node, &nodes) == 1) {
-                Some(home) if *home != own => return Ok(Choice::Peer(*home)),
-                Some(_) => return self.acquire(target, deadline, None).await,
-                None => {}
-            }
-        }
-        let wish = scheduler.wish(&target.work(), action, None);
-        if takes_work {
-            let choice = PeerChoice {
-                scheduler: Arc::clone(scheduler),
-                action: Arc::clone(action),
-                wish,
-                unable: unable.to_vec(),
+                Scheduled::Left(tunnel) => return Ok(Upstream::remote(tunnel?, permits)),
+                Scheduled::Outdated => {
+                    target = self.successor(&target).await.unwrap_or(target);
+                    self.schedule(&target, deadline).await
+                }
             };
-            return self.acquire(target, deadline, (!peers.is_empty()).then(|| Box::new(choice) as _)).await;
-        }
-        let excluded = protocol::peer::gossip::NodeLoad { draining: true, ..Default::default() };
-        match scheduler.better_place(&excluded, action, &wish, unable) {
-            Some(node) => Ok(Choice::Peer(node)),
-            None if is_able => self.acquire(target, deadline, None).await,
-            None => Ok(peers.first().map_or(Choice::Nowhere, |peer| Choice::Peer(peer.node))),
         }
     }
 
-    async fn acquire(
+    async fn schedule(&self, target: &Target, deadline: Instant) -> Scheduled<Result<Tunnel, Failure>> {
+        let mut unable = Vec::new();
+        while let Some(home) = self.sticky_home(target, &unable) {
+            if home == self.0.context.groups.node() {
+                return Scheduled::Here(self.acquire_here(target, deadline).await);
+            }
+            match self.open_tunnel(target, home, deadline).await {
+                Some(tunnel) => return Scheduled::Left(tunnel),
+                None => unable.push(home),
+            }
+        }
+        if !self.0.scheduler.runs_here(&target.action) {
+            return Scheduled::Left(self.forward_with_retries(target, deadline).await);
+        }
+        let call = AppCall { apps: self, target, deadline };
+        self.0.scheduler.place(&call, &target.work(), &target.action, Source::Caller { deadline }).await
+    }
+
+    /// The node of a sticky app: the one that would keep a minimum of one container warm.
+    pub(super) fn sticky_home(&self, target: &Target, unable: &[NodeId]) -> Option<NodeId> {
+        if !target.app.sticky {
+            return None;
+        }
+        let (context, scheduler) = (&self.0.context, &self.0.scheduler);
+        let live = context.members.live();
+        let peers = scheduler.candidates(live.iter().filter(|peer| !unable.contains(&peer.node)), &target.action);
+        let willing = peers.iter().filter(|peer| !peer.load.draining).map(|peer| peer.node);
+        let takes_work = scheduler.runs_here(&target.action) && !context.is_draining();
+        let nodes: Vec<NodeId> = willing.chain(takes_work.then(|| context.groups.node())).collect();
+        let name = target.action.action.fqn();
+        nodes.iter().copied().find(|node| min_warm::share(&name, 1, *node, &nodes) == 1)
+    }
+
+    /// Opens a tunnel to the peer `first`, or to another that is better than this node. `None` if no peer accepts.
+    async fn forward(
         &self,
         target: &Target,
+        mut first: Option<NodeId>,
+        mut unable: Vec<NodeId>,
         deadline: Instant,
-        placement: Option<Box<dyn Placement>>,
-    ) -> Result<Choice, Failure> {
+    ) -> Option<Result<Tunnel, Failure>> {
+        let (scheduler, action) = (&self.0.scheduler, &target.action);
+        let work = target.work();
+        let wish = scheduler.wish(&work, action, None);
+        while !is_over(deadline) {
+            let best = || scheduler.better_place(&scheduler.own_load(&work, action), action, &wish, &unable);
+            let node = first.take().or_else(best)?;
+            match self.open_tunnel(target, node, deadline).await {
+                Some(tunnel) => return Some(tunnel),
+                None => unable.push(node),
+            }
+        }
+        None
+    }
+
+    /// For a kind that only peers run.
+    async fn forward_with_retries(&self, target: &Target, deadline: Instant) -> Result<Tunnel, Failure> {
+        let mut attempts = Attempts::new();
+        loop {
+            if let Some(tunnel) = self.forward(target, None, Vec::new(), deadline).await {
+                return tunnel;
+            }
+            let is_alone = self.0.scheduler.candidates(self.0.context.members.live().iter(), &target.action).is_empty();
+            if is_alone || attempts.elapsed() >= PEER_TIMEOUT {
+                let kind = target.action.action.exec.kind();
+                return Err(Failure::unavailable(format!("No node that runs the kind '{kind}' took the request.")));
+            }
+            attempts.pause().await;
+        }
+    }
+
+    /// The version that now serves the request for which `work` stands, if this node can run it. The request was
+    /// written for an app of this `form`.
+    pub(super) async fn current_target(&self, work: &AcceptedWork, form: Form) -> Option<Target> {
+        let action = self.0.context.entities.action_for(work).await.ok()??;
+        let may_serve = work.revision.is_pinned() || !action.is_in_rollout();
+        let target = self.target_of(action).ok()?;
+        (may_serve && target.app.form == form && self.0.scheduler.runs_here(&target.action)).then_some(target)
+    }
+
+    /// The version that has replaced `target` since the request arrived, if it can take the request.
+    async fn successor(&self, target: &Target) -> Option<Target> {
+        let current = self.current_target(&target.work(), target.app.form).await?;
+        (current.pool_key() != target.pool_key()).then_some(current)
+    }
+
+    /// A container of this node, which may not be started yet.
+    pub(super) async fn acquire_here(&self, target: &Target, deadline: Instant) -> Result<Lease, AcquireError> {
         let pools = &self.0.context.pools;
-        if let Some(lease) = pools.take_warm(&target.pool_key()) {
-            return Ok(Choice::Here(Slot::new(lease)));
-        }
-        match pools.place(need(pools, &target.work(), &target.action), Some(deadline), placement).await {
-            Ok(Placed::Here(lease)) => Ok(Choice::Here(Slot::new(lease))),
-            Ok(Placed::Forward(node)) => Ok(Choice::Peer(node)),
-            Err(AcquireError::Create(error)) => Err(start::failure(&target.action, error)),
-            Err(AcquireError::ShuttingDown) => Err(Failure::unavailable(messages::NODE_STOPS)),
-            Err(error) => Err(Failure::unavailable(format!("The app got no container: {error}."))),
+        match pools.take_warm(&target.pool_key()) {
+            Some(lease) => Ok(lease),
+            None => pools.acquire(need(pools, &target.work(), &target.action), Some(deadline)).await,
         }
     }
 
-    /// A slot in a container of this node, which may not be started yet.
-    pub(super) async fn acquire_here(&self, target: &Target, deadline: Instant) -> Result<Slot, Failure> {
-        match self.acquire(target, deadline, None).await? {
-            Choice::Here(slot) => Ok(slot),
-            Choice::Peer(_) | Choice::Nowhere => unreachable!("only a placement forwards"),
-        }
-    }
-
-    /// Connects through `slot`, or through another container of this node if that one's server has gone.
+    /// Connects through `slot`, or through another container of this node if that one's server or version has gone.
     pub(super) async fn connect_here(
         &self,
-        target: &Target,
-        mut slot: Option<Slot>,
+        mut target: Target,
+        slot: Slot,
         reuse: Reuse,
         deadline: Instant,
         permits: Permits,
     ) -> Result<Upstream, Failure> {
+        let mut first = Some(slot);
         let mut attempts = 0;
         loop {
-            let mut slot = match slot.take() {
-                Some(slot) => slot,
-                None => self.acquire_here(target, deadline).await?,
-            };
-            if !slot.is_started() {
-                slot = self.start_detached(target, slot).await?;
-            }
+            let slot = self.started_slot(&mut target, first.take(), deadline).await?;
+            let watchdog = Watchdog::new(self, &target);
             if let Some(stream) = reuse.max_idle().and_then(|max_idle| slot.take_idle(max_idle)) {
-                return Ok(Upstream::local(stream, slot, true, permits));
+                return Ok(Upstream::local(stream, slot, true, watchdog, permits));
             }
-            // A server that is too busy to accept connections keeps its container.
-            let timed_out =
-                |_| Failure::new(FailureKind::TimedOut, "The app accepted no connection within its timeout.");
-            let error = match tokio::time::timeout(target.timeout(), slot.connect()).await.map_err(timed_out)? {
-                Ok(stream) => return Ok(Upstream::local(stream, slot, false, permits)),
-                Err(error) => error,
+            let connected = tokio::time::timeout(target.timeout(), slot.connect()).await;
+            let error = match connected {
+                Ok(Ok(stream)) => return Ok(Upstream::local(stream, slot, false, watchdog, permits)),
+                Ok(Err(error)) => error,
+                Err(_elapsed) => {
+                    watchdog.unanswered(slot, None, target.timeout());
+                    let cause = "The app accepted no connection within its timeout.";
+                    return Err(Failure::new(FailureKind::TimedOut, cause));
+                }
             };
             // Containers that died while they were idle do not count.
             attempts += usize::from(slot.start_time().is_some());
-            slot.destroy();
+            match error.kind() {
+                io::ErrorKind::ConnectionRefused => watchdog.refused(slot).await,
+                _ => slot.destroy(),
+            }
             if attempts == MAX_ATTEMPTS || Instant::now() >= deadline {
                 return Err(Failure::new(FailureKind::Crashed, format!("The app stopped listening: {error}.")));
             }
+        }
+    }
+
+    /// `first` or another slot, with its server started. Changes `target` instead of starting a replaced version,
+    /// whose code may be gone and whose container would compete with the new version for memory.
+    async fn started_slot(
+        &self,
+        target: &mut Target,
+        mut first: Option<Slot>,
+        deadline: Instant,
+    ) -> Result<Slot, Failure> {
+        loop {
+            let slot = match first.take() {
+                Some(slot) => slot,
+                None => Slot::new(self.acquire_here(target, deadline).await.map_err(|it| no_container(target, it))?),
+            };
+            if slot.is_started() {
+                return Ok(slot);
+            }
+            let successor = match self.successor(target).await {
+                Some(successor) => successor,
+                None => match self.start_detached(target, slot).await {
+                    Ok(slot) => return Ok(slot),
+                    Err(failure) => self.successor(target).await.ok_or(failure)?,
+                },
+            };
+            *target = successor;
         }
     }
 
@@ -270,27 +336,32 @@ impl Apps {
     }
 }
 
-#[expect(clippy::large_enum_variant, reason = "short-lived, and boxing would allocate for every lease")]
-enum Choice {
-    Here(Slot),
-    Peer(NodeId),
-    Nowhere,
+/// A request that needs a container.
+struct AppCall<'a> {
+    apps: &'a Apps,
+    target: &'a Target,
+    deadline: Instant,
 }
 
-/// The placement that an actor consults for a request that found no free slot.
-struct PeerChoice {
-    scheduler: Arc<Scheduler>,
-    action: Arc<ResolvedAction>,
-    wish: Wish,
-    unable: Vec<NodeId>,
+#[async_trait]
+impl Placeable<Result<Tunnel, Failure>> for AppCall<'_> {
+    fn adjust(wish: Wish, local: &LocalState) -> Option<Wish> {
+        Some(rules::for_app_miss(wish, local))
+    }
+
+    async fn leave(&self, first: Option<NodeId>) -> Option<Result<Tunnel, Failure>> {
+        self.apps.forward(self.target, first, Vec::new(), self.deadline).await
+    }
+
+    async fn is_current(&self) -> bool {
+        self.apps.successor(self.target).await.is_none()
+    }
 }
 
-impl Placement for PeerChoice {
-    /// A peer's container serves light traffic. Once a node has forwarded as much as a start costs, it starts its own
-    /// containers while it has memory, as it does for brief actions.
-    fn better_peer(&self, local: LocalState) -> Option<NodeId> {
-        let is_brief = local.containers > 0 || local.forwarded >= rules::FORWARDS_PER_START;
-        let own = self.scheduler.node_load(local.load);
-        self.scheduler.better_place(&own, &self.action, &Wish { is_brief, ..self.wish }, &self.unable)
+fn no_container(target: &Target, error: AcquireError) -> Failure {
+    match error {
+        AcquireError::Create(error) => start::failure(&target.action, error),
+        AcquireError::ShuttingDown => Failure::unavailable(messages::NODE_STOPS),
+        error => Failure::unavailable(format!("The app got no container: {error}.")),
     }
 }

@@ -26,7 +26,10 @@ use whisp_containers::app::AppServer;
 use whisp_transport::peers::Peers;
 
 use self::link::{Link, Segment};
-use super::{Apps, Failure, Reuse, Target, Upstream, upstream::CHUNK};
+use super::{
+    Apps, Failure, Reuse, Target, Upstream,
+    upstream::{CHUNK, EXIT_TIMEOUT, Slot},
+};
 
 const LOG_TARGET: &str = "node::invoke::apps::tunnel";
 
@@ -35,8 +38,6 @@ const CATCH_UP: Duration = Duration::from_millis(500);
 /// Extra time for the peer to report a start that has failed at the deadline.
 const GRACE: Duration = Duration::from_secs(3);
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the peer waits for the process to be seen as exited.
-const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Asks a peer to connect the tunnel `id` to a server of the app that `work` names.
 #[derive(Debug, Serialize, Deserialize)]
@@ -127,7 +128,7 @@ impl Apps {
         target: &Target,
         node: NodeId,
         deadline: Instant,
-    ) -> Result<Option<Tunnel>, Failure> {
+    ) -> Option<Result<Tunnel, Failure>> {
         let groups = &self.0.context.groups;
         let (pipe, inner) = tokio::io::duplex(CHUNK);
         let link = self.start_link(rand::random(), node, inner, None);
@@ -147,13 +148,13 @@ impl Apps {
             Ok(Opened::Connected { start_time }) => {
                 tunnel.link.connected();
                 tunnel.start_time = start_time;
-                Ok(Some(tunnel))
+                Some(Ok(tunnel))
             }
-            Ok(Opened::Declined) => Ok(None),
-            Ok(Opened::Failed(failure)) => Err(failure),
+            Ok(Opened::Declined) => None,
+            Ok(Opened::Failed(failure)) => Some(Err(failure)),
             Err(error) => {
                 tracing::debug!(target: LOG_TARGET, %node, %error, "failed to open tunnel to app");
-                Ok(None)
+                None
             }
         }
     }
@@ -209,16 +210,8 @@ impl Apps {
         let deadline = Instant::now() + Duration::from_millis(open.wait_ms);
         let permits = self.permits().ok().filter(|_| !context.is_stopping())?;
         context.groups.applied(open.applied, CATCH_UP).await.ok()?;
-        let action = context.entities.action_for(&open.work).await.ok()??;
-        let target = self.target_of(action).ok()?;
-        // The version may have been replaced since. Its successor can take the request if that looks the same.
-        if target.app.form != open.form {
-            return None;
-        }
-        if !self.0.scheduler.runs_here(&target.action) {
-            return None;
-        }
-        let slot = self.acquire_here(&target, deadline).await.ok()?;
-        Some(self.connect_here(&target, Some(slot), Reuse::Never, deadline, permits).await)
+        let target = self.current_target(&open.work, open.form).await?;
+        let slot = Slot::new(self.acquire_here(&target, deadline).await.ok()?);
+        Some(self.connect_here(target, slot, Reuse::Never, deadline, permits).await)
     }
 }
