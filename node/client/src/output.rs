@@ -1,19 +1,21 @@
 //! Terminal output. Nothing here panics on a closed pipe.
 //!
 //! Text from users or hosts must pass through [`clean`], [`clean_lines`], [`bold`] or the JSON functions, so that it
-//! cannot carry escape sequences.
+//! cannot carry escape sequences. A program's output passes through `log_text`, which can keep its colours.
 
+mod colour;
 mod json;
 
 use std::{
     borrow::Cow,
-    env,
     fmt::Display,
     io::{self, IsTerminal, Write},
 };
 
 use serde::Serialize;
 
+#[doc(hidden)]
+pub use self::colour::{log_text, wants_colour};
 pub use self::json::{Layout, pretty, pretty_with};
 use crate::Error;
 
@@ -71,10 +73,19 @@ pub fn bold(text: &str) -> String {
 }
 
 fn styled(style: &str, text: &str, is_terminal: bool) -> String {
-    let is_plain = !is_terminal
-        || env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
-        || env::var_os("TERM").is_some_and(|value| value == "dumb");
-    if is_plain { text.to_owned() } else { format!("\x1b[{style}m{text}\x1b[0m") }
+    if wants_colour(is_terminal) { format!("\x1b[{style}m{text}\x1b[0m") } else { text.to_owned() }
+}
+
+/// [`log_text`] for stdout.
+#[doc(hidden)]
+pub fn stdout_log_text(text: &str) -> String {
+    log_text(text, wants_colour(io::stdout().is_terminal()))
+}
+
+/// [`log_text`] for stderr.
+#[doc(hidden)]
+pub fn stderr_log_text(text: &str) -> String {
+    log_text(text, wants_colour(io::stderr().is_terminal()))
 }
 
 /// Replaces control characters with their escapes, such as `\n` and `\u{1b}`.

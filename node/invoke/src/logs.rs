@@ -5,6 +5,7 @@
 //! | `mask` | tells a new container which secrets and tokens to mask, also in records |
 //! | `intake` | splits an app's output into lines, limits their rate and queues them |
 //! | `store`, `segments` | write them to this node's disk, within its limits |
+//! | `process` | names the process that wrote a line, and filters by it |
 //! | `scan` | reads them, forwards or backwards |
 //! | `running` | reads the logs of this node's running activations |
 //! | `cursor` | a follower's position on every node |
@@ -16,6 +17,7 @@
 mod cursor;
 mod intake;
 pub(crate) mod mask;
+mod process;
 mod running;
 mod scan;
 mod segments;
@@ -32,6 +34,7 @@ use whisp_containers::logs::rfc3339_nanos;
 
 pub use self::{
     cursor::LiveCursor,
+    process::{ProcessFilter, ProcessLabel},
     store::{AppLogs, StoreLimits},
 };
 pub(crate) use self::{
@@ -61,7 +64,11 @@ pub struct Line {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Origin {
-    App { version: String, stamp: u64 },
+    /// `label` is a [`ProcessLabel`].
+    App {
+        label: String,
+        stamp: u64,
+    },
     Activation(ActivationId),
 }
 
@@ -101,6 +108,11 @@ impl Line {
             Origin::App { stamp, .. } => Some(stamp),
             Origin::Activation(_) => None,
         }
+    }
+
+    /// Whether the node wrote it, to report missing output.
+    pub fn is_note(&self) -> bool {
+        self.stream == NOTE_STREAM
     }
 
     /// Roughly its bytes in a response.

@@ -180,7 +180,7 @@ mod slow {
         );
 
         let mut follow = Background::start(&mut whisp.command(&["logs", "shop", "-f"]));
-        follow.wait_for(&format!(" shop {name} | needle 1\n"));
+        follow.wait_for(&format!(" shop[web] {name} | needle 1\n"));
         shop.json("/say?text=%1B%5B2Jlive");
         follow.wait_for("| \\u{1b}[2Jlive\n");
         cluster.nodes[host].kill();

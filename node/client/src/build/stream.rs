@@ -98,7 +98,7 @@ fn lines(body: impl Read + Send + 'static) -> io::Result<Receiver<Vec<u8>>> {
 }
 
 fn show(line: &str) {
-    output::stderr_line(&format!("  {}", output::clean_lines(line)));
+    output::stderr_line(&format!("  {}", output::stderr_log_text(line)));
 }
 
 #[cfg(test)]

@@ -2,7 +2,8 @@
 
 mod active;
 pub(crate) mod record;
-pub(crate) mod time;
+#[doc(hidden)]
+pub mod time;
 
 use std::time::Duration;
 
@@ -263,7 +264,7 @@ fn print_logs(activation: &Activation, strip: bool, json: bool) -> Result<(), Er
     if json {
         return output::json(&json!({ "logs": lines.collect::<Vec<_>>() }));
     }
-    lines.try_for_each(|line| output::line(&output::clean_lines(line)))
+    lines.try_for_each(|line| output::line(&output::stdout_log_text(line)))
 }
 
 impl Poll {

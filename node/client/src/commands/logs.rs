@@ -48,6 +48,12 @@ pub struct AppArguments {
     /// The app: [package/]name
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     name: String,
+    /// Only this process: web, release, run, schedule, schedule.NAME, a type of worker, or one such as worker.2
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    process: Option<String>,
+    /// Only this task
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    task: Option<String>,
     #[command(flatten)]
     options: Options,
 }
@@ -80,7 +86,7 @@ struct Options {
 pub fn run(arguments: Arguments) -> Result<(), Error> {
     let Arguments { action, live: asks_for_live, options } = arguments;
     let (client, name) = (options.connection.client()?, name_filter(action.as_deref())?);
-    let selection = Selection { name: name.clone(), only_apps: false };
+    let selection = Selection { name: name.clone(), ..Selection::default() };
     if let Some(text) = &options.search {
         return options.search(&client, selection, text);
     }
@@ -124,7 +130,7 @@ pub fn run(arguments: Arguments) -> Result<(), Error> {
 impl AppArguments {
     /// Prints the app's output, which outlives the app.
     pub fn run(self) -> Result<(), Error> {
-        let Self { name, options } = self;
+        let Self { name, process, task, options } = self;
         let (client, name) = (options.connection.client()?, name_filter(Some(&name))?);
         let app = name.as_deref().unwrap_or_default();
         if options.search.is_none() && options.tail.is_some_and(|tail| tail > live::MAX_TAIL) {
@@ -138,7 +144,7 @@ impl AppArguments {
                 "no app is named '{app}'; see `whisp app list`, or `whisp logs` for an action"
             ));
         }
-        let selection = Selection { name: name.clone(), only_apps: true };
+        let selection = Selection { name: name.clone(), only_apps: true, process, task };
         if let Some(text) = &options.search {
             return options.search(&client, selection, text);
         }
@@ -204,7 +210,7 @@ fn print_record(activation: &Activation, lines: &[String], format: Format) -> Re
     let mut texts = lines.iter().map(|line| strip_prefix(line));
     match format {
         Format::Json => return print_json(activation),
-        Format::Stripped => return texts.try_for_each(|text| output::line(&output::clean_lines(text))),
+        Format::Stripped => return texts.try_for_each(|text| output::line(&output::stdout_log_text(text))),
         Format::Text => {}
     }
     let Activation { activation_id: id, response, start, duration, .. } = activation;
@@ -222,7 +228,7 @@ fn print_record(activation: &Activation, lines: &[String], format: Format) -> Re
 
 /// The indentation keeps a log line from passing for a heading.
 fn print_indented(text: &str) -> Result<(), Error> {
-    output::line(&format!("  {}", output::clean_lines(text).replace('\n', "\n  ")))
+    output::line(&format!("  {}", output::stdout_log_text(text).replace('\n', "\n  ")))
 }
 
 pub(crate) fn print_json(activation: &Activation) -> Result<(), Error> {

@@ -2,17 +2,18 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use futures_util::future::join_all;
 use protocol::{
     EntityName, NodeId,
     peer::{Lane, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::{clock, task};
-use whisp_transport::peers::PeerError;
 
 use super::Invoker;
-use crate::logs::{Gathered, Line, LiveCursor, Position, Scan, Scanned, Selection};
+use crate::{
+    MemberAnswer,
+    logs::{Gathered, Line, LiveCursor, Position, ProcessFilter, Scan, Scanned, Selection},
+};
 
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(2);
 /// Includes the wait for other searches.
@@ -53,12 +54,20 @@ impl PeerCall for SearchLogs {
     type Answer = Result<Scanned, String>;
 }
 
-#[doc(hidden)]
-pub struct MemberAnswer<T> {
-    pub node: NodeId,
-    pub name: String,
-    /// The error continues "Node 'name' ".
-    pub answer: Result<T, String>,
+/// A call for the lines of some processes only. Release 0.3.0 does not serve it.
+#[derive(Serialize, Deserialize)]
+struct Filtered<C>(C, ProcessFilter);
+
+impl PeerCall for Filtered<FollowLogs> {
+    const ID: u16 = 223;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = Result<Followed, String>;
+}
+
+impl PeerCall for Filtered<SearchLogs> {
+    const ID: u16 = 224;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = Result<Scanned, String>;
 }
 
 impl Invoker {
@@ -69,6 +78,7 @@ impl Invoker {
         &self,
         namespace: &EntityName,
         selection: &Selection,
+        processes: &ProcessFilter,
         cursor: &mut LiveCursor,
         tail: Option<usize>,
     ) -> (Gathered, bool) {
@@ -78,7 +88,7 @@ impl Invoker {
             after: cursor.position(node),
             tail,
         };
-        let (mut gathered, answers) = self.gather(FOLLOW_TIMEOUT, call, Self::follow_here).await;
+        let (mut gathered, answers) = self.gather(FOLLOW_TIMEOUT, processes, call, Self::follow_here).await;
         let mut has_more = false;
         for (node, name, followed) in answers {
             cursor.advance(node, followed.position);
@@ -98,6 +108,7 @@ impl Invoker {
         &self,
         namespace: &EntityName,
         name: Option<&str>,
+        processes: &ProcessFilter,
         text: &str,
         stamps: std::ops::RangeInclusive<u64>,
         limit: usize,
@@ -105,7 +116,7 @@ impl Invoker {
         let (namespace, name, (from, upto)) = (namespace.to_string(), name.map(str::to_owned), stamps.into_inner());
         let scan = Scan { namespace, name, from, upto, newest_first: true, text: text.to_owned(), limit };
         let (mut gathered, answers) =
-            self.gather(SEARCH_TIMEOUT, |_| SearchLogs(scan.clone()), Self::search_here).await;
+            self.gather(SEARCH_TIMEOUT, processes, |_| SearchLogs(scan.clone()), Self::search_here).await;
         let unread = answers.iter().filter_map(|(_, _, scanned)| scanned.unread).max();
         for (_, name, scanned) in answers {
             add(&mut gathered, &name, scanned.lines, scanned.warnings);
@@ -116,14 +127,28 @@ impl Invoker {
     }
 
     /// Asks every member of the cluster. Returns the answers with their nodes, and reports the nodes that gave none.
-    async fn gather<C: PeerCall<Answer = Result<T, String>>, T, F: Future<Output = C::Answer>>(
+    async fn gather<C, T, F>(
         &self,
         timeout: Duration,
+        processes: &ProcessFilter,
         call: impl Fn(NodeId) -> C,
-        here: impl Fn(Self, C) -> F,
-    ) -> (Gathered, Vec<(NodeId, String, T)>) {
+        here: impl Fn(Self, C, ProcessFilter) -> F,
+    ) -> (Gathered, Vec<(NodeId, String, T)>)
+    where
+        C: PeerCall<Answer = Result<T, String>>,
+        Filtered<C>: PeerCall<Answer = Result<T, String>>,
+        F: Future<Output = Result<T, String>>,
+    {
         let (mut gathered, mut answers) = (Gathered::default(), Vec::new());
-        let asked = self.ask_members(timeout, "cannot read its logs", call, here).await.unwrap_or_else(|error| {
+        let failure = "cannot read its logs";
+        let here = |invoker, call: C| here(invoker, call, processes.clone());
+        let asked = if processes.selects_all() {
+            self.ask_members(timeout, failure, call, here).await
+        } else {
+            let filtered = |node| Filtered(call(node), processes.clone());
+            self.ask_members(timeout, failure, filtered, |invoker, call: Filtered<C>| here(invoker, call.0)).await
+        };
+        let asked = asked.unwrap_or_else(|error| {
             gathered.warnings.push(format!("The list of nodes cannot be read: {error}."));
             Vec::new()
         });
@@ -151,30 +176,15 @@ impl Invoker {
         call: impl Fn(NodeId) -> C,
         here: impl Fn(Self, C) -> F,
     ) -> Result<Vec<MemberAnswer<T>>, String> {
-        let (groups, live) = (&self.0.context.groups, self.live_peers().await);
-        let mut members = groups.node_table().map_err(|error| error.to_string())?.value.0;
-        members.retain(|member| !member.removed);
-        let ask = async |node| {
-            let silent = "did not answer".to_owned();
-            let answer = if node == groups.node() {
-                tokio::time::timeout(timeout, here(self.clone(), call(node))).await.map_err(|_| silent)
-            } else if live.contains(&node) {
-                groups.peers().call(node, &call(node), timeout).await.map_err(|error| match error {
-                    PeerError::Unserved(_) => "is starting or runs an older version".to_owned(),
-                    _ => silent,
-                })
-            } else {
-                // Waiting for a dead node would delay every poll.
-                Err("is down".to_owned())
-            };
-            answer?.map_err(|error| format!("{failure} ({error})"))
+        let answers = self.0.context.ask_members(timeout, call, |call| here(self.clone(), call)).await?;
+        let flatten = |MemberAnswer { node, name, answer }: MemberAnswer<C::Answer>| {
+            let answer = answer.and_then(|answer| answer.map_err(|error| format!("{failure} ({error})")));
+            MemberAnswer { node, name, answer }
         };
-        let outcomes = join_all(members.iter().map(|member| ask(member.node))).await;
-        let answers = members.into_iter().zip(outcomes);
-        Ok(answers.map(|(member, answer)| MemberAnswer { node: member.node, name: member.name, answer }).collect())
+        Ok(answers.into_iter().map(flatten).collect())
     }
 
-    async fn follow_here(self, call: FollowLogs) -> Result<Followed, String> {
+    async fn follow_here(self, call: FollowLogs, processes: ProcessFilter) -> Result<Followed, String> {
         let FollowLogs { namespace, selection, after, tail } = call;
         let mut followed = Followed { lines: Vec::new(), position: after, has_more: false, warnings: Vec::new() };
         if selection.apps {
@@ -187,7 +197,8 @@ impl Invoker {
                 text: String::new(),
                 limit: tail.unwrap_or(usize::MAX),
             };
-            let Scanned { lines, unread, written, warnings } = self.clone().search_here(SearchLogs(scan)).await?;
+            let Scanned { lines, unread, written, warnings } =
+                self.clone().search_here(SearchLogs(scan), processes).await?;
             (followed.lines, followed.warnings, followed.has_more) =
                 (lines, warnings, tail.is_none() && unread.is_some());
             followed.position.apps = match tail {
@@ -208,9 +219,9 @@ impl Invoker {
         Ok(followed)
     }
 
-    async fn search_here(self, call: SearchLogs) -> Result<Scanned, String> {
+    async fn search_here(self, call: SearchLogs, processes: ProcessFilter) -> Result<Scanned, String> {
         let Some(logs) = &self.0.context.app_logs else { return Ok(Scanned::default()) };
-        logs.scan(call.0).await.map_err(|error| error.to_string())
+        logs.scan(call.0, processes).await.map_err(|error| error.to_string())
     }
 
     /// Registers the handlers for other nodes' readers.
@@ -218,9 +229,13 @@ impl Invoker {
     pub fn serve_logs(&self) {
         let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
         let invoker = self.clone();
-        peers.serve(runtime, move |_, call: FollowLogs| invoker.clone().follow_here(call));
+        peers.serve(runtime, move |_, call: FollowLogs| invoker.clone().follow_here(call, ProcessFilter::default()));
         let invoker = self.clone();
-        peers.serve(runtime, move |_, call: SearchLogs| invoker.clone().search_here(call));
+        peers.serve(runtime, move |_, call: SearchLogs| invoker.clone().search_here(call, ProcessFilter::default()));
+        let invoker = self.clone();
+        peers.serve(runtime, move |_, call: Filtered<FollowLogs>| invoker.clone().follow_here(call.0, call.1));
+        let invoker = self.clone();
+        peers.serve(runtime, move |_, call: Filtered<SearchLogs>| invoker.clone().search_here(call.0, call.1));
     }
 
     /// Writes the last output of apps, after their containers have ended.

@@ -52,7 +52,7 @@ pub(super) enum Loss {
 #[derive(Debug)]
 pub(super) struct Source {
     stream: &'static str,
-    version: String,
+    label: String,
     /// The line that has not ended yet.
     partial: Vec<u8>,
     /// The start of that line was dropped, so the rest is too.
@@ -60,8 +60,8 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub fn new(stream: &'static str, version: &str) -> Self {
-        Self { stream, version: version.to_owned(), partial: Vec::new(), is_cut: false }
+    pub fn new(stream: &'static str, label: &str) -> Self {
+        Self { stream, label: label.to_owned(), partial: Vec::new(), is_cut: false }
     }
 }
 
@@ -126,7 +126,7 @@ impl Intake {
 
     fn queue(&mut self, source: &mut Source, length: usize, stamp: u64) {
         let before = self.queued.len();
-        Entry { stamp, stream: source.stream, version: &source.version, text: &source.partial[..length] }
+        Entry { stamp, stream: source.stream, label: &source.label, text: &source.partial[..length] }
             .encode(&mut self.queued);
         source.partial.drain(..length);
         self.allowance -= (self.queued.len() - before) as i64;
@@ -147,7 +147,7 @@ impl Intake {
         {
             let text =
                 format!("{count} {} dropped because {reason}.", if count == 1 { "line was" } else { "lines were" });
-            Entry { stamp: stamps.next(now()), stream: NOTE_STREAM, version: &self.version, text: text.as_bytes() }
+            Entry { stamp: stamps.next(now()), stream: NOTE_STREAM, label: &self.version, text: text.as_bytes() }
                 .encode(&mut self.queued);
             self.reported = Some(at);
         }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use whisp_base::task;
 
 use super::{
-    AppLogs, Line, Origin, PAGE_BYTES, contains,
+    AppLogs, Line, NOTE_STREAM, Origin, PAGE_BYTES, ProcessFilter, contains,
     segments::{Entry, Segment},
     store::Store,
     time_of,
@@ -50,16 +50,17 @@ impl Scan {
 impl AppLogs {
     /// # Errors
     /// If a file cannot be read.
-    pub(crate) async fn scan(&self, scan: Scan) -> io::Result<Scanned> {
+    pub(crate) async fn scan(&self, scan: Scan, processes: ProcessFilter) -> io::Result<Scanned> {
+        let is_search = !scan.text.is_empty() || scan.newest_first && !processes.selects_all();
         // The semaphore is never closed.
-        let _turn = if scan.text.is_empty() { None } else { self.0.searches.acquire().await.ok() };
+        let _turn = if is_search { self.0.searches.acquire().await.ok() } else { None };
         let logs = self.clone();
-        task::blocking(move || logs.0.scan(&scan, MAX_SCANNED)).await?
+        task::blocking(move || logs.0.scan(&scan, &processes, MAX_SCANNED)).await?
     }
 }
 
 impl Store {
-    pub fn scan(&self, scan: &Scan, max_bytes: usize) -> io::Result<Scanned> {
+    pub fn scan(&self, scan: &Scan, processes: &ProcessFilter, max_bytes: usize) -> io::Result<Scanned> {
         let written = self.written.load(Ordering::SeqCst);
         let (logs, upto) = (self.select(&scan.namespace, scan.name.as_deref()), scan.upto.min(written));
         // Each with the first rank that it can hold. The segments of different apps overlap.
@@ -87,6 +88,8 @@ impl Store {
             bytes_read += bytes.len();
             let mut entries: Vec<_> =
                 Entry::all(&bytes).filter(|entry| (scan.from..=upto).contains(&entry.stamp)).collect();
+            // The lines that a note reports as dropped may be those of any process.
+            entries.retain(|entry| entry.stream == NOTE_STREAM || processes.selects(entry.label));
             if scan.newest_first {
                 entries.reverse();
             }
@@ -128,6 +131,6 @@ fn line(name: &str, entry: &Entry<'_>) -> Line {
         stream: entry.stream.to_owned(),
         text: String::from_utf8_lossy(entry.text).into_owned(),
         name: name.to_owned(),
-        origin: Origin::App { version: entry.version.to_owned(), stamp: entry.stamp },
+        origin: Origin::App { label: entry.label.to_owned(), stamp: entry.stamp },
     }
 }

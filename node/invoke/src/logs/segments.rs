@@ -1,7 +1,7 @@
 //! The files of one app's log.
 //!
 //! A segment is a text file named `STAMP.log` after its first line. Its header is `1 AFTER NAMESPACE/NAME`: the format's
-//! version, the stamp of the app's previous line or 0, and the app. Each further line is `STAMP STREAM VERSION TEXT`.
+//! version, the stamp of the app's previous line or 0, and the app. Each further line is `STAMP STREAM LABEL TEXT`.
 //! Nothing is synced, so the end of a file can be missing after a power failure.
 
 use std::{
@@ -29,13 +29,14 @@ const MAX_HEADER: u64 = 1024;
 pub(super) struct Entry<'a> {
     pub stamp: u64,
     pub stream: &'a str,
-    pub version: &'a str,
+    /// A [`ProcessLabel`](super::ProcessLabel).
+    pub label: &'a str,
     pub text: &'a [u8],
 }
 
 impl<'a> Entry<'a> {
     pub fn encode(&self, into: &mut Vec<u8>) {
-        write!(into, "{} {} {} ", self.stamp, self.stream, self.version).expect("a vector takes everything");
+        write!(into, "{} {} {} ", self.stamp, self.stream, self.label).expect("a vector takes everything");
         into.extend_from_slice(self.text);
         into.push(b'\n');
     }
@@ -51,8 +52,8 @@ impl<'a> Entry<'a> {
         bytes.split_inclusive(|byte| *byte == b'\n').filter_map(|line| {
             let mut parts = line.strip_suffix(b"\n")?.splitn(4, |byte| *byte == b' ');
             let mut word = || str::from_utf8(parts.next()?).ok();
-            let (stamp, stream, version) = (word()?.parse().ok()?, word()?, word()?);
-            Some(Self { stamp, stream, version, text: parts.next()? })
+            let (stamp, stream, label) = (word()?.parse().ok()?, word()?, word()?);
+            Some(Self { stamp, stream, label, text: parts.next()? })
         })
     }
 }

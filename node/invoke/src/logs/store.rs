@@ -18,7 +18,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use protocol::{ByteSize, EntityName};
+use protocol::{ActivationId, ByteSize, EntityName};
 use tokio::sync::{Notify, Semaphore};
 use whisp_base::task;
 use whisp_cluster::raft::Groups;
@@ -26,6 +26,7 @@ use whisp_containers::{app::OutputSink, logs::Stream};
 use whisp_entities::resolved::ResolvedAction;
 
 use super::{
+    ProcessLabel,
     intake::{Intake, Loss, Source, Stamps},
     now,
     segments::{Entry, Found, Segments},
@@ -114,20 +115,27 @@ impl AppLogs {
         Ok(Self(Arc::new(store)))
     }
 
-    /// The sink for a container that runs `action` for `namespace`, which gets the lines as it gets the records.
-    pub(crate) fn sink(&self, namespace: &EntityName, action: &ResolvedAction) -> OutputSink {
+    /// The sink for a container that runs `process` of `action`. `namespace` gets the lines as it gets the records.
+    pub(crate) fn sink(
+        &self,
+        namespace: &EntityName,
+        action: &ResolvedAction,
+        process: &str,
+        task: Option<ActivationId>,
+    ) -> OutputSink {
         let limit = ByteSize::mib(action.action.limits.logs_mb.into());
-        self.sink_of(format!("{namespace}/{}", action.recorded.filter_name), &action.version, limit)
+        let label = ProcessLabel { version: &action.version, process, task };
+        self.sink_of(format!("{namespace}/{}", action.recorded.filter_name), label, limit)
     }
 
-    pub(super) fn sink_of(&self, app: String, version: &str, limit: ByteSize) -> OutputSink {
+    pub(super) fn sink_of(&self, app: String, label: ProcessLabel<'_>, limit: ByteSize) -> OutputSink {
         if limit.bytes() == 0 {
             return Box::new(|_, _| {});
         }
         let log = self.0.log(app);
         log.limit.store(limit.bytes(), Ordering::Relaxed);
-        version.clone_into(&mut log.intake.lock().version);
-        let sources = ["stdout", "stderr"].map(|stream| Source::new(stream, version));
+        label.version.clone_into(&mut log.intake.lock().version);
+        let sources = ["stdout", "stderr"].map(|stream| Source::new(stream, &label.to_string()));
         let mut writer = Writer { store: Arc::clone(&self.0), log, sources };
         Box::new(move |stream, bytes| writer.write(stream, bytes))
     }

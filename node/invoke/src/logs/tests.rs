@@ -12,6 +12,8 @@ use super::*;
 
 const LIMITS: StoreLimits = StoreLimits { max_size: ByteSize::mib(64), retention: Duration::from_secs(86_400) };
 const TEN_MB: ByteSize = ByteSize::mib(10);
+const ALL: ProcessFilter = ProcessFilter { process: None, task: None };
+const SERVER: ProcessLabel<'_> = ProcessLabel { version: "0.0.1", process: "web", task: None };
 
 fn open(dir: &Path, limits: StoreLimits) -> AppLogs {
     AppLogs::open(dir.to_owned(), limits).unwrap()
@@ -19,7 +21,7 @@ fn open(dir: &Path, limits: StoreLimits) -> AppLogs {
 
 /// A container of `app` writes `output` and ends.
 fn write(logs: &AppLogs, app: &str, limit: ByteSize, output: &str) {
-    logs.sink_of(app.to_owned(), "0.0.1", limit)(Stream::Stdout, output.as_bytes());
+    logs.sink_of(app.to_owned(), SERVER, limit)(Stream::Stdout, output.as_bytes());
     assert!(logs.0.flush(false, Instant::now()));
 }
 
@@ -37,7 +39,7 @@ fn everything(namespace: &str) -> Scan {
 fn read(logs: &AppLogs, mut scan: Scan, max_bytes: usize) -> (Vec<String>, usize) {
     let (mut texts, mut pages) = (Vec::new(), 0);
     loop {
-        let page = logs.0.scan(&scan, max_bytes).unwrap();
+        let page = logs.0.scan(&scan, &ALL, max_bytes).unwrap();
         assert!(page.lines.len() <= scan.limit && page.lines.iter().map(Line::size).sum::<usize>() <= PAGE_BYTES);
         texts.extend(page.lines.iter().map(|line| line.text.trim_end().to_owned()));
         pages += 1;
@@ -81,7 +83,7 @@ fn a_search_ignores_letter_case_and_stops_at_its_bound() {
     let logs = open(dir.path(), LIMITS);
     write(&logs, "ns/a", TEN_MB, &format!("Größe ÜBER\n{}", numbered(0..1000)));
     let search = Scan { text: "über".to_owned(), newest_first: true, ..everything("ns") };
-    let first = logs.0.scan(&search, 300 << 10).unwrap();
+    let first = logs.0.scan(&search, &ALL, 300 << 10).unwrap();
     assert!(first.lines.is_empty() && first.unread.is_some());
     assert_eq!(read(&logs, search, 300 << 10), (vec!["Größe ÜBER".to_owned()], 3));
     assert_eq!(read(&logs, Scan { text: "stdout".to_owned(), ..everything("ns") }, usize::MAX).0, [""; 0]);
@@ -95,9 +97,9 @@ fn an_app_keeps_its_newest_lines_and_a_follower_hears_of_the_others() {
     write(&logs, "ns/a", ByteSize::mib(1), &numbered(0..1500));
     assert!((800 << 10..=1 << 20).contains(&size_on_disk(dir.path())));
     for logs in [logs, open(dir.path(), LIMITS)] {
-        let page = logs.0.scan(&everything("ns"), usize::MAX).unwrap();
+        let page = logs.0.scan(&everything("ns"), &ALL, usize::MAX).unwrap();
         assert_eq!(page.warnings, ["no longer has some earlier lines of 'a'"]);
-        let rest = logs.0.scan(&Scan { from: page.unread.unwrap(), ..everything("ns") }, usize::MAX).unwrap();
+        let rest = logs.0.scan(&Scan { from: page.unread.unwrap(), ..everything("ns") }, &ALL, usize::MAX).unwrap();
         assert_eq!((rest.warnings.len(), rest.lines.last().unwrap().text.trim_end()), (0, "1499"));
     }
 }
@@ -141,8 +143,8 @@ fn lines_that_a_short_or_failing_disk_refuses_are_reported() {
     let parent = tempfile::tempdir().unwrap();
     let (dir, at) = (parent.path().join("logs"), Instant::now());
     let logs = open(&dir, LIMITS);
-    let warnings = |namespace| logs.0.scan(&everything(namespace), usize::MAX).unwrap().warnings;
-    logs.sink_of("ns/a".to_owned(), "0.0.1", TEN_MB)(Stream::Stderr, b"one\ntwo\nthree\n");
+    let warnings = |namespace| logs.0.scan(&everything(namespace), &ALL, usize::MAX).unwrap().warnings;
+    logs.sink_of("ns/a".to_owned(), SERVER, TEN_MB)(Stream::Stderr, b"one\ntwo\nthree\n");
     assert!(!logs.0.flush(true, at));
     assert_eq!(size_on_disk(&dir), 0);
     assert_eq!(warnings("ns"), ["does not store the output of apps: its disk is almost full"]);
@@ -163,7 +165,7 @@ fn a_purge_removes_one_namespace_with_the_later_output_of_its_containers() {
     let dir = tempfile::tempdir().unwrap();
     let logs = open(dir.path(), LIMITS);
     ["n/a", "ns/a", "ns/p/a", "ns2/a"].into_iter().for_each(|app| write(&logs, app, TEN_MB, &numbered(0..300)));
-    let mut running = logs.sink_of("ns/a".to_owned(), "0.0.1", TEN_MB);
+    let mut running = logs.sink_of("ns/a".to_owned(), SERVER, TEN_MB);
     running(Stream::Stdout, b"queued\n");
     logs.purge("ns").unwrap();
     running(Stream::Stdout, b"late\n");
@@ -172,4 +174,44 @@ fn a_purge_removes_one_namespace_with_the_later_output_of_its_containers() {
         assert_eq!(texts(&logs, "ns"), ["successor"]);
         assert_eq!(["n", "ns2"].map(|namespace| texts(&logs, namespace).len()), [300; 2]);
     }
+}
+
+#[test]
+fn lines_are_selected_by_process_type_instance_or_task() {
+    let dir = tempfile::tempdir().unwrap();
+    let logs = open(dir.path(), LIMITS);
+    let [first, second] = [1, 2].map(|unix_ms| Some(ActivationId::new(unix_ms)));
+    let writers =
+        [("web", None), ("mail.1", None), ("mail.10", None), ("mailer.1", None), ("run", first), ("run", second)];
+    for (index, (process, task)) in writers.into_iter().enumerate() {
+        let mut sink = logs.sink_of("ns/a".to_owned(), ProcessLabel { process, task, ..SERVER }, TEN_MB);
+        sink(Stream::Stdout, index.to_string().as_bytes());
+    }
+    assert!(logs.0.flush(false, Instant::now()));
+    for (process, task, expected) in [
+        (None, None, "012345"),
+        (Some("web"), None, "0"),
+        (Some("mail"), None, "12"),
+        (Some("mail.1"), None, "1"),
+        (Some("run"), None, "45"),
+        (None, second, "5"),
+        (Some("web"), second, ""),
+    ] {
+        let filter = ProcessFilter { process: process.map(str::to_owned), task };
+        let lines = logs.0.scan(&everything("ns"), &filter, usize::MAX).unwrap().lines;
+        assert_eq!(lines.into_iter().map(|line| line.text).collect::<String>(), expected, "{filter:?}");
+    }
+}
+
+#[test]
+fn a_servers_lines_have_the_format_of_release_0_3() {
+    let (dir, stamp) = (tempfile::tempdir().unwrap(), now());
+    let segment = dir.path().join(format!("{stamp}.log"));
+    fs::write(&segment, format!("1 0 ns/a\n{stamp} stdout 0.0.1 old+line\n")).unwrap();
+    let logs = open(dir.path(), LIMITS);
+    write(&logs, "ns/a", TEN_MB, "new\n");
+    assert!(fs::read_to_string(segment).unwrap().ends_with(" stdout 0.0.1 new\n"));
+    let web = ProcessFilter { process: Some("web".to_owned()), task: None };
+    let lines = logs.0.scan(&everything("ns"), &web, usize::MAX).unwrap().lines;
+    assert_eq!(lines.iter().map(|line| &line.text).collect::<Vec<_>>(), ["old+line", "new"]);
 }

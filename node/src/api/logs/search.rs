@@ -11,14 +11,14 @@ use std::{
 };
 
 use actix_web::HttpResponse;
-use protocol::{Activation, EntityName};
+use protocol::{Activation, EntityName, task::Task};
 use serde::Serialize;
 use whisp_invoke::{
     activations::scan::{Cursor, Scan},
     logs::{Gathered, Line, NANOS_PER_MS, PAGE_BYTES, contains},
 };
 
-use super::{DEFAULT_LINES, Lines, answer, line_count, sources};
+use super::{DEFAULT_LINES, Lines, answer, line_count, process_filter, sources};
 use crate::api::{activations::activation_query, error::ApiError, extract::Call};
 
 const MAX_TEXT: usize = 256;
@@ -51,6 +51,8 @@ struct Position {
 struct Page {
     text: String,
     limit: usize,
+    /// Whether the lines of apps are searched. The record of a task repeats them.
+    has_apps: bool,
     lines: Vec<(String, Line)>,
     bytes: usize,
     /// The matches of apps that are not in `lines` yet, the newest first.
@@ -60,10 +62,12 @@ struct Page {
     record: Option<(Cursor, usize)>,
 }
 
-/// `?q=&name=&source=&since=&upto=&limit=&cursor=`: 200 · 400 · 403 not the caller's · 503.
+/// `?q=&name=&source=&process=&task=&since=&upto=&limit=&cursor=`: 200 · 400 · 403 not the caller's · 503.
 pub(in crate::api) async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
-    let (query, which, (apps, records)) = (&call.query, activation_query(&call.query)?, sources(&call.query)?);
+    let (query, which) = (&call.query, activation_query(&call.query)?);
+    let processes = process_filter(query)?;
+    let (apps, records) = sources(query, &processes)?;
     let text = query.get("q").filter(|text| text.chars().count() <= MAX_TEXT).map(str::to_lowercase);
     let text = text
         .ok_or_else(|| ApiError::query("q", format!("it must be the text to find, of 1 to {MAX_TEXT} characters")))?;
@@ -74,12 +78,13 @@ pub(in crate::api) async fn get(call: &Call, namespace: EntityName) -> Result<Ht
     let upto = which.upto_ms.map_or(u64::MAX, |ms| stamp_of(ms.saturating_add(1)) - 1).min(from.apps);
     let stamps = stamp_of(which.since_ms.unwrap_or(0))..=upto;
     let (mut gathered, unread) = if apps && upto > 0 {
-        call.state.invoker.search_app_logs(&namespace, which.name.as_deref(), &text, stamps, limit).await
+        call.state.invoker.search_app_logs(&namespace, which.name.as_deref(), &processes, &text, stamps, limit).await
     } else {
         (Gathered::default(), None)
     };
     let (of_apps, apps_unread) = (std::mem::take(&mut gathered.lines).into(), unread.unwrap_or(0));
-    let mut page = Page { text, limit, lines: Vec::new(), bytes: 0, of_apps, apps_unread, record: from.record };
+    let mut page =
+        Page { text, limit, has_apps: apps, lines: Vec::new(), bytes: 0, of_apps, apps_unread, record: from.record };
     let mut stopped_at = None;
     if records {
         let scan = Scan::new(namespace.clone(), which, from.record.map(|(cursor, _)| cursor));
@@ -110,7 +115,9 @@ async fn search_records(
     loop {
         while pending.is_empty() && !scan.is_finished() {
             let summaries = call.bodies.limit_read(shard, scan.next_page(records, PAGE_RECORDS)).await?;
-            pending.extend(summaries.iter().map(|it| (Cursor::of(it), if has_output(it) { usize::MAX } else { 0 })));
+            let is_searched =
+                |record: &Activation| has_output(record) && !(page.has_apps && Task::of(record).is_some());
+            pending.extend(summaries.iter().map(|it| (Cursor::of(it), if is_searched(it) { usize::MAX } else { 0 })));
         }
         let Some((cursor, left)) = pending.pop_front() else { return Ok(None) };
         let is_resumed = page.record.is_some_and(|(last, _)| last == cursor);

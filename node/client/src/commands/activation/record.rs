@@ -84,6 +84,11 @@ pub(crate) fn route() -> Route {
 }
 
 impl Activation {
+    /// The name of the process, if this is the record of an app's task.
+    pub(crate) fn task_process(&self) -> Option<&str> {
+        self.annotations.iter().find(|annotation| annotation.key == "task")?.value["process"].as_str()
+    }
+
     pub(crate) fn fetch(client: &Client, id: &str) -> Result<Self, Error> {
         let activation = Self::parse(&client.get_as::<Box<RawValue>>(&route().join(id))?)?;
         let status_code = match activation.response.status.as_str() {

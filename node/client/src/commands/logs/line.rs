@@ -21,13 +21,26 @@ pub(super) struct Selection {
     /// `[package/]name`.
     pub name: Option<String>,
     pub only_apps: bool,
+    pub process: Option<String>,
+    pub task: Option<String>,
 }
 
 impl Selection {
     pub fn route(&self, resource: &str) -> Route {
         let route = Route::new(["namespaces", DEFAULT_NAMESPACE, resource]);
         let route = self.name.iter().fold(route, |route, name| route.query("name", name));
+        let route = self.process.iter().fold(route, |route, process| route.query("process", process));
+        let route = self.task.iter().fold(route, |route, task| route.query("task", task));
         if self.only_apps { route.query("source", "apps") } else { route }
+    }
+
+    /// Fails if `lines` are from a host that has ignored the filter. Such a host names no processes.
+    pub fn check_filtered(&self, lines: &[Line]) -> Result<(), Error> {
+        let is_filtered = self.process.is_some() || self.task.is_some();
+        if is_filtered && lines.iter().any(|line| line.process.is_none() && !line.is_note()) {
+            return Err(Error::Failed("--process and --task need a newer release of Whisp on the host".to_owned()));
+        }
+        Ok(())
     }
 }
 
@@ -42,6 +55,10 @@ pub(super) struct Line {
     node: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub process: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub activation_id: Option<String>,
 }
@@ -59,7 +76,7 @@ impl Line {
 
     /// Prints it on one line. As text, that begins with its time and its origin.
     pub fn print(&self, format: Format) -> Result<(), Error> {
-        let text = output::clean_lines(&self.text).replace('\n', "\\n");
+        let text = output::stdout_log_text(&self.text).replace('\n', "\\n");
         match format {
             Format::Json => output::line(&super::one_line(&serde_json::to_string(self).expect("all keys are strings"))),
             _ if self.is_note() => {
@@ -69,7 +86,8 @@ impl Line {
             Format::Stripped => output::line(&text),
             Format::Text => {
                 let origin = self.activation_id.as_deref().or(self.node.as_deref()).unwrap_or_default();
-                let prefix = format!("{} {} {origin} |", self.local_time(), self.name);
+                let process = self.process.as_ref().map_or_else(String::new, |process| format!("[{process}]"));
+                let prefix = format!("{} {}{process} {origin} |", self.local_time(), self.name);
                 output::line(&format!("{} {text}", output::bold(&prefix)))
             }
         }

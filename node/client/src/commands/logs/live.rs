@@ -56,6 +56,7 @@ pub struct LiveLogs {
     heading: Option<String>,
     /// Those of the previous page, which are not repeated.
     warnings: Vec<String>,
+    hidden_process: Option<&'static str>,
     /// Lines so far.
     pub(super) count: usize,
 }
@@ -66,8 +67,27 @@ impl LiveLogs {
         Self::new(Selection::default(), Start::Since(crate::commands::activation::time::ago(0)), Format::Text)
     }
 
+    /// Leaves out the lines and records of the apps' process `name`.
+    #[must_use]
+    pub fn without_process(self, name: &'static str) -> Self {
+        Self { hidden_process: Some(name), ..self }
+    }
+
+    fn hides(&self, process: Option<&str>) -> bool {
+        process.is_some() && process == self.hidden_process
+    }
+
     pub(super) fn new(selection: Selection, start: Start, format: Format) -> Self {
-        Self { selection, start, format, printed: BTreeMap::new(), heading: None, warnings: Vec::new(), count: 0 }
+        Self {
+            selection,
+            start,
+            format,
+            printed: BTreeMap::new(),
+            heading: None,
+            warnings: Vec::new(),
+            hidden_process: None,
+            count: 0,
+        }
     }
 
     /// Prints the new lines.
@@ -82,6 +102,7 @@ impl LiveLogs {
                 Start::Since(unix_ms) => route.query("since", unix_ms),
                 Start::Cursor(cursor) => route.query("cursor", cursor),
             })?;
+            self.selection.check_filtered(&page.lines)?;
             page.warnings.iter().filter(|warning| !self.warnings.contains(warning)).for_each(output::warning);
             (self.warnings, self.start) = (page.warnings, Start::Cursor(page.cursor));
             page.lines.iter().try_for_each(|line| self.print_line(line))?;
@@ -92,6 +113,9 @@ impl LiveLogs {
     }
 
     fn print_line(&mut self, line: &Line) -> Result<(), Error> {
+        if self.hides(line.process.as_deref()) {
+            return Ok(());
+        }
         self.count += 1;
         let previous = self.heading.take();
         let Some(id) = line.activation_id.as_ref().filter(|_| !line.is_note()) else { return line.print(self.format) };
@@ -120,8 +144,14 @@ impl LiveLogs {
     /// # Errors
     /// If stdout cannot be written.
     pub fn print(&mut self, activation: &Activation) -> Result<(), Error> {
+        let process = activation.task_process();
+        if self.hides(process) {
+            return Ok(());
+        }
         self.heading = None;
-        print_record(activation, self.take_unprinted(activation), self.format)
+        // The record of a task repeats lines of its app's log.
+        let lines = if process.is_some() { &[] } else { self.take_unprinted(activation) };
+        print_record(activation, lines, self.format)
     }
 
     fn take_unprinted<'a>(&mut self, activation: &'a Activation) -> &'a [String] {

@@ -37,6 +37,7 @@ impl Search<'_> {
             let route = route.clone().query("limit", MAX_PAGE.min(self.limit - lines.len()));
             let route = cursor.iter().fold(route, |route, cursor| route.query("cursor", cursor));
             let page: Page = client.get_as(&route).map_err(|error| explain(error, "search logs"))?;
+            self.selection.check_filtered(&page.lines)?;
             lines.extend(page.lines);
             warnings.extend(page.warnings);
             (cursor, stopped_at) = (page.next, page.searched_since);
