@@ -487,6 +487,47 @@ tests:
                 Each loss left a failed record, which `whisp activation list TRIGGER` shows. "failed" is an event that
                 is too large or undecodable; "gap" is a skipped tick or events that the source no longer had.
 
+  - name: an app is down briefly, and then for a quarter of an hour on two nodes
+    interval: 1m
+    input_series:
+      - series: whisp_apps_down{job="whisp", instance="a"}
+        values: 1x3 0x5 1x14 0x5
+      - series: whisp_apps_down{job="whisp", instance="b"}
+        values: 0x9 1x14 0x5
+    alert_rule_test:
+      - { alertname: WhispAppDown, eval_time: 3m }
+      - { alertname: WhispAppDown, eval_time: 14m }
+      - alertname: WhispAppDown
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: whisp }
+            exp_annotations:
+              summary: An app of whisp is down
+              description: >-
+                `whisp app list` and the dashboard's Apps page show the last error. To find the namespace, search the
+                nodes' logs for "app is down".
+      - { alertname: WhispAppDown, eval_time: 26m }
+
+  - name: a worker keeps crashing in one cluster, and is replaced once in another
+    interval: 1m
+    input_series:
+      - series: whisp_app_workers_missing{job="whisp-crashing", instance="a"}
+        values: 1x3 0 1x3 0 1x3 0x5
+      - series: whisp_app_workers_missing{job="whisp-fine", instance="b"}
+        values: 0x9 2x1 0x7
+    alert_rule_test:
+      - { alertname: WhispWorkersMissing, eval_time: 9m }
+      - alertname: WhispWorkersMissing
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp-crashing }
+            exp_annotations:
+              summary: An app of whisp-crashing has fewer workers than it should
+              description: >-
+                A worker keeps exiting, or no node has memory for it. `whisp app list` shows which app lacks workers,
+                and `whisp app get NAME` shows why.
+      - { alertname: WhispWorkersMissing, eval_time: 17m }
+
   - name: backups stop in one cluster, never succeed in another, and continue in a third
     interval: 1m
     input_series:

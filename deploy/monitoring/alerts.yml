@@ -260,6 +260,32 @@ groups:
             Work arrives faster than it runs, and a namespace gets 429 at `activations.backlog`. Add capacity, or find
             the source with `whisp usage`.
 
+  - name: whisp-apps
+    rules:
+      # Several nodes can report the same app or worker, so their values are not added.
+      - alert: WhispAppDown
+        expr: max by (job) (whisp_apps_down) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: An app of {{ $labels.job }} is down
+          description: >-
+            `whisp app list` and the dashboard's Apps page show the last error. To find the namespace, search the nodes'
+            logs for "app is down".
+
+      # A worker that keeps crashing runs for a moment after each start, which must not reset the alert.
+      - alert: WhispWorkersMissing
+        expr: max by (job) (max_over_time(whisp_app_workers_missing[2m])) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: An app of {{ $labels.job }} has fewer workers than it should
+          description: >-
+            A worker keeps exiting, or no node has memory for it. `whisp app list` shows which app lacks workers, and
+            `whisp app get NAME` shows why.
+
   - name: whisp-feeds
     rules:
       - alert: WhispFeedsStalled

@@ -1,12 +1,14 @@
-//! `GET …/apps`: a namespace's apps with their URLs. Not in OpenWhisk.
+//! `GET …/apps`: a namespace's apps with their URLs and versions, and on request their status. Not in OpenWhisk.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use actix_web::HttpResponse;
+use futures_util::future::join;
 use protocol::{
     EntityName, ErrorCode, FullyQualifiedName,
     app::App,
     entity::{Action, Collection, Entity},
+    level::FeatureLevel,
 };
 use serde_json::{Value, json};
 use whisp_gateway::Gateway;
@@ -19,7 +21,12 @@ use super::{
     respond,
 };
 
-/// `path` follows `apps`. 200 · 403 not the caller's · 404 no such app · 503.
+/// The status is shown without tasks if their shard takes longer to answer.
+const TASKS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most unfinished tasks of a namespace that are counted.
+const MAX_TASKS: usize = 1000;
+
+/// `?status=`; `path` follows `apps`. 200 · 400 · 403 not the caller's · 404 no such app · 503.
 pub async fn get(call: &Call, namespace: EntityName, path: &[&str]) -> Result<HttpResponse, ApiError> {
     let name = match *path {
         [] => return list(call, namespace).await,
@@ -33,24 +40,59 @@ pub async fn get(call: &Call, namespace: EntityName, path: &[&str]) -> Result<Ht
     let app = Hosts::of(call)?.describe(action).ok_or_else(|| {
         ApiError::new(ErrorCode::NotFound, format!("'{}' is an action, not an app.", short_name(&name)))
     })?;
-    Ok(respond::ok(&app))
+    let namespace = name.path.namespace.clone();
+    let apps = complete(call, &namespace, vec![(name, app)]).await?;
+    Ok(respond::ok(&apps[0]))
 }
 
 /// All apps, newest first.
 async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     let (entities, hosts) = (&call.state.entities, Hosts::of(call)?);
-    let mut names = VecDeque::from(entities.list(namespace, Collection::Actions, 0, usize::MAX).await?);
+    let mut names = VecDeque::from(entities.list(namespace.clone(), Collection::Actions, 0, usize::MAX).await?);
     let mut apps = Vec::new();
     while !names.is_empty() {
         let (found, rest) = entities.first_of(names).await?;
         names = rest;
         apps.extend(found.iter().filter_map(|entity| match entity {
-            Entity::Action(action) => hosts.describe(action),
+            Entity::Action(action) => Some((action.fqn(), hosts.describe(action)?)),
             _ => None,
         }));
     }
-    collections::document(call, &apps).await
+    collections::document(call, &complete(call, &namespace, apps).await?).await
+}
+
+/// Adds what is not stored in the apps' actions.
+async fn complete(
+    call: &Call,
+    namespace: &EntityName,
+    apps: Vec<(FullyQualifiedName, Value)>,
+) -> Result<Vec<Value>, ApiError> {
+    let (names, mut apps): (Vec<_>, Vec<_>) = apps.into_iter().unzip();
+    for (name, app) in names.iter().zip(&mut apps) {
+        let summary = call.state.entities.rollout_summary(name).await?;
+        app["serving"] = json!(summary.serving);
+        app["candidate"] = json!(summary.candidate);
+        app["weight"] = json!(summary.weight);
+        // The dashboard learns from this member that the cluster has rollouts.
+        if call.state.groups.has_level(FeatureLevel::OPERATIONS) {
+            app["rollout"] = json!(summary.rollout);
+        }
+    }
+    if !call.query.boolean("status", false)? {
+        return Ok(apps);
+    }
+    let statuses = call.state.services()?.apps.apps.statuses(namespace, &names);
+    let tasks = tokio::time::timeout(TASKS_TIMEOUT, call.state.invoker.tasks(namespace, None, None, MAX_TASKS));
+    // Boxed to keep them out of every request's future.
+    let (statuses, tasks) = Box::pin(join(statuses, tasks)).await;
+    let tasks = tasks.ok().and_then(Result::ok);
+    for (app, status) in apps.iter_mut().zip(statuses?) {
+        let unfinished = tasks.as_ref().map(|tasks| tasks.iter().filter(|task| app["name"] == task.app).count());
+        app["status"] = json!(status);
+        app["status"]["unfinishedTasks"] = json!(unfinished);
+    }
+    Ok(apps)
 }
 
 /// The host names of the caller's namespace.

@@ -198,6 +198,14 @@ metrics! {
     APP_DURATION: Histogram "whisp_app_request_seconds" [] "Time from a request to an app until its response begins";
     APP_STREAMS: Gauge "whisp_app_streams_open" []
         "WebSockets and event streams of apps that clients hold on this node";
+    APPS_DOWN: Gauge "whisp_apps_down" []
+        "Apps that have failed on this node and are down in the whole cluster";
+    APP_RESTARTS: Counter "whisp_app_restarts_total" []
+        "Servers and workers of apps that crashed or hung on this node";
+    APP_WORKERS: Gauge "whisp_app_workers" []
+        "Workers of apps that run on this node";
+    APP_WORKERS_MISSING: Gauge "whisp_app_workers_missing" []
+        "Workers of apps that should run on this node but do not";
     STATUS: Counter "openwhisk_action_status_total" ["kind", "status"]
         "Activations by outcome: success, application_error, action_developer_error or whisk_internal_error";
     BACKUPS: Counter "whisp_backups_total" ["outcome"]

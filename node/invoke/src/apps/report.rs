@@ -14,6 +14,7 @@ use prometheus_client::{
 use protocol::{
     ActivationStatus, RawJson,
     activation::Response,
+    app::Form,
     command::AcceptedWork,
     usage::{BILLING_UNIT_MS, DAY_MS, Totals, UsageKey},
 };
@@ -68,6 +69,17 @@ pub struct Served<'a> {
 }
 
 impl Served<'_> {
+    /// The status that nginx logs for a client that left before the response.
+    pub const CLIENT_CLOSED: u16 = 499;
+
+    /// A sentence for the app's owner, if the request failed.
+    fn error(&self) -> Option<String> {
+        match self.failure {
+            Some(failure) => Some(failure.cause.clone()),
+            None => (self.status >= 500).then(|| format!("The app answered {}.", self.status)),
+        }
+    }
+
     fn outcome(&self) -> ActivationStatus {
         match self.failure.map(|failure| failure.kind) {
             None if self.status < 500 => ActivationStatus::Success,
@@ -90,7 +102,18 @@ impl Apps {
         let (now_ms, outcome) = (clock::unix_ms(), served.outcome());
         let is_failure = outcome != ActivationStatus::Success;
         let is_cold = served.start_time.is_some();
-        let sample = Sample { status: served.status, latency: served.latency, is_cold, is_failure: Some(is_failure) };
+        let is_success = !is_failure && served.status != Served::CLIENT_CLOSED;
+        let sample = Sample {
+            status: served.status,
+            latency: served.latency,
+            is_cold,
+            is_failure: Some(is_failure),
+            is_success,
+        };
+        if served.status >= 500 {
+            let message = format!("{} ({} {})", served.error().unwrap_or_default(), served.method, served.path);
+            self.0.context.app_events.request_failed(&target.action, &message, served.failure);
+        }
         if self.count(target, &sample, now_ms) {
             // The record brings its own usage.
             return self.record(target, served, now_ms);
@@ -111,7 +134,9 @@ impl Apps {
     /// Accounts for a request that the node answered from the app's static files. It is counted but not billed.
     pub fn served_file(&self, target: &Target, status: u16, latency: Duration) {
         let now_ms = clock::unix_ms();
-        self.count(target, &Sample { status, latency, is_cold: false, is_failure: None }, now_ms);
+        // A file says nothing about the app's server.
+        let is_success = target.app.form == Form::Static && status < 500;
+        self.count(target, &Sample { status, latency, is_cold: false, is_failure: None, is_success }, now_ms);
         self.meter(target, now_ms, &Totals { activations: 1, failures: (status >= 500).into(), ..Totals::default() });
     }
 
@@ -131,15 +156,11 @@ impl Apps {
     fn record(&self, target: &Target, served: &Served<'_>, now_ms: u64) {
         let path: String = served.path.chars().take(MAX_PATH).collect();
         let mut result = json!({ "method": served.method, "path": path, "statusCode": served.status });
-        match served.failure {
-            Some(Failure { cause, output, .. }) => {
-                result["error"] = json!(cause);
-                if !output.is_empty() {
-                    result["output"] = json!(output);
-                }
-            }
-            None if served.status >= 500 => result["error"] = json!(format!("The app answered {}.", served.status)),
-            None => {}
+        if let Some(error) = served.error() {
+            result["error"] = json!(error);
+        }
+        if let Some(failure) = served.failure.filter(|failure| !failure.output.is_empty()) {
+            result["output"] = json!(failure.output);
         }
         let result = RawJson::from(result);
         // A size marks the response as a container's, which decides whether a failure is billed.

@@ -1,34 +1,33 @@
 //! The last hour of each app's requests, in the memory of the nodes that received them. It also rations records.
+//! `cluster` sums the counts of all nodes.
+
+mod cluster;
 
 use std::{
     collections::{BTreeMap, HashMap},
     time::Duration,
 };
 
-use futures_util::future::join_all;
 use parking_lot::Mutex;
-use protocol::{
-    EntityName, FullyQualifiedName,
-    entity::SemVer,
-    peer::{Lane, PeerCall},
-};
+use protocol::entity::SemVer;
 use serde::{Deserialize, Serialize};
-use whisp_base::clock;
 
-use super::Apps;
+pub use self::cluster::AppStats;
 
 pub(super) const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 
 /// Counts are kept for [`PERIODS`] periods of this length.
-const PERIOD_MS: u64 = 5 * 60_000;
-const PERIODS: u64 = 12;
+const PERIOD_MS: u64 = 60_000;
+const PERIODS: u64 = 60;
+/// Requests count toward an app's health for this long.
+pub(super) const RECENT_MS: u64 = 5 * PERIOD_MS;
 /// Latencies are counted in steps of a quarter of an octave, from 1 us.
 const STEPS_PER_OCTAVE: f64 = 4.0;
 const STEPS: usize = 120;
 /// Of each version's requests, a node records one success and [`FAILURES_PER_WINDOW`] failures in this time.
 const RECORD_WINDOW_MS: u64 = 60_000;
 const FAILURES_PER_WINDOW: u32 = 20;
-const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The index in [`CLASSES`].
 pub(super) fn class(status: u16) -> usize {
@@ -41,6 +40,25 @@ pub(super) struct Sample {
     pub is_cold: bool,
     /// `None` for a request that never gets a record.
     pub is_failure: Option<bool>,
+    /// Whether it shows that the app works.
+    pub is_success: bool,
+}
+
+/// The requests to one version within [`RECENT_MS`].
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct RecentRequests {
+    pub total: u64,
+    pub errors: u64,
+    /// Milliseconds since the epoch, or 0. It can be older than the counts.
+    pub last_success_ms: u64,
+}
+
+impl RecentRequests {
+    pub fn merge(&mut self, other: Self) {
+        self.total += other.total;
+        self.errors += other.errors;
+        self.last_success_ms = self.last_success_ms.max(other.last_success_ms);
+    }
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -52,6 +70,14 @@ struct Counts {
 }
 
 impl Counts {
+    fn requests(&self) -> u64 {
+        self.statuses.iter().sum()
+    }
+
+    fn errors(&self) -> u64 {
+        self.statuses[class(500)]
+    }
+
     fn add(&mut self, other: &Self) {
         self.statuses.iter_mut().zip(other.statuses).for_each(|(sum, count)| *sum += count);
         self.cold_starts += other.cold_starts;
@@ -74,6 +100,7 @@ impl Counts {
 struct Row {
     /// By period since the epoch, oldest first.
     periods: Vec<(u64, Counts)>,
+    last_success_ms: u64,
     record_window: u64,
     recorded_successes: u32,
     recorded_failures: u32,
@@ -81,6 +108,9 @@ struct Row {
 
 impl Row {
     fn add(&mut self, sample: &Sample, now_ms: u64) {
+        if sample.is_success {
+            self.last_success_ms = now_ms;
+        }
         let period = now_ms / PERIOD_MS;
         if self.periods.last().is_none_or(|(last, _)| *last != period) {
             self.periods.push((period, Counts::default()));
@@ -143,6 +173,27 @@ impl Stats {
         sample.is_failure.is_some_and(|is_failure| row.take_record(is_failure, now_ms))
     }
 
+    pub fn recent(&self, app: &str, version: SemVer, now_ms: u64) -> RecentRequests {
+        let (table, mut recent) = (self.0.lock(), RecentRequests::default());
+        let Some(row) = table.apps.get(app).and_then(|versions| versions.get(&version)) else { return recent };
+        let first = now_ms.saturating_sub(RECENT_MS) / PERIOD_MS;
+        for (_, counts) in row.periods.iter().filter(|(period, _)| *period >= first) {
+            recent.total += counts.requests();
+            recent.errors += counts.errors();
+        }
+        RecentRequests { last_success_ms: row.last_success_ms, ..recent }
+    }
+
+    /// The counts of all versions, by period since the epoch.
+    fn timeline(&self, app: &str) -> BTreeMap<u64, Counts> {
+        let (table, mut timeline) = (self.0.lock(), BTreeMap::<u64, Counts>::new());
+        let rows = table.apps.get(app).into_iter().flat_map(BTreeMap::values);
+        for (period, counts) in rows.flat_map(|row| &row.periods) {
+            timeline.entry(*period).or_default().add(counts);
+        }
+        timeline
+    }
+
     fn of(&self, app: &str, now_ms: u64) -> Vec<(SemVer, Counts)> {
         let mut table = self.0.lock();
         table.expire(now_ms);
@@ -152,116 +203,6 @@ impl Stats {
             (*version, sum)
         };
         table.apps.get(app).into_iter().flatten().map(sum).collect()
-    }
-}
-
-/// Asks a node for its part of an app's statistics.
-#[derive(Serialize, Deserialize)]
-struct GetStats(FullyQualifiedName);
-
-impl PeerCall for GetStats {
-    const ID: u16 = 213;
-    const LANE: Lane = Lane::Invocations;
-    type Answer = NodeStats;
-}
-
-#[derive(Serialize, Deserialize)]
-struct NodeStats {
-    versions: Vec<(SemVer, Counts)>,
-    containers: usize,
-    open_streams: usize,
-}
-
-/// An app's statistics as the API shows them.
-#[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct AppStats {
-    /// Milliseconds since the epoch. A node that has restarted since has lost its counts.
-    since: u64,
-    /// How many nodes answered.
-    nodes: usize,
-    /// The names of those that did not.
-    missing_nodes: Vec<String>,
-    /// Newest first.
-    versions: Vec<VersionStats>,
-    containers: usize,
-    open_streams: usize,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct VersionStats {
-    version: SemVer,
-    requests: u64,
-    statuses: BTreeMap<&'static str, u64>,
-    cold_starts: u64,
-    p50_ms: f64,
-    p99_ms: f64,
-}
-
-impl Apps {
-    pub(super) fn serve_stats(&self) {
-        let (context, apps) = (&self.0.context, self.clone());
-        context
-            .groups
-            .peers()
-            .serve(&context.background, move |_, GetStats(name)| std::future::ready(apps.own_stats(&name)));
-    }
-
-    fn own_stats(&self, name: &FullyQualifiedName) -> NodeStats {
-        let action = name.to_string();
-        let pools = self.0.context.pools.report().actions.into_iter().filter(|pool| pool.action == action);
-        NodeStats {
-            versions: self.0.stats.of(&format!("/{action}"), clock::unix_ms()),
-            containers: pools.map(|pool| pool.idle + pool.paused + pool.busy).sum(),
-            open_streams: self.0.streams.of(name),
-        }
-    }
-
-    /// How many apps of `namespace` have statistics on this node.
-    pub fn count_stats(&self, namespace: &EntityName) -> usize {
-        let prefix = format!("/{namespace}/");
-        self.0.stats.0.lock().apps.keys().filter(|app| app.starts_with(&prefix)).count()
-    }
-
-    /// Deletes those statistics.
-    pub fn purge_stats(&self, namespace: &EntityName) {
-        let prefix = format!("/{namespace}/");
-        self.0.stats.0.lock().apps.retain(|app, _| !app.starts_with(&prefix));
-    }
-
-    /// Sums the statistics of all nodes.
-    pub async fn stats(&self, name: &FullyQualifiedName) -> AppStats {
-        let (groups, call) = (&self.0.context.groups, GetStats(name.clone()));
-        let nodes = groups.node_table().map(|table| table.value.0).unwrap_or_default();
-        let ask = nodes
-            .into_iter()
-            .filter(|entry| entry.node != groups.node())
-            .map(async |entry| groups.peers().call(entry.node, &call, PEER_TIMEOUT).await.map_err(|_| entry.name));
-        let since = (clock::unix_ms() / PERIOD_MS + 1).saturating_sub(PERIODS) * PERIOD_MS;
-        let (mut stats, mut versions) = (AppStats { since, ..AppStats::default() }, BTreeMap::<SemVer, Counts>::new());
-        for answer in join_all(ask).await.into_iter().chain([Ok(self.own_stats(name))]) {
-            match answer {
-                Err(node) => stats.missing_nodes.push(node),
-                Ok(node) => {
-                    stats.nodes += 1;
-                    stats.containers += node.containers;
-                    stats.open_streams += node.open_streams;
-                    node.versions
-                        .iter()
-                        .for_each(|(version, counts)| versions.entry(*version).or_default().add(counts));
-                }
-            }
-        }
-        let shown = |(version, counts): (SemVer, Counts)| VersionStats {
-            version,
-            requests: counts.statuses.iter().sum(),
-            statuses: CLASSES.into_iter().zip(counts.statuses).collect(),
-            cold_starts: counts.cold_starts,
-            p50_ms: counts.quantile_ms(0.5),
-            p99_ms: counts.quantile_ms(0.99),
-        };
-        AppStats { versions: versions.into_iter().rev().map(shown).collect(), ..stats }
     }
 }
 
@@ -277,6 +218,7 @@ mod tests {
             latency: Duration::from_millis(latency_ms),
             is_cold: false,
             is_failure: Some(status >= 500),
+            is_success: status < 500,
         };
         stats.add("/a/b", SemVer::FIRST, &sample, START_MS + after_ms)
     }
@@ -298,8 +240,20 @@ mod tests {
         add(&stats, 404, 1, PERIOD_MS);
         let statuses =
             |periods| stats.of("/a/b", START_MS + periods * PERIOD_MS).pop().map(|(_, counts)| counts.statuses);
-        assert_eq!([11, 12, 13].map(statuses), [Some([0, 1, 0, 1, 0]), Some([0, 0, 0, 1, 0]), None]);
+        assert_eq!([59, 60, 61].map(statuses), [Some([0, 1, 0, 1, 0]), Some([0, 0, 0, 1, 0]), None]);
         assert!(stats.0.lock().apps.is_empty());
+    }
+
+    #[test]
+    fn health_sees_five_minutes_and_the_timeline_each_minute() {
+        let stats = Stats::default();
+        for (status, minute) in [(200, 0), (500, 0), (200, 3), (502, 6)] {
+            add(&stats, status, 1, minute * PERIOD_MS);
+        }
+        let recent = stats.recent("/a/b", SemVer::FIRST, START_MS + 6 * PERIOD_MS);
+        assert_eq!((recent.total, recent.errors, recent.last_success_ms), (2, 1, START_MS + 3 * PERIOD_MS));
+        let timeline = stats.timeline("/a/b").into_iter().map(|(period, it)| (period, it.requests(), it.errors()));
+        assert_eq!(timeline.collect::<Vec<_>>(), [(1000, 2, 1), (1003, 1, 0), (1006, 1, 1)]);
     }
 
     #[test]

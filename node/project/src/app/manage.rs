@@ -1,31 +1,36 @@
 //! `whisp app list`, `get` and `delete`.
 
+mod plots;
+mod status;
+
 use protocol::{
     annotations::{MIN_WARM, SECRETS},
-    app::ANNOTATION,
+    app::{ANNOTATION, processes},
 };
 use serde_json::{Value, json};
 use whisp_client::{
-    Connection,
+    Connection, Route,
     build::{self, BUILT_ANNOTATION, PLAN_ANNOTATION},
     commands::table::{cell, print_table, time_cell},
     output::{self, bold},
 };
 
-use super::{hosts::Hosts, is_app, own_name};
+use self::status::items;
+use super::{hosts::Hosts, is_app, own_name, schedule};
 use crate::{
     Error,
     host::{self, Host, Stored},
 };
 
 const STATUS_CLASSES: [&str; 4] = ["2xx", "3xx", "4xx", "5xx"];
+const LATEST_TASKS: usize = 5;
 
 #[derive(clap::Args)]
 pub struct Target {
     /// The app, as [PACKAGE/]NAME
-    name: String,
+    pub(super) name: String,
     #[command(flatten)]
-    connection: Connection,
+    pub(super) connection: Connection,
 }
 
 #[derive(clap::Args)]
@@ -38,7 +43,7 @@ pub struct Delete {
 }
 
 impl Target {
-    fn open(&self) -> Result<(Host, String, Stored), Error> {
+    pub(super) fn open(&self) -> Result<(Host, String, Stored), Error> {
         let host = Host::open(&self.connection)?;
         let name = own_name(&host, &self.name)?;
         let route = host::route("actions", &host.own(&name)).query("code", false);
@@ -52,26 +57,27 @@ impl Target {
 }
 
 pub(super) fn list(connection: &Connection) -> Result<(), Error> {
-    let apps: Vec<Value> = super::list(&Host::open(connection)?, "apps")?;
+    let host = Host::open(connection)?;
+    let route = Route::new(["namespaces", &host.namespace, "apps"]).query("status", true);
+    let apps: Vec<Value> = host.client.get_as(&route).map_err(|error| super::list_error(&host, "apps", error))?;
+    status::warn_of_missing_nodes(apps.iter().map(|app| &app["status"]));
     if connection.json {
         return Ok(output::json(&apps)?);
     }
     if apps.is_empty() {
         return Ok(output::line("There are no apps. In a web project's folder, run `whisp app deploy NAME`.")?);
     }
-    let row = |app: &Value| {
-        let [name, form, version, url] = ["name", "form", "version", "url"].map(|member| cell(&app[member]));
-        vec![name, form, version, time_cell(&app["updated"]), url]
-    };
-    Ok(print_table(&["NAME", "FORM", "VERSION", "UPDATED", "URL"], apps.iter().map(row))?)
+    status::print_list(&apps)
 }
 
 pub(super) fn get(target: &Target) -> Result<(), Error> {
     let (host, name, stored) = target.open()?;
-    let read = |collection| host.client.get(&host::route(collection, &host.own(&name)));
-    let mut app = read("apps").map_err(|error| error.context(format_args!("cannot get app {name}")))?;
+    let route = |collection| host::route(collection, &host.own(&name));
+    let app = host.client.get(&route("apps").query("status", true));
+    let mut app = app.map_err(|error| error.context(format_args!("cannot get app {name}")))?;
     let annotations = stored.annotation_map();
     app["settings"] = json!(annotations.get(ANNOTATION));
+    app["processes"] = json!(annotations.get(processes::ANNOTATION));
     app["limits"] = stored.limits.clone();
     app["minWarm"] = annotations.get(MIN_WARM).cloned().unwrap_or(json!(0));
     app["secrets"] = annotations.get(SECRETS).cloned().unwrap_or(json!([]));
@@ -81,35 +87,53 @@ pub(super) fn get(target: &Target) -> Result<(), Error> {
     app["toolchains"] = toolchains.into_iter().flatten().map(brief).collect();
     // Values may be secrets.
     app["environment"] = stored.parameters.iter().map(|parameter| parameter.key.as_str()).collect();
-    app["stats"] = read("appstats").unwrap_or_else(|error| {
-        output::warning(format_args!("requests are not counted: {error}"));
-        Value::Null
-    });
-    if app["stats"]["missingNodes"].as_array().is_some_and(|nodes| !nodes.is_empty()) {
-        output::warning(format_args!("the figures lack the nodes {}", cell(&app["stats"]["missingNodes"])));
+    let read = |what: &str, route: Route| {
+        host.client.get(&route).unwrap_or_else(|error| {
+            output::warning(format_args!("cannot show the {what}: {error}"));
+            Value::Null
+        })
+    };
+    app["stats"] = read("requests", route("appstats"));
+    // A host that reports no status has no tasks or schedules either.
+    if !app["status"].is_null() {
+        let tasks = Route::new(["namespaces", &host.namespace, "tasks"]);
+        app["tasks"] = read("tasks", tasks.query("app", &name).query("limit", LATEST_TASKS));
+        app["schedules"] = read("schedules", route("schedules"));
     }
+    status::warn_of_missing_nodes([&app["status"], &app["stats"], &app["stats"]["timeline"]]);
     if target.connection.json {
         return Ok(output::json(&app)?);
     }
-    print(&name, &app, stored.exec["image"].as_str().filter(|image| *image != protocol::app::NATIVE_IMAGE))
+    print_summary(&name, &app, stored.exec["image"].as_str().filter(|image| *image != protocol::app::NATIVE_IMAGE))?;
+    status::print_details(&app)?;
+    let schedules = items(&app["schedules"]);
+    if !schedules.is_empty() {
+        output::line(&format!("\nSchedules:\n{}", schedule::lines(schedules).join("\n")))?;
+    }
+    print_requests(&app["stats"])
 }
 
-fn print(name: &str, app: &Value, image: Option<&str>) -> Result<(), Error> {
+fn print_summary(name: &str, app: &Value, image: Option<&str>) -> Result<(), Error> {
     let (settings, limits, stats) = (&app["settings"], &app["limits"], &app["stats"]);
     let joined = |texts: Vec<String>| if texts.is_empty() { "none".to_owned() } else { texts.join(", ") };
-    let items = |member: &str| app[member].as_array().into_iter().flatten();
+    let items = |member: &str| items(&app[member]).iter();
     let mut rows = vec![
         ("name", output::clean(name).into_owned()),
         ("url", joined(items("hosts").map(|host| cell(&host["url"])).collect())),
-        ("version", format!("{}, of {}", cell(&app["version"]), time_cell(&app["updated"]))),
-        ("form", cell(&app["form"])),
+        ("version", format!("{}, of {}", status::versions(app), time_cell(&app["updated"]))),
     ];
+    rows.extend(status::rows(app));
+    rows.push(("form", cell(&app["form"])));
     rows.extend(image.map(|image| ("image", output::clean(image).into_owned())));
     let kind = Some(&app["kind"]).filter(|kind| *kind != "blackbox").unwrap_or(&Value::Null);
     let given = ["command", "entry", "port", "probe", "sticky"].map(|key| (key, &settings[key]));
     let files = [("static", &settings["static"]["dir"]), ("spa", &settings["static"]["fallback"])];
     let given = [("kind", kind)].into_iter().chain(given).chain(files).filter(|(_, value)| !value.is_null());
-    rows.extend(given.map(|(key, value)| (key, cell(value))));
+    rows.extend(given.map(|(key, value)| match (key, value.as_str()) {
+        ("command", Some(processes::NO_WEB)) => (key, "none; the app has no web process".to_owned()),
+        _ => (key, cell(value)),
+    }));
+    rows.extend(process_rows(&app["processes"]));
     let toolchains = items("toolchains").map(|it| format!("{} {}", cell(&it["tool"]), cell(&it["version"])));
     let build: Vec<String> = toolchains.chain(items("buildSecrets").map(|it| format!("secret {}", cell(it)))).collect();
     rows.extend((!build.is_empty()).then(|| ("built with", joined(build))));
@@ -120,12 +144,36 @@ fn print(name: &str, app: &Value, image: Option<&str>) -> Result<(), Error> {
             ("variables", joined(items("environment").map(cell).collect())),
             ("secrets", joined(items("secrets").map(cell).collect())),
             ("limits", format!("{memory} MB, {timeout} ms, {concurrency} requests per container")),
-            ("containers", format!("{running} (min-warm {warm}), with {streams} open streams")),
+            ("servers", format!("{running} (min-warm {warm}), with {streams} open streams")),
         ]);
     }
     for (label, value) in rows {
         output::line(&format!("{} {value}", bold(&format!("{label:10}"))))?;
     }
+    Ok(())
+}
+
+fn process_rows(processes: &Value) -> Vec<(&'static str, String)> {
+    let mut rows = Vec::new();
+    let settings = [
+        ("release", "release", ""),
+        ("always on", "alwaysOn", ""),
+        ("stop grace", "stopGraceMs", " ms"),
+        ("task limit", "taskTimeoutMs", " ms"),
+    ];
+    for (label, member, unit) in settings {
+        rows.extend(processes.get(member).map(|value| (label, format!("{}{unit}", cell(value)))));
+    }
+    if processes["closeStreams"] == true {
+        rows.push(("streams", "closed when their version is replaced".to_owned()));
+    }
+    for (name, command) in processes["workers"].as_object().into_iter().flatten() {
+        rows.push(("worker", format!("{}: {}", output::clean(name), cell(command))));
+    }
+    rows
+}
+
+fn print_requests(stats: &Value) -> Result<(), Error> {
     let Some(versions) = stats["versions"].as_array() else { return Ok(()) };
     if versions.is_empty() {
         return Ok(output::line("\nNo requests in the last hour.")?);
@@ -138,7 +186,8 @@ fn print(name: &str, app: &Value, image: Option<&str>) -> Result<(), Error> {
     };
     output::line("\nIn the last hour:")?;
     let header = ["VERSION", "REQUESTS", "2XX", "3XX", "4XX", "5XX", "COLD STARTS", "P50 MS", "P99 MS"];
-    Ok(print_table(&header, versions.iter().map(row))?)
+    print_table(&header, versions.iter().map(row))?;
+    stats["timeline"]["minutes"].as_array().map_or(Ok(()), |minutes| plots::print(minutes))
 }
 
 impl Delete {

@@ -15,9 +15,6 @@ use whisp_invoke::apps::{Apps, Failure, FailureKind, Served, Target, Upstream};
 use super::Incoming;
 use crate::api::respond;
 
-/// The status that nginx logs for a client that left before the response.
-const CLIENT_CLOSED: u16 = 499;
-
 /// Accounts for its request when it is dropped, however the request ends.
 pub(super) struct Report {
     pub apps: Apps,
@@ -73,7 +70,7 @@ impl Report {
 impl Drop for Report {
     fn drop(&mut self) {
         let answered = self.answered.map(|(status, latency)| (status.as_u16(), latency));
-        let (status, latency) = answered.unwrap_or_else(|| (CLIENT_CLOSED, self.arrived.elapsed()));
+        let (status, latency) = answered.unwrap_or_else(|| (Served::CLIENT_CLOSED, self.arrived.elapsed()));
         let served = Served {
             method: self.method.as_str(),
             path: &self.path,

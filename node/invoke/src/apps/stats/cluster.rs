@@ -1,0 +1,192 @@
+//! Sums the statistics of an app over all nodes.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::ready,
+};
+
+use futures_util::future::join;
+use protocol::{
+    EntityName, FullyQualifiedName,
+    entity::SemVer,
+    peer::{Lane, PeerCall},
+};
+use serde::{Deserialize, Serialize};
+use whisp_base::clock;
+
+use super::{CLASSES, Counts, PEER_TIMEOUT, PERIOD_MS, PERIODS};
+use crate::{MemberAnswer, apps::Apps};
+
+/// Asks a node for its part of an app's statistics.
+#[derive(Serialize, Deserialize)]
+struct GetStats(FullyQualifiedName);
+
+impl PeerCall for GetStats {
+    const ID: u16 = 213;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = NodeStats;
+}
+
+#[derive(Serialize, Deserialize)]
+struct NodeStats {
+    versions: Vec<(SemVer, Counts)>,
+    containers: usize,
+    open_streams: usize,
+}
+
+/// Asks a node for an app's counts by period. Release 0.3.0 does not serve it.
+#[derive(Serialize, Deserialize)]
+struct GetTimeline(FullyQualifiedName);
+
+impl PeerCall for GetTimeline {
+    const ID: u16 = 225;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = BTreeMap<u64, Counts>;
+}
+
+/// An app's statistics as the API shows them.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AppStats {
+    /// Milliseconds since the epoch. A node that has restarted since has lost its counts.
+    since: u64,
+    /// How many nodes answered.
+    nodes: usize,
+    /// The names of those that did not.
+    missing_nodes: Vec<String>,
+    /// Newest first.
+    versions: Vec<VersionStats>,
+    /// Only servers.
+    containers: usize,
+    open_streams: usize,
+    timeline: Timeline,
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Timeline {
+    missing_nodes: Vec<String>,
+    /// Oldest first. The last one has not ended.
+    minutes: Vec<MinuteStats>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct MinuteStats {
+    /// Milliseconds since the epoch.
+    start: u64,
+    requests: u64,
+    errors: u64,
+    /// `None` without requests.
+    p50_ms: Option<f64>,
+    p99_ms: Option<f64>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct VersionStats {
+    version: SemVer,
+    requests: u64,
+    statuses: BTreeMap<&'static str, u64>,
+    cold_starts: u64,
+    p50_ms: f64,
+    p99_ms: f64,
+}
+
+impl Apps {
+    pub(in crate::apps) fn serve_stats(&self) {
+        let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
+        let apps = self.clone();
+        peers.serve(runtime, move |_, GetStats(name)| ready(apps.own_stats(&name)));
+        let apps = self.clone();
+        peers.serve(runtime, move |_, GetTimeline(name)| ready(apps.own_timeline(&name)));
+    }
+
+    fn own_timeline(&self, name: &FullyQualifiedName) -> BTreeMap<u64, Counts> {
+        self.0.stats.timeline(&format!("/{name}"))
+    }
+
+    fn own_stats(&self, name: &FullyQualifiedName) -> NodeStats {
+        let pools = self.0.context.pools.app_containers();
+        let servers = pools.iter().filter(|(key, _)| key.action == *name && !key.is_for_commands());
+        NodeStats {
+            versions: self.0.stats.of(&format!("/{name}"), clock::unix_ms()),
+            containers: servers.map(|(_, pool)| pool.idle + pool.paused + pool.busy).sum(),
+            open_streams: self.0.streams.of(name),
+        }
+    }
+
+    /// How many apps of `namespace` have statistics or events on this node.
+    pub fn count_stats(&self, namespace: &EntityName) -> usize {
+        let prefix = format!("/{namespace}/");
+        let with_events = self.0.context.app_events.apps_of(namespace);
+        let mut apps: BTreeSet<String> = with_events.iter().map(|name| format!("/{name}")).collect();
+        apps.extend(self.0.stats.0.lock().apps.keys().filter(|app| app.starts_with(&prefix)).cloned());
+        apps.len()
+    }
+
+    /// Deletes those statistics and events.
+    pub fn purge_stats(&self, namespace: &EntityName) {
+        let prefix = format!("/{namespace}/");
+        self.0.stats.0.lock().apps.retain(|app, _| !app.starts_with(&prefix));
+        self.0.context.app_events.purge(namespace);
+    }
+
+    /// Sums the statistics of all nodes.
+    pub async fn stats(&self, name: &FullyQualifiedName) -> AppStats {
+        let first_period = (clock::unix_ms() / PERIOD_MS + 1).saturating_sub(PERIODS);
+        let (totals, timeline) = join(self.totals(name), self.timeline(name, first_period)).await;
+        AppStats { since: first_period * PERIOD_MS, timeline, ..totals }
+    }
+
+    async fn timeline(&self, name: &FullyQualifiedName, first_period: u64) -> Timeline {
+        let here = |GetTimeline(name)| ready(self.own_timeline(&name));
+        let answers = self.0.context.ask_members(PEER_TIMEOUT, |_| GetTimeline(name.clone()), here).await;
+        let (mut missing_nodes, mut sums) = (Vec::new(), BTreeMap::<u64, Counts>::new());
+        for MemberAnswer { name, answer, .. } in answers.unwrap_or_default() {
+            match answer {
+                Ok(periods) => periods.iter().for_each(|(period, counts)| sums.entry(*period).or_default().add(counts)),
+                Err(_) => missing_nodes.push(name),
+            }
+        }
+        let minute = |period: u64| {
+            let counts = sums.get(&period);
+            MinuteStats {
+                start: period * PERIOD_MS,
+                requests: counts.map_or(0, Counts::requests),
+                errors: counts.map_or(0, Counts::errors),
+                p50_ms: counts.map(|counts| counts.quantile_ms(0.5)),
+                p99_ms: counts.map(|counts| counts.quantile_ms(0.99)),
+            }
+        };
+        Timeline { missing_nodes, minutes: (first_period..first_period + PERIODS).map(minute).collect() }
+    }
+
+    async fn totals(&self, name: &FullyQualifiedName) -> AppStats {
+        let here = |GetStats(name)| ready(self.own_stats(&name));
+        let answers = self.0.context.ask_members(PEER_TIMEOUT, |_| GetStats(name.clone()), here).await;
+        let (mut stats, mut versions) = (AppStats::default(), BTreeMap::<SemVer, Counts>::new());
+        for MemberAnswer { name, answer, .. } in answers.unwrap_or_default() {
+            match answer {
+                Err(_) => stats.missing_nodes.push(name),
+                Ok(node) => {
+                    stats.nodes += 1;
+                    stats.containers += node.containers;
+                    stats.open_streams += node.open_streams;
+                    node.versions
+                        .iter()
+                        .for_each(|(version, counts)| versions.entry(*version).or_default().add(counts));
+                }
+            }
+        }
+        let shown = |(version, counts): (SemVer, Counts)| VersionStats {
+            version,
+            requests: counts.requests(),
+            statuses: CLASSES.into_iter().zip(counts.statuses).collect(),
+            cold_starts: counts.cold_starts,
+            p50_ms: counts.quantile_ms(0.5),
+            p99_ms: counts.quantile_ms(0.99),
+        };
+        AppStats { versions: versions.into_iter().rev().map(shown).collect(), ..stats }
+    }
+}
