@@ -1,38 +1,23 @@
 // The pages of apps and logs. `shop` runs logging-app.js in its second version, and the API listens on `input.port`.
 const assert = require('node:assert/strict');
-const http = require('node:http');
 const { controlsOf } = require('./controls');
-const { cutOff, onPhone } = require('./phone');
 const { signIn } = require('./sign-in');
+const { appToolsOf } = require('./app-tools');
 
 const MARKUP = '<img src=x onerror=alert(1)>';
 
 require('./harness').run(async (tools) => {
-  const { page, open, key, api, until, input } = tools;
+  const { page, open, key, api, until } = tools;
   const { press, fill, submit, submitAndFail, cells, review, dialog } = controlsOf(tools);
-  const tab = (name) => page.getByRole('tab', { name }).click();
-  const shows = (expected) =>
-    until(async () => assert.deepEqual(await page.locator('.log-text').allTextContents(), expected));
-  const visit = (path, host = 'shop') =>
-    new Promise((resolve, reject) => {
-      const options = { host: '127.0.0.1', port: input.port, path, headers: { host: `${host}.localhost` } };
-      http.get(options, (response) => resolve(response.resume().statusCode)).on('error', reject);
-    });
+  const { tab, shows, visit, reviewAll } = appToolsOf(tools);
   const say = (text) => visit(`/say?text=${encodeURIComponent(text)}`);
-  async function reviewAll(name) {
-    await review(name);
-    await onPhone(tools, async () => {
-      assert.deepEqual(await cutOff(page.locator('.table-scroller, .logs')), [], name);
-      await tools.screenshot(`${name}-phone`);
-    });
-  }
 
   await say(`\x1b[32mready\x1b[0m ${MARKUP}`);
   await open('/apps');
   await signIn(page, key);
   await until(async () => {
     const rows = (await cells('Apps')).map((row) => row.slice(0, 4));
-    assert.deepEqual(rows, [['shop', (await api('GET', 'apps/shop')).url, 'server', '0.0.2']]);
+    assert.deepEqual(rows, [['shop', (await api('GET', 'apps/shop')).url, 'up', '0.0.2']]);
   });
   await reviewAll('apps');
 
@@ -72,7 +57,7 @@ require('./harness').run(async (tools) => {
   await tab('Versions');
   await until(async () =>
     assert.deepEqual(
-      (await cells('Versions')).map((row) => row[4]),
+      (await cells('Versions')).map((row) => row[5]),
       ['4', '–'],
     ),
   );

@@ -52,7 +52,7 @@ export function Settings({ name, action, isReadOnly }: { name: string; action: A
           ]}
         />
       </Card>
-      {isEditable && <Parameters kind={isApp(action) ? 'app' : 'action'} path={apiPath('actions', name)} />}
+      {isEditable && <Parameters kind="action" path={apiPath('actions', name)} app={isApp(action) ? name : undefined} />}
       <div className="columns">
         {!isEditable && <KeyValues title="Parameters" entries={action.parameters} />}
         {isEditable && !isStatic && <AttachedSecrets name={name} action={action} />}
@@ -88,6 +88,7 @@ function EditSettings({ name, action, onClose }: { name: string; action: Action;
           validate={(text) => (/^\d{1,9}$/.test(text.trim()) ? undefined : 'Enter a whole number.')}
         />
       ))}
+      {isApp(action) && <p className="hint">The app restarts with these limits, and is not probed first.</p>}
       {!isApp(action) && (
         <Switch label="Web action, callable without a namespace key" value={web ?? isWeb(action)} onChange={setWeb} />
       )}

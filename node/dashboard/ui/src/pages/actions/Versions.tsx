@@ -3,6 +3,7 @@ import { useState, type ReactNode } from 'react';
 
 import { apiPath, request } from '../../api/http';
 import { useApi } from '../../api/queries';
+import { hasRollouts, isActive, rollOut, type Rollout } from '../../api/rollouts';
 import type { ActivationStats, Figures } from '../../api/types';
 import {
   Badge,
@@ -21,6 +22,8 @@ import {
   type Column,
 } from '../../components';
 import { formatCount, formatDuration, formatPercent, MISSING } from '../../format';
+import { FailedVersions, ORIGIN_COLUMNS, type FailedVersion } from '../apps/FailedVersions';
+import { RolloutHint } from '../apps/RolloutHint';
 import { RangePicker, useStats } from '../overview/range';
 
 const RELOAD_MS = 5000;
@@ -36,6 +39,9 @@ interface Version {
   codeSha256: string | null;
   /** How many earlier versions the action keeps. Only the current version has it. */
   keepVersions?: number;
+  /** Only the versions of apps have it. */
+  rollout?: Rollout;
+  failed?: false;
 }
 
 type VersionStats = ActivationStats & { versions?: (Figures & { version: string })[] };
@@ -43,6 +49,13 @@ type Dialog = 'keep' | 'split' | 'promote' | 'abort' | Version;
 
 /** Version numbers can repeat, so requests name the revision. */
 const selector = (version: Version) => `r${version.revision}`;
+
+const CODE_COLUMN: Column<Version> = {
+  header: 'Code',
+  width: 110,
+  secondary: true,
+  cell: (row) => <code>{row.codeSha256?.slice(0, 8) ?? MISSING}</code>,
+};
 
 interface VersionFigures {
   version: string;
@@ -83,8 +96,18 @@ export function ActionVersions({ name }: { name: string }) {
 }
 
 export function Versions(props: VersionsProps) {
-  const query = useApi<Version[]>(apiPath('versions', props.name), { refetchInterval: RELOAD_MS });
-  return <Loaded query={query}>{(versions) => <History {...props} versions={versions} />}</Loaded>;
+  const options = { query: { failed: true }, refetchInterval: RELOAD_MS };
+  const query = useApi<(Version | FailedVersion)[]>(apiPath('versions', props.name), options);
+  return (
+    <Loaded query={query}>
+      {(versions) => (
+        <>
+          <History {...props} versions={versions.filter((version) => version.failed !== true)} />
+          <FailedVersions versions={versions.filter((version) => version.failed === true)} />
+        </>
+      )}
+    </Loaded>
+  );
 }
 
 function History({ name, unit, figures: all, error, children, versions }: VersionsProps & { versions: Version[] }) {
@@ -95,34 +118,34 @@ function History({ name, unit, figures: all, error, children, versions }: Versio
   const figures = (row: Version) => all?.find(({ version }) => version === row.version);
   if (!current) return null;
   const isOff = current.keepVersions === 0;
+  const isApp = unit === 'requests';
+  // A rollout is stored as a canary, but the cluster decides it.
+  const isRollingOut = isActive(current.rollout);
+  const role = stable || isRollingOut ? 'candidate' : 'current';
 
   const columns: Column<Version>[] = [
     {
       header: 'Version',
+      width: isApp ? 150 : undefined,
       cell: (row) => (
         <>
-          {row.version} {row.current && <Badge tone="accent">{stable ? 'candidate' : 'current'}</Badge>}
+          {row.version} {row.current && <Badge tone="accent">{role}</Badge>}
           {row.stable && <Badge tone="success">stable</Badge>}
         </>
       ),
     },
     { header: 'Updated', width: 110, secondary: true, cell: (row) => <Time ms={row.updated} /> },
+    ...(isApp ? ORIGIN_COLUMNS : [CODE_COLUMN]),
+    { header: 'Traffic', width: 72, align: 'end', cell: (row) => `${row.weight}%` },
     {
-      header: 'Code',
-      width: 110,
-      secondary: true,
-      cell: (row) => <code>{row.codeSha256?.slice(0, 8) ?? MISSING}</code>,
-    },
-    { header: 'Traffic', width: 80, align: 'end', cell: (row) => `${row.weight}%` },
-    {
-      header: unit === 'requests' ? 'Requests' : 'Runs',
+      header: isApp ? 'Requests' : 'Runs',
       width: 96,
       align: 'end',
       cell: (row) => formatCount(figures(row)?.count),
     },
     { header: 'Errors', width: 80, align: 'end', cell: (row) => formatPercent(errorRate(figures(row))) },
-    { header: 'p50', width: 90, align: 'end', cell: (row) => formatDuration(figures(row)?.p50) },
-    { header: 'p99', width: 90, align: 'end', cell: (row) => formatDuration(figures(row)?.p99) },
+    { header: 'p50', width: 84, align: 'end', cell: (row) => formatDuration(figures(row)?.p50) },
+    { header: 'p99', width: 84, align: 'end', cell: (row) => formatDuration(figures(row)?.p99) },
     {
       header: 'Roll back',
       hideHeader: true,
@@ -133,6 +156,7 @@ function History({ name, unit, figures: all, error, children, versions }: Versio
           <Button
             needs="deployer"
             variant="quiet"
+            isDisabled={isRollingOut}
             aria-label={`Roll back to ${row.version}`}
             onPress={() => setDialog(row)}
           >
@@ -149,7 +173,7 @@ function History({ name, unit, figures: all, error, children, versions }: Versio
 
   return (
     <>
-      {stable && (
+      {stable && !isRollingOut && (
         <Notice
           action={
             <>
@@ -183,7 +207,7 @@ function History({ name, unit, figures: all, error, children, versions }: Versio
         flush
         actions={
           earlier.length > 0 && (
-            <Button needs="deployer" onPress={() => setDialog('split')}>
+            <Button needs="deployer" isDisabled={isRollingOut} onPress={() => setDialog('split')}>
               {stable ? 'Change canary' : 'Start canary'}
             </Button>
           )
@@ -206,7 +230,7 @@ function History({ name, unit, figures: all, error, children, versions }: Versio
           <p>A copy of the stable version will become the current one and receive all {unit}.</p>
         </ConfirmDialog>
       )}
-      {typeof dialog === 'object' && <RollbackDialog name={name} target={dialog} onClose={close} />}
+      {typeof dialog === 'object' && <RollbackDialog name={name} isApp={isApp} target={dialog} onClose={close} />}
     </>
   );
 }
@@ -238,10 +262,19 @@ function KeepDialog({ name, canary, onClose }: { name: string; canary: number | 
   );
 }
 
-function RollbackDialog({ name, target, onClose }: { name: string; target: Version; onClose: () => void }) {
+interface RollbackProps {
+  name: string;
+  isApp: boolean;
+  target: Version;
+  onClose: () => void;
+}
+
+function RollbackDialog({ name, isApp, target, onClose }: RollbackProps) {
   const [force, setForce] = useState(false);
   async function rollBack() {
-    await request('POST', apiPath('versions', name), { body: { version: selector(target), force } });
+    const body = { version: selector(target), force };
+    if (isApp && (await hasRollouts(name))) await rollOut(name, { operation: 'rollback', ...body });
+    else await request('POST', apiPath('versions', name), { body });
     toast(`Restored version ${target.version}`);
   }
   return (
@@ -251,7 +284,10 @@ function RollbackDialog({ name, target, onClose }: { name: string; target: Versi
       onSubmit={rollBack}
       onClose={onClose}
     >
-      <p>Its code, parameters, annotations and limits become a new version, which receives all traffic.</p>
+      <p>
+        Its code, parameters, annotations and limits become a new version, which receives all traffic.{' '}
+        {isApp && <RolloutHint app={name} />}
+      </p>
       <Switch label="Force, even if it allows more than the current version" value={force} onChange={setForce} />
     </ConfirmDialog>
   );

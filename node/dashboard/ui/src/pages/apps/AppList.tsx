@@ -2,7 +2,6 @@ import { matcher } from '../../api/entities';
 import { apiPath } from '../../api/http';
 import { refresh, useApi } from '../../api/queries';
 import {
-  Badge,
   Card,
   Command,
   EmptyState,
@@ -14,30 +13,42 @@ import {
   Time,
   type Column,
 } from '../../components';
-import { plural } from '../../format';
+import { formatCount, MISSING, plural } from '../../format';
 import { links } from '../../links';
 import { useQueryParam } from '../../router';
-import type { App, BoundHost } from './api';
+import { WITH_STATUS, type App, type AppStatus, type BoundHost } from './api';
 import { HostLink, HostTable } from './Hosts';
+import { HealthBadge, HealthNotice, MissingNodes, runningWorkers, versionsOf } from './Status';
+
+/** The table shows the health of the others. */
+const MAX_NOTICES = 3;
+
+function figure(header: string, width: number, cell: (status: AppStatus) => string): Column<App> {
+  return { header, width, align: 'end', secondary: true, cell: ({ status }) => (status ? cell(status) : MISSING) };
+}
 
 const COLUMNS: Column<App>[] = [
-  { header: 'Name', narrowWidth: 80, cell: ({ name }) => name, sortBy: ({ name }) => name },
+  { header: 'Name', width: 160, narrowWidth: 80, cell: ({ name }) => name, sortBy: ({ name }) => name },
   {
     header: 'URL',
     narrowWidth: 140,
     cell: ({ url }) => (url ? <HostLink url={url} /> : <span className="muted">No host</span>),
   },
   {
-    header: 'Form',
+    header: 'Health',
     width: 110,
-    narrowWidth: 84,
-    cell: ({ form }) => <Badge>{form}</Badge>,
-    sortBy: ({ form }) => form,
+    narrowWidth: 100,
+    cell: ({ status }) => <HealthBadge status={status} />,
+    sortBy: ({ status }) => status?.health ?? '',
   },
-  { header: 'Version', width: 100, align: 'end', secondary: true, cell: ({ version }) => version },
+  { header: 'Version', width: 136, secondary: true, cell: versionsOf },
+  figure('Containers', 120, ({ containers, memoryMb }) => (containers > 0 ? `${containers} · ${memoryMb} MB` : '0')),
+  figure('Restarts', 76, ({ restarts }) => formatCount(restarts)),
+  figure('Workers', 76, runningWorkers),
+  figure('Tasks', 60, ({ unfinishedTasks }) => formatCount(unfinishedTasks)),
   {
     header: 'Updated',
-    width: 130,
+    width: 104,
     align: 'end',
     secondary: true,
     cell: ({ updated }) => <Time ms={updated} />,
@@ -46,11 +57,16 @@ const COLUMNS: Column<App>[] = [
 ];
 
 export function AppList() {
-  const list = useApi<App[]>(apiPath('apps'));
+  const list = useApi<App[]>(apiPath('apps'), WITH_STATUS);
   const [search, setSearch] = useQueryParam('q');
   const matches = matcher(search);
+  const down = list.data?.filter(({ status }) => status?.health === 'down') ?? [];
   return (
     <Page title="Apps" description="Web servers and static sites, each on its own host name.">
+      <MissingNodes names={list.data?.[0]?.status?.missingNodes} />
+      {down.slice(0, MAX_NOTICES).map((app) => (
+        <HealthNotice key={app.name} app={app} showsError />
+      ))}
       <Card flush>
         <Loaded query={list}>
           {(apps) =>
@@ -65,7 +81,7 @@ export function AppList() {
                   <span className="hint push" role="status">
                     {plural(apps.length, 'app')}
                   </span>
-                  <IconButton icon="refresh" label="Reload" onPress={refresh} isPending={list.isFetching} />
+                  <IconButton icon="refresh" label="Reload" onPress={refresh} />
                 </div>
                 <Table
                   label="Apps"

@@ -1,8 +1,9 @@
 import { useState } from 'react';
 
-import { textAnnotation } from '../../api/entities';
+import { annotation, textAnnotation } from '../../api/entities';
 import { apiPath, request } from '../../api/http';
 import { useApi } from '../../api/queries';
+import { rollOut } from '../../api/rollouts';
 import type { Action } from '../../api/types';
 import {
   Badge,
@@ -12,29 +13,39 @@ import {
   ConfirmDialog,
   CopyButton,
   EmptyState,
+  FormDialog,
   Icon,
   Loaded,
   Notice,
   Page,
+  Select,
   Switch,
   Tabs,
   toast,
 } from '../../components';
 import { shellWord } from '../../format';
-import { href, navigate } from '../../router';
+import { href, navigate, useQueryParam } from '../../router';
 import { Settings } from '../actions/Settings';
 import { Versions } from '../actions/Versions';
 import { ActivationList } from '../activations/ActivationList';
 import { LogPanel } from '../logs/LogPanel';
-import { RELOAD_MS, useAppStats, type App } from './api';
+import { RELOAD_MS, useAppStats, WITH_STATUS, type App } from './api';
 import { HostLink, Hosts } from './Hosts';
-import { MissingNodes, Traffic } from './Traffic';
+import { Processes } from './Processes';
+import { HealthBadge, HealthNotice, MissingNodes, RolloutNotice, Status } from './Status';
+import { Traffic } from './Traffic';
+
+/** The command of an app that has only workers and tasks. */
+const NO_WEB = ':';
 
 export function AppPage({ name }: { name: string }) {
-  const query = useApi<App>(apiPath('apps', name), { refetchInterval: RELOAD_MS });
+  const query = useApi<App>(apiPath('apps', name), WITH_STATUS);
   const action = useApi<Action>(apiPath('actions', name), { query: { code: false }, refetchInterval: RELOAD_MS });
   const [isDeleting, setDeleting] = useState(false);
+  const [isRestarting, setRestarting] = useState(false);
   const app = query.data;
+  const hasProcesses = app?.form !== 'static';
+  const settings = (action.data && annotation(action.data, 'whisp-app')) as { command?: string } | undefined;
   const missing = (
     <Card>
       <EmptyState
@@ -50,13 +61,27 @@ export function AppPage({ name }: { name: string }) {
     <Page
       title={name}
       parents={[{ label: 'Apps', href: href(['apps']) }]}
-      badges={app && <Badge>{app.form}</Badge>}
+      badges={
+        app && (
+          <>
+            <HealthBadge status={app.status} />
+            <Badge>{settings?.command === NO_WEB ? 'no web process' : app.form}</Badge>
+          </>
+        )
+      }
       description={action.data && textAnnotation(action.data, 'description')}
       actions={
         app && (
-          <Button needs="deployer" icon="trash" onPress={() => setDeleting(true)}>
-            Delete
-          </Button>
+          <>
+            {hasProcesses && (
+              <Button needs="deployer" icon="refresh" onPress={() => setRestarting(true)}>
+                Restart
+              </Button>
+            )}
+            <Button needs="deployer" icon="trash" onPress={() => setDeleting(true)}>
+              Delete
+            </Button>
+          </>
         )
       }
     >
@@ -70,19 +95,13 @@ export function AppPage({ name }: { name: string }) {
                 <CopyButton text={app.url} label="Copy URL" />
               </div>
             )}
+            <HealthNotice app={app} />
+            <RolloutNotice app={app} />
             <Tabs
               label="App"
               tabs={[
-                {
-                  id: 'overview',
-                  label: 'Overview',
-                  content: (
-                    <>
-                      <Traffic name={name} />
-                      <Hosts app={app} />
-                    </>
-                  ),
-                },
+                { id: 'overview', label: 'Overview', content: <Overview app={app} /> },
+                ...(hasProcesses ? [{ id: 'processes', label: 'Processes', content: <Processes app={app} /> }] : []),
                 { id: 'logs', label: 'Logs', content: <AppLogs app={app} action={action.data} /> },
                 { id: 'records', label: 'Records', content: <AppRecords name={name} /> },
                 { id: 'versions', label: 'Versions', content: <AppVersions name={name} /> },
@@ -101,11 +120,28 @@ export function AppPage({ name }: { name: string }) {
         )}
       </Loaded>
       {isDeleting && app && <DeleteApp app={app} onClose={() => setDeleting(false)} />}
+      {isRestarting && <RestartApp name={name} onClose={() => setRestarting(false)} />}
     </Page>
   );
 }
 
+function Overview({ app }: { app: App }) {
+  const stats = useAppStats(app.name).data;
+  return (
+    <>
+      <MissingNodes names={[app.status, stats, stats?.timeline].flatMap((part) => part?.missingNodes ?? [])} />
+      <Status app={app} />
+      <Traffic name={app.name} />
+      <Hosts app={app} />
+    </>
+  );
+}
+
 function AppLogs({ app, action }: { app: App; action?: Action }) {
+  const [process, setProcess] = useQueryParam('process');
+  const declared = (action && annotation(action, 'whisp-processes')) as { workers?: object } | undefined;
+  const names = new Set(['', 'web', ...Object.keys(declared?.workers ?? {}), 'release', 'run', 'schedule', process]);
+  const options = [...names].map((value) => ({ value, label: value || 'All processes' }));
   const empty = (
     <EmptyState icon="logs" title="No output yet">
       {app.form === 'static'
@@ -116,7 +152,10 @@ function AppLogs({ app, action }: { app: App; action?: Action }) {
   return (
     <>
       {action?.limits.logs === 0 && <Notice>The app's log limit is 0, so its output is not kept.</Notice>}
-      <LogPanel selection={{ name: app.name, source: 'apps' }} empty={empty} />
+      <div className="row">
+        <Select label="Process" hideLabel options={options} value={process} onChange={setProcess} />
+      </div>
+      <LogPanel key={process} selection={{ name: app.name, source: 'apps', process }} empty={empty} />
     </>
   );
 }
@@ -141,9 +180,18 @@ function AppVersions({ name }: { name: string }) {
   }));
   return (
     <Versions name={name} unit="requests" figures={figures} error={error}>
-      {data && <MissingNodes stats={data} />}
+      <MissingNodes names={data?.missingNodes} />
       <p className="muted">Requests, errors and latency are those of the last hour.</p>
     </Versions>
+  );
+}
+
+function RestartApp({ name, onClose }: { name: string; onClose: () => void }) {
+  const restart = () => rollOut(name, { operation: 'restart' }).then(() => toast(`Restarted ${name}`));
+  return (
+    <FormDialog title={`Restart ${name}?`} submitLabel="Restart app" onSubmit={restart} onClose={onClose}>
+      <p>Its servers and workers are replaced once a new server has started.</p>
+    </FormDialog>
   );
 }
 

@@ -1,7 +1,7 @@
 /** An app's requests of the last hour. The nodes count all of them, whereas few have a record. */
-import { Card, Loaded, Notice, Stat, Stats, Table, type Column } from '../../components';
-import { formatCount, formatDuration, formatPercent } from '../../format';
-import { useAppStats, type AppStats, type VersionFigures } from './api';
+import { Card, Loaded, Plot, Stat, Stats, Table, type Column, type Series } from '../../components';
+import { formatCount, formatDuration, formatNumber, formatPercent } from '../../format';
+import { useAppStats, type AppStats, type MinuteFigures, type VersionFigures } from './api';
 
 const STATUSES = ['2xx', '3xx', '4xx', '5xx'];
 
@@ -21,11 +21,27 @@ export function Traffic({ name }: { name: string }) {
   return <Loaded query={useAppStats(name)}>{(stats) => <Figures stats={stats} />}</Loaded>;
 }
 
-export function MissingNodes({ stats: { missingNodes } }: { stats: AppStats }) {
+function Plots({ minutes }: { minutes: MinuteFigures[] }) {
+  const times = minutes.map(({ start }) => start);
+  const values = (member: keyof MinuteFigures) => minutes.map((minute) => minute[member]);
+  const plot = (title: string, unit: string, format: (value: number) => string, series: Series[]) => (
+    <Card title={title} actions={<span className="hint">{unit}</span>}>
+      <Plot label={`${title}, ${unit}`} times={times} series={series} format={format} height={140} />
+    </Card>
+  );
   return (
-    missingNodes.length > 0 && (
-      <Notice tone="warning">These figures lack the nodes that did not answer: {missingNodes.join(', ')}.</Notice>
-    )
+    <div className="columns three">
+      {plot('Rate', 'per minute', formatNumber, [
+        { label: 'Requests', tone: 'accent', shape: 'bars', values: values('requests') },
+      ])}
+      {plot('Errors', 'per minute', formatNumber, [
+        { label: '5xx', tone: 'danger', shape: 'bars', values: values('errors') },
+      ])}
+      {plot('Latency', 'until the response begins', formatDuration, [
+        { label: 'p50', tone: 'accent', shape: 'area', values: values('p50Ms') },
+        { label: 'p99', tone: 'warning', values: values('p99Ms') },
+      ])}
+    </div>
   );
 }
 
@@ -35,7 +51,6 @@ function Figures({ stats }: { stats: AppStats }) {
   const errors = total(({ statuses }) => statuses['5xx'] ?? 0);
   return (
     <>
-      <MissingNodes stats={stats} />
       <Stats>
         <Stat label="Requests" value={formatCount(requests)} hint="In the last hour" />
         <Stat
@@ -45,9 +60,9 @@ function Figures({ stats }: { stats: AppStats }) {
           tone={errors > 0 ? 'danger' : undefined}
         />
         <Stat label="Cold starts" value={formatCount(total(({ coldStarts }) => coldStarts))} hint="In the last hour" />
-        <Stat label="Containers" value={formatCount(stats.containers)} hint="Now" />
         <Stat label="Open streams" value={formatCount(stats.openStreams)} hint="Including WebSockets" />
       </Stats>
+      {stats.timeline && <Plots minutes={stats.timeline.minutes} />}
       <Card title="Requests by version" flush>
         <Table
           label="Requests by version"

@@ -1,8 +1,10 @@
-/** The JSON of apps, their hosts and their statistics. */
+/** The JSON of apps, their hosts, status and statistics. */
 import { apiPath } from '../../api/http';
 import { useApi } from '../../api/queries';
+import type { Rollout } from '../../api/rollouts';
 
 export const RELOAD_MS = 5000;
+export const WITH_STATUS = { query: { status: true }, refetchInterval: RELOAD_MS };
 
 export interface Host {
   host: string;
@@ -22,6 +24,63 @@ export interface App {
   updated: number;
   url: string | null;
   hosts: Host[];
+  /** `null` during the first deployment. A node of release 0.3.0 sends none of these members. */
+  serving?: string | null;
+  /** The version in a rollout or canary. */
+  candidate?: string | null;
+  weight?: number | null;
+  rollout?: Rollout | null;
+  status?: AppStatus;
+}
+
+export interface AppStatus {
+  health: 'deploying' | 'down' | 'degraded' | 'up' | 'idle';
+  reason: string | null;
+  containers: number;
+  memoryMb: number;
+  restarts: number;
+  lastError: { time: number; process: string | null; node: string; message: string; output: string[] } | null;
+  workers: AppWorker[];
+  unfinishedTasks: number | null;
+  missingNodes: string[];
+}
+
+export interface AppWorker {
+  process: string;
+  command: string;
+  node: string | null;
+  state: string;
+  since: number | null;
+  restarts: number;
+  error: string | null;
+}
+
+export interface AppTask {
+  id: string;
+  process: string;
+  command: string;
+  state: string;
+  start: number;
+  end?: number;
+  exitCode?: number;
+}
+
+export interface AppSchedule {
+  name: string;
+  command: string;
+  cron: string;
+  timezone: string | null;
+  nextRun: number | null;
+  problem: string | null;
+  lastRun: AppTask | null;
+}
+
+export interface MinuteFigures {
+  start: number;
+  requests: number;
+  errors: number;
+  p50Ms: number | null;
+  p99Ms: number | null;
 }
 
 export interface VersionFigures {
@@ -39,6 +98,7 @@ export interface AppStats {
   versions: VersionFigures[];
   containers: number;
   openStreams: number;
+  timeline?: { missingNodes: string[]; minutes: MinuteFigures[] };
 }
 
 /** The requests of the last hour. */

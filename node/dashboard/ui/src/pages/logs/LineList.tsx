@@ -54,23 +54,23 @@ export function LineList({ lines, first = 0, showsNames, follows = false }: Line
   );
 }
 
-function plainOf({ time, stream, text }: LogLine): string {
+function plainOf({ time, stream, text, process }: LogLine): string {
   const { spans } = parseAnsi(text, {});
-  return `${time} ${stream}: ${spans.map((span) => span.text).join('')}`;
+  return `${time} ${process ? `${process} ` : ''}${stream}: ${spans.map((span) => span.text).join('')}`;
 }
 
 /** Lines of different containers interleave, so a style ends with its line. */
 const Row = memo(function Row({ line, day, showsName }: { line: LogLine; day: string; showsName: boolean }) {
-  const { time, stream, text, name, node, version, activationId } = line;
+  const { time, stream, text, name, node, version, process, activationId } = line;
   const title = activationId ? `Activation ${activationId}` : `Version ${version} on ${node}`;
   const origin = showsName ? (
     <a className="log-origin" title={title} href={activationId ? links.activation(activationId) : links.app(name)}>
-      {name}
+      {process ? `${name}[${process}]` : name}
     </a>
   ) : (
     !activationId && (
       <span className="log-origin muted" title={title}>
-        {node}
+        {process} {node}
       </span>
     )
   );

@@ -22,6 +22,7 @@ export interface LogLine {
   name: string;
   node?: string;
   version?: string;
+  process?: string;
   activationId?: string;
 }
 
@@ -29,6 +30,7 @@ export interface LogLine {
 export interface Selection {
   name?: string;
   source?: 'apps';
+  process?: string;
   activation?: string;
 }
 
@@ -43,7 +45,7 @@ interface Live extends Lines {
 }
 
 /** Follows `selection`, which must not change. After a pause it continues where it stopped. */
-export function useLiveLogs({ name, source, activation }: Selection, isLive: boolean) {
+export function useLiveLogs({ name, source, process, activation }: Selection, isLive: boolean) {
   const [data, setData] = useState<Live>();
   const [error, setError] = useState<Error | null>(null);
   const [attempt, setAttempt] = useState(0);
@@ -53,8 +55,8 @@ export function useLiveLogs({ name, source, activation }: Selection, isLive: boo
     const controller = new AbortController();
     const { signal } = controller;
     async function read(): Promise<number> {
-      const query = { name, source, activation, ...(cursor.current ? { cursor: cursor.current } : { tail: TAIL }) };
-      const options = { query, signal };
+      const start = cursor.current ? { cursor: cursor.current } : { tail: TAIL };
+      const options = { query: { name, source, process, activation, ...start }, signal };
       const page = await request<Lines & { cursor: string; more: boolean }>('GET', apiPath('livelogs'), options);
       signal.throwIfAborted();
       cursor.current = page.cursor;
@@ -77,7 +79,7 @@ export function useLiveLogs({ name, source, activation }: Selection, isLive: boo
       controller.abort();
       clearTimeout(timer);
     };
-  }, [name, source, activation, isLive, attempt]);
+  }, [name, source, process, activation, isLive, attempt]);
   return { data, error, refetch: () => setAttempt(attempt + 1) };
 }
 
@@ -92,12 +94,12 @@ function append(before: Live | undefined, { lines: added, warnings }: Lines): Li
 }
 
 /** The lines that contain `text`, in pages from the newest. */
-export function useLogSearch({ name, source }: Selection, text: string) {
+export function useLogSearch({ name, source, process }: Selection, text: string) {
   return useInfiniteQuery({
-    queryKey: ['logsearch', name, source, text],
+    queryKey: ['logsearch', name, source, process, text],
     queryFn: ({ pageParam: cursor, signal }) =>
       request<Lines & { next: string | null; searchedSince: number | null }>('GET', apiPath('logsearch'), {
-        query: { name, source, q: text, limit: MATCHES_PER_PAGE, cursor },
+        query: { name, source, process, q: text, limit: MATCHES_PER_PAGE, cursor },
         signal,
       }),
     initialPageParam: '',

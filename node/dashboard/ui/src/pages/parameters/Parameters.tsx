@@ -4,8 +4,8 @@ import { useState } from 'react';
 import { useRefusal } from '../../api/role';
 import { Badge, Button, Card, IconButton, Loaded, Switch, Table, type Column } from '../../components';
 import { MASK } from '../actions/KeyValues';
-import { readParameters } from './api';
-import { DeleteParameter, EditParameter, type Row, type Target } from './dialogs';
+import { readParameters, type Target } from './api';
+import { DeleteParameter, EditParameter, type Row } from './dialogs';
 
 const PREVIEW_LENGTH = 300;
 const RELOAD_MS = 10_000;

@@ -5,7 +5,15 @@
 import { ifUnchanged } from '../../api/entities';
 import { request } from '../../api/http';
 import { childrenOf, memberOf, sourceOf } from '../../api/json';
+import { hasRollouts, rollOut } from '../../api/rollouts';
 import type { Entity } from '../../api/types';
+
+export interface Target {
+  kind: 'action' | 'package' | 'trigger';
+  path: string;
+  /** The action's name, if it is an app. */
+  app?: string;
+}
 
 export interface Parameter {
   key: string;
@@ -36,14 +44,24 @@ export async function readParameters(path: string, which: 'own' | 'all', signal?
 }
 
 /** Replaces `from`, which the user saw, with `to`. Without `from` it adds, and without `to` it deletes. */
-export async function changeParameter(path: string, key: string, from?: Parameter, to?: Parameter): Promise<void> {
+export async function changeParameter(target: Target, key: string, from?: Parameter, to?: Parameter): Promise<void> {
+  const { path, app } = target;
   const { entity, parameters } = await readParameters(path, 'own');
   const current = parameters.find((parameter) => parameter.key === key);
   if ((current && entryOf(current)) !== (from && entryOf(from))) throw new Conflict(current);
+  if (app && (await hasRollouts(app))) return changeVariable(app, key, to);
   const next = current ? parameters.map((parameter) => (parameter === current ? to : parameter)) : [...parameters, to];
   const entries = next.flatMap((parameter) => (parameter ? entryOf(parameter) : []));
   // An update keeps whatever it leaves out: code, annotations, limits, a binding's provider and a trigger's rules.
   await request('PUT', path, { query: ifUnchanged(entity), body: `{"parameters":[${entries.join()}]}` });
+}
+
+async function changeVariable(app: string, key: string, to?: Parameter): Promise<void> {
+  if (!to) return rollOut(app, { operation: 'env', unset: [key] });
+  // The user has kept the encrypted value.
+  if (to.encryption !== undefined) return;
+  const value: unknown = JSON.parse(to.json);
+  return rollOut(app, { operation: 'env', set: { [key]: typeof value === 'string' ? value : to.json } });
 }
 
 function entryOf({ key, init, encryption, json }: Parameter): string {

@@ -3,19 +3,13 @@ import { useState } from 'react';
 import { jsonProblem } from '../../api/json';
 import { refresh } from '../../api/queries';
 import { ConfirmDialog, FormDialog, Segmented, Switch, TextField, toast } from '../../components';
-import { changeParameter, Conflict, type Parameter } from './api';
+import { RolloutHint } from '../apps/RolloutHint';
+import { changeParameter, Conflict, type Parameter, type Target } from './api';
 
 const FORMATS = [
   { value: 'text', label: 'Text' },
   { value: 'json', label: 'JSON' },
 ] as const;
-
-export const APP_RESTARTS = 'The app restarts with this change, and is not probed first.';
-
-export interface Target {
-  kind: 'action' | 'app' | 'package' | 'trigger';
-  path: string;
-}
 
 export type Row = Parameter & { isInherited: boolean };
 
@@ -25,12 +19,12 @@ interface Props {
 }
 
 /** After a conflict, submitting again replaces the other person's change, but not a later one. */
-function useChange({ path }: Target, key: string, seen?: Parameter) {
+function useChange(target: Target, key: string, seen?: Parameter) {
   const [conflict, setConflict] = useState<{ key: string; theirs?: Parameter }>();
   const hasConflict = conflict?.key === key;
   async function change(to?: Parameter) {
     try {
-      await changeParameter(path, key, hasConflict ? conflict.theirs : seen, to);
+      await changeParameter(target, key, hasConflict ? conflict.theirs : seen, to);
     } catch (error) {
       if (error instanceof Conflict) {
         setConflict({ key, theirs: error.theirs });
@@ -91,10 +85,14 @@ export function EditParameter({ target, row, taken, onClose }: Props & { row?: R
       <div className="row">
         <Segmented label="Format" options={FORMATS} value={format} onChange={setFormat} />
       </div>
-      {(target.kind === 'action' || target.kind === 'package') && (
+      {target.kind !== 'trigger' && !target.app && (
         <Switch label="Environment variable, not an argument" value={init} onChange={setInit} />
       )}
-      {target.kind === 'app' && <p className="hint">It is an environment variable. {APP_RESTARTS}</p>}
+      {target.app && (
+        <p className="hint">
+          It is an environment variable. <RolloutHint app={target.app} />
+        </p>
+      )}
     </FormDialog>
   );
 }
@@ -109,7 +107,7 @@ export function DeleteParameter({ target, row, onClose }: Props & { row: Row }) 
       onClose={onClose}
     >
       <p>
-        The {target.kind} no longer has this value. {target.kind === 'app' && APP_RESTARTS}
+        The {target.app ? 'app' : target.kind} no longer has this value. {target.app && <RolloutHint app={target.app} />}
       </p>
     </ConfirmDialog>
   );

@@ -2,11 +2,12 @@ import { useState } from 'react';
 
 import { ifUnchanged } from '../../api/entities';
 import { apiPath, request } from '../../api/http';
+import { hasRollouts, rollOut } from '../../api/rollouts';
 import type { Action } from '../../api/types';
 import { Badge, Button, Card, FormDialog, Loaded, Notice, Switch, toast } from '../../components';
 import { href } from '../../router';
 import { isApp } from '../actions/traits';
-import { APP_RESTARTS } from '../parameters/dialogs';
+import { RolloutHint } from '../apps/RolloutHint';
 import { SECRETS, secretsOf, useSecrets } from './api';
 
 interface Props {
@@ -48,15 +49,21 @@ function ChooseSecrets({ name, action, onClose }: Props & { onClose: () => void 
     const path = apiPath('actions', name);
     const current = await request<Action>('GET', path, { query: { code: false } });
     const value = [...new Set([...secretsOf(current), ...switched.keys()])].filter((it) => switched.get(it) ?? true);
-    const body = value.length > 0 ? { annotations: [{ key: SECRETS, value }] } : { delAnnotations: [SECRETS] };
-    await request('PUT', path, { query: ifUnchanged(current), body });
+    if (isApp(current) && (await hasRollouts(name))) {
+      const added = value.filter((it) => !secretsOf(current).includes(it));
+      const unset = secretsOf(current).filter((it) => !value.includes(it));
+      if (added.length + unset.length > 0) await rollOut(name, { operation: 'env', secrets: added, unset });
+    } else {
+      const body = value.length > 0 ? { annotations: [{ key: SECRETS, value }] } : { delAnnotations: [SECRETS] };
+      await request('PUT', path, { query: ifUnchanged(current), body });
+    }
     toast('Secrets saved');
   }
   return (
     <FormDialog title={`Secrets of ${name}`} submitLabel="Save" onSubmit={save} onClose={onClose}>
       <p className="muted">
         Each becomes an environment variable. Create them under <a href={href(['secrets'])}>Secrets</a>.{' '}
-        {isApp(action) && APP_RESTARTS}
+        {isApp(action) && <RolloutHint app={name} />}
       </p>
       <Loaded query={secrets}>
         {(existing) =>
