@@ -216,6 +216,17 @@ pub fn program_files(program: &Path) -> Vec<u8> {
     files.finish()
 }
 
+/// A root file system with `sh`, `sleep` and `node` in `/bin`, and `script` as `/app.js`.
+pub fn shell_and_nodejs_files(script: &str) -> Vec<u8> {
+    let (mut files, node) = (Files::default(), nodejs_program());
+    files.add_program(Path::new("/bin/sh"), "bin/sh");
+    files.add_program(Path::new("/bin/sleep"), "bin/sleep");
+    files.add_program(&node, "bin/node");
+    files.add_scripts_of_nodejs(&node);
+    files.add("app.js", script.as_bytes(), 0o644);
+    files.finish()
+}
+
 fn on_path(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.is_file())

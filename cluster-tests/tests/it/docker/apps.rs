@@ -1,9 +1,12 @@
 //! Apps on the Docker backend.
 
-use cluster_tests::apps::{roll_out, server};
+use cluster_tests::apps::{deploy, roll_out, server};
 
 use super::*;
-use crate::apps::images::{check_image, compile_server};
+use crate::apps::{
+    images::{check_image, compile_server},
+    stopping::{SOURCE, app, wait_for_log, with_grace},
+};
 
 mod slow {
     use super::*;
@@ -16,6 +19,37 @@ mod slow {
         check_image(&node, &image.name);
         let refused = roll_out(&node.api(), "folder", &server(&[])).expect(502);
         assert!(refused["error"].as_str().unwrap().contains("runs only apps that are images"), "{refused}");
+        node.stop();
+        assert_eq!(containers(engine, &node.data_dir()), [Value::Null; 0]);
+    }
+
+    #[test]
+    fn a_task_gives_its_exact_output_and_its_exit_code() {
+        let Some(engine) = Engine::find() else { return };
+        let image = Image::import(engine, &whisp_testkit::images::shell_and_nodejs_files(SOURCE), &[]);
+        let (mut node, _folder) = node(&image, "docker", &format!("local_images_prefix = \"{FOLDER}\""));
+        let mut version = app("one", 0);
+        version["exec"] = json!({ "kind": "blackbox", "image": image.name });
+        deploy(&node.api(), "shop", &version);
+        let user = cluster_tests::client_command::ClientCommand::new(&node);
+        let command = r"read line; echo err >&2; printf '%20000s\nend' x; exit 4";
+        let ran = user.run(&["app", "run", "shop", "--", command]);
+        assert_eq!((ran.code, ran.stdout.trim_start(), ran.stdout.len()), (4, "x\nend", 20_004), "{}", ran.stderr);
+        assert!(ran.stderr.starts_with("err\n"), "{}", ran.stderr);
+        node.stop();
+    }
+
+    #[test]
+    fn a_server_behind_a_shell_gets_sigterm_and_its_grace_period() {
+        let Some(engine) = Engine::find() else { return };
+        let image = Image::import(engine, &whisp_testkit::images::shell_and_nodejs_files(SOURCE), &[]);
+        let (mut node, _folder) = node(&image, "docker", &format!("local_images_prefix = \"{FOLDER}\""));
+        for mut version in [app("one", 2500), with_grace(app("two", 3_600_000), 1000), app("three", 0)] {
+            version["exec"] = json!({ "kind": "blackbox", "image": image.name });
+            deploy(&node.api(), "shop", &version);
+        }
+        wait_for_log(&node.api(), "one flushed after 1 signal, helper running");
+        wait_for_log(&node.api(), "sending SIGKILL");
         node.stop();
         assert_eq!(containers(engine, &node.data_dir()), [Value::Null; 0]);
     }
