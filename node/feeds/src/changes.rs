@@ -35,6 +35,8 @@ pub(crate) struct Dirty {
     pub subjects: HashSet<String>,
     /// As `namespace/name`.
     pub secrets: HashSet<String>,
+    /// Deleted apps that had schedules.
+    pub apps: HashSet<String>,
 }
 
 /// A [`Release`] without its configuration.
@@ -72,6 +74,9 @@ impl Changes {
             }
             MetaChange::Deleted(MetaKey::Document(Table::FEED_RELEASES, key)) => {
                 self.releases.send_modify(|all| _ = all.remove(key));
+            }
+            MetaChange::Deleted(MetaKey::Document(Table::APP_SCHEDULES, app)) => {
+                self.mark(|dirty| _ = dirty.apps.insert(app.clone()));
             }
             MetaChange::Put { key, .. } | MetaChange::Deleted(key) => match key {
                 MetaKey::Document(Table::FEEDS, key) => self.mark(|dirty| _ = dirty.feeds.insert(key.clone())),

@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use protocol::{
-    NodeId, Revision,
+    ErrorCode, NodeId, Revision,
     command::{Condition, MetaOp},
 };
 use raft_store::StoreError;
@@ -14,6 +14,7 @@ use tokio::{runtime::Handle, sync::Semaphore};
 use whisp_cluster::{
     data_key::DataKey,
     documents::DocumentError,
+    entities::EntityError,
     raft::{Groups, PROPOSE_TIMEOUT, ProposeError},
 };
 use whisp_transport::liveness::Members;
@@ -71,6 +72,12 @@ impl From<StoreError> for Unavailable {
 impl From<DocumentError> for Unavailable {
     fn from(error: DocumentError) -> Self {
         Self::unreadable(error)
+    }
+}
+
+impl From<Unavailable> for EntityError {
+    fn from(Unavailable(text): Unavailable) -> Self {
+        Self::refused(ErrorCode::Unavailable, text)
     }
 }
 

@@ -16,6 +16,7 @@ use protocol::{
 use whisp_cluster::raft::PROPOSE_TIMEOUT;
 
 use crate::{
+    app_schedules::AppSchedule,
     context::{Context, Unavailable},
     host::Refusal,
     owner::Owner,
@@ -157,9 +158,11 @@ impl<'a> Cursor<'a> {
         let owner = current_owner(context, self.loaded).await?.ok_or(Halt::Superseded)?;
         let is_fitted = self.fit_payload_limit(&owner).await?;
         let next = &self.pending[..self.pending.len().min(MAX_BATCH_EVENTS)];
-        let admit = |backlog| match self.loaded.watch() {
-            Some(_) => context.host.admit_changes(&owner, &spec.trigger, next, backlog),
-            None => context.host.admit(&owner, &spec.trigger, next, backlog),
+        let schedule = spec.is_app_schedule().then(|| AppSchedule::of(&self.loaded.feed)).transpose()?;
+        let admit = |backlog| match (&schedule, self.loaded.watch()) {
+            (Some(schedule), _) => context.host.admit_ticks(&owner, &spec.trigger, schedule, next, backlog),
+            (None, Some(_)) => context.host.admit_changes(&owner, &spec.trigger, next, backlog),
+            (None, None) => context.host.admit(&owner, &spec.trigger, next, backlog),
         };
         let admitted = match admit(self.backlog).await {
             Err(Refusal::BacklogFull { .. }) => {
@@ -221,8 +224,15 @@ impl<'a> Cursor<'a> {
 pub(crate) async fn current_owner(context: &Arc<Context>, loaded: &Loaded) -> Result<Option<Identity>, Unavailable> {
     let (key, subject) = (Subscription::meta_key(&loaded.key()), loaded.subscription.subject.clone());
     let (namespace, stored_at) = (loaded.spec().namespace().clone(), loaded.revision);
+    let schedule = loaded.spec().is_app_schedule().then(|| loaded.spec().clone());
     // The rules that are resolved next must be current too, or events could be consumed without firing a new rule.
-    let read = move |context: &Context| Ok((context.revision(&key)?, context.owner(&subject, &namespace, stored_at)?));
+    let read = move |context: &Context| {
+        let owner = match schedule {
+            Some(spec) if context.has_lost_app(&spec)? => Owner::Deleted,
+            _ => context.owner(&subject, &namespace, stored_at)?,
+        };
+        Ok((context.revision(&key)?, owner))
+    };
     Ok(match context.read_latest(read).await? {
         (Some(revision), Owner::Allowed(identity)) if revision == loaded.revision => {
             loaded.subscription.disabled.is_none().then_some(identity)

@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use protocol::{ActivationId, EntityName, FullyQualifiedName, Revision, feed::FeedChange, identity::Identity};
 
-use crate::{Unavailable, source::Event};
+use crate::{Unavailable, app_schedules::AppSchedule, source::Event};
 
 #[async_trait]
 pub trait Host: Send + Sync {
@@ -50,6 +50,19 @@ pub trait Host: Send + Sync {
         backlog: u32,
     ) -> Result<Box<dyn Admitted>, Refusal> {
         self.admit(owner, trigger, events, backlog).await
+    }
+
+    /// Like [`Host::admit`], for the ticks of a schedule, which become tasks of `app`.
+    #[doc(hidden)]
+    async fn admit_ticks(
+        &self,
+        _owner: &Identity,
+        _app: &FullyQualifiedName,
+        _schedule: &AppSchedule,
+        _events: &[Event],
+        _backlog: u32,
+    ) -> Result<Box<dyn Admitted>, Refusal> {
+        Err(Refusal::Unavailable("This host runs no tasks.".to_owned()))
     }
 
     /// The payload limit in bytes that [`Host::admit`] applies to the events of `owner`, if the host tells it.

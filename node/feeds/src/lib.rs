@@ -8,6 +8,7 @@
 //! | `owner` | the user that a feed fires as |
 //! | `secrets` | credentials that name a secret |
 //! | `lifecycle` | CREATE, READ, UPDATE and DELETE |
+//! | `app_schedules` | alarms whose ticks become the tasks of an app |
 //! | `changes`, `placement` | following `meta`, and choosing the node that runs a feed |
 //! | `supervisor` | starts and stops this node's feeds, and holds the timers |
 //! | `schedule`, `stream`, `push` | the three ways in which events arrive |
@@ -16,6 +17,8 @@
 //! | `releases` | cleaning up after deleted feeds |
 //! | `monitor`, `status`, `metrics`, `redact` | what READ and `/metrics` show |
 
+#[doc(hidden)]
+pub mod app_schedules;
 mod changes;
 mod connector;
 mod context;

@@ -134,19 +134,13 @@ impl<'a> Call<'a> {
         } else {
             self.configure(loaded.spec().id, self.parameters, Some(&loaded), changed_ms).await?
         };
-        let Loaded { revision, subscription, feed: current, .. } = loaded;
         let state = self.context.state(&spec).await?.0.unwrap_or_default();
+        let ticks_after_ms = loaded.ticks_after_change(&state.position, changed_ms);
+        let Loaded { revision, subscription, feed: current, .. } = loaded;
         let mut change = feed.clone();
         self.source.add_previous(&mut change.config, &current.config);
         self.context.connectors.update(self.source, &change, &state.position).await?;
         let events_before = if was_disabled { state.events } else { subscription.events_before };
-        let ticks_after_ms = match self.source.delivery() {
-            // A tick that is due but has not fired yet must not be skipped.
-            Delivery::Schedule(schedule) if !was_disabled => schedule
-                .next(&current, subscription.fired_until(&state.position))
-                .map_or(changed_ms, |tick| tick.saturating_sub(1).min(changed_ms)),
-            _ => changed_ms,
-        };
         let updated = Subscription { spec, changed_ms, ticks_after_ms, events_before, disabled: None, ..subscription };
         self.context.replace(revision, &updated).await?.ok_or(Failure::Conflict)?;
         let mut result = self.success();

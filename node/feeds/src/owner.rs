@@ -3,7 +3,7 @@
 //! From feature level 4, a feed belongs to its namespace. It fires as its creator while that user may, and otherwise as
 //! the first unblocked user by name. Nothing is rewritten, so this also covers the feeds of earlier releases.
 
-use std::ops::ControlFlow;
+use std::{ops::ControlFlow, sync::Arc};
 
 use protocol::{
     EntityName, Revision, codec,
@@ -18,6 +18,7 @@ use whisp_cluster::{
 };
 
 use crate::{
+    app_schedules::app_of,
     context::{Context, Unavailable},
     subscription::{Loaded, Subscription},
 };
@@ -75,11 +76,19 @@ impl Context {
 
     /// Blocking.
     pub fn owner_of(&self, loaded: &Loaded) -> Result<Owner, Unavailable> {
+        if self.has_lost_app(loaded.spec())? {
+            return Ok(Owner::Deleted);
+        }
         self.owner(&loaded.subscription.subject, loaded.spec().namespace(), loaded.revision)
     }
 
-    /// Deletes a feed whose owner is [`Owner::Deleted`], and says so in the log and the namespace's audit trail.
-    pub async fn delete_orphan(&self, loaded: &Loaded) -> Result<(), Unavailable> {
+    /// Deletes a feed whose owner is [`Owner::Deleted`]. If a user's deletion is the cause, the log and the
+    /// namespace's audit trail say so.
+    pub async fn delete_orphan(self: &Arc<Self>, loaded: &Loaded) -> Result<(), Unavailable> {
+        let spec = loaded.spec().clone();
+        if self.read(move |context| context.has_lost_app(&spec)).await? {
+            return self.delete(loaded.revision, loaded.spec()).await.map(drop);
+        }
         let cause = if namespaces_own_feeds(&self.groups) {
             "the namespace's last user was deleted".to_owned()
         } else {
@@ -168,13 +177,14 @@ impl StoppedFeeds {
             Owner::Blocked => &mut stopped.suspended,
             Owner::Deleted => &mut stopped.deleted,
         };
-        let visited = groups.visit_documents::<Subscription>(&format!("{namespace}/"), |trigger, feed| {
+        let visited = groups.visit_documents::<Subscription>(&format!("{namespace}/"), |key, feed| {
             if affects_all || feed.value.subject == subject {
-                triggers.push(trigger);
+                triggers.push(app_of(&key).map(|app| format!("the schedules of {app}")).unwrap_or(key));
             }
             ControlFlow::Continue(())
         });
         visited.map_err(|error| StoreError::Unreadable { what: "a feed".to_owned(), cause: error.to_string() })?;
+        triggers.dedup();
         Ok(stopped)
     }
 }

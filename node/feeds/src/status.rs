@@ -30,6 +30,9 @@ impl Feeds {
         let read = move |context: &Context| {
             let (mut page, mut skipped) = (Vec::new(), 0);
             context.groups.visit_documents::<Subscription>(&prefix, |_, stored| {
+                if stored.value.spec.is_app_schedule() {
+                    return ControlFlow::Continue(());
+                }
                 if skipped < skip {
                     skipped += 1;
                 } else if page.len() < limit {
@@ -57,7 +60,7 @@ pub(crate) async fn statuses(
     }
     let with_owners = |context: &Context| {
         let with_owner = |feed: Subscription| {
-            let owner = match context.revision(&Subscription::meta_key(&feed.spec.trigger.to_string()))? {
+            let owner = match context.revision(&Subscription::meta_key(&feed.spec.key()))? {
                 Some(revision) => context.owner(&feed.subject, feed.spec.namespace(), revision)?,
                 None => Owner::Deleted,
             };
@@ -68,7 +71,7 @@ pub(crate) async fn statuses(
     let feeds = context.read(with_owners).await?;
     let placement = context.placement();
     let mut keys: HashMap<NodeId, Vec<String>> = HashMap::new();
-    for key in feeds.iter().map(|(_, feed)| feed.spec.trigger.to_string()) {
+    for key in feeds.iter().map(|(_, feed)| feed.spec.key()) {
         if let Some(node) = placement.owner(&key) {
             keys.entry(node).or_default().push(key);
         }
@@ -78,14 +81,14 @@ pub(crate) async fn statuses(
     let mut states = states.map(|(states, _)| states).unwrap_or_default().into_iter();
     let mut health: HashMap<String, Option<Health>> = health.into_iter().flatten().collect();
     let status = |(owner, feed): &(Owner, Subscription)| {
-        let key = feed.spec.trigger.to_string();
+        let key = feed.spec.key();
         let mut status = render(feed, suspension(context, owner), states.next().flatten(), health.remove(&key));
         status["node"] = placement.owner(&key).and_then(|node| context.changes.node_name(node)).into();
         if let Owner::Allowed(identity) = owner {
             status["subject"] = identity.subject.as_str().into();
         }
         if status["active"] == true
-            && let Some(tick) = next_fire(context, feed)
+            && let Some(tick) = next_fire(context, feed, clock::unix_ms())
         {
             status["nextFire"] = iso(tick).into();
         }
@@ -104,11 +107,11 @@ fn suspension(context: &Context, owner: &Owner) -> Option<&'static str> {
     }
 }
 
-/// The first tick after now, if `feed` is a schedule that has one.
-fn next_fire(context: &Context, feed: &Subscription) -> Option<u64> {
+/// The first tick after `after_ms`, if `feed` is a schedule that has one.
+pub(crate) fn next_fire(context: &Context, feed: &Subscription, after_ms: u64) -> Option<u64> {
     let Delivery::Schedule(schedule) = feed.spec.source()?.delivery() else { return None };
     let (_, opened, _) = feed.spec.open(context).ok()?;
-    schedule.next(&opened, clock::unix_ms()).ok()
+    schedule.next(&opened, after_ms).ok()
 }
 
 /// The health of the feeds `keys` on `node`. Empty if it does not answer.

@@ -20,17 +20,20 @@ use whisp_base::clock;
 use whisp_cluster::{data_key::DataKey, documents::Versioned, entities::EntityError};
 
 use crate::{
+    app_schedules::{self, ScheduleSource},
     context::{Context, Unavailable},
     owner::Owner,
     secrets::{self, Reference},
-    source::{Connector, Feed, Source},
+    source::{Connector, Delivery, Feed, Source},
     sources,
 };
 
+/// A creation that takes longer counts as failed. Above the sum of its steps' timeouts.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the release of a deleted feed is retried.
 const RELEASE_RETRY_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 
-/// A feed. Its key is the trigger's name, `namespace/name`.
+/// A feed. Its key is [`Spec::key`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Subscription {
     pub spec: Spec,
@@ -48,6 +51,7 @@ pub(crate) struct Subscription {
 /// What a source needs to know of a feed.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Spec {
+    /// The trigger, or the app of a schedule.
     pub trigger: FullyQualifiedName,
     pub id: FeedId,
     /// [`Source::name`].
@@ -94,6 +98,11 @@ impl Subscription {
 }
 
 impl Stage {
+    /// The stage of a feed whose creation begins now.
+    pub fn creating() -> Self {
+        Self::Creating { deadline_ms: after(CREATE_TIMEOUT) }
+    }
+
     /// The stage of a feed that is deleted now.
     pub fn deleted() -> Self {
         Self::Deleted { deadline_ms: after(RELEASE_RETRY_PERIOD) }
@@ -108,6 +117,19 @@ pub(crate) fn after(delay: Duration) -> u64 {
 impl Spec {
     pub fn namespace(&self) -> &EntityName {
         &self.trigger.path.namespace
+    }
+
+    pub fn is_app_schedule(&self) -> bool {
+        self.source == ScheduleSource.name()
+    }
+
+    /// The key of its subscription, which begins with `namespace/`. A trigger has one feed, but an app has many.
+    pub fn key(&self) -> String {
+        if self.is_app_schedule() {
+            app_schedules::subscription_key(&self.trigger, self.id)
+        } else {
+            self.trigger.to_string()
+        }
     }
 
     pub fn release_key(&self) -> String {
@@ -153,11 +175,22 @@ pub(crate) struct Loaded {
 
 impl Loaded {
     pub fn key(&self) -> String {
-        self.feed.trigger.to_string()
+        self.spec().key()
     }
 
     pub fn spec(&self) -> &Spec {
         &self.subscription.spec
+    }
+
+    /// [`Subscription::ticks_after_ms`] after a change at `changed_ms`.
+    pub fn ticks_after_change(&self, position: &str, changed_ms: u64) -> u64 {
+        match self.source.delivery() {
+            // A tick that is due but has not fired yet must not be skipped.
+            Delivery::Schedule(schedule) if self.subscription.disabled.is_none() => schedule
+                .next(&self.feed, self.subscription.fired_until(position))
+                .map_or(changed_ms, |tick| tick.saturating_sub(1).min(changed_ms)),
+            _ => changed_ms,
+        }
     }
 
     pub fn watch(&self) -> Option<Watch> {
@@ -195,7 +228,7 @@ impl Context {
         if self.read(move |context| context.owner(&creator, &namespace, revision)).await? == Owner::Deleted {
             return Ok(None);
         }
-        let key = with.spec.trigger.to_string();
+        let key = with.spec.key();
         self.write_if(vec![Subscription::unchanged(&key, Some(revision))], vec![with.put(&key)]).await
     }
 
@@ -205,13 +238,13 @@ impl Context {
     }
 
     pub async fn delete(&self, revision: Revision, spec: &Spec) -> Result<Option<Revision>, Unavailable> {
-        let unchanged = Subscription::unchanged(&spec.trigger.to_string(), Some(revision));
+        let unchanged = Subscription::unchanged(&spec.key(), Some(revision));
         self.write_if(vec![unchanged], deletion(spec).into()).await
     }
 }
 
-fn deletion(spec: &Spec) -> [MetaOp; 2] {
-    [Subscription::delete(&spec.trigger.to_string()), spec.put_release(Stage::deleted())]
+pub(crate) fn deletion(spec: &Spec) -> [MetaOp; 2] {
+    [Subscription::delete(&spec.key()), spec.put_release(Stage::deleted())]
 }
 
 /// Adds the deletion of the feed of `trigger`, if it has one, to `txn`, which deletes the trigger. Blocking.

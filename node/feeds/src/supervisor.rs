@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use whisp_base::clock;
 
 use crate::{
+    app_schedules::app_of,
     changes::Dirty,
     context::{Context, Unavailable},
     monitor::{Monitor, State},
@@ -78,7 +79,7 @@ enum Role {
     Idle(State),
     Stream,
     Schedule,
-    /// Its owner was deleted, so its next run deletes it.
+    /// Its owner or its app was deleted, so its next run deletes it.
     Orphan,
 }
 
@@ -144,7 +145,7 @@ impl Supervisor {
         }
     }
 
-    fn note(&mut self, Dirty { everything, feeds, subjects, secrets }: Dirty) {
+    fn note(&mut self, Dirty { everything, feeds, subjects, secrets, apps }: Dirty) {
         let was_finalized = !self.namespaces_own_feeds && namespaces_own_feeds(&self.context.groups);
         self.namespaces_own_feeds |= was_finalized;
         let everything = everything || was_finalized;
@@ -153,9 +154,10 @@ impl Supervisor {
         self.placement = placement;
         self.has_feeds |= !feeds.is_empty();
         self.outdated.extend(feeds.into_iter().map(Key::from));
-        if everything || !subjects.is_empty() || !secrets.is_empty() {
-            let affected = self.slots.iter().filter(|(_, slot)| {
+        if everything || !subjects.is_empty() || !secrets.is_empty() || !apps.is_empty() {
+            let affected = self.slots.iter().filter(|(key, slot)| {
                 everything
+                    || app_of(key).is_some_and(|app| apps.contains(app))
                     || slot.subject.as_deref().map_or(!subjects.is_empty(), |subject| subjects.contains(subject))
                     || slot.secrets.iter().any(|(key, _)| secrets.contains(key))
             });

@@ -21,8 +21,6 @@ use crate::{
     subscription::{Release, Spec, Stage, Subscription, after},
 };
 
-/// A CREATE that takes longer counts as failed. Above the sum of its steps' timeouts.
-const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the release is retried after the source refused the feed. Usually there is nothing to release, and the
 /// same wrong address or password makes every attempt fail.
 const REFUSED_RETRY_PERIOD: Duration = Duration::from_secs(10);
@@ -44,7 +42,7 @@ impl Call<'_> {
             .and_then(Spec::source)
             .is_some_and(|source| matches!(source.delivery(), Delivery::Stream));
         let gap = was_stream.then(|| RESTARTED.to_owned());
-        let intent = spec.put_release(Stage::Creating { deadline_ms: after(CREATE_TIMEOUT) });
+        let intent = spec.put_release(Stage::creating());
         let intent = self.context.write_if(Vec::new(), vec![intent]).await?.ok_or(Failure::Conflict)?;
 
         if let Err((failure, release)) = self.establish(&spec, &feed, intent, gap.clone(), now_ms).await {
@@ -171,7 +169,7 @@ impl Call<'_> {
 fn count_others(context: &Context, namespace: &EntityName, key: &str) -> Result<(usize, usize), Unavailable> {
     let (mut feeds, mut streams) = (0, 0);
     context.groups.visit_documents::<Subscription>(&format!("{namespace}/"), |other, stored| {
-        if other != key {
+        if other != key && !stored.value.spec.is_app_schedule() {
             let source = stored.value.spec.source();
             feeds += 1;
             streams += usize::from(source.is_some_and(|source| matches!(source.delivery(), Delivery::Stream)));

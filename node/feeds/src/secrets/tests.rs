@@ -49,8 +49,10 @@ fn with(parameter: &str, value: Value) -> Value {
 #[test]
 fn every_credential_is_stored_as_its_reference() {
     let unrelated = json!({ "isJSONData": true, "filter": "a/b", "pollInterval": 60, "events": "*", "headers": "x" });
-    for source in
-        sources::ALL.map(|source| source.name()).into_iter().filter(|source| !matches!(*source, "alarms" | "state"))
+    for source in sources::ALL
+        .map(|source| source.name())
+        .into_iter()
+        .filter(|source| !matches!(*source, "alarms" | "schedules" | "state"))
     {
         assert!(!credentials::of(source).is_empty(), "{source}");
         for &Credential { parameter, pointer, .. } in credentials::of(source) {

@@ -147,6 +147,20 @@ impl Schedule for Alarms {
     }
 }
 
+/// The configuration of an alarm that ticks forever, by a pattern or macro of the standard dialect.
+pub(crate) fn standard_cron(cron: &str, timezone: Option<&str>, now_ms: u64) -> Result<Value, Invalid> {
+    let kind = Kind::Cron {
+        pattern: cron::expand(cron).unwrap_or(cron).to_owned(),
+        shorthand: None,
+        dialect: Some(CronDialect::Standard),
+        timezone: timezone.map(str::to_owned),
+        max_fires: None,
+    };
+    let timing = Timing { kind, start: None, stop: None, strict: false, configured_ms: now_ms };
+    Ticks::of(&timing)?;
+    Ok(json!({ "payload": {}, "timing": timing }))
+}
+
 fn timing_of(config: &Value) -> Result<Timing, String> {
     Timing::deserialize(&config["timing"]).map_err(|error| format!("the stored alarm is unreadable: {error}"))
 }

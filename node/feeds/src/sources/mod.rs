@@ -15,9 +15,9 @@ pub mod s3;
 pub mod state;
 pub mod webhook;
 
-use crate::source::Source;
+use crate::{app_schedules::ScheduleSource, source::Source};
 
-pub(crate) static ALL: [&dyn Source; 9] = [
+pub(crate) static ALL: [&dyn Source; 10] = [
     &alarms::Alarms,
     &couchdb::CouchDb,
     &github::GitHub,
@@ -25,6 +25,7 @@ pub(crate) static ALL: [&dyn Source; 9] = [
     &mqtt::Mqtt,
     &postgres::Postgres,
     &s3::S3,
+    &ScheduleSource,
     &state::State,
     &webhook::Webhook,
 ];

@@ -17,6 +17,7 @@ use whisp_entities::auth::Role;
 use whisp_entities::{EntityError, arguments::rule_payload, secrets::SecretName};
 use whisp_feeds::{
     Unavailable,
+    app_schedules::AppSchedule,
     host::{Admitted, Counts, Host, Refusal, Rules},
     source::Event,
     sources::{state, webhook::is_standard_header},
@@ -86,6 +87,17 @@ impl Host for FeedHost {
         let transaction_of =
             |change: &RawJson| TransactionId(watch::transaction_id(state::depth(change), rand::random()).into());
         Ok(Box::new(self.0.admit_events(owner, trigger, events, backlog, transaction_of).await?))
+    }
+
+    async fn admit_ticks(
+        &self,
+        owner: &Identity,
+        app: &FullyQualifiedName,
+        schedule: &AppSchedule,
+        events: &[Event],
+        backlog: u32,
+    ) -> Result<Box<dyn Admitted>, Refusal> {
+        Ok(Box::new(self.0.admit_ticks(owner, app, schedule, events, backlog).await?))
     }
 
     async fn max_payload(&self, owner: &Identity) -> Result<Option<u64>, Refusal> {
@@ -252,7 +264,7 @@ fn new_transaction_id() -> TransactionId {
     TransactionId(format!("{:032x}", rand::random::<u128>()).into())
 }
 
-fn throttled(throttled: Throttled) -> Refusal {
+pub(super) fn throttled(throttled: Throttled) -> Refusal {
     let retry_after = match throttled {
         Throttled::Rate { .. } => Duration::from_millis(60_000 - clock::unix_ms() % 60_000).min(MAX_RATE_RETRY),
         Throttled::Concurrency { .. } => CONCURRENCY_RETRY,
@@ -260,7 +272,7 @@ fn throttled(throttled: Throttled) -> Refusal {
     Refusal::Throttled { reason: throttled.to_string(), retry_after }
 }
 
-fn refusal(error: EntityError) -> Refusal {
+pub(super) fn refusal(error: EntityError) -> Refusal {
     match error {
         EntityError::Refused(..) => Refusal::Gone,
         error => Refusal::Unavailable(error.text().to_owned()),

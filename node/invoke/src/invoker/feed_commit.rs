@@ -6,10 +6,11 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use protocol::{
-    Activation, ActivationId, ActivationStatus, SessionId,
-    command::{Finish, ShardOp, ShardReply},
+    Activation, ActivationId, ActivationStatus, EntityName, SessionId,
+    command::{AcceptedWork, Finish, ShardOp, ShardReply},
     feed::{FeedChange, FeedCommit, FeedOp, FeedReply},
     messages,
+    work::Fire,
 };
 use whisp_base::clock;
 use whisp_cluster::raft::ProposeError;
@@ -43,6 +44,17 @@ pub(super) enum FeedRecord {
     Failure(String),
 }
 
+/// The contents of a commit, and the work to queue afterwards.
+#[derive(Default)]
+pub(super) struct FeedDraft {
+    pub fires: Vec<Fire>,
+    pub failures: Vec<Finish>,
+    pub work: Vec<AcceptedWork>,
+}
+
+/// Drafts a commit for a session. It owns the batch, whose permits are thus held until the commit ends.
+pub(super) type Drafter = Box<dyn Fn(SessionId) -> FeedDraft + Send + Sync>;
+
 #[async_trait]
 impl Admitted for FeedBatch {
     fn counts(&self) -> Counts {
@@ -50,43 +62,83 @@ impl Admitted for FeedBatch {
     }
 
     async fn commit(self: Box<Self>, change: FeedChange) -> Result<Committed, Refusal> {
-        let context = Arc::clone(&self.invoker.0.context);
-        let _under_way = context.enter().map_err(unavailable)?;
-        let committing = context.tasks.spawn_on(self.accept(change), &context.background);
-        committing.await.map_err(|_| unavailable(InvocationError::Stopping))?
-    }
-}
-
-impl FeedBatch {
-    async fn accept(self: Box<Self>, change: FeedChange) -> Result<Committed, Refusal> {
-        let (invoker, namespace) = (&self.invoker, &self.template.identity.namespace);
-        let (context, backlog) = (&invoker.0.context, &invoker.0.backlog);
         let payload_bytes = |record: &FeedRecord| match record {
             FeedRecord::Fire(firing) => firing.payload.as_str().len() + firing.headers.as_str().len(),
             FeedRecord::Failure(text) => text.len(),
         };
-        let _memory = context.reserve_bytes(self.records.iter().map(payload_bytes).sum()).map_err(unavailable)?;
-        let session = backlog.session().ok_or_else(|| unavailable(messages::NO_LEADER))?;
-        let shard = context.groups.shard_of(namespace);
+        let bytes = self.records.iter().map(payload_bytes).sum();
+        let (invoker, namespace) = (self.invoker.clone(), self.template.identity.namespace.clone());
+        invoker.commit_feed(namespace, change, bytes, Box::new(move |session| self.draft(session))).await
+    }
+}
 
-        // Records with the same start are listed by id, so ids follow the order of the events.
-        let mut ids: Vec<_> = self.records.iter().map(|_| ActivationId::new(clock::unix_ms())).collect();
-        ids.sort_unstable();
-        let (mut fires, mut failures, mut claimed) = (Vec::new(), Vec::new(), Vec::new());
-        for (id, record) in ids.iter().zip(&self.records) {
+impl FeedBatch {
+    fn draft(&self, session: SessionId) -> FeedDraft {
+        let mut draft = FeedDraft::default();
+        for (id, record) in ordered_ids(self.records.len()).into_iter().zip(&self.records) {
             match record {
-                FeedRecord::Failure(text) => failures.push(self.failed_record(*id, text, session.id)),
+                FeedRecord::Failure(text) => draft.failures.push(self.failed_record(id, text, session)),
                 FeedRecord::Fire(firing) => {
-                    let draft = invoker.draft(*id, firing, |work, _| {
-                        claimed.push((queue_key(&work), backlog.claim(&work)));
+                    let fire = self.invoker.draft(id, firing, |work, _| {
+                        draft.work.push(work);
                         false
                     });
-                    fires.push(draft.to_fire(session.id, invoker.stores_fire(&draft)));
+                    draft.fires.push(fire.to_fire(session, self.invoker.stores_fire(&fire)));
                 }
             }
         }
-        let first_record = fires.iter().map(|fire| &fire.trigger).chain(&failures).next().cloned();
-        let commit = FeedCommit { session: session.id, namespace: namespace.clone(), change, fires, failures };
+        draft
+    }
+
+    fn failed_record(&self, id: ActivationId, text: &str, session: SessionId) -> Finish {
+        let response = failure(ActivationStatus::ApplicationError, text);
+        let record = Activation { response, ..trigger_record(id, &self.template, Vec::new()) };
+        let level = self.invoker.0.context.config.store_accepted;
+        let store = self.invoker.0.context.stores(level, &invocation(id, &self.template), &record);
+        Finish { session, record: Arc::new(record), log_parts: 0, store }
+    }
+}
+
+/// Records with the same start are listed by id, so ids must follow the order of the events.
+pub(super) fn ordered_ids(count: usize) -> Vec<ActivationId> {
+    let mut ids: Vec<_> = (0..count).map(|_| ActivationId::new(clock::unix_ms())).collect();
+    ids.sort_unstable();
+    ids
+}
+
+impl Invoker {
+    /// Commits a batch whose payloads have `bytes`. The work continues if this future is dropped.
+    pub(super) async fn commit_feed(
+        self,
+        namespace: EntityName,
+        change: FeedChange,
+        bytes: usize,
+        drafter: Drafter,
+    ) -> Result<Committed, Refusal> {
+        let context = Arc::clone(&self.0.context);
+        let _under_way = context.enter().map_err(unavailable)?;
+        let accept = self.accept_feed(namespace, change, bytes, drafter);
+        context.tasks.spawn_on(accept, &context.background).await.map_err(|_| unavailable(InvocationError::Stopping))?
+    }
+
+    async fn accept_feed(
+        self,
+        namespace: EntityName,
+        change: FeedChange,
+        bytes: usize,
+        drafter: Drafter,
+    ) -> Result<Committed, Refusal> {
+        let (context, backlog) = (&self.0.context, &self.0.backlog);
+        let _memory = context.reserve_bytes(bytes).map_err(unavailable)?;
+        let session = backlog.session().ok_or_else(|| unavailable(messages::NO_LEADER))?;
+        let shard = context.groups.shard_of(&namespace);
+
+        let FeedDraft { fires, failures, work } = drafter(session.id);
+        let claimed: Vec<_> = work.into_iter().map(|work| (queue_key(&work), backlog.claim(&work))).collect();
+        let records = || fires.iter().map(|fire| &fire.trigger).chain(&failures);
+        let first = records().map(|finish| finish.record.activation_id).min();
+        let first_record = records().next().cloned();
+        let commit = FeedCommit { session: session.id, namespace, change, fires, failures };
         let settle = backlog.settle_feed(shard, ShardOp::Feed(Arc::new(FeedOp::Commit(commit))), first_record);
         let Some(Settled { reply, may_have_work }) = backlog.while_in(&session, Box::pin(settle)).await else {
             return Err(unavailable(messages::NOT_CONFIRMED));
@@ -98,9 +150,7 @@ impl FeedBatch {
             }
         }
         match reply {
-            Ok(ShardReply::Feed(FeedReply::Committed { backlog })) => {
-                Ok(Committed { first: ids.first().copied(), backlog })
-            }
+            Ok(ShardReply::Feed(FeedReply::Committed { backlog })) => Ok(Committed { first, backlog }),
             Ok(ShardReply::Feed(FeedReply::Conflict)) => Err(Refusal::Conflict),
             Ok(ShardReply::Feed(FeedReply::Redelivered)) => Err(Refusal::Redelivered),
             Ok(ShardReply::Feed(FeedReply::Gone)) => Err(Refusal::Gone),
@@ -115,14 +165,6 @@ impl FeedBatch {
             Err(ProposeError::TooLarge { .. }) => Err(Refusal::TooLarge),
             Err(error) => Err(unavailable(error.text())),
         }
-    }
-
-    fn failed_record(&self, id: ActivationId, text: &str, session: SessionId) -> Finish {
-        let response = failure(ActivationStatus::ApplicationError, text);
-        let record = Activation { response, ..trigger_record(id, &self.template, Vec::new()) };
-        let level = self.invoker.0.context.config.store_accepted;
-        let store = self.invoker.0.context.stores(level, &invocation(id, &self.template), &record);
-        Finish { session, record: Arc::new(record), log_parts: 0, store }
     }
 }
 

@@ -1,0 +1,280 @@
+//! The schedules of apps: alarms that have an app in place of a trigger, and whose ticks become its tasks.
+//!
+//! A schedule is a feed that its app's [`ScheduleIndex`] names. `apply` deletes the index with the app, however that is
+//! deleted. From then on the feeds have no owner, even if the app is created again, and the supervisor removes them.
+
+mod settings;
+
+use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
+
+use protocol::{
+    ErrorCode, FullyQualifiedName, Revision,
+    app::{App, Form},
+    codec,
+    command::{Condition, MetaKey, MetaTxn},
+    document::{Document, Table},
+    entity::Entity,
+    feed::{FeedId, Progress},
+    level::FeatureLevel,
+    messages,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use whisp_base::{clock, task::boxed};
+use whisp_cluster::{entities::EntityError, raft::PROPOSE_TIMEOUT};
+
+pub(crate) use self::settings::ScheduleSource;
+pub use self::settings::{AppSchedule, ScheduleSettings};
+use crate::{
+    Feeds,
+    context::{Context, Unavailable},
+    owner::Owner,
+    source::Source,
+    status::{next_fire, statuses},
+    subscription::{Loaded, Release, Spec, Stage, Subscription, deletion},
+};
+
+pub const MAX_SCHEDULES_PER_APP: usize = 100;
+/// Separates the app from the feed's id in the key of a subscription. No entity's name contains it.
+const SEPARATOR: char = '#';
+/// Maximum attempts of a write. Each concurrent change of the app or of its schedules can fail one.
+const ATTEMPTS: usize = 128;
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ScheduleStatus {
+    #[serde(flatten)]
+    pub schedule: AppSchedule,
+    /// In milliseconds since the epoch.
+    pub next_run: Option<u64>,
+    /// Why its ticks are waiting.
+    pub problem: Option<String>,
+}
+
+/// The feeds of an app's schedules, by schedule name. Its key is the app's name.
+#[derive(Default, Serialize, Deserialize)]
+struct ScheduleIndex(BTreeMap<String, FeedId>);
+
+impl Document for ScheduleIndex {
+    const TABLE: Table = Table::APP_SCHEDULES;
+}
+
+/// An app's schedules, as one read found them.
+struct Stored {
+    app: FullyQualifiedName,
+    app_revision: Revision,
+    /// `None` for a plain action.
+    form: Option<Form>,
+    index_revision: Option<Revision>,
+    feeds: BTreeMap<String, Loaded>,
+}
+
+impl Feeds {
+    /// The schedules of `app`, by name.
+    ///
+    /// # Errors
+    /// No such app (404).
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn app_schedules(&self, app: &FullyQualifiedName) -> Result<Vec<ScheduleStatus>, EntityError> {
+        let feeds = Stored::read(&self.context, app).await?.feeds;
+        let subscriptions = feeds.values().map(|loaded| loaded.subscription.clone()).collect();
+        let statuses = statuses(&self.context, &app.path.namespace, subscriptions).await?;
+        let describe = |(loaded, status): (&Loaded, Value)| {
+            let schedule = AppSchedule::of(&loaded.feed)?;
+            let next_run = next_fire(&self.context, &loaded.subscription, clock::unix_ms());
+            Ok(ScheduleStatus { schedule, next_run, problem: problem(&status) })
+        };
+        feeds.values().zip(statuses).map(describe).collect()
+    }
+
+    /// Adds or replaces a schedule on behalf of `subject`. A tick that is already due is kept. Cancel safe.
+    ///
+    /// # Errors
+    /// Invalid, too many, or below feature level 4 (400); no such app (404).
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn put_app_schedule(
+        &self,
+        app: &FullyQualifiedName,
+        schedule: AppSchedule,
+        subject: &str,
+    ) -> Result<ScheduleStatus, EntityError> {
+        let context = &self.context;
+        context.groups.up_to_date(PROPOSE_TIMEOUT).await?;
+        context.groups.require_level(FeatureLevel::OPERATIONS, "Schedules need")?;
+        if context.groups.store().space().is_short() {
+            return Err(EntityError::NoSpace);
+        }
+        let now_ms = clock::unix_ms();
+        let invalid = |cause| EntityError::bad_request(format!("The schedule is not valid: {cause}."));
+        let config = schedule.config(now_ms).map_err(invalid)?.to_string();
+        let subscription = |id: FeedId, ticks_after_ms| {
+            let sealed_config = context.key.seal(&id.to_string(), &config);
+            let spec = Spec { trigger: app.clone(), id, source: ScheduleSource.name().to_owned(), sealed_config };
+            let subject = subject.to_owned();
+            Subscription { spec, subject, changed_ms: now_ms, ticks_after_ms, events_before: 0, disabled: None }
+        };
+        let new = subscription(FeedId(rand::random()), now_ms);
+        let mut intent = None;
+        for _ in 0..ATTEMPTS {
+            let stored = Stored::read(context, app).await?;
+            stored.check_runs_commands()?;
+            let written = if let Some(loaded) = stored.feeds.get(&schedule.name) {
+                let state = context.state(loaded.spec()).await?.0.unwrap_or_default();
+                let changed = subscription(loaded.spec().id, loaded.ticks_after_change(&state.position, now_ms));
+                context.replace(loaded.revision, &changed).await?
+            } else {
+                stored.check_limits(context).await?;
+                let intent = match intent {
+                    Some(intent) => intent,
+                    None => *intent.insert(begin_creation(context, &new.spec).await?),
+                };
+                let txn = stored.addition(&schedule.name, &new, intent);
+                context.write_if(txn.conditions, txn.ops).await?
+            };
+            if written.is_some() {
+                return Ok(ScheduleStatus { schedule, next_run: next_fire(context, &new, now_ms), problem: None });
+            }
+        }
+        Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION))
+    }
+
+    /// Removes a schedule, and returns what it was. No tick follows, but its unfinished task continues.
+    ///
+    /// # Errors
+    /// No such app or schedule (404).
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn delete_app_schedule(&self, app: &FullyQualifiedName, name: &str) -> Result<AppSchedule, EntityError> {
+        let context = &self.context;
+        context.groups.up_to_date(PROPOSE_TIMEOUT).await?;
+        for _ in 0..ATTEMPTS {
+            let mut stored = Stored::read(context, app).await?;
+            let Some(loaded) = stored.feeds.remove(name) else {
+                return Err(EntityError::refused(ErrorCode::NotFound, format!("The app has no schedule '{name}'.")));
+            };
+            let mut txn = stored.index_update(None);
+            txn.ops.extend(deletion(loaded.spec()));
+            if let Some(deleted) = context.write_if(txn.conditions, txn.ops).await? {
+                context.remove_state(loaded.spec(), deleted).await?;
+                return Ok(AppSchedule::of(&loaded.feed)?);
+            }
+        }
+        Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION))
+    }
+}
+
+/// Opens the feed's position, under a release that removes it unless the creation completes. Returns the release's
+/// revision.
+async fn begin_creation(context: &Arc<Context>, spec: &Spec) -> Result<Revision, EntityError> {
+    let conflict = || EntityError::conflict(messages::CONCURRENT_MODIFICATION);
+    let intent = context.write_if(Vec::new(), vec![spec.put_release(Stage::creating())]).await?.ok_or_else(conflict)?;
+    let progress = Progress { position: String::new(), remaining: 0, deferred: Vec::new() };
+    let is_open = context.open_state(spec, (Release::meta_key(&spec.release_key()), intent), progress, None).await?;
+    is_open.then_some(intent).ok_or_else(conflict)
+}
+
+fn problem(status: &Value) -> Option<String> {
+    let text = match status["state"].as_str()? {
+        "paused" => &status["pauseReason"],
+        "retrying" => &status["lastError"]["message"],
+        _ => &status["reason"]["message"],
+    };
+    text.as_str().map(str::to_owned)
+}
+
+impl Stored {
+    async fn read(context: &Arc<Context>, app: &FullyQualifiedName) -> Result<Self, EntityError> {
+        let app = app.clone();
+        context.read(move |context| Self::read_blocking(context, app)).await?.ok_or_else(EntityError::missing)
+    }
+
+    fn read_blocking(context: &Context, app: FullyQualifiedName) -> Result<Option<Self>, Unavailable> {
+        let Some(entity) = context.groups.store().meta().get(&MetaKey::Entity(app.clone()))? else { return Ok(None) };
+        let Entity::Action(action) = codec::decode(&entity.value).map_err(Unavailable::unreadable)? else {
+            return Ok(None);
+        };
+        let form = App::of(&action).ok().flatten().map(|app| app.form);
+        let index = context.groups.document::<ScheduleIndex>(&app.to_string())?;
+        let (index_revision, index) = index.map(|index| (index.revision, index.value)).unzip();
+        let mut feeds = BTreeMap::new();
+        for (name, id) in index.unwrap_or_default().0 {
+            // Feeds end with the namespace's last user, whose deletion does not update the index.
+            if let Some(loaded) = context.load(&subscription_key(&app, id))?
+                && context.owner_of(&loaded)? != Owner::Deleted
+            {
+                feeds.insert(name, loaded);
+            }
+        }
+        Ok(Some(Self { app, app_revision: entity.revision, form, index_revision, feeds }))
+    }
+
+    fn check_runs_commands(&self) -> Result<(), EntityError> {
+        match self.form {
+            None => Err(EntityError::bad_request("Only apps have schedules. For an action, use an alarm and a rule.")),
+            Some(Form::Static) => Err(EntityError::bad_request("A static site has no processes to schedule.")),
+            Some(_) => Ok(()),
+        }
+    }
+
+    async fn check_limits(&self, context: &Arc<Context>) -> Result<(), EntityError> {
+        let too_many = |owner, limit| EntityError::bad_request(format!("{owner} may have {limit} schedules."));
+        if self.feeds.len() >= MAX_SCHEDULES_PER_APP {
+            return Err(too_many("An app", MAX_SCHEDULES_PER_APP));
+        }
+        let prefix = format!("{}/", self.app.path.namespace);
+        let count = move |context: &Context| {
+            let mut count = 0;
+            context.groups.store().meta().visit_documents(Table::FEEDS, &prefix, &mut |key, _| {
+                count += usize::from(app_of(&key).is_some());
+                ControlFlow::Continue(())
+            })?;
+            Ok(count)
+        };
+        if context.read(count).await? >= context.limits.max_per_namespace {
+            return Err(too_many("A namespace", context.limits.max_per_namespace));
+        }
+        Ok(())
+    }
+
+    /// Replaces the release at `intent` by `subscription`.
+    fn addition(&self, name: &str, subscription: &Subscription, intent: Revision) -> MetaTxn {
+        let spec = &subscription.spec;
+        let mut txn = self.index_update(Some((name.to_owned(), spec.id)));
+        txn.conditions.push(Release::unchanged(&spec.release_key(), Some(intent)));
+        txn.ops.extend([subscription.put(&spec.key()), Release::delete(&spec.release_key())]);
+        txn
+    }
+
+    /// Writes the index of `self.feeds` and `added`, unless the app or its index has changed.
+    fn index_update(&self, added: Option<(String, FeedId)>) -> MetaTxn {
+        let key = self.app.to_string();
+        let kept = self.feeds.iter().map(|(name, loaded)| (name.clone(), loaded.spec().id));
+        let conditions = vec![
+            Condition::At(MetaKey::Entity(self.app.clone()), self.app_revision),
+            ScheduleIndex::unchanged(&key, self.index_revision),
+        ];
+        MetaTxn { conditions, ops: vec![ScheduleIndex(kept.chain(added).collect()).put(&key)] }
+    }
+}
+
+impl Context {
+    /// Whether `spec` is a schedule whose app has been deleted. Blocking.
+    pub fn has_lost_app(&self, spec: &Spec) -> Result<bool, Unavailable> {
+        if !spec.is_app_schedule() {
+            return Ok(false);
+        }
+        let index = self.groups.document::<ScheduleIndex>(&spec.trigger.to_string())?;
+        Ok(index.is_none_or(|index| index.value.0.values().all(|id| *id != spec.id)))
+    }
+}
+
+pub(crate) fn subscription_key(app: &FullyQualifiedName, id: FeedId) -> String {
+    format!("{app}{SEPARATOR}{id}")
+}
+
+/// The app, if the subscription `key` is a schedule's.
+pub(crate) fn app_of(key: &str) -> Option<&str> {
+    key.split_once(SEPARATOR).map(|(app, _)| app)
+}

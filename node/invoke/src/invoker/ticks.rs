@@ -1,0 +1,157 @@
+//! Turns the ticks of an app's schedule into tasks. Like the activations of an alarm, they are committed together with
+//! the feed's position. The shard records a task as skipped if the schedule's previous one is unfinished.
+
+use std::{sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use protocol::{
+    Activation, ActivationId, FullyQualifiedName, RawJson, SessionId,
+    command::Finish,
+    entity::Parameters,
+    feed::FeedChange,
+    identity::Identity,
+    messages, task,
+    work::{Fire, NewWork},
+};
+use whisp_base::clock;
+use whisp_entities::resolved::ResolvedAction;
+use whisp_feeds::{
+    app_schedules::AppSchedule,
+    host::{Admitted, Committed, Counts, Refusal},
+    source::Event,
+};
+
+use super::{
+    Invoker,
+    feed_admission::{refusal, throttled},
+    feed_commit::{FeedDraft, ordered_ids},
+};
+use crate::{
+    tasks::{TaskSpec, retry_policy},
+    throttle::Permit,
+};
+
+/// Keeps a log entry small, in which each tick repeats the command.
+const MAX_TICKS_PER_COMMIT: usize = 16;
+const NOT_SERVING: &str = "No version of the app is in service.";
+
+pub(super) struct TickBatch {
+    invoker: Invoker,
+    caller: Arc<Identity>,
+    app: Arc<ResolvedAction>,
+    task: TaskSpec,
+    ticks: Vec<Tick>,
+    counts: Counts,
+    _permits: Vec<Permit>,
+}
+
+enum Tick {
+    Run,
+    Skip { reason: String },
+}
+
+impl Invoker {
+    /// A tick counts toward the throttles like a fire with one rule, and waits for them and for the backlog.
+    pub(super) async fn admit_ticks(
+        &self,
+        owner: &Identity,
+        name: &FullyQualifiedName,
+        schedule: &AppSchedule,
+        events: &[Event],
+        backlog: u32,
+    ) -> Result<TickBatch, Refusal> {
+        let context = &self.0.context;
+        if context.space().is_short() {
+            return Err(Refusal::Unavailable(messages::DISK_FULL.to_owned()));
+        }
+        let serving = context.entities.serving_app(name).await.map_err(refusal)?;
+        let is_serving = serving.is_some();
+        let app = match serving {
+            Some(app) => app,
+            None => context.entities.action(name, None).await.map_err(refusal)?.ok_or(Refusal::Gone)?,
+        };
+        let task = TaskSpec {
+            process: schedule.process(),
+            command: schedule.settings.command.clone(),
+            timeout: schedule.settings.timeout_ms.map(Duration::from_millis),
+            retries: retry_policy(schedule.settings.retries).map_err(Refusal::Unavailable)?,
+        };
+
+        let allowed = context.config.backlog_limit;
+        let (mut counts, mut ticks, mut permits) = (Counts::default(), Vec::new(), Vec::new());
+        for event in events.iter().take(MAX_TICKS_PER_COMMIT) {
+            match event {
+                Event::Gap(reason) | Event::Failed(reason) => {
+                    counts.gaps += 1;
+                    ticks.push(Tick::Skip { reason: reason.clone() });
+                }
+                Event::Fire(_) if !is_serving => {
+                    counts.without_rules += 1;
+                    ticks.push(Tick::Skip { reason: NOT_SERVING.to_owned() });
+                }
+                Event::Fire(_) => {
+                    let admitted = if counts.fired < allowed.saturating_sub(backlog) {
+                        self.throttle().admit_event(owner, 1).await.map_err(throttled)
+                    } else {
+                        Err(Refusal::BacklogFull { count: backlog, allowed })
+                    };
+                    match admitted {
+                        Ok(admitted) => permits.extend(admitted),
+                        Err(refusal) if ticks.is_empty() => return Err(refusal),
+                        Err(_) => break,
+                    }
+                    counts.fired += 1;
+                    ticks.push(Tick::Run);
+                }
+            }
+        }
+        let caller = self.namespace_caller(owner);
+        Ok(TickBatch { invoker: self.clone(), caller, app, task, ticks, counts, _permits: permits })
+    }
+}
+
+#[async_trait]
+impl Admitted for TickBatch {
+    fn counts(&self) -> Counts {
+        self.counts
+    }
+
+    async fn commit(self: Box<Self>, change: FeedChange) -> Result<Committed, Refusal> {
+        let (invoker, namespace) = (self.invoker.clone(), self.caller.namespace.clone());
+        let bytes = self.ticks.len() * self.task.command.len();
+        invoker.commit_feed(namespace, change, bytes, Box::new(move |session| self.draft(session))).await
+    }
+}
+
+impl TickBatch {
+    fn draft(&self, session: SessionId) -> FeedDraft {
+        let mut draft = FeedDraft::default();
+        for (id, tick) in ordered_ids(self.ticks.len()).into_iter().zip(&self.ticks) {
+            let (work, stored) = self.invoker.draft_task(&self.caller, &self.app, id, self.task.clone());
+            match tick {
+                Tick::Run => {
+                    draft.fires.push(self.fire(session, stored));
+                    draft.work.push(work);
+                }
+                Tick::Skip { reason } => {
+                    let record = Arc::new(task::skipped(stored.if_lost, reason));
+                    draft.failures.push(Finish { session, record, log_parts: 0, store: true });
+                }
+            }
+        }
+        draft
+    }
+
+    /// The fire's own record is not stored. Its id only lets the shard recognize a repeated commit.
+    fn fire(&self, session: SessionId, task: NewWork) -> Fire {
+        let activation_id = ActivationId::new(clock::unix_ms());
+        let record = Arc::new(Activation { activation_id, annotations: Parameters::default(), ..task.if_lost.clone() });
+        Fire {
+            trigger: Finish { session, record, log_parts: 0, store: false },
+            parameters: RawJson::empty_object(),
+            sealed_headers: Vec::new(),
+            activations: vec![task],
+            backlog_limit: self.invoker.0.context.config.backlog_limit,
+        }
+    }
+}
