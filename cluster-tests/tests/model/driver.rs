@@ -383,15 +383,15 @@ fn feed_action_path() -> String {
     format!("//api/v1/namespaces/whisk.system/actions/webhook/{FEED_ACTION}")
 }
 
-fn done() -> Reply {
+pub fn done() -> Reply {
     Reply { status: 200, headers: Default::default(), text: String::new() }
 }
 
-fn pairs(values: Arguments) -> Value {
+pub fn pairs(values: Arguments) -> Value {
     values.into_iter().map(|(key, value)| json!({ "key": key, "value": value })).collect()
 }
 
-fn create_user(node: &TestNode, subject: &str, namespace: &str) -> Api {
+pub fn create_user(node: &TestNode, subject: &str, namespace: &str) -> Api {
     let created = admin(node, "/users/create", &json!({ "subject": subject, "namespace": namespace })).expect(200);
     Api::new(node.address(), created["credentials"].as_str().unwrap_or_else(|| panic!("no key: {created}")))
 }

@@ -11,7 +11,9 @@
 //! | [`driver`] | Performs operations on the node |
 //! | [`observation`] | Reads the node's state |
 //! | [`checks`] | Compares that with the model |
+//! | [`apps`] | The same for an app's rollouts, tasks and workers |
 
+mod apps;
 mod checks;
 mod driver;
 mod entities;
