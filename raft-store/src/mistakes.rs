@@ -55,6 +55,12 @@ pub enum Regression {
     ChecksOnlyOuterRole,
     /// State is read from the local replica. The chaos test must detect this one.
     ReadsStateFromFollowers,
+    /// A rollout continues although its release command has failed.
+    IgnoresFailedRelease,
+    /// Tasks and workers use an app's newest version, even before it is promoted.
+    ServesNewestVersion,
+    /// Workers keep running after their version has been replaced.
+    KeepsReplacedWorkers,
 }
 
 /// Whether `mistake` is injected into this process.
