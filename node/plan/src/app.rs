@@ -1,15 +1,15 @@
 //! The entry points for apps. Each chooses an app, applies the user's settings, and lets a provider add the steps.
 
-use protocol::app::{App, Form, StaticFiles};
+use protocol::app::{App, Form, StaticFiles, processes::NO_WEB};
 
 use crate::{
     BuildPlan, BuildStep, FileTree, PlanRefusal, PlanSettings, StepOperation, other_platforms,
     paths::{join, normalized},
-    procfile,
+    processes, procfile,
     providers::{self, java},
     selection,
     settings::NATIVE,
-    shell, site, version_files,
+    shell, site, version_files, without_web,
 };
 
 /// The app in a folder.
@@ -37,6 +37,7 @@ pub fn plan_image(image: &str, settings: &PlanSettings) -> Result<BuildPlan, Pla
     }
     let mut plan = apply(settings, BuildPlan::new(App::new(Form::Server), NATIVE, "an image is given"))?;
     plan.needed.extend(plan.static_files().map(|files| files.dir.clone()));
+    processes::add_given(settings, &mut plan)?;
     Ok(plan)
 }
 
@@ -130,18 +131,28 @@ fn apply(settings: &PlanSettings, mut plan: BuildPlan) -> Result<BuildPlan, Plan
         _ => {}
     }
     app.check()?;
+    if plan.command() == Some(NO_WEB) {
+        without_web::check(settings)?;
+    }
     Ok(plan)
 }
 
 fn complete(tree: &FileTree, settings: &PlanSettings, mut plan: BuildPlan) -> Result<BuildPlan, PlanRefusal> {
+    processes::declare(tree, settings, &mut plan)?;
     let mut has_front_end = false;
     if let Some(provider) = providers::named(&plan.language) {
         for other in providers::APPS.iter().filter(|other| other.name() != provider.name()) {
             other.add_front_end(tree, settings, &mut plan)?;
         }
         has_front_end = !plan.build.is_empty();
-        provider.complete(tree, settings, &mut plan)?;
+        match plan.command() {
+            Some(NO_WEB) => without_web::complete(provider, tree, settings, &mut plan)?,
+            _ => provider.complete(tree, settings, &mut plan)?,
+        }
         version_files::name_unused(tree, &mut plan);
+        if provider.is_compiled() {
+            processes::name_missing_tools(&mut plan);
+        }
         if plan.form() != Some(Form::Static) {
             plan.warnings.extend(provider.sqlite_sign(tree).as_deref().map(sqlite_warning));
         }
@@ -172,7 +183,7 @@ fn sqlite_warning(sign: &str) -> String {
 
 /// Without a build command, what the app names must be in the upload.
 fn add_needed_files(tree: &FileTree, plan: &mut BuildPlan, has_front_end: bool) {
-    let words = shell::words(plan.command().unwrap_or_default());
+    let words: Vec<String> = plan.commands().flat_map(shell::words).collect();
     let paths = words.iter().map(|word| normalized(word));
     let is_output = |path: &str| plan.excluded.iter().any(|dir| std::path::Path::new(path).starts_with(dir));
     plan.needed.extend(paths.filter(|path| !path.contains("..") && tree.has(path) && !is_output(path)));

@@ -29,6 +29,7 @@ mod other_languages;
 mod other_platforms;
 pub mod paths;
 mod ports;
+mod processes;
 mod procfile;
 mod provider;
 mod providers;
@@ -43,6 +44,7 @@ pub mod text;
 mod tree;
 pub mod version;
 mod version_files;
+mod without_web;
 
 pub use self::{
     action::{BuildNeed, action_need, can_build, missing_at_start, plan_action, source_file_name},

@@ -34,7 +34,7 @@ pub struct BuildPlan {
     pub run_env: BTreeMap<String, String>,
     /// Directories that begin `PATH`, in steps and in containers.
     pub path: Vec<String>,
-    /// The Procfile's other processes.
+    /// The release command and the workers.
     pub processes: Vec<DeclaredProcess>,
     pub warnings: Vec<String>,
     /// Directories with the output of builds on the user's machine, which are not uploaded.
@@ -49,10 +49,8 @@ pub struct BuildPlan {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LocalBuild {
-    /// As `go build` takes it.
-    pub package: String,
-    /// Its path in the archive.
-    pub executable: String,
+    /// The package of each executable, by its path in the archive. A package is written as `go build` takes it.
+    pub packages: BTreeMap<String, String>,
     /// The modules that a build downloads. A node cannot get private ones.
     pub modules: Vec<String>,
     /// Set if the files alone show that no node can compile the program. Continues "because ...".
@@ -168,6 +166,11 @@ impl BuildPlan {
     /// The command that starts the server.
     pub fn command(&self) -> Option<&str> {
         self.app.as_ref()?.command.as_deref()
+    }
+
+    /// The commands of the server and of the other processes.
+    pub fn commands(&self) -> impl Iterator<Item = &str> {
+        self.command().into_iter().chain(self.processes.iter().map(|process| process.command.as_str()))
     }
 
     pub fn static_files(&self) -> Option<&StaticFiles> {

@@ -3,7 +3,7 @@
 //! Settings come first, then the Procfile, the providers' servers and handlers, a static site, an executable, and last
 //! the providers that are fallbacks.
 
-use protocol::app::Form;
+use protocol::app::{Form, processes::NO_WEB};
 
 use crate::{
     BuildPlan, FileTree, PlanRefusal, PlanSettings, other_languages,
@@ -13,7 +13,7 @@ use crate::{
     providers::{self, APPS},
     server_signs,
     settings::NATIVE,
-    shell, site,
+    shell, site, without_web,
 };
 
 pub(crate) fn choose(tree: &FileTree, settings: &PlanSettings) -> Result<BuildPlan, PlanRefusal> {
@@ -23,6 +23,7 @@ pub(crate) fn choose(tree: &FileTree, settings: &PlanSettings) -> Result<BuildPl
     }
     let mut plan = match from_command(tree, settings, language)? {
         Some(plan) => plan,
+        None if without_web::is_possible(tree, settings) => detect_beside_workers(tree, settings, language)?,
         None => detect(tree, settings, language)?,
     };
     if language.is_none() {
@@ -85,16 +86,56 @@ fn from_entry(tree: &FileTree, settings: &PlanSettings, language: Option<&str>) 
 fn from_command(tree: &FileTree, settings: &PlanSettings, language: Option<&str>) -> Detection {
     let found = match &settings.command {
         _ if !settings.allows(Form::Server) => None,
+        Some(command) if command == NO_WEB => {
+            return only_workers(tree, settings, language, "it is to have no web process").map(Some);
+        }
         Some(command) => Some((command.clone(), "a command is given")),
         None => procfile::web_command(tree)?.map(|command| (command, "the Procfile has a `web` process")),
     };
     let Some((command, reason)) = found else { return Ok(None) };
+    with_command(tree, settings, language, &command, reason).map(Some)
+}
+
+fn with_command(
+    tree: &FileTree,
+    settings: &PlanSettings,
+    language: Option<&str>,
+    command: &str,
+    reason: &str,
+) -> Result<BuildPlan, PlanRefusal> {
     if let Some(language) = language {
-        return Ok(Some(BuildPlan::server(language, &command, reason)));
+        return Ok(BuildPlan::server(language, command, reason));
     }
-    let mut plan = BuildPlan::server(language_of(tree, &command)?, &command, reason);
+    let mut plan = BuildPlan::server(language_of(tree, command)?, command, reason);
     other_languages::check_command(tree, settings, &mut plan)?;
-    Ok(Some(plan))
+    Ok(plan)
+}
+
+fn only_workers(
+    tree: &FileTree,
+    settings: &PlanSettings,
+    language: Option<&str>,
+    reason: &str,
+) -> Result<BuildPlan, PlanRefusal> {
+    let command = without_web::main_command(tree, settings).unwrap_or_default();
+    let mut plan = with_command(tree, settings, language, &command, reason)?;
+    plan.app = Some(without_web::app());
+    Ok(plan)
+}
+
+fn detect_beside_workers(
+    tree: &FileTree,
+    settings: &PlanSettings,
+    language: Option<&str>,
+) -> Result<BuildPlan, PlanRefusal> {
+    let mut plan = detect(tree, settings, language)?;
+    if without_web::is_worker(tree, settings, &plan) {
+        return only_workers(tree, settings, language, without_web::DETECTED);
+    }
+    if plan.form() == Some(Form::Server) && plan.command() != Some(NO_WEB) {
+        plan.warnings.push("the Procfile has no `web` line; if the app only runs workers, add --no-web".to_owned());
+    }
+    Ok(plan)
 }
 
 /// The language whose container can run `command`.
@@ -135,8 +176,11 @@ fn detect(tree: &FileTree, settings: &PlanSettings, language: Option<&str>) -> R
     if !is_settled && let Some(plan) = only_app(tree, settings, &fallbacks)? {
         return Ok(plan);
     }
+    if matches!(finished, Ok(None)) && without_web::is_possible(tree, settings) {
+        return only_workers(tree, settings, language, without_web::DETECTED);
+    }
     if tree.has(procfile::FILE) && settings.allows(Form::Server) {
-        refuse!("the Procfile has no line `web: COMMAND`; add one, or give --command or --form");
+        refuse!("the Procfile has no line `web: COMMAND`; add one, or give --command, --form or --no-web");
     }
     match (finished, other_languages::advice(tree)) {
         (Ok(Some(plan)), _) => Ok(plan),

@@ -1,7 +1,12 @@
 //! What a plan depends on besides the files.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use protocol::{
-    app::{App, Form},
+    app::{
+        App, Form,
+        processes::{AppProcesses, RELEASE},
+    },
     entity::{Action, Exec, Parameters},
 };
 use serde::{Deserialize, Serialize};
@@ -51,6 +56,15 @@ pub struct PlanSettings {
     pub build: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub no_build: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub release: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub no_release: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub workers: BTreeMap<String, String>,
+    /// The Procfile's workers that are left out.
+    #[serde(skip_serializing_if = "is_default")]
+    pub no_workers: BTreeSet<String>,
     /// The names of the secrets that the build may read.
     #[serde(skip_serializing_if = "is_default")]
     pub build_secrets: Vec<String>,
@@ -99,6 +113,10 @@ impl PlanSettings {
         } else if settings.kind_version().is_some() && kind != NATIVE {
             // The node has resolved aliases such as `python:3`.
             settings.kind = Some(kind.to_owned());
+        }
+        if let Some(app) = app.as_ref().filter(|_| is_derived) {
+            let processes = AppProcesses::of(action, app)?;
+            (settings.release, settings.workers) = (processes.release, processes.workers);
         }
         Ok(Self {
             app,
@@ -157,6 +175,14 @@ impl PlanSettings {
     /// Whether the app may have `form`.
     pub fn allows(&self, form: Form) -> bool {
         self.implied_form().is_none_or(|given| given == form)
+    }
+
+    /// Whether a setting gives or removes the process `name`.
+    pub fn decides_process(&self, name: &str) -> bool {
+        match name {
+            RELEASE => self.release.is_some() || self.no_release,
+            _ => self.workers.contains_key(name) || self.no_workers.contains(name),
+        }
     }
 
     /// The command of `--build`, or else the project's `own` unless `--no-build` is given.

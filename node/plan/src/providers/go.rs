@@ -103,9 +103,10 @@ impl Provider for Go {
             outside => outside.clone().filter(|_| !is_vendored(tree)),
         };
         let targets = select_targets(tree, settings, &modules, plan)?;
-        if let [Target { package, executable }] = targets.as_slice() {
-            let (package, executable, modules) = (package.clone(), executable.clone(), modules.required.clone());
-            plan.local_build = Some(LocalBuild { package, executable, modules, required_because: obstacle.clone() });
+        if !targets.is_empty() {
+            let packages = targets.iter().map(|target| (target.executable.clone(), target.package.clone())).collect();
+            let (modules, required_because) = (modules.required.clone(), obstacle.clone());
+            plan.local_build = Some(LocalBuild { packages, modules, required_because });
         }
         if let Some(obstacle) = obstacle {
             // Only a node has a stored app, and only the client can compile such a program.
@@ -156,10 +157,14 @@ fn select_targets(
         refuse!("--build replaces `go build`, so name the package there instead of in --entry");
     }
     let Some(command) = plan.command().filter(|_| settings.build.is_none()) else { return Ok(Vec::new()) };
-    let (targets, command) = Programs::find(tree, modules).targets(tree, command, settings.entry.as_deref())?;
+    let programs = Programs::find(tree, modules);
+    let (mut targets, command) = programs.targets(tree, command, settings.entry.as_deref())?;
     plan.app_mut().command = Some(command);
     if let Some(server) = targets.first().filter(|server| server.package != "." && settings.entry.is_none()) {
         plan.reasons.push(format!("its program is {}", server.package));
+    }
+    for process in &mut plan.processes {
+        process.command = programs.add_process(tree, &process.command, &mut targets);
     }
     Ok(targets)
 }

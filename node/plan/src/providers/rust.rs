@@ -9,7 +9,8 @@ use protocol::{
 use serde_json::Value;
 
 use crate::{
-    BuildPlan, BuildStep, FileTree, IfUnmet, PlanRefusal, PlanSettings, StepOperation, ToolchainNeed, VersionRange,
+    BuildPlan, BuildStep, DeclaredProcess, FileTree, IfUnmet, PlanRefusal, PlanSettings, StepOperation, ToolchainNeed,
+    VersionRange,
     paths::{file_name, join, normalized, parent, resolve},
     provider::{Detection, Provider},
     shell,
@@ -213,6 +214,17 @@ fn select<'a>(
     }
     let port = if package.dependencies().any(|(name, _)| name == "rocket") { "ROCKET_PORT=$PORT " } else { "" };
     plan.app_mut().command.get_or_insert_with(|| format!("{port}{OUTPUT}{}", shell::quote(name)));
+    for DeclaredProcess { name: process, command } in &plan.processes {
+        for wanted in named_binaries(command) {
+            match all().find(|(_, name)| *name == wanted) {
+                Some(_) if selected.iter().any(|(_, name)| *name == wanted) => {}
+                Some(binary) => selected.push(binary),
+                None => plan
+                    .warnings
+                    .push(format!("the `{process}` process runs `{wanted}`, but the project has only {names}")),
+            }
+        }
+    }
     Ok(selected)
 }
 

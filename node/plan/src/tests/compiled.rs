@@ -17,8 +17,8 @@ fn a_go_command_selects_and_names_the_program() {
         (json!({ "command": "./run.sh" }), ["./cmd/api", "whisp-app", "./run.sh"]),
     ] {
         let plan = planned(&files, flags);
-        let local = plan.local_build.as_ref().unwrap();
-        assert_eq!([&local.package, &local.executable, plan.command().unwrap()], expected);
+        let (executable, package) = plan.local_build.as_ref().unwrap().packages.first_key_value().unwrap();
+        assert_eq!([package.as_str(), executable, plan.command().unwrap()], expected);
     }
     assert_eq!(planned(&files, json!({ "command": "job && ./whisp-app" })).build.len(), 2);
     refused(&files, json!({ "command": "air" }), &["no `air`", "./whisp-app"]);

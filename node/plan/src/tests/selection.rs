@@ -115,7 +115,7 @@ fn a_node_builds_the_stored_app_whatever_it_detects() {
     for is_derived in [false, true] {
         let plan = planned(&files, json!({ "app": app, "storedFamily": "native", "isDerived": is_derived }));
         assert_eq!(plan.app.as_ref(), Some(&app));
-        assert_eq!(plan.local_build.unwrap().executable, "bin/other");
+        assert_eq!(json!(plan.local_build.unwrap().packages), json!({ "bin/other": "." }));
     }
 }
 

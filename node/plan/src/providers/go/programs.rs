@@ -1,5 +1,7 @@
 //! Finds a Go project's main packages, and those that a command runs.
 
+use regex::{Captures, Regex};
+
 use super::modules::Modules;
 use crate::{
     FileTree, PlanRefusal,
@@ -74,7 +76,7 @@ impl Programs {
         command: &str,
         entry: Option<&str>,
     ) -> Result<(Vec<Target>, String), PlanRefusal> {
-        let go_run = pattern!(r"\bgo run ((?:[\w./-]+\.go\b ?)*[\w./-]+\.go\b|\.[\w./-]*)");
+        let go_run = go_run();
         if let Some(found) = go_run.captures(command) {
             let first = found[1].split(' ').next().unwrap_or_default();
             let dir = if first.ends_with(".go") { parent(first) } else { first };
@@ -113,9 +115,53 @@ impl Programs {
         }
         Ok((targets, rewritten))
     }
+
+    /// Adds the programs of a release command or a worker to the server's `targets`. Returns the command with the paths
+    /// of the executables. Unlike the server's, it need not run any of the project's programs.
+    pub fn add_process(&self, tree: &FileTree, command: &str, targets: &mut Vec<Target>) -> String {
+        let mut executable_of = |wanted: Target| {
+            let is_same = |other: &Target| other.package == wanted.package || other.executable == wanted.executable;
+            let index = targets.iter().position(is_same).unwrap_or(targets.len());
+            if index == targets.len() {
+                targets.push(wanted);
+            }
+            shell::run_file(&targets[index].executable)
+        };
+        let mut rewritten = command.to_owned();
+        for program in shell::programs(command).into_iter().rev() {
+            let path = if program.contains('/') { program.to_owned() } else { join("bin", program) };
+            if let Some(target) = self.named(tree, program).and_then(|dir| Target::new(tree, dir, &path).ok()) {
+                let start = program.as_ptr().addr() - command.as_ptr().addr();
+                rewritten.replace_range(start..start + program.len(), &executable_of(target));
+            }
+        }
+        let compiled = |found: &Captures<'_>| match Target::of_go_run(tree, &found[1]) {
+            Some(target) => executable_of(target),
+            None => found[0].to_owned(),
+        };
+        go_run().replace_all(&rewritten, compiled).into_owned()
+    }
+}
+
+/// Captures the files or the directory that `go run` compiles.
+fn go_run() -> &'static Regex {
+    pattern!(r"\bgo run ((?:[\w./-]+\.go\b ?)*[\w./-]+\.go\b|\.[\w./-]*)")
 }
 
 impl Target {
+    fn of_go_run(tree: &FileTree, sources: &str) -> Option<Self> {
+        let first = normalized(sources.split(' ').next()?);
+        let executable = format!("{EXECUTABLE}-{}", first.replace(['/', '.'], "-"));
+        match first.ends_with(".go") {
+            // One file may be a program of its own beside the package.
+            true if !sources.contains(' ') => {
+                tree.has(&first).then(|| Self { package: format!("./{first}"), executable })
+            }
+            true => Self::new(tree, parent(&first), &executable).ok(),
+            false => Self::new(tree, &first, &executable).ok(),
+        }
+    }
+
     fn new(tree: &FileTree, dir: &str, executable: &str) -> Result<Self, PlanRefusal> {
         let package = match normalized(dir) {
             dir if dir == "." => dir,

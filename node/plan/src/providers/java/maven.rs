@@ -137,7 +137,7 @@ pub(super) fn add_build(
         mvn += &format!(" -pl {} -am", shell::quote_path(&application.pom.dir));
     }
     let copy = "dependency:copy-dependencies -DincludeScope=runtime";
-    let copies = plan.command().is_some_and(|command| command.contains("target/dependency/*"));
+    let copies = plan.commands().any(|command| command.contains("target/dependency/*"));
     if let Some(command) = &settings.build {
         plan.add_build_command(command, "--build is given");
         plan.build

@@ -45,15 +45,22 @@ pub(super) fn complete(project: &Project, settings: &PlanSettings, plan: &mut Bu
         Candidate::new(dir, BuildPlan::default())
     });
     let package = project.package_in(&candidate.dir).unwrap_or_else(|| project.root.clone());
-    let planner = AppPlanner { project, settings, candidate, package, start };
+    let runtime_calls = plan.commands().flat_map(|command| scripts::calls(project, ".", command)).collect();
+    let planner = AppPlanner { project, settings, candidate, package, start, runtime_calls };
     node_version::add_node(project, settings, plan)?;
     planner.add_steps(plan)?;
     name_foreign_settings(project, settings, plan);
     if plan.form() == Some(Form::Server) {
         planner.describe_server(plan);
+    }
+    if runs_commands(plan) {
         planner.add_run_environment(plan);
     }
     Ok(())
+}
+
+fn runs_commands(plan: &BuildPlan) -> bool {
+    plan.commands().next().is_some()
 }
 
 fn name_foreign_settings(project: &Project, settings: &PlanSettings, plan: &mut BuildPlan) {
@@ -111,6 +118,8 @@ struct AppPlanner<'a> {
     package: Package,
     /// What the server's command runs.
     start: Vec<ProgramCall>,
+    /// What the server, the release command and the workers run.
+    runtime_calls: Vec<ProgramCall>,
 }
 
 impl AppPlanner<'_> {
@@ -118,7 +127,7 @@ impl AppPlanner<'_> {
         let Self { project, settings, candidate, .. } = self;
         let build = settings.build_or(self.own_build(plan));
         let build_calls = scripts::calls(project, ".", build.as_deref().unwrap_or_default());
-        let runtime = runtime_packages::find(project, &self.start, candidate.compiled_server.as_slice());
+        let runtime = runtime_packages::find(project, &self.runtime_calls, candidate.compiled_server.as_slice());
         let needs_all = build.is_some() || !matches!(&runtime, RuntimePackages::Imported(names) if names.is_empty());
         let mut installation =
             Installation::new(project, if needs_all { InstallScope::All } else { InstallScope::Production });
@@ -126,7 +135,7 @@ impl AppPlanner<'_> {
 
         // Only a zip file brings its packages to the node. Those in a user's folder are not uploaded.
         let has_packages = settings.app.is_some() && project.tree.is_dir("node_modules");
-        let calls = [&build_calls[..], &self.start].concat();
+        let calls = [&build_calls[..], &self.runtime_calls].concat();
         let mut unused = install::caches(project);
         if has_packages {
             install::add_managers(project, &calls.iter().map(|call| call.program.as_str()).collect(), plan)?;
@@ -148,7 +157,7 @@ impl AppPlanner<'_> {
         }
         self.add_expected_files(plan);
 
-        if plan.form() == Some(Form::Static) || candidate.is_self_contained {
+        if plan.form() == Some(Form::Static) || candidate.is_self_contained && plan.processes.is_empty() {
             unused.extend(project.packages().map(|package| package.path("node_modules")));
         } else if let RuntimePackages::Imported(kept) = &runtime
             && !has_packages
@@ -156,8 +165,8 @@ impl AppPlanner<'_> {
             installation.add_pruning(kept, plan);
         }
         plan.build.extend(self.heroku_hook("heroku-cleanup"));
-        // A server keeps its package manager.
-        unused.extend(if plan.form() == Some(Form::Server) {
+        // A command may run the package manager.
+        unused.extend(if runs_commands(plan) {
             candidate.tool.as_ref().map(|tool| tool.dir.clone())
         } else {
             Some(TOOLS_DIR.to_owned())
@@ -229,12 +238,12 @@ impl AppPlanner<'_> {
     /// Returns the `node_modules` of those that only build a site.
     fn add_nested_packages(&self, calls: &[ProgramCall], plan: &mut BuildPlan) -> Result<Vec<String>, PlanRefusal> {
         let project = self.project;
-        let files = self.start.iter().flat_map(|call| {
+        let files = self.runtime_calls.iter().flat_map(|call| {
             call.arguments.iter().filter_map(|word| find_module(&project.tree, &resolve(&call.dir, word)?))
         });
         let mut running: BTreeSet<String> =
             files.filter_map(|file| Some(parent(&file).split('/').next()?.to_owned())).collect();
-        running.extend(self.start.iter().map(|call| call.dir.clone()));
+        running.extend(self.runtime_calls.iter().map(|call| call.dir.clone()));
         let entered: BTreeSet<&String> = calls.iter().map(|call| &call.dir).chain(&running).collect();
         let mut unused = Vec::new();
         for package in entered
@@ -269,9 +278,9 @@ impl AppPlanner<'_> {
         Ok(unused)
     }
 
-    /// Creates files that the server's command names and that may be absent.
+    /// Creates files that a command names and that may be absent.
     fn add_expected_files(&self, plan: &mut BuildPlan) {
-        for call in &self.start {
+        for call in &self.runtime_calls {
             if let Some(file) = call.option(&["--env-file"]).and_then(|file| resolve(&call.dir, file)) {
                 plan.build.push(BuildStep::run(
                     format!("touch {}", quote_path(&file)),
@@ -313,8 +322,8 @@ impl AppPlanner<'_> {
     }
 
     fn add_run_environment(&self, plan: &mut BuildPlan) {
-        let Self { project, settings, package, start, .. } = self;
-        let runs = |program: &str| start.iter().any(|call| call.program == program);
+        let Self { project, settings, package, runtime_calls, .. } = self;
+        let runs = |program: &str| runtime_calls.iter().any(|call| call.program == program);
         if let Some(found) = framework::recognize(project, package) {
             plan.run_env.extend(owned(found.build.run_env));
         }

@@ -306,11 +306,12 @@ impl<'a> Installation<'a> {
     /// Prisma's own installation script generates the client, but the cached phase has no schema. Like that script, this
     /// step only reports a failure, because a project may bring its generated client.
     fn add_prisma(&self, calls: &[ProgramCall], plan: &mut BuildPlan) {
-        let start = scripts::calls(self.project, ".", plan.command().unwrap_or_default());
+        let at_runtime: Vec<_> =
+            plan.commands().flat_map(|command| scripts::calls(self.project, ".", command)).collect();
         let count = |calls: &[ProgramCall]| {
             calls.iter().filter(|call| call.program == "prisma" && call.has("generate")).count()
         };
-        for package in self.prisma_packages().filter(|_| count(calls) <= count(&start)) {
+        for package in self.prisma_packages().filter(|_| count(calls) <= count(&at_runtime)) {
             let report = shell::warn("the Prisma client was not generated");
             let command = format!("npx --no-install prisma generate || {report}");
             plan.build.push(BuildStep::run_in(&package.dir, command, "the project has a Prisma schema"));

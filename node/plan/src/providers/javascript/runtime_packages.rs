@@ -35,7 +35,7 @@ pub(super) enum RuntimePackages {
     Imported(BTreeSet<String>),
 }
 
-/// `calls` are those of the server's command, and `entries` are further modules that it loads.
+/// `calls` are those of the app's commands, and `entries` are further modules that the server loads.
 pub(super) fn find(project: &Project, calls: &[ProgramCall], entries: &[String]) -> RuntimePackages {
     let is_production = |name: &str| project.packages().any(|package| package.needs(name));
     let is_development = |name: &str| project.packages().any(|package| package.uses(name) && !package.needs(name));

@@ -19,7 +19,7 @@ pub(super) fn sqlite_sign(modules: &[Module]) -> Option<String> {
 }
 
 pub(super) fn migration_warning(command: &str) -> String {
-    format!("migrations are not run on a database server; run `{command}` yourself, or before the server in --command")
+    format!("migrations are not run on a database server; add the line `release: {command}` to the Procfile")
 }
 
 /// Creates the tables if the database can only be a file that the build makes. Otherwise it names the migrations.
@@ -51,6 +51,7 @@ pub(super) fn prepare(
                 or_warn(&format!("timeout 60 {command}"), "the tables of the SQLite database were not created");
             plan.build.push(BuildStep::run_in(&project.dir, command, "an SQLite database is a file of the version"));
         }
+        None if project.commands.contains(" upgrade") => {}
         None => plan.warnings.extend(migration.map(migration_warning)),
     }
 }

@@ -51,7 +51,7 @@ pub(super) fn prepare(project: &Project<'_>, settings: &PlanSettings, plan: &mut
         plan.build_command = Some(format!("python {} collectstatic", shell::quote(&manage.path)));
     }
 
-    let migrates = project.start.contains("migrate") || hooks::scripts(project, settings).contains("migrate");
+    let migrates = project.commands.contains("migrate") || hooks::scripts(project, settings).contains("migrate");
     if !migrates
         && ["postgres", "mysql", "DATABASE_URL", "dj_database_url", "env.db", "_heroku"].into_iter().any(mentions)
     {

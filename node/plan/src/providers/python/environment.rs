@@ -40,7 +40,7 @@ pub(super) fn fill(project: &Project<'_>, dependencies: &Dependencies, settings:
     let scripts = hooks::scripts(project, settings);
     let runners: Vec<&str> = RUNNERS
         .into_iter()
-        .filter(|tool| [&project.start, &scripts].iter().any(|it| it.contains(&format!("{tool} run "))))
+        .filter(|tool| [&project.commands, &scripts].iter().any(|it| it.contains(&format!("{tool} run "))))
         .collect();
     if !runners.is_empty() {
         let reason = format!("`{} run` only needs to start a program of the environment", runners[0]);

@@ -29,6 +29,8 @@ pub(super) struct Project<'a> {
     pub modules: Vec<Module>,
     /// The app's start command, followed by the shell scripts that it names.
     pub start: String,
+    /// Like `start`, with the release command and the workers.
+    pub commands: String,
     pub is_action: bool,
     pub warning: Option<String>,
 }
@@ -36,10 +38,8 @@ pub(super) struct Project<'a> {
 impl<'a> Project<'a> {
     /// The top, unless only a directory that the app's entry or command names lists dependencies.
     pub fn of_app(tree: &'a FileTree, plan: &BuildPlan) -> Result<Self, PlanRefusal> {
-        let command = plan.command().unwrap_or_default();
-        let scripts = shell::words(command).into_iter().filter(|word| has_extension(word, &["sh"]));
-        let start =
-            scripts.filter_map(|path| tree.read(&path)).fold(command.to_owned(), |all, text| all + "\n" + &text);
+        let start = with_scripts(tree, plan.command().unwrap_or_default());
+        let commands = plan.commands().map(|command| with_scripts(tree, command) + "\n").collect();
         let target = plan.app.as_ref().and_then(|app| app.entry.as_deref()).unwrap_or(&start);
 
         let mut project = Self::unread(tree, ".").with_pyproject()?;
@@ -49,7 +49,7 @@ impl<'a> Project<'a> {
             let listing = nested.find(|read| read.as_ref().map_or(true, |other| Manifest::find(other).is_some()));
             project = listing.transpose()?.unwrap_or(project);
         }
-        Ok(Self { modules: modules::read(tree, &project.dir), start, ..project })
+        Ok(Self { modules: modules::read(tree, &project.dir), start, commands, ..project })
     }
 
     pub fn of_action(tree: &'a FileTree) -> Result<Self, PlanRefusal> {
@@ -64,7 +64,16 @@ impl<'a> Project<'a> {
 
     fn unread(tree: &'a FileTree, dir: &str) -> Self {
         let (dir, modules, start) = (dir.to_owned(), Vec::new(), String::new());
-        Self { tree, dir, pyproject: Value::Null, modules, start, is_action: false, warning: None }
+        Self {
+            tree,
+            dir,
+            pyproject: Value::Null,
+            modules,
+            start,
+            commands: String::new(),
+            is_action: false,
+            warning: None,
+        }
     }
 
     fn with_pyproject(mut self) -> Result<Self, PlanRefusal> {
@@ -100,6 +109,11 @@ impl<'a> Project<'a> {
     pub fn has_packages_at_top(&self) -> bool {
         self.tree.entries(&self.dir).iter().any(|path| path.ends_with(".dist-info"))
     }
+}
+
+fn with_scripts(tree: &FileTree, command: &str) -> String {
+    let scripts = shell::words(command).into_iter().filter(|word| has_extension(word, &["sh"]));
+    scripts.filter_map(|path| tree.read(&path)).fold(command.to_owned(), |all, text| all + "\n" + &text)
 }
 
 /// Whether the top of `tree` has any file that only Python projects have.

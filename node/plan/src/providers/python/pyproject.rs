@@ -110,7 +110,7 @@ fn add_indexes(project: &Project<'_>, list: &mut RequirementList) {
 /// The step that installs the project itself, if it is a package. Most apps run without it, so it may fail unless the
 /// app starts with one of the package's scripts.
 pub(super) fn project_step(project: &Project<'_>) -> Option<BuildStep> {
-    let (command, programs) = (install_command(project, "--no-deps "), shell::words(&project.start));
+    let (command, programs) = (install_command(project, "--no-deps "), shell::words(&project.commands));
     if let Some(script) = scripts(project).find(|script| programs.contains(script)) {
         return Some(BuildStep::run_in(&project.dir, command, format!("`{script}` is a script of the project")));
     }

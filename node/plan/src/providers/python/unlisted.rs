@@ -74,7 +74,7 @@ pub(super) fn packages(
     };
     let is_bundled = project.brings_environment() || project.has_packages_at_top();
     if !settings.is_derived && !is_bundled && !matches!(plan.form(), None | Some(Form::Static)) {
-        packages.extend(started_by(&project.start));
+        packages.extend(started_by(&project.commands));
         packages.extend(from_source(project, listed, plan));
     }
     if compatibility::needs_pkg_resources(&listed.versions) {
