@@ -7,7 +7,8 @@
 //! | `node`, `supervisor` | The node, and the process that cleans up after it |
 //! | `state` | The key-value state, which outlives the node |
 //! | `session` | The loop that deploys and prints logs |
-//! | `apps` | Host names and ports of apps on this node |
+//! | `apps` | Host names, ports and workers of apps on this node |
+//! | `env_files` | Variables and secrets from `.env` |
 //! | `watch` | Changes to the project's files |
 //! | `inspect`, `relay` | The debugger |
 //! | `libraries` | The stock libraries, which outlive the node |
@@ -16,6 +17,7 @@
 //! Nothing here reads `.wskprops` or the client's variables, so no request can reach the user's configured host.
 
 mod apps;
+mod env_files;
 mod inspect;
 mod libraries;
 mod node;
@@ -49,9 +51,6 @@ const INSPECT_PORT: u16 = 9229;
 
 /// The client's variables that take precedence over the file in `WSK_CONFIG_FILE`.
 const OVERRIDING_VARIABLES: [&str; 2] = ["WHISK_APIHOST", "WHISK_AUTH"];
-
-/// The exit code of a process that SIGINT ended, as shells report it.
-const INTERRUPTED: i32 = 130;
 
 #[derive(clap::Args)]
 pub struct Arguments {
@@ -110,12 +109,12 @@ pub fn run(mut arguments: Arguments, read_state: ReadState) -> Result<(), Error>
 fn develop(arguments: &Arguments, directory: &Path, scratch: &Scratch, read_state: ReadState) -> Result<(), Error> {
     // An invalid manifest is reported once the node runs, and can then be fixed.
     if let Some(wanted) = &arguments.inspect
-        && let Ok(project) = arguments.files.load()
+        && let Ok(local) = env_files::load(&arguments.files, directory).0
     {
-        inspect::select(&project, wanted)?;
+        inspect::select(&local.project, wanted)?;
     }
     if arguments.install_libraries {
-        libraries::install(&arguments.files.load()?)?;
+        libraries::install(&env_files::load(&arguments.files, directory).0?.project)?;
     }
 
     let lock = scratch.claim(|| state::save_or_warn(scratch, read_state))?;
@@ -127,7 +126,7 @@ fn develop(arguments: &Arguments, directory: &Path, scratch: &Scratch, read_stat
     // clean up, so a second signal exits at once.
     signals::on_stop(move || {
         if !stopper.stop() {
-            std::process::exit(INTERRUPTED);
+            std::process::exit(signals::INTERRUPTED);
         }
     })
     .map_err(|error| Error::Failed(format!("cannot listen for signals: {error}")))?;
@@ -139,7 +138,7 @@ fn develop(arguments: &Arguments, directory: &Path, scratch: &Scratch, read_stat
         scratch::write_private(&scratch.properties(), &format!("APIHOST={}\nAUTH={}\n", access.host, access.key))?;
         print_banner(arguments, &access, scratch, inspector.as_ref(), restored_keys)?;
         let watch = Watch::new(if arguments.poll { Method::Polling } else { Method::Events });
-        let mut session = Session::new(client, &arguments.files, watch, inspector);
+        let mut session = Session::new(client, &arguments.files, directory, watch, inspector);
         session.run(&mut node)
     });
     if node.is_stopping() { Ok(()) } else { served }

@@ -18,15 +18,22 @@ struct ParsedValue<'a> {
     rest: &'a str,
 }
 
-/// The variables of a file, without `PORT`.
+/// The variables of a file, without `PORT`. It prints its warnings.
 pub(crate) fn read(path: &Path) -> Result<BTreeMap<String, String>, String> {
+    let mut warnings = Vec::new();
+    let variables = read_with_warnings(path, &mut warnings)?;
+    warnings.iter().for_each(output::warning);
+    Ok(variables)
+}
+
+pub(crate) fn read_with_warnings(path: &Path, warnings: &mut Vec<String>) -> Result<BTreeMap<String, String>, String> {
     let text = text::read(path, MAX_FILE_BYTES).map_err(|error| error.to_string())?;
     let located = |(line, message): Diagnostic| format!("{}:{line}: {message}", path.display());
-    let mut warnings = Vec::new();
-    let mut variables = parse(&text, &mut warnings).map_err(located)?;
-    warnings.into_iter().map(located).for_each(output::warning);
+    let mut diagnostics = Vec::new();
+    let mut variables = parse(&text, &mut diagnostics).map_err(located)?;
+    warnings.extend(diagnostics.into_iter().map(located));
     if variables.remove("PORT").is_some() {
-        output::warning(format_args!("PORT in {} is skipped, because Whisp sets it", path.display()));
+        warnings.push(format!("PORT in {} is skipped, because Whisp sets it", path.display()));
     }
     Ok(variables)
 }

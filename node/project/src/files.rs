@@ -42,11 +42,18 @@ pub struct ProjectFiles {
     /// Whether a folder without a manifest is one app.
     #[arg(skip)]
     is_app: bool,
+    /// For the manifest's variables that the environment lacks.
+    #[arg(skip)]
+    default_variables: BTreeMap<String, String>,
 }
 
 impl ProjectFiles {
     pub fn in_directory(directory: impl Into<PathBuf>) -> Self {
         Self { project: Some(directory.into()), ..Self::default() }
+    }
+
+    pub(crate) fn with_default_variables(&self, default_variables: BTreeMap<String, String>) -> Self {
+        Self { default_variables, ..self.clone() }
     }
 
     /// These files, or the project's folder as one app if it has no manifest. Also returns the project's directory.
@@ -141,7 +148,8 @@ impl ProjectFiles {
         };
         let manifest = absolute(&manifest)?;
         let root = manifest.parent().unwrap_or(&manifest);
-        let context = Context { root, purpose, environment: &|name| env::var(name).ok(), params };
+        let environment = |name: &str| env::var(name).ok().or_else(|| self.default_variables.get(name).cloned());
+        let context = Context { root, purpose, environment: &environment, params };
         let mut reading = manifest::read(&manifest_node, deployment.as_ref(), context);
         let real_root = root.canonicalize().unwrap_or_default();
         reading.project.directory_name = real_root.file_name().unwrap_or_default().to_string_lossy().into_owned();

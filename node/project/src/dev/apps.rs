@@ -1,10 +1,16 @@
-//! Adapts a project's apps to a node that has no domains and whose containers share the machine's ports.
+//! Adapts a project's apps to a node that has no domains and whose containers share the machine's ports, and starts
+//! their workers.
+
+use std::collections::BTreeSet;
 
 use protocol::app::ANNOTATION;
+use serde_json::json;
+use whisp_client::{Client, DEFAULT_NAMESPACE};
 
 use crate::{
     Project,
-    app::hosts::default_label,
+    app::{hosts::default_label, processes},
+    host,
     project::{Entity, Input, Spec},
 };
 
@@ -38,4 +44,30 @@ fn free_port(entity: &mut Entity) {
     let own = entity.parameters.get("NODE_OPTIONS").and_then(|input| input.value.as_str()).unwrap_or_default();
     let options = format!("--import=data:text/javascript,{} {own}", MOVE_PORT.replace("FIXED", &port.to_string()));
     entity.parameters.insert("NODE_OPTIONS".to_owned(), Input { value: options.into(), init: true });
+}
+
+/// The workers that have been scaled to 1, as app and name. The user may then scale them otherwise.
+#[derive(Default)]
+pub(super) struct StartedWorkers(BTreeSet<(String, String)>);
+
+impl StartedWorkers {
+    /// Starts one of each new worker of the deployed `project`. Returns a warning for each that the node refuses.
+    pub fn start_new(&mut self, client: &Client, project: &Project) -> Vec<String> {
+        let earlier = std::mem::take(&mut self.0);
+        let mut warnings = Vec::new();
+        for app in project.entities.iter().filter(|entity| entity.app().is_some()) {
+            let route = host::route("scales", &host::name(DEFAULT_NAMESPACE, &app.name));
+            for name in processes::of(&app.annotations).workers.into_keys() {
+                let worker = (app.name.clone(), name.clone());
+                if !earlier.contains(&worker)
+                    && let Err(error) = client.put(&route, &json!({ "workers": { &name: 1 } }))
+                {
+                    warnings.push(format!("the worker `{name}` of {} does not run: {error}", app.name));
+                    continue;
+                }
+                self.0.insert(worker);
+            }
+        }
+        warnings
+    }
 }

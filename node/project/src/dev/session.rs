@@ -1,19 +1,28 @@
 //! The loop of `whisp dev`: deploys after each change, and prints activations and the node's problems in between.
 
 use std::{
-    collections::BTreeSet,
-    path::PathBuf,
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
+use protocol::app::processes::RELEASE;
+use serde_json::json;
 use whisp_client::{
     Client,
     commands::logs::{Activation, Follower, LiveLogs},
     output, secrets,
 };
 
-use super::{apps, inspect::Inspector, libraries, node::Node, watch::Watch};
-use crate::{Change, Deployer, Error, Project, ProjectFiles};
+use super::{
+    apps::{self, StartedWorkers},
+    env_files::{self, LocalProject},
+    inspect::Inspector,
+    libraries,
+    node::Node,
+    watch::Watch,
+};
+use crate::{Change, Deployer, Error, ProjectFiles};
 
 /// The interval between requests for new activations. A change to a file ends the wait early.
 const LOG_POLL: Duration = Duration::from_millis(150);
@@ -24,6 +33,8 @@ pub(super) struct Session<'a> {
     client: Client,
     deployer: Deployer,
     files: &'a ProjectFiles,
+    /// The manifest's.
+    directory: &'a Path,
     watch: Watch,
     /// What the last load read or looked for.
     paths: Vec<PathBuf>,
@@ -34,27 +45,41 @@ pub(super) struct Session<'a> {
     is_broken: bool,
     /// The secrets that existed before the last deployment.
     secrets: BTreeSet<String>,
+    /// The secrets that were set from `.env`. Setting one again would replace its containers.
+    imported_secrets: BTreeMap<String, String>,
+    workers: StartedWorkers,
 }
 
 impl<'a> Session<'a> {
-    pub fn new(client: Client, files: &'a ProjectFiles, watch: Watch, inspector: Option<Inspector>) -> Self {
+    pub fn new(
+        client: Client,
+        files: &'a ProjectFiles,
+        directory: &'a Path,
+        watch: Watch,
+        inspector: Option<Inspector>,
+    ) -> Self {
         let deployer = Deployer::new(client.clone());
         Self {
             client,
             deployer,
             files,
+            directory,
             watch,
             paths: Vec::new(),
             inspector,
             shown: Vec::new(),
             is_broken: false,
             secrets: BTreeSet::new(),
+            imported_secrets: BTreeMap::new(),
+            workers: StartedWorkers::default(),
         }
     }
 
     /// Runs until the node stops.
     pub fn run(&mut self, node: &mut Node) -> Result<(), Error> {
-        let (mut follower, mut live) = (Follower::from_now(&self.client, None)?, LiveLogs::from_now());
+        let mut follower = Follower::from_now(&self.client, None)?;
+        // A deployment prints the output of its release command itself.
+        let mut live = LiveLogs::from_now().without_process(RELEASE);
         let mut has_changed = true;
         let mut is_failing = false;
         while !node.is_stopping() {
@@ -101,14 +126,14 @@ impl<'a> Session<'a> {
     }
 
     /// Reads the project while all its files are watched, so that no save is missed. The outer error is fatal.
-    fn load(&mut self) -> Result<Result<Project, Error>, Error> {
+    fn load(&mut self) -> Result<Result<LocalProject, Error>, Error> {
         let mut loads = 0;
         loop {
             let cannot_watch = |error| Error::Failed(format!("cannot watch the project's files: {error}"));
             if let Some(warning) = self.watch.set(&self.paths).map_err(cannot_watch)? {
                 output::warning(warning);
             }
-            let (project, paths) = self.files.load_watched();
+            let (project, paths) = env_files::load(self.files, self.directory);
             loads += 1;
             if paths == self.paths || loads == MAX_LOADS {
                 return Ok(project);
@@ -117,7 +142,24 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn deploy(&mut self, mut project: Project, began: Instant) -> Result<(), Error> {
+    fn import_secrets(&mut self, values: BTreeMap<String, String>) -> Result<(), Error> {
+        for (name, value) in values {
+            if self.imported_secrets.get(&name) != Some(&value) {
+                let stored = self.client.put(&secrets::route().join(&name), &json!({ "value": value }));
+                stored.map_err(|error| error.context(format_args!("cannot set the secret {name} from .env")))?;
+                output::line(&format!("set secret {name} from .env"))?;
+                self.secrets.insert(name.clone());
+                self.imported_secrets.insert(name, value);
+            }
+        }
+        Ok(())
+    }
+
+    fn deploy(&mut self, local: LocalProject, began: Instant) -> Result<(), Error> {
+        let LocalProject { mut project, secrets, warnings: file_warnings } = local;
+        // They come first, because a missing variable may fail the deployment.
+        file_warnings.iter().filter(|warning| !self.shown.contains(warning)).for_each(output::warning);
+        self.import_secrets(secrets)?;
         if let Some(Err(error)) = self.inspector.as_mut().map(|inspector| inspector.prepare(&mut project)) {
             output::warning(error);
         }
@@ -135,12 +177,14 @@ impl<'a> Session<'a> {
         }
         let report = report?;
 
-        let warnings: Vec<String> = project.warnings().iter().map(ToString::to_string).chain(report.warnings).collect();
+        let mut warnings: Vec<String> =
+            project.warnings().iter().map(ToString::to_string).chain(report.warnings).collect();
+        warnings.extend(self.workers.start_new(&self.client, &project));
         let urls: Vec<String> = report.urls.iter().map(|it| format!("  {}  {}", it.name, it.url)).collect();
         let is_new = |line: &&String| !self.shown.contains(line);
         warnings.iter().filter(is_new).for_each(output::warning);
         urls.iter().filter(is_new).try_for_each(|line| output::line(&output::clean(line)))?;
-        self.shown = [warnings, urls].concat();
+        self.shown = [file_warnings, warnings, urls].concat();
         if !changes.is_empty() || self.is_broken {
             output::ok(format_args!("deployed {} in {}ms", output::bold(project.name()), began.elapsed().as_millis()))?;
         }

@@ -4,6 +4,9 @@ use std::io;
 
 use tokio::signal::unix::{SignalKind, signal};
 
+/// The exit code of a process that SIGINT ended, as shells report it.
+pub const INTERRUPTED: i32 = 130;
+
 /// From now on, each SIGINT and SIGTERM calls `handler` on another thread instead of ending the process.
 pub fn on_stop(mut handler: impl FnMut() + Send + 'static) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
