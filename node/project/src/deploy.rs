@@ -4,12 +4,14 @@
 //! | --- | --- |
 //! | `command` | `whisp deploy` and `whisp undeploy` |
 //! | `check`, `runtimes` | Validate limits, references and runtimes against the host |
-//! | `plan`, `compare`, `triggers`, `apis`, `apps` | Compare each entity with the stored one and produce steps |
+//! | `plan`, `compare`, `triggers`, `apis`, `apps`, `schedules` | Compare each entity with the stored one and produce steps |
+//! | `app_variables` | Keeps the variables that an app has besides those of the manifest |
 //! | `builds` | Plans plain actions with their builds |
 //! | `removal` | Plans deletions |
 //! | `step`, `report` | The requests of a change, and how changes are shown |
 
 mod apis;
+mod app_variables;
 mod apps;
 mod builds;
 mod check;
@@ -19,6 +21,7 @@ mod plan;
 mod removal;
 mod report;
 mod runtimes;
+mod schedules;
 mod step;
 mod triggers;
 

@@ -1,10 +1,10 @@
 //! Reads a namespace on a host. Only OpenWhisk's routes are required.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use protocol::{RawJson, annotations::FEED};
 use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use whisp_client::{Client, Connection, Error, Name, Properties, Route};
 
 use crate::project::{DEFAULT_PACKAGE, in_package, split_package};
@@ -13,6 +13,7 @@ use crate::project::{DEFAULT_PACKAGE, in_package, split_package};
 pub(crate) const HIDDEN: &str = "(hidden)";
 /// The kind of Whisp's own actions.
 const BUILTIN_KIND: &str = "whisp:builtin";
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Host {
     pub client: Client,
@@ -20,6 +21,8 @@ pub(crate) struct Host {
     pub namespace: String,
     /// Whether it can leave out inherited parameters, which came in the same release as roles.
     pub shows_own_parameters: bool,
+    /// How long a rollout is watched without a response. The node of `whisp dev` never returns, so that gets no time.
+    pub reconnect_timeout: Duration,
     /// OpenWhisk's gateway needs some token, and Whisp ignores it.
     gateway_token: String,
 }
@@ -32,6 +35,7 @@ pub(crate) struct Stored {
     pub namespace: String,
     pub name: String,
     pub version: Value,
+    pub updated: Value,
     pub publish: bool,
     pub parameters: Vec<Parameter>,
     pub annotations: Vec<Parameter>,
@@ -59,6 +63,15 @@ impl Parameter {
         self.value.read().unwrap_or_default()
     }
 
+    /// For a `PUT` that keeps it. A ciphertext is sent back as it is.
+    pub fn to_request(&self) -> Value {
+        let mut kept = json!({ "key": self.key, "value": self.json(), "init": self.init });
+        if let Some(key) = &self.encryption {
+            kept["encryption"] = json!(key);
+        }
+        kept
+    }
+
     /// As an app shows it, for which every parameter is an environment variable.
     pub fn as_variable(&self) -> Self {
         Self { init: true, ..self.clone() }
@@ -79,6 +92,11 @@ impl Stored {
     /// are wrong.
     pub fn is_builtin_feed(&self) -> bool {
         self.exec["kind"] == BUILTIN_KIND && self.annotations.iter().any(|annotation| annotation.key == FEED)
+    }
+
+    /// The `ifMatch` of a write that must replace exactly this entity.
+    pub fn precondition(&self) -> Option<String> {
+        Some(format!("{}@{}", self.version.as_str()?, self.updated.as_u64()?))
     }
 
     /// `name` or `package/name`.
@@ -167,12 +185,18 @@ pub(crate) struct Api {
 impl Host {
     pub fn connect(client: Client) -> Result<Self, Error> {
         let (namespace, role) = client.namespace_and_role()?;
-        Ok(Self { client, namespace, shows_own_parameters: role.is_some(), gateway_token: "DUMMY TOKEN".to_owned() })
+        Ok(Self {
+            client,
+            namespace,
+            shows_own_parameters: role.is_some(),
+            reconnect_timeout: Duration::ZERO,
+            gateway_token: "DUMMY TOKEN".to_owned(),
+        })
     }
 
     /// Connects as the flags, the environment and `.wskprops` say.
     pub fn open(connection: &Connection) -> Result<Self, Error> {
-        let mut host = Self::connect(connection.client()?)?;
+        let mut host = Self { reconnect_timeout: RECONNECT_TIMEOUT, ..Self::connect(connection.client()?)? };
         if let Some(token) = Properties::load()?.get("APIGW_ACCESS_TOKEN") {
             token.clone_into(&mut host.gateway_token);
         }

@@ -22,8 +22,10 @@ mod folder;
 mod formats;
 mod inputs;
 mod overrides;
+mod processes;
 mod protection;
 mod references;
+mod schedules;
 #[cfg(test)]
 mod tests;
 mod triggers;

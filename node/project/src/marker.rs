@@ -1,6 +1,9 @@
 //! The annotation in which a deployment records what the host's API does not tell the next one.
 
+use std::collections::BTreeSet;
+
 use hmac::{Hmac, Mac};
+use protocol::annotations::SECRETS;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use sha2::Sha256;
@@ -23,6 +26,9 @@ pub(crate) struct Marker {
     /// An action's annotations that came from the manifest. Only these are removed when it drops them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub annotations: Vec<String>,
+    /// An app's variables and secrets that came from the manifest. Release 0.3 did not record them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub variables: Option<BTreeSet<String>>,
     /// A digest of what the trigger's feed was started with, written once it has started; or of a Swagger document.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
@@ -35,6 +41,14 @@ impl Marker {
     /// The marker in `value`. Anything else counts as an empty one.
     pub fn read(value: Option<&Value>) -> Self {
         value.and_then(|value| Self::deserialize(value).ok()).unwrap_or_default()
+    }
+
+    /// Whether an app's variable or secret `name` may have come from the manifest.
+    pub fn owns_variable(&self, name: &str) -> bool {
+        match &self.variables {
+            Some(names) => names.contains(name),
+            None => self.inputs.is_some() || self.annotations.iter().any(|key| key == SECRETS),
+        }
     }
 
     /// Adds the marker to `annotations` under `key`.

@@ -36,12 +36,12 @@ fn a_dry_run_prints_the_plan_without_a_host_or_a_compiler() {
     let dry_run = [&DEPLOY[..], &["--dry-run"]].concat();
     let finished = user.run(&dry_run);
     assert!(finished.stderr.starts_with("Detected a server ("), "{finished:#?}");
-    for line in ["because go.mod names 1.21", "$ go build", "worker (not run): sleep 1", "would upload main.go"] {
+    for line in ["because go.mod names 1.21", "$ go build", "worker: sleep 1", "would upload main.go"] {
         assert!(finished.stdout.contains(line), "{line}: {finished:#?}");
     }
     let document = user.json(&dry_run);
     let keys: Vec<&String> = document.as_object().unwrap().keys().collect();
-    assert_eq!(keys, ["build", "files", "form", "kind", "name", "plan", "reason", "settings", "warnings"]);
+    assert_eq!(keys, ["build", "files", "form", "kind", "name", "plan", "processes", "reason", "settings", "warnings"]);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! `whisp app`, and apps in `whisp deploy`, `export` and `dev`. Detection has unit tests.
 
+mod operating;
+
 use std::fs;
 
 use cluster_tests::{

@@ -5,7 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use protocol::app::{ANNOTATION, App, Form, NATIVE_IMAGE};
+use protocol::app::{
+    ANNOTATION, App, Form, NATIVE_IMAGE,
+    processes::{ANNOTATION as PROCESSES_ANNOTATION, AppProcesses, NO_WEB, is_without_web},
+};
 use serde_json::{Map, Value, json};
 use whisp_client::{
     build::{self, BUILD_ANNOTATION, BuildRequest, PLAN_ANNOTATION},
@@ -20,9 +23,11 @@ use whisp_plan::{
 
 use super::{
     describe,
+    processes::{self, ProcessFlags},
     settings::Settings,
     upload::{self, Upload, UploadScope},
 };
+use crate::host::Stored;
 
 /// What the user has given.
 #[derive(Clone)]
@@ -31,15 +36,20 @@ pub(crate) struct AppSource {
     pub path: PathBuf,
     pub image: Option<String>,
     pub settings: PlanSettings,
+    pub process_flags: ProcessFlags,
+    /// Of the version that is replaced, if its settings are kept.
+    pub previous_processes: AppProcesses,
     /// Of the app's variables.
     pub values: Vec<String>,
 }
 
+#[derive(Clone)]
 pub(crate) struct Bundle {
     pub source: AppSource,
     pub plan: BuildPlan,
     /// The plan's.
     pub app: App,
+    pub processes: AppProcesses,
     /// May be `family:default`.
     pub kind: String,
     pub image: Option<String>,
@@ -68,6 +78,8 @@ impl AppSource {
             path: path.to_owned(),
             image: settings.image.clone(),
             settings: settings.for_plan(build_secrets),
+            process_flags: settings.processes.clone(),
+            previous_processes: AppProcesses::default(),
             values,
         }
     }
@@ -75,7 +87,10 @@ impl AppSource {
     /// # Errors
     /// The cause and the next step.
     pub fn bundle(&self) -> Result<Bundle, String> {
-        self.bundle_with(&|_, _| Ok(()))
+        self.process_flags.check_names()?;
+        let bundle = self.bundle_with(&|_, _| Ok(()))?;
+        bundle.processes.check(&bundle.app)?;
+        Ok(bundle)
     }
 
     /// `add_files` may add to the upload of a folder.
@@ -106,6 +121,9 @@ impl AppSource {
         if let Some(command) = bundle.plan.command().filter(|_| self.image.is_none()) {
             check_program(&self.path, shell::program(command))?;
         }
+        for process in bundle.plan.processes.iter().filter(|_| self.image.is_none()) {
+            bundle.warnings.extend(check_program(&self.path, shell::program(&process.command)).err());
+        }
         if let Some(site) = bundle.plan.static_files().filter(|_| bundle.is_detected_site()) {
             whisp_plan::check_detected_site(&folder, &site.dir, &bundle.files)?;
         }
@@ -132,7 +150,7 @@ impl AppSource {
         // A site's build may copy any file into its output.
         let is_built_site = plan.form() == Some(Form::Static) && !is_only_served;
         let served = if is_built_site { Some(".") } else { plan.static_files().map(|files| files.dir.as_str()) };
-        let commands = plan.command().into_iter().chain(plan.build_command.as_deref()).map(str::to_owned);
+        let commands = plan.commands().chain(plan.build_command.as_deref()).map(str::to_owned);
         let values: Vec<String> = self.values.iter().cloned().chain(commands).collect();
         let (needed, excluded) = (&plan.needed, &plan.excluded);
         upload::select(&self.path, &UploadScope { needed, excluded, served, is_only_served, values: &values })
@@ -141,7 +159,10 @@ impl AppSource {
     /// Plans on the `uploaded` files, as the node will.
     fn plan_as_node(&self, mut draft: BuildPlan, uploaded: &FileTree) -> Result<Bundle, String> {
         let is_same = |plan: &BuildPlan| {
-            plan.app == draft.app && plan.language == draft.language && plan.local_build == draft.local_build
+            plan.app == draft.app
+                && plan.processes == draft.processes
+                && plan.language == draft.language
+                && plan.local_build == draft.local_build
         };
         if let Some(plan) = whisp_plan::plan_app(uploaded, &self.settings).ok().filter(is_same) {
             return Ok(Bundle::new(self, plan, uploaded));
@@ -149,6 +170,10 @@ impl AppSource {
         // An ignored file, such as wrangler.toml, has said how the app starts. The node learns that from the annotations.
         let mut source = self.clone();
         source.settings.kind.get_or_insert(draft.language.clone());
+        if !uploaded.has("Procfile") {
+            let declared = processes::planned(&draft);
+            (source.settings.release, source.settings.workers) = (declared.release, declared.workers);
+        }
         let settings = PlanSettings { app: draft.app.clone(), ..source.settings.clone() };
         match (whisp_plan::plan(uploaded, &settings), draft.local_build.take()) {
             (Ok(plan), _) => Ok(Bundle::new(&source, BuildPlan { reasons: draft.reasons, ..plan }, uploaded)),
@@ -223,6 +248,7 @@ impl Bundle {
         Self {
             source: source.clone(),
             app: plan.app.clone().expect("the plan of an app has one"),
+            processes: source.process_flags.resolve(&plan, &source.previous_processes),
             kind,
             image,
             code: None,
@@ -239,6 +265,22 @@ impl Bundle {
     /// Whether it is a static site although the user has not said so. It must then have no sign of a server.
     pub fn is_detected_site(&self) -> bool {
         self.plan.is_detected_site(&self.source.settings)
+    }
+
+    /// Whether it answers requests.
+    pub fn has_web(&self) -> bool {
+        !is_without_web(&self.app)
+    }
+
+    /// Fails if a mistake in the Procfile could otherwise take the `stored` app's site down.
+    pub fn check_keeps_web(&self, stored: &Stored) -> Result<(), String> {
+        let had_web = stored.annotation_map().get(ANNOTATION).is_some_and(|app| app["command"] != NO_WEB);
+        if had_web && !self.has_web() && self.source.settings.command.is_none() {
+            return Err(
+                "the Procfile has no line `web: COMMAND`; add one, or stop serving requests with --no-web".to_owned()
+            );
+        }
+        Ok(())
     }
 
     /// Why the app has this form. It continues "because ...".
@@ -278,14 +320,23 @@ impl Bundle {
     pub fn annotations(&self) -> Map<String, Value> {
         let build = self.build.as_ref().filter(|_| self.image.is_none()).map(|command| json!({ "command": command }));
         let settings = self.sent_settings.as_ref().map(|settings| json!(settings));
-        let all = [(ANNOTATION, Some(json!(self.app))), (BUILD_ANNOTATION, build), (PLAN_ANNOTATION, settings)];
+        let processes = (self.processes != AppProcesses::default()).then(|| json!(self.processes));
+        let all = [
+            (ANNOTATION, Some(json!(self.app))),
+            (BUILD_ANNOTATION, build),
+            (PLAN_ANNOTATION, settings),
+            (PROCESSES_ANNOTATION, processes),
+        ];
         all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
     }
 
     /// The annotations that this version must not inherit from an earlier one.
     pub fn absent_annotations(&self) -> Vec<&'static str> {
         let present = self.annotations();
-        [BUILD_ANNOTATION, PLAN_ANNOTATION].into_iter().filter(|key| !present.contains_key(*key)).collect()
+        [BUILD_ANNOTATION, PLAN_ANNOTATION, PROCESSES_ANNOTATION]
+            .into_iter()
+            .filter(|key| !present.contains_key(*key))
+            .collect()
     }
 
     pub fn exec(&self) -> Value {

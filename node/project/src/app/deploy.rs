@@ -7,7 +7,10 @@ use std::{
 
 use protocol::{
     annotations::{MIN_WARM, SECRETS},
-    app::{ANNOTATION, App, Form},
+    app::{
+        ANNOTATION, App, Form,
+        processes::{AppProcesses, RELEASE},
+    },
 };
 use serde_json::{Map, Value, json};
 use whisp_client::{
@@ -20,11 +23,12 @@ use whisp_client::{
 
 use super::{
     bundle::{AppSource, Bundle},
-    describe,
+    commit, describe,
     environment::{self, Changes},
     hosts::{self, Hosts},
-    is_app, own_name,
+    is_app, own_name, processes,
     release::Release,
+    rollout,
     settings::Settings,
 };
 use crate::{
@@ -47,6 +51,9 @@ pub struct Arguments {
     /// Send only this percentage of requests to the new version, until `whisp action canary promote`
     #[arg(long, value_name = "PERCENT", value_parser = weight)]
     canary: Option<u8>,
+    /// Git commit to record for this version [default: that of DIR]
+    #[arg(long, value_name = "HASH", value_parser = commit::parse)]
+    commit: Option<String>,
     /// Show the plan and the files to upload, without contacting the host
     #[arg(long)]
     dry_run: bool,
@@ -92,17 +99,21 @@ impl Arguments {
     pub(super) fn run(self) -> Result<(), Error> {
         let variables = self.environment.read().map_err(failed)?;
         if self.dry_run {
-            let bundle = self.bundle(self.build.build_secret.clone(), variables.values().collect())?;
+            let bundle =
+                self.bundle(self.build.build_secret.clone(), variables.values().collect(), AppProcesses::default())?;
             self.announce(&bundle, &variables)?;
             return self.describe(&bundle);
         }
         let host = Host::open(&self.connection)?;
         let name = own_name(&host, &self.name)?;
+        let has_rollouts = rollout::is_supported(&host)?;
+        if has_rollouts {
+            rollout::wait_for_earlier(&host, &name)?;
+        } else if self.commit.is_some() {
+            return Err(failed(format!("--commit {}", rollout::UNSUPPORTED)));
+        }
         let hosts = Hosts::read(&host)?;
         let (stored, inherited) = self.stored(&host, &name)?;
-        let wanted = [self.host.as_slice(), &self.domain].concat();
-        let wanted = (self.no_host || !wanted.is_empty()).then_some(wanted.as_slice());
-        let claims = hosts.missing(&host, &name, wanted, stored.is_some())?.map_err(failed)?;
         let named =
             stored.as_ref().and_then(|stored| serde_json::from_value(json!(stored.annotation_map().get(SECRETS))).ok());
         let secrets = self.secrets.apply(&host.client, named.unwrap_or_default())?;
@@ -112,7 +123,12 @@ impl Arguments {
         let annotations = stored.as_ref().map(Stored::annotation_map).unwrap_or_default();
         let kept_values = stored.iter().flat_map(|stored| &stored.parameters).map(|it| it.value.as_str().to_owned());
         let build_secrets = self.build.secrets(annotations.get(PLAN_ANNOTATION));
-        let bundle = self.bundle(build_secrets, variables.values().chain(kept_values).collect())?;
+        let previous = processes::of(&annotations);
+        let bundle = self.bundle(build_secrets, variables.values().chain(kept_values).collect(), previous)?;
+        stored.iter().try_for_each(|stored| bundle.check_keeps_web(stored)).map_err(failed)?;
+        let wanted = [self.host.as_slice(), &self.domain].concat();
+        let wanted = (self.no_host || !wanted.is_empty()).then_some(wanted.as_slice());
+        let claims = hosts.missing(&host, &name, wanted, stored.is_some() || !bundle.has_web())?.map_err(failed)?;
         let bundle = Arc::new(bundle).fit(&BuildSupport::of(&host.client)?).map_err(failed)?;
         self.announce(&bundle, &variables)?;
 
@@ -125,6 +141,8 @@ impl Arguments {
             body["parameters"] = parameters;
         }
         stored.iter().flat_map(|stored| changed_settings(stored, &bundle.app)).for_each(output::warning);
+        removed_processes(&bundle).iter().for_each(output::warning);
+        let repeats_variables = body.get("parameters").is_some() || !self.secrets.is_empty();
         let is_update = stored.is_some();
         let release = Release {
             name: name.clone(),
@@ -133,11 +151,17 @@ impl Arguments {
             no_cache: self.build.no_cache,
             is_update,
             weight: self.canary,
+            commit: self.commit.clone(),
+            if_match: stored.as_ref().filter(|_| repeats_variables).and_then(Stored::precondition),
         };
+        if has_rollouts {
+            rollout::explain_interruption(&name);
+        }
         let mut warnings = Vec::new();
         let started = hosts::claim_for(&host, &name, &claims, || release.run(&host, &mut warnings));
         warnings.iter().for_each(output::warning);
         let started = started?;
+        processes::note_stopped_workers(&host, &name, &bundle.processes);
 
         let hosts = Hosts::read(&host).map_err(|error| error.context(format_args!("app {name} is deployed")))?;
         let urls: Vec<&str> = hosts.of(&name).map(|claim| claim.url.as_str()).collect();
@@ -155,7 +179,7 @@ impl Arguments {
         if self.canary.is_some() {
             note(&format!("End the canary with `whisp action canary promote {name}` or `abort`."));
         }
-        if urls.is_empty() {
+        if urls.is_empty() && bundle.has_web() {
             note(&format!("The app has no host name; `whisp app host add {name} LABEL` gives it one."));
         }
         hosts.local_note(&name).into_iter().for_each(note);
@@ -166,11 +190,17 @@ impl Arguments {
         self.source.as_deref().unwrap_or(Path::new("."))
     }
 
-    fn bundle(&self, build_secrets: Vec<String>, values: Vec<String>) -> Result<Bundle, Error> {
+    fn bundle(
+        &self,
+        build_secrets: Vec<String>,
+        values: Vec<String>,
+        previous_processes: AppProcesses,
+    ) -> Result<Bundle, Error> {
         if self.settings.image.is_some() && self.source.is_some() && self.settings.files.is_none() {
             return Err(failed("an image brings its own files; leave out DIR, or add --static".to_owned()));
         }
-        AppSource::new(self.path(), &self.settings, build_secrets, values).bundle().map_err(failed)
+        let source = AppSource::new(self.path(), &self.settings, build_secrets, values);
+        AppSource { previous_processes, ..source }.bundle().map_err(failed)
     }
 
     /// Says what was chosen, and refuses the flags that would have no effect on it.
@@ -185,6 +215,14 @@ impl Arguments {
         }
         let has_limits =
             self.limits().iter().any(|(_, limit)| limit.is_some()) || self.min_warm.is_some_and(|it| it > 0);
+        let is_for_requests = !(self.host.is_empty() && self.domain.is_empty())
+            || self.canary.is_some()
+            || self.concurrency.is_some()
+            || self.min_warm.is_some_and(|count| count > 0);
+        if is_for_requests && !bundle.has_web() {
+            let flags = "--host, --domain, --canary, --concurrency or --min-warm";
+            return Err(failed(format!("an app without a web process takes no {flags}")));
+        }
         if !bundle.needs_build {
             self.build.check_without_build().map_err(failed)?;
         }
@@ -249,11 +287,12 @@ impl Arguments {
     /// The action without its parameters. The host keeps the limits and annotations that are left out.
     fn body(&self, bundle: &Bundle, secrets: Option<Vec<String>>) -> Value {
         let mut annotations = bundle.annotations();
-        let min_warm = self.min_warm.filter(|_| bundle.app.form != Form::Static);
+        let has_server = bundle.app.form != Form::Static && bundle.has_web();
+        let min_warm = self.min_warm.filter(|_| has_server);
         annotations.extend(min_warm.map(|count| (MIN_WARM.to_owned(), json!(count))));
         annotations.extend(secrets.map(|names| (SECRETS.to_owned(), json!(names))));
         let (exec, mut removed) = (bundle.exec(), bundle.absent_annotations());
-        removed.extend((bundle.app.form == Form::Static).then_some(MIN_WARM));
+        removed.extend((!has_server).then_some(MIN_WARM));
         let annotations: Value =
             annotations.into_iter().map(|(key, value)| json!({ "key": key, "value": value })).collect();
         let limits = self.limits().into_iter().filter_map(|(member, limit)| Some((member.to_owned(), json!(limit?))));
@@ -279,10 +318,25 @@ fn changed_settings(stored: &Stored, app: &App) -> Vec<String> {
         .collect()
 }
 
+/// A warning for each process of the previous version that `bundle` lacks, unless a flag has removed it.
+fn removed_processes(bundle: &Bundle) -> Vec<String> {
+    let AppSource { previous_processes: previous, settings, .. } = &bundle.source;
+    let release = previous.release.as_ref().map(|_| (RELEASE, "--release"));
+    let all = release.into_iter().chain(previous.workers.keys().map(|name| (name.as_str(), "--worker")));
+    let remains = |name: &str| bundle.plan.processes.iter().any(|process| process.name == name);
+    let removed = all.filter(|(name, _)| !remains(name) && !settings.decides_process(name));
+    let warning = |(name, flag)| {
+        format!(
+            "the previous version's `{name}` process is removed; to keep it, list it in the Procfile or repeat {flag}"
+        )
+    };
+    removed.map(warning).collect()
+}
+
 fn summary(name: &str, bundle: &Bundle) -> Value {
     json!({
         "name": name, "form": bundle.app.form, "kind": bundle.kind, "settings": bundle.app, "build": bundle.build,
-        "reason": bundle.reason(), "warnings": bundle.warnings,
+        "reason": bundle.reason(), "warnings": bundle.warnings, "processes": bundle.processes,
     })
 }
 

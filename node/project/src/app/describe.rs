@@ -1,13 +1,16 @@
 //! Describes a bundle's plan to the user.
 
 use protocol::app::Form;
-use whisp_plan::{BuildStep, StepOperation, ToolchainNeed, VersionRange};
+use whisp_plan::{BuildStep, LocalBuild, StepOperation, ToolchainNeed, VersionRange};
 
-use super::{bundle::Bundle, upload};
+use super::{bundle::Bundle, processes::duration, upload};
 
 /// Such as "a server (`node app.js`, sticky)".
 pub(super) fn app(bundle: &Bundle) -> String {
     let app = &bundle.app;
+    if !bundle.has_web() {
+        return "an app without a server".to_owned();
+    }
     let noun = match app.form {
         Form::Server => "a server",
         Form::Fetch => "a fetch handler",
@@ -23,6 +26,7 @@ pub(super) fn app(bundle: &Bundle) -> String {
         app.files.as_ref().and_then(|files| files.fallback.as_ref()).map(|_| "single-page".to_owned()),
         app.port.map(|port| format!("port {port}")),
         app.sticky.then(|| "sticky".to_owned()),
+        bundle.processes.always_on.then(|| "always on".to_owned()),
         bundle.plan.build_command.as_ref().map(|command| format!("built by `{command}`")),
     ];
     format!("{noun} ({})", details.into_iter().flatten().collect::<Vec<_>>().join(", "))
@@ -35,20 +39,26 @@ pub(super) fn plan(bundle: &Bundle) -> Vec<String> {
         [] => "Install".to_owned(),
         inputs => format!("Install, from {}", upload::some(inputs.to_vec())),
     };
-    let here = plan.local_build.iter().flat_map(|target| {
-        let reason = target.required_because.as_ref();
-        reason.map(|reason| with_reason(&format!("$ go build {}", target.package), reason)).unwrap_or_default()
-    });
+    let mut here = Vec::new();
+    if let Some(LocalBuild { packages, required_because: Some(reason), .. }) = &plan.local_build {
+        here.extend(packages.values().flat_map(|package| with_reason(&format!("$ go build {package}"), reason)));
+    }
     let mut processes = with_reason(&format!("web: {}", app(bundle)), &bundle.reason());
-    processes.extend(plan.processes.iter().map(|process| format!("{} (not run): {}", process.name, process.command)));
-    let sections: [(&str, Vec<String>); 7] = [
+    processes.extend(plan.processes.iter().map(|process| format!("{}: {}", process.name, process.command)));
+    let lifecycle = [
+        bundle.processes.close_streams.then(|| "a replaced version's streams are closed".to_owned()),
+        bundle.processes.stop_grace_ms.map(|ms| format!("containers get {} to stop", duration(ms))),
+        bundle.processes.task_timeout_ms.map(|ms| format!("tasks may take {}", duration(ms))),
+    ];
+    let sections: [(&str, Vec<String>); 8] = [
         ("Toolchains", plan.toolchains.iter().flat_map(toolchain).collect()),
-        ("On this machine", here.collect()),
+        ("On this machine", here),
         (&install, plan.install.steps.iter().flat_map(step).collect()),
         ("Build", plan.build.iter().flat_map(step).collect()),
         ("Build secrets", bundle.source.settings.build_secrets.clone()),
         ("Variables", plan.run_env.iter().map(|(name, value)| format!("{name}={value}")).collect()),
         ("Processes", processes),
+        ("Lifecycle", lifecycle.into_iter().flatten().collect()),
     ];
     let mut lines = Vec::new();
     for (title, entries) in sections.into_iter().filter(|(_, entries)| !entries.is_empty()) {

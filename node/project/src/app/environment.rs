@@ -1,8 +1,9 @@
-//! The environment variables of `whisp app deploy`.
+//! The environment variables that a command gives an app.
 
 use std::{collections::BTreeMap, env, path::PathBuf};
 
-use serde_json::{Value, json};
+use protocol::annotations::SECRETS;
+use serde_json::{Map, Value, json};
 use whisp_client::output;
 
 use super::settings::check_variable;
@@ -29,21 +30,33 @@ pub(super) struct Changes(BTreeMap<String, Option<String>>);
 
 impl Flags {
     pub fn read(&self) -> Result<Changes, String> {
-        let mut changes = BTreeMap::new();
-        for path in &self.env_file {
-            changes.extend(dotenv::read(path)?.into_iter().map(|(name, value)| (name, Some(value))));
-        }
-        for flag in &self.env {
-            let (name, value) = flag.split_once('=').map_or((flag.as_str(), None), |(name, value)| (name, Some(value)));
-            check_variable(name).map_err(|cause| format!("--env: {cause}"))?;
-            let value = value.map(str::to_owned).or_else(|| env::var(name).ok());
-            let value =
-                value.ok_or_else(|| format!("--env {name}: this shell has no such variable; write {name}=VALUE"))?;
-            changes.insert(name.to_owned(), Some(value));
-        }
+        let set = read(&self.env_file, &self.env, "--env")?.into_iter().map(|(name, value)| (name, Some(value)));
+        let mut changes: BTreeMap<_, _> = set.collect();
         changes.extend(self.unset_env.iter().map(|name| (name.clone(), None)));
         Ok(Changes(changes))
     }
+}
+
+/// The variables of `files`, and then `assignments` like `NAME[=VALUE]`, which the user has typed after `flag`.
+pub(super) fn read(files: &[PathBuf], assignments: &[String], flag: &str) -> Result<BTreeMap<String, String>, String> {
+    let mut variables = BTreeMap::new();
+    for path in files {
+        variables.extend(dotenv::read(path)?);
+    }
+    for text in assignments {
+        let (name, value) = text.split_once('=').map_or((text.as_str(), None), |(name, value)| (name, Some(value)));
+        check_variable(name).map_err(|cause| format!("{flag}: {cause}"))?;
+        let value = value.map(str::to_owned).or_else(|| env::var(name).ok());
+        let value =
+            value.ok_or_else(|| format!("{flag} {name}: this shell has no such variable; write {name}=VALUE"))?;
+        variables.insert(name.to_owned(), value);
+    }
+    Ok(variables)
+}
+
+/// The secrets that an action with these `annotations` gets as variables.
+pub(crate) fn secrets_in(annotations: &Map<String, Value>) -> impl Iterator<Item = &str> {
+    annotations.get(SECRETS).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
 }
 
 impl Changes {
@@ -59,20 +72,14 @@ impl Changes {
         self.0.get(name).is_some_and(Option::is_some)
     }
 
-    /// The parameters that replace the `stored` ones, or `None` if those stay. Ciphertexts are sent back as they are.
+    /// The parameters that replace the `stored` ones, or `None` if those stay.
     pub fn apply(&self, stored: &[Parameter]) -> Option<Value> {
         for (name, _) in
             self.0.iter().filter(|(name, value)| value.is_none() && !stored.iter().any(|it| it.key == **name))
         {
             output::warning(format_args!("the app has no variable {name} of its own to remove"));
         }
-        let kept = stored.iter().filter(|parameter| !self.0.contains_key(&parameter.key)).map(|parameter| {
-            let mut kept = json!({ "key": parameter.key, "value": parameter.json(), "init": parameter.init });
-            if let Some(key) = &parameter.encryption {
-                kept["encryption"] = json!(key);
-            }
-            kept
-        });
+        let kept = stored.iter().filter(|parameter| !self.0.contains_key(&parameter.key)).map(Parameter::to_request);
         let set = self.0.iter().filter_map(|(name, value)| Some(json!({ "key": name, "value": value.as_ref()? })));
         // Release 0.3 builds again if the order changes.
         let mut parameters: Vec<Value> = kept.chain(set).collect();

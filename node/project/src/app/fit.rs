@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
+use protocol::app::processes::AppProcesses;
 use tempfile::TempDir;
 use whisp_client::build::BuildSupport;
-use whisp_plan::{BuildPlan, StepOperation, VersionRange};
+use whisp_plan::{BuildPlan, DeclaredProcess, StepOperation, VersionRange};
 
 use super::{
     bundle::{AppSource, Bundle},
     local_go,
+    rollout::UNSUPPORTED,
     upload::Upload,
 };
 
@@ -18,6 +20,25 @@ impl Bundle {
     /// # Errors
     /// The cause and the next step.
     pub fn fit(self: Arc<Self>, support: &BuildSupport) -> Result<Arc<Self>, String> {
+        let bundle = self.fit_build(support)?;
+        // Processes came with the same feature level as toolchains.
+        if support.toolchains { Ok(bundle) } else { Arc::unwrap_or_clone(bundle).without_processes().map(Arc::new) }
+    }
+
+    fn without_processes(mut self) -> Result<Self, String> {
+        if !self.has_web() {
+            return Err(format!("an app without a web process {UNSUPPORTED}"));
+        }
+        if let Some(flag) = self.source.process_flags.first_given() {
+            return Err(format!("the setting {flag} {UNSUPPORTED}"));
+        }
+        for DeclaredProcess { name, .. } in self.plan.processes.drain(..) {
+            self.warnings.push(format!("the Procfile's `{name}` process is not run, because it {UNSUPPORTED}"));
+        }
+        Ok(Self { processes: AppProcesses::default(), ..self })
+    }
+
+    fn fit_build(self: Arc<Self>, support: &BuildSupport) -> Result<Arc<Self>, String> {
         let executes_plans = support.plans && support.obstacle.is_none();
         let is_current = executes_plans && support.toolchains;
         if let Some(target) = &self.plan.local_build {
@@ -58,11 +79,14 @@ impl Bundle {
             return Err("that takes a folder, and neither --build nor --build-secret".to_owned());
         }
         let scratch = TempDir::new().map_err(|error| format!("cannot create a temporary directory: {error}"))?;
-        let executable = scratch.path().join("executable");
         let bundle = self.source_for_old_nodes().bundle_with(&|plan, upload| {
             let target = plan.local_build.as_ref().ok_or("the folder has no Go program")?;
-            local_go::compile(&self.source.path, target, support.architecture.as_deref(), &executable)?;
-            upload.add_file(&executable, &target.executable)
+            for (index, (path, package)) in target.packages.iter().enumerate() {
+                let executable = scratch.path().join(index.to_string());
+                local_go::compile(&self.source.path, package, support.architecture.as_deref(), &executable)?;
+                upload.add_file(&executable, path)?;
+            }
+            Ok(())
         })?;
         Ok(Self { needs_build: false, build: None, sent_settings: None, ..bundle })
     }
@@ -109,4 +133,23 @@ impl Bundle {
 /// For a Python app that lists no dependencies.
 fn add_generated_requirements(plan: &BuildPlan, upload: &mut Upload) -> Result<(), String> {
     plan.old_node_requirements.clone().map_or(Ok(()), |text| upload.add_text("requirements.txt", text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::app::settings::Settings;
+
+    #[test]
+    fn an_older_host_is_sent_no_processes() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("Procfile"), "web: sh -c a\nrelease: b").unwrap();
+        let mut source = AppSource::new(folder.path(), &Settings::default(), Vec::new(), Vec::new());
+        let fit = |source: &AppSource| Arc::new(source.bundle().unwrap()).fit(&BuildSupport::default());
+        let fitted = fit(&source).unwrap();
+        assert!(!fitted.annotations().contains_key("whisp-processes"));
+        assert!(fitted.warnings.concat().contains("`release` process is not run"));
+        source.process_flags.always_on = true;
+        assert!(fit(&source).err().unwrap().contains("--always-on needs Whisp 0.4"));
+    }
 }

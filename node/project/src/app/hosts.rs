@@ -8,7 +8,7 @@ use whisp_client::{
     output::{self, bold},
 };
 
-use super::{is_app, own_name};
+use super::{is_app, own_name, rollout::RolloutError};
 use crate::host::Host;
 
 const MAX_LABEL: usize = 63;
@@ -121,30 +121,42 @@ impl Hosts {
 const LOCAL: &str =
     "A name under localhost works only on the node's machine. For public use, set `http.apps_domain` on the nodes.";
 
-/// Gives `app` the host `names` if `deploy` succeeds.
+/// Gives `app` the host `names`, unless `deploy` is known to have failed.
 ///
-/// Labels are claimed first, because only that tells whether they are free, and are given back after a failure. Domains
-/// come last, because one may be serving the namespace's APIs.
+/// They are claimed first: only that tells whether they are free, the probe uses them, and a rollout outlives this
+/// command. A domain that serves the namespace's APIs comes last, so that a failure does not interrupt them.
 pub(crate) fn claim_for<T>(
     host: &Host,
     app: &str,
     names: &[String],
-    deploy: impl FnOnce() -> Result<T, Error>,
+    deploy: impl FnOnce() -> Result<T, RolloutError>,
 ) -> Result<T, Error> {
-    let (domains, labels): (Vec<&String>, Vec<&String>) = names.iter().partition(|name| name.contains('.'));
-    let before = if labels.is_empty() { Hosts(Vec::new()) } else { Hosts::read(host)? };
+    let before = if names.is_empty() { Hosts(Vec::new()) } else { Hosts::read(host)? };
+    let has_apis = names.iter().any(|name| name.contains('.')) && !host.apis()?.is_empty();
+    let (last, first): (Vec<&str>, Vec<&str>) =
+        names.iter().map(String::as_str).partition(|name| has_apis && name.contains('.'));
+    for domain in &last {
+        output::stderr_line(&output::clean(&format!(
+            "{domain} serves the APIs until the app is deployed. After an interruption, run `whisp app host add {app} {domain}`."
+        )));
+    }
     let mut claimed = Vec::new();
-    let reserved = labels.into_iter().try_for_each(|label| claim(host, label, app).map(|_| claimed.push(label)));
-    let deployed = reserved.and_then(|()| deploy()).inspect_err(|_| {
-        for label in claimed {
-            let undone = match before.0.iter().find(|claim| claim.is(label)) {
-                Some(earlier) => claim(host, label, &earlier.action),
-                None => release(host, label),
+    let reserved = first.into_iter().try_for_each(|name| claim(host, name, app).map(|_| claimed.push(name)));
+    let is_reserved = reserved.is_ok();
+    let deployed = reserved.map_err(RolloutError::Failed).and_then(|()| deploy());
+    // After a conflict, a concurrent deployment of the app may rely on the same names.
+    let is_refused = |error: &Error| !(is_reserved && error.status() == Some(409));
+    if matches!(&deployed, Err(RolloutError::Failed(error)) if is_refused(error)) {
+        for name in claimed {
+            let undone = match before.0.iter().find(|claim| claim.is(name)) {
+                Some(earlier) => claim(host, name, &earlier.action),
+                None => release(host, name),
             };
             undone.err().into_iter().for_each(output::warning);
         }
-    })?;
-    for domain in domains {
+    }
+    let deployed = deployed?;
+    for domain in last {
         claim(host, domain, app).map_err(|error| error.context(format_args!("app {app} is deployed")))?;
     }
     Ok(deployed)

@@ -45,7 +45,7 @@ fn matches_prefix(patterns: &str, module: &str) -> bool {
 /// Builds a static executable, which is the same for the same source. `architecture` is the node's, if it has told it.
 pub(super) fn compile(
     folder: &Path,
-    target: &LocalBuild,
+    package: &str,
     architecture: Option<&str>,
     executable: &Path,
 ) -> Result<(), String> {
@@ -55,18 +55,18 @@ pub(super) fn compile(
         other => other,
     });
     let mut go = Command::new("go");
-    go.args(["build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o"]).arg(executable).arg(&target.package);
+    go.args(["build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o"]).arg(executable).arg(package);
     go.current_dir(folder).env("GOOS", "linux").env("CGO_ENABLED", "0").envs(architecture.map(|name| ("GOARCH", name)));
     let finished =
         go.output().map_err(|error| format!("cannot run `go`: {error}; install Go, or deploy a built executable"))?;
     if !finished.status.success() {
         output::stderr_line(&output::clean_lines(String::from_utf8_lossy(&finished.stderr).trim_end()));
-        return Err(format!("`go build {}` failed with the output above; cgo is off", target.package));
+        return Err(format!("`go build {package}` failed with the output above; cgo is off"));
     }
     let name = executable.file_name().unwrap_or_default().to_string_lossy();
     match FileTree::folder(executable.with_file_name("")).is_elf(&name) {
         true => Ok(()),
-        false => Err(format!("`{}` is not a main package; name one with --entry", target.package)),
+        false => Err(format!("`{package}` is not a main package; name one with --entry")),
     }
 }
 

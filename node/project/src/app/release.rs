@@ -1,16 +1,19 @@
-//! Stores a version of an app, and has the host start it before it gets requests.
+//! Stores a version of an app, which the host starts before it gets requests.
 
 use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
 use whisp_client::{
-    Error, Method, Route,
+    Error, Method, Reply, Route,
     build::{BuildSupport, PLAN_ANNOTATION},
-    output,
 };
 
-use super::bundle::Bundle;
+use super::{
+    bundle::Bundle,
+    commit,
+    rollout::{self, Rollout, RolloutError},
+};
 use crate::host::{self, Host};
 
 pub(crate) struct Release {
@@ -24,14 +27,10 @@ pub(crate) struct Release {
     pub is_update: bool,
     /// The percentage of requests that it gets, if it is to stay a canary.
     pub weight: Option<u8>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Started {
-    pub version: String,
-    pub start_ms: Option<u64>,
-    probe_status: Option<u16>,
+    /// Replaces the Git commit of the bundle's folder.
+    pub commit: Option<String>,
+    /// Set if `body` repeats stored variables, and would undo a change of them during the build.
+    pub if_match: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -52,55 +51,73 @@ pub(crate) fn remove_annotations(body: &mut Value, keys: &[&str]) {
 }
 
 impl Release {
-    /// Prints the output of the build, and of a failed start, on stderr.
+    /// Prints the output of the build, the release command and a failed start on stderr.
     ///
     /// # Errors
-    /// The earlier version then still serves, and a first one is deleted again.
-    pub fn run(&self, host: &Host, warnings: &mut Vec<String>) -> Result<Started, Error> {
-        let (client, name) = (&host.client, host.own(&self.name));
-        let action = host::route("actions", &name);
+    /// After [`RolloutError::Failed`], the earlier version still serves, and a first one is deleted again.
+    pub fn run(&self, host: &Host, warnings: &mut Vec<String>) -> Result<Rollout, RolloutError> {
         // Without `overwrite`, an action that has appeared since the check is not replaced.
-        let route =
-            if self.is_update { action.clone().query("overwrite", true).query("canary", 0) } else { action.clone() };
-        let version = self.store(host, &route, warnings).map_err(|error| match error.root() {
-            Error::Unreachable(_) => error,
-            _ => error.context("nothing was stored"),
-        })?;
-
-        let rollout = host::route("rollouts", &name).query("version", &version);
-        let rollout = self.weight.into_iter().fold(rollout, |route, weight| route.query("weight", weight));
-        let (error, is_aborted) = match client.send(Method::POST, &rollout, None) {
-            Ok(reply) if reply.is_success() => return reply.json().inspect(|started| self.warn_if_failing(started)),
-            Ok(reply) => {
-                let failure = reply.json::<Failure>().ok();
-                let lines = failure.as_ref().map_or(&[][..], |failure| &failure.output);
-                if !lines.is_empty() {
-                    output::stderr_line(&output::clean(&format!("The last output of {} {version}:", self.name)));
-                }
-                lines.iter().for_each(|line| output::stderr_line(&format!("  {}", output::clean_lines(line))));
-                (reply.error(), failure.is_some())
-            }
-            Err(error) => (error, false),
+        let route = host::route("actions", &host.own(&self.name)).query("overwrite", self.is_update);
+        let rollout = if rollout::is_supported(host).map_err(RolloutError::Failed)? {
+            let route = self.with_rollout(route);
+            rollout::run(host, &self.name, |id| self.store(host, &route.clone().query("id", id), warnings))?
+        } else {
+            let route = if self.is_update { route.query("canary", 0) } else { route };
+            let reply =
+                self.store(host, &route, warnings).map_err(|error| RolloutError::of_request(error, &self.name))?;
+            self.promote(host, &reply.json::<StoredVersion>().map_err(RolloutError::Unknown)?.version)?
         };
-        let outcome = match (error.status(), self.is_update) {
-            (Some(409), _) => format!("another deployment has replaced version {version}"),
-            (_, true) if is_aborted => format!("version {version} did not start, and the previous one keeps serving"),
-            (_, true) => format!("version {version} is stored but may not be in service, so deploy again"),
-            (_, false) => match client.delete(&action) {
-                Ok(_) => "the app did not start, and was removed again".to_owned(),
-                Err(_) => format!("the app did not start, and `whisp app delete {}` removes it", self.name),
-            },
-        };
-        Err(error.context(outcome))
+        warnings.extend(rollout.probe_warning(&self.name));
+        Ok(rollout)
     }
 
-    /// Returns the new version.
-    fn store(&self, host: &Host, route: &Route, warnings: &mut Vec<String>) -> Result<String, Error> {
+    fn with_rollout(&self, route: Route) -> Route {
+        let source = &self.bundle.source;
+        let folder = source.image.is_none().then_some(source.path.as_path());
+        let options = [
+            ("weight", self.weight.map(|weight| weight.to_string())),
+            ("ifMatch", self.if_match.clone()),
+            ("commit", self.commit.clone().or_else(|| commit::of(folder?))),
+        ];
+        let given = options.into_iter().filter_map(|(option, value)| Some((option, value?)));
+        given.fold(route.query("rollout", true), |route, (option, value)| route.query(option, value))
+    }
+
+    /// Below feature level 4, a version starts only on this second request.
+    fn promote(&self, host: &Host, version: &str) -> Result<Rollout, RolloutError> {
+        let (client, name) = (&host.client, &self.name);
+        let route = rollout::route(host, name).query("version", version);
+        let route = self.weight.into_iter().fold(route, |route, weight| route.query("weight", weight));
+        let unknown = |error: Error| {
+            let outcome = format!("version {version} is stored but may not be in service, so deploy again");
+            RolloutError::Unknown(error.context(outcome))
+        };
+        let reply = client.send(Method::POST, &route, None).map_err(unknown)?;
+        if reply.is_success() {
+            return reply.json().map_err(unknown);
+        }
+        if reply.status == 409 {
+            let outcome = format!("another deployment has replaced version {version}");
+            return Err(RolloutError::Failed(reply.error().context(outcome)));
+        }
+        let failure: Failure = reply.json().map_err(|_| unknown(reply.error()))?;
+        rollout::print_last_output(name, version, &failure.output);
+        let outcome = if self.is_update {
+            format!("version {version} did not start, and the previous one keeps serving")
+        } else if client.delete(&host::route("actions", &host.own(name))).is_ok() {
+            "the app did not start, and was removed again".to_owned()
+        } else {
+            format!("the app did not start, and `whisp app delete {name}` removes it")
+        };
+        Err(RolloutError::Failed(reply.error().context(outcome)))
+    }
+
+    fn store(&self, host: &Host, route: &Route, warnings: &mut Vec<String>) -> Result<Reply, Error> {
         let (client, bundle) = (&host.client, &self.bundle);
         let is_static_only = bundle.needs_build && bundle.is_detected_site();
         let route = if is_static_only { route.clone().query("staticOnly", true) } else { route.clone() };
         let request = bundle.build_request(self.no_cache);
-        let reply = match request.put(client, &route, &self.body, warnings) {
+        match request.put(client, &route, &self.body, warnings) {
             // The local `go` may have modules, generated files or a version that the node cannot get.
             Err(error) if error.status() == Some(400) && bundle.can_compile_here() => {
                 let Ok(local) = bundle.compiled_here(&BuildSupport::of(client)?) else { return Err(error) };
@@ -108,11 +125,10 @@ impl Release {
                 warnings
                     .push(format!("{} was compiled here, without cgo, because the host could not. {error}", self.name));
                 warnings.extend(local.warnings_beyond(bundle));
-                reply
+                Ok(reply)
             }
-            reply => reply?,
-        };
-        Ok(reply.json::<StoredVersion>()?.version)
+            reply => reply,
+        }
     }
 
     fn body_with(&self, compiled: &Bundle) -> Value {
@@ -123,16 +139,5 @@ impl Release {
         }
         remove_annotations(&mut body, &[PLAN_ANNOTATION]);
         body
-    }
-
-    /// Only an app without a probe is promoted after such a response.
-    fn warn_if_failing(&self, started: &Started) {
-        if let Some(status) = started.probe_status.filter(|status| *status >= 500) {
-            output::warning(format_args!(
-                "app {0} is deployed, but answered {status} to GET /; see `whisp app logs {0}`, and name a probe to \
-                 keep such a version out of service",
-                self.name
-            ));
-        }
     }
 }

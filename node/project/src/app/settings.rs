@@ -1,8 +1,10 @@
 //! What a user may say about how an app runs. Detection fills in the rest.
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use protocol::app::Form;
+use protocol::app::{Form, processes::NO_WEB};
 use whisp_plan::{PlanSettings, paths::INDEX};
+
+use super::processes::ProcessFlags;
 
 const FORMS: [Form; 6] = [Form::Server, Form::Fetch, Form::Asgi, Form::Wsgi, Form::Lambda, Form::Static];
 const HEADING: &str = "How it runs (detected unless given)";
@@ -13,6 +15,9 @@ pub(crate) struct Settings {
     /// Shell command that starts a server, which should listen on $PORT
     #[arg(long, value_name = "CMD", help_heading = HEADING)]
     pub command: Option<String>,
+    /// Run no server, only workers and tasks
+    #[arg(long, conflicts_with_all = ["command", "form"], help_heading = HEADING)]
+    pub no_web: bool,
     /// OCI image of a server, instead of a folder
     #[arg(long, value_name = "REF", conflicts_with_all = ["kind", "entry", "build"], help_heading = HEADING)]
     pub image: Option<String>,
@@ -29,7 +34,7 @@ pub(crate) struct Settings {
     /// Where the server listens if it ignores $PORT
     #[arg(long, help_heading = HEADING)]
     pub port: Option<u16>,
-    /// Path that must answer below 400 before a new version gets requests
+    /// Path that must answer below 400 before a new container gets requests
     #[arg(long, value_name = "PATH", help_heading = HEADING)]
     pub probe: Option<String>,
     /// Send all requests to one node, for sessions in memory
@@ -54,12 +59,15 @@ pub(crate) struct Settings {
     /// Do not run the project's own build, such as the `build` script of package.json
     #[arg(long, help_heading = HEADING)]
     pub no_build: bool,
+    #[command(flatten)]
+    pub processes: ProcessFlags,
 }
 
 impl Settings {
     pub fn for_plan(&self, build_secrets: Vec<String>) -> PlanSettings {
         let Self {
             command,
+            no_web,
             image: _,
             form,
             entry,
@@ -73,11 +81,12 @@ impl Settings {
             no_spa,
             build,
             no_build,
+            processes,
         } = self.clone();
         PlanSettings {
             kind,
             form,
-            command,
+            command: if no_web { Some(NO_WEB.to_owned()) } else { command },
             entry,
             port,
             probe,
@@ -88,6 +97,10 @@ impl Settings {
             no_spa,
             build,
             no_build,
+            release: processes.release,
+            no_release: processes.no_release,
+            workers: processes.workers.into_iter().collect(),
+            no_workers: processes.no_workers.into_iter().collect(),
             build_secrets,
             ..PlanSettings::default()
         }

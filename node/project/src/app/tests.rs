@@ -106,7 +106,10 @@ fn release_0_3_gets_what_its_own_client_sent() {
     let flask = fitted(&[("app.py", "app = Flask(__name__)")]);
     let archive = build::zip_tree(flask.code.as_ref().unwrap()).unwrap();
     assert_eq!(archive.read("requirements.txt").as_deref(), Some("flask\n"));
-    assert_eq!((flask.needs_build, flask.absent_annotations()), (true, vec![BUILD_ANNOTATION, PLAN_ANNOTATION]));
+    assert_eq!(
+        (flask.needs_build, flask.absent_annotations()),
+        (true, vec![BUILD_ANNOTATION, PLAN_ANNOTATION, protocol::app::processes::ANNOTATION])
+    );
 
     let package = ("package.json", r#"{"scripts": {"build": "wrangler deploy --dry-run"}}"#);
     let worker = fitted(&[package, ("index.ts", "export default { fetch() {} }")]);

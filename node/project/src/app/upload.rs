@@ -26,6 +26,8 @@ use whisp_plan::{
 
 use self::{tokens::RegistryFile, walk::Walk};
 
+/// Begins the warning that names files such as `.env`.
+pub(crate) const LACKS_VARIABLE_FILES: &str = "files with variables stay on this machine, so the app lacks";
 /// A message names this many files, and counts the rest.
 const MAX_NAMED: usize = 5;
 /// As many as an archive can have.
@@ -76,11 +78,7 @@ pub(super) fn select(folder: &Path, scope: &UploadScope<'_>) -> Result<Upload, S
     }
     let (variables, keys) = secrets.into_iter().partition(|name| private::has_variables(name));
     let include = format!("write `!NAME` in {IGNORE_FILE}");
-    upload.warn(
-        variables,
-        "files with variables stay on this machine, so the app lacks",
-        "set variables with --env or --env-file",
-    );
+    upload.warn(variables, LACKS_VARIABLE_FILES, "set variables with --env or --env-file");
     upload.warn(
         keys,
         "keys and credentials stay on this machine, so the app lacks",

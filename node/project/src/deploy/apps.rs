@@ -11,6 +11,7 @@ use whisp_client::{
 
 use super::{
     Operation,
+    app_variables::KeptVariables,
     plan::Planner,
     step::{Request, Step},
 };
@@ -36,7 +37,9 @@ impl Planner<'_> {
             action.parameters = action.parameters.iter().map(Parameter::as_variable).collect();
             package.parameters = package.parameters.iter().map(Parameter::as_variable).collect();
         }
-        let claims = hosts.missing(host, name, app.hosts.as_deref(), stored.is_some())?.unwrap_or_else(|cause| {
+        let has_web = app.bundle.as_ref().is_none_or(|bundle| bundle.has_web());
+        let wanted = app.hosts.as_deref().filter(|_| has_web);
+        let claims = hosts.missing(host, name, wanted, stored.is_some() || !has_web)?.unwrap_or_else(|cause| {
             self.problems.push(entity.at.problem(cause));
             Vec::new()
         });
@@ -53,10 +56,13 @@ impl Planner<'_> {
         };
         let mut entity = entity.clone();
         entity.set_bundle(Arc::clone(&bundle));
-        let entity = &entity;
+        let mut kept = KeptVariables::default();
         if let Some((action, _)) = &mut stored {
-            adopt_equivalent_settings(action, entity);
+            adopt_equivalent_settings(action, &entity);
+            kept = KeptVariables::reconcile(&mut entity, action);
         }
+        self.warnings.extend(kept.warning(name));
+        let entity = &entity;
 
         let annotations = stored.iter().flat_map(|(stored, _)| stored.annotation_map()).collect::<Map<_, _>>();
         // `whisp app deploy` may have written them.
@@ -65,12 +71,12 @@ impl Planner<'_> {
         let mut differences: Vec<String> = dropped.iter().map(|key| format!("annotation {key}")).collect();
         let build = bundle.build_request(self.no_cache);
         differences.extend((build.no_cache && stored.is_some()).then(|| "build".to_owned()));
-        // An interrupted deployment leaves its version stored, but without requests.
+        // Below feature level 4, an interrupted deployment leaves its version stored, but without requests.
         if stored.is_some() && host.canary(&host.own(name))?.is_some_and(|canary| canary.candidate.weight == 0) {
             differences.push("not in service".to_owned());
         }
         let force = self.force;
-        self.force |= !differences.is_empty();
+        self.force |= !differences.is_empty() || kept.is_any_adopted;
         let step = self.action_step(entity, stored.as_ref());
         self.force = force;
         let mut step = match step {
@@ -81,6 +87,7 @@ impl Planner<'_> {
             Some(Request::Put(_, mut body)) => {
                 self.check_build(entity, &build, &support);
                 remove_annotations(&mut body, &dropped);
+                kept.add_to(&mut body, host, name)?;
                 Some(Release {
                     name: name.clone(),
                     body,
@@ -88,6 +95,8 @@ impl Planner<'_> {
                     no_cache: self.no_cache,
                     is_update: stored.is_some(),
                     weight: None,
+                    commit: None,
+                    if_match: stored.as_ref().and_then(|(stored, _)| stored.precondition()),
                 })
             }
             _ => None,
@@ -95,10 +104,15 @@ impl Planner<'_> {
         let details = &mut step.change.details;
         differences.retain(|difference| !details.contains(difference));
         details.extend(differences);
+        if details.is_empty() && kept.is_any_adopted {
+            details.push("env".to_owned());
+        }
         let form = |annotations: &Map<String, Value>| annotations.get(ANNOTATION).map(|app| app["form"].clone());
         if form(&annotations) != form(&entity.annotations) {
             details.insert(0, bundle.detected());
         }
+        let command = bundle.processes.release.as_ref().filter(|_| release.is_some());
+        details.extend(command.map(|command| format!("with the release command `{command}`")));
         details.extend(claims.iter().map(|claim| format!("host {claim}")));
         step.requests.push(Request::App { release, claims });
         Ok(Some(step))
@@ -107,7 +121,8 @@ impl Planner<'_> {
     /// The app's bundle for this host. `None` if a problem has been reported.
     fn fitted(&mut self, entity: &Entity, support: &BuildSupport, stored: Option<&Stored>) -> Option<Arc<Bundle>> {
         let declared = entity.app()?.bundle.as_ref()?;
-        let fitted = Arc::clone(declared).fit(support);
+        let checked = stored.map_or(Ok(()), |stored| declared.check_keeps_web(stored));
+        let fitted = checked.and_then(|()| Arc::clone(declared).fit(support));
         let mut bundle = fitted.map_err(|cause| self.problems.push(entity.at.problem(with_keys(&cause)))).ok()?;
         // An earlier deployment may have compiled the same source here.
         if let Some(stored) = stored.filter(|stored| !stored.annotation_map().contains_key(BUILT_ANNOTATION))

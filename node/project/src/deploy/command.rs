@@ -11,10 +11,11 @@ use super::{
 };
 use crate::{
     Error, Problem, Project, ProjectFiles,
-    app::hosts::Hosts,
+    app::{hosts::Hosts, processes, rollout},
     host::Host,
     manifest::{Purpose, Reading},
     problem::{Location, one_line},
+    project::Entity,
 };
 
 /// The arguments of `whisp undeploy`, which `whisp deploy` has too.
@@ -60,10 +61,25 @@ pub(crate) fn deploy(DeployArguments { prune, force, no_cache, strict, common }:
     // An invalid manifest has gaps, which would look like entities to prune.
     let removal = name.filter(|_| prune && problems.is_empty()).map(Selection::Abandoned);
     let options = Options { removal, force, no_cache, strict, unchanged: &BTreeSet::new() };
-    let (host, plan) = common.prepare(&project, problems, |host| Plan::deployment(host, &project, &options))?;
+    let is_applied = !common.dry_run && problems.is_empty();
+    let apps: Vec<&Entity> = project.entities.iter().filter(|entity| is_applied && entity.app().is_some()).collect();
+    let mut has_rollouts = false;
+    let (host, plan) = common.prepare(&project, problems, |host| {
+        has_rollouts = !apps.is_empty() && rollout::is_supported(host)?;
+        for app in apps.iter().filter(|_| has_rollouts) {
+            rollout::wait_for_earlier(host, &app.name)?;
+        }
+        Plan::deployment(host, &project, &options)
+    })?;
+    if has_rollouts {
+        rollout::explain_interruption(if let [only] = apps.as_slice() { &only.name } else { "NAME" });
+    }
     let mut report = common.execute(&host, plan)?;
     if !common.dry_run {
         report.urls = endpoints(&host, &project)?;
+    }
+    for app in apps.iter().filter(|app| has_rollouts && report.changes.iter().any(|change| change.name == app.name)) {
+        processes::note_stopped_workers(&host, &app.name, &processes::of(&app.annotations));
     }
     let changed = || report.changes.iter().filter(|change| change.operation == Operation::Create);
     let mut new_apps =

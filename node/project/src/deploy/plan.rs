@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use protocol::annotations::PROVIDE_API_KEY;
+use protocol::{
+    annotations::{PROVIDE_API_KEY, SECRETS},
+    app::processes,
+};
 use serde_json::{Map, Value, json};
 use whisp_client::{Error, Name, build::PLAN_ANNOTATION};
 
 use super::{
-    Operation, compare,
+    Operation, app_variables, compare,
     runtimes::Runtimes,
     step::{Request, Step},
 };
@@ -60,7 +63,10 @@ impl<'a> Planner<'a> {
     pub fn steps(&mut self, entity: &Entity) -> Result<Vec<Step>, Error> {
         let step = match &entity.spec {
             Spec::Package { .. } | Spec::Binding(_) => self.package(entity)?,
-            Spec::Action(Action { app: Some(app), .. }) => self.app(entity, app)?,
+            Spec::Action(Action { app: Some(app), .. }) => {
+                let step = self.app(entity, app)?;
+                self.with_schedules(entity, app, step)?
+            }
             Spec::Action(_) | Spec::Sequence(_) => self.action(entity)?,
             Spec::Trigger(feed) => return self.trigger(entity, feed.as_ref()),
             Spec::Rule { trigger, action, active } => self.rule(entity, trigger, action, *active)?,
@@ -115,9 +121,7 @@ impl<'a> Planner<'a> {
 
     /// `stored` is the outcome of [`Self::stored_action`].
     pub fn action_step(&mut self, entity: &Entity, stored: Option<&(Stored, Stored)>) -> Option<Step> {
-        // `Self::app` removes an app's settings, whoever wrote them.
-        let keys = entity.annotations.keys().filter(|key| entity.app().is_none() || *key != PLAN_ANNOTATION);
-        let marker = Marker { annotations: keys.cloned().collect(), ..self.marker(entity) };
+        let marker = self.action_marker(entity);
         let Some((stored, package)) = stored else {
             let body = self.action_body(entity, &entity.annotations, &marker);
             return self.step(entity, None, vec![self.put(entity, body)]);
@@ -160,6 +164,20 @@ impl<'a> Planner<'a> {
         }
         requests.insert(0, self.put(entity, body));
         self.step(entity, Some(details), requests)
+    }
+
+    fn action_marker(&self, entity: &Entity) -> Marker {
+        let mut marker = Marker { annotations: entity.annotations.keys().cloned().collect(), ..self.marker(entity) };
+        if let Some(app) = self.declared.get(&entity.id()).filter(|declared| declared.app().is_some()) {
+            marker.annotations.retain(|key| match key.as_str() {
+                // `Self::app` removes these, whoever wrote them. Release 0.3 would remove them if they were listed.
+                PLAN_ANNOTATION | processes::ANNOTATION => false,
+                SECRETS => app.annotations.contains_key(SECRETS),
+                _ => true,
+            });
+            marker.variables = Some(app_variables::declared(app));
+        }
+        marker
     }
 
     fn action_body(&self, entity: &Entity, annotations: &Map<String, Value>, marker: &Marker) -> Value {

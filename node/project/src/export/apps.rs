@@ -2,7 +2,10 @@
 
 use protocol::{
     annotations::PROVIDE_API_KEY,
-    app::{ANNOTATION, App, Form, NATIVE_IMAGE},
+    app::{
+        ANNOTATION, App, Form, NATIVE_IMAGE,
+        processes::{ANNOTATION as PROCESSES_ANNOTATION, AppProcesses, NO_WEB, is_without_web},
+    },
 };
 use serde_json::Value;
 use whisp_client::{
@@ -17,7 +20,7 @@ use whisp_plan::{
 use super::{Exporter, values::set_build_secrets};
 use crate::{
     EntityKind, Error,
-    app::{hosts::Hosts, settings::check_variable},
+    app::{hosts::Hosts, processes, settings::check_variable},
     host::{Parameter, Stored},
     manifest::{as_text, escape},
     project::{LIMITS, split_package},
@@ -42,14 +45,22 @@ impl Exporter<'_> {
         if let Some(image) = exec["image"].as_str().filter(|image| *image != NATIVE_IMAGE) {
             entry.set("image", escape(image));
         }
+        let has_web = !is_without_web(&app);
         let is_static = app.form == Form::Static;
         let sent = annotations.remove(PLAN_ANNOTATION).and_then(|it| serde_json::from_value::<PlanSettings>(it).ok());
         let repeated = sent.clone().and_then(|sent| repeated_settings(exec, &app, sent));
         let build = annotations.get(BUILD_ANNOTATION).and_then(|build| build["command"].as_str());
-        write_settings(&mut entry, repeated.unwrap_or_else(|| explicit_settings(exec, app, build, sent)));
+        let mut settings = repeated.unwrap_or_else(|| explicit_settings(exec, app, build, sent));
+        let processes = processes::of(&annotations);
+        override_processes(&mut settings, exec, &processes);
+        write_settings(&mut entry, settings);
+        write_lifecycle(&mut entry, &processes);
         set_build_secrets(&mut entry, &stored);
         let hosts: Vec<String> = Hosts::read(self.host)?.of(name).map(|claim| claim.host.clone()).collect();
-        entry.set("hosts", hosts);
+        if has_web {
+            entry.set("hosts", hosts);
+        }
+        entry.section("schedules", super::schedules::of_app(self.host, name)?);
 
         let (mut variables, mut limits) = (Mapping::default(), Mapping::default());
         let inherited: Vec<Parameter> = inherited.iter().map(Parameter::as_variable).collect();
@@ -66,7 +77,7 @@ impl Exporter<'_> {
         }
         entry.section("limits", limits);
         stored.annotations.retain(|annotation| match annotation.key.as_str() {
-            ANNOTATION | BUILD_ANNOTATION => false,
+            ANNOTATION | BUILD_ANNOTATION | PROCESSES_ANNOTATION => false,
             key => key != PROVIDE_API_KEY || annotation.json() != Value::Bool(false),
         });
         entry.section("annotations", self.annotations(&owner, &stored));
@@ -117,14 +128,47 @@ fn explicit_settings(exec: &Value, app: App, build: Option<&str>, sent: Option<P
     }
 }
 
-/// A manifest expands no variables in `command`, `build` and `spa`.
+/// Adds settings where the archive's Procfile would give other commands than the `stored` ones.
+fn override_processes(settings: &mut PlanSettings, exec: &Value, stored: &AppProcesses) {
+    let is_own_image = exec["image"].as_str().is_some_and(|image| image != NATIVE_IMAGE);
+    let tree = exec["code"].as_str().filter(|_| !is_own_image).and_then(build::zip_tree);
+    let plan = tree.and_then(|tree| whisp_plan::plan_archive(&tree, settings).ok());
+    let planned = plan.as_ref().map(processes::planned).unwrap_or_default();
+    if planned.release != stored.release {
+        (settings.release, settings.no_release) = (stored.release.clone(), stored.release.is_none());
+    }
+    for name in planned.workers.keys().filter(|name| !stored.workers.contains_key(*name)) {
+        settings.workers.remove(name);
+        settings.no_workers.insert(name.clone());
+    }
+    for (name, command) in &stored.workers {
+        if planned.workers.get(name) != Some(command) {
+            settings.no_workers.remove(name);
+            settings.workers.insert(name.clone(), command.clone());
+        }
+    }
+}
+
+fn write_lifecycle(entry: &mut Mapping, stored: &AppProcesses) {
+    for (key, is_on) in [("always-on", stored.always_on), ("close-streams", stored.close_streams)] {
+        if is_on {
+            entry.set(key, true);
+        }
+    }
+    for (key, ms) in [("stop-grace", stored.stop_grace_ms), ("task-timeout", stored.task_timeout_ms)] {
+        ms.into_iter().for_each(|ms| entry.set(key, processes::duration(ms)));
+    }
+}
+
+/// A manifest expands no variables in commands and in `spa`.
 fn write_settings(entry: &mut Mapping, settings: PlanSettings) {
     let escaped = |text: Option<String>| text.map(|text| Value::from(escape(&text)));
     let off = |is_off: bool| is_off.then_some(Value::Bool(false));
     let members = [
         ("kind", escaped(settings.kind)),
         ("form", settings.form.map(|form| form.as_str().into())),
-        ("command", settings.command.map(Value::from)),
+        ("web", off(settings.command.as_deref() == Some(NO_WEB))),
+        ("command", settings.command.filter(|command| command != NO_WEB).map(Value::from)),
         ("entry", escaped(settings.entry)),
         ("port", settings.port.map(Value::from)),
         ("probe", escaped(settings.probe)),
@@ -132,8 +176,13 @@ fn write_settings(entry: &mut Mapping, settings: PlanSettings) {
         ("static", escaped(settings.files)),
         ("spa", settings.spa.map(Value::from).or(off(settings.no_spa))),
         ("build", settings.build.map(Value::from).or(off(settings.no_build))),
+        ("release", settings.release.map(Value::from).or(off(settings.no_release))),
     ];
     for (key, value) in members {
         value.into_iter().for_each(|value| entry.set(key, value));
     }
+    let mut workers = Mapping::default();
+    settings.workers.into_iter().for_each(|(name, command)| workers.set(&name, command));
+    settings.no_workers.iter().for_each(|name| workers.set(name, false));
+    entry.section("workers", workers);
 }

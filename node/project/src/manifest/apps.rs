@@ -8,7 +8,7 @@ use std::{
 
 use protocol::{
     annotations::{CONDUCTOR, FEED, MIN_WARM, REQUIRE_WHISK_AUTH, RETRY, WEB_EXPORT},
-    app::{ANNOTATION, Form},
+    app::{ANNOTATION, Form, processes},
 };
 use serde_json::Value;
 use whisp_client::build::{BUILD_ANNOTATION, NOTHING_TO_BUILD, PLAN_ANNOTATION};
@@ -38,10 +38,18 @@ pub(super) const APP_KEYS: &[&str] = &[
     "static",
     "spa",
     "build",
+    "web",
+    "release",
+    "workers",
+    "always-on",
+    "close-streams",
+    "stop-grace",
+    "task-timeout",
     "env",
     "secrets",
     "build-secrets",
     "hosts",
+    "schedules",
     "limits",
     "annotations",
     "description",
@@ -62,16 +70,25 @@ impl Reader<'_> {
         let problems = self.reading.problems.len();
         let parameters = self.environment(fields.get("env"), &target);
         let mut annotations = self.annotations(fields.get("annotations"), &target);
-        for key in
-            [ANNOTATION, BUILD_ANNOTATION, PLAN_ANNOTATION, WEB_EXPORT, REQUIRE_WHISK_AUTH, CONDUCTOR, FEED, RETRY]
-        {
+        for key in [
+            ANNOTATION,
+            processes::ANNOTATION,
+            BUILD_ANNOTATION,
+            PLAN_ANNOTATION,
+            WEB_EXPORT,
+            REQUIRE_WHISK_AUTH,
+            CONDUCTOR,
+            FEED,
+            RETRY,
+        ] {
             if annotations.remove(key).is_some() {
                 self.error(&entry.at, format!("an app cannot be given the annotation `{key}`; remove it"));
             }
         }
         self.secrets(fields.get("secrets"), &mut annotations);
         let build_secrets = self.build_secrets(fields.get("build-secrets"));
-        let app = App { hosts: self.hosts(fields.get("hosts")), bundle: None };
+        let schedules = self.schedules(fields.get("schedules"));
+        let app = App { hosts: self.hosts(fields.get("hosts")), schedules, bundle: None };
         let mut action = Action {
             kind: String::new(),
             kind_at: fields.get("kind").map_or(&entry.at, |node| &node.at).clone(),
@@ -96,6 +113,10 @@ impl Reader<'_> {
                 if let Some(warning) = bundle.check_use(has_limits, !parameters.is_empty())? {
                     bundle.warnings.push(warning);
                     annotations.remove(MIN_WARM);
+                }
+                let has_hosts = app.hosts.as_ref().is_some_and(|hosts| !hosts.is_empty());
+                if !bundle.has_web() && (has_hosts || annotations.contains_key(MIN_WARM)) {
+                    return Err("an app without a web process takes no `hosts` or `min-warm`".to_owned());
                 }
                 Ok(bundle)
             });
@@ -133,7 +154,12 @@ impl Reader<'_> {
         if let (Some(Err(true)), Some(node)) = (&build, fields.get("build")) {
             self.error(&node.at, "expected a command such as `npm run build`, or `false`");
         }
+        let no_web = self.boolean(fields.get("web")) == Some(false);
+        if let Some(node) = fields.get("command").filter(|_| no_web) {
+            self.error(&node.at, "an app with `web: false` has no server to start; list this command in `workers`");
+        }
         Settings {
+            no_web,
             // The shell expands the variables of a command, above all `$PORT`.
             command: self.literal(fields.get("command")).map(str::to_owned),
             image: self.string(fields.get("image")),
@@ -149,6 +175,7 @@ impl Reader<'_> {
             spa: spa.and_then(|spa| spa.map_or_else(|is_on| is_on.then(|| INDEX.to_owned()), Some)),
             no_build: build == Some(Err(false)),
             build: build.and_then(Result::ok),
+            processes: self.processes(fields),
         }
     }
 
@@ -203,10 +230,16 @@ impl Reader<'_> {
 pub(crate) fn with_keys(message: &str) -> String {
     let flags = [
         ("--env or --env-file", "`env`"),
+        ("--no-web", "`web: false`"),
         ("--no-build", "`build: false`"),
         ("--build-secret", "`build-secrets`"),
+        ("--release or --worker", "`release` or `workers`"),
+        ("setting --worker", "setting `workers`"),
+        ("setting --release", "setting `release`"),
         ("--secret", "`secrets`"),
     ];
     let message = flags.into_iter().fold(message.to_owned(), |message, (flag, key)| message.replace(flag, key));
-    APP_KEYS.iter().fold(message, |message, key| message.replace(&format!(" --{key}"), &format!(" `{key}`")))
+    // A message may quote a command such as `cargo build --release` or `gunicorn --workers 2`.
+    let keys = APP_KEYS.iter().filter(|key| !["web", "release", "workers"].contains(key));
+    keys.fold(message, |message, key| message.replace(&format!(" --{key}"), &format!(" `{key}`")))
 }

@@ -292,3 +292,22 @@ fn inputs_that_repeat_each_other_are_bounded() {
     manifest.extend((1..7).map(|level| format!("   a{level}: [$a{0}, $a{0}, $a{0}]\n", level - 1)));
     assert!(lines(&Case::default().read(&manifest).problems)[0].contains("variables expand to more than"));
 }
+
+#[test]
+fn an_apps_processes_are_read_as_written_or_refused() {
+    let app = |keys: &str| format!("apps:\n  a:\n    image: a\n    {keys}");
+    let keys = "release: echo $UNSET\n    workers: {a: 'true'}\n    always-on: yes\n    stop-grace: 1m30s";
+    assert_eq!(
+        Case::default().project(&app(keys)).entities[0].annotations["whisp-processes"],
+        json!({ "release": "echo $UNSET", "workers": { "a": "true" }, "alwaysOn": true, "stopGraceMs": 90_000 })
+    );
+    for (keys, problem) in [
+        ("workers: {a: 2}", "m:4:18: expected a shell command"),
+        ("workers: {web: a}", "m:4:15: a worker cannot be named `web`"),
+        ("release: [a, b]", "m:4:14: expected a shell command"),
+        ("stop-grace: 30", "m:4:17: expected a duration"),
+        ("task-timeout: 2d", "m:2:3: a task's time limit"),
+    ] {
+        Case::default().refuses(&app(keys), &[problem]);
+    }
+}

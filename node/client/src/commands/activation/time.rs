@@ -33,14 +33,14 @@ pub(crate) fn ago(ms: u64) -> u64 {
 }
 
 /// Parses a flag such as `90s`, `10m` or `1d 2h` into milliseconds.
-pub(crate) fn parse_duration(text: &str) -> Result<u64, &'static str> {
+pub fn parse_duration(text: &str) -> Result<u64, &'static str> {
     let span = text.trim().parse::<Span>().ok();
     let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
     duration.and_then(|it| u64::try_from(it.as_millis()).ok()).ok_or("expected a duration such as 30s, 10m, 2h or 1d")
 }
 
 /// A duration as Go prints it: `0s`, `12ms`, `1.5s` or `1m0.25s`.
-pub(crate) fn duration(ms: u64) -> String {
+pub fn duration(ms: u64) -> String {
     let (hours, minutes, seconds) = (ms / 3_600_000, ms / 60_000 % 60, (ms % 60_000) as f64 / 1000.0);
     match ms {
         1..1000 => format!("{ms}ms"),

@@ -1,0 +1,122 @@
+//! What a user may say about an app's release command, its workers and how its containers stop.
+
+use protocol::app::{
+    Form,
+    processes::{ANNOTATION, AppProcesses, NO_WEB, RELEASE},
+};
+use serde_json::{Map, Value};
+pub(crate) use whisp_client::commands::activation::time::{duration, parse_duration};
+use whisp_client::output;
+use whisp_plan::{BuildPlan, DeclaredProcess, shell};
+
+use crate::host::{self, Host};
+
+const COMMANDS: &str = "Other processes (from the Procfile unless given)";
+const LIFECYCLE: &str = "Lifecycle (kept by later deployments)";
+
+#[derive(Debug, Clone, Default, clap::Args)]
+pub(crate) struct ProcessFlags {
+    /// Shell command that runs once before the new version gets requests, such as a migration
+    #[arg(long, value_name = "CMD", overrides_with = "no_release", help_heading = COMMANDS)]
+    pub release: Option<String>,
+    /// Do not run the Procfile's `release` line
+    #[arg(long, help_heading = COMMANDS)]
+    pub no_release: bool,
+    /// A long-running process, which `whisp app scale` starts
+    #[arg(long = "worker", value_name = "NAME=CMD", value_parser = worker, help_heading = COMMANDS)]
+    pub workers: Vec<(String, String)>,
+    /// Leave out a worker of the Procfile
+    #[arg(long = "no-worker", value_name = "NAME", help_heading = COMMANDS)]
+    pub no_workers: Vec<String>,
+    /// Never pause the app's idle containers
+    #[arg(long, overrides_with = "no_always_on", help_heading = LIFECYCLE)]
+    pub always_on: bool,
+    /// Pause idle containers again
+    #[arg(long, help_heading = LIFECYCLE)]
+    pub no_always_on: bool,
+    /// Close a replaced version's WebSockets and event streams after the grace period
+    #[arg(long, overrides_with = "no_close_streams", help_heading = LIFECYCLE)]
+    pub close_streams: bool,
+    /// Leave them open again, unless the app is sticky
+    #[arg(long, help_heading = LIFECYCLE)]
+    pub no_close_streams: bool,
+    /// Grace period between SIGTERM and SIGKILL [default for a new app: 30s]
+    #[arg(long = "stop-grace", value_name = "DURATION", value_parser = parse_duration, help_heading = LIFECYCLE)]
+    pub stop_grace_ms: Option<u64>,
+    /// Time limit of the release command and other tasks [default for a new app: 1h]
+    #[arg(long = "task-timeout", value_name = "DURATION", value_parser = parse_duration, help_heading = LIFECYCLE)]
+    pub task_timeout_ms: Option<u64>,
+}
+
+fn worker(text: &str) -> Result<(String, String), &'static str> {
+    let pair = text.split_once('=').filter(|(name, _)| !name.contains(char::is_whitespace));
+    let (name, command) = pair.ok_or("expected NAME=COMMAND, such as worker='celery -A shop worker'")?;
+    Ok((name.to_owned(), command.to_owned()))
+}
+
+impl ProcessFlags {
+    /// The annotation of a version. Its commands are the `plan`'s, and the rest is `previous`'s unless a flag sets it.
+    pub fn resolve(&self, plan: &BuildPlan, previous: &AppProcesses) -> AppProcesses {
+        let kept = if plan.form() == Some(Form::Static) { &AppProcesses::default() } else { previous };
+        let has_web = plan.command() != Some(NO_WEB);
+        AppProcesses {
+            always_on: self.always_on || kept.always_on && has_web && !self.no_always_on,
+            close_streams: self.close_streams || kept.close_streams && has_web && !self.no_close_streams,
+            stop_grace_ms: self.stop_grace_ms.or(kept.stop_grace_ms),
+            task_timeout_ms: self.task_timeout_ms.or(kept.task_timeout_ms),
+            ..planned(plan)
+        }
+    }
+
+    /// A given flag that needs feature level 4.
+    pub fn first_given(&self) -> Option<&'static str> {
+        let flags = [
+            ("--release", self.release.is_some()),
+            ("--worker", !self.workers.is_empty()),
+            ("--always-on", self.always_on),
+            ("--close-streams", self.close_streams),
+            ("--stop-grace", self.stop_grace_ms.is_some()),
+            ("--task-timeout", self.task_timeout_ms.is_some()),
+        ];
+        flags.into_iter().find(|(_, is_given)| *is_given).map(|(flag, _)| flag)
+    }
+
+    /// Fails if two flags name one worker, because one of them would be ignored.
+    pub fn check_names(&self) -> Result<(), String> {
+        let mut names: Vec<&String> = self.workers.iter().map(|(name, _)| name).chain(&self.no_workers).collect();
+        names.sort();
+        match names.windows(2).find(|pair| pair[0] == pair[1]) {
+            Some(pair) => Err(format!("the worker `{}` is named twice", pair[0])),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The release command and the workers of `plan`.
+pub(crate) fn planned(plan: &BuildPlan) -> AppProcesses {
+    let commands = plan.processes.iter().cloned().map(|DeclaredProcess { name, command }| (name, command));
+    let mut processes = AppProcesses { workers: commands.collect(), ..AppProcesses::default() };
+    processes.release = processes.workers.remove(RELEASE);
+    processes
+}
+
+pub(crate) fn of(annotations: &Map<String, Value>) -> AppProcesses {
+    annotations.get(ANNOTATION).and_then(|value| serde_json::from_value(value.clone()).ok()).unwrap_or_default()
+}
+
+/// After a deployment, says how to start the workers that are scaled to 0.
+pub(crate) fn note_stopped_workers(host: &Host, app: &str, processes: &AppProcesses) {
+    if processes.workers.is_empty() {
+        return;
+    }
+    let scale = match host.client.get(&host::route("scales", &host.own(app))) {
+        Ok(scale) => scale,
+        Err(error) => return output::warning(format_args!("cannot tell whether the workers of {app} run: {error}")),
+    };
+    let is_stopped = |name: &&String| scale["workers"][name.as_str()]["count"].as_u64().unwrap_or(0) == 0;
+    let counts: Vec<String> = processes.workers.keys().filter(is_stopped).map(|name| format!("{name}=1")).collect();
+    if !counts.is_empty() {
+        let command = format!("whisp app scale {} {}", shell::quote(app), counts.join(" "));
+        output::stderr_line(&output::clean(&format!("Workers begin at 0. To start them, run `{command}`.")));
+    }
+}
