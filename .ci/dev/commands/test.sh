@@ -24,6 +24,7 @@ main() {
   if [[ $profile == full || ${arguments[*]} =~ slow|systemd ]]; then build_vm_image; fi
   if [[ $profile == full || ${arguments[*]} =~ slow|packages|compose|helm|pods ]]; then install_dist_test_tools; fi
   if [[ $profile == full || ${arguments[*]} =~ slow|languages|swift ]]; then install_action_languages; fi
+  if [[ $profile == full || ${arguments[*]} =~ slow|apps|examples|job_queues ]]; then install_without_service redis-server; fi
   record_phase setup "$SECONDS" ok
 
   if [[ $selection == filtered ]]; then

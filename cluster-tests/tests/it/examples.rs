@@ -96,7 +96,21 @@ fn check_with(example: &str, options: Options, variables: &[(&str, &str)]) {
 }
 
 mod slow {
+    use cluster_tests::servers::{
+        postgres::{DATABASE, PASSWORD, Postgres, USER},
+        redis::Redis,
+    };
+
     use super::*;
+
+    #[test]
+    fn the_django_example_prints_what_its_readme_shows() {
+        let (Some(postgres), Some(redis)) = (Postgres::start(), Redis::start()) else { return };
+        let allowed = [postgres.address(), redis.address()].map(|address| address.to_string());
+        let options = Options { config: format!("containers.allowed_networks = {allowed:?}\n"), ..Options::default() };
+        let database = format!("postgres://{USER}:{PASSWORD}@{}/{DATABASE}", postgres.address());
+        check_with("django-celery", options, &[("DATABASE_URL", &database), ("REDIS_URL", &redis.url())]);
+    }
 
     #[test]
     fn the_thumbnails_example_prints_what_its_readme_shows() {
