@@ -9,6 +9,7 @@
 //! | [`chaos`] | a cluster under load while everything fails, and what must hold nevertheless |
 //! | [`client`] | the API over HTTP |
 //! | [`apps`] | apps as the API deploys them, and their visitors |
+//! | [`rollouts`] | starts and watches their rollouts |
 //! | [`client_command`] | the program as a client, with a private home |
 //! | [`background`] | a command that keeps running while the test reads its output |
 //! | [`transcript`] | the commands of a Markdown page, and the output that it shows |
@@ -41,10 +42,13 @@ pub mod network;
 pub mod node;
 pub mod packages;
 pub mod proc;
+pub mod rollouts;
 pub mod servers;
 pub mod slow_disks;
 pub mod transcript;
 pub mod wait;
+#[doc(hidden)]
+pub mod workers;
 
 /// May this process do what root does?
 pub fn is_root() -> bool {

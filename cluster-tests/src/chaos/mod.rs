@@ -8,6 +8,7 @@
 //! | [`flows`] | trigger fires and sequences, and their checker |
 //! | [`retries`] | retryable work with repeated idempotency keys, and its checker |
 //! | [`apps`] | requests to an app while it is deployed again, and their checker |
+//! | [`processes`] | rollouts, tasks and workers, and their checker |
 //! | [`Starts`] | every start of user code, noted outside the cluster |
 //! | [`accepted`] | when accepted work has its record, and what that says |
 //! | [`records`] | whether each activation has one |
@@ -38,6 +39,7 @@ pub mod latency;
 #[doc(hidden)]
 pub mod operator;
 pub mod overload;
+mod processes;
 pub mod quorum;
 mod records;
 mod registers;
@@ -73,6 +75,7 @@ use faults::{Done, Fault};
 pub use findings::Findings;
 use flows::Flows;
 use invocations::{Counts, Invocations};
+use processes::Processes;
 use registers::Registers;
 use retries::Retries;
 pub use starts::Starts;
@@ -102,7 +105,7 @@ pub enum Mix {
     /// Plain actions only, which every feature level has.
     Actions,
     /// Trigger fires and sequences take the place of some of those invocations, and an app gets requests. Random
-    /// faults also get retryable work and operations on state.
+    /// faults also get retryable work, operations on state, rollouts, tasks and workers.
     WithFlows,
 }
 
@@ -268,6 +271,7 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     let flows = (mix == Mix::WithFlows).then(|| Flows::create(&clients.apis[0]));
     let retries = (mix == Mix::WithFlows).then(|| Retries::create(&cluster.nodes, HURRY));
     let app = (mix == Mix::WithFlows).then(|| apps::App::create(&clients.apis[0]));
+    let processes = (mix == Mix::WithFlows).then(|| Processes::create(&cluster.nodes, HURRY));
     let mut effects = Effects::default();
     let mut rng = StdRng::seed_from_u64(plan.seed);
     let done = thread::scope(|scope| {
@@ -294,6 +298,9 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
             scope.spawn(move || app.deploy(clients, StdRng::seed_from_u64(plan.seed.rotate_left(16))));
             scope.spawn(move || app.visit(clients, StdRng::seed_from_u64(plan.seed.rotate_left(32))));
         }
+        if let Some(processes) = &processes {
+            scope.spawn(move || processes.send(clients, StdRng::seed_from_u64(plan.seed.rotate_left(24))));
+        }
         if let Some(state) = &state {
             for client in 1..=3 {
                 scope.spawn(move || state.use_as_state(clients, StdRng::seed_from_u64(plan.seed ^ (client << 48))));
@@ -309,6 +316,7 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
             lacking.extend(flows.iter().flat_map(|flows| flows.lacking(&flows::Kind::ALL)));
             lacking.extend(retries.iter().flat_map(Retries::lacking));
             lacking.extend(app.iter().flat_map(apps::App::lacking));
+            lacking.extend(processes.iter().flat_map(Processes::lacking));
             if lacking.is_empty() { Ok(()) } else { Err(lacking.join(", ")) }
         });
         done
@@ -340,6 +348,9 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     }
     if let Some(app) = app {
         wrong.extend(app.check(plan.stale));
+    }
+    if let Some(processes) = processes {
+        wrong.extend(processes.check(&cluster.nodes));
     }
     let Counts { stale_connected, answered_connected, answered_in_peace, failed_in_peace, .. } = calls;
     if stale_connected as f64 > plan.stale * answered_connected as f64 {

@@ -1,5 +1,6 @@
 //! A cluster is backed up under writes, and another one goes on from there.
 
+mod apps;
 mod offline;
 mod scheduled;
 

@@ -68,6 +68,33 @@ fn a_backup_opens_whole() {
 }
 
 #[test]
+fn a_failed_version_is_no_rollback_target_before_finalize_or_after() {
+    let node = Fixture::of_level(LEVEL).start_on_data_dir();
+    let (api, visitor) = (node.api(), Visitor::new(node.address(), "pages"));
+    let site = |file: &str| {
+        let files = Zip::default().file(file, 0o644, "new");
+        apps::definition("nodejs:20", files, json!({ "form": "static", "static": { "dir": "dist" } }))
+    };
+    let processes = json!({ "annotations": [{ "key": "whisp-processes", "value": { "release": "true" } }] });
+    for refused in [
+        api.put("/actions/shop?overwrite=true", &processes),
+        api.put("/actions/pages?overwrite=true&rollout=true", &site("dist/index.html")),
+        api.put("/rollouts/pages", &json!({ "operation": "restart" })),
+    ] {
+        assert!(refused.expect(400).to_string().contains("feature level 4"));
+    }
+    let page_after_rollback = || {
+        apps::roll_out(&api, "pages", &site("misplaced.html")).expect(502);
+        api.post("/versions/pages", &json!({})).expect(200);
+        visitor.get("/").text().expect("a page")
+    };
+    apps::roll_out(&api, "pages", &site("dist/index.html")).expect(200);
+    assert_eq!(page_after_rollback(), "frozen");
+    node.command(&["cluster", "finalize", "--yes"]);
+    assert_eq!(page_after_rollback(), "new");
+}
+
+#[test]
 fn feeds_belong_to_their_creator_before_finalize_and_to_their_namespace_after() {
     let node = Fixture::of_level(LEVEL).start_on_data_dir();
     work::open_gate(&node);

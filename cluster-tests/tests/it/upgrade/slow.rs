@@ -20,7 +20,7 @@ pub(super) fn previous() -> Option<PathBuf> {
     binary
 }
 
-fn restart_as(node: &mut TestNode, program: &Path) {
+pub(super) fn restart_as(node: &mut TestNode, program: &Path) {
     node.stop();
     node.set_program(program.to_owned());
     node.start_again();
