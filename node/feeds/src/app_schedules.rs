@@ -21,7 +21,7 @@ use protocol::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use whisp_base::{clock, task::boxed};
-use whisp_cluster::{entities::EntityError, raft::PROPOSE_TIMEOUT};
+use whisp_cluster::{audit::acting, entities::EntityError, raft::PROPOSE_TIMEOUT};
 
 pub(crate) use self::settings::ScheduleSource;
 pub use self::settings::{AppSchedule, ScheduleSettings};
@@ -169,7 +169,9 @@ impl Feeds {
 /// revision.
 async fn begin_creation(context: &Arc<Context>, spec: &Spec) -> Result<Revision, EntityError> {
     let conflict = || EntityError::conflict(messages::CONCURRENT_MODIFICATION);
-    let intent = context.write_if(Vec::new(), vec![spec.put_release(Stage::creating())]).await?.ok_or_else(conflict)?;
+    let write = context.write_if(Vec::new(), vec![spec.put_release(Stage::creating())]);
+    // Only the write that completes the creation belongs in the audit trail.
+    let intent = acting(None, write).await?.ok_or_else(conflict)?;
     let progress = Progress { position: String::new(), remaining: 0, deferred: Vec::new() };
     let is_open = context.open_state(spec, (Release::meta_key(&spec.release_key()), intent), progress, None).await?;
     is_open.then_some(intent).ok_or_else(conflict)

@@ -188,7 +188,7 @@ mod slow {
         let with_role = |role| Api::new(node.address(), &api.create_key(role, role));
         let (deployer, invoker) = (with_role("deployer"), with_role("invoker"));
         put(&deployer, "shop", "job", "@yearly").expect(200);
-        assert!(api.get("/audit").text.contains("PUT schedules/shop?name=job"));
+        assert_eq!(api.get("/audit").text.matches("PUT schedules/shop?name=job").count(), 1);
         let before = invoker.get("/schedules/shop").expect(200);
 
         let other = Api::new(node.address(), &node.create_user("other"));
