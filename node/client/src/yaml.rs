@@ -113,6 +113,13 @@ fn has_no_break_space(text: &str) -> bool {
     text.trim_start_matches(' ').starts_with('\u{a0}') || text.contains(":\u{a0}")
 }
 
+/// The parser takes an unquoted cron pattern or glob for an alias, which its own message does not help to see.
+fn syntax_error(cause: impl std::fmt::Display) -> String {
+    let message = format!("invalid YAML: {cause}");
+    let may_lack_quotes = message.contains("anchor") || message.contains("`@'");
+    if may_lack_quotes { format!("{message}; quote a value that starts with `*`, `&` or `@`") } else { message }
+}
+
 fn parse_document(file: &str, text: &str) -> Result<Node, Problem> {
     let mut builder =
         Builder { parser: Parser::new_from_str(text), file: file.into(), anchors: HashMap::new(), nodes: 0, bytes: 0 };
@@ -140,7 +147,7 @@ impl Builder<'_> {
     fn node(&mut self, depth: usize) -> Result<Option<Node>, Problem> {
         while let Some(next) = self.parser.next_event() {
             let (event, span) =
-                next.map_err(|error| self.location(error.marker()).problem(format!("invalid YAML: {}", error.info())))?;
+                next.map_err(|error| self.location(error.marker()).problem(syntax_error(error.info())))?;
             let at = self.location(&span.start);
             let (tag, anchor) = (event.tag(), event.anchor_id());
             if tag.is_some_and(|tag| !tag.is_yaml_core_schema() || tag.is_yaml_core_schema_tag("binary")) {

@@ -40,6 +40,14 @@ fn errors_have_a_location() {
 }
 
 #[test]
+fn an_unquoted_cron_pattern_gets_advice() {
+    for pattern in ["* * * * *", "*/5 * * * *", "@daily"] {
+        let error = read(&format!("cron: {pattern}\n")).unwrap_err();
+        assert!(error.contains("quote a value"), "{error}");
+    }
+}
+
+#[test]
 fn nesting_and_alias_expansion_are_bounded() {
     assert!(read(&format!("{}{}", "[".repeat(150), "]".repeat(150))).unwrap_err().contains("100 levels"));
     let mut bomb = format!("a0: &a0 {}\n", "x".repeat(10_000));
