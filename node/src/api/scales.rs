@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use actix_web::{HttpResponse, http::Method};
-use protocol::{ByteSize, EntityName};
+use protocol::{ByteSize, EntityName, level::FeatureLevel};
 use serde::Deserialize;
+use whisp_entities::EntityError;
 
 use super::{body::Body, error::ApiError, extract::Call, respond};
 
@@ -16,9 +17,10 @@ struct Counts {
     workers: BTreeMap<String, usize>,
 }
 
-/// `path` follows `scales`. `GET` and `PUT`: 200 the workers · 403 not the caller's · 404 no such app.
+/// `path` follows `scales`. `GET` and `PUT`: 200 the workers · 400 below feature level 4 · 403 not the caller's · 404 no such
+/// app.
 ///
-/// `PUT`: 400 an unknown type, too many, or below feature level 4 · 403 a limit or quota · 409 no version serves yet.
+/// `PUT`: 400 an unknown type, or too many · 403 a limit or quota · 409 no version serves yet.
 pub async fn route(
     call: &Call,
     namespace: EntityName,
@@ -33,7 +35,11 @@ pub async fn route(
     let entities = &call.state.entities;
     let owned = async || entities.check_home(&call.caller.namespace, &name).await.map(|()| name.clone());
     match *call.method() {
-        Method::GET => Ok(respond::ok(&entities.scale(owned().await?).await?)),
+        Method::GET => {
+            let name = owned().await?;
+            call.state.groups.require_level(FeatureLevel::OPERATIONS, "Workers need").map_err(EntityError::from)?;
+            Ok(respond::ok(&entities.scale(name).await?))
+        }
         Method::PUT => {
             let name = owned().await?;
             let body = body.json(&call.caller.namespace, MAX_BODY).await?;

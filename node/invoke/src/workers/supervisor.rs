@@ -137,7 +137,9 @@ impl Worker {
             }
         };
         let began = Instant::now();
-        self.is_node_at_fault.store(false, Ordering::Relaxed);
+        if self.is_node_at_fault.swap(false, Ordering::Relaxed) {
+            self.report.lock().error = None;
+        }
         self.enter(WorkerState::Running);
         context.workers.leases.fetch_add(1, Ordering::Relaxed);
         self.meter(context, &Totals { activations: 1, cold_starts: 1, ..Totals::default() });
