@@ -16,6 +16,7 @@ use raft_store::{
     mistakes::{self, Regression},
 };
 use tokio::{sync::Notify, task::JoinHandle, time::sleep};
+use tokio_util::sync::CancellationToken;
 use whisp_base::{clock, task};
 use whisp_cluster::raft::Groups;
 use whisp_entities::{
@@ -78,12 +79,10 @@ impl Inbox {
 }
 
 impl RolloutDriver {
-    /// Returns when the Raft groups stop.
-    pub async fn run(self) {
+    pub async fn run(self, stopped: CancellationToken) {
         let (driver, inbox) = (Arc::new(self), Arc::<Inbox>::default());
         let observer = Arc::clone(&inbox);
         driver.groups.observe_meta(move |changes| changes.iter().for_each(|change| observer.push(change)));
-        let stopped = driver.groups.stopped();
         let mut tasks: HashMap<FullyQualifiedName, JoinHandle<()>> = HashMap::new();
         while stopped.run_until_cancelled(inbox.changed.notified()).await.is_some() {
             tasks.retain(|_, task| !task.is_finished());

@@ -175,7 +175,6 @@ impl Node {
         // Kinds must be known before any work is placed.
         task::spawn_on(work.handle(), invoker.publish_kinds(Arc::clone(&backend)));
         task::spawn_on(work.handle(), invoker.clone().log_kind_warnings());
-        task::spawn_on(work.handle(), invoker.keep_warm(&mut registry));
         if config.containers.idle_timeout == whisp_containers::config::NO_IDLE_TIMEOUT {
             task::spawn_on(work.handle(), invoker.clone().remove_obsolete_containers(OBSOLETE_AFTER));
         }
@@ -218,6 +217,11 @@ impl Node {
         // Clients' connections may take half of the file descriptors, and the store needs some too.
         let app_connections = usize::try_from(api::descriptors() / 8 * 3).unwrap_or(usize::MAX);
         let apps = invoker.start_apps(config.apps.limits, app_connections, &mut registry);
+        let hosts = gateway.clone();
+        apps.set_origins(Box::new(move |app| api::probe_origins(&hosts, app)));
+        // The probes of warm containers need the host names.
+        task::spawn_on(work.handle(), invoker.keep_warm(&mut registry));
+        let keep_workers = invoker.keep_workers(config.cluster.isolated_serving, &mut registry);
         let app_files = api::AppFiles::new(api::AppStorage {
             memory: config.apps.static_memory,
             disk: config.apps.static_disk,
@@ -311,6 +315,15 @@ impl Node {
         }
         let tls = tls.map(tls::Tls::listen).transpose()?;
         let dashboard = dashboard.map(|bound| bound.listen(&public_url, admin.tls.as_ref())).transpose()?;
+        let app_service = api::AppService { apps, files: app_files, max_body: config.apps.max_body };
+        let rollouts = crate::rollouts::RolloutDriver {
+            groups: groups.clone(),
+            entities: entities.clone(),
+            invoker: invoker.clone(),
+            service: app_service.clone(),
+        };
+        let rollout_driver = groups.stopped().child_token();
+        task::spawn_on(work.handle(), rollouts.run(rollout_driver.clone()));
         let serving = Serving::default();
         let state = ApiState {
             entities,
@@ -325,7 +338,7 @@ impl Node {
             services: Some(Services {
                 activation_stats: ActivationStats::new(&config),
                 admin: admin::remote::Remote::new(admin.clone(), backend.gateway().is_some_and(|ip| ip.is_loopback())),
-                apps: api::AppService { apps, files: app_files, max_body: config.apps.max_body },
+                apps: app_service,
                 builds,
                 cancellations,
                 idempotency,
@@ -344,6 +357,8 @@ impl Node {
         servers.extend(metrics_socket.serve(&admin.registry)?);
         actix_web::rt::spawn(api_server);
         actix_web::rt::spawn(admin_server);
+        // Workers may call the API as soon as they start.
+        task::spawn_on(work.handle(), keep_workers);
         serving.ready();
         Ok(Self {
             config,
@@ -362,6 +377,7 @@ impl Node {
             draining,
             identity_check,
             session_renewal,
+            rollout_driver,
             servers,
             admin,
             released_admin: OnceLock::new(),
