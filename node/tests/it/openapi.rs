@@ -32,10 +32,14 @@ fn template(path: &str) -> String {
         ["actions", "p", ""] => "actions/{packageName}/".to_owned(),
         ["actions", "p", _] => "actions/{packageName}/{actionName}".to_owned(),
         ["actions", "a"] => "actions/{actionName}".to_owned(),
-        [collection @ ("versions" | "canaries" | "scales" | "apps" | "rollouts" | "appstats"), "a"] => {
+        [collection @ ("versions" | "canaries" | "scales" | "schedules" | "apps" | "rollouts" | "appstats"), "a"] => {
             format!("{collection}/{{actionName}}")
         }
-        [collection @ ("versions" | "canaries" | "scales" | "apps" | "rollouts" | "appstats"), "p", "a"] => {
+        [
+            collection @ ("versions" | "canaries" | "scales" | "schedules" | "apps" | "rollouts" | "appstats"),
+            "p",
+            "a",
+        ] => {
             format!("{collection}/{{packageName}}/{{actionName}}")
         }
         ["triggers", "t"] => "triggers/{triggerName}".to_owned(),

@@ -90,7 +90,8 @@ fn a_failed_version_is_no_rollback_target_before_finalize_or_after() {
     };
     apps::roll_out(&api, "pages", &site("dist/index.html")).expect(200);
     assert_eq!(page_after_rollback(), "frozen");
-    node.command(&["cluster", "finalize", "--yes"]);
+    wait_for_stage(&node, LEVEL, "finalize");
+    finalize(&node);
     assert_eq!(page_after_rollback(), "new");
 }
 
