@@ -200,7 +200,7 @@ mod slow {
         let (node, api, _) = start(options());
         let user = ClientCommand::new(&node);
         // The two differ in the clock and the file time that they compare.
-        for (name, release) in [("old", "gunicorn==21.2.0"), ("new", "gunicorn==23.0.0")] {
+        for (name, release) in [("old", "gunicorn==21.2.0"), ("new", "gunicorn==27.0.1")] {
             user.write(&format!("{name}/app.py"), WSGI);
             user.write(&format!("{name}/requirements.txt"), release);
             user.ok(&["app", "deploy", name, name, "--command", "gunicorn --timeout 6 -b :$PORT app:app"]);
