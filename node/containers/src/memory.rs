@@ -179,6 +179,11 @@ impl<A: Copy> RunBuffer<A> {
         next.map(|(ticket, (action, _))| (*ticket, *action))
     }
 
+    /// When the waiter with `ticket` arrived.
+    pub(crate) fn since(&self, ticket: Ticket) -> Option<Instant> {
+        self.tickets.get(&ticket).map(|(_, since)| *since)
+    }
+
     /// The waiter that arrived last.
     pub(crate) fn newest(&self) -> Option<(Ticket, A)> {
         self.tickets.last_key_value().map(|(ticket, (action, _))| (*ticket, *action))

@@ -235,7 +235,15 @@ impl<C, W> Action<C, W> {
 
     pub fn usage(&self) -> Usage {
         let long_running_bytes = if self.history.is_brief() { 0 } else { self.used() * self.bytes() as usize };
-        Usage { leases: self.busy, running: self.used(), waiters: self.waiters.len(), long_running_bytes }
+        let commands = if self.need.key.is_for_commands() { self.used() + self.coming() } else { 0 };
+        let command_bytes = commands * self.bytes() as usize;
+        Usage {
+            leases: self.busy,
+            running: self.used(),
+            waiters: self.waiters.len(),
+            long_running_bytes,
+            command_bytes,
+        }
     }
 
     pub fn report(&self) -> ActionReport {

@@ -87,8 +87,15 @@ impl<C: Share, W, E> PoolState<C, W, E> {
 
     /// Admits waiters from the head of the run buffer until one does not fit.
     pub(super) fn serve(&mut self) {
+        let mut passed_over = Vec::new();
         while let Some((ticket, id)) = self.node.buffer.head() {
             if !self.admit_to_existing(ticket, id).unwrap_or_else(|| self.admit_to_start(id)) {
+                if self.waits_for_command(id)
+                    && let Some(since) = self.node.buffer.take_head(ticket)
+                {
+                    passed_over.push((ticket, id, since));
+                    continue;
+                }
                 self.backfill(id);
                 // Backfilling may have served the head itself.
                 if self.node.buffer.head() == Some((ticket, id)) {
@@ -98,8 +105,19 @@ impl<C: Share, W, E> PoolState<C, W, E> {
             }
             self.node.buffer.serve(ticket);
         }
+        for (ticket, id, since) in passed_over {
+            self.node.buffer.put_back(&self.actions.pool(id).need.key.namespace, ticket, id, since);
+        }
         self.begin_resumes();
         self.begin_starts();
+    }
+
+    /// Whether a container of the action `id` fits only after a task or worker has ended. That may take hours, so its
+    /// waiters must not hold up the others.
+    fn waits_for_command(&self, id: ActionId) -> bool {
+        let (need, commands) = (&self.actions.pool(id).need, self.counters.command_bytes());
+        commands > 0
+            && commands + self.node.cells.bytes_withheld_from(need) + need.memory.bytes() > self.node.memory.limit()
     }
 
     /// Admits the waiter with `ticket` without a start. `Some(false)`: it waits for the memory to resume a container.

@@ -18,6 +18,8 @@ pub(super) struct Usage {
     pub waiters: usize,
     /// The memory of the containers in use, unless the action is brief.
     pub long_running_bytes: usize,
+    /// The memory of tasks and workers.
+    pub command_bytes: usize,
 }
 
 /// The totals of a node. Each is exact, but they are not updated together.
@@ -30,11 +32,12 @@ pub(crate) struct Counters {
     running: AtomicUsize,
     waiters: AtomicUsize,
     long_running_bytes: AtomicUsize,
+    command_bytes: AtomicUsize,
 }
 
 impl Counters {
     pub(super) fn new(memory: &Memory) -> Self {
-        let (occupied, leases, running, waiters, long_running_bytes) = Default::default();
+        let (occupied, leases, running, waiters, long_running_bytes, command_bytes) = Default::default();
         Self {
             gate: Arc::clone(memory.gate()),
             memory_limit: memory.limit(),
@@ -43,6 +46,7 @@ impl Counters {
             running,
             waiters,
             long_running_bytes,
+            command_bytes,
         }
     }
 
@@ -58,6 +62,11 @@ impl Counters {
         replace(&self.running, before.running, after.running);
         replace(&self.waiters, before.waiters, after.waiters);
         replace(&self.long_running_bytes, before.long_running_bytes, after.long_running_bytes);
+        replace(&self.command_bytes, before.command_bytes, after.command_bytes);
+    }
+
+    pub(super) fn command_bytes(&self) -> u64 {
+        self.command_bytes.load(Relaxed) as u64
     }
 
     pub(super) fn long_running_bytes(&self) -> u64 {

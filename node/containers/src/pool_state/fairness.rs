@@ -102,6 +102,13 @@ impl FairBuffer {
         self.order.advance(is_empty);
     }
 
+    /// Removes the head without serving it. Returns its arrival time, for [`Self::put_back`].
+    pub fn take_head(&mut self, ticket: Ticket) -> Option<Instant> {
+        let since = self.order.front()?.since(ticket)?;
+        self.remove_at(0, ticket);
+        Some(since)
+    }
+
     pub fn remove(&mut self, namespace: &EntityName, ticket: Ticket) {
         if let Some(at) = self.order.position(namespace) {
             self.remove_at(at, ticket);

@@ -100,3 +100,18 @@ fn a_namespace_exceeds_its_share_while_one_with_two_containers_fewer_waits() {
     run(&mut node, 2);
     assert_eq!(exceeds(&node), [false, false], "two run, and one is about to start");
 }
+
+#[test]
+fn a_call_that_needs_the_memory_of_a_task_holds_up_no_other() {
+    let mut node = node(512, 100);
+    let task = of("busy", "app", 256);
+    node.acquire(&Need { key: task.key.clone().for_commands(), ..task });
+    node.started();
+    node.initialized(1);
+    node.acquire(&of("busy", "large", 512));
+    node.log();
+    node.acquire(&of("busy", "a", 128));
+    node.acquire(&of("other", "b", 128));
+    assert_eq!(node.log(), ["start 1 for a", "start 2 for b"]);
+    assert_eq!(run(&mut node, 4), [1, 3, 4, 2]);
+}
