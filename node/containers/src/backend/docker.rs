@@ -11,6 +11,7 @@
 //! | `docker/network.rs` | the container network |
 //! | `docker/firewall.rs` | blocking of metadata services and denied networks |
 //! | `docker/container.rs` | one container |
+//! | `docker/attach.rs` | the output of tasks and workers |
 //! | `docker/logs.rs` | activation log collection |
 //! | `docker/log_queue.rs` | log collection that overlaps with later activations |
 //! | `docker/log_file.rs` | reader for the `local` log driver |
@@ -19,6 +20,7 @@
 
 mod app;
 mod arguments;
+mod attach;
 mod container;
 pub(super) mod credentials;
 mod engine;
@@ -53,6 +55,7 @@ use whisp_sandbox::{Access, Ipv4Subnet};
 
 use self::{
     arguments::{Common, arguments},
+    attach::AttachedOutput,
     container::{DockerContainer, Parts},
     credentials::Credentials,
     engine::{Call, Engine},
@@ -264,12 +267,19 @@ impl Shared {
         self: Arc<Self>,
         spec: ContainerSpec,
         command: Option<String>,
+        output: Option<Arc<AttachedOutput>>,
     ) -> Result<DockerContainer, CreateError> {
-        let created = self.engine.runtime().clone().spawn(async move { self.create(spec, command).await });
+        let created =
+            self.engine.runtime().clone().spawn(async move { self.create(spec, command, output.as_deref()).await });
         created.await.unwrap_or_else(|aborted| Err(CreateError::Platform(aborted.to_string())))
     }
 
-    async fn create(&self, spec: ContainerSpec, command: Option<String>) -> Result<DockerContainer, CreateError> {
+    async fn create(
+        &self,
+        spec: ContainerSpec,
+        command: Option<String>,
+        output: Option<&AttachedOutput>,
+    ) -> Result<DockerContainer, CreateError> {
         let image = self.images.of(&spec)?;
         let pulled = if image.always_pulled { self.pulls.pull(&image.name).await } else { Ok(()) };
         match &pulled {
@@ -284,7 +294,7 @@ impl Shared {
         let claim = self.removal.claim(name);
         let mut body = arguments(&self.common, &spec, &image.name);
         body.entrypoint = command.as_deref().map(app::entrypoint);
-        let (claim, error) = match self.create_and_start(&body, &image, claim.name()).await {
+        let (claim, error) = match self.create_and_start(&body, &image, claim.name(), output).await {
             Ok(()) => match DockerContainer::new(self.parts(claim, &image)).await {
                 Ok(container) => return Ok(container),
                 Err(failed) => failed,
@@ -319,7 +329,13 @@ impl Shared {
         })
     }
 
-    async fn create_and_start(&self, body: &ContainerCreateBody, image: &Image, name: &str) -> Result<(), EngineError> {
+    async fn create_and_start(
+        &self,
+        body: &ContainerCreateBody,
+        image: &Image,
+        name: &str,
+        output: Option<&AttachedOutput>,
+    ) -> Result<(), EngineError> {
         match self.create_container(body.clone(), name).await {
             // Like `docker run`, pull a missing image once, whatever the pull policy.
             Err(error) if error.is_not_found() && !image.always_pulled => {
@@ -328,10 +344,10 @@ impl Shared {
             }
             created => created?,
         }
-        match self.start_container(name).await {
+        match self.start_container(name, output).await {
             Err(error) if error.is_not_found() => {
                 self.network.repair().await?;
-                self.start_container(name).await
+                self.start_container(name, output).await
             }
             started => started,
         }
@@ -345,7 +361,10 @@ impl Shared {
         created.await
     }
 
-    async fn start_container(&self, name: &str) -> Result<(), EngineError> {
+    async fn start_container(&self, name: &str, output: Option<&AttachedOutput>) -> Result<(), EngineError> {
+        if let Some(output) = output {
+            output.attach(&self.engine, name).await?;
+        }
         let name = name.to_owned();
         let started = self.engine.call(Call::Start, |docker| async move { docker.start_container(&name, None).await });
         started.await
@@ -395,7 +414,7 @@ impl Backend for DockerBackend {
         if spec.kind.starts_with(crate::app::KIND_PREFIX) {
             return app::create(shared, spec);
         }
-        Ok(Box::new(shared.create_detached(spec, None).await?))
+        Ok(Box::new(shared.create_detached(spec, None, None).await?))
     }
 
     async fn shutdown(&self) {

@@ -13,7 +13,7 @@ use protocol::app::{DEFAULT_PORT, NATIVE_IMAGE};
 use tokio::{net::TcpStream, sync::Mutex};
 use whisp_base::task;
 
-use super::{Shared, container::DockerContainer, engine::Call, logs};
+use super::{Shared, attach::AttachedOutput, container::DockerContainer, engine::Call, logs};
 use crate::{
     app::{AppContainer, AppProcess, Launch, OutputSink, ProcessExit, distinct},
     backend::{BinaryCode, Connection, Container, ContainerSpec, CreateError, Loss, PreparedCode},
@@ -34,7 +34,8 @@ pub(super) fn create(shared: Arc<Shared>, spec: ContainerSpec) -> Result<Box<dyn
         ));
     }
     let name = spec.name.clone();
-    Ok(AppContainer::boxed(name, DockerApp { shared, spec, container: Mutex::default(), name: OnceLock::new() }))
+    let app = DockerApp { shared, spec, container: Mutex::default(), name: OnceLock::new(), attached: Arc::default() };
+    Ok(AppContainer::boxed(name, app))
 }
 
 /// The entry point of a container that runs the shell `command`.
@@ -48,6 +49,8 @@ struct DockerApp {
     container: Mutex<Option<DockerContainer>>,
     /// The container's name in the engine.
     name: OnceLock<String>,
+    /// Unused for a server.
+    attached: Arc<AttachedOutput>,
 }
 
 fn absent() -> io::Error {
@@ -75,17 +78,20 @@ impl AppProcess for DockerApp {
         let port = launch.app.port.unwrap_or(DEFAULT_PORT);
         let env = distinct([&self.spec.env[..], &launch.env, &[("PORT".to_owned(), port.to_string())]].concat());
         let spec = ContainerSpec { env, ..self.spec.clone() };
+        let output = command.map(|_| Arc::clone(&self.attached));
         let command = command.or(launch.app.command.as_deref()).map(str::to_owned);
-        let container = Arc::clone(&self.shared).create_detached(spec, command).await?;
+        let container = Arc::clone(&self.shared).create_detached(spec, command, output).await?;
         self.name.get_or_init(|| container.name().to_owned());
         *self.container.lock().await = Some(container);
         Ok(port)
     }
 
     async fn run(&self, output: &mut OutputSink) -> ProcessExit {
-        let mut entries = logs::follow(&self.shared.engine, self.name.get().cloned().unwrap_or_default());
-        while let Some(Ok(entry)) = entries.recv().await {
-            output(entry.stream, &entry.message);
+        if !self.attached.forward(output).await {
+            let mut entries = logs::follow(&self.shared.engine, self.name.get().cloned().unwrap_or_default());
+            while let Some(Ok(entry)) = entries.recv().await {
+                output(entry.stream, &entry.message);
+            }
         }
         let mut container = self.container.lock().await;
         let Some(container) = container.as_mut() else { return ProcessExit::REMOVED };
