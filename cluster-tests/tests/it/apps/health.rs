@@ -66,6 +66,8 @@ fn every_container_passes_a_probe_that_looks_like_a_request() {
 }
 
 mod slow {
+    use rustix::process::Signal;
+
     use super::*;
 
     /// One worker, which needs 8 s for `/slow`.
@@ -200,5 +202,39 @@ http.server.HTTPServer(("", int(os.environ["PORT"])), Handler).serve_forever()
         for (memory, flags) in [("2GB", "--sticky"), ("256MB", "")] {
             assert_changes_fail_no_request(&three_nodes(memory).nodes, flags);
         }
+    }
+
+    #[test]
+    fn changes_fail_no_request_while_the_apps_node_lags() {
+        let cluster = three_nodes("2GB");
+        run(&user_of(&cluster.nodes[0]), "app deploy shop app --sticky");
+        let mut events = Visitor::new(cluster.nodes[0].address(), "shop").send_head("GET", "/events", "");
+        read_until(&mut events, "first");
+        let home = cluster.nodes.iter().find(|node| node.busy("shop") > 0).unwrap();
+        std::thread::scope(|scope| {
+            let changes = scope.spawn(|| assert_changes_fail_no_request(&cluster.nodes, "--sticky"));
+            while !changes.is_finished() {
+                for signal in [Signal::STOP, Signal::CONT] {
+                    home.signal(signal);
+                    std::thread::sleep(Duration::from_millis(700));
+                }
+            }
+        });
+    }
+
+    #[test]
+    fn a_rollout_that_waits_for_memory_lets_requests_pass() {
+        let node = TestNode::start(program(), Options { memory: "256MB", ..Options::default() });
+        let (user, visitor) = (user_of(&node), Visitor::new(node.address(), "shop"));
+        run(&user, "app deploy shop app --memory 256 --env V=1");
+        let mut events = visitor.send_head("GET", "/events", "");
+        read_until(&mut events, "first");
+        std::thread::scope(|scope| {
+            scope.spawn(|| run(&user, "app env set shop V=2"));
+            wait::until(TIMEOUT, "the rollout to queue", || node.status().to_string().contains(r#""waiters":1"#));
+            (0..3).for_each(|_| assert_eq!(visitor.json("/")["V"], "1"));
+            drop(events);
+        });
+        assert_eq!(visitor.json("/")["V"], "2");
     }
 }

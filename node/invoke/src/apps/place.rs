@@ -5,6 +5,7 @@
 use std::{
     collections::HashMap,
     io,
+    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -42,6 +43,9 @@ const START_BACKOFF: Duration = Duration::from_secs(1);
 const START_MARGIN: Duration = Duration::from_secs(5);
 /// How long a request that cannot run on this node waits for peers that lag behind.
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a rollout may hold up the queue for memory. The time doubles, so that longer requests can end within it.
+const MIN_TURN: Duration = Duration::from_secs(4);
+const MAX_TURN: Duration = Duration::from_secs(16);
 
 /// Which idle connections a request may use. A server may close one just as the request arrives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -169,7 +173,26 @@ impl Apps {
             return Scheduled::Left(self.forward_with_retries(target, deadline).await);
         }
         let call = AppCall { apps: self, target, deadline };
-        self.0.scheduler.place(&call, &target.work(), &target.action, Source::Caller { deadline }).await
+        let work = target.work();
+        let place = || self.0.scheduler.place(&call, &work, &target.action, Source::Caller { deadline });
+        self.wait_in_turns(target, place).await
+    }
+
+    /// Runs `wait`, which queues for a container. Requests to the stable version queue behind a rollout that waits for
+    /// memory, and an open stream may hold that memory for hours. So a rollout regularly goes to the end of the queue.
+    async fn wait_in_turns<Wait: Future>(&self, target: &Target, wait: impl Fn() -> Wait) -> Wait::Output {
+        let is_rollout = target.action.revision.is_pinned();
+        let mut waiting = pin!(wait());
+        let mut turn = MIN_TURN;
+        loop {
+            if let Ok(outcome) = tokio::time::timeout(turn, &mut waiting).await {
+                return outcome;
+            }
+            if is_rollout && self.0.context.pools.lacks_memory(&target.pool_key()) {
+                waiting.set(wait());
+                turn = (2 * turn).min(MAX_TURN);
+            }
+        }
     }
 
     /// The node of a sticky app: the one that would keep a minimum of one container warm.
@@ -243,10 +266,11 @@ impl Apps {
     /// A container of this node, which may not be started yet.
     pub(super) async fn acquire_here(&self, target: &Target, deadline: Instant) -> Result<Lease, AcquireError> {
         let pools = &self.0.context.pools;
-        match pools.take_warm(&target.pool_key()) {
-            Some(lease) => Ok(lease),
-            None => pools.acquire(need(pools, &target.work(), &target.action), Some(deadline)).await,
+        if let Some(lease) = pools.take_warm(&target.pool_key()) {
+            return Ok(lease);
         }
+        let work = target.work();
+        self.wait_in_turns(target, || pools.acquire(need(pools, &work, &target.action), Some(deadline))).await
     }
 
     /// Connects through `slot`, or through another container of this node if that one's server or version has gone.
