@@ -172,12 +172,12 @@ mod slow {
 
         let warnings = String::from_utf8(node.try_command(&["user", "delete", "colleague"]).stderr).unwrap();
         assert!(warnings.contains("the schedules of tester/shop"), "{warnings}");
-        let heir = add_user("heir");
-        assert_eq!(names(&heir, "shop"), json!([]));
-        wait_for_ticks(&heir, "shop");
-        assert!(tasks(&heir, "shop", "job").iter().all(|task| task["subject"] != "heir"));
+        let successor = add_user("successor");
+        assert_eq!(names(&successor, "shop"), json!([]));
+        wait_for_ticks(&successor, "shop");
+        assert!(tasks(&successor, "shop", "job").iter().all(|task| task["subject"] != "successor"));
 
-        node.command(&["user", "delete", "heir"]);
+        node.command(&["user", "delete", "successor"]);
         node.command(&["user", "purge", "tester", "--yes"]);
         assert!(node.command(&["user", "purge", "tester"]).contains("nothing to purge"));
     }
