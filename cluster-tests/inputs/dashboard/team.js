@@ -71,8 +71,9 @@ async function parameters({ page, open, api, press, fill, submit, submitAndFail,
     // Someone else writes between the page's read and its write.
     const theirs = { parameters: [...before.parameters, { key: 'theirs', value: 1 }] };
     const race = (route) => api('PUT', `${path}?overwrite=true`, theirs).then(() => route.continue());
-    await page.route(/overwrite=true/, race, { times: 1 });
-    await submitAndFail('Nothing was saved');
+    await page.route(/overwrite=true|rollouts/, race, { times: 1 });
+    // The node merges a change to an app's variables, so that one has no conflict.
+    if (path !== 'actions/site') await submitAndFail('Nothing was saved');
     await submit();
     const after = await own(path);
     assert.deepEqual(after.parameters.slice(0, -2), before.parameters);

@@ -103,6 +103,7 @@ fn labels_and_domains_lead_to_their_apps_and_to_nothing_else() {
     let app = owner.get("/apps/p/shop").expect(200);
     let expected = json!({
         "name": "p/shop", "namespace": "tester", "form": "server", "kind": app["kind"], "version": "0.0.1",
+        "serving": "0.0.1", "candidate": null, "weight": null, "rollout": app["rollout"],
         "updated": app["updated"], "url": "https://www.shop.test:8443",
         "hosts": [{ "host": "www.shop.test", "url": bound["url"] }, { "host": "shop", "url": label["url"] }],
     });
