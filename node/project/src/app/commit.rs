@@ -33,6 +33,12 @@ pub(super) fn abbreviated(commit: &str) -> String {
     format!("{commit:.7}{mark}")
 }
 
+/// Whether `typed` is `commit`. Either may be abbreviated. Uncommitted changes must be asked for.
+pub(super) fn matches(typed: &str, commit: &str) -> bool {
+    let [one, other] = [typed, commit].map(|text| text.trim_end_matches(DIRTY));
+    typed.ends_with(DIRTY) == commit.ends_with(DIRTY) && (one.starts_with(other) || other.starts_with(one))
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs;

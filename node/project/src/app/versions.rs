@@ -21,7 +21,7 @@ use crate::{
 pub struct Rollback {
     #[command(flatten)]
     target: Target,
-    /// A version such as 0.0.3 [default: the one that served before the current one]
+    /// A version such as 0.0.3, or its Git commit [default: the one that served before the current one]
     #[arg(value_name = "VERSION")]
     to: Option<String>,
     /// Roll back even if that gives the app's code the API key
@@ -31,10 +31,31 @@ pub struct Rollback {
 
 impl Rollback {
     pub(super) fn run(self) -> Result<(), Error> {
-        let request = json!({ "operation": "rollback", "version": self.to, "force": self.force });
+        let version = match self.to.as_deref().map(|text| (text, commit::parse(text))) {
+            None => Value::Null,
+            Some((_, Ok(hash))) => version_of_commit(&self.target, &hash)?,
+            // A revision, such as r1234, also selects a version.
+            Some((text, _)) if text.contains('.') || text.starts_with('r') => text.into(),
+            Some((_, Err(cause))) => return Err(Error::Failed(format!("{cause}, or a version such as 0.0.3"))),
+        };
+        let request = json!({ "operation": "rollback", "version": version, "force": self.force });
         roll_out(&self.target, &request, |rollout| {
             format!("restored version {} of", bold(rollout.source.as_deref().unwrap_or_default()))
         })
+    }
+}
+
+/// The newest kept version that has served with the commit `hash`.
+fn version_of_commit(target: &Target, hash: &str) -> Result<Value, Error> {
+    let (host, name) = open(target)?;
+    let mut versions = read(&host, &name)?;
+    versions.retain(|version| version["rollout"]["state"] == "succeeded");
+    versions.retain(|version| version["rollout"]["commit"].as_str().is_some_and(|it| commit::matches(hash, it)));
+    match versions.iter().max_by_key(|version| version["updated"].as_u64()) {
+        Some(newest) => Ok(newest["version"].clone()),
+        None => Err(Error::Failed(format!(
+            "no kept version has served with the commit {hash}; see `whisp app versions {name}`"
+        ))),
     }
 }
 

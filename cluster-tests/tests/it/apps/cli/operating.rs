@@ -123,10 +123,18 @@ mod slow {
         let (mut node, user) = start();
         let run = |arguments: &[&str]| Background::start(&mut user.command(arguments));
         user.write("shop/server.js", server("one"));
-        let mut first = run(&deploy_with(&["--build", "echo step $((1 + 1)); sleep 2"]));
+        node.command(&["domain", "grant", "www.shop.test", "tester"]);
+        let mut first = run(&deploy_with(&[
+            "--host",
+            "shop",
+            "--domain",
+            "www.shop.test",
+            "--build",
+            "echo step $((1 + 1)); sleep 2",
+        ]));
         first.wait_for("step 2");
         drop(first);
-        wait_for_page(&url_of(&node, "shop"), "one");
+        wait_for_page(&format!("http://www.shop.test:{}", node.address().port()), "one");
 
         let hanging = deploy_with(&["--release", "echo step $((1 + 1)); sleep 600"]);
         let mut interrupted = run(&hanging);
@@ -236,6 +244,18 @@ mod slow {
         deploy("env: {A: 1}, secrets: B");
         deploy("");
         assert_eq!((served(&url), deploy("")), (json!(["one", null, null]), json!([])));
+    }
+
+    #[test]
+    fn a_commit_selects_its_newest_version_that_served() {
+        let (_node, user) = start();
+        user.write("shop/server.js", server("one"));
+        for commit in ["abcdef01", "abcdef01", "abcdef01-dirty"] {
+            user.ok(&deploy_with(&["--commit", commit]));
+        }
+        refusal(&user, &deploy_with(&["--commit", "abcdef01", "--release", "false"]));
+        assert_eq!(user.json(&["app", "rollback", "shop", "abcdef0"])["source"], "0.0.2");
+        assert_has(&refusal(&user, &["app", "rollback", "shop", "1234567"]), &["no kept version"]);
     }
 
     #[test]
