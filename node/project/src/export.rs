@@ -9,6 +9,7 @@
 mod actions;
 mod apps;
 mod folder;
+mod schedules;
 mod triggers;
 mod values;
 

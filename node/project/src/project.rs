@@ -10,6 +10,7 @@ use std::{
 use protocol::{EntityName, annotations::WEB_EXPORT};
 use serde::Serialize;
 use serde_json::{Map, Value};
+use whisp_feeds::app_schedules::AppSchedule;
 
 use crate::{
     app::bundle::Bundle,
@@ -228,6 +229,7 @@ pub(crate) struct Action {
 pub(crate) struct App {
     /// Labels and domains. `None` keeps those that it has, and gives a new app its name.
     pub hosts: Option<Vec<String>>,
+    pub schedules: Vec<AppSchedule>,
     /// `None` if the manifest is invalid, or was read for a removal.
     #[serde(skip)]
     pub bundle: Option<Arc<Bundle>>,
