@@ -65,3 +65,25 @@ pub(super) async fn is_replaced(context: &Context, key: &PoolKey) -> bool {
     let Some(version) = versions.find(|version| version.revision.unpinned() == key.revision) else { return true };
     api_key::pool_environment(version, &api_key::variables(&context.keys, &owner, version)) != key.environment
 }
+
+/// Returns when no request can need a server of `key` that is still starting: its app is gone, or its rollout was undone.
+/// A version that was merely replaced may have requests waiting.
+pub(super) async fn abandoned(context: &Context, key: &PoolKey) {
+    let mut is_candidate = false;
+    loop {
+        if matches!(context.keys.owner(&key.namespace), Ok(None)) {
+            return;
+        }
+        match context.entities.action(&key.action, None).await {
+            Ok(None) => return,
+            Ok(Some(newest)) if newest.revision == key.revision => is_candidate = newest.is_in_rollout(),
+            Ok(Some(newest)) => match newest.serving().map(|serving| serving.revision.unpinned()) {
+                Some(serving) if serving == key.revision => is_candidate = false,
+                Some(serving) if serving.0 > key.revision.0 && !is_candidate => {}
+                _ => return,
+            },
+            Err(_) => {}
+        }
+        tokio::time::sleep(DELAY).await;
+    }
+}

@@ -17,7 +17,13 @@ use whisp_containers::{
 use whisp_entities::resolved::ResolvedAction;
 use whisp_plan::{FileTree, may_use_port_variable};
 
-use super::{Failure, FailureKind, events::AppEvent, probe, replaced::is_replaced, start_timeout};
+use super::{
+    Failure, FailureKind,
+    events::AppEvent,
+    probe,
+    replaced::{abandoned, is_replaced},
+    start_timeout,
+};
 use crate::{
     built,
     context::Context,
@@ -56,13 +62,19 @@ pub(crate) async fn start(
         server.start_on_any_port(&launch, output, timeout, ignores_port_variable).await?;
         probe::gate(context, action, &server, deadline).await
     };
-    if let Err(error) = started.await {
+    let key = server_key(work, action);
+    let started = tokio::select! {
+        started = started => started,
+        () = Box::pin(abandoned(context, &key)) => {
+            return Err(Failure::unavailable("The version was removed while its server started."));
+        }
+    };
+    if let Err(error) = started {
         let failure = start_failed(context, action, &server, error);
         context.app_events.report(action, WEB, AppEvent::DidNotStart(&failure));
         return Err(failure);
     }
     context.app_events.report(action, WEB, AppEvent::Started);
-    let key = server_key(work, action);
     if action.processes.always_on {
         context.pools.set_always_on(&key);
     }
