@@ -13,6 +13,7 @@ mod output;
 mod pacing;
 mod ports;
 mod silence;
+pub(crate) mod without_shell;
 
 use std::{
     convert::Infallible,

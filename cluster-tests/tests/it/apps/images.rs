@@ -5,6 +5,7 @@ use std::{fs, os::unix::fs::PermissionsExt};
 use cluster_tests::{
     apps::{Visitor, deploy, roll_out},
     archive::{compile, input},
+    client_command::ClientCommand,
     node::{Options, TestNode, program},
 };
 use serde_json::{Value, json};
@@ -43,6 +44,15 @@ pub fn check_image(node: &TestNode, image: &str) {
     on_port_80["annotations"][0]["value"] = json!({ "form": "server" });
     deploy(&api, "shop", &on_port_80);
     assert_eq!(visitor.get("/").text().unwrap(), " on 80");
+
+    // The image has no shell.
+    let mut with_command = definition(image, "GREETING", "direct");
+    with_command["annotations"][0]["value"]["command"] = "/server 'a b'".into();
+    deploy(&api, "shop", &with_command);
+    assert_eq!(visitor.get("/").text().unwrap(), "direct on 3000");
+    let user = ClientCommand::new(node);
+    let refused = user.run(&["app", "run", "shop", "--", "/server | cat"]).stderr;
+    assert!(refused.contains("has no /bin/sh"), "{refused}");
 }
 
 #[test]

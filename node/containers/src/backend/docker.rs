@@ -261,23 +261,23 @@ impl DockerBackend {
 }
 
 impl Shared {
-    /// Creates the container in a task, so that it is still dropped and removed if the caller is cancelled. A shell
-    /// `command` replaces the image's own.
+    /// Creates the container in a task, so that it is still dropped and removed if the caller is cancelled. An
+    /// `entrypoint` replaces the image's own command.
     async fn create_detached(
         self: Arc<Self>,
         spec: ContainerSpec,
-        command: Option<String>,
+        entrypoint: Option<Vec<String>>,
         output: Option<Arc<AttachedOutput>>,
     ) -> Result<DockerContainer, CreateError> {
         let created =
-            self.engine.runtime().clone().spawn(async move { self.create(spec, command, output.as_deref()).await });
+            self.engine.runtime().clone().spawn(async move { self.create(spec, entrypoint, output.as_deref()).await });
         created.await.unwrap_or_else(|aborted| Err(CreateError::Platform(aborted.to_string())))
     }
 
     async fn create(
         &self,
         spec: ContainerSpec,
-        command: Option<String>,
+        entrypoint: Option<Vec<String>>,
         output: Option<&AttachedOutput>,
     ) -> Result<DockerContainer, CreateError> {
         let image = self.images.of(&spec)?;
@@ -293,7 +293,7 @@ impl Shared {
         let name = format!("wsk{}_{}", self.instance, spec.name.strip_prefix("wsk").unwrap_or(&spec.name));
         let claim = self.removal.claim(name);
         let mut body = arguments(&self.common, &spec, &image.name);
-        body.entrypoint = command.as_deref().map(app::entrypoint);
+        body.entrypoint = entrypoint;
         let (claim, error) = match self.create_and_start(&body, &image, claim.name(), output).await {
             Ok(()) => match DockerContainer::new(self.parts(claim, &image)).await {
                 Ok(container) => return Ok(container),
@@ -318,6 +318,9 @@ impl Shared {
             claim.remove_in_doubt().await
         }
         Err(match &error {
+            EngineError::Refused { message, .. } if body.entrypoint.is_some() && lacks_command(message) => {
+                CreateError::Developer(app::PROGRAM_NOT_FOUND.to_owned())
+            }
             // The pull failed, and so did the fallback to a local copy.
             EngineError::Refused { .. } if pulled.is_err() => {
                 CreateError::Developer(messages::image_pull_error(&image.name))

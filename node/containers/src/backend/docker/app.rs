@@ -15,7 +15,7 @@ use whisp_base::task;
 
 use super::{Shared, attach::AttachedOutput, container::DockerContainer, engine::Call, logs};
 use crate::{
-    app::{AppContainer, AppProcess, Launch, OutputSink, ProcessExit, distinct},
+    app::{AppContainer, AppProcess, Launch, OutputSink, ProcessExit, distinct, without_shell},
     backend::{BinaryCode, Connection, Container, ContainerSpec, CreateError, Loss, PreparedCode},
     runtime::Endpoint,
 };
@@ -24,6 +24,8 @@ const LOG_TARGET: &str = "node::containers::backend::docker::app";
 
 /// The engine's DNS server listens here in each container.
 const EMBEDDED_DNS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+
+pub(super) const PROGRAM_NOT_FOUND: &str = "The command's program is not in the app's image.";
 
 pub(super) fn create(shared: Arc<Shared>, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
     if spec.image.as_deref().is_none_or(|image| image == NATIVE_IMAGE) {
@@ -39,7 +41,7 @@ pub(super) fn create(shared: Arc<Shared>, spec: ContainerSpec) -> Result<Box<dyn
 }
 
 /// The entry point of a container that runs the shell `command`.
-pub(super) fn entrypoint(command: &str) -> Vec<String> {
+fn entrypoint(command: &str) -> Vec<String> {
     ["/bin/sh", "-c", include_str!("init.sh"), "init", command].map(str::to_owned).into()
 }
 
@@ -79,8 +81,15 @@ impl AppProcess for DockerApp {
         let env = distinct([&self.spec.env[..], &launch.env, &[("PORT".to_owned(), port.to_string())]].concat());
         let spec = ContainerSpec { env, ..self.spec.clone() };
         let output = command.map(|_| Arc::clone(&self.attached));
-        let command = command.or(launch.app.command.as_deref()).map(str::to_owned);
-        let container = Arc::clone(&self.shared).create_detached(spec, command, output).await?;
+        let command = command.or(launch.app.command.as_deref());
+        let create = |entrypoint| Arc::clone(&self.shared).create_detached(spec.clone(), entrypoint, output.clone());
+        let container = match (create(command.map(entrypoint)).await, command) {
+            // The missing program is the shell.
+            (Err(CreateError::Developer(cause)), Some(command)) if cause == PROGRAM_NOT_FOUND => {
+                create(Some(without_shell::arguments(command)?)).await?
+            }
+            (created, _) => created?,
+        };
         self.name.get_or_init(|| container.name().to_owned());
         *self.container.lock().await = Some(container);
         Ok(port)

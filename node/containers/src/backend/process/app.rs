@@ -37,7 +37,7 @@ use super::{
     platform, sandbox_spec, text,
 };
 use crate::{
-    app::{AppContainer, AppProcess, KILLED, Launch, OutputSink, ProcessExit, distinct},
+    app::{AppContainer, AppProcess, KILLED, Launch, OutputSink, ProcessExit, distinct, without_shell},
     backend::{BinaryCode, Container, ContainerSpec, CreateError, PreparedCode},
     built::{BuildOffer, PINNED_PREFIX},
     logs::{Stream, pipes::Pipes},
@@ -228,8 +228,11 @@ impl AppProcess for SandboxedApp {
             }
             Root::Image(image) => {
                 let config = image.config();
-                let command = command.or(launch.app.command.as_deref());
-                let argv = command.map_or_else(|| config.argv.clone(), command::in_shell);
+                let argv = match command.or(launch.app.command.as_deref()) {
+                    None => config.argv.clone(),
+                    Some(command) if image.has_shell() => command::in_shell(command),
+                    Some(command) => without_shell::arguments(command)?,
+                };
                 let process = ImageProcess { user: config.user.clone(), work_dir: config.work_dir.clone() };
                 sandbox.spawn_in_image(payload(argv, config.environment(&own)), process).await.map_err(|error| {
                     match error {
@@ -256,6 +259,8 @@ impl AppProcess for SandboxedApp {
         let read = async {
             while pipes.readable().await.is_ok() {
                 pipes.read_available(&mut *output);
+                // The reader can be paused only while it is pending, and a flood keeps the pipes readable.
+                tokio::task::yield_now().await;
             }
         };
         let exited = async {

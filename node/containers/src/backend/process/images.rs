@@ -59,6 +59,15 @@ impl MountedImage {
     pub fn config(&self) -> &whisp_images::RunConfig {
         &self.0.record.config
     }
+
+    /// In doubt, it has one.
+    pub fn has_shell(&self) -> bool {
+        use rustix::fs::{Mode, OFlags, ResolveFlags, open, openat2};
+        let flags = OFlags::PATH | OFlags::CLOEXEC;
+        let Ok(root) = open(self.0.files.path(), flags, Mode::empty()) else { return true };
+        // The image's links must not lead to the host's files.
+        openat2(root, "bin/sh", flags, Mode::empty(), ResolveFlags::IN_ROOT).err() != Some(rustix::io::Errno::NOENT)
+    }
 }
 
 /// What [`Images`] needs from the back end.
