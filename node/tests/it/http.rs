@@ -137,7 +137,9 @@ fn every_route_wants_its_owner() {
                     "it-owner".to_owned()
                 }
                 ("GET" | "POST", "/actions/p" | "/actions/p/a") => "it-owner/p".to_owned(),
-                (_, named) if named.starts_with("/dead-letters") => "it-owner".to_owned(),
+                (_, named) if named.starts_with("/dead-letters") || named.starts_with("/tasks") => {
+                    "it-owner".to_owned()
+                }
                 (_, named) => {
                     format!("it-owner{}", named.splitn(3, '/').nth(2).map_or(String::new(), |n| format!("/{n}")))
                 }
