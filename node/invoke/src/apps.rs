@@ -4,19 +4,31 @@
 //! | module | job |
 //! | --- | --- |
 //! | `place`, `start` | find a container here or on a peer, and start its server |
+//! | `probe`, `watchdog` | wait until a new server is ready, and replace a hung one |
+//! | `warm_up` | start a version's `min-warm` containers before its promotion |
+//! | `forwarded` | the headers that the node adds to requests and probes |
 //! | `api_key` | replace the containers when the key that they got changes |
 //! | `upstream`, `tunnel` | the connection to it, which passes through the peer if necessary |
+//! | `replaced` | stop the servers that no new request will reach |
 //! | `streams` | limit and end long-lived responses and WebSockets |
 //! | `report`, `stats` | count requests, and record failures and a sample |
+//! | `events`, `status` | remember starts and failures, and decide whether an app is down |
 
 pub(crate) mod api_key;
+pub(crate) mod events;
+mod forwarded;
 mod place;
+mod probe;
+mod replaced;
 mod report;
 pub(crate) mod start;
 mod stats;
+mod status;
 mod streams;
 mod tunnel;
 mod upstream;
+mod warm_up;
+mod watchdog;
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,14 +41,17 @@ use tokio::sync::Semaphore;
 use whisp_base::clock;
 use whisp_entities::{EntityError, resolved::ResolvedAction, versions::Selector};
 
-use self::{place::FailedStarts, report::Metrics, stats::Stats, streams::OpenStreams, tunnel::Tunnels};
 pub use self::{
+    forwarded::ForwardedHeaders,
     place::Reuse,
+    probe::{AppOrigins, Probed},
     report::Served,
     stats::AppStats,
+    status::AppStatus,
     streams::{Activity, StreamPermit},
     upstream::{Location, Upstream, poll_chunk},
 };
+use self::{place::FailedStarts, report::Metrics, stats::Stats, streams::OpenStreams, tunnel::Tunnels};
 use crate::{context::Context, scheduler::Scheduler};
 
 /// The error for an invocation of an app.
@@ -175,8 +190,11 @@ impl Apps {
             stats: Stats::default(),
             metrics: Metrics::register(registry),
         }));
+        apps.stop_replaced_servers();
         apps.serve_tunnels();
+        apps.serve_warm_ups();
         apps.serve_stats();
+        apps.serve_status(registry);
         apps
     }
 
@@ -186,10 +204,15 @@ impl Apps {
     /// [`FailureKind::NotFound`] or [`FailureKind::Unavailable`].
     pub async fn target(&self, name: &FullyQualifiedName, pin: Option<Selector>) -> Result<Target, Failure> {
         let action = self.0.context.entities.resolve_version(&name.path.namespace, name, pin).await;
-        self.target_of(action.map(ResolvedAction::routed).map_err(|error| match error {
+        let action = action.map(ResolvedAction::routed).map_err(|error| match error {
             EntityError::Refused(ErrorCode::NotFound | ErrorCode::Forbidden | ErrorCode::Conflict, _) => not_found(),
             error => Failure::unavailable(error),
-        })?)
+        })?;
+        // A first version has no stable one to route to.
+        if action.is_in_rollout() {
+            return Err(not_found());
+        }
+        self.target_of(action)
     }
 
     fn target_of(&self, action: Arc<ResolvedAction>) -> Result<Target, Failure> {

@@ -74,6 +74,8 @@ pub(crate) struct Context {
     pub workers: Workers,
     /// `None` in a program that has no data directory.
     pub app_logs: Option<AppLogs>,
+    /// The pools of versions that get their `min-warm` containers ahead of their promotion.
+    pub warming_candidates: parking_lot::Mutex<std::collections::HashSet<whisp_containers::PoolKey>>,
     /// Set once the gateway has started.
     pub app_origins: OnceLock<crate::apps::AppOrigins>,
     /// `None` in a program that serves no state.

@@ -150,6 +150,7 @@ impl Invoker {
             running_logs: RunningLogs::default(),
             app_tasks: LocalTasks::observing(&groups),
             workers: Workers::default(),
+            warming_candidates: parking_lot::Mutex::default(),
             app_origins: std::sync::OnceLock::new(),
             app_logs,
             grants,

@@ -237,4 +237,19 @@ http.server.HTTPServer(("", int(os.environ["PORT"])), Handler).serve_forever()
         });
         assert_eq!(visitor.json("/")["V"], "2");
     }
+
+    #[test]
+    fn a_version_has_its_warm_containers_when_it_is_promoted() {
+        let cluster = three_nodes("2GB");
+        let user = user_of(&cluster.nodes[0]);
+        run(&user, "app deploy shop app --min-warm 6 --probe /ready --env READY_AT_PROBE=20");
+        run(&user, "app restart shop");
+        for node in &cluster.nodes {
+            let status = node.status();
+            let pools = status["containers"]["actions"].as_array().unwrap();
+            let newest = pools.iter().max_by_key(|pool| pool["revision"].as_u64()).unwrap();
+            let ready = ["idle", "paused"].map(|state| newest[state].as_u64().unwrap());
+            assert_eq!(ready.iter().sum::<u64>(), 2, "{pools:?}");
+        }
+    }
 }

@@ -13,6 +13,7 @@ use std::{
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use protocol::{NodeId, app::Form, command::AcceptedWork, messages};
+use tokio_util::sync::CancellationToken;
 use whisp_containers::{
     AcquireError, Lease, PoolKey, min_warm,
     placement::{
@@ -347,8 +348,20 @@ impl Apps {
             return Err(failure);
         }
         let (apps, target, began) = (self.clone(), target.clone(), Instant::now());
+        let caller_left = CancellationToken::new();
+        let _guard = caller_left.clone().drop_guard();
         let started = self.0.context.background.spawn(async move {
-            match start(&apps.0.context, &target.work(), &target.action, &mut lease).await {
+            let (context, work) = (&apps.0.context, target.work());
+            // A shutdown does not wait for a start whose caller has left.
+            let abandoned = async {
+                caller_left.cancelled().await;
+                context.stopping.cancelled().await;
+            };
+            let outcome = tokio::select! {
+                outcome = start(context, &work, &target.action, &mut lease) => outcome,
+                () = abandoned => return Err(Failure::unavailable(messages::NODE_STOPS)),
+            };
+            match outcome {
                 Ok(()) => Ok(Slot::started(lease, began.elapsed())),
                 Err(failure) => {
                     apps.0.failed_starts.add(target.pool_key(), failure.clone());

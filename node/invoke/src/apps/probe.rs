@@ -89,7 +89,7 @@ impl Apps {
         self.0.context.app_origins.get_or_init(|| origins);
     }
 
-    /// Starts a server of `target`, here or on a peer, and probes it. Cancel safe.
+    /// Starts a server of `target`, here or on a peer, probes it, and then starts its warm containers. Cancel safe.
     ///
     /// Without a configured probe any response will do, because an app need not serve `GET /`. But there must be one: a
     /// server such as gunicorn opens its port before it loads the app.
@@ -102,6 +102,12 @@ impl Apps {
         if target.app.form == Form::Static || is_without_web(&target.app) {
             return Ok(Probed::default());
         }
+        let probed = self.probe_one(target).await?;
+        self.warm_up(target).await;
+        Ok(probed)
+    }
+
+    async fn probe_one(&self, target: &Target) -> Result<Probed, Failure> {
         let is_configured = target.app.probe.is_some();
         let mut probe = Probe::new(&self.0.context, &target.action, target.app.probe.as_deref().unwrap_or("/"));
         let mut upstream = self.connect(target, Reuse::Never).await?;

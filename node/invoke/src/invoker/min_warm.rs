@@ -175,7 +175,9 @@ impl Reconciler {
         let mut wanted = HashMap::new();
         for (action, count) in &self.granted {
             // Resolve in every round, because a package's parameters change the key without changing the action.
-            wanted.extend(self.target(action, *count).await.map(|target| (target.need.key.clone(), target)));
+            wanted.extend(
+                self.targets_of(action, *count).await.into_iter().map(|target| (target.need.key.clone(), target)),
+            );
         }
         let pools = &self.invoker.0.context.pools;
         let send =
@@ -188,9 +190,18 @@ impl Reconciler {
         }
     }
 
-    async fn target(&self, name: &FullyQualifiedName, count: usize) -> Option<Target> {
+    /// The version in service, and an app's candidate that is about to be promoted.
+    async fn targets_of(&self, name: &FullyQualifiedName, count: usize) -> Vec<Target> {
         let context = &self.invoker.0.context;
-        let action = context.entities.action(name, None).await.ok()??;
+        let Ok(Some(newest)) = context.entities.action(name, None).await else { return Vec::new() };
+        let serving = Arc::clone(&newest).kept_warm().and_then(|action| self.target(action, count));
+        let candidate = self.target(newest, count);
+        let candidate = candidate.filter(|target| context.warming_candidates.lock().contains(&target.need.key));
+        serving.into_iter().chain(candidate).collect()
+    }
+
+    fn target(&self, action: Arc<ResolvedAction>, count: usize) -> Option<Target> {
+        let context = &self.invoker.0.context;
         let work = self.invoker.warm_up_work(&action)?;
         let need = need(&context.pools, &work, &action);
         let warm_up = WarmUp { invoker: Arc::downgrade(&self.invoker.0), action, init_env: work.init_env };
