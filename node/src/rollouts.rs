@@ -10,7 +10,9 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use protocol::{ActivationId, FullyQualifiedName, Revision, command::MetaKey, document::Table};
+use protocol::{
+    ActivationId, FullyQualifiedName, Revision, app::processes::RELEASE, command::MetaKey, document::Table,
+};
 use raft_store::{
     MetaChange,
     mistakes::{self, Regression},
@@ -23,7 +25,7 @@ use whisp_entities::{
     Entities, EntityError,
     rollouts::{
         Rollout,
-        machine::{Effect, Event},
+        machine::{Effect, Event, RELEASE_QUEUE_TIMEOUT},
     },
     versions::Selector,
 };
@@ -155,10 +157,19 @@ impl RolloutDriver {
         };
         let command = target.action.processes.release.as_deref();
         let command = command.ok_or_else(|| EntityError::Corrupted(format!("{app} has no release command")))?;
+        // That of a deleted app with the same name may still be in its grace period.
+        let releases =
+            self.invoker.tasks(namespace, Some(&*target.action.recorded.filter_name), Some(RELEASE), 1).await?;
+        if let Some(earlier) = releases.first().filter(|release| !release.state.has_ended()) {
+            self.invoker.await_task(namespace, earlier.id).await?;
+        }
+        let may_retry = Duration::from_millis(clock::unix_ms().saturating_sub(task.unix_ms())) < RELEASE_QUEUE_TIMEOUT;
         let caller = self.invoker.namespace_caller(&target.owner);
         match self.invoker.submit_release(&caller, &target.action, task, command).await {
             Ok(()) => {}
-            Err(error @ (InvocationError::NotRecorded(_) | InvocationError::Stopping | InvocationError::NoSpace)) => {
+            Err(error @ (InvocationError::NotRecorded(_) | InvocationError::Stopping | InvocationError::NoSpace))
+                if may_retry =>
+            {
                 return Err(EntityError::Unavailable(error.to_string()));
             }
             Err(error) => return Ok(Event::Cancelled(format!("The release command was refused. {error}"))),

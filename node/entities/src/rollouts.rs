@@ -125,7 +125,15 @@ impl Entities {
     /// Whether the release command of `name` may start now as the task `id`.
     #[doc(hidden)]
     pub async fn awaits_release(&self, name: &FullyQualifiedName, id: ActivationId) -> Result<bool, EntityError> {
+        // Work whose start is granted has just caught up, and must not wait for a leader.
+        if self.awaits_release_here(name, id).await? {
+            return Ok(true);
+        }
         self.up_to_date().await?;
+        self.awaits_release_here(name, id).await
+    }
+
+    async fn awaits_release_here(&self, name: &FullyQualifiedName, id: ActivationId) -> Result<bool, EntityError> {
         let Some((rollout, _)) = self.unfinished_rollout(name).await? else { return Ok(false) };
         Ok(matches!(rollout.state, RolloutState::Releasing { .. }) && rollout.release == Some(self.release_task(id)))
     }

@@ -14,7 +14,7 @@ use whisp_cluster::audit::Actor;
 use super::{Operation, Rollout, is_app, machine::RolloutState};
 use crate::{
     DiskUse, Entities, EntityError,
-    versions::{HistoryEdit, Weight},
+    versions::{HistoryEdit, Versions, Weight},
 };
 
 /// How a new version enters service.
@@ -51,6 +51,24 @@ pub(crate) struct Provenance<'a> {
     pub actor: Option<Arc<Actor>>,
     /// The stored version whose code it has.
     pub source: Option<&'a Action>,
+}
+
+impl Versions {
+    /// Refuses to give requests to new code that still awaits [`Entities::release_candidate`].
+    pub(crate) fn check_released(&self) -> Result<(), EntityError> {
+        let recorded = self.edit.log.as_ref().and_then(|log| log.of(&self.current));
+        let is_waiting =
+            recorded.is_some_and(|it| it.operation == Operation::Update && it.weight == Some(0) && it.source.is_none());
+        let app = App::of(&self.current).ok().flatten();
+        let release = app.and_then(|app| AppProcesses::of(&self.current, &app).ok()?.release);
+        if is_waiting && release.is_some() && self.edit.is_unpromoted(&self.current) {
+            return Err(EntityError::conflict(format!(
+                "The release command of version {} has not run. Deploy again, or run `whisp action canary abort`.",
+                self.id.version
+            )));
+        }
+        Ok(())
+    }
 }
 
 impl Entities {

@@ -53,6 +53,7 @@ impl Entities {
             let (source, code) = match &change {
                 AppChange::Rollback(request) => entities.rollback_target(&versions, *request)?,
                 _ if versions.edit.has_canary() => {
+                    versions.check_released()?;
                     return Err(EntityError::conflict(
                         "The app has a canary. First run `whisp action canary promote` or `abort`.",
                     ));

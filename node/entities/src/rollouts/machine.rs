@@ -7,7 +7,7 @@ use protocol::{ActivationId, app::processes::AppProcesses};
 use serde::{Deserialize, Serialize};
 
 /// How long a release command may wait for a container, in addition to its own time limit.
-const RELEASE_QUEUE_TIMEOUT: Duration = Duration::from_secs(600);
+pub const RELEASE_QUEUE_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long the end of a cancelled release command may take to be recorded, in addition to its grace period.
 const STOP_MARGIN: Duration = Duration::from_secs(60);
 /// How long a start is repeated while the platform cannot run it.

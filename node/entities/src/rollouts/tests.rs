@@ -164,6 +164,18 @@ async fn a_rollout_can_end_as_a_canary() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_candidate_stays_unpromoted_with_another_stable_version() {
+    let app = Fixture::new().await;
+    app.deploy("one", PASSED).await;
+    app.deploy("two", PASSED).await;
+    app.put("aborted", canary("10")).await.unwrap();
+    app.entities.set_canary(app.name.clone(), "10".parse().unwrap(), "0.0.1".parse().ok()).await.unwrap();
+    app.entities.abort_canary(app.name.clone()).await.unwrap();
+    assert_eq!(app.code_after_rollback().await, "two");
+    app.groups.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn failed_first_deployments_leave_a_bounded_number_of_outcomes() {
     let mut app = Fixture::new().await;
     for index in 0..MAX_ORPHANS + 2 {

@@ -86,6 +86,9 @@ impl Entities {
                      `whisp action update NAME FILE --canary 10`.",
                 ));
             }
+            if weight > 0 {
+                versions.check_released()?;
+            }
             let stable = stable.map_or_else(|| versions.previous(), |selector| versions.earlier(selector))?;
             let (earlier, _) = archived(&entities.0.meta, &versions.current.fqn(), stable)?;
             let canary = match versions.edit.history.canary {
@@ -100,7 +103,10 @@ impl Entities {
                 _ => {
                     entities.check_servable(&earlier)?;
                     check_pair(&versions.current, &earlier)?;
-                    Canary { stable, weight, started_ms: clock::unix_ms() }
+                    // This time marks a candidate as unpromoted, which it stays with another stable version.
+                    let is_unpromoted = versions.edit.is_unpromoted(&versions.current);
+                    let started_ms = if is_unpromoted { versions.current.updated_ms } else { clock::unix_ms() };
+                    Canary { stable, weight, started_ms }
                 }
             };
             entities.check_sequences(&versions.current, &earlier, weight)?;
@@ -115,6 +121,7 @@ impl Entities {
     pub async fn promote_canary(&self, name: FullyQualifiedName) -> Result<CanaryStatus, EntityError> {
         self.write_versions(name, DiskUse::Shrinks, |entities, mut versions| {
             let status = CanaryStatus::of(&versions)?;
+            versions.check_released()?;
             entities.check_runnable(&versions.current, Missing::Refuse)?;
             versions.edit.end_canary();
             Ok((status, versions.into_txn()))

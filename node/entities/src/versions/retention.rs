@@ -42,8 +42,13 @@ impl Entities {
             free += size(current);
         }
         let stable = edit.history.canary.map(|canary| canary.stable);
+        let source = edit.log.as_ref().and_then(|log| log.of(new)?.source);
+        let mut expendable: Vec<VersionId> =
+            edit.history.versions.iter().copied().filter(|id| Some(*id) != stable).collect();
+        // The version that a rollback copies goes last, because the rollback may fail.
+        expendable.sort_by_key(|id| Some(id.version) != source);
         while free < size(new)
-            && let Some(&oldest) = edit.history.versions.iter().rfind(|id| Some(**id) != stable)
+            && let Some(oldest) = expendable.pop()
         {
             free +=
                 if oldest == replaced { size(current) } else { size(&archived(&self.0.meta, &new.fqn(), oldest)?.0) };

@@ -154,6 +154,8 @@ fn the_requests_of_an_older_client_keep_and_run_the_release_command() {
     api.put("/actions/shop?rollout=true&commit=abc1234", &shop.version("1")).expect(200);
     wait_for_state(&api, "shop", "succeeded");
     api.put("/actions/shop?overwrite=true&canary=0", &without_settings("abandoned")).expect(200);
+    assert_error(&api.post("/canaries/shop", &json!({ "decision": "promote" })).expect(409), "has not run");
+    assert_error(&api.put("/canaries/shop", &json!({ "weight": 1 })).expect(409), "has not run");
     assert_eq!(visitor.json("/")["V"], "1");
     assert_eq!(roll_out(&api, "shop", &without_settings("2")).expect(200)["probeStatus"], 200);
     api.post("/rollouts/shop?version=0.0.3", &json!({})).expect(200);
