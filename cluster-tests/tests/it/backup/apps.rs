@@ -27,7 +27,8 @@ fn a_backup_holds_an_apps_rollouts_workers_schedules_and_tasks() {
     roll_out(&api, "two", &note("release"), "succeeded");
     api.put("/hosts/shop", &json!({ "action": "shop" })).expect(200);
     api.put("/scales/shop", &json!({ "workers": { "worker": 2 } })).expect(200);
-    api.put("/schedules/shop?name=tick", &json!({ "cron": "* * * * * *", "command": note("tick $ANSWER") })).expect(200);
+    api.put("/schedules/shop?name=tick", &json!({ "cron": "* * * * * *", "command": note("tick $ANSWER") }))
+        .expect(200);
     let task = api.post("/tasks", &json!({ "app": "shop", "command": note("task; sleep infinity") })).expect(202);
     wait::until(TIMEOUT, "the task to start", || starts.times().contains_key("task"));
     workers::wait_until_settled(&api, "shop", 2);
