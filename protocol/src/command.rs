@@ -356,6 +356,8 @@ pub enum ShardReply {
     },
     #[doc(hidden)]
     Kv(kv::Outcome),
+    #[doc(hidden)]
+    OrderingRefused(Box<crate::ordering::OrderingRefusal>),
 }
 
 /// The payload of an accepted activation. It refers to the API key by its uuid, and never contains the secret.

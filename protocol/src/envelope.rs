@@ -17,6 +17,7 @@ use crate::{
     command::AcceptedWork,
     flow::Flow,
     level::FeatureLevel,
+    ordering::OrderingTerms,
     retry::RetryTerms,
     task::Task,
     trace::{self, TraceContext},
@@ -31,12 +32,26 @@ pub const UNRESOLVED: Revision = Revision(0);
 #[derive(Serialize, Deserialize)]
 enum Versioned<T> {
     V1(T),
+    /// From feature level 4.
+    Ordered(OrderingTerms, T),
+}
+
+impl<T> Versioned<T> {
+    fn into_parts(self) -> (Option<OrderingTerms>, T) {
+        match self {
+            Self::V1(rest) => (None, rest),
+            Self::Ordered(ordering, rest) => (Some(ordering), rest),
+        }
+    }
 }
 
 /// The payload of one unfinished activation or dead letter.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Envelope {
-    /// The only part that `apply` reads. It is first, so that the rest need not be decoded.
+    /// Set for the work as it was accepted with a key. The shard itself passes the key on to steps and redrives.
+    #[serde(skip)]
+    pub ordering: Option<OrderingTerms>,
+    /// `apply` reads only this and `ordering`. They are first, so that the rest need not be decoded.
     pub terms: Option<RetryTerms>,
     /// `None` for work that starts with its acceptance and has no retries: no node ever reads it back.
     pub work: Option<Work>,
@@ -103,16 +118,21 @@ impl Envelope {
     /// The bytes for a cluster at `level`.
     ///
     /// Work that no older format can hold gets an envelope at any level. It was read from one, so `level` is stale.
-    pub fn encode(self, level: FeatureLevel) -> Vec<u8> {
+    pub fn encode(mut self, level: FeatureLevel) -> Vec<u8> {
         if self == Self::default() {
             return Vec::new();
         }
         if level < FeatureLevel::APPLICATIONS
+            && self.ordering.is_none()
             && let Some(bytes) = legacy::encode(&self)
         {
             return bytes;
         }
-        let mut bytes = codec::encode_behind(1, &Versioned::V1(self));
+        let versioned = match self.ordering.take() {
+            Some(ordering) => Versioned::Ordered(ordering, self),
+            None => Versioned::V1(self),
+        };
+        let mut bytes = codec::encode_behind(1, &versioned);
         bytes[0] = TAG;
         bytes
     }
@@ -123,7 +143,10 @@ impl Envelope {
     /// [`DecodeError`] unless they came from [`Self::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         match bytes {
-            [TAG, rest @ ..] => codec::decode(rest).map(|Versioned::V1(envelope)| envelope),
+            [TAG, rest @ ..] => {
+                let (ordering, envelope) = codec::decode::<Versioned<Self>>(rest)?.into_parts();
+                Ok(Self { ordering, ..envelope })
+            }
             _ => legacy::decode(bytes),
         }
     }
@@ -132,9 +155,15 @@ impl Envelope {
 /// The terms in `bytes` of any level, without decoding the work.
 pub(crate) fn terms(bytes: &[u8]) -> Option<RetryTerms> {
     match bytes {
-        [TAG, rest @ ..] => codec::decode_prefix(rest).ok().and_then(|Versioned::V1(terms)| terms),
+        [TAG, rest @ ..] => codec::decode_prefix::<Versioned<_>>(rest).ok()?.into_parts().1,
         _ => RetryTerms::detach(bytes).0,
     }
+}
+
+/// [`Envelope::ordering`] in `bytes` of any level, without decoding the work.
+pub fn ordering(bytes: &[u8]) -> Option<OrderingTerms> {
+    let [TAG, rest @ ..] = bytes else { return None };
+    codec::decode_prefix::<Versioned<()>>(rest).ok()?.into_parts().0
 }
 
 impl Work {

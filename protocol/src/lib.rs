@@ -37,6 +37,8 @@ pub mod level;
 pub mod limits;
 pub mod messages;
 pub mod names;
+#[doc(hidden)]
+pub mod ordering;
 pub mod peer;
 #[doc(hidden)]
 pub mod purge;

@@ -64,6 +64,8 @@ mod view;
 mod wal;
 pub mod wire;
 
+#[doc(hidden)]
+pub use apply::activations::UnblockedWork;
 pub use apply::{activations::ShardChange, meta::MetaChange};
 pub use config::{LOG_STEP_BYTES, Timers, config};
 pub use error::{OpenError, StoreError};

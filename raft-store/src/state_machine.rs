@@ -145,7 +145,10 @@ impl StateMachine {
     }
 
     fn tell(&self, changes: &Changes) {
-        if let Changes::Shard(batch) = changes {
+        if let (Changes::Shard(batch), GroupId::Shard(shard)) = (changes, self.id) {
+            if !batch.unblocked.is_empty() {
+                self.observer.work_unblocked(shard, &batch.unblocked);
+            }
             batch.appended.iter().for_each(|feed| self.inner.change_signals.of(*feed).notify_waiters());
         }
         match (changes, self.id) {

@@ -57,6 +57,8 @@ const MAX_CACHED_READ: usize = 64 << 10;
 pub trait Observer: Send + Sync + 'static {
     fn meta_applied(&self, changes: &[MetaChange]);
     fn shard_applied(&self, shard: ShardId, changes: &[ShardChange]);
+    #[doc(hidden)]
+    fn work_unblocked(&self, _shard: ShardId, _work: &[crate::UnblockedWork]) {}
 }
 
 /// The store cannot be closed, because other handles exist.

@@ -31,7 +31,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use protocol::{SessionId, command::AcceptedWork};
 use tokio_util::sync::CancellationToken;
-use whisp_cluster::sessions::lifecycle::Waiting;
+use whisp_cluster::sessions::{lifecycle::Waiting, recovery::Inbox};
 
 pub(crate) use self::{
     acceptance::{Candidate, Proposed, with_key},
@@ -50,6 +50,8 @@ pub(crate) struct Backlog {
     scheduler: Arc<Scheduler>,
     queues: Arc<Queues<OwnedActivation>>,
     in_flight: InFlight,
+    /// The work that shards assign to this process. It is set by [`Self::take_over`].
+    inbox: Mutex<Inbox>,
     /// Cancelled, and later replaced, when this process's session ends and other nodes take over its accepted work.
     session_end: Mutex<CancellationToken>,
 }
@@ -70,7 +72,14 @@ pub(crate) struct Session {
 impl Backlog {
     pub fn new(context: Arc<Context>, scheduler: Arc<Scheduler>) -> Self {
         let queues = Arc::new(Queues::new(context.groups.shards().count()));
-        Self { context, scheduler, queues, in_flight: InFlight::default(), session_end: Mutex::default() }
+        Self {
+            context,
+            scheduler,
+            queues,
+            in_flight: InFlight::default(),
+            inbox: Mutex::default(),
+            session_end: Mutex::default(),
+        }
     }
 
     /// The activations in this node's queues.

@@ -72,6 +72,7 @@ impl From<InvocationError> for InvokeError {
                 let clamp = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
                 Self::BacklogFull { count: clamp(size.count), allowed: clamp(limit.count) }
             }
+            InvocationError::Ordering(refusal) => Self::NotRecorded(refusal.to_string()),
             InvocationError::Key(refusal) => Self::NotRecorded(refusal.to_string()),
         }
     }

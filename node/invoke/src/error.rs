@@ -43,6 +43,9 @@ pub enum InvocationError {
     /// Nothing ran, because of the request's idempotency key.
     #[error(transparent)]
     Key(protocol::idempotency::KeyRefusal),
+    /// Nothing ran, because of the work that its ordering key already has.
+    #[error(transparent)]
+    Ordering(Box<protocol::ordering::OrderingRefusal>),
 }
 
 impl From<AcquireError> for InvocationError {

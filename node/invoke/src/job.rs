@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use protocol::{
     Activation, ActivationId, ActivationStatus, EntityName, FullyQualifiedName, RawJson, TransactionId,
     activation::Response, command::AcceptedWork, envelope::UNRESOLVED, flow::Flow, identity::Identity, json::Members,
-    messages, task::Task,
+    messages, ordering::OrderingTerms, task::Task,
 };
 use whisp_base::clock;
 use whisp_containers::{AcquireError, Need, PoolKey, Pools, backend::CreateError};
@@ -61,6 +61,8 @@ pub(crate) struct Job {
     pub stream: Option<Sink>,
     /// Set if the job is a command in an app instead of an invocation.
     pub task: Option<Arc<Task>>,
+    /// Set until its acceptance if the job has an ordering key. From then on, the shard keeps the order.
+    pub ordering: Option<Box<OrderingTerms>>,
     pub unmerged: Option<Box<Unmerged>>,
     /// When the caller made the invocation that this step or attempt belongs to, in milliseconds since the epoch.
     pub invoked_ms: u64,
@@ -69,7 +71,7 @@ pub(crate) struct Job {
 impl Job {
     pub fn new(work: AcceptedWork, flow: Option<Arc<Flow>>) -> Self {
         let invoked_ms = flow.as_ref().map_or(work.received_ms, |flow| flow.outermost().start_ms);
-        Self { work, flow, stream: None, task: None, unmerged: None, invoked_ms }
+        Self { work, flow, stream: None, task: None, ordering: None, unmerged: None, invoked_ms }
     }
 
     /// The version that the job would run now, if there is one.

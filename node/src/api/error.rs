@@ -222,7 +222,7 @@ impl From<InvocationError> for ApiError {
     fn from(error: InvocationError) -> Self {
         let code = match &error {
             InvocationError::BacklogFull { .. } => ErrorCode::TooManyRequests,
-            InvocationError::DeadLettersFull { .. } => ErrorCode::TooManyRequests,
+            InvocationError::DeadLettersFull { .. } | InvocationError::Ordering(_) => ErrorCode::TooManyRequests,
             InvocationError::TooLarge => ErrorCode::TooLarge,
             InvocationError::Key(KeyRefusal::Repeated(_)) => ErrorCode::Conflict,
             InvocationError::Key(KeyRefusal::Mismatch(_)) => ErrorCode::Unprocessable,

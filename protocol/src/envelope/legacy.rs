@@ -27,7 +27,7 @@ pub(super) fn encode(envelope: &Envelope) -> Option<Vec<u8>> {
 pub(super) fn decode(bytes: &[u8]) -> Result<Envelope, DecodeError> {
     let (terms, work) = RetryTerms::detach(bytes);
     let work = (!work.is_empty()).then(|| StoredWork::decode(work)).transpose()?;
-    Ok(Envelope { terms, work: work.map(from_stored) })
+    Ok(Envelope { ordering: None, terms, work: work.map(from_stored) })
 }
 
 fn to_stored(work: &Work) -> Option<StoredWork> {

@@ -47,9 +47,9 @@ fn level_2_gets_its_released_bytes_and_every_level_reads_back_the_same() {
         let work = Work::new(&call(""), input, flow);
         assert_eq!((&*work.transaction_id, work.version), ("t", Version::Pinned(Revision(4))));
         for (envelope, released) in [
-            (Envelope { terms: None, work: Some(work.clone()) }, released.encode()),
-            (Envelope { terms: Some(TERMS), work: Some(work) }, TERMS.attach(&released.encode())),
-            (Envelope { terms: Some(TERMS), work: None }, TERMS.attach(&[])),
+            (Envelope { ordering: None, terms: None, work: Some(work.clone()) }, released.encode()),
+            (Envelope { ordering: None, terms: Some(TERMS), work: Some(work) }, TERMS.attach(&released.encode())),
+            (Envelope { ordering: None, terms: Some(TERMS), work: None }, TERMS.attach(&[])),
             (Envelope::default(), Vec::new()),
         ] {
             assert_eq!(envelope.clone().encode(FeatureLevel::PROGRAMMING_MODEL), released);
@@ -64,7 +64,7 @@ fn level_2_gets_its_released_bytes_and_every_level_reads_back_the_same() {
 #[test]
 fn an_envelope_has_its_frozen_bytes_even_at_a_stale_level() {
     let input = Input::Own { arguments: Guarded::Plain("{}".into()), init_env: Guarded::Sealed(vec![9]) };
-    let envelope = Envelope { terms: Some(TERMS), work: Some(Work::new(&call(""), input, None)) };
+    let envelope = Envelope { ordering: None, terms: Some(TERMS), work: Some(Work::new(&call(""), input, None)) };
     let fields = [
         "82 01 00000000",
         "01 01 02000000 0300000000000000 0400000000000000 0500000000000000 00000000",
@@ -91,7 +91,7 @@ fn a_task_has_its_frozen_bytes() {
 
 #[test]
 fn an_unknown_version_is_an_error() {
-    let mut bytes = Envelope { terms: Some(TERMS), work: None }.encode(FeatureLevel::APPLICATIONS);
+    let mut bytes = Envelope { ordering: None, terms: Some(TERMS), work: None }.encode(FeatureLevel::APPLICATIONS);
     bytes[2] = 1;
     assert!(Envelope::decode(&bytes).is_err());
 }

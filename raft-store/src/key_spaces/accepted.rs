@@ -16,6 +16,18 @@ pub struct UnfinishedValue {
 }
 
 impl UnfinishedValue {
+    /// The `attempt` of blocked work. The stored format is released and has no field for that state.
+    const BLOCKED: u32 = u32::MAX;
+
+    /// Work that waits for earlier work with its ordering key.
+    pub fn blocked(namespace: EntityName) -> Self {
+        Self { namespace, owner: None, attempt: Self::BLOCKED, started: None }
+    }
+
+    pub fn is_blocked(&self) -> bool {
+        self.attempt == Self::BLOCKED
+    }
+
     /// The session whose fencing affects the work: the one that started it, or else its owner.
     pub fn holder(&self) -> Option<SessionId> {
         self.started.or(self.owner)

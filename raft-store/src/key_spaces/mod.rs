@@ -24,6 +24,7 @@
 //! | `usage.rs` | 0x34, 0x35 | |
 //! | `idempotency.rs` | 0x3a–0x3d | |
 //! | `kv.rs` | 0x40–0x47 | |
+//! | `ordering.rs` | 0x50–0x52 | |
 //!
 //! `meta.rs` has the spaces of the `meta` group (0x10–0x16), and `log.rs` those of the `log` family.
 
@@ -35,6 +36,7 @@ mod idempotency;
 mod kv;
 mod log;
 mod meta;
+mod ordering;
 mod records;
 mod retries;
 mod state;
@@ -48,6 +50,7 @@ pub use idempotency::*;
 pub use kv::*;
 pub use log::*;
 pub use meta::*;
+pub use ordering::*;
 pub use records::*;
 pub use retries::*;
 pub use state::*;

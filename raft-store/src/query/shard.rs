@@ -186,7 +186,10 @@ impl ShardReader {
         let view = self.frozen();
         scan_prefix(&view, &[UnfinishedSpace::NUMBER], &mut |key, value| {
             let (id, unfinished) = (apply::key::<UnfinishedSpace>(key)?, apply::value::<UnfinishedSpace>(value)?);
-            if unfinished.started.is_some() || unfinished.owner.is_none() && retries::due_ms(&view, &id)?.is_some() {
+            if unfinished.started.is_some()
+                || unfinished.is_blocked()
+                || unfinished.owner.is_none() && retries::due_ms(&view, &id)?.is_some()
+            {
                 return Ok(ControlFlow::Continue(()));
             }
             Ok(visit(id, unfinished.owner, unfinished.attempt))

@@ -1,12 +1,12 @@
 //! Apply notifications, delivered first to the node's caches and then to watchers.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
 use parking_lot::Mutex;
 use protocol::{ShardId, command::MetaKey};
-use raft_store::{MetaChange, Observer, ShardChange, Store};
+use raft_store::{MetaChange, Observer, ShardChange, Store, UnblockedWork};
 use serde::de::DeserializeOwned;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use super::{StartError, group};
 
@@ -21,12 +21,13 @@ pub(crate) struct Notifications {
     cluster: watch::Sender<u64>,
     /// Counts work that lost its owner.
     unowned: watch::Sender<u64>,
+    unblocked: Mutex<HashMap<ShardId, mpsc::UnboundedSender<UnblockedWork>>>,
 }
 
 impl Notifications {
     pub fn new(caches: Arc<dyn Observer>) -> Self {
         let (cluster, unowned) = Default::default();
-        Self { caches, observers: Mutex::default(), cluster, unowned }
+        Self { caches, observers: Mutex::default(), cluster, unowned, unblocked: Mutex::default() }
     }
 
     pub fn observe(&self, observer: MetaObserver) {
@@ -50,6 +51,13 @@ impl Notifications {
     /// Changes when accepted work may have no owner.
     pub fn of_unowned(&self) -> watch::Receiver<u64> {
         self.unowned.subscribe()
+    }
+
+    /// The ordered work that `shard` unblocks from now on. A shard has one receiver, which must never stop reading.
+    pub fn of_unblocked(&self, shard: ShardId) -> mpsc::UnboundedReceiver<UnblockedWork> {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        self.unblocked.lock().insert(shard, sender);
+        receiver
     }
 
     /// The setting `name`, once it is applied here.
@@ -79,6 +87,13 @@ impl Observer for Notifications {
         };
         if changes.iter().any(of_cluster) {
             self.cluster.send_modify(|count| *count += 1);
+        }
+    }
+
+    fn work_unblocked(&self, shard: ShardId, work: &[UnblockedWork]) {
+        if let Some(sender) = self.unblocked.lock().get(&shard) {
+            // The receiver is gone once the groups have stopped.
+            let _ = work.iter().try_for_each(|work| sender.send(*work));
         }
     }
 

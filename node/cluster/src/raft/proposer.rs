@@ -153,6 +153,11 @@ impl Proposer {
         self.enqueue(op, bytes, Responder::Callback(Box::new(tell)));
     }
 
+    /// Ends the linger of the queued records.
+    pub(super) fn flush(&self) {
+        self.urgent.notify_one();
+    }
+
     fn enqueue(&self, op: ShardOp, bytes: usize, responder: Responder) {
         let linger = if can_wait(&op) { BATCH_LINGER } else { Duration::ZERO };
         let proposal = Proposal { op, due: Instant::now() + linger, bytes, responder };

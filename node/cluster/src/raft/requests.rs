@@ -179,6 +179,15 @@ impl Groups {
         }
     }
 
+    /// Proposes the records that were submitted to `shard` without waiting for more.
+    #[doc(hidden)]
+    pub fn flush_shard(&self, shard: ShardId) {
+        // Without a proposer, the submitters have got an error.
+        if let Ok(proposer) = self.proposer(shard) {
+            proposer.flush();
+        }
+    }
+
     /// Reads a shard at its leader: everything that was answered before is seen.
     ///
     /// # Errors

@@ -1,8 +1,9 @@
 //! A session is one incarnation of a node. Its expiry is the cluster's only decision that the node is gone.
 //!
 //! [`lifecycle`] opens this process's session; [`recovery`] fences ended sessions and reassigns their work, and
-//! `backoff` hands it retries when they are due.
+//! `backoff` hands it retries when they are due. `delivery` tells sessions which work they own.
 
 mod backoff;
+mod delivery;
 pub mod lifecycle;
 pub mod recovery;

@@ -3,32 +3,28 @@
 //! Every step may be repeated, interrupted or run by two leaders: the remaining work is derived from the shard and
 //! `meta`.
 
-use std::{
-    collections::{HashMap, VecDeque},
-    ops::ControlFlow,
-    sync::Arc,
-    time::Duration,
-};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use futures_util::{
     StreamExt,
-    future::{join, join_all},
+    future::{join, join_all, join3},
     stream,
 };
 use openraft::async_runtime::WatchReceiver;
-use parking_lot::Mutex;
 use protocol::{
     ActivationId, NodeId, SessionId, ShardId,
     command::{ShardOp, ShardReply},
     peer::leader::Assigned,
 };
 use raft_store::{GroupId, NewestSession, Raft, StoreError};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use whisp_base::task::{self, boxed};
 
+pub use super::delivery::Inbox;
 use super::{
-    backoff, lifecycle,
-    lifecycle::{SessionError, Waiting},
+    backoff,
+    delivery::{NOTIFY_TIMEOUT, OwnerNotifier, WorkByOwner, take},
+    lifecycle::{self, SessionError},
 };
 use crate::raft::{
     Groups,
@@ -39,36 +35,10 @@ const LOG_TARGET: &str = "node::cluster::keeper";
 
 /// How many pieces of work are assigned at once: enough to fill entries, few enough to be answered in time.
 const ASSIGNING: usize = 1024;
-/// Ids in one message to their owner.
-const NOTIFY_BATCH: usize = 4096;
-/// Timeout for notifying an owner. Short, because waiting for a lost owner delays handling its session's expiry.
-const NOTIFY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Interval for retries and for detecting leader changes.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Interval between recovery passes when nothing has changed.
 const SCAN_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Work that is assigned to this process and waits to be scheduled.
-#[derive(Clone, Default)]
-pub struct Inbox(Arc<(Mutex<VecDeque<Vec<Waiting>>>, Notify)>);
-
-impl Inbox {
-    fn put(&self, work: Vec<Waiting>) {
-        self.0.0.lock().push_back(work);
-        self.0.1.notify_one();
-    }
-
-    /// The next batch of work, all from one shard. Work may be delivered twice.
-    pub async fn next(&self) -> Vec<Waiting> {
-        loop {
-            let work = self.0.0.lock().pop_front();
-            match work {
-                Some(work) => return work,
-                None => self.0.1.notified().await,
-            }
-        }
-    }
-}
 
 /// Why a recovery pass did not complete.
 #[derive(Debug, thiserror::Error)]
@@ -99,14 +69,19 @@ async fn recover(groups: Groups, inbox: Inbox, takes_work: TakesWork) {
     let stopped = groups.stopped();
     let (look, wakeups) = watch::channel(());
     let shards = groups.shards().map(|shard| {
+        let notifier = OwnerNotifier { groups: groups.clone(), inbox: inbox.clone(), shard };
+        // Subscribe before the first recovery pass, which finds the work that was unblocked earlier.
+        let unblocked = groups.notifications().of_unblocked(shard);
+        let (report_missed, missed) = watch::channel(());
+        let delivery = notifier.clone().deliver_unblocked(unblocked, report_missed);
         let recovery = ShardRecovery {
             groups: groups.clone(),
-            inbox: inbox.clone(),
+            notifier,
             takes_work: Arc::clone(&takes_work),
             shard,
             notified: None,
         };
-        join(recovery.keep(wakeups.clone()), backoff::run(&groups, shard, wakeups.clone()))
+        join3(recovery.keep(wakeups.clone(), missed), delivery, backoff::run(&groups, shard, wakeups.clone()))
     });
     stopped.run_until_cancelled(join(follow(&groups, look), join_all(shards))).await;
 }
@@ -156,7 +131,7 @@ type TakesWork = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 /// The recovery task of one shard. Separate tasks keep a stalled shard from blocking the others.
 struct ShardRecovery {
     groups: Groups,
-    inbox: Inbox,
+    notifier: OwnerNotifier,
     takes_work: TakesWork,
     shard: ShardId,
     /// The term in which all owners were last notified. The previous leader may have died between assigning and
@@ -165,7 +140,8 @@ struct ShardRecovery {
 }
 
 impl ShardRecovery {
-    async fn keep(mut self, mut wakeups: watch::Receiver<()>) {
+    /// `missed` signals that an owner was not told of its unblocked work.
+    async fn keep(mut self, mut wakeups: watch::Receiver<()>, mut missed: watch::Receiver<()>) {
         loop {
             wakeups.mark_unchanged();
             let outcome = match self.groups.leader(GroupId::Shard(self.shard)) {
@@ -183,6 +159,7 @@ impl ShardRecovery {
             tokio::select! {
                 // The sender lives as long as this.
                 _ = wakeups.changed() => {}
+                Ok(()) = missed.changed() => self.notified = None,
                 () = tokio::time::sleep(RETRY_DELAY), if !is_well => {}
             }
         }
@@ -236,7 +213,7 @@ impl ShardRecovery {
         });
         let waiting = waiting.await.map_err(|error| StoreError::Failed(error.to_string()))??;
         let (owned, all) = self.give_owners(&live, waiting).await?;
-        if !self.notify_owners(owned).await {
+        if !self.notifier.notify_owners(owned).await {
             return Err(RecoveryError::NotifyFailed);
         }
         if !all {
@@ -252,11 +229,11 @@ impl ShardRecovery {
         &self,
         live: &[SessionId],
         waiting: Vec<(ActivationId, Option<SessionId>, u32)>,
-    ) -> Result<(HashMap<SessionId, Vec<(ActivationId, u32)>>, bool), RecoveryError> {
+    ) -> Result<(WorkByOwner, bool), RecoveryError> {
         let takers: Vec<SessionId> = live.iter().copied().filter(|taker| (self.takes_work)(taker.node)).collect();
         // A busy owner is better than none.
         let takers = if takers.is_empty() { live } else { &takers };
-        let (mut owned, mut all) = (HashMap::<_, Vec<_>>::new(), true);
+        let (mut owned, mut all) = (WorkByOwner::new(), true);
         if takers.is_empty() {
             return Ok((owned, all));
         }
@@ -278,41 +255,4 @@ impl ShardRecovery {
         }
         Ok((owned, all))
     }
-
-    /// Notifies the owners; false if any did not accept. A lost owner's work is reassigned when its session expires.
-    async fn notify_owners(&self, owned: HashMap<SessionId, Vec<(ActivationId, u32)>>) -> bool {
-        let notified = owned.into_iter().map(|(owner, work)| async move {
-            for work in work.chunks(NOTIFY_BATCH) {
-                let assigned = Assigned { shard: self.shard, incarnation: owner.incarnation, work: work.to_vec() };
-                let taken = if owner.node == self.groups.node() {
-                    take(&self.groups, &self.inbox, &assigned)
-                } else {
-                    let answer = self.groups.peers().call(owner.node, &assigned, NOTIFY_TIMEOUT).await;
-                    answer.is_ok_and(|taken| taken)
-                };
-                if !taken {
-                    tracing::debug!(
-                        target: LOG_TARGET,
-                        shard = %self.shard,
-                        %owner,
-                        "failed to notify owner of assigned work"
-                    );
-                    return false;
-                }
-            }
-            true
-        });
-        join_all(notified).await.into_iter().all(|taken| taken)
-    }
-}
-
-/// Queues assigned work. Returns false if it is for a session that this process has not adopted yet.
-fn take(groups: &Groups, inbox: &Inbox, assigned: &Assigned) -> bool {
-    let (shard, here) = (assigned.shard, groups.session().map_or(0, |session| session.incarnation));
-    // The work of an earlier session is fenced, or will be.
-    if here == assigned.incarnation {
-        let waiting = assigned.work.iter().map(|(id, attempt)| Waiting { id: *id, shard, attempt: *attempt });
-        inbox.put(waiting.collect());
-    }
-    here >= assigned.incarnation
 }

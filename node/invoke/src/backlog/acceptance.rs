@@ -3,9 +3,10 @@
 use std::{sync::Arc, time::Instant};
 
 use protocol::{
-    ActivationId, SessionId,
+    ActivationId, EntityName, SessionId,
     command::{Accept, AcceptedWork, ShardOp, ShardReply},
     idempotency::{KeyClaim, Keyed},
+    ordering,
     retry::{DeadLetterSize, RetryTerms},
     work::{AcceptStep, NewWork},
 };
@@ -15,7 +16,10 @@ use whisp_cluster::{
     raft::{PROPOSE_TIMEOUT, ProposeError},
     sessions::lifecycle::Waiting,
 };
-use whisp_entities::resolved::{ActionType, ResolvedAction};
+use whisp_entities::{
+    EntityError,
+    resolved::{ActionType, ResolvedAction},
+};
 
 use super::{
     Backlog, OwnedActivation, Session,
@@ -96,7 +100,8 @@ impl Backlog {
             refused => {
                 self.give_back(candidate.held.take());
                 if refused.as_ref().is_err_and(may_still_commit) {
-                    self.settle(if key.is_some() { Doubt::KeyedCall(candidate) } else { Doubt::Call(candidate) });
+                    let has_key = key.is_some() || candidate.job.ordering.is_some();
+                    self.settle(if has_key { Doubt::KeyedCall(candidate) } else { Doubt::Call(candidate) });
                 }
                 Err(self.refusal(refused))
             }
@@ -171,12 +176,19 @@ impl Backlog {
         if is_exempt { u32::MAX } else { self.context.config.backlog_limit }
     }
 
+    /// How many unfinished activations one ordering key of `namespace` may have.
+    pub async fn ordering_limit(&self, namespace: &EntityName) -> Result<u32, EntityError> {
+        let rates = self.context.entities.rates(namespace).await?;
+        Ok(ordering::key_limit(self.context.config.backlog_limit, rates.concurrent_invocations))
+    }
+
     /// Claims the new `job` before its shard can announce it, and reserves a warm container if it need not wait.
     pub fn candidate(&self, job: Job, action: Option<Arc<ResolvedAction>>) -> Candidate {
         let (work, context) = (&job.work, &self.context);
         let may_start = |action: &&ResolvedAction| {
             (job.flow.is_some() || action.action_type == ActionType::Primitive)
                 && job.task.is_none()
+                && job.ordering.is_none()
                 && !self.queues.has_waiting(&queue_key(work))
                 && !context.is_draining()
                 && !context.space().was_short()
@@ -190,6 +202,10 @@ impl Backlog {
     /// Queues or runs `candidate`, which its shard has accepted. `session` is as in [`Proposed`].
     pub fn launch(self: &Arc<Self>, candidate: Candidate, session: Option<Session>) {
         let Candidate { job, started, held, owned, .. } = candidate;
+        if job.ordering.is_some() {
+            // The shard delivers ordered work when it may start.
+            return;
+        }
         if !started {
             return self.enqueue(queue_key(&job.work), owned);
         }
@@ -234,6 +250,7 @@ impl Backlog {
                 InvocationError::BacklogFull { count, allowed: self.context.config.backlog_limit }
             }
             Ok(ShardReply::KeyRefused(refusal)) => InvocationError::Key(refusal),
+            Ok(ShardReply::OrderingRefused(refusal)) => InvocationError::Ordering(refusal),
             Ok(ShardReply::DeadLettersFull(size)) => self.dead_letters_full(size),
             Ok(reply) => InvocationError::NotRecorded(format!("{reply:?}")),
             Err(ProposeError::TooLarge { .. }) => InvocationError::TooLarge,

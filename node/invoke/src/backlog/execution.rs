@@ -103,7 +103,14 @@ impl Backlog {
         let store =
             visibility == Visibility::Normal && context.stores(context.config.store_accepted, &job.work, &record);
         match job.flow {
-            None => run::end(context, used, record, Ending { accepted: true, store }, free, claim).await,
+            None => {
+                let may_block_others = claim.was_delivered();
+                run::end(context, used, record, Ending { accepted: true, store }, free, claim).await;
+                // The next work with the same ordering key waits for this record, so it must not linger.
+                if may_block_others {
+                    context.groups.flush_shard(context.groups.shard_of(&job.work.namespace));
+                }
+            }
             Some(flow) => {
                 let record = run::end_step(context, used, record, free).await;
                 Box::pin(self.finish_step(&job.work, flow, record, store, visibility, session)).await;

@@ -8,6 +8,7 @@
 //! | --- | --- | --- | --- |
 //! | A call | An error, and may repeat it | Finishes the work as withdrawn | The work never runs |
 //! | A call with an idempotency key | An error | `Withdraw`, which leaves the key free | It runs: a repeat may have its id |
+//! | A call with an ordering key | An error | `Withdraw` | It runs: the shard may have delivered it already |
 //! | A fire | "Not confirmed" | Ends the trigger's id without a record | Its rules run: its record names them |
 //! | A batch of a feed | Nothing yet | The same commit again, and after a refusal as for a fire | Its rules run |
 //!
@@ -97,9 +98,10 @@ impl Backlog {
         let may_have_work = match (&reply, first) {
             (Ok(ShardReply::Feed(FeedReply::Committed { .. })), _) => true,
             // These refusals can pass, so a delayed attempt could still commit.
-            (Ok(ShardReply::BacklogFull { .. } | ShardReply::DeadLettersFull(_)), Some(first)) if is_in_doubt => {
-                self.may_have_committed(shard, |_| end_unrecorded(first.session, first.record)).await
-            }
+            (
+                Ok(ShardReply::BacklogFull { .. } | ShardReply::DeadLettersFull(_) | ShardReply::OrderingRefused(_)),
+                Some(first),
+            ) if is_in_doubt => self.may_have_committed(shard, |_| end_unrecorded(first.session, first.record)).await,
             _ => false,
         };
         Settled { reply, may_have_work }

@@ -3,7 +3,7 @@
 use std::{convert::Infallible, sync::Arc};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use protocol::command::ShardOp;
+use protocol::{command::ShardOp, envelope::Envelope};
 use tokio_util::sync::CancellationToken;
 use whisp_cluster::sessions::{lifecycle::Waiting, recovery::Inbox};
 
@@ -13,9 +13,10 @@ use crate::{FULL_PAUSE, activations::store::LAST_PATIENCE};
 const LOG_TARGET: &str = "node::invoke::accepted::ownership";
 
 impl Backlog {
-    /// Schedules work from `inbox`, which ended sessions of this node or others left behind. Returns when scheduling
-    /// stops.
+    /// Schedules work from `inbox`: what ended sessions left behind, retries that are due, and unblocked ordered work.
+    /// Returns when scheduling stops.
     pub async fn take_over(self: Arc<Self>, inbox: Inbox) {
+        *self.inbox.lock() = inbox.clone();
         loop {
             let assigned = tokio::select! {
                 biased;
@@ -35,8 +36,12 @@ impl Backlog {
                 // The claim above is enough for `release_waiting` to release the work.
                 continue;
             }
-            if let Some(work) = self.read(waiting).await.and_then(|envelope| envelope.work) {
-                self.enqueue_recovered((work.caller.namespace, work.action), OwnedActivation { waiting, claim });
+            let Some(Envelope { ordering, work: Some(work), .. }) = self.read(waiting).await else { continue };
+            let (key, owned) = ((work.caller.namespace, work.action), OwnedActivation { waiting, claim });
+            match ordering {
+                // At the front of the queue, busy keys would starve the action's other work.
+                Some(_) => self.enqueue(key, owned),
+                None => self.enqueue_recovered(key, owned),
             }
         }
     }
@@ -44,7 +49,23 @@ impl Backlog {
     /// Releases this node's unstarted activations to their shards for other nodes to run. Never returns, as more may
     /// arrive.
     pub async fn release_waiting(&self) -> Infallible {
-        self.release_waiting_while(|| async { true }).await
+        tokio::select! {
+            never = self.release_waiting_while(|| async { true }) => never,
+            never = self.claim_late_deliveries() => never,
+        }
+    }
+
+    /// Claims the work that arrives after scheduling has stopped, so that it is released too. A stopping node is
+    /// assigned the successor of each ordered activation that it finishes.
+    async fn claim_late_deliveries(&self) -> Infallible {
+        self.context.stopping.cancelled().await;
+        let inbox = self.inbox.lock().clone();
+        loop {
+            for waiting in inbox.next().await {
+                // During shutdown, a claim outlives its guard.
+                drop(self.in_flight.take(waiting));
+            }
+        }
     }
 
     /// Does the same whenever this node is short of disk space and a peer takes work. Forwarding would not do, because

@@ -83,7 +83,8 @@ impl Backlog {
             Work::new(&job.work, input, job.flow.clone())
         });
         let if_lost = record_if_lost(&job.work, action, clock::unix_ms());
-        NewWork { work: self.encode(Envelope { terms, work }), if_lost, started }
+        let ordering = job.ordering.as_deref().cloned();
+        NewWork { work: self.encode(Envelope { ordering, terms, work }), if_lost, started }
     }
 
     pub fn encode(&self, envelope: Envelope) -> Vec<u8> {
@@ -127,7 +128,7 @@ impl Backlog {
 
     /// The job of `waiting`. `None` if it is unreadable or has finished.
     pub(super) async fn load(&self, waiting: Waiting) -> Option<Loaded> {
-        let Envelope { terms, work } = self.read(waiting).await?;
+        let Envelope { terms, work, .. } = self.read(waiting).await?;
         let (stored, policy) = (work?, terms.and_then(|terms| terms.policy));
         let mut job = Job::new(stored.call(), stored.flow);
         let (input, origin) = match stored.input {

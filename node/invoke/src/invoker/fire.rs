@@ -155,7 +155,11 @@ impl Invoker {
             let work = AcceptedWork { activation_id, transaction_id, ..by_same_caller(&fire, action) };
             let if_lost = record_if_lost(&work, Some(action), clock::unix_ms());
             let terms = self.0.backlog.retry_terms(Some(action), None, *may_retry_steps);
-            let stored = self.0.backlog.encode(Envelope { terms, work: Some(Work::new(&work, Input::Fire(id), None)) });
+            let stored = self.0.backlog.encode(Envelope {
+                ordering: None,
+                terms,
+                work: Some(Work::new(&work, Input::Fire(id), None)),
+            });
             activations.push(NewWork { work: stored, if_lost, started: claim(work, action) });
         }
         Draft {

@@ -53,7 +53,8 @@ impl Invoker {
         }
         let (letter, payload) = context.dead_letters.get(namespace, id).await?.ok_or(RedriveError::Missing)?;
         let _permit = context.reserve_bytes(payload.work.len())?;
-        let Ok(Envelope { terms: terms @ Some(_), work: Some(mut work) }) = Envelope::decode(&payload.work) else {
+        let Ok(Envelope { ordering, terms: terms @ Some(_), work: Some(mut work) }) = Envelope::decode(&payload.work)
+        else {
             return Err(ProposeError::Fatal(format!("the payload of dead letter {id} is unreadable")).into());
         };
         self.choose_version(&mut work).await?;
@@ -74,8 +75,10 @@ impl Invoker {
             None => {}
         }
         let outermost = enclosing.last().map_or(new_id, |flow| flow.activation_id);
-        let replacement =
-            Some(RedrivenWork { work: self.0.backlog.encode(Envelope { terms, work: Some(work) }), enclosing });
+        let replacement = Some(RedrivenWork {
+            work: self.0.backlog.encode(Envelope { ordering, terms, work: Some(work) }),
+            enclosing,
+        });
         let allowed = context.config.backlog_limit;
         let redrive = Redrive { namespace: namespace.clone(), id, new_id, replacement, backlog_limit: allowed };
         let op = ShardOp::Retry(Arc::new(RetryOp::Redrive(redrive)));

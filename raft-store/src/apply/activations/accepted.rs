@@ -4,14 +4,16 @@
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 
 use protocol::{
-    Activation, ActivationId, ActivationStatus, RawJson, SessionId,
+    Activation, ActivationId, ActivationStatus, EntityName, RawJson, SessionId,
     activation::Response,
     command::{Accept, ShardReply},
+    envelope,
+    ordering::OrderingTerms,
 };
 use serde::Serialize;
 
 use super::{
-    Batch, ID_RANGE_MS, ShardChange, dead_letters, fires, records,
+    Batch, ID_RANGE_MS, ShardChange, UnblockedWork, dead_letters, fires, ordering, records,
     retries::{self, Outcome},
     run_times, steps, tasks,
 };
@@ -40,6 +42,10 @@ pub fn accept(
         return Ok(refusal);
     }
     if let Some(refusal) = dead_letters::refusal(state, &accept.if_lost.namespace, &accept.work)? {
+        return Ok(refusal);
+    }
+    let terms = envelope::ordering(&accept.work);
+    if let Some(refusal) = ordering::refusal(state, &accept.if_lost.namespace, terms.as_ref())? {
         return Ok(refusal);
     }
     if !skip(state, &accept.if_lost, batch)? {
@@ -81,7 +87,7 @@ pub fn is_known(state: &impl State, id: &ActivationId) -> Result<bool, StoreErro
     Ok(apply::get::<UnfinishedSpace>(state, id)?.is_some() || records::has_ended(state, id)?)
 }
 
-/// Stores a new unfinished activation.
+/// Stores a new unfinished activation. Ordered work is never `started` by its acceptance.
 pub fn insert(
     state: &mut impl State,
     owner: SessionId,
@@ -93,24 +99,52 @@ pub fn insert(
     let (id, namespace) = (if_lost.activation_id, &if_lost.namespace);
     let started = started.then_some(owner);
     let unfinished = UnfinishedValue { namespace: namespace.clone(), owner: Some(owner), attempt: 0, started };
-    schedule(state, &id, unfinished, batch)?;
+    schedule(state, &id, unfinished, envelope::ordering(work), batch)?;
     apply::put_as::<Work>(state, &id, &WorkOf { work });
     apply::put::<IfLost>(state, &id, if_lost);
     tasks::begin(state, if_lost);
     retries::register(state, namespace, id, work)
 }
 
-/// Adds `id` to the unfinished work and to the backlog of its namespace. The caller stores its payload.
+/// Adds `id` to the unfinished work, to the backlog of its namespace, and to the keys in `terms`. The caller stores its
+/// payload.
 pub fn schedule(
     state: &mut impl State,
     id: &ActivationId,
     unfinished: UnfinishedValue,
+    terms: Option<OrderingTerms>,
     batch: &mut Batch,
 ) -> Result<(), StoreError> {
     batch.forget(id);
     let backlog = apply::get::<Backlog>(state, &unfinished.namespace)?.unwrap_or(0);
     apply::put::<Backlog>(state, &unfinished.namespace, &backlog.saturating_add(1));
-    hold(state, id, None, unfinished);
+    let Some(terms) = terms else {
+        hold(state, id, None, unfinished);
+        return Ok(());
+    };
+    hold(state, id, None, UnfinishedValue::blocked(unfinished.namespace.clone()));
+    ordering::append(state, &unfinished.namespace, *id, terms, unfinished.owner, batch)
+}
+
+/// Lets the blocked activation `id` start. Without a live `owner`, recovery assigns it one.
+pub fn unblock(
+    state: &mut impl State,
+    namespace: &EntityName,
+    id: ActivationId,
+    owner: Option<SessionId>,
+    batch: &mut Batch,
+) -> Result<(), StoreError> {
+    let owner = match owner {
+        Some(owner) if !batch.is_fenced(state, owner)? => Some(owner),
+        _ => None,
+    };
+    // The accepting process may still claim attempt 0, and would ignore its delivery as a duplicate.
+    let attempt = 1;
+    hold(state, &id, None, UnfinishedValue { namespace: namespace.clone(), owner, attempt, started: None });
+    match owner {
+        Some(owner) => batch.unblocked.push(UnblockedWork { id, owner, attempt }),
+        None => batch.changes.push(ShardChange::TakenBack(id)),
+    }
     Ok(())
 }
 
@@ -138,7 +172,7 @@ pub fn start(
     })
 }
 
-/// Gives unowned work at `attempt` to `session`, unless it is in backoff.
+/// Gives unowned work at `attempt` to `session`, unless it is blocked or in backoff.
 pub fn assign(
     state: &mut impl State,
     id: &ActivationId,
@@ -152,7 +186,7 @@ pub fn assign(
             unfinished.attempt == attempt && unfinished.started.is_none() && unfinished.owner == Some(session);
         return Ok(if repeated { ShardReply::Assigned } else { ShardReply::NotAssigned });
     }
-    if retries::due_ms(state, id)?.is_some() {
+    if unfinished.is_blocked() || retries::due_ms(state, id)?.is_some() {
         return Ok(ShardReply::NotAssigned);
     }
     hold(state, id, None, UnfinishedValue { owner: Some(session), ..unfinished });
@@ -233,13 +267,20 @@ pub fn remove(
     state: &mut impl State,
     id: &ActivationId,
     unfinished: &UnfinishedValue,
+    batch: &mut Batch,
 ) -> Result<Vec<Activation>, StoreError> {
-    unschedule(state, id, unfinished)?;
+    unschedule(state, id, unfinished, batch)?;
     discard_payload(state, id)
 }
 
 /// Undoes [`schedule`]. The payload stays.
-pub fn unschedule(state: &mut impl State, id: &ActivationId, unfinished: &UnfinishedValue) -> Result<(), StoreError> {
+pub fn unschedule(
+    state: &mut impl State,
+    id: &ActivationId,
+    unfinished: &UnfinishedValue,
+    batch: &mut Batch,
+) -> Result<(), StoreError> {
+    batch.ended.push((*id, unfinished.clone()));
     if let Some(holder) = unfinished.holder() {
         apply::delete::<Holders>(state, &(holder, *id));
     }

@@ -32,7 +32,7 @@ pub fn cancel(state: &mut impl State, now_ms: u64, op: &Cancel, batch: &mut Batc
         }
         None => (Activation { start_ms: now_ms, ..record }, 0),
     };
-    let enclosing = accepted::remove(state, &op.id, &unfinished)?;
+    let enclosing = accepted::remove(state, &op.id, &unfinished, batch)?;
     for record in [Activation { duration_ms: None, ..record }].into_iter().chain(enclosing) {
         let id = record.activation_id;
         batch.forget(&id);

@@ -9,12 +9,13 @@ use protocol::{
     work::Fire,
 };
 
-use super::{Batch, accepted, retries};
+use super::{Batch, accepted, ordering, retries};
 use crate::{
     apply::{self, ReadState, State},
     error::StoreError,
     key_spaces::{
-        DeadLetterSizes, DeadLetters, FireInputs, IfLost, KeySpace, Parent, Parents, RetryState, Work, WorkValue,
+        DeadLetterOrdering, DeadLetterSizes, DeadLetters, FireInputs, IfLost, KeySpace, OrderEntries, Parent, Parents,
+        RetryState, Work, WorkValue,
     },
 };
 
@@ -73,6 +74,9 @@ pub fn insert(
         bytes,
     };
     apply::put::<DeadLetters>(state, &(namespace.clone(), letter.id), &letter);
+    if let Some(entry) = apply::get::<OrderEntries>(state, &id)? {
+        apply::put::<DeadLetterOrdering>(state, &id, &entry.terms);
+    }
     let before = size(state, namespace)?;
     let after = DeadLetterSize { count: before.count + 1, bytes: before.bytes + bytes };
     apply::put::<DeadLetterSizes>(state, namespace, &after);
@@ -99,6 +103,10 @@ pub fn redrive(
     if let Some(refusal) = accepted::refusal(state, now_ms, &record, *backlog_limit, batch)? {
         return Ok(refusal);
     }
+    let terms = apply::get::<DeadLetterOrdering>(state, stored)?;
+    if let Some(refusal) = ordering::refusal(state, namespace, terms.as_ref())? {
+        return Ok(refusal);
+    }
     unlist(state, namespace, &letter)?;
     if let Some(replacement) = replacement {
         apply::put::<Work>(state, stored, &WorkValue { work: replacement.work.clone() });
@@ -108,7 +116,7 @@ pub fn redrive(
         }
     }
     let retry = RetryState { policy: letter.policy, first: *new_id, number: 1, redrive_of: Some(*id), due_ms: None };
-    retries::schedule(state, stored, *new_id, &retry, batch)?;
+    retries::schedule(state, stored, *new_id, &retry, terms, batch)?;
     Ok(ShardReply::Accepted)
 }
 
@@ -125,6 +133,7 @@ pub fn purge(state: &mut impl State, namespace: &EntityName, ids: &[ActivationId
 
 fn unlist(state: &mut impl State, namespace: &EntityName, letter: &DeadLetter) -> Result<(), StoreError> {
     apply::delete::<DeadLetters>(state, &(namespace.clone(), letter.id));
+    retries::take::<DeadLetterOrdering>(state, &letter.last_attempt)?;
     match size(state, namespace)? {
         DeadLetterSize { count: 0 | 1, .. } => apply::delete::<DeadLetterSizes>(state, namespace),
         DeadLetterSize { count, bytes } => {

@@ -9,7 +9,7 @@ use protocol::{
     kv::watch::Watch,
 };
 
-use super::{Batch, ID_RANGE_MS, accepted, dead_letters, fires, records, watches};
+use super::{Batch, ID_RANGE_MS, accepted, dead_letters, fires, ordering, records, watches};
 use crate::{
     apply::{self, State, after_prefix, scan_prefix},
     error::StoreError,
@@ -142,6 +142,9 @@ fn commit(
         if let Some(refusal) = dead_letters::refusal_of_fire(state, fire)? {
             return Ok(refusal);
         }
+    }
+    if let Some(refusal) = ordering::refusal_of_fires(state, &commit.namespace, &commit.fires)? {
+        return Ok(refusal);
     }
 
     for fire in &commit.fires {

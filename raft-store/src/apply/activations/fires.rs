@@ -6,7 +6,7 @@ use protocol::{
     work::{Fire, FireInput},
 };
 
-use super::{Batch, accepted, dead_letters, records};
+use super::{Batch, accepted, dead_letters, ordering, records};
 use crate::{
     apply::{self, State},
     error::StoreError,
@@ -20,6 +20,9 @@ pub fn fire(state: &mut impl State, now_ms: u64, fire: &Fire, batch: &mut Batch)
         return Ok(refusal);
     }
     if let Some(refusal) = dead_letters::refusal_of_fire(state, fire)? {
+        return Ok(refusal);
+    }
+    if let Some(refusal) = ordering::refusal_of_fires(state, &record.namespace, std::slice::from_ref(fire))? {
         return Ok(refusal);
     }
     accept(state, fire, batch)?;

@@ -8,6 +8,7 @@ pub(crate) mod feeds;
 mod fires;
 mod idempotency;
 mod kv;
+mod ordering;
 pub(crate) mod purge;
 mod records;
 
@@ -36,7 +37,7 @@ use super::{ReadState, State};
 use crate::{
     apply,
     error::StoreError,
-    key_spaces::{Ended, Fences, KeySpace, Level, Records, UnfinishedSpace},
+    key_spaces::{Ended, Fences, KeySpace, Level, Records, UnfinishedSpace, UnfinishedValue},
     mistakes::{Mistake, makes},
 };
 
@@ -57,6 +58,15 @@ pub enum ShardChange {
     Reset,
 }
 
+/// Ordered work that an op has unblocked and assigned. The shard's leader must notify the owner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct UnblockedWork {
+    pub id: ActivationId,
+    pub owner: SessionId,
+    pub attempt: u32,
+}
+
 /// State shared by consecutive ops on one state machine.
 #[derive(Debug, Default)]
 pub struct Batch {
@@ -64,6 +74,9 @@ pub struct Batch {
     pub changes: Vec<ShardChange>,
     /// The feeds whose change logs grew.
     pub(crate) appended: Vec<FeedId>,
+    pub(crate) unblocked: Vec<UnblockedWork>,
+    /// The accepted work that the current op has ended, and whose ordering keys it has yet to release.
+    ended: Vec<(ActivationId, UnfinishedValue)>,
     /// A cache of [`Fences`] by node. Almost all ops come from the same few sessions.
     fences: BTreeMap<NodeId, Option<u64>>,
     /// Activations known to be absent from the state. An id is removed once an op may have stored it.
@@ -150,6 +163,18 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &ShardOp, batch: &mut Batc
         }
         apply::put::<Level>(state, &(), &required);
     }
+    let reply = apply_checked(state, now_ms, op, batch)?;
+    ordering::release_ended(state, batch)?;
+    Ok(reply)
+}
+
+/// Applies an op whose session and level are valid.
+fn apply_checked(
+    state: &mut impl State,
+    now_ms: u64,
+    op: &ShardOp,
+    batch: &mut Batch,
+) -> Result<ShardReply, StoreError> {
     match op {
         ShardOp::Accept(accept) => accepted::accept(state, now_ms, accept, batch),
         ShardOp::Start { id, session, attempt } => accepted::start(state, now_ms, id, *session, *attempt),

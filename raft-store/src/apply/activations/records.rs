@@ -34,7 +34,7 @@ pub fn finish(state: &mut impl State, finish: &Finish, batch: &mut Batch) -> Res
         match apply::get::<UnfinishedSpace>(state, &id)? {
             // Unfinished work has not ended, so `has_ended` need not be read.
             Some(unfinished) => {
-                let enclosing = accepted::remove(state, &id, &unfinished)?;
+                let enclosing = accepted::remove(state, &id, &unfinished, batch)?;
                 // A step gets a plain `Finish` only from a node that gave up on it. With a record, contact with the
                 // node that runs it was lost. Without one, it was withdrawn, and that node ends the flows itself.
                 if finish.store {

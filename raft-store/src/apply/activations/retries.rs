@@ -6,10 +6,11 @@ use std::{ops::ControlFlow, sync::Arc};
 use protocol::{
     Activation, ActivationId, ActivationStatus, EntityName, RawJson,
     command::{Finish, ShardReply},
+    ordering::OrderingTerms,
     retry::{RetryOp, RetryReply, RetryTerms, WhenFull, annotation},
 };
 
-use super::{Batch, ShardChange, accepted, dead_letters, records, steps, tasks};
+use super::{Batch, ShardChange, accepted, dead_letters, ordering, records, steps, tasks};
 use crate::{
     apply::{self, ReadState, State},
     error::StoreError,
@@ -83,15 +84,15 @@ pub fn end_attempt(
 ) -> Result<Outcome, StoreError> {
     let id = record.activation_id;
     let Some(retry) = apply::get::<Retries>(state, &id)? else {
-        return accepted::remove(state, &id, unfinished).map(Outcome::Final);
+        return accepted::remove(state, &id, unfinished, batch).map(Outcome::Final);
     };
     let record = Arc::make_mut(record);
     link(record, &retry);
     let is_withdrawn = record.annotations.get(annotation::WITHDRAWN).is_some();
     if record.response.status == ActivationStatus::Success || record.response.is_cancelled() || is_withdrawn {
-        return accepted::remove(state, &id, unfinished).map(Outcome::Final);
+        return accepted::remove(state, &id, unfinished, batch).map(Outcome::Final);
     }
-    accepted::unschedule(state, &id, unfinished)?;
+    accepted::unschedule(state, &id, unfinished, batch)?;
     if retry.number > retry.policy.max {
         record.annotations.set(annotation::DEAD_LETTER, id_json(retry.first));
         return dead_letters::insert(state, now_ms, &retry, record).map(Outcome::Final);
@@ -99,16 +100,19 @@ pub fn end_attempt(
     let next = retry.policy.next_attempt(id, retry.number, now_ms);
     record.annotations.set(annotation::NEXT_ATTEMPT, id_json(next));
     let retry = RetryState { number: retry.number + 1, due_ms: Some(next.unix_ms()), ..retry };
-    schedule(state, &id, next, &retry, batch)?;
+    schedule(state, &id, next, &retry, None, batch)?;
+    ordering::transfer(state, &unfinished.namespace, id, next)?;
     Ok(Outcome::Retried)
 }
 
-/// Makes the payload stored under `from` the unowned attempt `id`.
+/// Makes the payload stored under `from` the unowned attempt `id`. With `terms`, it goes behind the unfinished work of
+/// their keys.
 pub fn schedule(
     state: &mut impl State,
     from: &ActivationId,
     id: ActivationId,
     retry: &RetryState,
+    terms: Option<OrderingTerms>,
     batch: &mut Batch,
 ) -> Result<(), StoreError> {
     let missing = || accepted::broken(from, "a policy");
@@ -128,7 +132,7 @@ pub fn schedule(
         apply::put::<Parents>(state, &id, &parent);
     }
     let unfinished = UnfinishedValue { namespace: if_lost.namespace.clone(), owner: None, attempt: 0, started: None };
-    accepted::schedule(state, &id, unfinished, batch)?;
+    accepted::schedule(state, &id, unfinished, terms, batch)?;
     apply::put::<Work>(state, &id, &work);
     apply::put::<IfLost>(state, &id, &if_lost);
     tasks::begin(state, &if_lost);

@@ -11,7 +11,7 @@ use protocol::{
 };
 
 use super::{
-    Batch, accepted, dead_letters, records,
+    Batch, accepted, dead_letters, ordering, records,
     retries::{self, Outcome},
 };
 use crate::{
@@ -64,7 +64,7 @@ pub fn advance(
                 return Ok(ShardReply::Retry(RetryReply::StepRetried));
             }
         }
-        (Some(unfinished), None) => drop(accepted::remove(state, &advance.current, &unfinished)?),
+        (Some(unfinished), None) => drop(accepted::remove(state, &advance.current, &unfinished, batch)?),
         (None, _) if records::has_ended(state, &advance.current)? => return Ok(ShardReply::Dropped),
         // The step belongs to a blocking call whose acceptance did not commit.
         (None, _) => {}
@@ -85,6 +85,8 @@ pub fn advance(
             return Ok(ShardReply::Dropped);
         }
         insert(state, advance.session, next, batch)?;
+        let Activation { namespace, activation_id, .. } = &next.work.if_lost;
+        ordering::transfer(state, namespace, advance.current, *activation_id)?;
     }
     Ok(ShardReply::Advanced)
 }

@@ -1,0 +1,142 @@
+//! Ordering keys. Work that has an unfinished predecessor is *blocked*: it has no owner and cannot be assigned one, so
+//! no session can start it. The op that ends its last predecessor assigns it to the session that held that one.
+
+mod admission;
+
+use protocol::{ActivationId, EntityName, SessionId, ordering::OrderingTerms};
+
+pub use self::admission::{refusal, refusal_of_fires};
+use super::{Batch, accepted, retries::take};
+use crate::{
+    apply::{self, State},
+    error::StoreError,
+    key_spaces::{OrderEntries, OrderEntry, OrderLinks, OrderList, OrderListKey, OrderLists, UnfinishedValue},
+};
+
+/// Appends the new, blocked activation `id` to the lists of its keys. If they were idle, `owner` gets it at once.
+pub fn append(
+    state: &mut impl State,
+    namespace: &EntityName,
+    id: ActivationId,
+    terms: OrderingTerms,
+    owner: Option<SessionId>,
+    batch: &mut Batch,
+) -> Result<(), StoreError> {
+    let mut links = Vec::new();
+    for key in list_keys(namespace, &terms) {
+        let (previous, list) = match apply::get::<OrderLists>(state, &key)? {
+            Some(list) => (Some(list.tail), OrderList { tail: id, len: list.len + 1, ..list }),
+            None => (None, OrderList { head: id, tail: id, len: 1 }),
+        };
+        if let Some(previous) = previous {
+            update_links(state, previous, &key, |links| links.next = Some(id))?;
+        }
+        apply::put::<OrderLists>(state, &key, &list);
+        links.push(OrderLinks { previous, next: None });
+    }
+    let entry = OrderEntry { terms, accepted_as: id, links };
+    apply::put::<OrderEntries>(state, &id, &entry);
+    if entry.waits_for().is_none() {
+        accepted::unblock(state, namespace, id, owner, batch)?;
+    }
+    Ok(())
+}
+
+/// Gives the position of `from`, if it has one, to its next attempt or step `to`.
+pub fn transfer(
+    state: &mut impl State,
+    namespace: &EntityName,
+    from: ActivationId,
+    to: ActivationId,
+) -> Result<(), StoreError> {
+    let Some(entry) = take::<OrderEntries>(state, &from)? else { return Ok(()) };
+    for (key, links) in list_keys(namespace, &entry.terms).zip(&entry.links) {
+        let mut list = list_of(state, from, &key)?;
+        match links.previous {
+            Some(previous) => _ = update_links(state, previous, &key, |links| links.next = Some(to))?,
+            None => list.head = to,
+        }
+        match links.next {
+            Some(next) => _ = update_links(state, next, &key, |links| links.previous = Some(to))?,
+            None => list.tail = to,
+        }
+        apply::put::<OrderLists>(state, &key, &list);
+    }
+    apply::put::<OrderEntries>(state, &to, &entry);
+    Ok(())
+}
+
+/// Releases the keys of the work that the current op has ended. This is the op's last step, because until then a retry
+/// or the next step of a flow may take over the position.
+pub fn release_ended(state: &mut impl State, batch: &mut Batch) -> Result<(), StoreError> {
+    while let Some((id, ended)) = batch.ended.pop() {
+        release(state, id, &ended, batch)?;
+    }
+    Ok(())
+}
+
+fn release(
+    state: &mut impl State,
+    id: ActivationId,
+    ended: &UnfinishedValue,
+    batch: &mut Batch,
+) -> Result<(), StoreError> {
+    let Some(entry) = take::<OrderEntries>(state, &id)? else { return Ok(()) };
+    for (key, &OrderLinks { previous, next }) in list_keys(&ended.namespace, &entry.terms).zip(&entry.links) {
+        if previous.is_none() && next.is_none() {
+            apply::delete::<OrderLists>(state, &key);
+            continue;
+        }
+        let mut list = list_of(state, id, &key)?;
+        if let Some(previous) = previous {
+            update_links(state, previous, &key, |links| links.next = next)?;
+            if list.tail == id {
+                list.tail = previous;
+            }
+        }
+        if let Some(next) = next {
+            let successor = update_links(state, next, &key, |links| links.previous = previous)?;
+            if list.head == id {
+                list.head = next;
+            }
+            if successor.waits_for().is_none() {
+                accepted::unblock(state, &ended.namespace, next, ended.holder(), batch)?;
+            }
+        }
+        list.len -= 1;
+        apply::put::<OrderLists>(state, &key, &list);
+    }
+    Ok(())
+}
+
+fn list_keys(namespace: &EntityName, terms: &OrderingTerms) -> impl Iterator<Item = OrderListKey> {
+    terms.keys.as_slice().iter().map(|key| list_key(namespace, terms, key))
+}
+
+fn list_key(namespace: &EntityName, terms: &OrderingTerms, key: &str) -> OrderListKey {
+    (namespace.clone(), terms.action.to_string(), key.to_owned())
+}
+
+/// The list `key`, which contains `member`.
+fn list_of(state: &impl State, member: ActivationId, key: &OrderListKey) -> Result<OrderList, StoreError> {
+    apply::get::<OrderLists>(state, key)?.ok_or_else(|| incomplete(member))
+}
+
+/// Changes the links of `id` in one list, and returns its new entry.
+fn update_links(
+    state: &mut impl State,
+    id: ActivationId,
+    (_, _, key): &OrderListKey,
+    change: impl FnOnce(&mut OrderLinks),
+) -> Result<OrderEntry, StoreError> {
+    let mut entry = apply::get::<OrderEntries>(state, &id)?.ok_or_else(|| incomplete(id))?;
+    let index = entry.terms.keys.as_slice().iter().position(|own| own == key);
+    let links = index.and_then(|index| entry.links.get_mut(index)).ok_or_else(|| incomplete(id))?;
+    change(links);
+    apply::put::<OrderEntries>(state, &id, &entry);
+    Ok(entry)
+}
+
+fn incomplete(id: ActivationId) -> StoreError {
+    accepted::broken(&id, "an ordering key")
+}
