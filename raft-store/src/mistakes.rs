@@ -61,6 +61,10 @@ pub enum Regression {
     ServesNewestVersion,
     /// Workers keep running after their version has been replaced.
     KeepsReplacedWorkers,
+    /// A failed attempt releases its ordering key, so later work overtakes the retry.
+    RetryReleasesOrderingKey,
+    /// A flow releases its ordering key when it moves to a step.
+    StepReleasesOrderingKey,
 }
 
 /// Whether `mistake` is injected into this process.

@@ -18,6 +18,7 @@ use crate::{
         Backoffs, CurrentAttempts, IfLost, KeySpace, Parent, Parents, Retries, RetryState, UnfinishedSpace,
         UnfinishedValue, Work,
     },
+    mistakes::{self, Regression},
 };
 
 /// Maximum number of attempts that one op wakes, which bounds the time to apply it.
@@ -101,7 +102,9 @@ pub fn end_attempt(
     record.annotations.set(annotation::NEXT_ATTEMPT, id_json(next));
     let retry = RetryState { number: retry.number + 1, due_ms: Some(next.unix_ms()), ..retry };
     schedule(state, &id, next, &retry, None, batch)?;
-    ordering::transfer(state, &unfinished.namespace, id, next)?;
+    if !mistakes::has(Regression::RetryReleasesOrderingKey) {
+        ordering::transfer(state, &unfinished.namespace, id, next)?;
+    }
     Ok(Outcome::Retried)
 }
 

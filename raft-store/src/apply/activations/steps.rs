@@ -18,6 +18,7 @@ use crate::{
     apply::{self, State},
     error::StoreError,
     key_spaces::{Parent, Parents, UnfinishedSpace, UnfinishedValue},
+    mistakes::{self, Regression},
 };
 
 /// Makes a flow durable at its current step, under the same conditions as any other activation.
@@ -86,7 +87,9 @@ pub fn advance(
         }
         insert(state, advance.session, next, batch)?;
         let Activation { namespace, activation_id, .. } = &next.work.if_lost;
-        ordering::transfer(state, namespace, advance.current, *activation_id)?;
+        if !mistakes::has(Regression::StepReleasesOrderingKey) {
+            ordering::transfer(state, namespace, advance.current, *activation_id)?;
+        }
     }
     Ok(ShardReply::Advanced)
 }
