@@ -35,6 +35,9 @@ pub const MIN_WARM: &str = "min-warm";
 /// Action: the secrets that become its environment variables.
 #[doc(hidden)]
 pub const SECRETS: &str = "whisp-secrets";
+/// Rule: its activations run in order per key. See [`crate::ordering::rule`].
+#[doc(hidden)]
+pub const ORDERED: &str = "ordered";
 /// Binding: its provider. Set by the server.
 pub const BINDING: &str = "binding";
 /// Action or package: descriptions of its parameters, for summaries.

@@ -1,6 +1,8 @@
 //! Ordering keys. Accepted work of one action with the same key starts in the order of its acceptance, each after the
 //! previous one has ended. From feature level 4.
 
+pub mod rule;
+
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -106,7 +108,7 @@ fn member_prefix(group: &str) -> String {
 }
 
 /// `text` if it has at most `max_bytes`, or else its beginning and its hash.
-fn shortened(text: &str, max_bytes: usize) -> String {
+pub fn shortened(text: &str, max_bytes: usize) -> String {
     if text.len() <= max_bytes {
         return text.to_owned();
     }

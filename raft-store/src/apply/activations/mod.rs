@@ -8,7 +8,7 @@ pub(crate) mod feeds;
 mod fires;
 mod idempotency;
 mod kv;
-mod ordering;
+pub(crate) mod ordering;
 pub(crate) mod purge;
 mod records;
 
