@@ -9,7 +9,7 @@ use whisp_entities::resolved::ResolvedAction;
 use super::{Backlog, Session, in_flight::ClaimGuard, reservation::ReservedContainer};
 use crate::{
     activations::record,
-    job::{Job, transaction},
+    job::{Job, queue_key, transaction},
     run::{self, Ending, Ran, Used},
     start::{Rejection, Visibility},
     tasks,
@@ -106,8 +106,9 @@ impl Backlog {
             None => {
                 let may_block_others = claim.was_delivered();
                 run::end(context, used, record, Ending { accepted: true, store }, free, claim).await;
-                // The next work with the same ordering key waits for this record, so it must not linger.
-                if may_block_others {
+                // The next work with the same ordering key waits for this record, so it must not linger. If work is
+                // queued, its start ends the linger.
+                if may_block_others && !self.queues.has_waiting(&queue_key(&job.work)) {
                     context.groups.flush_shard(context.groups.shard_of(&job.work.namespace));
                 }
             }

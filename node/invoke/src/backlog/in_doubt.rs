@@ -8,11 +8,12 @@
 //! | --- | --- | --- | --- |
 //! | A call | An error, and may repeat it | Finishes the work as withdrawn | The work never runs |
 //! | A call with an idempotency key | An error | `Withdraw`, which leaves the key free | It runs: a repeat may have its id |
-//! | A call with an ordering key | An error | `Withdraw` | It runs: the shard may have delivered it already |
 //! | A fire | "Not confirmed" | Ends the trigger's id without a record | Its rules run: its record names them |
 //! | A batch of a feed | Nothing yet | The same commit again, and after a refusal as for a fire | Its rules run |
 //!
 //! After any other outcome this session has ended or is about to, and the shard reassigns what it owns.
+//!
+//! A call with an ordering key is not settled. If it commits, its shard delivers it, and it may be running already.
 
 use std::{sync::Arc, time::Duration};
 

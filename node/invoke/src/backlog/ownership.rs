@@ -37,11 +37,10 @@ impl Backlog {
                 continue;
             }
             let Some(Envelope { ordering, work: Some(work), .. }) = self.read(waiting).await else { continue };
-            let (key, owned) = ((work.caller.namespace, work.action), OwnedActivation { waiting, claim });
+            let owned = OwnedActivation { waiting, claim };
             match ordering {
-                // At the front of the queue, busy keys would starve the action's other work.
-                Some(_) => self.enqueue(key, owned),
-                None => self.enqueue_recovered(key, owned),
+                Some(_) => self.start_or_enqueue(&work.call(), owned).await,
+                None => self.enqueue_recovered((work.caller.namespace, work.action), owned),
             }
         }
     }

@@ -74,6 +74,27 @@ impl Backlog {
         self.serve_queue(key, pushed);
     }
 
+    /// Starts unblocked ordered `work` on an idle container, as new work would at its acceptance, or else queues it. In
+    /// the queue it could wait for a container that another key keeps busy.
+    pub(super) async fn start_or_enqueue(self: &Arc<Self>, work: &AcceptedWork, owned: OwnedActivation) {
+        // The dispatcher resolves the action again, and reports any error.
+        let action = self.context.entities.action_for(work).await.ok().flatten();
+        match action.and_then(|action| self.take_warm(work, &action)) {
+            Some(held) => self.spawn_dispatch(owned, held),
+            None => self.enqueue(queue_key(work), owned),
+        }
+    }
+
+    /// Reserves an idle container for `work`, unless it would overtake queued work or this node takes none.
+    pub(super) fn take_warm(&self, work: &AcceptedWork, action: &ResolvedAction) -> Option<ReservedContainer> {
+        let context = &self.context;
+        if self.queues.has_waiting(&queue_key(work)) || context.is_draining() || context.space().was_short() {
+            return None;
+        }
+        let lease = context.pools.take_warm(&pool_key(work, action))?;
+        Some(self.reserve(work, action, lease))
+    }
+
     fn serve_queue(self: &Arc<Self>, key: QueueKey, Pushed { ask, watch }: Pushed) {
         if ask {
             self.request_container(key.clone());
@@ -167,9 +188,15 @@ impl Backlog {
         let length = (STARTS * lease.start_took).clamp(SHORT_TURN, LONG_TURN);
         let is_over = turn.since.elapsed() >= length || self.context.is_draining() || self.context.space().was_short();
         let next = if is_over || lease.exceeds_share() { None } else { self.queues.next(&turn.key) };
-        let held = Some(ReservedContainer { key, lease, turn });
-        let Some(owned) = next else { return self.give_back(held) };
+        let held = ReservedContainer { key, lease, turn };
+        match next {
+            Some(owned) => self.spawn_dispatch(owned, held),
+            None => self.give_back(Some(held)),
+        }
+    }
+
+    fn spawn_dispatch(self: &Arc<Self>, owned: OwnedActivation, held: ReservedContainer) {
         let backlog = Arc::clone(self);
-        self.context.spawn(async move { backlog.execute(backlog.dispatch(owned, held).await).await });
+        self.context.spawn(async move { backlog.execute(backlog.dispatch(owned, Some(held)).await).await });
     }
 }

@@ -38,13 +38,18 @@ pub fn accept(
     accept: &Accept,
     batch: &mut Batch,
 ) -> Result<ShardReply, StoreError> {
+    let terms = envelope::ordering(&accept.work);
+    if let Some(terms) = &terms
+        && ordering::is_held_by(state, &accept.if_lost.namespace, terms, accept.if_lost.activation_id)?
+    {
+        return Ok(ShardReply::Duplicate);
+    }
     if let Some(refusal) = refusal(state, now_ms, &accept.if_lost, accept.backlog_limit, batch)? {
         return Ok(refusal);
     }
     if let Some(refusal) = dead_letters::refusal(state, &accept.if_lost.namespace, &accept.work)? {
         return Ok(refusal);
     }
-    let terms = envelope::ordering(&accept.work);
     if let Some(refusal) = ordering::refusal(state, &accept.if_lost.namespace, terms.as_ref())? {
         return Ok(refusal);
     }

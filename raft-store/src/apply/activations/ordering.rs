@@ -5,7 +5,7 @@ mod admission;
 
 use protocol::{ActivationId, EntityName, SessionId, ordering::OrderingTerms};
 
-pub use self::admission::{refusal, refusal_of_fires};
+pub use self::admission::{first_refusal, refusal, refusal_of_fires};
 use super::{Batch, accepted, retries::take};
 use crate::{
     apply::{self, State},
@@ -40,6 +40,18 @@ pub fn append(
         accepted::unblock(state, namespace, id, owner, batch)?;
     }
     Ok(())
+}
+
+/// Whether the work that was accepted as `id` holds its key. While a flow runs, only this shows that it was accepted.
+pub fn is_held_by(
+    state: &impl State,
+    namespace: &EntityName,
+    terms: &OrderingTerms,
+    id: ActivationId,
+) -> Result<bool, StoreError> {
+    let Some(key) = list_keys(namespace, terms).next() else { return Ok(false) };
+    let Some(list) = apply::get::<OrderLists>(state, &key)? else { return Ok(false) };
+    Ok(apply::get::<OrderEntries>(state, &list.head)?.is_some_and(|head| head.accepted_as == id))
 }
 
 /// Gives the position of `from`, if it has one, to its next attempt or step `to`.

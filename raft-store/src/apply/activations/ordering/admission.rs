@@ -24,7 +24,7 @@ pub fn refusal(
     terms: Option<&OrderingTerms>,
 ) -> Result<Option<ShardReply>, StoreError> {
     let Some(terms) = terms else { return Ok(None) };
-    Admission::new(state, namespace).refusal(terms)
+    Ok(Admission::new(state, namespace).refusal(terms)?.map(reply))
 }
 
 /// [`refusal`] for the consecutive `fires` of one op. Each must find its keys as it would on its own.
@@ -33,9 +33,18 @@ pub fn refusal_of_fires(
     namespace: &EntityName,
     fires: &[Fire],
 ) -> Result<Option<ShardReply>, StoreError> {
+    let terms_of = |fire: &Fire| fire.activations.iter().filter_map(|new| envelope::ordering(&new.work)).collect();
+    Ok(first_refusal(state, namespace, fires.iter().map(terms_of))?.map(reply))
+}
+
+/// The refusal of the first of `fires` that does not fit. Each fire is given as the terms of its ordered activations.
+pub fn first_refusal(
+    state: &impl ReadState,
+    namespace: &EntityName,
+    fires: impl IntoIterator<Item = Vec<OrderingTerms>>,
+) -> Result<Option<OrderingRefusal>, StoreError> {
     let mut admission = Admission::new(state, namespace);
-    for fire in fires {
-        let ordered: Vec<_> = fire.activations.iter().filter_map(|new| envelope::ordering(&new.work)).collect();
+    for ordered in fires {
         for terms in &ordered {
             if let Some(refusal) = admission.refusal(terms)? {
                 return Ok(Some(refusal));
@@ -44,6 +53,10 @@ pub fn refusal_of_fires(
         admission.add_fire(&ordered);
     }
     Ok(None)
+}
+
+fn reply(refusal: OrderingRefusal) -> ShardReply {
+    ShardReply::OrderingRefused(Box::new(refusal))
 }
 
 /// The stored lists, and the work that the op's earlier fires would append to them.
@@ -66,10 +79,12 @@ impl<'a, S: ReadState> Admission<'a, S> {
         self.fires += 1;
     }
 
-    fn refusal(&self, terms: &OrderingTerms) -> Result<Option<ShardReply>, StoreError> {
-        let refuse = |(_, _, key): OrderListKey, reason| {
-            let refusal = OrderingRefusal { action: terms.action.clone(), key, reason, acceptable_fires: self.fires };
-            ShardReply::OrderingRefused(Box::new(refusal))
+    fn refusal(&self, terms: &OrderingTerms) -> Result<Option<OrderingRefusal>, StoreError> {
+        let refuse = |(_, _, key): OrderListKey, reason| OrderingRefusal {
+            action: terms.action.clone(),
+            key,
+            reason,
+            acceptable_fires: self.fires,
         };
         for key in list_keys(self.namespace, terms) {
             let count = self.len(&key)?;
