@@ -12,6 +12,14 @@ use super::{StartError, group};
 
 type MetaObserver = Box<dyn Fn(&[MetaChange]) + Send + Sync>;
 
+/// How much unblocked work of one shard may wait for its delivery.
+const UNBLOCKED_QUEUE: usize = 16_384;
+
+struct UnblockedSubscriber {
+    queue: mpsc::Sender<UnblockedWork>,
+    missed: watch::Sender<()>,
+}
+
 /// Distributes applied changes.
 pub(crate) struct Notifications {
     caches: Arc<dyn Observer>,
@@ -21,7 +29,7 @@ pub(crate) struct Notifications {
     cluster: watch::Sender<u64>,
     /// Counts work that lost its owner.
     unowned: watch::Sender<u64>,
-    unblocked: Mutex<HashMap<ShardId, mpsc::UnboundedSender<UnblockedWork>>>,
+    unblocked: Mutex<HashMap<ShardId, UnblockedSubscriber>>,
 }
 
 impl Notifications {
@@ -53,10 +61,11 @@ impl Notifications {
         self.unowned.subscribe()
     }
 
-    /// The ordered work that `shard` unblocks from now on. A shard has one receiver, which must never stop reading.
-    pub fn of_unblocked(&self, shard: ShardId) -> mpsc::UnboundedReceiver<UnblockedWork> {
-        let (sender, receiver) = mpsc::unbounded_channel();
-        self.unblocked.lock().insert(shard, sender);
+    /// The ordered work that `shard` unblocks from now on. A shard has one receiver. `missed` is signalled if its queue
+    /// overflows, because `apply` cannot wait.
+    pub fn of_unblocked(&self, shard: ShardId, missed: watch::Sender<()>) -> mpsc::Receiver<UnblockedWork> {
+        let (queue, receiver) = mpsc::channel(UNBLOCKED_QUEUE);
+        self.unblocked.lock().insert(shard, UnblockedSubscriber { queue, missed });
         receiver
     }
 
@@ -91,9 +100,10 @@ impl Observer for Notifications {
     }
 
     fn work_unblocked(&self, shard: ShardId, work: &[UnblockedWork]) {
-        if let Some(sender) = self.unblocked.lock().get(&shard) {
-            // The receiver is gone once the groups have stopped.
-            let _ = work.iter().try_for_each(|work| sender.send(*work));
+        if let Some(UnblockedSubscriber { queue, missed }) = self.unblocked.lock().get(&shard)
+            && work.iter().any(|work| queue.try_send(*work).is_err())
+        {
+            missed.send_replace(());
         }
     }
 

@@ -58,11 +58,7 @@ pub(super) struct OwnerNotifier {
 impl OwnerNotifier {
     /// Delivers ordered work as soon as it is `unblocked`, without a scan of the shard. Signals `missed` for work that
     /// it did not deliver, so that recovery notifies all owners if this node leads the shard.
-    pub async fn deliver_unblocked(
-        self,
-        mut unblocked: mpsc::UnboundedReceiver<UnblockedWork>,
-        missed: watch::Sender<()>,
-    ) {
+    pub async fn deliver_unblocked(self, mut unblocked: mpsc::Receiver<UnblockedWork>, missed: watch::Sender<()>) {
         // Deliveries run concurrently, so that an unreachable owner does not delay the others.
         let mut deliveries = FuturesUnordered::new();
         let mut received = Vec::new();

@@ -70,9 +70,9 @@ async fn recover(groups: Groups, inbox: Inbox, takes_work: TakesWork) {
     let (look, wakeups) = watch::channel(());
     let shards = groups.shards().map(|shard| {
         let notifier = OwnerNotifier { groups: groups.clone(), inbox: inbox.clone(), shard };
-        // Subscribe before the first recovery pass, which finds the work that was unblocked earlier.
-        let unblocked = groups.notifications().of_unblocked(shard);
         let (report_missed, missed) = watch::channel(());
+        // Subscribe before the first recovery pass, which finds the work that was unblocked earlier.
+        let unblocked = groups.notifications().of_unblocked(shard, report_missed.clone());
         let delivery = notifier.clone().deliver_unblocked(unblocked, report_missed);
         let recovery = ShardRecovery {
             groups: groups.clone(),

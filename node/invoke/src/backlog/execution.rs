@@ -9,6 +9,7 @@ use whisp_entities::resolved::ResolvedAction;
 use super::{Backlog, Session, in_flight::ClaimGuard, reservation::ReservedContainer};
 use crate::{
     activations::record,
+    call_chain::CallChain,
     job::{Job, queue_key, transaction},
     run::{self, Ending, Ran, Used},
     start::{Rejection, Visibility},
@@ -104,11 +105,11 @@ impl Backlog {
             visibility == Visibility::Normal && context.stores(context.config.store_accepted, &job.work, &record);
         match job.flow {
             None => {
-                let may_block_others = claim.was_delivered();
+                let holds_key = CallChain::carried_by(&job.work.transaction_id).holds_key;
                 run::end(context, used, record, Ending { accepted: true, store }, free, claim).await;
                 // The next work with the same ordering key waits for this record, so it must not linger. If work is
                 // queued, its start ends the linger.
-                if may_block_others && !self.queues.has_waiting(&queue_key(&job.work)) {
+                if holds_key && !self.queues.has_waiting(&queue_key(&job.work)) {
                     context.groups.flush_shard(context.groups.shard_of(&job.work.namespace));
                 }
             }

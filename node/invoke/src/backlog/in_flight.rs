@@ -59,12 +59,6 @@ impl InFlight {
 }
 
 impl ClaimGuard {
-    /// Whether the work was unblocked or reassigned, and did not come straight from its acceptance.
-    pub fn was_delivered(&self) -> bool {
-        let (_, attempt) = self.work;
-        attempt > 0
-    }
-
     /// Marks the work as accepted and releasable.
     pub fn waits(&self, waiting: Waiting) {
         self.all.0.lock().all.insert(self.work, Some(waiting));
