@@ -1,6 +1,7 @@
 //! The key-value store of a namespace, which users know as its state. It lives in the namespace's shard.
 
 pub mod watch;
+pub mod writer;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -100,6 +101,8 @@ pub enum Refusal {
     ChangeLogFull(u32),
     /// The key is watched, and the write's depth has reached [`watch::MAX_DEPTH`].
     TooDeep(u32),
+    /// The [`writer`] has since sent a write with a higher number. From feature level 4.
+    Superseded,
 }
 
 pub type Outcome = Result<Applied, Refusal>;
@@ -110,7 +113,7 @@ pub struct Size {
     pub keys: u64,
     pub key_bytes: u64,
     pub value_bytes: u64,
-    /// The stored outcomes of requests with an idempotency key.
+    /// The stored outcomes of requests with an idempotency key. A [`writer`] has one.
     pub receipts: u64,
 }
 

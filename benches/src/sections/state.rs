@@ -1,5 +1,7 @@
 //! The key-value store: three nodes against a current etcd, a function that uses it, and reads among many keys.
 
+pub(super) mod idempotency;
+
 use std::{cell::Cell, rc::Rc, time::Duration};
 
 use anyhow::{Context, ensure};

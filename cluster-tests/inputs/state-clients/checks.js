@@ -72,11 +72,14 @@ async function faults() {
     /** @type {(string | number)[]} what the proxy does to the next requests */
     let plan = [];
     let connections = 0;
+    /** @type {Set<string>} */
+    const writers = new Set();
     const proxy = http.createServer((request, response) => {
         const fault = plan.shift();
         const answer = (status, body) => response.writeHead(status, { 'content-length': body.length }).end(body);
         if (fault === 429 || fault === 508) return answer(fault, '{"error": "Refused."}');
         const { method, headers, socket } = request;
+        if (headers['x-whisp-idempotency'] === 'sequential') writers.add(headers['idempotency-key'].split('.')[0]);
         request.pipe(http.request(origin + request.url, { method, headers, agent: false }, async (reply) => {
             const body = Buffer.concat(await reply.toArray());
             if (fault === 'drop') socket.destroy();
@@ -101,6 +104,17 @@ async function faults() {
         plan = Array(7).fill('drop');
         await assert.rejects(state.increment('js.once'), (error) => error instanceof StateError && error.inDoubt);
         assert.deepEqual([plan.length, await state.get('js.once')], [1, '5']);
+
+        // A writer lasts until it has to retry, and writes that wait for a connection share the writers.
+        writers.clear();
+        plan = [200, 503];
+        for (const count of [1, 1, 2, 2]) {
+            await state.increment('js.shared');
+            assert.equal(writers.size, count);
+        }
+        await Promise.all(Array.from({ length: 200 }, () => state.increment('js.shared')));
+        assert.equal(await state.get('js.shared'), '204');
+        assert.ok(writers.size <= 130, `${writers.size} writers`);
     } finally {
         process.env.__OW_STATE_URL = direct;
         proxy.close();

@@ -71,6 +71,10 @@ def read(key: str) -> Any:
     return state.get_json(key)
 
 
+def increment(key: str) -> int:
+    return state.increment(key)
+
+
 def concurrency() -> None:
     # More long keys than a page holds.
     keys = [f"py.page.{100 + n}".ljust(1024, "x") for n in range(100)]
@@ -82,6 +86,9 @@ def concurrency() -> None:
     # The children inherit idle connections, on which they would take each other's responses.
     with multiprocessing.get_context("fork").Pool(4) as children:
         assert children.map(read, keys * 3, chunksize=1) == [*range(100)] * 3
+        # With their parent's writers, the node would take their increments for repeats of each other.
+        assert sorted(children.map(increment, ["py.forked"] * 20, chunksize=1)) == [*range(1, 21)]
+    assert state.increment("py.forked") == 21
     child = "from whisp_state import state; print(state.get('py.updated'))"
     assert subprocess.check_output([sys.executable, "-c", child]) == b"16\n"
 
@@ -92,10 +99,13 @@ class Proxy(BaseHTTPRequestHandler):
     # What it does to the next requests.
     plan: ClassVar[list[str | int]] = []
     clients: ClassVar[set[object]] = set()
+    writers: ClassVar[set[str]] = set()
 
     def do_POST(self) -> None:
         fault = self.plan.pop(0) if self.plan else None
         self.clients.add(self.client_address)
+        if self.headers["x-whisp-idempotency"] == "sequential":
+            self.writers.add(self.headers["idempotency-key"].partition(".")[0])
         self.close_connection = fault in ("close", "drop", "truncate")
         status, body = fault, b'{"error": "Refused."}'
         if fault not in (429, 508):
@@ -122,6 +132,11 @@ def faults() -> None:
         # The node applies each of these attempts, unless it recognizes it.
         Proxy.plan[:] = ["drop", 503, "truncate"]
         assert state.increment("py.once") == 4
+        # A writer lasts until it has to retry.
+        Proxy.writers.clear()
+        Proxy.plan[:] = [200, 503]
+        for total, writers in enumerate((1, 1, 2, 2), start=1):
+            assert (state.increment("py.shared"), len(Proxy.writers)) == (total, writers)
         for status in (429, 508):
             Proxy.plan[:] = [status]
             error = raised(StateError, state.increment, "py.once")

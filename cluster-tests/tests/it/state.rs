@@ -22,6 +22,12 @@ pub fn at(key: &str) -> String {
     format!("{BASE}/data/{key}")
 }
 
+/// Increments the key `sum` with a sequential `idempotency_key`.
+pub fn increment_as_writer(api: &Api, idempotency_key: &str) -> Reply {
+    let api: Api = api.with_header("x-whisp-idempotency", "sequential").with_header("Idempotency-Key", idempotency_key);
+    api.post(&at("sum?increment=1"), &json!({}))
+}
+
 fn start(settings: &str) -> TestNode {
     TestNode::start(
         program(),
@@ -96,6 +102,32 @@ fn writes_are_conditional_atomic_durable_and_applied_once() {
     api.put(&at("brief?ttl=1"), &one).expect(200);
     wait::until(TIMEOUT, "the expiry", || api.get(&format!("{BASE}/data")).expect(200)["keys"] == json!(["n"]));
     api.get(&at("brief")).expect(404);
+}
+
+#[test]
+fn a_writer_has_one_receipt_until_its_namespace_is_purged() {
+    let mut node: TestNode = start("");
+    let sum = |api: &Api, key: &str| increment_as_writer(api, key).expect(200)["value"].take();
+    assert_eq!(["a.1", "a.1", "a.2", "a.9"].map(|key| sum(&node.api(), key)), [1, 1, 2, 3]);
+    node.kill();
+    node.start_again();
+    let api: Api = node.api();
+    assert_eq!(sum(&api, "a.9"), 3);
+    assert!(increment_as_writer(&api, "a.2").expect(422).to_string().contains("higher number"));
+    assert_eq!(sum(&Api::new(node.address(), &node.create_user("tester2")), "a.2"), 1);
+
+    for wrong in ["a", "a.", ".1", "a.-1", "a.18446744073709551616", &format!("{}.1", "a".repeat(65))] {
+        assert!(increment_as_writer(&api, wrong).expect(400).to_string().contains("WRITER.NUMBER"), "{wrong}");
+    }
+    let in_mode = |mode: &str| api.with_header("x-whisp-idempotency", mode);
+    in_mode("sequential").with_header("Idempotency-Key", "a.9").delete(&at("sum")).expect(422);
+    in_mode("random").with_header("Idempotency-Key", "a.10").delete(&at("sum")).expect(400);
+    in_mode("sequential").delete(&at("sum")).expect(400);
+    in_mode("sequential").delete(&format!("{BASE}?matchData=*")).expect(400);
+
+    node.command(&["user", "delete", "tester"]);
+    assert_eq!(node.command(&["user", "purge", "tester", "--yes"]), "Purged tester: 1 idempotency key, 1 state key");
+    assert_eq!(sum(&Api::new(node.address(), &node.create_user("tester")), "a.9"), 1);
 }
 
 #[test]

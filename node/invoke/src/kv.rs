@@ -75,6 +75,8 @@ pub enum KvError {
     TooManyReceipts,
     #[error("The idempotency key was used for another write.")]
     Mismatch,
+    #[error("The writer has since sent a write with a higher number, so the outcome of this one is no longer known.")]
+    Superseded,
     #[error("A trigger that watches the key '{0}' has too many changes waiting to fire. Try again later.")]
     ChangeLogFull(String),
     #[error(
@@ -172,7 +174,8 @@ impl Kv {
         };
         let outcome = match &result {
             Ok(_) => "ok",
-            Err(KvError::ConditionFailed(_) | KvError::NotAnInteger(_) | KvError::Mismatch) => "conflict",
+            Err(KvError::ConditionFailed(_) | KvError::NotAnInteger(_)) => "conflict",
+            Err(KvError::Mismatch | KvError::Superseded) => "conflict",
             Err(KvError::Full(_) | KvError::TooManyReceipts | KvError::Overloaded) => "limited",
             Err(KvError::ChangeLogFull(_) | KvError::TooDeep(_)) => "limited",
             Err(KvError::LowDisk | KvError::Unavailable(_)) => "failed",
@@ -234,6 +237,7 @@ impl Kv {
             Refusal::Full => KvError::Full(max_bytes),
             Refusal::TooManyReceipts => KvError::TooManyReceipts,
             Refusal::Mismatch => KvError::Mismatch,
+            Refusal::Superseded => KvError::Superseded,
             Refusal::ChangeLogFull(index) => KvError::ChangeLogFull(key(index)),
             Refusal::TooDeep(index) => KvError::TooDeep(key(index)),
             Refusal::Forgotten => ProposeError::Timeout.into(),

@@ -36,6 +36,7 @@ const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 /**
  * @typedef {import('@whisp/state').Expiry & import('@whisp/state').Condition} Options
  * @typedef {{ status: number, head: string, body: Buffer }} Reply `head` is in lower case, and each line ends in CRLF
+ * @typedef {{ name: string, writes: number }} Writer sends one write at a time, so the node keeps only its last outcome
  */
 
 class StateError extends Error {
@@ -253,9 +254,6 @@ const ENVIRONMENT = Symbol.for('whisp.env');
 
 /** @type {Pool | undefined} */
 let pool;
-/** @type {string | undefined} */
-let writerId;
-let writes = 0;
 
 /**
  * Retries after a 503 or a lost connection. All attempts of a write have the same idempotency key.
@@ -277,20 +275,28 @@ async function request(method, target, headers = '', body = '') {
     if (isWrite) {
         const length = Buffer.byteLength(body);
         if (length > MAX_BODY_BYTES) throw new StateError(`The write has ${length} bytes, and values are limited to 1 MB.`, 413);
-        writerId ??= require('crypto').randomUUID();
-        writes += 1;
-        head += `idempotency-key: ${writerId}.${writes}\r\ncontent-length: ${length}\r\n`;
+        head += `content-length: ${length}\r\n`;
     }
-    const message = typeof body === 'string' ? `${head}\r\n${body}` : Buffer.concat([Buffer.from(`${head}\r\n`), body]);
+    /** @type {Writer | undefined} */
+    let writer;
+    // Runs once a connection is free, so that the writes which wait for one need no writers.
+    const encode = () => {
+        if (!isWrite) return `${head}\r\n`;
+        writer ??= connections.takeWriter();
+        const keyed = `${head}x-whisp-idempotency: sequential\r\nidempotency-key: ${writer.name}.${writer.writes}\r\n\r\n`;
+        return typeof body === 'string' ? keyed + body : Buffer.concat([Buffer.from(keyed), body]);
+    };
 
     const deadline = Date.now() + RETRY_WINDOW_MS;
     for (let attempt = 0; ; attempt += 1) {
-        const reply = await connections.send(message, deadline);
+        const reply = await connections.send(encode, deadline);
         let failure;
         if (reply instanceof Error) {
             failure = new StateError(`The state request got no response: ${reply.message}.`, 0, isWrite);
         } else {
             const { status } = reply;
+            // A writer is not used again if one of its attempts may still be on its way.
+            if (writer && attempt === 0 && status < 500 && status !== 408) connections.releaseWriter(writer);
             if (status < 300 || (status === 404 && (method === 'GET' || method === 'DELETE'))) return reply;
             // A refusal says nothing about an earlier attempt. 508 is the depth limit of triggers, which applies nothing.
             failure = refusal(reply, isWrite && (attempt > 0 || (status >= 500 && status !== 508)));
@@ -318,10 +324,12 @@ function header(head, name) {
     return start < 0 ? '' : head.slice(start + name.length + 3, head.indexOf('\r\n', start + 2)).trim();
 }
 
-/** The connections to one node. */
+/** The connections to one node, and the writers that use them. */
 class Pool {
     /** @type {Connection[]} */
     #idle = [];
+    /** @type {Writer[]} */
+    #idleWriters = [];
     /** @type {((value?: unknown) => void)[]} */
     #waiting = [];
     #busy = 0;
@@ -337,12 +345,24 @@ class Pool {
         this.#address = { host: hostname.replace(/^\[|\]$/g, ''), port: Number(port || 80) };
     }
 
+    /** @returns {Writer} whose `writes` is the number of its next write */
+    takeWriter() {
+        const writer = this.#idleWriters.pop() ?? { name: require('crypto').randomBytes(16).toString('hex'), writes: 0 };
+        writer.writes += 1;
+        return writer;
+    }
+
+    /** @param {Writer} writer */
+    releaseWriter(writer) {
+        this.#idleWriters.push(writer);
+    }
+
     /**
-     * @param {string | Buffer} message
+     * @param {() => string | Buffer} encode returns the request
      * @param {number} deadline for the wait for a connection
      * @returns {Promise<Reply | Error>}
      */
-    async send(message, deadline) {
+    async send(encode, deadline) {
         if (this.#busy < MAX_CONNECTIONS) this.#busy += 1;
         else await new Promise((resolve) => this.#waiting.push(resolve));
         try {
@@ -350,7 +370,7 @@ class Pool {
             let connection = this.#idle.pop();
             while (connection?.isClosed) connection = this.#idle.pop();
             connection ??= new Connection(this.#address);
-            const reply = await connection.exchange(message);
+            const reply = await connection.exchange(encode());
             // The others have been idle for longer, so the node has probably closed them too.
             if (reply instanceof Error || reply.status === 408) this.#idle.splice(0).forEach((other) => other.close());
             if (!connection.isClosed) this.#idle.push(connection);

@@ -311,15 +311,18 @@ def _request(method: str, target: str, headers: str = "", body: bytes = b"") -> 
     if not url or not token:
         raise StateError(_NO_ACCESS)
     pool = _pool
-    # A forked process must not use its parent's connections.
+    # A forked process must not use its parent's connections or writers.
     if pool is None or pool.url != url or pool.pid != os.getpid():
         pool = _pool = _Pool(url)
     is_write = method != "GET"
     head = f"{method} {pool.path}{target} HTTP/1.1\r\nhost: {pool.host}\r\nauthorization: Bearer {token}\r\n{headers}"
+    writer: _Writer | None = None
     if is_write:
         if len(body) > _MAX_BODY_BYTES:
             raise StateError(f"The write has {len(body)} bytes, and values are limited to 1 MB.", 413)
-        head += f"idempotency-key: {os.urandom(16).hex()}\r\ncontent-length: {len(body)}\r\n"
+        writer = pool.take_writer()
+        head += f"x-whisp-idempotency: sequential\r\nidempotency-key: {writer.name}.{writer.number}\r\n"
+        head += f"content-length: {len(body)}\r\n"
     message = f"{head}\r\n".encode() + body
 
     deadline = time.monotonic() + _RETRY_WINDOW_SECONDS
@@ -330,6 +333,9 @@ def _request(method: str, target: str, headers: str = "", body: bytes = b"") -> 
             failure = StateError(f"The state request got no response: {error}.", 0, is_write)
         else:
             status = reply.status
+            # A writer is not used again if one of its attempts may still be on its way.
+            if writer and attempt == 0 and status < 500 and status != 408:
+                pool.idle_writers.append(_Writer(writer.name, writer.number + 1))
             if status < 300 or (status == 404 and method in ("GET", "DELETE")):
                 return reply
             # A refusal says nothing about an earlier attempt. 508 is the depth limit of triggers: nothing is applied.
@@ -344,11 +350,20 @@ def _request(method: str, target: str, headers: str = "", body: bytes = b"") -> 
     raise failure
 
 
+class _Writer(NamedTuple):
+    """Sends one write at a time, so the node keeps only its last outcome."""
+
+    name: str
+    number: int
+    """Of its next write."""
+
+
 class _Pool:
-    """The connections of one process to one node. It needs no lock, because `pop` and `append` are atomic."""
+    """One process's connections to a node, and its writers. It needs no lock, because `pop` and `append` are atomic."""
 
     def __init__(self, url: str) -> None:
         self.idle: list[socket.socket] = []
+        self.idle_writers: list[_Writer] = []
         parts = urlsplit(url)
         if parts.scheme != "http" or not parts.hostname:
             raise StateError(f"__OW_STATE_URL must begin with http://, but is '{url}'.")
@@ -383,6 +398,12 @@ class _Pool:
         else:
             self.idle.append(connection)
         return reply
+
+    def take_writer(self) -> _Writer:
+        try:
+            return self.idle_writers.pop()
+        except IndexError:
+            return _Writer(os.urandom(16).hex(), 1)
 
     def take(self) -> socket.socket:
         try:

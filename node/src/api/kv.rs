@@ -172,8 +172,9 @@ async fn batch(call: &Call, kv: &Kv, depth: u8, body: &mut Body) -> Result<HttpR
     Ok(respond::ok(&json!({ "etag": etag(version), "deleted": deleted, "values": counters })))
 }
 
-async fn write(call: &Call, kv: &Kv, depth: u8, changes: Vec<Change>) -> Result<Applied, ApiError> {
+async fn write(call: &Call, kv: &Kv, depth: u8, mut changes: Vec<Change>) -> Result<Applied, ApiError> {
     let request = input::request_id(call, &changes)?;
+    changes.extend(input::writer_marker(call)?);
     Ok(kv.write(&call.caller.namespace, changes, request, depth).await?)
 }
 
@@ -191,7 +192,7 @@ async fn list(call: &Call, kv: &Kv) -> Result<HttpResponse, ApiError> {
 /// Deletes page by page, so it is not atomic.
 async fn delete_matching(call: &Call, kv: &Kv, depth: u8) -> Result<HttpResponse, ApiError> {
     let [pattern] = input::parameters(call, ["matchData"])?;
-    input::refuse_headers(call, &["If-Match", "If-None-Match", "Idempotency-Key"])?;
+    input::refuse_headers(call, &["If-Match", "If-None-Match", "Idempotency-Key", input::IDEMPOTENCY_MODE])?;
     let (namespace, pattern) = (&call.caller.namespace, input::pattern("matchData", pattern.unwrap_or_default())?);
     let (mut after, mut deleted) = (None, 0_u64);
     loop {
@@ -233,7 +234,7 @@ impl From<KvError> for ApiError {
             KvError::TooDeep(_) => return Self::loop_detected(error.to_string()),
             KvError::NotAnInteger(_) => ErrorCode::Conflict,
             KvError::Full(_) => ErrorCode::TooLarge,
-            KvError::Mismatch => ErrorCode::Unprocessable,
+            KvError::Mismatch | KvError::Superseded => ErrorCode::Unprocessable,
             KvError::TooManyReceipts | KvError::ChangeLogFull(_) | KvError::Overloaded => ErrorCode::TooManyRequests,
             KvError::LowDisk => ErrorCode::Unavailable,
             KvError::Unavailable(error) => return error.into(),

@@ -18,7 +18,17 @@ use crate::keys::{KeyReader, KeyWriter};
 /// Begins the keys that hold the outcomes of requests with an idempotency key. It sorts after all of a user's keys.
 pub const RECEIPT_PREFIX: &str = "~";
 
+/// The last write of a [writer](protocol::kv::writer), as the value of its receipt's key.
+#[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
+pub struct KvWriterReceipt {
+    pub number: u64,
+    pub fingerprint: u128,
+    pub origin: Origin,
+    pub outcome: Outcome,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct KvHead {
     pub version: u64,
     pub expires_ms: Option<u64>,

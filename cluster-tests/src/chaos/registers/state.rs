@@ -15,6 +15,8 @@ impl Registers {
     /// One client of state keys, until the run is over.
     pub fn use_as_state(&self, clients: &Clients, mut rng: StdRng) {
         let mut last_read: HashMap<usize, (u64, String)> = HashMap::new();
+        let mut writer: u64 = rng.random();
+        let mut writes: u64 = 0;
         while clients.go_on() {
             let [api, other] = [(); 2].map(|()| &clients.hurried[clients.any_place(&mut rng)]);
             let call = self.call(rng.random_range(0..LIVE));
@@ -35,9 +37,18 @@ impl Registers {
                 50..65 => self.end(&call, increment(api, &path), Some(Operation::MaybeIncrement)),
                 65..80 => {
                     // The client acts as if it had lost the first response.
-                    let keyed = |api: &Api| api.with_header("Idempotency-Key", &call.value.to_string());
-                    increment(&keyed(api), &path);
-                    self.end(&call, increment(&keyed(other), &path), Some(Operation::MaybeIncrement));
+                    writes += 1;
+                    let is_sequential: bool = rng.random();
+                    let keyed = |api: &Api| {
+                        let api: Api = api.with_header("Idempotency-Key", &format!("{writer}.{writes}"));
+                        if is_sequential { api.with_header("x-whisp-idempotency", "sequential") } else { api }
+                    };
+                    let first: Outcome = increment(&keyed(api), &path);
+                    let second: Outcome = increment(&keyed(other), &path);
+                    if matches!(first, Outcome::Unknown) || matches!(second, Outcome::Unknown) {
+                        writer = rng.random();
+                    }
+                    self.end(&call, second, Some(Operation::MaybeIncrement));
                 }
                 _ => {
                     let (new, seen) = (call.value * SPACING, last_read.get(&call.register));

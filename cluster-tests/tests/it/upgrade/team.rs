@@ -115,3 +115,21 @@ fn roles_secrets_and_the_audit_trail_begin_at_finalize_and_survive_a_restore() {
     let trail = api.get("/audit?limit=2").expect(200);
     assert_eq!((&trail[0]["request"], &trail[1]), (&json!("PUT secrets/ANSWER"), &team.trail[0]));
 }
+
+#[test]
+fn a_writers_state_write_is_applied_once_across_finalize_and_a_restore() {
+    let node: TestNode = Fixture::of_level(3).start_on_data_dir();
+    let sum = |node: &TestNode, key: &str| state::increment_as_writer(&node.api(), key).expect(200)["value"].take();
+    // Below level 4, each write has its own receipt.
+    assert_eq!(["a.1", "a.2", "a.1"].map(|key| sum(&node, key)), [1, 2, 1]);
+    wait_for_stage(&node, 3, "finalize");
+    finalize(&node);
+    assert_eq!(["a.2", "a.3", "a.4"].map(|key| sum(&node, key)), [2, 3, 4]);
+
+    let folder = tempfile::tempdir().expect("a folder");
+    let backup = folder.path().join("backup");
+    node.command(&["cluster", "backup", text(&backup)]);
+    let restored: TestNode = start_restored(&current(), &backup, node.key());
+    state::increment_as_writer(&restored.api(), "a.3").expect(422);
+    assert_eq!(["a.4", "a.5"].map(|key| sum(&restored, key)), [4, 5]);
+}

@@ -4,7 +4,7 @@ use actix_web::http::header::{HeaderName, IF_MATCH, IF_NONE_MATCH};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use protocol::{
     ByteSize, codec,
-    kv::{Change, Condition, Effect, MAX_VALUE_BYTES, RequestId, check_key},
+    kv::{Change, Condition, Effect, MAX_VALUE_BYTES, RequestId, check_key, writer},
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -13,6 +13,9 @@ use crate::api::{error::ApiError, extract::Call, idempotency};
 
 const MAX_TTL_SECONDS: u64 = 365 * 86_400;
 const MAX_OPERATIONS: usize = 32;
+/// With the value `sequential`, this header says that the idempotency key is a writer's name and its write's number.
+pub(super) const IDEMPOTENCY_MODE: &str = "x-whisp-idempotency";
+const MAX_WRITER_LENGTH: usize = 64;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -86,6 +89,30 @@ pub(super) fn request_id(call: &Call, changes: &[Change]) -> Result<Option<Reque
         digest: idempotency::hash(&[key]),
         fingerprint: idempotency::hash(&[&codec::encode(changes)]),
     }))
+}
+
+/// The change that names the request's [`writer`], if it has one.
+pub(super) fn writer_marker(call: &Call) -> Result<Option<Change>, ApiError> {
+    let mut modes = call.headers().get_all(IDEMPOTENCY_MODE);
+    let Some(mode) = modes.next() else { return Ok(None) };
+    if mode != "sequential" || modes.next().is_some() {
+        return Err(ApiError::bad_request(format!(
+            "The {IDEMPOTENCY_MODE} header must occur once and be 'sequential'."
+        )));
+    }
+    let Some((name, number)) = idempotency::parse(call.headers())?.and_then(split_sequential_key) else {
+        return Err(ApiError::bad_request(format!(
+            "With {IDEMPOTENCY_MODE}, the Idempotency-Key header must be WRITER.NUMBER: a name of 1 to \
+             {MAX_WRITER_LENGTH} characters, a dot and an unsigned 64-bit integer."
+        )));
+    };
+    Ok(Some(writer::marker(name, number)))
+}
+
+fn split_sequential_key(key: &str) -> Option<(&str, u64)> {
+    let (name, number) = key.rsplit_once('.')?;
+    let number: u64 = number.parse().ok()?;
+    (1..=MAX_WRITER_LENGTH).contains(&name.len()).then_some((name, number))
 }
 
 pub(super) fn batch(json: &str) -> Result<Vec<Change>, ApiError> {

@@ -1,13 +1,18 @@
 //! Writes to a namespace's key-value store. They read single keys and never scan.
 
+mod receipts;
+
 use bytes::Bytes;
 use protocol::{
-    EntityName, codec,
+    EntityName,
+    command::Origin,
     feed::FeedId,
     kv::{
-        Applied, Change, Effect, KEY_OVERHEAD_BYTES, MAX_RECEIPTS, Outcome, RECEIPT_TTL_MS, Refusal, RequestId, Write,
+        Applied, Change, Effect, KEY_OVERHEAD_BYTES, Outcome, Refusal, Write,
         watch::{Event, MAX_DEPTH, Operation},
+        writer::NumberedWrite,
     },
+    level::FeatureLevel,
 };
 
 use super::watches::Watches;
@@ -29,27 +34,23 @@ pub fn apply(
     write: &Write,
     appended: &mut Vec<FeedId>,
 ) -> Result<Outcome, StoreError> {
-    let (origin, namespace) = (write.origin, &write.namespace);
-    let slot = (origin.session.node, (origin.sequence % OUTCOME_SLOTS) as u32);
-    match apply::get::<KvOutcomes>(state, &slot)? {
-        Some((last, outcome)) if last == origin => return Ok(outcome),
-        Some((last, _)) if (last.session, last.sequence) > (origin.session, origin.sequence) => {
-            return Ok(Err(Refusal::Forgotten));
-        }
-        _ => {}
-    }
+    let namespace = &write.namespace;
+    let numbered: Option<NumberedWrite<'_>> = match NumberedWrite::of(write) {
+        Some(numbered) if super::level(state)? >= FeatureLevel::OPERATIONS => Some(numbered),
+        _ => None,
+    };
     let before = apply::get::<KvSummaries>(state, namespace)?.unwrap_or_default();
     let (watches, depth) = (Watches::of(state, namespace)?, write.depth.saturating_add(1));
     let mut table = Table { state, namespace, now_ms, summary: before, watches, depth, appended };
-    let outcome = match write.request {
-        Some(request) => table.write_once(write, request)?,
-        None => table.write(write)?,
+    let outcome = match (write.request, numbered) {
+        (Some(request), Some(numbered)) => table.write_numbered(write, request, numbered)?,
+        (Some(request), None) => table.once_per_proposal(write.origin, |table| table.write_once(write, request))?,
+        (None, _) => table.once_per_proposal(write.origin, |table| table.write(&write.changes, write.max_bytes))?,
     };
     let summary = table.summary;
     if summary != before {
         apply::put::<KvSummaries>(state, namespace, &summary);
     }
-    apply::put_as::<KvOutcomes>(state, &slot, &(origin, &outcome));
     Ok(outcome)
 }
 
@@ -81,30 +82,28 @@ struct Table<'a, S> {
 }
 
 impl<S: State> Table<'_, S> {
-    /// The receipt is a key like any other, and so expires and is purged like one.
-    fn write_once(&mut self, write: &Write, request: RequestId) -> Result<Outcome, StoreError> {
-        let key = format!("{RECEIPT_PREFIX}{:032x}", request.digest);
-        if let Some(head) = self.live(&key)? {
-            let receipt = crate::query::kv::value(self.state, self.namespace, key, head)?;
-            let (fingerprint, outcome): (u128, Outcome) =
-                codec::decode(&receipt).map_err(|error| StoreError::unreadable("the receipt of a write", &error))?;
-            return Ok(if fingerprint == request.fingerprint { outcome } else { Err(Refusal::Mismatch) });
+    /// Runs `write`, unless the node's ring buffer shows that the proposal is a repeat, or may be one.
+    fn once_per_proposal(
+        &mut self,
+        origin: Origin,
+        write: impl FnOnce(&mut Self) -> Result<Outcome, StoreError>,
+    ) -> Result<Outcome, StoreError> {
+        let slot = (origin.session.node, (origin.sequence % OUTCOME_SLOTS) as u32);
+        match apply::get::<KvOutcomes>(self.state, &slot)? {
+            Some((last, outcome)) if last == origin => return Ok(outcome),
+            Some((last, _)) if (last.session, last.sequence) > (origin.session, origin.sequence) => {
+                return Ok(Err(Refusal::Forgotten));
+            }
+            _ => {}
         }
-        if self.summary.size.receipts >= MAX_RECEIPTS {
-            return Ok(Err(Refusal::TooManyReceipts));
-        }
-        let outcome = self.write(write)?;
-        // The client may repeat the request once there is room.
-        if !matches!(outcome, Err(Refusal::Full | Refusal::ChangeLogFull(_))) {
-            let receipt = codec::encode(&(request.fingerprint, &outcome));
-            self.insert(&key, receipt.into(), self.expiry(Some(RECEIPT_TTL_MS)));
-        }
+        let outcome = write(self)?;
+        apply::put_as::<KvOutcomes>(self.state, &slot, &(origin, &outcome));
         Ok(outcome)
     }
 
-    fn write(&mut self, write: &Write) -> Result<Outcome, StoreError> {
+    fn write(&mut self, changes: &[Change], max_bytes: u64) -> Result<Outcome, StoreError> {
         let (mut planned, mut counters, mut growth) = (Vec::new(), Vec::new(), 0_i64);
-        for (index, Change { key, condition, effect }) in (0..).zip(&write.changes) {
+        for (index, Change { key, condition, effect }) in (0..).zip(changes) {
             let old = self.live(key)?;
             if !condition.holds(old.as_ref().map(|head| head.version)) {
                 return Ok(Err(Refusal::ConditionFailed(index)));
@@ -134,7 +133,7 @@ impl<S: State> Table<'_, S> {
             growth -= old.as_ref().map_or(0, |head| charge(head.length as usize));
             planned.push((key, old, new));
         }
-        if growth > 0 && self.summary.size.charged_bytes() + growth as u64 > write.max_bytes {
+        if growth > 0 && self.summary.size.charged_bytes() + growth as u64 > max_bytes {
             return Ok(Err(Refusal::Full));
         }
         self.summary.version += u64::from(!planned.is_empty());
@@ -180,6 +179,15 @@ impl<S: State> Table<'_, S> {
 
     /// `key` must be absent.
     fn insert(&mut self, key: &str, value: Bytes, expires_ms: Option<u64>) {
+        self.count(key, value.len() as u32, u64::saturating_add);
+        self.store(key, value, expires_ms);
+        if let Some(expires_ms) = expires_ms {
+            apply::put::<KvExpiries>(self.state, &(self.namespace.clone(), expires_ms, key.to_owned()), &());
+        }
+    }
+
+    /// Updates neither the size nor the expiry index.
+    fn store(&mut self, key: &str, value: Bytes, expires_ms: Option<u64>) {
         let (at, length) = ((self.namespace.clone(), key.to_owned()), value.len() as u32);
         let is_short = value.len() <= MAX_SHORT_VALUE;
         if !is_short {
@@ -188,10 +196,6 @@ impl<S: State> Table<'_, S> {
         let (version, depth) = (self.summary.version, self.depth);
         let head = KvHead { version, expires_ms, length, depth, short_value: is_short.then_some(value) };
         apply::put::<KvHeads>(self.state, &at, &head);
-        if let Some(expires_ms) = expires_ms {
-            apply::put::<KvExpiries>(self.state, &(at.0, expires_ms, at.1), &());
-        }
-        self.count(key, length, u64::saturating_add);
     }
 
     fn remove(&mut self, key: &str, head: &KvHead) {

@@ -1,6 +1,7 @@
 //! The key-value store.
 
 mod watches;
+mod writers;
 
 use std::collections::BTreeMap;
 
