@@ -9,6 +9,7 @@ use protocol::{
     command::{Command, CommandBody, ListEntry, MetaCommand, MetaKey, MetaOp, MetaTxn, Origin, ShardOp},
     entity::Collection,
     ids::NodeId,
+    ordering::{OrderingKeys, OrderingTerms},
 };
 
 use crate::{
@@ -17,9 +18,10 @@ use crate::{
         encode_entry,
     },
     key_spaces::{
-        ByName, ByStart, CountKey, Counts, Fences, Holders, KeySpace, List, ListKey, LogParts, PackageList,
-        RecordValue, Records, Replies, SessionRecord, Sessions, StoredValue, UnfinishedSpace, UnfinishedValue, Values,
-        current_generation_key, generation_prefix, log_key,
+        ByName, ByStart, CountKey, Counts, DeadLetterOrdering, Fences, Holders, KeySpace, List, ListKey, LogParts,
+        OrderEntries, OrderEntry, OrderLinks, OrderList, OrderLists, PackageList, RecordValue, Records, Replies,
+        SessionRecord, Sessions, StoredValue, UnfinishedSpace, UnfinishedValue, Values, current_generation_key,
+        generation_prefix, log_key,
     },
     types::{Entry, GroupId, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote},
 };
@@ -170,6 +172,25 @@ fn values_of_the_state() {
 }
 
 #[test]
+fn values_of_ordering_keys() {
+    let (own, other) = (hex::encode(id().as_bytes()), "07".repeat(16));
+    let other_id = ActivationId::from_bytes([7; 16]);
+    let terms = OrderingTerms { action: fqn(), keys: OrderingKeys::single("k"), limit: 9 };
+    let action = "02000000000000006e73 01 010000000000000070 010000000000000061";
+    let terms_bytes = format!("{action} 0100000000000000 01000000000000006b 00 09000000");
+    let links = vec![OrderLinks { previous: None, next: Some(other_id) }];
+    let entry = OrderEntry { terms: terms.clone(), accepted_as: id(), links };
+    for (bytes, expected) in [
+        (codec::encode(&terms), format!("01 {terms_bytes}")),
+        (codec::encode(&entry), format!("01 {terms_bytes} {own} 0100000000000000 00 01 {other}")),
+        (codec::encode(&OrderList { head: id(), tail: other_id, len: 2 }), format!("01 {own} {other} 02000000")),
+        (codec::encode(&UnfinishedValue::blocked(name("ns"))), "01 02000000000000006e73 00 ffffffff 00".to_owned()),
+    ] {
+        assert_eq!(hex::encode(bytes), expected.replace(' ', ""));
+    }
+}
+
+#[test]
 fn keys() {
     fn key<S: KeySpace>(key: S::Key, expected: &str)
     where
@@ -205,6 +226,9 @@ fn keys() {
         "200000000806303132333435363738396162636465660000000000000002000000000000000500000001",
     );
     key::<UnfinishedSpace>(id(), "2130313233343536373839616263646566");
+    key::<OrderLists>((name("ns"), fqn().to_string(), "k".to_owned()), "5000026e7300066e732f702f616b");
+    key::<OrderEntries>(id(), "5130313233343536373839616263646566");
+    key::<DeadLetterOrdering>(id(), "5230313233343536373839616263646566");
     key::<Fences>(NodeId(2), "250000000000000002");
     key::<Holders>((session(), id()), "260000000000000002000000000000000530313233343536373839616263646566");
     assert_eq!(hex::encode(log_key(GroupId::Shard(protocol::ShardId(1)), 0x0102)), "00000002040000000000000102");

@@ -1,5 +1,6 @@
 use super::*;
 use crate::{
+    ordering::OrderingKeys,
     retry::{DeadLetterSize, RetryPolicy, WhenFull},
     work::{StoredWork, tests::flow},
 };
@@ -83,6 +84,30 @@ fn an_envelope_has_its_frozen_bytes_even_at_a_stale_level() {
 }
 
 #[test]
+fn an_ordered_envelope_has_its_frozen_bytes_even_at_a_stale_level() {
+    let work = Work::new(&call(""), Input::Fire(ID), None);
+    let unordered = Envelope { ordering: None, terms: Some(TERMS), work: Some(work) };
+    let unordered_bytes = unordered.clone().encode(FeatureLevel::OPERATIONS);
+    assert_eq!(ordering(&unordered_bytes), None);
+
+    let terms = OrderingTerms { action: call("").action, keys: OrderingKeys::in_group("t", &["1"]), limit: 9 };
+    let envelope = Envelope { ordering: Some(terms), ..unordered };
+    let fields = [
+        "82 01 01000000",
+        "01000000000000006e 00 010000000000000061",
+        "0100000000000000 0300000000000000742f31 01 010000000000000074 09000000",
+        &hex::encode(&unordered_bytes[6..]),
+    ];
+    for level in [FeatureLevel::OPERATIONS, FeatureLevel::PROGRAMMING_MODEL] {
+        let bytes = envelope.clone().encode(level);
+        assert_eq!(hex::encode(&bytes), fields.concat().replace(' ', ""));
+        assert_eq!(Envelope::decode(&bytes).unwrap(), envelope);
+        assert_eq!(ordering(&bytes), envelope.ordering);
+        assert_eq!(RetryTerms::of(&bytes), envelope.terms);
+    }
+}
+
+#[test]
 fn a_task_has_its_frozen_bytes() {
     let input = Input::Task(Arc::new(Task { process: "p".into(), command: "c".into(), timeout_ms: 5 }));
     let fields = "01 02000000 010000000000000070 010000000000000063 0500000000000000";
@@ -92,6 +117,6 @@ fn a_task_has_its_frozen_bytes() {
 #[test]
 fn an_unknown_version_is_an_error() {
     let mut bytes = Envelope { ordering: None, terms: Some(TERMS), work: None }.encode(FeatureLevel::APPLICATIONS);
-    bytes[2] = 1;
+    bytes[2] = 2;
     assert!(Envelope::decode(&bytes).is_err());
 }

@@ -6,6 +6,8 @@ mod feeds;
 mod flows;
 mod idempotency;
 mod kv;
+mod ordering;
+mod ordering_status;
 mod purge;
 mod retries;
 mod tasks;
