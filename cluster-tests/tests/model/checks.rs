@@ -1,7 +1,7 @@
 //! Compares the node with the model.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -30,6 +30,12 @@ pub fn settle(model: &mut Model, driver: &Driver, verified: &mut BTreeSet<Index>
     while !unsettled.is_empty() {
         let observation = driver.observe();
         for index in std::mem::take(&mut unsettled) {
+            // What ordered work may do depends on where its predecessors settle.
+            if model.earlier_work(model.work[&index].key, index).any(|(earlier, _)| unsettled.contains(earlier)) {
+                unsettled.push(index);
+                continue;
+            }
+            model.follow_predecessors(index);
             let work = model.work.get_mut(&index).expect("known work");
             let seen = View::observed(&observation, &driver.ids[&index]);
             let is_stable = match &seen.progress {
@@ -86,6 +92,24 @@ pub fn nothing_else_happened(model: &Model, driver: &Driver) -> Result<(), Viola
     let has_orphans = !orphans.records.is_empty() || !orphans.dead_letters.is_empty();
     if has_orphans && !model.work.values().any(Work::may_have_orphans) {
         return Err(format!("these belong to no accepted work: {orphans}"));
+    }
+    Ok(())
+}
+
+/// After all work has ended: each code's log of starts has the work of one key in the order of its acceptance. This
+/// covers the work that ran between two observations.
+pub fn starts_were_in_order(model: &Model, driver: &Driver) -> Result<(), Violation> {
+    let observation = driver.observe();
+    let mut latest = BTreeMap::new();
+    for (id, code) in observation.starts() {
+        let owner = observation.owner(id);
+        if let Some((index, work)) = model.work.iter().find(|(index, _)| owner == Some(driver.ids[index].as_str()))
+            && let Some(key) = work.key
+            && let Some(previous) = latest.insert((key, code), index)
+            && previous > index
+        {
+            return Err(format!("work {index} started the code {code} after work {previous}, and both have {key:?}"));
+        }
     }
     Ok(())
 }

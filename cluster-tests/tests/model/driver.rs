@@ -21,28 +21,30 @@ use tempfile::TempDir;
 
 use crate::{
     entities::{action_parameters, binding_parameters, package_parameters, secret_value},
-    model::{BACKLOG, Model},
+    model::{Model, Profile},
     observation::{FEED_ACTION, Observation, Records, TRIGGER_PREFIX},
     operation::{
         Arguments, Backoff, Body, Call, CancelBy, Definition, Index, Namespace, Operation, Role, SECRET, Target,
     },
+    ordering::rule_has_pointer,
 };
 
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 const HOOK_TOKEN: &str = "0123456789abcdef0123456789abcdef";
 const NODE_MB: u64 = 2048;
 const ACTION_MB: u64 = 128;
-/// The calls are held, so they outlast any wait.
-const BLOCKING_WAIT_MS: u32 = 50;
+/// For the calls that are held, and so outlast any wait.
+const SHORT_WAIT: Duration = Duration::from_millis(50);
 
 /// Starts a node for any number of histories. `regression` names a fix to take out.
-pub fn start_node(regression: Option<&str>) -> TestNode {
+pub fn start_node(profile: Profile, regression: Option<&str>) -> TestNode {
+    let backlog = profile.backlog();
     let config = format!(
         r#"
         drain_timeout = "1s"
         containers.prewarm = []
         raft.shards = 1
-        activations.backlog = {BACKLOG}
+        activations.backlog = {backlog}
         limits.memory = {{ min = "{ACTION_MB}MB", standard = "{ACTION_MB}MB", max = "{NODE_MB}MB" }}
         limits.timeout = {{ min = "100ms", standard = "300s", max = "300s" }}
         "#
@@ -99,14 +101,18 @@ impl<'a> Driver<'a> {
     }
 
     /// Creates a trigger and a rule for each target, which must exist, and a sequence of the feed action.
-    pub fn create_rules(&self) {
+    pub fn create_rules(&self, profile: Profile) {
         wait::until(TIMEOUT, "the feed action", || self.colleague.get(&feed_action_path()).status == 200);
         let exec = json!({ "kind": "sequence", "components": [format!("/whisk.system/webhook/{FEED_ACTION}")] });
         self.colleague.put(&format!("/actions/{FEED_ACTION}"), &json!({ "exec": exec })).expect(200);
         for target in Target::ALL {
             let trigger = trigger(target);
             self.colleague.put(&format!("/triggers/{trigger}"), &json!({})).expect(200);
-            let rule = json!({ "trigger": format!("/_/{trigger}"), "action": self.qualified(target) });
+            let mut rule = json!({ "trigger": format!("/_/{trigger}"), "action": self.qualified(target) });
+            if profile == Profile::Ordered {
+                let ordered = if rule_has_pointer(target) { json!("/key") } else { json!(true) };
+                rule["annotations"] = json!([{ "key": "ordered", "value": ordered }]);
+            }
             self.colleague.put(&format!("/rules/to-{target:?}"), &rule).expect(200);
         }
     }
@@ -118,7 +124,8 @@ impl<'a> Driver<'a> {
         match operation {
             Operation::Invoke(call, pin) => self.invoke(index, call, *pin, "blocking=false"),
             Operation::InvokeBlocking(call, pin) => {
-                self.invoke(index, call, *pin, &format!("blocking=true&timeout={BLOCKING_WAIT_MS}"))
+                let wait = if model.awaited_outcome(call, *pin).is_some() { TIMEOUT } else { SHORT_WAIT };
+                self.invoke(index, call, *pin, &format!("blocking=true&timeout={}", wait.as_millis()))
             }
             Operation::Fire(call) => {
                 self.fire(index, call, &self.caller.clone(), &format!("/triggers/{}", trigger(call.target)))
@@ -223,7 +230,8 @@ impl<'a> Driver<'a> {
         let version = pin.map(|number| format!("&version=0.0.{number}")).unwrap_or_default();
         let (namespace, action) = (self.namespace(call.target), call.target.path());
         let path = format!("//api/v1/namespaces/{namespace}/actions/{action}?{query}{version}");
-        let reply = self.caller.post(&path, &json!(call.payload(index)));
+        let with_key = call.key.map(|key| self.caller.with_header("x-whisp-ordering-key", key));
+        let reply = with_key.as_ref().unwrap_or(&self.caller).post(&path, &json!(call.payload(index)));
         self.ids.extend(reply.headers.get("x-openwhisk-activation-id").map(|id| (index, id.clone())));
         reply
     }

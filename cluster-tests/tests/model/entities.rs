@@ -59,6 +59,13 @@ pub enum Unresolved {
     Forbidden,
 }
 
+impl Choice {
+    /// The choice of work that has just resolved to `version`.
+    pub fn or_drawn(self, version: &Version) -> Self {
+        if matches!(self, Self::Pinned(_)) { self } else { Self::Drawn(version.revision) }
+    }
+}
+
 impl Entities {
     pub fn action(&self, target: Target) -> Option<&Action> {
         self.actions.get(&target.stored())

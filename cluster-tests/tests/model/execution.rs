@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::{
     entities::{Choice, Entities, Version, secret_value},
     operation::{Arguments, Backoff, Body, Index, Retry, SECRET, Target, arguments},
+    ordering::Predecessors,
 };
 
 /// One way in which a piece of work may have run so far.
@@ -22,6 +23,8 @@ pub struct Execution {
     pub dead_letters: Vec<DeadLetter>,
     /// A nested flow ended without a record, so nothing links its steps' records and dead letters to the work.
     pub has_orphans: bool,
+    /// The work waits for earlier work with its ordering key, or was cancelled while it did.
+    pub is_blocked: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -112,6 +115,7 @@ pub struct Conditions<'a> {
     pub closed_gates: &'a BTreeSet<Index>,
     pub memory_is_full: bool,
     pub is_authorized: bool,
+    pub predecessors: Predecessors,
 }
 
 impl Execution {
@@ -121,6 +125,7 @@ impl Execution {
         records: Vec::new(),
         dead_letters: Vec::new(),
         has_orphans: false,
+        is_blocked: false,
     };
 
     pub fn invoke(entities: &Entities, target: Target, choice: Choice, payload: Arguments) -> Self {
@@ -138,6 +143,14 @@ impl Execution {
             step.arguments = payload;
         }
         execution
+    }
+
+    /// Ordered work gets the parameters that are stored when it starts, and a flow is entered when its turn comes.
+    pub fn ordered(entities: &Entities, target: Target, choice: Choice, payload: Arguments) -> Self {
+        let version = entities.resolve(target, choice).expect("an action");
+        let step = Self::EMPTY.step(target, choice.or_drawn(version), payload);
+        let step = Step { enters_flow: target.is_flow(), retry: version.definition.retry, ..step };
+        Self { state: State::Queued(step), is_blocked: true, ..Self::EMPTY }
     }
 
     /// A redrive keeps the policy and a pinned version, and draws the side of a canary again.
@@ -159,12 +172,23 @@ impl Execution {
     /// node decides as late as possible.
     pub fn advance(mut self, conditions: Conditions) -> Vec<Self> {
         match self.state.clone() {
+            State::Queued(_) if self.is_blocked => self.advance_blocked(conditions),
             State::Queued(step) => self.advance_queued(step, conditions),
             State::Running { step, code, outcome } if !conditions.closed_gates.contains(&code) => {
                 self.end_attempt(conditions.entities, step, Some(code), outcome);
                 self.advance(conditions)
             }
             _ => vec![self],
+        }
+    }
+
+    /// The node does not look at blocked work, so no obstacle can end it before its turn.
+    fn advance_blocked(self, conditions: Conditions) -> Vec<Self> {
+        let unblocked = self.after(|next| next.is_blocked = false);
+        match conditions.predecessors {
+            Predecessors::Ended => unblocked.advance(conditions),
+            Predecessors::MayHaveEnded => [vec![self], unblocked.advance(conditions)].concat(),
+            Predecessors::Unfinished => vec![self],
         }
     }
 
@@ -187,6 +211,8 @@ impl Execution {
             Some(version) if step.enters_flow => {
                 self.after(|next| next.enter(entities, &step, version)).advance(conditions)
             }
+            // Nor does rejecting a flow that was accepted as a whole.
+            None if step.enters_flow && self.flows.is_empty() => Vec::new(),
             _ if conditions.memory_is_full => vec![self.clone()],
             Some(latest) => {
                 let drawn =
@@ -267,9 +293,7 @@ impl Execution {
             }
             return;
         };
-        if !matches!(step.choice, Choice::Pinned(_)) {
-            step.choice = Choice::Drawn(version.revision);
-        }
+        step.choice = step.choice.or_drawn(version);
         if step.enters_flow {
             return self.enter(entities, &step, version);
         }
@@ -291,8 +315,9 @@ impl Execution {
             self.flows.push(flow(Position::Sequence { remaining: components[1..].to_vec() }));
             self.call(entities, components[0], Choice::Open, payload);
         } else {
-            self.flows.push(flow(Position::InConductor(step.choice)));
-            self.run_conductor(entities, step.choice, payload);
+            let choice = step.choice.or_drawn(version);
+            self.flows.push(flow(Position::InConductor(choice)));
+            self.run_conductor(entities, choice, payload);
         }
     }
 

@@ -8,8 +8,9 @@ use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use crate::{
     entities::Choice,
     execution::{Execution, State},
-    model::{BACKLOG, Model, User},
+    model::{MAX_UNFINISHED, Model, Profile, User},
     operation::{Backoff, Body, Call, CancelBy, Definition, Index, Namespace, Operation, Retry, Role, Target, Weight},
+    ordering::Predecessors,
 };
 
 const LENGTH: usize = 120;
@@ -17,8 +18,9 @@ const LENGTH: usize = 120;
 /// The first operations create every entity.
 pub const SETUP_LENGTH: usize = 10;
 
-pub fn history(seed: u64) -> Vec<Operation> {
-    let mut generator = Generator { random: StdRng::seed_from_u64(seed), model: Model::default(), history: Vec::new() };
+pub fn history(profile: Profile, seed: u64) -> Vec<Operation> {
+    let mut generator =
+        Generator { random: StdRng::seed_from_u64(seed), model: Model::new(profile), history: Vec::new() };
     generator.push(Operation::SetSecret(Namespace::Caller));
     generator.push(Operation::SetSecret(Namespace::Provider));
     generator.push(Operation::Share);
@@ -64,6 +66,7 @@ impl Generator {
             self.keys_and_secrets(),
             self.follow_ups(),
             self.scheduling(),
+            self.contention(),
         ]
         .concat()
     }
@@ -72,7 +75,7 @@ impl Generator {
         let call = self.call();
         let pin = self.pin(call.target);
         // At a full backlog, these two are only refused.
-        let share = if self.unfinished() < BACKLOG { 30 } else { 2 };
+        let share = if self.has_room() { 30 } else { 2 };
         let mut all = vec![(2 * share, Operation::Invoke(call, pin)), (share, Operation::Fire(self.call()))];
         for target in Target::ALL {
             let call = self.call_of(target);
@@ -84,8 +87,37 @@ impl Generator {
         all
     }
 
+    /// More work for the ordering keys that are busy, and a crash while work waits for one.
+    fn contention(&self) -> Vec<(u32, Operation)> {
+        let mut all = Vec::new();
+        for (index, work) in self.model.work.iter().filter(|(_, work)| work.key.is_some() && !work.has_ended()) {
+            if work.executions[0].is_blocked {
+                all.extend((!self.history.contains(&Operation::Restart)).then_some((4, Operation::Restart)));
+                continue;
+            }
+            let (Operation::Invoke(call, _)
+            | Operation::InvokeBlocking(call, _)
+            | Operation::Fire(call)
+            | Operation::Event(call)) = &self.history[*index]
+            else {
+                continue;
+            };
+            let repeats = [
+                Operation::Invoke(call.clone(), None),
+                Operation::InvokeBlocking(call.clone(), None),
+                Operation::Fire(call.clone()),
+                Operation::Event(call.clone()),
+            ];
+            for repeat in repeats.into_iter().filter(|repeat| self.model.key_of(repeat) == work.key) {
+                let is_accepted = self.has_room() && self.model.statuses(&repeat) == Some(vec![202]);
+                all.push((if is_accepted { 40 } else { 3 }, repeat));
+            }
+        }
+        all
+    }
+
     fn feeds(&mut self) -> Vec<(u32, Operation)> {
-        let is_accepted = self.model.has_feeds && self.unfinished() < BACKLOG;
+        let is_accepted = self.model.has_feeds && self.has_room();
         vec![
             (if is_accepted { 40 } else { 3 }, Operation::Event(self.call())),
             (200, Operation::CreateFeeds),
@@ -165,7 +197,9 @@ impl Generator {
                 [Choice::Drawn(version.revision), Choice::Pinned(version.revision)].contains(&choice)
             });
             let redrive = Operation::Redrive(work, target);
+            let is_key_busy = self.model.predecessors(self.model.work[&work].key, Index::MAX) != Predecessors::Ended;
             let weight = match choice {
+                _ if is_key_busy && !self.history.contains(&redrive) => 150,
                 _ if is_unchanged || self.history.contains(&redrive) => 3,
                 Choice::Pinned(_) => 90,
                 _ => 30,
@@ -201,7 +235,11 @@ impl Generator {
         let length =
             if matches!(target, Target::Conductor | Target::Outer) { self.random.random_range(1..=2) } else { 0 };
         let components = [Target::Alpha, Target::Beta, Target::Bound, Target::Inner];
-        Call { target, route: (0..length).map(|_| self.pick(&components)).collect() }
+        let key = match self.model.profile {
+            Profile::Unordered => None,
+            Profile::Ordered => self.pick(&[Some("a"), Some("a"), Some("a"), Some("b"), None]),
+        };
+        Call { target, key, route: (0..length).map(|_| self.pick(&components)).collect() }
     }
 
     fn pin(&mut self, target: Target) -> Option<u32> {
@@ -236,6 +274,10 @@ impl Generator {
 
     fn executions(&self) -> impl Iterator<Item = (Index, &Execution)> {
         self.model.work.iter().map(|(index, work)| (*index, &work.executions[0]))
+    }
+
+    fn has_room(&self) -> bool {
+        self.unfinished() < self.model.profile.backlog().min(MAX_UNFINISHED)
     }
 
     fn unfinished(&self) -> usize {

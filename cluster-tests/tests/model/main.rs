@@ -8,6 +8,7 @@
 //! | [`model`] | The allowed answers to an operation, and its effect |
 //! | [`entities`] | The model of names, versions and parameters |
 //! | [`execution`] | The model of one piece of work |
+//! | [`ordering`] | The model of ordering keys |
 //! | [`driver`] | Performs operations on the node |
 //! | [`observation`] | Reads the node's state |
 //! | [`checks`] | Compares that with the model |
@@ -22,6 +23,7 @@ mod generator;
 mod model;
 mod observation;
 mod operation;
+mod ordering;
 
 use std::collections::BTreeSet;
 
@@ -30,7 +32,7 @@ use cluster_tests::node::TestNode;
 use crate::{
     checks::Violation,
     driver::{Driver, start_node},
-    model::Model,
+    model::{Model, Profile},
     operation::Operation,
 };
 
@@ -38,7 +40,12 @@ const GATE_HISTORIES: u64 = 4;
 
 #[test]
 fn generated_histories_match_the_model() {
-    assert_histories_match(whisp_testkit::seed(), GATE_HISTORIES);
+    assert_histories_match(Profile::Unordered, whisp_testkit::seed(), GATE_HISTORIES);
+}
+
+#[test]
+fn ordered_histories_match_the_model() {
+    assert_histories_match(Profile::Ordered, whisp_testkit::seed(), GATE_HISTORIES);
 }
 
 mod slow {
@@ -48,27 +55,33 @@ mod slow {
 
     #[test]
     fn many_generated_histories_match_the_model() {
-        assert_histories_match(whisp_testkit::seed() + GATE_HISTORIES, HISTORIES);
+        assert_histories_match(Profile::Unordered, whisp_testkit::seed() + GATE_HISTORIES, HISTORIES);
     }
 
-    /// The histories are those of the two other tests with the default seed, which pass without the regression.
-    fn assert_is_found(regression: &str) {
-        let mut node = start_node(Some(regression));
-        let violation = (1..=GATE_HISTORIES + HISTORIES).find_map(|seed| run_history(&mut node, seed).err());
+    #[test]
+    fn many_ordered_histories_match_the_model() {
+        assert_histories_match(Profile::Ordered, whisp_testkit::seed() + GATE_HISTORIES, HISTORIES);
+    }
+
+    /// The histories are those of the other tests with the default seed, which pass without the regression.
+    fn assert_is_found(profile: Profile, regression: &str) {
+        let mut node = start_node(profile, Some(regression));
+        let violation = (1..=GATE_HISTORIES + HISTORIES).find_map(|seed| run_history(&mut node, profile, seed).err());
         println!("{}", violation.unwrap_or_else(|| panic!("no history finds {regression}")));
     }
 
     macro_rules! regressions {
-        ($($test:ident: $regression:literal,)*) => {$(
+        ($profile:expr; $($test:ident: $regression:literal,)*) => {$(
             #[test]
             fn $test() {
-                assert_is_found($regression);
+                assert_is_found($profile, $regression);
             }
         )*};
     }
 
     // The variants of `raft_store::mistakes::Regression`.
     regressions! {
+        Profile::Unordered;
         ending_a_flow_at_a_missing_step_is_found: "EndsFlowAtMissingStep",
         keeping_the_first_decision_is_found: "KeepsFirstDecision",
         ignoring_the_backlog_limit_is_found: "IgnoresBacklogLimit",
@@ -80,24 +93,30 @@ mod slow {
         checking_only_the_outer_role_is_found: "ChecksOnlyOuterRole",
         keeping_old_secrets_is_found: "KeepsOldSecrets",
     }
+
+    regressions! {
+        Profile::Ordered;
+        releasing_an_ordering_key_at_a_retry_is_found: "RetryReleasesOrderingKey",
+        releasing_an_ordering_key_at_a_step_is_found: "StepReleasesOrderingKey",
+    }
 }
 
-fn assert_histories_match(first_seed: u64, count: u64) {
-    let mut node = start_node(None);
+fn assert_histories_match(profile: Profile, first_seed: u64, count: u64) {
+    let mut node = start_node(profile, None);
     for seed in first_seed..first_seed + count {
-        run_history(&mut node, seed).unwrap_or_else(|violation| panic!("{violation}"));
+        run_history(&mut node, profile, seed).unwrap_or_else(|violation| panic!("{violation}"));
     }
 }
 
 /// Runs the history of `seed` in new namespaces. A violation includes the seed and the operations so far.
-fn run_history(node: &mut TestNode, seed: u64) -> Result<(), Violation> {
+fn run_history(node: &mut TestNode, profile: Profile, seed: u64) -> Result<(), Violation> {
     let mut run = Run {
         driver: Driver::new(node, seed),
-        model: Model::default(),
+        model: Model::new(profile),
         verified: BTreeSet::new(),
         log: vec![format!("the history of WHISP_TEST_SEED={seed}:")],
     };
-    run.execute(&generator::history(seed)).map_err(|violation| format!("{}\n{violation}", run.log.join("\n")))
+    run.execute(&generator::history(profile, seed)).map_err(|violation| format!("{}\n{violation}", run.log.join("\n")))
 }
 
 struct Run<'a> {
@@ -111,7 +130,7 @@ impl Run<'_> {
     fn execute(&mut self, history: &[Operation]) -> Result<(), Violation> {
         for (index, operation) in history.iter().enumerate() {
             if index == generator::SETUP_LENGTH {
-                self.driver.create_rules();
+                self.driver.create_rules(self.model.profile);
             }
             self.step(index, operation)?;
         }
@@ -122,6 +141,7 @@ impl Run<'_> {
         }
         // Ended work must not have changed since it was verified.
         checks::settle(&mut self.model, &self.driver, &mut BTreeSet::new())?;
+        checks::starts_were_in_order(&self.model, &self.driver)?;
         checks::nothing_else_happened(&self.model, &self.driver)
     }
 

@@ -6,15 +6,35 @@ use crate::{
     entities::{Choice, Entities, Unresolved},
     execution::{Conditions, DeadLetter, Execution, Outcome, State},
     operation::{Call, CancelBy, Index, Namespace, Operation, Role, Target, Weight},
+    ordering::{KEY_LIMIT, OrderingKey, Predecessors},
 };
 
-/// `activations.backlog`, low enough for histories to reach.
-pub const BACKLOG: usize = 4;
 /// Blocking calls can exceed the backlog. This bound keeps all running work within the node's memory.
-const MAX_UNFINISHED: usize = 8;
+pub const MAX_UNFINISHED: usize = 8;
+
+/// The kind of a history. Each needs its own node, because a backlog that histories can fill has no room for a queue
+/// behind an ordering key.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub enum Profile {
+    #[default]
+    Unordered,
+    /// All rules are ordered, and most calls have an ordering key.
+    Ordered,
+}
+
+impl Profile {
+    /// `activations.backlog`, low enough for histories to reach it or the limit of a key.
+    pub const fn backlog(self) -> usize {
+        match self {
+            Self::Unordered => 4,
+            Self::Ordered => 30,
+        }
+    }
+}
 
 #[derive(Debug, Clone, Default)]
 pub struct Model {
+    pub profile: Profile,
     pub entities: Entities,
     pub work: BTreeMap<Index, Work>,
     pub closed_gates: BTreeSet<Index>,
@@ -53,9 +73,14 @@ pub struct Work {
     /// False for a blocking call that keeps running after a 503.
     is_accepted: bool,
     pub is_blocking: bool,
+    pub key: Option<OrderingKey>,
 }
 
 impl Model {
+    pub fn new(profile: Profile) -> Self {
+        Self { profile, ..Self::default() }
+    }
+
     /// The statuses with which the node may answer, the usual one first. `None` if the operation is impossible now, or
     /// if its effect would depend on timing.
     pub fn statuses(&self, operation: &Operation) -> Option<Vec<u16>> {
@@ -73,16 +98,18 @@ impl Model {
     fn statuses_if_permitted(&self, operation: &Operation) -> Option<Vec<u16>> {
         let ok_if = |possible: bool| possible.then(|| vec![200]);
         let action = |target: &Target| self.entities.action(*target);
+        let admission = |_| self.admission(self.key_of(operation), &[202], &[429]);
         match operation {
-            Operation::Invoke(call, pin) => self.invocation(0, call, *pin).map(|_| self.admission(&[202], &[429])),
-            Operation::Fire(call) => self.invocation(0, call, None).map(|_| self.admission(&[202], &[429])),
+            Operation::Invoke(call, pin) => self.invocation(0, call, *pin).map(admission),
+            Operation::Fire(call) => self.invocation(0, call, None).map(admission),
             Operation::Event(_) if !self.has_feeds => Some(vec![404]),
-            Operation::Event(call) => self.execution(0, call, None).map(|_| self.admission(&[202], &[429])),
+            Operation::Event(call) => self.execution(0, call, None).map(admission),
             Operation::CreateFeeds => ok_if(!self.has_feeds && self.can_call_feed_action()),
             Operation::ReadFeedInSequence => {
                 let status = if self.role < Role::Deployer { 502 } else { 200 };
                 (self.has_feeds && self.can_call_feed_action()).then(|| vec![status])
             }
+            Operation::InvokeBlocking(call, pin) if call.key.is_some() => self.ordered_blocking_statuses(call, *pin),
             Operation::InvokeBlocking(call, pin) => self.blocking_statuses(call, *pin),
             Operation::Cancel(work, by) => self.cancel_statuses(self.work.get(work)?, *by),
             Operation::Redrive(work, target) => self.redrive_statuses(*work, *target),
@@ -146,25 +173,26 @@ impl Model {
 
     /// Applies an operation that the node answered with `status`, and lets all work run until it ends or must wait.
     pub fn apply(&mut self, index: Index, operation: &Operation, status: u16) {
+        let key = self.key_of(operation);
         match operation {
             _ if matches!(status, 400..500) => {}
             Operation::Invoke(call, pin) => {
-                self.add(index, Vec::from_iter(self.invocation(index, call, *pin)));
+                self.add(index, key, Vec::from_iter(self.invocation(index, call, *pin)));
             }
             Operation::InvokeBlocking(call, pin) => {
                 let mut execution = self.invocation(index, call, *pin).expect("the call is possible");
                 if let (503, State::Queued(step)) = (status, &mut execution.state) {
                     step.retry = None;
                 }
-                let work = self.add(index, vec![execution]);
-                (work.is_blocking, work.is_accepted) = (true, status == 202);
+                let work = self.add(index, key, vec![execution]);
+                (work.is_blocking, work.is_accepted) = (key.is_none(), status != 503);
             }
             Operation::Fire(call) => {
-                self.add(index, vec![Execution::fire(&self.entities, call.target, call.payload(index))]);
+                self.add(index, key, vec![self.rule_activation(index, call)]);
             }
             Operation::Event(call) => {
                 let owner = Owner::Namespace(self.namespace_generation);
-                self.add(index, vec![Execution::fire(&self.entities, call.target, call.payload(index))]).owner = owner;
+                self.add(index, key, vec![self.rule_activation(index, call)]).owner = owner;
             }
             Operation::CreateFeeds => self.has_feeds = true,
             Operation::ReadFeedInSequence | Operation::Rotate => {}
@@ -175,11 +203,12 @@ impl Model {
             Operation::Redrive(work, target) => {
                 let redrives =
                     self.dead_letters(*work, *target).map(|letter| Execution::redrive(&self.entities, letter));
+                let redrives = redrives.map(|redrive| Execution { is_blocked: key.is_some(), ..redrive });
                 let owner = match self.work[work].owner {
                     Owner::User(_) => Owner::User(self.generation),
                     Owner::Namespace(_) => Owner::Namespace(self.namespace_generation),
                 };
-                self.add(index, redrives.collect()).owner = owner;
+                self.add(index, key, redrives.collect()).owner = owner;
                 for execution in &mut self.work.get_mut(work).expect("known work").executions {
                     execution.dead_letters.retain(|letter| letter.step.target != *target);
                 }
@@ -223,20 +252,21 @@ impl Model {
     }
 
     fn advance(&mut self) {
-        let mut all = std::mem::take(&mut self.work);
-        for work in all.values_mut() {
-            let conditions = self.conditions(work.owner);
+        // In the order of acceptance, so that work sees how far its predecessors have come.
+        for (index, mut work) in std::mem::take(&mut self.work) {
+            let conditions = self.conditions(work.owner, self.predecessors(work.key, index));
             for next in std::mem::take(&mut work.executions).into_iter().flat_map(|one| one.advance(conditions)) {
                 if !work.executions.contains(&next) {
                     work.executions.push(next);
                 }
             }
+            self.work.insert(index, work);
         }
-        self.work = all;
     }
 
-    fn conditions(&self, owner: Owner) -> Conditions<'_> {
+    fn conditions(&self, owner: Owner, predecessors: Predecessors) -> Conditions<'_> {
         Conditions {
+            predecessors,
             entities: &self.entities,
             closed_gates: &self.closed_gates,
             memory_is_full: self.memory_is_full,
@@ -248,8 +278,25 @@ impl Model {
         }
     }
 
-    fn add(&mut self, index: Index, executions: Vec<Execution>) -> &mut Work {
-        let work = Work { executions, owner: Owner::User(self.generation), is_accepted: true, is_blocking: false };
+    /// The ordering key of the work that `operation` submits.
+    pub fn key_of(&self, operation: &Operation) -> Option<OrderingKey> {
+        match operation {
+            Operation::Invoke(call, _) | Operation::InvokeBlocking(call, _) => OrderingKey::of_call(call),
+            Operation::Fire(call) | Operation::Event(call) => OrderingKey::of_event(call, self.profile),
+            Operation::Redrive(work, _) => self.work.get(work)?.key,
+            _ => None,
+        }
+    }
+
+    fn rule_activation(&self, index: Index, call: &Call) -> Execution {
+        match self.profile {
+            Profile::Unordered => Execution::fire(&self.entities, call.target, call.payload(index)),
+            Profile::Ordered => Execution::ordered(&self.entities, call.target, Choice::Open, call.payload(index)),
+        }
+    }
+
+    fn add(&mut self, index: Index, key: Option<OrderingKey>, executions: Vec<Execution>) -> &mut Work {
+        let work = Work { executions, owner: Owner::User(self.generation), is_accepted: true, is_blocking: false, key };
         self.work.entry(index).or_insert(work)
     }
 
@@ -276,34 +323,64 @@ impl Model {
         // A call of a sequence is refused if the caller cannot access the package of a component.
         let is_forbidden =
             self.entities.unresolved_components(definition).iter().any(|why| *why != Unresolved::Missing);
-        (!is_forbidden).then(|| Execution::invoke(&self.entities, call.target, choice, call.payload(index)))
+        let accept = if call.key.is_some() { Execution::ordered } else { Execution::invoke };
+        (!is_forbidden).then(|| accept(&self.entities, call.target, choice, call.payload(index)))
     }
 
-    /// `with_room` if the backlog has room, `when_full` if it is full, and both if the model allows either.
-    fn admission(&self, with_room: &[u16], when_full: &[u16]) -> Vec<u16> {
-        let accepted = || self.work.values().filter(|work| work.is_accepted);
-        let may_be_full = accepted().filter(|work| !work.has_ended()).count() >= BACKLOG;
-        let may_have_room = accepted().filter(|work| !work.may_have_ended()).count() < BACKLOG;
+    /// `with_room` if the backlog and `key` have room, `when_full` if one is full, and both if the model allows either.
+    fn admission(&self, key: Option<OrderingKey>, with_room: &[u16], when_full: &[u16]) -> Vec<u16> {
+        let is_full = |has_ended: fn(&Work) -> bool| {
+            let in_backlog = self.work.values().filter(|work| work.is_accepted && !has_ended(work));
+            let with_key = self.earlier_work(key, Index::MAX).filter(|(_, work)| !has_ended(work));
+            in_backlog.count() >= self.profile.backlog() || with_key.count() >= KEY_LIMIT
+        };
+        let may_be_full = is_full(Work::has_ended);
+        let may_have_room = !is_full(Work::may_have_ended);
         [if may_be_full { when_full } else { &[] }, if may_have_room { with_room } else { &[] }].concat()
+    }
+
+    /// How far a new call comes before it ends or must wait, if that is certain.
+    fn predict(&self, call: &Call, pin: Option<u32>) -> Option<Execution> {
+        let predecessors = self.predecessors(OrderingKey::of_call(call), Index::MAX);
+        let conditions = self.conditions(Owner::User(self.generation), predecessors);
+        let mut executions = self.invocation(0, call, pin)?.advance(conditions);
+        executions.pop().filter(|_| executions.is_empty())
+    }
+
+    fn ordered_blocking_statuses(&self, call: &Call, pin: Option<u32>) -> Option<Vec<u16>> {
+        self.predict(call, pin)?;
+        let status = match self.awaited_outcome(call, pin) {
+            None => 202,
+            Some(Outcome::Success(_)) => 200,
+            Some(_) => 502,
+        };
+        Some(self.admission(OrderingKey::of_call(call), &[status], &[429]))
+    }
+
+    /// The outcome that a waiting caller gets, unless the call is held: that of a whole flow, or of a first attempt.
+    pub fn awaited_outcome(&self, call: &Call, pin: Option<u32>) -> Option<Outcome> {
+        let Execution { records, state, .. } = self.predict(call, pin)?;
+        let awaited =
+            if call.target.is_flow() { records.last().filter(|_| state == State::Ended) } else { records.first() };
+        awaited.map(|record| record.outcome.clone())
     }
 
     fn blocking_statuses(&self, call: &Call, pin: Option<u32>) -> Option<Vec<u16>> {
         // The call must be held before anything fails, because only failures after the wait are retried.
-        let executions = self.invocation(0, call, pin)?.advance(self.conditions(Owner::User(self.generation)));
-        let [execution] = &executions[..] else { return None };
+        let execution = self.predict(call, pin)?;
         let step = execution.current_step()?;
         let has_failed = execution.records.iter().any(|record| !matches!(record.outcome, Outcome::Success(_)));
         if has_failed || self.work.values().filter(|work| !work.has_ended()).count() >= MAX_UNFINISHED {
             return None;
         }
         let when_full: &[u16] = match step.retry {
-            _ if call.target.is_flow() => return Some(self.admission(&[202], &[0])).filter(|all| *all == [202]),
+            _ if call.target.is_flow() => return Some(self.admission(None, &[202], &[0])).filter(|all| *all == [202]),
             _ if self.memory_is_full => &[429],
             // On a busy machine, the wait can end before the call starts.
             Some(_) => &[503, 429],
             None => &[202, 429],
         };
-        Some(self.admission(&[202], when_full))
+        Some(self.admission(None, &[202], when_full))
     }
 
     fn cancel_statuses(&self, work: &Work, by: CancelBy) -> Option<Vec<u16>> {
@@ -330,10 +407,11 @@ impl Model {
         {
             return None;
         }
+        let key = self.work[&work].key;
         Some(match self.entities.resolve(target, letter.step.choice) {
-            Ok(_) => self.admission(&[202], &[429]),
-            Err(Unresolved::Missing | Unresolved::Unbound) => self.admission(&[409], &[409, 429]),
-            Err(Unresolved::Forbidden) => self.admission(&[403], &[403, 429]),
+            Ok(_) => self.admission(key, &[202], &[429]),
+            Err(Unresolved::Missing | Unresolved::Unbound) => self.admission(key, &[409], &[409, 429]),
+            Err(Unresolved::Forbidden) => self.admission(key, &[403], &[403, 429]),
         })
     }
 
@@ -357,7 +435,7 @@ impl Work {
         self.executions.iter().all(|execution| execution.state == State::Ended)
     }
 
-    fn may_have_ended(&self) -> bool {
+    pub fn may_have_ended(&self) -> bool {
         self.executions.iter().any(|execution| execution.state == State::Ended)
     }
 

@@ -126,7 +126,7 @@ impl Observation {
     }
 
     /// The work that the activation `id` belongs to.
-    fn owner(&self, id: &str) -> Option<&str> {
+    pub fn owner(&self, id: &str) -> Option<&str> {
         // This comes first, because a redriven component still names its old composition as the cause.
         if let Some(work) = self.work.iter().find(|work| *work == id) {
             return Some(work);

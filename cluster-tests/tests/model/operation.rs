@@ -14,7 +14,7 @@ pub type Arguments = BTreeMap<String, Value>;
 pub enum Operation {
     /// A non-blocking invocation, optionally pinned to a version number.
     Invoke(Call, Option<u32>),
-    /// A blocking invocation that outlasts its wait.
+    /// A blocking invocation that outlasts its wait. With an ordering key, it may also wait for its result.
     InvokeBlocking(Call, Option<u32>),
     /// Fires a trigger whose only rule names the target.
     Fire(Call),
@@ -156,6 +156,8 @@ pub struct Call {
     pub target: Target,
     /// The components that a conductor asks for, if the call reaches one.
     pub route: Vec<Target>,
+    /// The ordering key in the header of a direct call, and the member `key` of the payload.
+    pub key: Option<&'static str>,
 }
 
 impl Call {
@@ -164,6 +166,9 @@ impl Call {
         let mut payload = json!({ "work": work });
         for component in self.route.iter().rev() {
             payload = json!({ "action": component.path(), "params": { "work": work }, "state": payload });
+        }
+        if let Some(key) = self.key {
+            payload["key"] = json!(key);
         }
         arguments(&payload)
     }
