@@ -8,6 +8,7 @@ mod github;
 mod kafka;
 mod lifecycle;
 mod mqtt;
+mod ordered;
 pub(crate) mod owners;
 mod postgres;
 mod s3;

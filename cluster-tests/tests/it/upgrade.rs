@@ -7,6 +7,7 @@ mod level_1;
 mod level_2;
 mod level_3;
 mod load;
+mod ordered_rules;
 mod processes;
 mod slow;
 mod team;

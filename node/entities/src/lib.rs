@@ -19,7 +19,7 @@
 //! - `stored_kinds`: the kinds that actions may have, and do have.
 //! - `collect`: garbage collection of code blobs.
 //! - `auth`: users, their keys and their limits.
-//! - `retry_policy`: the annotation `retry`.
+//! - `retry_policy`, `rule_ordering`: the annotations `retry` and `ordered`.
 
 pub mod actions;
 pub mod arguments;
@@ -46,6 +46,7 @@ pub mod resolved;
 pub mod retry_policy;
 #[doc(hidden)]
 pub mod rollouts;
+mod rule_ordering;
 mod rules;
 #[doc(hidden)]
 pub mod scales;
@@ -87,7 +88,8 @@ use whisp_transport::liveness::Members;
 #[doc(hidden)]
 pub use self::sequences::component_missing;
 use self::{
-    encryption::Keyring, limits::LimitsCache, resolve::ActionCache, stored_kinds::StoredKinds, versions::PinnedCache,
+    encryption::Keyring, limits::LimitsCache, resolve::ActionCache, rule_ordering::RuleOrderingCache,
+    stored_kinds::StoredKinds, versions::PinnedCache,
 };
 
 /// Bytes that one removal may write below half of `min_free_disk`. Deleting a rule rewrites its trigger, so deleting
@@ -100,6 +102,7 @@ pub struct EntityCaches {
     actions: ActionCache,
     pinned: PinnedCache,
     limits: LimitsCache,
+    rule_ordering: RuleOrderingCache,
     /// Incremented whenever an entity may have changed.
     entity_changes: AtomicU64,
 }
@@ -113,6 +116,7 @@ impl EntityCaches {
                 MetaChange::Put { key, .. } | MetaChange::Deleted(key) => match key {
                     MetaKey::Entity(name) => {
                         self.invalidate(name);
+                        self.rule_ordering.0.invalidate(name);
                         self.entity_changes.fetch_add(1, Ordering::SeqCst);
                     }
                     MetaKey::Limits(namespace) | MetaKey::EnforcedRates(namespace) => {
@@ -135,6 +139,7 @@ impl EntityCaches {
                 MetaChange::Reset => {
                     self.actions.0.clear();
                     self.pinned.0.clear();
+                    self.rule_ordering.0.clear();
                     self.entity_changes.fetch_add(1, Ordering::SeqCst);
                     self.limits.0.clear();
                 }

@@ -30,7 +30,7 @@ impl Entities {
     ///
     /// # Errors
     /// The trigger or action is missing (400) or not readable (403, 404); the rule already exists or is another kind of
-    /// entity (409).
+    /// entity (409); the annotation `ordered` is refused (400).
     #[doc(hidden)]
     pub async fn put_rule(
         &self,
@@ -51,6 +51,9 @@ impl Entities {
     ) -> Result<((Rule, RuleStatus), MetaTxn), EntityError> {
         let (source, caller) = (&self.0.meta, &name.path.namespace);
         references::check_access(source, caller, body.trigger.iter().chain(&body.action))?;
+        if let Some(annotations) = &body.annotations {
+            self.check_rule_ordering(annotations)?;
+        }
         let mut txn = MetaTxn::default();
         let (rule, status) = match read(source, name)? {
             None => {
@@ -74,6 +77,7 @@ impl Entities {
         if references::action(source, caller, &rule.action)?.is_none() {
             return Err(missing("action", &rule.action));
         }
+        whisp_feeds::check_rule_against_feed(source, &rule, &mut txn)?;
         self.attach(&mut txn, trigger, &rule, status)?;
         txn.ops.push(self.put_op(&Entity::Rule(rule.clone()))?);
         Ok(((rule, status), txn))
@@ -90,6 +94,9 @@ impl Entities {
             let mut txn = MetaTxn { conditions: vec![unchanged(&name, Some(revision))], ops: Vec::new() };
             let trigger = read_trigger(&entities.0.meta, &rule.trigger)?;
             if status(trigger.as_ref(), &name) != wanted {
+                if wanted == RuleStatus::Active {
+                    whisp_feeds::check_rule_against_feed(&entities.0.meta, &rule, &mut txn)?;
+                }
                 let gone = || EntityError::refused(ErrorCode::NotFound, messages::RULE_WITHOUT_TRIGGER);
                 entities.attach(&mut txn, trigger.ok_or_else(gone)?, &rule, wanted)?;
             }

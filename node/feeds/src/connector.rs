@@ -17,7 +17,7 @@ use whisp_egress::Framing;
 
 pub(crate) use self::calls::Connectors;
 pub use self::worker::connector_main;
-use crate::source::{Batch, Position, SourceError};
+use crate::source::{Batch, Feed, Position, SourceError};
 
 /// The hidden subcommand of `whisp` that calls [`connector_main`].
 pub const CONNECTOR_COMMAND: &str = "feed-connector";
@@ -31,7 +31,7 @@ type CallId = u64;
 
 #[derive(Serialize, Deserialize)]
 enum ToWorker {
-    /// `feed` is a [`Feed`](crate::source::Feed) as JSON.
+    /// `feed` is from [`feed_json`].
     Start {
         call: CallId,
         source: String,
@@ -41,6 +41,27 @@ enum ToWorker {
     /// The call's batch is committed.
     Acknowledge(CallId),
     Cancel(CallId),
+}
+
+/// What the node can decode beyond the first release's messages. It travels as additional members of the feed's JSON,
+/// which older workers ignore and older nodes do not send.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Capabilities {
+    keyed_fires: bool,
+}
+
+/// One JSON object that reads as `feed` and as this node's [`Capabilities`].
+fn feed_json(feed: &Feed) -> String {
+    #[derive(Serialize)]
+    struct Merged<'a> {
+        #[serde(flatten)]
+        feed: &'a Feed,
+        #[serde(flatten)]
+        capabilities: Capabilities,
+    }
+    // A name, a text and a JSON value always serialize.
+    serde_json::to_string(&Merged { feed, capabilities: Capabilities { keyed_fires: true } }).unwrap_or_default()
 }
 
 #[derive(Serialize, Deserialize)]

@@ -2,7 +2,8 @@
 //!
 //! A batch has one position, but throttles, the backlog or the size of a log entry may admit only its first events. The
 //! commit then stores the others with the position as *deferred events*, and later commits fire them. A fire that
-//! holds several messages is split before a commit if it exceeds the namespace's payload limit.
+//! holds several messages is split before a commit if it exceeds the namespace's payload limit, and by partition
+//! if a rule is ordered.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,13 +13,15 @@ use protocol::{
     feed::{FeedChange, FeedState, Guard, Progress},
     identity::Identity,
     json::Members,
+    level::FeatureLevel,
+    ordering::MAX_KEY_BYTES,
 };
 use whisp_cluster::raft::PROPOSE_TIMEOUT;
 
 use crate::{
     app_schedules::AppSchedule,
     context::{Context, Unavailable},
-    host::Refusal,
+    host::{RETRY_WITH_BACKOFF, Refusal},
     owner::Owner,
     redact::redact,
     source::{Batch, Delivery, Event, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, MAX_POSITION, Position, Source, SourceError},
@@ -28,7 +31,13 @@ use crate::{
 
 /// How long a feed waits before it checks a full backlog again.
 const BACKLOG_RETRY: Duration = Duration::from_millis(100);
+/// The range of delays for [`RETRY_WITH_BACKOFF`].
+const MIN_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_millis(100);
 const UNAVAILABLE_RETRY: Duration = Duration::from_millis(500);
+
+/// A row's old and new key.
+const MAX_EVENT_KEYS: usize = 2;
 
 /// OpenWhisk's text.
 const MAX_FIRES_REACHED: &str = "Automatically disabled after reaching max triggers";
@@ -81,8 +90,12 @@ pub(crate) struct Cursor<'a> {
     unsaved: Option<Position>,
     /// Whether `pending` was split since the last commit, and so differs from the stored deferred events.
     is_split: bool,
+    /// Whether each fire in `pending` is known to have only one partition's messages.
+    is_partitioned: bool,
     /// The last known number of unfinished activations in the namespace.
     backlog: u32,
+    /// The next delay for [`RETRY_WITH_BACKOFF`]. A commit resets it.
+    backoff: Duration,
 }
 
 impl<'a> Cursor<'a> {
@@ -98,7 +111,17 @@ impl<'a> Cursor<'a> {
             // If another node has committed between the two reads, either this fails or the next commit does.
             pending.drain(..pending.len().checked_sub(state.remaining as usize).ok_or(Halt::Superseded)?);
         }
-        Ok(Self { context, loaded, state, pending, unsaved: None, is_split: false, backlog })
+        Ok(Self {
+            context,
+            loaded,
+            state,
+            pending,
+            unsaved: None,
+            is_split: false,
+            is_partitioned: false,
+            backlog,
+            backoff: MIN_BACKOFF,
+        })
     }
 
     /// The committed position.
@@ -109,13 +132,16 @@ impl<'a> Cursor<'a> {
     /// Takes the next batch, which is not trusted. The previous one must be flushed.
     pub fn offer(&mut self, batch: Batch) -> Result<(), Halt> {
         check_limits(&batch)?;
+        // Any node may have to read the deferred events.
+        let batch = if self.context.groups.has_level(FeatureLevel::OPERATIONS) { batch } else { batch.without_keys() };
+        self.is_partitioned = false;
         let mut allowed = self.fires_left();
         for event in batch.events {
             if allowed == 0 {
                 break;
             }
             let event = sanitize(event, |text| redact(self.loaded.source, &self.loaded.feed, text));
-            allowed -= u64::from(matches!(event, Event::Fire(_)));
+            allowed -= u64::from(event.payload().is_some());
             self.pending.push(event);
         }
         let is_news = !self.pending.is_empty() || batch.position != self.state.position;
@@ -126,7 +152,15 @@ impl<'a> Cursor<'a> {
     /// Commits all pending events and their position. Disables the feed once it has fired as often as it may.
     pub async fn flush(&mut self) -> Result<(), Halt> {
         while self.unsaved.is_some() || !self.pending.is_empty() {
-            self.commit_some().await?;
+            match self.commit_some().await {
+                Ok(()) => self.backoff = MIN_BACKOFF,
+                Err(Halt::Paused { reason, retry_after }) if retry_after == RETRY_WITH_BACKOFF => {
+                    let retry_after = self.backoff;
+                    self.backoff = (retry_after * 2).min(MAX_BACKOFF);
+                    return Err(Halt::Paused { reason, retry_after });
+                }
+                Err(halt) => return Err(halt),
+            }
         }
         if self.fires_left() == 0 {
             self.context.disable(self.loaded, MAX_FIRES_REACHED.to_owned()).await?;
@@ -138,6 +172,18 @@ impl<'a> Cursor<'a> {
     fn fires_left(&self) -> u64 {
         let fired = self.state.events.saturating_sub(self.loaded.subscription.events_before);
         self.loaded.source.max_fires(&self.loaded.feed.config).map_or(u64::MAX, |max| max.saturating_sub(fired))
+    }
+
+    /// Gives each of Kafka's partitions its own fires, if the trigger has an ordered rule now.
+    async fn split_by_partition(&mut self) -> Result<(), Refusal> {
+        let may_be_mixed = self.loaded.source.name() == Kafka.name() && !self.is_partitioned;
+        if may_be_mixed && self.context.host.has_ordered_rule(&self.loaded.spec().trigger).await? {
+            let before = self.pending.len();
+            self.pending = std::mem::take(&mut self.pending).into_iter().flat_map(kafka::split_by_partition).collect();
+            self.is_split |= self.pending.len() != before;
+            self.is_partitioned = true;
+        }
+        Ok(())
     }
 
     /// Fits the events of the next commit to the namespace's payload limit. Returns false if that is not possible.
@@ -156,13 +202,13 @@ impl<'a> Cursor<'a> {
     async fn commit_some(&mut self) -> Result<(), Halt> {
         let (context, spec) = (self.context, self.loaded.spec());
         let owner = current_owner(context, self.loaded).await?.ok_or(Halt::Superseded)?;
+        self.split_by_partition().await?;
         let is_fitted = self.fit_payload_limit(&owner).await?;
         let next = &self.pending[..self.pending.len().min(MAX_BATCH_EVENTS)];
         let schedule = spec.is_app_schedule().then(|| AppSchedule::of(&self.loaded.feed)).transpose()?;
-        let admit = |backlog| match (&schedule, self.loaded.watch()) {
-            (Some(schedule), _) => context.host.admit_ticks(&owner, &spec.trigger, schedule, next, backlog),
-            (None, Some(_)) => context.host.admit_changes(&owner, &spec.trigger, next, backlog),
-            (None, None) => context.host.admit(&owner, &spec.trigger, next, backlog),
+        let admit = |backlog| match &schedule {
+            Some(schedule) => context.host.admit_ticks(&owner, &spec.trigger, schedule, next, backlog),
+            None => context.host.admit_from(self.loaded.source, &owner, &spec.trigger, next, backlog),
         };
         let admitted = match admit(self.backlog).await {
             Err(Refusal::BacklogFull { .. }) => {
@@ -187,7 +233,7 @@ impl<'a> Cursor<'a> {
         };
         let last_gap = taken.iter().rev().find_map(|event| match event {
             Event::Gap(text) => Some(text.clone()),
-            Event::Fire(_) | Event::Failed(_) => None,
+            Event::Fire(_) | Event::KeyedFire(..) | Event::Failed(_) => None,
         });
         let guard = Guard::Position { sequence: self.state.sequence, progress };
         match admitted.commit(FeedChange { feed: spec.id, guard, events, gaps: counts.gaps, last_gap }).await {
@@ -205,7 +251,7 @@ impl<'a> Cursor<'a> {
             }
             // Only an entry with a single fire can be too large.
             Err(refusal @ Refusal::TooLarge) => {
-                let is_fire = |event: &&mut Event| matches!(event, Event::Fire(_));
+                let is_fire = |event: &&mut Event| event.payload().is_some();
                 let Some(event) = self.pending.iter_mut().find(is_fire) else { return Err(refusal.into()) };
                 *event = Event::Failed(refusal.to_string());
                 Ok(())
@@ -276,10 +322,7 @@ fn split_oversized(events: &mut Vec<Event>, splitter: impl Fn(&RawJson, usize) -
 }
 
 fn check_limits(batch: &Batch) -> Result<(), Halt> {
-    let payload_bytes = |event: &Event| match event {
-        Event::Fire(payload) => payload.as_str().len(),
-        Event::Failed(_) | Event::Gap(_) => 0,
-    };
+    let payload_bytes = |event: &Event| event.payload().map_or(0, |payload| payload.as_str().len());
     let (events, bytes) = (batch.events.len(), batch.events.iter().map(payload_bytes).sum::<usize>());
     let position = batch.position.len();
     if events > MAX_BATCH_EVENTS || bytes > MAX_BATCH_BYTES || position > MAX_POSITION {
@@ -289,16 +332,28 @@ fn check_limits(batch: &Batch) -> Result<(), Halt> {
     Ok(())
 }
 
-/// Ensures that a payload is a JSON object, and passes texts through `redact`.
+/// Ensures that a payload is a JSON object and that its keys are bounded, and passes texts through `redact`.
 pub(crate) fn sanitize(event: Event, redact: impl Fn(&str) -> String) -> Event {
     match event {
-        Event::Fire(payload) => match Members::parse(payload.as_str()).map(drop) {
-            Ok(()) if payload.as_str().trim().len() == payload.as_str().len() => Event::Fire(payload),
-            Ok(()) => Event::Fire(RawJson::checked(payload.as_str().trim())),
-            Err(error) => Event::Failed(format!("The event is not a valid payload: {error}.")),
-        },
+        Event::Fire(payload) => object(payload).map_or_else(Event::Failed, Event::Fire),
+        Event::KeyedFire(_, keys)
+            if keys.len() > MAX_EVENT_KEYS || keys.iter().any(|key| key.len() > MAX_KEY_BYTES) =>
+        {
+            Event::Failed("The event's ordering keys are above the limits.".to_owned())
+        }
+        Event::KeyedFire(payload, keys) => {
+            object(payload).map_or_else(Event::Failed, |payload| Event::KeyedFire(payload, keys))
+        }
         Event::Failed(text) => Event::Failed(redact(&text)),
         Event::Gap(text) => Event::Gap(redact(&text)),
+    }
+}
+
+fn object(payload: RawJson) -> Result<RawJson, String> {
+    match Members::parse(payload.as_str()).map(drop) {
+        Ok(()) if payload.as_str().trim().len() == payload.as_str().len() => Ok(payload),
+        Ok(()) => Ok(RawJson::checked(payload.as_str().trim())),
+        Err(error) => Err(format!("The event is not a valid payload: {error}.")),
     }
 }
 
@@ -319,6 +374,18 @@ mod tests {
         for text in ["", "[1]", "{\"a\":", "{}{}", &deep] {
             assert!(matches!(sanitized(fire(text)), Event::Failed(_)), "{text}");
         }
+    }
+
+    #[test]
+    fn a_keyed_fire_needs_an_object_and_bounded_keys() {
+        let is_kept = |text: &str, count: usize, bytes: usize| {
+            let event = Event::KeyedFire(RawJson::checked(text), vec!["k".repeat(bytes); count]);
+            sanitize(event.clone(), str::to_owned) == event
+        };
+        assert!(is_kept("{}", MAX_EVENT_KEYS, MAX_KEY_BYTES));
+        assert!(!is_kept("[]", 1, 1));
+        assert!(!is_kept("{}", MAX_EVENT_KEYS + 1, 1));
+        assert!(!is_kept("{}", 1, MAX_KEY_BYTES + 1));
     }
 
     #[test]

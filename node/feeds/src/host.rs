@@ -5,7 +5,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use protocol::{ActivationId, EntityName, FullyQualifiedName, Revision, feed::FeedChange, identity::Identity};
 
-use crate::{Unavailable, app_schedules::AppSchedule, source::Event};
+use crate::{
+    Unavailable,
+    app_schedules::AppSchedule,
+    source::{Event, Source},
+};
 
 #[async_trait]
 pub trait Host: Send + Sync {
@@ -40,10 +44,11 @@ pub trait Host: Send + Sync {
         backlog: u32,
     ) -> Result<Box<dyn Admitted>, Refusal>;
 
-    /// Like [`Host::admit`], for changes of state, whose depth the activations inherit.
+    /// Like [`Host::admit`], for events of a source that may give them ordering keys or, for changes of state, a depth.
     #[doc(hidden)]
-    async fn admit_changes(
+    async fn admit_from(
         &self,
+        _source: &'static dyn Source,
         owner: &Identity,
         trigger: &FullyQualifiedName,
         events: &[Event],
@@ -72,6 +77,15 @@ pub trait Host: Send + Sync {
     #[doc(hidden)]
     async fn max_payload(&self, _owner: &Identity) -> Result<Option<u64>, Refusal> {
         Ok(None)
+    }
+
+    /// Whether an active rule of `trigger` is ordered.
+    ///
+    /// # Errors
+    /// [`Refusal`] if the rules cannot be read.
+    #[doc(hidden)]
+    async fn has_ordered_rule(&self, _trigger: &FullyQualifiedName) -> Result<bool, Refusal> {
+        Ok(false)
     }
 
     /// Deletes `trigger`, and with it the feed. Succeeds if it is already gone.
@@ -125,6 +139,10 @@ pub struct Committed {
     /// The number of unfinished activations in the namespace.
     pub backlog: u32,
 }
+
+/// The `retry_after` of a refusal that may end at any moment and is cheap to repeat. The feed then chooses the delay.
+#[doc(hidden)]
+pub const RETRY_WITH_BACKOFF: Duration = Duration::ZERO;
 
 /// Why events were not admitted or committed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

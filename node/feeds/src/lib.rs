@@ -8,6 +8,7 @@
 //! | `owner` | the user that a feed fires as |
 //! | `secrets` | credentials that name a secret |
 //! | `lifecycle` | CREATE, READ, UPDATE and DELETE |
+//! | `ordered_rules` | which ordered rules a feed refuses |
 //! | `app_schedules` | alarms whose ticks become the tasks of an app |
 //! | `changes`, `placement` | following `meta`, and choosing the node that runs a feed |
 //! | `supervisor` | starts and stops this node's feeds, and holds the timers |
@@ -27,6 +28,7 @@ pub mod host;
 mod lifecycle;
 mod metrics;
 mod monitor;
+mod ordered_rules;
 mod owner;
 mod placement;
 mod push;
@@ -53,8 +55,6 @@ use whisp_cluster::{data_key::DataKey, raft::Groups};
 use whisp_egress::Egress;
 use whisp_transport::liveness::Members;
 
-#[doc(hidden)]
-pub use self::owner::{Departure, StoppedFeeds};
 use self::{changes::Changes, connector::Connectors, context::Context, metrics::Metrics, monitor::Monitors};
 pub use self::{
     connector::{CONNECTOR_COMMAND, connector_main},
@@ -62,6 +62,11 @@ pub use self::{
     push::{ActiveFeed, PushError, Pushed},
     secrets::users_of_secret,
     subscription::delete_with_trigger,
+};
+#[doc(hidden)]
+pub use self::{
+    ordered_rules::check_rule_against_feed,
+    owner::{Departure, StoppedFeeds},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -70,7 +70,7 @@ pub enum PushError {
     Invalid(String),
     #[error("{0}")]
     TooLarge(String),
-    /// A throttle or the backlog. The sender should retry.
+    /// A throttle, the backlog or a full ordering key. The sender should retry.
     #[error("{0}")]
     Backpressure(String),
     /// The event may still fire. The sender should retry with the same delivery id.
@@ -175,7 +175,7 @@ async fn fire(
     let (spec, metrics) = (loaded.spec(), context.metrics.of(loaded.source));
     let changed = || PushError::Unavailable("The feed changed while the event was received.".to_owned());
     let owner = current_owner(context, loaded).await?.ok_or_else(changed)?;
-    let admitted = context.host.admit(&owner, &spec.trigger, events, 0).await?;
+    let admitted = context.host.admit_from(loaded.source, &owner, &spec.trigger, events, 0).await?;
     let counts = admitted.counts();
     if counts.failed > 0 {
         return Err(PushError::TooLarge("The event is larger than the namespace's payload limit.".to_owned()));

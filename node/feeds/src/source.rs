@@ -6,7 +6,7 @@
 //! | a sandboxed connector process | [`Connector`] |
 
 use async_trait::async_trait;
-use protocol::{FullyQualifiedName, RawJson, kv::watch::Watch};
+use protocol::{FullyQualifiedName, RawJson, json::Members, kv::watch::Watch, ordering::OrderingKeys};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -125,6 +125,12 @@ pub trait Source: Send + Sync {
     fn watch(&self, _config: &Value) -> Option<Watch> {
         None
     }
+
+    /// The keys by which a rule with `ordered: true` orders `event`, if the source has keys of its own.
+    #[doc(hidden)]
+    fn ordering_keys(&self, _event: &Event) -> Option<OrderingKeys> {
+        None
+    }
 }
 
 /// Events computed from the clock. The position is the time up to which all ticks have fired or been skipped.
@@ -208,4 +214,37 @@ pub enum Event {
     Failed(String),
     /// Events that the source no longer has, or skipped ticks. Leaves a failed record and is counted as a gap.
     Gap(String),
+    /// A fire with what [`Source::ordering_keys`] cannot read from its payload: a row's keys before and after a change.
+    /// A connector sends it only to a node that asks for it, and it is stored only from feature level 4.
+    #[doc(hidden)]
+    KeyedFire(RawJson, Vec<String>),
+}
+
+impl Event {
+    /// The payload of either kind of fire.
+    #[doc(hidden)]
+    pub fn payload(&self) -> Option<&RawJson> {
+        match self {
+            Self::Fire(payload) | Self::KeyedFire(payload, _) => Some(payload),
+            Self::Failed(_) | Self::Gap(_) => None,
+        }
+    }
+
+    /// The string `member` of the payload, as an ordering key.
+    pub(crate) fn key_at(&self, member: &str) -> Option<OrderingKeys> {
+        let value = Members::parse(self.payload()?.as_str()).ok()?.get(member)?;
+        let key: String = serde_json::from_str(value.get()).ok()?;
+        Some(OrderingKeys::single(&key))
+    }
+}
+
+impl Batch {
+    /// The batch as releases before feature level 4 can decode it.
+    pub(crate) fn without_keys(self) -> Self {
+        let without_keys = |event: Event| match event {
+            Event::KeyedFire(payload, _) => Event::Fire(payload),
+            other => other,
+        };
+        Self { events: self.events.into_iter().map(without_keys).collect(), position: self.position }
+    }
 }

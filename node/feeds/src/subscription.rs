@@ -91,6 +91,19 @@ impl Document for Release {
 }
 
 impl Subscription {
+    /// Reads the feed of `trigger`, and adds to `txn` the condition that it is unchanged. Blocking.
+    pub fn read_in(
+        meta: &MetaReader,
+        trigger: &FullyQualifiedName,
+        txn: &mut MetaTxn,
+    ) -> Result<Option<Self>, EntityError> {
+        let key = trigger.to_string();
+        let stored = meta.get(&Self::meta_key(&key))?;
+        txn.conditions.push(Self::unchanged(&key, stored.as_ref().map(|stored| stored.revision)));
+        let corrupted = |error| EntityError::Corrupted(format!("feed of {trigger}: {error}"));
+        stored.map(|stored| codec::decode(&stored.value).map_err(corrupted)).transpose()
+    }
+
     /// The time up to which a schedule at `position` has no ticks left.
     pub fn fired_until(&self, position: &str) -> u64 {
         position.parse().unwrap_or(0).max(self.ticks_after_ms)
@@ -256,12 +269,7 @@ pub fn delete_with_trigger(
     trigger: &FullyQualifiedName,
     txn: &mut MetaTxn,
 ) -> Result<(), EntityError> {
-    let key = trigger.to_string();
-    let stored = meta.get(&Subscription::meta_key(&key))?;
-    txn.conditions.push(Subscription::unchanged(&key, stored.as_ref().map(|stored| stored.revision)));
-    if let Some(stored) = stored {
-        let corrupted = |error| EntityError::Corrupted(format!("feed of {trigger}: {error}"));
-        let subscription: Subscription = codec::decode(&stored.value).map_err(corrupted)?;
+    if let Some(subscription) = Subscription::read_in(meta, trigger, txn)? {
         txn.ops.extend(deletion(&subscription.spec));
     }
     Ok(())
@@ -304,5 +312,10 @@ mod tests {
         let events = vec![Event::Fire(RawJson::empty_object()), Event::Failed("f".into()), Event::Gap("g".into())];
         let each = "00000000 0200000000000000 7b7d 01000000 0100000000000000 66 02000000 0100000000000000 67";
         assert_eq!(codec::encode(&events), frozen(&["0300000000000000", each]));
+        let keyed = Event::KeyedFire(RawJson::empty_object(), vec!["k".into()]);
+        assert_eq!(
+            codec::encode(&keyed),
+            frozen(&["03000000 0200000000000000 7b7d 0100000000000000 0100000000000000 6b"])
+        );
     }
 }

@@ -70,6 +70,7 @@ pub async fn fire(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Res
         parameters,
         headers,
         payload,
+        source_keys: None,
         rules,
         transaction_id: call.transaction.clone(),
         received_ms: call.received_ms,

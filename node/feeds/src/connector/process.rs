@@ -23,7 +23,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use whisp_egress::{Egress, WorkerSpec};
 
-use super::{CONNECTOR_COMMAND, CallId, FRAMING, FromWorker, Method, Output, ToWorker};
+use super::{CONNECTOR_COMMAND, CallId, FRAMING, FromWorker, Method, Output, ToWorker, feed_json};
 use crate::{
     monitor::Monitor,
     source::{Feed, Source, SourceError},
@@ -87,8 +87,7 @@ impl Processes {
         });
         let call = process.open(monitor);
         drop(running);
-        // A name, a text and a JSON value always serialize.
-        let feed = serde_json::to_string(feed).unwrap_or_default();
+        let feed = feed_json(feed);
         call.process.send(&ToWorker::Start { call: call.id, source: source.name().to_owned(), feed, method });
         call
     }

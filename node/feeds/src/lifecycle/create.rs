@@ -17,6 +17,7 @@ use super::{ATTEMPTS, Call, Failure, with_warnings};
 use crate::{
     changes::PendingRelease,
     context::{Context, Unavailable},
+    ordered_rules::conflict_with_rules,
     source::{Connector, Delivery, Dialect, Event, Feed},
     subscription::{Release, Spec, Stage, Subscription, after},
 };
@@ -36,6 +37,7 @@ impl Call<'_> {
         let (spec, feed) = self.configure(FeedId(rand::random()), self.parameters, None, now_ms).await?;
         let (trigger, previous) = self.documents().await?;
         trigger.ok_or_else(|| self.no_trigger())?;
+        self.check_rules().await?;
         let previous = previous.map(|previous| previous.value.spec);
         let was_stream = previous
             .as_ref()
@@ -107,6 +109,7 @@ impl Call<'_> {
         }
         for _ in 0..ATTEMPTS {
             let (trigger, replaced) = self.documents().await?;
+            self.check_rules().await?;
             let conditions = vec![
                 Condition::At(MetaKey::Entity(self.trigger.clone()), trigger.ok_or_else(|| self.no_trigger())?),
                 Subscription::unchanged(&key, replaced.as_ref().map(|replaced| replaced.revision)),
@@ -122,6 +125,12 @@ impl Call<'_> {
             return Ok(());
         }
         Err(Failure::Conflict)
+    }
+
+    async fn check_rules(&self) -> Result<(), Failure> {
+        let (trigger, source) = (self.trigger.clone(), self.source.name());
+        let read = move |context: &Context| conflict_with_rules(&context.groups.store().meta(), &trigger, source);
+        self.context.read(read).await?.map_or(Ok(()), |conflict| Err(Failure::Refused(conflict)))
     }
 
     /// Counts the CREATEs in progress too, this one included, so that concurrent ones cannot exceed a limit together.

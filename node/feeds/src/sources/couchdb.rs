@@ -17,6 +17,7 @@ mod client;
 mod config;
 
 use async_trait::async_trait;
+use protocol::ordering::OrderingKeys;
 use serde_json::Value;
 
 pub use self::{
@@ -25,7 +26,7 @@ pub use self::{
 };
 use self::{changes::Changes, config::Config};
 use crate::source::{
-    Connector, Delivery, Dialect, Feed, Invalid, Parameters, Position, Request, Sink, Source, SourceError,
+    Connector, Delivery, Dialect, Event, Feed, Invalid, Parameters, Position, Request, Sink, Source, SourceError,
 };
 
 const SECRETS: [&str; 2] = ["password", "iamApiKey"];
@@ -67,6 +68,10 @@ impl Source for CouchDb {
         shown.insert("name".into(), feed.trigger.name.as_str().into());
         shown.insert("namespace".into(), feed.trigger.path.namespace.as_str().into());
         shown
+    }
+
+    fn ordering_keys(&self, event: &Event) -> Option<OrderingKeys> {
+        event.key_at("id")
     }
 
     fn secrets(&self, config: &Value) -> Vec<String> {

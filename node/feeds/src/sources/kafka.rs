@@ -8,7 +8,7 @@
 //! | `config` | parameters, and the librdkafka properties that they allow |
 //! | `position` | offsets, and the gaps between them and the topic |
 //! | `payload` | the JSON of a batch of messages |
-//! | `split` | its division for a lower payload limit |
+//! | `split` | its division for a lower payload limit or an ordered rule |
 //! | `reader` | the thread that builds batches and follows their commits |
 //! | `assignment` | its consumer |
 //! | `inspector` | requests about the topic, and the cause of their failure |
@@ -28,14 +28,15 @@ mod split;
 use async_trait::async_trait;
 pub use config::Service;
 pub use producer::produce;
+use protocol::ordering::OrderingKeys;
 use rdkafka::Offset;
 use serde_json::{Value, json};
-pub(crate) use split::split;
+pub(crate) use split::{split, split_by_partition};
 
 use self::{config::Config, inspector::Inspector, position::Offsets};
 use super::broker::{blocking, stored};
 use crate::source::{
-    Connector, Delivery, Dialect, Feed, Invalid, Parameters, Position, Request, Sink, Source, SourceError,
+    Connector, Delivery, Dialect, Event, Feed, Invalid, Parameters, Position, Request, Sink, Source, SourceError,
 };
 
 pub struct Kafka;
@@ -70,6 +71,10 @@ impl Source for Kafka {
 
     fn describe(&self, feed: &Feed, _public_url: &str) -> Parameters {
         stored(&feed.config).map(|config: Config| config.describe(&group(feed))).unwrap_or_default()
+    }
+
+    fn ordering_keys(&self, event: &Event) -> Option<OrderingKeys> {
+        split::partition_key(event.payload()?)
     }
 
     fn secrets(&self, config: &Value) -> Vec<String> {

@@ -19,6 +19,7 @@ mod queue;
 mod stream;
 
 use async_trait::async_trait;
+use protocol::ordering::OrderingKeys;
 pub use publisher::publish;
 use serde_json::{Value, json};
 
@@ -28,7 +29,7 @@ use self::{
 };
 use super::broker::stored;
 use crate::source::{
-    Connector, Delivery, Dialect, Feed, Invalid, Parameters, Position, Request, Sink, Source, SourceError,
+    Connector, Delivery, Dialect, Event, Feed, Invalid, Parameters, Position, Request, Sink, Source, SourceError,
 };
 
 pub struct Mqtt;
@@ -61,6 +62,10 @@ impl Source for Mqtt {
     fn describe(&self, feed: &Feed, _public_url: &str) -> Parameters {
         let describe = |config: Config| config.describe(&format!("/{}", feed.trigger), &client::id(&feed.id));
         stored(&feed.config).map(describe).unwrap_or_default()
+    }
+
+    fn ordering_keys(&self, event: &Event) -> Option<OrderingKeys> {
+        event.key_at("topic")
     }
 
     fn secrets(&self, config: &Value) -> Vec<String> {

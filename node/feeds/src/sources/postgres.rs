@@ -14,10 +14,12 @@
 //! | `stream` | the polling loop, gaps and batches |
 //! | `progress` | the position |
 //! | `decode`, `values` | `pgoutput` messages to events |
+//! | `keys` | the ordering keys of events |
 
 mod config;
 mod decode;
 mod identity;
+mod keys;
 mod membership;
 mod progress;
 mod publication;
@@ -27,6 +29,7 @@ mod stream;
 mod values;
 
 use async_trait::async_trait;
+use protocol::ordering::OrderingKeys;
 use serde_json::Value;
 use tokio_postgres::error::SqlState;
 
@@ -37,7 +40,7 @@ use self::{
     slot::Slot,
 };
 use crate::source::{
-    Connector, Delivery, Dialect, Feed, Invalid, Parameters, Position, Request, Sink, Source, SourceError,
+    Connector, Delivery, Dialect, Event, Feed, Invalid, Parameters, Position, Request, Sink, Source, SourceError,
 };
 
 /// In the configuration of an UPDATE, the `tables` that the feed had.
@@ -89,6 +92,10 @@ impl Source for Postgres {
 
     fn add_previous(&self, config: &mut Value, previous: &Value) {
         config[PREVIOUS_TABLES] = previous["tables"].clone();
+    }
+
+    fn ordering_keys(&self, event: &Event) -> Option<OrderingKeys> {
+        keys::ordering_keys(event)
     }
 
     fn secrets(&self, config: &Value) -> Vec<String> {

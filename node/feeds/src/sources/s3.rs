@@ -34,6 +34,7 @@ mod tests;
 use std::convert::Infallible;
 
 use async_trait::async_trait;
+use protocol::ordering::OrderingKeys;
 use serde_json::Value;
 
 use self::{
@@ -44,7 +45,7 @@ use self::{
     retry::RetrySchedule,
 };
 use crate::source::{
-    Connector, Delivery, Dialect, Feed, Invalid, Parameters, Position, Request, Sink, Source, SourceError,
+    Connector, Delivery, Dialect, Event, Feed, Invalid, Parameters, Position, Request, Sink, Source, SourceError,
 };
 
 pub struct S3;
@@ -78,6 +79,10 @@ impl Source for S3 {
         let mut shown = feed.config.as_object().cloned().unwrap_or_default();
         shown.retain(|name, _| !matches!(name.as_str(), "secretAccessKey" | "sessionToken" | "caCertificate"));
         shown
+    }
+
+    fn ordering_keys(&self, event: &Event) -> Option<OrderingKeys> {
+        event.key_at("key")
     }
 
     fn secrets(&self, config: &Value) -> Vec<String> {

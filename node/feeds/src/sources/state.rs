@@ -7,6 +7,7 @@ use protocol::{
         check_key,
         watch::{self, Events, Operation, Watch},
     },
+    ordering::OrderingKeys,
 };
 use serde_json::{Value, json};
 
@@ -57,6 +58,10 @@ impl Source for State {
 
     fn describe(&self, feed: &Feed, _public_url: &str) -> Parameters {
         feed.config.as_object().cloned().unwrap_or_default()
+    }
+
+    fn ordering_keys(&self, event: &Event) -> Option<OrderingKeys> {
+        event.key_at("key")
     }
 
     fn secrets(&self, _config: &Value) -> Vec<String> {

@@ -1,12 +1,12 @@
 //! Admits the events of a feed. Where a fire over HTTP would be refused or would skip a rule, because of a throttle,
-//! the backlog or a server error, a feed waits.
+//! the backlog, an ordering key or a server error, a feed waits.
 
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use protocol::{
     ActivationId, EntityName, FullyQualifiedName, RawJson, Revision, TransactionId,
-    entity::{RuleLink, Trigger},
+    entity::{RuleLink, RuleStatus, Trigger},
     identity::Identity,
     json::{Members, ObjectWriter},
     kv::watch,
@@ -19,7 +19,7 @@ use whisp_feeds::{
     Unavailable,
     app_schedules::AppSchedule,
     host::{Admitted, Counts, Host, Refusal, Rules},
-    source::Event,
+    source::{Event, Source},
     sources::{state, webhook::is_standard_header},
 };
 
@@ -74,19 +74,18 @@ impl Host for FeedHost {
         events: &[Event],
         backlog: u32,
     ) -> Result<Box<dyn Admitted>, Refusal> {
-        Ok(Box::new(self.0.admit_events(owner, trigger, events, backlog, |_| new_transaction_id()).await?))
+        Ok(Box::new(self.0.admit_events(owner, trigger, events, backlog, None).await?))
     }
 
-    async fn admit_changes(
+    async fn admit_from(
         &self,
+        source: &'static dyn Source,
         owner: &Identity,
         trigger: &FullyQualifiedName,
         events: &[Event],
         backlog: u32,
     ) -> Result<Box<dyn Admitted>, Refusal> {
-        let transaction_of =
-            |change: &RawJson| TransactionId(watch::transaction_id(state::depth(change), rand::random()).into());
-        Ok(Box::new(self.0.admit_events(owner, trigger, events, backlog, transaction_of).await?))
+        Ok(Box::new(self.0.admit_events(owner, trigger, events, backlog, Some(source)).await?))
     }
 
     async fn admit_ticks(
@@ -102,6 +101,18 @@ impl Host for FeedHost {
 
     async fn max_payload(&self, owner: &Identity) -> Result<Option<u64>, Refusal> {
         self.0.max_event_bytes(owner).await.map(Some)
+    }
+
+    async fn has_ordered_rule(&self, name: &FullyQualifiedName) -> Result<bool, Refusal> {
+        let entities = &self.0.0.context.entities;
+        let trigger = entities.trigger(name).await.map_err(refusal)?;
+        for link in trigger.links().iter().filter(|link| link.status == RuleStatus::Active) {
+            match entities.rule_ordering(&link.rule).await {
+                Ok(Some(_)) => return Ok(true),
+                other => unless_missing(other).map_err(refusal)?,
+            }
+        }
+        Ok(false)
     }
 
     async fn delete_trigger(&self, name: &FullyQualifiedName, rules: Rules) -> Result<(), String> {
@@ -130,7 +141,7 @@ impl Invoker {
         name: &FullyQualifiedName,
         events: &[Event],
         backlog: u32,
-        transaction_of: fn(&RawJson) -> TransactionId,
+        source: Option<&'static dyn Source>,
     ) -> Result<FeedBatch, Refusal> {
         if self.0.context.space().is_short() {
             return Err(Refusal::Unavailable(messages::DISK_FULL.to_owned()));
@@ -143,6 +154,15 @@ impl Invoker {
         let (allowed, is_active) = (self.0.context.config.backlog_limit, has_active_rule(&trigger));
         let room = allowed.saturating_sub(backlog) as usize;
         let max_fires = room.div_ceil(invocations.max(1)).min(self.fires_per_entry(&template, events));
+        let fits = |payload: &RawJson| payload.as_str().len() as u64 <= max_payload;
+        let fires: Vec<&Event> =
+            events.iter().filter(|event| event.payload().is_some_and(fits)).take(max_fires).collect();
+        let (max_fires, source_keys, key_refusal) = match self.ordered_fires(&template, source, &fires).await? {
+            Some(ordered) => (ordered.source_keys.len(), ordered.source_keys, ordered.refusal),
+            None => (max_fires, Vec::new(), None),
+        };
+        let no_room = key_refusal.unwrap_or(Refusal::BacklogFull { count: backlog, allowed });
+        let mut source_keys = source_keys.into_iter();
 
         let (mut counts, mut records, mut permits) = (Counts::default(), Vec::new(), Vec::new());
         for event in events {
@@ -155,18 +175,18 @@ impl Invoker {
                     counts.gaps += 1;
                     records.push(FeedRecord::Failure(text.clone()));
                 }
-                Event::Fire(_) if !is_active => counts.without_rules += 1,
-                Event::Fire(payload) if payload.as_str().len() as u64 > max_payload => {
+                Event::Fire(_) | Event::KeyedFire(..) if !is_active => counts.without_rules += 1,
+                Event::Fire(payload) | Event::KeyedFire(payload, _) if !fits(payload) => {
                     let bytes = payload.as_str().len();
                     let text = format!("The event has {bytes} bytes; the namespace's payload limit is {max_payload}.");
                     counts.failed += 1;
                     records.push(FeedRecord::Failure(text));
                 }
-                Event::Fire(payload) => {
+                Event::Fire(payload) | Event::KeyedFire(payload, _) => {
                     let admitted = if (counts.fired as usize) < max_fires {
                         self.throttle().admit_event(owner, invocations).await.map_err(throttled)
                     } else {
-                        Err(Refusal::BacklogFull { count: backlog, allowed })
+                        Err(no_room.clone())
                     };
                     match admitted {
                         Ok(admitted) => permits.extend(admitted),
@@ -174,7 +194,8 @@ impl Invoker {
                         Err(_) => break,
                     }
                     counts.fired += 1;
-                    let firing = with_payload(&template, &resolved, payload, transaction_of(payload));
+                    let mut firing = with_payload(&template, &resolved, payload, transaction_of(source, payload));
+                    firing.source_keys = source_keys.next().flatten();
                     records.push(FeedRecord::Fire(Box::new(firing)));
                 }
             }
@@ -201,6 +222,7 @@ impl Invoker {
             parameters: parameters_json(trigger),
             headers: RawJson::empty_object(),
             payload: RawJson::empty_object(),
+            source_keys: None,
             rules,
             transaction_id: new_transaction_id(),
             received_ms: clock::unix_ms(),
@@ -233,6 +255,7 @@ fn with_payload(
         parameters: template.parameters.clone(),
         headers,
         payload,
+        source_keys: None,
         rules: template.rules.iter().zip(resolved).map(|((link, _), rule)| (link.clone(), rule.routed())).collect(),
         transaction_id,
         ..*template
@@ -258,6 +281,14 @@ fn split_secret_headers(event: &RawJson) -> Option<(RawJson, RawJson)> {
     let mut rest = ObjectWriter::new(String::with_capacity(event.as_str().len()));
     members.iter().filter(|(key, _)| *key != HEADERS).for_each(|(key, value)| rest.raw(key, value.get()));
     Some((headers.into(), rest.into_json()))
+}
+
+/// The activations of a change of state inherit its depth through their transaction.
+fn transaction_of(source: Option<&'static dyn Source>, payload: &RawJson) -> TransactionId {
+    if source.is_some_and(|source| source.name() == state::State.name()) {
+        return TransactionId(watch::transaction_id(state::depth(payload), rand::random()).into());
+    }
+    new_transaction_id()
 }
 
 fn new_transaction_id() -> TransactionId {

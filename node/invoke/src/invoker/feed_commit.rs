@@ -18,6 +18,7 @@ use whisp_feeds::host::{Admitted, Committed, Counts, Refusal};
 
 use super::{
     Firing, Invoker,
+    feed_ordering::paused_by,
     fire::{invocation, trigger_record},
 };
 use crate::{
@@ -160,6 +161,11 @@ impl Invoker {
             Ok(ShardReply::DeadLettersFull(size)) => {
                 let reason = backlog.dead_letters_full(size).to_string();
                 Err(Refusal::Throttled { reason, retry_after: DEAD_LETTERS_RETRY })
+            }
+            // Other work took the room after the admission. The next admission finds how many fires still fit.
+            Ok(ShardReply::OrderingRefused(refusal)) => {
+                context.metrics.ordering.count_refusal(&refusal);
+                Err(paused_by(&refusal))
             }
             Ok(_) => Err(unavailable(messages::NOT_CONFIRMED)),
             Err(ProposeError::TooLarge { .. }) => Err(Refusal::TooLarge),

@@ -13,6 +13,7 @@ use protocol::{
     identity::Identity,
     json::ObjectWriter,
     messages,
+    ordering::OrderingKeys,
     work::{Fire, NewWork},
 };
 use whisp_base::clock;
@@ -39,6 +40,8 @@ pub struct Firing {
     pub parameters: RawJson,
     pub headers: RawJson,
     pub payload: RawJson,
+    /// The ordering keys that a feed's source gave the event.
+    pub source_keys: Option<OrderingKeys>,
     /// All rules of the trigger, in order.
     pub rules: Vec<(RuleLink, RuleOutcome)>,
     pub transaction_id: TransactionId,
@@ -136,6 +139,7 @@ impl Invoker {
     }
 
     /// `claim` is called with the work of each rule that is invoked, and returns whether the commit also starts it.
+    /// Ordered work is not claimed, because its shard delivers it when it may start.
     pub(super) fn draft(
         &self,
         id: ActivationId,
@@ -155,12 +159,14 @@ impl Invoker {
             let work = AcceptedWork { activation_id, transaction_id, ..by_same_caller(&fire, action) };
             let if_lost = record_if_lost(&work, Some(action), clock::unix_ms());
             let terms = self.0.backlog.retry_terms(Some(action), None, *may_retry_steps);
+            let ordering = outcome.ordering_terms(&firing.trigger.name, &firing.payload, firing.source_keys.as_ref());
             let stored = self.0.backlog.encode(Envelope {
-                ordering: None,
+                ordering,
                 terms,
                 work: Some(Work::new(&work, Input::Fire(id), None)),
             });
-            activations.push(NewWork { work: stored, if_lost, started: claim(work, action) });
+            let started = !outcome.is_ordered() && claim(work, action);
+            activations.push(NewWork { work: stored, if_lost, started });
         }
         Draft {
             fire,

@@ -9,6 +9,7 @@ use protocol::{
     entity::{Exec, RuleLink, RuleStatus, Trigger},
     json::ObjectWriter,
     messages,
+    ordering::{OrderingKeys, OrderingTerms, rule::RuleOrdering},
 };
 use whisp_entities::{Entities, EntityError, resolved::ResolvedAction};
 
@@ -70,9 +71,37 @@ pub struct Invoke {
     pub(super) may_retry_steps: bool,
     /// The built-in actions that take credentials and may get the fire's input unchanged.
     connecting: Vec<Arc<ResolvedAction>>,
+    ordering: Option<OrderingPolicy>,
+}
+
+/// How an ordered rule finds its keys, and how many unfinished activations each may have.
+#[derive(Clone)]
+struct OrderingPolicy {
+    key: RuleOrdering,
+    limit: u32,
 }
 
 impl RuleOutcome {
+    pub(super) fn is_ordered(&self) -> bool {
+        matches!(self, Self::Invoke(Invoke { ordering: Some(_), .. }))
+    }
+
+    /// The terms of the rule's activation for a fire, if it is ordered. Events without a key share the trigger's name.
+    pub(super) fn ordering_terms(
+        &self,
+        trigger: &EntityName,
+        payload: &RawJson,
+        source_keys: Option<&OrderingKeys>,
+    ) -> Option<OrderingTerms> {
+        let Self::Invoke(Invoke { action, ordering: Some(policy), .. }) = self else { return None };
+        let keys = match &policy.key {
+            RuleOrdering::SourceKey => source_keys.cloned(),
+            RuleOrdering::Pointer(pointer) => pointer.key_of(payload).as_deref().map(OrderingKeys::single),
+        };
+        let keys = keys.unwrap_or_else(|| OrderingKeys::single(trigger.as_str()));
+        Some(OrderingTerms { action: action.action.fqn(), keys, limit: policy.limit })
+    }
+
     /// Whether [`Self::for_input`] can change the outcome, and so must be called for each fire.
     pub fn depends_on_input(&self) -> bool {
         matches!(self, Self::Invoke(Invoke { action, connecting, .. }) if action.is_final || !connecting.is_empty())
@@ -111,10 +140,23 @@ impl Invoker {
             Ok(action) => action,
             Err(error) => return ResolvedRule::Single(RuleOutcome::of_error(link, error)),
         };
-        let current = self.check_rule_version(caller, link, &action).await;
+        let ordering = match self.ordering_policy(caller, link).await {
+            Ok(ordering) => ordering,
+            Err(error) => return ResolvedRule::Single(RuleOutcome::of_error(link, error)),
+        };
+        let current = self.check_rule_version(caller, link, &action, ordering.clone()).await;
         let Some(stable) = action.stable_version() else { return ResolvedRule::Single(current) };
-        let stable = self.check_rule_version(caller, link, stable).await;
+        let stable = self.check_rule_version(caller, link, stable, ordering).await;
         ResolvedRule::Canary { action, candidate: current, stable }
+    }
+
+    async fn ordering_policy(
+        &self,
+        caller: &EntityName,
+        link: &RuleLink,
+    ) -> Result<Option<OrderingPolicy>, EntityError> {
+        let Some(key) = self.0.context.entities.rule_ordering(&link.rule).await? else { return Ok(None) };
+        Ok(Some(OrderingPolicy { key, limit: self.0.backlog.ordering_limit(caller).await? }))
     }
 
     async fn check_rule_version(
@@ -122,6 +164,7 @@ impl Invoker {
         caller: &EntityName,
         link: &RuleLink,
         action: &Arc<ResolvedAction>,
+        ordering: Option<OrderingPolicy>,
     ) -> RuleOutcome {
         let (entities, kind) = (&self.0.context.entities, action.action.exec.kind());
         if entities.kinds().is_deprecated(kind) {
@@ -132,6 +175,7 @@ impl Invoker {
                 action: Arc::clone(action),
                 may_retry_steps: flow::retries::may_retry_steps(entities, caller, action).await,
                 connecting: connecting_first_steps(entities, caller, action).await,
+                ordering,
             }),
             Err(error) => RuleOutcome::of_error(link, error),
         }

@@ -85,11 +85,11 @@ impl Invoker {
                     counts.gaps += 1;
                     ticks.push(Tick::Skip { reason: reason.clone() });
                 }
-                Event::Fire(_) if !is_serving => {
+                Event::Fire(_) | Event::KeyedFire(..) if !is_serving => {
                     counts.without_rules += 1;
                     ticks.push(Tick::Skip { reason: NOT_SERVING.to_owned() });
                 }
-                Event::Fire(_) => {
+                Event::Fire(_) | Event::KeyedFire(..) => {
                     let admitted = if counts.fired < allowed.saturating_sub(backlog) {
                         self.throttle().admit_event(owner, 1).await.map_err(throttled)
                     } else {

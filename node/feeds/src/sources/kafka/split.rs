@@ -1,7 +1,9 @@
-//! Divides a fire's messages for a namespace whose payload limit is below the size of a batch. It runs in the node,
-//! which knows the limit at the moment of each commit.
+//! Divides a fire's messages for a namespace whose payload limit is below the size of a batch, and for a trigger with
+//! an ordered rule. It runs in the node, which knows the limit and the rules at the moment of each commit.
 
-use protocol::RawJson;
+use std::collections::BTreeMap;
+
+use protocol::{RawJson, ordering::OrderingKeys};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -9,9 +11,8 @@ use super::payload::{HEAD, TAIL};
 use crate::source::Event;
 
 #[derive(Deserialize)]
-struct Fire<'a> {
-    #[serde(borrow)]
-    messages: Vec<&'a RawValue>,
+struct Fire<M> {
+    messages: Vec<M>,
 }
 
 #[derive(Deserialize)]
@@ -28,7 +29,8 @@ pub(crate) fn split(payload: &RawJson, limit: usize) -> Vec<Event> {
         let problem = format!("needs a payload of {bytes} bytes; the namespace's payload limit is {limit}");
         vec![Event::Failed(format!("{subject} {problem}."))]
     };
-    let messages = serde_json::from_str(payload.as_str()).map(|fire: Fire| fire.messages).unwrap_or_default();
+    let messages =
+        serde_json::from_str(payload.as_str()).map(|fire: Fire<&RawValue>| fire.messages).unwrap_or_default();
     let origins: Result<Vec<Origin>, _> = messages.iter().map(|message| serde_json::from_str(message.get())).collect();
     match origins.as_deref() {
         Err(_) | Ok([]) => failed("The event"),
@@ -37,6 +39,37 @@ pub(crate) fn split(payload: &RawJson, limit: usize) -> Vec<Event> {
         }
         Ok(_) => pack(&messages, limit),
     }
+}
+
+/// Replaces a fire with one for each of its partitions.
+pub(crate) fn split_by_partition(event: Event) -> Vec<Event> {
+    match event.payload().and_then(partitions) {
+        Some(partitions) if partitions.len() > 1 => {
+            partitions.values().flat_map(|messages| pack(messages, usize::MAX)).collect()
+        }
+        _ => vec![event],
+    }
+}
+
+fn partitions(payload: &RawJson) -> Option<BTreeMap<i32, Vec<&RawValue>>> {
+    let fire: Fire<&RawValue> = serde_json::from_str(payload.as_str()).ok()?;
+    let mut partitions: BTreeMap<i32, Vec<&RawValue>> = BTreeMap::new();
+    for message in fire.messages {
+        let origin: Origin = serde_json::from_str(message.get()).ok()?;
+        partitions.entry(origin.partition).or_default().push(message);
+    }
+    Some(partitions)
+}
+
+/// The key `topic/partition`. If a rule became ordered just after the decision not to split, the fire holds the whole
+/// topic.
+pub(super) fn partition_key(payload: &RawJson) -> Option<OrderingKeys> {
+    let fire: Fire<Origin> = payload.read().ok()?;
+    let first = fire.messages.first()?;
+    if fire.messages.iter().any(|message| message.partition != first.partition) {
+        return Some(OrderingKeys::in_group(&first.topic, &[]));
+    }
+    Some(OrderingKeys::in_group(&first.topic, &[&first.partition.to_string()]))
 }
 
 /// Fills each fire up to `limit`. A message above it gets a fire of its own.
@@ -60,6 +93,8 @@ fn pack(messages: &[&RawValue], limit: usize) -> Vec<Event> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn payload(messages: &[(u32, &str)]) -> RawJson {
@@ -77,6 +112,23 @@ mod tests {
         let two = payload(&messages[..2]).as_str().len();
         assert_eq!(split(&payload(&messages), two), [0..2, 2..3, 3..4, 4..5].map(part));
         assert_eq!(split(&payload(&messages), two - 1), [0..1, 1..2, 2..3, 3..4, 4..5].map(part));
+    }
+
+    #[test]
+    fn each_partition_gets_one_fire_and_its_own_key() {
+        let fire = |origins: &[(i32, i64)]| {
+            let message =
+                |(partition, offset): &(i32, i64)| json!({"topic": "t", "partition": partition, "offset": offset});
+            RawJson::from(json!({"messages": origins.iter().map(message).collect::<Vec<_>>()}))
+        };
+        let mixed = fire(&[(1, 7), (0, 3), (1, 8)]);
+        let parts = [fire(&[(0, 3)]), fire(&[(1, 7), (1, 8)])];
+        assert_eq!(partition_key(&parts[1]).unwrap().as_slice(), ["t/1"]);
+        assert_eq!(partition_key(&mixed), Some(OrderingKeys::in_group("t", &[])));
+        assert_eq!(split_by_partition(Event::Fire(mixed)), parts.map(Event::Fire));
+        for other in [Event::Gap("gap".into()), Event::Fire(fire(&[])), Event::Fire(RawJson::empty_object())] {
+            assert_eq!(split_by_partition(other.clone()), [other]);
+        }
     }
 
     #[test]

@@ -51,7 +51,7 @@ impl Item {
 
     fn text_bytes(&self) -> usize {
         match &self.event {
-            Some(Event::Fire(json)) => json.as_str().len(),
+            Some(Event::Fire(json) | Event::KeyedFire(json, _)) => json.as_str().len(),
             Some(Event::Failed(text) | Event::Gap(text)) => text.len(),
             None => 0,
         }

@@ -3,10 +3,13 @@
 use std::{collections::HashMap, sync::Arc};
 
 use pg_walstream::{ColumnData, LogicalReplicationMessage as Message, LogicalReplicationParser, TupleData};
-use protocol::json::{Members, ObjectWriter};
+use protocol::{
+    json::{Members, ObjectWriter},
+    ordering::{MAX_KEY_BYTES, shortened},
+};
 use tokio_postgres::types::{PgLsn, Type};
 
-use super::{progress::Progress, values::Format};
+use super::{keys::key_columns, progress::Progress, values::Format};
 use crate::source::{Event, MAX_PAYLOAD};
 
 /// 2000-01-01 in Unix microseconds.
@@ -15,6 +18,8 @@ const POSTGRES_EPOCH_US: i64 = 946_684_800_000_000;
 pub(super) struct Decoder {
     parser: LogicalReplicationParser,
     tables: HashMap<u32, Table>,
+    /// The column names of primary keys, by the table's OID.
+    primary_keys: HashMap<u32, Vec<String>>,
     /// The formats of user-defined types, by OID.
     formats: HashMap<u32, Format>,
     transaction: Option<Transaction>,
@@ -25,6 +30,8 @@ struct Table {
     schema: Arc<str>,
     name: Arc<str>,
     columns: Vec<Column>,
+    /// See [`key_columns`].
+    key_columns: Vec<usize>,
 }
 
 struct Column {
@@ -58,7 +65,19 @@ impl Change {
 impl Decoder {
     pub(super) fn after(progress: Progress) -> Self {
         let parser = LogicalReplicationParser::with_protocol_version(1);
-        Self { parser, tables: HashMap::new(), formats: HashMap::new(), transaction: None, progress }
+        Self {
+            parser,
+            tables: HashMap::new(),
+            primary_keys: HashMap::new(),
+            formats: HashMap::new(),
+            transaction: None,
+            progress,
+        }
+    }
+
+    /// Call it before decoding the message `relation`. Otherwise, that table's events have no keys.
+    pub(super) fn set_primary_key(&mut self, relation: &[u8], columns: Vec<String>) {
+        self.primary_keys.extend(table_id(relation).map(|table| (table, columns)));
     }
 
     /// The position after the messages decoded so far.
@@ -131,13 +150,15 @@ impl Decoder {
                 let format = if namespace.is_empty() { Format::built_in(&type_name) } else { Format::user(&type_name) };
                 self.formats.insert(type_id, format);
             }
-            Message::Relation { relation_id, namespace, relation_name, columns, .. } => {
+            Message::Relation { relation_id, namespace, relation_name, replica_identity, columns } => {
+                let primary_key = self.primary_keys.get(&relation_id);
+                let key_columns = primary_key.map_or_else(Vec::new, |key| key_columns(replica_identity, &columns, key));
                 let columns = columns.into_iter().map(|column| Column {
                     format: self.format(column.type_id),
                     is_key: column.is_key(),
                     name: column.name,
                 });
-                let table = Table { schema: namespace, name: relation_name, columns: columns.collect() };
+                let table = Table { schema: namespace, name: relation_name, columns: columns.collect(), key_columns };
                 self.tables.insert(relation_id, table);
             }
             Message::Insert { relation_id, tuple } => {
@@ -188,10 +209,12 @@ fn fire(change: &Change, table: &Table, transaction: &Transaction, index: u64) -
         let value = change.old.as_ref()?.columns.get(at)?;
         (!value.is_unchanged() && (table.columns[at].is_key || !change.old_is_key)).then_some(value)
     };
+    let mut keys: Vec<Option<String>> = Vec::new();
     if let Some(row) = &change.new {
         // The log omits a large (TOAST) value that an update did not change, unless the old row has it.
         let new = |at: usize| row.columns.get(at).filter(|value| !value.is_unchanged()).or_else(|| old(at));
         payload.raw("new", &object(table, new)?);
+        keys.push(row_key(table, new));
         let columns = table.columns.iter().enumerate();
         let unchanged: Vec<&str> = columns.filter(|(at, _)| new(*at).is_none()).map(|(_, c)| &*c.name).collect();
         if !unchanged.is_empty() {
@@ -200,6 +223,7 @@ fn fire(change: &Change, table: &Table, transaction: &Transaction, index: u64) -
     }
     if change.old.is_some() {
         payload.raw("old", &object(table, old)?);
+        keys.push(row_key(table, old));
     }
     payload.string("lsn", &PgLsn::from(transaction.progress.lsn).to_string());
     payload.raw("index", &index.to_string());
@@ -211,7 +235,15 @@ fn fire(change: &Change, table: &Table, transaction: &Transaction, index: u64) -
     }
     // A JSON column can be nested deeper than an action's arguments may be.
     Members::parse(payload.as_str()).map_err(|error| error.to_string())?;
-    Ok(Event::Fire(payload))
+    keys.dedup();
+    let keys: Vec<String> = keys.into_iter().collect::<Option<_>>().unwrap_or_default();
+    Ok(if keys.is_empty() { Event::Fire(payload) } else { Event::KeyedFire(payload, keys) })
+}
+
+/// The texts of the row's key columns, separated by commas. `None` unless it has them all.
+fn row_key<'a>(table: &Table, value: impl Fn(usize) -> Option<&'a ColumnData>) -> Option<String> {
+    let texts: Vec<_> = table.key_columns.iter().map(|at| value(*at)?.as_str()).collect::<Option<_>>()?;
+    (!texts.is_empty()).then(|| shortened(&texts.join(","), MAX_KEY_BYTES))
 }
 
 /// The columns for whose index `value` has one, as a JSON object.

@@ -24,6 +24,14 @@ const BUSY_RETRY: Duration = Duration::from_millis(100);
 /// How often another session may be found using the slot before it is terminated.
 const BUSY_ATTEMPTS: u32 = 20;
 
+/// For a relation message, the columns of its table's primary key. The message itself marks only the replica identity.
+const PRIMARY_KEY: &str = "
+    CASE WHEN substring(data FOR 1) = 'R' THEN ARRAY(
+        SELECT attname::text FROM pg_index JOIN pg_attribute ON attrelid = indrelid
+        AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1])
+        WHERE indisprimary AND indrelid = ('x' || encode(substring(data FROM 2 FOR 4), 'hex'))::bit(32)::int::oid
+    ) END";
+
 type Arguments<'a> = [(&'a (dyn ToSql + Sync), Type)];
 
 #[derive(Clone, Copy)]
@@ -79,7 +87,8 @@ impl Slot<'_> {
     pub(super) async fn open_cursor(self, end: u64) -> Result<(), Error> {
         let sql = format!(
             "DECLARE changes NO SCROLL CURSOR WITH HOLD FOR
-             SELECT CASE WHEN length(data) > {MAX_MESSAGE_BYTES} THEN substring(data FOR 5) ELSE data END, length(data)
+             SELECT CASE WHEN length(data) > {MAX_MESSAGE_BYTES} THEN substring(data FOR 5) ELSE data END, length(data),
+                    {PRIMARY_KEY}
              FROM pg_logical_slot_peek_binary_changes(
                  $1, $2, {MESSAGES_PER_READ}, 'proto_version', '1', 'publication_names', $3)"
         );
@@ -88,7 +97,7 @@ impl Slot<'_> {
         self.execute(&sql, arguments).await.map_err(Error::during("read the replication slot"))
     }
 
-    /// The cursor's next rows: a `pgoutput` message, possibly cut off, and its full length.
+    /// The cursor's next rows: a `pgoutput` message, possibly cut off, its full length, and [`PRIMARY_KEY`].
     pub(super) async fn fetch(self) -> Result<RowStream, Error> {
         let sql = format!("FETCH {MESSAGES_PER_FETCH} FROM changes");
         Ok(self.0.client.query_typed_raw(&sql, Vec::<(i32, Type)>::new()).await?)

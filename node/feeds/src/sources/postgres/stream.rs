@@ -170,7 +170,12 @@ impl Stream<'_> {
             while let Some(row) = rows.try_next().await? {
                 messages += 1;
                 let length = row.try_get::<_, i32>(1)?.unsigned_abs() as usize;
-                for (event, progress) in decoder.decode(row.try_get(0)?, length).map_err(Error::Other)? {
+                let data: &[u8] = row.try_get(0)?;
+                // A column name that is not UTF-8 must not end the stream. The decoder fails that table's changes.
+                if let Ok(Some(columns)) = row.try_get(2) {
+                    decoder.set_primary_key(data, columns);
+                }
+                for (event, progress) in decoder.decode(data, length).map_err(Error::Other)? {
                     self.push(event, progress, end).await?;
                 }
                 self.read = decoder.progress();
@@ -190,7 +195,7 @@ impl Stream<'_> {
     /// Adds `event`, after committing the batch if it is full.
     async fn push(&mut self, event: Event, progress: Progress, end: u64) -> Result<(), Error> {
         let bytes = match &event {
-            Event::Fire(payload) => payload.as_str().len(),
+            Event::Fire(payload) | Event::KeyedFire(payload, _) => payload.as_str().len(),
             Event::Failed(text) | Event::Gap(text) => text.len(),
         };
         if self.events.len() == MAX_BATCH_EVENTS || self.event_bytes + bytes > MAX_BATCH_BYTES {

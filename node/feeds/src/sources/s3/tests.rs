@@ -57,7 +57,7 @@ impl Sink for Committed {
         let mut bytes = 0;
         for event in batch.events {
             match event {
-                Event::Fire(payload) => {
+                Event::Fire(payload) | Event::KeyedFire(payload, _) => {
                     bytes += payload.as_str().len();
                     self.fires.push(payload.read().unwrap());
                 }

@@ -3,6 +3,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::sources::postgres::keys::ordering_keys;
 
 const TABLE: u32 = 20_000;
 
@@ -78,6 +79,31 @@ fn a_change_that_cannot_fire_fails_alone() {
         let [(Event::Failed(text), _), (Event::Fire(_), _)] = &events[..] else { panic!("{cause}") };
         assert!(text.starts_with("skipped change 0 to public.notes of the transaction at LSN 0/10"), "{text}");
         assert!(text.contains(cause), "{text}");
+    }
+}
+
+#[test]
+fn a_change_holds_its_old_and_new_key_or_else_its_table() {
+    let id = |text: &str| ColumnData::text(text.into());
+    let row = |id: ColumnData| TupleData::new(vec![id, ColumnData::null()]);
+    let update = |old: Option<ColumnData>, new: ColumnData| {
+        let key_type = old.is_some().then_some('K');
+        encode(&Message::Update { relation_id: TABLE, old_tuple: old.map(row), new_tuple: row(new), key_type })
+    };
+    for (change, expected) in [
+        (insert(1, "0"), "public.notes/1"),
+        (update(None, id("1")), "public.notes/1"),
+        (update(Some(id("1")), id("2")), "public.notes/1 public.notes/2"),
+        (update(Some(id("1")), ColumnData::unchanged()), "public.notes/1"),
+        (update(None, ColumnData::unchanged()), "public.notes"),
+        (encode(&Message::Delete { relation_id: TABLE, old_tuple: row(id("2")), key_type: 'K' }), "public.notes/2"),
+        (encode(&Message::Truncate { relation_ids: vec![TABLE], flags: 0 }), "public.notes"),
+    ] {
+        let mut decoder = Decoder::after(Progress::at(0));
+        decoder.set_primary_key(&relation(), vec!["id".into()]);
+        let messages = transaction(16, vec![change]);
+        let (event, _) = messages.iter().find_map(|data| decoder.decode(data, data.len()).unwrap().pop()).unwrap();
+        assert_eq!(ordering_keys(&event).unwrap().as_slice().join(" "), expected, "{event:?}");
     }
 }
 
