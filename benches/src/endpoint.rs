@@ -48,6 +48,14 @@ impl Target {
     pub fn fixed(address: Address, request: Vec<u8>, expect: u16) -> Target {
         Target { address, request: Rc::new(move |_, _, out| out.extend_from_slice(&request)), expect }
     }
+
+    /// The calls are `requests` in turn. There must be at least one.
+    pub(crate) fn cycling(address: Address, requests: Vec<Vec<u8>>, expect: u16) -> Target {
+        let request = move |_client: u32, turn: u64, out: &mut Vec<u8>| {
+            out.extend_from_slice(&requests[turn as usize % requests.len()]);
+        };
+        Target { address, request: Rc::new(request), expect }
+    }
 }
 
 impl Endpoint for Target {

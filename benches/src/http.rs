@@ -131,6 +131,13 @@ pub fn request(method: &str, path: &str, authorization: Option<&str>, body: &[u8
     out
 }
 
+/// A copy of `request` with one more header.
+pub(crate) fn with_header(request: &[u8], name: &str, value: &str) -> Vec<u8> {
+    let line_end = request.iter().position(|byte| *byte == b'\r').expect("a request has a request line");
+    let (request_line, rest) = request.split_at(line_end);
+    [request_line, format!("\r\n{name}: {value}").as_bytes(), rest].concat()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use hdrhistogram::Histogram;
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
 use tokio::{io::unix::AsyncFd, sync::Notify, task::JoinSet};
@@ -117,6 +117,36 @@ pub async fn closed_loop(
         ended.context("a client ended early")??;
     }
     Ok(sample.replace(Sample::new()))
+}
+
+/// `clients` make `calls` calls in total, as fast as they are answered. Turns are numbered across all clients.
+///
+/// # Errors
+/// If no connection can be made, or any call fails.
+pub(crate) async fn burst(endpoint: &impl Endpoint, clients: u32, calls: u64) -> anyhow::Result<Sample> {
+    let started = Instant::now();
+    let turns = Rc::new(RefCell::new(0..calls));
+    let sample = Rc::new(RefCell::new(Sample::new()));
+    let mut tasks = JoinSet::new();
+    for client in 0..clients {
+        let mut connection = endpoint.connect().await?;
+        let (turns, sample) = (turns.clone(), sample.clone());
+        let next_turn = move || turns.borrow_mut().next();
+        tasks.spawn_local(async move {
+            while let Some(turn) = next_turn() {
+                let start = Instant::now();
+                let end = connection.call(client, turn).await.map_err(|why| anyhow!("a call failed: {why}"))?;
+                let mut sample = sample.borrow_mut();
+                sample.answered += 1;
+                sample.latency.saturating_record((end - start).as_nanos() as u64);
+            }
+            anyhow::Ok(())
+        });
+    }
+    while let Some(ended) = tasks.join_next().await {
+        ended.context("a client ended early")??;
+    }
+    Ok(Sample { elapsed: started.elapsed(), ..sample.replace(Sample::new()) })
 }
 
 /// One client calls for `duration`, and then until its last call is answered: that one counts too, so there is at least
@@ -296,6 +326,24 @@ mod tests {
         LocalSet::new().block_on(&runtime, async {
             serve(&path, status, delay)?;
             body(Target::fixed(Address::Unix(path.clone()), crate::http::request("POST", "/", None, b"{}"), 200)).await
+        })
+    }
+
+    #[test]
+    fn a_burst_makes_exactly_its_calls() -> anyhow::Result<()> {
+        with_server(200, Duration::ZERO, |target| async move {
+            let sample = burst(&target, 4, 10).await?;
+            assert_eq!((sample.answered, sample.latency.len()), (10, 10));
+            Ok(())
+        })
+    }
+
+    #[test]
+    fn a_burst_fails_if_a_call_is_refused() -> anyhow::Result<()> {
+        with_server(429, Duration::ZERO, |target| async move {
+            let error = burst(&target, 4, 1).await.err().context("the refusal counted as work")?;
+            assert_eq!(error.to_string(), "a call failed: 429 {}");
+            Ok(())
         })
     }
 

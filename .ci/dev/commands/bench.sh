@@ -36,7 +36,7 @@ prepare_peers() { # ARGS...
     require_packages docker.io
     docker_is_running || start_docker
   fi
-  if [[ " $* " =~ \ (durable|--all)\  ]]; then use_restate; fi
+  if [[ " $* " =~ \ (durable|ordering|--all)\  ]]; then use_restate; fi
   if [[ " $* " =~ \ (kafka|--all)\  ]]; then install_kafka; fi
   if [[ " $* " =~ \ (ingress|--all)\  ]]; then
     use_caddy

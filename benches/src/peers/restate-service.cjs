@@ -1,4 +1,4 @@
-// A Restate service whose handler does nothing. `count.sock` responds with how often it has run.
+// A Restate service and a virtual object whose handler does nothing. `count.sock` responds with how often it has run.
 // Usage: node restate-service.cjs SDK_DIRECTORY
 const http = require('http');
 const http2 = require('http2');
@@ -24,6 +24,10 @@ const run = async () => {
   return { ok: true };
 };
 
-const services = [restate.service({ name: 'noop', handlers: { run } })];
+const services = [
+  restate.service({ name: 'noop', handlers: { run } }),
+  // An object's handlers are exclusive by default: the calls of one key run one at a time, in order.
+  restate.object({ name: 'keyed', handlers: { run } }),
+];
 http2.createServer(restate.createEndpointHandler({ services })).listen(9080, '127.0.0.1');
 http.createServer((_request, response) => response.end(String(executions))).listen('count.sock');

@@ -1,4 +1,4 @@
-//! One Restate server, with a Node.js service whose handler does nothing.
+//! One Restate server, with a Node.js service and a virtual object whose handler does nothing.
 //!
 //! The server asks GitHub for its latest release whatever its configuration, so both run in a network namespace of their
 //! own and are reached through Unix sockets.
@@ -44,8 +44,8 @@ impl Restate {
         // npm installs the server in `@restatedev/restate-server-PLATFORM/bin/`.
         let sdk = server.ancestors().nth(3).map(|scope| scope.join("restate-sdk")).filter(|sdk| sdk.exists());
         let sdk = sdk.with_context(|| format!("{} was not installed by npm beside its SDK", server.display()))?;
-        let folder = folder.join("restate");
-        fs::create_dir(&folder)?;
+        // Several sections of a run start a server. The run removes the parent directory.
+        let folder = tempfile::Builder::new().prefix("restate-").tempdir_in(folder)?.keep();
         fs::write(folder.join("restate.toml"), CONFIG)?;
         fs::write(folder.join("service.cjs"), include_str!("restate-service.cjs"))?;
         let log = File::create(folder.join("log"))?;
@@ -65,17 +65,26 @@ impl Restate {
         Ok(Some(restate))
     }
 
-    /// Registers the service, and calls it once to see its result.
+    /// Registers the service and the object, and calls each once to see its result.
     async fn register_service(&self) -> anyhow::Result<()> {
         self.post("data/n/admin.sock", "/deployments", DEPLOYMENT).await?;
-        let result = self.post("data/n/ingress.sock", "/noop/run", b"{}").await?;
-        ensure!(result == r#"{"ok":true}"#, "the handler returned {result}");
+        for path in ["/noop/run", "/keyed/trial/run"] {
+            let result = self.post("data/n/ingress.sock", path, b"{}").await?;
+            ensure!(result == r#"{"ok":true}"#, "{path} returned {result}");
+        }
         Ok(())
     }
 
     pub fn one_way_calls(&self) -> Target {
         let request = http::request("POST", "/noop/run/send", None, br#"{"name":"bench"}"#);
         Target::fixed(Address::Unix(self.folder.join("data/n/ingress.sock")), request, 202)
+    }
+
+    /// One-way calls of the virtual object's exclusive handler, with each of `keys` in turn.
+    pub fn one_way_object_calls(&self, keys: impl Iterator<Item = String>) -> Target {
+        let paths = keys.map(|key| format!("/keyed/{key}/run/send"));
+        let requests = paths.map(|path| http::request("POST", &path, None, br#"{"name":"bench"}"#)).collect();
+        Target::cycling(Address::Unix(self.folder.join("data/n/ingress.sock")), requests, 202)
     }
 
     /// How often the handler has run. The server may not have stored the last results yet.

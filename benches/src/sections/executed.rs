@@ -39,11 +39,29 @@ pub(super) async fn until_executed(
     executed: impl AsyncFn() -> anyhow::Result<u64>,
 ) -> anyhow::Result<Sample> {
     tokio::time::sleep(round.settle).await;
+    let load = closed_loop(calls, round.clients, Duration::ZERO, round.duration);
+    Ok(drain(load, executed).await?.sample)
+}
+
+/// A load whose accepted calls have all been executed.
+pub(super) struct Drained {
+    /// Its time ends with the last execution.
+    pub sample: Sample,
+    /// The calls that were not executed yet when the last one was accepted.
+    pub backlog: u64,
+}
+
+/// Like [`until_executed`], for any `load`.
+pub(super) async fn drain(
+    load: impl Future<Output = anyhow::Result<Sample>>,
+    executed: impl AsyncFn() -> anyhow::Result<u64>,
+) -> anyhow::Result<Drained> {
     let before = executed().await?;
     let start = Instant::now();
-    let mut sample = closed_loop(calls, round.clients, Duration::ZERO, round.duration).await?;
+    let mut sample = load.await?;
     let expected = before + sample.answered - sample.failures;
     let (mut count, mut progressed) = (executed().await?, Instant::now());
+    let backlog = expected.saturating_sub(count);
     while count < expected {
         ensure!(progressed.elapsed() < STALL_TIMEOUT, "{} accepted calls were not executed", expected - count);
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -53,7 +71,7 @@ pub(super) async fn until_executed(
         }
     }
     sample.elapsed = start.elapsed();
-    Ok(sample)
+    Ok(Drained { sample, backlog })
 }
 
 async fn records(node: &Whisp) -> anyhow::Result<u64> {

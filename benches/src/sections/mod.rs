@@ -21,6 +21,7 @@ mod kafka;
 mod memory;
 mod model;
 pub(crate) mod nodes;
+mod ordering;
 mod payload;
 pub(crate) mod scaling;
 mod secrets;
@@ -107,6 +108,10 @@ pub enum Question {
     Uploads,
     /// An app under wrk and h2load, against nginx and Caddy; a team app against a public one
     Ingress,
+    /// Calls with ordering keys, against Restate's virtual objects and unordered calls; also against --baseline
+    Ordering,
+    /// State writes with the typed clients' idempotency keys, against plain ones
+    StateIdempotency,
 }
 
 impl Question {
@@ -128,7 +133,7 @@ impl Question {
     ];
 
     /// What `--all` runs: everything except the soak, the deployments and the comparison with another build.
-    pub const ALL: [Question; 28] = [
+    pub const ALL: [Question; 30] = [
         Question::Warm,
         Question::Payload,
         Question::Waiting,
@@ -157,6 +162,8 @@ impl Question {
         Question::Durable,
         Question::Uploads,
         Question::Ingress,
+        Question::Ordering,
+        Question::StateIdempotency,
     ];
 
     /// Measures with the default [`Options`].
@@ -201,6 +208,8 @@ impl Question {
             Question::Deploy => deploy::measure(bench).await,
             Question::Uploads => apps::uploads::measure(bench).await,
             Question::Ingress => apps::ingress::measure(bench, options).await,
+            Question::Ordering => ordering::measure(bench, options).await,
+            Question::StateIdempotency => state::idempotency::measure(bench, options).await,
             Question::Soak => soak::measure(bench, options).await,
         }
     }
