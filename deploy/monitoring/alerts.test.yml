@@ -424,6 +424,25 @@ tests:
                 Work arrives faster than it runs, and a namespace gets 429 at `activations.backlog`. Add capacity, or
                 find the source with `whisp usage`.
 
+  - name: the oldest work of an ordering key keeps failing, and changes its state
+    interval: 1m
+    input_series:
+      - series: whisp_ordering_key_age_seconds{job="whisp", instance="a", rank="1", state="backoff"}
+        values: 0+60x18 stale
+      - series: whisp_ordering_key_age_seconds{job="whisp", instance="a", rank="1", state="running"}
+        values: _x19 1140+60x5
+    alert_rule_test:
+      - { alertname: WhispOrderingKeyStuck, eval_time: 20m }
+      - alertname: WhispOrderingKeyStuck
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp }
+            exp_annotations:
+              summary: An ordering key of whisp has work that is 21m 0s old
+              description: >-
+                To find the namespace, search the nodes' logs for "ordering key has old work". There, `whisp activation
+                active --by-key` shows what the key waits for. Repair the action, or cancel that activation.
+
   - name: a feed cannot reach its broker, beside active and finished feeds
     interval: 1m
     input_series:
@@ -445,7 +464,7 @@ tests:
               summary: Feeds of the source kafka are retrying
               description: >-
                 The dashboard's Triggers page and `whisp trigger get NAME` show the cause. A retrying feed cannot read
-                its source; a paused one is held back by a throttle or the backlog.
+                its source; a paused one is held back by a throttle, the backlog or an ordering key.
 
   - name: one lag grows, one is steady and one shrinks
     interval: 1m

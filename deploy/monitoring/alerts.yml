@@ -260,6 +260,18 @@ groups:
             Work arrives faster than it runs, and a namespace gets 429 at `activations.backlog`. Add capacity, or find
             the source with `whisp usage`.
 
+      # Work that waits for its ordering key is on no node, so WhispBacklog does not count it.
+      - alert: WhispOrderingKeyStuck
+        expr: max by (job) (whisp_ordering_key_age_seconds) > 900
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: An ordering key of {{ $labels.job }} has work that is {{ $value | humanizeDuration }} old
+          description: >-
+            To find the namespace, search the nodes' logs for "ordering key has old work". There, `whisp activation
+            active --by-key` shows what the key waits for. Repair the action, or cancel that activation.
+
   - name: whisp-apps
     rules:
       # Several nodes can report the same app or worker, so their values are not added.
@@ -297,7 +309,7 @@ groups:
           summary: Feeds of the source {{ $labels.source }} are {{ $labels.state }}
           description: >-
             The dashboard's Triggers page and `whisp trigger get NAME` show the cause. A retrying feed cannot read its
-            source; a paused one is held back by a throttle or the backlog.
+            source; a paused one is held back by a throttle, the backlog or an ordering key.
 
       # The unit of the lag depends on the source, so this compares it with its own past instead of a threshold.
       - alert: WhispFeedLagGrowing

@@ -2,6 +2,7 @@
 //! previous one has ended. From feature level 4.
 
 pub mod rule;
+pub mod status;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};

@@ -108,6 +108,7 @@ fn api_table() -> Vec<Row> {
         // The activation has ended.
         ("POST", "~/activations/{activationId}/cancel", none(), owner(409)),
         ("GET", "~/active-activations", none(), OWNER),
+        ("GET", "~/ordering-keys", none(), OWNER),
         ("GET", "~/activationsearch", none(), OWNER),
         ("GET", "~/livelogs", none(), OWNER),
         // It names no text to find.

@@ -10,6 +10,7 @@ use protocol::{
     ActivationId, EntityName, ErrorCode,
     cancel::{Active, ActiveQuery, ActiveState},
     level::Feature,
+    ordering::status::Predecessor,
 };
 use serde::Serialize;
 use whisp_base::metrics;
@@ -43,7 +44,7 @@ impl CancellationMetrics {
 /// An item of the list. Times are in milliseconds since the epoch.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct ActiveDocument<'a> {
+pub(super) struct ActiveDocument<'a> {
     activation_id: ActivationId,
     namespace: &'a EntityName,
     name: &'a str,
@@ -56,6 +57,9 @@ struct ActiveDocument<'a> {
     /// The step or later attempt that `state` is about.
     #[serde(skip_serializing_if = "Option::is_none")]
     current: Option<Current<'a>>,
+    /// Set if it is queued behind earlier work with its ordering key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waits_for: Option<&'a Predecessor>,
 }
 
 #[derive(Serialize)]
@@ -66,7 +70,7 @@ struct Current<'a> {
 }
 
 impl<'a> ActiveDocument<'a> {
-    fn new(namespace: &'a EntityName, active: &'a Active) -> Self {
+    pub fn new(namespace: &'a EntityName, active: &'a Active, waits_for: Option<&'a Predecessor>) -> Self {
         let Active { root, current, state } = active;
         let (state, start, due) = match *state {
             ActiveState::Queued => ("queued", None, None),
@@ -83,6 +87,7 @@ impl<'a> ActiveDocument<'a> {
             start,
             due,
             current,
+            waits_for,
         }
     }
 }
@@ -102,8 +107,12 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
     if paging.count {
         return Ok(respond::count("activations", paging.counted(active.len() as u64)));
     }
-    let page = active.iter().skip(paging.skip).map(|active| ActiveDocument::new(&namespace, active));
-    Ok(respond::ok(&page.collect::<Vec<_>>()))
+    let page: &[Active] = active.get(paging.skip..).unwrap_or_default();
+    let ids: Vec<ActivationId> = page.iter().map(|active| active.current.id).collect();
+    let predecessors = call.state.activations.predecessors(&namespace, ids).await?;
+    let documents =
+        page.iter().zip(&predecessors).map(|(active, ahead)| ActiveDocument::new(&namespace, active, ahead.as_ref()));
+    Ok(respond::ok(&documents.collect::<Vec<_>>()))
 }
 
 /// `POST …/activations/{id}/cancel`: 200 its record says that it was cancelled · 202 it was told to stop · 400 no id ·

@@ -22,7 +22,7 @@ pub(super) fn needed(method: &Method, path: &[&str]) -> Role {
             "actions" | "packages" | "triggers" | "rules" | "feeds" | "versions" | "canaries" | "builds" | "secrets"
             | "activations" | "active-activations" | "activationsearch" | "activationstats" | "livelogs" | "logsearch"
             | "apps" | "appstats" | "hosts" | "apis" | "apiusage" | "apilogs" | "apikeys" | "apisharing" | "sharedapis"
-            | "scales" | "tasks" | "usage" | "limits" | "rollouts" | "schedules" | "ingress",
+            | "scales" | "tasks" | "usage" | "limits" | "rollouts" | "schedules" | "ingress" | "ordering-keys",
             _,
         ) => Role::Viewer,
         // Dead letters show their payloads, so reading them needs this role too.

@@ -19,7 +19,10 @@ use whisp_entities::{
 };
 use whisp_invoke::{
     InvokeConfig, Invoker, Parts, Remote,
-    activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, query::Activations, retention},
+    activations::{
+        dead_letters::DeadLetters, metrics::ActivationMetrics, ordering_metrics::OrderingGauges, query::Activations,
+        retention,
+    },
     logs::AppLogs,
     usage::Reports,
 };
@@ -195,6 +198,7 @@ impl Node {
             renew_session(groups.clone(), invoker.clone(), config.node_name.clone(), session_renewal.clone()),
         );
         task::spawn_on(work.handle(), retention::run(groups.clone(), config.activations.retention));
+        task::spawn_on(work.handle(), OrderingGauges::register(&mut registry).keep_sampling(groups.clone()));
         task::spawn_on(work.handle(), collect::run(entities.clone()));
 
         // Event sources and the gateway.

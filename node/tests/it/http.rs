@@ -43,6 +43,7 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("GET", "activations/0123456789abcdef0123456789abcdef/result", true),
     ("POST", "activations/0123456789abcdef0123456789abcdef/cancel", true),
     ("GET", "active-activations", true),
+    ("GET", "ordering-keys", true),
     ("GET", "tasks", true),
     ("POST", "tasks", true),
     ("GET", "tasks/0123456789abcdef0123456789abcdef", true),

@@ -305,6 +305,15 @@ fn triggers_rules_sequences_and_invokers_answer_as_documented() {
     }
     call("post", &format!("dead-letters/{id}/redrive"), None, 202);
     call("delete", "dead-letters", None, 200);
+    let retry = json!([{"key": "retry", "value": {"max": 1, "backoff": "1h"}}]);
+    user.action("stuck", &json!({"exec": {"kind": "nodejs:20", "code": "echo"}, "annotations": retry}));
+    let keyed = [("Content-Type", "application/json"), ("x-whisp-ordering-key", "k")];
+    for _ in 0..2 {
+        user.send("POST", "actions/stuck", &keyed, Some(br#"{"error":1}"#));
+    }
+    assert_eq!(call("get", "ordering-keys", None, 200).json()[0]["count"], 2);
+    assert_eq!(call("get", "ordering-keys?count=true", None, 200).json()["keys"], 1);
+    assert!(call("get", "active-activations", None, 200).json().to_string().contains("waitsFor"));
     for entity in ["rules/r", "triggers/t"] {
         call("get", entity, None, 200);
         call("delete", entity, None, 200);

@@ -13,6 +13,10 @@ use crate::{
     ids::{ActivationId, NodeId, ShardId},
     kv,
     names::EntityName,
+    ordering::{
+        OrderingRefusal, OrderingTerms,
+        status::{KeyPage, KeyQuery, Predecessor},
+    },
     purge::Remainder,
     retry::{DeadLetterPage, DeadLetterQuery},
     usage::{Totals, UsageKey, UsageQuery},
@@ -112,6 +116,16 @@ pub enum Query {
     /// Selects unfinished tasks. Answered with [`Found::Tasks`]. From feature level 4.
     #[doc(hidden)]
     Tasks(ActiveQuery),
+    /// Answered with [`Found::OrderingKeys`]. From feature level 4.
+    #[doc(hidden)]
+    OrderingKeys(KeyQuery),
+    /// Answered with [`Found::Predecessors`]. From feature level 4.
+    #[doc(hidden)]
+    Predecessors { namespace: EntityName, ids: Vec<ActivationId> },
+    /// Whether the ordering keys have room for consecutive fires with these terms. Answered with
+    /// [`Found::OrderingAdmission`]. From feature level 4.
+    #[doc(hidden)]
+    OrderingAdmission { namespace: EntityName, fires: Vec<Vec<OrderingTerms>> },
 }
 
 /// A filter on a namespace's records; `None` is unbounded. Times are inclusive, in milliseconds since the epoch.
@@ -149,6 +163,13 @@ pub enum Found {
     /// Each task is described by the record that it would get if it were lost.
     #[doc(hidden)]
     Tasks(Vec<(Activation, ActiveState)>),
+    #[doc(hidden)]
+    OrderingKeys(KeyPage),
+    /// One for each id asked for: `None` unless that activation is blocked.
+    #[doc(hidden)]
+    Predecessors(Vec<Option<Predecessor>>),
+    #[doc(hidden)]
+    OrderingAdmission(Option<Box<OrderingRefusal>>),
 }
 
 impl PeerCall for QueryShard {

@@ -66,7 +66,7 @@ pub(crate) fn list_tasks(
     Ok(found)
 }
 
-fn describe(
+pub(super) fn describe(
     state: &impl ReadState,
     id: ActivationId,
     unfinished: &UnfinishedValue,

@@ -5,6 +5,7 @@ pub(crate) mod active;
 pub(crate) mod api_usage;
 pub(crate) mod kv;
 mod meta;
+pub(crate) mod ordering;
 pub(crate) mod outcome;
 pub(crate) mod retries;
 mod shard;

@@ -17,6 +17,10 @@ use protocol::{
     idempotency::{Binding, KeyDigest, Outcome},
     kv,
     level::FeatureLevel,
+    ordering::{
+        OrderingRefusal, OrderingTerms,
+        status::{KeyPage, KeyQuery, Predecessor},
+    },
     purge::Remainder,
 };
 use rocksdb::DBRawIterator;
@@ -260,6 +264,39 @@ impl ShardReader {
     #[doc(hidden)]
     pub fn tasks(&self, query: &ActiveQuery) -> Result<Vec<(Activation, ActiveState)>, StoreError> {
         super::active::list_tasks(&self.frozen(), query)
+    }
+
+    /// The busy ordering keys that `query` selects.
+    #[doc(hidden)]
+    pub fn ordering_keys(&self, query: &KeyQuery) -> Result<KeyPage, StoreError> {
+        super::ordering::page(&self.frozen(), query)
+    }
+
+    /// The busy ordering keys of all namespaces, of which the oldest `limit` are described.
+    #[doc(hidden)]
+    pub fn all_ordering_keys(&self, limit: u32) -> Result<KeyPage, StoreError> {
+        super::ordering::page_of_shard(&self.frozen(), limit)
+    }
+
+    /// What each of `ids` waits for, if it is blocked work of `namespace`.
+    #[doc(hidden)]
+    pub fn predecessors(
+        &self,
+        namespace: &EntityName,
+        ids: &[ActivationId],
+    ) -> Result<Vec<Option<Predecessor>>, StoreError> {
+        let view = self.frozen();
+        ids.iter().map(|id| super::ordering::predecessor(&view, namespace, *id)).collect()
+    }
+
+    /// Why consecutive fires with these terms would be refused now, or `None` if their ordering keys have room.
+    #[doc(hidden)]
+    pub fn ordering_refusal(
+        &self,
+        namespace: &EntityName,
+        fires: Vec<Vec<OrderingTerms>>,
+    ) -> Result<Option<OrderingRefusal>, StoreError> {
+        activations::ordering::first_refusal(&self.frozen(), namespace, fires)
     }
 
     /// The shard's feature level.

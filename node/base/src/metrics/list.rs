@@ -165,6 +165,16 @@ metrics! {
         "Invocations, fires and batches of feed events refused because of that limit";
     DEAD_LETTERS_REDRIVEN: Counter "whisp_dead_letter_redrives_total" [] "Dead letters redriven through this node";
     DEAD_LETTERS_PURGED: Counter "whisp_dead_letter_purges_total" [] "Dead letters purged through this node";
+    ORDERING_KEYS: Gauge "whisp_ordering_keys" []
+        "Ordering keys with unfinished work in shards that this node leads";
+    ORDERING_WAITING: Gauge "whisp_ordering_waiting" []
+        "Activations behind the oldest work of those keys, counted once per key";
+    ORDERING_KEY_AGE: Gauge "whisp_ordering_key_age_seconds" ["rank", "state"]
+        "Age of the work that each of the five oldest keys waits for: running, queued, backoff, other_key or none";
+    ORDERING_KEY_ACTIVATIONS: Gauge "whisp_ordering_key_activations" ["rank"]
+        "Unfinished activations of those five keys";
+    ORDERING_REFUSALS: Counter "whisp_ordering_refusals_total" ["reason"]
+        "Invocations, fires, redrives and batches of feed events that an ordering key refused: key_full or table_busy";
     FEEDS: Gauge "whisp_feeds" ["source", "state"]
         "Feeds assigned to this node that are active, connecting, paused, retrying, suspended or disabled";
     FEED_LAG: Gauge "whisp_feed_lag" ["source"]

@@ -1,6 +1,7 @@
 //! `activation list|get|logs|result|poll|active|cancel`.
 
 mod active;
+mod ordering_keys;
 pub(crate) mod record;
 #[doc(hidden)]
 pub mod time;
@@ -43,7 +44,7 @@ pub enum Command {
     Result(Which),
     /// Print the logs of activations as they finish; `whisp logs -f` is easier to read
     Poll(Poll),
-    /// List queued and running activations, the oldest first
+    /// List queued and running activations or their ordering keys, the oldest first
     Active(active::Active),
     /// Cancel a queued or running activation
     Cancel(active::Cancel),

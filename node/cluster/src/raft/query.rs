@@ -117,6 +117,11 @@ pub(super) fn read(reader: &ShardReader, query: Query) -> Result<Found, StoreErr
         Query::Outcome { namespace, id } => Found::Outcome(reader.outcome(&namespace, id)?),
         Query::Active(query) => Found::Active(reader.active(&query)?),
         Query::Tasks(query) => Found::Tasks(reader.tasks(&query)?),
+        Query::OrderingKeys(query) => Found::OrderingKeys(reader.ordering_keys(&query)?),
+        Query::Predecessors { namespace, ids } => Found::Predecessors(reader.predecessors(&namespace, &ids)?),
+        Query::OrderingAdmission { namespace, fires } => {
+            Found::OrderingAdmission(reader.ordering_refusal(&namespace, fires)?.map(Box::new))
+        }
         Query::DeadLetters(query) => Found::DeadLetters(reader.dead_letters(&query)?),
         Query::Usage(query) => Found::Usage(reader.usage(&query)?),
         Query::Remainder { namespace } => Found::Remainder(reader.remainder(&namespace)?),

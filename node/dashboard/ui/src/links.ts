@@ -6,6 +6,7 @@ export const links = {
   app: (name: string, query?: Query) => href(['apps', ...name.split('/')], query),
   newAction: (query?: Query) => href(['new-action'], query),
   package: (name: string) => href(['packages', name]),
+  orderingKeys: () => href(['activations', 'keys']),
   activation: (id: string) => href(['activations', id]),
   /** Filters: `name` (exact), `q` (part of a name), `status` and `range`. */
   activations: (filters?: Query) => href(['activations'], filters),

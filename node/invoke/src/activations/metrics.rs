@@ -17,6 +17,7 @@ use protocol::{Activation, ActivationStatus};
 use whisp_base::metrics::list;
 use whisp_entities::versions::CANARY_ANNOTATION;
 
+use super::ordering_metrics::RefusalMetrics;
 use crate::stream::StreamMetrics;
 
 type Times = Family<[(&'static str, String); 1], Histogram, fn() -> Histogram>;
@@ -32,6 +33,7 @@ pub struct ActivationMetrics {
     duration: Times,
     size: Times,
     pub(crate) streams: StreamMetrics,
+    pub(crate) ordering: RefusalMetrics,
     /// Labelled by role, not by action or version: those are unbounded, and `/metrics` needs no credentials.
     canary_status: Family<[(&'static str, String); 2], Counter>,
     canary_duration: Times,
@@ -83,6 +85,7 @@ impl ActivationMetrics {
             duration: Family::new_with_constructor(seconds),
             size: Family::new_with_constructor(bytes),
             streams: StreamMetrics::register(registry),
+            ordering: RefusalMetrics::register(registry),
             canary_status: Family::default(),
             canary_duration: Family::new_with_constructor(seconds),
             kinds: RwLock::default(),

@@ -3,6 +3,8 @@
 #[doc(hidden)]
 pub mod dead_letters;
 pub mod metrics;
+#[doc(hidden)]
+pub mod ordering_metrics;
 pub mod query;
 pub mod record;
 pub mod retention;

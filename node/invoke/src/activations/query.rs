@@ -6,6 +6,8 @@ use protocol::{
     Activation, ActivationId, EntityName,
     cancel::{Active, ActiveQuery, ActiveState},
     idempotency::{Binding, KeyDigest, Outcome},
+    level::FeatureLevel,
+    ordering::status::{KeyPage, KeyQuery, Predecessor},
     peer::leader::{Found, Query, Which},
 };
 use whisp_cluster::raft::{Groups, ProposeError};
@@ -107,6 +109,35 @@ impl Activations {
     ) -> Result<Vec<(Activation, ActiveState)>, ProposeError> {
         match self.ask(&query.namespace.clone(), Query::Tasks(query)).await? {
             Found::Tasks(tasks) => Ok(tasks),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// The busy ordering keys that `query` selects.
+    #[doc(hidden)]
+    pub async fn ordering_keys(&self, query: KeyQuery) -> Result<KeyPage, ProposeError> {
+        // There are none below this level, and the leader may not know the query.
+        if !self.0.has_level(FeatureLevel::OPERATIONS) {
+            return Ok(KeyPage::default());
+        }
+        match self.ask(&query.namespace.clone(), Query::OrderingKeys(query)).await? {
+            Found::OrderingKeys(page) => Ok(page),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// For each of `ids`, the earlier work with its ordering key that it waits for.
+    #[doc(hidden)]
+    pub async fn predecessors(
+        &self,
+        namespace: &EntityName,
+        ids: Vec<ActivationId>,
+    ) -> Result<Vec<Option<Predecessor>>, ProposeError> {
+        if ids.is_empty() || !self.0.has_level(FeatureLevel::OPERATIONS) {
+            return Ok(vec![None; ids.len()]);
+        }
+        match self.ask(namespace, Query::Predecessors { namespace: namespace.clone(), ids }).await? {
+            Found::Predecessors(predecessors) => Ok(predecessors),
             other => Err(unexpected(&other)),
         }
     }

@@ -1,11 +1,12 @@
 //! `activation active|cancel`.
 
+use protocol::ordering::status::Predecessor;
 use serde::Deserialize;
 use serde_json::{json, value::RawValue};
 
-use super::{name_filter, record, time};
+use super::{name_filter, ordering_keys, record, time};
 use crate::{
-    ApiError, Connection, DEFAULT_NAMESPACE, Error, Route,
+    ApiError, Connection, DEFAULT_NAMESPACE, Error, Name, Route,
     output::{self, bold, clean},
 };
 
@@ -13,6 +14,9 @@ use crate::{
 pub struct Active {
     /// Only activations of this action
     name: Option<String>,
+    /// List the ordering keys with the oldest work, and what each waits for
+    #[arg(long)]
+    by_key: bool,
     /// Print at most this many; 0 means 200
     #[arg(short, long, value_name = "N", default_value_t = 30)]
     limit: usize,
@@ -34,12 +38,14 @@ pub struct Cancel {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Item {
-    activation_id: String,
+pub(super) struct Item {
+    pub activation_id: String,
     name: String,
     state: String,
     created: u64,
+    pub due: Option<u64>,
     current: Option<Current>,
+    pub waits_for: Option<Predecessor>,
 }
 
 #[derive(Deserialize)]
@@ -47,13 +53,42 @@ struct Current {
     name: String,
 }
 
+impl Item {
+    /// `text`, followed by the current step if this is a flow.
+    pub fn with_step(&self, text: &str) -> String {
+        match self.current.as_ref().filter(|current| current.name != self.name) {
+            Some(step) => format!("{text} (at {})", step.name),
+            None => text.to_owned(),
+        }
+    }
+}
+
 impl Active {
     pub fn run(self) -> Result<(), Error> {
+        let limit = if self.limit == 0 { 200 } else { self.limit };
+        if self.by_key { self.list_keys(limit) } else { self.list_activations(limit) }
+    }
+
+    fn list_keys(&self, limit: usize) -> Result<(), Error> {
+        let mut route = Route::new(["namespaces", DEFAULT_NAMESPACE, "ordering-keys"]);
+        if let Some(name) = &self.name {
+            route = route.query("name", Name::parse(name)?.to_string());
+        }
+        let client = self.connection.client()?;
+        let unable = |error: Error| error.context("Unable to obtain the list of ordering keys");
+        if self.connection.json {
+            return output::json(&client.list::<Box<RawValue>>(&route, self.skip, limit).map_err(unable)?);
+        }
+        let keys: Vec<ordering_keys::OrderingKey> = client.list(&route, self.skip, limit).map_err(unable)?;
+        ordering_keys::print(&keys)
+    }
+
+    fn list_activations(&self, limit: usize) -> Result<(), Error> {
         let mut route = Route::new(["namespaces", DEFAULT_NAMESPACE, "active-activations"]);
         if let Some(name) = name_filter(self.name.as_deref())? {
             route = route.query("name", name);
         }
-        let (client, limit) = (self.connection.client()?, if self.limit == 0 { 200 } else { self.limit });
+        let client = self.connection.client()?;
         let unable = |error: Error| error.context("Unable to obtain the list of active activations");
         if self.connection.json {
             return output::json(&client.list::<Box<RawValue>>(&route, self.skip, limit).map_err(unable)?);
@@ -62,9 +97,9 @@ impl Active {
         let line = |[time, id, state, name]: [&str; 4]| format!("{time:19} {id:32} {state:7} {name}");
         output::line(&bold(&line(["Created", "Activation ID", "State", "Action"])))?;
         items.iter().try_for_each(|item| {
-            let name = match item.current.as_ref().filter(|current| current.name != item.name) {
-                Some(step) => format!("{} (at {})", item.name, step.name),
-                None => item.name.clone(),
+            let name = match &item.waits_for {
+                Some(ahead) => format!("{} (after {}, key '{}')", item.name, ahead.activation_id, ahead.key),
+                None => item.with_step(&item.name),
             };
             output::line(&clean(&line([&time::local(item.created), &item.activation_id, &item.state, &name])))
         })

@@ -20,10 +20,10 @@ import { formatDateTime } from '../../format';
 import { links } from '../../links';
 
 /** The largest page that the API returns. */
-const LIMIT = 200;
-const POLL_INTERVAL_MS = 2000;
+export const LIMIT = 200;
+export const POLL_INTERVAL_MS = 2000;
 
-interface ActiveActivation {
+export interface ActiveActivation {
   activationId: string;
   name: string;
   state: 'queued' | 'backoff' | 'running';
@@ -31,6 +31,8 @@ interface ActiveActivation {
   due?: number;
   /** The current step, or a later attempt. */
   current?: { activationId: string; name: string };
+  /** The work with the same ordering key that is directly ahead. */
+  waitsFor?: { activationId: string; key: string };
 }
 
 const STATES: Record<ActiveActivation['state'], { label: string; tone: Tone }> = {
@@ -96,21 +98,26 @@ export function ActiveList() {
           </>
         )}
       </Loaded>
-      {chosen && (
-        <ConfirmDialog
-          title={`Cancel ${chosen.name}?`}
-          submitLabel="Stop the activation"
-          onSubmit={() => cancel(chosen.activationId)}
-          onClose={() => choose(undefined)}
-        >
-          <p>A running action is stopped at once and is not retried. What it has already done is not undone.</p>
-        </ConfirmDialog>
-      )}
+      {chosen && <CancelDialog active={chosen} onClose={() => choose(undefined)} />}
     </Card>
   );
 }
 
-function detailOf({ name, current, due }: ActiveActivation): string {
+export function CancelDialog({ active, onClose }: { active: ActiveActivation; onClose: () => void }) {
+  return (
+    <ConfirmDialog
+      title={`Cancel ${active.name}?`}
+      submitLabel="Stop the activation"
+      onSubmit={() => cancel(active.activationId)}
+      onClose={onClose}
+    >
+      <p>A running action is stopped at once and is not retried. What it has already done is not undone.</p>
+    </ConfirmDialog>
+  );
+}
+
+export function detailOf({ name, current, due, waitsFor }: ActiveActivation): string {
+  if (waitsFor) return `Waiting for the key ${waitsFor.key}`;
   const step = current && current.name !== name ? `At ${current.name}` : undefined;
   const retry = due === undefined ? undefined : `Next attempt ${formatDateTime(due)}`;
   return [step, retry].filter(Boolean).join(' · ');

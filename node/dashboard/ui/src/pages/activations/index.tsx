@@ -4,9 +4,11 @@ import { useRoute } from '../../router';
 import { ActivationList } from './ActivationList';
 import { ActivationPage } from './ActivationPage';
 import { ActiveList } from './ActiveList';
+import { OrderingKeyList } from './OrderingKeyList';
 
-/** The last segment of the page of active activations, which no ID can equal. */
+/** The last segments of the pages of active activations and ordering keys, which no ID can equal. */
 const ACTIVE = 'active';
+const KEYS = 'keys';
 
 export function ActivationsSection() {
   const id = useRoute().segments[1];
@@ -21,12 +23,28 @@ export function ActivationsSection() {
       </Page>
     );
   }
+  if (id === KEYS) {
+    return (
+      <Page
+        title="Ordering keys"
+        parents={[{ label: 'Activations', href: links.activations() }]}
+        description="Each key waits for its oldest activation. Cancel that one to skip it and let the key continue."
+      >
+        <OrderingKeyList />
+      </Page>
+    );
+  }
   if (id) return <ActivationPage id={id} />;
   return (
     <Page
       title="Activations"
       description="Every run of an action and every fired trigger, newest first."
-      actions={<LinkButton href={links.activation(ACTIVE)}>Queued and running</LinkButton>}
+      actions={
+        <>
+          <LinkButton href={links.orderingKeys()}>Ordering keys</LinkButton>
+          <LinkButton href={links.activation(ACTIVE)}>Queued and running</LinkButton>
+        </>
+      }
     >
       <ActivationList />
     </Page>
