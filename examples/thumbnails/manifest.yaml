@@ -31,3 +31,4 @@ project:
         make-thumbnail:
           trigger: uploaded
           action: thumbnail
+          ordered: true

@@ -51,6 +51,7 @@ pub struct Client {
     url: Url,
     options: Options,
     idempotency_key: Option<String>,
+    ordering_key: Option<String>,
 }
 
 #[derive(Clone)]
@@ -96,13 +97,18 @@ impl Client {
     }
 
     pub(crate) fn with_options(url: Url, tls: &Tls, options: Options) -> Result<Self, Error> {
-        Ok(Self { http: transport::http_client(&url, tls)?, url, options, idempotency_key: None })
+        Ok(Self { http: transport::http_client(&url, tls)?, url, options, idempotency_key: None, ordering_key: None })
     }
 
     /// Sends `key` as the `Idempotency-Key` of this client's invocations and fires.
     #[must_use]
     pub fn with_idempotency_key(self, key: Option<String>) -> Self {
         Self { idempotency_key: key, ..self }
+    }
+
+    /// Sends `key` as the ordering key of this client's invocations.
+    pub(crate) fn with_ordering_key(self, key: String) -> Self {
+        Self { ordering_key: Some(key), ..self }
     }
 
     /// The host's URL, without a trailing slash.
@@ -217,6 +223,17 @@ impl Client {
         Ok((namespace, role))
     }
 
+    /// Whether the host has ordering keys. OpenWhisk and earlier releases store a rule's `ordered` and ignore it.
+    #[doc(hidden)]
+    pub fn supports_ordering(&self) -> Result<bool, Error> {
+        match self.get(&Route::new(["namespaces", crate::DEFAULT_NAMESPACE, "ordering-keys"]).query("count", true)) {
+            Ok(_) => Ok(true),
+            // An earlier release answers 403 for an unknown route, unless the key is an owner's.
+            Err(error) if matches!(error.status(), Some(400 | 403..=405)) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
     /// The document at the host's root, with its `runtimes` and `limits`.
     pub fn host_info(&self) -> Result<Value, Error> {
         self.execute(Method::GET, &format!("{}/", self.host()), None)?.success()?.json()
@@ -238,6 +255,9 @@ impl Client {
         }
         if let Some(key) = self.idempotency_key.as_ref().filter(|_| method == Method::POST) {
             request = request.header("Idempotency-Key", key);
+        }
+        if let Some(key) = self.ordering_key.as_ref().filter(|_| method == Method::POST) {
+            request = request.header(protocol::ordering::HEADER, key);
         }
         let has_option = |option: &str| method == Method::PUT && url.split(['?', '&']).any(|pair| pair == option);
         let (builds, streams) = (has_option("build=true"), has_option("stream=true"));

@@ -40,6 +40,13 @@ fn an_unfinished_blocking_invocation_exits_with_202() {
 }
 
 #[test]
+fn an_ordered_rule_is_not_sent_to_a_host_that_would_ignore_the_order() {
+    let (finished, requests) = run("rule create r t a --ordered", &[("404 Not Found", "{}"), ("200 OK", "{}")]);
+    assert!(finished.code == 1 && finished.stderr.contains("needs Whisp 0.4"), "{finished:?}");
+    assert_eq!(requests, ["GET /api/v1/namespaces/_/ordering-keys?count=true"]);
+}
+
+#[test]
 fn redirects_and_pages_of_other_servers_give_one_line() {
     for (status, code, message) in [
         ("302 Found", 46, "redirects are not followed"),

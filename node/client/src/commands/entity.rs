@@ -1,5 +1,6 @@
 //! What actions, packages, triggers and rules have in common.
 
+use protocol::{annotations::ORDERED, ordering::rule::KeyPointer};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::values::{Pair, Values};
@@ -68,6 +69,14 @@ impl Entity {
     /// The annotation `key`, if it is a `T`.
     pub fn annotation<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
         serde_json::from_str(self.annotations.iter().find(|pair| pair.key == key)?.value.get()).ok()
+    }
+
+    /// How a rule orders its events, if it does.
+    pub fn ordering(&self) -> Option<String> {
+        match self.annotation::<String>(ORDERED) {
+            Some(pointer) => KeyPointer::parse(&pointer).is_ok().then(|| format!("by {pointer}")),
+            None => self.annotation::<bool>(ORDERED)?.then(|| "by the source's key".to_owned()),
+        }
     }
 
     pub fn full_name(&self) -> String {

@@ -115,7 +115,10 @@ pub fn print(collection: Collection, entries: &[Entry]) -> Result<(), Error> {
     for Entry { entity, .. } in entries {
         let details = match collection {
             Collection::Actions => format!("private {}", entity.annotation::<String>(EXEC).unwrap_or_default()),
-            Collection::Rules => format!("{:20} {}", "private", entity.status),
+            Collection::Rules => match entity.ordering() {
+                Some(ordering) => format!("{:20} {:8} ordered {ordering}", "private", entity.status),
+                None => format!("{:20} {}", "private", entity.status),
+            },
             Collection::Packages if entity.publish => "shared".to_owned(),
             _ => "private".to_owned(),
         };

@@ -1,12 +1,13 @@
 //! `whisp rule`.
 
+use protocol::{annotations::ORDERED, ordering::rule::KeyPointer};
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     entity::{Entity, Target, Write},
     listing::List,
-    values::{self, Annotations, Assignments, Pair},
+    values::{self, Annotations, Assignments, Pair, Values},
 };
 use crate::{
     Collection, Connection, Error, Name,
@@ -31,7 +32,7 @@ pub enum Command {
         rule: Rule,
         /// Print only this field, such as trigger or action
         field: Option<String>,
-        /// Print only the name and the status
+        /// Print only the name, the status and the ordering
         #[arg(short, long)]
         summary: bool,
     },
@@ -63,17 +64,22 @@ pub struct Put {
     trigger: String,
     /// The action, as [/NAMESPACE/][PACKAGE/]NAME
     action: String,
+    /// Run events with the same key one after another. The key is the source's, or the value at a JSON pointer such as
+    /// /customer/id; --ordered=false turns it off
+    #[arg(long, value_name = "POINTER", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", value_parser = parse_ordered)]
+    ordered: Option<Value>,
     #[command(flatten)]
     annotations: Assignments<Annotations>,
 }
 
-/// The body of a PUT. The host keeps the stored annotations if there are none.
+/// The body of a PUT. The host keeps the stored annotations if they are absent.
 #[derive(Serialize)]
 struct Definition {
     trigger: String,
     action: String,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    annotations: Vec<Pair>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    annotations: Option<Vec<Pair>>,
 }
 
 pub fn run(command: Command) -> Result<(), Error> {
@@ -95,7 +101,9 @@ pub fn run(command: Command) -> Result<(), Error> {
             }
             let rule: Entity = reply.json()?;
             output::line(&format!("{} {}", bold("rule"), clean(&rule.full_name())))?;
-            output::line(&format!("   ({}: {})", bold("status"), clean(&rule.status)))
+            output::line(&format!("   ({}: {})", bold("status"), clean(&rule.status)))?;
+            let Some(ordering) = rule.ordering() else { return Ok(()) };
+            output::line(&format!("   ({}: {})", bold("ordered"), clean(&ordering)))
         }
         Command::Delete { rule, disable } => {
             let target = rule.target()?;
@@ -118,8 +126,51 @@ impl Put {
     fn run(self, write: Write) -> Result<(), Error> {
         let target = self.rule.target()?;
         let (trigger, action) = (Name::parse(&self.trigger)?.to_string(), Name::parse(&self.action)?.to_string());
-        let annotations = values::pairs(self.annotations.read()?);
+        let annotations = self.new_annotations(&target, write)?.map(values::pairs);
         target.done(write.verb(), &target.put(write, &Definition { trigger, action, annotations })?)
+    }
+
+    /// The annotations that replace the stored ones. `--ordered` keeps the others, and `--annotation` keeps the ordering.
+    fn new_annotations(&self, target: &Target, write: Write) -> Result<Option<Values>, Error> {
+        let mut annotations: Values = self.annotations.read()?;
+        if annotations.is_empty() && self.ordered.is_none() {
+            return Ok(None);
+        }
+        if annotations.contains_key(ORDERED) && self.ordered.is_some() {
+            return Err(Error::Usage(format!("Use either --ordered or the annotation '{ORDERED}'")));
+        }
+        if write == Write::Update
+            && let Some(stored) = target.find()?
+        {
+            let (keeps_all, is_ordered) = (annotations.is_empty(), stored.ordering().is_some());
+            for pair in stored.annotations.into_iter().filter(|pair| keeps_all || is_ordered && pair.key == ORDERED) {
+                annotations.entry(pair.key).or_insert(pair.value);
+            }
+        }
+        match &self.ordered {
+            None => {}
+            Some(Value::Bool(false)) => _ = annotations.remove(ORDERED),
+            Some(ordered) => {
+                require_ordering(target).map_err(target.unable(write.verb()))?;
+                annotations.insert(ORDERED.to_owned(), values::raw(ordered.clone()));
+            }
+        }
+        Ok(Some(annotations))
+    }
+}
+
+fn require_ordering(target: &Target) -> Result<(), Error> {
+    if target.client.supports_ordering()? {
+        return Ok(());
+    }
+    Err(Error::Failed("--ordered needs Whisp 0.4 or later at feature level 4, and a key that may deploy".to_owned()))
+}
+
+/// The value of the annotation.
+fn parse_ordered(text: &str) -> Result<Value, String> {
+    match text.parse::<bool>() {
+        Ok(is_ordered) => Ok(is_ordered.into()),
+        Err(_) => KeyPointer::parse(text).map(|_| text.into()).map_err(|error| error.to_string()),
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::annotations::FEED;
+use protocol::annotations::{FEED, ORDERED};
 use serde_json::{Value, json};
 use whisp_client::{Error, Lifecycle, Name};
 
@@ -166,6 +166,10 @@ impl Planner<'_> {
         active: bool,
     ) -> Result<Option<Step>, Error> {
         let (trigger, action) = (self.resolve(trigger), self.resolve(action));
+        let is_ordered = entity.annotations.get(ORDERED).is_some_and(|value| value.as_bool() != Some(false));
+        if is_ordered && !self.host.client.supports_ordering()? {
+            self.problems.push(entity.at.problem("an ordered rule needs Whisp 0.4 or later at feature level 4"));
+        }
         let status = if active { "active" } else { "inactive" };
         let mut body = body(entity, &entity.annotations, &self.marker(entity));
         (body["trigger"], body["action"]) = (trigger.to_string().into(), action.to_string().into());

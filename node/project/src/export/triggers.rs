@@ -1,7 +1,10 @@
 //! Exports triggers, with the inputs of their feeds, and rules.
 
 use jiff::{Timestamp, civil::DateTime, fmt::rfc2822, tz::TimeZone};
-use protocol::annotations::FEED;
+use protocol::{
+    annotations::{FEED, ORDERED},
+    ordering::rule::RuleOrdering,
+};
 use serde_json::Value;
 use whisp_client::Name;
 
@@ -104,7 +107,7 @@ impl Exporter<'_> {
 
     pub(super) fn rules(&mut self) -> Result<(), Error> {
         for name in self.host.list("rules")?.into_keys() {
-            let Some(stored) = self.fetch(EntityKind::Rule, &name)? else { continue };
+            let Some(mut stored) = self.fetch(EntityKind::Rule, &name)? else { continue };
             let Some((trigger, action)) = rule_target(&stored.trigger).zip(rule_target(&stored.action)) else {
                 self.omit(EntityKind::Rule, &name, "it names no trigger or no action");
                 continue;
@@ -118,6 +121,13 @@ impl Exporter<'_> {
             rule.set("action", self.reference(&owner, DEFAULT_PACKAGE, &action));
             if stored.status == "inactive" {
                 rule.set("status", "inactive");
+            }
+            if let Some(index) = stored.annotations.iter().position(|annotation| annotation.key == ORDERED) {
+                let ordered = stored.annotations.remove(index);
+                match RuleOrdering::parse(&ordered.value) {
+                    Ok(_) => rule.set("ordered", escaped(ordered.json())),
+                    Err(error) => self.warnings.push(format!("{owner}: `ordered` was left out. {error}")),
+                }
             }
             rule.section("annotations", self.annotations(&owner, &stored));
             self.add(EntityKind::Rule, DEFAULT_PACKAGE, &name, rule);

@@ -59,6 +59,33 @@ fn inputs(project: &Project, name: &str) -> Value {
 }
 
 #[test]
+fn a_rule_is_ordered_by_a_boolean_or_a_pointer() {
+    let manifest = |ordered: &str| {
+        format!(
+            "packages: {{p: {{triggers: {{t: {{}}}}, rules: {{r: {{trigger: t, action: /n/p/a, ordered: {ordered}}}}}}}}}"
+        )
+    };
+    for (written, expected) in [
+        ("True", json!({ "ordered": true })),
+        ("'${UNSET:-true}'", json!({ "ordered": true })),
+        ("false", json!({})),
+        ("'/${WHO}/$$id'", json!({ "ordered": "/env/$id" })),
+    ] {
+        let project = Case::default().project(&manifest(written));
+        let rule = project.entities.iter().find(|entity| entity.name == "r").unwrap();
+        assert_eq!(json!(rule.annotations), expected, "{written}");
+    }
+    for (written, expected) in [
+        ("customer.id", "true, false or a JSON pointer"),
+        ("[/a, /b]", "expected a single value"),
+        ("true, annotations: {ordered: false}", "remove one of the two"),
+    ] {
+        let problems = lines(&Case::default().read(&manifest(written)).problems);
+        assert!(problems.len() == 1 && problems[0].contains(expected), "{problems:?}");
+    }
+}
+
+#[test]
 fn inputs_have_the_declared_or_the_written_type() {
     let project = Case::default().project(
         r#"

@@ -1,16 +1,17 @@
 //! Triggers, their feeds, and rules. All of them belong to the namespace, whichever package declares them.
 
-use serde_json::Map;
+use protocol::{annotations::ORDERED, ordering::rule::KeyPointer};
+use serde_json::{Map, Value};
 
 use super::{Reader, overrides::Target};
 use crate::{
     project::{DEFAULT_PACKAGE, Entity, Feed, Spec, arguments},
-    yaml::Entry,
+    yaml::{Entry, Node, plain_value},
 };
 
 pub(super) const TRIGGER_KEYS: &[&str] =
     &["feed", "inputs", "annotations", "parameters", "source", "namespace", "name", "description"];
-const RULE_KEYS: &[&str] = &["trigger", "action", "status", "annotations", "name", "rule", "description"];
+const RULE_KEYS: &[&str] = &["trigger", "action", "status", "ordered", "annotations", "name", "rule", "description"];
 
 impl Reader<'_> {
     pub(super) fn trigger(&mut self, entry: &Entry) {
@@ -39,7 +40,13 @@ impl Reader<'_> {
     pub(super) fn rule(&mut self, package: &str, entry: &Entry) {
         let fields = self.fields(Some(&entry.value), "a rule", RULE_KEYS);
         let name = self.name(entry);
-        let annotations = self.annotations(fields.get("annotations"), &Target::None);
+        let mut annotations = self.annotations(fields.get("annotations"), &Target::None);
+        if let Some(Entry { value: node, .. }) = fields.entry("ordered") {
+            if annotations.contains_key(ORDERED) {
+                self.error(&node.at, "`ordered` is also among the rule's annotations; remove one of the two");
+            }
+            annotations.extend(self.ordered(node).map(|value| (ORDERED.to_owned(), value)));
+        }
         let status = self.parsed(fields.get("status"), "`active` or `inactive`", |text| match text {
             "active" => Some(true),
             "inactive" => Some(false),
@@ -56,5 +63,18 @@ impl Reader<'_> {
             }
             _ => {}
         }
+    }
+
+    /// The value of a rule's annotation `ordered`. An unordered rule has none.
+    fn ordered(&mut self, node: &Node) -> Option<Value> {
+        let text = self.string(Some(node))?;
+        if let Some(is_ordered) = plain_value(&text).as_bool() {
+            return is_ordered.then_some(Value::Bool(true));
+        }
+        if let Err(error) = KeyPointer::parse(&text) {
+            self.error(&node.at, error.to_string());
+            return None;
+        }
+        Some(text.into())
     }
 }

@@ -1,4 +1,4 @@
-//! The page of queued and running activations.
+//! The pages of queued and running activations and of ordering keys.
 
 use cluster_tests::cluster::with_config;
 use serde_json::json;
@@ -8,6 +8,15 @@ use crate::flows::fixture::{SMALL, Steps};
 
 mod slow {
     use super::*;
+
+    #[test]
+    fn an_ordered_rule_is_created_and_its_stuck_key_is_released() {
+        browser::test(|browser| {
+            let mut node = start(with_config("[activations]\nbacklog = 20\n"));
+            browser.run(&node, "ordering.js", json!({}));
+            node.stop();
+        });
+    }
 
     #[test]
     fn a_running_sequence_is_listed_and_cancelled() {

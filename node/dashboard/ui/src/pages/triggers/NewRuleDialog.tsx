@@ -2,18 +2,30 @@ import { useState } from 'react';
 
 import { nameProblem } from '../../api/entities';
 import { apiPath, hasStatus, request } from '../../api/http';
-import { FormDialog, TextField, toast } from '../../components';
+import { FormDialog, Select, TextField, toast } from '../../components';
 import { qualifyAction } from './feeds';
 import { ActionField, TriggerField } from './NameField';
+
+type Order = 'none' | 'source' | 'pointer';
+
+const ORDERS: { value: Order; label: string }[] = [
+  { value: 'none', label: 'Unordered' },
+  { value: 'source', label: "By the source's key" },
+  { value: 'pointer', label: 'By a value in the event' },
+];
 
 /** Asks for the trigger unless one is given. */
 export function NewRuleDialog({ trigger: given, onClose }: { trigger?: string; onClose: () => void }) {
   const [name, setName] = useState('');
   const [trigger, setTrigger] = useState(given ?? '');
   const [action, setAction] = useState('');
+  const [order, setOrder] = useState<Order>('none');
+  const [pointer, setPointer] = useState('');
 
   async function create() {
-    const body = { trigger: `/_/${trigger.trim()}`, action: qualifyAction(action.trim()) };
+    const ordered = order === 'pointer' ? pointer.trim() : true;
+    const annotations = order === 'none' ? [] : [{ key: 'ordered', value: ordered }];
+    const body = { trigger: `/_/${trigger.trim()}`, action: qualifyAction(action.trim()), annotations };
     await request('PUT', apiPath('rules', name), { body }).catch((error: unknown) => {
       throw hasStatus(error, 409) ? new Error(`The name ${name} is taken. Choose another.`) : error;
     });
@@ -35,6 +47,16 @@ export function NewRuleDialog({ trigger: given, onClose }: { trigger?: string; o
         value={action}
         onChange={setAction}
       />
+      <Select label="Order" options={ORDERS} value={order} onChange={setOrder} />
+      {order === 'pointer' && (
+        <TextField
+          label="JSON pointer"
+          description="Events with the same value here run one after another."
+          placeholder="/customer/id"
+          value={pointer}
+          onChange={setPointer}
+        />
+      )}
     </FormDialog>
   );
 }

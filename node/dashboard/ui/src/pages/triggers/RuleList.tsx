@@ -8,7 +8,7 @@ import { MISSING, plural } from '../../format';
 import { links } from '../../links';
 import { href, useQueryParam } from '../../router';
 import { NewRuleDialog } from './NewRuleDialog';
-import { ActionLink, RuleSwitch } from './rules';
+import { ActionLink, RuleOrder, RuleSwitch } from './rules';
 import type { Rule, RuleSummary } from './types';
 
 const COLUMNS: Column<RuleSummary>[] = [
@@ -24,6 +24,7 @@ const COLUMNS: Column<RuleSummary>[] = [
     sortBy: ({ action }) => `${action.path}/${action.name}`,
     secondary: true,
   },
+  { header: 'Order', cell: (rule) => <RuleOrder rule={rule} />, width: 170, secondary: true },
   {
     header: 'Updated',
     cell: (rule) => <Time ms={rule.updated} />,

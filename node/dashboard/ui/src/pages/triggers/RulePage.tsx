@@ -19,7 +19,7 @@ import {
 import { links } from '../../links';
 import { href, navigate } from '../../router';
 import { RecentFires } from './fires';
-import { ActionLink, RuleSwitch } from './rules';
+import { ActionLink, RuleOrder, RuleSwitch } from './rules';
 import type { Rule } from './types';
 
 export function RulePage({ name }: { name: string }) {
@@ -94,6 +94,7 @@ function Details({ rule }: { rule: Rule }) {
               </a>,
             ],
             ['Action', <ActionLink key="action" action={rule.action} />],
+            ['Order', <RuleOrder key="order" rule={rule} />],
             ['Active', <RuleSwitch key="status" name={rule.name} status={rule.status} />],
             ['Updated', <Time key="updated" ms={rule.updated} />],
           ]}

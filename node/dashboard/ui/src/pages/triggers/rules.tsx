@@ -1,18 +1,25 @@
 /** The parts of a rule that several pages show. */
-import { nameWithin } from '../../api/entities';
+import { annotation, nameWithin } from '../../api/entities';
 import { apiPath, hasStatus, request } from '../../api/http';
 import { useWrite } from '../../api/queries';
 import { useRefusal } from '../../api/role';
 import { useNamespace } from '../../api/session';
 import { Switch, toast } from '../../components';
 import { links } from '../../links';
-import type { Reference, RuleStatus } from './types';
+import type { Reference, RuleStatus, RuleSummary } from './types';
 
 /** An action of another namespace has no page, so it is plain text. */
 export function ActionLink({ action }: { action: Reference }) {
   const qualified = `/${action.path}/${action.name}`;
   const name = nameWithin(useNamespace(), qualified);
   return name ? <a href={links.action(name)}>{name}</a> : qualified;
+}
+
+export function RuleOrder({ rule }: { rule: RuleSummary }) {
+  const ordered = annotation(rule, 'ordered');
+  const pointer = typeof ordered === 'string' && ordered.startsWith('/') ? ordered : undefined;
+  if (ordered !== true && !pointer) return <span className="muted">Unordered</span>;
+  return <a href={links.orderingKeys()}>By {pointer ?? "the source's key"}</a>;
 }
 
 export function RuleSwitch({ name, status }: { name: string; status: RuleStatus }) {
