@@ -70,6 +70,15 @@ pub fn adobe_state() -> Result<PathBuf, String> {
     })
 }
 
+/// The folder whose `node_modules` has pg, the PostgreSQL client.
+///
+/// # Errors
+/// Why it could not be installed, in one line.
+#[doc(hidden)]
+pub fn postgres_client() -> Result<PathBuf, String> {
+    install("npm-pg", &["pg/package.json", "pg/package-lock.json"], |folder| npm_ci(&locks().join("pg"), folder))
+}
+
 /// A `[runtimes]` table whose directory has the stock libraries of `kinds`, installed by the Whisp binary `program`.
 /// `settings` are further keys of that table.
 ///

@@ -1,5 +1,7 @@
 //! Feeds on three nodes that are killed and paused, while their source restarts. Fires are counted.
 
+mod ordering;
+
 use std::time::Duration;
 
 use cluster_tests::{
