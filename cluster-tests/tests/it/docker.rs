@@ -91,6 +91,14 @@ fn lines(record: &Value) -> Vec<&str> {
 }
 
 #[test]
+fn a_container_cannot_wait_for_its_own_ordering_key() {
+    let Some(engine) = Engine::find() else { return };
+    let image = Image::nodejs(engine);
+    let (node, _folder) = node(&image, "docker", "");
+    crate::ordering::self_wait::assert_only_self_waits_are_refused(&node, "plain");
+}
+
+#[test]
 fn runtime_actions_stay_warm_log_and_call_back() {
     let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);

@@ -3,9 +3,9 @@
 //! | module | job |
 //! | --- | --- |
 //! | `blocking`, `flows` | run an action, or a sequence or composition, for a waiting caller |
-//! | `idempotency` | calls with an idempotency key |
+//! | `idempotency`, `ordered_calls` | calls with an idempotency key or an ordering key |
 //! | `fire`, `rules` | persist a trigger fire and the activations of its rules |
-//! | `feed_admission`, `feed_commit` | do the same for a batch of a feed's events, together with its position |
+//! | `feed_admission`, `feed_ordering`, `feed_commit` | do the same for a batch of a feed's events, with its position |
 //! | `redrive`, `cancel` | accept a dead letter again, and list or stop active work |
 //! | `tasks`, `task_output` | submit, list and follow commands that run in apps |
 //! | `logs` | follow and search logs on all nodes |
@@ -17,6 +17,7 @@ mod blocking;
 mod cancel;
 mod feed_admission;
 mod feed_commit;
+mod feed_ordering;
 mod fire;
 mod flows;
 mod idempotency;
@@ -24,6 +25,7 @@ mod kinds;
 mod logs;
 mod min_warm;
 mod obsolete;
+mod ordered_calls;
 mod purge;
 mod redrive;
 mod rules;
@@ -43,7 +45,7 @@ use std::{
 };
 
 use prometheus_client::registry::Registry;
-use protocol::{ActivationId, command::AcceptedWork, identity::Identity, level::FeatureLevel};
+use protocol::{ActivationId, EntityName, command::AcceptedWork, identity::Identity, level::FeatureLevel};
 use raft_store::mistakes::{self, Regression};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -51,7 +53,7 @@ use whisp_base::clock;
 use whisp_cluster::{raft::Groups, sessions::recovery::Inbox};
 use whisp_containers::Pools;
 use whisp_entities::{
-    Entities,
+    Entities, EntityError,
     auth::Authenticator,
     resolved::{ActionType, ResolvedAction},
 };
@@ -69,6 +71,7 @@ use crate::{
     activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, store::Records},
     apps::{AppLimits, Apps, events::AppEvents},
     backlog::Backlog,
+    call_chain::ContainerChains,
     context::{ARGUMENT_BYTES, ActiveTable, Context, DetachOnDrop},
     job::Job,
     kv::grants::Grants,
@@ -146,6 +149,7 @@ impl Invoker {
         let context = Arc::new(Context {
             meter: Meter::start(&groups, &background),
             active: ActiveTable::default(),
+            callers: ContainerChains::default(),
             app_events: AppEvents::default(),
             running_logs: RunningLogs::default(),
             app_tasks: LocalTasks::observing(&groups),
@@ -305,6 +309,12 @@ impl Invoker {
     #[doc(hidden)]
     pub fn dead_letters(&self) -> &DeadLetters {
         &self.0.context.dead_letters
+    }
+
+    /// How many unfinished activations one ordering key of `namespace` may have.
+    #[doc(hidden)]
+    pub async fn ordering_limit(&self, namespace: &EntityName) -> Result<u32, EntityError> {
+        self.0.backlog.ordering_limit(namespace).await
     }
 
     #[doc(hidden)]

@@ -19,6 +19,8 @@ pub mod activations;
 pub mod apps;
 mod backlog;
 mod built;
+#[doc(hidden)]
+pub mod call_chain;
 mod compat;
 pub mod config;
 mod context;

@@ -30,6 +30,7 @@ pub(crate) use self::{
 };
 use crate::{
     activations::record::Times,
+    call_chain::CallChain,
     context::{ActiveGuard, Context},
     job::{Job, failure, no_container},
     kv::grants::Running,
@@ -99,6 +100,11 @@ async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mu
         let (reason, was_dead) = match attempted {
             Attempt::Ran { response, times, reusable } => {
                 let is_killed = is_cancelled || stream.is_some_and(|stream| stream.is_killed);
+                // Only the action's own response has a size. Without one, as after a timeout, its code may still run.
+                let is_unanswered = !reusable && response.size.is_none();
+                if is_killed || times.timed_out || is_unanswered {
+                    Box::pin(halt_key_holder(work, &mut lease)).await;
+                }
                 let (reusable, log_limit) =
                     (reusable && !is_killed, ByteSize::mib(action.action.limits.logs_mb.into()));
                 return Ran {
@@ -130,6 +136,22 @@ async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mu
             Ok(lease) => lease,
             Err(error) => return nowhere(work, no_container(work, &error)),
         };
+    }
+}
+
+/// Stops the code of `work` before its record releases its ordering key, if it has one. Destroying the container is
+/// not enough, because that happens in the background. A shared container must keep running for its other activations.
+async fn halt_key_holder(work: &AcceptedWork, lease: &mut Lease) {
+    if lease.is_shared() || !CallChain::carried_by(&work.transaction_id).holds_key {
+        return;
+    }
+    if let Err(error) = lease.container.halt().await {
+        tracing::info!(
+            target: LOG_TARGET,
+            activation_id = %work.activation_id,
+            %error,
+            "failed to halt the container of an ordered activation; it may have exited already"
+        );
     }
 }
 
@@ -214,6 +236,9 @@ async fn attempt(
         wait_ms = times.wait_ms,
         "activation started"
     );
+    let deadline_ms = run_began_ms + u64::from(limits.timeout_ms);
+    // Concurrent activations share their address and their environment, so their requests cannot be told apart.
+    let chain = if lease.is_shared() { CallChain::default() } else { CallChain::inside(work, deadline_ms) };
     // The arguments may be large, so they are sent in place instead of being copied into the body.
     let mut envelope = Run {
         value: "",
@@ -221,11 +246,12 @@ async fn attempt(
         action_name: &action.full_name,
         action_version: &action.version,
         activation_id: &work.activation_id.to_string(),
-        transaction_id: transaction_id(&work.transaction_id),
-        deadline_ms: run_began_ms + u64::from(limits.timeout_ms),
+        transaction_id: &chain.appended_to(transaction_id(&work.transaction_id)),
+        deadline_ms,
         api_key: api_key.as_deref(),
     }
     .body();
+    let _caller = context.callers.register(lease.container.source_address(), chain);
     context.add_traceparent(&mut envelope, work);
     let (before, after) = envelope.as_bytes().split_at(ARGUMENTS_OFFSET);
     let body = [before, arguments.as_bytes(), after];

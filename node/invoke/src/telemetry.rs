@@ -12,10 +12,7 @@ pub mod tracer;
 
 use std::{fmt, io::IsTerminal};
 
-use protocol::{
-    TransactionId,
-    trace::{TraceContext, transaction_id},
-};
+use protocol::{TransactionId, trace::TraceContext};
 use tokio::task::futures::TaskLocalFuture;
 use tracing::{
     Event, Level, Metadata, Subscriber,
@@ -34,7 +31,7 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
-use crate::config::LogFormat;
+use crate::{call_chain::plain_id, config::LogFormat};
 
 const LOG_TARGET: &str = "node::telemetry";
 
@@ -208,7 +205,7 @@ where
         };
         let mut line = String::new();
         self.one.format_event(context, Writer::new(&mut line), event)?;
-        writeln!(writer, "{}", (self.name)(line.trim_end_matches('\n'), transaction_id(&transaction.id.0)))
+        writeln!(writer, "{}", (self.name)(line.trim_end_matches('\n'), plain_id(&transaction.id.0)))
     }
 }
 

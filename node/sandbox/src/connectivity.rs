@@ -83,6 +83,8 @@ enum Connection {
 /// Network resources owned by one sandbox. They keep its network namespace alive.
 #[derive(Debug, Default)]
 pub(crate) struct NetworkGuard {
+    /// The sandbox's end of its veth pair, if it has one.
+    pub(crate) address: Option<Ipv4Addr>,
     _relay: Option<AbortOnDropHandle<()>>,
     _loopback: JoinSet<()>,
     _pasta: Option<Arc<Mutex<PastaLink>>>,
@@ -218,8 +220,9 @@ impl Connectivity {
 
     /// Connects the network namespace of init process `pid`, whose control socket is `control`. Blocks.
     pub(crate) fn connect(&self, slot: u64, pid: i32, control: BorrowedFd<'_>) -> Result<NetworkGuard, SandboxError> {
-        let relay = |[udp, tcp]: [OwnedFd; 2], listeners, link| {
+        let relay = |[udp, tcp]: [OwnedFd; 2], listeners, link, address| {
             Ok(NetworkGuard {
+                address,
                 _relay: Some(self.resolver.relay(udp, tcp).map_err(SandboxError::step("start the DNS relay"))?),
                 _loopback: self.loopback.serve(listeners).map_err(SandboxError::step("start the loopback relay"))?,
                 _pasta: link,
@@ -230,7 +233,7 @@ impl Connectivity {
                 let address = network.plug(slot, pid, self.mtu).map_err(SandboxError::step("connect the network"))?;
                 send_address(control, Some(address))?;
                 let (dns, listeners) = receive_sockets(control)?;
-                relay(dns, listeners, None)
+                relay(dns, listeners, None, Some(address.own))
             }
             Connection::Pasta(pasta) => {
                 let process = pasta.connect(pid).map_err(SandboxError::step("connect the network through pasta"))?;
@@ -240,7 +243,7 @@ impl Connectivity {
                     let error = io::Error::other(format!("failed to load the firewall rules: {error}"));
                     missing("load the kernel module nf_tables")(error)
                 })?;
-                relay([udp, tcp], listeners, link)
+                relay([udp, tcp], listeners, link, None)
             }
             Connection::Host | Connection::None => send_address(control, None).map(|()| NetworkGuard::default()),
         }

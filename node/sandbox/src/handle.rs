@@ -109,6 +109,13 @@ impl Sandbox {
         self.watched = Some(watched);
     }
 
+    /// The source address of the container's connections to the host, if no other container shares it.
+    #[doc(hidden)]
+    pub fn source_address(&self) -> Option<std::net::IpAddr> {
+        let Some(Kind::Prepared(sandbox)) = &self.kind else { return None };
+        sandbox.plug.address.map(Into::into)
+    }
+
     /// The container's own folder as its processes see it: writable, empty at first, their working directory.
     pub fn work_dir(&self) -> &Path {
         &self.work_dir

@@ -48,7 +48,7 @@ pub(crate) struct PreparedSandbox {
     user: User,
     inside: SandboxFds,
     /// Dropped after the processes exit, which disconnects the network.
-    plug: crate::connectivity::NetworkGuard,
+    pub(crate) plug: crate::connectivity::NetworkGuard,
     /// Until it is adopted.
     disk: Option<Disk>,
     /// With the memory limit of its container.

@@ -2,6 +2,8 @@
 //!
 //! Source: IETF `draft-ietf-httpapi-idempotency-key-header`.
 
+use std::time::Duration;
+
 use actix_web::{
     HttpRequest, HttpResponse,
     http::header::{
@@ -20,9 +22,10 @@ use protocol::{
 };
 use sha2::{Digest, Sha256};
 use whisp_base::{clock, metrics::list};
+use whisp_cluster::raft::PROPOSE_TIMEOUT;
 use whisp_invoke::{FireError, InvocationError};
 
-use super::{error::ApiError, extract::Call, respond};
+use super::{error::ApiError, extract::Call, headers, ordered_calls, respond};
 use crate::config::idempotency::KeyLimits;
 
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
@@ -64,7 +67,7 @@ pub(super) struct KeyedRequest<'a> {
 pub(super) struct Bound {
     pub id: ActivationId,
     /// An earlier request started it.
-    is_replay: bool,
+    pub is_replay: bool,
 }
 
 impl Bound {
@@ -93,10 +96,13 @@ impl<'a> KeyedRequest<'a> {
         call.state.groups.require(Feature::IdempotencyKeys)?;
         let service = &call.state.services()?.idempotency;
         let version = call.query.get("version").unwrap_or_default();
+        let payload = protocol::json::compact(payload);
+        let mut request: Vec<&str> = vec![version, &payload];
+        request.extend(ordered_calls::parse(call.headers())?);
         let claim = KeyClaim {
             namespace: call.caller.namespace.clone(),
             digest: KeyDigest(hash(&[collection, &name.to_string(), key])),
-            fingerprint: Fingerprint(hash(&[version, &protocol::json::compact(payload)])),
+            fingerprint: Fingerprint(hash(&request)),
             ttl_ms: service.limits.ttl.as_millis() as u64,
             max_keys: service.limits.max_keys,
         };
@@ -153,14 +159,30 @@ impl<'a> KeyedRequest<'a> {
     }
 }
 
-/// Allows the header in the `response` to a CORS preflight that asks for it. Other responses keep OpenWhisk's list.
+/// A claim on a random key, with which the shard keeps an unrecorded result for a caller who waits for `wait`.
+pub(super) fn result_claim(call: &Call, wait: Duration) -> Result<KeyClaim, ApiError> {
+    Ok(KeyClaim {
+        namespace: call.caller.namespace.clone(),
+        digest: KeyDigest(rand::random()),
+        fingerprint: Fingerprint(0),
+        // The wait begins after the commit.
+        ttl_ms: (PROPOSE_TIMEOUT + wait).as_millis() as u64,
+        max_keys: call.state.services()?.idempotency.limits.max_keys,
+    })
+}
+
+/// Allows the headers of idempotency and ordering keys in the `response` to a CORS preflight that asks for them. Other
+/// responses keep OpenWhisk's list.
 pub(super) fn allow_in_preflight(request: &HttpRequest, response: &mut HttpResponse) {
-    let mut requested = request.headers().get_all(ACCESS_CONTROL_REQUEST_HEADERS).filter_map(|list| list.to_str().ok());
-    if requested.any(|list| list.split(',').any(|name| name.trim().eq_ignore_ascii_case(KEY.as_str()))) {
-        let allowed = [respond::ALLOW_HEADERS.as_bytes(), b", Idempotency-Key".as_slice()].concat();
-        if let Ok(allowed) = HeaderValue::from_bytes(&allowed) {
-            response.headers_mut().insert(ACCESS_CONTROL_ALLOW_HEADERS, allowed);
-        }
+    let is_requested = |name: &&str| headers::has_token(request.headers(), ACCESS_CONTROL_REQUEST_HEADERS, name);
+    let requested: Vec<&str> =
+        ["Idempotency-Key", protocol::ordering::HEADER].into_iter().filter(is_requested).collect();
+    if requested.is_empty() {
+        return;
+    }
+    let allowed = [respond::ALLOW_HEADERS.as_bytes(), b", ".as_slice(), requested.join(", ").as_bytes()].concat();
+    if let Ok(allowed) = HeaderValue::from_bytes(&allowed) {
+        response.headers_mut().insert(ACCESS_CONTROL_ALLOW_HEADERS, allowed);
     }
 }
 

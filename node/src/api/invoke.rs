@@ -14,7 +14,7 @@ use whisp_entities::{
 };
 use whisp_invoke::{Invocation, Invoked};
 
-use super::{body::Body, error::ApiError, extract::Call, idempotency::KeyedRequest, respond};
+use super::{body::Body, error::ApiError, extract::Call, idempotency::KeyedRequest, ordered_calls, respond};
 
 /// Longest wait for a result.
 const MAX_WAIT_MS: u64 = 60_000;
@@ -44,6 +44,7 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
         "" => "{}",
         text => text,
     };
+    let ordering_key = ordered_calls::key_of(call)?;
     let keyed = KeyedRequest::of(call, "actions", &name, payload)?;
     // The paths of keyed requests are boxed to keep them out of every request's future.
     if let Some(keyed) = &keyed
@@ -73,20 +74,28 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
     // Free the body now: the call may wait for a minute.
     drop(body);
     check_runnable(call, &action).await?;
+    let invoker = &call.state.invoker;
+    let transaction_id = match wanted.wait {
+        Some(wait) => {
+            ordered_calls::with_call_chain(invoker, call.request(), &call.transaction, call.received_ms, wait)
+        }
+        None => call.transaction.clone(),
+    };
     let invocation = Invocation {
         identity: call.caller.clone(),
         action,
         arguments: arguments.run,
         init_env: arguments.init_env,
         blocking: wanted.wait,
-        transaction_id: call.transaction.clone(),
+        transaction_id,
         received_ms: call.received_ms,
         extra_logging: call.extra_logging,
     };
-    let Some(keyed) = keyed else {
-        return Ok(wanted.render(call.state.invoker.invoke_admitted(invocation, permit).await?));
+    let bound = match (ordering_key, &keyed) {
+        (None, None) => return Ok(wanted.render(invoker.invoke_admitted(invocation, permit).await?)),
+        (None, Some(keyed)) => keyed.accepted(Box::pin(invoker.accept_keyed(invocation, keyed.claim())).await)?,
+        (Some(key), keyed) => Box::pin(ordered_calls::accept(call, invocation, key, keyed.as_ref())).await?,
     };
-    let bound = keyed.accepted(Box::pin(call.state.invoker.accept_keyed(invocation, keyed.claim())).await)?;
     // From now on the work counts as part of its shard's backlog.
     drop(permit);
     Ok(bound.mark(Box::pin(wanted.await_result(call, bound.id)).await))

@@ -47,6 +47,8 @@ mod logs;
 mod metrics;
 mod namespaces;
 mod operations;
+mod ordered_calls;
+mod ordering_keys;
 mod packages;
 mod pollers;
 mod proxies;
@@ -308,6 +310,7 @@ async fn resource(
     path: &[&str],
     body: &mut Body,
 ) -> Result<HttpResponse, ApiError> {
+    ordered_calls::refuse_elsewhere(call, path)?;
     match (call.method(), path) {
         (&Method::GET, ["actions"] | ["actions", ""]) => actions::list(call, namespace).await,
         (_, ["actions", name]) if !name.is_empty() => {
@@ -356,6 +359,7 @@ async fn resource(
         (&Method::GET, ["logsearch"]) => logs::search::get(call, namespace).await,
         (_, ["versions" | "canaries", ..]) => versions::route(call, namespace, path, body).await,
         (&Method::GET, ["active-activations"]) => active::list(call, namespace).await,
+        (&Method::GET, ["ordering-keys"]) => ordering_keys::list(call, namespace).await,
         (&Method::POST, ["activations", id, "cancel"]) => active::cancel(call, namespace, id).await,
         (_, ["dead-letters", rest @ ..]) => dead_letters::route(call, namespace, rest).await,
         (&Method::GET, ["activationstats"]) => activation_stats::get(call, namespace).await,

@@ -54,6 +54,14 @@ struct Identified {
     activation_id: String,
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ListedLetter {
+    activation_id: String,
+    /// Milliseconds since the epoch.
+    failed: u64,
+}
+
 pub fn run(command: Command) -> Result<(), Error> {
     match command {
         Command::List { limit, after, connection } => list(&connection, limit, after.as_deref()),
@@ -100,7 +108,9 @@ impl Selection {
         let client = self.connection.client()?;
         if self.all {
             // Listed once, so that work that fails again is not redriven forever.
-            let letters: Vec<Identified> = client.get_as(&route()).map_err(unable_to_list)?;
+            let mut letters: Vec<ListedLetter> = client.get_as(&route()).map_err(unable_to_list)?;
+            // The work of an ordering key fails in its order, whereas the IDs of one millisecond are in random order.
+            letters.sort_by_key(|letter| letter.failed);
             self.ids = letters.into_iter().map(|letter| letter.activation_id).collect();
         }
         let mut redriven = Vec::new();

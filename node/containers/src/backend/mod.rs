@@ -137,6 +137,12 @@ pub enum PreparedCode {
 pub trait Container: Send + Sync {
     fn name(&self) -> &str;
 
+    /// The source address of its connections to the node, if no other container shares it.
+    #[doc(hidden)]
+    fn source_address(&self) -> Option<std::net::IpAddr> {
+        None
+    }
+
     /// The server, if this is an app's container. It replaces the methods for code, connections and logs.
     #[doc(hidden)]
     fn app(&self) -> Option<&Arc<crate::app::AppServer>> {
@@ -231,6 +237,12 @@ pub trait Container: Send + Sync {
     async fn pause(&mut self) -> std::io::Result<()>;
 
     async fn resume(&mut self) -> std::io::Result<()>;
+
+    /// Stops all its processes for good. Afterwards it can only be asked for its logs, and destroyed.
+    #[doc(hidden)]
+    async fn halt(&mut self) -> std::io::Result<()> {
+        self.pause().await
+    }
 
     /// Measures a paused container. Unsupported for an app, which needs its full limit to handle SIGTERM.
     #[doc(hidden)]

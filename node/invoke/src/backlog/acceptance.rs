@@ -32,7 +32,7 @@ use super::{
 use crate::{
     FULL_PAUSE, InvocationError, Invoked,
     flow::{self, retries::Unconfirmed},
-    job::{Job, pool_key, queue_key},
+    job::{Job, queue_key},
 };
 
 const LOG_TARGET: &str = "node::invoke::accepted::acceptance";
@@ -99,9 +99,9 @@ impl Backlog {
             }
             refused => {
                 self.give_back(candidate.held.take());
-                if refused.as_ref().is_err_and(may_still_commit) {
-                    let has_key = key.is_some() || candidate.job.ordering.is_some();
-                    self.settle(if has_key { Doubt::KeyedCall(candidate) } else { Doubt::Call(candidate) });
+                // If ordered work has committed, its shard delivers it.
+                if refused.as_ref().is_err_and(may_still_commit) && candidate.job.ordering.is_none() {
+                    self.settle(if key.is_some() { Doubt::KeyedCall(candidate) } else { Doubt::Call(candidate) });
                 }
                 Err(self.refusal(refused))
             }
@@ -163,9 +163,13 @@ impl Backlog {
     }
 
     async fn terms_of(&self, job: &Job, action: Option<&ResolvedAction>) -> Option<RetryTerms> {
-        let may_retry_later = match &job.flow {
-            Some(flow) => Box::pin(flow::retries::may_retry_later(&self.context.entities, flow)).await,
-            None => false,
+        let entities = &self.context.entities;
+        let may_retry_later = match (&job.flow, action) {
+            (Some(flow), _) => Box::pin(flow::retries::may_retry_later(entities, flow)).await,
+            (None, Some(action)) if action.action_type != ActionType::Primitive => {
+                Box::pin(flow::retries::may_retry_steps(entities, &job.work.namespace, action)).await
+            }
+            (None, _) => false,
         };
         self.retry_terms(action, job.flow.as_deref(), may_retry_later)
     }
@@ -184,18 +188,13 @@ impl Backlog {
 
     /// Claims the new `job` before its shard can announce it, and reserves a warm container if it need not wait.
     pub fn candidate(&self, job: Job, action: Option<Arc<ResolvedAction>>) -> Candidate {
-        let (work, context) = (&job.work, &self.context);
+        let work = &job.work;
         let may_start = |action: &&ResolvedAction| {
             (job.flow.is_some() || action.action_type == ActionType::Primitive)
                 && job.task.is_none()
                 && job.ordering.is_none()
-                && !self.queues.has_waiting(&queue_key(work))
-                && !context.is_draining()
-                && !context.space().was_short()
         };
-        let held = action.as_deref().filter(may_start).and_then(|action| {
-            context.pools.take_warm(&pool_key(work, action)).map(|lease| self.reserve(work, action, lease))
-        });
+        let held = action.as_deref().filter(may_start).and_then(|action| self.take_warm(work, action));
         Candidate { started: held.is_some(), owned: self.claim(work), job, action, held }
     }
 
@@ -250,7 +249,10 @@ impl Backlog {
                 InvocationError::BacklogFull { count, allowed: self.context.config.backlog_limit }
             }
             Ok(ShardReply::KeyRefused(refusal)) => InvocationError::Key(refusal),
-            Ok(ShardReply::OrderingRefused(refusal)) => InvocationError::Ordering(refusal),
+            Ok(ShardReply::OrderingRefused(refusal)) => {
+                self.context.metrics.ordering.count_refusal(&refusal);
+                InvocationError::Ordering(refusal)
+            }
             Ok(ShardReply::DeadLettersFull(size)) => self.dead_letters_full(size),
             Ok(reply) => InvocationError::NotRecorded(format!("{reply:?}")),
             Err(ProposeError::TooLarge { .. }) => InvocationError::TooLarge,

@@ -1,7 +1,8 @@
 //! Converts between a [`Job`] and the [`Envelope`] that its shard stores.
 //!
 //! Retryable work is stored without the parameters of its action. Each attempt adds the current ones, so a corrected
-//! parameter applies to retries and redrives, and a dead letter holds only what the caller sent.
+//! parameter applies to retries and redrives, and a dead letter holds only what the caller sent. Ordered work is
+//! stored in the same way, because a flow with an ordering key is expanded only when its turn comes.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -22,13 +23,17 @@ use protocol::{
 use whisp_base::clock;
 use whisp_cluster::{raft::ProposeError, sessions::lifecycle::Waiting};
 use whisp_containers::kinds::BUILTIN;
-use whisp_entities::{arguments::rule_payload, resolved::ResolvedAction, retry_policy};
+use whisp_entities::{
+    arguments::rule_payload,
+    resolved::{ActionType, ResolvedAction},
+    retry_policy,
+};
 
 use super::Backlog;
 use crate::{
     FULL_PAUSE,
     activations::record::{self, Times},
-    flow,
+    call_chain, flow,
     job::{Job, failure, members_with_headers},
     start::{Origin, Rejection, Unmerged},
 };
@@ -78,7 +83,9 @@ impl Backlog {
     ) -> NewWork {
         let is_retryable = terms.is_some_and(|terms| terms.policy.is_some());
         let work = (is_retryable || !started).then(|| {
-            let stripped = action.filter(|_| is_retryable).and_then(|action| without_parameters(&job.work, action));
+            // The input of a flow is the bare payload already.
+            let strips = (is_retryable || job.ordering.is_some()) && !is_ordered_flow(job, action);
+            let stripped = action.filter(|_| strips).and_then(|action| without_parameters(&job.work, action));
             let input = self.own_input(job, action, stripped.as_deref().unwrap_or(&job.work.arguments));
             Work::new(&job.work, input, job.flow.clone())
         });
@@ -95,8 +102,8 @@ impl Backlog {
         envelope.encode(self.context.groups.feature_level())
     }
 
-    /// Encrypts what may hold credentials: the input of steps, feed actions and built-in actions, request headers, and
-    /// values that override init parameters.
+    /// Encrypts what may hold credentials: the input of steps, ordered flows, feed actions and built-in actions,
+    /// request headers, and values that override init parameters.
     fn own_input(&self, job: &Job, action: Option<&ResolvedAction>, arguments: &str) -> Input {
         if let Some(task) = &job.task {
             return Input::Task(Arc::clone(task));
@@ -105,8 +112,10 @@ impl Backlog {
         let is_feed_or_builtin = |action: &ResolvedAction| {
             action.action.exec.kind() == BUILTIN || action.action.annotations.get(annotations::FEED).is_some()
         };
-        let has_secrets =
-            job.flow.is_some() || action.is_some_and(is_feed_or_builtin) || members_with_headers(arguments).is_some();
+        let has_secrets = job.flow.is_some()
+            || is_ordered_flow(job, action)
+            || action.is_some_and(is_feed_or_builtin)
+            || members_with_headers(arguments).is_some();
         let arguments = if has_secrets && groups.require(Feature::Feeds).is_ok() {
             Guarded::Sealed(self.seal(work.activation_id, arguments))
         } else {
@@ -128,12 +137,13 @@ impl Backlog {
 
     /// The job of `waiting`. `None` if it is unreadable or has finished.
     pub(super) async fn load(&self, waiting: Waiting) -> Option<Loaded> {
-        let Envelope { terms, work, .. } = self.read(waiting).await?;
+        let Envelope { ordering, terms, work } = self.read(waiting).await?;
         let (stored, policy) = (work?, terms.and_then(|terms| terms.policy));
         let mut job = Job::new(stored.call(), stored.flow);
         let (input, origin) = match stored.input {
             Input::Own { arguments, init_env } => {
-                (self.unseal_own(stored.id, arguments, init_env), policy.map(|_| Origin::Attempt))
+                let is_unmerged = policy.is_some() || ordering.is_some();
+                (self.unseal_own(stored.id, arguments, init_env), is_unmerged.then_some(Origin::Attempt))
             }
             Input::Task(task) => {
                 job.task = Some(task);
@@ -147,6 +157,9 @@ impl Backlog {
         };
         job.unmerged = origin.map(Unmerged::new);
         become_attempt(&mut job, waiting.id);
+        if ordering.is_some() {
+            call_chain::mark_ordered(&mut job.work);
+        }
         let Some(input) = input else {
             tracing::error!(
                 target: LOG_TARGET,
@@ -227,10 +240,18 @@ pub(crate) fn record_if_lost(work: &AcceptedWork, action: Option<&ResolvedAction
     }
 }
 
+fn is_ordered_flow(job: &Job, action: Option<&ResolvedAction>) -> bool {
+    job.ordering.is_some() && action.is_some_and(|action| action.action_type != ActionType::Primitive)
+}
+
 /// Makes `job` the attempt `id`. The stored payload keeps the id that it was accepted and sealed with.
 fn become_attempt(job: &mut Job, id: ActivationId) {
     if job.work.activation_id == id {
         return;
+    }
+    if job.flow.is_none() {
+        // A caller waits for a whole flow, but only for the first attempt of an action.
+        call_chain::detach(&mut job.work);
     }
     // `waitTime` counts from the end of the backoff.
     (job.work.activation_id, job.work.received_ms) = (id, id.unix_ms());

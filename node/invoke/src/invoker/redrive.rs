@@ -98,6 +98,10 @@ impl Invoker {
             }
             ShardReply::Retry(RetryReply::NoDeadLetter) => Err(RedriveError::Missing),
             ShardReply::BacklogFull { count } => Err(InvocationError::BacklogFull { count, allowed }.into()),
+            ShardReply::OrderingRefused(refusal) => {
+                context.metrics.ordering.count_refusal(&refusal);
+                Err(InvocationError::Ordering(refusal).into())
+            }
             reply => Err(InvocationError::NotRecorded(format!("{reply:?}")).into()),
         }
     }

@@ -9,7 +9,6 @@ use protocol::{
     activation::Response,
     command::AcceptedWork,
     messages,
-    trace::transaction_id,
 };
 use whisp_base::clock;
 use whisp_containers::{
@@ -23,7 +22,10 @@ use whisp_containers::{
 use whisp_entities::resolved::ResolvedAction;
 
 use super::{Attempt, api_key, call::call, loss, not_started, out_of_memory, refused, unreadable};
-use crate::{activations::record::Times, built, context::Context, job::failure, logs::mask::mask_output, web};
+use crate::{
+    activations::record::Times, built, call_chain::plain_id, context::Context, job::failure, logs::mask::mask_output,
+    web,
+};
 
 const LOG_TARGET: &str = "node::invoke::run::init";
 
@@ -185,7 +187,7 @@ fn body(work: &AcceptedWork, action: &ResolvedAction, code: Code, mut env: Vec<(
     context("__OW_ACTION_NAME", action.full_name.clone());
     context("__OW_ACTION_VERSION", action.version.clone());
     context("__OW_ACTIVATION_ID", work.activation_id.to_string());
-    context("__OW_TRANSACTION_ID", transaction_id(&work.transaction_id).to_owned());
+    context("__OW_TRANSACTION_ID", plain_id(&work.transaction_id).to_owned());
     context("__OW_DEADLINE", (clock::unix_ms() + u64::from(stored.limits.timeout_ms)).to_string());
     if web::Rules::of(stored) == web::Rules::Strict {
         context(web::STRICT_VARIABLE, "true".to_owned());

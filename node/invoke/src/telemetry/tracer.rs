@@ -12,14 +12,11 @@ use opentelemetry::{
     trace::{SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceId, TraceState},
 };
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
-use protocol::{
-    Activation, ActivationStatus,
-    trace::{TraceContext, transaction_id},
-};
+use protocol::{Activation, ActivationStatus, trace::TraceContext};
 use whisp_base::clock;
 
 use super::export::{Exporter, SpanCounts};
-use crate::config::Tracing;
+use crate::{call_chain::plain_id, config::Tracing};
 
 /// Clients choose transaction IDs, so spans hold only the beginning of a long one.
 const MAX_TRANSACTION_ID_CHARS: usize = 128;
@@ -151,5 +148,5 @@ pub(super) fn span(context: TraceContext, parent: u64, kind: SpanKind, name: Str
 }
 
 fn transaction_attribute(carrier: &str) -> KeyValue {
-    KeyValue::new("whisp.transaction_id", format!("{:.MAX_TRANSACTION_ID_CHARS$}", transaction_id(carrier)))
+    KeyValue::new("whisp.transaction_id", format!("{:.MAX_TRANSACTION_ID_CHARS$}", plain_id(carrier)))
 }

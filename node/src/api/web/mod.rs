@@ -249,13 +249,20 @@ impl WebCall<'_> {
         if self.state.entities.kinds().is_deprecated(kind) {
             return Err(ApiError::bad_request(messages::runtime_deprecated(kind)));
         }
+        let transaction_id = super::ordered_calls::with_call_chain(
+            &self.state.invoker,
+            self.request,
+            self.transaction,
+            self.received_ms,
+            MAX_WAIT,
+        );
         let invocation = Invocation {
             identity: self.state.invoker.namespace_caller(&target.owner),
             action: target.action.clone(),
             arguments: arguments.run,
             init_env: arguments.init_env,
             blocking: Some(MAX_WAIT),
-            transaction_id: self.transaction.clone(),
+            transaction_id,
             received_ms: self.received_ms,
             extra_logging: extract::extra_logging(self.request),
         };

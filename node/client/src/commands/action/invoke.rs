@@ -1,7 +1,9 @@
 //! `whisp action invoke`.
 
+use protocol::ordering::MAX_KEY_BYTES;
+
 use crate::{
-    Collection, Connection, Error, Outcome,
+    Client, Collection, Connection, Error, Outcome,
     commands::{
         entity::Target,
         values::{Assignments, IdempotencyKey, Parameters},
@@ -31,6 +33,9 @@ pub struct Invoke {
     version: Option<String>,
     #[command(flatten)]
     idempotency: IdempotencyKey,
+    /// Start only after the action's earlier calls with this key have ended
+    #[arg(long, value_name = "KEY", value_parser = parse_ordering_key)]
+    ordering_key: Option<String>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -39,6 +44,10 @@ impl Invoke {
     pub fn run(self) -> Result<(), Error> {
         let mut target = Target::new(&self.connection, Collection::Actions, &self.name)?;
         target.client = target.client.with_idempotency_key(self.idempotency.key);
+        if let Some(key) = self.ordering_key {
+            require_ordering_keys(&target.client)?;
+            target.client = target.client.with_ordering_key(key);
+        }
         let blocking = self.blocking || self.result;
         let mut route = target.name.route(Collection::Actions);
         if let Some(version) = &self.version {
@@ -76,4 +85,21 @@ impl Invoke {
         }
         Err(Error::Reported(exit_code))
     }
+}
+
+/// OpenWhisk and earlier releases would ignore the key.
+fn require_ordering_keys(client: &Client) -> Result<(), Error> {
+    if !client.supports_ordering()? {
+        return Err(Error::Failed("The host does not support --ordering-key; it needs Whisp 0.4 or later".to_owned()));
+    }
+    Ok(())
+}
+
+/// A header can carry neither control characters nor spaces at its ends.
+fn parse_ordering_key(key: &str) -> Result<String, String> {
+    let fits_header = key.trim_matches(' ') == key && !key.contains(char::is_control);
+    if !fits_header || !(1..=MAX_KEY_BYTES).contains(&key.len()) {
+        return Err(format!("expected 1 to {MAX_KEY_BYTES} bytes, without control characters or spaces at either end"));
+    }
+    Ok(key.to_owned())
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use bollard::models::ContainerInspectResponse;
+use bollard::{models::ContainerInspectResponse, query_parameters::KillContainerOptions};
 use protocol::{ActivationId, ActivationStatus};
 use tokio::{
     net::TcpStream,
@@ -233,6 +233,10 @@ impl Container for DockerContainer {
         self.claim.name()
     }
 
+    fn source_address(&self) -> Option<IpAddr> {
+        self.address().map(|address| address.ip())
+    }
+
     /// Connects to this container. Seeing the same incarnation before and after connecting proves that the address was
     /// not reassigned in between.
     async fn connect(&mut self) -> io::Result<Connection> {
@@ -324,6 +328,17 @@ impl Container for DockerContainer {
 
     async fn resume(&mut self) -> io::Result<()> {
         self.thaw().await
+    }
+
+    /// Pausing is not enough, because removal unpauses the container first.
+    async fn halt(&mut self) -> io::Result<()> {
+        let name = self.claim.name().to_owned();
+        let kill = self.engine.call(Call::Remove, |docker| async move {
+            docker.kill_container(&name, None::<KillContainerOptions>).await
+        });
+        kill.await.map_err(io::Error::other)?;
+        self.has_exited = true;
+        Ok(())
     }
 
     async fn footprint(&mut self) -> io::Result<Footprint> {

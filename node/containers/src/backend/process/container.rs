@@ -130,6 +130,10 @@ impl Container for ProcessContainer {
         &self.name
     }
 
+    fn source_address(&self) -> Option<std::net::IpAddr> {
+        self.sandbox.source_address()
+    }
+
     async fn prepare_build(&mut self, offer: BuildOffer) -> Result<PreparedBuild, CreateError> {
         self.build = self.stores.load(offer).await?;
         if let Some((command, payload)) = self.deferred.take() {

@@ -168,6 +168,10 @@ impl Container for ImageContainer {
         &self.name
     }
 
+    fn source_address(&self) -> Option<std::net::IpAddr> {
+        self.sandbox.source_address()
+    }
+
     async fn connect(&mut self) -> io::Result<Connection> {
         let deadline = Instant::now() + if self.was_reached { Duration::ZERO } else { LISTEN_TIMEOUT };
         // A runtime that fills its pipes while starting would never listen.

@@ -1,0 +1,7 @@
+//! Ordering keys (P12). `feeds::chaos::ordering` tests them with real sources.
+
+mod calls;
+mod client;
+mod durability;
+pub mod self_wait;
+mod visibility;

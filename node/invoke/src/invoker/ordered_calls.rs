@@ -1,0 +1,86 @@
+//! Direct calls with an ordering key. Each is accepted work, even if its caller waits.
+
+use std::{net::IpAddr, sync::Arc};
+
+use protocol::{
+    ActivationId, EntityName,
+    idempotency::KeyClaim,
+    ordering::{OrderingKeys, OrderingTerms, status::KeyQuery},
+};
+use whisp_cluster::raft::ProposeError;
+use whisp_entities::EntityError;
+
+use super::Invoker;
+use crate::{Invocation, InvocationError, call_chain::CallChain, config::StoreLevel, context::DetachOnDrop, job::Job};
+
+impl Invoker {
+    /// The terms on which `invocation` is ordered by `key`.
+    ///
+    /// # Errors
+    /// If the namespace's limits cannot be read.
+    #[doc(hidden)]
+    pub async fn call_ordering(&self, invocation: &Invocation, key: &str) -> Result<OrderingTerms, EntityError> {
+        let limit = self.0.backlog.ordering_limit(&invocation.identity.namespace).await?;
+        Ok(OrderingTerms { action: invocation.action.action.fqn(), keys: OrderingKeys::single(key), limit })
+    }
+
+    /// Accepts `invocation` behind the work of its key, and binds `claim` to it. A flow is expanded when its turn comes.
+    /// The work continues if this future is dropped.
+    ///
+    /// # Errors
+    /// [`InvocationError`]. After [`InvocationError::NotRecorded`], the work may still run.
+    #[doc(hidden)]
+    pub async fn accept_ordered(
+        &self,
+        invocation: Invocation,
+        terms: OrderingTerms,
+        claim: Option<KeyClaim>,
+    ) -> Result<ActivationId, InvocationError> {
+        let (context, backlog) = (&self.0.context, Arc::clone(&self.0.backlog));
+        let _under_way = context.enter()?;
+        let (work, action) = self.new_work(invocation);
+        let id = work.activation_id;
+        let permit = context.reserve_arguments(&work)?;
+        let job = Job { ordering: Some(Box::new(terms)), ..Job::new(work, None) };
+        DetachOnDrop::new(backlog.accept(job, Some(action), permit, claim), &context.tasks).await?;
+        Ok(id)
+    }
+
+    /// The activation that holds `key`, if it waits for `invocation`. Reads the shard only for a call with a chain.
+    ///
+    /// # Errors
+    /// If the shard cannot be read now.
+    #[doc(hidden)]
+    pub async fn waiting_holder(
+        &self,
+        invocation: &Invocation,
+        key: &str,
+    ) -> Result<Option<ActivationId>, ProposeError> {
+        let chain = CallChain::carried_by(&invocation.transaction_id.0);
+        if chain.is_empty() {
+            return Ok(None);
+        }
+        let query = KeyQuery {
+            namespace: invocation.identity.namespace.clone(),
+            action: Some(invocation.action.action.fqn()),
+            key: Some(key.to_owned()),
+            limit: 1,
+        };
+        let status = self.activations().ordering_keys(query).await?.oldest.pop();
+        Ok(status.filter(|status| chain.contains(status.head.current.id)).map(|status| status.head.root.id))
+    }
+
+    /// The chain of the activation that runs in this node's container with the source address `address`.
+    #[doc(hidden)]
+    pub fn chain_of_container(&self, address: IpAddr) -> Option<CallChain> {
+        self.0.context.callers.get(address)
+    }
+
+    /// Whether the accepted work of `namespace` gets a stored record however it ends.
+    #[doc(hidden)]
+    pub fn stores_every_record(&self, namespace: &EntityName) -> bool {
+        let context = &self.0.context;
+        let limits = context.entities.limits_in_effect(namespace);
+        matches!(context.config.store_accepted, StoreLevel::StoreAlways) && limits.store_activations.unwrap_or(true)
+    }
+}

@@ -1,0 +1,136 @@
+//! The header `x-whisp-ordering-key` of invocations.
+
+use std::time::Duration;
+
+use actix_web::{
+    HttpRequest,
+    http::{
+        Method,
+        header::{HeaderMap, HeaderName},
+    },
+};
+use protocol::{
+    ErrorCode, TransactionId,
+    level::FeatureLevel,
+    ordering::{self, MAX_KEY_BYTES},
+};
+use whisp_invoke::{Invocation, InvocationError, Invoker, call_chain::CallChain};
+
+use super::{
+    error::ApiError,
+    extract::Call,
+    idempotency::{self, Bound, KeyedRequest},
+    proxies::peer_address,
+    respond::REQUEST_ID,
+};
+
+const KEY: HeaderName = HeaderName::from_static(ordering::HEADER);
+const UNCONFIRMED: &str = "The call was not confirmed in time, and may still run, even after a later call with its \
+                           ordering key. Only a call with an Idempotency-Key is safe to repeat.";
+
+/// The key of `call`, if it has one.
+///
+/// # Errors
+/// 400 for a malformed key, or if the cluster's feature level is too low.
+pub(super) fn key_of(call: &Call) -> Result<Option<&str>, ApiError> {
+    let Some(key) = parse(call.headers())? else { return Ok(None) };
+    call.state.groups.require_level(FeatureLevel::OPERATIONS, "Ordering keys need")?;
+    Ok(Some(key))
+}
+
+/// Accepts `invocation` behind the unfinished work of `key`.
+///
+/// # Errors
+/// 409 if the key's holder waits for this call · 429 the key is full · the errors of any accepted work.
+pub(super) async fn accept(
+    call: &Call,
+    invocation: Invocation,
+    key: &str,
+    keyed: Option<&KeyedRequest<'_>>,
+) -> Result<Bound, ApiError> {
+    let invoker = &call.state.invoker;
+    if let Some(holder) = invoker.waiting_holder(&invocation, key).await? {
+        let text = format!(
+            "The call would wait for its own caller: the activation {holder} holds the ordering key {key:?}. \
+             Use a non-blocking call or another key."
+        );
+        return Err(ApiError::new(ErrorCode::Conflict, text));
+    }
+    let terms = invoker.call_ordering(&invocation, key).await?;
+    if let Some(keyed) = keyed {
+        return keyed.accepted(invoker.accept_ordered(invocation, terms, Some(keyed.claim())).await);
+    }
+    let unrecorded_wait = invocation.blocking.filter(|_| !invoker.stores_every_record(&call.caller.namespace));
+    let claim = unrecorded_wait.map(|wait| idempotency::result_claim(call, wait)).transpose()?;
+    match invoker.accept_ordered(invocation, terms, claim).await {
+        Ok(id) => Ok(Bound { id, is_replay: false }),
+        Err(InvocationError::NotRecorded(reason)) => {
+            tracing::warn!(reason, "failed to confirm a call with an ordering key");
+            Err(ApiError::unavailable(UNCONFIRMED))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// The transaction ID `id` of a blocking call, with the [`CallChain`] of the action that sent `request`, if any.
+pub(super) fn with_call_chain(
+    invoker: &Invoker,
+    request: &HttpRequest,
+    id: &TransactionId,
+    received_ms: u64,
+    wait: Duration,
+) -> TransactionId {
+    let from_header = || Some(CallChain::carried_by(request.headers().get(REQUEST_ID)?.to_str().ok()?));
+    let sent = invoker.chain_of_container(peer_address(request)).or_else(from_header).unwrap_or_default();
+    let chain = sent.for_blocking_call(received_ms, wait.as_millis() as u64);
+    if chain.is_empty() { id.clone() } else { TransactionId(chain.appended_to(&id.0).into()) }
+}
+
+/// Refuses a key on the routes that start work, other than invocations. `path` follows the namespace.
+pub(super) fn refuse_elsewhere(call: &Call, path: &[&str]) -> Result<(), ApiError> {
+    if call.method() != Method::POST || !call.headers().contains_key(KEY) {
+        return Ok(());
+    }
+    let hint = match path {
+        ["triggers", ..] => "To order a trigger's events, give its rules the annotation 'ordered'.",
+        ["dead-letters", ..] => "A redrive keeps the key of its dead letter.",
+        ["tasks" | "schedules", ..] => "Tasks cannot be ordered.",
+        _ => return Ok(()),
+    };
+    Err(ApiError::bad_request(format!("The {} header is only for invocations. {hint}", ordering::HEADER)))
+}
+
+pub(super) fn parse(headers: &HeaderMap) -> Result<Option<&str>, ApiError> {
+    let mut values = headers.get_all(KEY);
+    let Some(value) = values.next() else { return Ok(None) };
+    match std::str::from_utf8(value.as_bytes()) {
+        Ok(key) if (1..=MAX_KEY_BYTES).contains(&key.len()) && values.next().is_none() => Ok(Some(key)),
+        _ => Err(ApiError::bad_request(format!(
+            "The {} header must occur once and have 1 to {MAX_KEY_BYTES} bytes of UTF-8.",
+            ordering::HEADER
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use actix_web::http::header::HeaderValue;
+
+    use super::*;
+
+    fn parsed(values: &[&[u8]]) -> Result<Option<String>, ()> {
+        let mut headers = HeaderMap::new();
+        values.iter().for_each(|value| headers.append(KEY, HeaderValue::from_bytes(value).unwrap()));
+        parse(&headers).map(|key| key.map(str::to_owned)).map_err(drop)
+    }
+
+    #[test]
+    fn a_key_occurs_once_and_has_1_to_256_bytes_of_utf8() {
+        assert_eq!(parsed(&[]), Ok(None));
+        let longest = "é".repeat(128);
+        assert_eq!(parsed(&[longest.as_bytes()]), Ok(Some(longest)));
+        let wrong: [&[u8]; 3] = [b"", b"\xe4", &[b'k'; 257]];
+        wrong.iter().for_each(|value| assert_eq!(parsed(&[value]), Err(()), "{value:?}"));
+        assert_eq!(parsed(&[b"a", b"a"]), Err(()));
+    }
+}
