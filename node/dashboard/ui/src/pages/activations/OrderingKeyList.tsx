@@ -4,7 +4,7 @@ import { useState } from 'react';
 import { apiPath } from '../../api/http';
 import { useApi } from '../../api/queries';
 import { Badge, Button, Card, EmptyState, Loaded, Notice, Table, Time, type Column } from '../../components';
-import { formatNumber } from '../../format';
+import { formatNumber, formatTime } from '../../format';
 import { links } from '../../links';
 import { CancelDialog, LIMIT, POLL_INTERVAL_MS, detailOf, type ActiveActivation } from './ActiveList';
 
@@ -100,5 +100,6 @@ function stateOf({ head, node, attempt }: OrderingKey): string {
   const running = node && `Running on ${node}`;
   const queued = head.state === 'queued' && !head.waitsFor && 'Waiting for a container';
   const failed = attempt > 1 && `Attempt ${attempt - 1} failed`;
-  return [running, queued, failed, detailOf(head)].filter(Boolean).join(' · ');
+  const retry = head.due !== undefined && `Next at ${formatTime(head.due)}`;
+  return [running, queued, failed, retry, detailOf({ ...head, due: undefined })].filter(Boolean).join(' · ');
 }
