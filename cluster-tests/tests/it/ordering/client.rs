@@ -46,13 +46,13 @@ fn the_ordering_in_a_manifest_is_deployed_exported_and_removed() {
     let stored = |user: &ClientCommand| annotation(&user.json(&["rule", "get", "r"]), "ordered").cloned();
     deploy("ordered: true");
     assert_eq!((stored(&user), deploy("ordered: true")), (Some(json!(true)), json!([])));
-    let changes = deploy("ordered: /$$id");
+    let changes = deploy("ordered: '/$${id}'");
     assert!(changes[0]["details"].to_string().contains("ordered"), "{changes}");
 
     user.ok(&["export", "out"]);
     other.write("manifest.yaml", std::fs::read(user.home().join("out/manifest.yaml")).unwrap());
     other.ok(&["deploy"]);
-    assert_eq!(stored(&other), Some(json!("/$id")));
+    assert_eq!(stored(&other), Some(json!("/${id}")));
 
     deploy("");
     assert_eq!(stored(&user), None);
