@@ -107,7 +107,8 @@ fn the_header_is_validated_and_combines_with_an_idempotency_key() {
     let keys = api.get("/ordering-keys").expect(200);
     assert_eq!(json!([keys[0]["key"], keys[0]["count"], keys[1]]), json!(["Zoë 7", 1, null]));
     for wrong in ["", " k", "a\nb"] {
-        assert!(client.fails(2, &["action", "invoke", "held", "--ordering-key", wrong]).contains("1 to 256 bytes"));
+        let refused = client.run(&["action", "invoke", "held", "--ordering-key", wrong]);
+        assert!(refused.code == 1 && refused.stderr.contains("1 to 256 bytes"), "{refused:?}");
     }
 }
 
@@ -277,5 +278,22 @@ fn code_that_is_cancelled_or_times_out_stops_before_its_successor_starts() {
         assert!(fs::read_to_string(&file).unwrap().ends_with("ab"), "{name}");
         let record = api.record(&head, TIMEOUT);
         assert!(logs(&record).iter().any(|line| line.ends_with("began")), "{record}");
+    }
+}
+
+mod slow {
+    use cluster_tests::cluster::Cluster;
+
+    use super::*;
+
+    #[test]
+    fn an_unconfirmed_call_is_told_that_it_may_still_run() {
+        let mut cluster = Cluster::start_like(program(), 3, with_config(RELAXED));
+        let keyed = with_key(&cluster.nodes[0].api(), "k");
+        keyed.put_action("echo", "nodejs:20", "echo", ActionOptions::default());
+        keyed.invoke("echo", &json!({})).expect(200);
+        cluster.nodes[1..].iter_mut().for_each(TestNode::kill);
+        let refusal = keyed.post("/actions/echo", &json!({})).expect(503);
+        assert!(refusal.to_string().contains("may still run"), "{refusal}");
     }
 }
