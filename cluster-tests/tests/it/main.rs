@@ -43,6 +43,7 @@ mod missing_code;
 mod monitoring;
 mod npm_client;
 mod operator_mistakes;
+mod ordering;
 mod overlap;
 mod overload;
 mod packages;

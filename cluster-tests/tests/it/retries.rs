@@ -4,7 +4,7 @@ mod access;
 mod blocking_flows;
 mod dead_letters;
 mod durability;
-mod fixture;
+pub(crate) mod fixture;
 mod interactions;
 
 use cluster_tests::client::{annotation, logs, rule_activations};

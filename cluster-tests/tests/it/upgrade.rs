@@ -13,7 +13,7 @@ mod slow;
 mod team;
 mod tls;
 mod tunnels;
-mod work;
+pub(crate) mod work;
 
 use std::{
     fs::File,
