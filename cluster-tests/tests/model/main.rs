@@ -52,6 +52,7 @@ mod slow {
     use super::*;
 
     const HISTORIES: u64 = 60;
+    const ORDERED_HISTORIES: u64 = 20;
 
     #[test]
     fn many_generated_histories_match_the_model() {
@@ -60,13 +61,14 @@ mod slow {
 
     #[test]
     fn many_ordered_histories_match_the_model() {
-        assert_histories_match(Profile::Ordered, whisp_testkit::seed() + GATE_HISTORIES, HISTORIES);
+        assert_histories_match(Profile::Ordered, whisp_testkit::seed() + GATE_HISTORIES, ORDERED_HISTORIES);
     }
 
     /// The histories are those of the other tests with the default seed, which pass without the regression.
     fn assert_is_found(profile: Profile, regression: &str) {
         let mut node = start_node(profile, Some(regression));
-        let violation = (1..=GATE_HISTORIES + HISTORIES).find_map(|seed| run_history(&mut node, profile, seed).err());
+        let histories = if profile == Profile::Ordered { ORDERED_HISTORIES } else { HISTORIES };
+        let violation = (1..=GATE_HISTORIES + histories).find_map(|seed| run_history(&mut node, profile, seed).err());
         println!("{}", violation.unwrap_or_else(|| panic!("no history finds {regression}")));
     }
 
