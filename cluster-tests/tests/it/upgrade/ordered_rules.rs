@@ -27,6 +27,7 @@ mod slow {
         restart_as(&mut node, &program());
         let api = node.api();
         api.fire_trigger("t", &json!({ "id": "before" }));
+        api.get("/ordering-keys").expect(400);
         node.command(&["cluster", "finalize", "--yes"]);
         api.put_rule("invalid", "t", "hang");
         api.fire_trigger("t", &json!({ "id": "after" }));
