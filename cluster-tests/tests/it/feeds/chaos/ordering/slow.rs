@@ -19,8 +19,10 @@ use crate::feeds::chaos::{events, owner, start, wait_for_more};
 
 const TRIGGER: &str = "changed";
 /// Written before each kill, and again after it.
-const TRANSACTIONS: usize = 15;
+const TRANSACTIONS: usize = 10;
 const CHANGES_PER_TRANSACTION: usize = 8;
+/// The size of the last transaction before a kill, which leaves a backlog.
+const BURST: usize = 40;
 
 /// `journal` has the first write of each version to `copy`.
 const SCHEMA: &str = "
@@ -90,19 +92,21 @@ fn run(source: &Source, rule: Rule) -> Option<Verdict> {
     let mut cluster = start(options(&postgres));
     let (feed_action, parameters) = source.prepare(&postgres);
     let feed = TestFeed::new(&cluster.nodes[0], TRIGGER, feed_action);
-    deploy(&cluster.nodes[0].api(), &code, &postgres, rule);
+    deploy(&cluster.nodes[0].api(), &code, &postgres, source, rule);
     feed.succeeds("CREATE", &parameters);
 
     let mut generator = ChangeGenerator::seeded();
     let mut verdict = Verdict::default();
     let mut written = 0;
     for victim in [Victim::ShardLeader, Victim::FeedOwner, Victim::BusiestNode] {
-        let fired = events(&cluster.nodes[0], TRIGGER);
         written += change_rows(source, &postgres, &mut generator);
+        let fired = events(&cluster.nodes[0], TRIGGER);
+        let mut burst: Vec<Change> = (0..BURST).map(|_| generator.change_row()).collect();
         if victim == Victim::FeedOwner {
             // PostgreSQL's feed holds this event back until the rows' work has ended, and is killed meanwhile.
-            written += source.write(&postgres, &[generator.truncate()]);
+            burst.push(generator.truncate());
         }
+        written += source.write(&postgres, &burst);
         wait_for_more(&cluster.nodes[0], TRIGGER, fired);
         let index = find(&cluster, victim);
         let backlog = unfinished(&cluster.nodes[0]);
@@ -139,11 +143,16 @@ fn options(postgres: &Postgres) -> Options {
     Options { config, memory: "512MB", ..Options::default() }
 }
 
-fn deploy(api: &Api, code: &str, postgres: &Postgres, rule: Rule) {
+fn deploy(api: &Api, code: &str, postgres: &Postgres, source: &Source, rule: Rule) {
+    // Kafka's fires are fewer and further apart, so a retry must wait longer to be overtaken.
+    let backoff = match source {
+        Source::Postgres => "100ms",
+        Source::Kafka(_) => "500ms",
+    };
     let database = format!("postgres://{USER}:{PASSWORD}@{}/{DATABASE}", postgres.address());
     let options = ActionOptions {
         parameters: Some(json!([{ "key": "database", "value": database }])),
-        annotations: Some(json!([{ "key": "retry", "value": { "max": 20, "backoff": "100ms" } }])),
+        annotations: Some(json!([{ "key": "retry", "value": { "max": 20, "backoff": backoff } }])),
         ..ActionOptions::default()
     };
     api.put_action(HANDLER, "nodejs:default", code, options);
