@@ -81,8 +81,12 @@ impl Routing {
     /// Creates a pair: `name` here, which is up, and `eth0` in the network namespace of `peer_pid`.
     pub(crate) fn add_veth(&mut self, name: &str, peer_pid: i32, mtu: u32) -> io::Result<()> {
         const VETH_INFO_PEER: u16 = 1;
+        // udev replaces a random address some time later, when the peer may have it in its ARP cache. Each pair is a
+        // network of its own, so all can have the same locally administered one.
+        const MAC_ADDRESS: [u8; 6] = *b"\x02whisp";
         let mut request = Request::new(libc::RTM_NEWLINK, CREATE_NEW, &link(0, libc::IFF_UP));
         request.text(libc::IFLA_IFNAME, name);
+        request.bytes(libc::IFLA_ADDRESS, &MAC_ADDRESS);
         request.bytes(libc::IFLA_MTU, &mtu.to_ne_bytes());
         request.nested(libc::IFLA_LINKINFO, |info| {
             info.bytes(libc::IFLA_INFO_KIND, b"veth");
