@@ -15,6 +15,7 @@ stage_files() { # BINARY PREFIX
   "$whisp" completions fish >"$share/fish/vendor_completions.d/whisp.fish"
 
   install -D -m 644 -t "$2/lib/systemd/system" deploy/systemd/whisp.service
+  install -D -m 644 -t "$2/lib/udev/rules.d" deploy/udev/59-whisp.rules
   install -D -m 644 -t "$share/whisp" deploy/systemd/{whisp.toml,unprivileged.conf} node/whisp.example.toml
   install -D -m 644 -t "$share/whisp/apparmor" deploy/apparmor/whisp
   # Not in share/doc, which minimal Debian and Ubuntu images leave out.
