@@ -5,7 +5,9 @@ say "building a Debian image for the systemd tests"
 
 # The guest runs a binary that was linked on this machine, so its libraries must be at least as new.
 suite=$(source /etc/os-release && [[ $ID == debian ]] && echo "${VERSION_CODENAME:-}") || suite=
-packages=systemd,dbus,libpam-systemd,kmod,procps,iproute2,iptables,passt,python3,nodejs
+packages=systemd,udev,dbus,libpam-systemd,kmod,procps,iproute2
+# The guest has no network, so it needs these of deploy/debian/control in advance.
+packages+=,ca-certificates,iptables,nodejs,python3,python3-venv,e2fsprogs,npm,passt
 tree=$scratch/tree
 
 # The kernel is unpacked, not installed: it has the drivers for the root disk built in and needs no initramfs.
@@ -21,4 +23,5 @@ unshare --mount mmdebstrap --quiet --variant=apt --include="$packages" \
   "${suite:-trixie}" "$tree"
 
 mv "$tree"/boot/vmlinuz-* "$staging/vmlinuz"
-mke2fs -q -t ext4 -O ^has_journal -d "$tree" "$staging/root.ext4" 2G
+# The size of a small rented server's disk. The file is sparse.
+mke2fs -q -t ext4 -E lazy_itable_init=0 -d "$tree" "$staging/root.ext4" 10G

@@ -198,7 +198,7 @@ impl<'a> GuestNode<'a> {
         let left = self.vm.run(
             "find /sys/fs/cgroup -name 'whisp-w*' -o -name whisp_node
             ps -e -o comm= | grep -E '^(whisp|exe|python|node|pasta|passt)' || true
-            { ip -o address; ip -o link; iptables-save; } | grep -E 'w[0-9a-f]{6}' || true
+            { ip -o address; ip -o link; iptables-save; } | grep -E 'w(sk)?[0-9a-f]{6}' || true
             grep /var/lib/whisp /proc/mounts || true",
         );
         assert_eq!(left, "");

@@ -1,4 +1,4 @@
-//! Each test boots one machine and starts a node in it in several ways, because a boot takes long.
+//! Each test boots one machine and takes many steps in it, because a boot takes long.
 
 use serde_json::json;
 
@@ -51,6 +51,24 @@ fn other_ways_to_start_work_on_a_kernel_without_landlock() {
     shared_groups_are_left_alone(&vm);
     a_delegated_scope_is_used_and_restored(&vm);
     a_containers_root_group_is_used(&vm);
+}
+
+/// The steps are in `small_server/steps.py`, and run in the guest.
+#[test]
+fn the_package_serves_apps_on_a_small_server() {
+    let Some(vm) = Vm::boot_small_server() else { return };
+    run_steps(&vm, "before-reboot");
+    vm.reboot();
+    run_steps(&vm, "after-reboot");
+}
+
+fn run_steps(vm: &Vm, phase: &str) {
+    let steps = vm.run(&format!("python3 /test/steps.py list {phase}"));
+    assert_ne!(steps, "");
+    for step in steps.lines() {
+        eprintln!("{:.0?} after boot: {step}", vm.booted.elapsed());
+        eprintln!("{}", vm.run(&format!("python3 /test/steps.py run {step}")));
+    }
 }
 
 fn the_other_layers_remain(vm: &Vm) {

@@ -17,10 +17,13 @@ use cluster_tests::{
 };
 use tempfile::TempDir;
 
+use crate::packages::{dist, repository};
+
 /// Limit for any one step. Emulation is about twenty times slower than the host.
 pub const TIMEOUT: Duration = Duration::from_secs(300);
+/// Limit for a boot or a script, which may consist of many steps.
+const LONG_TIMEOUT: Duration = Duration::from_secs(1200);
 
-/// The agent is the boot target, so only what it depends on is started.
 const AGENT_UNIT: &str = "[Unit]
 Wants=dbus.service systemd-journald.service
 [Service]
@@ -29,9 +32,19 @@ StandardInput=tty
 TTYPath=/dev/ttyS1
 ";
 
-/// The second disk is a tar archive of the files under test. The usual early services would double the boot time.
-const INIT: &str = "mount -t devtmpfs none /dev; tar -xf /dev/nvme0n2 -C /; \
-                    rm /lib/systemd/system/sysinit.target.wants/*; exec /lib/systemd/systemd";
+/// The second disk is a tar archive of the files under test.
+const UNPACK: &str = "mount -t devtmpfs none /dev; tar -xf /dev/nvme0n2 -C /";
+
+struct Machine {
+    memory_mb: u32,
+    kernel_options: String,
+    /// A shell command that ends by executing systemd.
+    init: &'static str,
+    /// Adds the files under test.
+    add_files: fn(&mut Archive),
+}
+
+type Archive = tar::Builder<File>;
 
 /// Dropping it ends QEMU and discards the guest's changes.
 pub struct Vm {
@@ -48,25 +61,45 @@ impl Vm {
     /// Boots with `whisp` in `/usr/local/bin` and the repository's `deploy/systemd` in `/deploy`. `None` if the test is
     /// skipped.
     pub fn boot(kernel_options: &str) -> Option<Self> {
+        // Only the agent and its dependencies start. The usual early services would double the boot time.
+        Self::start(Machine {
+            memory_mb: 1536,
+            kernel_options: format!("systemd.unit=agent.service {kernel_options}"),
+            init: "rm /lib/systemd/system/sysinit.target.wants/*; exec /lib/systemd/systemd",
+            add_files: add_binary_and_units,
+        })
+    }
+
+    /// Boots with 1 GB and all of Debian's services. `/test` has the Debian package and the files of `small_server`.
+    pub fn boot_small_server() -> Option<Self> {
+        Self::start(Machine {
+            memory_mb: 1024,
+            kernel_options: "systemd.wants=agent.service net.ifnames=0".to_owned(),
+            init: "exec /lib/systemd/systemd",
+            add_files: add_package_and_steps,
+        })
+    }
+
+    fn start(Machine { memory_mb, kernel_options, init, add_files }: Machine) -> Option<Self> {
         let image = std::env::var_os("WHISP_VM_IMAGE").map(PathBuf::from);
         let Some(image) = image.filter(|image| image.join("root.ext4").exists()) else {
             whisp_testkit::skip("there is no virtual machine image; `./dev test --full` builds it as root");
             return None;
         };
         let folder = tempfile::tempdir().unwrap();
-        write_files(folder.path());
+        write_archive(&folder.path().join("files.tar"), add_files);
         for file in ["vmlinuz", "root.ext4"] {
             // QEMU's options cannot hold every path.
             std::os::unix::fs::symlink(image.join(file), folder.path().join(file)).unwrap();
         }
         let api_address = free_address();
         let command_line = format!(
-            "root=/dev/nvme0n1 rw rootwait console=ttyS0 quiet panic=-1 mitigations=off cryptomgr.notests \
-             systemd.unit=agent.service systemd.journald.forward_to_console=1 {kernel_options} \
-             init=/bin/sh -- -c \"{INIT}\""
+            "root=/dev/nvme0n1 rw rootwait console=ttyS0 quiet mitigations=off cryptomgr.notests \
+             systemd.journald.forward_to_console=1 {kernel_options} \
+             init=/bin/sh -- -c \"{UNPACK}; {init}\""
         );
         let mut qemu = Command::new("qemu-system-x86_64")
-            .args(["-nodefaults", "-display", "none", "-no-reboot", "-accel", "tcg", "-m", "1536"])
+            .args(["-nodefaults", "-display", "none", "-accel", "tcg", "-m", &memory_mb.to_string()])
             // Five-level paging and bytewise string instructions are slow to emulate.
             .args(["-cpu", "max,la57=off,erms=off,fsrm=off"])
             // The guest's clock counts instructions, so a slow or busy host cannot trigger the node's timeouts.
@@ -89,8 +122,20 @@ impl Vm {
             BufReader::new(output).lines().map_while(Result::ok).try_for_each(|it| sender.send(it))
         });
         let vm = Self { qemu, requests, replies, folder, api_address, booted: Instant::now() };
-        assert!(vm.replies.recv_timeout(TIMEOUT).expect("the guest boots").ends_with("ready"));
-        vm.run(
+        vm.finish_boot();
+        Some(vm)
+    }
+
+    /// Shuts down in order, and boots from the same disk.
+    pub fn reboot(&self) {
+        // The delay lets the agent reply.
+        self.run("systemd-run --on-active=1 --timer-property=AccuracySec=1ms systemctl reboot");
+        self.finish_boot();
+    }
+
+    fn finish_boot(&self) {
+        assert!(self.replies.recv_timeout(LONG_TIMEOUT).expect("the guest boots").ends_with("ready"));
+        self.run(
             "modprobe -a virtio_pci virtio_net tun
             chmod 666 /dev/net/tun # as udev would
             ip address add 10.0.2.15/24 dev eth0
@@ -98,7 +143,6 @@ impl Vm {
             ip route add default via 10.0.2.2
             echo nameserver 10.0.2.3 >/etc/resolv.conf",
         );
-        Some(vm)
     }
 
     /// Runs a shell script as root and returns its output. Panics if a command fails.
@@ -118,7 +162,7 @@ impl Vm {
 
     fn try_run(&self, script: &str) -> Result<String, String> {
         writeln!(&self.requests, "{}", STANDARD.encode(script)).map_err(|error| error.to_string())?;
-        let reply = self.replies.recv_timeout(TIMEOUT).map_err(|error| format!("no reply: {error}"))?;
+        let reply = self.replies.recv_timeout(LONG_TIMEOUT).map_err(|error| format!("no reply: {error}"))?;
         let (status, output) = reply.split_once(' ').ok_or_else(|| format!("invalid reply: {reply}"))?;
         let output = String::from_utf8_lossy(&STANDARD.decode(output).map_err(|error| error.to_string())?).into_owned();
         if status == "0" { Ok(output) } else { Err(format!("exit status {status}: {output}")) }
@@ -139,27 +183,38 @@ impl Drop for Vm {
     }
 }
 
-/// Writes `files.tar`.
-fn write_files(folder: &Path) {
-    let binary = folder.join("whisp");
-    let original = program();
-    assert!(Command::new("strip").arg("-o").args([&binary, &original]).status().unwrap().success());
-    let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/systemd");
-    let mut archive = tar::Builder::new(File::create(folder.join("files.tar")).unwrap());
-    for (path, mode, content) in [
-        ("usr/local/bin/whisp", 0o755, fs::read(&binary).unwrap()),
-        ("usr/local/bin/agent", 0o755, include_bytes!("agent.sh").to_vec()),
-        ("etc/systemd/system/agent.service", 0o644, AGENT_UNIT.into()),
-        ("deploy/whisp.service", 0o644, fs::read(deploy.join("whisp.service")).unwrap()),
-        ("deploy/unprivileged.conf", 0o644, fs::read(deploy.join("unprivileged.conf")).unwrap()),
-    ] {
-        let mut header = tar::Header::new_gnu();
-        header.set_mode(mode);
-        header.set_uid(0);
-        header.set_gid(0);
-        header.set_size(content.len() as u64);
-        archive.append_data(&mut header, path, content.as_slice()).unwrap();
-    }
+fn write_archive(path: &Path, add_files: fn(&mut Archive)) {
+    let mut archive = Archive::new(File::create(path).unwrap());
+    add_file(&mut archive, "usr/local/bin/agent", 0o755, include_bytes!("agent.sh"));
+    add_file(&mut archive, "etc/systemd/system/agent.service", 0o644, AGENT_UNIT.as_bytes());
+    add_files(&mut archive);
     archive.finish().unwrap();
-    fs::remove_file(binary).unwrap();
+}
+
+fn add_binary_and_units(archive: &mut Archive) {
+    let folder = tempfile::tempdir().unwrap();
+    let binary = folder.path().join("whisp");
+    assert!(Command::new("strip").arg("-o").arg(&binary).arg(program()).status().unwrap().success());
+    add_file(archive, "usr/local/bin/whisp", 0o755, &fs::read(binary).unwrap());
+    for name in ["whisp.service", "unprivileged.conf"] {
+        let content = fs::read(repository("deploy/systemd").join(name)).unwrap();
+        add_file(archive, &format!("deploy/{name}"), 0o644, &content);
+    }
+}
+
+fn add_package_and_steps(archive: &mut Archive) {
+    let packages = dist();
+    let mut paths = fs::read_dir(packages.path()).unwrap().map(|entry| entry.unwrap().path());
+    let package = paths.find(|path| path.extension().is_some_and(|extension| extension == "deb")).unwrap();
+    archive.append_dir_all("test", repository("cluster-tests/tests/it/systemd/small_server")).unwrap();
+    archive.append_path_with_name(package, "test/whisp.deb").unwrap();
+}
+
+fn add_file(archive: &mut Archive, path: &str, mode: u32, content: &[u8]) {
+    let mut header = tar::Header::new_gnu();
+    header.set_mode(mode);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_size(content.len() as u64);
+    archive.append_data(&mut header, path, content).unwrap();
 }
