@@ -47,6 +47,7 @@ mod key_spaces;
 mod keys;
 mod log_bound;
 mod log_store;
+mod memtables;
 pub mod mistakes;
 mod offline;
 mod options;

@@ -15,6 +15,10 @@ const LOG_TARGET: &str = "node::activations::retention";
 
 /// Interval between expiry rounds. An idle round costs one small log entry per shard.
 const INTERVAL: Duration = Duration::from_secs(3600);
+/// Replaces [`INTERVAL`] for the soak benchmark, whose days last minutes.
+const INTERVAL_VARIABLE: &str = "WHISP_TEST_RETENTION_INTERVAL_SECONDS";
+/// Delay between a round and the flush that frees its space, which keeps the flush out of the node's startup.
+const FLUSH_DELAY: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(86_400);
 /// Clocks within this distance count as agreeing.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(3600);
@@ -27,6 +31,7 @@ const CLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 /// node leads. Skips the round if peers disagree with the local clock: a clock years ahead would delete everything.
 pub async fn run(groups: Groups, retention: Duration) {
     groups.peers().serve(&Handle::current(), |_, _: WallClock| async { clock::unix_ms() });
+    let interval = interval();
     loop {
         let others = times_elsewhere(&groups).await;
         let now_ms = clock::unix_ms();
@@ -48,7 +53,24 @@ pub async fn run(groups: Groups, retention: Duration) {
                 continue;
             }
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(FLUSH_DELAY).await;
+        flush(&groups).await;
+        tokio::time::sleep(interval.saturating_sub(FLUSH_DELAY)).await;
+    }
+}
+
+fn interval() -> Duration {
+    let Ok(seconds) = std::env::var(INTERVAL_VARIABLE) else { return INTERVAL };
+    let interval = seconds.parse().map_or(INTERVAL, Duration::from_secs).max(FLUSH_DELAY);
+    tracing::warn!(target: LOG_TARGET, variable = INTERVAL_VARIABLE, ?interval, "a variable for tests is set");
+    interval
+}
+
+/// Lets the store reclaim what any leader has deleted since the previous flush.
+async fn flush(groups: &Groups) {
+    let store = groups.store().clone();
+    if let Ok(Err(error)) = task::blocking(move || store.flush_memtables()).await {
+        tracing::warn!(target: LOG_TARGET, %error, "failed to flush the store; retrying in an hour");
     }
 }
 
