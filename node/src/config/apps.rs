@@ -6,7 +6,7 @@ use protocol::ByteSize;
 use serde::Deserialize;
 use whisp_invoke::apps::AppLimits;
 
-use super::{ConfigError, HumanDuration, HumanSize};
+use super::{ConfigError, HumanDuration, HumanSize, machine::Machine};
 
 const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
 
@@ -47,7 +47,7 @@ impl Raw {
         if limits.drain_grace > MAX_DURATION {
             return Err(ConfigError::invalid("apps.drain_grace", "must be at most 24h"));
         }
-        let static_memory = self.static_memory.map_or(ByteSize::mib(256), ByteSize::from);
+        let static_memory = self.static_memory.map_or_else(|| Machine::detect().static_memory(), ByteSize::from);
         let static_disk = self.static_disk.map_or(ByteSize::mib(2048), ByteSize::from);
         for (key, size) in [("apps.static_memory", static_memory), ("apps.static_disk", static_disk)] {
             if size < ByteSize::mib(1) {
