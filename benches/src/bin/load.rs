@@ -66,7 +66,7 @@ struct Arguments {
     /// Another build to compare with in interleaved rounds; adds the baseline section
     #[arg(long, value_name = "BINARY", conflicts_with = "floors")]
     baseline: Option<PathBuf>,
-    /// The duration of the soak section [default: 1800, or 60 in a quick run]
+    /// The duration of the soak section [default: 3600, or 60 in a quick run]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(3..=86_400))]
     soak_seconds: Option<u64>,
     /// Profile the nodes with perf in extra rounds, and print CPU shares by thread group and symbol

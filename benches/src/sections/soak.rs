@@ -1,57 +1,81 @@
-//! Whether the node's memory and file descriptors stay flat under a steady mixed load.
+//! Whether the node's anonymous memory, file descriptors and disk use level off under a steady mixed load.
 //!
-//! The first third of the run is ignored, because caches and write buffers fill. The medians of the other two are
-//! compared, which smooths over memtable flushes.
+//! `soak/workload.rs` is the load, and `soak/calendar.rs` makes days pass, so that records expire.
+//!
+//! The first third of the run is ignored, because caches and Raft logs fill. Flushes and compactions make memory and
+//! disk use sawtooths, so single samples say little. Growth is the mean of the last third over that of the middle one,
+//! which for a steady leak is what it adds in a third of the run. Peaks are reported too.
 
-use std::time::{Duration, Instant};
+mod calendar;
+mod workload;
+
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
 
 use anyhow::ensure;
 
-use super::{Bench, Options, entities::puts};
+use self::{calendar::Calendar, workload::Workload};
+use super::{Bench, Options};
 use crate::{
-    floor::Runtime,
-    load::{Target, open_loop},
+    floor::{Interpreter, Runtime},
     process::{self, MIB},
-    report::{Budget, Rounds, Section, median},
-    whisp::{Backend, Setup, Whisp},
+    report::{Budget, Section},
+    whisp::Whisp,
 };
 
-const DURATION: Duration = Duration::from_secs(30 * 60);
-/// "Flat": the last third exceeds the middle third by at most this factor.
-const FLAT: f64 = 1.05;
-const SAMPLES: u32 = 180;
-const CONNECTIONS: u32 = 16;
-const ACTION: &str = "noop";
+const DURATION: Duration = Duration::from_secs(3600);
+const QUICK_DURATION: Duration = Duration::from_secs(60);
+const MAX_GROWTH_PERCENT: f64 = 3.0;
+/// It divides no interval of the load, so samples fall on all phases of a deployment.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(970);
+const SAMPLES_PER_LINE: usize = 62;
+/// The defaults of a machine with 2 GB and two cores, and the shortest retention.
+const SETTINGS: &str = r#"
+http.workers = 2
+threads = { work = 2, raft = 1, actors = 1 }
+storage = { block_cache = "16MB", background_jobs = 2 }
+containers.memory = "1536MB"
+apps.static_memory = "128MB"
+activations.retention = "1d"
+"#;
+
+/// The samples of one resource.
+struct Series {
+    name: &'static str,
+    unit: &'static str,
+    read: fn(&Whisp) -> anyhow::Result<f64>,
+    values: Vec<f64>,
+}
 
 pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<Section> {
-    let duration = options.soak.unwrap_or(if bench.quick { DURATION / 30 } else { DURATION });
-    let mut section = Section::new("soak", format!("one node under a steady mixed load for {duration:?}"));
-    let Some(node) = bench.start("soak", Setup::new(Backend::Process)).await? else { return Ok(section) };
-    node.put_noop(ACTION, Runtime::Nodejs, "nodejs:default").await?;
-    let loads = [
-        ("blocking calls", node.blocking_calls(ACTION), 500),
-        ("202s", Target::fixed(node.address(), node.accepted_invoke(ACTION), 202), 200),
-        ("PUT action", puts(&node), 10),
-    ];
-    let loops = loads.iter().map(|(_, target, rate)| open_loop(target, *rate, CONNECTIONS, Duration::ZERO, duration));
-    let (samples, [memory, descriptors]) =
-        tokio::try_join!(futures_util::future::try_join_all(loops), observe(&node, duration))?;
+    let duration = options.soak.unwrap_or(if bench.quick { QUICK_DURATION } else { DURATION });
+    let mut section = Section::new("soak", format!("a small node under a steady mixed load for {duration:?}"));
+    let Some(binary) = &bench.whisp else { return Ok(section) };
+    let nodejs = Interpreter::find(Runtime::Nodejs, &bench.folder)?;
+    let calendar = Calendar::build(&bench.folder)?;
+    let node = Whisp::launch(binary, &bench.folder, "soak", SETTINGS, &[], &calendar.environment()).await?;
+    let workload = Workload::deploy(&node, &nodejs).await?;
+
+    let end = Instant::now() + duration;
+    let (counts, days, all_series) =
+        tokio::try_join!(workload.run(&calendar, end), calendar.run(end), observe(&node, end))?;
+    // A day's records expire when the following day has ended, at the next round of retention.
+    ensure!(days < 3 || !workload.has_first_record().await?, "the first record has not expired after {days} days");
     node.stop()?;
 
-    for ((name, _, rate), sample) in loads.iter().zip(samples) {
-        ensure!(!sample.latency.is_empty(), "{name}: no call succeeded: {}", sample.first_failure.unwrap_or_default());
-        let mut cell = Rounds::new(*name, format!("open {rate}/s"));
-        cell.add(sample);
-        section.rows.push(cell.row(None));
-        section.warnings.extend(cell.warning());
+    section.add_fact("simulated time", f64::from(days), "days");
+    for (name, count) in counts {
+        section.add_fact(name, f64::from(count), "times");
     }
-    for (what, unit, values) in [("resident memory", "MB", memory), ("open files", "descriptors", descriptors)] {
-        let medians = medians_of_thirds(&values);
-        for (third, value) in ["first", "middle", "last"].into_iter().zip(medians) {
-            section.add_fact(format!("{what}, {third} third"), value, unit);
+    for Series { name, unit, values, .. } in all_series {
+        for (third, values) in ["first", "middle", "last"].into_iter().zip(thirds(&values)) {
+            section.add_fact(format!("{name}, mean of the {third} third"), mean(values), unit);
+            section.add_fact(format!("{name}, peak of the {third} third"), peak(values), unit);
         }
-        let what = format!("{what}, last third against the middle");
-        section.budgets.push(Budget::at_most(what, medians[2] / medians[1], FLAT, "x"));
+        let what = format!("growth of {name} in the last third");
+        section.budgets.push(Budget::at_most(what, growth_percent(&values), MAX_GROWTH_PERCENT, "%"));
     }
     if duration < DURATION {
         section.warnings.push(format!("the targets are for {DURATION:?}; caches may still be filling"));
@@ -59,24 +83,63 @@ pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<
     Ok(section)
 }
 
-/// Samples the node's resident megabytes and open files. Before each sample it replaces an action and calls it, so
-/// that containers and pools come and go too.
-async fn observe(node: &Whisp, duration: Duration) -> anyhow::Result<[Vec<f64>; 2]> {
+/// Samples the node until `end`, and prints about one line a minute.
+async fn observe(node: &Whisp, end: Instant) -> anyhow::Result<[Series; 3]> {
+    let mut all_series = [
+        Series { name: "anonymous memory", unit: "MB", read: anonymous_megabytes, values: Vec::new() },
+        Series { name: "open files", unit: "descriptors", read: descriptors, values: Vec::new() },
+        Series { name: "disk use", unit: "MB", read: disk_megabytes, values: Vec::new() },
+    ];
     let start = Instant::now();
-    let (mut memory, mut descriptors) = (Vec::new(), Vec::new());
-    let interval = (duration / SAMPLES).max(Duration::from_secs(1));
-    while start.elapsed() < duration || memory.len() < 3 {
-        node.put_noop("replaced", Runtime::Nodejs, "nodejs:default").await?;
-        node.time_invocation("replaced").await?;
-        memory.push(process::memory(node.pid())?.resident_bytes as f64 / MIB);
-        descriptors.push(std::fs::read_dir(format!("/proc/{}/fd", node.pid()))?.count() as f64);
-        tokio::time::sleep(interval).await;
+    let mut samples: usize = 0;
+    while Instant::now() < end || samples < 3 {
+        for series in &mut all_series {
+            series.values.push((series.read)(node)?);
+        }
+        samples += 1;
+        if samples.is_multiple_of(SAMPLES_PER_LINE) {
+            let summaries = all_series.each_ref().map(Series::recent_summary);
+            eprintln!("soak {:>5} s: {}", start.elapsed().as_secs(), summaries.join(", "));
+        }
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
     }
-    Ok([memory, descriptors])
+    Ok(all_series)
 }
 
-fn medians_of_thirds(values: &[f64]) -> [f64; 3] {
-    [0, 1, 2].map(|third| median(values[values.len() * third / 3..values.len() * (third + 1) / 3].to_vec()))
+impl Series {
+    fn recent_summary(&self) -> String {
+        let recent = &self.values[self.values.len() - SAMPLES_PER_LINE..];
+        format!("{} {:.1} {} (peak {:.1})", self.name, mean(recent), self.unit, peak(recent))
+    }
+}
+
+fn anonymous_megabytes(node: &Whisp) -> anyhow::Result<f64> {
+    Ok(process::memory(node.pid())?.anonymous_bytes as f64 / MIB)
+}
+
+fn descriptors(node: &Whisp) -> anyhow::Result<f64> {
+    Ok(fs::read_dir(format!("/proc/{}/fd", node.pid()))?.count() as f64)
+}
+
+fn disk_megabytes(node: &Whisp) -> anyhow::Result<f64> {
+    Ok(node.disk_bytes()? as f64 / MIB)
+}
+
+fn growth_percent(values: &[f64]) -> f64 {
+    let [_, middle, last] = thirds(values).map(mean);
+    (last / middle - 1.0) * 100.0
+}
+
+fn thirds(values: &[f64]) -> [&[f64]; 3] {
+    [0, 1, 2].map(|third| &values[values.len() * third / 3..values.len() * (third + 1) / 3])
+}
+
+fn mean(values: &[f64]) -> f64 {
+    values.iter().sum::<f64>() / values.len() as f64
+}
+
+fn peak(values: &[f64]) -> f64 {
+    values.iter().copied().fold(0.0, f64::max)
 }
 
 #[cfg(test)]
@@ -84,14 +147,15 @@ mod tests {
     use super::*;
 
     fn is_flat(memory: impl Fn(f64) -> f64) -> bool {
-        let [_, middle, last] = medians_of_thirds(&(0..SAMPLES).map(|at| memory(at.into())).collect::<Vec<_>>());
-        last / middle <= FLAT
+        let values: Vec<f64> = (0..3600).map(|second| memory(second.into())).collect();
+        growth_percent(&values) <= MAX_GROWTH_PERCENT
     }
 
     #[test]
     fn filling_caches_and_flushes_are_flat_but_a_leak_is_not() {
-        assert!(is_flat(|at| 60.0 + at.min(50.0)));
-        assert!(is_flat(|at| 100.0 + 3.0 * (at % 12.0)));
-        assert!(!is_flat(|at| 100.0 + 0.15 * at));
+        let sawtooth = |second: f64| 60.0 + 0.2 * (second % 170.0);
+        assert!(is_flat(|second| 20.0 + 0.1 * second.min(900.0)));
+        assert!(is_flat(sawtooth));
+        assert!(!is_flat(|second| sawtooth(second) + 0.003 * second));
     }
 }

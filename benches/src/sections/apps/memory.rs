@@ -100,7 +100,7 @@ fn resident(node: &Whisp) -> anyhow::Result<u64> {
 }
 
 /// A WebSocket that has carried one message each way, so that the node has allocated its buffers.
-async fn open(node: &Whisp) -> anyhow::Result<Box<dyn Duplex>> {
+pub(crate) async fn open(node: &Whisp) -> anyhow::Result<Box<dyn Duplex>> {
     let mut socket = http::connect(&node.address()).await?;
     socket.write_all(&head("GET", "server", "/", UPGRADE)).await?;
     let mut response = Vec::with_capacity(1024);
