@@ -114,7 +114,7 @@ impl Whisp {
             arguments.extend(["--memory", MEMORY].map(str::to_owned));
         }
         arguments.extend_from_slice(&setup.arguments);
-        Self::launch(binary, folder, name, &setup.to_toml(), &arguments).await
+        Self::launch(binary, folder, name, &setup.to_toml(), &arguments, &[]).await
     }
 
     /// Like [`Whisp::start`], with no setting beyond the node's name, address and data directory.
@@ -122,15 +122,17 @@ impl Whisp {
     /// # Errors
     /// As [`Whisp::start`].
     pub async fn start_with_defaults(binary: &Path, folder: &Path, name: &str) -> anyhow::Result<Whisp> {
-        Self::launch(binary, folder, name, "", &[]).await
+        Self::launch(binary, folder, name, "", &[], &[]).await
     }
 
-    async fn launch(
+    /// Starts a node with the configuration file `toml`.
+    pub(crate) async fn launch(
         binary: &Path,
         folder: &Path,
         name: &str,
         toml: &str,
         arguments: &[String],
+        environment: &[(&str, String)],
     ) -> anyhow::Result<Whisp> {
         let folder = folder.join(name);
         std::fs::create_dir(&folder)?;
@@ -143,6 +145,7 @@ impl Whisp {
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"WHISP_")) {
             command.env_remove(name);
         }
+        command.envs(environment.iter().cloned());
         command.arg("start").arg("--dev").arg("--config").arg(&config);
         command.arg("--data-dir").arg(folder.join("data"));
         command.args(["--node-name", name, "--api-addr", &address.to_string()]);
@@ -377,7 +380,11 @@ fn disk_bytes(folder: &Path) -> io::Result<u64> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(error),
         };
-        bytes += if metadata.is_dir() { disk_bytes(&entry.path())? } else { metadata.blocks() * 512 };
+        let size = if metadata.is_dir() { disk_bytes(&entry.path()) } else { Ok(metadata.blocks() * 512) };
+        bytes += match size {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
+            size => size?,
+        };
     }
     Ok(bytes)
 }

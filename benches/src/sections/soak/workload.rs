@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::time::MissedTickBehavior;
@@ -69,6 +69,7 @@ impl<'a> Workload<'a> {
         let record = workload.deploy_and_call("echo").await?;
         workload.first_activation = record["activationId"].as_str().context("no activation ID")?.to_owned();
         workload.deploy_server("server").await?;
+        ensure!(workload.has_first_record().await?, "the first call has no record");
         Ok(workload)
     }
 
