@@ -9,6 +9,7 @@ mod feeds;
 mod gateway;
 mod guest;
 mod joining;
+pub(crate) mod reclaim;
 mod sockets;
 mod startup;
 pub(crate) mod system;
@@ -114,6 +115,8 @@ impl Node {
     /// [`NodeError`] if it does not start, or its disk failed.
     pub(crate) fn serve(config: NodeConfig) -> Result<(), NodeError> {
         system::disable_huge_pages();
+        #[cfg(target_env = "gnu")]
+        system::set_malloc_thresholds();
         system::raise_file_limit();
         let system = actix_web::rt::System::new();
         let (outcome, store) = system.block_on(async {
