@@ -36,6 +36,36 @@ fn result(node: &TestNode, name: &str, arguments: &Value) -> Value {
 }
 
 #[test]
+fn calls_succeed_when_paused_and_prewarmed_containers_find_no_scratch_space() {
+    const CODE: &str = "def main(args): return {'on_disk': ' /tmp ext4 ' in open('/proc/mounts').read()}";
+    const CONFIG: &str = "[containers]
+pause_grace = '1ms'
+scratch = '256MB'
+prewarm = [{ kind = 'python:default', memory = '256MB', count = 4 }]";
+    if !is_root() {
+        return;
+    }
+    machine::own(|| {
+        let disk = machine::Disk::new(3072);
+        let options =
+            Options { config: CONFIG.to_owned(), disk: Some(disk.path()), memory: "2GB", ..Options::default() };
+        let node = TestNode::start(program(), options);
+        put_python(&node, "where", CODE);
+        assert_eq!(result(&node, "where", &json!({})), json!({ "on_disk": true }));
+
+        // Leaves enough for the store, but not for a quota.
+        let stat = rustix::fs::statvfs(disk.path()).unwrap();
+        let length = stat.f_bavail * stat.f_frsize - (600 << 20);
+        machine::run("fallocate", &["-l", &length.to_string(), disk.path().join("taken").to_str().unwrap()]);
+        wait::until(Duration::from_secs(60), "the container to be paused and replaced", || {
+            let result = result(&node, "where", &json!({}));
+            !result["on_disk"].as_bool().unwrap_or_else(|| panic!("the call failed: {result}"))
+        });
+        assert!(node.log().contains("no room for 256 MB per container"));
+    });
+}
+
+#[test]
 fn a_large_file_fits_beside_the_memory_and_a_killed_node_leaves_nothing() {
     const CODE: &str = "
 def main(args):

@@ -97,7 +97,7 @@ async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mu
             () = active.cancelled() => (cancelled(work, start_ms, stopped(context, &active)), true),
             attempted = attempt(context, job, action, &mut lease, &mut stream) => (attempted, false),
         };
-        let (reason, was_dead) = match attempted {
+        let (reason, counts) = match attempted {
             Attempt::Ran { response, times, reusable } => {
                 let is_killed = is_cancelled || stream.is_some_and(|stream| stream.is_killed);
                 // Only the action's own response has a size. Without one, as after a timeout, its code may still run.
@@ -113,7 +113,8 @@ async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mu
                     used: Used { lease: Some(lease), reusable, stream, log_limit, is_killed },
                 };
             }
-            Attempt::NotStarted { reason, was_dead } => (reason, was_dead),
+            Attempt::NotStarted { reason, was_dead } => (reason, !was_dead || lease.start != StartKind::Warm),
+            Attempt::NoScratchSpace { reason } => (reason, false),
         };
         tracing::info!(
             target: LOG_TARGET,
@@ -122,7 +123,7 @@ async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mu
             %reason,
             "container did not accept the activation"
         );
-        attempts += usize::from(!was_dead || lease.start != StartKind::Warm);
+        attempts += usize::from(counts);
         lease.destroy();
         if attempts == ATTEMPTS {
             tracing::error!(
@@ -134,7 +135,7 @@ async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mu
         }
         lease = match Box::pin(context.container(work, action)).await {
             Ok(lease) => lease,
-            Err(error) => return nowhere(work, no_container(work, &error)),
+            Err(error) => return nowhere(work, no_container(context, work, action, &error)),
         };
     }
 }
@@ -187,6 +188,10 @@ enum Attempt {
     NotStarted {
         reason: String,
         was_dead: bool,
+    },
+    /// The disk has no room for a prewarmed container's files. A new container does without.
+    NoScratchSpace {
+        reason: String,
     },
 }
 
@@ -337,6 +342,9 @@ fn refused(cause: &str, times: Times) -> Attempt {
 
 fn not_started(called: &CallOutcome) -> Attempt {
     match &called.observed {
+        Observed::NotSent(error) if error.kind() == std::io::ErrorKind::StorageFull => {
+            Attempt::NoScratchSpace { reason: error.to_string() }
+        }
         Observed::NotSent(error) => Attempt::NotStarted { reason: error.to_string(), was_dead: true },
         _ => Attempt::NotStarted { reason: "container is shutting down".to_owned(), was_dead: false },
     }

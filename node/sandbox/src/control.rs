@@ -20,6 +20,7 @@ use crate::{
     connectivity::InnerPolicy,
     image::ImageSetup,
     reaper::Footprint,
+    spawn_options::SpawnOptions,
     spec::{ReadOnlyPath, User},
 };
 
@@ -64,7 +65,14 @@ pub(crate) enum Order {
     Adopt { host_name: String, scratch_bytes: u64 },
     /// Start the payload with the four attached descriptors, then drop privileges. With `image`, pivot into the
     /// mounted image first.
-    Exec { argv: Vec<String>, env: Vec<(String, String)>, nproc: u32, nofile: u32, image: Option<ImageSetup> },
+    Exec {
+        argv: Vec<String>,
+        env: Vec<(String, String)>,
+        nproc: u32,
+        nofile: u32,
+        image: Option<ImageSetup>,
+        options: Box<SpawnOptions>,
+    },
     /// Drop privileges; a zygote's child will join the sandbox by itself.
     AwaitJoin,
     /// Stop (`true`) or resume all processes. Valid after `Exec` or `AwaitJoin`.

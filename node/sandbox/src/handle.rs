@@ -12,6 +12,7 @@ use std::{
 };
 
 use base64::Engine;
+use protocol::ByteSize;
 use tokio::{
     io::{Interest, unix::AsyncFd},
     task::spawn_blocking,
@@ -20,6 +21,7 @@ use tokio::{
 use crate::{
     connectivity::InnerPolicy,
     control::Order,
+    disk::{Reservation, Scratch},
     dns,
     host::Shared,
     image::{ImageProcess, ImageSetup, ImageStartError},
@@ -28,6 +30,7 @@ use crate::{
     plain::Plain,
     prepared::{JoinFds, PreparedSandbox},
     seccomp,
+    spawn_options::SpawnOptions,
     spec::{Join, JoinSteps, NOFILE_LIMIT, PIDS_LIMIT, Payload, SandboxError, SandboxSpec, WORK_DIR},
     termination::Termination,
     watch,
@@ -38,6 +41,9 @@ const LOG_TARGET: &str = "node::containers::backend::sandbox::handle";
 
 /// How long processes get to stop after SIGSTOP.
 const STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(100);
+
+/// Dirty bytes that a pause leaves to the kernel, so that the usual pause does not wait for the disk.
+const MAX_UNFLUSHED: u64 = 1 << 20;
 
 /// What a suspended container takes from its host.
 #[doc(hidden)]
@@ -87,9 +93,13 @@ impl Sandbox {
     }
 
     /// Applies the container's name and limits. Blocking; called once, before the sandbox is handed out.
-    pub(crate) fn adopt(mut self, spec: &SandboxSpec) -> Result<Self, SandboxError> {
+    pub(crate) fn adopt(
+        mut self,
+        spec: &SandboxSpec,
+        reservation: Option<io::Result<Reservation>>,
+    ) -> Result<Self, SandboxError> {
         if let Some(Kind::Prepared(sandbox)) = &mut self.kind {
-            sandbox.adopt(spec, &self.shared)?;
+            sandbox.adopt(spec, reservation, &self.shared)?;
             let scratch = sandbox.inside().scratch.take();
             if !self.shared.cgroups.limits_memory()
                 && let (Some(scratch), Some(processes)) = (scratch, &sandbox.inside().processes)
@@ -121,6 +131,15 @@ impl Sandbox {
         &self.work_dir
     }
 
+    /// The default `TMPDIR`, as the container's processes see it.
+    #[doc(hidden)]
+    pub fn temp_dir(&self) -> PathBuf {
+        match &self.kind {
+            Some(Kind::Plain(plain)) => plain.temporary(),
+            _ => PathBuf::from("/tmp"),
+        }
+    }
+
     /// Mounts host directories at [`CODE_DIR`](crate::CODE_DIR). A sandbox takes one such mount, and it must be made
     /// before any untrusted code has run there, because the mount point is in a directory that payloads can change.
     ///
@@ -135,7 +154,7 @@ impl Sandbox {
         let user = self.shared.privileges.switches_user().then_some(sandbox.user());
         let program = self.shared.config.init_program.clone();
         let request = mounts::Request { mount, user, user_namespace: !self.shared.as_root };
-        let mounted = spawn_blocking(move || mounts::run_helper(&program, namespace.as_fd(), &request)).await;
+        let mounted = spawn_blocking(move || mounts::mount_into(&program, namespace.as_fd(), &request)).await;
         mounted.map_err(io::Error::other).flatten().map_err(failed())
     }
 
@@ -158,13 +177,19 @@ impl Sandbox {
     ///
     /// # Errors
     /// If the payload cannot be executed. The sandbox is then unusable.
-    pub async fn spawn(&mut self, mut payload: Payload) -> Result<(), SandboxError> {
+    pub async fn spawn(&mut self, payload: Payload) -> Result<(), SandboxError> {
+        self.spawn_with(payload, SpawnOptions::default()).await
+    }
+
+    /// As [`Sandbox::spawn`], with `options`.
+    #[doc(hidden)]
+    pub async fn spawn_with(&mut self, mut payload: Payload, options: SpawnOptions) -> Result<(), SandboxError> {
         for (name, value) in self.variables() {
             if !payload.env.iter().any(|(other, _)| *other == name) {
                 payload.env.push((name, value));
             }
         }
-        self.start(payload, None).await
+        self.start(payload, None, options).await
     }
 
     /// Like [`Sandbox::spawn`], with the mounted [`CodeMount::Image`] as the root. The program is searched on the
@@ -182,7 +207,7 @@ impl Sandbox {
             return refused("a node that shares its user with actions needs Landlock");
         }
         let has_cgroup = self.shared.cgroups.limits_memory();
-        Ok(self.start(payload, Some(ImageSetup { process, has_cgroup })).await?)
+        Ok(self.start(payload, Some(ImageSetup { process, has_cgroup }), SpawnOptions::default()).await?)
     }
 
     /// A new, non-blocking TCP socket in the network namespace of a running sandbox. Connecting it to loopback reaches
@@ -225,14 +250,26 @@ impl Sandbox {
         sockets.pop().ok_or_else(|| failed()(io::ErrorKind::InvalidData.into()))
     }
 
-    async fn start(&mut self, payload: Payload, image: Option<ImageSetup>) -> Result<(), SandboxError> {
+    async fn start(
+        &mut self,
+        payload: Payload,
+        image: Option<ImageSetup>,
+        options: SpawnOptions,
+    ) -> Result<(), SandboxError> {
         self.take_use()?;
         let folder = self.work_dir.to_string_lossy().into_owned();
         match self.kind.as_mut() {
             Some(Kind::Prepared(sandbox)) => {
                 let channel = sandbox.channel();
                 let (argv, env) = (payload.argv, payload.env);
-                let order = Order::Exec { argv, env, nproc: PIDS_LIMIT, nofile: NOFILE_LIMIT, image };
+                let order = Order::Exec {
+                    argv,
+                    env,
+                    nproc: PIDS_LIMIT,
+                    nofile: NOFILE_LIMIT,
+                    image,
+                    options: Box::new(options),
+                };
                 let fds = [payload.stdin, payload.stdout, payload.stderr, payload.connection];
                 let give = move || channel.send(&order, &fds.each_ref().map(|fd| fd.as_fd()));
                 spawn_blocking(give)
@@ -243,7 +280,8 @@ impl Sandbox {
                 Ok(())
             }
             Some(Kind::Plain(plain)) => {
-                plain.spawn(payload, &folder)?;
+                options.create_links().map_err(SandboxError::step("create links"))?;
+                plain.spawn(payload, &options.work_dir.unwrap_or(folder))?;
                 self.watch_plain()
             }
             None => Err(SandboxError::Gone),
@@ -396,12 +434,16 @@ impl Sandbox {
     /// Suspends all processes of the container.
     ///
     /// # Errors
-    /// If they do not stop within 2 s.
+    /// If they do not stop within 2 s, or their files cannot be written to disk.
     pub async fn freeze(&self) -> io::Result<()> {
         self.set_frozen(true).await?;
-        if let Some((disks, (reservation, memory))) = self.shared.disks.as_ref().zip(self.reservation()) {
-            disks.suspend(reservation, *memory);
+        let Some(scratch) = self.scratch().filter(|scratch| scratch.can_release()) else { return Ok(()) };
+        // What it has written must be missing from the free space before others can reserve that.
+        let memory = self.cgroup().and_then(|cgroup| cgroup.memory_usage().ok());
+        if memory.is_none_or(|memory| memory.dirty > MAX_UNFLUSHED) {
+            scratch.flush().await?;
         }
+        scratch.release();
         Ok(())
     }
 
@@ -410,13 +452,48 @@ impl Sandbox {
     /// # Errors
     /// If the processes do not resume within 2 s, or the host's disk no longer has room for the scratch space.
     pub async fn thaw(&self) -> io::Result<()> {
-        if let Some((disks, (reservation, _))) = self.shared.disks.as_ref().zip(self.reservation()) {
-            disks.hold(reservation)?;
+        if let Some(scratch) = self.scratch() {
+            scratch.reserve().await?;
         }
         self.set_frozen(false).await
     }
 
-    /// Measures the suspended container.
+    /// Resumes a container that is about to be terminated, without reserving its scratch space.
+    ///
+    /// # Errors
+    /// If the processes do not resume within 2 s.
+    #[doc(hidden)]
+    pub async fn thaw_to_stop(&self) -> io::Result<()> {
+        self.set_frozen(false).await
+    }
+
+    /// The size of its scratch disk. `None` if its files are in memory.
+    #[doc(hidden)]
+    pub fn scratch_disk(&self) -> Option<ByteSize> {
+        self.scratch()?.size()
+    }
+
+    /// Gives up the scratch space of a container that runs no user code until [`Sandbox::reserve_scratch`].
+    #[doc(hidden)]
+    pub fn release_scratch(&self) {
+        if let Some(scratch) = self.scratch() {
+            scratch.release();
+        }
+    }
+
+    /// Reserves the scratch space again, if it was released. Does not wait for garbage to be removed, because that
+    /// would count towards the action's timeout.
+    ///
+    /// # Errors
+    /// `StorageFull` if the host's disk no longer has room for it.
+    #[doc(hidden)]
+    pub async fn reserve_scratch(&self) -> io::Result<()> {
+        let Some(scratch) = self.scratch() else { return Ok(()) };
+        let reserved = tokio::time::timeout(std::time::Duration::ZERO, scratch.reserve()).await;
+        reserved.map_err(|_| io::ErrorKind::StorageFull)?
+    }
+
+    /// Measures the suspended container, after dropping its page cache if that is large.
     ///
     /// # Errors
     /// Without a memory cgroup, or if its processes still run.
@@ -433,7 +510,12 @@ impl Sandbox {
             tokio::time::sleep(STOP_TIMEOUT / 100).await;
         }
         let max_sandboxes = self.shared.cgroups.max_groups_like(cgroup).min(self.shared.max_sandboxes());
-        Ok(Usage { memory: cgroup.memory_usage()?, max_sandboxes })
+        let mut memory = cgroup.memory_usage()?;
+        if memory.is_worth_reclaiming() {
+            let cgroup = cgroup.clone();
+            memory = spawn_blocking(move || cgroup.reclaim_cache(memory)).await??;
+        }
+        Ok(Usage { memory: memory.charge(), max_sandboxes })
     }
 
     /// Changes the memory limit of the suspended container to `bytes`, which must exceed its [`Sandbox::usage`].
@@ -476,10 +558,7 @@ impl Sandbox {
 
     fn variables(&self) -> Vec<(String, String)> {
         let folder = self.work_dir.to_string_lossy().into_owned();
-        let temporary = match &self.kind {
-            Some(Kind::Plain(plain)) => plain.temporary().to_string_lossy().into_owned(),
-            _ => "/tmp".to_owned(),
-        };
+        let temporary = self.temp_dir().to_string_lossy().into_owned();
         [("HOME", folder.clone()), ("PWD", folder), ("TMPDIR", temporary)]
             .map(|(name, value)| (name.to_owned(), value))
             .into()
@@ -500,9 +579,9 @@ impl Sandbox {
         }
     }
 
-    fn reservation(&self) -> Option<&(crate::disk::Reservation, u64)> {
+    fn scratch(&self) -> Option<&Scratch> {
         match self.kind.as_ref()? {
-            Kind::Prepared(sandbox) => sandbox.reservation.as_ref(),
+            Kind::Prepared(sandbox) => sandbox.scratch.as_ref(),
             Kind::Plain(_) => None,
         }
     }

@@ -13,6 +13,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use protocol::ByteSize;
 use tokio::{
     runtime::Handle,
     sync::Notify,
@@ -23,7 +24,7 @@ use tokio_util::task::TaskTracker;
 use crate::{
     cgroup::{self, Cgroups},
     connectivity::{Connectivity, NetworkOptions, repeat},
-    disk::{DiskOptions, Disks},
+    disk::{DiskOptions, Reservation, ScratchDisks},
     handle::Sandbox,
     identity::Identity,
     landlock,
@@ -65,7 +66,7 @@ pub(crate) struct Shared {
     pub(crate) landlock: bool,
     pub(crate) mount_point: PathBuf,
     pub(crate) cgroups: Cgroups,
-    pub(crate) disks: Option<Disks>,
+    pub(crate) disks: Option<Arc<ScratchDisks>>,
     pub(crate) watch: Arc<Watch>,
     /// Preparations and removals in progress, which shutdown waits for.
     pub(crate) removals: TaskTracker,
@@ -163,8 +164,14 @@ impl SandboxHost {
         }
         warnings.extend(shared.cgroups.warnings());
         warnings.extend(shared.network.warnings());
-        warnings.extend(shared.disks.as_ref().and_then(Disks::warning));
+        warnings.extend(shared.disks.as_deref().and_then(ScratchDisks::warning));
         warnings
+    }
+
+    /// `None` if containers are configured to keep their files in memory, or have no sandbox.
+    #[doc(hidden)]
+    pub fn scratch_disks(&self) -> Option<Arc<ScratchDisks>> {
+        self.shared.disks.clone()
     }
 
     /// Where containers keep their files, as a sentence for the operator. `None` without a sandbox.
@@ -203,6 +210,33 @@ impl SandboxHost {
     /// # Errors
     /// If a step fails; nothing is left behind.
     pub async fn create(&self, spec: SandboxSpec) -> Result<Sandbox, SandboxError> {
+        let reservation = match &self.shared.disks {
+            Some(disks) if disks.suits(spec.memory) => Some(disks.reserve().await),
+            _ => None,
+        };
+        self.create_reserved(spec, reservation).await
+    }
+
+    /// Like [`SandboxHost::create`], with a scratch disk of up to `size` if the host has room. It stays reserved while
+    /// the sandbox is frozen. [`Sandbox::scratch_disk`] tells what it got.
+    ///
+    /// # Errors
+    /// As [`SandboxHost::create`].
+    #[doc(hidden)]
+    pub async fn create_with_scratch(&self, spec: SandboxSpec, size: ByteSize) -> Result<Sandbox, SandboxError> {
+        if let Some(disks) = &self.shared.disks
+            && let Some(reservation) = disks.reserve_for_job(size).await
+        {
+            return self.create_reserved(spec, Some(Ok(reservation))).await;
+        }
+        self.create_reserved(spec, None).await
+    }
+
+    async fn create_reserved(
+        &self,
+        spec: SandboxSpec,
+        reservation: Option<io::Result<Reservation>>,
+    ) -> Result<Sandbox, SandboxError> {
         let shared = Arc::clone(&self.shared);
         // Taken before the check, so that shutdown either waits for this sandbox or has refused it.
         let in_progress = shared.removals.token();
@@ -227,7 +261,7 @@ impl SandboxHost {
                 Some(sandbox) => sandbox,
                 None => PreparedSandbox::make(&shared)?,
             };
-            Sandbox::adopting(shared, sandbox, &spec).adopt(&spec)
+            Sandbox::adopting(shared, sandbox, &spec).adopt(&spec, reservation)
         })
         .await
         .map_err(panicked)?
@@ -371,7 +405,8 @@ impl Shared {
             cgroups.remove();
         });
         let reaper = Arc::new(reaper.map_err(SandboxError::step("start `whisp sandbox-init`"))?);
-        let disks = disks.filter(|_| !config.unsafe_no_sandbox).map(|options| Disks::new(options, &state_dir, as_root));
+        let disks = disks.filter(|_| !config.unsafe_no_sandbox);
+        let disks = disks.map(|options| Arc::new(ScratchDisks::new(options, &state_dir, as_root)));
         let count = network.capacity().unwrap_or(MAX_SLOTS).min(MAX_SLOTS);
         Ok(Self {
             config: SandboxConfig { state_dir, ..config },

@@ -3,7 +3,6 @@
 //! Started by the node with the control socket as descriptor 0, nothing else open and an empty environment.
 
 use std::{
-    ffi::CString,
     fs,
     io::{self, Write},
     os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd},
@@ -21,7 +20,10 @@ use crate::{
     control,
     control::{Answer, Failure, Layer, Order, Role, Setup},
     image::{self, ImageSetup},
-    init_network, landlock, privileges, reaper, root,
+    init_network, landlock, privileges,
+    program::Program,
+    reaper, root,
+    spawn_options::SpawnOptions,
     spec::{User, WORK_DIR},
     sys,
 };
@@ -157,11 +159,19 @@ fn run_init(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
                 }
                 Ok(false)
             }
-            Order::Exec { argv, mut env, nproc, nofile, image } => {
+            Order::Exec { argv, mut env, nproc, nofile, image, options } => {
                 if let Some(image) = &image {
                     ruleset = enter_image(setup, image, &mut env)?;
                 }
-                let exec = Exec { argv: &argv, env: &env, nproc, nofile, owner: setup.user, image: image.as_ref() };
+                let exec = Exec {
+                    argv: &argv,
+                    env: &env,
+                    nproc,
+                    nofile,
+                    owner: setup.user,
+                    image: image.as_ref(),
+                    options: &options,
+                };
                 start(&exec, fds, user, ruleset.as_ref()).map(|pid| {
                     payload = Some(pid);
                     true
@@ -228,19 +238,7 @@ struct Exec<'a> {
     nofile: u32,
     owner: User,
     image: Option<&'a ImageSetup>,
-}
-
-impl Exec<'_> {
-    /// The paths at which to look for the program, in order. Like a shell, it searches `PATH` for a bare name.
-    fn programs(&self) -> Vec<String> {
-        let program = &self.argv[0];
-        match self.env.iter().find(|(name, _)| name == "PATH") {
-            Some((_, path)) if !program.contains('/') => {
-                path.split(':').filter(|entry| !entry.is_empty()).map(|entry| format!("{entry}/{program}")).collect()
-            }
-            _ => vec![program.clone()],
-        }
-    }
+    options: &'a SpawnOptions,
 }
 
 /// Forks and executes the payload; returns its process id when the new program runs.
@@ -252,16 +250,16 @@ fn start(exec: &Exec<'_>, fds: Vec<OwnedFd>, user: Option<User>, ruleset: Option
     if exec.argv.is_empty() {
         return Err(invalid("execute an empty command line"));
     }
-    let text =
-        |text: String| CString::new(text).map_err(failed(Layer::Exec, "pass an argument or variable with a NUL byte"));
-    let argv = exec.argv.iter().map(|word| text(word.clone())).collect::<Result<Vec<_>, _>>()?;
-    let env = exec.env.iter().map(|(name, value)| text(format!("{name}={value}"))).collect::<Result<Vec<_>, _>>()?;
+    let has_nul = || failed::<std::ffi::NulError>(Layer::Exec, "pass an argument or variable with a NUL byte");
+    let program = Program::new(exec.argv, exec.env).map_err(has_nul())?;
+    let direct = exec.options.direct.as_ref().map(|command| Program::direct(command, exec.env));
+    let direct = direct.transpose().map_err(has_nul())?;
     let (reader, writer) =
         rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).map_err(failed(Layer::Exec, "create a pipe"))?;
     match sys::fork(false).map_err(failed(Layer::Exec, "fork the payload"))? {
         sys::Fork::Child => {
             drop(reader);
-            let failure = execute(exec, &argv, &env, fds, user, ruleset, writer);
+            let failure = execute(exec, &program, direct.as_ref(), fds, user, ruleset, writer);
             // If the failure could not be written to the pipe, only the exit code reports it.
             drop(failure);
             // SAFETY: leaves without running destructors of the parent's copies.
@@ -285,8 +283,8 @@ fn start(exec: &Exec<'_>, fds: Vec<OwnedFd>, user: Option<User>, ruleset: Option
 /// In the child: everything up to `execve`, which does not return. Failures go through the pipe.
 fn execute(
     exec: &Exec<'_>,
-    argv: &[CString],
-    env: &[CString],
+    program: &Program,
+    direct: Option<&Program>,
     fds: Vec<OwnedFd>,
     user: Option<User>,
     ruleset: Option<&OwnedFd>,
@@ -301,32 +299,25 @@ fn execute(
     fds.into_iter().for_each(|fd| {
         let _ = std::os::fd::IntoRawFd::into_raw_fd(fd);
     });
+    let work_dir = exec.options.work_dir.as_deref().unwrap_or(WORK_DIR);
     let (layer, work_dir) =
-        exec.image.map_or((Layer::Exec, WORK_DIR), |image| (Layer::Image, image.process.work_dir.as_str()));
+        exec.image.map_or((Layer::Exec, work_dir), |image| (Layer::Image, image.process.work_dir.as_str()));
     let prepared = (|| {
         rustix::process::setsid().map_err(|error| (Layer::Exec, "start a session", error.into()))?;
         sys::reset_signals();
         confine::limit(exec.nofile, exec.nproc)?;
         // Only the container's user may enter the working directory, so switch user first.
         confine::drop_privileges(user, has_ruleset.then(|| ruleset.as_fd()))?;
+        exec.options.create_links().map_err(|error| (layer, "create links", error))?;
         std::env::set_current_dir(work_dir).map_err(|error| (layer, "enter the working directory", error))
     })();
     let failure = match prepared {
         Ok(()) => {
-            let pointers = |texts: &[CString]| {
-                texts.iter().map(|text| text.as_ptr()).chain([std::ptr::null()]).collect::<Vec<_>>()
-            };
-            let (arguments, environment) = (pointers(argv), pointers(env));
-            let mut error = io::Error::from_raw_os_error(libc::ENOENT);
-            for program in exec.programs() {
-                let program = CString::new(program)?;
-                // SAFETY: both arrays end with null and point to texts that live until the process is replaced.
-                unsafe { libc::execve(program.as_ptr(), arguments.as_ptr(), environment.as_ptr()) };
-                // A program that exists but cannot run explains more than those that are missing.
-                if error.kind() == io::ErrorKind::NotFound {
-                    error = io::Error::last_os_error();
-                }
+            if let Some(direct) = direct {
+                // If this returns, the wrapper meets the same error and reports it in its own words.
+                direct.execute();
             }
+            let error = program.execute();
             failed(layer, &format!("execute `{}`", exec.argv[0]))(error)
         }
         Err((layer, step, error)) => failed(layer, step)(error),

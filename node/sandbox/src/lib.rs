@@ -22,6 +22,7 @@
 //! | layer | file |
 //! | --- | --- |
 //! | init process and its control protocol | `init.rs`, `control.rs` |
+//! | the payload's start | `spawn_options.rs`, `program.rs` |
 //! | root file system, code mounts, images | `root.rs`, `mounts.rs`, `image.rs` |
 //! | uid, capabilities, limits, descriptors | `confine.rs` |
 //! | Landlock, seccomp | `landlock.rs`, `seccomp.rs` |
@@ -67,9 +68,11 @@ mod pasta;
 mod plain;
 mod prepared;
 mod privileges;
+mod program;
 mod reaper;
 mod root;
 mod seccomp;
+mod spawn_options;
 mod spec;
 mod sys;
 mod termination;
@@ -80,7 +83,7 @@ pub use access::Access;
 pub use connectivity::NetworkOptions;
 pub use destination::Destination;
 #[doc(hidden)]
-pub use disk::DiskOptions;
+pub use disk::{DiskOptions, ScratchDisks};
 #[doc(hidden)]
 pub use firewall::BridgeFirewall;
 pub use handle::Sandbox;
@@ -96,6 +99,8 @@ pub use listeners::listeners_of;
 pub use mounts::{CODE_DIR, CodeMount, Mounted, mount_main};
 #[doc(hidden)]
 pub use network::mtu::{ETHERNET_MTU, uplink_mtu};
+#[doc(hidden)]
+pub use spawn_options::{DirectCommand, SpawnOptions};
 pub use spec::{
     Ipv4Subnet, Join, JoinSteps, NOFILE_LIMIT, PIDS_LIMIT, Payload, ReadOnlyPath, SandboxConfig, SandboxError,
     SandboxSpec, User, WORK_DIR,

@@ -1,7 +1,8 @@
 //! Mounts code into a running sandbox.
 //!
-//! Init has dropped its privileges by then, and a multi-threaded process cannot enter a user namespace. So the node
-//! runs a short-lived helper, `whisp sandbox-mount`, which carries detached mounts into the sandbox's mount namespace.
+//! Init cannot see the host's files, and may have dropped its privileges. So a short-lived thread of the node carries
+//! detached mounts into the sandbox's mount namespace. A thread cannot enter a user namespace, so a node without root
+//! runs a helper process instead, `whisp sandbox-mount`.
 
 use std::{
     ffi::{CString, OsString},
@@ -73,8 +74,20 @@ pub(crate) struct Request {
     pub user_namespace: bool,
 }
 
-/// Runs the helper for the sandbox whose mount namespace is `namespace`. Blocks for a few milliseconds.
-pub(crate) fn run_helper(program: &Path, namespace: BorrowedFd<'_>, request: &Request) -> io::Result<Mounted> {
+/// Mounts into the sandbox whose mount namespace is `namespace`. Blocks. `program` is the `whisp` binary.
+pub(crate) fn mount_into(program: &Path, namespace: BorrowedFd<'_>, request: &Request) -> io::Result<Mounted> {
+    if request.user_namespace {
+        return run_helper(program, namespace, request);
+    }
+    std::thread::scope(|scope| {
+        // The thread stays in the sandbox's namespace, so it must not be one of a pool.
+        let thread = std::thread::Builder::new().name(crate::MOUNT_COMMAND.to_owned());
+        let mounting = thread.spawn_scoped(scope, || serve(request, namespace))?;
+        mounting.join().map_err(|_| io::Error::other("the mount thread panicked"))?
+    })
+}
+
+fn run_helper(program: &Path, namespace: BorrowedFd<'_>, request: &Request) -> io::Result<Mounted> {
     let (socket, theirs) = control::pair()?;
     control::set_timeout(socket.as_fd(), HELPER_TIMEOUT)?;
     control::send(socket.as_fd(), request, &[namespace])?;
@@ -100,12 +113,13 @@ pub fn mount_main() -> ExitCode {
     let stdin = io::stdin();
     let Ok(Some((request, fds))) = control::receive::<Request>(stdin.as_fd()) else { return ExitCode::FAILURE };
     let [namespace] = fds.as_slice() else { return ExitCode::FAILURE };
-    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let reply = serve(&request, namespace.as_fd()).map_err(|error| error.to_string());
     control::send(stdin.as_fd(), &reply, &[]).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 fn serve(request: &Request, namespace: BorrowedFd<'_>) -> io::Result<Mounted> {
+    sys::isolate_thread()?;
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     if request.user_namespace {
         // Cloning a mount needs privileges over the current mount namespace, so make one that the sandbox's user
         // namespace owns.

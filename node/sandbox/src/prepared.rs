@@ -18,7 +18,7 @@ use crate::{
     cgroup::Cgroup,
     control,
     control::{Answer, Failure, Layer, Order, Role, Setup},
-    disk::{Disk, Reservation},
+    disk::{Disk, Reservation, Scratch},
     host::Shared,
     image::ImageFault,
     spec::{SandboxError, SandboxSpec, User},
@@ -50,9 +50,9 @@ pub(crate) struct PreparedSandbox {
     /// Dropped after the processes exit, which disconnects the network.
     pub(crate) plug: crate::connectivity::NetworkGuard,
     /// Until it is adopted.
-    disk: Option<Disk>,
-    /// With the memory limit of its container.
-    pub(crate) reservation: Option<(Reservation, u64)>,
+    disk: Option<io::Result<Disk>>,
+    /// Set if its container should have a disk.
+    pub(crate) scratch: Option<Scratch>,
 }
 
 /// Descriptors received from init. Each is closed as early as possible, because a node has many containers.
@@ -88,7 +88,7 @@ impl PreparedSandbox {
                 .transpose();
             let disk = disk.map_err(SandboxError::step("start a thread"))?;
             let sandbox = Self::make_in(shared, slot)?;
-            Ok(Self { disk: disk.and_then(|thread| thread.join().ok()?), ..sandbox })
+            Ok(Self { disk: disk.and_then(|thread| thread.join().ok()), ..sandbox })
         });
         made.inspect_err(|_| shared.free_slot(slot))
     }
@@ -170,21 +170,38 @@ impl PreparedSandbox {
             inside: SandboxFds { join_fds: Some(JoinFds { ruleset, namespaces }), mounts, scratch, processes },
             plug,
             disk: None,
-            reservation: None,
+            scratch: None,
         })
     }
 
-    /// Gives the sandbox to a container: its name, its limits, and its disk if that is of use.
-    pub(crate) fn adopt(&mut self, spec: &SandboxSpec, shared: &Shared) -> Result<(), SandboxError> {
+    /// Gives the sandbox to a container: its name, its limits, and its disk if it has a `reservation`.
+    pub(crate) fn adopt(
+        &mut self,
+        spec: &SandboxSpec,
+        reservation: Option<io::Result<Reservation>>,
+        shared: &Shared,
+    ) -> Result<(), SandboxError> {
         self.cgroup.limit(spec.memory.bytes(), spec.cpu_shares).map_err(SandboxError::step("limit memory"))?;
         // Half of the limit, so that filling the tmpfs causes `ENOSPC` rather than an OOM kill.
         let scratch_bytes = spec.memory.bytes() / 2;
         let order = Order::Adopt { host_name: spec.name.replace('_', "-"), scratch_bytes };
-        let is_larger = shared.disks.as_ref().is_some_and(|disks| disks.size().bytes() >= scratch_bytes);
-        let Some(Disk { mount, reservation }) = self.disk.take().filter(|_| is_larger) else {
+        let (Some(disks), Some(reservation), Some(disk)) = (&shared.disks, reservation, self.disk.take()) else {
             return self.channel.send(&order, &[]);
         };
-        self.reservation = Some((reservation, spec.memory.bytes()));
+        let disk = match &reservation {
+            Ok(Reservation { job_size: Some(size), .. }) => {
+                disks.create_sized(*size, self.slot, shared.user(self.slot))
+            }
+            _ => disk,
+        };
+        let (reservation, Disk { mount, root }) = match (reservation, disk) {
+            (Ok(reservation), Ok(disk)) => (reservation, disk),
+            (Err(error), _) | (_, Err(error)) => {
+                self.scratch = Some(Scratch::denied(disks, &error));
+                return self.channel.send(&order, &[]);
+            }
+        };
+        self.scratch = Some(Scratch::on_disk(disks, root, reservation));
         let ruleset = self.channel.request(&order, &[mount.as_fd()])?.pop();
         if let Some(join_fds) = &mut self.inside.join_fds {
             join_fds.ruleset = ruleset;
@@ -262,6 +279,7 @@ impl PreparedSandbox {
         reap(&self.pidfd);
         shared.network.unplug(self.slot);
         drop(self.plug);
+        drop(self.scratch);
         self.cgroup.remove();
         shared.free_slot(self.slot);
     }

@@ -56,25 +56,50 @@ pub(crate) fn restrict_detached(mount: BorrowedFd<'_>, set: u64, id_map: Option<
     mount_setattr(mount.as_raw_fd(), c"", libc::AT_EMPTY_PATH, &attributes)
 }
 
-/// Creates a user namespace with the given `uid_map` and `gid_map`. The calling process must have one thread.
+/// Creates a user namespace with the given `uid_map` and `gid_map`. The calling thread must have blocked its signals.
+///
+/// Only a process can create one. That child shares this process's memory and descriptors, so its cost does not grow
+/// with the node.
 pub(crate) fn user_namespace(uid_map: &str, gid_map: &str) -> io::Result<OwnedFd> {
-    let (reader, writer) = rustix::pipe::pipe()?;
-    // SAFETY: as in `fork`.
-    let child = check(unsafe { libc::syscall(libc::SYS_clone, libc::CLONE_NEWUSER | libc::SIGCHLD, 0, 0, 0, 0) })?;
-    if child == 0 {
-        // The child keeps the namespace alive until the parent closes the pipe.
-        drop(writer);
-        let _ = rustix::io::read(&reader, &mut [0_u8]);
-        // SAFETY: exits without running the parent's destructors.
-        unsafe { libc::_exit(0) }
-    }
+    let mut stack = vec![0_u128; 1024];
+    let top = stack.as_mut_ptr_range().end.cast();
+    let parent = std::ptr::without_provenance_mut(std::process::id() as usize);
+    // Without an exit signal, only the wait below can reap the child, so its ID cannot be reused earlier.
+    let flags = libc::CLONE_NEWUSER | libc::CLONE_VM | libc::CLONE_FILES;
+    // SAFETY: the child runs no signal handler and writes only to its stack, which is aligned and outlives it.
+    let child = check(unsafe { libc::clone(sleep_until_killed, top, flags, parent) })? as i32;
     let namespace = std::fs::write(format!("/proc/{child}/uid_map"), uid_map)
         .and_then(|()| std::fs::write(format!("/proc/{child}/gid_map"), gid_map))
         .and_then(|()| std::fs::File::open(format!("/proc/{child}/ns/user")));
-    drop(writer);
-    // SAFETY: a null status pointer is allowed.
-    check(unsafe { libc::waitpid(child as i32, std::ptr::null_mut(), 0) })?;
+    // SAFETY: the child is ours, and a null status pointer is allowed.
+    unsafe {
+        libc::kill(child, libc::SIGKILL);
+        check(libc::waitpid(child, std::ptr::null_mut(), libc::__WALL))?;
+    }
     Ok(namespace?.into())
+}
+
+/// `parent` is a process ID. The child must not outlive the node, because it would keep the node's locks and ports.
+extern "C" fn sleep_until_killed(parent: *mut libc::c_void) -> libc::c_int {
+    // SAFETY: all pointers are null. No call can fail, so the parent thread's `errno` stays untouched.
+    unsafe {
+        libc::syscall(libc::SYS_prctl, libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong);
+        if libc::syscall(libc::SYS_getppid) as usize == parent.addr() {
+            libc::syscall(libc::SYS_ppoll, 0_usize, 0_usize, 0_usize, 0_usize, 0_usize);
+        }
+    }
+    0
+}
+
+/// Blocks this thread's signals, and gives it a root, a working directory and a umask of its own.
+pub(crate) fn isolate_thread() -> io::Result<()> {
+    // SAFETY: the set is initialized by `sigfillset` before use.
+    unsafe {
+        let mut set: libc::sigset_t = std::mem::zeroed();
+        libc::sigfillset(&raw mut set);
+        check(libc::sigprocmask(libc::SIG_BLOCK, &raw const set, std::ptr::null_mut()))?;
+        check(libc::unshare(libc::CLONE_FS)).map(drop)
+    }
 }
 
 /// The user namespace that owns `namespace`.
@@ -83,7 +108,8 @@ pub(crate) fn owner_of(namespace: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     unsafe { Ok(OwnedFd::from_raw_fd(check(libc::ioctl(namespace.as_raw_fd(), libc::NS_GET_USERNS))? as RawFd)) }
 }
 
-/// Enters `namespace`, of any type. The calling process must have one thread.
+/// Enters `namespace`, of any type. A user namespace needs a process with one thread, and a mount namespace needs
+/// [`isolate_thread`].
 pub(crate) fn enter(namespace: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: takes two integers.
     check(unsafe { libc::setns(namespace.as_raw_fd(), 0) }).map(drop)

@@ -1,14 +1,18 @@
 //! Scratch space on disk.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    io::{ErrorKind, Write},
+    path::{Path, PathBuf},
+};
 
-use node::containers::backend::sandbox::{NetworkOptions, SandboxConfig, SandboxHost};
+use node::containers::backend::sandbox::{NetworkOptions, Sandbox, SandboxConfig, SandboxHost, SandboxSpec};
 use protocol::ByteSize;
 use whisp_sandbox::DiskOptions;
 
 use super::{
     lan::sh,
-    support::{API_PORT, World, eventually, init_program, isolated, python},
+    support::{API_PORT, Running, World, eventually, init_program, isolated, python},
 };
 
 /// Prints the file system types of the writable directories.
@@ -38,9 +42,61 @@ async fn output(world: &World, memory_mib: u64, program: &str) -> String {
     output
 }
 
-fn loop_devices(data: &Path) -> usize {
-    let files = fs::read_dir("/sys/block").unwrap().map(|entry| entry.unwrap().path().join("loop/backing_file"));
-    files.filter(|file| fs::read_to_string(file).is_ok_and(|path| Path::new(&path).starts_with(data))).count()
+/// The names of the devices whose files are in `data`.
+fn loop_devices(data: &Path) -> Vec<PathBuf> {
+    let devices = fs::read_dir("/sys/block").unwrap().map(Result::unwrap);
+    let is_ours = |device: &fs::DirEntry| {
+        fs::read_to_string(device.path().join("loop/backing_file")).is_ok_and(|path| Path::new(&path).starts_with(data))
+    };
+    devices.filter(is_ours).map(|device| device.file_name().into()).collect()
+}
+
+/// A host whose disk has room for two quotas of 64 MB. Without a journal, it shows freed space at once.
+async fn start_on_small_disk() -> World {
+    let data = on_disk();
+    let path = data.path().display();
+    sh(&format!("cd {path}; truncate -s 180M image; mkfs.ext4 -q -m 0 -b 4096 -O ^has_journal image"));
+    sh(&format!("mount -o loop {path}/image {path}"));
+    start(data, ByteSize::mib(64), ByteSize(0)).await
+}
+
+async fn end_on_small_disk(world: World) {
+    world.host.shutdown().await;
+    sh(&format!("umount -l {}", world.data.path().display()));
+}
+
+fn free_mib(world: &World) -> u64 {
+    let stat = rustix::fs::statvfs(world.data.path()).unwrap();
+    (stat.f_bavail * stat.f_frsize) >> 20
+}
+
+/// A container that evaluates Python expressions.
+struct Evaluator {
+    sandbox: Sandbox,
+    running: Running,
+}
+
+impl Evaluator {
+    async fn start(world: &World, memory_mib: u64) -> Self {
+        let mut sandbox = world.create("test", ByteSize::mib(memory_mib)).await;
+        let program = "import os\nfor line in open(3): print(eval(line), flush=True)";
+        let running = python(&mut sandbox, program, &[], &[]).await;
+        Self { sandbox, running }
+    }
+
+    async fn evaluate(&mut self, expression: &str) -> String {
+        writeln!(self.running.connection, "{expression}").unwrap();
+        self.running.line().await
+    }
+
+    async fn has_disk(&mut self) -> bool {
+        self.evaluate("int(' /tmp ext4 ' in open('/proc/mounts').read())").await.parse::<u8>().unwrap() == 1
+    }
+
+    async fn write_file(&mut self, mib: u64) {
+        let expression = format!("sum(open('/tmp/file', 'ab', 0).write(b'x' * 2**20) for _ in range({mib})) >> 20");
+        assert_eq!(self.evaluate(&expression).await, mib.to_string());
+    }
 }
 
 #[test]
@@ -66,37 +122,131 @@ except OSError as error:
 }
 
 #[test]
-fn paused_containers_reserve_no_space_if_the_disk_could_hold_all_that_run() {
+fn a_deleted_file_returns_its_space_while_the_container_runs() {
     isolated(|| async {
-        // Disks with room for one quota and for six.
-        for (megabytes, is_released) in [(128, false), (512, true)] {
-            let data = on_disk();
-            let path = data.path().display().to_string();
-            sh(&format!(
-                "cd {path}; truncate -s {megabytes}M image; mkfs.ext4 -q -m 0 image; mount -o loop image {path}"
-            ));
-            let world = start(data, ByteSize::mib(64), ByteSize(0)).await;
-            let mut paused = Vec::new();
-            for number in 0..8 {
-                let mut sandbox = world.create(&format!("paused{number}"), ByteSize::mib(64)).await;
-                let program = format!("{TYPES}import time; print(flush=True); time.sleep(1000)");
-                let types = python(&mut sandbox, &program, &[], &[]).await.line().await;
-                assert_eq!(types.starts_with("ext4"), number == 0 || is_released, "{number}: {types}");
-                sandbox.freeze().await.unwrap();
-                paused.push(sandbox);
-            }
-            // More than the memory would admit.
-            let mut resumed = 0;
-            for sandbox in &paused {
-                resumed += usize::from(sandbox.thaw().await.is_ok());
-            }
-            assert_eq!((resumed == 8, resumed >= 5), (!is_released, true));
-            for sandbox in paused {
-                sandbox.destroy().await;
-            }
-            world.host.shutdown().await;
-            sh(&format!("umount -l {path}"));
+        let world = start_on_small_disk().await;
+        let disks = world.host.scratch_disks().unwrap();
+        let mut container = Evaluator::start(&world, 128).await;
+        let before = free_mib(&world);
+        container.write_file(40).await;
+        container.sandbox.freeze().await.unwrap();
+        assert!(free_mib(&world) <= before - 40, "a pause leaves nothing to be written without a reservation");
+        assert_eq!((disks.used_bytes() >> 20, disks.paused_bytes() >> 20), (40, 40));
+        container.sandbox.thaw().await.unwrap();
+        assert_eq!(container.evaluate("os.remove('/tmp/file')").await, "None");
+        eventually("the space is free again", || free_mib(&world) >= before - 2).await;
+        assert_eq!((disks.used_bytes() >> 20, disks.paused_bytes()), (0, 0));
+        container.sandbox.destroy().await;
+        end_on_small_disk(world).await;
+    });
+}
+
+#[test]
+fn only_running_containers_reserve_space() {
+    isolated(|| async {
+        let world = start_on_small_disk().await;
+        let disks = world.host.scratch_disks().unwrap();
+        let mut paused = Vec::new();
+        for _ in 0..5 {
+            let mut container = Evaluator::start(&world, 64).await;
+            assert!(container.has_disk().await);
+            container.sandbox.freeze().await.unwrap();
+            paused.push(container);
         }
+        assert_eq!(disks.problem(), None);
+        paused[0].sandbox.thaw().await.unwrap();
+        paused[1].sandbox.thaw().await.unwrap();
+        assert_eq!(paused[2].sandbox.thaw().await.unwrap_err().kind(), ErrorKind::StorageFull);
+        assert_eq!(output(&world, 64, TYPES).await, "tmpfs tmpfs tmpfs");
+        assert!(disks.problem().unwrap().contains("no room"));
+        paused[3].sandbox.thaw_to_stop().await.unwrap();
+        assert!(paused[3].has_disk().await);
+        paused[0].sandbox.freeze().await.unwrap();
+        paused[4].sandbox.thaw().await.expect("a refusal keeps no reservation");
+        drop(paused);
+        end_on_small_disk(world).await;
+    });
+}
+
+#[test]
+fn garbage_is_removed_before_a_start_or_a_resume_is_denied() {
+    isolated(|| async {
+        let world = start_on_small_disk().await;
+        let disks = world.host.scratch_disks().unwrap();
+        let garbage = world.data.path().join("garbage");
+        let fill = format!("fallocate -l 120M {}", garbage.display());
+        disks.on_shortage(Box::new(move |needed| {
+            assert_eq!(needed >> 20, 70);
+            let garbage = garbage.clone();
+            Box::pin(async move { fs::remove_file(garbage).unwrap() })
+        }));
+        sh(&fill);
+        assert!(disks.shortfall().unwrap().contains("only 0 of the 1 containers"));
+        let mut container = Evaluator::start(&world, 64).await;
+        assert!(container.has_disk().await);
+        container.sandbox.freeze().await.unwrap();
+        sh(&fill);
+        container.sandbox.thaw().await.unwrap();
+        assert_eq!((disks.problem(), disks.shortfall()), (None, None));
+        container.sandbox.destroy().await;
+        end_on_small_disk(world).await;
+    });
+}
+
+#[test]
+fn a_paused_container_is_not_charged_for_files_that_it_wrote_or_read() {
+    isolated(|| async {
+        let world = start(on_disk(), ByteSize::mib(128), ByteSize(0)).await;
+        let mut container = Evaluator::start(&world, 256).await;
+        container.write_file(100).await;
+        for access in ["writing", "reading"] {
+            let sandbox = &container.sandbox;
+            sandbox.freeze().await.unwrap();
+            let memory = sandbox.usage().await.unwrap().memory;
+            assert!(memory < 30 << 20, "{} MB after {access}", memory >> 20);
+            sandbox.set_memory_limit(memory + (1 << 20)).unwrap();
+            sandbox.set_memory_limit(64 << 10).expect_err("the limit is below the use");
+            sandbox.set_memory_limit(256 << 20).unwrap();
+            sandbox.thaw().await.unwrap();
+            assert_eq!(container.evaluate("open('/tmp/file', 'rb').read().count(b'x') >> 20").await, "100");
+        }
+        container.sandbox.destroy().await;
+        world.end().await;
+    });
+}
+
+#[test]
+fn a_job_has_its_own_size_and_keeps_it_while_frozen() {
+    isolated(|| async {
+        let world = start_on_small_disk().await;
+        let spec = || SandboxSpec { name: "job".to_owned(), memory: ByteSize::mib(512), cpu_shares: None };
+        let size = ByteSize::mib(72);
+        let mut job = world.host.create_with_scratch(spec(), size).await.unwrap();
+        assert_eq!(job.scratch_disk(), Some(size));
+        job.freeze().await.unwrap();
+        let second = world.host.create_with_scratch(spec(), size).await.unwrap();
+        assert_eq!(second.scratch_disk(), None, "it would take more than half of the rest");
+        job.thaw().await.unwrap();
+        let program = "print(open('/tmp/file', 'wb', 0).write(bytes(70 << 20)) >> 20)";
+        assert_eq!(python(&mut job, program, &[], &[]).await.line().await, "70");
+        drop((job, second));
+        end_on_small_disk(world).await;
+    });
+}
+
+/// udev opens every new device to probe it.
+#[test]
+fn a_device_that_another_program_holds_open_is_detached_afterwards() {
+    isolated(|| async {
+        let world = start(on_disk(), ByteSize::mib(64), ByteSize(0)).await;
+        let sandbox = world.create("test", ByteSize::mib(64)).await;
+        eventually("only the container has a device", || loop_devices(world.data.path()).len() == 1).await;
+        let held = fs::File::open(Path::new("/dev").join(&loop_devices(world.data.path())[0])).unwrap();
+        sandbox.destroy().await;
+        assert_eq!(output(&world, 64, TYPES).await, "ext4 ext4 tmpfs");
+        drop(held);
+        eventually("the disks are detached", || loop_devices(world.data.path()).is_empty()).await;
+        world.end().await;
     });
 }
 
@@ -108,11 +258,11 @@ fn a_killed_node_leaves_no_disk() {
         let program = "import time; open('/tmp/file', 'w').write('x'); print(flush=True); time.sleep(1000)";
         python(&mut sandbox, program, &[], &[]).await.line().await;
         sandbox.freeze().await.unwrap();
-        assert_eq!(loop_devices(world.data.path()), 1);
+        assert_eq!(loop_devices(world.data.path()).len(), 1);
         let World { data, host } = world;
         sandbox.abandon();
         drop(host);
-        eventually("the disk is detached", || loop_devices(data.path()) == 0).await;
+        eventually("the disk is detached", || loop_devices(data.path()).is_empty()).await;
         assert_eq!(sh(&format!("find {} -type f -printf %f", data.path().display())), "identity");
     });
 }

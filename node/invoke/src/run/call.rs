@@ -70,6 +70,7 @@ async fn connect(lease: &mut Lease, endpoint: Endpoint, timeout: Duration) -> st
             Ok(connection) => return Ok(connection),
             // Only a new container may need time to listen; nothing was sent, so trying again is harmless.
             Err(error) if endpoint == Endpoint::Run || has_ended(&error) => return Err(error),
+            Err(error) if error.kind() == ErrorKind::StorageFull => return Err(error),
             Err(error) if tokio::time::Instant::now() >= deadline => return Err(error),
             Err(_) => tokio::time::sleep(whisp_containers::backend::CONNECT_RETRY).await,
         }

@@ -106,7 +106,7 @@ pub(crate) async fn warm_up(
     let api_key = api_key(context, work, action);
     match initialize(context, work, action, lease, api_key.as_deref(), Times::default()).await {
         Ok(_) => Ok(()),
-        Err(Attempt::NotStarted { reason, .. }) => Err(reason),
+        Err(Attempt::NotStarted { reason, .. } | Attempt::NoScratchSpace { reason }) => Err(reason),
         Err(Attempt::Ran { response, .. }) => {
             Err(response.result.map_or_else(String::new, |result| result.as_str().chars().take(200).collect()))
         }

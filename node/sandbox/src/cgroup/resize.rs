@@ -1,4 +1,4 @@
-//! Measures the groups of a paused sandbox, and changes their memory limit.
+//! Measures the groups of a paused sandbox, drops their page cache, and changes their memory limit.
 
 use std::{
     fs,
@@ -9,24 +9,81 @@ use std::{
 
 use super::{Cgroup, Controller, Version, members};
 
+const V1_USAGE: &str = "memory.usage_in_bytes";
 const V1_LIMIT: &str = "memory.limit_in_bytes";
 /// Memory and swap together. It is absent without swap accounting, and never below [`V1_LIMIT`].
 const V1_TOTAL_LIMIT: &str = "memory.memsw.limit_in_bytes";
 
+/// Up to this much unmapped cache stays. It is mostly shared code, which the next start would have to read again.
+const MAX_CACHE: u64 = 16 << 20;
+/// Unmapped cache that reclaiming leaves. The counters lag, and asking for too much would take mapped pages.
+const CACHE_SLACK: u64 = 2 << 20;
+
+/// The memory of a group, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MemoryUsage {
+    total: u64,
+    /// Includes the pages that are being written.
+    pub dirty: u64,
+    /// Clean page cache that no process maps.
+    cache: u64,
+}
+
+impl MemoryUsage {
+    /// `stat` is the content of `memory.stat`.
+    fn parse(version: Version, total: u64, stat: &str) -> Self {
+        let sum = |names: &[&str]| -> u64 {
+            let fields = stat.lines().filter_map(|line| line.split_once(' '));
+            fields.filter(|(name, _)| names.contains(name)).filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum()
+        };
+        let (dirty, mapped) = match version {
+            Version::V1 => (sum(&["dirty", "writeback"]), sum(&["mapped_file"])),
+            Version::V2 => (sum(&["file_dirty", "file_writeback"]), sum(&["file_mapped"])),
+        };
+        // These lists exclude tmpfs files, which cannot be dropped.
+        let files = sum(&["active_file", "inactive_file"]);
+        Self { total, dirty, cache: files.saturating_sub(mapped + dirty) }
+    }
+
+    /// Dirty pages count twice, because writing them to a loop device can copy them.
+    pub fn charge(self) -> u64 {
+        self.total + self.dirty
+    }
+
+    pub fn is_worth_reclaiming(self) -> bool {
+        self.cache > MAX_CACHE
+    }
+}
+
 impl Cgroup {
-    /// The bytes in use. Dirty pages count twice, because writing them to a loop device can copy them.
-    pub(crate) fn memory_usage(&self) -> io::Result<u64> {
+    pub(crate) fn memory_usage(&self) -> io::Result<MemoryUsage> {
         let Controller { version, folder } = self.memory.as_ref().ok_or(io::ErrorKind::Unsupported)?;
-        let (usage, dirty) = match version {
+        let total = match version {
             Version::V1 => {
-                let total = number(&folder.join("memory.memsw.usage_in_bytes"));
-                (total.or_else(|_| number(&folder.join("memory.usage_in_bytes")))?, ["dirty", "writeback"])
+                number(&folder.join("memory.memsw.usage_in_bytes")).or_else(|_| number(&folder.join(V1_USAGE)))?
             }
-            Version::V2 => (number(&folder.join("memory.current"))?, ["file_dirty", "file_writeback"]),
+            Version::V2 => number(&folder.join("memory.current"))?,
         };
         let stat = fs::read_to_string(folder.join("memory.stat"))?;
-        let dirty = stat.lines().filter_map(|line| line.split_once(' ')).filter(|(name, _)| dirty.contains(name));
-        Ok(usage + dirty.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum::<u64>())
+        Ok(MemoryUsage::parse(*version, total, &stat))
+    }
+
+    /// Drops the unmapped cache in `usage`, and measures again. The processes must be suspended. Blocks, and never kills.
+    pub(crate) fn reclaim_cache(&self, usage: MemoryUsage) -> io::Result<MemoryUsage> {
+        let Controller { version, folder } = self.memory.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+        let bytes = usage.cache.saturating_sub(CACHE_SLACK);
+        // Either request fails if the kernel frees less, and what remains is then charged.
+        match version {
+            // The file exists from Linux 5.19.
+            Version::V2 => drop(write(&folder.join("memory.reclaim"), bytes)),
+            Version::V1 => {
+                let file = folder.join(V1_LIMIT);
+                let limit = number(&file)?;
+                let _ = write(&file, number(&folder.join(V1_USAGE))?.saturating_sub(bytes));
+                write(&file, limit)?;
+            }
+        }
+        self.memory_usage()
     }
 
     /// The number of processes and threads, if they are counted.
@@ -45,11 +102,16 @@ impl Cgroup {
             .is_some_and(|folder| !members(folder).iter().any(|pid| Some(*pid) != init && is_running(pid)))
     }
 
-    /// A limit below the use fails in v1, and kills in v2.
+    /// A limit below the use fails.
     pub(crate) fn resize(&self, bytes: u64) -> io::Result<()> {
         let Controller { version, folder } = self.memory.as_ref().ok_or(io::ErrorKind::Unsupported)?;
         if *version == Version::V2 {
-            return write(&folder.join("memory.max"), bytes);
+            let file = folder.join("memory.max");
+            // The kernel would accept it, and kill.
+            if bytes < number(&folder.join("memory.current"))? && bytes < number(&file)? {
+                return Err(io::ErrorKind::ResourceBusy.into());
+            }
+            return write(&file, bytes);
         }
         let is_lower = bytes < number(&folder.join(V1_LIMIT))?;
         for file in if is_lower { [V1_LIMIT, V1_TOTAL_LIMIT] } else { [V1_TOTAL_LIMIT, V1_LIMIT] } {
@@ -73,4 +135,19 @@ fn write(file: &Path, bytes: u64) -> io::Result<()> {
         .custom_flags(libc::O_NONBLOCK)
         .open(file)?
         .write_all(bytes.to_string().as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mapped_dirty_and_tmpfs_pages_are_not_reclaimable() {
+        let v1 = "cache 150\nshmem 50\nmapped_file 30\ndirty 4\nwriteback 1\ninactive_file 60\nactive_file 40\ntotal_dirty 4";
+        let v2 = "file 150\nshmem 50\nfile_mapped 30\nfile_dirty 4\nfile_writeback 1\ninactive_file 60\nactive_file 40";
+        for (version, stat) in [(Version::V1, v1), (Version::V2, v2)] {
+            let usage = MemoryUsage::parse(version, 200, stat);
+            assert_eq!((usage.cache, usage.charge()), (65, 205));
+        }
+    }
 }

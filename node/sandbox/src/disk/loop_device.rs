@@ -34,7 +34,8 @@ struct Config {
 
 const _: () = assert!(size_of::<Config>() == 304);
 
-/// The kernel detaches the file once neither this value nor a mount uses the device.
+/// The kernel detaches the file once neither this value nor a mount uses the device, and udev has closed it. It offers
+/// detached devices again, so their number is bounded by the most that were in use at once.
 pub(super) struct LoopDevice {
     path: String,
     device: File,
@@ -59,7 +60,11 @@ impl LoopDevice {
             if number < 0 {
                 return Err(io::Error::last_os_error());
             }
-            let opened = Self::open(number)?;
+            let opened = match Self::open(number) {
+                // Another process has taken it meanwhile, and is detaching or removing it.
+                Err(error) if error.raw_os_error() == Some(libc::ENXIO) => continue,
+                opened => opened?,
+            };
             // SAFETY: `config` has the layout that the request reads, and outlives the call.
             if unsafe { libc::ioctl(opened.device.as_raw_fd(), LOOP_CONFIGURE, &raw const config) } == 0 {
                 return Ok(opened);

@@ -34,8 +34,7 @@ impl std::fmt::Debug for Template {
 impl Template {
     /// Formats the empty `file` with room for `size`, and one inode per block.
     pub(super) fn format(file: &File, size: ByteSize) -> io::Result<Self> {
-        // Inodes take a sixteenth, and the kernel keeps up to 2% for itself.
-        let length = (size.bytes() + size.bytes() / 10).next_multiple_of(BLOCK_SIZE.into());
+        let length = Self::length_for(size);
         file.set_len(length)?;
         // Not `std::process::id()`: this `/proc` may belong to another PID namespace.
         let path = format!("{}/fd/{}", std::fs::canonicalize("/proc/self")?.display(), file.as_raw_fd());
@@ -59,9 +58,10 @@ impl Template {
         }
     }
 
-    /// The most that a copy can take on the host's disk.
-    pub(super) fn length(&self) -> u64 {
-        self.length
+    /// The most that a file system with room for `size` can take on the host's disk.
+    pub(super) fn length_for(size: ByteSize) -> u64 {
+        // Inodes take a sixteenth, and the kernel keeps up to 2% for itself.
+        (size.bytes() + size.bytes() / 10).next_multiple_of(BLOCK_SIZE.into())
     }
 
     pub(super) fn copy_to(&self, empty: &File) -> io::Result<()> {

@@ -167,6 +167,7 @@ impl Container for ProcessContainer {
     }
 
     async fn connect(&mut self) -> io::Result<Connection> {
+        self.sandbox.reserve_scratch().await?;
         // The connection will carry `/init`, after which user code runs.
         self.sandbox.seal_mounts();
         self.launcher_socket.connect().map(Connection::Unix)
@@ -227,6 +228,11 @@ impl Container for ProcessContainer {
 
     async fn had_memory_kill(&mut self, _: ActivationStatus) -> bool {
         self.sandbox.killed_for_memory()
+    }
+
+    async fn rest(&mut self) -> io::Result<()> {
+        self.sandbox.release_scratch();
+        Ok(())
     }
 
     async fn pause(&mut self) -> io::Result<()> {

@@ -173,6 +173,7 @@ impl Container for ImageContainer {
     }
 
     async fn connect(&mut self) -> io::Result<Connection> {
+        self.sandbox.reserve_scratch().await?;
         let deadline = Instant::now() + if self.was_reached { Duration::ZERO } else { LISTEN_TIMEOUT };
         // A runtime that fills its pipes while starting would never listen.
         let stream = tokio::select! {
@@ -218,6 +219,11 @@ impl Container for ImageContainer {
 
     async fn had_memory_kill(&mut self, _: ActivationStatus) -> bool {
         self.sandbox.killed_for_memory()
+    }
+
+    async fn rest(&mut self) -> io::Result<()> {
+        self.sandbox.release_scratch();
+        Ok(())
     }
 
     async fn pause(&mut self) -> io::Result<()> {
