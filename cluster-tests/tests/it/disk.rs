@@ -1,6 +1,8 @@
 //! A disk that fills up: the node refuses what is new, goes on with all else, and is whole once there is room again. One
 //! that nobody watches ends the node, with the cause, and without loss.
 
+mod reclaim;
+
 use std::{
     collections::HashMap,
     fs::{self, File},

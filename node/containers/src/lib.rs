@@ -13,6 +13,7 @@
 //! | [`backend`] | process, Docker and simulated containers |
 //! | `app` | containers whose process is an HTTP server |
 //! | `built` | the dependency layer, toolchains and variables of a built version |
+//! | `disk_space` | the free disk space that work needs, and requests for it |
 //! | [`runtime`], [`logs`] | the action-proxy protocol and activation logs |
 //! | [`config`], [`manifest`], [`kinds`] | settings and available runtimes |
 //! | [`metrics`], [`report`] | observability |
@@ -26,6 +27,8 @@ pub mod built;
 pub mod config;
 pub mod container;
 mod creation_health;
+#[doc(hidden)]
+pub mod disk_space;
 mod effects;
 pub mod kinds;
 pub mod lease;

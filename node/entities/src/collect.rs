@@ -1,55 +1,84 @@
 //! Garbage collection of unreferenced code blobs.
 
-use std::time::Duration;
+mod current;
+
+use std::time::{Duration, Instant};
 
 use protocol::{command::MetaTxn, level::FeatureLevel};
-use whisp_base::clock;
+use whisp_base::{clock, task::boxed};
 use whisp_cluster::{blobs::early::EarlyCollector, entities::named_code};
 
+#[doc(hidden)]
+pub use self::current::CurrentCode;
 use super::{DiskUse, Entities, EntityError};
 
 const LOG_TARGET: &str = "node::entities::collect";
 
-/// Collection interval. Unreferenced code is kept for a day, so one more hour does not matter.
 const PERIOD: Duration = Duration::from_secs(3600);
-/// Collection interval while the disk is short.
-const SHORT_DISK_PERIOD: Duration = Duration::from_secs(5);
+/// How often a low disk is searched for the blobs of failed writes, which change no entity.
+const LOW_DISK_RESCAN: Duration = Duration::from_secs(60);
 
-/// Collects at startup and then hourly, and continuously while the disk is short. Never returns.
-pub async fn run(entities: Entities) {
-    tokio::join!(run_hourly(&entities), run_on_short_disk(&entities));
+/// Removes the blobs that this process has seen unreferenced for a while.
+#[doc(hidden)]
+pub struct BlobCollector {
+    entities: Entities,
+    tracked: EarlyCollector,
+    /// The count of entity changes before the latest scan, and its time.
+    scanned: Option<(u64, Instant)>,
 }
 
-async fn run_on_short_disk(entities: &Entities) {
-    let (groups, mut collector) = (&entities.0.groups, EarlyCollector::default());
-    loop {
-        tokio::time::sleep(SHORT_DISK_PERIOD).await;
-        // The grace periods start again once the disk has recovered, and after an error.
-        let tracked = std::mem::take(&mut collector);
-        if !groups.store().space().is_short() {
-            continue;
+impl BlobCollector {
+    pub fn new(entities: Entities) -> Self {
+        Self { entities, tracked: EarlyCollector::default(), scanned: None }
+    }
+
+    /// Removes the blobs that have been unreferenced for `retention`, unless this node is taking a backup.
+    #[boxed]
+    pub async fn collect(&mut self, retention: Duration) {
+        let grace = if self.entities.0.blobs.is_retained() { Duration::MAX } else { retention.max(self.safe_grace()) };
+        self.pass(grace).await;
+    }
+
+    /// Removes all blobs that can be removed safely.
+    #[boxed]
+    pub async fn collect_now(&mut self) {
+        self.scanned.take_if(|(_, at)| at.elapsed() >= LOW_DISK_RESCAN);
+        self.pass(self.safe_grace()).await;
+    }
+
+    fn safe_grace(&self) -> Duration {
+        let is_finalized = self.entities.0.groups.has_level(FeatureLevel::APPLICATIONS);
+        if is_finalized { EarlyCollector::GRACE } else { EarlyCollector::MIXED_CLUSTER_GRACE }
+    }
+
+    async fn pass(&mut self, grace: Duration) {
+        let changes = self.entities.change_count();
+        let has_expired = !self.tracked.expired(grace).is_empty();
+        if !has_expired && self.scanned.is_some_and(|(seen, _)| seen == changes) {
+            return;
         }
-        let is_finalized = groups.has_level(FeatureLevel::APPLICATIONS);
-        let grace = if is_finalized { EarlyCollector::GRACE } else { EarlyCollector::MIXED_CLUSTER_GRACE };
-        match entities.collect_early(tracked, grace).await {
+        self.scanned = Some((changes, Instant::now()));
+        match self.entities.collect_early(std::mem::take(&mut self.tracked), grace).await {
             Ok((tracked, removed)) => {
-                collector = tracked;
+                self.tracked = tracked;
                 if removed > 0 {
-                    tracing::info!(
-                        target: LOG_TARGET,
-                        removed,
-                        "removed unreferenced code blobs early because the disk is almost full"
-                    );
+                    tracing::info!(target: LOG_TARGET, removed, "removed unreferenced code blobs");
                 }
             }
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to remove unreferenced code blobs early; retrying");
+                tracing::warn!(target: LOG_TARGET, %error, "failed to remove unreferenced code blobs");
+                // The barrier may have failed. The next scan needs none, and starts the grace periods again.
+                if has_expired {
+                    self.scanned = None;
+                }
             }
         }
     }
 }
 
-async fn run_hourly(entities: &Entities) {
+/// Removes abandoned uploads and blobs that have been unreferenced for a day, at startup and then hourly. It needs no
+/// quorum, and its periods survive restarts. Never returns.
+pub async fn run(entities: Entities) {
     let mut ticks = tokio::time::interval(PERIOD);
     loop {
         ticks.tick().await;
@@ -212,6 +241,24 @@ pub(super) mod tests {
         let kept = entities.resolve_version(&guest, &three, "0.0.2".parse().ok()).await.expect("the history has it");
         let code = entities.code(&kept).await.expect("it can be read");
         assert_eq!(code.expect("it has code"), earlier.as_bytes(), "an earlier version references it");
+        groups.shutdown().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_collector_notices_a_change_and_never_shortens_the_safe_grace_period() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let (entities, groups) = entities(dir.path(), None).await;
+        let files = || std::fs::read_dir(dir.path().join("blobs")).expect("the folder").count();
+        let mut collector = BlobCollector::new(entities.clone());
+        for text in ["a", "b", "c"] {
+            put(&entities, "one", &text.repeat(100 << 10)).await;
+            collector.collect(Duration::ZERO).await;
+        }
+        collector.collect(Duration::ZERO).await;
+        collector.collect_now().await;
+        assert_eq!(files(), 3);
+        collector.pass(Duration::ZERO).await;
+        assert_eq!(files(), 2);
         groups.shutdown().await;
     }
 

@@ -30,6 +30,7 @@ use raft_store::mistakes::{Regression, has};
 use tokio::{sync::Semaphore, time::timeout};
 use whisp_base::{clock, metrics::list, task::boxed};
 use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT, ProposeError};
+use whisp_containers::disk_space::{DiskLevels, SpaceRequester};
 
 use self::batcher::Batcher;
 
@@ -39,11 +40,10 @@ const IN_FLIGHT_BYTES: usize = 4 << 20;
 const MIN_WEIGHT: usize = 16 << 10;
 /// What a listing counts, because it may scan many keys.
 const LIST_WEIGHT: usize = 1 << 20;
-/// State stops growing at this multiple of `min_free_disk`, which leaves the rest to records and entities.
-const DISK_MARGIN: u64 = 4;
 
 pub struct Kv {
     groups: Groups,
+    disk: SpaceRequester,
     /// Per namespace.
     pub max_size: ByteSize,
     /// The number of the next proposal, by shard.
@@ -91,10 +91,10 @@ pub enum KvError {
 }
 
 impl Kv {
-    pub fn new(groups: Groups, max_size: ByteSize, registry: &mut Registry) -> Self {
+    pub fn new(groups: Groups, disk: SpaceRequester, max_size: ByteSize, registry: &mut Registry) -> Self {
         let sequences = groups.shards().map(|_| AtomicU64::new(0)).collect();
         let (in_flight, operations, keys, bytes) = Default::default();
-        let this = Self { groups, max_size, sequences, in_flight, operations, keys, bytes };
+        let this = Self { groups, disk, max_size, sequences, in_flight, operations, keys, bytes };
         for operation in ["read", "write"] {
             for outcome in ["ok", "conflict", "limited", "failed"] {
                 this.operations.get_or_create(&[("operation", operation), ("outcome", outcome)]).inc_by(0);
@@ -218,10 +218,15 @@ impl Kv {
         depth: u8,
     ) -> Result<Applied, KvError> {
         let (shard, space) = (self.groups.shard_of(namespace), self.groups.store().space());
-        if space.was_short() && changes.iter().any(|change| !matches!(change.effect, Effect::Check | Effect::Delete)) {
+        let level = DiskLevels::new(space.min_free_bytes()).state;
+        let may_grow = changes.iter().any(|change| !matches!(change.effect, Effect::Check | Effect::Delete));
+        if may_grow && space.last_free_bytes() < level {
+            self.disk.make_room(level).await;
+        }
+        if may_grow && space.was_short() {
             return Err(KvError::LowDisk);
         }
-        let is_disk_low = space.last_free_bytes() < space.min_free_bytes().saturating_mul(DISK_MARGIN);
+        let is_disk_low = space.last_free_bytes() < level;
         let max_bytes = if is_disk_low { 0 } else { self.max_size.bytes() };
         let session = self.groups.session().ok_or_else(|| ProposeError::NotLeader("no session".to_owned()))?;
         let origin = Origin { session, sequence: self.sequences[usize::from(shard.0)].fetch_add(1, Ordering::Relaxed) };

@@ -150,12 +150,13 @@ struct BackupTask {
 impl BackupTask {
     async fn all(&mut self, first: Vec<u8>, meta: &GroupCopy, selection: &Selection) -> Result<(), TakeError> {
         self.send(first).await?;
+        let retention = self.source.blobs.retain();
         let mut references = References::default();
         while let Some(chunk) = meta.next_chunk().await? {
             references.add_chunk(&chunk)?;
             self.state(meta, chunk).await?;
         }
-        // Copy blobs early: an unreferenced blob is kept for a day at most.
+        // Copy blobs early: peers keep an unreferenced blob only for minutes.
         for Blob { code, mut actions } in references.blobs.into_values() {
             let bytes = self.source.blobs.read_once(&code).await.map_err(|cause| match actions.swap_remove(0) {
                 (action, None) => TakeError::Code { action, cause },
@@ -170,6 +171,7 @@ impl BackupTask {
                 self.package(sha256, package).await?;
             }
         }
+        drop(retention);
         // One shard at a time, because an open snapshot pins disk space on its node.
         for shard in self.source.groups.shards().filter(|shard| !selection.without_shards.contains(&shard.0)) {
             let copy = self.source.groups.copy(GroupId::Shard(shard)).await;

@@ -1,4 +1,4 @@
-//! Early removal of unreferenced blobs, for a node whose disk is short.
+//! Removal of unreferenced blobs within minutes, or within a minute on a low disk.
 //!
 //! An unreferenced blob may belong to an upload whose action is not committed yet. [`EarlyCollector`] therefore removes a
 //! file only after it has stayed unreferenced and unmodified for a grace period, by this node's monotonic clock:
@@ -13,6 +13,7 @@
 
 use std::{
     collections::BTreeMap,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -77,7 +78,22 @@ impl EarlyCollector {
     }
 }
 
+/// See [`SharedBlobs::retain`].
+#[derive(Debug, Clone, Default)]
+pub struct RetentionGuard(Arc<()>);
+
 impl SharedBlobs {
+    /// While the guard exists, this node removes blobs early only if its disk is low.
+    #[doc(hidden)]
+    pub fn retain(&self) -> RetentionGuard {
+        self.local.retention().clone()
+    }
+
+    #[doc(hidden)]
+    pub fn is_retained(&self) -> bool {
+        Arc::strong_count(&self.local.retention().0) > 1
+    }
+
     /// The blobs that this node keeps, and those that it caches.
     fn stores(&self) -> impl Iterator<Item = &Blobs> {
         [&self.local].into_iter().chain(self.cluster.as_ref().map(|cluster| cluster.cache.files()))

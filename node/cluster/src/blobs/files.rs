@@ -3,7 +3,7 @@
 //!
 //! Writes are atomic: a temporary file is fsynced and renamed, and the directory fsynced, *before* the action that
 //! references it is proposed. Actions can share a file, so deleting an action leaves it. [`Blobs::collect`] removes
-//! files that have been unreferenced for 24 hours; each upload restarts that period. On a short disk,
+//! files that have been unreferenced for 24 hours; each upload restarts that period. Normally,
 //! [`super::early`] removes them sooner.
 
 use std::{
@@ -16,9 +16,13 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use raft_store::mistakes::{Mistake, makes};
 use sha2::{Digest, Sha256};
+use whisp_base::mapped;
+
+use super::early::RetentionGuard;
 
 const LOG_TARGET: &str = "node::entities::code";
 
@@ -74,6 +78,7 @@ struct Inner {
     durable: bool,
     /// Serializes renewal and removal, so that an upload never relies on a file that is being removed.
     renewing: Mutex<()>,
+    retention: RetentionGuard,
 }
 
 /// Metadata of a blob file.
@@ -99,13 +104,18 @@ impl Blobs {
         if let Some(parent) = dir.parent() {
             sync_dir(parent)?;
         }
-        Ok(Self(Arc::new(Inner { dir, durable: true, renewing: Mutex::new(()) })))
+        Ok(Self(Arc::new(Inner { dir, durable: true, renewing: Mutex::new(()), retention: RetentionGuard::default() })))
     }
 
     /// Like [`Self::open`], without fsync: cached blobs need not survive a crash.
     pub(crate) fn open_copies(dir: PathBuf) -> Result<Self, BlobError> {
         make_private(&dir)?;
-        Ok(Self(Arc::new(Inner { dir, durable: false, renewing: Mutex::new(()) })))
+        Ok(Self(Arc::new(Inner {
+            dir,
+            durable: false,
+            renewing: Mutex::new(()),
+            retention: RetentionGuard::default(),
+        })))
     }
 
     /// Stores `bytes`, whose hash is `sha256`, durably.
@@ -186,6 +196,20 @@ impl Blobs {
         let path = self.path(sha256);
         let bytes = fs::read(&path).map_err(failed("read", &path))?;
         if self::sha256(&bytes) == *sha256 { Ok(bytes) } else { Err(BlobError::Corrupted(path)) }
+    }
+
+    /// Like [`Self::read`], but a large blob stays on disk.
+    pub(super) fn load(&self, sha256: &[u8; 32]) -> Result<Bytes, BlobError> {
+        if self.look(sha256).is_none_or(|file| file.size <= mapped::MAX_IN_MEMORY) {
+            return self.read(sha256).map(Bytes::from);
+        }
+        let path = self.path(sha256);
+        // Verified by reading, because a disk error in a mapping is a signal.
+        let Some(file) = open_verified(&path, sha256).map_err(failed("read", &path))? else {
+            return Err(BlobError::Corrupted(path));
+        };
+        // SAFETY: a blob gets its name when it is complete, and is only replaced or removed afterwards.
+        unsafe { mapped::map(&file) }.map_err(failed("map", &path))
     }
 
     /// Up to `most` bytes starting at `offset`, unverified. `None`: there is no such file.
@@ -371,6 +395,10 @@ impl Blobs {
             sync_dir(&self.0.dir)?;
         }
         Ok(())
+    }
+
+    pub(super) fn retention(&self) -> &RetentionGuard {
+        &self.0.retention
     }
 
     pub(crate) fn path(&self, sha256: &[u8; 32]) -> PathBuf {

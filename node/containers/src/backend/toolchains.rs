@@ -51,6 +51,7 @@ pub use self::{
     tools::{TOOLS, has_system_program},
 };
 use super::{process::ProcessConfig, runtimes::Runtimes};
+use crate::disk_space::SpaceRequester;
 
 /// Receives lines for the user, without their line breaks.
 pub type Progress<'a> = &'a (dyn Fn(&str) + Send + Sync);
@@ -227,7 +228,22 @@ impl Toolchains {
     #[boxed]
     pub async fn collect(&self, in_use: &[PinnedToolchain]) {
         self.store.set_in_use(in_use);
-        self.installer.collect().await;
+        self.installer.collect(self.store.keep_unused).await;
+    }
+
+    /// Like [`Self::collect`], with `grace` in place of `keep_unused`.
+    #[boxed]
+    pub async fn remove_unused(&self, grace: Duration) {
+        self.installer.collect(grace).await;
+    }
+
+    pub(crate) fn set_requester(&self, requester: SpaceRequester) {
+        self.installer.requester.get_or_init(|| requester);
+    }
+
+    /// Of the installations and their package files. Blocks.
+    pub fn used_bytes(&self) -> u64 {
+        self.store.used_bytes()
     }
 
     pub fn warnings(&self) -> Vec<String> {

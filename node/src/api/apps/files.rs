@@ -28,7 +28,12 @@ mod site;
 mod tests;
 mod unpack;
 
-use std::{path::PathBuf, sync::Arc, time::Instant};
+use std::{
+    collections::HashSet,
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use actix_web::{
     HttpRequest, HttpResponse,
@@ -165,6 +170,15 @@ impl Files {
             is_disk_short: Box::new(|| false),
         };
         Self { sites: Arc::new(Cache::new(storage)), asset_indexes: Arc::new(Cache::new(in_memory)) }
+    }
+
+    pub fn disk_bytes(&self) -> u64 {
+        self.sites.disk_bytes()
+    }
+
+    /// Removes the sites that have been unused for `idle`, unless their archive is one of `current`.
+    pub async fn remove_obsolete(&self, current: &HashSet<[u8; 32]>, idle: Duration) {
+        self.sites.remove_obsolete(current, idle).await;
     }
 
     /// Loads the files of a version that is being rolled out, if it has any.

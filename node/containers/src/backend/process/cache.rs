@@ -1,5 +1,6 @@
 //! A bounded set of layers. Each is filled once, however many containers wait for it, and evicted least recently used
-//! first once no container holds it. Code and images each have such a cache.
+//! first once no container holds it. Code and images each have such a cache. On a low disk, the node's reclaimer decides
+//! which of them shrinks.
 
 mod disk;
 
@@ -7,7 +8,7 @@ use std::{
     collections::HashMap,
     io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -22,6 +23,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::disk::Stored;
 pub(super) use self::disk::{Disk, Durability};
+use super::disk_stores::CacheSize;
+use crate::disk_space::{CACHE_MARGIN, SpaceRequester};
 
 const LOG_TARGET: &str = "node::containers::backend::process::code";
 
@@ -131,6 +134,7 @@ pub(super) struct Cache {
     disk: Disk,
     policy: Policy,
     slots: Mutex<HashMap<String, Slot>>,
+    requester: OnceLock<SpaceRequester>,
     tasks: TaskTracker,
     stopping: CancellationToken,
 }
@@ -141,7 +145,8 @@ impl Cache {
         let (layers, garbage) = disk.scan()?;
         let slots = layers.into_iter().map(|stored| (stored.key.clone(), Slot::ready(stored).1)).collect();
         let (tasks, stopping) = (TaskTracker::new(), CancellationToken::new());
-        let cache = Arc::new(Self { disk, policy, slots: Mutex::new(slots), tasks, stopping });
+        let cache =
+            Arc::new(Self { disk, policy, slots: Mutex::new(slots), requester: OnceLock::new(), tasks, stopping });
         cache.tasks.spawn_blocking(move || garbage.iter().for_each(|path| disk::remove(path)));
         let weak = Arc::downgrade(&cache);
         cache.tasks.spawn(cache.stopping.clone().run_until_cancelled_owned(async move {
@@ -165,6 +170,42 @@ impl Cache {
         let full =
             self.slots.lock().values().any(|slot| matches!(slot, Slot::Failed { error: FillError::NoSpace, .. }));
         full.then(|| self.policy.full_warning.to_owned())
+    }
+
+    pub fn set_requester(&self, requester: SpaceRequester) {
+        self.requester.get_or_init(|| requester);
+    }
+
+    /// Has the node free space if `bytes` more would not fit on the disk. The caller then checks the disk again.
+    pub async fn request_space(&self, bytes: u64) {
+        if self.disk.shortfall_for(bytes) > 0
+            && let Some(requester) = self.requester.get()
+        {
+            requester.make_room(self.disk.reserve.saturating_add(bytes)).await;
+        }
+    }
+
+    pub fn size(&self) -> CacheSize {
+        let mut size = CacheSize::default();
+        for (layer, _) in layers(&self.slots.lock()) {
+            let part = if is_held(layer) { &mut size.held } else { &mut size.unused };
+            *part += layer.stored.bytes;
+        }
+        size
+    }
+
+    /// Removes the layers that nobody has used for `idle`, if their key `is_obsolete`.
+    pub async fn remove_unused(&self, idle: Duration, is_obsolete: &(dyn Fn(&str) -> bool + Sync)) {
+        let mut garbage = Vec::new();
+        self.slots.lock().retain(|key, slot| {
+            let Slot::Ready { layer, used } = slot else { return true };
+            let is_kept = is_held(layer) || used.is_some_and(|used| used.elapsed() < idle) || !is_obsolete(key);
+            if !is_kept {
+                garbage.extend(self.discard(layer.path()));
+            }
+            is_kept
+        });
+        remove(garbage).await;
     }
 
     /// The complete layers, by key.
@@ -225,6 +266,9 @@ impl Cache {
     where
         F: Future<Output = Result<(), FillError>>,
     {
+        if !self.make_room().await {
+            return Err(FillError::NoSpace);
+        }
         let directory = self.disk.create().map_err(FillError::failed)?;
         let Policy { content, fill_timeout: timeout, .. } = self.policy;
         let filled = tokio::select! {
@@ -244,14 +288,37 @@ impl Cache {
         spawn_blocking(finish).await.map_err(FillError::failed)?
     }
 
-    /// Returns once the disk is short of space and eviction cannot free enough.
+    /// Returns once the disk is short of space and not enough can be freed in time. The fill continues meanwhile.
     async fn out_of_space(self: &Arc<Self>) {
-        loop {
-            if self.disk.shortfall() > 0 && !self.evict().await {
-                return;
+        let exhausted = async {
+            while self.make_room().await {
+                tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
             }
-            tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
+        };
+        let overrun = async {
+            while self.disk.shortfall() < CACHE_MARGIN / 2 {
+                tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            () = exhausted => {}
+            () = overrun => {}
         }
+    }
+
+    /// Returns whether a fill may write.
+    async fn make_room(self: &Arc<Self>) -> bool {
+        if self.disk.shortfall() == 0 {
+            return true;
+        }
+        self.request_space(0).await;
+        // The reclaimer watches only the store's disk, and an operator may have mounted another one here.
+        let shortfall = self.disk.shortfall();
+        let is_in_reach = shortfall <= self.size().unused;
+        if is_in_reach {
+            self.shrink(shortfall).await;
+        }
+        is_in_reach
     }
 
     /// Records the outcome of a fill. A layer is kept only if it fits beside the layers in use.
@@ -290,10 +357,13 @@ impl Cache {
         outcome
     }
 
-    /// Removes expired entries, and unused layers while the cache or the disk is too full. Returns whether it removed
-    /// a layer.
-    async fn evict(self: &Arc<Self>) -> bool {
-        let shortfall = self.disk.shortfall();
+    /// Removes expired entries, and unused layers while the cache is too full.
+    async fn evict(self: &Arc<Self>) {
+        self.shrink(0).await;
+    }
+
+    /// Like [`Self::evict`], but removes at least `bytes` if that much is unused.
+    pub async fn shrink(self: &Arc<Self>, bytes: u64) {
         let garbage = {
             let mut slots = self.slots.lock();
             let now = Instant::now();
@@ -306,7 +376,7 @@ impl Cache {
                 Slot::Ready { .. } | Slot::Filling(_) => true,
             });
             let total: u64 = layers(&slots).map(|(layer, _)| layer.stored.bytes).sum();
-            let mut excess = total.saturating_sub(self.policy.capacity).max(shortfall);
+            let mut excess = total.saturating_sub(self.policy.capacity).max(bytes);
             let mut unused: Vec<_> = layers(&slots).filter(|(layer, _)| !is_held(layer)).collect();
             unused.sort_by_key(|(_, used)| *used);
             let mut victims = Vec::new();
@@ -321,9 +391,7 @@ impl Cache {
             let discard = |layer: &Arc<Layer>| slots.remove(&layer.stored.key).and_then(|_| self.discard(layer.path()));
             victims.iter().filter_map(discard).collect::<Vec<_>>()
         };
-        let removed = !garbage.is_empty();
         remove(garbage).await;
-        removed
     }
 
     fn discard(&self, layer: &Path) -> Option<PathBuf> {

@@ -36,7 +36,7 @@ pub use self::{
     options::{ImageOptions, ImageSettings},
     report::{CachedImage, ImageReport},
 };
-use super::is_skeleton;
+use super::{cache::Cache, is_skeleton};
 use crate::backend::{
     Container, ContainerSpec, CreateError,
     docker::{ImageConfig, images::Image},
@@ -247,6 +247,10 @@ impl Images {
             format!("cannot pull the image of {kind} ({error}): fix the cause and run `whisp image pull --kind {kind}`")
         };
         self.failures.lock().iter().map(warning).chain(self.store.warning()).collect()
+    }
+
+    pub(super) fn cache(&self) -> &Arc<Cache> {
+        self.store.cache()
     }
 
     pub(super) async fn stop(&self) {

@@ -1,6 +1,11 @@
 //! Gets the packages of a pinned toolchain and unpacks them. Errors are clauses for the user.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures_util::future::{FutureExt, Shared};
 use parking_lot::Mutex;
@@ -21,6 +26,7 @@ use super::{
     trust,
     worker::Worker,
 };
+use crate::disk_space::SpaceRequester;
 
 const LOG_TARGET: &str = "node::containers::backend::toolchains";
 
@@ -41,12 +47,22 @@ pub(super) struct Installer {
     /// Held while the store grows or shrinks, so that its size limit holds and no file vanishes in use.
     changing: Arc<tokio::sync::Mutex<()>>,
     pub metrics: InstallMetrics,
+    pub requester: OnceLock<SpaceRequester>,
 }
 
 impl Installer {
     pub fn new(store: Arc<Store>, channel: Option<Arc<Channel>>, worker: Worker) -> Self {
         let (peers, pending, changing) = Default::default();
-        Self { store, channel, peers, worker, pending, changing, metrics: InstallMetrics::new() }
+        Self {
+            store,
+            channel,
+            peers,
+            worker,
+            pending,
+            changing,
+            metrics: InstallMetrics::new(),
+            requester: OnceLock::new(),
+        }
     }
 
     pub fn set_peers(&self, peers: Arc<dyn PackageSource>) {
@@ -90,6 +106,7 @@ impl Installer {
     }
 
     async fn install(&self, id: &str, pin: PinnedToolchain) -> Installed {
+        self.request_space(total_size(&pin.packages).saturating_mul(EXPANSION)).await;
         let _changing = self.changing.lock().await;
         self.fetch_missing(&pin.packages).await?;
         let staging = self.store.staging()?;
@@ -119,7 +136,16 @@ impl Installer {
         .await
     }
 
+    /// Call it before locking `changing`, which the reclaimer needs to remove toolchains.
+    async fn request_space(&self, bytes: u64) {
+        let is_short = self.store.room_on_disk().is_ok_and(|room| room < bytes);
+        if is_short && let Some(requester) = self.requester.get() {
+            requester.make_room(self.store.reserve.saturating_add(bytes)).await;
+        }
+    }
+
     pub async fn fetch(&self, packages: &[CondaPackage]) -> Result<(), String> {
+        self.request_space(total_size(packages)).await;
         let _changing = self.changing.lock().await;
         self.fetch_missing(packages).await
     }
@@ -174,12 +200,12 @@ impl Installer {
     }
 
     /// Does nothing while an installation runs.
-    pub async fn collect(&self) {
+    pub async fn collect(&self, grace: Duration) {
         let Ok(changing) = Arc::clone(&self.changing).try_lock_owned() else { return };
         let store = Arc::clone(&self.store);
         let collected = on_disk(move || {
             let _changing = changing;
-            store.collect(store.keep_unused, &[])
+            store.collect(grace, &[])
         });
         if let Err(error) = collected.await {
             tracing::warn!(target: LOG_TARGET, error, "failed to remove unused toolchains");

@@ -1,6 +1,10 @@
 //! The unpacked sites of a node, or its indexes of assets, keyed by content. Concurrent misses share one load.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::{
@@ -18,7 +22,7 @@ use super::{FilesError, Storage, content::Pack, site::Site, unpack::unpack};
 
 /// Each load holds a whole archive in memory.
 const CONCURRENT_LOADS: usize = 2;
-/// The next load removes sites that have been unused for this long, such as replaced versions.
+/// The next load removes sites that have been unused for this long.
 const MAX_IDLE: Duration = Duration::from_secs(3600);
 /// The memory that an entry is charged besides its site. It covers the longest key and error.
 const ENTRY_BYTES: u64 = 16 << 10;
@@ -97,6 +101,21 @@ impl<T: Cached> Cache<T> {
             state.loading.entry(key).or_insert_with_key(|key| self.start(key.clone(), read_archive().boxed())).clone()
         };
         load.await
+    }
+
+    pub fn disk_bytes(&self) -> u64 {
+        self.state.lock().loaded.values().map(Entry::disk).sum()
+    }
+
+    pub async fn remove_obsolete(&self, current: &HashSet<[u8; 32]>, idle: Duration) {
+        let is_obsolete = |key: &Key, entry: &mut Entry<T>| {
+            !current.contains(&key.archive) && !entry.has_downloads() && entry.used.elapsed() >= idle
+        };
+        let removed: Vec<(Key, Entry<T>)> = self.state.lock().loaded.extract_if(is_obsolete).collect();
+        if !removed.is_empty() {
+            // Closing a large file can take a while.
+            let _ = task::blocking(move || drop(removed)).await;
+        }
     }
 
     fn start(self: &Arc<Self>, key: Key, archive: BoxFuture<'static, Result<Bytes, FilesError>>) -> Load<T> {

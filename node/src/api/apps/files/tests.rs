@@ -358,6 +358,15 @@ impl Counted {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_site_is_removed_once_it_is_obsolete_and_idle() {
+    let (cache, archive) = (Counted::new(storage(16, 16)), named(&["a"]));
+    assert_eq!(cache.misses(&[1, 2, 3], &archive).await, 3);
+    cache.0.remove_obsolete(&[[1; 32]].into(), Duration::from_secs(1)).await;
+    assert_eq!(cache.misses(&[1, 3], &archive).await, 0);
+    assert_eq!(cache.misses(&[2], &archive).await, 1);
+}
+
 #[tokio::test]
 async fn concurrent_misses_share_a_load_and_only_lasting_failures_are_remembered() {
     let (cache, archive) = (Counted::new(storage(16, 16)), named(&["a"]));

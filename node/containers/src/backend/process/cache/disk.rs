@@ -29,7 +29,7 @@ pub(in super::super) struct Disk {
     directory: PathBuf,
     durability: Durability,
     /// Free space that the cache leaves to the store.
-    reserve: u64,
+    pub(super) reserve: u64,
 }
 
 /// A layer found on disk.
@@ -112,9 +112,14 @@ impl Disk {
 
     /// Bytes by which the free space falls short of the reserve.
     pub fn shortfall(&self) -> u64 {
+        self.shortfall_for(0)
+    }
+
+    /// The shortfall after writing `bytes`.
+    pub fn shortfall_for(&self, bytes: u64) -> u64 {
         let free = rustix::fs::statvfs(&self.directory).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize));
         // If the disk cannot be queried, writing to it reports the cause.
-        free.map_or(0, |free| self.reserve.saturating_sub(free))
+        free.map_or(0, |free| self.reserve.saturating_add(bytes).saturating_sub(free))
     }
 }
 

@@ -118,6 +118,33 @@ async fn nothing_is_written_below_the_disk_reserve() {
 }
 
 #[tokio::test]
+async fn a_fill_asks_for_room_before_it_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = Disk::open(directory.path(), u64::MAX, Durability::UntilReboot).unwrap();
+    let cache = Cache::start(disk, policy(u64::MAX)).unwrap();
+    let (requester, mut requests) = SpaceRequester::channel();
+    cache.set_requester(requester);
+    tokio::select! {
+        outcome = fill(&cache, "a") => panic!("it did not wait: {outcome:?}"),
+        request = requests.recv() => assert_eq!(request.unwrap().free_bytes, u64::MAX),
+    }
+}
+
+#[tokio::test]
+async fn an_obsolete_layer_goes_once_it_is_idle_and_not_held() {
+    let directory = tempfile::tempdir().unwrap();
+    let cache = start(directory.path());
+    let held = fill(&cache, "a").await.unwrap();
+    fill(&cache, "b").await.unwrap();
+    cache.remove_unused(Duration::ZERO, &|key| key == "a").await;
+    drop(held);
+    cache.remove_unused(IDLE_EXPIRY, &|key| key == "a").await;
+    assert_eq!(on_disk(directory.path()), ["a", "b"]);
+    cache.remove_unused(Duration::ZERO, &|key| key == "a").await;
+    assert_eq!(on_disk(directory.path()), ["b"]);
+}
+
+#[tokio::test]
 async fn layers_survive_a_restart_but_not_a_reboot() {
     let directory = tempfile::tempdir().unwrap();
     let cache = start(directory.path());

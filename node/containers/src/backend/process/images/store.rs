@@ -77,6 +77,10 @@ impl Store {
         Ok(store)
     }
 
+    pub fn cache(&self) -> &Arc<Cache> {
+        &self.cache
+    }
+
     pub fn puller(&self) -> &Puller {
         &self.puller
     }
