@@ -211,8 +211,10 @@ impl ScratchDisks {
     /// Reserves `wanted`, but at most half of the unreserved space, so that containers still start beside the job.
     pub(crate) async fn reserve_for_job(&self, wanted: ByteSize) -> Option<Reservation> {
         self.template.as_ref().ok()?;
-        if self.space.unreserved().ok()? < wanted.bytes() {
-            self.space.make_room(wanted.bytes()).await;
+        // Making room can evict paused containers, and few jobs fill their disk.
+        let needed = wanted.bytes().min(4 * MIN_JOB_SIZE.bytes());
+        if self.space.unreserved().ok()? < needed {
+            self.space.make_room(needed).await;
         }
         let half = ByteSize::mib(ByteSize(self.space.unreserved().ok()?).as_mib() / 2);
         if half < MIN_JOB_SIZE.min(wanted) {
