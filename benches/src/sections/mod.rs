@@ -5,6 +5,7 @@ mod actions;
 mod alarms;
 mod apps;
 mod baseline;
+mod build_memory;
 pub(crate) mod cluster;
 mod cold;
 mod density;
@@ -13,6 +14,7 @@ mod docker;
 mod durable;
 mod entities;
 mod executed;
+mod first_call;
 mod gateway;
 mod history;
 mod idle;
@@ -23,6 +25,7 @@ mod model;
 pub(crate) mod nodes;
 mod ordering;
 mod payload;
+mod redeploy;
 pub(crate) mod scaling;
 mod secrets;
 mod soak;
@@ -86,11 +89,11 @@ pub enum Question {
     Streaming,
     /// Cold starts of a cached OCI image without Docker, against Docker's
     Image,
-    /// A Node.js server and static files against nginx and workerd; uploads, WebSockets and waking from zero
+    /// A Node.js server and static files against nginx and workerd; uploads and WebSockets
     Apps,
     /// Warm calls and 202s against those of another build; needs --baseline
     Baseline,
-    /// Whether memory stays flat under 30 minutes of load; runs only if named
+    /// Whether memory, descriptors and disk use level off in an hour of mixed load; runs only if named
     Soak,
     /// Warm invocations with a role and ten secrets, against plain ones
     Secrets,
@@ -104,6 +107,8 @@ pub enum Question {
     Durable,
     /// Deploying Flask with pandas against pip, and a one-line change; downloads packages, so runs only if named
     Deploy,
+    /// The nodes' peak memory while they build and unpack a layer of 150 MB; runs only if named
+    BuildMemory,
     /// Uploads and downloads through a forwarding node, on loopback and over 100 Mbit/s with 20 ms of round trip
     Uploads,
     /// An app under wrk and h2load, against nginx and Caddy; a team app against a public one
@@ -112,11 +117,21 @@ pub enum Question {
     Ordering,
     /// State writes with the typed clients' idempotency keys, against plain ones
     StateIdempotency,
+    /// The first call of a function with pandas, against the import; downloads packages, so runs only if named
+    FirstCall,
+    /// Small Node.js apps visited in turn: how many stay warm in 2 GB and in 512 MB
+    AppDensity,
+    /// Waking a Node.js server from zero, against its own start
+    Wake,
+    /// The same for Next.js and Django; downloads packages, so runs only if named
+    WakeFrameworks,
+    /// Disk space after 50 one-line deployments, against one; downloads packages, so runs only if named
+    Redeploy,
 }
 
 impl Question {
     /// What runs if none is named.
-    pub const DEFAULT: [Question; 13] = [
+    pub const DEFAULT: [Question; 14] = [
         Question::Warm,
         Question::Payload,
         Question::Waiting,
@@ -125,6 +140,7 @@ impl Question {
         Question::Image,
         Question::Streaming,
         Question::Apps,
+        Question::Wake,
         Question::Actions,
         Question::Cluster,
         Question::Scaling,
@@ -133,7 +149,7 @@ impl Question {
     ];
 
     /// What `--all` runs: everything except the soak, the deployments and the comparison with another build.
-    pub const ALL: [Question; 30] = [
+    pub const ALL: [Question; 32] = [
         Question::Warm,
         Question::Payload,
         Question::Waiting,
@@ -142,6 +158,7 @@ impl Question {
         Question::Image,
         Question::Streaming,
         Question::Apps,
+        Question::Wake,
         Question::Actions,
         Question::Cluster,
         Question::Scaling,
@@ -158,6 +175,7 @@ impl Question {
         Question::Secrets,
         Question::State,
         Question::Density,
+        Question::AppDensity,
         Question::Nodes,
         Question::Durable,
         Question::Uploads,
@@ -203,13 +221,19 @@ impl Question {
             Question::State => state::measure(bench, options).await,
             Question::Secrets => secrets::measure(bench, options).await,
             Question::Density => density::measure(bench, options).await,
+            Question::AppDensity => apps::density::measure(bench).await,
             Question::Nodes => nodes::measure(bench).await,
             Question::Durable => durable::measure(bench, options).await,
+            Question::BuildMemory => build_memory::measure(bench).await,
             Question::Deploy => deploy::measure(bench).await,
+            Question::FirstCall => first_call::measure(bench).await,
+            Question::Redeploy => redeploy::measure(bench).await,
             Question::Uploads => apps::uploads::measure(bench).await,
             Question::Ingress => apps::ingress::measure(bench, options).await,
             Question::Ordering => ordering::measure(bench, options).await,
             Question::StateIdempotency => state::idempotency::measure(bench, options).await,
+            Question::Wake => apps::wake::measure(bench).await,
+            Question::WakeFrameworks => apps::wake::frameworks::measure(bench).await,
             Question::Soak => soak::measure(bench, options).await,
         }
     }

@@ -3,6 +3,7 @@
 mod layers;
 mod registry;
 mod slow;
+mod small_machine;
 mod streaming;
 
 use base64::{Engine, engine::general_purpose::STANDARD};

@@ -2,6 +2,8 @@
 
 pub mod clock;
 pub mod http1;
+#[doc(hidden)]
+pub mod mapped;
 pub mod metrics;
 #[doc(hidden)]
 pub mod task;

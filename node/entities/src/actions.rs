@@ -23,7 +23,7 @@ use whisp_cluster::audit::current_actor;
 
 pub(super) use self::apps::check_app;
 pub use self::put::PutAction;
-use self::put::{Planned, Replaced};
+use self::put::{Planned, PutWithOutput, Replaced};
 pub(super) use self::put::{PlannedCode, check_kind_allowed, plan_write};
 use super::{
     CachedSource, DiskUse, Entities, EntityError, Source,
@@ -53,6 +53,8 @@ pub struct ActionWithCode {
 /// What a build adds to a `PUT`.
 #[derive(Default)]
 struct BuildParts {
+    /// Replaces the bytes of the request's code.
+    code: Option<Bytes>,
     /// The dependency layer that the build record names, unless the cluster has it.
     layer: Option<Bytes>,
     /// Holds while the namespace belongs to those who started the build.
@@ -186,7 +188,9 @@ impl Entities {
         let replaced_build =
             replaced.known.as_ref().and_then(|(_, action)| BuildRecord::of(action)).unwrap_or_default();
         let actor = current_actor();
-        let plan = move |entities: &Self| entities.plan_put(name, put, replaced, &delivery, actor, &limits);
+        let plan = move |entities: &Self| {
+            entities.plan_put(name, PutWithOutput { put, output: parts.code }, replaced, &delivery, actor, &limits)
+        };
         let Planned { action, code, mut txn } = if is_brief { plan(self)? } else { self.reading(plan).await? };
         if action.annotations.get(SECRETS).is_some() {
             let action = action.clone();

@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use protocol::ByteSize;
 use serde::{Deserialize, Serialize};
 use whisp_plan::BuildPlan;
 
@@ -48,6 +49,8 @@ pub struct StepEnvironment {
     /// The action's variables and the build's secrets.
     pub user_variables: Variables,
     pub registries: Registries,
+    /// The sandbox's limit.
+    pub memory: Option<ByteSize>,
 }
 
 impl StepEnvironment {
@@ -66,10 +69,21 @@ impl StepEnvironment {
         variables.extend(self.toolchain_variables.clone());
         variables.extend(expand(&plan.build_env, workspace));
         variables.extend(self.user_variables.clone());
+        self.size_heap(&mut variables);
         variables.extend(directories(workspace).map(|(name, path)| (name.to_owned(), text(&path))));
         let path = self.path(workspace, plan, variables.get("PATH").map_or(SYSTEM_PATH, String::as_str));
         variables.insert("PATH".to_owned(), path);
         Ok(variables)
+    }
+
+    /// Node.js cannot see a sandbox's limit. From the machine's memory, it would choose a heap that is either too small
+    /// for a bundler, or lets garbage exceed the limit.
+    fn size_heap(&self, variables: &mut Variables) {
+        let Some(memory) = self.memory else { return };
+        let heap = format!("--max-old-space-size={}", memory.as_mib() * 3 / 4);
+        // The last option wins, so a project keeps its own size.
+        let options = variables.entry("NODE_OPTIONS".to_owned()).or_default();
+        *options = format!("{heap} {options}").trim_end().to_owned();
     }
 
     fn create_home(&self, workspace: &Workspace) -> io::Result<()> {

@@ -3,8 +3,8 @@
 use std::{
     collections::HashSet,
     fs::{self, File},
-    io::{self, Cursor, Read, Write},
-    os::fd::FromRawFd,
+    io::{self, Cursor, Read, Seek, Write},
+    os::{fd::FromRawFd, unix::fs::OpenOptionsExt},
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -189,6 +189,14 @@ impl Workspace {
         into: &mut File,
         max: ByteSize,
     ) -> io::Result<()> {
-        ZipContents { root: &self.project, entries, source }.write(into, max, Limits::default())
+        let contents = ZipContents { root: &self.project, entries, source };
+        if into.metadata()?.is_file() {
+            return contents.write(into, max, Limits::default());
+        }
+        // Writing a zip needs seeks, which a pipe lacks.
+        let mut zip = File::options().read(true).write(true).custom_flags(libc::O_TMPFILE).open(std::env::temp_dir())?;
+        contents.write(&mut zip, max, Limits::default())?;
+        zip.rewind()?;
+        io::copy(&mut zip, into).map(drop)
     }
 }

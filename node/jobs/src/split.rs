@@ -40,14 +40,14 @@ impl LayerSelection {
         result.write_all(format!("\n{}", serde_json::to_string(&selection)?).as_bytes())
     }
 
-    /// Removes the selection from the end of a build's result, which leaves the zip.
+    /// Returns the length of the zip in a build's result, and the selection that follows it.
     ///
     /// # Errors
     /// If the result does not end with one.
-    pub fn take_from(result: &mut Vec<u8>) -> io::Result<Option<Self>> {
+    pub fn split(result: &[u8]) -> io::Result<(usize, Option<Self>)> {
         let start = memchr::memrchr(b'\n', result).filter(|start| result.len() - start <= Self::MAX_BYTES);
-        let line = result.split_off(start.ok_or(io::ErrorKind::InvalidData)?);
-        Ok(serde_json::from_slice(&line)?)
+        let start = start.ok_or(io::ErrorKind::InvalidData)?;
+        Ok((start, serde_json::from_slice(&result[start..])?))
     }
 
     pub(crate) fn apply(&self, installed: Vec<Entry>) -> Vec<Entry> {

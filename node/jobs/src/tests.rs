@@ -62,7 +62,8 @@ struct Layered {
 fn layered(work: Box<Work>) -> Layered {
     let installation = run(JobRequest::Install(work.clone()), None).unwrap();
     let mut code = run(JobRequest::Build { work, max_output: MAX_OUTPUT }, Some(&installation)).unwrap();
-    let selection = LayerSelection::take_from(&mut code).unwrap();
+    let (length, selection) = LayerSelection::split(&code).unwrap();
+    code.truncate(length);
     let omitted = selection.as_ref().and_then(LayerSelection::digest);
     let pack =
         |selection| run(JobRequest::PackLayer { selection, max_output: MAX_OUTPUT }, Some(&installation)).unwrap();

@@ -17,7 +17,6 @@ use actix_web::{
     dev::{AppConfig, Server},
     web::{self, Data},
 };
-use protocol::ByteSize;
 use tokio::{net::TcpStream, sync::watch};
 
 use super::{
@@ -30,10 +29,8 @@ use super::{
     proxies::{TrustedHeaders, TrustedProxies},
     tls::{Accepted, Acceptor, Stream, TlsListener, set_forwarded_proto},
 };
-use crate::config::{Http, Proxy};
+use crate::config::{Http, Proxy, machine::Machine};
 
-/// Memory for large bodies; about three of the largest action uploads at once, each of which takes three times its size.
-const LARGE_BODIES: ByteSize = ByteSize::mib(160);
 /// Seconds that open connections get to end when the server stops.
 const SHUTDOWN_SECONDS: u64 = 5;
 /// Time for a client that is still sending a rejected body to read the response.
@@ -64,7 +61,8 @@ pub(crate) fn start_server(
     let listeners: Vec<_> = plain.chain(tls).chain(dashboard).collect();
     let sockets = listeners.iter().map(|(socket, ..)| socket.try_clone()).collect::<Result<_, _>>()?;
     let metrics = state.metrics.clone();
-    let (state, bodies) = (Data::new(state), Data::new(BodyBudget::new(LARGE_BODIES, config.body_timeout)));
+    let (state, bodies) =
+        (Data::new(state), Data::new(BodyBudget::new(Machine::detect().large_bodies(), config.body_timeout)));
     let timeouts = Timeouts { head: config.head_timeout, answer: config.body_timeout };
     let mut server = ServerBuilder::new()
         .workers(config.workers)

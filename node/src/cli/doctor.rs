@@ -21,6 +21,7 @@ mod running;
 mod runtimes;
 mod scratch;
 mod seeds;
+mod sizes;
 mod storage;
 
 use std::time::Duration;
@@ -90,6 +91,7 @@ fn check_node(config: &NodeConfig, manifest: &Manifest, report: &mut Report) -> 
     running::check(&node, config, report);
     machine::open_files(config, report);
     machine::memory(config, report);
+    sizes::check(config, report);
     machine::clock(config, report);
     let api_addr = addresses::check(config, &node, report);
 

@@ -1,38 +1,49 @@
 //! `[builds]`: the limits of installing and compiling actions when they are deployed.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use protocol::ByteSize;
 use serde::Deserialize;
 use whisp_containers::backend::process::builds::BuildOptions;
 
-use super::{ConfigError, HumanDuration, HumanSize};
+use super::{ConfigError, HumanDuration, HumanSize, defaults, machine::Machine};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Raw {
     concurrency: Option<usize>,
     memory: Option<HumanSize>,
+    scratch: Option<HumanSize>,
     timeout: Option<HumanDuration>,
     max_output: Option<HumanSize>,
     cache: Option<HumanSize>,
 }
 
 impl Raw {
-    pub fn checked(self) -> Result<BuildOptions, ConfigError> {
+    pub fn checked(self, data_dir: &Path, container_scratch: Option<ByteSize>) -> Result<BuildOptions, ConfigError> {
+        let wants_disk = self.scratch.map(ByteSize::from).is_some_and(|size| size != ByteSize(0));
+        if wants_disk && container_scratch == Some(ByteSize(0)) {
+            return Err(ConfigError::invalid(
+                "builds.scratch",
+                "needs scratch disks, which containers.scratch turns off",
+            ));
+        }
         let mut options = BuildOptions::default();
         options.concurrency = self.concurrency.unwrap_or(options.concurrency);
-        options.memory = self.memory.map_or(options.memory, ByteSize::from);
+        options.memory = self.memory.map_or_else(|| Machine::detect().build_memory(), ByteSize::from);
+        options.scratch = self.scratch.map_or(defaults::build_scratch(options.memory), ByteSize::from);
         options.timeout = self.timeout.map_or(options.timeout, Duration::from);
         options.max_output = self.max_output.map_or(options.max_output, ByteSize::from);
-        options.cache = self.cache.map_or(options.cache, ByteSize::from);
+        options.cache = self.cache.map_or_else(|| defaults::build_cache(defaults::disk_size(data_dir)), ByteSize::from);
+        let is_scratch_valid = options.scratch == ByteSize(0) || (256..=65_536).contains(&options.scratch.as_mib());
         let ranges = [
             ("builds.cache", options.cache >= ByteSize::mib(1), "must be at least 1 MB"),
             ("builds.concurrency", (1..=64).contains(&options.concurrency), "must be from 1 to 64"),
             ("builds.memory", options.memory >= ByteSize::mib(256), "must be at least 256 MB"),
+            ("builds.scratch", is_scratch_valid, "must be from 256 MB to 64 GB, or 0MB"),
             // Clients wait for two such periods.
             ("builds.timeout", (1..=3600).contains(&options.timeout.as_secs()), "must be from 1 s to 1 h"),
-            // A blob is held in memory, and must reach the voters within a minute.
+            // A container that cannot mount the output gets it in one request.
             ("builds.max_output", (1..=512).contains(&options.max_output.as_mib()), "must be from 1 MB to 512 MB"),
         ];
         match ranges.into_iter().find(|(_, is_valid, _)| !is_valid) {
@@ -51,6 +62,8 @@ mod tests {
         for wrong in [
             "builds.concurrency = 0",
             "builds.memory = '100MB'",
+            "builds.scratch = '1KB'",
+            "builds.scratch = '1GB'\ncontainers.scratch = '0MB'",
             "builds.timeout = '2h'",
             "builds.max_output = '1GB'",
             "builds.cache = '0MB'",

@@ -15,6 +15,7 @@ mod cluster;
 mod containers;
 pub(crate) mod dashboard;
 pub(crate) mod dead_letters;
+pub(crate) mod defaults;
 mod development;
 mod docker;
 mod egress;
@@ -210,7 +211,7 @@ impl Raw {
         process.go_proxy_url = self.containers.go_proxy_url()?;
         process.maven_repository_url = self.containers.maven_repository_url()?;
         process.cargo_index_url = self.containers.cargo_index_url()?;
-        process.builds = self.builds.checked()?;
+        process.builds = self.builds.checked(&data_dir, self.containers.scratch()?)?;
         process.toolchains = self.toolchains.checked()?;
         process.code_cache = self.containers.code_cache()?;
         process.scratch = self.containers.scratch()?;

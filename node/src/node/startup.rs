@@ -30,7 +30,7 @@ use whisp_invoke::{
 use super::{
     Node, NodeError, Shared, backends, bind, catalog, dashboard, feeds, gateway, guest,
     joining::{self, Joined},
-    listen, open, telemetry, threads, tls, toolchains,
+    listen, open, reclaim, telemetry, threads, tls, toolchains,
 };
 use crate::{
     admin::{self, AdminState, Nodes, Reporter, StatusCollector, problems::Diagnosis},
@@ -148,6 +148,10 @@ impl Node {
         let pools = Pools::start_with(pool_config, Arc::clone(&backend), work.handle().clone(), pool_metrics, arbiters)
             .map_err(NodeError::io("cannot start the actors' thread"))?;
         task::spawn_on(work.handle(), pools.clone().run_trials());
+        if let Ok(builder) = &builds.builder {
+            let pools = pools.clone();
+            builder.reclaim_with(Box::new(move |bytes| pools.reclaim_memory(bytes)));
+        }
 
         // Invocation.
         task::spawn_on(work.handle(), records.clone().send_kept());
@@ -178,9 +182,12 @@ impl Node {
         // Kinds must be known before any work is placed.
         task::spawn_on(work.handle(), invoker.publish_kinds(Arc::clone(&backend)));
         task::spawn_on(work.handle(), invoker.clone().log_kind_warnings());
-        if config.containers.idle_timeout == whisp_containers::config::NO_IDLE_TIMEOUT {
-            task::spawn_on(work.handle(), invoker.clone().remove_obsolete_containers(OBSOLETE_AFTER));
-        }
+        let obsolete_after = match config.containers.idle_timeout {
+            whisp_containers::config::NO_IDLE_TIMEOUT => OBSOLETE_AFTER,
+            configured => configured.max(OBSOLETE_AFTER),
+        };
+        task::spawn_on(work.handle(), invoker.clone().remove_obsolete_containers(obsolete_after));
+        task::spawn_on(work.handle(), invoker.clone().mark_replaced_containers());
         if lost > 0 {
             tracing::info!(lost, "activations interrupted by the restart were recorded as lost");
         }
@@ -225,6 +232,7 @@ impl Node {
         apps.set_origins(Box::new(move |app| api::probe_origins(&hosts, app)));
         // The probes of warm containers need the host names.
         task::spawn_on(work.handle(), invoker.keep_warm(&mut registry));
+        let prefetcher = whisp_invoke::Prefetcher::start(&invoker, Arc::clone(&backend), &mut registry);
         let keep_workers = invoker.keep_workers(config.cluster.isolated_serving, &mut registry);
         let app_files = api::AppFiles::new(api::AppStorage {
             memory: config.apps.static_memory,
@@ -235,6 +243,13 @@ impl Node {
                 move || store.space().is_short()
             }),
         });
+        let disk_meter = reclaim::DiskMeter {
+            data_dir: data_dir.clone(),
+            store: groups.store().clone(),
+            stores: backend.disk_stores(),
+            sites: app_files.clone(),
+        };
+        let disk = reclaim::start(&disk_meter, &entities, &pools, work.handle());
         let usage = Reports::new(groups.clone(), config.prices.clone());
 
         if !address.is_empty() && config.cluster.join.is_empty() && groups.is_unused() {
@@ -257,9 +272,10 @@ impl Node {
             blobs: backup.blobs.clone(),
         };
         registry.register_collector(Box::new(diagnosis.clone()));
+        task::spawn_on(work.handle(), admin::disk_metric::register(disk_meter.clone(), &mut registry));
         let http_metrics = HttpMetrics::register(&mut registry);
         let idempotency = api::Idempotency::new(config.idempotency, &mut registry);
-        let kv = Arc::new(whisp_invoke::kv::Kv::new(groups.clone(), config.max_state_size, &mut registry));
+        let kv = Arc::new(whisp_invoke::kv::Kv::new(groups.clone(), disk, config.max_state_size, &mut registry));
         task::spawn_on(work.handle(), Arc::clone(&kv).keep_reclaiming());
         let cancellations = api::CancellationMetrics::register(&mut registry);
         backup::schedule::start(&backup, &config, work.handle(), &mut registry);
@@ -297,6 +313,7 @@ impl Node {
             tls: tls_source,
             apps: Some(apps.clone()),
             gateway: Some(gateway.clone()),
+            disk_meter: Some(disk_meter),
         };
         admin::purge::serve_peers(&admin, work.handle());
         Reporter::new(&admin).serve_peers(work.handle());
@@ -356,6 +373,7 @@ impl Node {
                 grants,
                 gateway: gateway.clone(),
                 kv,
+                prefetcher,
                 sso,
                 usage,
                 serves_metrics: config.metrics.on_api,

@@ -35,6 +35,8 @@ use self::{channel::Channel, index::Index};
 pub fn worker_main() -> ExitCode {
     // Sandboxes run as other users.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+    // Best effort: a machine that runs out of memory should lose this process before a container or the node.
+    let _ = fs::write("/proc/self/oom_score_adj", "1000");
     let reply = read_request().and_then(serve).map_err(|error| error.to_string());
     serde_json::to_writer(io::stdout(), &reply).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }

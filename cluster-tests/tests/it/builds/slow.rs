@@ -18,7 +18,7 @@ fn patient(node: &TestNode) -> Api {
 
 #[test]
 fn a_build_ends_at_each_limit() {
-    let config = "[builds]\nmemory = '256MB'\ntimeout = '15s'\nmax_output = '1MB'\n".to_owned();
+    let config = "[builds]\nmemory = '256MB'\nscratch = '256MB'\ntimeout = '15s'\nmax_output = '1MB'\n".to_owned();
     let node = TestNode::start(program(), Options { config, ..Options::default() });
     let (api, code) = (patient(&node), zip(&[("index.js", "")]));
     for (command, cause) in [
@@ -29,7 +29,9 @@ fn a_build_ends_at_each_limit() {
     ] {
         let failure = api.put("/actions/a?build=true", &commanded(&code, command, "")).expect(400);
         assert!(failure["output"].to_string().contains(cause), "{failure}");
-        assert_eq!(failure["error"].to_string().contains("builds.memory"), command.contains("/dev/zero"), "{failure}");
+        for (setting, program) in [("builds.memory", "tail"), ("builds.scratch", "cat")] {
+            assert_eq!(failure["error"].to_string().contains(setting), command.starts_with(program), "{failure}");
+        }
     }
     api.get("/actions/a").expect(404);
 }

@@ -3,6 +3,7 @@
 
 use std::{path::PathBuf, time::SystemTime};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::ByteSize;
 
@@ -33,8 +34,8 @@ impl CodeCache {
     }
 
     /// The bytes named `sha256`, if they are here and whole.
-    pub(super) fn read(&self, sha256: &[u8; 32]) -> Option<Vec<u8>> {
-        let bytes = self.files.read(sha256);
+    pub(super) fn read(&self, sha256: &[u8; 32]) -> Option<Bytes> {
+        let bytes = self.files.load(sha256);
         let used = match &bytes {
             Ok(_) => self.files.touch(sha256).map(drop),
             Err(error) if error.is_missing() => Ok(()),
@@ -48,8 +49,8 @@ impl CodeCache {
     }
 
     /// As [`Blobs::read`]; it does not count as a use.
-    pub(super) fn peek(&self, sha256: &[u8; 32]) -> Result<Vec<u8>, BlobError> {
-        self.files.read(sha256)
+    pub(super) fn peek(&self, sha256: &[u8; 32]) -> Result<Bytes, BlobError> {
+        self.files.load(sha256)
     }
 
     /// As [`Blobs::read_part`].
@@ -171,6 +172,6 @@ mod tests {
         file.set_modified(clock::now() - Duration::from_secs(25 * 3600)).unwrap();
         assert_eq!(cache.take_over(&kept, clock::now()).unwrap(), 1);
         assert!(kept.read(&old).is_err() && kept.read(&young).is_ok());
-        assert_eq!(cache.read(&old).unwrap(), b"old");
+        assert_eq!(cache.read(&old).unwrap().as_ref(), b"old");
     }
 }

@@ -23,7 +23,7 @@ use protocol::{
 use rand::seq::SliceRandom;
 use sha2::{Digest, Sha256};
 use tokio::sync::oneshot;
-use whisp_base::task;
+use whisp_base::{mapped, task};
 
 use super::{Cluster, ShareError, blocking};
 use crate::blobs::files::{BlobError, hex};
@@ -96,9 +96,9 @@ impl Cluster {
     /// Like [`Self::read`], but leaves the cache unchanged.
     pub(super) async fn read_once(self: &Arc<Self>, sha256: [u8; 32], size: u64) -> Result<Bytes, ShareError> {
         let cluster = Arc::clone(self);
-        let here = blocking(move || cluster.local.read(&sha256).or_else(|_| cluster.cache.peek(&sha256)));
+        let here = blocking(move || cluster.local.load(&sha256).or_else(|_| cluster.cache.peek(&sha256)));
         match here.await? {
-            Ok(code) => Ok(code.into()),
+            Ok(code) => Ok(code),
             Err(_) => Ok(self.download(sha256, size).await?),
         }
     }
@@ -106,9 +106,8 @@ impl Cluster {
     /// Reads from the local store or the cache. The inner error is the local store's.
     async fn read_here(self: &Arc<Self>, sha256: [u8; 32]) -> Result<Result<Bytes, BlobError>, ShareError> {
         let cluster = Arc::clone(self);
-        let read = blocking(move || {
-            cluster.local.read(&sha256).or_else(|error| cluster.cache.read(&sha256).ok_or(error)).map(Bytes::from)
-        });
+        let read =
+            blocking(move || cluster.local.load(&sha256).or_else(|error| cluster.cache.read(&sha256).ok_or(error)));
         read.await
     }
 
@@ -146,7 +145,7 @@ impl Cluster {
             }
         });
         if let Ok(Err(error)) = kept.await {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to store fetched code blob; using it from memory");
+            tracing::warn!(target: LOG_TARGET, %error, "failed to store fetched code blob; using a temporary copy");
         }
         Ok(code)
     }
@@ -155,8 +154,25 @@ impl Cluster {
     async fn download(&self, sha256: [u8; 32], size: u64) -> Result<Bytes, NotGiven> {
         let capacity = usize::try_from(size).unwrap_or(usize::MAX);
         let _permit = self.fetches.reserve(capacity.saturating_add(2 * PART)).await;
+        // A node whose disk is short must still start containers.
+        if size > mapped::MAX_IN_MEMORY && !self.catalog.is_short() {
+            return self.download_mapped(sha256, size).await;
+        }
         let code = self.download_into(sha256, size, move || Ok(Vec::<u8>::with_capacity(capacity))).await?;
         Ok(code.into())
+    }
+
+    async fn download_mapped(&self, sha256: [u8; 32], size: u64) -> Result<Bytes, NotGiven> {
+        let local = self.local.clone();
+        let create = move || mapped::create_unnamed(&local.begin_upload().map_err(io::Error::other)?.1);
+        let file = self.download_into(sha256, size, create).await?;
+        // SAFETY: the file has no name and no other descriptor.
+        let code = unsafe { mapped::map(&file) };
+        code.map_err(|error| NotGiven {
+            sha256,
+            causes: format!("this node cannot map the copy: {error}"),
+            lost: false,
+        })
     }
 
     /// Like [`Self::download`], with only one part in memory. A failure may leave an incomplete file.

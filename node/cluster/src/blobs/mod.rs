@@ -5,12 +5,12 @@
 //! - Other nodes fetch blobs on demand (`fetch.rs`) and cache them (`cache.rs`).
 //! - Voters, and nodes about to become voters, fetch the blobs that they lack (`repair.rs`). Operators hear of
 //!   those that stay missing (`missing.rs`), and can have all checksums verified (`verify.rs`).
-//! - Unreferenced blobs are removed after a day, or within a minute while the disk is short (`early.rs`).
+//! - Unreferenced blobs are removed after ten minutes, or within a minute while the disk is low (`early.rs`).
 //! - A build's dependency layer is a blob like its code. So are the packages of downloaded toolchains, which can also
 //!   be fetched from their channel again (`packages.rs`).
 //!
-//! `serve.rs` handles requests from peers. Blobs are sent in 1 MiB parts, so a node holds little more than one copy in
-//! memory.
+//! `serve.rs` handles requests from peers. Blobs are sent in 1 MiB parts, and the bytes of a large one are a
+//! [mapped](whisp_base::mapped) file.
 
 mod cache;
 #[doc(hidden)]

@@ -47,11 +47,10 @@ struct Upload {
 
 /// Where the bytes of an upload are.
 pub(super) enum Content {
+    /// Or in a mapped file.
     Memory(Bytes),
     /// In this node's store, where they were just verified. Only one part per receiver is in memory.
-    Stored {
-        size: usize,
-    },
+    Stored { size: usize },
 }
 
 impl Content {
@@ -244,7 +243,8 @@ impl Cluster {
     /// The part that begins at `offset`.
     async fn chunk(&self, sha256: [u8; 32], code: &Content, offset: usize) -> Result<Vec<u8>, String> {
         if let Content::Memory(bytes) = code {
-            return Ok(bytes[offset..bytes.len().min(offset + PART)].to_vec());
+            let part = bytes.slice(offset..bytes.len().min(offset + PART));
+            return blocking(move || part.to_vec()).await.map_err(|error| error.to_string());
         }
         let local = self.local.clone();
         let read = blocking(move || local.read_part(&sha256, offset as u64, PART).map_err(ShareError::from)).await;

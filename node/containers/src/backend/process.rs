@@ -5,6 +5,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `process/cache.rs`, `process/job.rs` | a bounded disk cache, and the sandboxed programs that fill it |
+//! | `process/disk_stores.rs` | the caches, toolchains and scratch disks, for the node's reclaimer |
 //! | `process/code.rs` | unpacked archives, and dependencies that are installed at the first start |
 //! | `process/builds.rs` | installing and compiling at deployment |
 //! | `process/built.rs` | the toolchains and the dependency layer of a built version's container |
@@ -26,6 +27,8 @@ mod built;
 mod cache;
 mod code;
 mod container;
+#[doc(hidden)]
+pub mod disk_stores;
 mod files;
 pub mod images;
 mod job;
@@ -53,28 +56,28 @@ use whisp_sandbox::{DiskOptions, NetworkOptions, SandboxConfig, SandboxError, Sa
 use self::{
     builds::{BuildOptions, Builder},
     built::Stores,
-    code::{CodeCache, Jobs, Launcher},
+    code::{CodeCache, Jobs, Launcher, Spool},
     files::Files,
     images::{ImageOptions, Images},
     launcher_socket::SocketDir,
     zygotes::Zygotes,
 };
 use super::{
-    Backend, Container, ContainerSpec, CreateError,
+    Backend, Container, ContainerSpec, CreateError, PrefetchOutcome, PrefetchRequest,
     interpreters::{Interpreter, Language},
     runtimes::{RuntimeOptions, Runtimes},
     toolchains::{ToolchainOptions, Toolchains},
 };
-use crate::built::PINNED_PREFIX;
+use crate::{
+    built::{PINNED_PREFIX, has_own_runtime},
+    disk_space::DiskLevels,
+};
 
 const LOG_TARGET: &str = "node::containers::backend::process";
 
 const DEFAULT_CODE_CACHE: ByteSize = ByteSize::mib(4096);
 
 const DEFAULT_SCRATCH: ByteSize = ByteSize::mib(512);
-
-/// Free disk space that the caches leave above the level at which the node refuses writes.
-const DISK_MARGIN: ByteSize = ByteSize::mib(256);
 
 /// Settings of the process back end beyond those in [`ProcessConfig`].
 #[derive(Debug, Clone, Default)]
@@ -84,10 +87,10 @@ pub struct ProcessOptions {
     pub runtimes: RuntimeOptions,
     /// Disk space for unpacked archives and installed requirements. Default 4 GB.
     pub code_cache: Option<ByteSize>,
-    /// Disk space for each container's files. Zero keeps them in memory. Default 512 MB, where the host allows it.
+    /// Disk space for each container's files. Zero keeps them in memory. Default 512 MB, or less on a small disk.
     #[doc(hidden)]
     pub scratch: Option<ByteSize>,
-    /// The memory for all containers. Without it, paused containers keep their scratch space reserved.
+    /// The memory for all containers.
     #[doc(hidden)]
     pub memory: Option<ByteSize>,
     /// The package index for `requirements.txt`. Default: pip's.
@@ -226,7 +229,7 @@ impl ProcessBackend {
         }
         config.sandbox.read_only.extend(files.mounts().chain(runtimes.read_only()));
         let socket_dir = config.overlap.then(|| SocketDir::open(&config.state_dir)).transpose().map_err(failed)?;
-        let reserve = ByteSize(options.min_free_disk.map_or(0, ByteSize::bytes).saturating_add(DISK_MARGIN.bytes()));
+        let reserve = ByteSize(DiskLevels::new(options.min_free_disk.map_or(0, ByteSize::bytes)).caches);
         let toolchains = Toolchains::open(options.toolchains, &config, &runtimes, reserve).map_err(failed)?;
         config.sandbox.read_only.extend(toolchains.read_only());
         let size = Some(options.scratch.unwrap_or(DEFAULT_SCRATCH)).filter(|size| size.bytes() > 0);
@@ -253,7 +256,16 @@ impl ProcessBackend {
             maven: options.maven_repository_url,
             cargo: options.cargo_index_url,
         };
-        let jobs = Arc::new(Jobs::new(Arc::clone(&host), &launchers.program, registries, Arc::clone(&toolchains)));
+        let spool = Spool { directory: config.state_dir.clone(), reserve };
+        let jobs = Jobs::new(
+            Arc::clone(&host),
+            &launchers.program,
+            registries,
+            Arc::clone(&toolchains),
+            spool,
+            options.builds,
+        );
+        let jobs = Arc::new(jobs);
         let open_caches = || -> io::Result<_> {
             let capacity = options.code_cache.unwrap_or(DEFAULT_CODE_CACHE);
             let code = CodeCache::open(&config.state_dir.join("code"), capacity, reserve, Arc::clone(&jobs))?;
@@ -368,6 +380,10 @@ impl Backend for ProcessBackend {
         Some(&self.toolchains)
     }
 
+    fn disk_stores(&self) -> disk_stores::DiskStores {
+        disk_stores::DiskStores::of(self)
+    }
+
     fn can_shrink(&self) -> bool {
         self.host.limits_memory()
     }
@@ -381,6 +397,10 @@ impl Backend for ProcessBackend {
         self.host.gateway().map(|address| address.ip())
     }
 
+    fn scratch_disks(&self) -> Option<Arc<super::ScratchDisks>> {
+        self.host.scratch_disks()
+    }
+
     fn scratch_space(&self) -> Option<String> {
         self.host.scratch_space()
     }
@@ -391,6 +411,14 @@ impl Backend for ProcessBackend {
         let images = self.images.iter().flat_map(Images::warnings);
         let own = [self.host.warnings(), self.runtimes.warnings(), self.toolchains.warnings()];
         own.into_iter().flatten().chain(code).chain(images).collect()
+    }
+
+    async fn prefetch(&self, request: PrefetchRequest) -> Result<PrefetchOutcome, CreateError> {
+        let (kind, image) = (&request.kind, request.image.as_deref());
+        let is_pinned = request.build.as_ref().is_some_and(|build| has_own_runtime(&build.record, kind));
+        let runs_on_host =
+            image.is_none_or(is_skeleton) && (request.is_app || is_pinned || self.images_for(kind, image).is_none());
+        if runs_on_host { self.stores().prefetch(request).await } else { Ok(PrefetchOutcome::Unneeded) }
     }
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {

@@ -155,7 +155,7 @@ mod tests {
         let exec = ExecBody::Managed { kind: "nodejs:20".into(), main: None, code };
         let content = ActionContent { exec: Some(exec), annotations: Some(annotations), parameters: None };
         let put = PutAction { overwrite: true, content, settings: Default::default() };
-        let parts = BuildParts { layer, same_owner: None };
+        let parts = BuildParts { layer, ..BuildParts::default() };
         Ok(entities
             .put_built(
                 FullyQualifiedName::parse("guest/a").unwrap(),

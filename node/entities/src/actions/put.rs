@@ -89,6 +89,12 @@ pub struct PutAction {
     pub settings: ActionSettings,
 }
 
+pub(super) struct PutWithOutput {
+    pub put: PutAction,
+    /// A build's archive, which may be a mapped file. It replaces the bytes of the code.
+    pub output: Option<Bytes>,
+}
+
 impl PutAction {
     /// Whether planning is cheap enough for an async worker thread.
     pub(super) fn is_brief(&self) -> bool {
@@ -127,7 +133,7 @@ impl Entities {
     pub(super) fn plan_put(
         &self,
         name: FullyQualifiedName,
-        mut put: PutAction,
+        PutWithOutput { mut put, output }: PutWithOutput,
         replaced: Replaced,
         delivery: &Delivery,
         actor: Option<Arc<Actor>>,
@@ -145,7 +151,7 @@ impl Entities {
         {
             return Err(EntityError::bad_request(messages::executable_needed(kind)));
         }
-        let sent = put.content.exec.take().map(stored_exec).transpose()?;
+        let sent = put.content.exec.take().map(|exec| stored_exec(exec, output)).transpose()?;
         let new_exec = sent.as_ref().map(|(exec, _)| exec.clone());
         let now_ms = clock::unix_ms();
         let given_limits = put.settings.limits.unwrap_or_default();
@@ -163,7 +169,7 @@ impl Entities {
         whisp_containers::min_warm::of(&action).map_err(|error| EntityError::bad_request(error.to_string()))?;
 
         let code = match sent {
-            Some((_, code)) => code.map(Bytes::from),
+            Some((_, code)) => code,
             None => inline_code,
         };
         self.check_level(&Entity::Action(action.clone()))?;
@@ -233,11 +239,12 @@ pub(crate) fn plan_write(
 }
 
 /// `exec` as it will be stored, and its code.
-fn stored_exec(exec: ExecBody) -> Result<(Exec, Option<Vec<u8>>), EntityError> {
+fn stored_exec(exec: ExecBody, output: Option<Bytes>) -> Result<(Exec, Option<Bytes>), EntityError> {
     let named = |code: CodeBody| {
-        let size = code.bytes.len() as u64;
-        let sha256 = files::sha256(&code.bytes);
-        (CodeRef { sha256, size, binary: code.binary, inline: size <= INLINE_CODE.bytes() }, code.bytes)
+        let bytes = output.unwrap_or_else(|| code.bytes.into());
+        let size = bytes.len() as u64;
+        let sha256 = files::sha256(&bytes);
+        (CodeRef { sha256, size, binary: code.binary, inline: size <= INLINE_CODE.bytes() }, bytes)
     };
     Ok(match exec {
         ExecBody::Managed { kind, main, code } => {

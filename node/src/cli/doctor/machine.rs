@@ -14,7 +14,7 @@ const OLDEST_KERNEL: (u32, u32) = (5, 13);
 /// Descriptors for the store, peers and listeners.
 const NODE_FILES: u64 = 1024;
 /// Memory left for the node itself and the rest of the system.
-const NODE_MEMORY: ByteSize = ByteSize::mib(256);
+pub(super) const NODE_MEMORY: ByteSize = ByteSize::mib(256);
 
 pub(super) fn kernel(report: &mut Report) {
     let release = rustix::system::uname().release().to_string_lossy().into_owned();

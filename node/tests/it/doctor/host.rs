@@ -40,6 +40,10 @@ fn the_memory_budget_is_compared_with_the_machine_the_cgroup_and_the_largest_act
         // The default follows the limit.
         shell("cd /sys/fs/cgroup; echo 2147483648 | tee memory.max memory/memory.limit_in_bytes");
         Findings::of(doctor("/tmp/data", QUICK)).has("ok", "memory", &["1536 MB of the 2048 MB of this control group"]);
+        fs::write("/tmp/large.toml", "builds = { memory = '4GB', cache = '900TB' }").unwrap();
+        Findings::of(doctor("/tmp/data", &format!("{QUICK} --config /tmp/large.toml")))
+            .has("warning", "sizes", &["builds.memory is 4096 MB", "1792 MB of memory"])
+            .has("warning", "sizes", &["builds.cache", "disk space"]);
     });
 }
 

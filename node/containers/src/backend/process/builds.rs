@@ -15,8 +15,7 @@ mod prepare;
 mod queue;
 
 use std::{
-    fs::File,
-    io::{self, Read, Seek},
+    io::{self, Read},
     path::Path,
     sync::Arc,
     time::Duration,
@@ -36,7 +35,8 @@ pub use self::{
     queue::{BuildPermit, QueuedBuild},
 };
 use self::{installations::Installations, queue::Queue};
-use super::code::{JobError, Jobs, in_memory};
+pub use super::code::ReclaimMemory;
+use super::code::{JobError, Jobs};
 use crate::backend::toolchains::ToolchainError;
 
 const LOG_TARGET: &str = "node::containers::backend::process::builds";
@@ -46,8 +46,10 @@ const LOG_TARGET: &str = "node::containers::backend::process::builds";
 #[non_exhaustive]
 pub struct BuildOptions {
     pub concurrency: usize,
-    /// Of one build. Half of it can be files.
+    /// Of one build.
     pub memory: ByteSize,
+    /// Disk space for its files. With zero, it gets what a container of its memory would.
+    pub scratch: ByteSize,
     /// For a build, and separately for its wait in the queue.
     pub timeout: Duration,
     /// Zipped, including the source and the dependency layer.
@@ -61,6 +63,7 @@ impl Default for BuildOptions {
         Self {
             concurrency: 1,
             memory: ByteSize::mib(4096),
+            scratch: ByteSize(0),
             timeout: Duration::from_secs(600),
             max_output: ByteSize::mib(256),
             cache: ByteSize::mib(4096),
@@ -96,20 +99,6 @@ impl BuildError {
         tracing::warn!(target: LOG_TARGET, %error, "failed to run a build");
         Self::Platform
     }
-
-    fn of_job(error: &JobError, log: &BuildLog) -> Self {
-        if matches!(error, JobError::Platform(_) | JobError::ReaderGone) {
-            return Self::platform(error);
-        }
-        let mut cause = log.mask(&error.to_string());
-        let mut output = log.last_lines();
-        output.extend(cause.lines().map(str::to_owned));
-        let lacks_space = |line: &String| line.contains("ENOSPC") || line.to_lowercase().contains("no space left");
-        if matches!(error, JobError::OutOfMemory) || output.iter().any(lacks_space) {
-            cause.push_str("; the node's setting builds.memory limits a build's memory and files");
-        }
-        Self::Failed { cause, output }
-    }
 }
 
 pub struct Builder {
@@ -131,8 +120,19 @@ impl Builder {
         Ok(Self { jobs, installations, options, queue: Queue::new(options.concurrency, options.timeout) })
     }
 
+    /// Lets builds evict unused containers when the machine is short of memory.
+    pub fn reclaim_with(&self, reclaim: ReclaimMemory) {
+        self.jobs.guard.set_reclaim(Some(reclaim));
+    }
+
     pub(super) async fn stop(&self) {
+        // The pools hold the backend.
+        self.jobs.guard.set_reclaim(None);
         self.installations.stop().await;
+    }
+
+    pub(super) fn cache(&self) -> &Arc<super::cache::Cache> {
+        self.installations.cache()
     }
 
     pub(super) fn warning(&self) -> Option<String> {
@@ -149,6 +149,26 @@ impl Builder {
         self.queue.enter(namespace)
     }
 
+    fn failure(&self, error: &JobError, log: &BuildLog) -> BuildError {
+        let memory = self.options.memory.as_mib();
+        let advice = match error {
+            JobError::Platform(_) | JobError::ReaderGone => return BuildError::platform(error),
+            JobError::OutOfMemory => {
+                format!("; the node's setting builds.memory is {memory} MB, so raise it or use a larger machine")
+            }
+            JobError::MachineOutOfMemory => format!(
+                "; builds.memory allows {memory} MB, but other programs need it, so lower the node's setting \
+                 containers.memory or use a larger machine"
+            ),
+            JobError::DiskFull => "; free space on it, or lower the node's setting min_free_disk".to_owned(),
+            JobError::Failed(_) | JobError::TimedOut(_) => String::new(),
+        };
+        let cause = log.mask(&error.to_string());
+        let mut output = log.last_lines();
+        output.extend(cause.lines().map(str::to_owned));
+        BuildError::Failed { cause: cause + &advice, output }
+    }
+
     /// Drops `work` at the build's deadline, which ends its sandboxes.
     async fn in_time<T>(&self, permit: &BuildPermit, work: impl Future<Output = T>) -> Result<T, JobError> {
         tokio::time::timeout_at(permit.deadline, work).await.map_err(|_| JobError::TimedOut(self.options.timeout))
@@ -162,19 +182,19 @@ impl Builder {
         source: Bytes,
         limit: u64,
         log: &mut BuildLog,
-    ) -> Result<Vec<u8>, JobError> {
-        let file = in_memory(&[]).map_err(JobError::platform)?;
-        self.jobs.run(sandbox, &request, source, file.try_clone().map_err(JobError::platform)?, log).await?;
-        let mut file = File::from(file);
-        let size = file.metadata().map_err(JobError::platform)?.len();
-        if size > limit {
-            return Err(JobError::Failed(format!("its plan or its output exceeds {} MB", limit >> 20)));
-        }
-        let read = move || {
-            let mut result = vec![0; size as usize];
-            file.rewind()?;
-            file.read_exact(&mut result).map(|()| result)
+    ) -> Result<Bytes, JobError> {
+        // With a file instead of a pipe, the job could fill the store's disk.
+        let (reader, writer) = io::pipe().map_err(JobError::platform)?;
+        let spool = self.jobs.spool.clone();
+        let receive = async {
+            match task::blocking(move || spool.receive(reader.take(limit + 1))).await.map_err(JobError::platform)? {
+                Ok(result) if result.len() as u64 <= limit => Ok(result),
+                Ok(_) => Err(JobError::Failed(format!("its plan or its output exceeds {} MB", limit >> 20))),
+                Err(error) if error.kind() == io::ErrorKind::StorageFull => Err(JobError::DiskFull),
+                Err(error) => Err(JobError::platform(error)),
+            }
         };
-        task::blocking(read).await.map_err(JobError::platform)?.map_err(JobError::platform)
+        let (ran, result) = tokio::join!(self.jobs.run(sandbox, &request, source, writer.into(), log), receive);
+        result.and_then(|result| ran.map(|()| result))
     }
 }

@@ -4,9 +4,15 @@
 //! and kind. Containers mount the results as overlay layers. Whenever the cache cannot help, the launcher unpacks the
 //! archive into the container's scratch space instead.
 //! `code/jobs.rs` has the sandboxes that fill a layer, and `code/first_start.rs` installs what an archive lacks.
+//! `code/prefetch.rs` fills the cache before the first call.
+//! `code/memory_guard.rs` and `code/spool.rs` keep jobs from exhausting the machine's memory and disk.
 
 mod first_start;
 mod jobs;
+mod memory_gauge;
+mod memory_guard;
+mod prefetch;
+mod spool;
 
 use std::{
     io,
@@ -20,8 +26,13 @@ use futures_util::future::BoxFuture;
 use protocol::{ByteSize, built::DependencyLayer};
 use whisp_sandbox::{CODE_DIR, CodeMount, Mounted, Sandbox};
 
-pub(super) use self::jobs::{JobError, Jobs, in_memory};
-use super::cache::{Cache, Disk, Durability, FillError, Layer, Policy};
+pub use self::memory_guard::ReclaimMemory;
+use self::prefetch::CacheLimits;
+pub(super) use self::{
+    jobs::{JobError, Jobs},
+    spool::Spool,
+};
+use super::cache::{Cache, Disk, Durability, FillError, Layer, Pending, Policy};
 use crate::{
     backend::{
         BinaryCode, CreateError, PreparedCode,
@@ -32,7 +43,7 @@ use crate::{
 
 const LOG_TARGET: &str = "node::containers::backend::process::code";
 
-/// Code that no container has used for this long is removed, so deleted actions do not stay on disk.
+/// Code that no container has used for this long is removed. The node removes obsolete code sooner.
 const IDLE_EXPIRY: Duration = Duration::from_secs(24 * 3600);
 
 const FILL_TIMEOUT: Duration = Duration::from_secs(600);
@@ -79,6 +90,7 @@ impl From<PreparedCode> for Provided {
 
 pub(super) struct CodeCache {
     cache: Arc<Cache>,
+    limits: CacheLimits,
     jobs: Arc<Jobs>,
     /// Why overlay mounts do not work here, once that is known.
     unsupported: OnceLock<String>,
@@ -96,7 +108,12 @@ impl CodeCache {
                            containers.code_cache or free disk space",
         };
         let cache = Cache::start(Disk::open(directory, reserve.bytes(), Durability::UntilReboot)?, policy)?;
-        Ok(Self { cache, jobs, unsupported: OnceLock::new() })
+        let limits = CacheLimits { directory: directory.to_owned(), capacity, reserve };
+        Ok(Self { cache, limits, jobs, unsupported: OnceLock::new() })
+    }
+
+    pub fn cache(&self) -> &Arc<Cache> {
+        &self.cache
     }
 
     pub fn warnings(&self) -> Vec<String> {
@@ -150,22 +167,15 @@ impl CodeCache {
             return Ok(PreparedCode::Inline.into());
         }
         let hash = hex::encode(code.sha256);
-        let executable = matches!(launcher, Launcher::Executable).then(|| format!("{hash}x"));
+        let is_executable = matches!(launcher, Launcher::Executable);
+        let executable = is_executable.then(|| executable_key(&hash));
         let cached = self.cache.get(&hash).or_else(|| self.cache.get(executable.as_ref()?));
-        let jobs = Arc::clone(&self.jobs);
         let pending = match (cached, code.bytes.cloned()) {
-            (Some(pending), _) => pending,
+            (Some(pending), _) => Some(pending),
             (None, None) => return Ok(PreparedCode::NeedsBytes.into()),
-            (None, Some(bytes)) => match (Format::of(&bytes), executable) {
-                (Some(format), _) => {
-                    self.cache.fill(&hash, move |into| async move { jobs.unpack(format, bytes, into).await })
-                }
-                (None, Some(key)) if bytes.starts_with(b"\x7fELF") => {
-                    self.cache.fill(&key, |into| jobs::write_executable(bytes, into))
-                }
-                (None, _) => return Ok(PreparedCode::Inline.into()),
-            },
+            (None, Some(bytes)) => self.fill_code(&hash, bytes, is_executable),
         };
+        let Some(pending) = pending else { return Ok(PreparedCode::Inline.into()) };
         let layer = match pending.await {
             Ok(layer) => layer,
             Err(FillError::Refused(reason)) => return Err(CodeError::Refused(reason)),
@@ -187,6 +197,16 @@ impl CodeCache {
         self.mount(sandbox, provided).await
     }
 
+    /// `None` if `bytes` are neither an archive nor a program for a kind that `is_executable`.
+    fn fill_code(&self, hash: &str, bytes: Bytes, is_executable: bool) -> Option<Pending> {
+        if let Some(format) = Format::of(&bytes) {
+            let jobs = Arc::clone(&self.jobs);
+            return Some(self.cache.fill(hash, move |into| async move { jobs.unpack(format, bytes, into).await }));
+        }
+        let is_program = is_executable && bytes.starts_with(b"\x7fELF");
+        is_program.then(|| self.cache.fill(&executable_key(hash), |into| jobs::write_executable(bytes, into)))
+    }
+
     async fn mount(&self, sandbox: &mut Sandbox, provided: Provided) -> Result<Provided, CodeError> {
         match mount_layers(sandbox, &provided.layers).await.map_err(|error| CodeError::Platform(error.to_string()))? {
             None => Ok(provided),
@@ -197,6 +217,11 @@ impl CodeCache {
             }
         }
     }
+}
+
+/// The cache's key for a bare executable.
+fn executable_key(hash: &str) -> String {
+    format!("{hash}x")
 }
 
 /// Mounts `layers` writable for the sandbox's user. Returns the reason if the host has no overlay mounts.

@@ -1,6 +1,6 @@
 //! Runs `whisp toolchain-worker`, so that the solver's memory and a malformed package cannot affect the node.
 
-use std::{io, path::PathBuf, process::Stdio, time::Duration};
+use std::{io, os::unix::process::ExitStatusExt, path::PathBuf, process::Stdio, time::Duration};
 
 use protocol::toolchain::worker::{COMMAND, WorkerRequest};
 use serde::de::DeserializeOwned;
@@ -42,6 +42,9 @@ impl Worker {
         let mut stdin = child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
         stdin.write_all(line.as_bytes()).await?;
         let output = child.wait_with_output().await?;
+        if output.status.signal() == Some(libc::SIGKILL) {
+            return Err(io::Error::other("it was killed, probably for lack of memory; lower containers.memory"));
+        }
         if output.status.success() { Ok(output.stdout) } else { Err(io::Error::other(output.status.to_string())) }
     }
 }

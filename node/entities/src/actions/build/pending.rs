@@ -87,6 +87,7 @@ impl Entities {
                 (ResolvedAction::new(action, revision, replaced.inline_code.clone(), None, None), record)
             });
             let trial = PutAction { content: put.content.clone(), settings: put.settings.clone(), ..put };
+            let trial = put::PutWithOutput { put: trial, output: None };
             let action = entities.plan_put(name.clone(), trial, replaced, &delivery, None, &limits)?.action;
             entities.check_named_secrets(&action)?;
             let (Some(named), Some(code)) = (action.exec.code(), code_of(&mut put)) else {

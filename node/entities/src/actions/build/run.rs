@@ -125,14 +125,15 @@ impl Entities {
         let FinishedBuild { name, mut put, output, binary, record, digests, prepared, permit: _permit } = build;
         put.content.annotations.get_or_insert_default().set(built::ANNOTATION, record.to_annotation());
         if let Some(code) = code_of(&mut put) {
-            *code = CodeBody { sent: output.code.len() as u64, bytes: output.code, binary };
+            *code = CodeBody { sent: output.code.len() as u64, bytes: Vec::new(), binary };
         }
         if let Some(ExecBody::Managed { kind, .. }) = &mut put.content.exec
             && let Some(chosen) = host_kind(&prepared, kind)
         {
             *kind = chosen;
         }
-        let parts = BuildParts { layer: output.layer_zip, same_owner: Some(digests.same_owner()) };
+        let parts =
+            BuildParts { code: Some(output.code), layer: output.layer_zip, same_owner: Some(digests.same_owner()) };
         self.put_built(name, put, delivery, if_match, parts).await
     }
 
@@ -149,7 +150,7 @@ impl Entities {
             return None;
         }
         let code = self.code(action).await.ok()??;
-        Some(BuildOutput { code: code.into(), layer: record.layer.clone(), layer_zip: None })
+        Some(BuildOutput { code, layer: record.layer.clone(), layer_zip: None })
     }
 
     /// `None` also if the cluster has lost the layer, so that a deployment repairs it.

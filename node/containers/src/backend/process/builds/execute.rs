@@ -25,7 +25,7 @@ pub struct Layering {
 #[derive(Default)]
 pub struct BuildOutput {
     /// A zip in which [`source_in`] finds the source, or the source itself if it runs as it is.
-    pub code: Vec<u8>,
+    pub code: Bytes,
     pub layer: Option<DependencyLayer>,
     /// The zip of `layer`, unless that is stored already.
     pub layer_zip: Option<Bytes>,
@@ -45,12 +45,12 @@ impl Builder {
         log: &mut BuildLog,
     ) -> Result<BuildOutput, BuildError> {
         let Some(form) = build.form.clone() else {
-            return Ok(BuildOutput { code: build.source.to_vec(), ..BuildOutput::default() });
+            return Ok(BuildOutput { code: build.source.clone(), ..BuildOutput::default() });
         };
         let work = Work { source: form, plan: build.plan.clone(), environment: build.environment.clone() };
         let built = self.in_time(permit, self.build(Box::new(work), &build.source, layering, log)).await.flatten();
         log.finish().await;
-        built.and_then(|output| self.checked(output, &build.source)).map_err(|error| BuildError::of_job(&error, log))
+        built.and_then(|output| self.checked(output, &build.source)).map_err(|error| self.failure(&error, log))
     }
 
     async fn build(
@@ -81,7 +81,7 @@ impl Builder {
         source: &Bytes,
         log: &mut BuildLog,
     ) -> Result<BuildOutput, JobError> {
-        let sandbox = self.jobs.sandbox("build", self.options.memory).await.map_err(JobError::platform)?;
+        let sandbox = self.jobs.sandbox("build").await.map_err(JobError::platform)?;
         let request = JobRequest::InstallAndBuild { work, max_output: self.options.max_output };
         let code = self.zip_of(sandbox, request, source.clone(), log).await?;
         Ok(BuildOutput { code, ..BuildOutput::default() })
@@ -101,7 +101,9 @@ impl Builder {
         let sandbox = self.installations.sandbox_above(&installation, "build").await?;
         let request = JobRequest::Build { work, max_output: self.options.max_output };
         let mut code = self.zip_of(sandbox, request, source.clone(), log).await?;
-        let Some(selection) = LayerSelection::take_from(&mut code).map_err(|_| overwritten())? else {
+        let (length, selection) = LayerSelection::split(&code).map_err(|_| overwritten())?;
+        code.truncate(length);
+        let Some(selection) = selection else {
             return Ok(BuildOutput { code, ..BuildOutput::default() });
         };
 
@@ -124,7 +126,7 @@ impl Builder {
         log.progress("Packing the dependencies");
         let sandbox = self.installations.sandbox_above(installation, "pack").await?;
         let request = JobRequest::PackLayer { selection, max_output: self.options.max_output };
-        let zip = Bytes::from(self.zip_of(sandbox, request, Bytes::new(), log).await?);
+        let zip = self.zip_of(sandbox, request, Bytes::new(), log).await?;
         let hashed = task::blocking(move || (zip.clone(), hex::encode(Sha256::digest(&zip)))).await;
         Ok(hashed.map_err(JobError::platform)?)
     }
@@ -135,8 +137,10 @@ impl Builder {
         request: JobRequest,
         source: Bytes,
         log: &mut BuildLog,
-    ) -> Result<Vec<u8>, JobError> {
+    ) -> Result<Bytes, JobError> {
         let limit = self.options.max_output.bytes() + LayerSelection::MAX_BYTES as u64;
+        // The output is on disk twice until it is stored.
+        self.cache().request_space(2 * limit).await;
         self.result_of(sandbox, request, source, limit, log).await
     }
 

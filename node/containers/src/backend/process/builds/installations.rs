@@ -55,7 +55,6 @@ impl From<JobError> for InstallError {
 pub(super) struct Installations {
     cache: Arc<Cache>,
     jobs: Arc<Jobs>,
-    memory: ByteSize,
     /// Why this host cannot mount installations, once that is known.
     unsupported: OnceLock<String>,
 }
@@ -72,11 +71,15 @@ impl Installations {
                            builds.cache or free disk space",
         };
         let cache = Cache::start(Disk::open(directory, reserve.bytes(), Durability::UntilReboot)?, policy)?;
-        Ok(Self { cache, jobs, memory: options.memory, unsupported: OnceLock::new() })
+        Ok(Self { cache, jobs, unsupported: OnceLock::new() })
     }
 
     pub async fn stop(&self) {
         self.cache.stop().await;
+    }
+
+    pub fn cache(&self) -> &Arc<Cache> {
+        &self.cache
     }
 
     pub fn warning(&self) -> Option<String> {
@@ -116,7 +119,7 @@ impl Installations {
     }
 
     pub async fn sandbox_above(&self, installation: &Installation, job: &str) -> Result<Sandbox, InstallError> {
-        self.jobs.sandbox_above(&installation.files, job, self.memory).await.map_err(|error| match error {
+        self.jobs.sandbox_above(&installation.files, job).await.map_err(|error| match error {
             FillError::Unavailable(cause) => InstallError::NotCached(self.unsupported.get_or_init(|| cause).clone()),
             error => JobError::platform(error).into(),
         })
@@ -155,12 +158,12 @@ impl Installations {
         source: &Bytes,
         log: &mut BuildLog,
     ) -> Result<Arc<Layer>, InstallError> {
-        let sandbox = self.jobs.sandbox("install", self.memory).await.map_err(JobError::platform)?;
+        let sandbox = self.jobs.sandbox("install").await.map_err(JobError::platform)?;
         let (reader, writer) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(JobError::platform)?;
         let (confirm, confirmed) = oneshot::channel::<()>();
-        let (jobs, max_size) = (Arc::clone(&self.jobs), self.memory);
+        let jobs = Arc::clone(&self.jobs);
         let cached = self.cache.fill(name, move |into| async move {
-            jobs.unpack_installation(reader, max_size, into).await?;
+            jobs.unpack_installation(reader, into).await?;
             // A job that fails while it packs may leave an archive that is valid but incomplete.
             confirmed.await.map_err(|_| FillError::Unavailable("the installation did not finish".to_owned()))
         });

@@ -88,7 +88,7 @@ impl Builder {
             Ok(planned)
         };
         let planned = self.in_time(permit, planning).await.flatten();
-        let PlannedSource { plan, inputs_digest } = planned.map_err(|error| BuildError::of_job(&error, log))?;
+        let PlannedSource { plan, inputs_digest } = planned.map_err(|error| self.failure(&error, log))?;
         log.warn(plan.warnings.clone()).await;
 
         let wanted = ToolchainRequest {
@@ -98,8 +98,11 @@ impl Builder {
             host_only: request.settings.for_old_nodes,
         };
         let progress = |line: &str| log.progress(line);
-        let resolved = self.in_time(permit, self.jobs.toolchains.resolve(wanted, &progress)).await;
-        let resolved = resolved.map_err(|error| BuildError::of_job(&error, log))?.map_err(BuildError::Toolchain)?;
+        let resolved = tokio::select! {
+            resolved = self.in_time(permit, self.jobs.toolchains.resolve(wanted, &progress)) => resolved,
+            never = self.jobs.guard.keep_room() => match never {},
+        };
+        let resolved = resolved.map_err(|error| self.failure(&error, log))?.map_err(BuildError::Toolchain)?;
         log.warn(resolved.warnings).await;
 
         let (source, form) = (request.source.clone(), request.form.clone());
@@ -141,7 +144,7 @@ impl Builder {
         let Some(form) = request.form.clone() else {
             return Ok(PlannedSource { plan: BuildPlan::for_script(&request.settings), inputs_digest: String::new() });
         };
-        let sandbox = self.jobs.sandbox("plan", self.options.memory).await.map_err(JobError::platform)?;
+        let sandbox = self.jobs.sandbox("plan").await.map_err(JobError::platform)?;
         let job = JobRequest::Plan { source: form, settings: Box::new(request.settings.clone()) };
         let result = self.result_of(sandbox, job, source, MAX_PLAN.bytes(), log).await?;
         let planned: Result<PlannedSource, PlanRefusal> =

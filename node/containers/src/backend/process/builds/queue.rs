@@ -29,7 +29,7 @@ pub struct QueuedBuild {
     namespace: String,
 }
 
-/// Lets a build run. Keep it while the output is in memory.
+/// Lets a build run. Keep it until the output is stored.
 pub struct BuildPermit {
     pub(super) deadline: Instant,
     _place: QueuedBuild,

@@ -7,7 +7,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use protocol::ByteSize;
 use rustix::pipe::PipeFlags;
 use sha2::{Digest, Sha256};
 use whisp_base::task;
@@ -23,8 +22,6 @@ use crate::backend::{
     toolchains::ToolchainRequest,
 };
 
-/// Half of a sandbox's memory is its scratch quota.
-const INSTALL_MEMORY: ByteSize = ByteSize::mib(2048);
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// How much of a failed installation's output goes into an activation's logs.
 const MAX_LOGGED_BYTES: usize = 8 << 10;
@@ -41,7 +38,8 @@ pub(super) async fn dependencies(
     let (Launcher::Node(interpreter) | Launcher::Python(interpreter)) = launcher else { return Ok(None) };
     // Installation runs the archive's own build scripts, so its result is never shared between namespaces.
     let digest = Sha256::digest(format!("{hash}\0{namespace}\0{}", interpreter.program.display()));
-    let key = format!("{}r", hex::encode(digest));
+    // The prefix makes the layer obsolete together with its archive.
+    let key = format!("{hash}.{}r", hex::encode(digest));
     if let Some(known) = cache.get(&key) {
         return known.await.map(Some);
     }
@@ -64,7 +62,7 @@ async fn install(jobs: &Jobs, code: &Arc<Layer>, kind: &str, plan: BuildPlan, in
     let _permit = jobs.install_permits.acquire().await.map_err(FillError::failed)?;
     let environment = host_environment(jobs, kind, &plan).await?;
     let request = JobRequest::InstallMissing { plan: Box::new(plan), environment: Box::new(environment) };
-    let sandbox = jobs.sandbox_above(code, "install", INSTALL_MEMORY).await?;
+    let sandbox = jobs.sandbox_above(code, "install").await?;
     let (reader, writer) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(FillError::failed)?;
     let mut log = BuildLog::default();
     let installing = tokio::time::timeout(INSTALL_TIMEOUT, jobs.run(sandbox, &request, Bytes::new(), writer, &mut log));
@@ -73,6 +71,7 @@ async fn install(jobs: &Jobs, code: &Arc<Layer>, kind: &str, plan: BuildPlan, in
         Ok(()) => unpacked,
         Err(JobError::ReaderGone) if unpacked.is_err() => unpacked,
         Err(JobError::Platform(cause)) => Err(FillError::Failed(cause)),
+        Err(shortage @ JobError::MachineOutOfMemory) => Err(FillError::Unavailable(shortage.to_string())),
         Err(cause) => {
             let output = format!("{}\n{cause}", log.last_lines().join("\n"));
             let start = output.ceil_char_boundary(output.len().saturating_sub(MAX_LOGGED_BYTES));

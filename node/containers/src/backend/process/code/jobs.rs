@@ -4,8 +4,7 @@
 //! install into scratch space in another sandbox and pass an archive to the unpacker.
 
 use std::{
-    fs::{self, File},
-    io::{self, Seek, Write},
+    fs, io,
     os::{fd::OwnedFd, unix::fs::PermissionsExt},
     path::{Path, PathBuf},
     sync::{
@@ -17,19 +16,28 @@ use std::{
 
 use bytes::Bytes;
 use protocol::ByteSize;
-use rustix::{fs::MemfdFlags, pipe::PipeFlags};
-use tokio::{io::AsyncReadExt, net::unix::pipe, sync::Semaphore, task::spawn_blocking};
-use whisp_base::task::{self, boxed};
+use rustix::pipe::PipeFlags;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::unix::pipe,
+    sync::Semaphore,
+    task::spawn_blocking,
+};
+use whisp_base::task::boxed;
 use whisp_jobs::{
     EXIT_FAILED, EXIT_READER_GONE, JobRequest, Registries, StepEnvironment,
     archive::{EXIT_IO_ERROR, Format},
 };
 use whisp_sandbox::{CODE_DIR, CodeMount, Payload, Sandbox, SandboxHost, SandboxSpec};
 
-use super::mount_layers;
+use super::{
+    Spool,
+    memory_guard::{MemoryGuard, prefer_as_oom_victim},
+    mount_layers,
+};
 use crate::backend::{
     process::{
-        builds::BuildLog,
+        builds::{BuildLog, BuildOptions},
         cache::{FillError, Layer},
         job::{Exit, Job, null},
     },
@@ -55,6 +63,10 @@ pub(in super::super) enum JobError {
     Failed(String),
     #[error("stopped at the memory limit")]
     OutOfMemory,
+    #[error("stopped because the machine ran out of memory")]
+    MachineOutOfMemory,
+    #[error("the node's disk has no room for its output")]
+    DiskFull,
     #[error("stopped after the time limit of {} s", .0.as_secs())]
     TimedOut(Duration),
     /// The unpacker gave up first, and knows the cause.
@@ -76,6 +88,9 @@ pub(in super::super) struct Jobs {
     whisp: String,
     registries: Registries,
     pub toolchains: Arc<Toolchains>,
+    pub spool: Spool,
+    pub guard: MemoryGuard,
+    limits: BuildOptions,
     unpack_permits: Semaphore,
     /// For installations at the first start.
     pub(super) install_permits: Semaphore,
@@ -83,12 +98,22 @@ pub(in super::super) struct Jobs {
 }
 
 impl Jobs {
-    pub fn new(host: Arc<SandboxHost>, whisp: &Path, registries: Registries, toolchains: Arc<Toolchains>) -> Self {
+    pub fn new(
+        host: Arc<SandboxHost>,
+        whisp: &Path,
+        registries: Registries,
+        toolchains: Arc<Toolchains>,
+        spool: Spool,
+        limits: BuildOptions,
+    ) -> Self {
         Self {
             host,
             whisp: whisp.to_string_lossy().into_owned(),
             registries,
             toolchains,
+            spool,
+            guard: MemoryGuard::default(),
+            limits,
             unpack_permits: Semaphore::new(CONCURRENT_UNPACKS),
             install_permits: Semaphore::new(CONCURRENT_INSTALLS),
             next_id: AtomicU64::new(0),
@@ -97,18 +122,18 @@ impl Jobs {
 
     pub async fn unpack(&self, format: Format, archive: Bytes, into: PathBuf) -> Result<(), FillError> {
         let _permit = self.unpack_permits.acquire().await.map_err(FillError::failed)?;
-        let file = spawn_blocking(move || in_memory(&[&archive])).await.map_err(FillError::failed)?;
-        self.unpack_from(format, file.map_err(FillError::failed)?, into).await
+        let spool = self.spool.clone();
+        match spawn_blocking(move || spool.copy_of(&archive)).await.map_err(FillError::failed)? {
+            Ok(file) => self.unpack_from(format, file.into(), into).await,
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => Err(FillError::NoSpace),
+            Err(error) => Err(FillError::failed(error)),
+        }
     }
 
     /// Unpacks the result of [`JobRequest::Install`] while it is written to `archive`.
-    pub async fn unpack_installation(
-        &self,
-        archive: OwnedFd,
-        max_size: ByteSize,
-        into: PathBuf,
-    ) -> Result<(), FillError> {
+    pub async fn unpack_installation(&self, archive: OwnedFd, into: PathBuf) -> Result<(), FillError> {
         let sandbox = self.unpacker(into).await?;
+        let max_size = self.limits.memory.max(self.limits.scratch);
         let request = JobRequest::UnpackInstallation { max_size };
         let unpacked = self.run(sandbox, &request, Bytes::new(), archive, &mut BuildLog::default()).await;
         unpacked.map_err(|error| FillError::Unavailable(error.to_string()))
@@ -120,6 +145,7 @@ impl Jobs {
             toolchain_path: toolchains.path(),
             toolchain_variables: toolchains.env().into_iter().collect(),
             registries: self.registries.clone(),
+            memory: Some(self.limits.memory),
             ..StepEnvironment::default()
         }
     }
@@ -134,15 +160,23 @@ impl Jobs {
         result: OwnedFd,
         log: &mut BuildLog,
     ) -> Result<(), JobError> {
-        let request = serde_json::to_vec(request).map_err(JobError::platform)?;
-        let stdin = task::blocking(move || in_memory(&[&request, b"\n", &source])).await;
-        let stdin = stdin.map_err(JobError::platform)?.map_err(JobError::platform)?;
+        // The unpacker ends with the job that feeds it, whose failure has the cause.
+        let is_guarded = !matches!(request, JobRequest::UnpackInstallation { .. });
+        let request = serde_json::to_string(request).map_err(JobError::platform)? + "\n";
+        let (stdin, input) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(JobError::platform)?;
+        let mut input = pipe::Sender::from_owned_fd(input).map_err(JobError::platform)?;
         let (mut output, stdout) = output_pipe().map_err(JobError::platform)?;
         let (errors, stderr) = output_pipe().map_err(JobError::platform)?;
         let argv = vec![self.whisp.clone(), whisp_jobs::COMMAND.to_owned()];
         let payload = Payload { argv, env: Vec::new(), stdin, stdout, stderr, connection: result };
         sandbox.spawn(payload).await.map_err(JobError::platform)?;
+        // The job starts no process before it has its input.
+        prefer_as_oom_victim(&sandbox);
 
+        let send_input = async move {
+            input.write_all(request.as_bytes()).await?;
+            input.write_all(&source).await
+        };
         let forward_output = async {
             let mut buffer = vec![0; READ_BUFFER_BYTES];
             while let Ok(read @ 1..) = output.read(&mut buffer).await {
@@ -155,14 +189,17 @@ impl Jobs {
             errors.take(MAX_CAUSE_BYTES).read_to_end(&mut cause).await?;
             io::Result::Ok(String::from_utf8_lossy(&cause).trim().to_owned())
         };
-        let ((), cause) = tokio::join!(forward_output, read_cause);
-        let cause = cause.map_err(JobError::platform)?;
-        sandbox.exited().await;
+        // If the job has not read its input, its exit code says why.
+        let finished = async { tokio::join!(send_input, forward_output, read_cause, sandbox.exited()).2 };
+        let cause = tokio::select! {
+            cause = finished => cause.map_err(JobError::platform)?,
+            error = self.guard.watch(&sandbox), if is_guarded => return Err(error),
+        };
 
         let outcome = match sandbox.exit_code().and_then(|code| u8::try_from(code).ok()) {
             Some(0) => Ok(()),
             _ if sandbox.killed_for_memory() => Err(JobError::OutOfMemory),
-            Some(EXIT_FAILED) => Err(JobError::Failed(cause)),
+            Some(EXIT_FAILED) => Err(JobError::Failed(self.with_limit(cause, log, &sandbox))),
             Some(EXIT_READER_GONE) => Err(JobError::ReaderGone),
             Some(code @ 129..) => Err(JobError::Failed(format!("stopped by signal {}", code - 128))),
             code => Err(JobError::Platform(format!("the job exited with {code:?}: {}", log.mask(&cause)))),
@@ -171,16 +208,38 @@ impl Jobs {
         outcome
     }
 
+    /// Adds the limit to `cause`, if the job's tools have reported reaching one.
+    fn with_limit(&self, cause: String, log: &BuildLog, sandbox: &Sandbox) -> String {
+        let output = format!("{} {cause}", log.last_lines().join(" ")).to_lowercase();
+        let (memory, scratch) = (self.limits.memory.as_mib(), self.limits.scratch);
+        if output.contains("heap out of memory") {
+            return format!("{cause}; Node.js ran out of memory, and the node's setting builds.memory is {memory} MB");
+        }
+        if !output.contains("enospc") && !output.contains("no space left") {
+            return cause;
+        }
+        let limit = match sandbox.scratch_disk() {
+            Some(size) if size >= scratch => format!("{} MB; raise the node's setting builds.scratch", size.as_mib()),
+            Some(size) => format!("{} MB, because the node's disk has no room for builds.scratch", size.as_mib()),
+            None => format!(
+                "{} MB, which is half of the node's setting builds.memory; to keep them on disk, the node needs \
+                 builds.scratch, root and free space",
+                memory / 2
+            ),
+        };
+        format!("{cause}; the build's files may take {limit}")
+    }
+
     /// A sandbox whose code directory is `into`.
     async fn unpacker(&self, into: PathBuf) -> Result<Sandbox, FillError> {
-        let mut sandbox = self.sandbox("unpack", UNPACK_MEMORY).await?;
+        let mut sandbox = self.host.create(self.spec("unpack", UNPACK_MEMORY)).await.map_err(FillError::failed)?;
         sandbox.mount_code(CodeMount::Writable(into)).await.map_err(FillError::failed)?;
         Ok(sandbox)
     }
 
     /// A sandbox that sees `layer`, and cannot change it. [`FillError::Unavailable`] if the host has no overlay mounts.
-    pub async fn sandbox_above(&self, layer: &Arc<Layer>, job: &str, memory: ByteSize) -> Result<Sandbox, FillError> {
-        let mut sandbox = self.sandbox(job, memory).await?;
+    pub async fn sandbox_above(&self, layer: &Arc<Layer>, job: &str) -> Result<Sandbox, FillError> {
+        let mut sandbox = self.sandbox(job).await?;
         match mount_layers(&mut sandbox, std::slice::from_ref(layer)).await.map_err(FillError::failed)? {
             Some(reason) => Err(FillError::Unavailable(format!("overlay mounts are unavailable: {reason}"))),
             None => Ok(sandbox),
@@ -199,9 +258,19 @@ impl Jobs {
         }
     }
 
-    pub async fn sandbox(&self, job: &str, memory: ByteSize) -> Result<Sandbox, FillError> {
+    /// A sandbox with the limits of a build.
+    pub async fn sandbox(&self, job: &str) -> Result<Sandbox, FillError> {
+        let spec = self.spec(job, self.limits.memory);
+        let created = match self.limits.scratch {
+            ByteSize(0) => self.host.create(spec).await,
+            size => self.host.create_with_scratch(spec, size).await,
+        };
+        created.map_err(FillError::failed)
+    }
+
+    fn spec(&self, job: &str, memory: ByteSize) -> SandboxSpec {
         let name = format!("{job}_{}", self.next_id.fetch_add(1, Ordering::Relaxed));
-        self.host.create(SandboxSpec { name, memory, cpu_shares: None }).await.map_err(FillError::failed)
+        SandboxSpec { name, memory, cpu_shares: None }
     }
 }
 
@@ -216,12 +285,4 @@ pub(super) async fn write_executable(bytes: Bytes, into: PathBuf) -> Result<(), 
 fn output_pipe() -> io::Result<(pipe::Receiver, OwnedFd)> {
     let (reader, writer) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC)?;
     Ok((pipe::Receiver::from_owned_fd(reader)?, writer))
-}
-
-/// A seekable file with `parts`, one after another.
-pub(in super::super) fn in_memory(parts: &[&[u8]]) -> io::Result<OwnedFd> {
-    let mut file = File::from(rustix::fs::memfd_create("archive", MemfdFlags::CLOEXEC)?);
-    parts.iter().try_for_each(|part| file.write_all(part))?;
-    file.rewind()?;
-    Ok(file.into())
 }
