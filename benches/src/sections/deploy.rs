@@ -109,7 +109,7 @@ async fn deploy(node: &Whisp, project: &Path, kind: &str, number: u32) -> anyhow
     Ok(Deployment { took, bytes: node.blob_bytes()?.saturating_sub(before).max(code) })
 }
 
-fn run(command: &mut Command) -> anyhow::Result<Duration> {
+pub(super) fn run(command: &mut Command) -> anyhow::Result<Duration> {
     let start = Instant::now();
     let output = command.output()?;
     ensure!(output.status.success(), "{:?} failed: {}", command.get_args(), String::from_utf8_lossy(&output.stderr));

@@ -1,6 +1,7 @@
 //! The dependency layers and toolchains of built versions are replicated, mounted, backed up and collected.
 
 mod cluster;
+mod prefetch;
 mod slow;
 
 use std::{fs, process::Command, time::Duration};

@@ -9,7 +9,10 @@ use serde_json::{Map, Value};
 use tokio::{sync::watch, task::JoinHandle};
 use whisp_base::clock;
 use whisp_containers::{
-    backend::{Backend, CollectedLogs, Connection, Container, ContainerSpec, CreateError, LogRequest, Loss},
+    backend::{
+        Backend, CollectedLogs, Connection, Container, ContainerSpec, CreateError, LogRequest, Loss, PrefetchOutcome,
+        PrefetchRequest,
+    },
     kinds::BUILTIN,
     logs::{LogBuffer, LogMask},
     runtime::Endpoint,
@@ -94,8 +97,16 @@ impl Backend for Catalog {
         self.inner.toolchains()
     }
 
+    fn disk_stores(&self) -> whisp_containers::backend::process::disk_stores::DiskStores {
+        self.inner.disk_stores()
+    }
+
     fn gateway(&self) -> Option<IpAddr> {
         self.inner.gateway()
+    }
+
+    fn scratch_disks(&self) -> Option<Arc<whisp_containers::backend::ScratchDisks>> {
+        self.inner.scratch_disks()
     }
 
     fn can_shrink(&self) -> bool {
@@ -108,6 +119,10 @@ impl Backend for Catalog {
 
     fn warnings(&self) -> Vec<String> {
         self.inner.warnings()
+    }
+
+    async fn prefetch(&self, request: PrefetchRequest) -> Result<PrefetchOutcome, CreateError> {
+        self.inner.prefetch(request).await
     }
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {

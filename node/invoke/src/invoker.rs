@@ -9,6 +9,7 @@
 //! | `redrive`, `cancel` | accept a dead letter again, and list or stop active work |
 //! | `tasks`, `task_output` | submit, list and follow commands that run in apps |
 //! | `logs` | follow and search logs on all nodes |
+//! | `prefetch` | unpack new versions before their first call |
 //! | `purge` | flush or delete what this node holds of a namespace |
 //! | `serve`, `serve_streams` | run what peers forward |
 //! | `kinds`, `min_warm`, `workers` | background tasks for this node's kinds, warm containers and workers |
@@ -23,9 +24,11 @@ mod flows;
 mod idempotency;
 mod kinds;
 mod logs;
+mod memory;
 mod min_warm;
 mod obsolete;
 mod ordered_calls;
+mod prefetch;
 mod purge;
 mod redrive;
 mod rules;
@@ -63,6 +66,7 @@ pub use self::{
     cancel::Cancellation,
     feed_admission::FeedHost,
     fire::{FireError, Firing},
+    prefetch::Prefetcher,
     redrive::RedriveError,
     rules::{RuleOutcome, has_active_rule, parameters_json},
 };
@@ -151,6 +155,8 @@ impl Invoker {
             active: ActiveTable::default(),
             callers: ContainerChains::default(),
             app_events: AppEvents::default(),
+            streams: crate::apps::streams::OpenStreams::default(),
+            shortages: crate::shortage::Shortages::default(),
             running_logs: RunningLogs::default(),
             app_tasks: LocalTasks::observing(&groups),
             workers: Workers::default(),

@@ -36,6 +36,8 @@ pub mod logs;
 pub mod media_type;
 mod run;
 mod scheduler;
+#[doc(hidden)]
+pub mod shortage;
 mod start;
 #[doc(hidden)]
 pub mod stream;
@@ -64,7 +66,8 @@ pub use self::{
     context::MemberAnswer,
     error::InvocationError,
     invoker::{
-        Cancellation, FeedHost, FireError, Firing, RedriveError, RuleOutcome, Setup, has_active_rule, parameters_json,
+        Cancellation, FeedHost, FireError, Firing, Prefetcher, RedriveError, RuleOutcome, Setup, has_active_rule,
+        parameters_json,
     },
 };
 

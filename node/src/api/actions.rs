@@ -136,6 +136,7 @@ pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Resu
         _reading = builds::admit_read(size).await;
     }
     let written = entities.put_version(name, put, delivery, if_match).await?;
+    call.state.prefetch(&written.action).await;
     shown(written, false, permit).await
 }
 

@@ -159,6 +159,7 @@ impl Deployment {
         let body = self.bodies.reserve(&self.name.path.namespace, shown_size).await?;
         let mut written = self.state.entities.store_build(built, self.delivery.clone(), self.if_match).await?;
         written.code = written.code.filter(|_| shows_code);
+        self.state.prefetch(&written.action).await;
         actions::shown(written, false, body).await
     }
 

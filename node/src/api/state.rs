@@ -39,6 +39,7 @@ pub(crate) struct Services {
     pub gateway: whisp_gateway::Gateway,
     pub grants: whisp_invoke::kv::grants::Grants,
     pub kv: Arc<whisp_invoke::kv::Kv>,
+    pub prefetcher: Arc<whisp_invoke::Prefetcher>,
     pub sso: crate::sso::Sso,
     pub usage: whisp_invoke::usage::Reports,
     /// `metrics.on_api`.
@@ -50,5 +51,12 @@ impl ApiState {
     /// 404 if the API is served without a node.
     pub(super) fn services(&self) -> Result<&Services, ApiError> {
         self.services.as_ref().ok_or_else(ApiError::no_route)
+    }
+
+    /// Prepares this node for the first call of `action`, which it has just stored.
+    pub(super) async fn prefetch(&self, action: &protocol::entity::Action) {
+        if let Some(services) = &self.services {
+            services.prefetcher.after_put(action).await;
+        }
     }
 }
