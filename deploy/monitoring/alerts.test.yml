@@ -202,6 +202,12 @@ tests:
         values: 0 1x10
       - series: whisp_problems{job="whisp", instance="a", kind="missing_code"}
         values: 0 1x10
+      - series: whisp_problems{job="whisp", instance="a", kind="memory_short"}
+        values: 0 1x10
+      - series: whisp_problems{job="whisp", instance="a", kind="state_limited"}
+        values: 0 1x10
+      - series: whisp_problems{job="whisp", instance="a", kind="scratch_in_memory"}
+        values: 0 1x10
       - series: whisp_problems{job="whisp", instance="b", kind="packet_loss"}
         values: 0 1 1 0x10
     alert_rule_test:
@@ -222,6 +228,30 @@ tests:
             exp_annotations:
               summary: Node a loses packets on its links to other nodes
               description: Check its network interface and switch port, or the whole network if most nodes lose packets.
+      - { alertname: WhispMemoryShort, eval_time: 5m }
+      - alertname: WhispMemoryShort
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp, instance: a, kind: memory_short }
+            exp_annotations:
+              summary: Node a refuses or delays work for lack of memory
+              description: '`whisp status` on that node names what holds the memory. Raise `--memory`, or add a node.'
+      - { alertname: WhispStateLimited, eval_time: 5m }
+      - alertname: WhispStateLimited
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp, instance: a, kind: state_limited }
+            exp_annotations:
+              summary: Node a refuses new state because its disk is low
+              description: Free some space. `whisp status` on that node shows what uses the disk.
+      - { alertname: WhispScratchInMemory, eval_time: 5m }
+      - alertname: WhispScratchInMemory
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp, instance: a, kind: scratch_in_memory }
+            exp_annotations:
+              summary: Node a keeps temporary files in memory
+              description: They count against memory limits. `whisp status` on that node names the cause.
       - { alertname: WhispCodeMissing, eval_time: 5m }
       - alertname: WhispCodeMissing
         eval_time: 6m

@@ -248,6 +248,33 @@ groups:
             Raise `--memory`, add a node, or lower the memory limits of busy actions. `whisp status` shows which actions
             hold the containers.
 
+      - alert: WhispMemoryShort
+        expr: whisp_problems{kind="memory_short"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} refuses or delays work for lack of memory
+          description: '`whisp status` on that node names what holds the memory. Raise `--memory`, or add a node.'
+
+      - alert: WhispStateLimited
+        expr: whisp_problems{kind="state_limited"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} refuses new state because its disk is low
+          description: Free some space. `whisp status` on that node shows what uses the disk.
+
+      - alert: WhispScratchInMemory
+        expr: whisp_problems{kind="scratch_in_memory"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} keeps temporary files in memory
+          description: They count against memory limits. `whisp status` on that node names the cause.
+
       - alert: WhispBacklog
         expr: sum by (job) (node_accepted_waiting) > 1000
         for: 15m

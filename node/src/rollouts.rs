@@ -131,7 +131,10 @@ impl RolloutDriver {
         let event = match rollout.state.effect() {
             Effect::RunRelease { .. } if is_restored => Event::Cancelled(RESTORED.to_owned()),
             Effect::RunRelease { task, deadline_ms } => {
-                until(deadline_ms, self.run_release(app, revision, task)).await?
+                match until(deadline_ms, self.run_release(app, revision, task)).await? {
+                    Event::DeadlinePassed => self.overdue_release(app, task).await,
+                    event => event,
+                }
             }
             Effect::StopRelease { task, deadline_ms } => until(deadline_ms, self.stop_release(app, task)).await?,
             Effect::StartAndProbe => self.start_and_probe(app, revision).await,
@@ -178,6 +181,16 @@ impl RolloutDriver {
         ended
             .map(release_outcome)
             .ok_or_else(|| EntityError::Unavailable("the release task was not accepted".to_owned()))
+    }
+
+    /// Gives the reason if the release command still waits for memory.
+    async fn overdue_release(&self, app: &FullyQualifiedName, task: ActivationId) -> Event {
+        match self.invoker.task(&app.path.namespace, task).await {
+            Ok(Some(TaskSummary { wait_reason: Some(reason), .. })) => {
+                Event::Cancelled(format!("The release command did not start in time. {reason}"))
+            }
+            _ => Event::DeadlinePassed,
+        }
     }
 
     async fn stop_release(&self, app: &FullyQualifiedName, task: ActivationId) -> Result<Event, EntityError> {

@@ -201,7 +201,7 @@ impl Answered {
         let text = self.reply.json()["error"].as_str().unwrap_or_default().to_owned();
         let explained = match (self.blocking, self.reply.status) {
             (true, 200) | (false, 202) => true,
-            (true, 503) => text == BUSY,
+            (true, 503) => text.starts_with(BUSY),
             (false, 429) => {
                 text == format!(
                     "Too many accepted activations wait in the namespace (count: {BACKLOG}, allowed: {BACKLOG})."

@@ -28,7 +28,7 @@ pub(crate) mod start;
 mod stats;
 mod status;
 mod sticky;
-mod streams;
+pub(crate) mod streams;
 mod tunnel;
 mod upstream;
 mod warm_up;
@@ -56,7 +56,7 @@ pub use self::{
     streams::{Activity, StreamPermit},
     upstream::{Location, Upstream, poll_chunk},
 };
-use self::{place::FailedStarts, report::Metrics, stats::Stats, streams::OpenStreams, tunnel::Tunnels};
+use self::{place::FailedStarts, report::Metrics, stats::Stats, tunnel::Tunnels};
 use crate::{context::Context, scheduler::Scheduler};
 
 /// The error for an invocation of an app.
@@ -87,7 +87,6 @@ struct Inner {
     /// One permit for each connection to an app that is in use.
     connections: Arc<Semaphore>,
     failed_starts: FailedStarts,
-    streams: OpenStreams,
     tunnels: Tunnels,
     stats: Stats,
     metrics: Metrics,
@@ -190,7 +189,6 @@ impl Apps {
             limits,
             connections: Arc::new(Semaphore::new(max_connections.min(Semaphore::MAX_PERMITS))),
             failed_starts: FailedStarts::default(),
-            streams: OpenStreams::default(),
             tunnels: Tunnels::default(),
             stats: Stats::default(),
             metrics: Metrics::register(registry),

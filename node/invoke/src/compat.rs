@@ -59,7 +59,7 @@ pub enum InvokeError {
 impl From<InvocationError> for InvokeError {
     fn from(error: InvocationError) -> Self {
         match error {
-            InvocationError::Overloaded => Self::Overloaded,
+            InvocationError::Overloaded | InvocationError::NoMemory(_) => Self::Overloaded,
             InvocationError::SentBack => Self::SentBack,
             InvocationError::BacklogFull { count, allowed } => Self::BacklogFull { count, allowed },
             InvocationError::TooLarge => Self::TooLarge,

@@ -71,6 +71,8 @@ pub(crate) struct Context {
     pub active: ActiveTable,
     pub callers: ContainerChains,
     pub app_events: AppEvents,
+    pub streams: crate::apps::streams::OpenStreams,
+    pub shortages: crate::shortage::Shortages,
     pub running_logs: RunningLogs,
     pub app_tasks: LocalTasks,
     pub workers: Workers,

@@ -10,6 +10,9 @@ pub enum InvocationError {
     /// Nothing ran.
     #[error("System is overloaded, try again later.")]
     Overloaded,
+    /// Like `Overloaded`, with an explanation that is not for anonymous callers.
+    #[error("System is overloaded, try again later. {0}")]
+    NoMemory(String),
     /// Nothing ran: the forwarding node must schedule it again. Never sent to clients.
     #[error("Another node has capacity for the activation.")]
     SentBack,

@@ -17,6 +17,8 @@ use crate::{
         api_key,
         start::{command_key, command_need},
     },
+    context::Context,
+    shortage::Audience,
     start::Unmerged,
     stream::Sink,
     telemetry::Transaction,
@@ -197,11 +199,25 @@ pub(crate) fn server_key(work: &AcceptedWork, action: &ResolvedAction) -> PoolKe
 }
 
 /// The failure response when `work` gets no container, or `None` if it may get one later or on another node.
-pub(crate) fn no_container(work: &AcceptedWork, error: &AcquireError) -> Option<Response> {
+pub(crate) fn no_container(
+    context: &Context,
+    work: &AcceptedWork,
+    action: &ResolvedAction,
+    error: &AcquireError,
+) -> Option<Response> {
     let (status, text) = match error {
         AcquireError::Full | AcquireError::Deadline | AcquireError::ShuttingDown => return None,
         AcquireError::Create(CreateError::Developer(text)) => (ActivationStatus::DeveloperError, text.as_str()),
-        AcquireError::Create(CreateError::Platform(_)) | AcquireError::TooLarge { .. } => {
+        AcquireError::TooLarge { .. } => {
+            let shortage = context.memory_refusal(&need(&context.pools, work, action), error)?;
+            let text = format!(
+                "{} {}",
+                messages::RESOURCE_PROVISION_ERROR,
+                shortage.explain("It", Audience::Tenant(&work.namespace))
+            );
+            return Some(failure(ActivationStatus::WhiskError, &text));
+        }
+        AcquireError::Create(CreateError::Platform(_)) => {
             tracing::error!(
                 target: LOG_TARGET,
                 activation_id = %work.activation_id,

@@ -33,6 +33,7 @@ mod audit;
 pub(crate) mod cluster_token;
 pub(crate) mod code;
 pub(crate) mod departures;
+pub(crate) mod disk_metric;
 pub(crate) mod domains;
 mod error;
 pub(crate) mod images;
@@ -100,9 +101,10 @@ pub(crate) struct AdminState {
     pub tls: Option<tls::TlsSource>,
     pub host_names: whisp_gateway::hosts::HostNames,
     pub dashboard_url: Option<String>,
-    /// This and the next are `None` in a program that serves only administration.
+    /// This and the following are `None` in a program that serves only administration.
     pub apps: Option<whisp_invoke::apps::Apps>,
     pub gateway: Option<whisp_gateway::Gateway>,
+    pub disk_meter: Option<crate::node::reclaim::DiskMeter>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -311,6 +313,10 @@ async fn status(admin: Data<AdminState>) -> Answer<FullStatus> {
     let tls = admin.tls.as_ref().map(tls::TlsSource::status);
     let (upgrade, problems) = tokio::join!(upgrade::progress::collect(&admin.nodes), admin.diagnosis.problems());
     let token_warning = cluster_token::warning(&admin)?;
+    let disk_usage = match admin.disk_meter.clone() {
+        Some(meter) => task::blocking(move || meter.measure()).await.ok(),
+        None => None,
+    };
     Ok(Json(FullStatus {
         status,
         problems: Some(problems?),
@@ -320,6 +326,8 @@ async fn status(admin: Data<AdminState>) -> Answer<FullStatus> {
         tls,
         token_warning,
         dashboard_url: admin.dashboard_url.clone(),
+        disk_usage,
+        memory_usage: Some(admin.nodes.invoker.memory_usage()),
     }))
 }
 

@@ -1,5 +1,6 @@
 //! What is wrong with the cluster and what to do about it, for `whisp status`, `whisp doctor`, the dashboard and metrics.
 
+mod resources;
 pub(crate) mod startup;
 mod view;
 
@@ -37,8 +38,11 @@ const MISSING_TOOLCHAIN: &str = "missing_toolchain";
 const GROUP_STOPPED: &str = "group_stopped";
 const FOREIGN_CLUSTER: &str = "foreign_cluster";
 const REMOVAL_PENDING: &str = "removal_pending";
+const MEMORY_SHORT: &str = "memory_short";
+const STATE_LIMITED: &str = "state_limited";
+const SCRATCH_IN_MEMORY: &str = "scratch_in_memory";
 /// The kinds of a node that serves, and so has metrics.
-const KINDS: [&str; 12] = [
+const KINDS: [&str; 15] = [
     NO_QUORUM,
     NO_LEADER,
     NODE_DOWN,
@@ -51,6 +55,9 @@ const KINDS: [&str; 12] = [
     GROUP_STOPPED,
     FOREIGN_CLUSTER,
     REMOVAL_PENDING,
+    MEMORY_SHORT,
+    STATE_LIMITED,
+    SCRATCH_IN_MEMORY,
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,6 +123,7 @@ impl Diagnosis {
         };
         let mut view = View::new(&self.groups, reachable, quorums, conditions)?;
         view.creation_error = self.pools.creation_error();
+        view.causes = resources::Causes::of(self);
         let mut problems = view.problems();
         problems.extend(stopped_group(&self.groups));
         problems.extend(foreign_cluster(&self.groups));

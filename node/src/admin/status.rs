@@ -45,6 +45,11 @@ pub(crate) struct FullStatus {
     /// `None` if the dashboard is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dashboard_url: Option<String>,
+    /// This and the next are `None` from a node whose binary does not report them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_usage: Option<crate::node::reclaim::DiskUsage>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_usage: Option<whisp_invoke::shortage::MemoryUsage>,
 }
 
 impl FullStatus {

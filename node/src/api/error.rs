@@ -228,6 +228,7 @@ impl From<InvocationError> for ApiError {
             InvocationError::Key(KeyRefusal::Mismatch(_)) => ErrorCode::Unprocessable,
             InvocationError::Key(KeyRefusal::TooManyKeys { .. }) => ErrorCode::TooManyRequests,
             InvocationError::Overloaded
+            | InvocationError::NoMemory(_)
             | InvocationError::SentBack
             | InvocationError::NoSpace
             | InvocationError::RecordsWait

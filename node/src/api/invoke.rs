@@ -92,7 +92,7 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
         extra_logging: call.extra_logging,
     };
     let bound = match (ordering_key, &keyed) {
-        (None, None) => return Ok(wanted.render(invoker.invoke_admitted(invocation, permit).await?)),
+        (None, None) => return Ok(wanted.render(call, invoker.invoke_admitted(invocation, permit).await?)),
         (None, Some(keyed)) => keyed.accepted(Box::pin(invoker.accept_keyed(invocation, keyed.claim())).await)?,
         (Some(key), keyed) => Box::pin(ordered_calls::accept(call, invocation, key, keyed.as_ref())).await?,
     };
@@ -127,8 +127,11 @@ struct Wanted {
 }
 
 impl Wanted {
-    fn render(&self, invoked: Invoked) -> HttpResponse {
+    fn render(&self, call: &Call, invoked: Invoked) -> HttpResponse {
         match invoked {
+            Invoked::Accepted(id) if self.wait.is_some() => {
+                accepted_because(&id, call.state.invoker.explain_timeout(&call.caller.namespace, id))
+            }
             Invoked::Accepted(id) => accepted(&id),
             Invoked::Done(record) => done(&record, self.result_only),
         }
@@ -137,7 +140,7 @@ impl Wanted {
     /// The response about the accepted activation `id`, for whose result a blocking call waits.
     async fn await_result(&self, call: &Call, id: ActivationId) -> HttpResponse {
         let Some(wait) = self.wait else { return accepted(&id) };
-        self.render(call.state.invoker.await_result(&call.caller.namespace, id, wait).await)
+        self.render(call, call.state.invoker.await_result(&call.caller.namespace, id, wait).await)
     }
 
     fn of(call: &Call) -> Result<Self, ApiError> {
@@ -157,12 +160,18 @@ impl Wanted {
 }
 
 pub fn accepted(id: &ActivationId) -> HttpResponse {
+    accepted_because(id, None)
+}
+
+fn accepted_because(id: &ActivationId, wait_reason: Option<String>) -> HttpResponse {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Accepted<'a> {
         activation_id: &'a ActivationId,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        wait_reason: Option<String>,
     }
-    let mut response = respond::json(StatusCode::ACCEPTED, &Accepted { activation_id: id });
+    let mut response = respond::json(StatusCode::ACCEPTED, &Accepted { activation_id: id, wait_reason });
     respond::name_activation(&mut response, id);
     response
 }

@@ -1,17 +1,21 @@
 //! `whisp status`.
 
-use std::fmt::Write;
+use std::{cmp::Reverse, fmt::Write};
 
 use serde_json::json;
 use whisp_cluster::timing::{TimerReport, TimersMs};
+use whisp_invoke::shortage::{Audience, MemoryUsage};
 use whisp_tls::Source;
 
 use super::{CliError, Target, client, print};
-use crate::admin::{
-    FullStatus, Status,
-    problems::{Problem, Severity, startup},
-    tls::TlsStatus,
-    upgrade::progress::Progress,
+use crate::{
+    admin::{
+        FullStatus, Status,
+        problems::{Problem, Severity, startup},
+        tls::TlsStatus,
+        upgrade::progress::Progress,
+    },
+    node::reclaim::DiskUsage,
 };
 
 pub fn run(target: &Target) -> Result<(), CliError> {
@@ -29,7 +33,8 @@ pub fn run(target: &Target) -> Result<(), CliError> {
     let mut token = Lines(String::new());
     token.add("WARNING", full.token_warning.clone().unwrap_or_default());
     let problems = render_problems(&full.known_problems());
-    print(target, &(problems + &render(&full.status) + &token.0 + &tls + &timers + &upgrade), &full)
+    let status = render(&full.status, full.disk_usage.as_ref(), full.memory_usage.as_ref());
+    print(target, &(problems + &status + &token.0 + &tls + &timers + &upgrade), &full)
 }
 
 fn render_problems(problems: &[Problem]) -> String {
@@ -91,7 +96,15 @@ fn render_upgrade(progress: &Progress) -> String {
     lines.0
 }
 
-fn render(status: &Status) -> String {
+/// The categories with at least 1 MB, the largest first.
+fn describe_disk(usage: &DiskUsage) -> String {
+    let mut categories = usage.categories();
+    categories.sort_by_key(|(_, bytes)| Reverse(*bytes));
+    let shown = categories.iter().filter(|(_, bytes)| *bytes >= 1 << 20);
+    shown.map(|(category, bytes)| format!("{category} {}", mib(*bytes))).collect::<Vec<_>>().join(", ")
+}
+
+fn render(status: &Status, disk_usage: Option<&DiskUsage>, memory_usage: Option<&MemoryUsage>) -> String {
     let mut lines = Lines(String::new());
     let dev = if status.dev { ", dev mode: public guest key enabled" } else { "" };
     let name = &status.node_name;
@@ -104,6 +117,7 @@ fn render(status: &Status) -> String {
     if disk.is_short {
         lines.add("", format!("writes need more than {} plus the startup reserve", mib(disk.min_free_bytes)));
     }
+    lines.add("disk use", disk_usage.map(describe_disk).unwrap_or_default());
     lines.add("cluster", status.cluster_id.clone());
     if let Some(bytes) = status.resident_bytes {
         lines.add("memory", format!("{} resident, excluding containers", mib(bytes)));
@@ -133,6 +147,7 @@ fn render(status: &Status) -> String {
             mib(containers.memory_total),
         ),
     );
+    lines.add("", memory_usage.map(|usage| usage.describe(Audience::Operator).join("\n")).unwrap_or_default());
     for cells in &containers.prewarmed {
         lines.add(
             "",
@@ -257,6 +272,7 @@ up          1 h 2 min
 API         http://127.0.0.1:3233/api/v1
 data        whisp-data, 100 MB free
             writes need more than 256 MB plus the startup reserve
+disk use    blobs 9 MB, store 2 MB
 cluster     c
 memory      50 MB resident, excluding containers
 back end    process: nodejs:20 python:3.11
@@ -268,7 +284,8 @@ groups      meta: leader 1, term 2, applied 9, node 3 lags by 1000 entries
             shard 0: no leader, term 2, applied 7, 2 entries not yet applied
 sessions    here (id 1), incarnation 4
 ";
-        assert_eq!(render(&status), expected);
+        let disk = DiskUsage { store_bytes: 2 << 20, blobs_bytes: 9 << 20, logs_bytes: 1, ..DiskUsage::default() };
+        assert_eq!(render(&status, Some(&disk), None), expected);
     }
 
     #[test]

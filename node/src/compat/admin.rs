@@ -72,6 +72,7 @@ pub fn serve(data_dir: &Path, admin: Admin) -> std::io::Result<Server> {
         dashboard_url: None,
         apps: None,
         gateway: None,
+        disk_meter: None,
     };
     start_server(data_dir, state)
 }

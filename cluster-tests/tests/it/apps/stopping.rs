@@ -56,7 +56,7 @@ pub fn wait_for_log(api: &Api, text: &str) {
 }
 
 /// The containers of the app `name` that are in `state`.
-fn containers(node: &TestNode, name: &str, state: &str) -> u64 {
+pub fn containers(node: &TestNode, name: &str, state: &str) -> u64 {
     let status = node.status();
     let pools = status["containers"]["actions"].as_array().unwrap().iter();
     pools.filter(|pool| pool["action"] == format!("tester/{name}")).map(|pool| pool[state].as_u64().unwrap()).sum()

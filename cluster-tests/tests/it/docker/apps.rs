@@ -5,6 +5,7 @@ use cluster_tests::apps::{deploy, roll_out, server};
 use super::*;
 use crate::apps::{
     access::own_code,
+    density,
     images::{check_image, compile_server},
     stopping::{SOURCE, app, wait_for_log, with_grace},
 };
@@ -53,6 +54,33 @@ mod slow {
         wait_for_log(&node.api(), "sending SIGKILL");
         node.stop();
         assert_eq!(containers(engine, &node.data_dir()), [Value::Null; 0]);
+    }
+
+    #[test]
+    fn idle_apps_shrink_and_handle_sigterm_when_evicted() {
+        let Some(engine) = Engine::find() else { return };
+        let image = Image::import(engine, &whisp_testkit::images::shell_and_nodejs_files(density::SOURCE), &[]);
+        let config = format!("prewarm = []\n[containers.docker]\nlocal_images_prefix = '{FOLDER}'");
+        let manifest =
+            json!({"runtimes": {"nodejs": [{"kind": "nodejs:20", "default": true, "image": manifest_image(&image)}]}});
+        let (config, _folder) = config_of(&manifest, &config);
+        let mut node =
+            TestNode::start(program(), Options { backend: "docker", memory: "512MB", config, ..Options::default() });
+        let app = |name: &str| {
+            let mut app = density::app(name);
+            app["exec"] = json!({ "kind": "blackbox", "image": image.name });
+            app
+        };
+        let limit = |container: &Value| {
+            let path = format!("/containers/{}/json", container["Id"].as_str()?);
+            let (_, body) = engine.ask("GET", &path, "application/json", b"").unwrap();
+            let details: Value = serde_json::from_slice(&body).unwrap();
+            details["HostConfig"]["Memory"].as_u64().filter(|_| details["State"]["Running"] == true)
+        };
+        density::check_shrinking(&node, app, || {
+            containers(engine, &node.data_dir()).iter().filter_map(limit).collect()
+        });
+        node.stop();
     }
 
     #[test]

@@ -72,9 +72,10 @@ fn chunks(bytes: &[u8]) -> Option<(Vec<u8>, usize)> {
 }
 
 /// Why the node may be unable to serve a request that it would serve at another time.
-const REASONS: [&str; 8] = [
+const REASONS: [&str; 9] = [
     messages::default_text(ErrorCode::Unavailable),
     "System is overloaded, try again later.",
+    "raise the node's --memory.",
     "The server is handling too many large requests at once. Try again later.",
     "The body of the request took too long to arrive.",
     // What must be on disk first was not in time, on a machine that does much else.

@@ -107,6 +107,7 @@ metrics! {
     CODE_REPAIRED: Counter "whisp_code_repaired_total" []
         "Action code blobs fetched to replace a missing or corrupt local replica";
     DISK_FREE: Gauge "node_disk_free_bytes" [] "Free space on the data directory's disk";
+    DISK_USED: Gauge "node_disk_used_bytes" ["category"] "Disk space that the node uses, as `whisp status` lists it";
     DISK_SHORT: Gauge "node_disk_short" []
         "1 while free disk space is too low to accept new writes or work, otherwise 0";
     RECORDS_DROPPED: Counter "node_records_dropped_total" []
@@ -123,6 +124,8 @@ metrics! {
         "Containers that are starting, busy, idle, paused, or prewarmed without code";
     MIN_WARM: Gauge "node_min_warm_containers" ["state"]
         "Containers for actions' minimums: assigned to this node, granted by its memory, and warm";
+    CODE_PREFETCHES: Counter "node_code_prefetches_total" ["outcome"]
+        "New versions to unpack before their first call: done, skipped or failed";
     WAITING: Gauge "node_container_waiting" [] "Activations queued for container memory";
     MEMORY_LIMIT: Gauge "node_container_memory_limit_bytes" [] "Maximum sum of the memory limits of all containers";
     MEMORY_USED: Gauge "node_container_memory_used_bytes" [] "Sum of the memory limits of existing containers";

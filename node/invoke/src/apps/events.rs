@@ -147,6 +147,12 @@ impl AppEvents {
         self.add(action, summary);
     }
 
+    /// Shows `message` as the last error, because most visitors leave before their request is refused.
+    pub(super) fn request_waits(&self, action: &ResolvedAction, message: &str) {
+        let last_error = Some(AppError::new(action, None, message, &[]));
+        self.add(action, EventSummary { last_error, ..EventSummary::default() });
+    }
+
     fn add(&self, action: &ResolvedAction, summary: EventSummary) {
         let name = action.action.fqn();
         let mut table = self.table.lock();

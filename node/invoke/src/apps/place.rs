@@ -31,8 +31,10 @@ use super::{
     watchdog::Watchdog,
 };
 use crate::{
+    context::Context,
     job::need,
     scheduler::{Placeable, Scheduled, Source, is_over, kinds::Attempts},
+    shortage::Audience,
     start::check_limits,
 };
 
@@ -148,7 +150,7 @@ impl Apps {
                 // A peer may have another backend, or more memory.
                 Scheduled::Here(Err(error)) => {
                     let tunnel = self.forward(&target, None, vec![self.0.context.groups.node()], deadline).await;
-                    Scheduled::Left(tunnel.unwrap_or_else(|| Err(no_container(&target, error))))
+                    Scheduled::Left(tunnel.unwrap_or_else(|| Err(no_container(&self.0.context, &target, error))))
                 }
                 Scheduled::Left(tunnel) => return Ok(Upstream::remote(tunnel?, permits)),
                 Scheduled::Outdated => {
@@ -189,10 +191,19 @@ impl Apps {
             if let Ok(outcome) = tokio::time::timeout(turn, &mut waiting).await {
                 return outcome;
             }
+            self.report_wait(target);
             if is_rollout && self.0.context.pools.lacks_memory(&target.pool_key()) {
                 waiting.set(wait());
                 turn = (2 * turn).min(MAX_TURN);
             }
+        }
+    }
+
+    fn report_wait(&self, target: &Target) {
+        let (context, key) = (&self.0.context, target.pool_key());
+        if let Some(shortage) = context.memory_wait(Duration::ZERO, |waiting| *waiting == key) {
+            let message = shortage.explain("The app", Audience::Tenant(&key.namespace));
+            context.app_events.request_waits(&target.action, &message);
         }
     }
 
@@ -309,7 +320,11 @@ impl Apps {
         loop {
             let slot = match first.take() {
                 Some(slot) => slot,
-                None => Slot::new(self.acquire_here(target, deadline).await.map_err(|it| no_container(target, it))?),
+                None => Slot::new(
+                    self.acquire_here(target, deadline)
+                        .await
+                        .map_err(|it| no_container(&self.0.context, target, it))?,
+                ),
             };
             if slot.is_started() {
                 return Ok(slot);
@@ -380,7 +395,10 @@ impl Placeable<Result<Tunnel, Failure>> for AppCall<'_> {
     }
 }
 
-fn no_container(target: &Target, error: AcquireError) -> Failure {
+fn no_container(context: &Context, target: &Target, error: AcquireError) -> Failure {
+    if let Some(shortage) = context.memory_refusal(&need(&context.pools, &target.work(), &target.action), &error) {
+        return Failure::unavailable(shortage.explain("The app", Audience::Tenant(&target.owner.namespace)));
+    }
     match error {
         AcquireError::Create(error) => start::failure(&target.action, error),
         AcquireError::ShuttingDown => Failure::unavailable(messages::NODE_STOPS),

@@ -14,7 +14,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The open streams, by namespace and app.
 #[derive(Default)]
-pub(super) struct OpenStreams(Mutex<Counts>);
+pub(crate) struct OpenStreams(Mutex<Counts>);
 
 #[derive(Default)]
 struct Counts {
@@ -60,7 +60,7 @@ pub struct StreamPermit {
 
 impl Drop for StreamPermit {
     fn drop(&mut self) {
-        self.apps.0.streams.close(&self.app);
+        self.apps.0.context.streams.close(&self.app);
         self.apps.0.metrics.streams.dec();
     }
 }
@@ -80,7 +80,7 @@ impl Apps {
     /// If the node or the app's namespace has its limit of streams.
     pub fn open_stream(&self, target: &Target) -> Result<StreamPermit, Failure> {
         let app = target.action.action.fqn();
-        if !self.0.streams.open(&app, self.0.limits.max_streams) {
+        if !self.0.context.streams.open(&app, self.0.limits.max_streams) {
             return Err(Failure::unavailable("The node has as many open streams as apps.max_streams allows."));
         }
         self.0.metrics.streams.inc();

@@ -80,7 +80,9 @@ impl Backlog {
             Scheduled::Here(Ok(lease)) => self.reserve(&job.work, &action, lease),
             // An owner that lacks the kind cannot reproduce the failure, and would offer the work forever.
             Scheduled::Here(Err(error)) if owner.is_some_and(|owner| self.scheduler.is_unable(owner, &action)) => {
-                let Some(response) = no_container(&job.work, &error) else { return RunOutcome::Bounced };
+                let Some(response) = no_container(&self.context, &job.work, &action, &error) else {
+                    return RunOutcome::Bounced;
+                };
                 let Some(session) = self.grant(waiting).await else { return RunOutcome::Bounced };
                 let (backlog, rejection) = (Arc::clone(self), never_ran(&job.work, &action, response).into());
                 self.context.spawn_in_transaction(async move { backlog.reject(job, rejection, claim, &session).await });
@@ -249,7 +251,7 @@ impl Dispatcher {
 
     async fn hold(&mut self, action: &Arc<ResolvedAction>, acquired: Result<Lease, AcquireError>) -> Event<Session> {
         let work = &self.job.work;
-        match acquired.map_err(|error| no_container(work, &error)) {
+        match acquired.map_err(|error| no_container(&self.backlog.context, work, action, &error)) {
             Ok(lease) => {
                 self.held = Some(self.backlog.reserve(work, action, lease));
                 Event::Waited

@@ -22,12 +22,13 @@ use crate::{
     activations::record,
     context::{ActiveGuard, DetachOnDrop},
     flow::retries::{Unconfirmed, mark_unconfirmed},
-    job::{Job, failure, never_ran, no_container, pool_key},
+    job::{Job, failure, need, never_ran, no_container, pool_key},
     run::{self, Ending, Ran},
     scheduler::{
         Scheduled, Source, is_over,
         kinds::{Attempts, Support, unsupported},
     },
+    shortage::Audience,
     start::{self, Facts, Verdict, Visibility},
     telemetry::in_this_transaction,
     web,
@@ -234,12 +235,18 @@ impl Invoker {
                 Scheduled::Here(Ok(lease)) => Some(lease),
                 Scheduled::Outdated => None,
                 Scheduled::Left(outcome) => return Err(NotHere::Ended(outcome)),
-                Scheduled::Here(Err(AcquireError::Deadline)) if anywhere => return Err(NotHere::Accept),
+                Scheduled::Here(Err(error @ AcquireError::Deadline)) if anywhere => {
+                    if let Some(shortage) = context.memory_refusal(&need(&context.pools, &job.work, action), &error) {
+                        context.shortages.add_timeout(job.work.activation_id, shortage);
+                    }
+                    return Err(NotHere::Accept);
+                }
                 Scheduled::Here(Err(AcquireError::Create(_))) if !scheduler.is_current(job, action).await => None,
                 Scheduled::Here(Err(error)) => {
-                    let record = no_container(&job.work, &error).map(|response| never_ran(&job.work, action, response));
+                    let response = no_container(context, &job.work, action, &error);
+                    let record = response.map(|response| never_ran(&job.work, action, response));
                     let ended = record.map(|record| context.end_without_run(&job.work, record));
-                    return Err(NotHere::Ended(ended.ok_or_else(|| error.into())));
+                    return Err(NotHere::Ended(ended.ok_or_else(|| self.refusal(job, action, error))));
                 }
             };
             let (key, facts) = (pool_key(&job.work, action), Facts::read(context, job).await);
@@ -250,6 +257,16 @@ impl Invoker {
                 None => {}
             }
             decided.map_err(|rejected| NotHere::Ended(Ok(rejected)))?;
+        }
+    }
+
+    fn refusal(&self, job: &Job, action: &ResolvedAction, error: AcquireError) -> InvocationError {
+        let context = &self.0.context;
+        match context.memory_refusal(&need(&context.pools, &job.work, action), &error) {
+            Some(shortage) => {
+                InvocationError::NoMemory(shortage.explain("The action", Audience::Tenant(&job.work.namespace)))
+            }
+            None => error.into(),
         }
     }
 

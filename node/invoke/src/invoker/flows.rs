@@ -82,7 +82,7 @@ impl Invoker {
             Err(error) => Err(error),
         };
         // Earlier steps have had their effects, so queue this one rather than fail the flow.
-        if let Err(InvocationError::Overloaded | InvocationError::Stopping) = outcome {
+        if let Err(InvocationError::Overloaded | InvocationError::NoMemory(_) | InvocationError::Stopping) = outcome {
             outcome = self.accept((*job).clone(), Arc::clone(&action), None).await;
         }
         // The flow continues for the same reason, but a 202 would promise retries. Each mark rules out its refusal.

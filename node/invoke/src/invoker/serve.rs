@@ -15,6 +15,7 @@ use protocol::{
     task::Task,
 };
 use whisp_cluster::sessions::lifecycle::Waiting;
+use whisp_containers::disk_space::DiskLevels;
 use whisp_entities::resolved::ResolvedAction;
 use whisp_transport::liveness::Conditions;
 
@@ -58,6 +59,7 @@ impl Invoker {
             invoker.clone().serve(caller.node, call.run, parts)
         });
         self.serve_task_reads();
+        self.serve_wait_explanations();
     }
 
     pub(super) async fn serve(self, sender: Option<NodeId>, call: RunHere, parts: JobParts) -> RanHere {
@@ -120,14 +122,18 @@ impl Invoker {
         self.with_accepted(self.0.scheduler.node_load(self.0.context.pools.load(0)))
     }
 
-    /// What keeps this node from taking work.
+    /// What keeps this node from taking work, or limits it.
     #[doc(hidden)]
     pub fn conditions(&self) -> Conditions {
         let context = &self.0.context;
+        let space = context.space();
         Conditions {
             is_drained: context.is_drained(),
-            is_disk_short: context.space().was_short(),
+            is_disk_short: space.was_short(),
             cannot_create_containers: context.pools.cannot_create(),
+            is_memory_short: context.recent_shortage().is_some(),
+            is_state_limited: space.last_free_bytes() < DiskLevels::new(space.min_free_bytes()).state,
+            is_scratch_in_memory: context.pools.scratch_problem().is_some(),
             ..context.members.own_conditions()
         }
     }

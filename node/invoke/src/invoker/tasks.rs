@@ -24,7 +24,7 @@ use crate::{
     InvocationError,
     context::DetachOnDrop,
     job::Job,
-    tasks::{TaskSpec, TaskSummary},
+    tasks::{TaskSpec, TaskState, TaskSummary},
 };
 
 const LOG_TARGET: &str = "node::invoke::tasks";
@@ -144,7 +144,12 @@ impl Invoker {
         }
         // In this order, a task that ends between the two reads is found.
         let query = ActiveQuery { namespace: namespace.clone(), id: Some(id), name: None, limit: 1 };
-        if let Some(task) = self.unfinished_tasks(query).await?.pop() {
+        if let Some(mut task) = self.unfinished_tasks(query).await?.pop() {
+            if task.state == TaskState::Queued
+                && let Ok(app) = FullyQualifiedName::parse(&format!("{namespace}/{}", task.app))
+            {
+                task.wait_reason = self.explain_task_wait(app).await;
+            }
             return Ok(Some(task));
         }
         Ok(match self.activations().outcome(namespace, id).await? {

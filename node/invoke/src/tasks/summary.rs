@@ -30,6 +30,9 @@ pub struct TaskSummary {
     /// A sentence. Lists do not have it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// Why a queued task gets no memory. Lists do not have it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wait_reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempt: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -105,6 +108,7 @@ impl TaskSummary {
             end: record.end_ms,
             exit_code: annotated(record, annotation::EXIT_CODE),
             error: failure.map(|failure| failure.error),
+            wait_reason: None,
             attempt: annotated(record, ATTEMPT),
             next_attempt: annotated(record, NEXT_ATTEMPT),
             node: annotated(record, annotation::NODE).map(NodeId),

@@ -32,6 +32,7 @@ use crate::{
         start::{self, AppCommand},
     },
     context::Context,
+    shortage::{Audience, Shortage},
 };
 
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
@@ -159,7 +160,10 @@ impl Worker {
         let WorkerSpec { action, work, .. } = &*self.spec;
         let mut lease = self.acquire(context).await.map_err(|error| match error {
             AcquireError::Create(error) => start::failure(action, error),
-            error => Failure::new(FailureKind::Unavailable, format!("The worker got no container: {error}.")),
+            error => match context.memory_refusal(&self.spec.need, &error) {
+                Some(shortage) => self.memory_failure(&shortage),
+                None => Failure::new(FailureKind::Unavailable, format!("The worker got no container: {error}.")),
+            },
         })?;
         let command = AppCommand { process: &self.process, command: &self.command, task: None, tee: None };
         let server = start::start_command(context, work, action, &mut lease, command).await?;
@@ -174,12 +178,15 @@ impl Worker {
             if let Ok(outcome) = timeout(MEMORY_TIMEOUT, &mut acquired).await {
                 return outcome;
             }
-            if context.pools.lacks_memory(&need.key) {
-                let cause = format!("The worker waits for {} MB of memory on its node.", need.memory.as_mib());
-                self.fail(WorkerState::NoMemory, Failure::new(FailureKind::Unavailable, cause));
+            if let Some(shortage) = context.memory_wait(Duration::ZERO, |key| *key == need.key) {
+                self.fail(WorkerState::NoMemory, self.memory_failure(&shortage));
                 return acquired.await;
             }
         }
+    }
+
+    fn memory_failure(&self, shortage: &Shortage) -> Failure {
+        Failure::new(FailureKind::Unavailable, shortage.explain("The worker", Audience::Tenant(self.namespace())))
     }
 
     /// Waits until the process has ended. Returns `None` if it was told to.

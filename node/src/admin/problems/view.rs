@@ -13,6 +13,7 @@ use whisp_transport::liveness::Conditions;
 
 use super::{
     CANNOT_CREATE_CONTAINERS, NO_LEADER, NO_QUORUM, NODE_DOWN, PACKET_LOSS, Problem, REMOVAL_PENDING, Severity,
+    resources::Causes,
 };
 
 /// The cluster as this node sees it.
@@ -23,6 +24,7 @@ pub(super) struct View {
     /// Local groups without a leader.
     leaderless: Vec<String>,
     pub creation_error: Option<String>,
+    pub causes: Causes,
 }
 
 struct Member {
@@ -49,7 +51,14 @@ impl View {
         });
         let leaderless = groups.report().into_iter().filter(|group| group.leader.is_none());
         let leaderless = leaderless.map(|group| group.group).collect();
-        Ok(Self { here: groups.node(), members: members.collect(), quorums, leaderless, creation_error: None })
+        Ok(Self {
+            here: groups.node(),
+            members: members.collect(),
+            quorums,
+            leaderless,
+            creation_error: None,
+            causes: Causes::default(),
+        })
     }
 
     pub fn problems(&self) -> Vec<Problem> {
@@ -135,6 +144,8 @@ impl View {
             let fix = "check its network interface and switch port, or the whole network if most nodes lose packets";
             problems.push(Problem::new(PACKET_LOSS, Severity::Warning, message, fix));
         }
+        let causes = if is_here { &self.causes } else { &Causes::default() };
+        problems.extend(causes.problems(name, conditions));
         for problem in problems.iter_mut().filter(|_| !is_here) {
             (problem.severity, problem.is_relayed) = (Severity::Warning, true);
         }
@@ -192,6 +203,7 @@ mod tests {
             quorums,
             leaderless: vec![],
             creation_error: None,
+            causes: Causes::default(),
         }
     }
 

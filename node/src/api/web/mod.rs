@@ -272,7 +272,7 @@ impl WebCall<'_> {
             _ => invoker.invoke_admitted(invocation, permit).await.map(Answered::Whole),
         };
         answered.map_err(|error| match error {
-            InvocationError::Overloaded => ApiError::default_of(ErrorCode::Unavailable),
+            InvocationError::Overloaded | InvocationError::NoMemory(_) => ApiError::default_of(ErrorCode::Unavailable),
             error => error.into(),
         })
     }

@@ -11,15 +11,22 @@ pub struct Conditions {
     pub is_disk_short: bool,
     pub cannot_create_containers: bool,
     pub loses_packets: bool,
+    /// This and the following are only reported: the node still takes work.
+    pub is_memory_short: bool,
+    pub is_state_limited: bool,
+    pub is_scratch_in_memory: bool,
 }
 
 impl Conditions {
-    fn by_name(&mut self) -> [(&'static str, &mut bool); 4] {
+    fn by_name(&mut self) -> [(&'static str, &mut bool); 7] {
         [
             ("drained", &mut self.is_drained),
             ("disk", &mut self.is_disk_short),
             ("containers", &mut self.cannot_create_containers),
             ("packet-loss", &mut self.loses_packets),
+            ("memory", &mut self.is_memory_short),
+            ("state", &mut self.is_state_limited),
+            ("scratch", &mut self.is_scratch_in_memory),
         ]
     }
 
@@ -43,9 +50,19 @@ mod tests {
 
     #[test]
     fn the_encoding_is_frozen() {
-        let all =
-            Conditions { is_drained: true, is_disk_short: true, cannot_create_containers: true, loses_packets: true };
-        assert_eq!((KEY, all.encode().as_str()), ("conditions.1", "drained\ndisk\ncontainers\npacket-loss"));
+        let all = Conditions {
+            is_drained: true,
+            is_disk_short: true,
+            cannot_create_containers: true,
+            loses_packets: true,
+            is_memory_short: true,
+            is_state_limited: true,
+            is_scratch_in_memory: true,
+        };
+        assert_eq!(
+            (KEY, all.encode().as_str()),
+            ("conditions.1", "drained\ndisk\ncontainers\npacket-loss\nmemory\nstate\nscratch")
+        );
         assert_eq!(Conditions::decode(&all.encode()), all);
         assert_eq!(Conditions::decode("later\ndisk"), Conditions { is_disk_short: true, ..Conditions::default() });
     }

@@ -112,7 +112,7 @@ impl Apps {
         NodeStats {
             versions: self.0.stats.of(&format!("/{name}"), clock::unix_ms()),
             containers: servers.map(|(_, pool)| pool.idle + pool.paused + pool.busy).sum(),
-            open_streams: self.0.streams.of(name),
+            open_streams: self.0.context.streams.of(name),
         }
     }
 

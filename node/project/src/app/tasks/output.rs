@@ -36,6 +36,7 @@ pub(crate) struct Summary {
     pub exit_code: Option<i32>,
     #[serde(default)]
     pub error: String,
+    wait_reason: Option<String>,
     pub next_attempt: Option<ActivationId>,
 }
 
@@ -59,6 +60,7 @@ pub(crate) struct Follower {
     id: String,
     offset: u64,
     has_gap: bool,
+    has_explained_wait: bool,
     stdout: Printer,
     stderr: Printer,
 }
@@ -69,7 +71,14 @@ impl Follower {
             Destination::Streams => Printer::new(stdout(), destination),
             Destination::Log => Printer::new(stderr(), destination),
         };
-        Self { id: id.to_owned(), offset: 0, has_gap: false, stdout, stderr: Printer::new(stderr(), destination) }
+        Self {
+            id: id.to_owned(),
+            offset: 0,
+            has_gap: false,
+            has_explained_wait: false,
+            stdout,
+            stderr: Printer::new(stderr(), destination),
+        }
     }
 
     /// Prints the next output, for which the host waits briefly. Returns the task once it has ended and all is printed.
@@ -80,6 +89,11 @@ impl Follower {
         self.offset = page.offset;
         if page.gap && !std::mem::replace(&mut self.has_gap, true) {
             output::warning("some of the task's output is no longer available, so what is shown is incomplete");
+        }
+        if let Some(reason) = &page.task.wait_reason
+            && !std::mem::replace(&mut self.has_explained_wait, true)
+        {
+            output::warning(format_args!("waiting for memory. {reason}"));
         }
         self.print(&page).map_err(|error| match error.kind() {
             io::ErrorKind::BrokenPipe => Error::OutputClosed,

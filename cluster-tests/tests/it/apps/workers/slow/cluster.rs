@@ -104,7 +104,7 @@ fn a_worker_that_waits_for_busy_memory_says_so_and_moves_when_a_peer_has_some() 
     (0..4).for_each(|_| drop(api.fire("busy", &json!({ "simulate": { "then": "hang" } }))));
     wait::until(TIMEOUT, "a full node", || cluster.nodes[0].busy("busy") == 4);
     scale(&api, 1).expect(200);
-    wait::until(TIMEOUT, "the report", || whisp.ok(&["app", "get", "shop"]).contains("waits for 256 MB"));
+    wait::until(TIMEOUT, "the report", || whisp.ok(&["app", "get", "shop"]).contains("needs 256 MB"));
 
     cluster.nodes[1].command(&["node", "undrain"]);
     wait_for_workers(&cluster.nodes[1], 1, 0);

@@ -1,0 +1,72 @@
+//! Tells operators and tenants about [shortages](crate::shortage) of memory, also those of peers.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use protocol::{
+    ActivationId, EntityName, FullyQualifiedName, NodeId,
+    peer::{Lane, PeerCall},
+};
+use serde::{Deserialize, Serialize};
+
+use super::Invoker;
+use crate::shortage::{Audience, MemoryUsage, Shortage};
+
+/// A task may wait this long for other containers to pause before its follower is told.
+const BRIEF_WAIT: Duration = Duration::from_secs(1);
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Asks why the tasks of an app wait. Only nodes that gossip a shortage are asked, so older releases never are.
+#[derive(Serialize, Deserialize)]
+struct ExplainWait(FullyQualifiedName);
+
+impl PeerCall for ExplainWait {
+    const ID: u16 = 235;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = Option<String>;
+}
+
+impl Invoker {
+    /// Visits every action.
+    #[doc(hidden)]
+    pub fn memory_usage(&self) -> MemoryUsage {
+        self.0.context.memory_usage()
+    }
+
+    /// This node's latest refusal or long wait for memory, if it is recent.
+    #[doc(hidden)]
+    pub fn memory_shortage(&self) -> Option<Shortage> {
+        self.0.context.recent_shortage()
+    }
+
+    /// Sentences for the caller of `id`, if its wait has just timed out for lack of memory.
+    #[doc(hidden)]
+    pub fn explain_timeout(&self, namespace: &EntityName, id: ActivationId) -> Option<String> {
+        Some(self.0.context.shortages.take_timeout(id)?.explain("The action", Audience::Tenant(namespace)))
+    }
+
+    /// Sentences for the owner of `app`, if its tasks wait for memory on any node.
+    pub(super) async fn explain_task_wait(&self, app: FullyQualifiedName) -> Option<String> {
+        let call = ExplainWait(app);
+        if let Some(text) = self.explain_wait_here(&call) {
+            return Some(text);
+        }
+        let (members, peers) = (&self.0.context.members, self.0.context.groups.peers());
+        let mut nodes: Vec<NodeId> = members.live().iter().map(|member| member.node).collect();
+        nodes.retain(|node| members.conditions(*node).is_memory_short);
+        let answers = join_all(nodes.into_iter().map(|node| peers.call(node, &call, PEER_TIMEOUT))).await;
+        // Without an answer, the task is shown as queued with no reason.
+        answers.into_iter().find_map(|answer| answer.ok().flatten())
+    }
+
+    fn explain_wait_here(&self, ExplainWait(app): &ExplainWait) -> Option<String> {
+        let shortage = self.0.context.memory_wait(BRIEF_WAIT, |key| key.is_for_commands() && key.action == *app)?;
+        Some(shortage.explain("The task", Audience::Tenant(&app.path.namespace)))
+    }
+
+    pub(super) fn serve_wait_explanations(&self) {
+        let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
+        let invoker = self.clone();
+        peers.serve(runtime, move |_, call: ExplainWait| std::future::ready(invoker.explain_wait_here(&call)));
+    }
+}

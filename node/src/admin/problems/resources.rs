@@ -1,0 +1,51 @@
+//! The problems of a node that still serves, but is short of memory or disk space.
+
+use whisp_containers::disk_space::DiskLevels;
+use whisp_invoke::shortage::Audience;
+use whisp_transport::liveness::Conditions;
+
+use super::{Diagnosis, MEMORY_SHORT, Problem, SCRATCH_IN_MEMORY, STATE_LIMITED, Severity};
+
+/// The details that a node knows only about itself.
+#[derive(Default)]
+pub(super) struct Causes {
+    memory: Option<String>,
+    state: Option<String>,
+    scratch: Option<String>,
+}
+
+impl Causes {
+    pub fn of(node: &Diagnosis) -> Self {
+        let space = node.groups.store().space();
+        let (free, needed) = (space.last_free_bytes(), DiskLevels::new(space.min_free_bytes()).state);
+        let shortage = node.invoker.memory_shortage();
+        Self {
+            memory: shortage.map(|shortage| format!("{} {}", shortage.action, shortage.cause(Audience::Operator))),
+            state: Some(format!("{} MB are free, and state needs {} MB", free >> 20, needed >> 20)),
+            scratch: node.pools.scratch_problem(),
+        }
+    }
+
+    /// The problems of the node `name`.
+    pub fn problems(&self, name: &str, conditions: &Conditions) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut add = |kind: &str, what: &str, cause: Option<&str>, fix: &str| {
+            let cause = cause.unwrap_or("`whisp status` on that node has the details");
+            problems.push(Problem::new(kind, Severity::Warning, format!("{name} {what}: {cause}"), fix));
+        };
+        if conditions.is_memory_short {
+            let fix = "raise its --memory, add a node, or lower the memory limits of apps and actions";
+            add(MEMORY_SHORT, "has refused or delayed work for lack of memory", self.memory.as_deref(), fix);
+        }
+        // A full disk is reported as such.
+        if conditions.is_state_limited && !conditions.is_disk_short {
+            let fix = "free some space, or lower min_free_disk; `whisp status` shows what uses the disk";
+            add(STATE_LIMITED, "refuses new state because its disk is low", self.state.as_deref(), fix);
+        }
+        if conditions.is_scratch_in_memory {
+            let fix = "correct the cause; until then, these files count against their containers' memory limits";
+            add(SCRATCH_IN_MEMORY, "keeps temporary files in memory", self.scratch.as_deref(), fix);
+        }
+        problems
+    }
+}
