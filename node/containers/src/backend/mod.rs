@@ -2,6 +2,7 @@
 
 pub mod docker;
 pub mod interpreters;
+mod prefetch;
 pub mod process;
 pub mod runtimes;
 pub mod simulated;
@@ -13,7 +14,11 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 use bytes::Bytes;
 use protocol::{ActivationId, ActivationStatus, ByteSize};
+#[doc(hidden)]
+pub use whisp_sandbox::ScratchDisks;
 
+#[doc(hidden)]
+pub use self::prefetch::{PrefetchOutcome, PrefetchRequest};
 #[doc(hidden)]
 pub use crate::shrink::Footprint;
 use crate::{
@@ -57,6 +62,12 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
+    /// What the backend keeps on the data directory's disk.
+    #[doc(hidden)]
+    fn disk_stores(&self) -> process::disk_stores::DiskStores {
+        process::disk_stores::DiskStores::default()
+    }
+
     /// Host address at which containers reach the API, if it differs from the API's listen address.
     fn gateway(&self) -> Option<std::net::IpAddr> {
         None
@@ -74,6 +85,18 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
+    /// The disks for containers' files, if the backend provides them.
+    #[doc(hidden)]
+    fn scratch_disks(&self) -> Option<Arc<ScratchDisks>> {
+        None
+    }
+
+    /// Why containers keep their files in memory although they should have a disk.
+    #[doc(hidden)]
+    fn scratch_problem(&self) -> Option<String> {
+        self.scratch_disks()?.problem()
+    }
+
     /// Whether its containers support [`Container::set_memory_limit`].
     #[doc(hidden)]
     fn can_shrink(&self) -> bool {
@@ -82,6 +105,15 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Warnings for `whisp status`, such as a missing sandbox.
     fn warnings(&self) -> Vec<String>;
+
+    /// Caches what the containers of a version will need, without running any of its code.
+    ///
+    /// # Errors
+    /// What would have failed a container's start.
+    #[doc(hidden)]
+    async fn prefetch(&self, _request: PrefetchRequest) -> Result<PrefetchOutcome, CreateError> {
+        Ok(PrefetchOutcome::Unneeded)
+    }
 
     /// Starts a container for `spec`, without code. It may be returned before its runtime accepts `/init`.
     ///

@@ -61,7 +61,13 @@ impl Trial<'_> {
             }
         };
         report.ok(CHECK, format!("the {} back end starts", backend.name()));
-        if let Some(scratch_space) = backend.scratch_space() {
+        if let Some(shortfall) = backend.scratch_disks().and_then(|disks| disks.shortfall()) {
+            report.warning(
+                "scratch space",
+                shortfall,
+                "free space on the data directory's disk, or lower containers.scratch",
+            );
+        } else if let Some(scratch_space) = backend.scratch_space() {
             report.ok("scratch space", scratch_space);
         }
         let kinds = Kinds::new(self.manifest, &backend.kinds());
@@ -72,6 +78,10 @@ impl Trial<'_> {
         interrupted.run_until_cancelled(builds::check(self.config, &*backend, report)).await;
         // Read last, because some problems are discovered only by the first container.
         for warning in backend.warnings() {
+            // These describe the shell that started doctor. A running node has reported on its own cgroup.
+            if warning.contains(" cgroup, ") && matches!(self.node, NodeState::Running(_)) {
+                continue;
+            }
             report.relay(CHECK, warning);
         }
         backend.shutdown().await;
