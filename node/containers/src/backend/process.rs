@@ -418,7 +418,14 @@ impl Backend for ProcessBackend {
         let is_pinned = request.build.as_ref().is_some_and(|build| has_own_runtime(&build.record, kind));
         let runs_on_host =
             image.is_none_or(is_skeleton) && (request.is_app || is_pinned || self.images_for(kind, image).is_none());
-        if runs_on_host { self.stores().prefetch(request).await } else { Ok(PrefetchOutcome::Unneeded) }
+        if !runs_on_host {
+            return Ok(PrefetchOutcome::Unneeded);
+        }
+        let python = self.runtimes.interpreters().get(kind).filter(|found| found.language == Language::Python);
+        if let Some(python) = python.filter(|_| !request.is_app && !is_pinned) {
+            self.zygotes.warm(python.clone());
+        }
+        self.stores().prefetch(request).await
     }
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
