@@ -144,7 +144,7 @@ mod slow {
 
     #[test]
     fn a_server_that_ignores_sigterm_delays_neither_a_start_nor_a_shutdown() {
-        let (mut node, api, _) = start(Options { memory: "600MB", ..options() });
+        let (mut node, api, _) = start(Options { memory: "512MB", ..options() });
         let stubborn = |version| with_grace(app(version, HOUR_MS), HOUR_MS);
         deploy(&api, "shop", &stubborn("one"));
         deploy(&api, "shop", &stubborn("two"));
