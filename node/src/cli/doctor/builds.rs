@@ -23,17 +23,23 @@ pub(super) async fn check(config: &NodeConfig, backend: &dyn Backend, report: &m
     }
     let Some(toolchains) = backend.toolchains() else { return };
     let directory = toolchains_dir(config);
-    let usable = usable_tools(&toolchains.report().await, &directory).await;
+    let found = toolchains.report().await;
+    let usable = usable_tools(&found, &directory).await;
     let names = |tools: Vec<Tool>| tools.into_iter().map(Tool::as_str).collect::<Vec<_>>().join(" ");
     let (present, absent) = TOOLS.into_iter().partition::<Vec<_>, _>(|tool| usable.contains(tool));
     let missing = names(absent.into_iter().filter(|tool| ESSENTIAL.contains(tool)).collect());
     if !present.is_empty() {
         report.ok(CHECK, format!("these toolchains are installed: {}", names(present)));
     }
-    let consequence = match missing.as_str() {
+    let mut consequence = match missing.as_str() {
         "" => "only the installed versions are available".to_owned(),
         missing => format!("this node cannot build with: {missing}"),
     };
+    for entry in &found.toolchains {
+        if let ToolchainOrigin::Host { program, lacks: Some(lacks) } = &entry.origin {
+            consequence = format!("{consequence}\n{program} has no `{lacks}`");
+        }
+    }
     match toolchains.check_channel().await {
         Some(Ok(())) => report.ok(CHECK, "the channel answers, so further toolchains are downloaded on demand"),
         Some(Err(reason)) => report.warning(
