@@ -32,8 +32,8 @@ pub struct Live {
     pub attachment: Option<Arc<dyn Any + Send + Sync>>,
     /// Held until `/init` has succeeded, because the runtime takes CPU time until then.
     pub(crate) boot_permit: Option<DropGuard>,
-    /// The memory limit may have been lowered.
-    is_shrunk: bool,
+    /// The action's memory limit, while the container's may be lower.
+    full_limit: Option<u64>,
     /// Set if the container is shared; `container` is then a handle to it.
     common: Option<Arc<Common>>,
     /// The runtime that created the container. Runs the owner task if the container becomes shared.
@@ -60,7 +60,7 @@ impl Live {
             start_took,
             attachment: None,
             boot_permit: None,
-            is_shrunk: false,
+            full_limit: None,
             common: None,
             runtime,
         })
@@ -92,11 +92,21 @@ impl Live {
         self.container.pause().await
     }
 
-    /// Restores the memory `limit` before any process runs again.
-    async fn resume(&mut self, limit: u64) -> io::Result<()> {
-        if std::mem::take(&mut self.is_shrunk) {
-            self.container.set_memory_limit(limit).await?;
+    /// The full limit of a shrunk container that runs again before it is destroyed.
+    pub(crate) fn limit_for_stop(&self) -> Option<u64> {
+        self.full_limit.filter(|_| self.container.app().is_some_and(|server| server.exit().is_none()))
+    }
+
+    pub(crate) async fn restore_limit(&mut self) -> io::Result<()> {
+        match self.full_limit.take() {
+            Some(limit) => self.container.set_memory_limit(limit).await,
+            None => Ok(()),
         }
+    }
+
+    /// Restores the memory limit before any process runs again.
+    async fn resume(&mut self) -> io::Result<()> {
+        self.restore_limit().await?;
         self.container.resume().await
     }
 
@@ -116,7 +126,7 @@ impl Share for Live {
             start_took,
             attachment,
             boot_permit,
-            is_shrunk,
+            full_limit,
             common,
             runtime,
         } = self;
@@ -131,7 +141,7 @@ impl Share for Live {
             start_took,
             attachment: attachment.clone(),
             boot_permit,
-            is_shrunk,
+            full_limit,
             common: Some(common.clone()),
             runtime: runtime.clone(),
         };
@@ -205,12 +215,13 @@ impl Task {
                 if let Some(capacity) = capacity.filter(|_| result.is_ok() && live.initialized)
                     && let Some(charge) = capacity.shrink(&mut *live.container, idle.held.bytes).await
                 {
-                    (live.is_shrunk, idle.held.bytes) = (true, charge);
+                    live.full_limit = Some(idle.held.bytes);
+                    idle.held.bytes = charge;
                 }
                 Outcome::Paused { action, idle, result }
             }
             Self::Resume { action, mut idle } => {
-                let result = idle.held.container.resume(idle.held.bytes).await;
+                let result = idle.held.container.resume().await;
                 Outcome::Resumed { action, idle, result }
             }
         }

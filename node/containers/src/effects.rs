@@ -44,12 +44,24 @@ impl Pools {
         }
     }
 
+    fn decide_after(&self, delay: Duration, event: impl FnOnce(&mut State) -> Work + Send + 'static) {
+        let pools = self.clone();
+        task::spawn_on(&self.inner.runtime, async move {
+            tokio::time::sleep(delay).await;
+            pools.decide(event);
+        });
+    }
+
     fn step(&self, event: impl FnOnce(&mut State) -> Work, work: &mut VecDeque<Step>) {
         let mut state = self.inner.state.lock();
         let effects = event(&mut state);
         let open = state.is_open();
         self.inner.destructions.set_awaited(state.awaits_destruction());
+        let timer = state.take_delay_timer();
         drop(state);
+        if let Some(delay) = timer {
+            self.decide_after(delay, State::delay_elapsed);
+        }
         work.extend(effects);
         if !open {
             self.inner.changed.notify_waiters();
@@ -98,11 +110,7 @@ impl Pools {
                         "failed to create prewarmed container; retrying without logging repeats of this error"
                     );
                 }
-                let pools = self.clone();
-                task::spawn_on(&self.inner.runtime, async move {
-                    tokio::time::sleep(after).await;
-                    pools.decide(|state| state.retry_cell(cell));
-                });
+                self.decide_after(after, move |state| state.retry_cell(cell));
             }
             Effect::CellDoesNotFit { config } => {
                 let memory_mb = config.memory.as_mib();
@@ -206,15 +214,23 @@ impl Pools {
         }
     }
 
-    fn destroy(&self, held: Held<Live>, evicted: bool) {
+    fn destroy(&self, mut held: Held<Live>, evicted: bool) {
         if evicted {
             self.inner.metrics.evictions.inc();
         }
-        let memory_guard = MemoryGuard { pools: self.clone(), bytes: held.bytes };
+        // A paused server that does not get its full limit back handles SIGTERM within its reserve.
+        let wanted_limit = held.container.limit_for_stop().filter(|_| !evicted);
+        let full_limit = wanted_limit.filter(|limit| self.inner.state.lock().occupy_for_stop(limit - held.bytes));
+        let memory_guard = MemoryGuard { pools: self.clone(), bytes: full_limit.unwrap_or(held.bytes) };
         let pools = self.clone();
         let app_task = held.container.container.app().map(|_| self.inner.destructions.tasks.token());
         task::spawn_on(&self.inner.runtime, async move {
             let name = held.container.container.name().to_owned();
+            if full_limit.is_some()
+                && let Err(error) = held.container.restore_limit().await
+            {
+                warn!(target: LOG_TARGET, container = name, %error, "failed to restore a stopping app's memory limit");
+            }
             let victim = pools.inner.destructions.destroy(held.container, evicted).await;
             info!(target: LOG_TARGET, container = name, evicted, "container destroyed");
             drop(memory_guard);

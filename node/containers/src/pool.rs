@@ -5,6 +5,7 @@
 //! action's lock, never after.
 
 mod apps;
+mod reclaim;
 
 use std::{
     sync::{
@@ -335,20 +336,6 @@ impl Pools {
 
     fn idle_hash(&self, key: &PoolKey) -> Option<u32> {
         self.actors().with_pool(key, |pool| pool.idle_hash()).flatten()
-    }
-
-    /// The actions with a container that has not been used for `age`.
-    #[doc(hidden)]
-    pub fn unused_for(&self, age: Duration) -> Vec<PoolKey> {
-        Instant::now().checked_sub(age).map_or_else(Vec::new, |cutoff| self.inner.state.lock().unused_since(cutoff))
-    }
-
-    /// Removes the containers of `key` that have not been used for `age`.
-    #[doc(hidden)]
-    pub fn remove_unused(&self, key: &PoolKey, age: Duration) {
-        if let Some(cutoff) = Instant::now().checked_sub(age) {
-            self.decide(|state| state.remove_unused(key, cutoff));
-        }
     }
 
     /// The state right now.

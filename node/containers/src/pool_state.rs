@@ -3,7 +3,7 @@
 //! | scope | modules | state |
 //! | --- | --- | --- |
 //! | one action | `action`, `action_pool`, `apps`, `history`, `lifecycle`, `scaling`, `warm_ups` | its containers and waiters, behind its own lock |
-//! | the node | `admission`, `backfill`, `eviction`, `fairness`, `shrinking`, `stem_cells` | memory, the run buffer, queued starts, prewarmed containers |
+//! | the node | `admission`, `backfill`, `eviction`, `eviction_delay`, `fairness`, `reclaim`, `shrinking`, `stem_cells` | memory, the run buffer, queued starts, prewarmed containers |
 //!
 //! A warm hit involves only the action's [`ActionPool`]. Every other event goes through [`PoolState`], which locks one
 //! action at a time and then admits the waiters that fit.
@@ -13,7 +13,7 @@
 //!    initializing one with a spare slot, a paused one, one being paused, or one being warmed up for its minimum.
 //! 2. A busy container of its action that will be free before a start could finish.
 //! 3. A stem cell of exactly its kind and memory.
-//! 4. A new container, if memory is free, or pausing and then evicting idle containers of any action would free enough.
+//! 4. A new container, if memory is free, or `reclaim` can free enough from prewarmed and idle containers.
 //!    Unclaimed warm-ups count as idle. A paused container that was shrunk needs memory in the same way.
 //! 5. An entry in the run buffer, which is round robin between namespaces and FIFO within one. Only `backfill` overtakes
 //!    it, so small requests cannot starve a large one. A long queue also serves its newest entries; see
@@ -29,14 +29,17 @@ mod action_pool;
 mod admission;
 mod apps;
 mod backfill;
+mod charges;
 mod counters;
 mod decision;
 mod eviction;
+mod eviction_delay;
 mod fairness;
 mod history;
 mod lifecycle;
 #[cfg(test)]
 mod random_tests;
+mod reclaim;
 mod scaling;
 mod shrinking;
 mod stem_cells;
@@ -325,6 +328,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
             self.node.eviction.remove(id, &mut pool.lock());
             self.node.pause_order.remove(id, &mut pool.lock());
             self.node.backfill.remove(id);
+            self.node.obsolete.remove(&id);
             // The actor may register the pool again, after its version has returned to service.
             pool.lock().is_obsolete = false;
             self.node.effects.push(Effect::ActionGone { need: Arc::clone(&pool.need) });
@@ -333,13 +337,14 @@ impl<C: Share, W, E> PoolState<C, W, E> {
 
     /// Publishes what the warm path and placement read without the node-wide lock, and returns the work to do.
     fn take_effects(&mut self) -> Effects<C, W, E> {
-        let Admission { memory, buffer, phase, effects, .. } = &mut self.node;
+        let Admission { memory, buffer, cells, phase, effects, .. } = &mut self.node;
         if buffer.is_empty() && *phase == Phase::Open {
             memory.gate().open();
         } else {
             memory.gate().close();
         }
         self.counters.set_occupied(memory.occupied());
+        self.counters.set_prewarmed(cells.ready_bytes());
         std::mem::take(effects)
     }
 }

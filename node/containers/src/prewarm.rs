@@ -1,5 +1,5 @@
 //! Stem cells: prewarmed containers without code. They are kept per kind and memory size, refilled in the background,
-//! counted against the node's memory, and never evicted.
+//! counted against the node's memory, and evicted before any container that is in service.
 //!
 //! Their number is fixed or [`Reactive`]: cold starts per interval, divided by `threshold`, times `increment`, clamped
 //! to the configured range. Surplus cells stay until their TTL expires.
@@ -109,6 +109,10 @@ struct Cell<C> {
     backoff: Option<Backoff>,
     /// A memory shortage was logged. Reset when a cell fits again.
     short: bool,
+    /// A cell has had to make room for another container.
+    was_evicted: bool,
+    /// After an eviction, nothing is created until [`Cells::retry`].
+    is_refill_delayed: bool,
 }
 
 /// Retry state after failed creations.
@@ -142,6 +146,8 @@ impl<C> Cells<C> {
             cold_starts: 0,
             backoff: None,
             short: false,
+            was_evicted: false,
+            is_refill_delayed: false,
         };
         Self { cells: config.into_iter().map(cell).collect() }
     }
@@ -151,6 +157,27 @@ impl<C> Cells<C> {
         let (held, _) =
             self.cells.iter_mut().filter(|cell| cell.matches(need)).find_map(|cell| cell.ready.pop_front())?;
         Some(held)
+    }
+
+    /// Takes a ready cell to free its memory, beginning with the last that is configured.
+    pub(crate) fn evict(&mut self) -> Option<(CellId, Held<C>)> {
+        let at = self.cells.iter().rposition(|cell| !cell.ready.is_empty())?;
+        let cell = &mut self.cells[at];
+        cell.was_evicted = true;
+        cell.is_refill_delayed = true;
+        // The shortage is expected, so it gets no warning.
+        cell.short = true;
+        cell.ready.pop_front().map(|(held, _)| (CellId(at), held))
+    }
+
+    /// The memory that must stay free beside a new cell. Without it, each call to a full node would evict the cell again.
+    pub(crate) fn headroom(&self, id: CellId) -> u64 {
+        let cell = &self.cells[id.0];
+        if cell.was_evicted { cell.config.memory.bytes() } else { 0 }
+    }
+
+    pub(crate) fn ready_bytes(&self) -> u64 {
+        self.cells.iter().map(|cell| cell.config.memory.bytes() * cell.ready.len() as u64).sum()
     }
 
     /// Records a cold start for `need`.
@@ -183,7 +210,7 @@ impl<C> Cells<C> {
         self.cells.iter().any(|cell| cell.config.reactive.is_some())
     }
 
-    /// Memory that stem cells hold permanently, less one cell if `need` can use it.
+    /// Memory that stem cells hold unless they are evicted, less one cell if `need` can use it.
     pub fn bytes_withheld_from(&self, need: &Need) -> u64 {
         let total: u64 = self.cells.iter().map(|cell| cell.config.memory.bytes() * cell.lasting() as u64).sum();
         let usable = self.cells.iter().any(|cell| cell.matches(need) && cell.lasting() > 0);
@@ -237,6 +264,7 @@ impl<C> Cells<C> {
     }
 
     pub fn retry(&mut self, id: CellId) {
+        self.cells[id.0].is_refill_delayed = false;
         if let Some(backoff) = &mut self.cells[id.0].backoff {
             backoff.suspended = false;
         }
@@ -276,7 +304,7 @@ impl<C> Cell<C> {
     }
 
     fn is_suspended(&self) -> bool {
-        self.backoff.as_ref().is_some_and(|backoff| backoff.suspended)
+        self.is_refill_delayed || self.backoff.as_ref().is_some_and(|backoff| backoff.suspended)
     }
 
     fn matches(&self, need: &Need) -> bool {

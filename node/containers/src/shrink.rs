@@ -8,9 +8,12 @@ const LOG_TARGET: &str = "node::containers::shrink";
 
 /// Room above the use, for what the kernel allocates on behalf of a paused container.
 const MARGIN: u64 = 1 << 20;
+/// An evicted server handles SIGTERM under its lowered limit. That has a quarter of its use to spare, within these bounds.
+const MIN_STOP_RESERVE: u64 = 4 << 20;
+const MAX_STOP_RESERVE: u64 = 32 << 20;
 /// Limits are multiples of this, and so of any page size.
 const GRANULARITY: u64 = 64 << 10;
-/// Containers may take the open files of the node divided by this, which is under half of them.
+/// Containers may take the open files of the node divided by this, which is about half of them.
 const DESCRIPTORS_PER_CONTAINER: u64 = 18;
 
 /// What a paused container takes from its host.
@@ -48,10 +51,13 @@ impl Capacity {
         let warn = |error: &io::Error| {
             tracing::warn!(target: LOG_TARGET, container = name, %error, "failed to lower a memory limit; it stays charged in full");
         };
-        let footprint = match container.footprint().await {
+        let mut footprint = match container.footprint().await {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => return None,
             measured => measured.inspect_err(warn).ok()?,
         };
+        if container.app().is_some() {
+            footprint.memory += (footprint.memory / 4).clamp(MIN_STOP_RESERVE, MAX_STOP_RESERVE);
+        }
         let limit = Some(self.limit_for(footprint)).filter(|limit| *limit < full)?;
         Some(container.set_memory_limit(limit).await.inspect_err(warn).map_or(full, |()| limit))
     }

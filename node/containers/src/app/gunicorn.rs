@@ -31,10 +31,14 @@ pub(super) struct Heartbeats {
 }
 
 impl Heartbeats {
+    pub fn none() -> Self {
+        Self { descriptors: Vec::new(), paused_at: Instant::now() }
+    }
+
     /// Searches the process `root` and its descendants.
     pub async fn find(root: Option<i32>) -> Self {
         let paused_at = Instant::now();
-        let Some(root) = root else { return Self { descriptors: Vec::new(), paused_at } };
+        let Some(root) = root else { return Self::none() };
         Self { descriptors: task::blocking(move || search(root)).await.unwrap_or_default(), paused_at }
     }
 

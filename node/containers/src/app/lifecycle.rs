@@ -29,7 +29,12 @@ impl AppServer {
             () = self.removed.cancelled() => ProcessExit::REMOVED,
         };
         let predicate = exit.to_string();
-        self.output.lock().close((!self.is_stopping()).then(|| format!("whisp: the {subject} {predicate}")));
+        let last_line = match &exit {
+            _ if !self.is_stopping() => Some(format!("whisp: the {subject} {predicate}")),
+            ProcessExit::OutOfMemory => Some(format!("whisp: the {subject} ran out of memory after SIGTERM")),
+            ProcessExit::Code(_) | ProcessExit::Lost(_) => None,
+        };
+        self.output.lock().close(last_line);
         self.exit.get_or_init(|| (exit, predicate));
         self.exited.cancel();
     }
@@ -119,9 +124,15 @@ impl AppServer {
         let mut paused = self.paused.lock().await;
         let Some(heartbeats) = paused.take() else { return Ok(()) };
         heartbeats.skip_pause().await;
-        self.process.set_paused(false).await.inspect_err(|_| {
+        let resumed = match self.is_stopping() {
+            true => self.process.resume_to_stop().await,
+            false => self.process.set_paused(false).await,
+        };
+        resumed.inspect_err(|error| match error.kind() {
+            // The pool replaces the container, which needs no scratch space to stop.
+            io::ErrorKind::StorageFull => *paused = Some(Heartbeats::none()),
             // A frozen process cannot use its grace period.
-            self.begin_stop(Duration::ZERO);
+            _ => self.begin_stop(Duration::ZERO),
         })
     }
 }

@@ -13,7 +13,7 @@ use super::{
     history::History,
     warm_ups::{Stage, WarmUps},
 };
-use crate::{Need, StartKind, memory::Ticket, report::ActionReport};
+use crate::{Need, StartKind, app::KIND_PREFIX, memory::Ticket, report::ActionReport};
 
 /// A container nobody uses.
 #[derive(Debug)]
@@ -243,6 +243,7 @@ impl<C, W> Action<C, W> {
             waiters: self.waiters.len(),
             long_running_bytes,
             command_bytes,
+            paused_apps: if self.need.kind.starts_with(KIND_PREFIX) { self.paused.len() } else { 0 },
         }
     }
 

@@ -1,7 +1,7 @@
 //! Node-wide admission: queues a request, finds memory for the waiter at the head of the run buffer, and begins starts.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::Instant,
 };
@@ -13,6 +13,7 @@ use super::{
     action::{Action, Waiter},
     backfill::Candidates,
     eviction::EvictionOrder,
+    eviction_delay::EvictionDelay,
     fairness::{FairBuffer, Starts},
     shrinking::PauseOrder,
     warm_ups::Stage,
@@ -31,7 +32,12 @@ pub(super) struct Admission<C, W, E> {
     pub memory: Memory,
     pub buffer: FairBuffer,
     pub cells: Cells<C>,
+    /// The stem cells that are being created.
+    pub pending_cells: BTreeSet<ContainerId>,
+    /// The actions whose containers are obsolete unless they were used after this time.
+    pub obsolete: BTreeMap<ActionId, Instant>,
     pub eviction: EvictionOrder,
+    pub eviction_delay: EvictionDelay,
     /// Pausing can lower a container's charge.
     pub can_shrink: bool,
     pub pause_order: PauseOrder,
@@ -116,8 +122,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
     /// waiters must not hold up the others.
     fn waits_for_command(&self, id: ActionId) -> bool {
         let (need, commands) = (&self.actions.pool(id).need, self.counters.command_bytes());
-        commands > 0
-            && commands + self.node.cells.bytes_withheld_from(need) + need.memory.bytes() > self.node.memory.limit()
+        commands > 0 && commands + need.memory.bytes() > self.node.memory.limit()
     }
 
     /// Admits the waiter with `ticket` without a start. `Some(false)`: it waits for the memory to resume a container.
@@ -168,7 +173,10 @@ impl<C, W, E> Admission<C, W, E> {
             memory: Memory::new(limits.memory.bytes()),
             buffer: FairBuffer::new(limits.run_buffer),
             cells: Cells::new(cells),
+            pending_cells: BTreeSet::new(),
+            obsolete: BTreeMap::new(),
             eviction: EvictionOrder::default(),
+            eviction_delay: EvictionDelay::default(),
             can_shrink: false,
             pause_order: PauseOrder::default(),
             pausing_bytes: 0,
@@ -189,7 +197,7 @@ impl<C, W, E> Admission<C, W, E> {
         if self.phase != Phase::Open {
             return Some(Refusal::ShuttingDown);
         }
-        let largest = ByteSize(self.memory.limit().saturating_sub(self.cells.bytes_withheld_from(need)));
+        let largest = ByteSize(self.memory.limit());
         (need.memory.bytes() > largest.bytes()).then_some(Refusal::TooLarge { needed: need.memory, largest })
     }
 
@@ -198,10 +206,16 @@ impl<C, W, E> Admission<C, W, E> {
         self.phase == Phase::Open && self.buffer.is_empty() && self.starts.is_empty() && self.resumes.is_empty()
     }
 
-    /// Whether `bytes` would fit without the containers that are idle or, if that frees memory, being paused.
+    /// Whether `bytes` would fit without the containers that are idle, prewarmed or, if that frees memory, being paused.
     pub fn may_fit(&self, bytes: u64) -> bool {
         let pausing = if self.can_shrink { self.pausing_bytes } else { 0 };
-        self.memory.committed() - self.memory.evictable() - pausing + bytes <= self.memory.limit()
+        let reclaimable = self.memory.evictable() + self.cells.ready_bytes() + pausing;
+        self.memory.committed() - reclaimable + bytes <= self.memory.limit()
+    }
+
+    /// Whether a pause will soon free memory, or a stem cell will soon be ready to be evicted.
+    pub fn expects_memory(&self) -> bool {
+        (self.can_shrink && self.pausing_bytes > 0) || !self.pending_cells.is_disjoint(&self.creating)
     }
 
     /// Begins to create a container for `action`. Its memory must be committed.
@@ -231,6 +245,13 @@ impl<C, W, E> Admission<C, W, E> {
     pub fn destroy(&mut self, held: Held<C>) {
         self.memory.uncommit(held.bytes);
         self.effects.push(Effect::Destroy { held, evicted: false });
+    }
+
+    /// Like [`Admission::destroy`], for an idle or paused container whose resources are needed.
+    pub fn evict(&mut self, held: Held<C>) {
+        self.memory.not_idle(held.bytes);
+        self.memory.uncommit(held.bytes);
+        self.effects.push(Effect::Destroy { held, evicted: true });
     }
 
     /// Releases the memory of a container that is gone without having to be destroyed.

@@ -30,6 +30,17 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         self.update_key(key, |action, node| action.remove_unused_if(is_dead, node))
     }
 
+    /// Occupies `bytes` more for a shrunk server that is about to stop, if they are free and nothing waits for them.
+    pub(crate) fn occupy_for_stop(&mut self, bytes: u64) -> bool {
+        let Admission { memory, buffer, starts, resumes, .. } = &mut self.node;
+        let is_free = buffer.is_empty() && starts.is_empty() && resumes.is_empty() && memory.has_room(bytes);
+        if is_free {
+            memory.occupy(bytes);
+            self.counters.set_occupied(memory.occupied());
+        }
+        is_free
+    }
+
     /// Whether an admitted start or resume waits for the memory of containers that are being destroyed.
     pub(crate) fn awaits_destruction(&self) -> bool {
         let lacks_room = |id| !self.node.memory.has_room(self.actions.pool(id).need.memory.bytes());

@@ -33,8 +33,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
     /// Admits waiters to existing containers, if the waiter of `head` would not fit even without them.
     pub(super) fn backfill(&mut self, head: ActionId) {
         let need = &self.actions.pool(head).need;
-        let held = self.counters.long_running_bytes() + self.node.cells.bytes_withheld_from(need);
-        if held + need.memory.bytes() <= self.node.memory.limit() {
+        if self.counters.long_running_bytes() + need.memory.bytes() <= self.node.memory.limit() {
             return;
         }
         // `apply` enters the actions again that still have waiters.

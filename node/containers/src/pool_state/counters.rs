@@ -20,6 +20,7 @@ pub(super) struct Usage {
     pub long_running_bytes: usize,
     /// The memory of tasks and workers.
     pub command_bytes: usize,
+    pub paused_apps: usize,
 }
 
 /// The totals of a node. Each is exact, but they are not updated together.
@@ -33,6 +34,8 @@ pub(crate) struct Counters {
     waiters: AtomicUsize,
     long_running_bytes: AtomicUsize,
     command_bytes: AtomicUsize,
+    paused_apps: AtomicUsize,
+    prewarmed_bytes: AtomicU64,
 }
 
 impl Counters {
@@ -47,6 +50,8 @@ impl Counters {
             waiters,
             long_running_bytes,
             command_bytes,
+            paused_apps: AtomicUsize::new(0),
+            prewarmed_bytes: AtomicU64::new(0),
         }
     }
 
@@ -63,6 +68,11 @@ impl Counters {
         replace(&self.waiters, before.waiters, after.waiters);
         replace(&self.long_running_bytes, before.long_running_bytes, after.long_running_bytes);
         replace(&self.command_bytes, before.command_bytes, after.command_bytes);
+        replace(&self.paused_apps, before.paused_apps, after.paused_apps);
+    }
+
+    pub(super) fn paused_apps(&self) -> usize {
+        self.paused_apps.load(Relaxed)
     }
 
     pub(super) fn command_bytes(&self) -> u64 {
@@ -73,9 +83,17 @@ impl Counters {
         self.long_running_bytes.load(Relaxed) as u64
     }
 
-    /// The memory that is free or held by idle containers.
+    /// The memory that is free or held by idle and prewarmed containers.
     pub(super) fn available_bytes(&self) -> u64 {
-        self.memory_limit.saturating_sub(self.occupied.load(Relaxed)) + self.gate.idle_bytes()
+        self.memory_limit.saturating_sub(self.occupied.load(Relaxed)) + self.reclaimable_bytes()
+    }
+
+    fn reclaimable_bytes(&self) -> u64 {
+        self.gate.idle_bytes() + self.prewarmed_bytes.load(Relaxed)
+    }
+
+    pub(super) fn set_prewarmed(&self, bytes: u64) {
+        self.prewarmed_bytes.store(bytes, Relaxed);
     }
 
     pub(super) fn set_occupied(&self, bytes: u64) {
@@ -102,7 +120,7 @@ impl Counters {
             running: self.running.load(Relaxed) as u32,
             queued: self.waiters() as u32,
             memory_free_mb: mib(self.memory_limit.saturating_sub(self.occupied.load(Relaxed))),
-            memory_reclaimable_mb: mib(self.gate.idle_bytes()),
+            memory_reclaimable_mb: mib(self.reclaimable_bytes()),
             ..NodeLoad::default()
         }
     }

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{ActionId, ActionPool, Effect, Effects, Phase, PoolState, Share, action::Action};
+use super::{ActionId, ActionPool, Effects, Phase, PoolState, Share, action::Action};
 use crate::PoolKey;
 
 /// A container must have been idle for this long before it is evicted for another action's minimum. A minimum thus
@@ -52,28 +52,6 @@ impl EvictionOrder {
 }
 
 impl<C: Share, W, E> PoolState<C, W, E> {
-    /// Whether `bytes` fit, if necessary after evicting the lowest ranks that `may_evict` allows. Pauses containers first
-    /// if that frees memory, and then returns false until they are paused. Does nothing if all idle containers together
-    /// are too small.
-    pub(super) fn make_room(&mut self, bytes: u64, may_evict: impl Fn(Rank) -> bool) -> bool {
-        if self.node.memory.fits(bytes) {
-            return true;
-        }
-        // Close the gate before reading the idle memory, so that no container becomes idle unnoticed.
-        self.node.memory.gate().close();
-        if !self.node.may_fit(bytes) {
-            return false;
-        }
-        if self.node.can_shrink {
-            self.pause_for(bytes);
-            if self.node.pausing_bytes > 0 {
-                return self.node.memory.fits(bytes);
-            }
-        }
-        while !self.node.memory.fits(bytes) && self.evict(&may_evict) {}
-        self.node.memory.fits(bytes)
-    }
-
     /// Evicts the container with the lowest rank, if `may_evict` allows that. The gate must be closed.
     pub(super) fn evict(&mut self, may_evict: impl Fn(Rank) -> bool) -> bool {
         while let Some(&(bound, id)) = self.node.eviction.0.first() {
@@ -86,9 +64,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
                     && !action.warm_ups.evict(&mut node.memory)
                     && let Some(held) = action.take_least_recently_used()
                 {
-                    node.memory.not_idle(held.bytes);
-                    node.memory.uncommit(held.bytes);
-                    node.effects.push(Effect::Destroy { held, evicted: true });
+                    node.evict(held);
                 }
                 Some(is_allowed)
             });
@@ -100,11 +76,34 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         false
     }
 
+    /// Evicts one paused container from each of the `count` lowest ranked actions that have one beyond their minimum.
+    /// Returns how many it has evicted. Visits every action.
+    pub(super) fn evict_lowest_paused(&mut self, count: usize) -> usize {
+        let mut candidates = Vec::new();
+        for (id, pool) in self.actions.iter() {
+            let action = pool.lock();
+            if !action.paused.is_empty() && action.has_surplus() {
+                candidates.push((action.lowest_rank(), id));
+            }
+        }
+        candidates.sort_unstable();
+        candidates.truncate(count);
+        for &(_, id) in &candidates {
+            self.apply(id, |action, node| {
+                if let Some((idle, _)) = action.paused.pop_front() {
+                    node.evict(idle.held);
+                }
+            });
+            self.forget_if_unused(id);
+        }
+        candidates.len()
+    }
+
     /// After a start has filled a node with shrunk containers, evicts a few more. Pausing the new container then frees
     /// enough for the next start, which need not wait for a destruction.
     pub(super) fn evict_ahead(&mut self) {
         let reserve = self.node.memory.limit() / RESERVE_DIVISOR;
-        if !self.node.can_shrink || self.node.pausing_bytes > 0 || self.node.memory.fits(reserve) {
+        if !self.node.can_shrink || self.node.memory.fits(reserve) || self.node.expects_memory() || self.has_garbage() {
             return;
         }
         self.node.memory.gate().close();

@@ -362,12 +362,26 @@ impl World {
     fn adjust(&mut self) {
         let effects = self.state.adjust_cells(self.now);
         self.take_in(effects);
+        let effects = self.state.retry_cell(CellId(0));
+        self.take_in(effects);
+    }
+
+    fn reclaim(&mut self) {
+        let need = self.needs.choose(&mut self.random).expect("there is an action");
+        self.state.mark_obsolete(&need.key, self.now);
+        let effects = match self.random.random_range(0..4) {
+            0 => self.state.remove_obsolete(),
+            1 => self.state.evict_paused(1).1,
+            _ => Vec::new(),
+        };
+        self.take_in(effects);
     }
 
     fn step(&mut self) {
         self.now += Duration::from_millis(self.random.random_range(0..500));
         match self.random.random_range(0..100) {
-            0..33 => self.acquire(),
+            0..32 => self.acquire(),
+            32..33 => self.reclaim(),
             33..35 => self.keep_warm(),
             35..39 => self.cancel(),
             39..42 => self.initialize(),
@@ -470,7 +484,8 @@ impl World {
             assert_eq!(action.pending_slots(), action.admitted);
             let bytes = action.bytes();
             let awaits_pause = self.state.node.can_shrink && !self.pausing.is_empty();
-            assert!(awaits_pause || !self.state.memory().fits_by_evicting(bytes));
+            let needed = committed - evictable - self.state.node.cells.ready_bytes() + bytes;
+            assert!(awaits_pause || !self.cells.is_empty() || needed > limit);
         }
         if let Some(id) = self.state.node.starts.front().copied() {
             let bytes = self.state.actions.pool(id).lock().bytes();
@@ -494,7 +509,6 @@ impl World {
             self.end_destruction();
             self.end_pause_or_resume(true);
             self.end_lease(true);
-            // Somebody may wait for the memory of stem cells that are not needed for long.
             self.now += Duration::from_secs(1);
             self.adjust();
             self.check();

@@ -1,12 +1,15 @@
 //! Admission of stem cells, which are refilled with memory that no call needs.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{ContainerId, Effect, Effects, Held, Phase, PoolState, Share, admission::Admission};
 use crate::{
     StartKind,
     prewarm::{CellId, Failed},
 };
+
+/// An evicted stem cell is not replaced for this long, so that its memory reaches the container that needs it.
+const REFILL_AFTER_EVICTION: Duration = Duration::from_secs(10);
 
 impl<C: Share, W, E> PoolState<C, W, E> {
     /// Creates the first stem cells.
@@ -22,7 +25,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         value: C,
         now: Instant,
     ) -> Effects<C, W, E> {
-        self.node.creating.remove(&id);
+        self.node.end_cell_creation(id);
         let held = Held { id, bytes, start: StartKind::Prewarmed, container: value };
         if self.node.phase == Phase::Closed {
             self.node.cells.discard(cell);
@@ -35,7 +38,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
 
     /// Cancels a stem cell whose creation has not begun.
     pub fn cell_called_off(&mut self, cell: CellId, id: ContainerId, bytes: u64) -> Effects<C, W, E> {
-        self.node.creating.remove(&id);
+        self.node.end_cell_creation(id);
         self.node.cells.discard(cell);
         self.node.release(bytes);
         self.finish()
@@ -43,7 +46,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
 
     /// Records a failed stem cell creation. `reason` is logged.
     pub fn cell_failed(&mut self, cell: CellId, id: ContainerId, reason: String) -> Effects<C, W, E> {
-        self.node.creating.remove(&id);
+        self.node.end_cell_creation(id);
         let Failed { bytes, retry, is_news } = self.node.cells.failed(cell, reason.clone());
         self.node.release(bytes);
         if let Some(after) = retry {
@@ -74,16 +77,31 @@ impl<C: Share, W, E> PoolState<C, W, E> {
 }
 
 impl<C, W, E> Admission<C, W, E> {
+    fn end_cell_creation(&mut self, id: ContainerId) {
+        self.creating.remove(&id);
+        self.pending_cells.remove(&id);
+    }
+
+    /// Destroys a stem cell. Returns false if none is ready.
+    pub(super) fn evict_cell(&mut self) -> bool {
+        let Some((cell, held)) = self.cells.evict() else { return false };
+        self.destroy(held);
+        self.effects.push(Effect::RetryCell { cell, after: REFILL_AFTER_EVICTION, news: None });
+        true
+    }
+
     pub(super) fn refill_cells(&mut self) {
         while self.creating.len() < self.limits.creations {
             let memory = &self.memory;
-            let Some((cell, bytes)) = self.cells.wanted().find(|(_, bytes)| memory.fits(*bytes)) else { break };
+            let fits = |&(cell, bytes): &(CellId, u64)| memory.fits(bytes + self.cells.headroom(cell));
+            let Some((cell, bytes)) = self.cells.wanted().find(fits) else { break };
             if !memory.has_room(bytes) {
                 // The cell fits as soon as a container is destroyed.
                 return;
             }
             self.memory.commit(bytes);
             let (id, config) = (self.begin_creation(bytes), self.cells.creating(cell).clone());
+            self.pending_cells.insert(id);
             self.effects.push(Effect::CreateCell { cell, id, config });
         }
         let short: Vec<_> = self.cells.wanted().filter(|(_, bytes)| !self.memory.fits(*bytes)).collect();

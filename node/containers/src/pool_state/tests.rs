@@ -12,6 +12,7 @@ mod apps;
 mod cells;
 mod fairness;
 mod minimum;
+mod reclaim;
 mod scaling;
 mod shrinking;
 
@@ -339,15 +340,9 @@ fn in_a_long_line_the_newest_are_served_too() {
 fn what_can_never_fit_is_refused_at_once() {
     let mut node = Node::new(PoolState::new(limits(512), vec![cells::fixed(1)]));
     node.acquire(&need("huge", 513));
-    node.acquire(&need("large", 512));
     assert_eq!(
         node.log(),
-        [
-            "create cell 0",
-            "1 refused TooLarge { needed: ByteSize(537919488), largest: ByteSize(268435456) }",
-            "2 refused TooLarge { needed: ByteSize(536870912), largest: ByteSize(268435456) }"
-        ],
-        "stem cells are never evicted, so that their memory is not to be had"
+        ["create cell 0", "1 refused TooLarge { needed: ByteSize(537919488), largest: ByteSize(536870912) }"]
     );
     node.acquire(&need("fits", 256));
     assert_eq!(node.log(), ["start 1 for fits"]);

@@ -10,7 +10,6 @@ use prometheus_client::{metrics::gauge::Gauge, registry::Registry};
 use protocol::{ByteSize, FullyQualifiedName, NodeId, SessionId, document::Document};
 use raft_store::mistakes::{self, Regression};
 use whisp_base::{metrics::list, task::boxed};
-use whisp_containers::Pools;
 use whisp_entities::scales::Scale;
 
 use super::Invoker;
@@ -53,7 +52,7 @@ impl Invoker {
             invoker: self.clone(),
             index: ScaleIndex::observe(&self.0.context.groups),
             max_isolation: isolated.max(MIN_ISOLATION),
-            memory: usable_memory(&self.0.context.pools),
+            memory: self.0.context.pools.memory_limit(),
             apps: HashMap::new(),
             running: Gauge::default(),
             missing: Gauge::default(),
@@ -192,12 +191,6 @@ impl Reconciler {
         self.missing.set(wanted.saturating_sub(running) as i64);
         !states.is_empty()
     }
-}
-
-/// Prewarmed containers are never evicted, and no app can use them.
-fn usable_memory(pools: &Pools) -> ByteSize {
-    let prewarmed_mb: u64 = pools.report().prewarmed.iter().map(|cell| cell.memory_mb * cell.wanted as u64).sum();
-    ByteSize::mib(pools.memory_limit().as_mib().saturating_sub(prewarmed_mb))
 }
 
 fn budget<'a>(memory: ByteSize, workers: impl Iterator<Item = &'a Arc<Worker>>) -> WorkerBudget {

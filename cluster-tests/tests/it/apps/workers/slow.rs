@@ -96,8 +96,8 @@ fn wrong_requests_change_nothing() {
 
 #[test]
 fn workers_leave_memory_to_requests_and_other_namespaces() {
-    // The two prewarmed containers leave 1 GB.
-    let node = TestNode::start(program(), Options { memory: "1536MB", ..with_config("") });
+    // The two prewarmed containers make room for the workers.
+    let node = TestNode::start(program(), Options { memory: "1GB", ..with_config("") });
     let (api, other) = (node.api(), Api::new(node.address(), &node.create_user("other")));
     deploy(&api, &with_worker(IDLE));
     let scaled = ClientCommand::new(&node).run(&["app", "scale", "shop", "worker=3"]);

@@ -16,7 +16,7 @@ use whisp_base::task;
 use super::{Shared, attach::AttachedOutput, container::DockerContainer, engine::Call, logs};
 use crate::{
     app::{AppContainer, AppProcess, Launch, OutputSink, ProcessExit, distinct, without_shell},
-    backend::{BinaryCode, Connection, Container, ContainerSpec, CreateError, Loss, PreparedCode},
+    backend::{BinaryCode, Connection, Container, ContainerSpec, CreateError, Footprint, Loss, PreparedCode},
     runtime::Endpoint,
 };
 
@@ -140,6 +140,16 @@ impl AppProcess for DockerApp {
         let mut container = self.container.lock().await;
         let container = container.as_mut().ok_or_else(absent)?;
         if is_paused { container.pause().await } else { container.resume().await }
+    }
+
+    async fn footprint(&self) -> io::Result<Footprint> {
+        let mut container = self.container.lock().await;
+        container.as_mut().ok_or_else(absent)?.footprint().await
+    }
+
+    async fn set_memory_limit(&self, bytes: u64) -> io::Result<()> {
+        let mut container = self.container.lock().await;
+        container.as_mut().ok_or_else(absent)?.set_memory_limit(bytes).await
     }
 
     async fn terminate(&self) {

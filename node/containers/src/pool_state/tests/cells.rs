@@ -23,7 +23,7 @@ fn node_with(cell: StemCell, memory_mb: u64) -> Node {
 
 impl Node {
     /// Ends the creation of cells.
-    fn cells_created(&mut self) {
+    pub(super) fn cells_created(&mut self) {
         for (cell, id, bytes) in std::mem::take(&mut self.cells) {
             let effects = self.state.cell_created(cell, id, bytes, "cell", self.now);
             self.did(effects);
@@ -37,7 +37,7 @@ impl Node {
         cell
     }
 
-    fn retry(&mut self, cell: CellId) {
+    pub(super) fn retry(&mut self, cell: CellId) {
         let effects = self.state.retry_cell(cell);
         self.did(effects);
     }
@@ -215,14 +215,12 @@ fn many_stem_cells_go_a_hundred_at_a_time() {
 }
 
 #[test]
-fn what_fits_beside_the_lasting_stem_cells_waits_for_the_others_to_go() {
+fn stem_cells_make_room_for_a_container_as_large_as_the_node() {
     let mut node = node_with(following(), 600);
-    node.acquire(&need("large", 400));
-    assert_eq!(node.log(), ["1 refused TooLarge { needed: ByteSize(419430400), largest: ByteSize(360710144) }"]);
-    node.acquire(&need("large", 340));
-    assert_eq!(node.log(), [""; 0], "one cell stays, the other does not");
-    node.adjust(2 * MINUTE);
-    assert_eq!(node.log(), ["destroy 0", "destroy 1", "start 2 for large", "create cell 3"], "in this order");
+    node.acquire(&need("large", 600));
+    node.end_destructions();
+    assert_eq!(node.log().last().unwrap(), "start 2 for large");
+    assert_eq!(node.counts(), (2, 0, 0));
 }
 
 #[test]
