@@ -102,7 +102,7 @@ impl ScratchDisks {
         if !options.is_expected
             && let Ok(stat) = statvfs(directory)
         {
-            options.size = options.size.min(largest_default(ByteSize(stat.f_blocks * stat.f_frsize)));
+            options.size = options.size.min(largest_default(ByteSize(stat.f_blocks * stat.f_frsize), options.memory));
         }
         let template = match is_privileged {
             true => probe(directory, options.size),
@@ -249,9 +249,10 @@ fn used_bytes(root: &OwnedFd) -> u64 {
     fstatvfs(root).map_or(0, |stat| stat.f_blocks.saturating_sub(stat.f_bfree) * stat.f_frsize)
 }
 
-/// A size at which about a dozen containers can run while half of the `disk` is free.
-fn largest_default(disk: ByteSize) -> ByteSize {
-    ByteSize::mib((disk.as_mib() / 32).next_multiple_of(64).max(128))
+/// A size at which half of the `disk` has room for the containers that can run in `memory`, or for 16 of them.
+fn largest_default(disk: ByteSize, memory: Option<ByteSize>) -> ByteSize {
+    let running = memory.map_or(u64::MAX, |memory| memory.bytes() / USUAL_MEMORY.bytes()).clamp(1, 16);
+    ByteSize::mib((disk.as_mib() / 2 / running).next_multiple_of(64).max(128))
 }
 
 /// Makes the template and mounts one copy of it.
@@ -301,7 +302,8 @@ mod tests {
 
     #[test]
     fn the_default_size_follows_a_small_disk() {
-        let sizes = [1000, 7900, 9800, 15_700].map(|disk| largest_default(ByteSize::mib(disk)).as_mib());
+        let sizes = [1000, 7900, 9800, 15_700].map(|disk| largest_default(ByteSize::mib(disk), None).as_mib());
         assert_eq!(sizes, [128, 256, 320, 512]);
+        assert_eq!(largest_default(ByteSize::mib(8192), Some(ByteSize::mib(2048))).as_mib(), 512);
     }
 }

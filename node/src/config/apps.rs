@@ -9,6 +9,8 @@ use whisp_invoke::apps::AppLimits;
 use super::{ConfigError, HumanDuration, HumanSize, machine::Machine};
 
 const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
+/// It does not follow the machine, so that every node can serve the same sites.
+const DEFAULT_STATIC_INDEX: ByteSize = ByteSize::mib(128);
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Apps {
@@ -20,6 +22,8 @@ pub(crate) struct Apps {
     /// The memory and disk space for unpacked static files.
     pub static_memory: ByteSize,
     pub static_disk: ByteSize,
+    /// The largest index of one site.
+    pub static_index: ByteSize,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -57,6 +61,7 @@ impl Raw {
         Ok(Apps {
             static_memory,
             static_disk,
+            static_index: self.static_memory.map_or(DEFAULT_STATIC_INDEX, |_| ByteSize(static_memory.bytes() / 2)),
             compress: self.compress.unwrap_or(true),
             max_body: self.max_body.map_or(ByteSize::mib(1024), ByteSize::from),
             limits,

@@ -236,6 +236,7 @@ impl Node {
         let keep_workers = invoker.keep_workers(config.cluster.isolated_serving, &mut registry);
         let app_files = api::AppFiles::new(api::AppStorage {
             memory: config.apps.static_memory,
+            max_index: config.apps.static_index,
             disk: config.apps.static_disk,
             directory: data_dir.clone(),
             is_disk_short: Box::new({

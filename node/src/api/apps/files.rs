@@ -76,6 +76,8 @@ pub(crate) struct Files {
 pub(crate) struct Storage {
     /// `apps.static_memory`.
     pub memory: ByteSize,
+    /// The largest index of one site. One that exceeds `memory` evicts all other sites.
+    pub max_index: ByteSize,
     /// `apps.static_disk`.
     pub disk: ByteSize,
     /// Holds files without a name, so nothing is left behind.
@@ -165,6 +167,7 @@ impl Files {
     pub fn new(storage: Storage) -> Self {
         let in_memory = Storage {
             memory: asset_index::CACHE_MEMORY,
+            max_index: asset_index::CACHE_MEMORY,
             disk: ByteSize::mib(0),
             directory: PathBuf::new(),
             is_disk_short: Box::new(|| false),

@@ -44,7 +44,8 @@ fn named(names: &[&str]) -> Vec<u8> {
 
 fn storage(memory_mib: u64, disk_mib: u64) -> Storage {
     let (memory, disk) = (ByteSize::mib(memory_mib), ByteSize::mib(disk_mib));
-    Storage { memory, disk, directory: std::env::temp_dir(), is_disk_short: Box::new(|| false) }
+    let max_index = ByteSize(memory.bytes() / 2);
+    Storage { memory, max_index, disk, directory: std::env::temp_dir(), is_disk_short: Box::new(|| false) }
 }
 
 fn site(archive: &[u8], dir: &str) -> Site {
@@ -325,6 +326,8 @@ fn an_archive_is_held_to_its_claims_and_to_the_limits() {
     let many: Vec<_> = (0..1000).map(|number| number.to_string()).collect();
     let many = named(&many.iter().map(String::as_str).collect::<Vec<_>>());
     assert!(refusal(&many, ".", &storage(1, 16)).contains("`apps.static_memory` of 1 MB"));
+    let small_machine = Storage { max_index: ByteSize::mib(128), ..storage(1, 16) };
+    assert!(unpack(&many, ".", &small_machine).is_ok());
     assert!(refusal(&b"PK\x01\x02".repeat(200_001), ".", &storage(16, 16)).contains("100,000 entries"));
     let short = Storage { is_disk_short: Box::new(|| true), ..storage(16, 16) };
     assert!(matches!(unpack(&archive, "public", &short).err(), Some(FilesError::Unavailable(_))));

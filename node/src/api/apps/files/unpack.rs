@@ -109,7 +109,7 @@ fn check_limits(files: &[&ListedFile<'_>], dir: &str, storage: &Storage) -> Resu
         )));
     }
     let index_bytes = files.iter().map(|file| Site::index_bytes(&file.path)).sum();
-    if index_bytes > storage.memory.bytes() / 2 {
+    if index_bytes > storage.max_index.bytes() {
         let (count, limit) = (files.len(), storage.memory.as_mib());
         return Err(FilesError::Invalid(format!(
             "the index of the {count} files in `{dir}` needs more than half of the node's `apps.static_memory` of {limit} MB"
