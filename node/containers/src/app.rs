@@ -11,6 +11,7 @@ mod idle;
 mod lifecycle;
 mod output;
 mod pacing;
+mod port_poller;
 mod ports;
 mod silence;
 pub(crate) mod without_shell;
@@ -19,6 +20,7 @@ use std::{
     convert::Infallible,
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
+    os::fd::OwnedFd,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -38,7 +40,9 @@ pub(crate) use self::exit::KILLED;
 pub use self::{exit::ProcessExit, silence::Silence};
 use self::{gunicorn::Heartbeats, idle::IdleConnections, output::AppOutput, pacing::Pacer};
 use crate::{
-    backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
+    backend::{
+        BinaryCode, CollectedLogs, Connection, Container, CreateError, Footprint, LogRequest, Loss, PreparedCode,
+    },
     built::BuildOffer,
     logs::{LogMask, Stream},
     runtime::Endpoint,
@@ -94,9 +98,30 @@ pub(crate) trait AppProcess: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// An unconnected, non-blocking socket for `address`, if the node can use a loopback interface that only this
+    /// container has.
+    async fn loopback_socket(&self, _address: SocketAddr) -> Option<OwnedFd> {
+        None
+    }
+
     async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream>;
 
     async fn set_paused(&self, is_paused: bool) -> io::Result<()>;
+
+    /// Resumes the container for SIGTERM, even if it could not get the resources to serve.
+    async fn resume_to_stop(&self) -> io::Result<()> {
+        self.set_paused(false).await
+    }
+
+    /// As [`Container::footprint`].
+    async fn footprint(&self) -> io::Result<Footprint> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// As [`Container::set_memory_limit`].
+    async fn set_memory_limit(&self, _bytes: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     /// Sends SIGTERM. The call may last until the processes have exited.
     async fn terminate(&self);
@@ -113,6 +138,8 @@ pub struct AppServer {
     address: Mutex<Option<SocketAddr>>,
     /// Whether the address has changed since the first request.
     has_moved: AtomicBool,
+    /// The connection that found the port open, for the request that waits for the start.
+    first_connection: Mutex<Option<std::net::TcpStream>>,
     idle: IdleConnections,
     output: Mutex<AppOutput>,
     pacer: Pacer,
@@ -244,7 +271,11 @@ impl AppServer {
     /// If the server is not listening.
     pub async fn connect(&self) -> io::Result<TcpStream> {
         let address = self.address().ok_or(io::ErrorKind::NotConnected)?;
-        let stream = self.process.connect(address).await?;
+        let first = self.first_connection.lock().take();
+        let stream = match first.filter(port_poller::is_unused) {
+            Some(first) => TcpStream::from_std(first)?,
+            None => self.process.connect(address).await?,
+        };
         stream.set_nodelay(true)?;
         Ok(stream)
     }
@@ -280,6 +311,7 @@ impl AppContainer {
             process: Box::new(process),
             address: Mutex::default(),
             has_moved: AtomicBool::new(false),
+            first_connection: Mutex::default(),
             idle: IdleConnections::default(),
             output: Mutex::default(),
             pacer: Pacer::default(),
@@ -341,6 +373,18 @@ impl Container for AppContainer {
 
     async fn resume(&mut self) -> io::Result<()> {
         self.server.resume().await
+    }
+
+    async fn footprint(&mut self) -> io::Result<Footprint> {
+        // A stopping server is not paused, so its use can still grow.
+        if self.server.is_stopping() || self.server.exit().is_some() {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        self.server.process.footprint().await
+    }
+
+    async fn set_memory_limit(&mut self, bytes: u64) -> io::Result<()> {
+        self.server.process.set_memory_limit(bytes).await
     }
 
     async fn destroy(self: Box<Self>) {

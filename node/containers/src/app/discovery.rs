@@ -1,7 +1,7 @@
 //! Finds the address of a server that has just been spawned.
 
 use std::{
-    net::SocketAddr,
+    net::{SocketAddr, TcpStream},
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
@@ -10,15 +10,19 @@ use futures_util::{FutureExt, future::BoxFuture};
 use tokio::time;
 use whisp_base::task;
 
-use super::{AppServer, ports::OpenPorts};
+use super::{AppServer, port_poller::PortPoller, ports::OpenPorts};
 use crate::backend::CreateError;
 
 /// A starting server is polled at this fraction of its start time so far, within the bounds below.
 const POLL_DIVISOR: u32 = 32;
+/// The same for a [`PortPoller`], whose attempts cost far less.
+const POLLER_DIVISOR: u32 = 256;
 const MIN_POLL: Duration = Duration::from_millis(1);
 const MAX_POLL: Duration = Duration::from_millis(50);
 /// Listing sockets costs more than a connection attempt, and most servers are reached before the first list.
 const LIST_INTERVAL: Duration = Duration::from_millis(200);
+/// How long the first connection is kept. A server that handles one connection at a time is blocked meanwhile.
+const FIRST_CONNECTION_EXPIRY: Duration = Duration::from_millis(100);
 
 impl AppServer {
     /// Waits until the server listens on `port` or, if it `ignores_port_variable`, on a suitable other one.
@@ -83,7 +87,45 @@ impl AppServer {
         self.output.lock().note(&format!("whisp: requests now go to port {port}; to wait for it, give --port {port}"));
     }
 
-    async fn wait_for(&self, port: u16) -> SocketAddr {
+    async fn wait_for(self: &Arc<Self>, port: u16) -> SocketAddr {
+        let Some(mut poller) = self.poller(port).await else { return self.poll_with_new_sockets(port).await };
+        let began = Instant::now();
+        loop {
+            if let Some((address, connection)) = poller.try_connect() {
+                self.keep_first_connection(connection);
+                return address;
+            }
+            // The timer rounds up to its next millisecond.
+            time::sleep((began.elapsed() / POLLER_DIVISOR).clamp(MIN_POLL / 10, MAX_POLL)).await;
+        }
+    }
+
+    async fn poller(&self, port: u16) -> Option<PortPoller> {
+        let mut sockets = Vec::new();
+        for ip in self.process.addresses() {
+            let address = SocketAddr::new(*ip, port);
+            match self.process.loopback_socket(address).await {
+                Some(socket) => sockets.push((address, socket)),
+                // The kernel may lack IPv6.
+                None if address.is_ipv6() => {}
+                None => return None,
+            }
+        }
+        Some(PortPoller(sockets))
+    }
+
+    fn keep_first_connection(self: &Arc<Self>, connection: TcpStream) {
+        *self.first_connection.lock() = Some(connection);
+        let server = Arc::downgrade(self);
+        task::spawn_on(&self.runtime, async move {
+            time::sleep(FIRST_CONNECTION_EXPIRY).await;
+            if let Some(server) = server.upgrade() {
+                *server.first_connection.lock() = None;
+            }
+        });
+    }
+
+    async fn poll_with_new_sockets(&self, port: u16) -> SocketAddr {
         let began = Instant::now();
         loop {
             if let Some(address) = self.reach(port).await {

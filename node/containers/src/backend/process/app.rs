@@ -2,6 +2,8 @@
 //! the sandbox's own network namespace, so no firewall rule is needed.
 
 mod command;
+mod npm_script;
+mod simple_command;
 
 use std::{
     fs::File,
@@ -24,21 +26,21 @@ use tokio::{
     sync::RwLock,
 };
 use whisp_base::task;
-use whisp_sandbox::{CODE_DIR, ImageProcess, ImageStartError, Payload, Sandbox};
+use whisp_sandbox::{CODE_DIR, DirectCommand, ImageProcess, ImageStartError, Payload, Sandbox};
 
-use self::command::Host;
+use self::command::{Host, SpawnPlan};
 use super::{
     ProcessBackend,
     built::{LoadedBuild, Stores, VIRTUAL_ENV},
     cache::Layer,
     code::{CodeError, Launcher},
-    container::killed_for_memory,
+    container::{footprint, killed_for_memory},
     images::MountedImage,
     platform, sandbox_spec, text,
 };
 use crate::{
-    app::{AppContainer, AppProcess, KILLED, Launch, OutputSink, ProcessExit, distinct, without_shell},
-    backend::{BinaryCode, Container, ContainerSpec, CreateError, PreparedCode},
+    app::{AppContainer, AppProcess, KILLED, Launch, OutputSink, ProcessExit, without_shell},
+    backend::{BinaryCode, Container, ContainerSpec, CreateError, Footprint, PreparedCode},
     built::{BuildOffer, PINNED_PREFIX},
     logs::{Stream, pipes::Pipes},
     runtime::archive::{self, Format},
@@ -164,6 +166,20 @@ fn free_port(wanted: Option<u16>) -> Result<u16, CreateError> {
     })
 }
 
+impl SandboxedApp {
+    async fn without_npm(&self, plan: &SpawnPlan) -> Option<DirectCommand> {
+        let npm = plan.options.direct.as_ref().filter(|direct| npm_script::name(direct).is_some())?;
+        let layers: Vec<PathBuf> = self.code.lock().layers.iter().map(|layer| layer.path().to_owned()).collect();
+        let manifest = task::blocking(move || npm_script::read_manifest(&layers)).await.ok()??;
+        npm_script::resolve(npm, &manifest, &plan.env)
+    }
+}
+
+async fn socket_in(sandbox: &Sandbox, address: SocketAddr) -> io::Result<OwnedFd> {
+    let socket = if address.is_ipv6() { sandbox.tcp_socket_v6().await } else { sandbox.tcp_socket().await };
+    socket.map_err(io::Error::other)
+}
+
 #[async_trait]
 impl AppProcess for SandboxedApp {
     async fn prepare_build(&self, offer: BuildOffer) -> Result<(), CreateError> {
@@ -222,9 +238,13 @@ impl AppProcess for SandboxedApp {
             |argv, env| Payload { argv, env, stdin, stdout: writers.stdout, stderr: writers.stderr, connection };
         match &self.root {
             Root::Host { host, .. } => {
-                let argv = host.command(launch, command, &self.code.lock().build)?;
-                let defaults = host.environment(launch, &self.code.lock().build);
-                sandbox.spawn(payload(argv, distinct([defaults, own].concat()))).await.map_err(platform)?;
+                let mut plan = host.plan(launch, command, &self.code.lock().build, own, &sandbox.temp_dir())?;
+                if command.is_none()
+                    && let Some(script) = self.without_npm(&plan).await
+                {
+                    plan.options.direct = Some(script);
+                }
+                sandbox.spawn_with(payload(plan.argv, plan.env), plan.options).await.map_err(platform)?;
             }
             Root::Image(image) => {
                 let config = image.config();
@@ -294,6 +314,12 @@ impl AppProcess for SandboxedApp {
         }
     }
 
+    async fn loopback_socket(&self, address: SocketAddr) -> Option<OwnedFd> {
+        let sandbox = self.sandbox.read().await;
+        let sandbox = sandbox.as_ref().filter(|sandbox| sandbox.has_own_network())?;
+        socket_in(sandbox, address).await.ok()
+    }
+
     async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
         // A frozen init would not answer.
         if self.is_paused.load(Ordering::SeqCst) {
@@ -301,8 +327,7 @@ impl AppProcess for SandboxedApp {
         }
         let socket = match self.sandbox.read().await.as_ref().ok_or_else(removed)? {
             sandbox if sandbox.has_own_network() => {
-                let socket = if address.is_ipv6() { sandbox.tcp_socket_v6().await } else { sandbox.tcp_socket().await };
-                TcpSocket::from_std_stream(socket.map_err(io::Error::other)?.into())
+                TcpSocket::from_std_stream(socket_in(sandbox, address).await?.into())
             }
             // Another process may have taken the port since.
             sandbox if !sandbox.is_alive() => return Err(removed()),
@@ -320,6 +345,21 @@ impl AppProcess for SandboxedApp {
         if is_paused { sandbox.freeze().await } else { sandbox.thaw().await }?;
         self.is_paused.store(is_paused, Ordering::SeqCst);
         Ok(())
+    }
+
+    async fn resume_to_stop(&self) -> io::Result<()> {
+        let sandbox = self.sandbox.read().await;
+        sandbox.as_ref().ok_or_else(removed)?.thaw_to_stop().await
+    }
+
+    async fn footprint(&self) -> io::Result<Footprint> {
+        let sandbox = self.sandbox.read().await;
+        footprint(sandbox.as_ref().ok_or_else(removed)?).await
+    }
+
+    async fn set_memory_limit(&self, bytes: u64) -> io::Result<()> {
+        let sandbox = self.sandbox.read().await;
+        sandbox.as_ref().ok_or_else(removed)?.set_memory_limit(bytes)
     }
 
     async fn terminate(&self) {

@@ -1,11 +1,13 @@
 //! The command line and environment of an app that is not an image. No I/O.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use protocol::{ByteSize, app::Form, toolchain::Tool};
+use whisp_sandbox::{DirectCommand, SpawnOptions};
 
+use super::simple_command::{self, value_of};
 use crate::{
-    app::Launch,
+    app::{Launch, distinct},
     backend::{
         CreateError,
         interpreters::{Interpreter, Language},
@@ -13,11 +15,12 @@ use crate::{
     },
 };
 
-/// Runs its arguments in the directory `$0`.
-const ENTER: &str = r#"cd "$0" && exec "$@""#;
-/// Makes `python` and `python3` name the kind's interpreter, which is `$1`. A host may have only `python3.11`.
-const LINK_PYTHON: &str = r#"mkdir "$TMPDIR/.bin" && ln -s "$1" "$TMPDIR/.bin/python" &&
-    ln -s "$1" "$TMPDIR/.bin/python3" && PATH="$TMPDIR/.bin:$PATH" && shift"#;
+/// How to start a process of the app.
+pub(super) struct SpawnPlan {
+    pub argv: Vec<String>,
+    pub env: Vec<(String, String)>,
+    pub options: SpawnOptions,
+}
 
 /// What the host provides. Paths are as the container sees them.
 pub(super) struct Host {
@@ -41,25 +44,45 @@ impl Host {
         build.interpreter.as_ref().or(self.interpreter.as_ref())
     }
 
-    /// The command line of the shell `command`, or else of the app's server.
-    pub fn command(
+    /// Plans the shell `command`, or else the app's server. `own` are the app's variables.
+    pub fn plan(
         &self,
         launch: &Launch,
         command: Option<&str>,
         build: &LoadedBuild,
-    ) -> Result<Vec<String>, CreateError> {
-        let command = match (command, launch.app.form, launch.app.command.as_deref()) {
-            (Some(command), ..) | (None, Form::Server, Some(command)) => in_shell(command),
-            _ => self.launcher(launch, build)?,
-        };
+        own: Vec<(String, String)>,
+        temp_dir: &Path,
+    ) -> Result<SpawnPlan, CreateError> {
+        let mut env = [self.environment(launch, build), own].concat();
+        if command.is_none() && value_of("WHISP_COMPILE_CACHE", &env) == Some("1") {
+            let (others, script) =
+                (value_of("NODE_OPTIONS", &env).unwrap_or_default(), self.launchers.join("compile-cache.js"));
+            let options = format!("{others} --require={script:?}");
+            env.push(("NODE_OPTIONS".to_owned(), options));
+        }
+        env.push(("PWD".to_owned(), self.code.clone()));
+        let mut options = SpawnOptions { work_dir: Some(self.code.clone()), ..SpawnOptions::default() };
         let python = self.interpreter(build).filter(|found| found.language == Language::Python);
-        let enter = match python.filter(|_| build.virtual_env().is_none()) {
-            Some(python) => {
-                [in_shell(&format!("{LINK_PYTHON} && {ENTER}")), vec![self.code.clone(), text(&python.program)?]]
+        if let Some(python) = python.filter(|_| build.virtual_env().is_none()) {
+            // Both names must mean the kind's interpreter. A host may have only `python3.11`.
+            let directory = temp_dir.join(".bin");
+            options.links = ["python", "python3"].map(|name| (directory.join(name), python.program.clone())).into();
+            let path = format!("{}:{}", text(&directory)?, value_of("PATH", &env).unwrap_or_default());
+            env.push(("PATH".to_owned(), path));
+        }
+        let argv = match (command, launch.app.form, launch.app.command.as_deref()) {
+            (Some(command), ..) | (None, Form::Server, Some(command)) => {
+                options.direct = simple_command::parse(command, &env);
+                in_shell(command)
             }
-            None => [in_shell(ENTER), vec![self.code.clone()]],
+            _ => {
+                let argv = self.launcher(launch, build)?;
+                options.direct = Some(DirectCommand { argv: argv.clone(), env: Vec::new() });
+                // If the build has broken its interpreter, the shell says so in the app's log.
+                [in_shell(r#"exec "$0" "$@""#), argv].concat()
+            }
         };
-        Ok([enter.concat(), command].concat())
+        Ok(SpawnPlan { argv, env: distinct(env), options })
     }
 
     /// The command line of a form whose server is one of the launchers.
@@ -88,7 +111,7 @@ impl Host {
     }
 
     /// The defaults, which the app's own variables replace. A later entry replaces an earlier one.
-    pub fn environment(&self, launch: &Launch, build: &LoadedBuild) -> Vec<(String, String)> {
+    fn environment(&self, launch: &Launch, build: &LoadedBuild) -> Vec<(String, String)> {
         let (code, mut env) = (&self.code, self.env.clone());
         let inherited = |name: &str| self.env.iter().find(|(other, _)| other == name).map(|(_, value)| value.clone());
         let mut set = |name: &str, value: String| env.push((name.to_owned(), value));
