@@ -3,12 +3,14 @@
 Usage: python django_build.py MANAGE_PY static [PUBLIC]   collectstatic, and a copy for the node to serve from PUBLIC
        python django_build.py MANAGE_PY sqlite            migrate, if every database is an SQLite file of the project
 
-Must run on Python 3.8.
+Both also compile the project's packages to bytecode. Must run on Python 3.8.
 """
 
 from __future__ import annotations
 
+import compileall
 import os
+import py_compile
 import runpy
 import shutil
 import sys
@@ -50,6 +52,12 @@ def migrate_sqlite(settings: Any) -> None:
         print("Created the tables of the SQLite database.")
 
 
+def compile_packages(parent: Path) -> None:
+    """Spares each start the compilation. The bytecode is checked by hash, because unpacking changes timestamps."""
+    for marker in parent.glob("*/__init__.py"):
+        compileall.compile_dir(marker.parent, quiet=2, invalidation_mode=py_compile.PycInvalidationMode.CHECKED_HASH)
+
+
 def load_settings(manage: Path) -> Any:
     """Runs manage.py with a command that does nothing, because only that script knows how to find the settings."""
     sys.argv, sys.path[0] = [str(manage), "version"], str(manage.parent)
@@ -68,6 +76,7 @@ def main(manage: Path, operation: str, public: str | None = None) -> None:
         # The app is deployed even if the rest fails, and needs its static directory then too.
         (PROJECT / public).mkdir(exist_ok=True)
         (PROJECT / public / ".keep").touch()
+    compile_packages(manage.parent)
     settings = load_settings(manage)
     if operation == "static":
         collect_static(settings, manage, PROJECT / public if public else None)

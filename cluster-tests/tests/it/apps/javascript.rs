@@ -51,6 +51,20 @@ mod slow {
 
     use super::*;
 
+    #[test]
+    fn next_js_starts_from_the_compile_cache_of_its_build() {
+        let (node, user, visitor) = start("[toolchains]\ndownload = true\n");
+        let dependencies = json!({ "next": "16.4.3", "react": "19", "react-dom": "19" });
+        let manifest =
+            json!({ "engines": { "node": "22" }, "scripts": { "build": "next build" }, "dependencies": dependencies });
+        user.write("shop/package.json", manifest.to_string());
+        user.write("shop/pages/api/hello.js", "export default (_, response) => response.json('hello');");
+        let command = "NODE_DEBUG_NATIVE=COMPILE_CACHE next start 2>&1 | grep --line-buffered 'was accepted'";
+        user.ok(&[&DEPLOY[..], &["--command", command]].concat());
+        assert_eq!(visitor.json("/api/hello"), "hello");
+        crate::apps::stopping::wait_for_log(&node.api(), "next-server.js was accepted");
+    }
+
     /// Deploys a workspace twice. `manager`, from the registry's `package`, has written its `lockfile`.
     fn deploy_workspace(manager: &str, package: &str, lockfile: &str) {
         let link = if manager == "npm" || package.starts_with("yarn@") { "1.0.0" } else { "workspace:*" };

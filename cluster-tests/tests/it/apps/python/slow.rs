@@ -135,7 +135,9 @@ fn django_gets_its_tables_and_its_static_files_but_never_publishes_its_source() 
         DATABASES = {'default': {'ENGINE': 'django.db.backends.sqlite3', 'NAME': TOP / 'db.sqlite3'}}\n\
         STATICFILES_DIRS = [TOP / 'styles']\n";
     let urls = "from django import http, urls\nfrom django.contrib.sessions.models import Session\n\
-        urlpatterns = [urls.path('', lambda request: http.HttpResponse(Session.objects.count()))]";
+        flags = [open(path, 'rb').read()[4] for path in (__spec__.cached, http.__spec__.cached)]\n\
+        urlpatterns = [urls.path('', lambda request: http.HttpResponse(Session.objects.count())),\n\
+        urls.path('bytecode', lambda request: http.HttpResponse(str(flags)))]";
     let files = [
         ("requirements.txt", "django~=5.2.0"),
         ("shop/manage.py", &manage),
@@ -147,6 +149,11 @@ fn django_gets_its_tables_and_its_static_files_but_never_publishes_its_source() 
     ];
     assert!(site.deploy("shop", &files).contains("files are temporary"));
     assert_eq!([site.page("shop", "/"), site.page("shop", "/assets/site.css")], ["0", "a {}"]);
+    assert_eq!(
+        site.page("shop", "/bytecode"),
+        "[3, 3]",
+        "the project and Django have bytecode that is checked by hash"
+    );
 
     let said = site.deploy("shop", &[("shop/shop/settings.py", &settings.replace(" / 'styles'", ""))]);
     assert!(said.contains("the static files are not served"), "{said}");

@@ -19,6 +19,7 @@ pub(super) const FILES: &[(&str, &str)] = &[
     ("zygote.py", include_str!("../../../../launchers/zygote.py")),
     // The forms of apps.
     ("app-server.js", include_str!("../../../../launchers/app-server.js")),
+    ("compile-cache.js", include_str!("../../../../launchers/compile-cache.js")),
     ("wait-until.js", include_str!("../../../../launchers/wait-until.js")),
     ("fetch.js", include_str!("../../../../launchers/fetch.js")),
     ("lambda.js", include_str!("../../../../launchers/lambda.js")),

@@ -165,6 +165,9 @@ impl AppPlanner<'_> {
             installation.add_pruning(kept, plan);
         }
         plan.build.extend(self.heroku_hook("heroku-cleanup"));
+        if build.is_some() && !settings.for_old_nodes && !settings.is_derived {
+            self.add_compile_cache(plan);
+        }
         // A command may run the package manager.
         unused.extend(if runs_commands(plan) {
             candidate.tool.as_ref().map(|tool| tool.dir.clone())
@@ -177,6 +180,16 @@ impl AppPlanner<'_> {
             plan.build.push(steps::remove(unused, "only the build uses them"));
         }
         Ok(())
+    }
+
+    /// Only for Next.js, whose server can be loaded without running the app.
+    fn add_compile_cache(&self, plan: &mut BuildPlan) {
+        let is_next = |call: &&ProgramCall| call.program == "next" && call.subcommand() == "start";
+        let has_package = |call: &&ProgramCall| self.project.tree.has(&join(&call.dir, "package.json"));
+        let Some(call) = self.start.iter().find(is_next).filter(has_package) else { return };
+        let command = steps::in_directory(&call.dir, &steps::launcher("compile-cache.js", [""; 0]));
+        plan.build.push(BuildStep::run(command, "Next.js starts sooner from a compile cache"));
+        plan.run_env.insert("WHISP_COMPILE_CACHE".to_owned(), "1".to_owned());
     }
 
     /// The build command if the user gives none.

@@ -1,0 +1,57 @@
+// Node.js's compile cache for a Next.js server. A build runs this file to fill the cache, and the server preloads it.
+// The cache is then a file of the version like any other: what a container adds to it ends with that container.
+'use strict';
+
+const fs = require('node:fs');
+const path = require('node:path');
+const modules = /** @type {any} */ (require('node:module'));
+
+const DIRECTORY = path.resolve('.whisp-compile-cache');
+// What `next start` loads, below `next/dist`. Loading these runs none of the app's code.
+const SERVER_MODULES = [
+    'cli/next-start',
+    'server/next',
+    'server/next-server',
+    'server/lib/render-server',
+    'compiled/commander',
+    'compiled/next-server/app-page.runtime.prod',
+    'compiled/next-server/pages.runtime.prod',
+];
+
+/** @returns {void} */
+function fill() {
+    process.env.NODE_ENV = 'production';
+    // A cache is valid only for equal flags, and a build's heap has another size than a server's.
+    require('./v8-flags.js');
+    modules.enableCompileCache(DIRECTORY);
+    const load = modules.createRequire(path.resolve('package.json'));
+    for (const name of SERVER_MODULES) {
+        try {
+            load(`next/dist/${name}`);
+        } catch (error) {
+            console.log(`The compile cache omits ${name}: ${String(error).split('\n')[0]}`);
+        }
+    }
+    // Writes the cache, even if a module has started a timer.
+    process.exit(0);
+}
+
+/** @returns {void} */
+function use() {
+    // A subdirectory's name ends with the user's ID, which differs in every sandbox.
+    for (const built of fs.readdirSync(DIRECTORY)) {
+        const own = path.join(DIRECTORY, built.replace(/(-[0-9a-f]+)-\d+$/, `$1-${process.getuid?.()}`));
+        if (!fs.existsSync(own)) fs.symlinkSync(built, own);
+    }
+    modules.enableCompileCache(DIRECTORY);
+}
+
+// Node.js has this function from version 22.8.
+if (modules.enableCompileCache) {
+    try {
+        if (require.main === module) fill();
+        else if (fs.existsSync(DIRECTORY)) use();
+    } catch (error) {
+        console.error(`whisp: the compile cache is not used: ${error}`);
+    }
+}
