@@ -1,11 +1,12 @@
 //! Web apps: one Node.js server behind Whisp and behind nginx, its handler on workerd, and static files.
 //!
-//! `apps/memory.rs` measures uploads, stalled clients and WebSockets, and `apps/wake.rs` the start from zero.
+//! `apps/memory.rs` measures uploads, stalled clients and WebSockets.
 
+pub(super) mod density;
 pub(super) mod ingress;
-mod memory;
+pub(super) mod memory;
 pub(super) mod uploads;
-mod wake;
+pub(super) mod wake;
 
 use std::{
     fs,
@@ -55,7 +56,6 @@ pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<
     memory::upload(bench, &nodejs, &mut section).await.context("upload")?;
     memory::stalled_clients(bench, &nodejs, &mut section).await.context("stalled clients")?;
     memory::websockets(bench, &nodejs, &mut section).await.context("WebSockets")?;
-    wake::measure(bench, &nodejs, &mut section).await.context("waking")?;
     Ok(section)
 }
 
@@ -146,7 +146,7 @@ async fn deploy_server(node: &Whisp, nodejs: &Interpreter) -> anyhow::Result<()>
 }
 
 /// Stores the app, gives it the host `name.localhost` and rolls it out.
-async fn deploy(
+pub(super) async fn deploy(
     node: &Whisp,
     nodejs: &Interpreter,
     name: &str,
@@ -162,13 +162,15 @@ async fn deploy(
         "exec": { "kind": nodejs.kind(), "code": STANDARD.encode(zip.finish()?.into_inner()) },
         "annotations": [{ "key": "whisp-app", "value": app }],
     });
-    node.put_action(name, &action).await?;
+    let put = node.request("PUT", &format!("/actions/{name}?overwrite=true"), action.to_string().as_bytes());
+    let stored = node.call(&put).await?;
+    let version = stored["version"].as_str().context("the stored app has no version")?;
     let host = json!({ "action": name }).to_string();
     node.call(&node.request("PUT", &format!("/hosts/{name}"), host.as_bytes())).await?;
-    node.call(&node.request("POST", &format!("/rollouts/{name}?version=0.0.1"), b"")).await.map(drop)
+    node.call(&node.request("POST", &format!("/rollouts/{name}?version={version}"), b"")).await.map(drop)
 }
 
-fn get(app: &str, path: &str) -> Vec<u8> {
+pub(super) fn get(app: &str, path: &str) -> Vec<u8> {
     head("GET", app, path, "")
 }
 
