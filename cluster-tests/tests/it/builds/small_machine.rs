@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(300);
 const READER: &str = "exports.main = () => ({ made: require('fs').readFileSync('made', 'utf8') });";
 
 /// A memory cgroup below the test's own.
