@@ -39,11 +39,15 @@ impl BlobCollector {
         self.pass(grace).await;
     }
 
-    /// Removes all blobs that can be removed safely.
+    /// Removes all blobs that can be removed safely. A backup protects them only until the node refuses writes.
     #[boxed]
     pub async fn collect_now(&mut self) {
         self.scanned.take_if(|(_, at)| at.elapsed() >= LOW_DISK_RESCAN);
-        self.pass(self.safe_grace()).await;
+        if self.entities.0.groups.store().space().is_short() {
+            self.pass(self.safe_grace()).await;
+        } else {
+            self.collect(Duration::ZERO).await;
+        }
     }
 
     fn safe_grace(&self) -> Duration {
@@ -68,9 +72,7 @@ impl BlobCollector {
             Err(error) => {
                 tracing::warn!(target: LOG_TARGET, %error, "failed to remove unreferenced code blobs");
                 // The barrier may have failed. The next scan needs none, and starts the grace periods again.
-                if has_expired {
-                    self.scanned = None;
-                }
+                self.scanned = None;
             }
         }
     }

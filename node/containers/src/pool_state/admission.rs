@@ -132,7 +132,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
     }
 
     fn admit_to_start(&mut self, id: ActionId) -> bool {
-        let fits = self.make_room(self.actions.pool(id).need.memory.bytes(), |_| true);
+        let fits = self.make_room(self.actions.pool(id).need.memory.bytes(), 0, |_| true);
         if fits {
             self.apply(id, Action::queue_start);
             self.evict_ahead();

@@ -131,7 +131,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         while self.node.is_uncontended()
             && self.node.creating.len() < self.node.limits.creations.div_ceil(2)
             && self.apply(id, |action, _| action.planned() < action.minimum && !action.is_obsolete)
-            && self.make_room(bytes, is_unused)
+            && self.make_room(bytes, 0, is_unused)
             && self.node.memory.has_room(bytes)
         {
             self.node.memory.commit(bytes);

@@ -25,13 +25,14 @@ pub(super) struct EvictionDelay {
 }
 
 impl<C: Share, W, E> PoolState<C, W, E> {
-    /// Whether a waiter that needs `bytes` should wait instead of evicting.
-    pub(super) fn delay_eviction(&mut self, bytes: u64) -> bool {
+    /// Whether a waiter that needs `bytes` beyond its `own_charge` should wait instead of evicting.
+    pub(super) fn delay_eviction(&mut self, bytes: u64, own_charge: u64) -> bool {
         let memory = &self.node.memory;
         let deficit = (memory.committed() + bytes).saturating_sub(memory.limit());
         let is_costly = deficit > bytes / SMALL_DEFICIT_DIVISOR && self.counters.paused_apps() >= MIN_PAUSED_APPS;
         // Tasks and workers do not end soon.
-        let running = (memory.committed() - memory.evictable()).saturating_sub(self.counters.command_bytes());
+        let lasting = own_charge + self.counters.command_bytes();
+        let running = (memory.committed() - memory.evictable()).saturating_sub(lasting);
         if !self.node.can_shrink || !is_costly || running < deficit {
             return false;
         }

@@ -14,7 +14,9 @@ use crate::PoolKey;
 impl<C: Share, W, E> PoolState<C, W, E> {
     /// Whether `bytes` fit, if necessary after reclaiming memory. Evicts only the ranks that `may_evict` allows. Returns
     /// false while a step is in progress, and does nothing if all steps together would free too little.
-    pub(super) fn make_room(&mut self, bytes: u64, may_evict: impl Fn(Rank) -> bool) -> bool {
+    ///
+    /// `own_charge` is what the container that needs them holds already.
+    pub(super) fn make_room(&mut self, bytes: u64, own_charge: u64, may_evict: impl Fn(Rank) -> bool) -> bool {
         if self.node.memory.fits(bytes) {
             return true;
         }
@@ -31,7 +33,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         if self.node.memory.fits(bytes) {
             return true;
         }
-        if self.node.expects_memory() || self.delay_eviction(bytes) {
+        if self.node.expects_memory() || self.delay_eviction(bytes, own_charge) {
             return false;
         }
         while !self.node.memory.fits(bytes) && self.evict(&may_evict) {}

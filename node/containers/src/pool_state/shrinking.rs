@@ -85,7 +85,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
             action.resuming += 1;
             Some((action.bytes() - idle.held.bytes, idle, since))
         })?;
-        let fits = self.make_room(growth, |_| true);
+        let fits = self.make_room(growth, idle.held.bytes, |_| true);
         self.apply(id, |action, node| {
             if fits {
                 node.memory.commit(growth);

@@ -16,6 +16,10 @@ const GARBAGE: [Garbage; 4] =
 /// By the cost of getting an entry back.
 const CACHES: [CacheKind; 3] = [CacheKind::Code, CacheKind::Installations, CacheKind::Images];
 
+/// Evictions beyond this many need evidence that they help: that the earlier ones freed [`MIN_YIELD_BYTES`] each.
+const TRIAL_EVICTIONS: usize = 4;
+const MIN_YIELD_BYTES: u64 = 1 << 20;
+
 /// The pause after evictions that did not reach their level. It doubles with each such pass in a row.
 const MIN_BACKOFF: Duration = Duration::from_secs(30);
 const MAX_BACKOFF: Duration = Duration::from_secs(3600);
@@ -76,6 +80,7 @@ impl Reclaimer {
 
     async fn evict_paused(&mut self, disk: &mut impl Disk, level: u64) -> usize {
         let mut total: usize = 0;
+        let available_before = disk.free_bytes() + unused_bytes(disk);
         loop {
             if disk.free_bytes() + unused_bytes(disk) >= level {
                 shrink_caches(disk, level).await;
@@ -84,7 +89,12 @@ impl Reclaimer {
                 self.backoff = MIN_BACKOFF;
                 return total;
             }
-            let is_in_reach = disk.free_bytes() + unused_bytes(disk) + pinned_bytes(disk) >= level;
+            let available = disk.free_bytes() + unused_bytes(disk);
+            let is_yielding = available.saturating_sub(available_before) >= total as u64 * MIN_YIELD_BYTES;
+            // Otherwise, running containers probably hold the cache entries.
+            let expected =
+                if is_yielding || total < TRIAL_EVICTIONS { pinned_bytes(disk) } else { disk.paused_scratch_bytes() };
+            let is_in_reach = available + expected >= level;
             // Growing batches keep the wait short if many must go.
             let evicted = if is_in_reach { disk.evict_paused(1 + total / 2).await } else { 0 };
             if evicted == 0 {
@@ -135,14 +145,14 @@ mod tests {
         free: u64,
         garbage: [u64; 4],
         unused: [u64; 3],
-        /// Each holds 10 MB of code.
         paused: u64,
+        code_per_paused: u64,
         held_by_running: u64,
     }
 
     impl FakeDisk {
         fn with_free(free: u64) -> Self {
-            Self { free, garbage: [10; 4], unused: [10; 3], paused: 5, held_by_running: 0 }
+            Self { free, garbage: [10; 4], unused: [10; 3], paused: 5, code_per_paused: 10, held_by_running: 0 }
         }
     }
 
@@ -152,7 +162,8 @@ mod tests {
         }
 
         fn cache_size(&self, kind: CacheKind) -> CacheSize {
-            let held = if kind == CacheKind::Code { 10 * self.paused + self.held_by_running } else { 0 };
+            let held =
+                if kind == CacheKind::Code { self.code_per_paused * self.paused + self.held_by_running } else { 0 };
             CacheSize { held: held * MB, unused: self.unused[kind as usize] * MB }
         }
 
@@ -173,7 +184,7 @@ mod tests {
         async fn evict_paused(&mut self, count: usize) -> usize {
             let evicted = self.paused.min(count as u64);
             self.paused -= evicted;
-            self.unused[CacheKind::Code as usize] += 10 * evicted;
+            self.unused[CacheKind::Code as usize] += self.code_per_paused * evicted;
             evicted as usize
         }
     }
@@ -211,6 +222,12 @@ mod tests {
         assert_eq!(left(800, &[STATE]).await, ([0; 4], [10; 3], 5));
         assert_eq!(left(5000, &[u64::MAX]).await, ([0; 4], [10; 3], 5));
         assert_eq!(left(934, &[u64::MAX, STATE]).await, ([0; 4], [0; 3], 3));
+    }
+
+    #[tokio::test]
+    async fn the_files_of_a_running_container_do_not_cost_all_paused_ones() {
+        let mut disk = FakeDisk { paused: 60, code_per_paused: 0, held_by_running: 1000, ..FakeDisk::with_free(700) };
+        assert_eq!(reclaimer().pass(&mut disk, &[STATE]).await, 4);
     }
 
     #[tokio::test(start_paused = true)]

@@ -16,7 +16,7 @@ mod spool;
 
 use std::{
     io,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -140,10 +140,10 @@ impl CodeCache {
         if self.unsupported.get().is_some() {
             return Ok(None);
         }
-        let jobs = Arc::clone(&self.jobs);
+        let (jobs, cache) = (Arc::clone(&self.jobs), Arc::clone(&self.cache));
         let unpack = move |into| async move {
             let zip = read.await.map_err(FillError::Unavailable)?;
-            jobs.unpack(Format::Zip, zip, into).await
+            unpack_archive(&jobs, &cache, Format::Zip, zip, into).await
         };
         match self.cache.fill(&layer.sha256, unpack).await {
             Ok(layer) => Ok(Some(layer)),
@@ -188,6 +188,16 @@ impl CodeCache {
             .await
         {
             Ok(packages) => provided.layers.splice(0..0, packages).for_each(drop),
+            // The next start may succeed, whereas this container would lack its packages for as long as it lives.
+            Err(FillError::Unavailable(reason)) => {
+                // A host without overlay mounts never installs them.
+                let mounted = self.mount(sandbox, provided).await?;
+                return if mounted.code == PreparedCode::Inline {
+                    Ok(mounted)
+                } else {
+                    Err(CodeError::Platform(reason))
+                };
+            }
             Err(error) if matches!(launcher, Launcher::Node(_)) => {
                 provided.note = Some(format!("the dependencies in package.json were not installed: {error}"));
             }
@@ -200,8 +210,9 @@ impl CodeCache {
     /// `None` if `bytes` are neither an archive nor a program for a kind that `is_executable`.
     fn fill_code(&self, hash: &str, bytes: Bytes, is_executable: bool) -> Option<Pending> {
         if let Some(format) = Format::of(&bytes) {
-            let jobs = Arc::clone(&self.jobs);
-            return Some(self.cache.fill(hash, move |into| async move { jobs.unpack(format, bytes, into).await }));
+            let (jobs, cache) = (Arc::clone(&self.jobs), Arc::clone(&self.cache));
+            let unpack = move |into| async move { unpack_archive(&jobs, &cache, format, bytes, into).await };
+            return Some(self.cache.fill(hash, unpack));
         }
         let is_program = is_executable && bytes.starts_with(b"\x7fELF");
         is_program.then(|| self.cache.fill(&executable_key(hash), |into| jobs::write_executable(bytes, into)))
@@ -217,6 +228,18 @@ impl CodeCache {
             }
         }
     }
+}
+
+async fn unpack_archive(
+    jobs: &Jobs,
+    cache: &Cache,
+    format: Format,
+    archive: Bytes,
+    into: PathBuf,
+) -> Result<(), FillError> {
+    // The job reads a copy of the archive, whose files take at least as much space again.
+    cache.request_space(2 * archive.len() as u64).await;
+    jobs.unpack(format, archive, into).await
 }
 
 /// The cache's key for a bare executable.

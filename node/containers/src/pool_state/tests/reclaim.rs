@@ -140,6 +140,17 @@ fn a_shortage_that_lasts_a_second_evicts_paused_apps() {
 }
 
 #[test]
+fn a_waiter_does_not_wait_for_its_own_container() {
+    let large = Need { memory: ByteSize::mib(512), ..app("large") };
+    let mut node = shrinking(512, 0);
+    node.add_paused(&large, 200);
+    node.add_paused(&app("a"), 45);
+    node.add_paused(&app("b"), 45);
+    node.acquire(&large);
+    assert_eq!(node.log(), ["evict 1", "a is gone", "evict 2", "b is gone"]);
+}
+
+#[test]
 fn a_stopping_container_gets_only_memory_that_is_free() {
     let mut node = shrinking(300, 0);
     node.add_paused(&app("a"), 16);
