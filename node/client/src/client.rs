@@ -43,6 +43,7 @@ const MAX_PAGE: usize = 200;
 /// Ends a listing from a host that ignores `skip`.
 const MAX_LISTED: usize = 1_000_000;
 pub(crate) const ACTIVATION_ID: &str = "x-openwhisk-activation-id";
+const WAIT_REASON: &str = "x-whisp-wait-reason";
 
 /// A host and a key. Clones share their connections. Requests block, so do not make them in an async task.
 #[derive(Clone)]
@@ -311,8 +312,8 @@ impl Client {
             _ => None,
         };
         let text = String::from_utf8(body).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into());
-        let activation_id = headers.get(ACTIVATION_ID).and_then(|id| id.to_str().ok()).map(str::to_owned);
-        Reply { status, text, hint, activation_id }
+        let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
+        Reply { status, text, hint, activation_id: header(ACTIVATION_ID), wait_reason: header(WAIT_REASON) }
     }
 }
 

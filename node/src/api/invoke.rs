@@ -2,7 +2,14 @@
 
 use std::time::Duration;
 
-use actix_web::{HttpResponse, http::StatusCode, web::Bytes};
+use actix_web::{
+    HttpResponse,
+    http::{
+        StatusCode,
+        header::{HeaderName, HeaderValue},
+    },
+    web::Bytes,
+};
 use protocol::{
     Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson, activation::ActivationDocument, messages,
 };
@@ -159,19 +166,22 @@ impl Wanted {
     }
 }
 
-pub fn accepted(id: &ActivationId) -> HttpResponse {
-    accepted_because(id, None)
+/// The reason is a header, because clients may reject a body with other fields than OpenWhisk's.
+fn accepted_because(id: &ActivationId, wait_reason: Option<String>) -> HttpResponse {
+    let mut response = accepted(id);
+    if let Some(reason) = wait_reason.and_then(|reason| HeaderValue::try_from(reason).ok()) {
+        response.headers_mut().insert(HeaderName::from_static("x-whisp-wait-reason"), reason);
+    }
+    response
 }
 
-fn accepted_because(id: &ActivationId, wait_reason: Option<String>) -> HttpResponse {
+pub fn accepted(id: &ActivationId) -> HttpResponse {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Accepted<'a> {
         activation_id: &'a ActivationId,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        wait_reason: Option<String>,
     }
-    let mut response = respond::json(StatusCode::ACCEPTED, &Accepted { activation_id: id, wait_reason });
+    let mut response = respond::json(StatusCode::ACCEPTED, &Accepted { activation_id: id });
     respond::name_activation(&mut response, id);
     response
 }

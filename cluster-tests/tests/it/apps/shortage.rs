@@ -54,8 +54,9 @@ fn work_that_waits_for_memory_says_what_holds_it() {
     let _request = Visitor::new(node.address(), "shop").send_head("GET", "/", "");
     let mut task = Background::start(&mut user.command(&["app", "run", "shop", "--", "true"]));
     task.wait_for(&format!("The task {EXPLANATION}"));
-    let call = api.post("/actions/f?blocking=true&timeout=500", &json!({})).expect(202);
-    assert_contains(&call["waitReason"], &format!("The action {EXPLANATION}"));
+    let call = api.post("/actions/f?blocking=true&timeout=500", &json!({}));
+    assert_eq!(call.status, 202);
+    assert_contains(&json!(call.headers["x-whisp-wait-reason"]), &format!("The action {EXPLANATION}"));
     wait_for_text(&format!("The app {EXPLANATION}"), || user.ok(&["app", "get", "shop"]));
 
     let holders = "uses 256 MB for neighbour/hidden (open streams), 256 MB for tester/chat (open streams)";

@@ -18,6 +18,8 @@ pub struct Reply {
     pub(super) hint: Option<String>,
     /// From the header of an invocation's response.
     pub(super) activation_id: Option<String>,
+    /// Why a blocking invocation that has timed out gets no memory.
+    pub(crate) wait_reason: Option<String>,
 }
 
 impl Reply {
@@ -93,7 +95,9 @@ mod tests {
             ("<html>\n</html>", "The host answered 502 Bad Gateway"),
         ] {
             assert_eq!(
-                Reply { status: 502, text: text.to_owned(), hint: None, activation_id: None }.error().to_string(),
+                Reply { status: 502, text: text.to_owned(), hint: None, activation_id: None, wait_reason: None }
+                    .error()
+                    .to_string(),
                 message
             );
         }

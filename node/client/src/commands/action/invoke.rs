@@ -58,10 +58,7 @@ impl Invoke {
             target.client.invoke_at(route, &self.parameters.read()?, blocking).map_err(target.unable("invoke"))?;
         let (name, id) = (target.name.to_string(), &invocation.activation_id);
         let is_finished = invocation.outcome != Outcome::Pending;
-        if !is_finished
-            && let Ok(body) = invocation.reply.json::<serde_json::Value>()
-            && let Some(reason) = body["waitReason"].as_str()
-        {
+        if let Some(reason) = &invocation.reply.wait_reason {
             output::warning(format_args!("waiting for memory. {reason}"));
         }
         let json =
