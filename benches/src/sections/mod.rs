@@ -119,7 +119,7 @@ pub enum Question {
     StateIdempotency,
     /// The first call of a function with pandas, against the import; downloads packages, so runs only if named
     FirstCall,
-    /// Small Node.js apps visited in turn: how many stay warm in 2 GB and in 512 MB
+    /// Small Node.js apps visited in turn: how many stay warm in 2 GB and in 576 MB
     AppDensity,
     /// Waking a Node.js server from zero, against its own start
     Wake,

@@ -8,12 +8,16 @@ use rustix::process::{Resource, getrlimit};
 /// File descriptors that the node holds for one container, with a margin.
 pub(crate) const FILES_PER_CONTAINER: u64 = 10;
 
-/// The smallest memory limit that an action has by default. The default container memory is a multiple of it.
+/// The smallest memory limit that an action has by default. The default container memory grows in steps of it.
 const SMALLEST_CONTAINER: ByteSize = ByteSize::mib(128);
 /// The least memory that the default leaves for the node and the system.
 const MIN_RESERVE: ByteSize = ByteSize::mib(512);
 /// Fits the largest action that the default limits allow.
 const MIN_CONTAINER_MEMORY: ByteSize = ByteSize::mib(512);
+/// A server that is sold as 1 GB has at least this much, after the kernel's share.
+const SMALL_SERVER_MEMORY: ByteSize = ByteSize::mib(900);
+/// Fits one running app of 256 MB and 15 paused ones of 20 MB.
+const SMALL_SERVER_CONTAINER_MEMORY: ByteSize = ByteSize::mib(576);
 /// The open file limit never lowers the default container memory below this.
 const MIN_MEMORY_FOR_FILE_LIMIT: ByteSize = ByteSize::mib(2048);
 
@@ -50,7 +54,9 @@ impl Machine {
         let available = total.saturating_sub((total / 4).max(MIN_RESERVE.bytes()));
         let for_files = (self.open_files / 4 / FILES_PER_CONTAINER).saturating_mul(step);
         let memory = available.min(for_files.max(MIN_MEMORY_FOR_FILE_LIMIT.bytes()));
-        ByteSize(memory / step * step).max(MIN_CONTAINER_MEMORY)
+        let minimum =
+            if self.memory < SMALL_SERVER_MEMORY { MIN_CONTAINER_MEMORY } else { SMALL_SERVER_CONTAINER_MEMORY };
+        ByteSize(memory / step * step).max(minimum)
     }
 }
 
@@ -87,14 +93,17 @@ mod tests {
     fn the_default_container_memory_follows_memory_and_open_files() {
         for (memory_mib, open_files, expected_mib) in [
             (256, u64::MAX, 512),
-            (1024, u64::MAX, 512),
+            (899, u64::MAX, 512),
+            (900, u64::MAX, 576),
+            (1024, u64::MAX, 576),
+            (1152, u64::MAX, 640),
             (1536, u64::MAX, 1024),
             (2048, u64::MAX, 1536),
             (8192, u64::MAX, 6144),
             (24_102, 524_288, 18_048),
             (24_102, 4096, 13_056),
             (24_102, 256, 2048),
-            (1024, 256, 512),
+            (1024, 256, 576),
         ] {
             let machine = Machine { cores: 2, memory: ByteSize::mib(memory_mib), is_cgroup_limited: false, open_files };
             assert_eq!(machine.container_memory(), ByteSize::mib(expected_mib), "{machine:?}");

@@ -15,8 +15,8 @@ use crate::{
     whisp::{Backend, Setup, Whisp},
 };
 
-/// The values of `--memory`, each with its number of apps. 512 MB is the default of a 1 GB machine.
-const NODES: [(&str, usize); 2] = [("2GB", 60), ("512MB", 15)];
+/// The values of `--memory`, each with its number of apps. 576 MB is the default of a 1 GB machine.
+const NODES: [(&str, usize); 2] = [("2GB", 60), ("576MB", 15)];
 /// Answers with a value that identifies its process.
 const SERVER: &str = "const instance = String(Math.random());
 require('node:http').createServer((_, response) => response.end(instance)).listen(process.env.PORT);";
