@@ -119,6 +119,7 @@ def a_build_that_does_not_fit_harms_no_running_app() -> None:
     (project("shop") / "hog.js").write_text("for (const held = []; ; ) held.push(Buffer.alloc(1 << 24, 1));")
     output = deploy("shop", "--build 'node hog.js'", status=EXIT_BAD_REQUEST)
     assert "builds.memory" in output, output
+    wait_until("the sandbox of the build is gone", lambda: max(container_limits()) <= APP_LIMIT)
     assert visit("awake") == server
     assert visit("shop").result == version
     run("whisp app delete awake")
