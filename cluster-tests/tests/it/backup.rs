@@ -26,9 +26,9 @@ use serde_json::{Value, json};
 use crate::flows::fixture::{self, Backlog};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Accepted at once by three nodes, each of which has memory for three beside its stem cells.
-const ACCEPTED: usize = 13;
-const AT_ONCE: usize = 9;
+/// Accepted at once by three nodes, each of which has memory for four.
+const ACCEPTED: usize = 16;
+const AT_ONCE: usize = 12;
 
 fn put(api: &Api, name: &str, version: usize) {
     let parameters = Some(json!([{ "key": "version", "value": version }]));

@@ -121,8 +121,10 @@ fn a_platform_failure_ends_the_composition_without_its_conductor() {
     let user = node.user("it-composition-platform");
     conductor(&user, "c", json!({}));
     user.action("large", &json!({"exec": {"kind": "nodejs:20", "code": "echo it"}, "limits": {"memory": 512}}));
+    let error = "Failed to provision resources to run the action. It needs 512 MB of memory, but the node has at most \
+                 256 MB for a container. Lower its memory limit, or have an operator raise the node's --memory.";
     for record in both_ways(&user, "c", &json!({"action": "large"})) {
-        assert_fails(&record, "whisk internal error", "Failed to provision resources to run the action.");
+        assert_fails(&record, "whisk internal error", error);
         assert_eq!(names(&components(&user, &record)), ["c", "large"]);
     }
 }
