@@ -11,13 +11,16 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
-use tokio::time::MissedTickBehavior;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    time::MissedTickBehavior,
+};
 
 use super::calendar::Calendar;
 use crate::{
     endpoint::within_timeout,
     floor::Interpreter,
-    http::{Client, with_header},
+    http::{self, Client, with_header},
     sections::apps,
     whisp::Whisp,
 };
@@ -40,6 +43,7 @@ const PAYLOAD_BYTES: usize = 3 << 10;
 const ANNOTATION_BYTES: usize = 48 << 10;
 /// Makes an archive large enough to be stored as a blob.
 const ASSET_BYTES: usize = 160 << 10;
+const LAST_CHUNK: &str = "\r\n0\r\n\r\n";
 
 #[derive(Clone, Copy)]
 enum Operation {
@@ -112,9 +116,7 @@ impl<'a> Workload<'a> {
             }
             Operation::AppRequest => node.call(&apps::get("server", &format!("/{number}"))).await.map(drop),
             Operation::WebSocket => apps::memory::open(node).await.map(drop),
-            Operation::ListRecords => {
-                self.api("GET", &format!("/activations?docs=true&limit=20&skip={}", number % 50 * 100), "").await
-            }
+            Operation::ListRecords => self.list_records(number % 50 * 100).await,
             Operation::TemporaryTrigger => self.fire_temporary_trigger(number).await,
             Operation::RedeployFunction => self.deploy_and_call("echo").await.map(drop),
             Operation::TemporaryFunction => {
@@ -133,6 +135,18 @@ impl<'a> Workload<'a> {
                 node.delete(&name).await
             }
         }
+    }
+
+    /// Reads the response until the connection closes, because the node streams a large page and sizes a small one.
+    async fn list_records(&self, skip: u32) -> anyhow::Result<()> {
+        let request = self.node.request("GET", &format!("/activations?docs=true&limit=20&skip={skip}"), b"");
+        let mut connection = http::connect(&self.node.address()).await?;
+        connection.write_all(&with_header(&request, "Connection", "close")).await?;
+        let mut response = String::new();
+        connection.read_to_string(&mut response).await?;
+        let is_complete = response.trim_end_matches(LAST_CHUNK).ends_with(']');
+        ensure!(response.starts_with("HTTP/1.1 200 ") && is_complete, "the listing failed: {response:.300}");
+        Ok(())
     }
 
     async fn fire_temporary_trigger(&self, number: u32) -> anyhow::Result<()> {
