@@ -1,5 +1,6 @@
 //! A running node: its parts, draining and shutdown. `startup` assembles it.
 
+mod allocators;
 pub(crate) mod backends;
 mod catalog;
 mod dashboard;
@@ -115,8 +116,7 @@ impl Node {
     /// [`NodeError`] if it does not start, or its disk failed.
     pub(crate) fn serve(config: NodeConfig) -> Result<(), NodeError> {
         system::disable_huge_pages();
-        #[cfg(target_env = "gnu")]
-        system::set_malloc_thresholds();
+        allocators::configure();
         system::raise_file_limit();
         let system = actix_web::rt::System::new();
         let (outcome, store) = system.block_on(async {

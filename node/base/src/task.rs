@@ -3,7 +3,7 @@
 //! An `async fn` is compiled in every crate that awaits it, and Tokio's task harness up to four times for each type that
 //! is spawned. A boxed future is compiled once, in the crate that defines it and at that crate's optimization level.
 
-use std::{any::Any, pin::Pin};
+use std::{any::Any, pin::Pin, sync::OnceLock};
 
 /// Makes an `async fn` return a boxed `Send` future. Put it on large functions that other crates call. A generic
 /// function is still compiled by its callers, and an argument that the body does not use is dropped at once.
@@ -14,6 +14,8 @@ use tokio::{
 };
 
 type Erased = Box<dyn Any + Send>;
+
+static AFTER_BLOCKING: OnceLock<fn()> = OnceLock::new();
 
 /// Like [`tokio::spawn`].
 pub fn spawn(future: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
@@ -34,17 +36,37 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     Ok(*output.downcast().expect("the closure above boxed a `T`"))
 }
 
+/// Makes the threads of all blocking pools call `hook` after the work of [`blocking`]. A process keeps its first hook.
+#[doc(hidden)]
+pub fn after_blocking(hook: fn()) {
+    AFTER_BLOCKING.get_or_init(|| hook);
+}
+
 fn spawn_boxed(runtime: &Handle, future: Pin<Box<dyn Future<Output = ()> + Send>>) -> JoinHandle<()> {
     runtime.spawn(future)
 }
 
 fn spawn_blocking_boxed(work: Box<dyn FnOnce() -> Erased + Send>) -> JoinHandle<Erased> {
-    tokio::task::spawn_blocking(work)
+    tokio::task::spawn_blocking(move || {
+        let output = work();
+        if let Some(hook) = AFTER_BLOCKING.get() {
+            hook();
+        }
+        output
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn the_hook_runs_on_the_thread_that_did_the_work() {
+        static THREADS: std::sync::Mutex<Vec<std::thread::ThreadId>> = std::sync::Mutex::new(Vec::new());
+        after_blocking(|| THREADS.lock().unwrap().push(std::thread::current().id()));
+        let worker = blocking(|| std::thread::current().id()).await.unwrap();
+        assert!(THREADS.lock().unwrap().contains(&worker));
+    }
 
     #[tokio::test]
     async fn blocking_work_returns_its_value_or_its_panic() {

@@ -1,8 +1,14 @@
 //! The node's Tokio runtimes.
 
+use std::time::Duration;
+
 use tokio::runtime::{Builder, Runtime};
 
 use super::NodeError;
+
+/// A blocking pool uses its threads in turn, so with Tokio's 10 s, a few tasks a second would keep dozens of threads and
+/// their heaps.
+const IDLE_THREAD_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Runs `future` on `runtime` and waits for it.
 pub(super) async fn on<T: Send + 'static>(runtime: &Runtime, future: impl Future<Output = T> + Send + 'static) -> T {
@@ -36,6 +42,7 @@ pub(super) fn start(name: &str, threads: usize) -> Result<Threads, NodeError> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(threads)
         .thread_name(name)
+        .thread_keep_alive(IDLE_THREAD_TIMEOUT)
         .enable_all()
         .build()
         .map_err(NodeError::io("cannot start threads"))?;
