@@ -1,5 +1,7 @@
 //! The process backend's handle to one container's sandbox.
 
+mod pause;
+
 use std::{
     io,
     net::{Ipv4Addr, SocketAddr},
@@ -12,16 +14,16 @@ use std::{
 };
 
 use base64::Engine;
-use protocol::ByteSize;
 use tokio::{
     io::{Interest, unix::AsyncFd},
     task::spawn_blocking,
 };
 
+pub use self::pause::Usage;
 use crate::{
     connectivity::InnerPolicy,
     control::Order,
-    disk::{Reservation, Scratch},
+    disk::Reservation,
     dns,
     host::Shared,
     image::{ImageProcess, ImageSetup, ImageStartError},
@@ -33,27 +35,10 @@ use crate::{
     spawn_options::SpawnOptions,
     spec::{Join, JoinSteps, NOFILE_LIMIT, PIDS_LIMIT, Payload, SandboxError, SandboxSpec, WORK_DIR},
     termination::Termination,
-    watch,
     watch::Watched,
 };
 
 const LOG_TARGET: &str = "node::containers::backend::sandbox::handle";
-
-/// How long processes get to stop after SIGSTOP.
-const STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(100);
-
-/// Dirty bytes that a pause leaves to the kernel, so that the usual pause does not wait for the disk.
-const MAX_UNFLUSHED: u64 = 1 << 20;
-
-/// What a suspended container takes from its host.
-#[doc(hidden)]
-#[derive(Debug, Clone, Copy)]
-pub struct Usage {
-    /// In bytes.
-    pub memory: u64,
-    /// How many such containers the host has addresses and process IDs for.
-    pub max_sandboxes: u64,
-}
 
 /// A container's sandbox. Dropping it kills everything inside at once and removes it in the background.
 #[derive(Debug)]
@@ -431,103 +416,6 @@ impl Sandbox {
         }
     }
 
-    /// Suspends all processes of the container.
-    ///
-    /// # Errors
-    /// If they do not stop within 2 s, or their files cannot be written to disk.
-    pub async fn freeze(&self) -> io::Result<()> {
-        self.set_frozen(true).await?;
-        let Some(scratch) = self.scratch().filter(|scratch| scratch.can_release()) else { return Ok(()) };
-        // What it has written must be missing from the free space before others can reserve that.
-        let memory = self.cgroup().and_then(|cgroup| cgroup.memory_usage().ok());
-        if memory.is_none_or(|memory| memory.dirty > MAX_UNFLUSHED) {
-            scratch.flush().await?;
-        }
-        scratch.release();
-        Ok(())
-    }
-
-    /// Resumes all processes of the container.
-    ///
-    /// # Errors
-    /// If the processes do not resume within 2 s, or the host's disk no longer has room for the scratch space.
-    pub async fn thaw(&self) -> io::Result<()> {
-        if let Some(scratch) = self.scratch() {
-            scratch.reserve().await?;
-        }
-        self.set_frozen(false).await
-    }
-
-    /// Resumes a container that is about to be terminated, without reserving its scratch space.
-    ///
-    /// # Errors
-    /// If the processes do not resume within 2 s.
-    #[doc(hidden)]
-    pub async fn thaw_to_stop(&self) -> io::Result<()> {
-        self.set_frozen(false).await
-    }
-
-    /// The size of its scratch disk. `None` if its files are in memory.
-    #[doc(hidden)]
-    pub fn scratch_disk(&self) -> Option<ByteSize> {
-        self.scratch()?.size()
-    }
-
-    /// Gives up the scratch space of a container that runs no user code until [`Sandbox::reserve_scratch`].
-    #[doc(hidden)]
-    pub fn release_scratch(&self) {
-        if let Some(scratch) = self.scratch() {
-            scratch.release();
-        }
-    }
-
-    /// Reserves the scratch space again, if it was released. Does not wait for garbage to be removed, because that
-    /// would count towards the action's timeout.
-    ///
-    /// # Errors
-    /// `StorageFull` if the host's disk no longer has room for it.
-    #[doc(hidden)]
-    pub async fn reserve_scratch(&self) -> io::Result<()> {
-        let Some(scratch) = self.scratch() else { return Ok(()) };
-        let reserved = tokio::time::timeout(std::time::Duration::ZERO, scratch.reserve()).await;
-        reserved.map_err(|_| io::ErrorKind::StorageFull)?
-    }
-
-    /// Measures the suspended container, after dropping its page cache if that is large.
-    ///
-    /// # Errors
-    /// Without a memory cgroup, or if its processes still run.
-    #[doc(hidden)]
-    pub async fn usage(&self) -> io::Result<Usage> {
-        let cgroup = self.cgroup().ok_or(io::ErrorKind::NotConnected)?;
-        let init = if let Some(Kind::Prepared(sandbox)) = &self.kind { Some(sandbox.pid) } else { None };
-        // Signals take effect after `freeze` has returned.
-        let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
-        while !cgroup.can_freeze() && !cgroup.is_stopped(init) {
-            if tokio::time::Instant::now() > deadline {
-                return Err(io::Error::new(io::ErrorKind::TimedOut, "the container's processes did not stop"));
-            }
-            tokio::time::sleep(STOP_TIMEOUT / 100).await;
-        }
-        let max_sandboxes = self.shared.cgroups.max_groups_like(cgroup).min(self.shared.max_sandboxes());
-        let mut memory = cgroup.memory_usage()?;
-        if memory.is_worth_reclaiming() {
-            let cgroup = cgroup.clone();
-            memory = spawn_blocking(move || cgroup.reclaim_cache(memory)).await??;
-        }
-        Ok(Usage { memory: memory.charge(), max_sandboxes })
-    }
-
-    /// Changes the memory limit of the suspended container to `bytes`, which must exceed its [`Sandbox::usage`].
-    ///
-    /// # Errors
-    /// If the limit cannot be set, or a process has been killed for exceeding it.
-    #[doc(hidden)]
-    pub fn set_memory_limit(&self, bytes: u64) -> io::Result<()> {
-        self.cgroup().ok_or(io::ErrorKind::NotConnected)?.resize(bytes)?;
-        if self.killed_for_memory() { Err(io::ErrorKind::OutOfMemory.into()) } else { Ok(()) }
-    }
-
     /// Whether any process has been killed for exceeding the memory limit. Does not wait.
     pub fn killed_for_memory(&self) -> bool {
         self.watched.as_ref().is_some_and(|watched| watched.killed.load(Ordering::Acquire))
@@ -579,37 +467,11 @@ impl Sandbox {
         }
     }
 
-    fn scratch(&self) -> Option<&Scratch> {
-        match self.kind.as_ref()? {
-            Kind::Prepared(sandbox) => sandbox.scratch.as_ref(),
-            Kind::Plain(_) => None,
-        }
-    }
-
     fn cgroup(&self) -> Option<&crate::cgroup::Cgroup> {
         match self.kind.as_ref()? {
             Kind::Prepared(sandbox) => Some(&sandbox.cgroup),
             Kind::Plain(plain) => Some(plain.cgroup()),
         }
-    }
-
-    async fn set_frozen(&self, frozen: bool) -> io::Result<()> {
-        let blocking: Box<dyn FnOnce() -> io::Result<()> + Send> = match (self.cgroup(), self.kind.as_ref()) {
-            (Some(cgroup), _) if cgroup.can_freeze() => {
-                let cgroup = cgroup.clone();
-                Box::new(move || cgroup.freeze(frozen))
-            }
-            (_, Some(Kind::Prepared(sandbox))) => {
-                let channel = sandbox.channel();
-                Box::new(move || channel.send(&Order::Stop(frozen), &[]).map_err(io::Error::other))
-            }
-            (_, Some(Kind::Plain(plain))) => match plain.process() {
-                Some((root, _)) => Box::new(move || stop_tree(root, frozen)),
-                None => return Ok(()),
-            },
-            (_, None) => return Ok(()),
-        };
-        spawn_blocking(blocking).await.map_err(io::Error::other)?
     }
 }
 
@@ -627,23 +489,4 @@ fn discard(shared: &Arc<Shared>, kind: Kind) -> tokio::task::JoinHandle<()> {
         Kind::Prepared(sandbox) => shared.discard(sandbox),
         Kind::Plain(plain) => shared.removals.spawn_blocking_on(move || plain.remove(), &shared.runtime),
     }
-}
-
-/// Sends SIGSTOP or SIGCONT to a process tree, repeating until its size is stable because processes may fork during
-/// the scan.
-fn stop_tree(root: i32, stop: bool) -> io::Result<()> {
-    let signal = if stop { libc::SIGSTOP } else { libc::SIGCONT };
-    let mut known = 0;
-    for _ in 0..100 {
-        let tree = watch::descendants(root);
-        for pid in &tree {
-            // SAFETY: a call without pointers. The list is fresh, and a process of the tree is ours to stop.
-            unsafe { libc::kill(*pid, signal) };
-        }
-        if tree.len() == known {
-            return Ok(());
-        }
-        known = tree.len();
-    }
-    Err(io::ErrorKind::TimedOut.into())
 }
