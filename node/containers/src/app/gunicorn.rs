@@ -15,6 +15,7 @@ use std::{
 };
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps};
+use tokio::task::{JoinHandle, spawn_blocking};
 use whisp_base::task;
 
 const LOG_TARGET: &str = "node::containers::app::gunicorn";
@@ -25,29 +26,25 @@ const MAX_DESCRIPTORS: usize = 4096;
 
 /// The heartbeat files of a paused container.
 pub(super) struct Heartbeats {
-    /// Paths in `/proc`.
-    descriptors: Vec<PathBuf>,
+    /// Returns paths in `/proc`.
+    search: Option<JoinHandle<Vec<PathBuf>>>,
     paused_at: Instant,
 }
 
 impl Heartbeats {
-    pub fn none() -> Self {
-        Self { descriptors: Vec::new(), paused_at: Instant::now() }
-    }
-
-    /// Searches the process `root` and its descendants.
-    pub async fn find(root: Option<i32>) -> Self {
-        let paused_at = Instant::now();
-        let Some(root) = root else { return Self::none() };
-        Self { descriptors: task::blocking(move || search(root)).await.unwrap_or_default(), paused_at }
+    /// Searches the process `root` and its descendants in the background, because a request may be waiting for the pause.
+    pub fn find(root: Option<i32>) -> Self {
+        Self { search: root.map(|root| spawn_blocking(move || search(root))), paused_at: Instant::now() }
     }
 
     /// Call it before the container resumes.
     pub async fn skip_pause(self) {
-        if self.descriptors.is_empty() {
+        let Self { search: Some(search), paused_at } = self else { return };
+        let descriptors = search.await.unwrap_or_default();
+        if descriptors.is_empty() {
             return;
         }
-        let advance_all = move || self.descriptors.iter().try_for_each(|path| advance(path, self.paused_at.elapsed()));
+        let advance_all = move || descriptors.iter().try_for_each(|path| advance(path, paused_at.elapsed()));
         if let Ok(Err(error)) = task::blocking(advance_all).await {
             tracing::debug!(target: LOG_TARGET, %error, "failed to advance gunicorn's heartbeats");
         }

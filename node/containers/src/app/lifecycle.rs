@@ -116,7 +116,7 @@ impl AppServer {
         self.idle.clear();
         // A call that fails may have frozen some processes.
         let outcome = self.process.set_paused(true).await;
-        *paused = Some(Heartbeats::find(self.process.root_pid().await).await);
+        *paused = Some(Heartbeats::find(self.process.root_pid().await));
         outcome
     }
 
@@ -130,7 +130,7 @@ impl AppServer {
         };
         resumed.inspect_err(|error| match error.kind() {
             // The pool replaces the container, which needs no scratch space to stop.
-            io::ErrorKind::StorageFull => *paused = Some(Heartbeats::none()),
+            io::ErrorKind::StorageFull => *paused = Some(Heartbeats::find(None)),
             // A frozen process cannot use its grace period.
             _ => self.begin_stop(Duration::ZERO),
         })
