@@ -191,21 +191,26 @@ impl Jobs {
         };
         // If the job has not read its input, its exit code says why.
         let finished = async { tokio::join!(send_input, forward_output, read_cause, sandbox.exited()).2 };
-        let cause = tokio::select! {
-            cause = finished => cause.map_err(JobError::platform)?,
-            error = self.guard.watch(&sandbox), if is_guarded => return Err(error),
+        let ended = tokio::select! {
+            cause = finished => cause.map_err(JobError::platform),
+            error = self.guard.watch(&sandbox), if is_guarded => Err(error),
         };
+        let outcome = ended.and_then(|cause| self.outcome(cause, log, &sandbox));
+        // The job's memory must be free before the next one starts.
+        sandbox.destroy().await;
+        outcome
+    }
 
-        let outcome = match sandbox.exit_code().and_then(|code| u8::try_from(code).ok()) {
+    /// The outcome of a job that has exited after writing `cause` to its standard error.
+    fn outcome(&self, cause: String, log: &BuildLog, sandbox: &Sandbox) -> Result<(), JobError> {
+        match sandbox.exit_code().and_then(|code| u8::try_from(code).ok()) {
             Some(0) => Ok(()),
             _ if sandbox.killed_for_memory() => Err(JobError::OutOfMemory),
-            Some(EXIT_FAILED) => Err(JobError::Failed(self.with_limit(cause, log, &sandbox))),
+            Some(EXIT_FAILED) => Err(JobError::Failed(self.with_limit(cause, log, sandbox))),
             Some(EXIT_READER_GONE) => Err(JobError::ReaderGone),
             Some(code @ 129..) => Err(JobError::Failed(format!("stopped by signal {}", code - 128))),
             code => Err(JobError::Platform(format!("the job exited with {code:?}: {}", log.mask(&cause)))),
-        };
-        sandbox.destroy().await;
-        outcome
+        }
     }
 
     /// Adds the limit to `cause`, if the job's tools have reported reaching one.
