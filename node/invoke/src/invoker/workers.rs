@@ -171,7 +171,9 @@ impl Reconciler {
                 writes.push(context.groups.write_if(vec![unchanged], vec![scale.put(&key)]));
             }
         }
-        if let Some(error) = join_all(writes).await.into_iter().find_map(Result::err) {
+        let error = join_all(writes).await.into_iter().find_map(Result::err);
+        // The claims of a stopping node end with its session.
+        if let Some(error) = error.filter(|_| !context.is_stopping()) {
             tracing::warn!(target: LOG_TARGET, %error, "failed to store this node's claims of workers; retrying");
         }
     }
