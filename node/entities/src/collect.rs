@@ -35,8 +35,7 @@ impl BlobCollector {
     /// Removes the blobs that have been unreferenced for `retention`, unless this node is taking a backup.
     #[boxed]
     pub async fn collect(&mut self, retention: Duration) {
-        let grace = if self.entities.0.blobs.is_retained() { Duration::MAX } else { retention.max(self.safe_grace()) };
-        self.pass(grace).await;
+        self.pass_unless_retained(retention.max(self.safe_grace())).await;
     }
 
     /// Removes all blobs that can be removed safely. A backup protects them only until the node refuses writes.
@@ -53,6 +52,11 @@ impl BlobCollector {
     fn safe_grace(&self) -> Duration {
         let is_finalized = self.entities.0.groups.has_level(FeatureLevel::APPLICATIONS);
         if is_finalized { EarlyCollector::GRACE } else { EarlyCollector::MIXED_CLUSTER_GRACE }
+    }
+
+    async fn pass_unless_retained(&mut self, grace: Duration) {
+        let is_retained = self.entities.0.blobs.is_retained();
+        self.pass(if is_retained { Duration::MAX } else { grace }).await;
     }
 
     async fn pass(&mut self, grace: Duration) {
@@ -247,7 +251,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_collector_notices_a_change_and_never_shortens_the_safe_grace_period() {
+    async fn the_collector_waits_for_the_safe_grace_period_and_for_a_backup() {
         let dir = tempfile::tempdir().expect("a folder");
         let (entities, groups) = entities(dir.path(), None).await;
         let files = || std::fs::read_dir(dir.path().join("blobs")).expect("the folder").count();
@@ -259,7 +263,11 @@ pub(super) mod tests {
         collector.collect(Duration::ZERO).await;
         collector.collect_now().await;
         assert_eq!(files(), 3);
-        collector.pass(Duration::ZERO).await;
+        let backup = entities.0.blobs.retain();
+        collector.pass_unless_retained(Duration::ZERO).await;
+        assert_eq!(files(), 3, "a backup may still need the blob");
+        drop(backup);
+        collector.pass_unless_retained(Duration::ZERO).await;
         assert_eq!(files(), 2);
         groups.shutdown().await;
     }
