@@ -10,7 +10,7 @@ use cluster_tests::{
 
 use crate::{
     clients::{User, examples},
-    tutorial::reader,
+    tutorial::{connect, reader},
 };
 
 #[test]
@@ -82,12 +82,7 @@ fn check_with(example: &str, options: Options, variables: &[(&str, &str)]) {
     let (user, directory) = (User::with_options(options), examples().join(example));
     variables.iter().for_each(|(name, value)| reader.set_variable(name, value));
     reader.set_variable("PWD", directory.display());
-    reader.set_variable("WHISK_APIHOST", user.host());
-    reader.set_variable("WHISK_AUTH", user.node.key());
-    // The README shows the address and the namespace of `./dev run`.
-    reader.replace("http://127.0.0.1:3233", user.host());
-    reader.replace(".localhost:3233", format!(".localhost:{}", user.node.address().port()));
-    reader.replace("guest", "tester");
+    connect(&mut reader, &user);
     let readme = fs::read_to_string(directory.join("README.md")).expect("the example has a README");
     assert!(reader.follow(&readme) >= 2, "the README deploys the example and uses it");
 

@@ -1,5 +1,7 @@
 //! The README's quick start and the tutorial, followed as their reader would. The package tests cover installation.
 
+mod slow;
+
 use std::process::Command;
 
 use cluster_tests::{
@@ -7,6 +9,8 @@ use cluster_tests::{
     transcript::Reader,
 };
 use whisp_testkit::skip;
+
+use crate::clients::User;
 
 #[test]
 fn the_quick_start_prints_what_the_readme_shows() {
@@ -40,4 +44,13 @@ pub(crate) fn reader() -> Option<Reader> {
         }
     }
     Some(Reader::new(&program()))
+}
+
+/// Makes `reader` act as `user`, on a page that shows the address and the namespace of `./dev run`.
+pub(crate) fn connect(reader: &mut Reader, user: &User) {
+    reader.set_variable("WHISK_APIHOST", user.host());
+    reader.set_variable("WHISK_AUTH", user.node.key());
+    reader.replace("http://127.0.0.1:3233", user.host());
+    reader.replace(".localhost:3233", format!(".localhost:{}", user.node.address().port()));
+    reader.replace("guest", "tester");
 }
