@@ -1,7 +1,10 @@
 //! Access to the wall clock and the boot clock.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+#[cfg(target_os = "linux")]
+use std::time::Duration;
+use std::time::{SystemTime, UNIX_EPOCH};
 
+#[cfg(target_os = "linux")]
 use rustix::time::{ClockId, clock_gettime};
 
 /// The wall-clock time, for display.
@@ -18,13 +21,14 @@ pub fn unix_ms() -> u64 {
 
 /// Time since boot including suspend, which `Instant` excludes. Used for leases, which must also expire while the
 /// machine is suspended.
+#[cfg(target_os = "linux")]
 pub fn boot_now() -> Duration {
     let now = clock_gettime(ClockId::Boottime);
     // Counted from the start of the machine, so never negative.
     Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
 

@@ -1,7 +1,9 @@
 //! Small utilities that several layers of the node share. Depends on `protocol` only.
+//! The client uses them too, so the crate also compiles for macOS and Windows.
 
 pub mod clock;
 pub mod http1;
+#[cfg(target_os = "linux")]
 #[doc(hidden)]
 pub mod mapped;
 pub mod metrics;
