@@ -14,6 +14,7 @@ use std::{
     sync::Arc,
 };
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use protocol::{
     EntityName, codec,
@@ -24,9 +25,10 @@ use protocol::{
 use raft_store::{MetaReader, StoreError};
 use serde::{Deserialize, Serialize};
 use tokio::task::futures::TaskLocalFuture;
+use whisp_admin_api::MAX_AUDIT_PAGE;
 use whisp_base::{clock, task};
 
-use crate::raft::{Groups, PROPOSE_TIMEOUT, ProposeError};
+use crate::raft::{Groups, PROPOSE_TIMEOUT, ProposeError, auditor::Auditor};
 
 /// Entries kept in each trail.
 const KEPT: usize = 10_000;
@@ -37,8 +39,6 @@ const MAX_TRIMMED: usize = 400;
 /// Maximum bytes of a text in an entry, and of its request.
 const MAX_TEXT: usize = 300;
 const MAX_REQUEST: usize = 1024;
-pub const MAX_PAGE: usize = 1000;
-pub const DEFAULT_PAGE: usize = 50;
 
 tokio::task_local! {
     static ACTOR: Option<Arc<Actor>>;
@@ -91,7 +91,7 @@ pub enum Trails {
 
 #[derive(Debug, thiserror::Error)]
 pub enum AuditError {
-    #[error("The limit must be 1 to {MAX_PAGE}.")]
+    #[error("The limit must be 1 to {MAX_AUDIT_PAGE}.")]
     Limit,
     #[error(transparent)]
     NotFinalized(#[from] LevelTooLow),
@@ -109,52 +109,46 @@ pub fn current_actor() -> Option<Arc<Actor>> {
     ACTOR.try_with(Clone::clone).ok().flatten()
 }
 
-/// How many entries this node has proposed for each trail since it last trimmed it.
+/// Writes the entries of the current task's actor, if it has one, and trims the trails.
 #[derive(Default)]
-pub(crate) struct Untrimmed(Mutex<HashMap<String, u32>>);
+pub(crate) struct TrailWriter {
+    /// How many entries this node has proposed for each trail since it last trimmed it.
+    untrimmed: Mutex<HashMap<String, u32>>,
+}
 
-impl Untrimmed {
-    /// Counts an entry, and says whether to trim first.
-    fn count(&self, prefix: &str) -> bool {
-        let mut counts = self.0.lock();
-        let count = counts.entry(prefix.to_owned()).or_default();
-        let is_due = *count == 0;
-        *count = (*count + 1) % TRIM_INTERVAL;
-        is_due
+impl Auditor for TrailWriter {
+    fn add_entry<'a>(&'a self, groups: &'a Groups, txn: &'a mut MetaTxn) -> BoxFuture<'a, Result<(), ProposeError>> {
+        Box::pin(async move {
+            let Some(actor) = current_actor() else { return Ok(()) };
+            // Trimming and purging a trail add nothing to it.
+            if txn.ops.iter().all(changes::is_of_trail) || !groups.has_level(FeatureLevel::APPLICATIONS) {
+                return Ok(());
+            }
+            let entry = self.entry(groups, &actor, changes::describe(&txn.ops)).await?;
+            txn.ops.push(entry);
+            Ok(())
+        })
+    }
+
+    fn commit_entry<'a>(&'a self, groups: &'a Groups, change: String) -> BoxFuture<'a, Result<(), ProposeError>> {
+        Box::pin(async move {
+            let Some(actor) = current_actor() else { return Ok(()) };
+            let entry = self.entry(groups, &actor, vec![cut(&change, MAX_TEXT)]).await?;
+            let written = acting(None, groups.write_if(Vec::new(), vec![entry])).await?;
+            written.map(drop).ok_or(ProposeError::Timeout)
+        })
     }
 }
 
-impl Groups {
-    /// Adds the entry of this task's actor, if it has one, to `txn`.
-    pub(crate) async fn add_audit_entry(&self, txn: &mut MetaTxn) -> Result<(), ProposeError> {
-        let Some(actor) = current_actor() else { return Ok(()) };
-        // Trimming and purging a trail add nothing to it.
-        if txn.ops.iter().all(changes::is_of_trail) || !self.has_level(FeatureLevel::APPLICATIONS) {
-            return Ok(());
-        }
-        let entry = self.audit_entry(&actor, changes::describe(&txn.ops)).await?;
-        txn.ops.push(entry);
-        Ok(())
-    }
-
-    /// Commits an entry for a `change` that is no write to `meta`. Call it first, so that no change lacks its entry.
-    #[doc(hidden)]
-    #[task::boxed]
-    pub async fn audit(&self, change: String) -> Result<(), ProposeError> {
-        let Some(actor) = current_actor() else { return Ok(()) };
-        let entry = self.audit_entry(&actor, vec![cut(&change, MAX_TEXT)]).await?;
-        let written = acting(None, self.write_if(Vec::new(), vec![entry])).await?;
-        written.map(drop).ok_or(ProposeError::Timeout)
-    }
-
+impl TrailWriter {
     /// The op that stores an entry. Trims the trail first, if that is due.
-    async fn audit_entry(&self, actor: &Actor, changes: Vec<String>) -> Result<MetaOp, ProposeError> {
+    async fn entry(&self, groups: &Groups, actor: &Actor, changes: Vec<String>) -> Result<MetaOp, ProposeError> {
         let prefix = prefix(actor.namespace.as_ref());
-        if self.untrimmed().count(&prefix) {
+        if self.count(&prefix) {
             let trail = prefix.clone();
-            let ops = self.read_trails(move |meta| excess(meta, &trail)).await?;
+            let ops = groups.read_trails(move |meta| excess(meta, &trail)).await?;
             if !ops.is_empty() {
-                self.propose_meta(MetaCommand::Write(MetaTxn { conditions: Vec::new(), ops })).await?;
+                groups.propose_meta(MetaCommand::Write(MetaTxn { conditions: Vec::new(), ops })).await?;
             }
         }
         let entry = Entry {
@@ -168,6 +162,24 @@ impl Groups {
         Ok(entry.put(&format!("{prefix}{:016x}", rand::random::<u64>())))
     }
 
+    /// Counts an entry, and says whether to trim first.
+    fn count(&self, prefix: &str) -> bool {
+        let mut counts = self.untrimmed.lock();
+        let count = counts.entry(prefix.to_owned()).or_default();
+        let is_due = *count == 0;
+        *count = (*count + 1) % TRIM_INTERVAL;
+        is_due
+    }
+}
+
+impl Groups {
+    /// Commits an entry for a `change` that is no write to `meta`. Call it first, so that no change lacks its entry.
+    #[doc(hidden)]
+    #[task::boxed]
+    pub async fn audit(&self, change: String) -> Result<(), ProposeError> {
+        self.auditor().commit_entry(self, change).await
+    }
+
     /// The newest `limit` entries with an id below `before`, newest first.
     #[doc(hidden)]
     #[task::boxed]
@@ -177,7 +189,7 @@ impl Groups {
         before: Option<u64>,
         limit: usize,
     ) -> Result<Vec<Listed>, AuditError> {
-        if !(1..=MAX_PAGE).contains(&limit) {
+        if !(1..=MAX_AUDIT_PAGE).contains(&limit) {
             return Err(AuditError::Limit);
         }
         self.up_to_date(PROPOSE_TIMEOUT).await?;

@@ -1,32 +1,52 @@
 //! The replicated state of a cluster and the background work that maintains it.
 //!
+//! A module uses only those in earlier rows, which includes the methods that they add to [`raft::Groups`]. The test in
+//! `layering.rs` checks the code against this table.
+//!
 //! | module | job |
 //! | --- | --- |
+//! | [`config`] | the cluster's section of the configuration |
+//! | [`data_key`] | the key that protects stored credentials |
+//! | `entered` | the result of bootstrap |
+//! | `shared_index` | coalescing concurrent read index requests |
+//! | `leases` | the rules that make local reads of `meta` linearizable |
 //! | [`raft`] | the Raft groups of this node: proposals, reads, replication |
+//! | [`read_lease`] | renewing this node's lease, and expiring silent sessions |
+//! | [`sessions`] | detecting lost nodes and recovering their work |
+//! | [`timing`] | choosing and changing the Raft timers, and measuring latency |
+//! | `peer_clocks` | comparing this node's clock with those of its peers |
 //! | [`membership`] | bootstrap, the node registry, voters and shard placement |
 //! | [`upgrade`] | finalizing a rolling upgrade by raising the feature level |
-//! | [`sessions`] | detecting lost nodes and recovering their work |
-//! | [`read_lease`] | linearizable reads of `meta` from the local replica |
-//! | [`timing`] | choosing and changing the Raft timers, and measuring latency |
-//! | [`blobs`] | action code that is too large for the log |
-//! | [`entities`] | decoding stored entities to find the blobs they reference |
-//! | [`documents`] | tables of `meta` for feeds, the gateway and certificates |
-//! | [`data_key`] | the key that protects stored credentials |
 //! | `token` | rotating the cluster token |
+//! | [`documents`] | tables of `meta` for feeds, the gateway and certificates |
 //! | `audit` | the trail of who changed what |
+//! | `blob_error` | the errors that blobs and entities share |
+//! | [`entities`] | decoding stored entities to find the blobs they reference |
+//! | [`blobs`] | action code that is too large for the log |
+//! | [`metrics`] | the cluster's metrics |
+//! | `startup` | opening the groups and attaching features to them |
 
 #[doc(hidden)]
 pub mod audit;
+mod blob_error;
 pub mod blobs;
 pub mod config;
 pub mod data_key;
 pub mod documents;
+mod entered;
 pub mod entities;
+#[cfg(test)]
+mod layering;
+mod leases;
 pub mod membership;
 pub mod metrics;
+#[doc(hidden)]
+pub mod peer_clocks;
 pub mod raft;
 pub mod read_lease;
 pub mod sessions;
+mod shared_index;
+mod startup;
 pub mod timing;
 #[doc(hidden)]
 pub mod token;

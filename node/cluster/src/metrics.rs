@@ -1,10 +1,6 @@
 //! Cluster metrics of this node, collected on each scrape.
 
-use std::{
-    fmt,
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
-    time::Duration,
-};
+use std::{fmt, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use prometheus_client::{
     collector::Collector,
@@ -12,7 +8,7 @@ use prometheus_client::{
     metrics::{counter::ConstCounter, gauge::ConstGauge},
     registry::Registry,
 };
-use protocol::peer::{Lane, lease::Renewed};
+use protocol::peer::Lane;
 use whisp_base::metrics::{
     list,
     list::{Kind, Metric},
@@ -23,56 +19,6 @@ use crate::{
     blobs::SharedBlobs,
     raft::{GroupReport, Groups},
 };
-
-/// Counters since process start that no other component tracks.
-#[derive(Debug, Default)]
-pub(crate) struct Counts {
-    leases_granted: AtomicU64,
-    leases_refused: AtomicU64,
-    leases_unanswered: AtomicU64,
-    without_lease_ns: AtomicU64,
-    stale_requests: AtomicU64,
-    sessions_expired: AtomicU64,
-    fences: AtomicU64,
-    retries: AtomicU64,
-}
-
-impl Counts {
-    /// Counts a read lease request. `None`: no response.
-    pub fn asked_for_lease(&self, answer: Option<&Renewed>) {
-        let count = match answer {
-            Some(Renewed::Granted(_)) => &self.leases_granted,
-            Some(Renewed::Heard | Renewed::Ended | Renewed::NotLeading) => &self.leases_refused,
-            None => &self.leases_unanswered,
-        };
-        count.fetch_add(1, Relaxed);
-    }
-
-    /// Adds to the time spent without a read lease.
-    pub fn was_without_lease(&self, time: Duration) {
-        self.without_lease_ns.fetch_add(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX), Relaxed);
-    }
-
-    /// Counts a request served from local state because no leader was reachable.
-    pub fn stale_request(&self) {
-        self.stale_requests.fetch_add(1, Relaxed);
-    }
-
-    /// Counts a session that this node expired as leader of `meta`.
-    pub fn session_expired(&self) {
-        self.sessions_expired.fetch_add(1, Relaxed);
-    }
-
-    /// Counts retries whose backoff this node ended as their shard's leader.
-    pub fn retries_woken(&self, count: u64) {
-        self.retries.fetch_add(count, Relaxed);
-    }
-
-    /// An earlier session is fenced in one more shard.
-    pub fn fenced(&self) {
-        self.fences.fetch_add(1, Relaxed);
-    }
-}
 
 /// Adds the metrics of the cluster.
 pub fn register(registry: &mut Registry, groups: Groups, members: Members, blobs: SharedBlobs) {

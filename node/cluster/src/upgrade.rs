@@ -17,14 +17,14 @@ use protocol::{
     level::FeatureLevel,
     peer::level::{Capabilities, GetCapabilities, PrepareLevel},
 };
-use raft_store::{GroupId, Store, StoreError};
+use raft_store::{GroupId, StoreError};
 use tokio::runtime::Handle;
-use whisp_base::task::{self, boxed};
+use whisp_base::task::boxed;
 use whisp_transport::peers::PeerError;
 
 use crate::{
     membership::{TableError, shard_placement},
-    raft::{Groups, PROPOSE_TIMEOUT, ProposeError, Setting, group::put_setting},
+    raft::{Groups, PROPOSE_TIMEOUT, ProposeError, Setting, group::put_setting, level::raise_data_version},
 };
 
 const LOG_TARGET: &str = "node::cluster::upgrade";
@@ -205,14 +205,4 @@ impl Groups {
         let raised = raised.unwrap_or_else(|_| Err(ProposeError::NotLeader("the shard has no quorum".to_owned())));
         raised.map(drop).map_err(|error| FinalizeError::Shard(shard, error))
     }
-}
-
-/// [`Store::raise_data_version`] on the blocking pool.
-pub(crate) async fn raise_data_version(store: &Store, level: FeatureLevel) -> Result<(), StoreError> {
-    if store.data_version() >= level {
-        return Ok(());
-    }
-    let store = store.clone();
-    let raised = task::blocking(move || store.raise_data_version(level)).await;
-    raised.map_err(|error| StoreError::Failed(error.to_string()))?
 }

@@ -25,7 +25,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::oneshot;
 use whisp_base::{mapped, task};
 
-use super::{Cluster, ShareError, blocking};
+use super::{Cluster, NotGiven, ShareError, blocking};
 use crate::blobs::files::{BlobError, hex};
 
 const LOG_TARGET: &str = "node::cluster::blobs::fetch";
@@ -34,16 +34,6 @@ const LOG_TARGET: &str = "node::cluster::blobs::fetch";
 const HEDGE_DELAY: Duration = Duration::from_millis(200);
 /// Timeout for one part.
 const PART_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A missing blob could not be fetched from any peer.
-#[derive(Debug, Clone, thiserror::Error)]
-#[error("failed to fetch code blob {} from any node: {causes}", hex(sha256))]
-pub struct NotGiven {
-    pub sha256: [u8; 32],
-    pub causes: String,
-    /// A majority of the voters lacks the blob, so retrying will not help.
-    pub lost: bool,
-}
 
 /// In-flight fetches. Concurrent readers of a blob share one.
 #[derive(Default)]

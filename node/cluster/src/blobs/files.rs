@@ -7,7 +7,6 @@
 //! [`super::early`] removes them sooner.
 
 use std::{
-    collections::HashMap,
     fs::{self, File, FileTimes, Metadata},
     io::{self, Read, Seek, Write},
     os::unix::fs::{DirBuilderExt, FileExt},
@@ -23,6 +22,8 @@ use sha2::{Digest, Sha256};
 use whisp_base::mapped;
 
 use super::early::RetentionGuard;
+#[doc(inline)]
+pub use crate::{blob_error::BlobError, entities::references::NamedCode};
 
 const LOG_TARGET: &str = "node::entities::code";
 
@@ -35,9 +36,6 @@ const UNFINISHED: &str = "new-";
 /// The modification time that marks a file whose checksum was wrong.
 pub(super) const DAMAGED: SystemTime = SystemTime::UNIX_EPOCH;
 
-/// The code files that actions reference, with their sizes in bytes.
-pub type NamedCode = HashMap<[u8; 32], u64>;
-
 /// The hash that names code.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     Sha256::digest(bytes).into()
@@ -46,25 +44,6 @@ pub fn sha256(bytes: &[u8]) -> [u8; 32] {
 /// `bytes` in hexadecimal digits, as in the names of files.
 pub fn hex(bytes: &[u8]) -> String {
     hex::encode(bytes)
-}
-
-/// Why code cannot be stored or read.
-#[derive(Debug, thiserror::Error)]
-pub enum BlobError {
-    #[error("cannot {doing} {}: {source}", path.display())]
-    Io { doing: &'static str, path: PathBuf, source: io::Error },
-    #[error("checksum mismatch in code blob {}", .0.display())]
-    Corrupted(PathBuf),
-    /// The uploaded bytes do not match the declared hash.
-    #[error("uploaded code does not match checksum {}", hex(.0))]
-    Mistaken([u8; 32]),
-}
-
-impl BlobError {
-    /// Is the file just not there?
-    pub fn is_missing(&self) -> bool {
-        matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
-    }
 }
 
 /// The code files of this node. Cheap to clone; all methods may wait for the disk.
@@ -539,7 +518,7 @@ mod tests {
         let foreign = blobs.0.dir.join("README");
         File::create(&foreign).unwrap().set_modified(whisp_base::clock::now() - LONG).unwrap();
 
-        let referenced = HashMap::from([(named, 5)]);
+        let referenced = NamedCode::from([(named, 5)]);
         assert_eq!(blobs.collect(&referenced, whisp_base::clock::now()).unwrap(), 2, "the old one and the torn one");
         assert_eq!(blobs.collect(&referenced, whisp_base::clock::now()).unwrap(), 0);
         assert!([named, young, renewed].iter().all(|hash| blobs.read(hash).is_ok()));
@@ -547,8 +526,8 @@ mod tests {
 
         // However long ago it was stored, its day begins when nobody names it any more.
         let later = |hours: u64| whisp_base::clock::now() + Duration::from_secs(hours * 3600);
-        assert_eq!(blobs.collect(&HashMap::new(), later(23)).unwrap(), 0);
+        assert_eq!(blobs.collect(&NamedCode::new(), later(23)).unwrap(), 0);
         assert!(blobs.read(&named).is_ok());
-        assert_eq!(blobs.collect(&HashMap::new(), later(25)).unwrap(), 3);
+        assert_eq!(blobs.collect(&NamedCode::new(), later(25)).unwrap(), 3);
     }
 }

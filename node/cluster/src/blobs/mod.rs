@@ -38,7 +38,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use protocol::{ErrorCode, NodeId, entity::action::CodeRef, toolchain::PinnedToolchain};
+use protocol::{NodeId, entity::action::CodeRef, toolchain::PinnedToolchain};
 use raft_store::{GroupId, Store};
 use tokio::{
     runtime::Handle,
@@ -51,7 +51,6 @@ use whisp_transport::peers::Peers;
 pub use self::missing::MissingCode;
 pub use self::{
     cache::{CodeCache, DEFAULT_CACHE},
-    fetch::NotGiven,
     repair::{Incomplete, prepare},
 };
 use self::{
@@ -60,6 +59,7 @@ use self::{
     packages::PackageState,
     repair::Check,
 };
+pub use crate::blob_error::{NotGiven, ShareError};
 use crate::{
     blobs::files::{BlobError, Blobs, NamedCode},
     entities::{EntityError, references::Referenced},
@@ -134,33 +134,6 @@ impl Catalog for Store {
 
     fn versions_using(&self, blobs: &Hashes) -> Result<BTreeSet<String>, EntityError> {
         missing::versions_using(&self.meta(), blobs)
-    }
-}
-
-/// Why code cannot be stored or read.
-#[derive(Debug, thiserror::Error)]
-pub enum ShareError {
-    #[error(transparent)]
-    Local(#[from] BlobError),
-    /// Nothing was proposed; a retry may succeed.
-    #[error("failed to replicate code to a majority ({have} of {of} voters stored it): {causes}")]
-    NoMajority { have: usize, of: usize, causes: String },
-    #[error(transparent)]
-    NotGiven(#[from] NotGiven),
-    /// The remaining disk space is reserved for accepted work.
-    #[error("the disk is almost full")]
-    NoSpace,
-    #[error("the node is stopping")]
-    Stopping,
-}
-
-impl ShareError {
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            Self::Local(_) => ErrorCode::Internal,
-            Self::NotGiven(error) if error.lost => ErrorCode::Internal,
-            Self::NotGiven(_) | Self::NoMajority { .. } | Self::NoSpace | Self::Stopping => ErrorCode::Unavailable,
-        }
     }
 }
 

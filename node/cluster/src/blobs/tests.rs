@@ -10,7 +10,7 @@ use std::{
 
 use parking_lot::Mutex;
 use protocol::{
-    ByteSize,
+    ByteSize, ErrorCode,
     peer::blobs::{CompleteBlobs, PART, StoreBlobPart},
 };
 use tempfile::TempDir;

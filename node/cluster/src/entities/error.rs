@@ -11,7 +11,7 @@ use protocol::{
 use raft_store::StoreError;
 
 use crate::{
-    blobs::{ShareError, files::BlobError},
+    blob_error::{BlobError, ShareError},
     raft::ProposeError,
 };
 

@@ -11,7 +11,7 @@ use protocol::{
 use raft_store::MetaReader;
 
 pub use self::error::EntityError;
-use crate::blobs::files::NamedCode;
+use self::references::NamedCode;
 
 /// The blobs referenced by any version of any action. Scans all entities and earlier versions.
 ///

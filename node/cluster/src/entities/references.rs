@@ -1,6 +1,6 @@
 //! Which blobs stored versions need: their code, their dependency layers and the packages of their toolchains.
 
-use std::ops::ControlFlow;
+use std::{collections::HashMap, ops::ControlFlow};
 
 use protocol::{
     built::{BuildRecord, DependencyLayer},
@@ -11,7 +11,9 @@ use protocol::{
 use raft_store::MetaReader;
 
 use super::EntityError;
-use crate::blobs::files::NamedCode;
+
+/// The code files that actions reference, with their sizes in bytes.
+pub type NamedCode = HashMap<[u8; 32], u64>;
 
 /// The blobs of `action` that only the cluster has: its code, unless that is inline, and its dependency layer.
 pub fn own_blobs(action: &Action) -> Vec<CodeRef> {

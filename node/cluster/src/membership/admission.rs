@@ -11,8 +11,8 @@ use protocol::{
 };
 use tokio::runtime::Handle;
 
-use super::TableError;
-use crate::{data_key::DataKey, raft::Groups, token};
+use super::{TableError, tokens};
+use crate::{data_key::DataKey, raft::Groups};
 
 const LOG_TARGET: &str = "node::cluster::table";
 
@@ -64,7 +64,7 @@ impl Groups {
             }
             // A new node would have only one of the two tokens. Starting a rotation also rewrites the registry.
             if self.token_rotation().map_err(|error| TableError::Unreadable(error.to_string()))?.is_some() {
-                return Ok(Err(Admission::Failed(token::UNFINISHED.to_owned())));
+                return Ok(Err(Admission::Failed(tokens::UNFINISHED.to_owned())));
             }
             let node = table.next();
             table.0.push(NodeEntry {

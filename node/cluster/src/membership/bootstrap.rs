@@ -25,14 +25,14 @@ use raft_store::{Identity, Member, Store, Timers};
 use whisp_base::task::{self, boxed};
 use whisp_transport::peers::{Introduction, PeerError, Peers};
 
-use super::identity_check;
+use super::{identity_check, tokens};
+pub use crate::entered::Entered;
 use crate::{
     config::Cluster,
     data_key::{DataKey, DataKeyError},
-    raft::group,
+    raft::{group, level::raise_data_version},
     read_lease::timers::TimersError,
     timing::{Configured, startup},
-    token, upgrade,
 };
 
 const LOG_TARGET: &str = "node::cluster::bootstrap";
@@ -67,22 +67,6 @@ pub enum EnterError {
     OtherToken,
 }
 
-/// A node's membership after bootstrap.
-pub struct Entered {
-    pub member: Member,
-    pub key: DataKey,
-    /// Peers listed in the join response.
-    pub known: Vec<(NodeId, String)>,
-}
-
-impl Entered {
-    /// The settings of the new cluster, if this node is its founder.
-    pub fn founding(&self, shards: u16) -> Option<ClusterSettings> {
-        let cluster_id = self.member.cluster_id.clone();
-        self.member.founding.then_some(ClusterSettings { cluster_id, shards })
-    }
-}
-
 /// Loads the node's identity, or creates one for a new node or a store that predates identities. Blocks.
 ///
 /// # Errors
@@ -92,7 +76,7 @@ pub fn identity(store: &Store, token: Option<&str>) -> Result<Identity, EnterErr
         if let Some(token) = token.filter(|token| *token != identity.token) {
             // The token may change until bootstrap completes: no node has joined with the old one.
             if identity.member.as_ref().is_some_and(|member| !member.founding) {
-                let is_known = token::accepts_configured(&store.tokens()?, token);
+                let is_known = tokens::accepts_configured(&store.tokens()?, token);
                 return if is_known { Ok(identity) } else { Err(EnterError::OtherToken) };
             }
             token.clone_into(&mut identity.token);
@@ -109,7 +93,7 @@ pub fn identity(store: &Store, token: Option<&str>) -> Result<Identity, EnterErr
 
 /// The identity of a new node. Generates a token if `token` is `None`.
 pub fn new_identity(token: Option<&str>, member: Option<Member>) -> Identity {
-    let token = token.map_or_else(token::generate, str::to_owned);
+    let token = token.map_or_else(tokens::generate, str::to_owned);
     Identity { ticket: uuid::Uuid::new_v4().simple().to_string(), token, member }
 }
 
@@ -180,7 +164,7 @@ async fn join_again(peers: &Peers, store: &Store, addresses: &[String], join: &J
     for address in addresses.iter().filter(|address| **address != join.address) {
         let answer = request_admission(peers, address, join).await;
         match answer.unwrap_or_else(|error| Admission::Failed(error.to_string())) {
-            Admission::Admitted { level, .. } => return Ok(upgrade::raise_data_version(store, level).await?),
+            Admission::Admitted { level, .. } => return Ok(raise_data_version(store, level).await?),
             Admission::TooOld { required } => return Err(too_old(required)),
             Admission::Failed(cause) => {
                 tracing::warn!(target: LOG_TARGET, address, cause, "failed to send this node's address to a member")
@@ -376,7 +360,7 @@ impl<'a> Newcomer<'a> {
         match request_admission(self.peers, address, &self.join).await {
             Ok(Admission::Admitted { joined, level }) => {
                 // Before the membership is stored, so that no older binary can ever start as this member.
-                upgrade::raise_data_version(store, level).await?;
+                raise_data_version(store, level).await?;
                 let key = DataKey::adopt(data_dir, &joined.data_key)?;
                 let member = Member { cluster_id: joined.cluster_id, node: joined.node, founding: false };
                 Ok(Some(Entered { member, key, known: joined.members }))

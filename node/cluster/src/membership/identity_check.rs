@@ -289,3 +289,15 @@ pub(super) async fn follow_move(peers: Peers, node: NodeId, address: String) {
         peers.learn(node, &address);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<GetProcessId>();
+        whisp_testkit::frozen::assert_call::<GetEvidence>();
+        whisp_testkit::frozen::assert_call::<Acknowledged>();
+    }
+}

@@ -6,7 +6,7 @@
 //!
 //! Three modules guard against an operator's mistakes: `removal` checks `whisp node remove`, `identity_check` stops
 //! clones and rolled-back members, and `displaced` recognizes a founder that has lost its disk. `reachability` and
-//! `survey` tell operators about quorums.
+//! `survey` tell operators about quorums. `tokens` has the checks of the cluster token at start and admission.
 
 mod admission;
 pub mod bootstrap;
@@ -23,5 +23,6 @@ pub(crate) mod registry;
 pub mod removal;
 pub mod shard_placement;
 mod survey;
+pub(crate) mod tokens;
 
-pub use self::registry::TableError;
+pub use crate::raft::node_table::TableError;

@@ -8,7 +8,7 @@ use raft_store::{GroupId, StoreError};
 use whisp_transport::liveness::Members;
 
 use super::survey::Voters;
-use crate::raft::Groups;
+use crate::raft::{GroupReport, Groups, report::group_report};
 
 /// Which of a group's voters this node can reach.
 #[doc(hidden)]
@@ -81,6 +81,19 @@ impl Groups {
             newest(group).or_else(|| reachable.quorum(group, &[map.as_ref()?.value.replicas(shard).to_vec()]))
         });
         Ok(newest(GroupId::Meta).into_iter().chain(shards).collect())
+    }
+
+    /// State of each group that is here, for status and metrics. A leader that is unreachable or lacks a quorum is not
+    /// named.
+    pub fn report(&self) -> Vec<GroupReport> {
+        let reachable = self.reachable();
+        let reports = self.hosted_groups().into_iter().map(|(group, raft)| {
+            let mut report = group_report(group, &raft);
+            let has_quorum = self.local_quorum(group, &reachable).is_none_or(|quorum| !quorum.is_lost());
+            report.leader = report.leader.filter(|leader| has_quorum && reachable.contains(NodeId(*leader)));
+            report
+        });
+        reports.collect()
     }
 
     /// `None` without a local replica that knows its voters.

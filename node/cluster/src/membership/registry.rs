@@ -16,8 +16,8 @@ use protocol::{
 use whisp_base::task::boxed;
 use whisp_transport::{liveness::Members, peers::PeerError};
 
-use super::shard_placement;
-use crate::raft::{Groups, PROPOSE_TIMEOUT, ProposeError, Setting};
+use super::{TableError, shard_placement};
+use crate::raft::{Groups, PROPOSE_TIMEOUT};
 
 /// How long a registry update is retried after transient errors.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,21 +26,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const GREET_TIMEOUT: Duration = Duration::from_millis(500);
 /// Interval between address announcements, and between removal checks of a node without a lease.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Why the node registry could not be read or updated.
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum TableError {
-    #[error("there is no node {0}")]
-    Unknown(NodeId),
-    #[error("node {0} was removed from the cluster")]
-    Removed(NodeId),
-    #[error("cannot remove the last node of the cluster")]
-    Last,
-    #[error(transparent)]
-    Propose(#[from] ProposeError),
-    #[error("failed to read the node registry: {0}")]
-    Unreadable(String),
-}
 
 pub(super) fn mark_removed(table: &mut NodeTable, node: NodeId) -> Result<(), TableError> {
     if table.members().all(|entry| entry.node == node) {
@@ -52,18 +37,6 @@ pub(super) fn mark_removed(table: &mut NodeTable, node: NodeId) -> Result<(), Ta
 }
 
 impl Groups {
-    /// The table as applied here.
-    ///
-    /// # Errors
-    /// [`TableError::Unreadable`].
-    pub fn node_table(&self) -> Result<Setting<NodeTable>, TableError> {
-        match self.setting(NodeTable::SETTING) {
-            Ok(Some(table)) => Ok(table),
-            Ok(None) => Err(TableError::Unreadable("registry not found".to_owned())),
-            Err(error) => Err(TableError::Unreadable(error.to_string())),
-        }
-    }
-
     /// Updates the registry by compare-and-swap. `change` must be idempotent: it may run again after it was committed.
     /// Writes nothing if the registry is unchanged.
     pub(super) async fn change_table<T>(

@@ -100,3 +100,13 @@ impl Groups {
         Ok((Reachable(Some(live)), known))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<GetVoters>();
+    }
+}

@@ -15,15 +15,15 @@ use protocol::{
     },
 };
 use raft_store::{GroupId, Raft};
-use serde::{Deserialize, Serialize};
+pub use whisp_admin_api::{Compared, Replica, Verdict};
 use whisp_base::task::boxed;
 use whisp_transport::peers::PeerError;
 
 use super::{
     Groups, ProposeError,
     leader::{LeaderCall, write},
+    node_table::TableError,
 };
-use crate::membership::TableError;
 
 /// Per-attempt and total timeouts for starting a check. They are long so that busy nodes can be checked, and because
 /// each retry makes every replica scan its whole state.
@@ -37,40 +37,6 @@ const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(3);
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
-/// One group, in `whisp cluster verify`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Compared {
-    /// `meta` or `shard N`.
-    pub group: String,
-    pub verdict: Verdict,
-    /// Log index of the checksums; `None` if the check did not start.
-    pub index: Option<u64>,
-    pub replicas: Vec<Replica>,
-    /// Why the check did not start.
-    pub error: Option<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Verdict {
-    /// All replicas responded with the same checksum.
-    Equal,
-    /// Some of those that have answered differ.
-    Different,
-    /// Those that have answered are equal, and some have not.
-    Unknown,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replica {
-    pub node: u64,
-    /// The node's name.
-    pub name: String,
-    pub sum: Option<Checksum>,
-    /// Why the checksum is missing.
-    pub error: Option<String>,
-}
-
 /// Why nothing was compared.
 #[derive(Debug, thiserror::Error)]
 pub enum CompareError {
@@ -81,17 +47,15 @@ pub enum CompareError {
     Unserved(String),
 }
 
-impl Verdict {
-    fn of(replicas: &[Replica]) -> Self {
-        let mut sums = replicas.iter().filter_map(|replica| replica.sum);
-        let first = sums.next();
-        if sums.any(|sum| Some(sum) != first) {
-            Self::Different
-        } else if first.is_some() && replicas.iter().all(|replica| replica.sum.is_some()) {
-            Self::Equal
-        } else {
-            Self::Unknown
-        }
+fn verdict_of(replicas: &[Replica]) -> Verdict {
+    let mut sums = replicas.iter().filter_map(|replica| replica.sum);
+    let first = sums.next();
+    if sums.any(|sum| Some(sum) != first) {
+        Verdict::Different
+    } else if first.is_some() && replicas.iter().all(|replica| replica.sum.is_some()) {
+        Verdict::Equal
+    } else {
+        Verdict::Unknown
     }
 }
 
@@ -192,7 +156,7 @@ impl Groups {
             Replica { node: node.0, name, sum, error }
         });
         let replicas = join_all(replicas).await;
-        Compared { group, verdict: Verdict::of(&replicas), index: Some(index), replicas, error: None }
+        Compared { group, verdict: verdict_of(&replicas), index: Some(index), replicas, error: None }
     }
 
     /// Polls `node` until its checksum is ready.
@@ -238,7 +202,7 @@ mod tests {
             sum: crc32.map(|crc32| Checksum { crc32, entries: 1, bytes: 1 }),
             error: None,
         };
-        let verdict = |sums: &[Option<u32>]| Verdict::of(&sums.iter().copied().map(replica).collect::<Vec<_>>());
+        let verdict = |sums: &[Option<u32>]| verdict_of(&sums.iter().copied().map(replica).collect::<Vec<_>>());
         assert_eq!(verdict(&[Some(1)]), Verdict::Equal);
         assert_eq!(verdict(&[Some(1), Some(1), Some(1)]), Verdict::Equal);
         assert_eq!(verdict(&[Some(1), Some(1), Some(2)]), Verdict::Different);

@@ -20,10 +20,9 @@ use whisp_base::task;
 use whisp_transport::peers::Peers;
 
 use super::{
-    Setting, StartError, acknowledgements::Acknowledgements, elections, leader, network::Network,
-    notifications::Notifications, quiescence::Quiescence, server::Hosted,
+    Setting, StartError, acknowledgements::Acknowledgements, elections, leader, level::raise_data_version,
+    network::Network, notifications::Notifications, quiescence::Quiescence, server::Hosted, timers::NodeTimers,
 };
-use crate::{timing::NodeTimers, upgrade};
 
 /// Timeout for a group to recover its state at startup.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -153,7 +152,7 @@ pub(crate) async fn found(meta: &Raft, host: &Host, wanted: &ClusterSettings) ->
     };
     // Only a new cluster lacks the settings. A restored one, or one founded by an older binary, keeps its level and timers.
     if setting::<ClusterSettings>(&host.store, ClusterSettings::SETTING)?.is_none() {
-        upgrade::raise_data_version(&host.store, FeatureLevel::NEWEST).await?;
+        raise_data_version(&host.store, FeatureLevel::NEWEST).await?;
         let level = put_setting(FeatureLevel::SETTING, &FeatureLevel::NEWEST);
         let timers = put_setting(ClusterTimers::SETTING, &ClusterTimers::from(host.timers.groups()));
         write_once(meta, ClusterSettings::SETTING, wanted, vec![level, timers]).await?;

@@ -20,8 +20,7 @@ use raft_store::{GroupId, Raft};
 use whisp_base::clock;
 use whisp_transport::peers::PeerError;
 
-use super::{Groups, PROPOSE_TIMEOUT, ProposeError};
-use crate::read_lease::renewal::Reads;
+use super::{Groups, PROPOSE_TIMEOUT, ProposeError, reads::Reads};
 
 /// Delay before looking up the leader again.
 const RETRY_DELAY: Duration = Duration::from_millis(10);

@@ -3,6 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use protocol::level::{Feature, FeatureLevel, LevelTooLow, NotFinalized};
+use raft_store::{Store, StoreError};
+use whisp_base::task;
 
 use super::{Groups, ProposeError};
 
@@ -62,4 +64,14 @@ impl Groups {
     pub(super) fn check_level(&self, required: FeatureLevel) -> Result<(), ProposeError> {
         self.require_level(required, "The command needs").map_err(|error| ProposeError::Fatal(error.to_string()))
     }
+}
+
+/// [`Store::raise_data_version`] on the blocking pool.
+pub(crate) async fn raise_data_version(store: &Store, level: FeatureLevel) -> Result<(), StoreError> {
+    if store.data_version() >= level {
+        return Ok(());
+    }
+    let store = store.clone();
+    let raised = task::blocking(move || store.raise_data_version(level)).await;
+    raised.map_err(|error| StoreError::Failed(error.to_string()))?
 }

@@ -4,12 +4,15 @@
 //! | --- | --- |
 //! | `requests` | the read and write methods of [`Groups`] |
 //! | [`proposer`] | batching shard ops into log entries |
-//! | `leader` | forwarding requests to a group's leader, with retries |
+//! | `routing`, `leader` | finding a group's leader, and forwarding requests to it with retries |
+//! | `auditor` | the hook that adds audit entries to writes |
 //! | `level` | the feature level, which bounds what may be proposed |
 //! | `query` | shard reads on the leader |
 //! | `kv` | reads of key-value stores for usage reports and `whisp dev` |
-//! | `shared_index` | coalescing concurrent read index requests |
-//! | `group` | opening and initializing one group |
+//! | `node_table` | reading the node registry |
+//! | `reads` | the read leases that this node holds and grants |
+//! | `opening`, `group` | opening all groups, and initializing one |
+//! | `timers`, `latency` | the running timers, and the timeouts that grow with measured latency |
 //! | `elections` | when a replica may campaign |
 //! | `heartbeats` | acknowledging heartbeats ahead of a slow disk |
 //! | `quiescence`, `heartbeat_batch` | stopping the ticks of idle shards, and coalescing their heartbeats |
@@ -19,29 +22,38 @@
 //! | `notifications` | notifying caches and watchers of applied changes |
 //! | [`backup_snapshots`] | point-in-time snapshots for backups |
 //! | [`consistency`] | comparing replicas by checksum |
+//! | `report`, `counts` | state and counters for status and metrics |
 
 pub(crate) mod acknowledgements;
+pub(crate) mod auditor;
 pub mod backup_snapshots;
 pub mod consistency;
+mod counts;
 mod elections;
+mod error;
 mod failure;
 pub(crate) mod group;
 mod heartbeat_batch;
 mod heartbeats;
 mod kv;
+pub(crate) mod latency;
 pub(crate) mod leader;
-mod level;
+pub(crate) mod level;
 pub(crate) mod network;
+pub(crate) mod node_table;
 pub(crate) mod notifications;
+pub(crate) mod opening;
 pub mod proposer;
 mod query;
 mod quiescence;
+pub(crate) mod reads;
+pub(crate) mod report;
 mod requests;
+mod routing;
 mod server;
-pub(crate) mod shared_index;
+pub(crate) mod timers;
 
 use std::{
-    collections::HashMap,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU32, AtomicU64, Ordering},
@@ -49,43 +61,24 @@ use std::{
     time::Duration,
 };
 
-use openraft::async_runtime::WatchReceiver;
-use parking_lot::RwLock;
-use protocol::{
-    EntityName, ErrorCode, NodeId, SessionId, ShardId,
-    cluster::{ClusterSettings, NodeTable, ShardMap},
-    command::MAX_ENTRY,
-    level::FeatureLevel,
-    messages,
-    peer::{
-        copy::OpenCopy,
-        leader::{ProposeMeta, ProposeOps, QueryShard, ReadIndex},
-    },
-};
-use raft_store::{GroupId, Observer, Raft, Store, Timers};
-use rand::seq::IteratorRandom;
-use serde::{Deserialize, Serialize};
+use protocol::{EntityName, NodeId, SessionId, ShardId, cluster::ClusterSettings, command::MAX_ENTRY};
+use raft_store::{GroupId, Raft, Store};
 use tokio_util::sync::CancellationToken;
-use whisp_base::task::{self, boxed};
+pub use whisp_admin_api::GroupReport;
+use whisp_base::task::boxed;
 use whisp_transport::{liveness::Members, peers::Peers};
 
 use self::{
-    acknowledgements::Acknowledgements,
-    backup_snapshots::BackupSnapshots,
-    heartbeat_batch::HeartbeatBatches,
-    leader::{Leader, is_alone},
-    notifications::Notifications,
-    proposer::Proposer,
-    quiescence::Quiescence,
-    server::Hosted,
-    shared_index::SharedIndex,
+    acknowledgements::Acknowledgements, auditor::Auditor, backup_snapshots::BackupSnapshots, counts::Counts,
+    leader::is_alone, notifications::Notifications, proposer::Proposer, quiescence::Quiescence, reads::Reads,
+    server::Hosted, timers::NodeTimers,
 };
-use crate::{
-    membership::{identity_check, lossy_leader},
-    metrics::Counts,
-    read_lease::renewal::Reads,
-    timing::NodeTimers,
+pub use self::{
+    error::{ProposeError, StartError},
+    opening::Setup,
+    timers::GroupTimers,
 };
+use crate::shared_index::SharedIndex;
 
 const LOG_TARGET: &str = "node::cluster::raft";
 
@@ -93,85 +86,6 @@ const LOG_TARGET: &str = "node::cluster::raft";
 pub const MAX_COMMAND: usize = MAX_ENTRY - 1024;
 /// A write that is not answered by then is refused with 503; its outcome is unknown. Longer on slow disks and links.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Raft timers of the groups.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct GroupTimers {
-    pub meta: Timers,
-    pub shards: Timers,
-}
-
-impl GroupTimers {
-    pub(crate) fn of(&self, group: GroupId) -> Timers {
-        match group {
-            GroupId::Meta => self.meta,
-            GroupId::Shard(_) => self.shards,
-        }
-    }
-}
-
-/// Why a proposal has no reply.
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum ProposeError {
-    #[error("{what} ({0})", what = messages::NO_LEADER)]
-    NotLeader(String),
-    #[error("not committed in time; the outcome is unknown")]
-    Timeout,
-    /// Backpressure: writes arrive faster than they commit, and the op was not proposed.
-    #[error("proposal queue is full; nothing was proposed")]
-    Busy,
-    #[error("{bytes} bytes do not fit into one log entry")]
-    TooLarge { bytes: usize },
-    #[error("Raft group failed: {0}")]
-    Fatal(String),
-    #[error("the node is stopping")]
-    Stopped,
-}
-
-impl ProposeError {
-    /// Whether the error is transient, so that a retry may succeed. The proposal may already have been committed.
-    pub fn may_pass(&self) -> bool {
-        matches!(self, Self::Timeout | Self::Busy | Self::NotLeader(_))
-    }
-
-    /// The message for the client of a management request.
-    pub fn text(&self) -> &'static str {
-        match self {
-            Self::NotLeader(_) => messages::NO_LEADER,
-            Self::Timeout => messages::NOT_CONFIRMED,
-            Self::Busy => messages::WRITES_QUEUE,
-            Self::TooLarge { .. } => messages::default_text(ErrorCode::TooLarge),
-            Self::Stopped => messages::NODE_STOPS,
-            Self::Fatal(_) => messages::default_text(ErrorCode::Unavailable),
-        }
-    }
-}
-
-/// Why the groups did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    #[error(transparent)]
-    Open(#[from] raft_store::OpenError),
-    #[error(transparent)]
-    Store(#[from] raft_store::StoreError),
-    #[error("failed to start group {group}: {reason}")]
-    Group { group: GroupId, reason: String },
-    #[error("failed to initialize cluster settings: {0}")]
-    Settings(String),
-}
-
-/// Arguments of [`Groups::start`].
-pub struct Setup {
-    pub node: NodeId,
-    pub store: Store,
-    pub peers: Peers,
-    /// Advertised `host:port`; empty if this node does not listen for peers.
-    pub address: String,
-    pub timers: GroupTimers,
-    pub observer: Arc<dyn Observer>,
-    /// The settings of the new cluster, if this node starts or resumes its bootstrap.
-    pub founding: Option<ClusterSettings>,
-}
 
 /// Whether the local replica of `meta` is known to be current for an invocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -212,7 +126,7 @@ struct Inner {
     /// When this node lost contact with the leader, in milliseconds of the boot clock; 0: in contact.
     cut_off: AtomicU64,
     counts: Counts,
-    untrimmed: crate::audit::Untrimmed,
+    auditor: Box<dyn Auditor>,
     stopping: CancellationToken,
 }
 
@@ -222,148 +136,9 @@ pub fn shard_of(namespace: &EntityName, shards: u16) -> ShardId {
 }
 
 impl Groups {
-    /// Opens the groups that this node hosts. A founder creates them, or resumes an interrupted bootstrap. Other nodes
-    /// return once they have the cluster settings, from disk or from the leader.
-    ///
-    /// Runs on the Raft runtime.
-    ///
-    /// # Errors
-    /// [`StartError`].
-    pub async fn start(setup: Setup) -> Result<Self, StartError> {
-        let timers = Arc::new(NodeTimers::fixed(setup.timers));
-        Self::start_with(setup, timers).await
-    }
-
-    /// Like [`Self::start`], with the timers from [`crate::timing::choose`] in place of [`Setup::timers`].
-    ///
-    /// # Errors
-    /// [`StartError`].
-    #[boxed]
-    pub async fn start_with(setup: Setup, timers: Arc<NodeTimers>) -> Result<Self, StartError> {
-        let Setup { node, store, peers, address, observer, founding, .. } = setup;
-        let address: Arc<str> = address.into();
-        // The local registry may be stale until replication resumes.
-        let table = group::setting::<NodeTable>(&store, NodeTable::SETTING)?;
-        let alone = table.as_ref().map_or(founding.is_some(), |table| table.value.0.len() <= 1);
-        if let Some(table) = table {
-            for entry in table.value.members().filter(|entry| entry.node != node && !entry.address.is_empty()) {
-                peers.learn(entry.node, &entry.address);
-            }
-        }
-        let notifications = Arc::new(Notifications::new(observer));
-        let hosted: Hosted = Arc::new(RwLock::new(HashMap::new()));
-        let quiescence = Arc::new(Quiescence::new(HeartbeatBatches::new(peers.clone())));
-        let mut host = group::Host {
-            node,
-            store,
-            peers,
-            address,
-            timers,
-            hosted,
-            quiescence,
-            acknowledgements: Acknowledgements::default(),
-            notifications,
-            founding: founding.is_some(),
-        };
-        let reads = Arc::new(Reads::new(node, host.store.meta(), Arc::clone(&host.timers), alone));
-        server::serve(&host, &reads);
-        identity_check::serve_evidence(&host.peers, &host.acknowledgements);
-        let meta = host.open(GroupId::Meta).await?;
-        let settings = match founding {
-            Some(wanted) => group::found(&meta, &host, &wanted).await?,
-            None => {
-                if group::setting::<ClusterSettings>(&host.store, ClusterSettings::SETTING)?.is_none() {
-                    let address = &host.address;
-                    tracing::info!(
-                        target: LOG_TARGET,
-                        "waiting for the leader to replicate the cluster state to {address} (--advertise-addr)"
-                    );
-                }
-                host.notifications.heard(&host.store, ClusterSettings::SETTING).await?
-            }
-        };
-        for shard in (0..settings.shards).map(|shard| GroupId::Shard(ShardId(shard))) {
-            // Include departing replicas: they vote until their replacements can.
-            if host.founding || host.store.holds(shard)? {
-                host.open(shard).await?;
-            }
-        }
-        host.founding = false;
-        let group::Host {
-            node,
-            store,
-            peers,
-            address,
-            timers,
-            hosted,
-            quiescence,
-            acknowledgements,
-            notifications,
-            ..
-        } = host;
-        let groups = Self(Arc::new(Inner {
-            leaders: (0..=settings.shards).map(|_| AtomicU64::new(0)).collect(),
-            node,
-            store,
-            peers,
-            address,
-            timers,
-            settings,
-            hosted,
-            quiescence,
-            acknowledgements,
-            notifications,
-            reads,
-            read_index: SharedIndex::default(),
-            backup_snapshots: BackupSnapshots::default(),
-            proposers: OnceLock::new(),
-            gossip: OnceLock::new(),
-            incarnation: AtomicU64::new(0),
-            sequence: AtomicU64::new(0),
-            feature_level: AtomicU32::new(FeatureLevel::ACTIONS.0),
-            cut_off: AtomicU64::new(0),
-            counts: Counts::default(),
-            untrimmed: Default::default(),
-            stopping: CancellationToken::new(),
-        }));
-        let proposers = groups.shards().map(|shard| Proposer::start(&groups, shard)).collect();
-        // Set nowhere else.
-        let _ = groups.0.proposers.set(proposers);
-        groups.answer::<ProposeMeta>();
-        groups.answer::<ReadIndex>();
-        groups.answer::<ProposeOps>();
-        groups.answer::<QueryShard>();
-        groups.answer::<kv::GetKvSizes>();
-        groups.answer::<kv::ReadKvBatch>();
-        groups.answer::<OpenCopy>();
-        groups.backup_snapshots().serve(&groups);
-        groups.serve_checksums();
-        groups.serve_surveys();
-        Ok(groups)
-    }
-
-    /// The groups of a node that is a cluster of its own, with `shards` activations groups if it is new.
-    ///
-    /// # Errors
-    /// [`StartError`].
-    #[boxed]
-    pub async fn alone(
-        store: Store,
-        shards: u16,
-        timers: GroupTimers,
-        observer: Arc<dyn Observer>,
-    ) -> Result<Self, StartError> {
-        let founding = Some(ClusterSettings { cluster_id: uuid::Uuid::new_v4().to_string(), shards });
-        let (node, peers, address) = (NodeId(1), Peers::none(), String::new());
-        Self::start(Setup { node, store, peers, address, timers, observer, founding }).await
-    }
-
-    /// Lets gossip inform reports, session expiry and leadership. Call it once, on the Raft runtime.
-    #[doc(hidden)]
-    pub fn use_gossip(&self, members: &Members) {
-        if self.0.gossip.set(members.clone()).is_ok() {
-            task::spawn(lossy_leader::run(self.clone(), members.clone()));
-        }
+    /// Returns false if it was set before.
+    pub(crate) fn set_gossip(&self, members: &Members) -> bool {
+        self.0.gossip.set(members.clone()).is_ok()
     }
 
     pub(crate) fn gossip(&self) -> Option<&Members> {
@@ -378,8 +153,8 @@ impl Groups {
         &self.0.store
     }
 
-    pub(crate) fn untrimmed(&self) -> &crate::audit::Untrimmed {
-        &self.0.untrimmed
+    pub(crate) fn auditor(&self) -> &dyn Auditor {
+        &*self.0.auditor
     }
 
     pub fn peers(&self) -> &Peers {
@@ -444,17 +219,6 @@ impl Groups {
         self.0.incarnation.store(0, Ordering::Release);
     }
 
-    /// Whether this node leads `shard`. Periodic shard maintenance runs on the leader.
-    pub fn leads(&self, shard: ShardId) -> bool {
-        matches!(self.leader(GroupId::Shard(shard)), Leader::Here(_))
-    }
-
-    /// Whether this node believes that it leads `meta`.
-    #[doc(hidden)]
-    pub fn leads_meta(&self) -> bool {
-        matches!(self.leader(GroupId::Meta), Leader::Here(_))
-    }
-
     /// The group, if this node holds it.
     pub(crate) fn hosted(&self, group: GroupId) -> Option<Raft> {
         self.0.hosted.read().get(&group).cloned()
@@ -492,83 +256,6 @@ impl Groups {
         }
     }
 
-    /// Who leads `group`, as far as this node knows.
-    pub(crate) fn leader(&self, group: GroupId) -> Leader {
-        if let Some(raft) = self.hosted(group) {
-            let leader = raft.metrics().borrow_watched().current_leader;
-            if leader == Some(self.0.node.0) {
-                return Leader::Here(raft);
-            }
-            // A replica outside the membership does not learn of elections.
-            let has_joined = leader.is_some() || raft.voter_ids().any(|voter| voter == self.0.node.0);
-            if has_joined && self.should_hold(group) {
-                return leader.map_or(Leader::Unknown, |leader| Leader::There(NodeId(leader)));
-            }
-        }
-        match self.0.leaders[group.number() as usize].load(Ordering::Relaxed) {
-            0 => self.some_replica(group).map_or(Leader::Unknown, Leader::There),
-            leader => Leader::There(NodeId(leader)),
-        }
-    }
-
-    fn should_hold(&self, group: GroupId) -> bool {
-        let GroupId::Shard(shard) = group else { return true };
-        // If the disk cannot be read, this node is of no use anyway.
-        group::is_held_by(&self.0.store, shard, self.0.node).unwrap_or(true)
-    }
-
-    /// Any other node that should hold `group`: it knows who leads.
-    fn some_replica(&self, group: GroupId) -> Option<NodeId> {
-        let GroupId::Shard(shard) = group else { return None };
-        let map = self.setting::<ShardMap>(ShardMap::SETTING).ok()??;
-        let (others, lost) =
-            (map.value.replicas(shard).iter().copied().filter(|node| *node != self.0.node), self.lost());
-        // Not always the same one, in case it is gone.
-        let living = others.clone().filter(|node| !lost.contains(node)).choose(&mut rand::rng());
-        living.or_else(|| others.choose(&mut rand::rng()))
-    }
-
-    /// The last session of each node that has none any more.
-    pub(crate) fn ended_sessions(&self) -> Vec<SessionId> {
-        // If the disk cannot be read, this node is of no use anyway.
-        let sessions = self.0.store.meta().sessions().unwrap_or_default();
-        sessions.iter().filter(|newest| !newest.open).map(|newest| newest.session).collect()
-    }
-
-    /// Nodes whose last session has ended. Requests to them are likely to time out.
-    pub(crate) fn lost(&self) -> Vec<NodeId> {
-        self.ended_sessions().iter().map(|session| session.node).collect()
-    }
-
-    /// Clears leader hints that point to lost nodes.
-    pub(crate) fn forget_lost_leaders(&self) {
-        let lost = self.lost();
-        for leader in &self.0.leaders {
-            if lost.contains(&NodeId(leader.load(Ordering::Relaxed))) {
-                leader.store(0, Ordering::Relaxed);
-            }
-        }
-    }
-
-    /// Updates the leader hint of `group`.
-    pub(crate) fn led_by(&self, group: GroupId, leader: Option<NodeId>) {
-        let leader = leader.filter(|leader| *leader != self.0.node).map_or(0, |leader| leader.0);
-        self.0.leaders[group.number() as usize].store(leader, Ordering::Relaxed);
-    }
-
-    /// State of each group that is here, for status and metrics. A leader that is unreachable or lacks a quorum is not
-    /// named.
-    pub fn report(&self) -> Vec<GroupReport> {
-        let reachable = self.reachable();
-        let reports = self.hosted_groups().into_iter().map(|(group, raft)| {
-            let mut report = GroupReport::of(group, &raft);
-            let has_quorum = self.local_quorum(group, &reachable).is_none_or(|quorum| !quorum.is_lost());
-            report.leader = report.leader.filter(|leader| has_quorum && reachable.contains(NodeId(*leader)));
-            report
-        });
-        reports.collect()
-    }
-
     pub(crate) fn is_stopping(&self) -> bool {
         self.0.stopping.is_cancelled()
     }
@@ -598,43 +285,6 @@ impl Groups {
 pub struct Setting<T> {
     pub revision: protocol::Revision,
     pub value: T,
-}
-
-/// What `whisp status` shows of a group.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct GroupReport {
-    /// `meta` or `shard N`.
-    pub group: String,
-    pub leader: Option<u64>,
-    pub term: u64,
-    pub last_log: u64,
-    pub applied: u64,
-    pub voters: Vec<u64>,
-    pub learners: Vec<u64>,
-    /// On the leader: the entries that each other member lacks.
-    pub lags: Vec<(u64, u64)>,
-}
-
-impl GroupReport {
-    fn of(group: GroupId, raft: &Raft) -> Self {
-        let metrics = raft.metrics().borrow_watched().clone();
-        let last_log = metrics.last_log_index.unwrap_or(0);
-        let membership = metrics.membership_config.membership();
-        let lags = metrics.replication.iter().flatten();
-        let lags = lags
-            .filter(|(node, _)| **node != metrics.id)
-            .map(|(node, matched)| (*node, last_log.saturating_sub(matched.as_ref().map_or(0, |id| id.index))));
-        Self {
-            group: group.to_string(),
-            leader: metrics.current_leader,
-            term: metrics.current_term,
-            last_log,
-            applied: metrics.last_applied.map_or(0, |id| id.index),
-            voters: membership.voter_ids().collect(),
-            learners: membership.learner_ids().collect(),
-            lags: lags.collect(),
-        }
-    }
 }
 
 #[cfg(test)]

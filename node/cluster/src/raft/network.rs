@@ -34,8 +34,7 @@ use raft_store::{
 use whisp_base::task;
 use whisp_transport::peers::{PeerError, Peers};
 
-use super::{acknowledgements::Acknowledgements, quiescence::Quiescence};
-use crate::timing::NodeTimers;
+use super::{acknowledgements::Acknowledgements, quiescence::Quiescence, timers::NodeTimers};
 
 /// Entries may take this long to be on the follower's disk, however short the heartbeats are.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);

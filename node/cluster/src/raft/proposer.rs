@@ -28,8 +28,8 @@ use whisp_base::{clock, task};
 use super::{
     Groups, MAX_COMMAND, PROPOSE_TIMEOUT, ProposeError,
     leader::{Leader, is_alone, not_written},
+    timers::NodeTimers,
 };
-use crate::timing::NodeTimers;
 
 /// Most ops in one entry.
 const MAX_OPS: usize = 512;

@@ -44,7 +44,7 @@ impl Groups {
         self.check_level(command.required_level())?;
         let mut command = command;
         if let MetaCommand::Write(txn) = &mut command {
-            self.add_audit_entry(txn).await?;
+            self.auditor().add_entry(self, txn).await?;
         }
         let bytes = codec::encoded_len(&command) as usize;
         if bytes > MAX_COMMAND {

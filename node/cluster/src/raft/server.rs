@@ -29,8 +29,9 @@ use super::{
     group::Host,
     heartbeat_batch::{HeartbeatBatch, gather},
     heartbeats::Heartbeats,
+    reads::Reads,
+    timers::NodeTimers,
 };
-use crate::{read_lease::renewal::Reads, timing::NodeTimers};
 
 const LOG_TARGET: &str = "node::cluster::raft_network";
 

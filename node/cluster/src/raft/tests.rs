@@ -7,13 +7,16 @@ use openraft::{
 use protocol::{
     Activation, ActivationId, ActivationStatus,
     activation::Response,
+    cluster::ShardMap,
     command::{Accept, Finish, MetaCommand, MetaReply, ShardOp, ShardReply},
     entity::{Parameters, SemVer},
 };
-use raft_store::{Entry, LeaderId, LogId, Membership, MetaChange, Options, ShardChange, format::VoteRecord};
+use raft_store::{
+    Entry, LeaderId, LogId, Membership, MetaChange, Observer, Options, ShardChange, Timers, format::VoteRecord,
+};
 use whisp_base::clock;
 
-use super::*;
+use super::{leader::Leader, *};
 use crate::sessions::{lifecycle, recovery, recovery::Inbox};
 
 struct NobodyListens;

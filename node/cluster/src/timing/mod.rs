@@ -1,124 +1,16 @@
-//! The Raft timers of this node, and the latencies that they must tolerate. Decision 0024 has the reasons.
+//! Chooses the Raft timers of this node, and measures the latencies that they must tolerate. Decision 0024 has the reasons.
 //!
 //! | module | job |
 //! | --- | --- |
 //! | `startup` | choosing the timers from the configuration, the data directory or the cluster |
-//! | `latency` | measured round trips and fsyncs, and the timeouts that grow with them |
 //! | `monitor` | probing peers, and confirming a change of timers once all voters run it |
 //! | `report` | timers, latencies and warnings for the operator |
 
-pub(crate) mod latency;
 mod monitor;
 mod report;
 pub(crate) mod startup;
 
-use std::{
-    sync::atomic::{AtomicBool, Ordering},
-    time::Duration,
-};
+pub use whisp_admin_api::{TimerReport, TimersMs};
 
-use parking_lot::Mutex;
-use protocol::peer::timers::ClusterTimers;
-use raft_store::{
-    GroupId, Timers,
-    mistakes::{Mistake, makes},
-};
-use whisp_base::clock::boot_now;
-
-use self::latency::Latency;
-pub use self::{
-    report::{TimerReport, TimersMs},
-    startup::{Configured, choose},
-};
-use crate::{raft::GroupTimers, read_lease::Promises};
-
-impl GroupTimers {
-    /// The timers of a new cluster.
-    pub const DEFAULT: Self = Self { meta: Timers::DEFAULT, shards: Timers::DEFAULT };
-    /// For fast disks and networks. Also the timers of a cluster founded at feature level 1.
-    pub const FAST: Self = Self { meta: Timers::META, shards: Timers::SHARD };
-
-    /// The longest time for which a follower with these timers rejects candidates.
-    fn longest_refusal(&self) -> Duration {
-        self.meta.election_max.max(self.shards.election_max)
-    }
-}
-
-impl From<GroupTimers> for ClusterTimers {
-    fn from(timers: GroupTimers) -> Self {
-        Self { meta: timers.meta.into(), shards: timers.shards.into() }
-    }
-}
-
-impl From<ClusterTimers> for GroupTimers {
-    fn from(timers: ClusterTimers) -> Self {
-        Self { meta: timers.meta.into(), shards: timers.shards.into() }
-    }
-}
-
-/// The timers of this process, and what it has learned about those of its peers.
-#[derive(Debug)]
-pub struct NodeTimers {
-    groups: GroupTimers,
-    /// How long this process neither votes nor campaigns, to keep the promises of its predecessors.
-    silence: Duration,
-    may_differ: AtomicBool,
-    meta_promises: Mutex<Promises>,
-    shard_promises: Mutex<Promises>,
-    pub(crate) latency: Latency,
-}
-
-impl NodeTimers {
-    fn new(groups: GroupTimers, silence: Duration, may_differ: bool) -> Self {
-        Self {
-            groups,
-            silence,
-            may_differ: may_differ.into(),
-            meta_promises: Mutex::new(Promises::new(groups.meta.election_max)),
-            shard_promises: Mutex::new(Promises::new(groups.shards.election_max)),
-            latency: Latency::default(),
-        }
-    }
-
-    /// For a node whose timers never change.
-    pub(crate) fn fixed(groups: GroupTimers) -> Self {
-        Self::new(groups, groups.longest_refusal(), false)
-    }
-
-    pub fn groups(&self) -> GroupTimers {
-        self.groups
-    }
-
-    pub(crate) fn silence(&self) -> Duration {
-        self.silence
-    }
-
-    /// Whether this process knows that the cluster's level allows different timers. It then accepts only those appends
-    /// and acknowledgements that state the follower's timers.
-    pub(crate) fn may_differ(&self) -> bool {
-        self.may_differ.load(Ordering::SeqCst)
-    }
-
-    /// The timers that this node states in its acknowledgements to the leader of `group`.
-    pub(crate) fn promised(&self, group: GroupId) -> Timers {
-        let timers = self.groups.of(group);
-        if makes(Mistake::HasOtherTimers) { Timers { election_max: Duration::MAX, ..timers } } else { timers }
-    }
-
-    /// Records the timers of a follower. Must be called before Raft sees the acknowledgement that stated them.
-    pub(crate) fn acknowledged(&self, group: GroupId, follower: Timers) {
-        self.promises(group).lock().record(follower.election_max, boot_now());
-    }
-
-    /// See [`Promises::refusal`].
-    pub(crate) fn refusal(&self, group: GroupId, at: Duration) -> Duration {
-        self.promises(group).lock().refusal(at)
-    }
-
-    fn promises(&self, group: GroupId) -> &Mutex<Promises> {
-        match group {
-            GroupId::Meta => &self.meta_promises,
-            GroupId::Shard(_) => &self.shard_promises,
-        }
-    }
-}
+pub use self::startup::{Configured, choose};
+pub use crate::raft::timers::NodeTimers;

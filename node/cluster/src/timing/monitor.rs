@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeSet,
-    sync::atomic::Ordering,
     time::{Duration, Instant},
 };
 
@@ -38,7 +37,7 @@ impl Groups {
         if self.timers_may_differ() {
             return Ok(());
         }
-        agree(self.peers(), self.store(), self.node(), &[], self.timers().groups.meta, true).await
+        agree(self.peers(), self.store(), self.node(), &[], self.timers().groups().meta, true).await
     }
 
     /// Measures latencies, logs warnings about them and confirms changed timers, until the groups stop.
@@ -50,7 +49,7 @@ impl Groups {
 
     pub(super) fn timers_may_differ(&self) -> bool {
         if self.feature_level() >= MIXED_TIMERS {
-            self.timers().may_differ.store(true, Ordering::SeqCst);
+            self.timers().allow_differing();
         }
         self.timers().may_differ()
     }
@@ -58,8 +57,8 @@ impl Groups {
     /// After the startup silence, the next process only has to keep the promises of this one.
     async fn release_earlier_promise(&self) {
         let timers = self.timers();
-        tokio::time::sleep(timers.silence).await;
-        if let Err(error) = write_record(self.store(), timers.groups, timers.groups.longest_refusal()).await {
+        tokio::time::sleep(timers.silence()).await;
+        if let Err(error) = write_record(self.store(), timers.groups(), timers.groups().longest_refusal()).await {
             tracing::warn!(target: LOG_TARGET, %error, "failed to record the Raft timers");
         }
     }
@@ -104,7 +103,7 @@ impl Groups {
             return Ok(persisted);
         };
         self.store().sync_async().await?;
-        if timers != self.timers().groups {
+        if timers != self.timers().groups() {
             let (meta, shard) = (timers.meta, timers.shards);
             tracing::info!(target: LOG_TARGET, %meta, %shard, "the cluster's Raft timers differ from this node's");
         }
@@ -129,7 +128,7 @@ impl Groups {
 
     /// Makes this node's timers the cluster's, if it leads and all voters run them. Returns whether they are.
     async fn confirm(&self, answers: &[(NodeId, Duration, Timing)]) -> bool {
-        let mine = ClusterTimers::from(self.timers().groups);
+        let mine = ClusterTimers::from(self.timers().groups());
         let Ok(confirmed) = self.setting::<ClusterTimers>(ClusterTimers::SETTING) else { return false };
         if confirmed.as_ref().is_some_and(|confirmed| confirmed.value == mine) {
             return true;
@@ -143,7 +142,7 @@ impl Groups {
         // The next round retries after a failure.
         let is_written = matches!(self.change_setting(ClusterTimers::SETTING, revision, &mine).await, Ok(true));
         if is_written {
-            let timers = self.timers().groups;
+            let timers = self.timers().groups();
             let (meta, shard) = (timers.meta, timers.shards);
             tracing::info!(target: LOG_TARGET, %meta, %shard, "all voters confirmed the Raft timers");
         }

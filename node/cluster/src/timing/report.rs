@@ -4,51 +4,16 @@ use std::time::Duration;
 
 use protocol::{NodeId, peer::timers::ClusterTimers};
 use raft_store::Timers;
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::TimerReport;
 
-use super::latency::{Peer, append_time};
-use crate::raft::{GroupTimers, Groups, PROPOSE_TIMEOUT};
-
-/// The timers of one node, and the latencies that it measures.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct TimerReport {
-    /// `default`, `fast` or `custom`.
-    pub profile: String,
-    pub meta: TimersMs,
-    pub shard: TimersMs,
-    /// Whether these are the cluster's timers, which all voters have run. Always false before finalize.
-    pub confirmed: bool,
-    /// Median of this node's recent fsyncs.
-    pub fsync_ms: f64,
-    /// To the slowest peer. `None` if none has answered lately.
-    pub round_trip_ms: Option<f64>,
-    /// How long a write or management read waits before it gets 503.
-    pub request_timeout_ms: f64,
-    /// Each has the form "problem: remedy".
-    pub warnings: Vec<String>,
-}
-
-/// [`Timers`] in milliseconds.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct TimersMs {
-    pub heartbeat_ms: f64,
-    pub election_min_ms: f64,
-    pub election_max_ms: f64,
-}
-
-impl From<Timers> for TimersMs {
-    fn from(timers: Timers) -> Self {
-        let [heartbeat_ms, election_min_ms, election_max_ms] =
-            [timers.heartbeat, timers.election_min, timers.election_max].map(ms);
-        Self { heartbeat_ms, election_min_ms, election_max_ms }
-    }
-}
+use crate::raft::{
+    GroupTimers, Groups, PROPOSE_TIMEOUT,
+    latency::{Peer, append_time},
+};
 
 impl Groups {
     pub fn timer_report(&self) -> TimerReport {
-        let (timers, latency) = (self.timers().groups, &self.timers().latency);
+        let (timers, latency) = (self.timers().groups(), &self.timers().latency);
         let (peers, fsync) = (latency.peers(), self.store().fsync_latency());
         let table = self.node_table().map(|table| table.value).unwrap_or_default();
         let name = |node: NodeId| {

@@ -22,7 +22,7 @@ use whisp_transport::peers::{PeerError, Peers};
 
 use super::NodeTimers;
 use crate::{
-    membership::bootstrap::Entered,
+    entered::Entered,
     raft::{GroupTimers, group},
     read_lease::timers::{REQUEST_TIMEOUT, TimersError, agree, other_members},
 };

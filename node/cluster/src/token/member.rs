@@ -12,8 +12,11 @@ use raft_store::{StoreError, Tokens};
 use tokio::runtime::Handle;
 use whisp_base::task::{self, boxed};
 
-use super::{RotateError, fingerprint};
-use crate::raft::{Groups, PROPOSE_TIMEOUT};
+use super::RotateError;
+use crate::{
+    membership::tokens::fingerprint,
+    raft::{Groups, PROPOSE_TIMEOUT},
+};
 
 const LOG_TARGET: &str = "node::cluster::token";
 
@@ -104,23 +107,10 @@ fn enter(mut tokens: Tokens, phase: Phase, new: String) -> Tokens {
     tokens
 }
 
-/// Whether a member may start although `configured` is not its primary token. Its configuration cannot change at the
-/// same moment as the token, so it may be ahead or behind; the stored tokens apply either way.
-pub(crate) fn accepts_configured(tokens: &Tokens, configured: &str) -> bool {
-    let is_retired = tokens.retired.contains(&fingerprint(configured));
-    if is_retired {
-        tracing::warn!(
-            target: LOG_TARGET,
-            "the configured cluster token was replaced by a rotation; using the one in the data directory; set --token, \
-             WHISP_TOKEN or cluster.token to what `whisp token` prints"
-        );
-    }
-    is_retired || tokens.secondary.as_deref() == Some(configured)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::membership::tokens::accepts_configured;
 
     const PHASES: [Phase; 3] = [Phase::Install, Phase::Use, Phase::Retire];
 

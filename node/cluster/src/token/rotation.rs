@@ -13,12 +13,15 @@ use protocol::{
     peer::token::{Phase, Rotation, SyncToken},
 };
 use raft_store::{StoreError, Tokens};
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::{MAX_TOKEN_LENGTH, RotationProgress};
 use whisp_base::task::boxed;
 
-use super::{MAX_LENGTH, MIN_LENGTH, fingerprint, generate};
+use super::MIN_LENGTH;
 use crate::{
-    membership::TableError,
+    membership::{
+        TableError,
+        tokens::{fingerprint, generate},
+    },
     raft::{Groups, PROPOSE_TIMEOUT, ProposeError, Setting, group::put_setting},
 };
 
@@ -28,24 +31,10 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(15);
 const DRAIN_WAIT: Duration = Duration::from_secs(5);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What operators and joining nodes are told during a rotation.
-pub const UNFINISHED: &str = "a rotation of the cluster token is unfinished, so the old token may still work and no \
-                              node can join; finish it with `whisp token rotate`";
-
-/// The outcome of [`Groups::rotate_token`].
-#[derive(Serialize, Deserialize)]
-pub struct Progress {
-    pub token: String,
-    /// False if `token` was the only token already.
-    pub changed: bool,
-    /// Calls in flight that were made with the old token. Unless it is 0, the request must be repeated with `token`.
-    pub pending_calls: u64,
-}
-
 /// Why the token was not rotated, or not completely.
 #[derive(Debug, thiserror::Error)]
 pub enum RotateError {
-    #[error("the new token must be one line of {MIN_LENGTH} to {MAX_LENGTH} bytes, without surrounding spaces")]
+    #[error("the new token must be one line of {MIN_LENGTH} to {MAX_TOKEN_LENGTH} bytes, without surrounding spaces")]
     Invalid,
     #[error("that token was replaced by a rotation; choose a new one")]
     Retired,
@@ -74,23 +63,17 @@ impl RotateError {
 }
 
 impl Groups {
-    /// The rotation in progress, as applied on this node.
-    #[doc(hidden)]
-    pub fn token_rotation(&self) -> Result<Option<Setting<Rotation>>, StoreError> {
-        self.setting(Rotation::SETTING)
-    }
-
     /// Starts or resumes a rotation to `wanted`, or else to a random token. With `force`, calls in flight that were
     /// made with the old token fail instead of delaying it. Safe to cancel and to run concurrently.
     #[doc(hidden)]
     #[boxed]
-    pub async fn rotate_token(&self, wanted: Option<String>, force: bool) -> Result<Progress, RotateError> {
+    pub async fn rotate_token(&self, wanted: Option<String>, force: bool) -> Result<RotationProgress, RotateError> {
         self.up_to_date(PROPOSE_TIMEOUT).await?;
         self.require_level(FeatureLevel::APPLICATIONS, "rotating the token needs")?;
         let (table, before, tokens) = (self.node_table()?, self.token_rotation()?, self.store().tokens()?);
         let token = choose(wanted, &tokens, before.as_ref().map(|before| before.value))?;
         if before.is_none() && token == tokens.primary {
-            return Ok(Progress { token, changed: false, pending_calls: 0 });
+            return Ok(RotationProgress { token, changed: false, pending_calls: 0 });
         }
         let new_token = fingerprint(&token);
         if before.as_ref().is_none_or(|before| before.value.new_token != new_token) {
@@ -109,12 +92,12 @@ impl Groups {
                     tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
                     continue;
                 }
-                Phase::Use => return Ok(Progress { token, changed: true, pending_calls }),
+                Phase::Use => return Ok(RotationProgress { token, changed: true, pending_calls }),
                 Phase::Retire => None,
             };
             self.commit_phase(&table, Some(current), next.map(|phase| Rotation { new_token, phase })).await?;
             if next.is_none() {
-                return Ok(Progress { token, changed: true, pending_calls: 0 });
+                return Ok(RotationProgress { token, changed: true, pending_calls: 0 });
             }
         }
     }
@@ -174,7 +157,10 @@ fn choose(wanted: Option<String>, tokens: &Tokens, unfinished: Option<Rotation>)
     if is_target(&token) {
         return Ok(token);
     }
-    if !(MIN_LENGTH..=MAX_LENGTH).contains(&token.len()) || token.contains(char::is_control) || token.trim() != token {
+    if !(MIN_LENGTH..=MAX_TOKEN_LENGTH).contains(&token.len())
+        || token.contains(char::is_control)
+        || token.trim() != token
+    {
         return Err(RotateError::Invalid);
     }
     if unfinished.is_some_and(|rotation| rotation.phase != Phase::Install) {
@@ -229,7 +215,8 @@ mod tests {
 
     #[test]
     fn weak_malformed_and_retired_tokens_are_refused() {
-        for token in ["", "short", "two lines\nof a long token", " a token after a space", &"x".repeat(MAX_LENGTH + 1)]
+        for token in
+            ["", "short", "two lines\nof a long token", " a token after a space", &"x".repeat(MAX_TOKEN_LENGTH + 1)]
         {
             assert!(matches!(chosen(Some(token), &[OLD], None), Err(RotateError::Invalid)), "{token}");
         }

@@ -44,7 +44,7 @@ struct Samples {
 
 /// What is known about one peer.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Peer {
+pub struct Peer {
     pub node: NodeId,
     pub round_trip: Duration,
     /// Whether enough probes were answered to trust `round_trip`. The first one includes connecting.
@@ -54,7 +54,7 @@ pub(super) struct Peer {
 }
 
 /// The longest time that an append or a vote takes: the receiver waits for the fsync in progress, and then for its own.
-pub(super) fn append_time(round_trip: Duration, fsync: Duration) -> Duration {
+pub fn append_time(round_trip: Duration, fsync: Duration) -> Duration {
     round_trip.saturating_add(fsync.saturating_mul(2))
 }
 
@@ -79,7 +79,7 @@ impl Latency {
     }
 
     /// Records one round of probes: the round trip and answer of each peer that answered.
-    pub(super) fn record(&self, answers: &[(NodeId, Duration, Timing)], own_fsync: Duration, now: Instant) {
+    pub fn record(&self, answers: &[(NodeId, Duration, Timing)], own_fsync: Duration, now: Instant) {
         {
             let mut peers = self.peers.lock();
             for (node, round_trip, timing) in answers {
@@ -99,12 +99,12 @@ impl Latency {
     }
 
     /// Forgets all peers.
-    pub(super) fn clear(&self) {
+    pub fn clear(&self) {
         self.peers.lock().clear();
         self.record(&[], Duration::ZERO, Instant::now());
     }
 
-    pub(super) fn peers(&self) -> Vec<Peer> {
+    pub fn peers(&self) -> Vec<Peer> {
         let peer = |(node, samples): (&NodeId, &Samples)| {
             let mut sorted = Vec::from(samples.round_trips.clone());
             sorted.sort_unstable();

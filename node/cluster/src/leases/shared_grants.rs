@@ -9,7 +9,7 @@ use tokio::{sync::watch, time::sleep};
 use whisp_base::clock::boot_now;
 
 use super::{Grants, Lengths, Quorum};
-use crate::raft::shared_index::SharedIndex;
+use crate::shared_index::SharedIndex;
 
 /// The leases that this process grants.
 #[derive(Debug)]
@@ -120,7 +120,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::read_lease::Holder;
+    use crate::leases::Holder;
 
     fn session(node: u64) -> SessionId {
         SessionId { node: NodeId(node), incarnation: 1 }

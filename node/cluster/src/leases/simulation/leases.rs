@@ -1,4 +1,4 @@
-//! What nodes do with leases, in the order that `read_lease/mod.rs` specifies, and each [`Mistake`] in its place.
+//! What nodes do with leases, in the order that `leases/mod.rs` specifies, and each [`Mistake`] in its place.
 
 use protocol::{
     SessionId,
@@ -10,7 +10,7 @@ use super::{
     history::{Asked, Call, Event, History, Job},
     world::us,
 };
-use crate::read_lease::{Quorum, RENEW_EVERY, RENEW_UNUSED_EVERY, Recorded};
+use crate::leases::{Quorum, RENEW_EVERY, RENEW_UNUSED_EVERY, Recorded};
 
 /// A node may get one more lease after a write, if it kept up so far (90 ms); that lease ends (198 ms); and clocks differ.
 const LONGEST_WAIT: u64 = 350_000;

@@ -13,7 +13,7 @@ use super::{
     raft::{Heard, Message, NODES, Raft, Rank, Timers},
     world::{Agenda, Clocks, Dice, us},
 };
-use crate::read_lease::{Grants, Holder, Lengths, Promises, RaftClock, Recorded};
+use crate::leases::{Grants, Holder, Lengths, Promises, RaftClock, Recorded};
 
 /// How long a history is.
 const LENGTH: u64 = 1_500_000;

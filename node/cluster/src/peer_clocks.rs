@@ -1,0 +1,62 @@
+//! Compares this node's wall clock with its peers' before it decides what has expired.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use protocol::peer::leader::WallClock;
+use tokio::runtime::Handle;
+use whisp_base::clock;
+
+use crate::raft::Groups;
+
+/// Clocks within this distance count as agreeing.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(3600);
+/// Timeout for reading a peer's clock.
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Tells peers the time when they ask, on the current runtime.
+pub fn serve(groups: &Groups) {
+    groups.peers().serve(&Handle::current(), |_, _: WallClock| async { clock::unix_ms() });
+}
+
+/// Whether the other nodes agree with the local clock, so that it may decide what is deleted.
+pub async fn is_clock_confirmed(groups: &Groups) -> bool {
+    let others = times_elsewhere(groups).await;
+    is_right(clock::unix_ms(), &others) == Some(true)
+}
+
+/// What the clocks of the other nodes say; `None`: no answer.
+pub async fn times_elsewhere(groups: &Groups) -> Vec<Option<u64>> {
+    let table = groups.node_table().map(|table| table.value).unwrap_or_default();
+    let others = table.members().filter(|entry| entry.node != groups.node());
+    let asked = others.map(|entry| groups.peers().call(entry.node, &WallClock, CLOCK_TIMEOUT));
+    join_all(asked).await.into_iter().map(Result::ok).collect()
+}
+
+/// Whether a majority of the responding clocks, including the local one, agree with `now_ms`. True for a single node;
+/// `None` if no peer responded.
+pub fn is_right(now_ms: u64, others: &[Option<u64>]) -> Option<bool> {
+    let answered: Vec<u64> = others.iter().copied().flatten().collect();
+    let agree =
+        answered.iter().filter(|time| u128::from(now_ms.abs_diff(**time)) <= MAX_CLOCK_SKEW.as_millis()).count();
+    let can_tell = others.is_empty() || !answered.is_empty();
+    can_tell.then_some(agree + 1 > answered.len() - agree)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_that_most_others_contradict_drops_nothing() {
+        let (now, year) = (1_700_000_000_000, 365 * 86_400_000);
+        let (same, later) = (Some(now + 1000), Some(now + year));
+        for others in [&[][..], &[same], &[same, later], &[same, None]] {
+            assert_eq!(is_right(now, others), Some(true), "{others:?}");
+        }
+        for others in [&[later][..], &[later, later], &[later, None]] {
+            assert_eq!(is_right(now, others), Some(false), "{others:?}");
+        }
+        assert_eq!(is_right(now, &[None, None]), None, "nobody can confirm it");
+    }
+}

@@ -1,0 +1,66 @@
+//! Assembles [`Groups`]: opens the Raft groups, and attaches the features that every node needs from the start.
+
+use std::sync::Arc;
+
+use protocol::{NodeId, cluster::ClusterSettings};
+use raft_store::{Observer, Store};
+use whisp_base::task::{self, boxed};
+use whisp_transport::{liveness::Members, peers::Peers};
+
+use crate::{
+    audit::TrailWriter,
+    membership::{identity_check, lossy_leader},
+    raft::{GroupTimers, Groups, Setup, StartError, opening::Opening, timers::NodeTimers},
+};
+
+impl Groups {
+    /// Opens the groups that this node hosts. A founder creates them, or resumes an interrupted bootstrap. Other nodes
+    /// return once they have the cluster settings, from disk or from the leader.
+    ///
+    /// Runs on the Raft runtime.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn start(setup: Setup) -> Result<Self, StartError> {
+        let timers = Arc::new(NodeTimers::fixed(setup.timers));
+        Self::start_with(setup, timers).await
+    }
+
+    /// Like [`Self::start`], with the timers from [`crate::timing::choose`] in place of [`Setup::timers`].
+    ///
+    /// # Errors
+    /// [`StartError`].
+    #[boxed]
+    pub async fn start_with(setup: Setup, timers: Arc<NodeTimers>) -> Result<Self, StartError> {
+        let opening = Opening::begin(setup, timers)?;
+        // Opening can wait for a leader, and other starting nodes need the evidence meanwhile.
+        identity_check::serve_evidence(&opening.host.peers, &opening.host.acknowledgements);
+        let groups = opening.finish(Box::<TrailWriter>::default()).await?;
+        groups.serve_surveys();
+        Ok(groups)
+    }
+
+    /// The groups of a node that is a cluster of its own, with `shards` activations groups if it is new.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    #[boxed]
+    pub async fn alone(
+        store: Store,
+        shards: u16,
+        timers: GroupTimers,
+        observer: Arc<dyn Observer>,
+    ) -> Result<Self, StartError> {
+        let founding = Some(ClusterSettings { cluster_id: uuid::Uuid::new_v4().to_string(), shards });
+        let (node, peers, address) = (NodeId(1), Peers::none(), String::new());
+        Self::start(Setup { node, store, peers, address, timers, observer, founding }).await
+    }
+
+    /// Lets gossip inform reports, session expiry and leadership. Call it once, on the Raft runtime.
+    #[doc(hidden)]
+    pub fn use_gossip(&self, members: &Members) {
+        if self.set_gossip(members) {
+            task::spawn(lossy_leader::run(self.clone(), members.clone()));
+        }
+    }
+}
