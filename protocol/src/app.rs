@@ -30,6 +30,10 @@ const MAX_TEXT: usize = 4096;
 #[serde(deny_unknown_fields)]
 pub struct App {
     pub form: Form,
+    /// A [`Form::Server`] that has only workers and tasks. It needs feature level 4. It is not among the [`processes`],
+    /// which a client of release 0.3.0 keeps when it deploys a server.
+    #[serde(default, rename = "noWeb", skip_serializing_if = "std::ops::Not::not")]
+    pub no_web: bool,
     /// A shell command that starts a [`Form::Server`]. An image has a default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
@@ -110,7 +114,12 @@ impl<'a> Base<'a> {
 impl App {
     /// An app of `form` with nothing else set.
     pub const fn new(form: Form) -> Self {
-        Self { form, command: None, entry: None, port: None, probe: None, sticky: false, files: None }
+        Self { form, no_web: false, command: None, entry: None, port: None, probe: None, sticky: false, files: None }
+    }
+
+    /// An app that has only workers and tasks.
+    pub fn without_web() -> Self {
+        Self { no_web: true, ..Self::new(Form::Server) }
     }
 
     /// The app that `action` is, or `None` if it lacks the annotation.
@@ -149,6 +158,9 @@ impl App {
             if is_set && !is_allowed {
                 return Err(format!("the form {form} takes no `{field}`"));
             }
+        }
+        if self.no_web && *self != Self::without_web() {
+            return Err("`noWeb` takes the form server and no other setting".to_owned());
         }
         if is_static && self.files.is_none() {
             return Err("the form static needs `static`, such as {\"dir\": \".\"}".to_owned());
@@ -193,10 +205,11 @@ impl App {
             return Err(format!("the form {form} needs {needed}"));
         }
         let is_image = matches!(base, Base::Image(_));
+        let needs_command = self.form == Form::Server && !is_image && !self.no_web;
         match exec.code() {
             None if is_image && self.files.is_none() => Ok(()),
             Some(_) if is_image && self.files.is_none() => Err("an image takes code only for `static`".to_owned()),
-            Some(code) if code.binary => match self.form == Form::Server && !is_image && self.command.is_none() {
+            Some(code) if code.binary => match needs_command && self.command.is_none() {
                 true => Err("the form server needs a `command`".to_owned()),
                 false => Ok(()),
             },
@@ -263,6 +276,7 @@ mod tests {
             (managed("nodejs:20"), json!({"form": "fetch", "entry": "src/a.js", "static": {"dir": "public"}})),
             (managed("python:3.11"), json!({"form": "asgi", "entry": "main:app", "probe": "/healthz"})),
             (managed("python:3.11"), json!({"form": "lambda", "entry": "index.handler"})),
+            (managed("python:3.11"), json!({"form": "server", "noWeb": true})),
             (image("shop:1", None), json!({"form": "server"})),
             (image(NATIVE_IMAGE, Some(ZIP)), json!({"form": "static", "static": {"dir": ".", "fallback": "a.html"}})),
         ] {
@@ -284,6 +298,9 @@ mod tests {
             (node(), json!({"form": "server", "command": "a", "probe": "/a\r\nb: c"}), "percent-encoded"),
             (node(), json!({"form": "fetch", "entry": "a.js", "command": "a"}), "takes no `command`"),
             (node(), json!({"form": "fetch", "entry": "../a.js"}), "relative path"),
+            (node(), json!({"form": "server", "noWeb": true, "command": "a"}), "no other setting"),
+            (node(), json!({"form": "server", "noWeb": true, "probe": "/"}), "no other setting"),
+            (node(), json!({"form": "fetch", "noWeb": true}), "takes the form server"),
             (node(), json!({"form": "fetch"}), "needs an `entry`"),
             (node(), json!({"form": "asgi", "entry": "a:b"}), "needs a Python kind"),
             (node(), json!({"form": "static"}), "needs `static`"),

@@ -5,7 +5,7 @@
 //! - Documents: [`entity`], [`identity`] and [`activation`].
 //! - Messages: [`action_proxy`] for containers, and [`messages`] and [`error`] for callers.
 //! - Replicated state: [`command`], [`work`] and [`flow`]. [`level`] says from which release each part exists.
-//! - [`codec`] turns all of it into versioned bytes.
+//! - [`codec`] turns all of it into versioned bytes, and [`backup`] frames them for a backup file.
 
 pub mod action_proxy;
 pub mod activation;
@@ -14,6 +14,7 @@ pub mod annotations;
 pub mod api_usage;
 #[doc(hidden)]
 pub mod app;
+pub mod backup;
 #[doc(hidden)]
 pub mod built;
 pub mod cancel;

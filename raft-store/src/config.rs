@@ -4,6 +4,7 @@ use std::{fmt, time::Duration};
 
 use openraft::{Config, ConfigError, SnapshotPolicy, StepDownPolicy};
 use protocol::peer::lease::MetaTimers;
+use protocol::peer::timers::TimersMs;
 
 use crate::types::GroupId;
 
@@ -112,6 +113,14 @@ pub fn config(group: GroupId, timers: Timers, sole_voter: bool) -> Result<Config
         ..Config::default()
     }
     .validate()
+}
+
+impl From<Timers> for TimersMs {
+    fn from(timers: Timers) -> Self {
+        let [heartbeat_ms, election_min_ms, election_max_ms] =
+            [timers.heartbeat, timers.election_min, timers.election_max].map(|time| time.as_micros() as f64 / 1e3);
+        Self { heartbeat_ms, election_min_ms, election_max_ms }
+    }
 }
 
 #[cfg(test)]

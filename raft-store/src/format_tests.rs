@@ -20,8 +20,8 @@ use crate::{
     key_spaces::{
         ByName, ByStart, CountKey, Counts, DeadLetterOrdering, Fences, Holders, KeySpace, List, ListKey, LogParts,
         OrderEntries, OrderEntry, OrderLinks, OrderList, OrderLists, PackageList, RecordValue, Records, Replies,
-        SessionRecord, Sessions, StoredValue, UnfinishedSpace, UnfinishedValue, Values, current_generation_key,
-        generation_prefix, log_key,
+        SessionRecord, Sessions, StoredValue, UnfinishedSpace, UnfinishedTasks, UnfinishedValue, Values,
+        current_generation_key, generation_prefix, log_key,
     },
     types::{Entry, GroupId, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote},
 };
@@ -226,6 +226,10 @@ fn keys() {
         "200000000806303132333435363738396162636465660000000000000002000000000000000500000001",
     );
     key::<UnfinishedSpace>(id(), "2130313233343536373839616263646566");
+    key::<UnfinishedTasks>(
+        (name("ns"), "a".to_owned(), "p".to_owned(), id()),
+        "3700026e7300016100017030313233343536373839616263646566",
+    );
     key::<OrderLists>((name("ns"), fqn().to_string(), "k".to_owned()), "5000026e7300066e732f702f616b");
     key::<OrderEntries>(id(), "5130313233343536373839616263646566");
     key::<DeadLetterOrdering>(id(), "5230313233343536373839616263646566");

@@ -31,7 +31,6 @@
 //! After a failed fsync, every group of the process stops ([`StoreError::Failed`]).
 
 pub mod apply;
-pub mod backup;
 mod blocking;
 mod change_signals;
 mod checksum;
@@ -77,6 +76,7 @@ pub use log_store::{EntryTooLarge, LogStore, READ_BYTES, check_size};
 #[doc(hidden)]
 pub use offline::StoreCopy;
 pub use options::{Faults, InstallStage, Options};
+pub use protocol::backup;
 pub use query::{ActivationQuery, MetaReader, NewestSession, ShardReader, Stored, Unfinished};
 pub use restore::Restoring;
 pub use snapshot::{CHUNK_BYTES, SnapshotData, SnapshotReceiver, documents_in, entities_in};

@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | node | [`Egress::spawn`] starts a [`Worker`]; [`Egress::get`] downloads a small document through one |
 //! | worker | [`run_worker`] connects to the node; [`http_client`] and [`describe`] are shared by HTTP workers |
-//! | both | `Framing` delimits messages |
+//! | both | `Framing` delimits messages; `parameters` reads a server's address and credentials |
 //!
 //! Workers start from the binary on disk. Between the replacement of that file and the node's restart they are of
 //! another release than the node, so their messages must stay compatible.
@@ -16,6 +16,8 @@ mod fetch;
 mod framing;
 mod host;
 mod http;
+#[doc(hidden)]
+pub mod parameters;
 mod runtime;
 mod worker;
 

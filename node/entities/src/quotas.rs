@@ -7,37 +7,18 @@ mod enforce;
 mod measure;
 mod workers;
 
-use protocol::{
-    EntityName, Revision, codec,
-    document::{Document, Table},
-    level::FeatureLevel,
-    messages,
-};
+use protocol::{EntityName, Revision, codec, document::Document, level::FeatureLevel, messages};
 use raft_store::{MetaReader, StoreError};
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::{Quota, Used, WorkerMemory};
 use whisp_base::task;
 use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT};
 
+pub use self::workers::WorkerQuota;
 pub(crate) use self::{enforce::WriteLocks, measure::size};
-pub use self::{
-    measure::Used,
-    workers::{WorkerMemory, WorkerQuota},
-};
 use crate::{EntityError, Source};
 
 /// Maximum attempts of a conflicting change of a quota.
 const ATTEMPTS: usize = 8;
-
-/// Stored under the namespace's name. `None` is unlimited.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Quota {
-    pub entities: Option<u64>,
-    pub bytes: Option<u64>,
-}
-
-impl Document for Quota {
-    const TABLE: Table = Table::QUOTAS;
-}
 
 /// The quota of `namespace`, and what it uses.
 pub async fn get(groups: &Groups, namespace: &EntityName) -> Result<(Quota, Used), EntityError> {

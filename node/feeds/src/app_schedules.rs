@@ -22,9 +22,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use whisp_base::{clock, task::boxed};
 use whisp_cluster::{audit::acting, entities::EntityError, raft::PROPOSE_TIMEOUT};
+pub use whisp_cron::AppSchedule;
+use whisp_cron::MAX_SCHEDULES_PER_APP;
 
-pub(crate) use self::settings::ScheduleSource;
-pub use self::settings::{AppSchedule, ScheduleSettings};
+pub(crate) use self::settings::{ScheduleSource, schedule_of};
 use crate::{
     Feeds,
     context::{Context, Unavailable},
@@ -34,7 +35,6 @@ use crate::{
     subscription::{Loaded, Release, Spec, Stage, Subscription, deletion},
 };
 
-pub const MAX_SCHEDULES_PER_APP: usize = 100;
 /// Separates the app from the feed's id in the key of a subscription. No entity's name contains it.
 const SEPARATOR: char = '#';
 /// Maximum attempts of a write. Each concurrent change of the app or of its schedules can fail one.
@@ -81,7 +81,7 @@ impl Feeds {
         let subscriptions = feeds.values().map(|loaded| loaded.subscription.clone()).collect();
         let statuses = statuses(&self.context, &app.path.namespace, subscriptions).await?;
         let describe = |(loaded, status): (&Loaded, Value)| {
-            let schedule = AppSchedule::of(&loaded.feed)?;
+            let schedule = schedule_of(&loaded.feed)?;
             let next_run = next_fire(&self.context, &loaded.subscription, clock::unix_ms());
             Ok(ScheduleStatus { schedule, next_run, problem: problem(&status) })
         };
@@ -108,7 +108,7 @@ impl Feeds {
         }
         let now_ms = clock::unix_ms();
         let invalid = |cause| EntityError::bad_request(format!("The schedule is not valid: {cause}."));
-        let config = schedule.config(now_ms).map_err(invalid)?.to_string();
+        let config = settings::alarm_config(&schedule, now_ms).map_err(invalid)?.to_string();
         let subscription = |id: FeedId, ticks_after_ms| {
             let sealed_config = context.key.seal(&id.to_string(), &config);
             let spec = Spec { trigger: app.clone(), id, source: ScheduleSource.name().to_owned(), sealed_config };
@@ -158,7 +158,7 @@ impl Feeds {
             txn.ops.extend(deletion(loaded.spec()));
             if let Some(deleted) = context.write_if(txn.conditions, txn.ops).await? {
                 context.remove_state(loaded.spec(), deleted).await?;
-                return Ok(AppSchedule::of(&loaded.feed)?);
+                return Ok(schedule_of(&loaded.feed)?);
             }
         }
         Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION))
@@ -279,4 +279,15 @@ pub(crate) fn subscription_key(app: &FullyQualifiedName, id: FeedId) -> String {
 /// The app, if the subscription `key` is a schedule's.
 pub(crate) fn app_of(key: &str) -> Option<&str> {
     key.split_once(SEPARATOR).map(|(app, _)| app)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_is_frozen() {
+        whisp_testkit::frozen::assert_sample::<ScheduleIndex>("schedule-index");
+        whisp_testkit::frozen::assert_sample::<AppSchedule>("app-schedule");
+    }
 }

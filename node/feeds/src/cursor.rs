@@ -19,7 +19,7 @@ use protocol::{
 use whisp_cluster::raft::PROPOSE_TIMEOUT;
 
 use crate::{
-    app_schedules::AppSchedule,
+    app_schedules::schedule_of,
     context::{Context, Unavailable},
     host::{RETRY_WITH_BACKOFF, Refusal},
     owner::Owner,
@@ -205,7 +205,7 @@ impl<'a> Cursor<'a> {
         self.split_by_partition().await?;
         let is_fitted = self.fit_payload_limit(&owner).await?;
         let next = &self.pending[..self.pending.len().min(MAX_BATCH_EVENTS)];
-        let schedule = spec.is_app_schedule().then(|| AppSchedule::of(&self.loaded.feed)).transpose()?;
+        let schedule = spec.is_app_schedule().then(|| schedule_of(&self.loaded.feed)).transpose()?;
         let admit = |backlog| match &schedule {
             Some(schedule) => context.host.admit_ticks(&owner, &spec.trigger, schedule, next, backlog),
             None => context.host.admit_from(self.loaded.source, &owner, &spec.trigger, next, backlog),

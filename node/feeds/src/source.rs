@@ -9,6 +9,8 @@ use async_trait::async_trait;
 use protocol::{FullyQualifiedName, RawJson, json::Members, kv::watch::Watch, ordering::OrderingKeys};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+#[doc(inline)]
+pub use whisp_egress::parameters::Invalid;
 
 /// Maximum size of one event's payload in bytes, as in OpenWhisk's Kafka provider.
 pub const MAX_PAYLOAD: usize = 900_000;
@@ -48,11 +50,6 @@ pub struct Request<'a> {
     pub public_url: &'a str,
     pub now_ms: u64,
 }
-
-/// Why a request's parameters are invalid, as the user reads it.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Invalid(pub String);
 
 /// Which OpenWhisk provider's results and errors a source's feed actions return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

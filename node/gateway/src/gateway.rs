@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use prometheus_client::{metrics::gauge::Gauge, registry::Registry};
 use protocol::{EntityName, document::Document};
 use tokio::runtime::Handle;
+use whisp_api_spec::swagger::paths;
 use whisp_base::metrics::list;
 use whisp_cluster::{data_key::DataKey, raft::Groups};
 
@@ -17,7 +18,6 @@ use crate::{
     hosts::HostNames,
     policy::{Policies, Target},
     stored::{StoredApi, api_key},
-    swagger::paths,
     table::RoutingTable,
 };
 

@@ -4,17 +4,14 @@
 //! | --- | --- |
 //! | `gateway` | [`Gateway`], which holds the parts together |
 //! | `manage` | creating, reading and deleting APIs |
-//! | `request` | OpenWhisk's `apidoc` argument |
-//! | `preview` | what a creation would store, for deployments |
 //! | `stored` | the replicated documents |
-//! | `swagger` | converting, validating, compiling and editing Swagger documents |
-//! | `table`, `router` | the routing table in memory, and one API's path templates |
+//! | `table` | the routing table in memory |
 //! | [`domains`] | custom host names |
 //! | `hosts` | the host names of apps |
 //! | [`policy`] | keys, tokens, rate limits and sharing |
 //! | `usage` | counting calls and storing the counts |
 //!
-//! HTTP stays in `node/src/api/gateway/`.
+//! `whisp-api-spec` validates and compiles the documents. HTTP stays in `node/src/api/gateway/`.
 //!
 //! Source: apache/openwhisk `core/routemgmt`, apache/openwhisk-apigateway.
 
@@ -25,26 +22,21 @@ mod gateway;
 pub mod hosts;
 mod manage;
 pub mod policy;
-mod preview;
-mod request;
-mod router;
 mod stored;
-mod swagger;
 mod table;
 mod usage;
 
+pub use whisp_api_spec::{
+    request::{Creation, check_complexity},
+    swagger::{Backend, Cors, Definition, MAX_SWAGGER_BYTES, METHODS, Operation, ResponseType},
+};
+
+#[doc(hidden)]
+pub use self::hosts::AppHost;
 pub use self::{
     error::GatewayError,
     gateway::{Gateway, GatewayConfig},
     manage::{Exported, Removal, Turn, release_namespace},
-    request::{Creation, check_complexity},
-    swagger::{Backend, Cors, Definition, MAX_SWAGGER_BYTES, METHODS, Operation, ResponseType},
     table::{Api, Matched, Resolution},
     usage::Recorder,
-};
-#[doc(hidden)]
-pub use self::{
-    hosts::AppHost,
-    preview::preview,
-    swagger::{ANY, ANY_KEY, import::normalize},
 };

@@ -11,6 +11,13 @@ use protocol::{
 };
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
+use whisp_api_spec::{
+    request::Form,
+    swagger::{
+        edit::{self, Endpoint},
+        import, paths, storable,
+    },
+};
 use whisp_base::{clock, task::boxed};
 use whisp_cluster::{
     documents::Versioned,
@@ -18,17 +25,12 @@ use whisp_cluster::{
 };
 
 use crate::{
-    Creation, Definition, Gateway, GatewayError, MAX_SWAGGER_BYTES, domains,
+    Creation, Definition, Gateway, GatewayError, domains,
     error::blocking,
     gateway::select,
     hosts,
     policy::{self, ApiId},
-    request::{Form, check_complexity},
     stored::{ApiCount, StoredApi, api_key, split_key},
-    swagger::{
-        edit::{self, Endpoint},
-        import, paths,
-    },
 };
 
 /// The total size of a namespace's documents, which `getApi` returns at once.
@@ -246,16 +248,6 @@ pub async fn release_namespace(groups: &Groups, namespace: &EntityName) -> Resul
         attempts = Some(attempts.unwrap_or(apis_left + MAX_ATTEMPTS) - 1);
     }
     Err(GatewayError::Contended)
-}
-
-/// The JSON text of a valid document, and its routes.
-pub(crate) fn storable(swagger: &Value, namespace: &EntityName) -> Result<(String, Definition), String> {
-    let json = swagger.to_string();
-    if json.len() > MAX_SWAGGER_BYTES {
-        return Err(format!("The API would have {} bytes; the limit is {MAX_SWAGGER_BYTES}.", json.len()));
-    }
-    check_complexity(&json)?;
-    Ok((json, Definition::compile(swagger, namespace)?))
 }
 
 type Entry = (String, Versioned<StoredApi>);

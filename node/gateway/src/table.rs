@@ -15,6 +15,7 @@ use percent_encoding::percent_decode_str;
 use prometheus_client::metrics::gauge::Gauge;
 use protocol::{EntityName, FullyQualifiedName, Revision, codec, command::MetaKey, document::Table};
 use raft_store::{MetaChange, MetaReader, StoreError};
+use whisp_api_spec::swagger::{ANY, Definition, Operation, paths::MAX_SEGMENTS};
 use whisp_cluster::data_key::DataKey;
 
 use crate::{
@@ -22,7 +23,6 @@ use crate::{
     hosts::{AppHost, Claim, HostNames, Route, stored::CLAIMS},
     policy::ApiId,
     stored::{StoredApi, split_key},
-    swagger::{ANY, Definition, Operation, paths::MAX_SEGMENTS},
 };
 
 const LOG_TARGET: &str = "node::gateway::table";

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::{ActivationStatus, ByteSize, retry::DeadLetterSize};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use url::Url;
 
 /// The default limit of each namespace's dead letters.
@@ -45,21 +45,6 @@ impl StoreLevel {
                 !matches!(status, ActivationStatus::Success | ActivationStatus::ApplicationError)
             }
         }
-    }
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[doc(hidden)]
-pub struct Prices {
-    pub per_gb_second: f64,
-    pub per_million_activations: f64,
-    pub currency: String,
-}
-
-impl Default for Prices {
-    fn default() -> Self {
-        Self { per_gb_second: 0.0, per_million_activations: 0.0, currency: "USD".to_owned() }
     }
 }
 

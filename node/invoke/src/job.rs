@@ -7,6 +7,7 @@ use protocol::{
     activation::Response, command::AcceptedWork, envelope::UNRESOLVED, flow::Flow, identity::Identity, json::Members,
     messages, ordering::OrderingTerms, task::Task,
 };
+use whisp_admin_api::Audience;
 use whisp_base::clock;
 use whisp_containers::{AcquireError, Need, PoolKey, Pools, backend::CreateError};
 use whisp_entities::{Entities, EntityError, resolved::ResolvedAction};
@@ -18,7 +19,6 @@ use crate::{
         start::{command_key, command_need},
     },
     context::Context,
-    shortage::Audience,
     start::Unmerged,
     stream::Sink,
     telemetry::Transaction,

@@ -9,7 +9,7 @@
 //!
 //! Before any work starts, `start` decides whether it runs and as what. `run` then runs it on a container, and `flow`
 //! finds the next step of a sequence or composition. `apps` connects HTTP requests to the containers of apps, and
-//! `kv` holds the state that functions keep.
+//! `sites` holds their static files.
 
 // The path of a call nests more futures than the default allows when their layout is computed.
 #![recursion_limit = "256"]
@@ -26,10 +26,10 @@ pub mod config;
 mod context;
 mod error;
 mod flow;
+#[doc(hidden)]
+pub mod grants;
 mod invoker;
 mod job;
-#[doc(hidden)]
-pub mod kv;
 #[doc(hidden)]
 pub mod logs;
 #[doc(hidden)]
@@ -38,6 +38,8 @@ mod run;
 mod scheduler;
 #[doc(hidden)]
 pub mod shortage;
+#[doc(hidden)]
+pub mod sites;
 mod start;
 #[doc(hidden)]
 pub mod stream;

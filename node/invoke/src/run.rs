@@ -32,8 +32,8 @@ use crate::{
     activations::record::Times,
     call_chain::CallChain,
     context::{ActiveGuard, Context},
+    grants::Running,
     job::{Job, failure, no_container},
-    kv::grants::Running,
     stream::{Relay, Summary},
 };
 

@@ -10,9 +10,9 @@ use std::{
 
 use parking_lot::Mutex;
 use protocol::{ActivationId, ByteSize, FullyQualifiedName};
+use whisp_admin_api::{Audience, MemoryUsage};
 use whisp_containers::{AcquireError, Need, PoolKey};
 
-pub use self::usage::{Audience, MemoryUsage};
 use crate::context::Context;
 
 const LOG_TARGET: &str = "node::invoke::shortage";
@@ -159,7 +159,7 @@ impl Context {
 
     fn take_memory_snapshot(&self) -> Snapshot {
         let report = self.pools.memory_report();
-        let usage = Arc::new(MemoryUsage::new(&report, |app| self.streams.of(app) > 0));
+        let usage = Arc::new(usage::summarize(&report, |app| self.streams.of(app) > 0));
         let available = report.total.saturating_sub(report.pools.iter().map(|pool| pool.busy).sum());
         let waiting = report.pools.into_iter().filter_map(|pool| Some((pool.waits_since?, pool.need)));
         let mut waiting: Vec<(Instant, Arc<Need>)> = waiting.collect();

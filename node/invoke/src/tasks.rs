@@ -22,7 +22,6 @@ use protocol::{
 
 pub(crate) use self::{local::LocalTasks, run::run};
 pub use self::{
-    local::RunningTask,
     output::{OutputChunk, OutputPage, OutputRead, OutputStream},
     summary::{TaskState, TaskSummary},
 };

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use percent_encoding::{AsciiSet, CONTROLS};
 
 use crate::{
+    cookies::is_reserved_cookie,
     lines::{LineProblem, RuleFile, check_text},
     pattern::expand,
     request_url::{RequestUrl, split_origin},
@@ -177,6 +178,9 @@ impl HeaderLine {
         }
         if RESERVED.contains(&name.as_str()) || RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
             return Err(format!("a site cannot change `{name}`").into());
+        }
+        if name == "set-cookie" && value.is_some_and(|cookie| is_reserved_cookie(cookie.as_bytes())) {
+            return Err("a site cannot set Whisp's own cookies, `__Host-whisp-*` and `whisp-canary`".into());
         }
         Ok(Self { name, value: value.map(str::to_owned) })
     }

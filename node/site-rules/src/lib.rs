@@ -6,12 +6,14 @@
 //! | File | Job |
 //! | --- | --- |
 //! | `redirects.rs`, `headers.rs` | the two formats |
+//! | `cookies.rs` | the cookies that only the node sets |
 //! | `lines.rs` | decodes a file, and collects warnings about its lines |
 //! | `table.rs` | finds the rules for a URL |
 //! | `pattern.rs` | splats and placeholders |
 //! | `request_url.rs` | the canonical form in which URLs are compared |
 #![doc(hidden)]
 
+mod cookies;
 mod headers;
 mod lines;
 mod pattern;
@@ -22,6 +24,7 @@ mod table;
 mod tests;
 
 pub use self::{
+    cookies::is_reserved_cookie,
     headers::{HeaderChange, HeaderRules},
     lines::{READ_LIMIT, UNPROTECTED},
     redirects::{RedirectRules, RuleAction, Shadowing},

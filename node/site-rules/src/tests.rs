@@ -140,6 +140,8 @@ fn any_other_header_is_named_and_passwords_are_not() {
     for (lines, cause) in [
         ("  Basic-Auth: me:hunter2", UNPROTECTED),
         ("/* basic-auth: me:hunter2", UNPROTECTED),
+        ("  Set-Cookie: __Host-whisp-session=hunter2; Secure", "own cookies"),
+        ("  set-cookie: whisp-canary=1", "own cookies"),
         ("  Content-Length: 1", "`content-length`"),
         ("  ! X-Whisp-Stale", "`x-whisp-stale`"),
         ("  Content-Encoding: gzip", "`content-encoding`"),

@@ -1,4 +1,4 @@
-//! Support code shared by the tests of the workspace. Depends on no other crate of the workspace.
+//! Support code shared by the tests of the workspace. Of its other crates, it depends only on `protocol`.
 //!
 //! cargo-nextest runs each test in its own process, so what tests share is coordinated between processes.
 //!
@@ -11,12 +11,15 @@
 //! | [`isolation`] | private namespaces for tests that attempt sandbox escapes |
 //! | [`cache`] | fixtures built once per machine |
 //! | [`channel`] | a local conda channel with a tiny toolchain |
+//! | [`frozen`] | samples of released formats |
 //! | [`images`] | Docker images built from local files, and a minimal engine client |
 //! | [`oci`], [`registry`] | the same images in OCI format, and a local registry |
 
 pub mod cache;
 #[doc(hidden)]
 pub mod channel;
+#[doc(hidden)]
+pub mod frozen;
 pub mod images;
 pub mod isolation;
 mod modules;

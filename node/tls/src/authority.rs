@@ -15,8 +15,8 @@ use whisp_cluster::{
 };
 
 use crate::{
-    TlsError,
-    certificate::{Certificate, Source, date_time, now},
+    Source, TlsError,
+    certificate::{Certificate, date_time, now},
     cluster::{document, insert},
 };
 

@@ -10,31 +10,11 @@ use rustls::{
     },
     sign::CertifiedKey,
 };
-use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use whisp_base::clock;
 use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
-use crate::TlsError;
-
-/// Where a certificate comes from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Source {
-    File,
-    Acme,
-    ClusterCa,
-}
-
-impl Source {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::File => "file",
-            Self::Acme => "acme",
-            Self::ClusterCa => "cluster_ca",
-        }
-    }
-}
+use crate::{Source, TlsError};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Certificate {

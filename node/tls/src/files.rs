@@ -10,8 +10,8 @@ use std::{
 };
 
 use crate::{
-    CertificateFiles, TlsError,
-    certificate::{Certificate, Source, format_time, now},
+    CertificateFiles, Source, TlsError,
+    certificate::{Certificate, format_time, now},
     served::{FileSet, Served, expiry_problem},
 };
 

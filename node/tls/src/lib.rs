@@ -32,16 +32,15 @@ use protocol::level::FeatureLevel;
 use rustls::{ServerConfig, crypto::ring::Ticketer};
 use serde::Serialize;
 use tokio::runtime::Handle;
+pub use whisp_admin_api::{CertificateReport as Status, CertificateSource as Source, CertificateStatus};
 use whisp_base::task::boxed;
 use whisp_cluster::{data_key::DataKey, raft::Groups};
 
 pub use self::{
     acme::challenge_response,
     authority::authority_certificate,
-    certificate::Source,
     config::{AcmeConfig, CertificateFiles, TlsConfig, TlsOptions, host_name},
     error::TlsError,
-    served::{CertificateStatus, Status},
 };
 use self::{cluster::Cluster, files::Files, managed::Managed, served::Served};
 

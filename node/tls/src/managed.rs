@@ -7,11 +7,11 @@ use protocol::Revision;
 use whisp_cluster::data_key::DataKey;
 
 use crate::{
-    TlsError,
+    Source, TlsError,
     acme::{documents::DomainState, schedule::Schedule},
     apps::{self, OnDemand},
     authority::Authority,
-    certificate::{Certificate, Source, now},
+    certificate::{Certificate, now},
     cluster::{Cluster, MAX_SLEEP, RETRY_DELAY},
     names::{self, NameOrigin},
     served::ManagedSet,

@@ -16,32 +16,17 @@ use rustls::{
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
 };
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use whisp_base::metrics::list;
 
 use crate::{
+    CertificateStatus, Source, Status,
     apps::{self, OnDemand},
-    certificate::{Certificate, Source, format_time, now},
+    certificate::{Certificate, format_time, now},
 };
 
 /// A certificate is reported as about to expire in the last tenth of its lifetime, but no earlier than this.
 const MAX_EXPIRY_WARNING: i64 = 14 * 86_400;
-
-/// The certificates of a node and their problems.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Status {
-    pub certificates: Vec<CertificateStatus>,
-    pub problems: Vec<String>,
-}
-
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct CertificateStatus {
-    pub source: Source,
-    pub names: Vec<String>,
-    /// RFC 3339.
-    pub expires: String,
-}
 
 /// The operator's certificates, in the configured order.
 #[derive(Debug, Clone, Default)]

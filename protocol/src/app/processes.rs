@@ -17,10 +17,6 @@ pub const RELEASE: &str = "release";
 pub const RUN: &str = "run";
 pub const SCHEDULE: &str = "schedule";
 
-/// The command of an app that has only workers and tasks. Such an app gets a server with any other command, also from
-/// a client of release 0.3.0, which keeps [`ANNOTATION`].
-pub const NO_WEB: &str = ":";
-
 pub const MAX_WORKER_TYPES: usize = 50;
 const MAX_NAME: usize = 100;
 
@@ -75,7 +71,7 @@ impl AppProcesses {
         if app.form == Form::Static && *self != Self::default() {
             return Err("a static site has no processes".to_owned());
         }
-        if is_without_web(app) && (self.always_on || self.close_streams) {
+        if app.no_web && (self.always_on || self.close_streams) {
             return Err("an app without a web process has no server to keep on, and no streams".to_owned());
         }
         if self.workers.len() > MAX_WORKER_TYPES {
@@ -98,11 +94,6 @@ impl AppProcesses {
     pub fn task_timeout(&self) -> Duration {
         Duration::from_millis(self.task_timeout_ms.unwrap_or(DEFAULT_TASK_TIMEOUT_MS))
     }
-}
-
-/// Whether `app` has only workers and tasks.
-pub fn is_without_web(app: &App) -> bool {
-    app.command.as_deref() == Some(NO_WEB)
 }
 
 /// # Errors

@@ -59,6 +59,14 @@ impl PeerCall for Timed<SnapshotPart> {
     type Answer = (MetaTimers, <SnapshotPart as PeerCall>::Answer);
 }
 
+/// The timers of one kind of group in milliseconds, as the admin API reports them.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct TimersMs {
+    pub heartbeat_ms: f64,
+    pub election_min_ms: f64,
+    pub election_max_ms: f64,
+}
+
 #[cfg(test)]
 mod tests {
     use std::fmt::Debug;

@@ -44,11 +44,10 @@ use whisp_sandbox::ReadOnlyPath;
 use self::{channel::Channel, host::HostToolchains, installer::Installer, store::Store, tools::facts, worker::Worker};
 pub use self::{
     held::{HeldToolchain, ToolchainSet},
-    operator::{ToolchainEntry, ToolchainOrigin, ToolchainReport},
     packages::PackageStore,
     resolve::{ResolvedToolchains, ToolchainRequest},
     store::installed_tools,
-    tools::{TOOLS, has_system_program},
+    tools::has_system_program,
 };
 use super::{process::ProcessConfig, runtimes::Runtimes};
 use crate::disk_space::SpaceRequester;

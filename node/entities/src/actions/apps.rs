@@ -45,6 +45,9 @@ impl Entities {
         if app.port.is_some_and(|port| port < 1024) {
             self.0.groups.require_level(FeatureLevel::OPERATIONS, "Ports below 1024 need")?;
         }
+        if app.no_web {
+            self.0.groups.require_level(FeatureLevel::OPERATIONS, "Apps without a web process need")?;
+        }
         if sets_processes {
             self.0
                 .groups
@@ -75,8 +78,8 @@ fn runs_on_java(action: &Action) -> bool {
 pub(crate) fn check_app(app: &App, action: &Action) -> Result<(), String> {
     AppProcesses::of(action, app)?;
     let has_minimum = whisp_containers::min_warm::of(action).is_ok_and(|count| count > 0);
-    if processes::is_without_web(app) && (has_minimum || app.probe.is_some() || app.files.is_some()) {
-        return Err("An app without a web process cannot have 'min-warm', a probe or static files.".to_owned());
+    if app.no_web && has_minimum {
+        return Err("An app without a web process cannot have 'min-warm'.".to_owned());
     }
     if app.form == Form::Static && has_minimum {
         return Err("A static app has no containers, so it cannot have 'min-warm'.".to_owned());

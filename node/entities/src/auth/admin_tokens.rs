@@ -10,6 +10,7 @@ use raft_store::StoreError;
 use rand::{Rng, distr::Alphanumeric};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
+use whisp_admin_api::{ADMIN_TOKEN_PREFIX, AdminTokenInfo};
 use whisp_base::{clock, task};
 use whisp_cluster::{
     documents::DocumentError,
@@ -18,9 +19,6 @@ use whisp_cluster::{
 
 use super::DataKey;
 
-/// Makes a token recognizable to secret scanners and to the audit log's redaction.
-#[doc(hidden)]
-pub const ADMIN_TOKEN_PREFIX: &str = "whisp-admin.";
 /// Letters and digits: 256 bits.
 const SECRET_LENGTH: usize = 43;
 const MAX_NAME: usize = 60;
@@ -43,16 +41,6 @@ struct StoredToken {
 
 impl Document for StoredToken {
     const TABLE: Table = Table::ADMIN_TOKENS;
-}
-
-/// A token without its secret.
-#[derive(Debug, Serialize, Deserialize)]
-#[doc(hidden)]
-pub struct AdminTokenInfo {
-    pub name: String,
-    pub created_ms: u64,
-    pub created_by: String,
-    pub expires_ms: Option<u64>,
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -14,6 +14,7 @@ use protocol::{
     messages::{self, default_text},
 };
 use subtle::ConstantTimeEq;
+use whisp_admin_api::KEY_LENGTH;
 
 use super::{
     Access, Caller, DataKey, Directory, Role,
@@ -23,8 +24,6 @@ use super::{
 
 const LOG_TARGET: &str = "node::auth::authenticate";
 
-/// Length of every key, in characters.
-pub(super) const KEY_LENGTH: usize = 64;
 /// Longer headers are not decoded; a credential has 101 characters.
 const MAX_HEADER: usize = 1024;
 

@@ -3,10 +3,11 @@
 use std::net::IpAddr;
 
 use protocol::EntityName;
+use whisp_admin_api::KEY_LENGTH;
 
 use super::{
     AuthError, Authenticator, Person, Refusal, Role,
-    authenticate::{KEY_LENGTH, basic, decode},
+    authenticate::{basic, decode},
     directory::{Credential, Kind},
 };
 

@@ -10,7 +10,6 @@
 mod actor;
 mod admin_tokens;
 mod authenticate;
-mod credentials;
 mod departure;
 mod directory;
 mod error;
@@ -25,11 +24,12 @@ mod role_keys;
 mod standing;
 mod users;
 
+pub use whisp_admin_api::{Credentials, CredentialsError, IdentityEntry, LimitsUpdate, NamespaceCredentials, NewUser};
 pub use whisp_cluster::data_key::{DataKey, DataKeyError};
 
 #[doc(hidden)]
 pub use self::{
-    admin_tokens::{ADMIN_TOKEN_PREFIX, AdminTokenError, AdminTokenInfo, AdminTokens},
+    admin_tokens::{AdminTokenError, AdminTokens},
     authenticate::Refusal,
     failures::{AddressCounts, FailedLogins},
     holder::KeyHolder,
@@ -40,12 +40,10 @@ pub use self::{
 };
 pub use self::{
     authenticate::{AuthError, Authenticator},
-    credentials::{Credentials, CredentialsError},
     directory::Directory,
     error::UserError,
     guest::{GUEST_KEY, create_guest, remove_guest},
-    limits::LimitsUpdate,
-    users::{IdentityEntry, NamespaceCredentials, NewUser, Users},
+    users::Users,
 };
 
 #[cfg(test)]

@@ -12,7 +12,8 @@ use protocol::{
     identity::{NamespaceKey, Subject},
 };
 use raft_store::{MetaReader, StoreError};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use whisp_admin_api::{IdentityEntry, NamespaceCredentials, NewUser};
 use whisp_base::task;
 use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT, ProposeError};
 
@@ -28,35 +29,6 @@ const ATTEMPTS: u32 = 8;
 pub struct Users {
     pub(super) groups: Groups,
     key: DataKey,
-}
-
-/// What to create.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct NewUser {
-    pub subject: String,
-    /// Default: named like the subject.
-    pub namespace: Option<String>,
-    /// Default: new random ones.
-    pub credentials: Option<Credentials>,
-    /// Replaces the key of a namespace that the subject has already.
-    #[serde(default)]
-    pub revoke: bool,
-}
-
-/// The credentials of one namespace of a subject.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NamespaceCredentials {
-    pub namespace: EntityName,
-    pub credentials: Credentials,
-}
-
-/// A subject with access to a namespace.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IdentityEntry {
-    pub subject: String,
-    pub namespace: EntityName,
-    pub credentials: Credentials,
 }
 
 impl Users {

@@ -17,8 +17,9 @@ use protocol::{
 };
 use raft_store::MetaReader;
 use tokio::sync::OwnedMutexGuard;
+use whisp_admin_api::Quota;
 
-use super::{Quota, measure, read, workers};
+use super::{measure, read, workers};
 use crate::{CachedSource, Entities, EntityError, Source};
 
 /// Queues the writes of each namespace on this node.

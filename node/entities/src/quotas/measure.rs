@@ -14,16 +14,10 @@ use protocol::{
     entity::{Collection, Entity},
 };
 use raft_store::{MetaReader, StoreError};
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::Used;
 
 const COLLECTIONS: [Collection; 4] =
     [Collection::Actions, Collection::Packages, Collection::Triggers, Collection::Rules];
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Used {
-    pub entities: u64,
-    pub bytes: u64,
-}
 
 /// Reads only counters.
 pub(super) fn entities(meta: &MetaReader, namespace: &EntityName) -> Result<u64, StoreError> {

@@ -18,7 +18,7 @@ use crate::{
     versions::stable_version,
 };
 
-/// In bytes. It is a document of its own, because the format of [`super::Quota`] is frozen.
+/// In bytes. It is a document of its own, because the format of [`whisp_admin_api::Quota`] is frozen.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WorkerQuota(pub(super) u64);
 
@@ -30,13 +30,6 @@ impl WorkerQuota {
     pub fn key(namespace: &EntityName) -> String {
         format!("{namespace}/workers")
     }
-}
-
-/// The quota and its use, in bytes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WorkerMemory {
-    pub quota: Option<u64>,
-    pub used: u64,
 }
 
 pub(super) fn quota(source: &impl Source, namespace: &EntityName) -> Result<Option<u64>, EntityError> {

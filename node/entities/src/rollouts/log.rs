@@ -206,3 +206,15 @@ impl RolloutLog {
         self.rollouts.truncate(RECENT + MAX_FAILED + usize::from(MAX_KEPT) + 1);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_is_frozen() {
+        whisp_testkit::frozen::assert_sample::<StoredRollouts>("rollouts");
+        whisp_testkit::frozen::assert_sample::<Vec<RolloutState>>("rollout-states");
+        whisp_testkit::frozen::assert_sample::<Vec<Operation>>("rollout-operations");
+    }
+}

@@ -1,11 +1,8 @@
-//! What users say about a schedule, and the alarm that it becomes.
+//! The alarm that a schedule becomes.
 
-use protocol::{
-    app::processes::{SCHEDULE, check_command, check_task_timeout},
-    retry::RetryPolicy,
-};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
+use whisp_cron::AppSchedule;
 
 use crate::{
     context::Unavailable,
@@ -13,67 +10,16 @@ use crate::{
     sources::alarms,
 };
 
-const MAX_NAME: usize = 100;
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AppSchedule {
-    pub name: String,
-    #[serde(flatten)]
-    pub settings: ScheduleSettings,
+/// The configuration of an alarm, with `schedule` as an additional member.
+pub(super) fn alarm_config(schedule: &AppSchedule, now_ms: u64) -> Result<Value, String> {
+    schedule.check()?;
+    let mut config = alarms::standard_cron(&schedule.settings.cron, schedule.settings.timezone.as_deref(), now_ms);
+    config["schedule"] = json!(schedule);
+    Ok(config)
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub struct ScheduleSettings {
-    pub command: String,
-    /// In the standard dialect.
-    pub cron: String,
-    /// An IANA name. The default is UTC.
-    pub timezone: Option<String>,
-    /// The default is the app's time limit for tasks.
-    pub timeout_ms: Option<u64>,
-    #[serde(default)]
-    pub retries: u32,
-    /// A manifest declares it, so `whisp deploy` removes it once the manifest no longer does.
-    #[serde(default)]
-    pub managed: bool,
-}
-
-impl AppSchedule {
-    /// # Errors
-    /// The cause, as a clause.
-    pub fn check(&self) -> Result<(), String> {
-        self.config(0).map(drop)
-    }
-
-    /// The name of its tasks in logs and lists.
-    pub fn process(&self) -> String {
-        format!("{SCHEDULE}.{}", self.name)
-    }
-
-    /// The configuration of an alarm, with this schedule as an additional member.
-    pub(super) fn config(&self, now_ms: u64) -> Result<Value, String> {
-        let Self { name, settings } = self;
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
-        if name.is_empty() || name.len() > MAX_NAME || !name.bytes().all(is_allowed) {
-            return Err(format!(
-                "a schedule's name must have 1 to {MAX_NAME} letters, digits, hyphens and underscores"
-            ));
-        }
-        check_command(&settings.command)?;
-        settings.timeout_ms.map_or(Ok(()), check_task_timeout)?;
-        if settings.retries > RetryPolicy::MAX_RETRIES {
-            return Err(format!("a schedule may have at most {} retries", RetryPolicy::MAX_RETRIES));
-        }
-        let alarm = alarms::standard_cron(&settings.cron, settings.timezone.as_deref(), now_ms);
-        let mut config = alarm.map_err(|Invalid(cause)| cause)?;
-        config["schedule"] = json!(self);
-        Ok(config)
-    }
-
-    pub(crate) fn of(feed: &Feed) -> Result<Self, Unavailable> {
-        Self::deserialize(&feed.config["schedule"]).map_err(Unavailable::unreadable)
-    }
+pub(crate) fn schedule_of(feed: &Feed) -> Result<AppSchedule, Unavailable> {
+    AppSchedule::deserialize(&feed.config["schedule"]).map_err(Unavailable::unreadable)
 }
 
 /// Ticks like an alarm. It has no feed action, so no invocation can create, read or change a schedule.
@@ -136,10 +82,10 @@ mod tests {
         ] {
             let schedule = schedule(&changes);
             let trigger = FullyQualifiedName::parse("guest/shop").unwrap();
-            let feed = Feed { trigger, id: String::new(), config: schedule.config(now_ms).unwrap() };
+            let feed = Feed { trigger, id: String::new(), config: alarm_config(&schedule, now_ms).unwrap() };
             let tick = alarms::Alarms.next(&feed, now_ms).unwrap();
             assert_eq!(jiff::Timestamp::from_millisecond(tick.cast_signed()).unwrap().to_string(), next);
-            assert_eq!(AppSchedule::of(&feed), Ok(schedule));
+            assert_eq!(schedule_of(&feed), Ok(schedule));
         }
     }
 
@@ -155,7 +101,7 @@ mod tests {
             (json!({ "timeoutMs": 10 }), "from 1 second"),
             (json!({ "retries": 101 }), "at most 100 retries"),
         ] {
-            let error = schedule(&changes).check().unwrap_err();
+            let error = alarm_config(&schedule(&changes), 0).unwrap_err();
             assert!(error.contains(cause), "{changes}: {error}");
         }
     }

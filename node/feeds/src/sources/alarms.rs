@@ -2,13 +2,11 @@
 //!
 //! - `parameters`: validation of CREATE and UPDATE.
 //! - `timing`: an alarm's ticks, and the policy for late ones.
-//! - `cron`, `field`, `date`: cron patterns and date formats.
+//! - `date`: date formats. Cron patterns are in `whisp-cron`.
 //!
 //! Source: apache/openwhisk-package-alarms `action/alarmWebAction.js`, `provider/lib/`.
 
-mod cron;
 mod date;
-mod field;
 mod parameters;
 #[cfg(test)]
 mod tests;
@@ -18,11 +16,9 @@ use jiff::tz::TimeZone;
 use protocol::RawJson;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use whisp_cron::CronDialect;
 
-use self::{
-    cron::CronDialect,
-    timing::{Kind, Ticks, Timing},
-};
+use self::timing::{Kind, Ticks, Timing};
 use crate::source::{Connector, Delivery, Dialect, End, Event, Feed, Invalid, Parameters, Request, Schedule, Source};
 
 /// The number of `nextFires` in the results of CREATE and UPDATE.
@@ -97,8 +93,8 @@ impl Source for Alarms {
         let Ok(ticks) = Ticks::of(&timing) else { return Parameters::new() };
         let (mut zone, mut warnings) = (TimeZone::UTC, Vec::new());
         if let Kind::Cron { pattern, dialect, timezone, .. } = &timing.kind {
-            zone = cron::time_zone(timezone.as_deref()).unwrap_or(zone);
-            warnings.extend(cron::month_warning(pattern).filter(|_| dialect.is_none()));
+            zone = whisp_cron::time_zone(timezone.as_deref()).unwrap_or(zone);
+            warnings.extend(whisp_cron::month_warning(pattern).filter(|_| dialect.is_none()));
         }
         let limit = self.max_fires(&feed.config).and_then(|limit| usize::try_from(limit).ok());
         let fires: Vec<String> = std::iter::successors(ticks.after(timing.configured_ms), |tick| ticks.after(*tick))
@@ -147,18 +143,17 @@ impl Schedule for Alarms {
     }
 }
 
-/// The configuration of an alarm that ticks forever, by a pattern or macro of the standard dialect.
-pub(crate) fn standard_cron(cron: &str, timezone: Option<&str>, now_ms: u64) -> Result<Value, Invalid> {
+/// The configuration of an alarm that ticks forever, by a valid pattern or macro of the standard dialect.
+pub(crate) fn standard_cron(cron: &str, timezone: Option<&str>, now_ms: u64) -> Value {
     let kind = Kind::Cron {
-        pattern: cron::expand(cron).unwrap_or(cron).to_owned(),
+        pattern: whisp_cron::expand(cron).unwrap_or(cron).to_owned(),
         shorthand: None,
         dialect: Some(CronDialect::Standard),
         timezone: timezone.map(str::to_owned),
         max_fires: None,
     };
     let timing = Timing { kind, start: None, stop: None, strict: false, configured_ms: now_ms };
-    Ticks::of(&timing)?;
-    Ok(json!({ "payload": {}, "timing": timing }))
+    json!({ "payload": {}, "timing": timing })
 }
 
 fn timing_of(config: &Value) -> Result<Timing, String> {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{broker, database_parameters, github, webhook};
+use super::{broker, github, webhook};
 use crate::source::{Invalid, Parameters};
 
 /// Validates and normalizes the named parameter as `Source::configure` does, for a feed with this configuration.
@@ -30,7 +30,7 @@ const BROKER: [Credential; 2] = [
 const PASSWORD: Credential = Credential {
     parameter: "password",
     pointer: "/password",
-    parse: |given, name, _| database_parameters::text(given, name),
+    parse: |given, name, _| whisp_egress::parameters::text(given, name),
 };
 const IAM_API_KEY: Credential = Credential { parameter: "iamApiKey", pointer: "/iamApiKey", ..PASSWORD };
 const S3: [Credential; 3] = [

@@ -4,7 +4,6 @@ pub mod alarms;
 mod broker;
 pub mod couchdb;
 pub(crate) mod credentials;
-mod database_parameters;
 pub mod github;
 pub mod kafka;
 pub mod mqtt;

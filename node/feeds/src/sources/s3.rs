@@ -5,9 +5,7 @@
 //!
 //! | module | job |
 //! | --- | --- |
-//! | `bucket`, `client`, `retry`, `listing` | address, credentials, requests and responses |
 //! | `actions` | the package's other actions |
-//! | `storage` | multipart uploads, for the node's backups |
 //! | `config` | the feed's parameters |
 //! | `poll` | listings, events and batches |
 //! | `index`, `indexes` | what a feed has reported, and keeping that between its connections |
@@ -16,17 +14,11 @@
 //! Source: docs/internals/decisions/0039-s3-feed.md.
 
 pub mod actions;
-mod bucket;
-mod client;
 mod config;
 mod index;
 mod indexes;
-mod listing;
 mod poll;
-mod retry;
 mod sketch;
-#[doc(hidden)]
-pub mod storage;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -36,13 +28,11 @@ use std::convert::Infallible;
 use async_trait::async_trait;
 use protocol::ordering::OrderingKeys;
 use serde_json::Value;
+use whisp_s3::{CREDENTIALS, Client, ListRequest, MAX_KEYS, Page, RetrySchedule};
 
 use self::{
-    client::{Client, ListRequest, MAX_KEYS},
     config::Config,
-    listing::Page,
     poll::{Pages, Poller},
-    retry::RetrySchedule,
 };
 use crate::source::{
     Connector, Delivery, Dialect, Event, Feed, Invalid, Parameters, Position, Request, Sink, Source, SourceError,
@@ -86,7 +76,7 @@ impl Source for S3 {
     }
 
     fn secrets(&self, config: &Value) -> Vec<String> {
-        bucket::CREDENTIALS.iter().filter_map(|name| config[name].as_str().map(str::to_owned)).collect()
+        CREDENTIALS.iter().filter_map(|name| config[name].as_str().map(str::to_owned)).collect()
     }
 
     fn needs_level_3(&self, _config: &Value) -> Option<&'static str> {

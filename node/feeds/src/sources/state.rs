@@ -10,8 +10,8 @@ use protocol::{
     ordering::OrderingKeys,
 };
 use serde_json::{Value, json};
+use whisp_egress::parameters::{get, text};
 
-use super::database_parameters::{get, text};
 use crate::source::{Batch, Connector, Delivery, Dialect, Event, Feed, Invalid, Parameters, Request, Source};
 
 const PREFIX: &str = "prefix";

@@ -4,13 +4,9 @@
 
 use std::borrow::Cow;
 
-use super::{
-    ApiId, Credentials, Field, KeyFields, KeyId, OperationPolicy, Policies, Requirement, jwt, keys::Check,
-    rate::Refusal,
-};
+use whisp_api_spec::policy::{Field, KEY_ID_HEADER, KeyFields, Requirement};
 
-/// Tells the action which key was used.
-const KEY_ID_HEADER: &str = "x-api-key-id";
+use super::{ApiId, Credentials, KeyId, OperationPolicy, Policies, jwt, keys::Check, rate::Refusal};
 
 /// A request that may proceed.
 #[derive(Debug, Default)]
@@ -42,11 +38,6 @@ impl Rejection {
         let message = serde_json::Value::from(format!("Error: {}", self.message));
         format!(r#"{{"status":{},"message":{message}}}"#, self.status)
     }
-}
-
-/// Whether actions trust this header to come from the gateway, so that a caller's value must be dropped.
-pub fn is_identity_header(lower_case_name: &str) -> bool {
-    lower_case_name == KEY_ID_HEADER || lower_case_name.starts_with("x-oidc-")
 }
 
 impl Policies {
@@ -84,7 +75,7 @@ impl Policies {
                 Ok(admitted) => return Ok(admitted),
                 Err(rejection) => rejection,
             };
-            let attempted = requirement.is_attempted(request);
+            let attempted = is_attempted(requirement, request);
             if failure.as_ref().is_none_or(|(earlier, _)| attempted && !earlier) {
                 failure = Some((attempted, rejection));
             }
@@ -115,11 +106,11 @@ impl Policies {
     fn check_key(&self, api: &ApiId, fields: &KeyFields, request: &impl Credentials) -> Result<KeyId, Rejection> {
         let (check, invalid) = match &fields.client_id {
             None => {
-                let secret = fields.secret.read(request);
+                let secret = read(&fields.secret, request);
                 (secret.map_or(Check::Unknown, |secret| self.0.keys.check(api, None, &secret)), "Unauthorized")
             }
             Some(client_id) => {
-                let (client_id, secret) = (client_id.require(request)?, fields.secret.require(request)?);
+                let (client_id, secret) = (require(client_id, request)?, require(&fields.secret, request)?);
                 (self.0.keys.check(api, Some(&client_id), &secret), "Secret mismatch or not subscribed to this api.")
             }
         };
@@ -134,24 +125,20 @@ impl Policies {
     }
 }
 
-impl Requirement {
-    fn is_attempted(&self, request: &impl Credentials) -> bool {
-        let mut key_fields = self.key.iter().flat_map(|fields| fields.client_id.iter().chain([&fields.secret]));
-        key_fields.any(|field| field.read(request).is_some())
-            || (self.token.is_some() && request.header("authorization").is_some())
+fn is_attempted(requirement: &Requirement, request: &impl Credentials) -> bool {
+    let mut key_fields = requirement.key.iter().flat_map(|fields| fields.client_id.iter().chain([&fields.secret]));
+    key_fields.any(|field| read(field, request).is_some())
+        || (requirement.token.is_some() && request.header("authorization").is_some())
+}
+
+fn read<'a>(field: &Field, request: &'a impl Credentials) -> Option<Cow<'a, str>> {
+    match field {
+        Field::Header { lower_case, .. } => request.header(lower_case).map(Cow::Borrowed),
+        Field::Query(name) => request.query_parameter(name),
     }
 }
 
-impl Field {
-    fn read<'a>(&self, request: &'a impl Credentials) -> Option<Cow<'a, str>> {
-        match self {
-            Self::Header { lower_case, .. } => request.header(lower_case).map(Cow::Borrowed),
-            Self::Query(name) => request.query_parameter(name),
-        }
-    }
-
-    fn require<'a>(&self, request: &'a impl Credentials) -> Result<Cow<'a, str>, Rejection> {
-        let (Self::Header { name, .. } | Self::Query(name)) = self;
-        self.read(request).ok_or_else(|| Rejection::new(401, format!("{name} required")))
-    }
+fn require<'a>(field: &Field, request: &'a impl Credentials) -> Result<Cow<'a, str>, Rejection> {
+    let (Field::Header { name, .. } | Field::Query(name)) = field;
+    read(field, request).ok_or_else(|| Rejection::new(401, format!("{name} required")))
 }

@@ -24,6 +24,7 @@ use protocol::{
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::{runtime::Handle, time::Instant};
+use whisp_api_spec::policy::{Limit, MAX_WINDOW};
 use whisp_cluster::raft::Groups;
 use whisp_transport::{
     liveness::Members,
@@ -38,20 +39,9 @@ use super::{ApiId, KeyId};
 
 const LOG_TARGET: &str = "node::gateway::rate";
 
-pub(super) const MAX_WINDOW: Duration = Duration::from_secs(31 * 86_400);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A node that failed a call is not chosen as a home for this long, so that it delays few requests.
 const AVOID_FOR: Duration = Duration::from_secs(5);
-
-/// At most `rate` requests per `window`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Limit {
-    /// Distinguishes the limits of one API.
-    pub id: u64,
-    pub rate: u32,
-    pub window: Duration,
-    pub per_key: bool,
-}
 
 /// Why a request has no permit, and when to try again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

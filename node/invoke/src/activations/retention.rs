@@ -2,14 +2,9 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use protocol::{
-    command::{ShardOp, ShardReply},
-    peer::leader::WallClock,
-};
-use tokio::runtime::Handle;
+use protocol::command::{ShardOp, ShardReply};
 use whisp_base::{clock, task};
-use whisp_cluster::raft::Groups;
+use whisp_cluster::{peer_clocks, raft::Groups};
 
 const LOG_TARGET: &str = "node::activations::retention";
 
@@ -20,22 +15,18 @@ const INTERVAL_VARIABLE: &str = "WHISP_TEST_RETENTION_INTERVAL_SECONDS";
 /// Delay between a round and the flush that frees its space, which keeps the flush out of the node's startup.
 const FLUSH_DELAY: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(86_400);
-/// Clocks within this distance count as agreeing.
-const MAX_CLOCK_SKEW: Duration = Duration::from_secs(3600);
 /// Retry delay when no peer reports its time.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
-/// Timeout for reading a peer's clock.
-const CLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// At startup and then hourly, deletes the records of days that ended more than `retention` ago from the shards this
 /// node leads. Skips the round if peers disagree with the local clock: a clock years ahead would delete everything.
 pub async fn run(groups: Groups, retention: Duration) {
-    groups.peers().serve(&Handle::current(), |_, _: WallClock| async { clock::unix_ms() });
+    peer_clocks::serve(&groups);
     let interval = interval();
     loop {
-        let others = times_elsewhere(&groups).await;
+        let others = peer_clocks::times_elsewhere(&groups).await;
         let now_ms = clock::unix_ms();
-        match is_right(now_ms, &others) {
+        match peer_clocks::is_right(now_ms, &others) {
             Some(true) => {
                 drop_before(&groups, first_kept_day(now_ms, retention)).await;
                 expire_keys(&groups).await;
@@ -72,30 +63,6 @@ async fn flush(groups: &Groups) {
     if let Ok(Err(error)) = task::blocking(move || store.flush_memtables()).await {
         tracing::warn!(target: LOG_TARGET, %error, "failed to flush the store; retrying in an hour");
     }
-}
-
-/// Whether the other nodes agree with the local clock, so that it may decide what is deleted.
-pub(crate) async fn is_clock_confirmed(groups: &Groups) -> bool {
-    let others = times_elsewhere(groups).await;
-    is_right(clock::unix_ms(), &others) == Some(true)
-}
-
-/// What the clocks of the other nodes say; `None`: no answer.
-async fn times_elsewhere(groups: &Groups) -> Vec<Option<u64>> {
-    let table = groups.node_table().map(|table| table.value).unwrap_or_default();
-    let others = table.members().filter(|entry| entry.node != groups.node());
-    let asked = others.map(|entry| groups.peers().call(entry.node, &WallClock, CLOCK_TIMEOUT));
-    join_all(asked).await.into_iter().map(Result::ok).collect()
-}
-
-/// Whether a majority of the responding clocks, including the local one, agree with `now_ms`. True for a single node;
-/// `None` if no peer responded.
-fn is_right(now_ms: u64, others: &[Option<u64>]) -> Option<bool> {
-    let answered: Vec<u64> = others.iter().copied().flatten().collect();
-    let agree =
-        answered.iter().filter(|time| u128::from(now_ms.abs_diff(**time)) <= MAX_CLOCK_SKEW.as_millis()).count();
-    let can_tell = others.is_empty() || !answered.is_empty();
-    can_tell.then_some(agree + 1 > answered.len() - agree)
 }
 
 /// The oldest UTC day (days since the epoch) that holds a record still to be kept at `now_ms`.
@@ -152,19 +119,6 @@ async fn expire_keys(groups: &Groups) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_clock_that_most_others_contradict_drops_nothing() {
-        let (now, year) = (1_700_000_000_000, 365 * DAY.as_millis() as u64);
-        let (same, later) = (Some(now + 1000), Some(now + year));
-        for others in [&[][..], &[same], &[same, later], &[same, None]] {
-            assert_eq!(is_right(now, others), Some(true), "{others:?}");
-        }
-        for others in [&[later][..], &[later, later], &[later, None]] {
-            assert_eq!(is_right(now, others), Some(false), "{others:?}");
-        }
-        assert_eq!(is_right(now, &[None, None]), None, "nobody can confirm it");
-    }
 
     #[test]
     fn a_day_goes_only_when_all_of_it_is_too_old() {

@@ -9,8 +9,7 @@ use protocol::{
     usage::{DAY_MS, Totals, usage_at},
 };
 use serde::Serialize;
-
-use crate::config::Prices;
+use whisp_admin_api::Prices;
 
 const MAX_BUCKETS: u64 = 500;
 const DEFAULT_BUCKETS: u64 = 60;

@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use protocol::{NodeId, app::Form, command::AcceptedWork, messages};
 use tokio_util::sync::CancellationToken;
+use whisp_admin_api::Audience;
 use whisp_containers::{
     AcquireError, Lease, PoolKey,
     placement::{
@@ -34,7 +35,6 @@ use crate::{
     context::Context,
     job::need,
     scheduler::{Placeable, Scheduled, Source, is_over, kinds::Attempts},
-    shortage::Audience,
     start::check_limits,
 };
 

@@ -6,10 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use protocol::{
-    FullyQualifiedName,
-    app::{Form, processes::is_without_web},
-};
+use protocol::{FullyQualifiedName, Revision, app::Form};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     time::{sleep, timeout},
@@ -20,10 +17,10 @@ use whisp_base::{
     task::boxed,
 };
 use whisp_containers::{app::AppServer, backend::CreateError};
-use whisp_entities::resolved::ResolvedAction;
+use whisp_entities::{resolved::ResolvedAction, versions::Selector};
 
 use super::{Apps, Failure, FailureKind, ForwardedHeaders, Reuse, Target, poll_chunk, start_timeout};
-use crate::context::Context;
+use crate::{context::Context, sites::Sites};
 
 /// The delay between attempts doubles within these bounds.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
@@ -91,6 +88,18 @@ impl Apps {
         self.0.context.app_origins.get_or_init(|| origins);
     }
 
+    /// Checks that a version of the app `name` can serve its static files, and that its server starts and answers.
+    pub async fn start_and_probe(
+        &self,
+        sites: &Sites,
+        name: &FullyQualifiedName,
+        revision: Revision,
+    ) -> Result<Probed, Failure> {
+        let target = self.target(name, Some(Selector::Revision(revision))).await?;
+        sites.check(&self.0.context.entities, &target).await?;
+        self.probe(&target).await
+    }
+
     /// Starts a server of `target`, here or on a peer, probes it, and then starts its warm containers. Cancel safe.
     ///
     /// Without a configured probe any response will do, because an app need not serve `GET /`. But there must be one: a
@@ -98,10 +107,9 @@ impl Apps {
     ///
     /// # Errors
     /// [`FailureKind::Unavailable`] says nothing about the version.
-    #[doc(hidden)]
     #[boxed]
-    pub async fn probe(&self, target: &Target) -> Result<Probed, Failure> {
-        if target.app.form == Form::Static || is_without_web(&target.app) {
+    async fn probe(&self, target: &Target) -> Result<Probed, Failure> {
+        if target.app.form == Form::Static || target.app.no_web {
             return Ok(Probed::default());
         }
         let probed = self.probe_one(target).await?;

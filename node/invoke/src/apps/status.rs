@@ -15,10 +15,7 @@ mod workers;
 use std::collections::BTreeMap;
 
 use prometheus_client::registry::Registry;
-use protocol::{
-    EntityName, ErrorCode, FullyQualifiedName,
-    app::{Form, processes::is_without_web},
-};
+use protocol::{EntityName, ErrorCode, FullyQualifiedName, app::Form};
 use serde::Serialize;
 use whisp_base::clock;
 use whisp_entities::{EntityError, resolved::ResolvedAction};
@@ -107,7 +104,7 @@ impl AppStatus {
         let AppReport { observed, containers, memory_mb } = report;
         let expected = serving.and_then(|action| action.app.as_ref()).map(|app| Expectations {
             is_static: app.form == Form::Static,
-            has_only_workers: is_without_web(app),
+            has_only_workers: app.no_web,
             workers: workers.len(),
             missing_workers: workers.iter().filter(|worker| !worker.is_running()).count(),
         });

@@ -79,3 +79,13 @@ impl Apps {
         let _ = warming.await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<WarmCandidate>();
+    }
+}

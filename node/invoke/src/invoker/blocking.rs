@@ -11,6 +11,7 @@ use tokio::{
     sync::{OwnedSemaphorePermit, oneshot},
     time::sleep_until,
 };
+use whisp_admin_api::Audience;
 use whisp_base::clock;
 use whisp_cluster::raft::PROPOSE_TIMEOUT;
 use whisp_containers::{AcquireError, Lease, StartKind};
@@ -28,7 +29,6 @@ use crate::{
         Scheduled, Source, is_over,
         kinds::{Attempts, Support, unsupported},
     },
-    shortage::Audience,
     start::{self, Facts, Verdict, Visibility},
     telemetry::in_this_transaction,
     web,

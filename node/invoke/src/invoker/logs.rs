@@ -251,3 +251,14 @@ fn add(gathered: &mut Gathered, node: &str, lines: Vec<Line>, warnings: Vec<Stri
     gathered.lines.extend(lines.into_iter().map(|line| (node.to_owned(), line)));
     gathered.warnings.extend(warnings.iter().map(|warning| format!("Node '{node}' {warning}.")));
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filtered_calls_are_frozen() {
+        assert_eq!([Filtered::<FollowLogs>::ID, Filtered::<SearchLogs>::ID], [223, 224]);
+        whisp_testkit::frozen::assert_sample::<Filtered<u8>>("filtered");
+    }
+}

@@ -8,9 +8,10 @@ use protocol::{
     peer::{Lane, PeerCall},
 };
 use serde::{Deserialize, Serialize};
+use whisp_admin_api::{Audience, MemoryUsage};
 
 use super::Invoker;
-use crate::shortage::{Audience, MemoryUsage, Shortage};
+use crate::shortage::Shortage;
 
 /// A task may wait this long for other containers to pause before its follower is told.
 const BRIEF_WAIT: Duration = Duration::from_secs(1);
@@ -68,5 +69,15 @@ impl Invoker {
         let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
         let invoker = self.clone();
         peers.serve(runtime, move |_, call: ExplainWait| std::future::ready(invoker.explain_wait_here(&call)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<ExplainWait>();
     }
 }

@@ -7,6 +7,7 @@ use protocol::{
     peer::{Lane, PeerCall},
 };
 use serde::{Deserialize, Serialize};
+use whisp_admin_api::RunningTask;
 use whisp_base::task::boxed;
 use whisp_cluster::raft::ProposeError;
 use whisp_transport::peers::PeerError;
@@ -14,7 +15,7 @@ use whisp_transport::peers::PeerError;
 use super::Invoker;
 use crate::{
     FULL_PAUSE,
-    tasks::{OutputPage, OutputRead, RunningTask, TaskSummary},
+    tasks::{OutputPage, OutputRead, TaskSummary},
 };
 
 /// How long a read waits for output.
@@ -127,5 +128,16 @@ impl Invoker {
         peers.serve(runtime, move |_, call: ReadTaskOutput| invoker.clone().read_output_here(call));
         let invoker = self.clone();
         peers.serve(runtime, move |_, _: ListRunningTasks| std::future::ready(invoker.0.context.app_tasks.running()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<ReadTaskOutput>();
+        whisp_testkit::frozen::assert_call::<ListRunningTasks>();
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use whisp_containers::Lease;
 use whisp_entities::resolved::ResolvedAction;
 
-use crate::kv::grants;
+use crate::grants;
 
 /// Masks the secrets of `action` and the credentials in `env`. Call it before the container gets `env`.
 pub(crate) async fn mask_output(lease: &mut Lease, action: &ResolvedAction, env: &[(String, String)]) {

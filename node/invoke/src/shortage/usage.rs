@@ -1,95 +1,38 @@
-//! What holds a node's container memory, and how much of that each reader may see.
+//! What holds a node's container memory.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use protocol::{EntityName, FullyQualifiedName};
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::{MemoryHolder, MemoryUsage};
 use whisp_containers::{
     app::KIND_PREFIX,
     report::{MemoryReport, PoolMemory},
 };
 
-/// A text names this many holders, and sums up the rest.
-const MAX_NAMED: usize = 5;
-
-/// Sizes are in bytes.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct MemoryUsage {
-    pub(super) total: u64,
-    /// The largest first.
-    holders: Vec<Holder>,
-    /// Idle and paused containers that are not always on.
-    idle: u64,
-    /// Prewarmed containers, and those that pause or stop.
-    other: u64,
-}
-
-#[derive(Debug, Clone, Serialize, Deserialize)]
-struct Holder {
-    /// The invoking namespace.
-    namespace: String,
-    action: String,
-    reason: String,
-    bytes: u64,
-}
-
-/// Who reads a text. Anonymous visitors get none.
-#[derive(Debug, Clone, Copy)]
-pub enum Audience<'a> {
-    Operator,
-    /// Sees only a total for the other namespaces.
-    Tenant(&'a EntityName),
-}
-
-impl MemoryUsage {
-    pub(super) fn new(report: &MemoryReport, has_streams: impl Fn(&FullyQualifiedName) -> bool) -> Self {
-        // The versions of an action are added up.
-        let mut sums: BTreeMap<(&EntityName, &FullyQualifiedName, &str), u64> = BTreeMap::new();
-        let mut idle = 0;
-        for pool in &report.pools {
-            let always_on = if pool.is_always_on { pool.idle } else { 0 };
-            idle += pool.idle - always_on;
-            let bytes = pool.busy + pool.starting + always_on;
-            if bytes > 0 {
-                let key = &pool.need.key;
-                let reason = reason(pool, has_streams(&key.action));
-                *sums.entry((&key.namespace, &key.action, reason)).or_default() += bytes;
-            }
+pub(super) fn summarize(report: &MemoryReport, has_streams: impl Fn(&FullyQualifiedName) -> bool) -> MemoryUsage {
+    // The versions of an action are added up.
+    let mut sums: BTreeMap<(&EntityName, &FullyQualifiedName, &str), u64> = BTreeMap::new();
+    let mut idle = 0;
+    for pool in &report.pools {
+        let always_on = if pool.is_always_on { pool.idle } else { 0 };
+        idle += pool.idle - always_on;
+        let bytes = pool.busy + pool.starting + always_on;
+        if bytes > 0 {
+            let key = &pool.need.key;
+            let reason = reason(pool, has_streams(&key.action));
+            *sums.entry((&key.namespace, &key.action, reason)).or_default() += bytes;
         }
-        let other = report.used.saturating_sub(idle + sums.values().sum::<u64>());
-        let holders = sums.into_iter().map(|((namespace, action, reason), bytes)| Holder {
-            namespace: namespace.to_string(),
-            action: action.to_string(),
-            reason: reason.to_owned(),
-            bytes,
-        });
-        let mut holders: Vec<Holder> = holders.collect();
-        holders.sort_by_key(|holder| Reverse(holder.bytes));
-        Self { total: report.total, holders, idle, other }
     }
-
-    /// Phrases such as `256 MB for guest/chat (open streams)`.
-    pub fn describe(&self, audience: Audience<'_>) -> Vec<String> {
-        let mut parts: Vec<(u64, String)> = Vec::new();
-        let (mut unnamed, mut foreign) = (0, 0);
-        for holder in &self.holders {
-            match audience {
-                Audience::Tenant(namespace) if holder.namespace != namespace.as_str() => foreign += holder.bytes,
-                _ if parts.len() < MAX_NAMED => {
-                    parts.push((holder.bytes, format!("{} ({})", holder.action, holder.reason)));
-                }
-                _ => unnamed += holder.bytes,
-            }
-        }
-        let sums = [
-            (unnamed, "further apps and actions"),
-            (foreign, "other namespaces"),
-            (self.idle, "idle containers"),
-            (self.other, "prewarmed or stopping containers"),
-        ];
-        parts.extend(sums.into_iter().filter(|(bytes, _)| *bytes > 0).map(|(bytes, what)| (bytes, what.to_owned())));
-        parts.into_iter().map(|(bytes, what)| format!("{} MB for {what}", bytes.div_ceil(1 << 20))).collect()
-    }
+    let other = report.used.saturating_sub(idle + sums.values().sum::<u64>());
+    let holders = sums.into_iter().map(|((namespace, action, reason), bytes)| MemoryHolder {
+        namespace: namespace.to_string(),
+        action: action.to_string(),
+        reason: reason.to_owned(),
+        bytes,
+    });
+    let mut holders: Vec<MemoryHolder> = holders.collect();
+    holders.sort_by_key(|holder| Reverse(holder.bytes));
+    MemoryUsage { total: report.total, holders, idle, other }
 }
 
 fn reason(pool: &PoolMemory, has_streams: bool) -> &'static str {
@@ -109,6 +52,7 @@ mod tests {
     use std::sync::Arc;
 
     use protocol::{ByteSize, Revision};
+    use whisp_admin_api::Audience;
     use whisp_containers::{Need, PoolKey};
 
     use super::*;
@@ -136,7 +80,7 @@ mod tests {
             busy(key("c/f"), 20),
         ];
         let report = MemoryReport { total: 512 << 20, used: 320 << 20, pools };
-        let usage = MemoryUsage::new(&report, |app| app.name.as_str() == "chat");
+        let usage = summarize(&report, |app| app.name.as_str() == "chat");
         assert_eq!(
             usage.describe(Audience::Operator),
             [

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use protocol::{ActivationId, command::MetaKey};
 use raft_store::MetaChange;
-use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
+use whisp_admin_api::RunningTask;
 use whisp_base::task;
 use whisp_cluster::raft::Groups;
 
@@ -17,17 +17,6 @@ use super::output::TaskOutput;
 const LINGER: Duration = Duration::from_secs(60);
 /// The memory for the output of ended tasks.
 const MAX_LINGERING_BYTES: usize = 64 << 20;
-
-/// A task as an operator sees it. The command is left out, because it belongs to the namespace.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct RunningTask {
-    pub id: ActivationId,
-    /// `namespace/[package/]name`.
-    pub app: String,
-    pub process: String,
-    /// When its time limit and its grace period will have passed, in milliseconds since the epoch.
-    pub ends_by_ms: u64,
-}
 
 type Table = Arc<Mutex<BTreeMap<ActivationId, Entry>>>;
 

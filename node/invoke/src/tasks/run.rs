@@ -12,6 +12,7 @@ use protocol::{
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
+use whisp_admin_api::RunningTask;
 use whisp_base::{
     clock,
     task::{blocking, boxed},
@@ -22,7 +23,7 @@ use whisp_containers::{
 };
 use whisp_entities::{auth::Standing, resolved::ResolvedAction};
 
-use super::{RunningTask, output::TaskOutput};
+use super::output::TaskOutput;
 use crate::{
     activations::record::{self, Times},
     apps::{

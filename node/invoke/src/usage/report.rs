@@ -9,61 +9,15 @@ use protocol::{
     peer::leader::{Found, Query},
     usage::{Totals, UsageKey, UsageQuery},
 };
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::{Grouping, Prices, StoredState, UsageFigures, UsageReport, UsageRow};
 use whisp_base::clock;
 use whisp_cluster::raft::{Groups, ProposeError};
 
-use super::request::{Grouping, Request, date};
-use crate::config::Prices;
+use super::request::{Request, date};
 
 const PAGE_ROWS: u32 = 1000;
 const MAX_ROWS: usize = 50_000;
 const MB_MS_PER_GB_SECOND: f64 = 1024.0 * 1000.0;
-
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Report {
-    pub from: String,
-    pub to: String,
-    pub(super) by: Grouping,
-    pub prices: Prices,
-    pub(super) rows: Vec<Row>,
-    pub(super) total: Figures,
-    /// The namespaces that have keys now, whatever the days. Absent below feature level 3.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) state: Option<Vec<StoredState>>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct StoredState {
-    pub namespace: String,
-    pub keys: u64,
-    /// As counted against `state.max_size`.
-    pub bytes: u64,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Row {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub day: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub namespace: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub action: Option<String>,
-    #[serde(flatten)]
-    pub figures: Figures,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Figures {
-    pub activations: u64,
-    pub failures: u64,
-    pub cold_starts: u64,
-    pub duration_ms: u64,
-    pub billed_ms: u64,
-    pub gb_seconds: f64,
-    pub cost: f64,
-}
 
 #[derive(Debug, thiserror::Error)]
 pub enum UsageError {
@@ -89,7 +43,7 @@ impl Reports {
         Self { groups, prices }
     }
 
-    pub async fn report(&self, request: &Request) -> Result<Report, UsageError> {
+    pub async fn report(&self, request: &Request) -> Result<UsageReport, UsageError> {
         let ((first_day, last_day), by) = (request.days(clock::unix_ms())?, request.grouping()?);
         let name =
             |text| EntityName::new(text).map_err(|_| UsageError::Invalid(format!("{text:?} is not a namespace")));
@@ -113,13 +67,13 @@ impl Reports {
         }
         let mut total = Totals::default();
         grouped.values().for_each(|totals| total.add(totals));
-        let row = |((day, namespace, action), totals): (GroupKey, Totals)| Row {
+        let row = |((day, namespace, action), totals): (GroupKey, Totals)| UsageRow {
             day: day.map(|day| date(day).to_string()),
             namespace,
             action,
             figures: priced(&totals, &self.prices),
         };
-        Ok(Report {
+        Ok(UsageReport {
             from: date(first_day).to_string(),
             to: date(last_day).to_string(),
             by,
@@ -183,10 +137,10 @@ impl Reports {
     }
 }
 
-fn priced(totals: &Totals, prices: &Prices) -> Figures {
+fn priced(totals: &Totals, prices: &Prices) -> UsageFigures {
     let gb_seconds = totals.billed_mb_ms as f64 / MB_MS_PER_GB_SECOND;
     let cost = gb_seconds * prices.per_gb_second + totals.activations as f64 / 1e6 * prices.per_million_activations;
-    Figures {
+    UsageFigures {
         activations: totals.activations,
         failures: totals.failures,
         cold_starts: totals.cold_starts,

@@ -3,6 +3,7 @@
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
 use protocol::usage::DAY_MS;
 use serde::{Deserialize, Serialize};
+use whisp_admin_api::Grouping;
 
 use super::UsageError;
 
@@ -20,14 +21,6 @@ pub struct Request {
     pub to: Option<String>,
     /// A comma-separated list of dimensions, or `none`. Default: all three.
     pub by: Option<String>,
-}
-
-/// The dimensions by which rows differ.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Grouping {
-    pub day: bool,
-    pub namespace: bool,
-    pub action: bool,
 }
 
 impl Request {

@@ -17,6 +17,7 @@ use protocol::{
 };
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use whisp_admin_api::Audience;
 use whisp_base::{clock, task};
 use whisp_containers::{
     AcquireError, Lease, Need,
@@ -32,7 +33,7 @@ use crate::{
         start::{self, AppCommand},
     },
     context::Context,
-    shortage::{Audience, Shortage},
+    shortage::Shortage,
 };
 
 const MIN_BACKOFF: Duration = Duration::from_secs(1);

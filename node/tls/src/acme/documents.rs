@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use whisp_cluster::{data_key::DataKey, documents::Versioned, raft::Groups};
 
 use crate::{
-    AcmeConfig, TlsError,
-    certificate::{Certificate, Source, format_time},
+    AcmeConfig, Source, TlsError,
+    certificate::{Certificate, format_time},
     cluster::read,
 };
 

@@ -14,7 +14,6 @@ mod metrics;
 mod options;
 mod puller;
 mod records;
-mod report;
 mod store;
 
 use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc};
@@ -22,19 +21,17 @@ use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use protocol::{ByteSize, messages};
+pub use whisp_admin_api::{CachedImage, ImageReport};
 use whisp_base::task::boxed;
 use whisp_images::{PullError, Reference};
 use whisp_sandbox::{Sandbox, SandboxHost};
 
+pub use self::options::{ImageOptions, ImageSettings};
 use self::{
     container::Starter,
     options::Selection,
     puller::Puller,
     store::{Cached, Store},
-};
-pub use self::{
-    options::{ImageOptions, ImageSettings},
-    report::{CachedImage, ImageReport},
 };
 use super::{cache::Cache, is_skeleton};
 use crate::backend::{

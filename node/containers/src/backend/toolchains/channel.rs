@@ -13,11 +13,12 @@ use protocol::toolchain::{
     worker::{Solution, SolveRequest, WorkerRequest},
 };
 use sha2::{Digest, Sha256};
+use whisp_admin_api::TOOLS;
 
 use super::{
     Progress, on_disk,
     store::{Store, age},
-    tools::{TOOLS, extra_packages, facts, omitted_packages},
+    tools::{extra_packages, facts, omitted_packages},
     versions,
     worker::Worker,
 };

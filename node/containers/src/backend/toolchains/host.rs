@@ -15,12 +15,13 @@ use std::{
 };
 
 use protocol::toolchain::{PinnedToolchain, TOOLCHAINS_DIR, Tool};
+use whisp_admin_api::TOOLS;
 use whisp_base::task;
 
 use super::{
     held::HeldToolchain,
     store::{HOST_DIR, create_readable, remove_tree},
-    tools::{TOOLS, facts, has_system_program},
+    tools::{facts, has_system_program},
     versions::{self, series},
 };
 use crate::backend::{

@@ -3,43 +3,16 @@
 use std::time::Duration;
 
 use protocol::toolchain::{PinnedToolchain, Tool};
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::{TOOLS, ToolchainEntry, ToolchainOrigin, ToolchainReport};
 use whisp_base::task::boxed;
 use whisp_plan::VersionRange;
 
 use super::{
-    TOOLS,
     ToolchainError::{self, Unavailable, Unmet},
     Toolchains, on_disk,
     resolve::{matching_versions, solve},
     store::id_of,
 };
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct ToolchainReport {
-    /// Whether the node uses the channel.
-    pub download: bool,
-    pub used_bytes: u64,
-    pub capacity_bytes: u64,
-    pub toolchains: Vec<ToolchainEntry>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub struct ToolchainEntry {
-    pub tool: Tool,
-    pub version: String,
-    #[serde(flatten)]
-    pub origin: ToolchainOrigin,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(tag = "origin", rename_all = "lowercase")]
-pub enum ToolchainOrigin {
-    /// `lacks` names a program that builds need.
-    Host { program: String, lacks: Option<String> },
-    /// `kept`: the operator installed it. `in_use`: a stored version was built with it.
-    Downloaded { id: String, bytes: u64, kept: bool, in_use: bool },
-}
 
 impl Toolchains {
     /// The first call starts the host's tools, to ask for their versions.

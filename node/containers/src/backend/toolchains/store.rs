@@ -312,6 +312,12 @@ mod tests {
     }
 
     #[test]
+    fn the_stored_form_is_frozen() {
+        whisp_testkit::frozen::assert_sample::<Installation>("toolchain-installation");
+        whisp_testkit::frozen::assert_sample::<Vec<protocol::toolchain::Tool>>("tools");
+    }
+
+    #[test]
     fn an_id_is_stable_and_a_pin_names_nothing_outside_the_store_or_the_channel() {
         assert_eq!(id_of(&pin("1.2", "noarch/a.conda")), "go-1.2-ffe054fe7ae0cb6d");
         assert_eq!(check_pin(&pin("1.2", "noarch/a.conda")), Ok(()));

@@ -6,11 +6,6 @@ use protocol::toolchain::Tool;
 
 use crate::backend::runtimes::SEARCH_PATH;
 
-pub const TOOLS: [Tool; 11] = {
-    use Tool::{Bun, Go, Java, Maven, NodeJs, Php, Python, Ruby, Rust, Swift, Uv};
-    [NodeJs, Bun, Python, Uv, Go, Java, Maven, Rust, Swift, Php, Ruby]
-};
-
 pub(super) struct ToolFacts {
     pub title: &'static str,
     /// The programs that builds and containers find on `PATH`, the main one first.

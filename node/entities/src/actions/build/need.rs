@@ -158,3 +158,13 @@ fn sets(put: &PutAction, key: &str) -> bool {
 fn keeps(put: &PutAction, key: &str) -> bool {
     !sets(put, key) && !put.settings.del_annotations.iter().any(|deleted| deleted == key)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_settings_are_frozen() {
+        whisp_testkit::frozen::assert_sample::<PlanSettings>("plan-settings");
+    }
+}

@@ -1,11 +1,11 @@
 //! Validates CREATE and UPDATE, with OpenWhisk's messages and in its order.
 
 use serde_json::{Value, json};
+use whisp_cron::{CronDialect, shorten};
 
 use super::{
-    cron::{self, CronDialect},
     date::Date,
-    timing::{DeleteAfterFire, Kind, MINUTE_MS, Ticks, Timing, compile, shorten},
+    timing::{DeleteAfterFire, Kind, MINUTE_MS, Ticks, Timing, compile},
 };
 use crate::source::{Invalid, MAX_PAYLOAD, Request};
 
@@ -159,7 +159,7 @@ fn integer(value: &Value) -> Option<i64> {
 /// The pattern of the parameter `cron`, and the macro if it is one.
 fn expanded(value: &Value) -> (String, Option<String>) {
     let given = text(value);
-    match cron::expand(&given) {
+    match whisp_cron::expand(&given) {
         Some(pattern) => (pattern.to_owned(), Some(given)),
         None => (given, None),
     }
@@ -176,7 +176,7 @@ fn cron_dialect(value: &Value) -> Result<CronDialect, Invalid> {
 /// As in OpenWhisk, `limitCronFields` is not stored, and applies only to the pattern of the same request.
 fn check_granularity(request: &Request<'_>) -> Result<(), Invalid> {
     let is_limited = given(request, "limitCronFields").is_some_and(|value| !text(value).eq_ignore_ascii_case("false"));
-    if is_limited && given(request, "cron").is_some_and(|pattern| cron::has_seconds(&text(pattern))) {
+    if is_limited && given(request, "cron").is_some_and(|pattern| whisp_cron::has_seconds(&text(pattern))) {
         return Err(invalid("cron pattern is limited to 5 fields with 1 minute as the finest granularity"));
     }
     Ok(())

@@ -259,7 +259,7 @@ fn the_stored_form_stays_readable() {
 /// A zone, and the time of one of its clock changes.
 fn clock_change() -> impl Strategy<Value = (&'static str, TimeZone, u64)> {
     (prop::sample::select(&ZONES[..]), 0..12_usize).prop_map(|(name, nth)| {
-        let zone = cron::time_zone(Some(name)).unwrap();
+        let zone = whisp_cron::time_zone(Some(name)).unwrap();
         let change = zone.following(instant(ms(NOW))).nth(nth).unwrap().timestamp().as_millisecond();
         (name, zone, change as u64)
     })

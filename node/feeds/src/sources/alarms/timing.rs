@@ -2,11 +2,9 @@
 
 use protocol::RawJson;
 use serde::{Deserialize, Serialize};
+use whisp_cron::{CronDialect, Pattern};
 
-use super::{
-    cron::{self, CronDialect, Pattern},
-    date::{self, Date},
-};
+use super::date::{self, Date};
 use crate::source::{End, Event, Invalid, MAX_BATCH_BYTES, MAX_BATCH_EVENTS};
 
 pub(super) const MINUTE_MS: u64 = 60_000;
@@ -147,19 +145,5 @@ pub(super) fn initialization_error(cause: &str) -> End {
 }
 
 pub(super) fn compile(pattern: &str, dialect: Option<CronDialect>, timezone: Option<&str>) -> Result<Pattern, Invalid> {
-    let zone = cron::time_zone(timezone).ok_or_else(|| {
-        let name = shorten(timezone.unwrap_or_default());
-        Invalid(format!("Invalid timezone. Use an IANA name such as Europe/Berlin, not '{name}'"))
-    })?;
-    Pattern::parse(pattern, dialect.unwrap_or_default(), zone)
-        .map_err(|cause| Invalid(format!("cron pattern '{}' is not valid: {cause}", shorten(pattern))))
-}
-
-/// The start of a user's `text`, for a message.
-pub(super) fn shorten(text: &str) -> String {
-    const MAX_CHARACTERS: usize = 200;
-    match text.char_indices().nth(MAX_CHARACTERS) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_owned(),
-    }
+    Pattern::compile(pattern, dialect.unwrap_or_default(), timezone).map_err(Invalid)
 }

@@ -2,6 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::Value;
+pub(crate) use whisp_egress::parameters::{flag, get, missing};
 
 use crate::source::{Invalid, Parameters, Request};
 
@@ -12,11 +13,6 @@ pub(crate) fn merged(request: &Request<'_>) -> Parameters {
     let given = request.parameters.iter().filter(|(_, value)| !value.is_null());
     merged.extend(given.map(|(name, value)| (name.clone(), value.clone())));
     merged
-}
-
-/// The parameter `name`, unless it is absent, null or an empty string.
-pub(crate) fn get<'a>(parameters: &'a Parameters, name: &str) -> Option<&'a Value> {
-    parameters.get(name).filter(|value| !value.is_null() && *value != "")
 }
 
 /// A string of at most `max_bytes`. An integer counts as its digits, because `wsk -p password 1234` sends a number.
@@ -31,17 +27,6 @@ pub(crate) fn text(parameters: &Parameters, name: &str, max_bytes: usize) -> Res
         return Err(Invalid(format!("The parameter '{name}' must have at most {max_bytes} bytes and no NUL.")));
     }
     Ok(Some(text))
-}
-
-/// A boolean, or `"true"` or `"false"` in any case.
-pub(crate) fn flag(parameters: &Parameters, name: &str) -> Result<Option<bool>, Invalid> {
-    match get(parameters, name) {
-        None => Ok(None),
-        Some(Value::Bool(flag)) => Ok(Some(*flag)),
-        Some(Value::String(text)) if text.trim().eq_ignore_ascii_case("true") => Ok(Some(true)),
-        Some(Value::String(text)) if text.trim().eq_ignore_ascii_case("false") => Ok(Some(false)),
-        Some(_) => Err(Invalid(format!("The parameter '{name}' must be true or false."))),
-    }
 }
 
 /// One of `choices`, matched in any case.
@@ -71,10 +56,6 @@ pub(crate) fn bytes(parameters: &Parameters, name: &str, base64_flag: &str) -> R
     // The `base64` command wraps its lines.
     let digits: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
     STANDARD.decode(digits).map(Some).map_err(|_| Invalid(format!("{name} parameter is not Base64 encoded")))
-}
-
-pub(crate) fn missing(name: &str) -> Invalid {
-    Invalid(format!("You must supply a '{name}' parameter."))
 }
 
 /// The check of the actions that send a message, with the text of OpenWhisk's `kafkaProduce`. `value` may be null or

@@ -2,11 +2,9 @@
 
 use percent_encoding::percent_decode_str;
 use url::Url;
+use whisp_egress::parameters::{ca_certificate, host, port, text};
 
-use crate::{
-    source::{Invalid, Parameters},
-    sources::database_parameters::{ca_certificate, host, port, text},
-};
+use crate::source::{Invalid, Parameters};
 
 const DEFAULT_IAM_URL: &str = "https://iam.cloud.ibm.com/identity/token";
 

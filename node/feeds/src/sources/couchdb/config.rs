@@ -1,12 +1,10 @@
 //! The parameters of `cloudant/changes`, with OpenWhisk's error texts. The stored configuration has the same form.
 
 use serde_json::Value;
+use whisp_egress::parameters::{ca_certificate, get, integer, port, select, text};
 
 use super::account::Account;
-use crate::{
-    source::{Invalid, Parameters, SourceError},
-    sources::database_parameters::{ca_certificate, get, integer, port, select, text},
-};
+use crate::source::{Invalid, Parameters, SourceError};
 
 const TEXTS: [&str; 9] =
     ["host", "protocol", "dbname", "username", "password", "iamApiKey", "iamUrl", "since", "filter"];

@@ -4,11 +4,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use url::Host;
+use whisp_egress::parameters::{ca_certificate, get, host, integer, port, select, text};
 
-use crate::{
-    source::{Invalid, Parameters},
-    sources::database_parameters::{ca_certificate, get, host, integer, port, select, text},
-};
+use crate::source::{Invalid, Parameters};
 
 const UPDATABLE: [&str; 6] = ["password", "sslMode", "caCertificate", "tables", "operations", "pollInterval"];
 /// The slot belongs to one database and the publication to one role, and a resumed transaction must decode as before.

@@ -6,19 +6,12 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use parking_lot::Mutex;
 use reqwest::{Method, header::HeaderValue};
 use serde_json::{Value, json};
+use whisp_egress::parameters::integer;
+use whisp_s3::{Bucket, Client, ClientError, ListRequest, MAX_KEY, MAX_KEYS, Object, Reply, RetrySchedule};
 
-use super::{
-    bucket::{Bucket, MAX_KEY},
-    client::{Client, ClientError, ListRequest, MAX_KEYS, Reply},
-    listing::Object,
-    retry::RetrySchedule,
-};
 use crate::{
     source::{Invalid, Parameters},
-    sources::{
-        broker::parameters::{choice, missing, text},
-        database_parameters::integer,
-    },
+    sources::broker::parameters::{choice, missing, text},
 };
 
 /// Maximum size in bytes of a `body` as JSON, which with the other members fits the default limit of a result.
@@ -159,4 +152,44 @@ fn is_base64(parameters: &Parameters) -> Result<bool, Invalid> {
 
 fn etag(reply: &Reply) -> Option<&str> {
     reply.header("etag").map(|etag| etag.trim_matches('"'))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    /// The header for the body `hi`.
+    const CHECKSUM: &str = "content-md5: SfaKXIST7CwL9ImCHCH8Ow==";
+
+    /// Answers one request, and returns its head.
+    async fn answer(listener: &TcpListener, status: u16, body: &str) -> String {
+        let mut connection = BufReader::new(listener.accept().await.unwrap().0);
+        let mut head = String::new();
+        while connection.read_line(&mut head).await.unwrap() > 2 {}
+        let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        connection.read_exact(&mut vec![0; length.unwrap_or(0)]).await.unwrap();
+        let response = format!("HTTP/1.1 {status} \r\nConnection: close\r\nETag: e\r\n\r\n{body}");
+        connection.write_all(response.as_bytes()).await.unwrap();
+        head
+    }
+
+    #[tokio::test]
+    async fn every_action_survives_throttling_and_a_write_has_a_checksum() {
+        for operation in [Operation::Read, Operation::Write, Operation::List, Operation::Delete] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let endpoint = format!("http://{}", listener.local_addr().unwrap());
+            let retry = tokio::spawn(async move {
+                answer(&listener, 503, "<Error><Code>SlowDown</Code></Error>").await;
+                answer(&listener, 200, "<R><IsTruncated>false</IsTruncated></R>").await
+            });
+            let parameters = json!({"endpoint": endpoint, "bucket": "b", "key": "k", "body": "hi"});
+            run(operation, parameters.as_object().unwrap()).await.unwrap();
+            assert_eq!(retry.await.unwrap().contains(CHECKSUM), matches!(operation, Operation::Write));
+        }
+    }
 }

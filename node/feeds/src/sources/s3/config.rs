@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use serde_json::Value;
+use whisp_egress::parameters::{integer, select};
+use whisp_s3::{Bucket, CREDENTIALS, MAX_KEY};
 
-use super::bucket::{Bucket, CREDENTIALS, MAX_KEY};
 use crate::{
     source::{Invalid, Parameters, Request, SourceError},
-    sources::{
-        broker::parameters::{flag, get, merged, text},
-        database_parameters::{self, integer, select},
-    },
+    sources::broker::parameters::{flag, get, merged, text},
 };
 
 /// These choose the objects that a position stands for.
@@ -71,7 +69,7 @@ pub(super) fn configure(request: &Request<'_>) -> Result<Parameters, Invalid> {
     let mut stored = select(&parameters, &["caCertificate"]);
     let mut set = |name: &str, value: Option<Value>| stored.extend(value.map(|value| (name.to_owned(), value)));
     for name in ["endpoint", "bucket", "region"].into_iter().chain(CREDENTIALS) {
-        set(name, database_parameters::text(&parameters, name)?.map(Value::from));
+        set(name, whisp_egress::parameters::text(&parameters, name)?.map(Value::from));
     }
     for name in ["prefix", "suffix"] {
         set(name, text(&parameters, name, MAX_KEY)?.map(Value::from));

@@ -6,10 +6,10 @@ use std::{
 };
 
 use sha2::{Digest, Sha256};
+use whisp_s3::Object;
 
 use super::{
     config::Change,
-    listing::Object,
     sketch::{Difference, Item},
     summary::{Seconds, Summary, seconds},
 };

@@ -9,11 +9,11 @@ use protocol::RawJson;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 use whisp_base::clock;
+use whisp_s3::{Object, Page};
 
 use super::{
     config::{Change, Config},
     index::{Budget, Full, Index, Loss},
-    listing::{Object, Page},
     summary::{Summary, seconds},
 };
 use crate::source::{Batch, Event, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, Position, Sink, SourceError};

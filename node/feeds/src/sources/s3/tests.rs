@@ -6,10 +6,10 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::json;
+use whisp_s3::Object;
 
 use super::{
     index::{Budget, Index},
-    listing::Object,
     *,
 };
 use crate::source::{Batch, Event, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, MAX_POSITION};

@@ -190,3 +190,14 @@ impl Apps {
         AppStats { versions: versions.into_iter().rev().map(shown).collect(), ..stats }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<GetStats>();
+        whisp_testkit::frozen::assert_call::<GetTimeline>();
+    }
+}

@@ -137,3 +137,16 @@ impl Apps {
         NodeReports { apps, workers }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<GetAppReports>();
+        whisp_testkit::frozen::assert_sample::<ServingVersion>("serving-version");
+        whisp_testkit::frozen::assert_sample::<AppReport>("app-report");
+        whisp_testkit::frozen::assert_sample::<Vec<crate::workers::WorkerState>>("worker-states");
+    }
+}

@@ -36,9 +36,6 @@ import { Processes } from './Processes';
 import { HealthBadge, HealthNotice, MissingNodes, RolloutNotice, Status } from './Status';
 import { Traffic } from './Traffic';
 
-/** The command of an app that has only workers and tasks. */
-const NO_WEB = ':';
-
 export function AppPage({ name }: { name: string }) {
   const query = useApi<App>(apiPath('apps', name), WITH_STATUS);
   const action = useApi<Action>(apiPath('actions', name), { query: { code: false }, refetchInterval: RELOAD_MS });
@@ -46,7 +43,7 @@ export function AppPage({ name }: { name: string }) {
   const [isRestarting, setRestarting] = useState(false);
   const app = query.data;
   const hasProcesses = app?.form !== 'static';
-  const settings = (action.data && annotation(action.data, 'whisp-app')) as { command?: string } | undefined;
+  const settings = (action.data && annotation(action.data, 'whisp-app')) as { noWeb?: boolean } | undefined;
   const missing = (
     <Card>
       <EmptyState
@@ -66,7 +63,7 @@ export function AppPage({ name }: { name: string }) {
         app && (
           <>
             <HealthBadge status={app.status} />
-            <Badge>{settings?.command === NO_WEB ? 'no web process' : app.form}</Badge>
+            <Badge>{settings?.noWeb ? 'no web process' : app.form}</Badge>
             {app.access && <Badge>{app.access}</Badge>}
           </>
         )

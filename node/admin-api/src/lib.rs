@@ -1,0 +1,73 @@
+//! The request and response bodies of the admin API, which the node and the command line share.
+//!
+//! The client-only build includes this crate, so it does no I/O and depends on no other part of the node. A client may
+//! talk to a node of another release: a new field of a response needs a default, and one of a request is omitted when
+//! unset. [`Quota`] is also stored, and peers exchange [`RunningTask`] and [`GroupReport`].
+
+mod admin_tokens;
+mod audit;
+mod backup;
+mod backup_status;
+mod cluster_token;
+mod common;
+mod credentials;
+mod domains;
+mod images;
+mod leftovers;
+mod limits;
+mod memory;
+mod nodes;
+mod pools;
+mod problems;
+mod quotas;
+mod status;
+mod tls;
+mod toolchains;
+mod upgrade;
+mod usage;
+mod users;
+mod verify;
+
+pub use protocol::peer::timers::TimersMs;
+
+#[doc(hidden)]
+pub use self::{
+    admin_tokens::{ADMIN_TOKEN_PREFIX, AdminTokenInfo, CreatedToken, NewToken, WhichToken},
+    audit::{DEFAULT_AUDIT_PAGE, MAX_AUDIT_PAGE},
+    backup::BackupSelection,
+    backup_status::BackupStatus,
+    cluster_token::{MAX_TOKEN_LENGTH, RotateToken, RotationProgress},
+    common::REMOTE_PREFIX,
+    credentials::KEY_LENGTH,
+    domains::{Domain, GrantDomain, Host, ReleaseHost, RevokeDomain},
+    images::WhichImage,
+    leftovers::{Kept, Leftovers},
+    limits::{Enforce, THROTTLING_PATH, Throttling},
+    memory::{Audience, MemoryHolder, MemoryUsage},
+    nodes::{RemovalAccepted, RunningTask},
+    problems::{DISK_FULL, Problem, Severity, enumerate},
+    quotas::{Quota, QuotaReport, SetQuota, Used, WorkerMemory},
+    status::{DiskUsage, FullStatus},
+    tls::{Authority, Renew, TlsStatus},
+    toolchains::{
+        TOOLS, ToolchainEntry, ToolchainId, ToolchainOrigin, ToolchainRemoval, ToolchainReport, WantedToolchain,
+    },
+    upgrade::{Confirmation, FinalizePlan, MemberVersion, NextStep, PublicActions, UpgradeProgress},
+    usage::{Grouping, Prices, StoredState, UsageFigures, UsageReport, UsageRow},
+    users::{CreatedUser, Departed, RotateKey},
+    verify::CODE_GROUP,
+};
+pub use self::{
+    backup::TakeBackup,
+    cluster_token::Token,
+    common::{Done, OfNamespace, Refusal},
+    credentials::{Credentials, CredentialsError},
+    images::{CachedImage, ImageReport},
+    limits::{LimitsUpdate, SetLimits},
+    nodes::{DrainNode, NodeInfo, NodeState, WhichNode},
+    pools::{ActionReport, PoolReport, PrewarmReport},
+    status::{BackendStatus, DiskStatus, GroupReport, SessionStatus, Status, TimerReport},
+    tls::{CertificateReport, CertificateSource, CertificateStatus},
+    users::{BlockUser, DeleteUser, GetUser, IdentityEntry, ListUsers, NamespaceCredentials, NewUser, Whois},
+    verify::{CompareReplicas, Compared, Replica, Verdict},
+};

@@ -1,0 +1,64 @@
+//! The bodies of `/cluster/finalize`, and the progress of an upgrade.
+
+use protocol::{ShardId, level::FeatureLevel};
+use serde::{Deserialize, Serialize};
+
+/// What finalizing would change.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct FinalizePlan {
+    pub level: FeatureLevel,
+    pub target_level: FeatureLevel,
+    pub public_actions: PublicActions,
+}
+
+/// The actions that finalizing turns into web actions.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct PublicActions {
+    pub count: usize,
+    /// Fully qualified. The node truncates a long list.
+    pub names: Vec<String>,
+    /// Identifies the whole list.
+    pub digest: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Confirmation {
+    /// The digest of the list that the operator approved; `None` approves any list.
+    pub public_actions: Option<u64>,
+}
+
+/// The member `upgrade` of `whisp status --json`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct UpgradeProgress {
+    /// The cluster's level as applied on this node.
+    pub level: FeatureLevel,
+    pub members: Vec<MemberVersion>,
+    pub next_step: NextStep,
+    /// `next_step` as a sentence.
+    pub advice: String,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct MemberVersion {
+    pub id: u64,
+    pub name: String,
+    /// `None` if the member is down.
+    pub version: Option<String>,
+    /// Like `data_version`, `None` if the member did not answer.
+    pub highest_level: Option<FeatureLevel>,
+    pub data_version: Option<FeatureLevel>,
+    /// The levels of its replicas, from which the node derives its advice.
+    #[serde(skip)]
+    pub shards: Vec<(ShardId, FeatureLevel)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NextStep {
+    None,
+    /// Some members are older or down.
+    UpgradeNodes,
+    Finalize,
+    ResumeFinalize,
+}

@@ -1,0 +1,23 @@
+//! Cron patterns, and the schedules of apps. A node and a deploying client both validate them here.
+//!
+//! The crate is internal.
+
+mod app_schedule;
+mod field;
+mod pattern;
+
+#[doc(hidden)]
+pub use self::{
+    app_schedule::{AppSchedule, MAX_SCHEDULES_PER_APP, ScheduleSettings},
+    pattern::{CronDialect, Pattern, expand, has_seconds, month_warning, time_zone},
+};
+
+/// The start of a user's `text`, for a message.
+#[doc(hidden)]
+pub fn shorten(text: &str) -> String {
+    const MAX_CHARACTERS: usize = 200;
+    match text.char_indices().nth(MAX_CHARACTERS) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}

@@ -1,0 +1,289 @@
+//! The backup format: all data of a cluster as one byte stream. Its parts are the snapshot chunks and blob parts that
+//! nodes also send each other.
+//!
+//! | Bytes | Content (numbers are little endian) |
+//! | --- | --- |
+//! | 12 | `whisp-backup` |
+//! | 4 | The version: the cluster's feature level, which covers this layout too |
+//! | Then, for each part: 4 | The length of the part's encoding |
+//! | 4 | CRC-32 of the encodings of all parts up to this one, which detects missing or reordered parts |
+//! | That length | An [`About`], then [`Part`]s, the last of which is [`Part::End`] |
+
+use std::io::{self, ErrorKind, Read};
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::{
+    codec::{self, DecodeError},
+    level::FeatureLevel,
+    peer::{blobs::StoreBlobPart, frame::MAX_MESSAGE},
+};
+
+const FIRST_VERSION: u32 = FeatureLevel::ACTIONS.0;
+const NEWEST_VERSION: u32 = FeatureLevel::NEWEST.0;
+const MAGIC: &[u8; 12] = b"whisp-backup";
+/// Size of the header of each part, in bytes.
+const HEAD: usize = 8;
+
+/// The metadata at the start of a backup.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct About {
+    /// When the backup began, in milliseconds since the epoch.
+    pub taken_ms: u64,
+    /// The key that verifies and encrypts credentials.
+    pub data_key: [u8; 32],
+}
+
+/// A part of a backup. The order is: the chunks of `meta`, the code of its actions, the chunks of all shards, the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Part {
+    /// A chunk of a group's state. `group` is 0 for `meta`, or the shard's number plus one. `index` is the group's last
+    /// applied entry.
+    State {
+        group: u32,
+        index: u64,
+        #[serde(with = "crate::codec::bytes")]
+        chunk: Vec<u8>,
+    },
+    Code(StoreBlobPart),
+    /// The backup is complete.
+    End,
+    /// The backup was aborted, for the given reason.
+    BrokenOff(String),
+}
+
+/// Why a backup cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error("not a Whisp backup")]
+    Foreign,
+    #[error(
+        "unsupported backup version {0}; this build reads versions up to {known}, so use a newer whisp",
+        known = NEWEST_VERSION
+    )]
+    Version(u32),
+    #[error("backup is truncated after {0} bytes")]
+    CutOff(u64),
+    #[error("backup is damaged before byte {0}")]
+    Damaged(u64),
+    #[error("backup contains a part that this build cannot decode: {0}")]
+    Unknown(#[from] DecodeError),
+    #[error("backup was aborted: {0}")]
+    BrokenOff(String),
+    #[error(transparent)]
+    Io(io::Error),
+}
+
+/// Encodes a backup.
+pub struct Writer(crc32fast::Hasher);
+
+impl Writer {
+    /// Begins the backup of a cluster at feature level 1. Returns the writer and the first bytes.
+    pub fn begin(about: &About) -> (Self, Vec<u8>) {
+        Self::begin_at(FeatureLevel::ACTIONS, about)
+    }
+
+    /// Begins the backup of a cluster at `level`. Binaries below that level refuse it.
+    pub fn begin_at(level: FeatureLevel, about: &About) -> (Self, Vec<u8>) {
+        let mut writer = Self(crc32fast::Hasher::new());
+        let about = writer.framed(about);
+        (writer, [MAGIC.as_slice(), &level.0.to_le_bytes(), &about].concat())
+    }
+
+    /// Encodes the next part.
+    pub fn part(&mut self, part: &Part) -> Vec<u8> {
+        self.framed(part)
+    }
+
+    fn framed(&mut self, value: &impl Serialize) -> Vec<u8> {
+        let mut bytes = codec::encode_behind(HEAD, value);
+        let (head, body) = bytes.split_at_mut(HEAD);
+        self.0.update(body);
+        // A part is one bounded chunk, far below 4 GiB.
+        head[..4].copy_from_slice(&(body.len() as u32).to_le_bytes());
+        head[4..].copy_from_slice(&self.0.clone().finalize().to_le_bytes());
+        bytes
+    }
+}
+
+/// Reads a backup, part by part.
+pub struct Reader<R> {
+    from: R,
+    sum: crc32fast::Hasher,
+    bytes: u64,
+    level: FeatureLevel,
+}
+
+impl<R: Read> Reader<R> {
+    /// # Errors
+    /// [`BackupError`], for example if the input is not a backup or has a newer version.
+    pub fn open(from: R) -> Result<(About, Self), BackupError> {
+        let mut reader = Self { from, sum: crc32fast::Hasher::new(), bytes: 0, level: FeatureLevel::ACTIONS };
+        let (mut magic, mut version) = ([0; MAGIC.len()], [0; 4]);
+        match reader.fill(&mut magic) {
+            Err(BackupError::CutOff(_)) => return Err(BackupError::Foreign),
+            filled => filled?,
+        }
+        if magic != *MAGIC {
+            return Err(BackupError::Foreign);
+        }
+        reader.fill(&mut version)?;
+        match u32::from_le_bytes(version) {
+            version @ FIRST_VERSION..=NEWEST_VERSION => {
+                reader.level = FeatureLevel(version);
+                Ok((reader.framed()?, reader))
+            }
+            other => Err(BackupError::Version(other)),
+        }
+    }
+
+    /// The next part, or `None` at the end of a complete backup.
+    ///
+    /// # Errors
+    /// [`BackupError`]. The caller must then discard the parts that it has read.
+    pub fn next_part(&mut self) -> Result<Option<Part>, BackupError> {
+        match self.framed()? {
+            Part::End => match self.fill(&mut [0]) {
+                Err(BackupError::CutOff(_)) => Ok(None),
+                Ok(()) => Err(BackupError::Damaged(self.bytes)),
+                Err(error) => Err(error),
+            },
+            Part::BrokenOff(cause) => Err(BackupError::BrokenOff(cause)),
+            part => Ok(Some(part)),
+        }
+    }
+
+    /// The feature level of the cluster that was backed up.
+    pub fn level(&self) -> FeatureLevel {
+        self.level
+    }
+
+    /// Bytes read so far.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn framed<T: DeserializeOwned>(&mut self) -> Result<T, BackupError> {
+        let (mut length, mut sum) = ([0; 4], [0; 4]);
+        self.fill(&mut length)?;
+        self.fill(&mut sum)?;
+        let length = u32::from_le_bytes(length) as usize;
+        // No node produces a part larger than a peer message.
+        if length > MAX_MESSAGE {
+            return Err(BackupError::Damaged(self.bytes));
+        }
+        let mut body = vec![0; length];
+        self.fill(&mut body)?;
+        self.sum.update(&body);
+        if self.sum.clone().finalize() != u32::from_le_bytes(sum) {
+            return Err(BackupError::Damaged(self.bytes));
+        }
+        Ok(codec::decode(&body)?)
+    }
+
+    fn fill(&mut self, bytes: &mut [u8]) -> Result<(), BackupError> {
+        match self.from.read_exact(bytes) {
+            Ok(()) => {
+                self.bytes += bytes.len() as u64;
+                Ok(())
+            }
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(BackupError::CutOff(self.bytes)),
+            Err(error) => Err(BackupError::Io(error)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parts() -> Vec<Part> {
+        let code = StoreBlobPart { upload: [7; 16], offset: 0, chunk: vec![3], sha256: Some([8; 32]) };
+        vec![Part::State { group: 2, index: 5, chunk: vec![1, 2] }, Part::Code(code)]
+    }
+
+    fn written(parts: &[Part]) -> Vec<u8> {
+        let (mut writer, mut bytes) = Writer::begin(&About { taken_ms: 6, data_key: [9; 32] });
+        parts.iter().for_each(|part| bytes.extend(writer.part(part)));
+        bytes
+    }
+
+    fn whole() -> Vec<u8> {
+        written(&[parts(), vec![Part::End]].concat())
+    }
+
+    fn read(bytes: &[u8]) -> Result<Vec<Part>, BackupError> {
+        let (about, mut reader) = Reader::open(bytes)?;
+        assert_eq!((about.taken_ms, about.data_key), (6, [9; 32]));
+        let mut parts = Vec::new();
+        while let Some(part) = reader.next_part()? {
+            parts.push(part);
+        }
+        assert_eq!(reader.bytes(), bytes.len() as u64);
+        Ok(parts)
+    }
+
+    #[test]
+    fn a_backup_round_trips_and_has_its_frozen_bytes() {
+        assert_eq!(read(&whole()).unwrap(), parts());
+        let hex = hex::encode(whole());
+        let frozen = [
+            "77686973702d6261636b757001000000",
+            "29000000f0e4e4c70106000000000000000909090909090909090909090909090909090909090909090909090909090909",
+            "1b000000ca7803a7010000000002000000050000000000000002000000000000000102",
+            "4700000050a6887d0101000000070707070707070707070707070707070000000000000000010000000000000003010808080808080808080808080808080808080808080808080808080808080808",
+            "05000000b7d2ef740102000000",
+        ];
+        assert_eq!(hex, frozen.concat());
+    }
+
+    #[test]
+    fn a_backup_truncated_at_any_byte_is_rejected() {
+        let whole = whole();
+        for length in 0..whole.len() {
+            let error = read(&whole[..length]).unwrap_err();
+            let expected = if length < MAGIC.len() { "not a Whisp backup" } else { "truncated" };
+            assert!(error.to_string().contains(expected), "{length}: {error}");
+        }
+        assert!(matches!(read(&[&whole[..], &[0]].concat()), Err(BackupError::Damaged(_))), "trailing bytes");
+    }
+
+    #[test]
+    fn a_backup_that_is_damaged_anywhere_is_refused() {
+        let whole = whole();
+        for at in 0..whole.len() {
+            let mut damaged = whole.clone();
+            damaged[at] ^= 0x10;
+            assert!(read(&damaged).is_err(), "byte {at}");
+        }
+        // Each part is intact, but one is missing or the order is wrong.
+        let [first, second] = [0, 1].map(|part| written(&parts()[..part]).len()..written(&parts()[..=part]).len());
+        let (begin, rest) = (&whole[..first.start], &whole[second.end..]);
+        assert!(matches!(read(&[begin, &whole[second.clone()], rest].concat()), Err(BackupError::Damaged(_))));
+        assert!(matches!(
+            read(&[begin, &whole[second], &whole[first.clone()], rest].concat()),
+            Err(BackupError::Damaged(_))
+        ));
+    }
+
+    #[test]
+    fn unknown_versions_and_foreign_files_have_distinct_errors() {
+        let level_of = |version| {
+            let (_, bytes) = Writer::begin_at(FeatureLevel(version), &About { taken_ms: 6, data_key: [9; 32] });
+            Reader::open(bytes.as_slice()).map(|(_, reader)| reader.level().0)
+        };
+        for version in FIRST_VERSION..=NEWEST_VERSION {
+            assert_eq!(level_of(version).unwrap(), version);
+        }
+        for unknown in [0, NEWEST_VERSION + 1] {
+            assert!(matches!(level_of(unknown), Err(BackupError::Version(version)) if version == unknown));
+        }
+        assert!(matches!(read(&[b'x'; 100]), Err(BackupError::Foreign)));
+    }
+
+    #[test]
+    fn an_aborted_backup_reports_its_cause() {
+        let broken = written(&[parts(), vec![Part::BrokenOff("no leader".to_owned())]].concat());
+        assert!(matches!(read(&broken), Err(BackupError::BrokenOff(cause)) if cause == "no leader"));
+    }
+}
