@@ -59,7 +59,7 @@ impl Error {
 
     /// A file that the user named cannot be read.
     pub fn unreadable(path: &Path, error: &io::Error) -> Self {
-        let path = path.display();
+        let path = crate::platform::simplified(path).display();
         Self::Usage(match error.kind() {
             io::ErrorKind::NotFound => format!("File '{path}' does not exist; check the path"),
             _ => format!("Unable to read '{path}': {error}"),

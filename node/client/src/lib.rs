@@ -13,6 +13,7 @@
 //! | [`text`] | reading the files that users write |
 //! | `yaml`, `problem`, `swagger` | YAML with locations, and API documents; shared with the project commands |
 //! | [`output`], [`progress`] | the terminal |
+//! | `platform` | what differs between Linux, macOS and Windows |
 //! | `error` | [`Error`]: one line and an exit code |
 //!
 //! The client works with any OpenWhisk host, so entities stay JSON instead of becoming the node's types.
@@ -25,6 +26,8 @@ mod connection;
 mod error;
 mod name;
 pub mod output;
+#[doc(hidden)]
+pub mod platform;
 #[doc(hidden)]
 pub mod problem;
 pub mod progress;

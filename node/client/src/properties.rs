@@ -2,13 +2,12 @@
 
 use std::{
     env,
-    fs::{self, File, Permissions},
+    fs::{self, File},
     io::{self, Write},
-    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
-use crate::{Error, text};
+use crate::{Error, platform, text};
 
 const MAX_BYTES: u64 = 1 << 20;
 
@@ -24,7 +23,7 @@ impl Properties {
     pub fn default_path() -> Option<PathBuf> {
         match env::var_os("WSK_CONFIG_FILE") {
             Some(path) => (!path.is_empty()).then(|| path.into()),
-            None => env::home_dir().map(|home| home.join(".wskprops")),
+            None => platform::home_dir().map(|home| home.join(".wskprops")),
         }
     }
 
@@ -75,7 +74,7 @@ impl Properties {
         self.lines.retain(|line| value_of(line, name).is_none());
     }
 
-    /// Replaces the file atomically, with mode 600. If it is a symbolic link, replaces the target.
+    /// Replaces the file atomically, with mode 600 on Unix. If it is a symbolic link, replaces the target.
     ///
     /// # Errors
     /// If there is no path, or it cannot be written.
@@ -115,7 +114,7 @@ fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     match replace() {
         // A file that is mounted into a container cannot be renamed over.
         Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-            fs::set_permissions(&path, Permissions::from_mode(0o600))?;
+            platform::make_private(&path)?;
             File::create(&path)?.write_all(bytes)
         }
         // tempfile's message names the temporary file, which means nothing to the user.
@@ -125,6 +124,8 @@ fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     #[test]

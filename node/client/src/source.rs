@@ -1,12 +1,16 @@
 //! Turns a file, an archive or a folder into the code of an action.
 
 mod archive;
+mod git_index;
+#[doc(hidden)]
+pub mod native;
+mod script;
 
 use std::path::{Path, PathBuf};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 
-pub use self::archive::{Archive, IGNORE_FILE, IgnoreRule};
+pub use self::archive::{Archive, IGNORE_FILE, IgnoreRule, is_executable};
 use crate::{Error, text};
 
 /// The limit of `exec.code`. Base64 makes an archive a third larger, so archives can have 36 MB.
@@ -75,8 +79,11 @@ pub fn load(path: &Path) -> Result<Code, Error> {
     }
     let bytes = text::read_bytes(path, MAX_CODE_BYTES)?;
     let (kind, name) = (kind_of(path), path.display());
-    if bytes.starts_with(b"\x7fELF") {
+    if bytes.starts_with(native::ELF) {
         return archive::executable(&bytes);
+    }
+    if let Some(system) = native::foreign_system(&bytes) {
+        return Err(Error::Usage(format!("File '{name}' was built for {system}; build it for Linux")));
     }
     let is_archive = matches!(extension(path).as_str(), "zip" | "jar" | "balx")
         || matches!(bytes.as_slice(), [b'P', b'K', 3, 4, ..] | [0x1f, 0x8b, ..]);

@@ -1,8 +1,8 @@
 //! Reads the files that users write.
 
-use std::{fs::File, io::Read, path::Path};
+use std::{io::Read, path::Path};
 
-use crate::Error;
+use crate::{Error, platform};
 
 /// Reads a file, or a pipe such as `/dev/stdin`.
 ///
@@ -10,7 +10,7 @@ use crate::Error;
 /// [`Error::Usage`] if it is unreadable or longer than `max_bytes`.
 pub fn read_bytes(path: &Path, max_bytes: u64) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(max_bytes + 1).read_to_end(&mut bytes));
+    let read = platform::open_input(path).and_then(|file| file.take(max_bytes + 1).read_to_end(&mut bytes));
     if read.map_err(|error| Error::unreadable(path, &error))? as u64 > max_bytes {
         return Err(Error::Usage(format!("File '{}' exceeds the limit of {} MB", path.display(), max_bytes >> 20)));
     }

@@ -1,6 +1,6 @@
 //! The entry points for apps. Each chooses an app, applies the user's settings, and lets a provider add the steps.
 
-use protocol::app::{App, Form, StaticFiles, processes::NO_WEB};
+use protocol::app::{App, Form, StaticFiles};
 
 use crate::{
     BuildPlan, BuildStep, FileTree, PlanRefusal, PlanSettings, StepOperation, other_platforms,
@@ -48,7 +48,7 @@ pub fn plan_image(image: &str, settings: &PlanSettings) -> Result<BuildPlan, Pla
 pub fn plan_archive(tree: &FileTree, settings: &PlanSettings) -> Result<BuildPlan, PlanRefusal> {
     let form = settings.implied_form();
     let language = selection::given_language(settings)?.or(form.and_then(selection::language_of_form));
-    let has_start = settings.command.is_some() || settings.entry.is_some();
+    let has_start = settings.decides_command() || settings.entry.is_some();
     let mut plan = match form.zip(language) {
         Some((Form::Static, language)) => BuildPlan::site(language, ".", "that form is given"),
         Some((form, language)) if has_start => BuildPlan::new(App::new(form), language, "that form is given"),
@@ -114,6 +114,10 @@ fn is_compiled(language: &str) -> bool {
 /// Overrides what was detected with `settings`, and validates the outcome.
 fn apply(settings: &PlanSettings, mut plan: BuildPlan) -> Result<BuildPlan, PlanRefusal> {
     settings.check()?;
+    if settings.no_web || plan.is_without_web() {
+        without_web::check(settings)?;
+        plan.app = Some(App::without_web());
+    }
     let entry = settings.entry.clone().filter(|_| !is_compiled(&plan.language));
     let app = plan.app_mut();
     app.command = app.command.take().or(settings.command.clone());
@@ -131,9 +135,6 @@ fn apply(settings: &PlanSettings, mut plan: BuildPlan) -> Result<BuildPlan, Plan
         _ => {}
     }
     app.check()?;
-    if plan.command() == Some(NO_WEB) {
-        without_web::check(settings)?;
-    }
     Ok(plan)
 }
 
@@ -145,9 +146,9 @@ fn complete(tree: &FileTree, settings: &PlanSettings, mut plan: BuildPlan) -> Re
             other.add_front_end(tree, settings, &mut plan)?;
         }
         has_front_end = !plan.build.is_empty();
-        match plan.command() {
-            Some(NO_WEB) => without_web::complete(provider, tree, settings, &mut plan)?,
-            _ => provider.complete(tree, settings, &mut plan)?,
+        match plan.is_without_web() {
+            true => without_web::complete(provider, tree, settings, &mut plan)?,
+            false => provider.complete(tree, settings, &mut plan)?,
         }
         version_files::name_unused(tree, &mut plan);
         if provider.is_compiled() {

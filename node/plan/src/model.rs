@@ -168,6 +168,11 @@ impl BuildPlan {
         self.app.as_ref()?.command.as_deref()
     }
 
+    /// Whether the app has only workers and tasks.
+    pub fn is_without_web(&self) -> bool {
+        self.app.as_ref().is_some_and(|app| app.no_web)
+    }
+
     /// The commands of the server and of the other processes.
     pub fn commands(&self) -> impl Iterator<Item = &str> {
         self.command().into_iter().chain(self.processes.iter().map(|process| process.command.as_str()))

@@ -1,6 +1,8 @@
 //! Paths in a file tree, as text with `/` between the segments.
 
 pub const INDEX: &str = "index.html";
+/// Whether this system's usual file systems find a file under a name in another case. Those of nodes do not.
+pub const IGNORES_CASE: bool = cfg!(any(windows, target_os = "macos"));
 
 pub fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)

@@ -3,7 +3,7 @@
 //! Settings come first, then the Procfile, the providers' servers and handlers, a static site, an executable, and last
 //! the providers that are fallbacks.
 
-use protocol::app::{Form, processes::NO_WEB};
+use protocol::app::{App, Form};
 
 use crate::{
     BuildPlan, FileTree, PlanRefusal, PlanSettings, other_languages,
@@ -86,7 +86,7 @@ fn from_entry(tree: &FileTree, settings: &PlanSettings, language: Option<&str>) 
 fn from_command(tree: &FileTree, settings: &PlanSettings, language: Option<&str>) -> Detection {
     let found = match &settings.command {
         _ if !settings.allows(Form::Server) => None,
-        Some(command) if command == NO_WEB => {
+        _ if settings.no_web => {
             return only_workers(tree, settings, language, "it is to have no web process").map(Some);
         }
         Some(command) => Some((command.clone(), "a command is given")),
@@ -119,7 +119,7 @@ fn only_workers(
 ) -> Result<BuildPlan, PlanRefusal> {
     let command = without_web::main_command(tree, settings).unwrap_or_default();
     let mut plan = with_command(tree, settings, language, &command, reason)?;
-    plan.app = Some(without_web::app());
+    plan.app = Some(App::without_web());
     Ok(plan)
 }
 
@@ -132,7 +132,7 @@ fn detect_beside_workers(
     if without_web::is_worker(tree, settings, &plan) {
         return only_workers(tree, settings, language, without_web::DETECTED);
     }
-    if plan.form() == Some(Form::Server) && plan.command() != Some(NO_WEB) {
+    if plan.form() == Some(Form::Server) && !plan.is_without_web() {
         plan.warnings.push("the Procfile has no `web` line; if the app only runs workers, add --no-web".to_owned());
     }
     Ok(plan)

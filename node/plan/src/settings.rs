@@ -37,6 +37,8 @@ pub struct PlanSettings {
     #[serde(skip_serializing_if = "is_default")]
     pub command: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
+    pub no_web: bool,
+    #[serde(skip_serializing_if = "is_default")]
     pub entry: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub port: Option<u16>,
@@ -167,9 +169,14 @@ impl PlanSettings {
         self.kind.as_deref()?.split_once(':').map(|(_, version)| version).filter(|version| *version != "default")
     }
 
-    /// The form that is given, or that a command implies.
+    /// Whether a setting gives the server's command, or says that there is no server.
+    pub(crate) fn decides_command(&self) -> bool {
+        self.command.is_some() || self.no_web
+    }
+
+    /// The form that is given, or that a command or `no_web` implies.
     pub fn implied_form(&self) -> Option<Form> {
-        self.form.or(self.command.as_ref().map(|_| Form::Server))
+        self.form.or(self.decides_command().then_some(Form::Server))
     }
 
     /// Whether the app may have `form`.

@@ -1,12 +1,16 @@
 //! Bounded reads of a project's files, in a folder, a zip file or memory.
 
+mod spelling;
 mod storage;
 
 use std::{path::PathBuf, sync::Arc};
 
 use serde_json::Value;
 
-use self::storage::{Content, EntryKind, Storage};
+use self::{
+    spelling::Spellings,
+    storage::{Content, EntryKind, Storage},
+};
 use crate::{
     PlanRefusal,
     paths::{file_name, has_extension, join, normalized, resolve},
@@ -34,12 +38,12 @@ pub struct FileTree {
 impl FileTree {
     /// It follows symbolic links, so it is for the user's own machine and for sandboxes.
     pub fn folder(root: impl Into<PathBuf>) -> Self {
-        Self::new(Storage::Folder { root: root.into(), follows_links: true })
+        Self::new(Storage::Folder { root: root.into(), follows_links: true, spellings: Spellings::default() })
     }
 
     /// A tenant's folder that is read outside a sandbox. Symbolic links are listed, but are neither files nor directories.
     pub fn folder_without_links(root: impl Into<PathBuf>) -> Self {
-        Self::new(Storage::Folder { root: root.into(), follows_links: false })
+        Self::new(Storage::Folder { root: root.into(), follows_links: false, spellings: Spellings::default() })
     }
 
     /// # Errors

@@ -1,17 +1,10 @@
-//! Apps that have only workers and tasks, such as bots. Their command is [`NO_WEB`].
+//! Apps that have only workers and tasks, such as bots.
 
-use protocol::app::{
-    App, Form,
-    processes::{NO_WEB, RELEASE},
-};
+use protocol::app::{App, Form, processes::RELEASE};
 
 use crate::{BuildPlan, FileTree, PlanRefusal, PlanSettings, procfile, provider::Provider, shell};
 
 pub(crate) const DETECTED: &str = "the Procfile has workers and no `web` process, and the folder has no server";
-
-pub(crate) fn app() -> App {
-    App { command: Some(NO_WEB.to_owned()), ..App::new(Form::Server) }
-}
 
 /// The command that decides the language and the build in place of the server's.
 pub(crate) fn main_command(tree: &FileTree, settings: &PlanSettings) -> Option<String> {
@@ -46,9 +39,9 @@ pub(crate) fn complete(
     plan: &mut BuildPlan,
 ) -> Result<(), PlanRefusal> {
     let reasons = plan.reasons.clone();
-    plan.app_mut().command = main_command(tree, settings);
+    plan.app = Some(App { command: main_command(tree, settings), ..App::new(Form::Server) });
     provider.complete(tree, settings, plan)?;
-    (plan.app, plan.reasons) = (Some(app()), reasons);
+    (plan.app, plan.reasons) = (Some(App::without_web()), reasons);
     Ok(())
 }
 
@@ -61,6 +54,8 @@ pub(crate) fn check(settings: &PlanSettings) -> Result<(), PlanRefusal> {
 
 fn web_flag(settings: &PlanSettings) -> Option<&'static str> {
     let flags = [
+        ("--form", !settings.allows(Form::Server)),
+        ("--command", settings.command.is_some()),
         ("--port", settings.port.is_some()),
         ("--probe", settings.probe.is_some()),
         ("--sticky", settings.sticky),

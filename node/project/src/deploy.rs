@@ -31,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use whisp_client::Client;
 
 pub use self::report::{Change, Endpoint, Operation, Report};
-use self::{plan::Planner, removal::Selection, step::Step};
+use self::{plan::Planner, removal::Selection, report::ChangeLine, step::Step};
 use crate::{
     Error, Problem, Project,
     app::hosts::Hosts,
@@ -59,6 +59,23 @@ impl Deployer {
     /// [`Error::Invalid`] before any change. After another error, the changes passed to `on_change` have been made.
     pub fn deploy(&mut self, project: &Project, on_change: &mut dyn FnMut(&Change)) -> Result<Report, Error> {
         let host = Host::connect(self.client.clone())?;
+        self.deploy_to(&host, project, &mut |change, _| on_change(change))
+    }
+
+    /// Keeps the next deployment from deleting what `project` no longer has, except for `deletable`. Returns what is kept.
+    pub(crate) fn keep_dropped(&mut self, project: &Project, deletable: &BTreeSet<Id>) -> Vec<Id> {
+        let declared: BTreeSet<Id> = project.entities.iter().map(|entity| entity.id()).collect();
+        let kept = self.deployed.extract_if(.., |id, _| !declared.contains(id) && !deletable.contains(id));
+        kept.map(|(id, _)| id).collect()
+    }
+
+    /// Like [`Self::deploy`], for a caller that has connected. `on_change` also gets the lines to print.
+    pub(crate) fn deploy_to(
+        &mut self,
+        host: &Host,
+        project: &Project,
+        on_change: &mut dyn FnMut(&Change, Vec<ChangeLine>),
+    ) -> Result<Report, Error> {
         let current: BTreeMap<Id, Option<Vec<u8>>> =
             project.entities.iter().map(|entity| (entity.id(), serde_json::to_vec(entity).ok())).collect();
         let is_unchanged = |id: &&Id| current[*id].is_some() && self.deployed.get(*id) == current.get(*id);
@@ -67,14 +84,14 @@ impl Deployer {
         let removal = (!dropped.is_empty()).then_some(Selection::Listed(&dropped));
 
         let plan = Plan::deployment(
-            &host,
+            host,
             project,
             &Options { removal, force: false, no_cache: false, strict: false, unchanged: &unchanged },
         )?;
         self.deployed.extend(current.keys().filter(|id| !unchanged.contains(*id)).map(|id| (id.clone(), None)));
-        let mut report = plan.apply(&host, on_change)?;
+        let mut report = plan.apply(host, &mut |step: &Step| on_change(&step.change, step.lines()))?;
         self.deployed = current;
-        report.urls = endpoints(&host, project)?;
+        report.urls = endpoints(host, project)?;
         Ok(report)
     }
 }
@@ -96,6 +113,8 @@ struct Options<'a> {
 struct Plan {
     steps: Vec<Step>,
     unchanged: usize,
+    /// Like `unchanged`, but a trigger and its feed count separately, as they do when they change.
+    unchanged_with_feeds: usize,
     warnings: Vec<String>,
 }
 
@@ -112,7 +131,9 @@ impl Plan {
         for entity in &project.entities {
             let steps = if options.unchanged.contains(&entity.id()) { Vec::new() } else { planner.steps(entity)? };
             plan.unchanged += usize::from(steps.is_empty());
-            plan.steps.extend(steps);
+            let parts: usize = if matches!(entity.spec, Spec::Trigger(Some(_))) { 2 } else { 1 };
+            plan.unchanged_with_feeds += parts.saturating_sub(steps.len());
+            plan.steps.extend(steps.into_iter().map(|step| Step { is_app: entity.app().is_some(), ..step }));
         }
         let problems: Vec<Problem> = planner.problems;
         if !problems.is_empty() {
@@ -133,21 +154,31 @@ impl Plan {
     }
 
     /// Stops at the first failure. Planning again continues from there.
-    fn apply(mut self, host: &Host, on_change: &mut dyn FnMut(&Change)) -> Result<Report, Error> {
+    fn apply(mut self, host: &Host, on_step: &mut dyn FnMut(&Step)) -> Result<Report, Error> {
         for (index, step) in self.steps.iter().enumerate() {
             step.run(host, &mut self.warnings).map_err(|error| {
                 let (change, total) = (&step.change, self.steps.len());
                 error.context(format_args!(
                     "stopped after {index} of {total} changes, unable to {} {} {}",
                     change.operation.verb(),
-                    change.entity,
+                    step.noun(),
                     change.name
                 ))
             })?;
-            on_change(&step.change);
+            on_step(step);
         }
         Ok(self.describe())
     }
+}
+
+/// A problem for each `namespace` key that names another namespace than the host's.
+pub(crate) fn namespace_problems(host: &Host, project: &Project) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (namespace, at) in project.namespaces.iter().filter(|(namespace, _)| *namespace != host.namespace) {
+        let cause = format!("this is for the namespace `{namespace}`, but the key is for `{}`", host.namespace);
+        problems.push(at.problem(format!("{cause}; use another key, or remove this line")));
+    }
+    problems
 }
 
 /// The URLs of the project's web actions, apps and routes.

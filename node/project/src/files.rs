@@ -7,7 +7,7 @@ use std::{
 };
 
 use serde_json::Value;
-use whisp_client::{swagger, text};
+use whisp_client::{platform, swagger, text};
 
 use crate::{
     Error, Problem, Project,
@@ -52,6 +52,7 @@ impl ProjectFiles {
         Self { project: Some(directory.into()), ..Self::default() }
     }
 
+    #[cfg(target_os = "linux")]
     pub(crate) fn with_default_variables(&self, default_variables: BTreeMap<String, String>) -> Self {
         Self { default_variables, ..self.clone() }
     }
@@ -235,7 +236,7 @@ impl ProjectFiles {
 }
 
 fn absolute(path: &Path) -> Result<PathBuf, Error> {
-    path::absolute(path).map_err(|error| Error::io("locate", path, error))
+    path::absolute(platform::simplified(path)).map_err(|error| Error::io("locate", path, error))
 }
 
 fn read_text(path: &Path, name: &str) -> Result<String, Problem> {

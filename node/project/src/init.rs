@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use whisp_client::output;
+use whisp_client::{output, platform};
 
 use crate::{Error, project::DEFAULT_PACKAGE};
 
@@ -98,6 +98,10 @@ pub fn run(Arguments { directory, template, json }: Arguments) -> Result<(), Err
     for path in &created {
         output::line(&format!("created {}", output::clean(path)))?;
     }
+    if !cfg!(target_os = "linux") {
+        let project = if is_here { String::new() } else { format!(" --project {}", shell_word(&directory)) };
+        return Ok(output::line(&format!("Deploy it with: whisp deploy{}", output::clean(&project)))?);
+    }
     let enter = if is_here { String::new() } else { format!("cd {} && ", shell_word(&directory)) };
     Ok(output::line(&format!("Run it locally with: {}whisp dev", output::clean(&enter)))?)
 }
@@ -125,10 +129,13 @@ fn yaml_scalar(name: &str) -> String {
 
 /// `path` as one argument of a shell command.
 pub(crate) fn shell_word(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    let text = if text.starts_with('-') { format!("./{text}") } else { text.into_owned() };
+    let text = platform::slashed(path);
+    let text = if text.starts_with('-') { format!("./{text}") } else { text };
     if text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
         return text;
+    }
+    if cfg!(windows) {
+        return format!("\"{text}\"");
     }
     format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -35,10 +35,7 @@ mod yaml;
 #[doc(hidden)]
 pub use self::{
     app::AppCommand,
-    dev::{
-        signals::on_stop,
-        state::{ReadState, SavedKey},
-    },
+    dev::{LocalNode, ReadState, SavedKey, signals::on_stop},
     secret::SecretCommand,
 };
 pub use self::{
@@ -54,7 +51,7 @@ pub use self::{
 pub enum Command {
     /// Create a project from a template
     Init(init::Arguments),
-    /// Run a project on a temporary node, redeploy it on every save, and show its logs
+    /// Run a project on a temporary node or your host, redeploy it on save, and show its logs
     Dev(dev::Arguments),
     /// Create or update what a project's manifest.yaml declares
     ///
@@ -77,15 +74,18 @@ impl Command {
     /// # Errors
     /// Print one with [`Error::report`], and exit with [`Error::exit_code`].
     pub fn run(self) -> Result<(), Error> {
-        self.run_with(|_, _, _| Err(std::io::Error::other("only `whisp` can read a node's data")))
+        self.run_with(Some(LocalNode {
+            read_state: |_, _, _| Err(std::io::Error::other("only `whisp` can read a node's data")),
+            remove_cgroups: |_| (),
+        }))
     }
 
-    /// Like [`Self::run`], in a program that can read a node's data for `whisp dev`.
+    /// Like [`Self::run`]. Without `local_node`, `whisp dev` works only with `--remote`.
     #[doc(hidden)]
-    pub fn run_with(self, read_state: ReadState) -> Result<(), Error> {
+    pub fn run_with(self, local_node: Option<LocalNode>) -> Result<(), Error> {
         match self {
             Self::Init(arguments) => init::run(arguments),
-            Self::Dev(arguments) => dev::run(arguments, read_state),
+            Self::Dev(arguments) => dev::run(arguments, local_node),
             Self::Deploy(arguments) => deploy::command::deploy(arguments),
             Self::Undeploy(arguments) => deploy::command::undeploy(arguments),
             Self::Export(arguments) => export::run(arguments),

@@ -10,7 +10,7 @@ use std::{
 use protocol::{EntityName, annotations::WEB_EXPORT, app::ingress::IngressChange};
 use serde::Serialize;
 use serde_json::{Map, Value};
-use whisp_feeds::app_schedules::AppSchedule;
+use whisp_cron::AppSchedule;
 
 use crate::{
     app::bundle::Bundle,

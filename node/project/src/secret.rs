@@ -5,12 +5,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 use serde_json::{Value, json};
 use whisp_client::{
     Client, Connection, Error,
     commands::table::{cell, print_table, time_cell},
     output::{self, bold},
+    platform::{self, HiddenInput},
     secrets::{self, parse_name},
     text,
 };
@@ -19,8 +19,6 @@ use crate::dotenv;
 
 /// The host's limit, so that an import is refused before it sets anything.
 const MAX_VALUE_BYTES: usize = 16 << 10;
-/// A terminal discards the rest of a longer line.
-const MAX_TYPED_BYTES: usize = 1023;
 
 /// The subcommands of `whisp secret`.
 #[derive(clap::Subcommand)]
@@ -136,7 +134,7 @@ fn import(file: &Path, connection: &Connection) -> Result<(), Error> {
 fn read_value(name: &str) -> Result<String, Error> {
     let mut bytes = Vec::new();
     let read = match io::stdin().is_terminal() {
-        true => prompt(name, &mut bytes),
+        true => prompt(name).map(|line| bytes = line),
         // UTF-16 takes twice the space.
         false => io::stdin().take(4 * MAX_VALUE_BYTES as u64).read_to_end(&mut bytes).map(drop),
     };
@@ -159,34 +157,14 @@ fn without_added_line_ending(text: &str) -> &str {
     if line.trim_end().contains('\n') { text } else { line }
 }
 
-/// Reads one line without showing it.
-fn prompt(name: &str, line: &mut Vec<u8>) -> io::Result<()> {
-    let (stdin, mut hidden) = (io::stdin(), tcgetattr(io::stdin())?);
-    let visible = hidden.clone();
-    hidden.local_modes.remove(LocalModes::ECHO);
-    hidden.local_modes.insert(LocalModes::ECHONL);
-    // Ctrl-C ends the line instead of the process, which would leave the terminal without echo.
-    let interrupt = std::mem::take(&mut hidden.special_codes[SpecialCodeIndex::VINTR]);
-    hidden.special_codes[SpecialCodeIndex::VEOL] = interrupt;
-    tcsetattr(&stdin, OptionalActions::Now, &hidden)?;
-    eprint!("Value of {name}: ");
-    line.resize(MAX_TYPED_BYTES + 1, 0);
-    // A terminal returns one line for each read.
-    let read = rustix::io::read(&stdin, &mut line[..]);
-    let has_more = rustix::io::ioctl_fionread(&stdin).is_ok_and(|waiting| waiting > 0);
-    // Flushing keeps the rest of a pasted text from the shell.
-    tcsetattr(&stdin, OptionalActions::Flush, &visible)?;
-    line.truncate(read?);
-    if line.last() == Some(&interrupt) {
-        eprintln!();
-        return Err(io::Error::other("the prompt was cancelled"));
+fn prompt(name: &str) -> io::Result<Vec<u8>> {
+    match platform::prompt_hidden(&format!("Value of {name}: "))? {
+        HiddenInput::Line(line) => Ok(line),
+        HiddenInput::Cancelled => Err(io::Error::other("the prompt was cancelled")),
+        HiddenInput::TooLong => {
+            Err(io::Error::other(format!("it is long or has several lines, so use `whisp secret set {name} < FILE`")))
+        }
     }
-    if line.len() > MAX_TYPED_BYTES || has_more {
-        return Err(io::Error::other(format!(
-            "it is long or has several lines, so use `whisp secret set {name} < FILE`"
-        )));
-    }
-    Ok(())
 }
 
 #[cfg(test)]

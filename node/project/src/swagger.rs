@@ -1,7 +1,7 @@
 //! Reads the operations of a gateway's Swagger documents, and moves such documents between hosts and namespaces.
 
 use serde_json::Value;
-use whisp_gateway::{ANY, ANY_KEY};
+use whisp_api_spec::swagger::{ANY, ANY_KEY};
 
 use crate::project::{DEFAULT_PACKAGE, in_package, route_name};
 

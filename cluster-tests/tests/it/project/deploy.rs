@@ -108,7 +108,10 @@ fn a_project_is_stored_once_and_removed_again() {
     api.get("//api/v1/web/tester/shop/order.json").expect(401);
 
     let second = user.run(&["deploy", "-v"]);
-    assert!(second.stdout.starts_with("ok: nothing to do, 15 unchanged"), "{second:#?}");
+    assert!(second.stdout.starts_with("ok: nothing to do, 16 unchanged"), "{second:#?}");
+    assert_eq!(user.json(&["deploy"])["unchanged"], 15, "JSON counts a feed with its trigger");
+    let removal = user.ok(&["undeploy", "--dry-run"]);
+    assert!(removal.contains("would delete feed yearly\nwould delete trigger yearly\n"), "{removal}");
     assert!(second.stderr.lines().count() > 15 && second.stderr.lines().all(|line| line.starts_with("GET ")));
     assert_eq!(snapshot(&api), stored);
 

@@ -2,6 +2,7 @@
 
 mod developer;
 mod inspect;
+mod remote;
 mod state;
 
 use std::{fs, io::ErrorKind, net::TcpListener, os::unix::fs::MetadataExt, thread};

@@ -12,7 +12,10 @@ use clap::Subcommand;
 use serde_json::{json, value::RawValue};
 
 use self::record::{Activation, strip_prefix};
-use super::logs::{self, Follower};
+use super::{
+    logs::{self, Follower},
+    property::program,
+};
 use crate::{Client, Connection, Error, Scope, output};
 
 #[derive(Debug, Subcommand)]
@@ -177,7 +180,7 @@ fn table(activations: &[Activation]) -> String {
     };
     let mut text = output::bold(&line(["Datetime", "Activation ID", "Kind", "Start", "Duration", "Status", "Entity"]));
     for activation in activations {
-        let Activation { namespace, name, version, start, end, duration, .. } = activation;
+        let Activation { start, end, duration, .. } = activation;
         text.push('\n');
         text.push_str(&output::clean(&line([
             &time::local(*start),
@@ -186,10 +189,19 @@ fn table(activations: &[Activation]) -> String {
             if activation.annotation("initTime").is_some() { "cold" } else { "warm" },
             &time::duration(if *duration == 0 { 0 } else { end.saturating_sub(*start) }),
             activation.short_status(),
-            &format!("{}/{}:{}", shorten(namespace, 20), shorten(name, 30), shorten(version, 20)),
+            &entity(activation),
         ])));
     }
     text
+}
+
+/// What ran, as `NAMESPACE/[PACKAGE/]NAME:VERSION`. `wsk` shows the caller's namespace instead, and no package.
+fn entity(activation: &Activation) -> String {
+    let Activation { namespace, name, version, .. } = activation;
+    match activation.annotation("path").and_then(|path| path.as_str()) {
+        Some(path) if program() != "wsk" => format!("{path}:{version}"),
+        _ => format!("{}/{}:{}", shorten(namespace, 20), shorten(name, 30), shorten(version, 20)),
+    }
 }
 
 /// Replaces the middle of `text` with `...` to fit it into `width`, an even number of characters.

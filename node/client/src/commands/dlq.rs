@@ -1,5 +1,7 @@
 //! `whisp dlq`: the dead letters of the key's namespace.
 
+use std::{thread, time::Duration};
+
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 
@@ -8,6 +10,10 @@ use crate::{Client, Connection, DEFAULT_NAMESPACE, Error, Route, output};
 
 /// The most characters of an error in a table.
 const MAX_ERROR_CHARS: usize = 60;
+/// How long `redrive --all` waits for one letter to be accepted. It outlasts a limit per minute.
+const MAX_THROTTLED_WAIT: Duration = Duration::from_secs(90);
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -114,8 +120,19 @@ impl Selection {
             self.ids = letters.into_iter().map(|letter| letter.activation_id).collect();
         }
         let mut redriven = Vec::new();
+        let mut has_waited = false;
+        let mut wait = |refusal: &Error, delay: Duration| {
+            if !has_waited {
+                output::warning(format_args!("waiting until the host accepts more work: {refusal}"));
+                has_waited = true;
+            }
+            thread::sleep(delay);
+        };
         let outcome = self.for_each("redrive", |id| {
-            let new: Identified = client.post(&route().join(id).join("redrive"), &json!({}))?.json()?;
+            let post = || client.post(&route().join(id).join("redrive"), &json!({}));
+            // Skipping a refused letter would let later ones of its ordering key overtake it.
+            let reply = if self.all { retry_throttled(post, &mut wait) } else { post() };
+            let new: Identified = reply?.json()?;
             redriven.push(json!({ "deadLetter": id, "activationId": new.activation_id }));
             self.say(&format!("redrove {id} with id {}", output::clean(&new.activation_id)))
         });
@@ -163,6 +180,27 @@ impl Selection {
     }
 }
 
+/// Repeats `request` with exponential backoff while it gets 429, for at most [`MAX_THROTTLED_WAIT`].
+fn retry_throttled<T>(
+    request: impl Fn() -> Result<T, Error>,
+    mut wait: impl FnMut(&Error, Duration),
+) -> Result<T, Error> {
+    let (mut delay, mut remaining) = (FIRST_RETRY_DELAY, MAX_THROTTLED_WAIT);
+    loop {
+        let refusal = match request() {
+            Err(error) if error.status() == Some(429) => error,
+            outcome => return outcome,
+        };
+        if remaining.is_zero() {
+            let seconds = MAX_THROTTLED_WAIT.as_secs();
+            return Err(refusal.context(format!("refused for {seconds} s, so it and the later ones stay in the list")));
+        }
+        wait(&refusal, delay);
+        remaining -= delay;
+        delay = (delay * 2).min(MAX_RETRY_DELAY).min(remaining);
+    }
+}
+
 fn purge_all(client: &Client) -> Result<u64, Error> {
     let reply = client.delete(&route()).map_err(|error| error.context("Unable to purge the dead letters"))?;
     Ok(reply.json::<Value>()?["purged"].as_u64().unwrap_or(0))
@@ -180,4 +218,20 @@ fn unable_to_list(error: Error) -> Error {
 fn parse_id(text: &str) -> Result<String, &'static str> {
     let is_id = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_id.then(|| text.to_ascii_lowercase()).ok_or("expected an activation ID of 32 hexadecimal digits")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ApiError;
+
+    #[test]
+    fn only_a_429_is_retried_and_not_forever() {
+        for (status, expected) in [(429, MAX_THROTTLED_WAIT), (503, Duration::ZERO)] {
+            let refuse = || Err::<(), Error>(ApiError { status, message: "No.".into(), code: None, hint: None }.into());
+            let mut waited = Duration::ZERO;
+            let error = retry_throttled(refuse, |_, delay| waited += delay).unwrap_err();
+            assert_eq!((error.status(), waited), (Some(status), expected));
+        }
+    }
 }

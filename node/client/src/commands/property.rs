@@ -12,6 +12,7 @@ use crate::{
     Connection, DEFAULT_NAMESPACE, Error, Properties, Route,
     client::transport,
     output::{self, bold},
+    platform,
 };
 
 #[derive(Debug, clap::Subcommand)]
@@ -138,8 +139,8 @@ pub(super) fn store(
 }
 
 /// The command that the user typed, which is `wsk` through a link of that name.
-fn program() -> &'static str {
-    let is_wsk = std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with("wsk"));
+pub(super) fn program() -> &'static str {
+    let is_wsk = std::env::args_os().next().is_some_and(|program| platform::is_invoked_as(&program, "wsk"));
     if is_wsk { "wsk" } else { "whisp" }
 }
 

@@ -1,11 +1,14 @@
 //! `whisp trigger`. The host knows nothing about feeds: the client invokes the action in the `feed` annotation.
 
+use std::io::{self, IsTerminal};
+
 use protocol::annotations::FEED;
 use serde_json::{Value, json, value::RawValue};
 
 use super::{
     entity::{Definition, Entity, Target, Write},
     listing::List,
+    property::program,
     summary,
     values::{self, Annotations, Assignments, IdempotencyKey, Parameters, Values, pairs, raw},
 };
@@ -13,6 +16,9 @@ use crate::{
     Collection, Connection, Error, Invocation, Lifecycle, Name,
     output::{self, bold},
 };
+
+/// Distinguishes a webhook's URL from that of a broker.
+const WEBHOOK_PATH: &str = "/api/v1/hooks/";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -208,8 +214,11 @@ fn fire(target: &Target, parameters: &Values) -> Result<(), Error> {
     if target.json {
         return output::json(&fired);
     }
-    let id = fired["activationId"].as_str().unwrap_or_default();
-    output::ok(format_args!("triggered {} with id {}", bold(&target.name.to_string()), bold(id)))
+    let name = bold(&target.name.to_string());
+    match fired["activationId"].as_str() {
+        None if program() != "wsk" => output::ok(format_args!("triggered {name}")),
+        id => output::ok(format_args!("triggered {name} with id {}", bold(id.unwrap_or_default()))),
+    }
 }
 
 fn get(target: &Target, field: Option<&str>) -> Result<(), Error> {
@@ -256,7 +265,7 @@ fn report(target: &Target, invocation: &Invocation) -> Result<(), Error> {
     print_notes(target, invocation)
 }
 
-/// Repeats what a reader must not miss in a feed's result: its warnings, its gaps and a new schedule's next fires.
+/// Repeats what a reader must not miss in a feed's result: warnings, gaps, a webhook's URL and the next fires.
 fn print_notes(target: &Target, invocation: &Invocation) -> Result<(), Error> {
     let result: Value = serde_json::from_str(invocation.result()).unwrap_or_default();
     let texts = |name: &str| result[name].as_array().into_iter().flatten().filter_map(Value::as_str);
@@ -264,6 +273,11 @@ fn print_notes(target: &Target, invocation: &Invocation) -> Result<(), Error> {
     let (gaps, last) = (&result["status"]["gaps"], &result["status"]["lastGap"]);
     if let Some((date, message)) = last["date"].as_str().zip(last["message"].as_str()) {
         output::warning(format_args!("the feed has missed events (gaps: {gaps}), last at {date}: {message}"));
+    }
+    // Scripts parse the output of `get` as JSON, and its URL is the one in `config`.
+    let url = result["url"].as_str().or(result["config"]["url"].as_str().filter(|_| io::stdout().is_terminal()));
+    if let Some(url) = url.filter(|url| url.contains(WEBHOOK_PATH) && !target.json) {
+        output::line(&output::clean(&format!("webhook URL: {url}")))?;
     }
     let fires: Vec<&str> = texts("nextFires").collect();
     if fires.is_empty() || target.json {

@@ -3,6 +3,7 @@
 use std::env;
 
 use super::clean_lines;
+use crate::platform;
 
 const RESET: &str = "\x1b[0m";
 /// Programs such as grep, gcc and tput write these along with colours. They erase the rest of the line, or select ASCII.
@@ -13,6 +14,7 @@ pub fn wants_colour(is_terminal: bool) -> bool {
     is_terminal
         && env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
         && env::var_os("TERM").is_none_or(|value| value != "dumb")
+        && platform::enable_colours()
 }
 
 /// Like [`clean_lines`], but keeps the SGR sequences if `keeps_colour`, and otherwise removes them. No style outlasts

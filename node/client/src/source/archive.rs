@@ -1,4 +1,4 @@
-//! Deterministic zips: the same names, contents and executable bits give the same bytes.
+//! Deterministic zips: the same names, contents and executable bits give the same bytes on every system.
 
 #[cfg(test)]
 mod tests;
@@ -6,8 +6,7 @@ mod tests;
 use std::{
     collections::BTreeMap,
     fs::{self, File},
-    io::{self, Cursor, Read, Write},
-    os::unix::fs::PermissionsExt,
+    io::{self, Cursor, Read, Seek, Write},
     path::{Path, PathBuf},
 };
 
@@ -15,17 +14,23 @@ use ignore::{
     Match,
     gitignore::{Gitignore, GitignoreBuilder},
 };
-use zip::{ZipWriter, write::SimpleFileOptions};
+use whisp_plan::paths::{self, IGNORES_CASE};
+use zip::{System, ZipWriter, write::SimpleFileOptions};
 
-use super::{Code, ENTRY_POINTS, MAX_ARCHIVE_BYTES};
-use crate::{Error, text};
+use super::{
+    Code, ENTRY_POINTS, MAX_ARCHIVE_BYTES,
+    git_index::{self, GitMode, GitModes},
+    native, script,
+};
+use crate::{Error, platform, text};
 
 /// The file at the top of a folder that lists, in `.gitignore` syntax, what to leave out.
 pub const IGNORE_FILE: &str = ".whispignore";
 /// Left out unless the ignore file takes them back with `!`.
-const IGNORED: [&str; 9] =
-    [IGNORE_FILE, ".git", ".hg", ".svn", ".DS_Store", "__pycache__", ".wskprops", ".env", ".env.*"];
+const IGNORED: [&str; 10] =
+    [IGNORE_FILE, ".git", ".hg", ".svn", ".DS_Store", "Thumbs.db", "__pycache__", ".wskprops", ".env", ".env.*"];
 const MAX_IGNORE_BYTES: u64 = 1 << 20;
+const MAX_LINK_BYTES: u64 = 4096;
 // These three are the limits of a node's unpacker.
 const MAX_ENTRIES: usize = 100_000;
 const MAX_DEPTH: usize = 100;
@@ -36,15 +41,36 @@ const MAX_UNPACKED_BYTES: u64 = 1 << 30;
 pub struct Archive {
     entries: BTreeMap<String, Entry>,
     outside: Vec<PathBuf>,
+    restored_links: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
 enum Entry {
-    File(PathBuf),
+    File(SourceFile),
     Text(String),
     Directory,
     /// A symbolic link with a relative target.
     Link(String),
+}
+
+#[derive(Debug, Clone)]
+struct SourceFile {
+    path: PathBuf,
+    is_executable_in_git: bool,
+    /// Whether it keeps its bytes even if it is a script.
+    is_verbatim: bool,
+}
+
+impl Entry {
+    fn file(path: PathBuf, mode: Option<GitMode>) -> Self {
+        Self::File(SourceFile { path, is_executable_in_git: mode == Some(GitMode::Executable), is_verbatim: false })
+    }
+
+    /// Both paths are relative to the top of the folder.
+    fn link(name: &str, target: &str) -> Self {
+        let up = "../".repeat(name.matches('/').count());
+        Self::Link(format!("{up}{}", if target.is_empty() { "." } else { target }))
+    }
 }
 
 /// What [`IGNORE_FILE`] says about an entry.
@@ -68,6 +94,7 @@ struct Walk<'a> {
     /// The folder's name in the archive, with a trailing slash unless it is empty.
     prefix: &'a str,
     ignored: Gitignore,
+    git_modes: GitModes,
     select: Selector<'a>,
     /// The real paths of the directories being read, for detecting cycles.
     ancestors: Vec<PathBuf>,
@@ -107,23 +134,40 @@ impl Archive {
             return Err(Error::Usage(format!("'{name}' is not a valid path inside an archive")));
         }
         if !root.is_dir() {
-            return self.insert(segments.join("/"), Entry::File(root));
+            return self.insert(segments.join("/"), Entry::file(root, None));
         }
         let prefix: String = segments.iter().flat_map(|segment| [*segment, "/"]).collect();
         let (ignored, ancestors) = (ignore_rules(&root)?, Vec::new());
-        let mut walk = Walk { ignored, select, root: root.clone(), prefix: &prefix, ancestors };
+        let git_modes = git_index::missing_modes(&root);
+        let mut walk = Walk { ignored, git_modes, select, root: root.clone(), prefix: &prefix, ancestors };
         self.add_directory(&mut walk, &root, "")
     }
 
     /// Keeps the entries for which `keep` is true. It gets the name in the archive and, for a file, its real path.
     pub fn retain(&mut self, mut keep: impl FnMut(&str, Option<&Path>) -> bool) {
         self.entries.retain(|name, entry| match entry {
-            Entry::File(path) => keep(name, Some(path)),
+            Entry::File(file) => keep(name, Some(&file.path)),
             Entry::Directory | Entry::Link(_) | Entry::Text(_) => keep(name, None),
         });
     }
 
-    /// Reads and compresses the files.
+    /// Exempts the files whose names match from the conversion of scripts.
+    #[doc(hidden)]
+    pub fn keep_verbatim(&mut self, matches: impl Fn(&str) -> bool) {
+        for (name, entry) in &mut self.entries {
+            if let Entry::File(file) = entry {
+                file.is_verbatim = matches(name);
+            }
+        }
+    }
+
+    /// The links that Git had checked out as text files.
+    #[doc(hidden)]
+    pub fn restored_links(&self) -> &[String] {
+        &self.restored_links
+    }
+
+    /// Reads and compresses the files. Scripts become executable, and get LF line endings if they were saved on Windows.
     ///
     /// # Errors
     /// If there is no file, one is unreadable, or the archive is too large for an action.
@@ -137,7 +181,7 @@ impl Archive {
             match entry {
                 Entry::Directory => zip.add_directory(name.as_str(), options(0o755)).map_err(zip_failed)?,
                 Entry::Link(target) => zip.add_symlink(name, target, options(0o777)).map_err(zip_failed)?,
-                Entry::File(path) => add_file(&mut zip, name, path, &mut unpacked)?,
+                Entry::File(file) => add_file(&mut zip, name, file, &mut unpacked)?,
                 Entry::Text(text) => {
                     zip.start_file(name, options(0o644)).map_err(zip_failed)?;
                     zip.write_all(text.as_bytes()).map_err(zip_failed)?;
@@ -145,7 +189,8 @@ impl Archive {
             }
         }
         let kind = ENTRY_POINTS.iter().find(|(file, _)| self.entries.contains_key(*file)).map(|(_, kind)| *kind);
-        Ok(Code { outside: self.outside, ..close(zip, kind)? })
+        let outside = self.outside.iter().map(|path| platform::simplified(path).to_owned()).collect();
+        Ok(Code { outside, ..close(zip, kind)? })
     }
 
     /// `relative` is the directory's path below the folder, with a trailing slash unless it is empty.
@@ -157,7 +202,7 @@ impl Archive {
         let unreadable = |error: io::Error| Error::unreadable(directory, &error);
         for child in fs::read_dir(directory).map_err(unreadable)? {
             let child = child.map_err(unreadable)?;
-            let name = format!("{relative}{}", child.file_name().to_string_lossy());
+            let name = format!("{relative}{}", platform::slashed(Path::new(&child.file_name())));
             let rule = match walk.ignored.matched(&name, child.path().is_dir()) {
                 Match::None => IgnoreRule::None,
                 Match::Ignore(line) if line.from().is_none() => IgnoreRule::ExcludedByDefault,
@@ -180,12 +225,22 @@ impl Archive {
 
     fn add_child(&mut self, walk: &mut Walk<'_>, mut path: PathBuf, relative: &str) -> Result<(), Error> {
         let name = format!("{}{relative}", walk.prefix);
+        let git_mode = walk.git_modes.get(relative).copied();
+        if git_mode == Some(GitMode::Link)
+            && let Some(target) = link_text(&path)
+        {
+            let target = paths::resolve(paths::parent(relative), &target);
+            let Some(target) = target.filter(|it| !it.contains([':', '\\']) && walk.root.join(it).exists()) else {
+                let problem = "is a link that Git checked out as text, and its target is not in the folder";
+                return Err(excluding(relative, problem));
+            };
+            self.restored_links.push(name.clone());
+            return self.insert(name, Entry::link(relative, &target));
+        }
         if path.is_symlink() {
             path = fs::canonicalize(&path).map_err(|_| excluding(relative, "is a broken link"))?;
             if let Ok(inside) = path.strip_prefix(&walk.root) {
-                let up = "../".repeat(relative.matches('/').count());
-                let inside = if inside.as_os_str().is_empty() { Path::new(".") } else { inside };
-                return self.insert(name, Entry::Link(format!("{up}{}", inside.display())));
+                return self.insert(name, Entry::link(relative, &platform::slashed(inside)));
             }
             if !self.outside.iter().any(|known| path.starts_with(known)) {
                 self.outside.push(path.clone());
@@ -195,7 +250,7 @@ impl Archive {
             self.insert(name, Entry::Directory)?;
             self.add_directory(walk, &path, &format!("{relative}/"))
         } else if path.is_file() {
-            self.insert(name, Entry::File(path))
+            self.insert(name, Entry::file(path, git_mode))
         } else {
             Err(excluding(relative, "is not a readable file or directory"))
         }
@@ -210,6 +265,24 @@ impl Archive {
     }
 }
 
+/// The target in a file that stands for a link. `None` for a real link, or if the user has put other content there.
+fn link_text(path: &Path) -> Option<String> {
+    text::read(path, MAX_LINK_BYTES).ok().filter(|text| !path.is_symlink() && !text.is_empty() && !text.contains('\n'))
+}
+
+/// Whether a node may execute the file `name` of `folder`, which starts with `head`, once it is uploaded.
+#[doc(hidden)]
+pub fn is_executable(folder: &Path, name: &str, head: &[u8]) -> bool {
+    is_program(name, head)
+        || folder.join(name).metadata().is_ok_and(|metadata| platform::has_executable_bit(&metadata))
+        || git_index::missing_modes(folder).contains_key(name)
+}
+
+/// Windows has no executable bits, so these files get one on every system. `exec` is a native action's entry point.
+fn is_program(name: &str, head: &[u8]) -> bool {
+    name == "exec" || head.starts_with(native::ELF) || script::is_script(name, head)
+}
+
 /// A zip with `program` as its `exec`.
 pub(super) fn executable(program: &[u8]) -> Result<Code, Error> {
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
@@ -220,16 +293,30 @@ pub(super) fn executable(program: &[u8]) -> Result<Code, Error> {
 
 type Zip = ZipWriter<Cursor<Vec<u8>>>;
 
-fn add_file(zip: &mut Zip, name: &str, path: &Path, unpacked: &mut u64) -> Result<(), Error> {
+fn add_file(zip: &mut Zip, name: &str, source: &SourceFile, unpacked: &mut u64) -> Result<(), Error> {
+    let unreadable = |error: io::Error| Error::unreadable(&source.path, &error);
+    let mut file = File::open(&source.path).map_err(unreadable)?;
+    let metadata = file.metadata().map_err(unreadable)?;
+    let mut head = Vec::new();
+    (&file).take(native::HEAD_BYTES).read_to_end(&mut head).map_err(unreadable)?;
+
+    let is_executable =
+        source.is_executable_in_git || platform::has_executable_bit(&metadata) || is_program(name, &head);
+    zip.start_file(name, options(if is_executable { 0o755 } else { 0o644 })).map_err(zip_failed)?;
+    if script::is_script(name, &head) && !source.is_verbatim && metadata.len() <= script::MAX_BYTES {
+        let saved = text::read_bytes(&source.path, script::MAX_BYTES)?;
+        let converted = script::for_linux(&saved).unwrap_or(saved);
+        return copy(zip, &mut converted.as_slice(), &source.path, unpacked);
+    }
+    file.rewind().map_err(unreadable)?;
+    copy(zip, &mut file, &source.path, unpacked)
+}
+
+fn copy(zip: &mut Zip, contents: &mut dyn Read, path: &Path, unpacked: &mut u64) -> Result<(), Error> {
     let unreadable = |error: io::Error| Error::unreadable(path, &error);
-    let mut file = File::open(path).map_err(unreadable)?;
-    let is_executable = file.metadata().map_err(unreadable)?.permissions().mode() & 0o111 != 0;
-    // A native action's entry point must be executable even if it was checked out on Windows.
-    let mode = if is_executable || name == "exec" { 0o755 } else { 0o644 };
-    zip.start_file(name, options(mode)).map_err(zip_failed)?;
     // Copies a megabyte at a time, so that an oversized file is refused before it fills the memory.
     loop {
-        let copied = io::copy(&mut Read::by_ref(&mut file).take(1 << 20), zip).map_err(unreadable)?;
+        let copied = io::copy(&mut Read::take(&mut *contents, 1 << 20), zip).map_err(unreadable)?;
         if copied == 0 {
             return Ok(());
         }
@@ -254,22 +341,36 @@ fn check_size(bytes: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// `DEFAULT` compresses with Deflate and dates every entry 1980-01-01.
+/// `DEFAULT` compresses with Deflate and dates every entry 1980-01-01. Unpackers ignore the mode of an entry from Windows.
 fn options(mode: u32) -> SimpleFileOptions {
-    SimpleFileOptions::DEFAULT.unix_permissions(mode)
+    SimpleFileOptions::DEFAULT.system(System::Unix).unix_permissions(mode)
 }
 
 fn ignore_rules(folder: &Path) -> Result<Gitignore, Error> {
-    let path = folder.join(IGNORE_FILE);
+    let path = platform::simplified(folder).join(IGNORE_FILE);
     let text = if path.exists() { text::read(&path, MAX_IGNORE_BYTES)? } else { String::new() };
     let own = text.lines().flat_map(|line| line.split('\r')).zip(1..);
     let mut builder = GitignoreBuilder::new(".");
     for (line, number) in IGNORED.into_iter().map(|line| (line, 0)).chain(own) {
+        if cfg!(windows) && has_backslash_separator(line) {
+            return Err(Error::Usage(format!(
+                "{}:{number}: write `/` between folders, as in .gitignore",
+                path.display()
+            )));
+        }
+        // Where case is ignored, `.ENV` works as `.env` and holds the same secrets.
         builder
-            .add_line((number > 0).then(|| path.clone()), line)
+            .case_insensitive(IGNORES_CASE && number == 0)
+            .and_then(|builder| builder.add_line((number > 0).then(|| path.clone()), line))
             .map_err(|error| Error::Usage(format!("{}:{number}: {error}", path.display())))?;
     }
     builder.build().map_err(|error| Error::Usage(format!("{}: {error}", path.display())))
+}
+
+/// A backslash escapes the next character, so `config\keys` would leave out nothing.
+fn has_backslash_separator(line: &str) -> bool {
+    !line.starts_with('#')
+        && line.split('\\').skip(1).any(|rest| !rest.starts_with(['#', '!', ' ', '[', ']', '{', '}']))
 }
 
 fn matches_any_name(pattern: &str) -> bool {

@@ -10,13 +10,14 @@ use std::{
 
 use zip::ZipArchive;
 
-use super::MAX_ENTRIES;
-use crate::paths::resolve;
+use super::{MAX_ENTRIES, spelling::Spellings};
+use crate::paths::{IGNORES_CASE, resolve};
 
 pub(super) enum Storage {
     Folder {
         root: PathBuf,
         follows_links: bool,
+        spellings: Spellings,
     },
     /// Files by path. Directories are implied.
     Listed(BTreeMap<String, Content>),
@@ -52,7 +53,10 @@ impl Storage {
 
     pub fn kind(&self, path: &str) -> Option<EntryKind> {
         match self {
-            Self::Folder { root, follows_links } => {
+            Self::Folder { root, follows_links, spellings } => {
+                if IGNORES_CASE && !spellings.is_exact(path, |directory| self.list(directory)) {
+                    return None;
+                }
                 let mut ancestors = Path::new(path).ancestors().filter(|it| it.file_name().is_some());
                 if !follows_links && ancestors.any(|ancestor| root.join(ancestor).is_symlink()) {
                     return None;

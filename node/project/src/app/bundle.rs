@@ -1,18 +1,15 @@
 //! Turns a folder, a file or an image into a plan and an archive. It makes no request and compiles nothing.
 
-use std::{
-    os::unix::fs::PermissionsExt,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use protocol::app::{
     ANNOTATION, App, Form, NATIVE_IMAGE,
-    processes::{ANNOTATION as PROCESSES_ANNOTATION, AppProcesses, NO_WEB, is_without_web},
+    processes::{ANNOTATION as PROCESSES_ANNOTATION, AppProcesses},
 };
 use serde_json::{Map, Value, json};
 use whisp_client::{
     build::{self, BUILD_ANNOTATION, BuildRequest, PLAN_ANNOTATION},
-    source,
+    source::{self, native},
 };
 use whisp_plan::{
     BuildNeed, BuildPlan, FileTree, LocalBuild, PlanSettings,
@@ -122,10 +119,11 @@ impl AppSource {
         let regular_files = folder.only_files(bundle.files.iter().filter(|name| !self.path.join(name).is_symlink()));
         bundle.warnings.extend(site_rules::warnings(&folder, &regular_files, &bundle.plan));
         if let Some(command) = bundle.plan.command().filter(|_| self.image.is_none()) {
-            check_program(&self.path, shell::program(command))?;
+            bundle.check_program(&folder, command)?;
         }
         for process in bundle.plan.processes.iter().filter(|_| self.image.is_none()) {
-            bundle.warnings.extend(check_program(&self.path, shell::program(&process.command)).err());
+            let problem = bundle.check_program(&folder, &process.command).err();
+            bundle.warnings.extend(problem);
         }
         if let Some(site) = bundle.plan.static_files().filter(|_| bundle.is_detected_site()) {
             whisp_plan::check_detected_site(&folder, &site.dir, &bundle.files)?;
@@ -203,9 +201,6 @@ impl AppSource {
         let is_jar = has_extension(&name, &["jar"]) && self.settings.family().is_none_or(|family| family == "java");
         if self.image.is_none() && (is_jar || beside.is_elf(&name)) {
             let bundle = Bundle::new(self, whisp_plan::plan_single_file(&beside, &name, &self.settings)?, &beside);
-            if !is_jar {
-                check_program(&directory, &format!("./{name}"))?;
-            }
             let mut upload = Upload::default();
             upload.add_file(path, &name)?;
             return Ok(Bundle { code: Some(upload.zip()?), files: vec![name.into_owned()], ..bundle });
@@ -227,15 +222,10 @@ fn is_finished_site(plan: &BuildPlan) -> bool {
     plan.form() == Some(Form::Static) && !plan.needs_build()
 }
 
-/// Fails if `program` is a file of the folder that the container could not run.
-fn check_program(folder: &Path, program: &str) -> Result<(), String> {
-    let is_own = program.contains('/') && !program.starts_with('/');
-    match folder.join(program).metadata() {
-        Ok(metadata) if is_own && metadata.is_file() && metadata.permissions().mode() & 0o111 == 0 => {
-            Err(format!("`{}` is not executable; run `chmod +x` on it", normalized(program)))
-        }
-        _ => Ok(()),
-    }
+/// The path and the first bytes of the program that `command` starts, if it is a file of `tree`.
+pub(super) fn own_program(tree: &FileTree, command: &str) -> Option<(String, Vec<u8>)> {
+    let program = Some(shell::program(command)).filter(|program| program.contains('/'))?;
+    Some((normalized(program), tree.head(program, native::HEAD_BYTES)?))
 }
 
 impl Bundle {
@@ -267,6 +257,18 @@ impl Bundle {
         }
     }
 
+    /// Fails if `command` starts a file of the folder that the container could not run.
+    fn check_program(&self, folder: &FileTree, command: &str) -> Result<(), String> {
+        let Some((name, head)) = own_program(folder, command) else { return Ok(()) };
+        match native::foreign_system(&head) {
+            // The build may replace it.
+            Some(_) if self.needs_build || self.plan.local_build.is_some() => Ok(()),
+            Some(system) => Err(format!("`{name}` was built for {system}; build it for Linux")),
+            None if source::is_executable(&self.source.path, &name, &head) => Ok(()),
+            None => Err(format!("`{name}` is not executable; start it with a line such as `#!/bin/sh`")),
+        }
+    }
+
     /// Whether it is a static site although the user has not said so. It must then have no sign of a server.
     pub fn is_detected_site(&self) -> bool {
         self.plan.is_detected_site(&self.source.settings)
@@ -274,13 +276,13 @@ impl Bundle {
 
     /// Whether it answers requests.
     pub fn has_web(&self) -> bool {
-        !is_without_web(&self.app)
+        !self.app.no_web
     }
 
     /// Fails if a mistake in the Procfile could otherwise take the `stored` app's site down.
     pub fn check_keeps_web(&self, stored: &Stored) -> Result<(), String> {
-        let had_web = stored.annotation_map().get(ANNOTATION).is_some_and(|app| app["command"] != NO_WEB);
-        if had_web && !self.has_web() && self.source.settings.command.is_none() {
+        let had_web = stored.annotation_map().get(ANNOTATION).is_some_and(|app| app["noWeb"] != true);
+        if had_web && !self.has_web() && !self.source.settings.no_web {
             return Err(
                 "the Procfile has no line `web: COMMAND`; add one, or stop serving requests with --no-web".to_owned()
             );

@@ -4,11 +4,14 @@ use std::sync::Arc;
 
 use protocol::app::processes::AppProcesses;
 use tempfile::TempDir;
-use whisp_client::build::BuildSupport;
+use whisp_client::{
+    build::{self, BuildSupport},
+    source::native,
+};
 use whisp_plan::{BuildPlan, DeclaredProcess, StepOperation, VersionRange};
 
 use super::{
-    bundle::{AppSource, Bundle},
+    bundle::{AppSource, Bundle, own_program},
     local_go,
     rollout::UNSUPPORTED,
     site_rules,
@@ -21,7 +24,10 @@ impl Bundle {
     /// # Errors
     /// The cause and the next step.
     pub fn fit(self: Arc<Self>, support: &BuildSupport) -> Result<Arc<Self>, String> {
-        let bundle = self.fit_build(support)?;
+        let mut bundle = self.fit_build(support)?;
+        if let Some(warning) = bundle.architecture_warning(support) {
+            Arc::make_mut(&mut bundle).warnings.push(warning);
+        }
         // Processes came with the same feature level as toolchains.
         if support.toolchains {
             return Ok(bundle);
@@ -31,6 +37,15 @@ impl Bundle {
             bundle.warnings.extend(site_rules::old_nodes_warning(&bundle.files));
         }
         Ok(Arc::new(bundle))
+    }
+
+    /// Not an error, because the node may have an emulator.
+    fn architecture_warning(&self, support: &BuildSupport) -> Option<String> {
+        let wanted = support.architecture.as_deref()?;
+        let command = self.plan.command().filter(|_| !self.needs_build && self.source.image.is_none())?;
+        let (name, head) = own_program(&build::zip_tree(self.code.as_ref()?)?, command)?;
+        let actual = native::architecture(&head).filter(|actual| *actual != wanted)?;
+        Some(format!("`{name}` was built for {actual}, but the host's processor is {wanted}; build it for that"))
     }
 
     fn without_processes(mut self) -> Result<Self, String> {

@@ -1,6 +1,6 @@
 //! Compiles a Go program with the user's own `go`, where a node cannot.
 
-use std::{collections::BTreeMap, path::Path, process::Command};
+use std::{collections::BTreeMap, env, path::Path, process::Command};
 
 use glob::Pattern;
 use whisp_client::output;
@@ -54,6 +54,9 @@ pub(super) fn compile(
         "aarch64" => "arm64",
         other => other,
     });
+    // A Linux machine may be the node itself. The processor of another system says nothing about the node's.
+    let is_chosen = cfg!(target_os = "linux") || env::var_os("GOARCH").is_some();
+    let architecture = architecture.or((!is_chosen).then_some("amd64"));
     let mut go = Command::new("go");
     go.args(["build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o"]).arg(executable).arg(package);
     go.current_dir(folder).env("GOOS", "linux").env("CGO_ENABLED", "0").envs(architecture.map(|name| ("GOARCH", name)));

@@ -131,10 +131,10 @@ fn print_summary(name: &str, app: &Value, image: Option<&str>) -> Result<(), Err
     let given = ["command", "entry", "port", "probe", "sticky"].map(|key| (key, &settings[key]));
     let files = [("static", &settings["static"]["dir"]), ("spa", &settings["static"]["fallback"])];
     let given = [("kind", kind)].into_iter().chain(given).chain(files).filter(|(_, value)| !value.is_null());
-    rows.extend(given.map(|(key, value)| match (key, value.as_str()) {
-        ("command", Some(processes::NO_WEB)) => (key, "none; the app has no web process".to_owned()),
-        _ => (key, cell(value)),
-    }));
+    rows.extend(given.map(|(key, value)| (key, cell(value))));
+    if settings["noWeb"] == true {
+        rows.push(("command", "none; the app has no web process".to_owned()));
+    }
     rows.extend(process_rows(&app["processes"]));
     let toolchains = items("toolchains").map(|it| format!("{} {}", cell(&it["tool"]), cell(&it["version"])));
     let build: Vec<String> = toolchains.chain(items("buildSecrets").map(|it| format!("secret {}", cell(it)))).collect();

@@ -2,7 +2,7 @@
 
 use protocol::app::{
     Form,
-    processes::{ANNOTATION, AppProcesses, NO_WEB, RELEASE},
+    processes::{ANNOTATION, AppProcesses, RELEASE},
 };
 use serde_json::{Map, Value};
 pub(crate) use whisp_client::commands::activation::time::{duration, parse_duration};
@@ -58,7 +58,7 @@ impl ProcessFlags {
     /// The annotation of a version. Its commands are the `plan`'s, and the rest is `previous`'s unless a flag sets it.
     pub fn resolve(&self, plan: &BuildPlan, previous: &AppProcesses) -> AppProcesses {
         let kept = if plan.form() == Some(Form::Static) { &AppProcesses::default() } else { previous };
-        let has_web = plan.command() != Some(NO_WEB);
+        let has_web = !plan.is_without_web();
         AppProcesses {
             always_on: self.always_on || kept.always_on && has_web && !self.no_always_on,
             close_streams: self.close_streams || kept.close_streams && has_web && !self.no_close_streams,

@@ -9,7 +9,7 @@ use whisp_client::{
     },
     output::{self, bold},
 };
-use whisp_feeds::app_schedules::{AppSchedule, ScheduleSettings};
+use whisp_cron::{AppSchedule, ScheduleSettings};
 
 use super::{manage::Target, rollout, tasks::shell_command};
 use crate::{

@@ -1,7 +1,10 @@
 //! What a user may say about how an app runs. Detection fills in the rest.
 
+use std::path::Path;
+
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use protocol::app::{Form, processes::NO_WEB};
+use protocol::app::Form;
+use whisp_client::platform;
 use whisp_plan::{PlanSettings, paths::INDEX};
 
 use super::processes::ProcessFlags;
@@ -83,10 +86,12 @@ impl Settings {
             no_build,
             processes,
         } = self.clone();
+        let [entry, files, spa] = [entry, files, spa].map(|path| path.map(|path| platform::slashed(Path::new(&path))));
         PlanSettings {
             kind,
             form,
-            command: if no_web { Some(NO_WEB.to_owned()) } else { command },
+            command,
+            no_web,
             entry,
             port,
             probe,

@@ -14,6 +14,7 @@ use whisp_client::{
     Route,
     commands::table::{cell, print_table, time_cell},
     output::{self as terminal, bold},
+    platform,
 };
 use whisp_plan::shell::quote;
 
@@ -227,7 +228,7 @@ pub(super) fn shell_command(words: &[String]) -> String {
 
 /// Returns whether it has warned. The input stays unread, because it may be the rest of the calling script.
 fn warn_of_input() -> bool {
-    let has_input = !stdin().is_terminal() && rustix::io::ioctl_fionread(stdin()).is_ok_and(|bytes| bytes > 0);
+    let has_input = !stdin().is_terminal() && platform::has_pending_input();
     if has_input {
         terminal::warning("the input on stdin does not reach the task; pass data as arguments or from a URL instead");
     }

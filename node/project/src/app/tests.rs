@@ -1,11 +1,6 @@
 //! From a folder to a bundle. `whisp-plan` tests the plans themselves.
 
-use std::{
-    fs,
-    os::unix::fs::{PermissionsExt, symlink},
-    path::Path,
-    sync::Arc,
-};
+use std::{fs, os::unix::fs::symlink, path::Path, sync::Arc};
 
 use clap::{Args, Command, FromArgMatches};
 use protocol::app::Form;
@@ -88,10 +83,29 @@ fn an_ignored_site_is_published_without_its_private_files() {
 }
 
 #[test]
+fn a_program_that_the_node_cannot_run_is_named() {
+    refused(&[("run", "serve")], &["--command", "./run"], &["`run` is not executable"]);
+    refused(&[("a.exe", "MZx\0")], &["--command", "./a.exe"], &["`a.exe` was built for Windows"]);
+    let bundle = Arc::new(bundled(&[("server", format!("{ELF:18}\x3e\0").as_str())], &[]).unwrap());
+    for (architecture, is_named) in [("x86_64", false), ("aarch64", true)] {
+        let support = BuildSupport { architecture: Some(architecture.to_owned()), ..BuildSupport::default() };
+        let warnings = Arc::clone(&bundle).fit(&support).unwrap().warnings.concat();
+        assert_eq!(warnings.contains("`server` was built for x86_64"), is_named, "{warnings}");
+    }
+}
+
+#[test]
+fn a_served_script_keeps_its_line_endings() {
+    let files = ["start.sh", "public/install.sh", ".ENV", ".NetRC"].map(|name| (name, "a\r\n"));
+    let bundle = bundled(&files, &["--command", "./start.sh", "--static", "public"]).unwrap();
+    assert_eq!(bundle.files, ["public/install.sh", "start.sh"]);
+    let tree = build::zip_tree(&bundle.code.unwrap()).unwrap();
+    assert_eq!(["start.sh", "public/install.sh"].map(|name| tree.read(name).unwrap()), ["a\n", "a\r\n"]);
+}
+
+#[test]
 fn an_executable_is_uploaded_with_its_folder_or_alone() {
-    refused(&[("server", ELF)], &[], &["chmod +x"]);
     let folder = folder(&[("my server", ELF), ("libx.so.1", ELF), (".gitignore", "my*")]);
-    fs::set_permissions(folder.path().join("my server"), fs::Permissions::from_mode(0o700)).unwrap();
     let uploaded = |path: &str| bundle_at(&folder.path().join(path), &[]).unwrap().files;
     assert_eq!(uploaded(""), [".gitignore", "libx.so.1", "my server"]);
     assert_eq!(uploaded("my server"), ["my server"]);

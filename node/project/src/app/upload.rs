@@ -76,6 +76,13 @@ pub(super) fn select(folder: &Path, scope: &UploadScope<'_>) -> Result<Upload, S
     for name in &used {
         upload.add_file(&upload.root.join(name), name)?;
     }
+    // Visitors get a file as it is. If everything may be served, the folder also has the scripts that build or start it.
+    upload.archive.keep_verbatim(|name| scope.is_only_served || scope.served != Some(".") && scope.serves(name));
+    upload.warn(
+        upload.archive.restored_links().to_vec(),
+        "Git checked out links as text, so the app gets them but its detection cannot follow",
+        "if it must, clone with `git clone -c core.symlinks=true`",
+    );
     let (variables, keys) = secrets.into_iter().partition(|name| private::has_variables(name));
     let include = format!("write `!NAME` in {IGNORE_FILE}");
     upload.warn(variables, LACKS_VARIABLE_FILES, "set variables with --env or --env-file");

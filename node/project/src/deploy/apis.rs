@@ -103,7 +103,7 @@ impl Planner<'_> {
             Some(document) => Some(document.clone()),
             None => self.stored_document(base_path)?.cloned(),
         };
-        match whisp_gateway::preview(apidoc, response, &host.namespace, host.client.host(), before) {
+        match whisp_api_spec::preview(apidoc, response, &host.namespace, host.client.host(), before) {
             Ok(after) => drop(self.previews.insert(base_path.to_owned(), after)),
             Err(cause) if host.has_whisp_gateway()? => {
                 self.problems.push(entity.at.problem(format!("the gateway would refuse `{}`: {cause}", entity.name)));

@@ -6,8 +6,10 @@ use serde_json::json;
 use whisp_client::{Connection, output};
 
 use super::{
-    Change, Operation, Options, Plan, Report, endpoints,
+    Operation, Options, Plan, Report, endpoints, namespace_problems,
     removal::{self, Selection},
+    report::ChangeLine,
+    step::Step,
 };
 use crate::{
     Error, Problem, Project, ProjectFiles,
@@ -74,6 +76,7 @@ pub(crate) fn deploy(DeployArguments { prune, force, no_cache, strict, common }:
     if has_rollouts {
         rollout::explain_interruption(if let [only] = apps.as_slice() { &only.name } else { "NAME" });
     }
+    let summary = Summary::of(&plan);
     let mut report = common.execute(&host, plan)?;
     if !common.dry_run {
         report.urls = endpoints(&host, &project)?;
@@ -90,7 +93,7 @@ pub(crate) fn deploy(DeployArguments { prune, force, no_cache, strict, common }:
     };
     let names: Vec<&str> = apps.iter().map(|app| app.name.as_str()).collect();
     report.warnings.extend(certificates::wait(&host, &names).into_iter().inspect(|warning| output::warning(warning)));
-    common.print(&host, &project, report)?;
+    common.print(&host, &project, report, &summary)?;
     note.into_iter().for_each(output::stderr_line);
     Ok(())
 }
@@ -100,8 +103,21 @@ pub(crate) fn undeploy(arguments: UndeployArguments) -> Result<(), Error> {
     project.warnings.clear();
     let plan = |host: &Host| Ok(removal::plan(host, &project, Selection::Declared)?);
     let (host, plan) = arguments.prepare(&project, problems, plan)?;
+    let summary = Summary::of(&plan);
     let report = arguments.execute(&host, plan)?;
-    arguments.print(&host, &project, report)
+    arguments.print(&host, &project, report, &summary)
+}
+
+/// What the output without `--json` lists and counts.
+struct Summary {
+    changes: Vec<ChangeLine>,
+    unchanged: usize,
+}
+
+impl Summary {
+    fn of(plan: &Plan) -> Self {
+        Self { changes: plan.steps.iter().flat_map(Step::lines).collect(), unchanged: plan.unchanged_with_feeds }
+    }
 }
 
 impl UndeployArguments {
@@ -117,10 +133,7 @@ impl UndeployArguments {
         }
         project.warnings.iter().for_each(output::warning);
         let planned = Host::open(&self.connection).map_err(Error::from).and_then(|host| {
-            for (namespace, at) in project.namespaces.iter().filter(|(namespace, _)| *namespace != host.namespace) {
-                let cause = format!("this is for the namespace `{namespace}`, but the key is for `{}`", host.namespace);
-                problems.push(at.problem(format!("{cause}; use another key, or remove this line")));
-            }
+            problems.extend(namespace_problems(&host, project));
             plan(&host).map(|plan| (host, plan))
         });
         match planned {
@@ -137,17 +150,17 @@ impl UndeployArguments {
         if self.dry_run {
             return Ok(plan.describe());
         }
-        let report = plan.apply(host, &mut |change: &Change| {
+        let report = plan.apply(host, &mut |step: &Step| {
             // A closed pipe must not leave the deployment half done. The summary reports other failures to write.
             if !self.connection.json {
-                let _ = output::line(&change.to_string());
+                let _ = step.lines().iter().try_for_each(|line| output::line(&line.to_string()));
             }
         })?;
         report.warnings.iter().skip(shown).for_each(output::warning);
         Ok(report)
     }
 
-    fn print(&self, host: &Host, project: &Project, mut report: Report) -> Result<(), Error> {
+    fn print(&self, host: &Host, project: &Project, mut report: Report, summary: &Summary) -> Result<(), Error> {
         if self.connection.json {
             report.warnings.splice(0..0, project.warnings.iter().map(Problem::to_string));
             let mut document = json!(report);
@@ -156,13 +169,13 @@ impl UndeployArguments {
             return Ok(output::json(&document)?);
         }
         if self.dry_run {
-            for change in &report.changes {
-                output::line(&format!("would {} {}", change.operation.verb(), change.subject()))?;
+            for change in &summary.changes {
+                output::line(&format!("would {} {}", change.operation.verb(), change.subject))?;
             }
         }
         let mut counts = Vec::new();
         for operation in [Operation::Create, Operation::Update, Operation::Delete] {
-            match report.changes.iter().filter(|change| change.operation == operation).count() {
+            match summary.changes.iter().filter(|change| change.operation == operation).count() {
                 0 => {}
                 count if self.dry_run => counts.push(format!("{count} to {}", operation.verb())),
                 count => counts.push(format!("{count} {}d", operation.verb())),
@@ -171,7 +184,7 @@ impl UndeployArguments {
         if counts.is_empty() {
             counts.push("nothing to do".to_owned());
         }
-        counts.extend((report.unchanged > 0).then(|| format!("{} unchanged", report.unchanged)));
+        counts.extend((summary.unchanged > 0).then(|| format!("{} unchanged", summary.unchanged)));
         let (namespace, mode) = (&host.namespace, if self.dry_run { " (dry run)" } else { "" });
         let summary = format!("{} in namespace {namespace} on {}{mode}", counts.join(", "), host.client.host());
         output::ok(one_line(&summary))?;

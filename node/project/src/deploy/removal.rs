@@ -79,7 +79,9 @@ impl Remover<'_> {
         }
         let feed = stored.feed(&self.host.namespace).filter(|_| kind == EntityKind::Trigger);
         let delete = Request::Delete(host::route(kind.collection(), &self.host.own(name)));
-        self.add(kind, name, feed.map(Request::StopFeed).into_iter().chain([delete]).collect());
+        let requests = feed.map(Request::StopFeed).into_iter().chain([delete]).collect();
+        let step = Step::new(Operation::Delete, kind, name, requests);
+        self.plan.steps.push(Step { is_app: kind == EntityKind::Action && is_app(stored), ..step });
         true
     }
 

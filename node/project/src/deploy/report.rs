@@ -1,4 +1,4 @@
-//! What a deployment did or would do. These types are also the output of `--json`.
+//! What a deployment did or would do. The public types are also the output of `--json`.
 
 use std::fmt;
 
@@ -35,6 +35,13 @@ pub struct Change {
     pub details: Vec<String>,
 }
 
+/// A change as the terminal shows it. A [`Change`] calls an app an action, and deletes a feed as part of its trigger.
+pub(crate) struct ChangeLine {
+    pub operation: Operation,
+    /// The line without its verb.
+    pub subject: String,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Operation {
@@ -54,19 +61,26 @@ impl Operation {
 }
 
 impl Change {
-    /// The line without its verb.
-    pub(super) fn subject(&self) -> String {
+    /// The line that calls the entity a `noun`.
+    pub(super) fn line(&self, noun: impl fmt::Display) -> ChangeLine {
         let mut details: Vec<String> = self.details.iter().take(MAX_DETAILS).cloned().collect();
         if self.details.len() > MAX_DETAILS {
             details.push(format!("{} more", self.details.len() - MAX_DETAILS));
         }
         let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
-        one_line(&format!("{} {}{details}", self.entity, self.name))
+        let subject = one_line(&format!("{noun} {}{details}", self.name));
+        ChangeLine { operation: self.operation, subject }
     }
 }
 
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}d {}", self.operation.verb(), self.subject())
+        write!(f, "{}", self.line(self.entity))
+    }
+}
+
+impl fmt::Display for ChangeLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}d {}", self.operation.verb(), self.subject)
     }
 }

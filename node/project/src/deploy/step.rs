@@ -4,7 +4,7 @@ use protocol::app::ingress::IngressChange;
 use serde_json::{Map, Value, json};
 use whisp_client::{Error, Invocation, Lifecycle, Name, Route, build::BuildRequest};
 
-use super::{Change, Operation};
+use super::{Change, Operation, report::ChangeLine};
 use crate::{
     EntityKind,
     app::{hosts, ingress, release::Release},
@@ -16,6 +16,7 @@ use crate::{
 
 pub(super) struct Step {
     pub change: Change,
+    pub is_app: bool,
     pub requests: Vec<Request>,
     /// What the user should know before the step runs.
     pub warnings: Vec<String>,
@@ -48,6 +49,7 @@ impl Step {
     pub fn new(operation: Operation, entity: EntityKind, name: &str, requests: Vec<Request>) -> Self {
         Self {
             change: Change { operation, entity, name: name.to_owned(), details: Vec::new() },
+            is_app: false,
             requests,
             warnings: Vec::new(),
         }
@@ -55,6 +57,21 @@ impl Step {
 
     pub fn id(&self) -> Id {
         (self.change.entity.collection(), self.change.name.clone())
+    }
+
+    pub fn noun(&self) -> String {
+        if self.is_app { "app".to_owned() } else { self.change.entity.to_string() }
+    }
+
+    /// The line of the change, after that of a feed which the trigger loses.
+    pub fn lines(&self) -> Vec<ChangeLine> {
+        let mut lines = Vec::new();
+        if self.change.entity == EntityKind::Trigger && matches!(self.requests.first(), Some(Request::StopFeed(_))) {
+            let deletion = Change { operation: Operation::Delete, details: Vec::new(), ..self.change.clone() };
+            lines.push(deletion.line(EntityKind::Feed));
+        }
+        lines.push(self.change.line(self.noun()));
+        lines
     }
 
     pub fn run(&self, host: &Host, warnings: &mut Vec<String>) -> Result<(), Error> {

@@ -1,8 +1,11 @@
-//! Ctrl-C and SIGTERM, for code without an async runtime.
+//! Ctrl-C and SIGTERM, for code without an async runtime. On Windows, Ctrl-Break takes the place of SIGTERM.
 
 use std::io;
 
+#[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
+#[cfg(windows)]
+use tokio::signal::windows::{ctrl_break, ctrl_c};
 
 /// The exit code of a process that SIGINT ended, as shells report it.
 pub const INTERRUPTED: i32 = 130;
@@ -12,7 +15,11 @@ pub fn on_stop(mut handler: impl FnMut() + Send + 'static) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let (mut interrupt, mut terminate) = {
         let _context = runtime.enter();
-        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?)
+        #[cfg(unix)]
+        let (interrupt, terminate) = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
+        #[cfg(windows)]
+        let (interrupt, terminate) = (ctrl_c(), ctrl_break());
+        (interrupt?, terminate?)
     };
     let listen = async move {
         loop {

@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Method {
-    /// inotify.
+    /// inotify, FSEvents or `ReadDirectoryChangesW`.
     Events,
     /// Compares modification times, which also works on network file systems.
     Polling,
@@ -40,7 +40,7 @@ impl Watch {
     /// change, because a replaced directory loses its watch. Returns a warning if it had to switch to polling.
     pub fn set(&mut self, paths: &[PathBuf]) -> notify::Result<Option<String>> {
         // Saving the target of a symbolic link causes no event in the link's directory.
-        let targets = paths.iter().filter_map(|path| path.canonicalize().ok());
+        let targets = paths.iter().filter_map(|path| whisp_client::platform::canonicalize(path).ok());
         let paths: BTreeSet<PathBuf> = paths.iter().cloned().chain(targets).collect();
         let mut warning = None;
         let watcher = match self.start(&paths) {
@@ -110,7 +110,7 @@ fn directories(paths: &BTreeSet<PathBuf>) -> BTreeMap<&Path, RecursiveMode> {
     directories
 }
 
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod tests {
     use std::fs;
 

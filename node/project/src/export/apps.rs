@@ -5,7 +5,7 @@ use protocol::{
     app::{
         ANNOTATION, App, Form, NATIVE_IMAGE,
         ingress::AppAccess,
-        processes::{ANNOTATION as PROCESSES_ANNOTATION, AppProcesses, NO_WEB, is_without_web},
+        processes::{ANNOTATION as PROCESSES_ANNOTATION, AppProcesses},
     },
 };
 use serde_json::Value;
@@ -46,7 +46,7 @@ impl Exporter<'_> {
         if let Some(image) = exec["image"].as_str().filter(|image| *image != NATIVE_IMAGE) {
             entry.set("image", escape(image));
         }
-        let has_web = !is_without_web(&app);
+        let has_web = !app.no_web;
         let is_static = app.form == Form::Static;
         let sent = annotations.remove(PLAN_ANNOTATION).and_then(|it| serde_json::from_value::<PlanSettings>(it).ok());
         let repeated = sent.clone().and_then(|sent| repeated_settings(exec, &app, sent));
@@ -118,12 +118,13 @@ fn explicit_settings(exec: &Value, app: App, build: Option<&str>, sent: Option<P
         None => exec["kind"].as_str().map(str::to_owned),
     };
     let sent = sent.unwrap_or_default();
-    let App { form, command, entry, port, probe, sticky, files } = app;
+    let App { form, no_web, command, entry, port, probe, sticky, files } = app;
     let (files, fallback) = files.map(|files| (files.dir, files.fallback)).unzip();
     PlanSettings {
         kind,
         form: Some(form),
         command,
+        no_web,
         entry: entry.or(sent.entry),
         port,
         probe,
@@ -175,8 +176,8 @@ fn write_settings(entry: &mut Mapping, settings: PlanSettings) {
     let members = [
         ("kind", escaped(settings.kind)),
         ("form", settings.form.map(|form| form.as_str().into())),
-        ("web", off(settings.command.as_deref() == Some(NO_WEB))),
-        ("command", settings.command.filter(|command| command != NO_WEB).map(Value::from)),
+        ("web", off(settings.no_web)),
+        ("command", settings.command.map(Value::from)),
         ("entry", escaped(settings.entry)),
         ("port", settings.port.map(Value::from)),
         ("probe", escaped(settings.probe)),

@@ -2,11 +2,12 @@
 
 use std::{
     collections::HashSet,
-    fs::{self, DirBuilder, OpenOptions},
+    fs,
     io::Write,
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
+
+use whisp_client::platform;
 
 use crate::{Error, problem::one_line};
 
@@ -50,7 +51,7 @@ impl Folder {
     pub fn write(&mut self, relative: &str, contents: &[u8]) -> Result<(), Error> {
         let path = self.root.join(relative);
         self.create_directory(path.parent().unwrap_or(&path))?;
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
+        let file = platform::private_file().create_new(true).open(&path);
         let mut file = file.map_err(|error| Error::io("create", &path, error))?;
         self.created.push(path.clone());
         file.write_all(contents).map_err(|error| Error::io("write", &path, error))
@@ -69,7 +70,7 @@ impl Folder {
             return Ok(());
         }
         self.create_directory(path.parent().unwrap_or(Path::new("")))?;
-        DirBuilder::new().mode(0o700).create(path).map_err(|error| Error::io("create", path, error))?;
+        platform::create_private_dir(path).map_err(|error| Error::io("create", path, error))?;
         self.created.push(path.to_owned());
         Ok(())
     }
@@ -77,7 +78,8 @@ impl Folder {
 
 fn harmless(name: &str) -> String {
     let replace = |character: char| if character.is_ascii_alphanumeric() || character == '-' { character } else { '_' };
-    if name.is_empty() { "_".to_owned() } else { name.chars().take(MAX_SEGMENT).map(replace).collect() }
+    let name: String = name.chars().take(MAX_SEGMENT).map(replace).collect();
+    if name.is_empty() || platform::is_device_name(&name) { name + "_" } else { name }
 }
 
 #[cfg(test)]
@@ -95,6 +97,7 @@ mod tests {
             path
         });
         assert_eq!(paths[..4], ["__/___etc.js", "p/a_b.js", "P/A_b-2.js", "_/_.js"]);
+        assert_eq!(folder.unique_path(&[r"C:\a", "COM1", "common", "aux"], ".js"), "C__a/COM1_/common/aux_.js");
         assert!(folder.write("p/a_b.js", b"other").is_err());
         assert!(Folder::create(&scratch.path().join("a/b")).is_err());
         folder.discard();

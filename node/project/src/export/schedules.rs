@@ -1,7 +1,7 @@
 //! Exports the schedules of an app, including those that no manifest declares yet.
 
 use whisp_client::commands::activation::time::duration;
-use whisp_feeds::app_schedules::AppSchedule;
+use whisp_cron::AppSchedule;
 
 use crate::{Error, app::schedule, host::Host, yaml::write::Mapping};
 

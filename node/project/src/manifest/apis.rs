@@ -88,7 +88,7 @@ impl Reader<'_> {
         if self.context.purpose == Purpose::Undeploy && document["openapi"].is_null() {
             return Ok(document);
         }
-        whisp_gateway::normalize(document).map_err(|cause| format!("{file}: {cause}"))
+        whisp_api_spec::swagger::import::normalize(document).map_err(|cause| format!("{file}: {cause}"))
     }
 
     pub(super) fn swagger_files(&mut self, node: Option<&Node>) {

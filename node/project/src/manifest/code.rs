@@ -102,6 +102,9 @@ impl Reader<'_> {
             self.warn(&node.at, format!("a link leads out of the folder, so `{}` is uploaded too", target.display()));
             self.reading.paths.push(target.clone());
         }
+        if let Some(warning) = source::native::foreign_module_warning(&code) {
+            self.warn(&node.at, warning);
+        }
         Some(code)
     }
 }

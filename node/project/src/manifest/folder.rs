@@ -4,11 +4,15 @@
 
 use std::{
     collections::HashSet,
-    path::{Path, PathBuf},
+    path::{self, Path, PathBuf},
 };
 
 use glob::{MatchOptions, Pattern};
-use whisp_client::source::{Archive, Code};
+use whisp_client::{
+    platform,
+    source::{Archive, Code},
+};
+use whisp_plan::paths::IGNORES_CASE;
 
 use super::{Reader, fields::Fields};
 use crate::{problem::Location, yaml::Node};
@@ -23,9 +27,9 @@ impl Reader<'_> {
         archive.add(folder, "")?;
         let mut excluded = HashSet::new();
         for item in Self::items(fields.get("exclude")) {
-            excluded.extend(self.exclusions(item, folder));
+            excluded.extend(self.exclusions(item, folder).iter().map(|name| comparable(name)));
         }
-        archive.retain(|name, _| !Path::new(name).ancestors().any(|ancestor| excluded.contains(ancestor)));
+        archive.retain(|name, _| !Path::new(name).ancestors().any(|ancestor| excluded.contains(&comparable(ancestor))));
         for item in Self::items(fields.get("include")) {
             for (path, name) in self.inclusions(item) {
                 if let Err(error) = archive.add(&path, &name) {
@@ -88,7 +92,7 @@ impl Reader<'_> {
                 (Some(destination), _) => Path::new(destination).join(below),
                 (None, _) => fixed.join(below),
             };
-            (path, name.to_string_lossy().into_owned())
+            (path, platform::slashed(&name))
         });
         named.collect()
     }
@@ -113,6 +117,12 @@ impl Reader<'_> {
     }
 }
 
+/// The same for all spellings under which this system finds the file `name`.
+fn comparable(name: &Path) -> PathBuf {
+    let name = platform::slashed(name);
+    PathBuf::from(if IGNORES_CASE { name.to_lowercase() } else { name })
+}
+
 fn is_folder_name(name: &str) -> bool {
-    name.is_empty() || name == "." || name.ends_with('/')
+    name.is_empty() || name == "." || name.ends_with(path::is_separator)
 }

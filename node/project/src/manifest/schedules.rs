@@ -1,7 +1,7 @@
 //! The `schedules` of an app.
 
 use whisp_client::commands::activation::time::parse_duration;
-use whisp_feeds::app_schedules::{AppSchedule, MAX_SCHEDULES_PER_APP, ScheduleSettings};
+use whisp_cron::{AppSchedule, MAX_SCHEDULES_PER_APP, ScheduleSettings};
 
 use super::Reader;
 use crate::yaml::{Entry, Node};

@@ -17,7 +17,7 @@ use crate::{
         summary,
     },
     output::{self, bold},
-    source,
+    platform, source,
 };
 
 #[derive(Debug, clap::Args)]
@@ -100,6 +100,9 @@ fn save(target: &Target, action: &Reply, path: Option<PathBuf>) -> Result<(), Er
     };
     let (bytes, extension) = source::unpack(&exec.kind, code, exec.binary)?;
     let extension = if is_built && !exec.binary { ".ts" } else { &extension };
+    if cfg!(windows) && path.is_none() && platform::is_device_name(&target.name.entity) {
+        return Err(Error::Usage("Windows reserves the action's name; choose a file with --save-as".to_owned()));
+    }
     // The file name comes from the command line, so that a host cannot choose where to write.
     let path = path.unwrap_or_else(|| format!("{}{extension}", target.name.entity).into());
     let failed = |error: std::io::Error| {

@@ -184,6 +184,9 @@ impl Put {
         for target in code.iter().flat_map(|code| &code.outside) {
             output::warning(format_args!("the archive includes '{}', which a link points to", target.display()));
         }
+        if let Some(warning) = code.as_ref().and_then(source::native::foreign_module_warning) {
+            output::warning(warning);
+        }
         let image = if self.native { Some(NATIVE_IMAGE.to_owned()) } else { self.docker.clone() };
         let (kind, image) = match (&self.kind, image, code.as_ref().and_then(|code| code.kind)) {
             (Some(kind), ..) => (kind.as_str(), None),

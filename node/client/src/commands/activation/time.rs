@@ -4,14 +4,15 @@ use std::{env, fs, sync::LazyLock};
 
 use jiff::{Span, SpanRelativeTo, Timestamp, tz::TimeZone};
 
-/// The zone in `TZ` or `/etc/localtime`, or else UTC. jiff's own lookup is a feature that the node leaves off, so that
-/// its schedules never depend on the machine.
+use crate::platform;
+
+/// The zone in `TZ`, or the system's, or else UTC.
 static LOCAL: LazyLock<TimeZone> = LazyLock::new(|| {
     let from_file = |path: &str| TimeZone::tzif("Local", &fs::read(path).ok()?).ok();
     let zone = match env::var("TZ").as_deref().map(|name| name.trim_start_matches(':')) {
         Ok(path) if path.starts_with('/') => from_file(path),
         Ok(name) => TimeZone::get(name).or_else(|_| TimeZone::posix(name)).ok(),
-        Err(_) => from_file("/etc/localtime"),
+        Err(_) => platform::time_zone(),
     };
     zone.unwrap_or(TimeZone::UTC)
 });

@@ -1,4 +1,9 @@
-use std::{fs::Permissions, os::unix::fs::symlink, time::UNIX_EPOCH};
+use std::{
+    fs::Permissions,
+    os::unix::fs::{PermissionsExt, symlink},
+    process::Command,
+    time::UNIX_EPOCH,
+};
 
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 
@@ -92,6 +97,57 @@ fn files_can_be_placed_and_removed() {
     assert!(archive.add(&folder.path().join("run"), "../up").is_err());
     archive.retain(|name, _| name != "vendor/b");
     assert_eq!(listing(&archive.finish().unwrap()), ["exec 100755 r", "vendor/a 100644 a"]);
+}
+
+#[test]
+fn scripts_from_windows_run_and_other_files_keep_their_bytes() {
+    for (name, saved, mode, converted) in [
+        ("gradlew", "#!/bin/sh\r\na\rb\r\n", 755, Some("#!/bin/sh\na\rb\n")),
+        ("rails", "\u{feff}#! /usr/bin/env ruby\n", 755, Some("#! /usr/bin/env ruby\n")),
+        ("start.sh", "a\r\nb", 755, Some("a\nb")),
+        ("request.sh", "cat <<END\nGET /\r\nEND\n", 755, None),
+        ("app.jar", "#!/bin/sh\r\nPK\0\r\n", 755, None),
+        ("server", "\x7fELF\r\n", 755, None),
+        ("lib.rs", "#![no_std]\r\n", 644, None),
+        ("prices.csv", "\u{feff}a,b\r\n", 644, None),
+    ] {
+        let code = load(folder(&[(name, saved)]).path()).unwrap();
+        assert_eq!(listing(&code), [format!("{name} 100{mode} {}", converted.unwrap_or(saved))]);
+    }
+
+    let (folder, script) = (folder(&[]), "\u{feff}#!/bin/sh\r\necho é\r\n");
+    fs::write(folder.path().join("run"), script.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>())
+        .unwrap();
+    assert_eq!(listing(&load(folder.path()).unwrap()), ["run 100755 #!/bin/sh\necho é\n"]);
+}
+
+#[test]
+fn gits_index_restores_what_a_checkout_on_windows_lacks() {
+    let folder = folder(&[("bin/tool", "t")]);
+    let root = folder.path().canonicalize().unwrap();
+    let (tool, link) = (root.join("bin/tool"), root.join("bin/alias"));
+    fs::set_permissions(&tool, Permissions::from_mode(0o755)).unwrap();
+    symlink("tool", &link).unwrap();
+    let on_linux = listing(&load(&root).unwrap());
+    for arguments in [["init", "-q"], ["add", "."]] {
+        assert!(Command::new("git").args(arguments).current_dir(&root).status().unwrap().success());
+    }
+
+    fs::set_permissions(&tool, Permissions::from_mode(0o644)).unwrap();
+    fs::remove_file(&link).unwrap();
+    let on_windows = |link_text: &str| {
+        fs::write(&link, link_text).unwrap();
+        let select: Selector<'_> = &mut |_, _, rule| Ok(rule == IgnoreRule::None);
+        let (ignored, git_modes) = (ignore_rules(&root).unwrap(), git_index::modes(&root));
+        let mut walk = Walk { root: root.clone(), prefix: "", ignored, git_modes, select, ancestors: Vec::new() };
+        let mut archive = Archive::default();
+        archive.add_directory(&mut walk, &root, "").map(|()| listing(&archive.finish().unwrap()))
+    };
+    assert_eq!(on_windows("tool").unwrap(), on_linux);
+    assert_eq!(on_windows("a copy\n").unwrap()[1], "bin/alias 100644 a copy\n");
+    for target in ["missing", "../..", "/"] {
+        assert!(on_windows(target).unwrap_err().to_string().contains("checked out as text"), "{target}");
+    }
 }
 
 mod slow {

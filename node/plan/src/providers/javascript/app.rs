@@ -79,7 +79,7 @@ fn name_foreign_settings(project: &Project, settings: &PlanSettings, plan: &mut 
 
 /// What detection finds, if that is the plan's app.
 fn detected(project: &Project, settings: &PlanSettings, plan: &BuildPlan) -> Option<Candidate> {
-    if settings.is_derived || settings.command.is_some() || settings.entry.is_some() {
+    if settings.is_derived || settings.decides_command() || settings.entry.is_some() {
         return None;
     }
     let found = detect::app(project, settings).ok()??;

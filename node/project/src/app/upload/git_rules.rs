@@ -11,6 +11,7 @@ use std::{
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder, gitconfig_excludes_path};
 use whisp_client::text;
+use whisp_plan::paths::IGNORES_CASE;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// A file name that only a pattern for everything matches.
@@ -25,6 +26,8 @@ struct IgnoreFile {
     directory: PathBuf,
     lines: Vec<String>,
     matcher: Gitignore,
+    /// Only on a system that ignores case.
+    any_case_matcher: Option<Gitignore>,
 }
 
 impl GitRules {
@@ -62,6 +65,12 @@ impl GitRules {
         let is_dir = path.is_dir();
         self.0.iter().rev().find_map(|file| file.ignores(path, is_dir)).unwrap_or(false)
     }
+
+    /// Whether Git ignores `path` with `core.ignoreCase`, which it sets on Windows and macOS. Elsewhere it is false.
+    pub fn ignores_in_any_case(&self, path: &Path) -> bool {
+        let verdict = |file: &Rc<IgnoreFile>| file.verdict(file.any_case_matcher.as_ref()?, path, path.is_dir());
+        self.0.iter().rev().find_map(verdict).unwrap_or(false)
+    }
 }
 
 impl IgnoreFile {
@@ -81,21 +90,33 @@ impl IgnoreFile {
     }
 
     fn new(directory: &Path, lines: Vec<String>) -> Result<Rc<Self>, String> {
-        let mut builder = GitignoreBuilder::new(".");
-        for line in &lines {
-            // Git, too, matches nothing with a malformed pattern.
-            let _ = builder.add_line(None, line);
-        }
-        let matcher =
-            builder.build().map_err(|error| format!("the ignore rules of `{}`: {error}", directory.display()))?;
-        Ok(Rc::new(Self { directory: directory.to_owned(), lines, matcher }))
+        let build = |ignores_case: bool| {
+            compile(&lines, ignores_case)
+                .map_err(|error| format!("the ignore rules of `{}`: {error}", directory.display()))
+        };
+        let (matcher, any_case_matcher) = (build(false)?, IGNORES_CASE.then(|| build(true)).transpose()?);
+        Ok(Rc::new(Self { directory: directory.to_owned(), lines, matcher, any_case_matcher }))
     }
 
     /// `None` if no pattern matches.
     fn ignores(&self, path: &Path, is_dir: bool) -> Option<bool> {
-        let found = self.matcher.matched(path.strip_prefix(&self.directory).ok()?, is_dir);
+        self.verdict(&self.matcher, path, is_dir)
+    }
+
+    fn verdict(&self, matcher: &Gitignore, path: &Path, is_dir: bool) -> Option<bool> {
+        let found = matcher.matched(path.strip_prefix(&self.directory).ok()?, is_dir);
         (!found.is_none()).then(|| found.is_ignore())
     }
+}
+
+fn compile(lines: &[String], ignores_case: bool) -> Result<Gitignore, ignore::Error> {
+    let mut builder = GitignoreBuilder::new(".");
+    builder.case_insensitive(ignores_case)?;
+    for line in lines {
+        // Git, too, matches nothing with a malformed pattern.
+        let _ = builder.add_line(None, line);
+    }
+    builder.build()
 }
 
 /// In a submodule or a linked work tree, `.git` is a file that names the directory.

@@ -108,13 +108,16 @@ pub(super) fn is_example(name: &str) -> bool {
 }
 
 pub(super) fn has_variables(name: &str) -> bool {
-    let base = file_name(name);
+    let base = file_name(name).to_lowercase();
     (base.starts_with(".env") || base.starts_with(".dev.vars") || base.ends_with(".env")) && !is_example(name)
 }
 
 pub(super) fn is_secret(name: &str, path: &Path) -> bool {
     let is_marked = super::is_hidden(name) && has_secret_word(name) && !is_example(name);
-    is_marked || has_variables(name) || is_listed(name, CREDENTIALS) || path.is_file() && is_private_key(name, path)
+    is_marked
+        || has_variables(name)
+        || is_listed(&name.to_lowercase(), CREDENTIALS)
+        || path.is_file() && is_private_key(name, path)
 }
 
 /// Whether a `.gitignore` is more likely to list such a file because it is private than because a build writes it.

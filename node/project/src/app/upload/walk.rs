@@ -160,7 +160,10 @@ impl<'a> Walk<'a> {
     fn is_ignored(&self, name: &str, path: &Path) -> bool {
         let directory = &self.directories[parent(name)];
         let is_at_risk = self.scope.serves(name) && private::is_sensitive(name);
-        directory.is_only_tracked || directory.rules.ignores(path) || is_at_risk && directory.all_rules.ignores(path)
+        // A tracked file is uploaded as it would be from Linux, where a pattern in another case does not match it.
+        let ignores =
+            |rules: &GitRules| rules.ignores(path) || rules.ignores_in_any_case(path) && !self.tracked().contains(name);
+        directory.is_only_tracked || ignores(&directory.rules) || is_at_risk && ignores(&directory.all_rules)
     }
 
     /// Whether Git tracks other files of the entry's directory, but not the entry.

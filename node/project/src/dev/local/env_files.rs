@@ -11,6 +11,7 @@ use whisp_client::build::{self, PLAN_ANNOTATION};
 use crate::{
     Error, Project, ProjectFiles,
     app::{environment, upload::LACKS_VARIABLE_FILES},
+    dev::session::LoadedProject,
     dotenv,
     project::{Entity, Input, Spec},
 };
@@ -19,15 +20,8 @@ const FILE: &str = ".env";
 
 type Variables = BTreeMap<String, String>;
 
-pub(super) struct LocalProject {
-    pub project: Project,
-    /// The values that the files have for the secrets that the manifest names.
-    pub secrets: Variables,
-    pub warnings: Vec<String>,
-}
-
 /// Like [`ProjectFiles::load_watched`]. `directory` is the manifest's.
-pub(super) fn load(files: &ProjectFiles, directory: &Path) -> (Result<LocalProject, Error>, Vec<PathBuf>) {
+pub(super) fn load(files: &ProjectFiles, directory: &Path) -> (Result<LoadedProject, Error>, Vec<PathBuf>) {
     let mut warnings = Vec::new();
     let shared = read(directory, &mut warnings);
     let (project, mut paths) = files.with_default_variables(shared.clone()).load_watched();
@@ -40,7 +34,7 @@ pub(super) fn load(files: &ProjectFiles, directory: &Path) -> (Result<LocalProje
     (project.map(|project| apply(project, &shared, warnings)), paths)
 }
 
-fn apply(mut project: Project, shared: &Variables, mut warnings: Vec<String>) -> LocalProject {
+fn apply(mut project: Project, shared: &Variables, mut warnings: Vec<String>) -> LoadedProject {
     let mut secrets = Variables::new();
     for entity in &mut project.entities {
         let bundle = entity.app().and_then(|app| app.bundle.clone());
@@ -57,7 +51,7 @@ fn apply(mut project: Project, shared: &Variables, mut warnings: Vec<String>) ->
     project.warnings.retain(|warning| !warning.to_string().contains(&obsolete));
     warnings.sort();
     warnings.dedup();
-    LocalProject { project, secrets, warnings }
+    LoadedProject { project, secrets, warnings }
 }
 
 /// A file in another tool's dialect must not keep the project from running.

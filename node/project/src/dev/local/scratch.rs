@@ -22,44 +22,47 @@ const SAVING_TIMEOUT: Duration = Duration::from_secs(120);
 const LOCK_POLL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Clone)]
-pub(super) struct Scratch(pub PathBuf);
+pub(super) struct Scratch {
+    pub path: PathBuf,
+    pub remove_cgroups: fn(&Path),
+}
 
 impl Scratch {
     /// The directory for the project in `directory`, a canonical path. It need not exist.
-    pub fn of(directory: &Path) -> Result<Self, Error> {
+    pub fn of(directory: &Path, remove_cgroups: fn(&Path)) -> Result<Self, Error> {
         let digest = Sha256::digest(directory.as_os_str().as_encoded_bytes());
         let hash = u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]]);
         let parent = std::env::temp_dir();
         let parent = parent.canonicalize().map_err(|error| Error::io("use the temporary directory", &parent, error))?;
-        let scratch = Self(parent.join(format!("whisp-dev-{}-{hash:08x}", own_uid())));
+        let scratch = Self { path: parent.join(format!("whisp-dev-{}-{hash:08x}", own_uid())), remove_cgroups };
         scratch.check_owner()?;
         Ok(scratch)
     }
 
     pub fn data_dir(&self) -> PathBuf {
-        self.0.join("data")
+        self.path.join("data")
     }
 
     pub fn config(&self) -> PathBuf {
-        self.0.join("whisp.toml")
+        self.path.join("whisp.toml")
     }
 
     pub fn log(&self) -> PathBuf {
-        self.0.join("node.log")
+        self.path.join("node.log")
     }
 
     pub fn properties(&self) -> PathBuf {
-        self.0.join("wskprops")
+        self.path.join("wskprops")
     }
 
     /// Holds the path to which the node's state is still to be saved.
     pub fn state_destination(&self) -> PathBuf {
-        self.0.join("state-destination")
+        self.path.join("state-destination")
     }
 
     /// Exists once the node has ended.
     pub fn saving(&self) -> PathBuf {
-        self.0.join("saving")
+        self.path.join("saving")
     }
 
     /// Creates the directory empty, after calling `salvage` for one that an earlier run has left. It is locked until the
@@ -68,20 +71,20 @@ impl Scratch {
         let began = Instant::now();
         let mut timeout = LOCK_TIMEOUT;
         loop {
-            let created = match DirBuilder::new().mode(0o700).create(&self.0) {
+            let created = match DirBuilder::new().mode(0o700).create(&self.path) {
                 Ok(()) => true,
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
-                Err(error) => return Err(Error::io("create", &self.0, error)),
+                Err(error) => return Err(Error::io("create", &self.path, error)),
             };
             self.check_owner()?;
             if self.saving().exists() {
                 timeout = SAVING_TIMEOUT;
             }
-            match self.try_lock().map_err(|error| Error::io("lock", &self.0, error))? {
+            match self.try_lock().map_err(|error| Error::io("lock", &self.path, error))? {
                 Some(lock) if created => return Ok(lock),
                 Some(_lock) => {
                     salvage();
-                    self.remove().map_err(|error| Error::io("remove", &self.0, error))?;
+                    self.remove().map_err(|error| Error::io("remove", &self.path, error))?;
                 }
                 None if began.elapsed() < timeout => std::thread::sleep(LOCK_POLL),
                 None => {
@@ -94,7 +97,7 @@ impl Scratch {
 
     /// `None` if another process holds the lock, or has removed the directory meanwhile.
     fn try_lock(&self) -> io::Result<Option<File>> {
-        let directory = match File::open(&self.0) {
+        let directory = match File::open(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             opened => opened?,
         };
@@ -108,16 +111,16 @@ impl Scratch {
 
     /// Whether `lock` is this directory, and not one that had its name.
     pub fn is_locked_by(&self, lock: &File) -> bool {
-        let (Ok(held), Ok(current)) = (lock.metadata(), fs::symlink_metadata(&self.0)) else { return false };
+        let (Ok(held), Ok(current)) = (lock.metadata(), fs::symlink_metadata(&self.path)) else { return false };
         current.is_dir() && (held.dev(), held.ino()) == (current.dev(), current.ino())
     }
 
     /// The name is predictable, so another user may have taken it.
     fn check_owner(&self) -> Result<(), Error> {
-        match fs::symlink_metadata(&self.0) {
+        match fs::symlink_metadata(&self.path) {
             Ok(found) if !found.is_dir() || found.uid() != own_uid() => Err(Error::Failed(format!(
                 "`{}` is not a directory of yours; remove it, or set TMPDIR to another directory",
-                self.0.display()
+                self.path.display()
             ))),
             _ => Ok(()),
         }
@@ -126,9 +129,9 @@ impl Scratch {
     /// Removes the directory, and the cgroups that its node leaves if it is killed. The caller holds the lock.
     pub fn remove(&self) -> io::Result<()> {
         for sandboxes in ["sandbox", "egress"] {
-            whisp_sandbox::remove_cgroups(&self.data_dir().join(sandboxes));
+            (self.remove_cgroups)(&self.data_dir().join(sandboxes));
         }
-        match fs::remove_dir_all(&self.0) {
+        match fs::remove_dir_all(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed,
         }
@@ -152,11 +155,11 @@ mod tests {
     #[test]
     fn a_claim_removes_leftovers_and_excludes_others() {
         let parent = tempfile::tempdir().unwrap();
-        let scratch = Scratch(parent.path().join("dev"));
+        let scratch = Scratch { path: parent.path().join("dev"), remove_cgroups: |_| () };
         fs::create_dir_all(scratch.data_dir()).unwrap();
         let lock = scratch.claim(|| ()).unwrap();
-        assert_eq!(fs::read_dir(&scratch.0).unwrap().count(), 0);
-        assert_eq!(fs::metadata(&scratch.0).unwrap().mode() & 0o777, 0o700);
+        assert_eq!(fs::read_dir(&scratch.path).unwrap().count(), 0);
+        assert_eq!(fs::metadata(&scratch.path).unwrap().mode() & 0o777, 0o700);
         assert!(scratch.try_lock().unwrap().is_none());
         drop(lock);
     }
@@ -164,9 +167,10 @@ mod tests {
     #[test]
     fn a_symbolic_link_in_its_place_is_not_followed() {
         let parent = tempfile::tempdir().unwrap();
-        let (scratch, precious) = (Scratch(parent.path().join("dev")), parent.path().join("precious"));
+        let (scratch, precious) =
+            (Scratch { path: parent.path().join("dev"), remove_cgroups: |_| () }, parent.path().join("precious"));
         fs::create_dir_all(precious.join("data")).unwrap();
-        std::os::unix::fs::symlink(&precious, &scratch.0).unwrap();
+        std::os::unix::fs::symlink(&precious, &scratch.path).unwrap();
         assert!(scratch.claim(|| ()).unwrap_err().to_string().contains("set TMPDIR"));
         assert!(precious.join("data").exists());
     }

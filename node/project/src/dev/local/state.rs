@@ -18,32 +18,19 @@ use std::{
 
 use jiff::Timestamp;
 use protocol::kv::MAX_VALUE_BYTES;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use whisp_client::{Client, DEFAULT_NAMESPACE, Route, output};
 
 use super::{node::NAMESPACE, scratch::Scratch};
-use crate::Error;
+use crate::{
+    Error,
+    dev::{ReadState, SavedKey},
+};
 
 /// The API's limits.
 const BATCH_KEYS: usize = 32;
 const MAX_TTL_SECONDS: u64 = 365 * 86_400;
-
-/// A line of the file.
-#[doc(hidden)]
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct SavedKey {
-    pub key: String,
-    /// In milliseconds since the epoch.
-    pub expires: Option<u64>,
-    pub value_base64: String,
-}
-
-/// Visits the keys that the node with this data directory, which has ended, holds for a namespace.
-#[doc(hidden)]
-pub type ReadState = fn(&Path, &str, &mut dyn FnMut(SavedKey) -> io::Result<()>) -> io::Result<()>;
 
 /// One project's file. It exists only if there are keys.
 pub(super) struct StateFile(PathBuf);

@@ -12,13 +12,11 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
-use super::{
-    node::whisp,
-    scratch::Scratch,
-    signals,
-    state::{self, ReadState},
+use super::{node::whisp, scratch::Scratch, state};
+use crate::{
+    Error,
+    dev::{ReadState, signals},
 };
-use crate::Error;
 
 /// How long the node may take to stop before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,7 +27,7 @@ const STOPPING_POLL: Duration = Duration::from_millis(10);
 pub(super) fn spawn(scratch: &Scratch, lock: &File, log: File) -> io::Result<Child> {
     whisp()?
         .args(["dev", "--supervise"])
-        .arg(&scratch.0)
+        .arg(&scratch.path)
         .stdin(Stdio::piped())
         // The lock must outlive `whisp dev`, and standard output is a descriptor that nothing else needs.
         .stdout(lock.try_clone()?)
@@ -50,7 +48,7 @@ pub(super) fn run(scratch: &Scratch, read_state: ReadState) -> Result<(), Error>
     let _ = File::create(scratch.saving());
     // After a failure, `whisp dev` or its next run tries again, and has a terminal on which to report it.
     if state::save(scratch, read_state).is_ok() {
-        scratch.remove().map_err(|error| Error::io("remove", &scratch.0, error))?;
+        scratch.remove().map_err(|error| Error::io("remove", &scratch.path, error))?;
     }
     supervised
 }

@@ -15,10 +15,9 @@ use whisp_client::output;
 use super::{
     inspect,
     scratch::{self, Scratch},
-    state::{self, ReadState},
-    supervisor,
+    state, supervisor,
 };
-use crate::Error;
+use crate::{Error, dev::ReadState};
 
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 const START_POLL: Duration = Duration::from_millis(20);
