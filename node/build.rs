@@ -20,6 +20,11 @@ const SOURCES: [&str; 8] = [
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
+    if env::var_os("CARGO_FEATURE_SERVER").is_none() {
+        // Without any directive, a change to any file of the package would rebuild the client.
+        println!("cargo::rerun-if-changed=build.rs");
+        return Ok(());
+    }
     for directory in SOURCES {
         println!("cargo::rerun-if-changed={directory}");
     }

@@ -46,6 +46,18 @@ pub fn program() -> PathBuf {
     candidates.find(|path| path.is_file()).expect("whisp is not built: use ./dev test, or pass --workspace to cargo")
 }
 
+/// The client-only `whisp` in the build directory of this executable.
+///
+/// # Panics
+/// If that has not been built.
+#[doc(hidden)]
+pub fn client_only_program() -> PathBuf {
+    let executable = std::env::current_exe().expect("the path of this executable");
+    let directories = executable.ancestors().skip(1).take(2);
+    let found = directories.map(|directory| directory.join("examples/whisp-client-only")).find(|path| path.is_file());
+    found.expect("the client is not built: use ./dev test, or cargo build --workspace --example whisp-client-only")
+}
+
 /// How a node is started.
 #[derive(Debug, Clone)]
 pub struct Options {

@@ -2,6 +2,8 @@
 //!
 //! Start reading at `docs/internals/architecture.md`.
 
+// The client is only `main.rs` and `whisp-cli`.
+#![cfg(feature = "server")]
 // A gateway call nests more futures than the default allows when their layout is computed.
 #![recursion_limit = "256"]
 

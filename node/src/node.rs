@@ -1,16 +1,22 @@
 //! A running node: its parts, draining and shutdown. `startup` assembles it.
 
+mod administration;
 mod allocators;
+mod apps;
 pub(crate) mod backends;
 mod catalog;
 mod dashboard;
 mod egress;
 mod error;
+mod execution;
+mod features;
 mod feeds;
 mod gateway;
 mod guest;
 mod joining;
+mod public_api;
 pub(crate) mod reclaim;
+mod session;
 mod sockets;
 mod startup;
 pub(crate) mod system;
@@ -32,7 +38,6 @@ use actix_web::dev::ServerHandle;
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
 use whisp_cluster::{
-    data_key::DataKey,
     membership::{identity_check::IdentityCheck, reconciler},
     raft::Groups,
     sessions::lifecycle,
@@ -63,16 +68,20 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The shortest shutdown delay of a node with peers, which learn through gossip that it is draining.
 const MIN_CLUSTER_DELAY: Duration = Duration::from_secs(2);
 
-/// The parts that feeds, the catalog and the gateway are built on.
+/// The log target of every feature's `start`.
+const STARTUP_LOG_TARGET: &str = "node::node::startup";
+
+/// What every feature's `start` can build on.
 struct Shared<'a> {
-    config: &'a NodeConfig,
-    groups: &'a Groups,
-    members: &'a Members,
-    key: &'a DataKey,
-    invoker: &'a Invoker,
+    config: &'a Arc<NodeConfig>,
+    cluster: &'a joining::Joined,
     egress: &'a Egress,
-    draining: &'a Arc<AtomicBool>,
+    api_addr: SocketAddr,
+    /// Where containers reach the API.
+    api_host: SocketAddr,
     public_url: &'a str,
+    started_ms: u64,
+    raft: &'a tokio::runtime::Handle,
     work: &'a tokio::runtime::Handle,
 }
 

@@ -31,11 +31,10 @@ use whisp_entities::{
 };
 use whisp_invoke::{
     InvocationError, Invoker,
-    apps::{Failure, FailureKind},
+    apps::{Apps, Failure, FailureKind},
+    sites::Sites,
     tasks::{TaskState, TaskSummary},
 };
-
-use crate::api::AppService;
 
 /// How often a node checks during a rollout whether it has become the leader.
 const LEADER_INTERVAL: Duration = Duration::from_millis(100);
@@ -50,7 +49,8 @@ pub(crate) struct RolloutDriver {
     pub groups: Groups,
     pub entities: Entities,
     pub invoker: Invoker,
-    pub service: AppService,
+    pub apps: Apps,
+    pub sites: Sites,
 }
 
 /// Passes changes from `apply` to [`RolloutDriver::run`].
@@ -153,7 +153,7 @@ impl RolloutDriver {
         if let Some(ended) = self.invoker.await_task(namespace, task).await? {
             return Ok(release_outcome(ended));
         }
-        let target = match self.service.apps.target(app, Some(Selector::Revision(revision))).await {
+        let target = match self.apps.target(app, Some(Selector::Revision(revision))).await {
             Ok(target) => target,
             Err(Failure { kind: FailureKind::NotFound, .. }) => return Ok(Event::Cancelled(NO_USER.to_owned())),
             Err(failure) => return Err(EntityError::Unavailable(failure.cause)),
@@ -201,7 +201,7 @@ impl RolloutDriver {
     }
 
     async fn start_and_probe(&self, app: &FullyQualifiedName, revision: Revision) -> Event {
-        match self.service.start_and_probe(&self.entities, app, revision).await {
+        match self.apps.start_and_probe(&self.sites, app, revision).await {
             Ok(probed) => Event::ProbePassed { start_ms: probed.start_time.as_millis() as u64, status: probed.status },
             Err(Failure { kind: FailureKind::NotFound, .. }) => Event::Cancelled(NO_USER.to_owned()),
             Err(Failure { kind: FailureKind::Unavailable, cause, .. }) => Event::StartUnavailable(cause),

@@ -3,6 +3,7 @@
 mod actions;
 mod activations;
 mod api;
+mod client_only;
 mod connection;
 mod events;
 mod other_hosts;

@@ -236,7 +236,9 @@ mod cluster {
             // The last one holds an outdated replica.
             let [second, third, outdated] = [1, 2, 4].map(|index| path(&cluster.nodes[index].data_dir()));
             let backup = ["cluster", "backup", &file, "--offline", "--merge", &second, &third, &outdated];
-            let report = cluster.nodes[0].command(&backup);
+            let merged = cluster.nodes[0].try_command(&backup);
+            let [report, warning] = [&merged.stdout, &merged.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+            assert!(merged.status.success() && warning.contains("this merges 4 data directories"), "{warning}");
             assert!(report.contains("no shard and no code is missing"), "{report}");
             let mut restored = machine(&free_address().to_string(), &[]);
             restored.command(&["cluster", "restore", &file]);

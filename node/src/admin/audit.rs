@@ -12,8 +12,8 @@ use actix_web::{
     web::Bytes,
 };
 use serde_json::Value;
+use whisp_admin_api::ADMIN_TOKEN_PREFIX;
 use whisp_cluster::audit::{Actor, acting};
-use whisp_entities::auth::ADMIN_TOKEN_PREFIX;
 
 const LOG_TARGET: &str = "node::audit";
 /// The logged parameters are cut to this many characters.

@@ -3,23 +3,13 @@
 //! | request | response |
 //! | --- | --- |
 //! | `GET /token` | [`Token`] |
-//! | `POST /token/rotate` [`RotateToken`] | [`Progress`] |
+//! | `POST /token/rotate` [`RotateToken`] | [`RotationProgress`] |
 
 use actix_web::web::{Data, Json, ServiceConfig, get, post};
-use serde::{Deserialize, Serialize};
-use whisp_cluster::token::{Progress, UNFINISHED};
+use whisp_admin_api::{RotateToken, RotationProgress};
+use whisp_cluster::token::UNFINISHED;
 
 use super::{AdminError, AdminState, Answer, NodesError, Token};
-
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct RotateToken {
-    /// Default: that of an unfinished rotation, or else a random one.
-    pub token: Option<String>,
-    /// Do not wait for calls that were made with the old token.
-    #[serde(default)]
-    pub force: bool,
-}
 
 pub(super) fn routes(config: &mut ServiceConfig) {
     config.route("/token", get().to(show)).route("/token/rotate", post().to(rotate));
@@ -36,7 +26,7 @@ async fn show(admin: Data<AdminState>) -> Answer<Token> {
     Ok(Json(Token { token: identity.map_or_else(|| admin.nodes.token.clone(), |identity| identity.token) }))
 }
 
-async fn rotate(admin: Data<AdminState>, Json(request): Json<RotateToken>) -> Answer<Progress> {
+async fn rotate(admin: Data<AdminState>, Json(request): Json<RotateToken>) -> Answer<RotationProgress> {
     match admin.nodes.groups.rotate_token(request.token, request.force).await {
         Ok(progress) => Ok(Json(progress)),
         Err(error) => {

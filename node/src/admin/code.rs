@@ -5,15 +5,12 @@ use std::{collections::BTreeSet, time::Duration};
 use futures_util::future::join_all;
 use protocol::NodeId;
 use raft_store::GroupId;
+use whisp_admin_api::{CODE_GROUP, Severity};
 use whisp_cluster::{
     blobs::{MissingCode, SharedBlobs, packages::MissingToolchains},
     raft::consistency::{Compared, Replica, Verdict},
 };
 
-use super::problems::Severity;
-
-/// The `group` of the entry that reports code in the response to `POST /cluster/verify`.
-pub(crate) const GROUP: &str = "code";
 /// Maximum number of versions that a problem names.
 const MAX_NAMED: usize = 10;
 
@@ -66,5 +63,11 @@ pub(super) async fn verify(blobs: &SharedBlobs, groups: &[Compared], within: Dur
         };
         replicas.push(Replica { sum: None, error: Some(error), ..replica.clone() });
     }
-    (!replicas.is_empty()).then(|| Compared { group: GROUP.to_owned(), verdict, index: None, replicas, error: None })
+    (!replicas.is_empty()).then(|| Compared {
+        group: CODE_GROUP.to_owned(),
+        verdict,
+        index: None,
+        replicas,
+        error: None,
+    })
 }

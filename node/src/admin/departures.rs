@@ -1,19 +1,12 @@
 //! Deletes and blocks users, and reports the feeds and keys that stop with them.
 
 use actix_web::web::{Data, Json};
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::Departed;
 use whisp_feeds::Departure;
 
 use super::{AdminState, Answer, BlockUser, DeleteUser};
 
 const LOG_TARGET: &str = "node::admin";
-
-/// The response to `POST /users/delete` and `POST /users/block`.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Departed {
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<String>,
-}
 
 pub(super) async fn delete(admin: Data<AdminState>, request: Json<DeleteUser>) -> Answer<Departed> {
     let (subject, namespace) = (&request.subject, request.namespace.as_deref());

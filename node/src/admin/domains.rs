@@ -10,7 +10,7 @@
 
 use actix_web::web::{Data, Json, ServiceConfig, get, post};
 use protocol::EntityName;
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::{Domain, GrantDomain, Host, ReleaseHost, RevokeDomain};
 use whisp_entities::auth::UserError;
 use whisp_gateway::{
     GatewayError,
@@ -19,44 +19,6 @@ use whisp_gateway::{
 };
 
 use super::{AdminState, Answer, Done};
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Domain {
-    pub domain: String,
-    pub namespace: EntityName,
-    /// Milliseconds since the epoch.
-    pub granted: u64,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct GrantDomain {
-    pub domain: String,
-    pub namespace: String,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct RevokeDomain {
-    pub domain: String,
-}
-
-/// A label, or a domain that is bound to an app.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Host {
-    pub host: String,
-    pub namespace: EntityName,
-    /// `None` for a label whose namespace lost its last user.
-    pub action: Option<String>,
-    /// Milliseconds since the epoch.
-    pub claimed: u64,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct ReleaseHost {
-    pub host: String,
-}
 
 pub(super) fn routes(config: &mut ServiceConfig) {
     config

@@ -11,19 +11,11 @@ use actix_web::{
     http::StatusCode,
     web::{Data, Json, ServiceConfig, get, post},
 };
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::WhichImage;
 use whisp_containers::backend::process::images::{CachedImage, ImageError, ImageName, ImageReport, Images};
 use whisp_images::PullError;
 
 use super::{AdminState, Refusal};
-
-/// `{"image": REFERENCE}` or `{"kind": KIND}`.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct WhichImage {
-    pub image: Option<String>,
-    pub kind: Option<String>,
-}
 
 #[derive(Debug, thiserror::Error)]
 enum RequestError {
@@ -47,24 +39,22 @@ async fn list(admin: Data<AdminState>) -> Json<ImageReport> {
 }
 
 async fn pull(admin: Data<AdminState>, which: Json<WhichImage>) -> Result<Json<CachedImage>, RequestError> {
-    Ok(Json(images(&admin)?.pull(which.name()?).await?))
+    Ok(Json(images(&admin)?.pull(name(&which)?).await?))
 }
 
 async fn remove(admin: Data<AdminState>, which: Json<WhichImage>) -> Result<Json<CachedImage>, RequestError> {
-    Ok(Json(images(&admin)?.remove(which.name()?).await?))
+    Ok(Json(images(&admin)?.remove(name(&which)?).await?))
 }
 
 fn images(admin: &AdminState) -> Result<&Images, RequestError> {
     admin.status.backend.images().ok_or(RequestError::Disabled)
 }
 
-impl WhichImage {
-    fn name(&self) -> Result<ImageName<'_>, RequestError> {
-        match (&self.image, &self.kind) {
-            (Some(image), None) => Ok(ImageName::Reference(image)),
-            (None, Some(kind)) => Ok(ImageName::Kind(kind)),
-            _ => Err(RequestError::Ambiguous),
-        }
+fn name(which: &WhichImage) -> Result<ImageName<'_>, RequestError> {
+    match (&which.image, &which.kind) {
+        (Some(image), None) => Ok(ImageName::Reference(image)),
+        (None, Some(kind)) => Ok(ImageName::Kind(kind)),
+        _ => Err(RequestError::Ambiguous),
     }
 }
 

@@ -30,25 +30,25 @@
 //! Errors are `{"error": text}`, with status 400 for client errors and 503 otherwise.
 
 mod audit;
-pub(crate) mod cluster_token;
-pub(crate) mod code;
-pub(crate) mod departures;
+mod cluster_token;
+mod code;
+mod departures;
 pub(crate) mod disk_metric;
-pub(crate) mod domains;
+mod domains;
 mod error;
-pub(crate) mod images;
+mod images;
 mod nodes;
 mod overview;
 pub(crate) mod problems;
 pub(crate) mod purge;
-pub(crate) mod quotas;
+mod quotas;
 pub(crate) mod remote;
 mod socket;
 mod status;
-pub(crate) mod throttling;
+mod throttling;
 pub(crate) mod tls;
-pub(crate) mod tokens;
-pub(crate) mod toolchains;
+mod tokens;
+mod toolchains;
 mod trail;
 pub(crate) mod upgrade;
 mod usage;
@@ -63,24 +63,22 @@ use actix_web::{
 };
 use futures_util::stream;
 use prometheus_client::registry::Registry;
-use serde::{Deserialize, Serialize};
+pub use whisp_admin_api::{
+    BackendStatus, BlockUser, CompareReplicas, DeleteUser, DiskStatus, Done, DrainNode, GetUser, ListUsers, NodeInfo,
+    NodeState, OfNamespace, Refusal, SessionStatus, SetLimits, Status, TakeBackup, Token, WhichNode, Whois,
+};
+use whisp_admin_api::{BackupSelection, CreatedUser, FullStatus, RemovalAccepted, RotateKey, RunningTask};
 use whisp_base::task;
 use whisp_cluster::raft::consistency::Compared;
-use whisp_entities::auth::{Credentials, IdentityEntry, LimitsUpdate, NamespaceCredentials, NewUser, Users};
-use whisp_invoke::{tasks::RunningTask, usage::Reports};
+use whisp_entities::auth::{IdentityEntry, LimitsUpdate, NamespaceCredentials, NewUser, Users};
+use whisp_invoke::usage::Reports;
 
 use self::error::AdminError;
-pub(crate) use self::{
-    nodes::RemovalAccepted,
-    overview::report::Reporter,
-    socket::socket_path,
-    status::{FullStatus, StatusCollector},
-};
 pub use self::{
-    nodes::{CompareReplicas, DrainNode, NodeInfo, NodeState, Nodes, NodesError, Token, WhichNode},
+    nodes::{Nodes, NodesError},
     socket::{SOCKET, connect},
-    status::{BackendStatus, DiskStatus, SessionStatus, Status},
 };
+pub(crate) use self::{overview::report::Reporter, socket::socket_path, status::StatusCollector};
 use crate::backup;
 #[allow(deprecated)]
 pub use crate::compat::admin::{Admin, StatusSource, serve};
@@ -105,84 +103,6 @@ pub(crate) struct AdminState {
     pub apps: Option<whisp_invoke::apps::Apps>,
     pub gateway: Option<whisp_gateway::Gateway>,
     pub disk_meter: Option<crate::node::reclaim::DiskMeter>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct RotateKey {
-    pub subject: String,
-    /// Default: the subject's name.
-    pub namespace: Option<String>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct GetUser {
-    pub subject: String,
-    /// Default: the subject's name.
-    pub namespace: Option<String>,
-    /// All namespaces of the subject.
-    #[serde(default)]
-    pub all: bool,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Whois {
-    pub credentials: Credentials,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ListUsers {
-    pub namespace: String,
-    /// Maximum number of entries; `None` returns all.
-    pub pick: Option<usize>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct DeleteUser {
-    pub subject: String,
-    /// The namespace to delete; `None` deletes the subject with all its namespaces.
-    pub namespace: Option<String>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct BlockUser {
-    pub subject: String,
-    pub blocked: bool,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct OfNamespace {
-    pub namespace: String,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct SetLimits {
-    pub namespace: String,
-    pub limits: LimitsUpdate,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct TakeBackup {
-    /// Numbers of shards that are left out.
-    pub without_shards: Vec<u16>,
-}
-
-/// An empty success response.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Done {}
-
-/// Body of an error response.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Refusal {
-    pub error: String,
 }
 
 /// Removes the socket in `data_dir` when its server has stopped.
@@ -279,7 +199,7 @@ async fn verify(admin: Data<AdminState>, how: Json<CompareReplicas>) -> Answer<V
     Ok(Json(groups))
 }
 
-async fn take_backup(admin: Data<AdminState>, what: Json<backup::Selection>) -> HttpResponse {
+async fn take_backup(admin: Data<AdminState>, what: Json<BackupSelection>) -> HttpResponse {
     let shards = admin.backup.groups.settings().shards;
     if let Some(unknown) = what.without_shards.iter().find(|shard| **shard >= shards) {
         let error = format!("there is no shard {unknown}: this cluster has 0 to {}", shards - 1);
@@ -326,6 +246,7 @@ async fn status(admin: Data<AdminState>) -> Answer<FullStatus> {
         tls,
         token_warning,
         dashboard_url: admin.dashboard_url.clone(),
+        backups: backup::schedule::status(&admin.backup.groups),
         disk_usage,
         memory_usage: Some(admin.nodes.invoker.memory_usage()),
     }))
@@ -335,9 +256,9 @@ async fn exposition(request: actix_web::HttpRequest, admin: Data<AdminState>) ->
     crate::api::metrics_response(&request, &admin.registry)
 }
 
-async fn create(admin: Data<AdminState>, new: Json<NewUser>) -> Answer<purge::Created> {
+async fn create(admin: Data<AdminState>, new: Json<NewUser>) -> Answer<CreatedUser> {
     let warnings = Box::pin(purge::inheritance_warnings(&admin, &new)).await;
-    Ok(Json(purge::Created { user: admin.users.create(&new).await?, warnings }))
+    Ok(Json(CreatedUser { user: admin.users.create(&new).await?, warnings }))
 }
 
 async fn get_user(admin: Data<AdminState>, query: Json<GetUser>) -> Answer<Vec<NamespaceCredentials>> {

@@ -10,7 +10,9 @@ use std::{
 
 use protocol::{NodeId, peer::invoke::Drain};
 use raft_store::StoreError;
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::{
+    CompareReplicas, DrainNode, NodeInfo, NodeState, RemovalAccepted, RunningTask, WhichNode, enumerate,
+};
 use whisp_cluster::{
     membership::{TableError, reconciler, removal::Removal},
     raft::{
@@ -18,88 +20,13 @@ use whisp_cluster::{
         consistency::{CompareError, Compared},
     },
 };
-use whisp_invoke::{Invoker, tasks::RunningTask};
+use whisp_invoke::Invoker;
 use whisp_transport::liveness::Members;
 
-use super::{
-    error::AdminError,
-    problems::{enumerate, node_name},
-};
+use super::{error::AdminError, problems::node_name};
 
 /// Timeout of the drain request to a peer.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Caps the timeout so that the deadline cannot overflow.
-const LONGEST_COMPARISON: Duration = Duration::from_secs(24 * 3600);
-
-/// One node, in `whisp node list`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeInfo {
-    pub id: u64,
-    pub name: String,
-    /// Advertised cluster address as `host:port`; empty if the node has none.
-    pub address: String,
-    pub state: NodeState,
-    /// API address as `host:port`. Like `version`, empty while gossip does not report the node as live.
-    pub api_addr: String,
-    pub version: String,
-    pub running: u32,
-    pub queued: u32,
-    /// Container memory that is free or reclaimable.
-    pub memory_free_mb: u32,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum NodeState {
-    /// The node that served this request.
-    Here,
-    Live,
-    /// It takes no new work.
-    Draining,
-    /// Gossip does not report the node as live.
-    Silent,
-}
-
-/// Selects a node by name or ID.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct WhichNode {
-    pub node: String,
-}
-
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct DrainNode {
-    /// Node name or ID; `None` selects the local node.
-    pub node: Option<String>,
-    pub on: bool,
-}
-
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct CompareReplicas {
-    /// Time to wait for the replicas' checksums.
-    pub timeout_ms: u64,
-}
-
-impl CompareReplicas {
-    pub(super) fn timeout(&self) -> Duration {
-        Duration::from_millis(self.timeout_ms).min(LONGEST_COMPARISON)
-    }
-}
-
-/// The response to `POST /nodes/remove`.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct RemovalAccepted {
-    /// Names of the nodes that are down and keep replicas from moving.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub waits_for: Vec<String>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Token {
-    pub token: String,
-}
 
 /// Why a node operation failed.
 #[derive(Debug, thiserror::Error)]

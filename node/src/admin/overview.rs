@@ -11,16 +11,13 @@ use futures_util::future::{join_all, join3};
 use protocol::NodeId;
 use raft_store::GroupId;
 use serde::Serialize;
+use whisp_admin_api::{Problem, UpgradeProgress};
 
 use self::{
     groups::Group,
     report::{NodeReport, Reporter},
 };
-use super::{
-    AdminState, Answer, NodeInfo, NodeState,
-    problems::Problem,
-    upgrade::progress::{self, Progress},
-};
+use super::{AdminState, Answer, NodeInfo, NodeState, upgrade::progress};
 
 #[derive(Serialize)]
 pub(super) struct Overview {
@@ -30,7 +27,7 @@ pub(super) struct Overview {
     problems: Vec<Problem>,
     nodes: Vec<Member>,
     groups: Vec<Group>,
-    upgrade: Progress,
+    upgrade: UpgradeProgress,
 }
 
 #[derive(Serialize)]

@@ -12,7 +12,7 @@ use prometheus_client::{
     metrics::gauge::ConstGauge,
 };
 use protocol::NodeId;
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::{DISK_FULL, Problem, Severity};
 use whisp_cluster::{
     blobs::SharedBlobs,
     membership::reachability::{Quorum, Reachable},
@@ -22,7 +22,7 @@ use whisp_containers::Pools;
 use whisp_invoke::Invoker;
 
 use self::view::View;
-pub(crate) use self::view::{enumerate, node_name};
+pub(crate) use self::view::node_name;
 use super::NodesError;
 use crate::{backup, config::NodeConfig, metrics::list};
 
@@ -30,7 +30,6 @@ const NO_QUORUM: &str = "no_quorum";
 const NO_LEADER: &str = "no_leader";
 const NODE_DOWN: &str = "node_down";
 const CANNOT_CREATE_CONTAINERS: &str = "cannot_create_containers";
-const DISK_FULL: &str = "disk_full";
 const PACKET_LOSS: &str = "packet_loss";
 const BACKUP: &str = "backup";
 const MISSING_CODE: &str = "missing_code";
@@ -59,38 +58,6 @@ const KINDS: [&str; 15] = [
     STATE_LIMITED,
     SCRATCH_IN_MEMORY,
 ];
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Problem {
-    /// Text, so that a command can show the kinds of a later release.
-    pub kind: String,
-    pub severity: Severity,
-    pub message: String,
-    /// The next step.
-    pub fix: String,
-    /// Another node reports this about itself, and its own metrics count it.
-    #[serde(skip)]
-    is_relayed: bool,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Severity {
-    /// This node refuses requests or cannot run actions.
-    Error,
-    Warning,
-}
-
-impl Problem {
-    pub fn new(kind: &str, severity: Severity, message: String, fix: impl Into<String>) -> Self {
-        Self { kind: kind.to_owned(), severity, message, fix: fix.into(), is_relayed: false }
-    }
-
-    pub fn disk_full(node: &str) -> Self {
-        let message = format!("{node} refuses writes and non-blocking invocations because its disk is almost full");
-        Self::new(DISK_FULL, Severity::Error, message, "free some space; the node then recovers by itself")
-    }
-}
 
 /// Where the problems come from.
 #[derive(Clone)]

@@ -5,7 +5,6 @@
 //! | `GET /users/leftovers?namespace=NAME` | [`Leftovers`] |
 //! | `POST /users/purge` [`OfNamespace`] | the [`Leftovers`] after about 10 s of work; repeat while some are removable |
 
-mod leftovers;
 mod nodes;
 mod removal;
 mod survey;
@@ -14,25 +13,16 @@ use std::time::Duration;
 
 use actix_web::web::{Data, Json, Query, ReqData, ServiceConfig, get, post};
 use protocol::{EntityName, names::NameError};
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::Leftovers;
 use whisp_cluster::raft::ProposeError;
-use whisp_entities::auth::{NamespaceCredentials, NewUser, UserError};
+use whisp_entities::auth::{NewUser, UserError};
 
-pub(crate) use self::{leftovers::Leftovers, nodes::serve_peers};
+pub(crate) use self::nodes::serve_peers;
 use super::{AdminState, Answer, OfNamespace, audit::Caller, error::AdminError};
 
 const SYSTEM_NAMESPACE: &str = "whisk.system";
 /// How long creating a user waits for the namespace's shard, which only the warning needs.
 const SHARD_WAIT: Duration = Duration::from_secs(2);
-
-/// The response to `POST /users/create`.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Created {
-    #[serde(flatten)]
-    pub user: NamespaceCredentials,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<String>,
-}
 
 pub(super) fn routes(config: &mut ServiceConfig) {
     config.route("/users/leftovers", get().to(show)).route("/users/purge", post().to(purge));

@@ -7,31 +7,10 @@
 
 use actix_web::web::{Data, Json, Query, ServiceConfig, get, post};
 use protocol::EntityName;
-use serde::{Deserialize, Serialize};
-use whisp_entities::quotas::{self, Quota, Used, WorkerMemory};
+use whisp_admin_api::{Quota, QuotaReport, SetQuota};
+use whisp_entities::quotas;
 
 use super::{AdminState, Answer, OfNamespace, error::AdminError, purge::parse_namespace};
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct QuotaReport {
-    pub namespace: EntityName,
-    pub quota: Quota,
-    pub used: Used,
-    #[serde(default)]
-    pub worker_memory: WorkerMemory,
-}
-
-/// What is `None` stays unchanged.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct SetQuota {
-    pub namespace: String,
-    pub entities: Option<u64>,
-    pub bytes: Option<u64>,
-    /// In bytes. Release 0.3.0 rejects this field.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub worker_memory: Option<u64>,
-}
 
 pub(super) fn routes(config: &mut ServiceConfig) {
     config

@@ -16,8 +16,6 @@ use whisp_entities::auth::{AdminTokens, FailedLogins};
 pub(crate) use super::audit::Caller;
 use super::{AdminState, audit};
 
-/// Precedes the socket's routes.
-pub(crate) const PREFIX: &str = "/_admin/v1";
 /// Invalid tokens per client address and minute. Further ones get 429 and are not logged.
 const FAILURES_PER_MINUTE: u32 = 10;
 

@@ -7,29 +7,12 @@
 
 use actix_web::web::{Data, Json, ServiceConfig, get, post};
 use protocol::level::Feature;
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::{Enforce, THROTTLING_PATH, Throttling};
 
 use super::{AdminState, Answer};
 
-pub(crate) const PATH: &str = "/throttling";
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Throttling {
-    /// Whether every rate limit is enforced.
-    pub enforced: bool,
-    /// Why no rate limit can be enforced yet.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unavailable: Option<String>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Enforce {
-    pub on: bool,
-}
-
 pub(crate) fn routes(config: &mut ServiceConfig) {
-    config.route(PATH, get().to(show)).route(PATH, post().to(switch));
+    config.route(THROTTLING_PATH, get().to(show)).route(THROTTLING_PATH, post().to(switch));
 }
 
 async fn show(admin: Data<AdminState>) -> Answer<Throttling> {

@@ -8,7 +8,7 @@
 use std::net::SocketAddr;
 
 use actix_web::web::{Data, Json, ServiceConfig, get, post};
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::{Authority, Renew, TlsStatus};
 use whisp_tls::{Certificates, TlsError};
 
 use super::{AdminState, Answer, Done};
@@ -18,26 +18,6 @@ use super::{AdminState, Answer, Done};
 pub(crate) struct TlsSource {
     pub address: SocketAddr,
     pub certificates: Certificates,
-}
-
-/// The member `tls` of `GET /status`.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct TlsStatus {
-    pub addr: SocketAddr,
-    #[serde(flatten)]
-    pub status: whisp_tls::Status,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Authority {
-    /// PEM.
-    pub certificate: String,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Renew {
-    pub domain: String,
 }
 
 impl TlsSource {

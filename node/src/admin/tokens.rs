@@ -9,30 +9,10 @@
 use std::time::Duration;
 
 use actix_web::web::{Data, Json, ReqData, ServiceConfig, get, post};
-use serde::{Deserialize, Serialize};
-use whisp_entities::auth::{AdminTokenInfo, AdminTokens};
+use whisp_admin_api::{AdminTokenInfo, CreatedToken, NewToken, WhichToken};
+use whisp_entities::auth::AdminTokens;
 
 use super::{AdminState, Answer, Done, audit::Caller};
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct NewToken {
-    pub name: String,
-    /// Default: the token does not expire.
-    pub expires_in_ms: Option<u64>,
-}
-
-#[derive(Serialize, Deserialize)]
-pub(crate) struct CreatedToken {
-    pub name: String,
-    pub token: String,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct WhichToken {
-    pub name: String,
-}
 
 pub(super) fn routes(config: &mut ServiceConfig) {
     config

@@ -13,30 +13,10 @@ use actix_web::{
     http::StatusCode,
     web::{Data, Json, ServiceConfig, get, post},
 };
-use protocol::toolchain::Tool;
-use serde::{Deserialize, Serialize};
-use whisp_containers::backend::toolchains::{ToolchainEntry, ToolchainError, ToolchainReport, Toolchains};
+use whisp_admin_api::{ToolchainEntry, ToolchainId, ToolchainRemoval, ToolchainReport, WantedToolchain};
+use whisp_containers::backend::toolchains::{ToolchainError, Toolchains};
 
 use super::{AdminState, Refusal};
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct WantedToolchain {
-    pub tool: Tool,
-    pub version: Option<String>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct ToolchainId {
-    pub id: String,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ToolchainRemoval {
-    /// False while a version, a build or a container uses it.
-    pub removed: bool,
-}
 
 #[derive(Debug, thiserror::Error)]
 enum RequestError {

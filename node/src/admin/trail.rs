@@ -3,7 +3,8 @@
 use actix_web::web::{Data, Json, Query, ServiceConfig, get};
 use protocol::EntityName;
 use serde::Deserialize;
-use whisp_cluster::audit::{AuditError, DEFAULT_PAGE, Listed, Trails};
+use whisp_admin_api::DEFAULT_AUDIT_PAGE;
+use whisp_cluster::audit::{AuditError, Listed, Trails};
 use whisp_entities::auth::UserError;
 
 use super::{AdminState, Answer, error::AdminError};
@@ -31,7 +32,7 @@ async fn list(admin: Data<AdminState>, request: Query<Request>) -> Answer<Vec<Li
         ),
         (Some(_), true) => return Err(AdminError::refused("give either `namespace` or `operators`".to_owned())),
     };
-    match admin.nodes.groups.audit_trail(trails, request.before, request.limit.unwrap_or(DEFAULT_PAGE)).await {
+    match admin.nodes.groups.audit_trail(trails, request.before, request.limit.unwrap_or(DEFAULT_AUDIT_PAGE)).await {
         Ok(entries) => Ok(Json(entries)),
         Err(AuditError::Failed(error)) => Err(error.into()),
         Err(error @ (AuditError::Limit | AuditError::NotFinalized(_))) => Err(AdminError::refused(error.to_string())),

@@ -18,7 +18,7 @@ use protocol::{
     level::{Feature, FeatureLevel},
 };
 use raft_store::{MetaReader, StoreError};
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::{Confirmation, FinalizePlan, PublicActions};
 use whisp_base::task;
 use whisp_cluster::{
     entities::{EntityError, decode},
@@ -28,36 +28,11 @@ use whisp_cluster::{
 
 use super::{AdminState, Done, Refusal};
 
-/// Maximum number of action names in a [`Plan`].
+/// Maximum number of action names in a [`FinalizePlan`].
 const MAX_LISTED: usize = 1000;
 
 /// Keys the digests of this process, so that users cannot choose action names that collide.
 static DIGEST_KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-
-/// What finalizing would change.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Plan {
-    pub level: FeatureLevel,
-    pub target_level: FeatureLevel,
-    pub public_actions: PublicActions,
-}
-
-/// The actions that finalizing turns into web actions.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct PublicActions {
-    pub count: usize,
-    /// The first [`MAX_LISTED`] fully qualified names.
-    pub names: Vec<String>,
-    /// Identifies the whole list.
-    pub digest: u64,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Confirmation {
-    /// The digest of the list that the operator approved; `None` approves any list.
-    pub public_actions: Option<u64>,
-}
 
 #[derive(Debug, thiserror::Error)]
 enum UpgradeError {
@@ -86,7 +61,7 @@ pub(crate) fn routes(config: &mut ServiceConfig) {
     config.route("/cluster/finalize", get().to(show_plan)).route("/cluster/finalize", post().to(finalize));
 }
 
-async fn show_plan(admin: Data<AdminState>) -> Result<Json<Plan>, UpgradeError> {
+async fn show_plan(admin: Data<AdminState>) -> Result<Json<FinalizePlan>, UpgradeError> {
     plan(&admin.nodes.groups).await.map(Json)
 }
 
@@ -103,7 +78,7 @@ async fn finalize(admin: Data<AdminState>, confirmation: Json<Confirmation>) -> 
     Ok(Json(Done {}))
 }
 
-async fn plan(groups: &Groups) -> Result<Plan, UpgradeError> {
+async fn plan(groups: &Groups) -> Result<FinalizePlan, UpgradeError> {
     let level = groups.check_finalize().await?;
     let mut public_actions = PublicActions::default();
     if level < Feature::WebActions.required_level() {
@@ -111,7 +86,7 @@ async fn plan(groups: &Groups) -> Result<Plan, UpgradeError> {
         let listed = task::blocking(move || exported_actions(&meta)).await;
         public_actions = listed.map_err(|error| EntityError::from(StoreError::Failed(error.to_string())))??;
     }
-    Ok(Plan { level, target_level: FeatureLevel::NEWEST, public_actions })
+    Ok(FinalizePlan { level, target_level: FeatureLevel::NEWEST, public_actions })
 }
 
 /// Scans all entities for actions whose `web-export` annotation is JSON `true`. Blocks.

@@ -1,7 +1,8 @@
-//! `GET /usage`, with a [`Request`] as its query: a [`Report`] on one namespace or all.
+//! `GET /usage`, with a [`Request`] as its query: a [`UsageReport`] on one namespace or all.
 
 use actix_web::web::{Data, Json, Query, ServiceConfig, get};
-use whisp_invoke::usage::{Report, Request};
+use whisp_admin_api::UsageReport;
+use whisp_invoke::usage::Request;
 
 use super::{AdminState, Answer};
 
@@ -9,6 +10,6 @@ pub(super) fn routes(config: &mut ServiceConfig) {
     config.route("/usage", get().to(report));
 }
 
-async fn report(admin: Data<AdminState>, request: Query<Request>) -> Answer<Report> {
+async fn report(admin: Data<AdminState>, request: Query<Request>) -> Answer<UsageReport> {
     Ok(Json(admin.usage.report(&request).await?))
 }

@@ -6,12 +6,10 @@ use actix_web::HttpResponse;
 use protocol::{EntityName, ErrorCode, peer::leader::Which};
 use serde::Serialize;
 use tokio::{sync::Semaphore, time::timeout};
-use whisp_invoke::{
-    activations::{
-        scan::{PAGE_RECORDS, Scan},
-        stats::{Aggregator, Range, Sequences, Stats},
-    },
-    config::Prices,
+use whisp_admin_api::Prices;
+use whisp_invoke::activations::{
+    scan::{PAGE_RECORDS, Scan},
+    stats::{Aggregator, Range, Sequences, Stats},
 };
 
 use super::{activations::activation_query, body::blocking, error::ApiError, extract::Call, respond};

@@ -2,7 +2,8 @@
 
 use actix_web::{HttpResponse, http::Method};
 use protocol::EntityName;
-use whisp_cluster::audit::{Actor, AuditError, DEFAULT_PAGE, MAX_PAGE, Trails};
+use whisp_admin_api::{DEFAULT_AUDIT_PAGE, MAX_AUDIT_PAGE};
+use whisp_cluster::audit::{Actor, AuditError, Trails};
 
 use super::{error::ApiError, extract::Call, proxies::client_address, respond};
 
@@ -18,7 +19,7 @@ pub(super) fn actor(call: &Call, path: &[&str]) -> Option<Actor> {
 /// `?limit=&before=`: 200 · 400 invalid, or below feature level 3 · 403 · 503.
 pub(super) async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
-    let limit = call.query.parsed("limit", &format!("1 to {MAX_PAGE}"))?.unwrap_or(DEFAULT_PAGE);
+    let limit = call.query.parsed("limit", &format!("1 to {MAX_AUDIT_PAGE}"))?.unwrap_or(DEFAULT_AUDIT_PAGE);
     let before = call.query.parsed_unless_absent("before", "the id of an entry")?;
     match call.state.groups.audit_trail(Trails::Of(namespace), before, limit).await {
         Ok(entries) => Ok(respond::ok(&entries)),

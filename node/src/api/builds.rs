@@ -21,11 +21,10 @@ use whisp_entities::{
     precondition::IfMatch,
     rollouts::Delivery,
 };
+use whisp_invoke::sites::read_rules;
 
 use super::{
-    ApiState, actions,
-    apps::files::read_rules,
-    audit,
+    ApiState, actions, audit,
     body::{BodyBudget, BodyPermit, MAX_BODY, blocking},
     error::{self, ApiError},
     extract::Call,
@@ -37,6 +36,7 @@ const WARNING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Serializes the reads of outputs that are larger than what the budget for bodies counts.
 static LARGE_READS: Semaphore = Semaphore::const_new(1);
 
+#[derive(Clone)]
 pub(crate) struct Builds {
     /// Or why the backend has none.
     pub builder: Result<Arc<Builder>, &'static str>,

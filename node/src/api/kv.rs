@@ -21,7 +21,7 @@ use protocol::{
 };
 use serde_json::json;
 use whisp_entities::auth::Role;
-use whisp_invoke::kv::{Kv, KvError};
+use whisp_state::{Kv, KvError};
 
 use super::{
     ApiState,

@@ -92,10 +92,7 @@ pub(crate) use self::web::unsendable;
 pub(crate) use self::{
     activation_stats::ActivationStats,
     active::CancellationMetrics,
-    apps::{
-        AppService,
-        files::{Files as AppFiles, Storage as AppStorage},
-    },
+    apps::AppService,
     dashboard::{Dashboard, DashboardListener},
     exposition::{metrics_response, serve_metrics},
     hosts::url::probe_origins,

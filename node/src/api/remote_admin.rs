@@ -5,6 +5,7 @@ use actix_web::{
     http::header::{AUTHORIZATION, CACHE_CONTROL, FORWARDED, HeaderValue, WWW_AUTHENTICATE, X_FORWARDED_FOR},
 };
 use protocol::{ByteSize, EntityName, ErrorCode, TransactionId};
+use whisp_admin_api::REMOTE_PREFIX;
 
 use super::{
     ApiState,
@@ -16,12 +17,13 @@ use super::{
 };
 use crate::admin::{
     MAX_BODY,
-    remote::{Caller, Denied, PREFIX, Remote},
+    remote::{Caller, Denied, Remote},
 };
 
 /// The admin route that `request` is for, with its query, and the admin API that serves it.
 pub(super) fn route<'a>(request: &'a HttpRequest, state: &'a ApiState) -> Option<(&'a str, &'a Remote)> {
-    let route = request.uri().path_and_query()?.as_str().strip_prefix(PREFIX).filter(|rest| rest.starts_with('/'))?;
+    let route =
+        request.uri().path_and_query()?.as_str().strip_prefix(REMOTE_PREFIX).filter(|rest| rest.starts_with('/'))?;
     Some((route, &state.services.as_ref()?.admin))
 }
 

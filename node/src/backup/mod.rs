@@ -23,5 +23,4 @@ pub use self::{
 pub(crate) use self::{
     restore::{restore_with, verify},
     schedule::problem,
-    take::Selection,
 };

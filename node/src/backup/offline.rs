@@ -15,14 +15,12 @@ use raft_store::{
     backup::{About, Part, Writer},
 };
 use serde::Serialize;
+use whisp_admin_api::BackupSelection;
 use whisp_base::clock;
 use whisp_cluster::blobs::files;
 use whisp_entities::auth::DataKey;
 
-use super::{
-    Selection,
-    code::{self, Blob, References, ToolchainPackage},
-};
+use super::code::{self, Blob, References, ToolchainPackage};
 
 /// Timeout for closing the copy of the store.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -77,7 +75,7 @@ struct Survivor<'a> {
 pub fn take(
     data_dirs: &[PathBuf],
     scratch: &Path,
-    selection: &Selection,
+    selection: &BackupSelection,
     out: &mut dyn Write,
     tell: &mut dyn FnMut(u64),
 ) -> anyhow::Result<Report> {
@@ -131,7 +129,7 @@ fn newest<'a>(survivors: &'a [Survivor<'a>], group: GroupId) -> Result<&'a Survi
 
 fn write(
     survivors: &[Survivor],
-    selection: &Selection,
+    selection: &BackupSelection,
     out: &mut dyn Write,
     tell: &mut dyn FnMut(u64),
 ) -> anyhow::Result<Report> {

@@ -11,8 +11,8 @@ use raft_store::{
     GroupId,
     backup::{About, Part, Writer},
 };
-use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
+use whisp_admin_api::BackupSelection;
 use whisp_base::{clock, task};
 use whisp_cluster::{
     blobs::{ShareError, SharedBlobs},
@@ -38,16 +38,6 @@ pub struct Source {
     pub groups: Groups,
     pub blobs: SharedBlobs,
     pub key: DataKey,
-}
-
-/// What a backup includes. It extends [`crate::admin::TakeBackup`].
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Selection {
-    pub without_shards: Vec<u16>,
-    /// The packages of downloaded toolchains. Earlier releases reject the key.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub toolchains: bool,
 }
 
 /// A backup in progress.
@@ -96,15 +86,15 @@ impl Source {
     /// [`ProposeError`] if the cluster has no leader.
     pub async fn backup(&self, without: Vec<ShardId>) -> Result<mpsc::Receiver<Bytes>, ProposeError> {
         let without_shards = without.iter().map(|shard| shard.0).collect();
-        self.backup_of(Selection { without_shards, toolchains: false }).await
+        self.backup_of(BackupSelection { without_shards, toolchains: false }).await
     }
 
-    pub(crate) async fn backup_of(&self, selection: Selection) -> Result<mpsc::Receiver<Bytes>, ProposeError> {
+    pub(crate) async fn backup_of(&self, selection: BackupSelection) -> Result<mpsc::Receiver<Bytes>, ProposeError> {
         Ok(self.stream(selection, clock::unix_ms()).await?.bytes)
     }
 
     /// Like [`Self::backup`], for a caller that does not decode the parts.
-    pub(super) async fn stream(&self, selection: Selection, taken_ms: u64) -> Result<Stream, ProposeError> {
+    pub(super) async fn stream(&self, selection: BackupSelection, taken_ms: u64) -> Result<Stream, ProposeError> {
         // Read before the first snapshot and after the last: if both reads agree, all snapshots have this level.
         let level = self.level(PROPOSE_TIMEOUT).await?;
         let meta = self.groups.copy(GroupId::Meta).await?;
@@ -148,7 +138,7 @@ struct BackupTask {
 }
 
 impl BackupTask {
-    async fn all(&mut self, first: Vec<u8>, meta: &GroupCopy, selection: &Selection) -> Result<(), TakeError> {
+    async fn all(&mut self, first: Vec<u8>, meta: &GroupCopy, selection: &BackupSelection) -> Result<(), TakeError> {
         self.send(first).await?;
         let retention = self.source.blobs.retain();
         let mut references = References::default();

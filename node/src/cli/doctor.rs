@@ -43,23 +43,12 @@ use crate::config::NodeConfig;
 /// How long background tasks of the temporary back end get to end.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Takes the flags, environment variables and configuration file of `whisp start`.
-#[derive(Debug, clap::Args)]
-#[group(id = "doctor")]
-pub struct Arguments {
-    #[command(flatten)]
-    start: start::Arguments,
-    /// Print the output as JSON
-    #[arg(long)]
-    json: bool,
-}
-
 /// Runs all checks and prints the findings. Fails if any of them is an error.
-pub fn run(arguments: Arguments) -> Result<(), CliError> {
-    let mut report = Report::new(arguments.json);
+pub fn run(arguments: start::Arguments, json: bool) -> Result<(), CliError> {
+    let mut report = Report::new(json);
     machine::kernel(&mut report);
     machine::processor(&mut report);
-    match load(arguments.start) {
+    match load(arguments) {
         Ok((config, manifest)) => {
             report.ok("configuration", "valid");
             check_node(&config, &manifest, &mut report)?;

@@ -1,327 +1,83 @@
-//! The command line. `whisp start` runs a node and `whisp cluster restore` works offline; the other admin commands call
-//! a running node over its admin socket or, with `--url`, over HTTPS. The commands for namespaces and projects come from
-//! [`whisp_client`] and [`whisp_project`], and use the REST API.
+//! The server's command line: that of the crate `whisp-cli`, plus what needs the node's code or its machine.
 //!
 //! Exit codes: 0 success, 1 refused or failed, 2 usage error, 3 node unreachable, 4 node removed. The commands for
 //! namespaces use those of `wsk`.
 
-mod admin_token;
-mod audit;
 mod auto_address;
-mod client;
-mod cluster;
-mod confirm;
+mod backup;
 mod dev_state;
 mod doctor;
-mod domains;
-mod help;
-mod images;
-mod lenient;
-mod limits;
-mod nodes;
+mod offline_report;
 mod runtimes;
-mod setup;
-mod shell;
+mod socket;
 mod start;
-mod status;
-mod table;
-mod target;
-mod tls;
-mod token;
-mod toolchains;
-mod usage;
-mod user;
-mod wsk;
-mod wskdeploy;
 
-use std::{ffi::OsString, process::ExitCode};
+use std::{ffi::OsString, fs::File, path::Path, process::ExitCode, time::Duration};
 
-use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind};
+use clap::{Args, FromArgMatches};
+use reqwest::blocking::ClientBuilder;
+use whisp_admin_api::Problem;
+use whisp_cli::{
+    CliError,
+    server::{self, NodeFlags, Server, ServerCommand},
+};
+use whisp_project::LocalNode;
 
-use self::{target::Target, wskdeploy::ExpectedNamespace};
-
-/// A clustered, OpenWhisk-compatible serverless platform.
-#[derive(Parser)]
-#[command(name = "whisp", version, about, propagate_version = true, max_term_width = 100)]
-struct Cli {
-    #[command(subcommand)]
-    command: Command,
-}
-
-/// The whole grammar, for a program called `name`.
-fn grammar(name: &'static str) -> clap::Command {
-    help::apply(wskdeploy::add_flags(Cli::command().name(name)))
-}
-
-/// A command line that follows [`grammar`].
-struct Parsed {
-    cli: Cli,
-    namespace: Option<ExpectedNamespace>,
-}
-
-impl FromArgMatches for Parsed {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Self { cli: Cli::from_arg_matches(matches)?, namespace: ExpectedNamespace::find(matches)? })
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Self::from_arg_matches(matches).map(|updated| *self = updated)
-    }
-}
-
-#[derive(Subcommand)]
-enum Command {
-    #[command(flatten)]
-    Project(Box<whisp_project::Command>),
-    /// Deploy and manage web apps, which run unchanged at their own host name
-    #[command(subcommand)]
-    App(Box<whisp_project::AppCommand>),
-    /// Store passwords and tokens that actions and apps get as environment variables
-    #[command(subcommand)]
-    Secret(Box<whisp_project::SecretCommand>),
-    /// Read and write the namespace's key-value store
-    #[command(subcommand)]
-    State(Box<whisp_client::commands::state::Command>),
-    /// Give people and programs their own keys, with a role and a lifetime
-    #[command(subcommand)]
-    Key(Box<whisp_client::commands::key::Command>),
-    /// Sign in through the cluster's identity provider, and save the key in ~/.wskprops
-    Login(Box<whisp_client::commands::login::Login>),
-    /// End the sign-in and remove its key
-    Logout(Box<whisp_client::Connection>),
-    /// Show who changed what in the namespace, when and from where
-    Audit(Box<audit::OfNamespace>),
-    #[command(flatten)]
-    Client(Box<whisp_client::Command>),
-    /// Run a node until it is stopped by Ctrl-C or SIGTERM
-    Start(Box<start::Arguments>),
-    /// Create a user on a running node and save its key in ~/.wskprops
-    ///
-    /// Run it again at any time; it reuses the user. Under sudo it writes the file of the user who ran sudo.
-    Setup(setup::Arguments),
-    /// Show the status of a running node
-    Status(Target),
-    /// Create, show, block and delete users, and rotate their keys
-    #[command(subcommand)]
-    User(user::Command),
-    /// Set, show and delete the limits of a namespace
-    #[command(subcommand)]
-    Limits(limits::Command),
-    /// Report activations, run time and cost by day, namespace and action
-    Usage(usage::Arguments),
-    /// Manage namespaces' custom domains and the host names of apps
-    #[command(subcommand)]
-    Domain(domains::Command),
-    /// List, drain and remove cluster nodes
-    #[command(subcommand)]
-    Node(nodes::Command),
-    /// Back up, restore and verify the cluster's data, and finalize upgrades
-    #[command(subcommand)]
-    Cluster(cluster::Command),
-    /// Print or rotate the cluster token, or print the command that adds a machine
-    Token(token::Arguments),
-    /// Create, list and revoke the tokens for remote administration
-    #[command(subcommand)]
-    AdminToken(admin_token::Command),
-    /// Export the cluster's CA and renew ACME certificates
-    #[command(subcommand)]
-    Tls(tls::Command),
-    /// Install and list the interpreters and stock libraries that actions use
-    #[command(subcommand)]
-    Runtimes(runtimes::Command),
-    /// List, install and remove the compilers and interpreters with which a node builds
-    #[command(subcommand)]
-    Toolchain(toolchains::Command),
-    /// List, pull and remove the OCI images that a node has cached
-    #[command(subcommand)]
-    Image(images::Command),
-    /// Check this machine and print each problem with its fix
-    Doctor(Box<doctor::Arguments>),
-    /// Print a completion script for bash, zsh or fish
-    Completions(shell::Completions),
-    /// Write the manual pages to a directory
-    Man(shell::Manual),
-}
-
-/// Why a command failed.
-#[derive(Debug, thiserror::Error)]
-enum CliError {
-    /// The request was rejected.
-    #[error("{0}")]
-    Refused(String),
-    /// The node is unreachable.
-    #[error("{0}")]
-    NoNode(String),
-    #[error("{}", error_chain(.0))]
-    Failed(#[from] anyhow::Error),
-    /// The arguments parse but are invalid.
-    #[error("{0}")]
-    Usage(String),
-    /// The node was removed from the cluster, so restarting it will not help.
-    #[error("{0}")]
-    Removed(String),
-}
-
-/// Formats the error and its causes on one line, skipping causes that the message already includes.
-fn error_chain(error: &anyhow::Error) -> String {
-    let mut text = error.to_string();
-    for cause in error.chain().skip(1).map(ToString::to_string) {
-        if !text.contains(&cause) {
-            text.push_str(": ");
-            text.push_str(&cause);
-        }
-    }
-    text
-}
-
-impl CliError {
-    fn exit_code(&self) -> u8 {
-        match self {
-            Self::Refused(_) | Self::Failed(_) => 1,
-            Self::Usage(_) => 2,
-            Self::NoNode(_) => 3,
-            Self::Removed(_) => 4,
-        }
-    }
-}
+use crate::admin::problems::startup;
 
 /// Runs the command that `arguments` (with the program's name) ask for.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let arguments: Vec<_> = arguments.into_iter().collect();
-    let name = if arguments.first().is_some_and(|program| wsk::is_program_name(program)) { "wsk" } else { "whisp" };
-    let root = grammar(name);
-    let wsk::CommandLine { arguments, noun, is_project } = wsk::normalize(&root, arguments);
-    if is_project && arguments.iter().skip(1).all(|word| word == "-h" || word == "--help") {
-        return print_help(&wskdeploy::help(&root));
-    }
-    let Parsed { cli, namespace } = match lenient::parse(root, arguments) {
-        Ok(parsed) => parsed,
-        Err(error) => {
-            let is_wsk = noun.map_or(name == "wsk", |noun| whisp_client::Command::has_subcommand(&noun));
-            if is_wsk && error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
-                return print_help(&error.to_string());
-            }
-            // --help goes to stdout with exit code 0, usage errors to stderr. A closed pipe is ignored.
-            let _ = error.print();
-            return ExitCode::from(if is_wsk && error.use_stderr() { 1 } else { error.exit_code() as u8 });
-        }
-    };
-    if let Some(Err(error)) = namespace.map(|expected| expected.check()) {
-        error.report();
-        return error.exit_code().into();
-    }
-    let had_a_store = matches!(cli.command, Command::Start(_) | Command::Cluster(cluster::Command::Restore(_)));
-    let done = match cli.command {
-        Command::Project(command) => {
-            let Err(error) = command.run_with(dev_state::read) else { return ExitCode::SUCCESS };
-            error.report();
-            return error.exit_code().into();
-        }
-        Command::App(command) => {
-            let Err(error) = command.run() else { return ExitCode::SUCCESS };
-            error.report();
-            return error.exit_code().into();
-        }
-        Command::Secret(command) => return exit_as_client(command.run()),
-        Command::Key(command) => return exit_as_client(whisp_client::commands::key::run(*command)),
-        Command::State(command) => return exit_as_client(whisp_client::commands::state::run(*command)),
-        Command::Login(command) => return exit_as_client(command.run()),
-        Command::Logout(connection) => return exit_as_client(whisp_client::commands::login::logout(&connection)),
-        Command::Audit(command) => return exit_as_client(command.run()),
-        Command::Client(command) => return exit_as_client(command.run()),
-        Command::Start(arguments) => start::run(*arguments),
-        Command::Setup(arguments) => setup::run(arguments),
-        Command::Status(target) => status::run(&target),
-        Command::User(command) => user::run(command),
-        Command::Limits(command) => limits::run(command),
-        Command::Usage(arguments) => usage::run(arguments),
-        Command::Domain(command) => domains::run(command),
-        Command::Node(command) => nodes::run(command),
-        Command::Cluster(command) => cluster::run(command),
-        Command::Token(arguments) => token::run(arguments),
-        Command::AdminToken(command) => admin_token::run(command),
-        Command::Tls(command) => tls::run(command),
-        Command::Runtimes(command) => runtimes::run(command),
-        Command::Toolchain(command) => toolchains::run(command),
-        Command::Image(command) => images::run(command),
-        Command::Doctor(arguments) => doctor::run(*arguments),
-        Command::Completions(command) => command.run(grammar(name)),
-        Command::Man(command) => command.run(grammar(name)),
-    };
-    let code = match done {
-        Ok(()) => 0,
-        Err(error) => {
-            eprintln!("whisp: {error}");
-            error.exit_code()
-        }
-    };
-    if had_a_store {
-        exit_immediately(code);
-    }
-    code.into()
+    server::install(&LocalServer);
+    whisp_cli::run(arguments)
 }
 
-fn exit_as_client(outcome: Result<(), whisp_client::Error>) -> ExitCode {
-    let Err(error) = outcome else { return ExitCode::SUCCESS };
-    error.report();
-    error.exit_code().into()
+struct LocalServer;
+
+impl Server for LocalServer {
+    fn run(&self, command: ServerCommand) -> Result<(), CliError> {
+        match command {
+            ServerCommand::Start(flags) => exit_immediately(start::run(start_arguments(&flags)?)),
+            ServerCommand::Doctor(command) => doctor::run(start_arguments(&command.node)?, command.json),
+            ServerCommand::Runtimes(command) => runtimes::run(command),
+            ServerCommand::OfflineBackup(command) => backup::take_offline(command),
+            ServerCommand::VerifyBackup(command) => backup::verify(command),
+            ServerCommand::BackupKey(command) => backup::create_key(&command.file),
+            ServerCommand::Restore(command) => exit_immediately(backup::restore(command)),
+        }
+    }
+
+    fn add_node_flags(&self, command: clap::Command) -> clap::Command {
+        start::Arguments::augment_args(command)
+    }
+
+    fn dev_node(&self) -> LocalNode {
+        LocalNode { read_state: dev_state::read, remove_cgroups: whisp_sandbox::remove_cgroups }
+    }
+
+    fn use_socket(&self, builder: ClientBuilder, data_dir: &Path) -> Result<(ClientBuilder, File), CliError> {
+        socket::configure(builder, data_dir)
+    }
+
+    fn wait_for_socket(&self, data_dir: &Path, timeout: Duration) -> Result<(), CliError> {
+        socket::wait(data_dir, timeout)
+    }
+
+    fn startup_problems(&self, data_dir: &Path) -> Option<Vec<Problem>> {
+        startup::read(data_dir)
+    }
 }
 
-/// A command without a verb succeeds, as in `wsk`.
-fn print_help(text: &str) -> ExitCode {
-    print_text(text.trim_end()).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+fn start_arguments(flags: &NodeFlags) -> Result<start::Arguments, CliError> {
+    start::Arguments::from_arg_matches(&flags.0).map_err(|error| CliError::Usage(error.to_string()))
 }
 
 /// Exits without running static destructors. A normal exit would destroy RocksDB's static mutexes while compaction
 /// threads use them, which aborts the process. All durable state is already on disk.
-fn exit_immediately(code: u8) -> ! {
+fn exit_immediately(outcome: Result<(), CliError>) -> ! {
     use std::io::Write;
+    let code = outcome.map_or_else(|error| error.report(), |()| 0);
     // There is nowhere left to report a failure.
     let _ = std::io::stdout().flush();
     // SAFETY: `_exit` terminates the process without accessing its memory.
     unsafe { libc::_exit(code.into()) }
-}
-
-/// Prints `lines`, or `json` with `--json`. A broken pipe (`| head`) is not an error.
-fn print(target: &Target, lines: &str, json: &impl serde::Serialize) -> Result<(), CliError> {
-    let text = if target.json {
-        serde_json::to_string_pretty(json).map_err(|error| CliError::Failed(error.into()))?
-    } else {
-        lines.trim_end().to_owned()
-    };
-    print_text(&text)
-}
-
-fn print_text(text: &str) -> Result<(), CliError> {
-    if text.is_empty() {
-        return Ok(());
-    }
-    use std::io::Write;
-    match writeln!(std::io::stdout(), "{text}") {
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(CliError::Failed(error.into())),
-        _ => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_grammar_is_sound() {
-        grammar("whisp").debug_assert();
-    }
-
-    /// Help is for people: every command and every argument that is shown says what it is.
-    #[test]
-    fn everything_has_a_help_text() {
-        fn check(command: &clap::Command) {
-            assert!(command.get_about().is_some(), "{} has no help", command.get_name());
-            for argument in command.get_arguments().filter(|argument| !argument.is_hide_set()) {
-                assert!(argument.get_help().is_some(), "{} {} has no help", command.get_name(), argument.get_id());
-            }
-            command.get_subcommands().for_each(check);
-        }
-        check(&Cli::command());
-    }
 }

@@ -1,47 +1,20 @@
 //! `whisp runtimes`: works on the host's files, with or without a running node.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::collections::BTreeMap;
 
 use anyhow::anyhow;
 use serde::Serialize;
+use whisp_cli::{
+    CliError, Target, print,
+    server::runtimes::{Command, Options},
+    table,
+};
 use whisp_containers::{
     backend::runtimes::{self, Installed, LibraryState, Reinstall, RuntimeInfo},
     manifest::Manifest,
 };
 
-use super::{CliError, Target, print, table};
 use crate::config::NodeConfig;
-
-#[derive(Debug, clap::Subcommand)]
-pub enum Command {
-    /// Install the libraries of OpenWhisk's Node.js and Python images; a running node uses them at once
-    Install {
-        /// Kinds or families, such as nodejs:20, python:default or python [default: all on this machine]
-        #[arg(value_name = "KIND")]
-        kinds: Vec<String>,
-        /// Reinstall libraries that are up to date
-        #[arg(long)]
-        force: bool,
-        #[command(flatten)]
-        options: Options,
-    },
-    /// List the interpreted kinds on this machine with their interpreters and libraries
-    List(Options),
-}
-
-/// The node's configuration and the output format.
-#[derive(Debug, clap::Args)]
-pub struct Options {
-    /// Configuration file of the node (TOML)
-    #[arg(long, value_name = "FILE", env = "WHISP_CONFIG")]
-    config: Option<PathBuf>,
-    /// Data directory of the node [default: whisp-data]
-    #[arg(long, value_name = "DIR", env = "WHISP_DATA_DIR")]
-    data_dir: Option<PathBuf>,
-    /// Print the output as JSON
-    #[arg(long)]
-    json: bool,
-}
 
 /// The outcome of `install` for one kind.
 #[derive(Debug, Serialize)]
@@ -59,12 +32,12 @@ const NO_INTERPRETERS: &str =
 pub fn run(command: Command) -> Result<(), CliError> {
     match command {
         Command::List(options) => {
-            let (config, target) = options.load()?;
+            let (config, target) = load(options)?;
             let all = list(&config)?;
             print(&target, &render(&all), &all)
         }
         Command::Install { kinds, force, options } => {
-            let (config, target) = options.load()?;
+            let (config, target) = load(options)?;
             install(&config, &target, &kinds, if force { Reinstall::Always } else { Reinstall::IfOutdated })
         }
     }
@@ -79,13 +52,11 @@ pub(super) fn list(config: &NodeConfig) -> Result<Vec<RuntimeInfo>, CliError> {
     Ok(runtimes::list(&config.process.runtimes, &manifest))
 }
 
-impl Options {
-    fn load(self) -> Result<(NodeConfig, Target), CliError> {
-        let config = NodeConfig::load_runtimes(self.config.as_deref(), self.data_dir);
-        let config = config.map_err(|error| CliError::Usage(error.to_string()))?;
-        let target = Target::local(config.data_dir.clone(), self.json);
-        Ok((config, target))
-    }
+fn load(options: Options) -> Result<(NodeConfig, Target), CliError> {
+    let config = NodeConfig::load_runtimes(options.config.as_deref(), options.data_dir);
+    let config = config.map_err(|error| CliError::Usage(error.to_string()))?;
+    let target = Target::local(config.data_dir.clone(), options.json);
+    Ok((config, target))
 }
 
 fn install(config: &NodeConfig, target: &Target, wanted: &[String], reinstall: Reinstall) -> Result<(), CliError> {

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use clap::builder::EnumValueParser;
+use whisp_cli::lenient::Trimmed;
 use whisp_invoke::telemetry;
 
-use super::{CliError, auto_address, lenient::Trimmed};
+use super::{CliError, auto_address};
 use crate::{
     config::{Address, BackendChoice, ConfigError, HumanSize, LogFormat, NodeConfig, Raw, put},
     node::{Node, NodeError},
@@ -125,9 +126,9 @@ pub fn run(arguments: Arguments) -> Result<(), CliError> {
 #[cfg(test)]
 mod tests {
     use clap::{CommandFactory, Parser};
+    use whisp_cli::lenient;
 
     use super::*;
-    use crate::cli::lenient;
 
     #[derive(Parser)]
     struct Alone {
@@ -139,6 +140,13 @@ mod tests {
         let arguments = ["start"].iter().chain(arguments);
         let alone = lenient::parse::<Alone>(Alone::command(), arguments).map_err(|error| error.to_string())?;
         alone.arguments.load().map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn every_flag_has_a_help_text() {
+        for flag in Alone::command().get_arguments() {
+            assert!(flag.get_help().is_some(), "{} has no help", flag.get_id());
+        }
     }
 
     #[test]

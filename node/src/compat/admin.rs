@@ -8,10 +8,11 @@ use std::{
 use actix_web::{HttpResponse, ResponseError, dev::Server, http::StatusCode};
 use prometheus_client::registry::Registry;
 use raft_store::StoreError;
+use whisp_admin_api::Prices;
 use whisp_cluster::raft::Groups;
 use whisp_containers::{Pools, backend::Backend};
 use whisp_entities::auth::Users;
-use whisp_invoke::{config::Prices, usage::Reports};
+use whisp_invoke::usage::Reports;
 
 use super::config::{Config, Settings};
 use crate::{

@@ -1,17 +1,13 @@
 //! `[backups]`: scheduled backups.
 
-use std::{
-    fmt, fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{fmt, path::PathBuf, time::Duration};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use whisp_feeds::sources::s3::storage::Location;
+use whisp_s3::storage::Location;
 
-use super::{ConfigError, HumanDuration};
+use super::{ConfigError, HumanDuration, file::read_text};
 use crate::backup::encryption::{Encryptor, Recipient};
 
 const DEFAULT_INTERVAL: Duration = Duration::from_hours(24);
@@ -128,13 +124,13 @@ impl RawBucket {
     fn checked(self) -> Result<Place, String> {
         let secret = match (self.secret_access_key, &self.secret_access_key_file) {
             (Some(_), Some(_)) => return Err("set either secret_access_key or secret_access_key_file".to_owned()),
-            (None, Some(file)) => Some(read(file)?.trim().to_owned()),
+            (None, Some(file)) => Some(read_text(file)?.trim().to_owned()),
             (secret, None) => secret,
         };
         if [&self.bucket, &self.access_key_id, &secret].iter().any(|value| value.as_deref().is_none_or(str::is_empty)) {
             return Err("needs bucket, access_key_id, and secret_access_key or secret_access_key_file".to_owned());
         }
-        let certificates = self.ca_file.as_deref().map(read).transpose()?;
+        let certificates = self.ca_file.as_deref().map(read_text).transpose()?;
         if certificates.as_ref().is_some_and(|pem| !pem.contains("-----BEGIN CERTIFICATE-----")) {
             return Err("ca_file holds no PEM certificate".to_owned());
         }
@@ -163,11 +159,6 @@ impl RawBucket {
         }
         Ok(Place::Bucket { location, prefix: format!("{prefix}/") })
     }
-}
-
-fn read(path: &Path) -> Result<String, String> {
-    let text = fs::read(path).and_then(|bytes| super::file::decode(&bytes));
-    text.map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
 impl fmt::Display for Place {
@@ -204,7 +195,7 @@ pub(crate) mod tests {
     #[test]
     fn a_bucket_has_a_prefix_and_a_secret_that_is_never_shown() {
         let secret = tempfile::NamedTempFile::new().unwrap();
-        fs::write(&secret, "hunter2\n").unwrap();
+        std::fs::write(&secret, "hunter2\n").unwrap();
         let text = format!("{KEY}\n{BUCKET}\nprefix = '/a/b'\nsecret_access_key_file = {:?}", secret.path());
         let backups = parse(&text).unwrap().unwrap();
         assert_eq!(backups.destination.to_string(), "https://b.s3.us-east-1.amazonaws.com/a/b/");

@@ -6,6 +6,7 @@ use serde::de::{
     self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, MapAccess, SeqAccess,
     Unexpected, Visitor,
 };
+use whisp_cli::lenient::{BOOLEANS, boolean};
 
 use super::ConfigError;
 
@@ -17,6 +18,12 @@ pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, ConfigError> {
 
 pub(super) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, toml::de::Error> {
     T::deserialize(Lenient(toml::Deserializer::parse(text)?))
+}
+
+/// Reads a file that a setting names, such as a secret. The error names the file.
+pub(super) fn read_text(path: &Path) -> Result<String, String> {
+    let text = std::fs::read(path).and_then(|bytes| decode(&bytes));
+    text.map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
 /// Decodes UTF-8 with or without a byte order mark, or UTF-16 with one, which Windows PowerShell writes.
@@ -36,18 +43,6 @@ pub(super) fn decode(bytes: &[u8]) -> io::Result<String> {
         }),
     }
 }
-
-/// Parses a boolean setting, in any letter case.
-pub(crate) fn boolean(text: &str) -> Option<bool> {
-    match text.trim().to_ascii_lowercase().as_str() {
-        "true" | "yes" | "on" | "1" => Some(true),
-        "false" | "no" | "off" | "0" => Some(false),
-        _ => None,
-    }
-}
-
-/// What [`boolean`] accepts, for error messages.
-pub(crate) const BOOLEANS: &str = "true or false, yes or no, on or off, 1 or 0";
 
 /// Wraps a deserializer, and in turn each visitor, seed and accessor below it, so that every enumeration and boolean
 /// in the file is read leniently without an attribute on its field. Errors keep their position in the file.

@@ -61,7 +61,7 @@ impl Machine {
 }
 
 /// The cores that this process may use. The standard library applies the affinity mask and cgroup CPU quotas.
-pub(super) fn cores() -> usize {
+pub(crate) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 

@@ -49,19 +49,16 @@ use std::{
 
 use protocol::{ByteSize, limits::SystemLimits, retry::DeadLetterSize};
 use serde::Deserialize;
+use whisp_admin_api::Prices;
 pub use whisp_base::units::{HumanDuration, HumanSize};
 pub use whisp_cluster::config::Cluster;
 use whisp_containers::backend::process::{ProcessOptions, images::ImageSettings};
 pub use whisp_containers::config::{BackendChoice, Containers, Docker, Prewarm};
 use whisp_entities::encryption::Keyring;
+use whisp_invoke::config::Tracing;
 pub use whisp_invoke::config::{Activations, LogFormat, StoreLevel};
-use whisp_invoke::config::{Prices, Tracing};
 
-pub(crate) use self::{
-    address::Address,
-    containers::ApiHost,
-    file::{BOOLEANS, boolean},
-};
+pub(crate) use self::{address::Address, containers::ApiHost};
 pub use self::{
     auth::Auth,
     http::{Http, Proxy},
@@ -186,7 +183,7 @@ pub(crate) struct Raw {
 const LEAST_FREE_DISK: ByteSize = ByteSize::mib(32);
 
 /// Default data directory, relative to the working directory.
-pub const DEFAULT_DATA_DIR: &str = "whisp-data";
+pub const DEFAULT_DATA_DIR: &str = whisp_cli::DEFAULT_DATA_DIR;
 
 impl Raw {
     /// Parses `file`. Without one, no key is set.

@@ -2,20 +2,16 @@
 
 mod callback;
 
-use std::{
-    fmt, fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{fmt, path::PathBuf, time::Duration};
 
 use protocol::EntityName;
 use serde::Deserialize;
 use serde_json::Value;
 use whisp_entities::auth::Role;
-use whisp_gateway::policy::oidc::{Claims, check_url};
+use whisp_oidc::{Claims, check_url};
 
 pub(crate) use self::callback::CallbackUrl;
-use super::{ConfigError, HumanDuration};
+use super::{ConfigError, HumanDuration, file::read_text};
 
 const MAX_PROVIDERS: usize = 16;
 const MAX_RULES: usize = 1000;
@@ -137,7 +133,7 @@ impl Provider {
         }
         self.dashboard.iter_mut().chain(&mut self.cli).try_for_each(Client::load_secret)?;
         if let Some(path) = &self.ca_file {
-            self.roots = reqwest::Certificate::from_pem_bundle(read(path)?.as_bytes()).unwrap_or_default();
+            self.roots = reqwest::Certificate::from_pem_bundle(read_text(path)?.as_bytes()).unwrap_or_default();
             if self.roots.is_empty() {
                 return Err(format!("{} holds no PEM certificate", path.display()));
             }
@@ -152,7 +148,7 @@ impl Client {
             if self.client_secret.is_some() {
                 return Err("set either client_secret or client_secret_file".to_owned());
             }
-            self.client_secret = Some(read(path)?.trim().to_owned());
+            self.client_secret = Some(read_text(path)?.trim().to_owned());
         }
         if self.client_id.is_empty() || self.client_secret.as_deref() == Some("") {
             return Err("a client's id or secret is empty".to_owned());
@@ -166,11 +162,6 @@ impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Client").field("client_id", &self.client_id).finish_non_exhaustive()
     }
-}
-
-fn read(path: &Path) -> Result<String, String> {
-    let text = fs::read(path).and_then(|bytes| super::file::decode(&bytes));
-    text.map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
 fn is_empty(pattern: &Value) -> bool {

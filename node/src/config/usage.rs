@@ -1,7 +1,7 @@
 //! `[usage]`: the prices in usage reports.
 
 use serde::Deserialize;
-use whisp_invoke::config::Prices;
+use whisp_admin_api::Prices;
 
 use super::ConfigError;
 

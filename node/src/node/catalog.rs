@@ -30,11 +30,11 @@ pub(super) fn wrap(
     (Arc::clone(&catalog), catalog)
 }
 
-pub(super) async fn start(shared: &Shared<'_>, catalog: Arc<Catalog>, feeds: &Feeds, keys: &Arc<Authenticator>) {
+pub(super) async fn start(shared: &Shared<'_>, catalog: &Catalog, feeds: &Feeds, keys: &Arc<Authenticator>) {
     catalog.serve_feeds(Arc::new(Lifecycle { feeds: feeds.clone(), keys: Arc::clone(keys) }));
     if shared.config.catalog.install {
         let deleted = if shared.config.catalog.restore { Deleted::Restore } else { Deleted::Keep };
-        whisp_catalog::install(shared.groups, deleted, shared.work).await;
+        whisp_catalog::install(&shared.cluster.groups, deleted, shared.work).await;
     }
 }
 

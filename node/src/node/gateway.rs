@@ -1,7 +1,5 @@
 //! Starts the API gateway.
 
-use std::net::SocketAddr;
-
 use prometheus_client::registry::Registry;
 use whisp_gateway::{Gateway, GatewayConfig, hosts::HostNames, policy::Policies};
 
@@ -10,17 +8,27 @@ use super::{
     tls::{Tls, machine_names},
 };
 
-pub(super) fn start(shared: &Shared<'_>, names: HostNames, registry: &mut Registry) -> Gateway {
+pub(super) fn start(shared: &Shared<'_>, tls: Option<&Tls>, registry: &mut Registry) -> Gateway {
+    let names = host_names(shared, tls);
     let config = GatewayConfig {
         max_apis: shared.config.gateway.max_apis,
         public_url: shared.public_url.to_owned(),
         is_public_url_configured: shared.config.public_url.is_some(),
     };
-    let policies = Policies::start(shared.groups, shared.members.clone(), shared.egress.clone(), shared.work);
-    Gateway::start_with(config, names, shared.groups.clone(), shared.key.clone(), policies, shared.work, registry)
+    let policies =
+        Policies::start(&shared.cluster.groups, shared.cluster.members.clone(), shared.egress.clone(), shared.work);
+    Gateway::start_with(
+        config,
+        names,
+        shared.cluster.groups.clone(),
+        shared.cluster.key.clone(),
+        policies,
+        shared.work,
+        registry,
+    )
 }
 
-pub(super) fn host_names(shared: &Shared<'_>, api_addr: SocketAddr, tls: Option<&Tls>) -> HostNames {
+fn host_names(shared: &Shared<'_>, tls: Option<&Tls>) -> HostNames {
     let (config, public_url) = (shared.config, url::Url::parse(shared.public_url).ok());
     let certificates = config.tls.as_ref().map(|tls| &tls.certificates);
     let is_trusted = certificates.is_some_and(|it| !it.files.is_empty() || it.acme.is_some());
@@ -28,7 +36,7 @@ pub(super) fn host_names(shared: &Shared<'_>, api_addr: SocketAddr, tls: Option<
     let mut names = HostNames {
         apps_domain: config.apps_domain.clone(),
         own: public_url.as_ref().and_then(url::Url::host_str).map(str::to_owned).into_iter().collect(),
-        http_port: api_addr.port(),
+        http_port: shared.api_addr.port(),
         https_port: tls.filter(|_| prefers_tls).map(|tls| tls.source.address.port()),
     };
     names.own.extend(config.sso.callback_url.iter().map(|url| url.host().to_owned()));

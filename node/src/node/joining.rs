@@ -6,6 +6,7 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use protocol::{
@@ -16,7 +17,10 @@ use raft_store::{
     Identity, MetaChange, Observer, ShardChange, Store,
     mistakes::{Mistake, makes},
 };
-use tokio::runtime::{Handle, Runtime};
+use tokio::{
+    runtime::{Handle, Runtime},
+    time::Instant,
+};
 use whisp_base::task;
 use whisp_cluster::{
     blobs,
@@ -46,6 +50,9 @@ use whisp_transport::{
 use super::{NodeError, listen, threads::on};
 use crate::{admin::problems::startup::StartupReporter, config::NodeConfig};
 
+/// How long the founder of an empty cluster listens for the members of an earlier one before it reports ready.
+const FOUNDER_DELAY: Duration = Duration::from_millis(1500);
+
 /// A member of a cluster that does not serve yet.
 pub(super) struct Joined {
     /// The cluster token at startup.
@@ -70,8 +77,16 @@ pub(super) struct Joined {
     /// Number of activations that were running when the previous process ended.
     pub lost: u64,
     pub identity_check: IdentityCheck,
-    /// To be dropped once the admin socket exists.
-    pub reporter: StartupReporter,
+    joined_at: Instant,
+}
+
+impl Joined {
+    /// Waits out [`FOUNDER_DELAY`] if it applies to this node.
+    pub async fn listen_for_earlier_cluster(&self, config: &NodeConfig) {
+        if !self.address.is_empty() && config.cluster.join.is_empty() && self.groups.is_unused() {
+            tokio::time::sleep_until(self.joined_at + FOUNDER_DELAY).await;
+        }
+    }
 }
 
 /// Updates the caches with each applied change before the write is acknowledged.
@@ -91,12 +106,13 @@ impl Observer for Caches {
 }
 
 /// Joins or bootstraps a cluster, or rejoins the one in the data directory. Returns once this node has a session.
+/// The reporter is to be dropped once the admin socket exists.
 pub(super) async fn join(
     config: &Arc<NodeConfig>,
     api_addr: SocketAddr,
     raft: &Runtime,
     work: &Runtime,
-) -> Result<Joined, NodeError> {
+) -> Result<(Joined, StartupReporter), NodeError> {
     let Admitted { store, peers, address, token, entered, timers, identity_check, reporter } =
         enter(config, raft, work).await?;
     let (node, key) = (entered.member.node, entered.key.clone());
@@ -177,7 +193,7 @@ pub(super) async fn join(
         }
     };
     let lost = on(raft, begun).await?;
-    Ok(Joined {
+    let joined = Joined {
         token,
         key,
         address,
@@ -192,8 +208,9 @@ pub(super) async fn join(
         own_code,
         lost,
         identity_check,
-        reporter,
-    })
+        joined_at: Instant::now(),
+    };
+    Ok((joined, reporter))
 }
 
 /// The node's state once its identity in the cluster is established.

@@ -25,7 +25,7 @@ use whisp_containers::{
 };
 use whisp_entities::Entities;
 
-pub(crate) use self::usage::{DiskMeter, DiskUsage};
+pub(crate) use self::usage::DiskMeter;
 use self::{
     garbage::GarbageCollector,
     order::{Disk, Garbage, Reclaimer},

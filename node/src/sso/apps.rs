@@ -113,6 +113,11 @@ mod tests {
     use super::*;
 
     #[test]
+    fn what_other_nodes_unseal_is_frozen() {
+        whisp_testkit::frozen::assert_sample::<HostCode>("host-code");
+    }
+
+    #[test]
     fn a_code_is_bound_to_its_host_namespace_browser_and_time() {
         let name = |text: &str| EntityName::new(text).unwrap();
         for (host, namespace, secret, issued_ms, now_ms, expected) in [

@@ -8,7 +8,7 @@ use reqwest::{Certificate, RequestBuilder, StatusCode, header::ACCEPT, redirect:
 use serde_json::Value;
 use tokio::sync::Semaphore;
 use whisp_egress::{describe, http_client};
-use whisp_gateway::policy::oidc::{Download, MAX_DOCUMENT_BYTES};
+use whisp_oidc::{Download, MAX_DOCUMENT_BYTES};
 
 /// Includes the wait for a permit.
 const TIMEOUT: Duration = Duration::from_secs(15);

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 use url::{Url, form_urlencoded};
-use whisp_gateway::policy::oidc::{self, Claims, TokenError, Verifier};
+use whisp_oidc::{Claims, TokenError, Verifier};
 
 use super::{
     Grant, SsoError,
@@ -242,7 +242,7 @@ impl Provider {
 
     /// Not cached, so that a person learns of an outage here and not from a page that fails to load.
     async fn discover(&self) -> Result<Value, SsoError> {
-        oidc::discover(&*self.http, &self.config.issuer).await.map_err(|cause| self.unavailable(cause))
+        whisp_oidc::discover(&*self.http, &self.config.issuer).await.map_err(|cause| self.unavailable(cause))
     }
 
     /// Posts `form` as `client` (RFC 6749 section 2.3.1).
@@ -291,7 +291,8 @@ impl Provider {
     }
 
     fn url(&self, document: &Value, name: &str) -> Result<Url, SsoError> {
-        oidc::check_url(self.text(document, name)?).map_err(|cause| self.unavailable(format!("its {name} {cause}")))
+        whisp_oidc::check_url(self.text(document, name)?)
+            .map_err(|cause| self.unavailable(format!("its {name} {cause}")))
     }
 
     fn unavailable(&self, cause: String) -> SsoError {

@@ -9,7 +9,7 @@ use protocol::{EntityName, wildcard};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use whisp_entities::auth::{DataKey, Person, Role};
-use whisp_gateway::policy::oidc::{Claims, is_email_verified};
+use whisp_oidc::{Claims, is_email_verified};
 
 use super::SsoError;
 use crate::config::sso::{Provider, Rule};

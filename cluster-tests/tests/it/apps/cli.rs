@@ -264,7 +264,7 @@ mod slow {
         };
 
         let printed = user.ok(&[&deploy[..], &["--dry-run"]].concat());
-        assert!(printed.contains("would create action site (a static site"), "{printed}");
+        assert!(printed.contains("would create app site (a static site"), "{printed}");
         assert_eq!(user.json(&["app", "host", "list"]), json!([]));
         assert!(user.ok(&deploy).contains(&api));
         let expected = json!({ "mark": "one", "a": "1.10", "b": "set", "files": ["server.js"] });

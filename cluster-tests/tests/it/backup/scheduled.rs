@@ -83,9 +83,13 @@ fn backups_are_encrypted_pruned_verified_and_restored() {
     restart_with(&mut old, &operator.directory_config("interval = '1s'\nkeep = 2"));
     wait_for_log(&old, "there is no backup yet: the last attempt failed on node node-under-test: cannot write to /", 1);
     assert_eq!([LAST_SUCCESS, "whisp_backup_max_age_seconds"].map(|name| old.metric(name)), [0.0, 2.0]);
+    assert_eq!(old.status().get("backups"), None);
     fs::create_dir(operator.path("backups")).expect("a folder");
     wait_for_log(&old, "deleted an old backup", 2);
     assert!(old.metric(LAST_SUCCESS) > 0.0 && old.metric("whisp_backup_size_bytes") > code.len() as f64);
+    assert!(old.status()["backups"]["size_bytes"].as_u64() > Some(code.len() as u64));
+    let status = old.command(&["status"]);
+    assert!(status.contains("\nbackups     last successful: 20"), "{status}");
 
     // While code is missing, every backup fails. None of them displaces a good one, even with a lower `keep`.
     old.stop();

@@ -24,7 +24,7 @@ fn rules_connect_triggers_to_actions() {
     assert_eq!(ok("rule disable run"), "ok: disabled rule run\n");
     assert_eq!(ok("rule get run -s"), "rule /tester/run\n   (status: inactive)\n");
     let idle = user.run(&words("trigger fire tick"));
-    assert_eq!((idle.code, idle.stdout.as_str()), (0, "ok: triggered /_/tick with id \n"));
+    assert_eq!((idle.code, idle.stdout.as_str()), (0, "ok: triggered /_/tick\n"));
     assert!(idle.stderr.contains("no active rule"), "{idle:?}");
     assert_eq!(user.json(&words("rule enable run")), json!({ "name": "run", "status": "active" }));
     assert_eq!(user.json(&words("rule list"))[0]["status"], "active");
@@ -82,4 +82,21 @@ fn feeds_follow_the_life_of_their_trigger() {
     assert!(user.ok(&words("trigger get custom")).starts_with("ok: got trigger custom\n"));
     let deleted = user.run(&words("trigger delete custom"));
     assert!(deleted.code == 0 && deleted.stderr.starts_with("warning: unable to stop feed /_/own"), "{deleted:?}");
+}
+
+#[test]
+fn the_url_of_a_webhook_has_its_own_line() {
+    let (node, user) = start();
+    let feed = "//api/v1/namespaces/whisk.system/actions/webhook/receive";
+    wait::until(TIMEOUT, "the webhook feed", || node.api().get(feed).status == 200);
+    for line in [
+        "trigger create hook --feed /whisk.system/webhook/receive",
+        "trigger update hook -p token abcdef0123456789abcdef0123456789",
+    ] {
+        let printed = user.ok(&words(line));
+        let record: Value = serde_json::from_str(&user.ok(&words("trigger get hook"))).unwrap();
+        let url = record["response"]["result"]["config"]["url"].as_str().unwrap();
+        assert!(printed.contains(&format!("}}\nwebhook URL: {url}\nok: ")), "{printed}");
+    }
+    assert_eq!(user.json(&words("trigger update hook -p rawBody true"))["name"], "hook");
 }

@@ -72,6 +72,17 @@ fn a_trigger_is_kept_while_its_feed_cannot_be_invoked() {
 }
 
 #[test]
+fn redriving_all_dead_letters_waits_for_a_throttled_one() {
+    let letters = ("200 OK", r#"[{"activationId": "a", "failed": 1}, {"activationId": "b", "failed": 2}]"#);
+    let throttled = ("429 Too Many Requests", r#"{"error": "Too many requests", "code": "t"}"#);
+    let accepted = ("202 Accepted", r#"{"activationId": "new"}"#);
+    let (finished, requests) = run("dlq redrive --all", &[letters, throttled, throttled, accepted, accepted]);
+    assert_eq!((finished.code, finished.stderr.lines().count()), (0, 1), "{finished:?}");
+    let expected = ["a", "a", "a", "b"].map(|id| format!("POST /api/v1/namespaces/_/dead-letters/{id}/redrive"));
+    assert_eq!(requests[1..], expected);
+}
+
+#[test]
 fn refresh_prints_the_changed_bindings() {
     let (finished, requests) = run("package refresh /n", &[("200 OK", r#"{"added": ["a"], "deleted": ["b"]}"#)]);
     assert_eq!(requests, ["POST /api/v1/namespaces/n/packages/refresh"]);

@@ -10,6 +10,7 @@ use std::{
 
 use cluster_tests::{
     client_command::ClientCommand,
+    feeds::TIMEOUT,
     network::Network,
     node::{Options, TestNode, program},
     wait,
@@ -47,6 +48,22 @@ fn run(shell: &str, user: &ClientCommand, script: &str) -> String {
     let (stdout, stderr) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
     assert!(output.status.success() && stderr.is_empty(), "{script}: {}\n{stdout}\n{stderr}", output.status);
     stdout
+}
+
+#[test]
+fn only_the_name_wsk_omits_packages_and_prints_an_empty_id() {
+    let node = TestNode::start(built(), simulated());
+    let user = installed(ClientCommand::new(&node));
+    let echo = ["action", "invoke", "/whisk.system/utils/echo", "--blocking"];
+    wait::until(TIMEOUT, "the catalog", || user.run(&echo).code == 0);
+    wait::until(TIMEOUT, "the record", || user.ok(&["activation", "list"]).contains("echo"));
+    user.ok(&["trigger", "create", "idle"]);
+    for (program, entity, id) in [("whisp", " whisk.system/utils/echo:", ""), ("wsk", " tester/echo:", " with id ")] {
+        let table = run("sh", &user, &format!("{program} activation list"));
+        assert!(table.contains(entity), "{table}");
+        let fired = run("sh", &user, &format!("{program} trigger fire idle 2>/dev/null"));
+        assert_eq!(fired, format!("ok: triggered /_/idle{id}\n"));
+    }
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! The problems of a node that still serves, but is short of memory or disk space.
 
+use whisp_admin_api::{Audience, Problem, Severity};
 use whisp_containers::disk_space::DiskLevels;
-use whisp_invoke::shortage::Audience;
 use whisp_transport::liveness::Conditions;
 
-use super::{Diagnosis, MEMORY_SHORT, Problem, SCRATCH_IN_MEMORY, STATE_LIMITED, Severity};
+use super::{Diagnosis, MEMORY_SHORT, SCRATCH_IN_MEMORY, STATE_LIMITED};
 
 /// The details that a node knows only about itself.
 #[derive(Default)]

@@ -11,11 +11,12 @@ use std::{
 };
 
 use tokio::{io::AsyncWriteExt, net::UnixListener, runtime::Handle, task::JoinHandle};
+use whisp_admin_api::{Problem, Severity};
 use whisp_base::task;
 use whisp_cluster::raft::Groups;
 use whisp_transport::liveness::Conditions;
 
-use super::{Problem, Severity, View};
+use super::View;
 use crate::{admin::socket, config::NodeConfig};
 
 const SOCKET: &str = "startup.sock";

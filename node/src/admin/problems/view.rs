@@ -2,6 +2,7 @@
 
 use protocol::{NodeId, cluster::NodeTable};
 use raft_store::GroupId;
+use whisp_admin_api::{Problem, Severity, enumerate};
 use whisp_cluster::{
     membership::{
         TableError,
@@ -12,8 +13,7 @@ use whisp_cluster::{
 use whisp_transport::liveness::Conditions;
 
 use super::{
-    CANNOT_CREATE_CONTAINERS, NO_LEADER, NO_QUORUM, NODE_DOWN, PACKET_LOSS, Problem, REMOVAL_PENDING, Severity,
-    resources::Causes,
+    CANNOT_CREATE_CONTAINERS, NO_LEADER, NO_QUORUM, NODE_DOWN, PACKET_LOSS, REMOVAL_PENDING, resources::Causes,
 };
 
 /// The cluster as this node sees it.
@@ -167,14 +167,6 @@ pub(crate) fn node_name(table: &NodeTable, node: NodeId) -> String {
             format!("{name} (id {})", node.0)
         }
         Some(name) => name.clone(),
-    }
-}
-
-/// `a, b and c`.
-pub(crate) fn enumerate(items: impl Iterator<Item = String>) -> String {
-    match items.collect::<Vec<_>>().as_slice() {
-        [others @ .., last] if !others.is_empty() => format!("{} and {last}", others.join(", ")),
-        one => one.concat(),
     }
 }
 

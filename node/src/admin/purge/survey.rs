@@ -14,6 +14,7 @@ use protocol::{
     usage::{DAY_MS, EXTRA_RETENTION_DAYS, UsageQuery},
 };
 use raft_store::{MetaReader, StoreError};
+use whisp_admin_api::{Kept, Leftovers};
 use whisp_base::{clock, task};
 use whisp_cluster::raft::ProposeError;
 use whisp_entities::{EntityError, quotas::WorkerQuota};
@@ -21,7 +22,6 @@ use whisp_gateway::{domains, hosts};
 use whisp_invoke::activations::query::Activations;
 
 use super::{
-    leftovers::{Kept, Leftovers},
     nodes::{self, Counts, Step},
     unexpected,
 };

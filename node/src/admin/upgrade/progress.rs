@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
-use protocol::{NodeId, ShardId, level::FeatureLevel};
-use serde::{Deserialize, Serialize};
+use protocol::{NodeId, level::FeatureLevel};
+use whisp_admin_api::{MemberVersion, NextStep, UpgradeProgress};
 use whisp_transport::peers::PeerError;
 
 use crate::admin::{Nodes, NodesError};
@@ -12,42 +12,8 @@ use crate::admin::{Nodes, NodesError};
 /// Short, so that `whisp status` stays quick when a member has just stopped responding.
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The member `upgrade` of `whisp status --json`.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Progress {
-    /// The cluster's level as applied on this node.
-    pub level: FeatureLevel,
-    pub members: Vec<MemberVersion>,
-    pub next_step: NextStep,
-    /// `next_step` as a sentence.
-    pub advice: String,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct MemberVersion {
-    pub id: u64,
-    pub name: String,
-    /// `None` if the member is down.
-    pub version: Option<String>,
-    /// Like `data_version`, `None` if the member did not answer.
-    pub highest_level: Option<FeatureLevel>,
-    pub data_version: Option<FeatureLevel>,
-    #[serde(skip)]
-    shards: Vec<(ShardId, FeatureLevel)>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum NextStep {
-    None,
-    /// Some members are older or down.
-    UpgradeNodes,
-    Finalize,
-    ResumeFinalize,
-}
-
 /// Asks all live members concurrently.
-pub(crate) async fn collect(nodes: &Nodes) -> Result<Progress, NodesError> {
+pub(crate) async fn collect(nodes: &Nodes) -> Result<UpgradeProgress, NodesError> {
     // Read first, so that a concurrent finalize cannot make the members' answers look older than the level.
     let level = nodes.groups.feature_level();
     let members = nodes.list()?.into_iter().map(|node| async move {
@@ -74,7 +40,7 @@ pub(crate) async fn collect(nodes: &Nodes) -> Result<Progress, NodesError> {
     });
     let members = join_all(members).await;
     let (next_step, advice) = advise(level, &members);
-    Ok(Progress { level, members, next_step, advice })
+    Ok(UpgradeProgress { level, members, next_step, advice })
 }
 
 fn advise(level: FeatureLevel, members: &[MemberVersion]) -> (NextStep, String) {
@@ -111,6 +77,8 @@ fn advise(level: FeatureLevel, members: &[MemberVersion]) -> (NextStep, String) 
 
 #[cfg(test)]
 mod tests {
+    use protocol::ShardId;
+
     use super::*;
 
     /// `answer`: the highest level, the data version and the level of shard 0.

@@ -12,12 +12,9 @@ use actix_web::{
         header::{HeaderMap, HeaderValue, SET_COOKIE, USER_AGENT},
     },
 };
+use whisp_invoke::sites::AssetPath;
 
-use super::{
-    caching::make_private,
-    cookies,
-    files::{AssetPath, other_versions},
-};
+use super::{caching::make_private, cookies, files::other_versions};
 use crate::api::{headers::accepts_html, proxies, tls};
 
 const BUCKETS: u8 = 100;

@@ -3,10 +3,7 @@
 use std::borrow::Cow;
 
 use actix_web::http::header::{COOKIE, HeaderMap, SET_COOKIE};
-
-/// How those cookies begin. Over plain HTTP, a canary's cookie cannot have the prefix `__Host-`.
-const RESERVED_PREFIX: &[u8] = b"__Host-whisp-";
-const PLAIN_CANARY: &[u8] = b"whisp-canary";
+use whisp_site_rules::is_reserved_cookie;
 
 /// The names and values of a request's cookies.
 pub(super) fn all(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
@@ -21,29 +18,23 @@ pub(super) fn values<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator
 
 /// A `Cookie` header without the node's cookies. `None` if it has no others.
 pub(super) fn for_app(line: &[u8]) -> Option<Cow<'_, [u8]>> {
-    if !split(line).any(is_reserved) {
+    if !split(line).any(is_reserved_cookie) {
         return Some(line.into());
     }
-    let kept: Vec<&[u8]> = split(line).filter(|cookie| !cookie.is_empty() && !is_reserved(cookie)).collect();
+    let kept: Vec<&[u8]> = split(line).filter(|cookie| !cookie.is_empty() && !is_reserved_cookie(cookie)).collect();
     (!kept.is_empty()).then(|| kept.join(&b"; "[..]).into())
 }
 
 /// Removes the headers of an app's response that would set one of the node's cookies.
 pub(super) fn remove_reserved(headers: &mut HeaderMap) {
     if headers.contains_key(SET_COOKIE) {
-        headers.retain(|name, value| name != SET_COOKIE || !is_reserved(value.as_bytes()));
+        headers.retain(|name, value| name != SET_COOKIE || !is_reserved_cookie(value.as_bytes()));
     }
 }
 
 /// Works on bytes, because an app's own cookies need not be ASCII.
 fn split(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     line.split(|byte| *byte == b';').map(<[u8]>::trim_ascii)
-}
-
-fn is_reserved(cookie: &[u8]) -> bool {
-    // A browser sends the nameless cookie `=a=b` back as `a=b`.
-    let name = cookie.split(|byte| *byte == b'=').map(<[u8]>::trim_ascii).find(|part| !part.is_empty());
-    name.is_some_and(|name| name.starts_with(RESERVED_PREFIX) || name == PLAIN_CANARY)
 }
 
 #[cfg(test)]

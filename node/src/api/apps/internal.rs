@@ -11,7 +11,7 @@ use url::Url;
 use whisp_entities::Entities;
 use whisp_invoke::{
     apps::{AppCaller, ForwardedHeaders},
-    kv::grants::{APPS_PATH, Grants},
+    grants::{APPS_PATH, Grants},
 };
 
 use super::{

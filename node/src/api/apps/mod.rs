@@ -21,7 +21,7 @@ mod compression;
 mod cookies;
 mod download;
 mod exchange;
-pub(super) mod files;
+mod files;
 mod gate;
 mod gzip;
 mod identity;
@@ -40,10 +40,13 @@ mod websocket;
 use std::sync::Arc;
 
 use actix_web::{HttpRequest, HttpResponse};
-use protocol::{ByteSize, EntityName, FullyQualifiedName, Revision, TransactionId, app::ingress::AppAccess, messages};
-use whisp_entities::{Entities, resolved::ResolvedAction, versions::Selector};
+use protocol::{ByteSize, EntityName, FullyQualifiedName, TransactionId, app::ingress::AppAccess, messages};
+use whisp_entities::resolved::ResolvedAction;
 use whisp_gateway::AppHost;
-use whisp_invoke::apps::{AppCaller, Apps, Failure, Probed};
+use whisp_invoke::{
+    apps::{AppCaller, Apps},
+    sites::Sites,
+};
 
 use self::gate::Decision;
 pub(super) use self::gate::Entrance;
@@ -53,25 +56,11 @@ use super::{ApiState, body::Body, error::ApiError, extract::Call, gateway, respo
 #[derive(Clone)]
 pub(crate) struct AppService {
     pub apps: Apps,
-    pub files: files::Files,
+    pub sites: Sites,
     /// The largest request body.
     pub max_body: ByteSize,
     /// Whether the responses of servers may be compressed.
     pub compresses: bool,
-}
-
-impl AppService {
-    /// Checks that a version of the app `name` can serve its static files, and that its server starts and answers.
-    pub async fn start_and_probe(
-        &self,
-        entities: &Entities,
-        name: &FullyQualifiedName,
-        revision: Revision,
-    ) -> Result<Probed, Failure> {
-        let target = self.apps.target(name, Some(Selector::Revision(revision))).await?;
-        self.files.check(entities, &target).await?;
-        self.apps.probe(&target).await
-    }
 }
 
 /// A request for an app, without its body.

@@ -141,7 +141,7 @@ async fn probe_current(call: &Call, name: FullyQualifiedName) -> Result<HttpResp
             _ => Err(in_progress(version).into()),
         };
     }
-    match service.start_and_probe(entities, &name, revision).await {
+    match service.apps.start_and_probe(&service.sites, &name, revision).await {
         Ok(probed) => {
             entities.end_rollout(name, revision, weight.map_or(Verdict::Promote, Verdict::Shift)).await?;
             Ok(success(Some(probed.start_time.as_millis() as u64), probed.status))

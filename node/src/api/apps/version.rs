@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use actix_web::HttpResponse;
-use protocol::app::processes::is_without_web;
 use whisp_entities::resolved::ResolvedAction;
 
 use super::{
@@ -25,7 +24,7 @@ pub(super) async fn serve(
     let mut affinity = None;
     let bucket = || affinity.insert(Affinity::of(incoming.request)).bucket;
     let target = match service.apps.routed_target(newest.routed_by(bucket)) {
-        Ok(target) if is_without_web(&target.app) => return report::no_app(incoming.transaction),
+        Ok(target) if target.app.no_web => return report::no_app(incoming.transaction),
         Ok(target) => target,
         Err(failure) => return report::respond(&failure, incoming.transaction),
     };

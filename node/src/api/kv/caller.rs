@@ -5,7 +5,7 @@ use std::sync::Arc;
 use actix_web::{HttpRequest, http::header::AUTHORIZATION};
 use protocol::ErrorCode;
 use whisp_entities::auth::{Access, Caller, Role};
-use whisp_invoke::kv::grants::Grant;
+use whisp_invoke::grants::Grant;
 
 use crate::api::{
     ApiState,

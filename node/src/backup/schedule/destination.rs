@@ -13,7 +13,7 @@ use tokio::{
     io::AsyncWriteExt,
 };
 use whisp_base::task;
-use whisp_feeds::sources::s3::storage::{self, Storage};
+use whisp_s3::storage::{self, Storage};
 
 use super::names::Names;
 use crate::config::backups::Place;

@@ -13,9 +13,10 @@ use jiff::Timestamp;
 use prometheus_client::registry::Registry;
 use protocol::{Revision, document::Document, level::FeatureLevel};
 use tokio::{runtime::Handle, time::Instant};
+use whisp_admin_api::BackupSelection;
 use whisp_base::{clock, task};
 
-pub use self::state::problem;
+pub use self::state::{problem, status};
 use self::{
     destination::{Destination, Upload},
     metrics::Outcomes,
@@ -168,7 +169,7 @@ impl Scheduler {
     async fn write(&self, upload: &mut Upload, began_ms: u64) -> anyhow::Result<u64> {
         let unwritable = || format!("cannot write to {}", self.config.destination);
         let mut encryptor = Encryptor::new(&self.config.recipients)?;
-        let selection = super::Selection { without_shards: Vec::new(), toolchains: self.config.toolchains };
+        let selection = BackupSelection { without_shards: Vec::new(), toolchains: self.config.toolchains };
         let Stream { mut bytes, outcome } = self.source.stream(selection, began_ms).await?;
         let mut size = 0;
         while let Some(plaintext) = bytes.recv().await {

@@ -8,6 +8,7 @@ use protocol::{
     level::FeatureLevel,
 };
 use serde::{Deserialize, Serialize};
+use whisp_admin_api::BackupStatus;
 use whisp_base::clock;
 use whisp_cluster::{documents::DocumentError, raft::Groups};
 
@@ -86,6 +87,12 @@ pub fn problem(groups: &Groups, config: &NodeConfig) -> Option<Problem> {
         Ok((_, state)) => state.problem(config, clock::unix_ms()),
         Err(error) => problem(format!("no backups are taken: {error}"), "check this node's disk"),
     }
+}
+
+/// The last successful backup, whichever node took it. [`problem`] reports a state that cannot be read.
+pub fn status(groups: &Groups) -> Option<BackupStatus> {
+    let (_, state) = State::read(groups).ok()?;
+    state.last.map(|last| BackupStatus { last_success_ms: last.began_ms, size_bytes: last.bytes })
 }
 
 impl State {

@@ -3,9 +3,10 @@
 use std::{path::Path, process::Stdio};
 
 use protocol::toolchain::Tool;
+use whisp_admin_api::{TOOLS, ToolchainEntry, ToolchainOrigin, ToolchainReport};
 use whisp_containers::backend::{
     Backend,
-    toolchains::{TOOLS, ToolchainEntry, ToolchainOrigin, ToolchainReport, has_system_program, installed_tools},
+    toolchains::{has_system_program, installed_tools},
 };
 
 use super::report::Report;

@@ -3,15 +3,14 @@
 use std::{io::ErrorKind, path::Path, time::Duration};
 
 use raft_store::Timers;
+use whisp_admin_api::{FullStatus, Problem, Severity};
+use whisp_cli::{Target, client};
 use whisp_cluster::{raft::GroupTimers, timing::TimersMs};
 
 use super::report::Report;
 use crate::{
-    admin::{
-        self, FullStatus,
-        problems::{Problem, Severity, startup},
-    },
-    cli::{Target, client},
+    admin::{self, problems::startup},
+    cli::socket,
     config::{BackendChoice, NodeConfig},
 };
 
@@ -35,7 +34,7 @@ pub(super) fn find(data_dir: &Path) -> NodeState {
     let if_silent = match admin::connect(data_dir) {
         Ok(_) => Severity::Error,
         Err(error) if error.kind() == ErrorKind::PermissionDenied && data_dir.is_dir() => Severity::Warning,
-        Err(_) if client::is_locked(data_dir) => {
+        Err(_) if socket::is_locked(data_dir) => {
             let reason = format!("a node uses {} but is not ready; it is starting or stopping", data_dir.display());
             return unknown(Severity::Error, reason);
         }

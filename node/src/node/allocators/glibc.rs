@@ -1,8 +1,10 @@
 //! Bounds the free memory that glibc's `malloc` keeps.
 
-use std::{num::NonZero, thread, time::Duration};
+use std::{thread, time::Duration};
 
 use libc::c_int;
+
+use crate::config::machine::cores;
 
 /// The unit in which RocksDB allocates memtables.
 const MEMTABLE_BLOCK_BYTES: c_int = 1 << 20;
@@ -16,14 +18,13 @@ pub(super) fn configure() {
 }
 
 fn set_parameters() {
-    let cores = thread::available_parallelism().map_or(1, NonZero::get);
     let parameters = [
         // By default, this threshold rises when the first block is freed, and the arenas then keep flushed memtables.
         (libc::M_MMAP_THRESHOLD, MEMTABLE_BLOCK_BYTES),
         // Setting one threshold freezes the other, and the initial 128 KB would trim an arena after every large write.
         (libc::M_TRIM_THRESHOLD, 2 * MEMTABLE_BLOCK_BYTES),
         // The default is eight per core, and each arena keeps its peak share of the block cache.
-        (libc::M_ARENA_MAX, c_int::try_from(cores).unwrap_or(c_int::MAX)),
+        (libc::M_ARENA_MAX, c_int::try_from(cores()).unwrap_or(c_int::MAX)),
     ];
     for (parameter, value) in parameters {
         // SAFETY: the call takes no pointers, and affects only later allocations.

@@ -12,9 +12,9 @@ use whisp_entities::{
     Entities,
     collect::{BlobCollector, CurrentCode},
 };
+use whisp_invoke::sites::Sites;
 
 use super::LOG_TARGET;
-use crate::api::AppFiles;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
@@ -44,7 +44,7 @@ const BLOB_RETENTION: Duration = Duration::from_secs(600);
 pub(super) struct GarbageCollector {
     entities: Entities,
     stores: DiskStores,
-    sites: AppFiles,
+    sites: Sites,
     references: Mutex<References>,
     blobs: Arc<Mutex<BlobCollector>>,
 }
@@ -67,7 +67,7 @@ impl References {
 }
 
 impl GarbageCollector {
-    pub fn new(entities: Entities, stores: DiskStores, sites: AppFiles) -> Self {
+    pub fn new(entities: Entities, stores: DiskStores, sites: Sites) -> Self {
         let blobs = Arc::new(Mutex::new(BlobCollector::new(entities.clone())));
         Self { entities, stores, sites, references: Mutex::default(), blobs }
     }

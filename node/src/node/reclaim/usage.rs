@@ -6,51 +6,16 @@ use std::{
 };
 
 use raft_store::Store;
-use serde::{Deserialize, Serialize};
+use whisp_admin_api::DiskUsage;
 use whisp_containers::backend::process::disk_stores::{CacheKind, DiskStores};
-
-use crate::api::AppFiles;
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct DiskUsage {
-    pub store_bytes: u64,
-    pub blobs_bytes: u64,
-    /// Unpacked archives and dependency layers.
-    pub code_bytes: u64,
-    pub installations_bytes: u64,
-    pub toolchains_bytes: u64,
-    pub images_bytes: u64,
-    pub sites_bytes: u64,
-    pub scratch_bytes: u64,
-    pub logs_bytes: u64,
-    /// Everything else on the file system, including other programs' files.
-    pub other_bytes: u64,
-}
-
-impl DiskUsage {
-    pub fn categories(&self) -> [(&'static str, u64); 10] {
-        [
-            ("store", self.store_bytes),
-            ("blobs", self.blobs_bytes),
-            ("code", self.code_bytes),
-            ("installations", self.installations_bytes),
-            ("toolchains", self.toolchains_bytes),
-            ("images", self.images_bytes),
-            ("sites", self.sites_bytes),
-            ("scratch", self.scratch_bytes),
-            ("logs", self.logs_bytes),
-            ("other", self.other_bytes),
-        ]
-    }
-}
+use whisp_invoke::sites::Sites;
 
 #[derive(Clone)]
 pub(crate) struct DiskMeter {
     pub data_dir: PathBuf,
     pub store: Store,
     pub stores: DiskStores,
-    pub sites: AppFiles,
+    pub sites: Sites,
 }
 
 impl DiskMeter {

@@ -17,15 +17,14 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use protocol::app::Form;
 use whisp_base::clock;
 use whisp_containers::runtime::archive::listing::normalize;
-use whisp_entities::versions::{AssetSource, Selector};
-use whisp_invoke::apps::Target;
+use whisp_entities::versions::AssetSource;
+use whisp_invoke::{
+    apps::Target,
+    sites::{AssetIndex, AssetPath, Site, metadata::media_type},
+};
 
 use super::{
-    AssetPath, FilesError, Request,
-    asset_index::AssetIndex,
-    cache::{Cache, Cached, Key},
-    metadata::media_type,
-    origin, read_archive, respond,
+    Request, origin, respond,
     routing::{ForcedByRule, answer_before_server},
 };
 use crate::api::{
@@ -114,7 +113,7 @@ impl<'a> Search<'a> {
             let Some(index) = self.index(source).await else { continue };
             let is_requested = |dir: &str| dir.trim_end_matches('/') == normalize(&format!("{static_dir}{url_dir}"));
             if index.dirs_of(&self.name).iter().any(|dir| is_requested(dir)) {
-                let site = self.load(&self.service.files.sites, source, static_dir).await?;
+                let site = self.site(source, static_dir).await?;
                 site.route(request.path())?;
                 return answer_before_server(&site, request);
             }
@@ -139,7 +138,7 @@ impl<'a> Search<'a> {
 
     async fn serve_if_published(&self, asset: &ServerAsset<'_>, body: &mut Body) -> Option<HttpResponse> {
         let sibling_headers = self.ask_server(&asset.sibling_url, body).await?;
-        let site = self.load(&self.service.files.sites, asset.source, &asset.dir).await?;
+        let site = self.site(asset.source, &asset.dir).await?;
         let origin = || origin(self.incoming.request);
         let mut response = respond::file(site.file(&self.name)?, Request::new(self.incoming, &origin));
         if !response.status().is_client_error() {
@@ -164,21 +163,11 @@ impl<'a> Search<'a> {
     }
 
     async fn index(&self, source: &AssetSource) -> Option<Arc<AssetIndex>> {
-        self.load(&self.service.files.asset_indexes, source, "").await
+        self.service.sites.assets_of(&self.incoming.state.entities, self.incoming.action, source).await
     }
 
-    /// The cache logs why a load fails.
-    async fn load<T: Cached>(&self, cache: &Arc<Cache<T>>, source: &AssetSource, dir: &str) -> Option<Arc<T>> {
-        let read = || {
-            let (entities, name) = (self.incoming.state.entities.clone(), self.incoming.action.clone());
-            let pin = Some(Selector::Revision(source.revision));
-            async move {
-                let version = entities.resolve_version(&name.path.namespace, &name, pin).await;
-                let version = version.map_err(|error| FilesError::Unavailable(error.text().to_owned()))?;
-                read_archive(entities, version).await
-            }
-        };
-        cache.get(Key { archive: source.sha256, dir: dir.to_owned() }, read).await.ok()
+    async fn site(&self, source: &AssetSource, dir: &str) -> Option<Arc<Site>> {
+        self.service.sites.site_of(&self.incoming.state.entities, self.incoming.action, source, dir).await
     }
 }
 

@@ -4,10 +4,16 @@
 //!
 //! Source: RFC 9110, sections 12.5.3, 13 and 14.
 
-use std::ops::Range;
+use std::{
+    io,
+    ops::Range,
+    pin::Pin,
+    task::{Context, Poll},
+};
 
 use actix_web::{
     HttpResponse,
+    body::{BodySize, MessageBody},
     http::{
         Method, StatusCode,
         header::{
@@ -16,14 +22,13 @@ use actix_web::{
         },
     },
 };
+use bytes::Bytes;
+use whisp_invoke::sites::{ContentReader, File, Representation, metadata};
 
-use super::{
-    Request,
-    content::Body,
-    metadata::REVALIDATE,
-    site::{File, Representation},
-};
+use super::Request;
 use crate::api::headers::{items, weighted};
+
+pub(super) const REVALIDATE: HeaderValue = HeaderValue::from_static(metadata::REVALIDATE);
 
 /// A representation and its `Content-Encoding`.
 type Coded<'a> = (&'a Representation, Option<&'static str>);
@@ -34,7 +39,7 @@ pub(super) fn file(file: &File, request: Request<'_>) -> HttpResponse {
     // Ranges refer to the uncompressed file, which is what players and download tools expect.
     let range = requested_range(request, &file.identity);
     let coded @ (chosen, _) = if range.is_some() { (&file.identity, None) } else { negotiate(file, headers) };
-    let etag = chosen.etag.as_bytes();
+    let etag = &chosen.etag[..];
     if headers.contains_key(IF_MATCH) && !items(headers, IF_MATCH).any(|tag| tag == "*" || tag.as_bytes() == etag) {
         return plain(StatusCode::PRECONDITION_FAILED);
     }
@@ -51,9 +56,10 @@ pub(super) fn file(file: &File, request: Request<'_>) -> HttpResponse {
         }
     };
     let headers = response.headers_mut();
-    headers.insert(ETAG, chosen.etag.clone());
+    headers
+        .insert(ETAG, HeaderValue::from_maybe_shared(chosen.etag.clone()).expect("hex digits are valid in a header"));
     headers.insert(ACCEPT_RANGES, const { HeaderValue::from_static("bytes") });
-    add_caching(headers, file, file.cache_control.clone());
+    add_caching(headers, file, HeaderValue::from_static(file.cache_control));
     response
 }
 
@@ -87,10 +93,14 @@ fn with_content(
     request: Request<'_>,
 ) -> HttpResponse {
     let is_head = request.method == Method::HEAD;
-    let body = if is_head { Body::omitted(range.end - range.start) } else { Body::new(&chosen.content, range) };
-    let mut response = HttpResponse::with_body(status, body).map_into_boxed_body();
+    let body = if is_head {
+        ContentReader::omitted(range.end - range.start)
+    } else {
+        ContentReader::new(&chosen.content, range)
+    };
+    let mut response = HttpResponse::with_body(status, FileBody(body)).map_into_boxed_body();
     let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, file.content_type.clone());
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(file.content_type));
     headers.insert(X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
     if let Some(coding) = coding {
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static(coding));
@@ -136,7 +146,7 @@ fn negotiate<'a>(file: &'a File, headers: &HeaderMap) -> Coded<'a> {
 /// ranges and invalid ones.
 fn requested_range(request: Request<'_>, of: &Representation) -> Option<Range<u64>> {
     let (unit, range) = request.headers.get(RANGE)?.to_str().ok()?.split_once('=')?;
-    let has_changed = request.headers.get(IF_RANGE).is_some_and(|tag| tag != of.etag);
+    let has_changed = request.headers.get(IF_RANGE).is_some_and(|tag| of.etag != tag.as_bytes());
     let size = of.content.size();
     if request.method != Method::GET || !unit.eq_ignore_ascii_case("bytes") || has_changed || size == 0 {
         return None;
@@ -152,5 +162,19 @@ fn requested_range(request: Request<'_>, of: &Representation) -> Option<Range<u6
             let (first, last) = (number(first)?, number(last)?);
             (first <= last).then_some(first..last.min(size - 1) + 1)
         }
+    }
+}
+
+struct FileBody(ContentReader);
+
+impl MessageBody for FileBody {
+    type Error = io::Error;
+
+    fn size(&self) -> BodySize {
+        BodySize::Sized(self.0.size())
+    }
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
+        self.get_mut().0.poll_chunk(cx)
     }
 }

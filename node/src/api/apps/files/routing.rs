@@ -8,13 +8,13 @@ use actix_web::{
     },
 };
 use protocol::app::StaticFiles;
+use whisp_invoke::sites::{File, Route, Site, metadata};
 use whisp_site_rules::{RequestUrl, RuleAction, Shadowing};
 
 use super::{
     Request,
     custom_headers::{self, HeaderScope},
-    metadata, respond,
-    site::{File, Route, Site},
+    respond,
 };
 
 const NOT_FOUND_PAGE: &str = "404.html";
@@ -160,7 +160,7 @@ impl<'a> Router<'a> {
         };
         let (status, headers) = (response.status(), response.headers_mut());
         if matches!(answer, Answer::Rewrite(_) | Answer::Fallback(_)) {
-            headers.insert(CACHE_CONTROL, metadata::REVALIDATE);
+            headers.insert(CACHE_CONTROL, respond::REVALIDATE);
         }
         if matches!(answer, Answer::Fallback(_)) {
             headers.append(VARY, HeaderValue::from_static("Accept"));

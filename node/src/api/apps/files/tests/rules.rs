@@ -69,12 +69,6 @@ fn only_a_forced_rule_withholds_the_asset_of_another_version() {
     assert!(answer_before_server(&forced, request).unwrap().extensions().contains::<routing::ForcedByRule>());
 }
 
-#[test]
-fn redirects_alone_make_a_site() {
-    let site = site(&zip(&[("_redirects", b"/* https://new.test/:splat")]), ".");
-    assert_eq!(check(&site, Form::Static, &settings(None)), Ok(()));
-}
-
 #[actix_web::test]
 async fn a_server_precedes_rewrites_but_not_redirects() {
     let (site, headers) = (site_with("/old /new\n/forced /about 200!\n/* /index.html 200", ""), HeaderMap::new());

@@ -1,0 +1,178 @@
+//! `whisp cluster backup` of a running cluster, and the flags and files of the backup commands that the server runs.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read, Write},
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use anyhow::Context;
+use protocol::backup::Reader;
+use serde_json::json;
+use whisp_admin_api::BackupSelection;
+use whisp_client::{platform, progress::Progress};
+
+use super::interrupt::OnInterrupt;
+use crate::{CliError, DEFAULT_DATA_DIR, Target, client, print, server::ServerCommand};
+
+/// Interval between progress messages, when there is no terminal for a bar.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+const NOT_WRITTEN: &str = "no backup was written";
+
+#[derive(Debug, clap::Args)]
+pub struct Backup {
+    /// Backup file to create, which must not exist, or to verify
+    pub file: PathBuf,
+    /// Read the data directory of a stopped node, without changing it, and list what that node lacks
+    #[arg(long)]
+    offline: bool,
+    /// Data directories of further stopped nodes of the cluster; each Raft group is read from the newest replica
+    #[arg(long, value_name = "DIR", num_args = 1.., requires = "offline", conflicts_with = "verify")]
+    pub merge: Vec<PathBuf>,
+    /// Check that an existing file is a complete and intact backup; needs no node
+    #[arg(long, conflicts_with_all = ["offline", "without_shards"])]
+    verify: bool,
+    /// File with the private key of an encrypted backup
+    #[arg(long, value_name = "FILE", requires = "verify", conflicts_with_all = ["offline", "without_shards"])]
+    pub identity: Option<PathBuf>,
+    /// Omit these shards, with their state and activations; --offline can save a shard that has a replica left
+    #[arg(long, value_name = "N,...", value_delimiter = ',')]
+    pub without_shards: Vec<u16>,
+    /// Include the packages of downloaded toolchains, so that a restore needs no channel
+    #[arg(long, conflicts_with = "verify")]
+    pub toolchains: bool,
+    #[command(flatten)]
+    pub target: Target,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Restore {
+    /// File written by `whisp cluster backup`, or a scheduled backup
+    pub file: PathBuf,
+    /// File with the private key of an encrypted backup
+    #[arg(long, value_name = "FILE")]
+    pub identity: Option<PathBuf>,
+    /// Data directory of the new cluster's first node; it must be empty or absent
+    #[arg(long, value_name = "DIR", env = "WHISP_DATA_DIR", default_value = DEFAULT_DATA_DIR)]
+    pub data_dir: PathBuf,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct BackupKey {
+    /// File to create for the private key; must not exist
+    pub file: PathBuf,
+}
+
+impl Backup {
+    pub fn run(self) -> Result<(), CliError> {
+        match self {
+            Self { verify: true, .. } => ServerCommand::VerifyBackup(self).run(),
+            Self { offline: true, .. } => ServerCommand::OfflineBackup(self).run(),
+            _ => self.take(),
+        }
+    }
+
+    fn take(self) -> Result<(), CliError> {
+        let Self { file, without_shards, toolchains, target, .. } = self;
+        let bytes = create(&file, |out, _| {
+            let stream = client::stream(&target, "/backup", &BackupSelection { without_shards, toolchains })?;
+            Ok(receive(stream, out, Transfer::begin(None, !target.json))?)
+        })?;
+        print(&target, &written(&file, bytes), &json!({ "file": file, "bytes": bytes }))
+    }
+}
+
+pub fn written(file: &Path, bytes: u64) -> String {
+    format!("{}: {}, contains secrets", file.display(), mb(bytes))
+}
+
+pub fn folder_of(file: &Path) -> &Path {
+    file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Lets `write` fill a temporary file that only its owner can read, and renames that once it is complete and synced.
+pub fn create<T>(file: &Path, write: impl FnOnce(&File, &OnInterrupt) -> Result<T, CliError>) -> Result<T, CliError> {
+    if file.exists() {
+        return Err(CliError::Refused(format!("{} already exists; refusing to overwrite it", file.display())));
+    }
+    let mut unfinished = file.as_os_str().to_owned();
+    unfinished.push(".part");
+    let unfinished = PathBuf::from(unfinished);
+    let named = || format!("cannot write {}", unfinished.display());
+    let on_interrupt = OnInterrupt::listen()?;
+    let out = on_interrupt.register(|| {
+        let out = platform::private_file().create(true).truncate(false).open(&unfinished);
+        let out = out.with_context(named)?;
+        if out.try_lock().is_err() {
+            return Err(CliError::Refused(format!("another backup is writing to {}", unfinished.display())));
+        }
+        Ok((unfinished.clone(), out))
+    })?;
+    let written = (|| {
+        // Overwrite whatever a killed backup left.
+        out.set_len(0).and_then(|()| platform::make_private(&unfinished)).with_context(named)?;
+        let outcome = write(&out, &on_interrupt)?;
+        out.sync_all().and_then(|()| fs::rename(&unfinished, file)).with_context(named)?;
+        // Windows cannot open a directory as a file.
+        if cfg!(unix) {
+            File::open(folder_of(file)).and_then(|folder| folder.sync_all()).with_context(named)?;
+        }
+        Ok(outcome)
+    })();
+    if written.is_err() {
+        // A partial backup is useless and may be large.
+        let _ = fs::remove_file(&unfinished);
+    }
+    written
+}
+
+/// Copies a backup, verifying each part. Returns its size.
+fn receive(from: impl Read, to: &File, mut progress: Transfer) -> anyhow::Result<u64> {
+    let (_, mut reader) = Reader::open(Tee { from, to }).context(NOT_WRITTEN)?;
+    while reader.next_part().context(NOT_WRITTEN)?.is_some() {
+        progress.report("written", reader.bytes());
+    }
+    Ok(reader.bytes())
+}
+
+/// A reader that copies everything it reads to a writer.
+struct Tee<R, W> {
+    from: R,
+    to: W,
+}
+
+impl<R: Read, W: Write> Read for Tee<R, W> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let length = self.from.read(bytes)?;
+        self.to.write_all(&bytes[..length])?;
+        Ok(length)
+    }
+}
+
+/// Shows progress on stderr: as a bar on a terminal, and otherwise as rate-limited messages for a log.
+pub struct Transfer {
+    bar: Progress,
+    last_message: Instant,
+}
+
+impl Transfer {
+    pub fn begin(total: Option<u64>, with_bar: bool) -> Self {
+        Self { bar: Progress::bytes("starting", total, with_bar), last_message: Instant::now() }
+    }
+
+    /// `phase` is a past participle, such as `written`.
+    pub fn report(&mut self, phase: &str, bytes: u64) {
+        if self.bar.is_visible() {
+            self.bar.set_label(phase);
+            self.bar.set_position(bytes);
+        } else if self.last_message.elapsed() >= PROGRESS_INTERVAL {
+            self.last_message = Instant::now();
+            eprintln!("whisp: {} {phase}", mb(bytes));
+        }
+    }
+}
+
+pub(crate) fn mb(bytes: u64) -> String {
+    format!("{:.1} MB", bytes as f64 / f64::from(1 << 20))
+}

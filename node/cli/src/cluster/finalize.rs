@@ -1,0 +1,88 @@
+//! `whisp cluster finalize`.
+
+use std::{
+    io::{self, IsTerminal},
+    time::Duration,
+};
+
+use protocol::level::FeatureLevel;
+use serde_json::{Value, json};
+use whisp_admin_api::{Confirmation, Done, FinalizePlan};
+
+use crate::{CliError, Target, client, confirm, print};
+
+const PATH: &str = "/cluster/finalize";
+/// Longer than the node's own timeouts, so that it can say what failed.
+const TIMEOUT: Duration = Duration::from_secs(180);
+
+#[derive(Debug, clap::Args)]
+pub struct Finalize {
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+impl Finalize {
+    pub fn run(self) -> Result<(), CliError> {
+        let Self { yes, target } = self;
+        let plan: FinalizePlan = client::get_within(&target, PATH, TIMEOUT)?;
+        if plan.target_level < FeatureLevel::NEWEST {
+            eprintln!(
+                "whisp: warning: the node supports only feature level {}; to reach level {}, restart every node with \
+                 this version and finalize again",
+                plan.target_level,
+                FeatureLevel::NEWEST
+            );
+        }
+        // Once the level is committed, the remaining steps change nothing that needs consent.
+        let is_raised = plan.level >= plan.target_level;
+        let mut confirmation = Confirmation { public_actions: None };
+        if !is_raised {
+            let (summary, can_ask) = (summary(&plan), io::stdin().is_terminal());
+            if !yes && !can_ask {
+                print(&target, &summary, &outcome(&plan, false))?;
+                return Err(CliError::Refused("not finalized: confirm with --yes, or run this in a terminal".into()));
+            }
+            if !yes {
+                if !confirm::ask(&format!("{summary}Finalize now?"))? {
+                    return Err(CliError::Refused("not finalized: nothing was changed".to_owned()));
+                }
+                confirmation.public_actions = Some(plan.public_actions.digest);
+            } else if !target.json {
+                print(&target, &summary, &())?;
+            }
+        }
+        let _: Done = client::post_within(&target, PATH, &confirmation, TIMEOUT)?;
+        let text = format!("Finalized: the cluster is at feature level {}.", plan.target_level);
+        print(&target, &text, &outcome(&plan, true))
+    }
+}
+
+fn summary(plan: &FinalizePlan) -> String {
+    let FinalizePlan { level, target_level, public_actions } = plan;
+    let mut text = format!(
+        "Finalizing raises the feature level from {level} to {target_level}. \
+         It cannot be undone: older versions can no longer run in this cluster.\n"
+    );
+    if public_actions.count == 0 {
+        return text + "No action becomes public.\n";
+    }
+    text += "These actions have the annotation `web-export` and become public web actions:\n";
+    text.extend(public_actions.names.iter().map(|name| format!("  {name}\n")));
+    match public_actions.count.saturating_sub(public_actions.names.len()) {
+        0 => text,
+        more => format!("{text}  and {more} more\n"),
+    }
+}
+
+fn outcome(plan: &FinalizePlan, finalized: bool) -> Value {
+    json!({
+        "finalized": finalized,
+        "previous_level": plan.level,
+        "target_level": plan.target_level,
+        "public_actions": plan.public_actions.names,
+        "public_action_count": plan.public_actions.count,
+    })
+}

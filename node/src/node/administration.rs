@@ -1,0 +1,62 @@
+//! Assembles the admin API, and offers it to peers and on the local socket.
+
+use std::sync::Arc;
+
+use actix_web::dev::Server;
+use prometheus_client::registry::Registry;
+
+use super::{NodeError, Shared, dashboard, execution::Execution, features::Features, joining::Joined, tls::Tls};
+use crate::admin::{self, AdminState, Nodes, Reporter, StatusCollector};
+
+/// The socket answers once the returned server is spawned.
+pub(super) fn start(
+    shared: &Shared<'_>,
+    execution: &Execution,
+    features: &Features,
+    tls: Option<&Tls>,
+    dashboard: Option<&dashboard::Bound>,
+    registry: Registry,
+) -> Result<(AdminState, Server), NodeError> {
+    let Shared { config, api_addr, started_ms, work, .. } = *shared;
+    let Joined { groups, members, draining, token, .. } = shared.cluster;
+    let Execution { backend, pools, invoker, usable_kinds, .. } = execution;
+    let status = StatusCollector {
+        config: Arc::clone(config),
+        api_addr,
+        started_ms,
+        groups: groups.clone(),
+        pools: pools.clone(),
+        backend: Arc::clone(backend),
+        draining: Arc::clone(draining),
+        kinds: usable_kinds.clone(),
+    };
+    let nodes = Nodes {
+        groups: groups.clone(),
+        members: members.clone(),
+        invoker: invoker.clone(),
+        api_addr: api_addr.to_string(),
+        draining: Arc::clone(draining),
+        token: token.clone(),
+    };
+    let tls_source = tls.map(|tls| tls.source.clone());
+    let admin = AdminState {
+        users: features.users.clone(),
+        nodes,
+        backup: features.backup.clone(),
+        status: Arc::new(status),
+        diagnosis: features.diagnosis.clone(),
+        registry: Arc::new(registry),
+        usage: features.usage.clone(),
+        host_names: features.gateway.host_names().clone(),
+        dashboard_url: dashboard.map(|dashboard| dashboard.url(tls_source.as_ref())),
+        tls: tls_source,
+        apps: Some(features.apps.apps.clone()),
+        gateway: Some(features.gateway.clone()),
+        disk_meter: Some(features.disk_meter.clone()),
+    };
+    admin::purge::serve_peers(&admin, work);
+    Reporter::new(&admin).serve_peers(work);
+    let admin_server = admin::start_server(&config.data_dir, admin.clone())
+        .map_err(NodeError::io("cannot create the admin socket"))?;
+    Ok((admin, admin_server))
+}

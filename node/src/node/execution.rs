@@ -1,0 +1,228 @@
+//! Starts what runs actions: entities, container pools and the invoker.
+
+use std::{sync::Arc, time::Duration};
+
+use prometheus_client::registry::Registry;
+use tokio_util::sync::CancellationToken;
+use whisp_base::task;
+use whisp_catalog::Catalog;
+use whisp_cluster::blobs::SharedBlobs;
+use whisp_containers::{
+    PoolConfig, Pools, backend::Backend, kinds::Kinds, manifest::Manifest, metrics::PoolMetrics, prewarm::StemCell,
+};
+use whisp_entities::{
+    Entities,
+    auth::{self, Authenticator},
+    collect,
+};
+use whisp_invoke::{
+    InvokeConfig, Invoker, Parts, Remote,
+    activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, ordering_metrics::OrderingGauges, retention},
+    grants::Grants,
+    logs::AppLogs,
+};
+
+use super::{
+    NodeError, STARTUP_LOG_TARGET, Shared, backends, catalog, joining::Joined, session, telemetry, toolchains,
+};
+use crate::{api::builds::Builds, config::ApiHost, metrics};
+
+/// Without an idle timeout, containers of replaced and deleted versions are removed after this long without use.
+const OBSOLETE_AFTER: Duration = Duration::from_secs(600);
+
+pub(super) struct Execution {
+    /// Includes the catalog's built-in actions.
+    pub backend: Arc<dyn Backend>,
+    pub catalog: Arc<Catalog>,
+    pub builds: Builds,
+    pub usable_kinds: Vec<String>,
+    pub blobs: SharedBlobs,
+    pub entities: Entities,
+    pub pools: Pools,
+    pub keys: Arc<Authenticator>,
+    pub grants: Grants,
+    pub invoker: Invoker,
+    pub session_renewal: CancellationToken,
+}
+
+pub(super) async fn start(
+    shared: &Shared<'_>,
+    manifest: &Manifest,
+    backend: Arc<dyn Backend>,
+    registry: &mut Registry,
+) -> Result<Execution, NodeError> {
+    let builds = Builds { builder: backend.builder(), key: shared.cluster.key.clone() };
+    let (catalog, backend) = catalog::wrap(backend, shared.egress, shared.config, shared.public_url);
+    let kinds = find_kinds(manifest, &*backend);
+    let usable_kinds = kinds.usable(backend.kinds());
+    let blobs = start_blobs(shared, registry)?;
+    let entities = open_entities(shared, kinds, &blobs);
+    toolchains::start(backend.toolchains(), &entities, &blobs, shared.work);
+    let pools = start_pools(shared, manifest, &backend, &entities, &builds, registry)?;
+    start_records(shared, registry);
+    let keys = start_authenticator(shared);
+    let grants = Grants::new(shared.api_host);
+    let invoker = start_invoker(shared, &entities, &pools, &keys, &grants, registry).await?;
+    start_scheduling(shared, &invoker, &backend);
+    let session_renewal = session::start(shared, &invoker);
+    start_maintenance(shared, &entities, registry);
+    Ok(Execution {
+        backend,
+        catalog,
+        builds,
+        usable_kinds,
+        blobs,
+        entities,
+        pools,
+        keys,
+        grants,
+        invoker,
+        session_renewal,
+    })
+}
+
+fn find_kinds(manifest: &Manifest, backend: &dyn Backend) -> Kinds {
+    let kinds = Kinds::new(manifest, &backend.kinds())
+        .with_executables_only(backend.executables_only())
+        .with_image_pulls(backend.images().is_some())
+        .with_builds(backend);
+    backends::warn_of_missing(manifest, &kinds.including([]));
+    kinds
+}
+
+fn start_blobs(shared: &Shared<'_>, registry: &mut Registry) -> Result<SharedBlobs, NodeError> {
+    let Joined { groups, members, own_code, .. } = shared.cluster;
+    let blobs = SharedBlobs::of(groups, &shared.config.data_dir, shared.work)?;
+    // Cannot fail: the cell is set only here.
+    let _ = own_code.set(blobs.clone());
+    whisp_cluster::metrics::register(registry, groups.clone(), members.clone(), blobs.clone());
+    Ok(blobs)
+}
+
+fn open_entities(shared: &Shared<'_>, kinds: Kinds, blobs: &SharedBlobs) -> Entities {
+    let Shared { config, cluster, .. } = *shared;
+    Entities::open(whisp_entities::Setup {
+        groups: cluster.groups.clone(),
+        caches: Arc::clone(&cluster.entity_caches),
+        kinds,
+        members: cluster.members.clone(),
+        limits: config.limits.clone(),
+        blobs: blobs.clone(),
+        keyring: config.parameter_storage.clone(),
+        data_key: Some(cluster.key.clone()),
+        kept_versions: config.versions.keep,
+    })
+}
+
+fn start_pools(
+    shared: &Shared<'_>,
+    manifest: &Manifest,
+    backend: &Arc<dyn Backend>,
+    entities: &Entities,
+    builds: &Builds,
+    registry: &mut Registry,
+) -> Result<Pools, NodeError> {
+    let Shared { config, cluster, api_host, public_url, work, .. } = *shared;
+    let api_url = match config.api_host {
+        ApiHost::Private => format!("http://{api_host}"),
+        ApiHost::Public => public_url.to_owned(),
+    };
+    // Runtimes for executables pass on only the variables that begin with `__OW_`.
+    let env = vec![("__OW_API_HOST".to_owned(), api_url), ("__OW_PUBLIC_URL".to_owned(), public_url.to_owned())];
+    let pool_config = PoolConfig {
+        node: cluster.groups.node(),
+        limits: (&config.containers).into(),
+        stem_cells: StemCell::configured(&config.containers, manifest, entities.kinds()),
+        prewarm_interval: config.containers.prewarm_interval,
+        env,
+    };
+    let pool_metrics = PoolMetrics::register(registry);
+    let arbiters = config.resources.actor_threads;
+    let pools = Pools::start_with(pool_config, Arc::clone(backend), work.clone(), pool_metrics, arbiters)
+        .map_err(NodeError::io("cannot start the actors' thread"))?;
+    task::spawn_on(work, pools.clone().run_trials());
+    if let Ok(builder) = &builds.builder {
+        let pools = pools.clone();
+        builder.reclaim_with(Box::new(move |bytes| pools.reclaim_memory(bytes)));
+    }
+    Ok(pools)
+}
+
+fn start_records(shared: &Shared<'_>, registry: &mut Registry) {
+    let records = &shared.cluster.records;
+    task::spawn_on(shared.work, records.clone().send_kept());
+    metrics::list::RECORDS_DROPPED.register(registry, records.dropped().clone());
+}
+
+fn start_authenticator(shared: &Shared<'_>) -> Arc<Authenticator> {
+    let Shared { config, work, .. } = *shared;
+    let Joined { directory, key, groups, .. } = shared.cluster;
+    let keys = Arc::new(Authenticator::new(Arc::clone(directory), key.clone(), config.auth.failed_logins_per_minute));
+    task::spawn_on(work, auth::RoleKeys::new(groups.clone(), keys.clone()).keep_saving_uses());
+    keys
+}
+
+async fn start_invoker(
+    shared: &Shared<'_>,
+    entities: &Entities,
+    pools: &Pools,
+    keys: &Arc<Authenticator>,
+    grants: &Grants,
+    registry: &mut Registry,
+) -> Result<Invoker, NodeError> {
+    let Shared { config, work, .. } = *shared;
+    let Joined { groups, members, draining, records, .. } = shared.cluster;
+    let parts = Parts {
+        config: InvokeConfig::new(&config.activations),
+        groups: groups.clone(),
+        entities: entities.clone(),
+        keys: keys.clone(),
+        pools: pools.clone(),
+        remote: Remote::new(members.clone(), Arc::clone(draining)),
+        records: records.clone(),
+        metrics: ActivationMetrics::register(registry),
+        background: work.clone(),
+    };
+    let app_logs = AppLogs::open(config.data_dir.join("logs"), config.logs);
+    let invoker = Invoker::start(whisp_invoke::Setup {
+        parts,
+        dead_letters: DeadLetters::register(groups.clone(), config.dead_letters, registry),
+        app_logs: Some(app_logs.map_err(NodeError::io("cannot open the directory `logs` of the data directory"))?),
+        tracer: telemetry::start_tracing(config, registry).await?,
+        grants: Some(grants.clone()),
+        check_web_result: crate::api::unsendable,
+    });
+    Ok(invoker)
+}
+
+fn start_scheduling(shared: &Shared<'_>, invoker: &Invoker, backend: &Arc<dyn Backend>) {
+    let Shared { config, cluster, work, .. } = *shared;
+    // Kinds must be known before any work is placed.
+    task::spawn_on(work, invoker.publish_kinds(Arc::clone(backend)));
+    task::spawn_on(work, invoker.clone().log_kind_warnings());
+    let obsolete_after = match config.containers.idle_timeout {
+        whisp_containers::config::NO_IDLE_TIMEOUT => OBSOLETE_AFTER,
+        configured => configured.max(OBSOLETE_AFTER),
+    };
+    task::spawn_on(work, invoker.clone().remove_obsolete_containers(obsolete_after));
+    task::spawn_on(work, invoker.clone().mark_replaced_containers());
+    let lost = cluster.lost;
+    if lost > 0 {
+        tracing::info!(target: STARTUP_LOG_TARGET, lost, "activations interrupted by the restart were recorded as lost");
+    }
+    task::spawn_on(work, invoker.clone().take_over(cluster.inbox.clone()));
+    if !cluster.address.is_empty() {
+        invoker.run_for_others();
+        invoker.serve_cancellations();
+        invoker.serve_logs();
+        task::spawn_on(work, invoker.clone().tell_load());
+        task::spawn_on(work, invoker.clone().release_on_low_disk_space());
+    }
+}
+
+fn start_maintenance(shared: &Shared<'_>, entities: &Entities, registry: &mut Registry) {
+    let Shared { config, cluster, work, .. } = *shared;
+    task::spawn_on(work, retention::run(cluster.groups.clone(), config.activations.retention));
+    task::spawn_on(work, OrderingGauges::register(registry).keep_sampling(cluster.groups.clone()));
+    task::spawn_on(work, collect::run(entities.clone()));
+}

@@ -1,0 +1,106 @@
+//! Binds, opens and serves the sockets of the public API.
+
+use std::{
+    net::{SocketAddr, TcpListener},
+    os::fd::OwnedFd,
+    sync::Arc,
+};
+
+use actix_web::dev::Server;
+use rustix::net;
+use whisp_invoke::activations::query::Activations;
+
+use super::{
+    NodeError, STARTUP_LOG_TARGET, Shared, dashboard, execution::Execution, features::Features, sockets, tls::Tls,
+};
+use crate::{
+    admin::{AdminState, remote::Remote, tls::TlsSource},
+    api::{self, ActivationStats, ApiState, DashboardListener, Listeners, Services, Serving, TlsListener},
+    config::NodeConfig,
+};
+
+/// Sockets that listen, but are not served yet.
+pub(super) struct OpenSockets {
+    plain: Vec<TcpListener>,
+    tls: Option<TlsListener>,
+    dashboard: Option<DashboardListener>,
+}
+
+/// Also returns the address, because the configured port may be 0.
+pub(super) fn bind(config: &NodeConfig) -> Result<(OwnedFd, SocketAddr), NodeError> {
+    let bound = sockets::bind(config.http.api_addr)?;
+    let api_addr = net::getsockname(&bound).and_then(SocketAddr::try_from);
+    let api_addr = api_addr.map_err(|error| NodeError::io("cannot get the API address")(error.into()))?;
+    Ok((bound, api_addr))
+}
+
+pub(super) fn listen(
+    shared: &Shared<'_>,
+    bound: OwnedFd,
+    tls: Option<Tls>,
+    dashboard: Option<dashboard::Bound>,
+    tls_source: Option<&TlsSource>,
+) -> Result<OpenSockets, NodeError> {
+    let Shared { api_addr, api_host, public_url, .. } = *shared;
+    let mut plain = vec![sockets::open(bound, api_addr)?];
+    if api_host.ip() != api_addr.ip() && !api_addr.ip().is_unspecified() {
+        // The only address on this host that containers can reach.
+        match sockets::listen(api_host) {
+            Ok(listener) => plain.push(listener),
+            Err(error) if api_host.ip().is_loopback() => {
+                tracing::warn!(
+                    target: STARTUP_LOG_TARGET,
+                    %error,
+                    "failed to listen on the API address for actions; they may reach another process there"
+                );
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    let tls = tls.map(Tls::listen).transpose()?;
+    let dashboard = dashboard.map(|bound| bound.listen(public_url, tls_source)).transpose()?;
+    Ok(OpenSockets { plain, tls, dashboard })
+}
+
+/// Requests are answered once the returned server is spawned.
+pub(super) fn start(
+    shared: &Shared<'_>,
+    execution: &Execution,
+    features: Features,
+    admin: &AdminState,
+    serving: &Serving,
+    sockets: OpenSockets,
+) -> Result<(Server, Listeners), NodeError> {
+    let Shared { config, cluster, .. } = *shared;
+    let services = Services {
+        activation_stats: ActivationStats::new(config),
+        admin: Remote::new(admin.clone(), execution.backend.gateway().is_some_and(|ip| ip.is_loopback())),
+        builds: execution.builds.clone(),
+        certificates: admin.tls.as_ref().map(|tls| tls.certificates.clone()),
+        grants: execution.grants.clone(),
+        apps: features.apps,
+        cancellations: features.cancellations,
+        feeds: features.feeds,
+        gateway: features.gateway,
+        idempotency: features.idempotency,
+        kv: features.kv,
+        prefetcher: features.prefetcher,
+        sso: features.sso,
+        usage: features.usage,
+        serves_metrics: config.metrics.on_api,
+    };
+    let state = ApiState {
+        entities: execution.entities.clone(),
+        activations: Activations::new(cluster.groups.clone()),
+        invoker: execution.invoker.clone(),
+        keys: Arc::clone(&execution.keys),
+        registry: Arc::clone(&admin.registry),
+        metrics: features.http_metrics,
+        serving: serving.clone(),
+        groups: cluster.groups.clone(),
+        isolated_serving: config.cluster.isolated_serving,
+        services: Some(services),
+    };
+    api::start_server(&config.http, &config.proxy, state, sockets.plain, sockets.tls, sockets.dashboard)
+        .map_err(NodeError::io("cannot serve the API"))
+}
