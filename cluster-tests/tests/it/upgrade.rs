@@ -1,4 +1,4 @@
-//! Upgrades. `level_1` to `level_3` open data that those releases wrote, and `slow` runs the previous release's binary.
+//! Upgrades. `level_1` to `level_4` open data that those releases wrote, and `slow` runs the previous release's binary.
 
 mod deployments;
 pub(crate) mod fixture;
@@ -6,9 +6,11 @@ mod hosts;
 mod level_1;
 mod level_2;
 mod level_3;
+mod level_4;
 mod load;
 mod ordered_rules;
 mod processes;
+mod shop;
 mod slow;
 mod team;
 mod tls;
@@ -46,6 +48,10 @@ fn current() -> PathBuf {
 
 fn text(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
+}
+
+fn words(command: &str) -> Vec<&str> {
+    command.split(' ').collect()
 }
 
 fn stderr(output: &Output) -> String {

@@ -18,7 +18,7 @@ use cluster_tests::{
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{current, restore, start_restored, text};
+use super::{current, restore, text};
 
 /// Records and idempotency keys outlast the fixture, and without a disk reserve the directory stays small.
 pub const CONFIG: &str = r#"
@@ -28,6 +28,9 @@ idempotency.ttl = "15000d"
 containers.prewarm = []
 raft.shards = 2
 "#;
+
+/// These describe the machine or expire, and a node creates them again.
+const LOCAL_DIRECTORIES: [&str; 5] = ["containers", "logs", "runtimes", "sandbox", "toolchains"];
 
 /// A node with memory for one container of the action `work`.
 pub fn options() -> Options {
@@ -41,6 +44,7 @@ pub struct Fixture {
     pub expected: Value,
     /// The binary that opens it.
     program: PathBuf,
+    options: Options,
 }
 
 impl Fixture {
@@ -56,19 +60,31 @@ impl Fixture {
         // The archive does not keep the mode, and a node refuses a key that others can read.
         fs::set_permissions(folder.path().join("data/data.key"), Permissions::from_mode(0o600)).expect("a data key");
         let expected = fs::read(folder.path().join("expected.json")).expect("the expected responses");
-        Self { folder, expected: serde_json::from_slice(&expected).expect("JSON"), program: current() }
+        Self {
+            folder,
+            expected: serde_json::from_slice(&expected).expect("JSON"),
+            program: current(),
+            options: options(),
+        }
     }
 
     /// Takes a backup of `node`, kills it and copies its data directory.
-    pub fn capture(mut node: TestNode, expected: Value) -> Self {
+    pub fn capture(node: TestNode, expected: Value) -> Self {
+        Self::capture_with(node, expected, &[])
+    }
+
+    pub fn capture_with(mut node: TestNode, expected: Value, backup_flags: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        node.command(&["cluster", "backup", text(&folder.path().join("backup"))]);
+        node.command(&[&["cluster", "backup", text(&folder.path().join("backup"))], backup_flags].concat());
         node.kill();
         fs::remove_file(node.data_dir().join("admin.sock")).expect("the socket");
         // RocksDB's diagnostic log describes the machine.
         fs::remove_file(node.data_dir().join("store/LOG")).expect("the log");
+        for path in LOCAL_DIRECTORIES.iter().map(|name| node.data_dir().join(name)).filter(|path| path.exists()) {
+            fs::remove_dir_all(path).expect("a directory of the node");
+        }
         copy_directory(&node.data_dir(), &folder.path().join("data"));
-        Self { folder, expected, program: current() }
+        Self { folder, expected, program: current(), options: options() }
     }
 
     pub fn commit_as_level(&self, level: u32) {
@@ -82,24 +98,33 @@ impl Fixture {
         Self { program, ..self }
     }
 
+    pub fn opened_with(self, options: Options) -> Self {
+        Self { options, ..self }
+    }
+
     pub fn start_on_data_dir(&self) -> TestNode {
-        let fill = |data_dir: &Path| copy_directory(&self.folder.path().join("data"), data_dir);
-        let mut node = TestNode::start_on(self.program.clone(), options(), fill);
+        self.start(|data_dir| copy_directory(&self.folder.path().join("data"), data_dir))
+    }
+
+    fn start(&self, fill: impl FnOnce(&Path)) -> TestNode {
+        let mut node = TestNode::start_on(self.program.clone(), self.options.clone(), fill);
         node.use_key(self.text("key"));
         node
     }
 
     /// The first node of a cluster, restored from the backup, since the data directory has a token of its own.
     pub fn start_cluster(&self) -> Cluster {
-        let fill = |data_dir: &Path| {
-            let output = restore(&self.program, &self.backup(), data_dir);
-            assert!(output.status.success(), "{output:?}");
-        };
-        Cluster::begin_like(self.program.clone(), options(), self.text("key"), fill)
+        let fill = |data_dir: &Path| self.restore_into(data_dir);
+        Cluster::begin_like(self.program.clone(), self.options.clone(), self.text("key"), fill)
     }
 
     pub fn start_on_backup(&self) -> TestNode {
-        start_restored(&self.program, &self.backup(), self.text("key"))
+        self.start(|data_dir| self.restore_into(data_dir))
+    }
+
+    fn restore_into(&self, data_dir: &Path) {
+        let output = restore(&self.program, &self.backup(), data_dir);
+        assert!(output.status.success(), "{output:?}");
     }
 
     /// Replaces the backup with one that this build takes from the data directory.

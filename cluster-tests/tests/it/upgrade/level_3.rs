@@ -76,7 +76,9 @@ fn a_failed_version_is_no_rollback_target_before_finalize_or_after() {
         apps::definition("nodejs:20", files, json!({ "form": "static", "static": { "dir": "dist" } }))
     };
     let processes = json!({ "annotations": [{ "key": "whisp-processes", "value": { "release": "true" } }] });
+    let no_web = json!({ "annotations": [{ "key": "whisp-app", "value": { "form": "server", "noWeb": true } }] });
     for refused in [
+        api.put("/actions/shop?overwrite=true", &no_web),
         api.put("/actions/shop?overwrite=true", &processes),
         api.put("/actions/pages?overwrite=true&rollout=true", &site("dist/index.html")),
         api.put("/rollouts/pages", &json!({ "operation": "restart" })),

@@ -75,6 +75,12 @@ mod slow {
         assert_eq!(api.get("/tasks?app=shop&process=release").expect(200).as_array().unwrap().len(), 2);
         new.ok(&["app", "rollback", "shop", "0.0.2"]);
         assert_serves(&cluster, "mixed");
+
+        println!("the old client shows an app without a server, and gives it one");
+        new.ok(&words("app deploy shop shop --no-web"));
+        assert_eq!(Visitor::new(cluster.nodes[0].address(), "shop").get("/").status(), 404);
+        old.ok(&words("app get shop"));
+        deploy(&old, &cluster, "server");
         assert_eq!(cluster.nodes[0].different_copies(), [Value::Null; 0]);
     }
 }

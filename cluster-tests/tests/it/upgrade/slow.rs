@@ -1,5 +1,7 @@
 //! Tests that run the binary of the previous release, which `./dev test --full` builds.
 
+mod built_apps;
+
 use cluster_tests::{client::annotation, cluster::RELAXED, node::Options};
 use protocol::{codec, command::MetaKey};
 
@@ -265,6 +267,7 @@ fn versions_mix_until_finalize_locks_the_previous_one_out() {
     let status = on_old_node(&["status"]);
     let node = format!("n1 (id 1), whisp {PREVIOUS_VERSION}");
     assert!(String::from_utf8_lossy(&status.stdout).contains(&node), "{status:?}");
+    assert_refused(&on_old_node(&words("limits quota tester --worker-memory 1GB")), "needs a newer release");
     let finalized = on_old_node(&["cluster", "finalize"]);
     assert!(stderr(&finalized).contains(&format!("the node supports only feature level {PREVIOUS}")), "{finalized:?}");
 
