@@ -3,6 +3,7 @@
 //! | Code block | Meaning |
 //! | --- | --- |
 //! | `console` | Each `$ ` line is run by bash, and must print the lines below it. It must succeed unless they report an error |
+//! | `sh` | Each command must succeed. [`Reader::follow`] leaves them out, because a README installs software with them |
 //! | `LANGUAGE title="PATH"` | The reader saves this file |
 //! | `text title="whisp dev"` | The running server prints these lines next, possibly among others |
 //! | Any other | Ignored |
@@ -10,6 +11,8 @@
 //! `whisp dev` and `whisp start` replace the previous server and keep running, and the reader continues in a new
 //! terminal. `whisp logs -f` runs until it has printed the lines shown, in any order. A line `...` stands for any lines.
 //! Times, durations, IDs and ports may differ from the page's.
+
+mod steps;
 
 use std::{
     collections::BTreeMap,
@@ -21,6 +24,8 @@ use std::{
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+#[doc(hidden)]
+pub use self::steps::{Step, StepKind, steps};
 use crate::background::Background;
 
 const SERVER_TITLE: &str = "whisp dev";
@@ -36,6 +41,8 @@ pub struct Reader {
     terminal: BTreeMap<String, String>,
     /// Text on the page, and what stands in its place in this test.
     replacements: Vec<(String, String)>,
+    /// The command that runs its arguments on the reader's machine. Empty for this machine.
+    launcher: Vec<String>,
     directory: TempDir,
 }
 
@@ -54,7 +61,35 @@ impl Reader {
         let login = [("PATH", path), ("PWD", home.clone()), ("HOME", home.clone()), ("TMPDIR", temporary.clone())];
         let login = BTreeMap::from(login.map(|(name, value)| (name.to_owned(), value)));
         let replacements = vec![("/tmp/".to_owned(), format!("{temporary}/")), ("/home/you".to_owned(), home)];
-        Self { server: None, server_lines: 0, terminal: login.clone(), login, replacements, directory }
+        Self {
+            server: None,
+            server_lines: 0,
+            terminal: login.clone(),
+            login,
+            replacements,
+            launcher: Vec::new(),
+            directory,
+        }
+    }
+
+    /// A reader whose commands `launcher` runs on another machine. It cannot save files or keep a server running.
+    ///
+    /// # Panics
+    /// If the directory cannot be created.
+    #[doc(hidden)]
+    pub fn remote(launcher: Vec<String>, home: &str, path: &str) -> Self {
+        let login = [("PATH", path), ("PWD", home), ("HOME", home)];
+        let login = BTreeMap::from(login.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        Self {
+            server: None,
+            server_lines: 0,
+            terminal: login.clone(),
+            login,
+            replacements: Vec::new(),
+            launcher,
+            directory,
+        }
     }
 
     /// Sets a variable in every terminal.
@@ -74,26 +109,46 @@ impl Reader {
     /// # Panics
     /// If a command fails, or prints something else than the page shows.
     pub fn follow(&mut self, page: &str) -> usize {
-        let page = self.replacements.iter().fold(page.to_owned(), |page, (shown, real)| page.replace(shown, real));
-        let mut commands = 0;
-        for block in format!("\n{page}").split("\n```").skip(1).step_by(2) {
-            let (info, text) = block.split_once('\n').unwrap_or((block, ""));
-            match info.split('"').nth(1) {
-                Some(SERVER_TITLE) => self.expect_from_server(text),
-                Some(file) => self.save(file, text),
-                None if info == "console" => {
-                    assert!(text.starts_with("$ "), "a console block starts with a command:\n{text}");
-                    for entry in text[2..].split("\n$ ") {
-                        let (command, shown) = entry.split_once('\n').unwrap_or((entry, ""));
-                        self.enter(command, shown);
-                        commands += 1;
-                    }
-                }
-                None => {}
-            }
+        let steps = steps(page);
+        for step in steps.iter().filter(|step| step.kind != StepKind::Shell) {
+            self.take(step);
         }
         self.stop_server();
-        commands
+        steps.iter().filter(|step| matches!(step.kind, StepKind::Console { .. })).count()
+    }
+
+    /// Takes one step of a page.
+    ///
+    /// # Panics
+    /// Like [`Self::follow`].
+    #[doc(hidden)]
+    pub fn take(&mut self, step: &Step) {
+        let text = self.substitute(&step.text);
+        match &step.kind {
+            StepKind::Console { shown } => self.enter(&text, &self.substitute(shown)),
+            StepKind::Shell => self.run_script(&text),
+            StepKind::Block { info } => match info.split('"').nth(1) {
+                Some(SERVER_TITLE) => self.expect_from_server(&text),
+                Some(file) => self.save(&self.substitute(file), &text),
+                None => {}
+            },
+        }
+    }
+
+    /// `text` after the replacements.
+    #[doc(hidden)]
+    pub fn substitute(&self, text: &str) -> String {
+        self.replacements.iter().fold(text.to_owned(), |text, (shown, real)| text.replace(shown, real))
+    }
+
+    /// Runs `script` in the current terminal, which keeps the variables that it assigns.
+    ///
+    /// # Panics
+    /// If one of its commands fails.
+    #[doc(hidden)]
+    pub fn run_script(&mut self, script: &str) {
+        println!("$ {script}");
+        self.run(&format!("set -ae\n{script}"), ANY_LINES);
     }
 
     fn enter(&mut self, command: &str, shown: &str) {
@@ -124,8 +179,10 @@ impl Reader {
 
     fn run(&mut self, command: &str, shown: &str) {
         let state = self.directory.path().join("variables");
-        let script = format!("exec 2>&1; set -o pipefail\n{command}\nstatus=$?; env -0 >\"$1\"; exit $status");
-        let output = self.bash(&script).arg("bash").arg(&state).stdin(Stdio::null()).output().expect("bash starts");
+        // The shell gets the file as its standard error, because it may be on another machine.
+        let file = fs::File::create(&state).expect("a file can be created");
+        let script = format!("exec 9>&2 2>&1; set -o pipefail\n{command}\nstatus=$?; env -0 >&9; exit $status");
+        let output = self.bash(&script).stderr(file).stdin(Stdio::null()).output().expect("bash starts");
         let printed = String::from_utf8_lossy(&output.stdout);
         assert!(matches(&lines(shown), &lines(&printed)), "$ {command}\n{printed}\nThe page shows:\n{shown}");
         let shows_error = shown.starts_with("error: ") || shown.contains("    \"error\": ");
@@ -136,6 +193,7 @@ impl Reader {
     }
 
     fn save(&self, file: &str, text: &str) {
+        assert!(self.launcher.is_empty(), "cannot save {file} on another machine");
         let path = self.working_directory().join(file);
         fs::create_dir_all(path.parent().expect("a file has a parent")).expect("a directory can be created");
         // `whisp dev` would deploy a file that stays truncated for longer than its debounce interval.
@@ -161,13 +219,10 @@ impl Reader {
     }
 
     fn bash(&self, script: &str) -> Command {
-        let mut command = Command::new("bash");
-        command
-            .args(["--norc", "-c", script])
-            .env_clear()
-            .envs([crate::node::NO_DOWNLOADS])
-            .envs(&self.terminal)
-            .current_dir(self.working_directory());
+        let mut command = Command::new("env");
+        command.args(&self.launcher).args(["env", "-C"]).arg(self.working_directory());
+        command.args(["bash", "--norc", "-c", script]);
+        command.env_clear().envs([crate::node::NO_DOWNLOADS]).envs(&self.terminal);
         command
     }
 

@@ -1,6 +1,6 @@
 //! `./dev dist`, and its tarball and Debian package in a fresh Debian root.
 
-mod debian;
+pub mod debian;
 mod slow;
 
 use std::{

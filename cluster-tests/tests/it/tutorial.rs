@@ -1,7 +1,5 @@
 //! The README's quick start and the tutorial, followed as their reader would. The package tests cover installation.
 
-mod slow;
-
 use std::process::Command;
 
 use cluster_tests::{
