@@ -19,14 +19,21 @@ stage_files() { # BINARY PREFIX
   install -D -m 644 -t "$share/whisp" deploy/systemd/{whisp.toml,unprivileged.conf} node/whisp.example.toml
   install -D -m 644 -t "$share/whisp/apparmor" deploy/apparmor/whisp
   # Not in share/doc, which minimal Debian and Ubuntu images leave out.
-  copy_sources examples "$share/whisp"
-  copy_sources docs "$share/doc/whisp"
+  copy_tracked_files examples "$share/whisp"
+  copy_tracked_files docs "$share/doc/whisp"
   install -m 644 -t "$share/doc/whisp" README.md LICENSE
-  third_party_licenses | gzip -9n >"$share/doc/whisp/third-party-licenses.txt.gz"
+  third_party_licenses "Whisp contains these crates. The dashboard lists its libraries at /dashboard/licenses.txt." \
+    | gzip -9n >"$share/doc/whisp/third-party-licenses.txt.gz"
+}
+
+# Packs $scratch/NAME reproducibly into $scratch/out.
+write_tarball() { # NAME GZIP_LEVEL
+  tar -C "$scratch" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -c "$1" \
+    | gzip -n "-$2" >"$scratch/out/$1.tar.gz"
 }
 
 # Copies DIRECTORY without hidden files and those that Git ignores, which may hold a developer's secrets.
-copy_sources() { # DIRECTORY DESTINATION
+copy_tracked_files() { # DIRECTORY DESTINATION
   select_files "^$1/" '/\.'
   mkdir -p "$2"
   cp --parents -t "$2" "${files[@]}"
@@ -34,12 +41,12 @@ copy_sources() { # DIRECTORY DESTINATION
 }
 
 # Lists the crates in the binary, then their licence files and those of the C libraries that they bundle.
-third_party_licenses() {
+third_party_licenses() { # INTRODUCTION [CARGO_TREE_OPTION...]
   local crates name checksum file texts sources=()
   local -A first_with
-  crates=$(cargo tree --locked --quiet -p whisp -e normal,no-proc-macro --prefix none --no-dedupe -f '{p}: {l}' \
+  crates=$(cargo tree --locked --quiet -p whisp -e normal,no-proc-macro --prefix none --no-dedupe -f '{p}: {l}' "${@:2}" \
     | grep -vF " ($root" | LC_ALL=C sort -u)
-  printf '%s\n\n%s\n' "Whisp contains these crates. The dashboard lists its libraries at /dashboard/licenses.txt." "$crates"
+  printf '%s\n\n%s\n' "$1" "$crates"
   shopt -s nullglob
   while read -r name; do
     sources+=("${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$name"/)

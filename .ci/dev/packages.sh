@@ -14,6 +14,7 @@ has_package() { # NAME
     docker.io) have dockerd ;;
     dpkg-dev) have dpkg-shlibdeps ;;
     e2fsprogs) PATH=$PATH:/usr/sbin:/sbin have mkfs.ext4 ;;
+    gcc-mingw-w64-x86-64-win32) have x86_64-w64-mingw32-gcc ;;
     golang-go) have go ;;
     iproute2) have ip ;;
     libclang-dev) has_libclang ;;
@@ -24,6 +25,7 @@ has_package() { # NAME
     man-db) have lexgrog ;;
     maven) have mvn ;;
     mosquitto-clients) have mosquitto_pub ;;
+    musl-tools) have musl-gcc ;;
     nftables) have nft ;;
     nodejs) have node ;;
     passt) have pasta ;;
@@ -33,6 +35,7 @@ has_package() { # NAME
     python3-venv) python3 -c 'import ensurepip' 2>/dev/null ;;
     systemd-container) have systemd-nspawn ;;
     tzdata) [[ -e /usr/share/zoneinfo/UTC ]] ;;
+    wine64) have wine64 || [[ -x /usr/lib/wine/wine64 ]] ;;
     xz-utils) have xz ;;
     zlib1g-dev) [[ -f $(static_library z) ]] ;;
     *) have "$1" ;;

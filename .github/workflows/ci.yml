@@ -31,9 +31,22 @@ jobs:
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
 
-  packages:
-    if: github.ref_type == 'tag'
+  platforms:
     runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: ./dev lint --platforms
+
+  servers:
+    if: github.ref_type == 'tag'
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
     # The packages need the glibc of the system that builds them, or a newer one.
     container: rust:1.95-bookworm
@@ -53,12 +66,71 @@ jobs:
       - run: ./dev dist
       - uses: actions/upload-artifact@v4
         with:
-          name: packages
+          name: packages-server-${{ runner.arch }}
           path: target/packages/
           if-no-files-found: error
 
+  # Linking needs Apple's SDK, and ./dev needs Linux, so the clients job packs these programs.
+  macos:
+    if: github.ref_type == 'tag'
+    strategy:
+      matrix:
+        target: [aarch64-apple-darwin, x86_64-apple-darwin]
+    runs-on: macos-15
+    timeout-minutes: 45
+    env:
+      TARGET: ${{ matrix.target }}
+      CARGO_PROFILE_DIST_STRIP: symbols
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal --target "$TARGET"
+      - run: cargo +1.95 build --locked -p whisp --bin whisp --no-default-features --profile dist --target "$TARGET"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: program-${{ matrix.target }}
+          path: target/${{ matrix.target }}/dist/whisp
+          if-no-files-found: error
+
+  clients:
+    needs: macos
+    strategy:
+      matrix:
+        target:
+          - x86_64-unknown-linux-musl
+          - aarch64-unknown-linux-musl
+          - x86_64-apple-darwin
+          - aarch64-apple-darwin
+          - x86_64-pc-windows-gnu
+    runs-on: ${{ matrix.target == 'aarch64-unknown-linux-musl' && 'ubuntu-24.04-arm' || 'ubuntu-24.04' }}
+    timeout-minutes: 45
+    container: rust:1.95-bookworm
+    env:
+      TARGET: ${{ matrix.target }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Trust the checkout, which another user owns
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - if: endsWith(matrix.target, 'darwin')
+        uses: actions/download-artifact@v4
+        with:
+          name: program-${{ matrix.target }}
+          path: target/macos
+      - if: endsWith(matrix.target, 'darwin')
+        run: chmod +x target/macos/whisp && ./dev dist --client "$TARGET" --binary target/macos/whisp
+      - if: ${{ !endsWith(matrix.target, 'darwin') }}
+        run: ./dev dist --client "$TARGET"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages-client-${{ matrix.target }}
+          path: target/packages-${{ matrix.target }}/
+          if-no-files-found: error
+
   release:
-    needs: [gate, packages]
+    needs: [gate, platforms, servers, clients]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
@@ -66,8 +138,13 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
         with:
-          name: packages
-          path: packages
+          pattern: packages-*
+          path: artifacts
+      - name: Collect the packages and their checksums
+        run: |
+          mkdir packages
+          mv artifacts/*/whisp* packages
+          cat artifacts/*/SHA256SUMS >packages/SHA256SUMS
       - name: Publish the release
         working-directory: packages
         env:

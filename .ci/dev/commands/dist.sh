@@ -1,12 +1,35 @@
-# ./dev dist [--binary FILE] [--out DIR]
+# ./dev dist [--client TARGET] [--binary FILE] [--out DIR]
 
 source .ci/dev/binary.sh
+source .ci/dev/dist-client.sh
 source .ci/dev/dist-deb.sh
 source .ci/dev/dist-files.sh
 
 main() {
-  local binary='' out='' gzip_level=1 deb_compression=(-Zgzip -z1)
+  local binary='' client='' out='' built
   parse_arguments "$@"
+  umask 022
+  scratch=$(mktemp -d)
+  trap 'rm -rf "$scratch"' EXIT
+  mkdir "$scratch/out"
+  SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
+  export SOURCE_DATE_EPOCH
+  if [[ -n $client ]]; then package_client "$client" "$binary"; else package_server "$binary"; fi
+
+  built=("$scratch"/out/*)
+  (cd "$scratch/out" && sha256sum "${built[@]##*/}" >SHA256SUMS)
+  if [[ -z $out ]]; then
+    out=$root/target/packages${client:+-$client}
+    rm -rf "$out" # deploy/Dockerfile expects a single version there.
+  fi
+  mkdir -p "$out"
+  mv "$scratch"/out/* "$out"
+  say "built ${built[*]##*/} and SHA256SUMS in $out"
+}
+
+# Leaves the tarball and the Debian package in $scratch/out. An empty BINARY is built.
+package_server() { # BINARY
+  local binary=$1 gzip_level=1 deb_compression=(-Zgzip -z1) name deb
   [[ -z $binary ]] || read_version "$binary"
   have dpkg-deb || fail "dist needs Debian's tools; on other systems, use ./dev build --dist"
   require_toolchain binutils dpkg-dev git
@@ -15,31 +38,13 @@ main() {
     binary=target/dist/whisp gzip_level=9 deb_compression=(-Zxz)
     read_version "$binary"
   fi
-
-  umask 022
-  SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
-  export SOURCE_DATE_EPOCH
-  scratch=$(mktemp -d)
-  trap 'rm -rf "$scratch"' EXIT
-  local name deb
   name=whisp-$version-linux-$(uname -m)
   deb=whisp_${version/-/\~}_$(dpkg --print-architecture).deb
 
   say "packaging whisp $version"
-  mkdir "$scratch/out"
   stage_files "$binary" "$scratch/$name"
-  tar -C "$scratch" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -c "$name" \
-    | gzip -n "-$gzip_level" >"$scratch/out/$name.tar.gz"
+  write_tarball "$name" "$gzip_level"
   build_deb "$scratch/$name" "$scratch/out/$deb" "${deb_compression[@]}"
-  (cd "$scratch/out" && sha256sum "$name.tar.gz" "$deb" >SHA256SUMS)
-
-  if [[ -z $out ]]; then
-    out=$root/target/packages
-    rm -rf "$out" # deploy/Dockerfile expects a single version there.
-  fi
-  mkdir -p "$out"
-  mv "$scratch"/out/* "$out"
-  say "built $name.tar.gz, $deb and SHA256SUMS in $out"
 }
 
 # Sets main's local variables. Relative paths start from the caller's directory.
@@ -47,10 +52,11 @@ parse_arguments() {
   local value
   while (($# > 0)); do
     [[ $1 != --*=* ]] || set -- "${1%%=*}" "${1#*=}" "${@:2}"
-    [[ $1 == --binary || $1 == --out ]] || fail "dist accepts only --binary FILE and --out DIR, not '$1'"
+    [[ $1 =~ ^--(client|binary|out)$ ]] || fail "dist accepts only --client TARGET, --binary FILE and --out DIR, not '$1'"
     [[ -n ${2:-} ]] || fail "$1 needs a value"
     [[ $2 == /* ]] && value=$2 || value=$caller_directory/$2
     case $1 in
+      --client) client=$2 ;;
       --binary) binary=$value ;;
       --out) out=$value ;;
     esac

@@ -11,6 +11,7 @@ source .ci/dev/languages.sh
 source .ci/dev/lint.sh
 source .ci/dev/nextest.sh
 source .ci/dev/phases.sh
+source .ci/dev/platforms.sh
 source .ci/dev/servers.sh
 source .ci/dev/vm.sh
 
@@ -36,16 +37,21 @@ main() {
     fi
     # cluster-tests starts the binary but does not depend on its package.
     if ((${#scope[@]} == 0)) && [[ ${arguments[*]} == *cluster-tests* ]]; then
-      phase "whisp build" run_cargo build "${like_tests[@]}" --bin whisp
+      phase "whisp build" run_cargo build "${like_tests[@]}" --bin whisp --example whisp-client-only
       stop_if_failed
     fi
+    if [[ $profile == full || ${arguments[*]} =~ slow|windows ]]; then phase "Windows build" build_client_for_wine; fi
     phase tests run_nextest full "${scope[@]}" "${arguments[@]}"
   else
     lint_phases
     stop_if_failed
     phase "test build" build_tests
     stop_if_failed
-    if [[ $profile == full ]]; then phase "previous release" build_previous_release; fi
+    if [[ $profile == full ]]; then
+      platform_phases
+      phase "Windows build" build_client_for_wine
+      phase "previous release" build_previous_release
+    fi
     phase tests run_nextest "$profile" --workspace "${arguments[@]}"
     if [[ $profile == full ]]; then fuzz_phases "$default_fuzz_seconds"; fi
   fi
@@ -100,6 +106,8 @@ prepare_tests() {
   use_rocksdb
   use_shared_target
   export WHISP_PREVIOUS_BIN=$previous_binary
+  WHISP_WINDOWS_BIN=$(client_for_wine)
+  export WHISP_WINDOWS_BIN
   export WHISP_VM_IMAGE=$vm_image
   export WHISP_TEST_SERVERS=$test_servers
   export WHISP_TEST_INTERPRETERS=$pinned_interpreters
