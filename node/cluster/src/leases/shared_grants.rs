@@ -186,7 +186,7 @@ mod tests {
     /// The test above finds it, in a process that makes the mistake.
     #[test]
     fn an_index_that_is_asked_for_too_early_is_found() {
-        let test = "read_lease::shared_grants::tests::writes_while_the_index_is_asked_for_wait_for_the_lease";
+        let test = "leases::shared_grants::tests::writes_while_the_index_is_asked_for_wait_for_the_lease";
         let mut command = std::process::Command::new(std::env::current_exe().unwrap());
         let mistake = format!("{:?}", Mistake::ReadsIndexBeforeRecording);
         let output = command.args(["--exact", test]).env(raft_store::mistakes::VARIABLE, mistake).output().unwrap();
