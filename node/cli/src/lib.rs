@@ -47,9 +47,9 @@ pub use self::{
 };
 use self::{server::ServerCommand, wskdeploy::ExpectedNamespace};
 
-/// A clustered, OpenWhisk-compatible serverless platform.
+/// A clustered serverless platform that speaks OpenWhisk
 #[derive(Parser)]
-#[command(name = "whisp", version, about, propagate_version = true, max_term_width = 100)]
+#[command(name = "whisp", version, propagate_version = true, max_term_width = 100)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -319,6 +319,12 @@ mod tests {
     #[test]
     fn the_grammar_is_sound() {
         grammar("whisp").debug_assert();
+    }
+
+    #[test]
+    fn the_help_begins_with_what_whisp_is() {
+        let help = grammar("whisp").render_help().to_string();
+        assert!(help.starts_with("A clustered serverless platform that speaks OpenWhisk\n"), "{help}");
     }
 
     /// Help is for people: every command and every argument that is shown says what it is.
