@@ -143,7 +143,7 @@ fn assert_ordered_work_runs(fixture: &Fixture, node: &TestNode) {
 
     let letter = fixture.expected["reads"]["/dead-letters"][0]["activationId"].as_str().expect("an id");
     api.post(&format!("/dead-letters/{letter}/redrive"), &json!({})).expect(202);
-    let keys = api.get("/ordering-keys?action=flaky").expect(200);
+    let keys = api.get("/ordering-keys?name=flaky").expect(200);
     assert_eq!(keys[0]["key"], "k", "the redrive has its key: {keys}");
 }
 
