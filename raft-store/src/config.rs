@@ -3,8 +3,7 @@
 use std::{fmt, time::Duration};
 
 use openraft::{Config, ConfigError, SnapshotPolicy, StepDownPolicy};
-use protocol::peer::lease::MetaTimers;
-use protocol::peer::timers::TimersMs;
+use protocol::peer::{lease::MetaTimers, timers::TimersMs};
 
 use crate::types::GroupId;
 
