@@ -52,7 +52,7 @@ pub struct CollectedLogs {
 
 /// Written by the runtime, with a newline, on both streams after each activation. It shares a line with output that
 /// did not end in a newline.
-pub const SENTINEL: &str = "XXX_THE_END_OF_A_WHISK_ACTIVATION_XXX";
+pub const SENTINEL: &str = whisp_jobs::launch_exec::SENTINEL;
 
 /// Size at which a line is split into several messages, in bytes.
 const MAX_MESSAGE: usize = 16 << 10;

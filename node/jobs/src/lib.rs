@@ -1,4 +1,4 @@
-//! The programs that unpack and build users' code inside a sandbox. They execute plans and decide nothing.
+//! The programs that unpack, build and launch users' code inside a sandbox. They execute plans and decide nothing.
 //!
 //! | File | Job |
 //! | --- | --- |
@@ -9,12 +9,14 @@
 //! | `inputs.rs` | the files that an installation sees, and their digest |
 //! | `split.rs` | divides a built project into its dependency layer and its code |
 //! | `files.rs`, `output.rs` | walks and prunes the project, and packs it |
+//! | `launch_exec.rs` | `whisp launch-exec`, the runtime of an action that is an executable |
 //! | `legacy.rs` | `whisp run-build`, for a running node of release 0.3.0 |
 
 pub mod archive;
 mod environment;
 mod files;
 mod inputs;
+pub mod launch_exec;
 #[doc(hidden)]
 pub mod legacy;
 mod output;

@@ -96,7 +96,10 @@ fn activations_are_printed_as_scripts_for_wsk_expect() {
     );
     assert!(lines[1].starts_with(&format!("{} {} nodejs:20 warm  ", local_start(&bad), id(&bad))), "{table}");
     assert!(lines[1].ends_with(" application error tester/tools/echo:0.0.1"), "{table}");
-    assert!(lines[2].contains(" cold  ") && lines[2].ends_with(" success           tester/tools/echo:0.0.1"), "{table}");
+    assert!(
+        lines[2].contains(" cold  ") && lines[2].ends_with(" success           tester/tools/echo:0.0.1"),
+        "{table}"
+    );
     let listed = |arguments: &[&str]| {
         let records = whisp.json(&[&["activation", "list"], arguments].concat());
         records.as_array().unwrap().iter().map(|record| id(record).to_owned()).collect::<Vec<_>>()

@@ -3,14 +3,12 @@
 //! [`proxy_client`] sends a request and reports how far it got, [`outcome`] maps that to an activation response, and
 //! [`whisp_base::http1`] parses HTTP framing. [`zygote`] controls the Python fork server.
 //!
-//! [`whisp_jobs`] and [`launch_exec`] have the programs of the `whisp` binary that run *inside* sandboxes: see
-//! [`run_helper`].
+//! [`whisp_jobs`] has the programs of the `whisp` binary that run *inside* sandboxes: see [`run_helper`].
 
 use std::process::ExitCode;
 
 mod busy_poll;
 pub(crate) mod connection;
-pub mod launch_exec;
 pub mod outcome;
 pub mod proxy_client;
 mod socket;
@@ -18,7 +16,7 @@ pub mod zygote;
 
 pub use outcome::{InitVerdict, RunVerdict, classify_init, classify_run};
 pub use proxy_client::{Answer, AnswerBody, AnswerLimits, CallOutcome, Endpoint, Observed, ProxyConnection};
-pub use whisp_jobs::archive;
+pub use whisp_jobs::{archive, launch_exec};
 
 /// Runs the program that `arguments` (without the binary's own name) ask for, if it is one of those that run inside
 /// containers. `main` calls it before anything else: such a process must not set up a node's threads.

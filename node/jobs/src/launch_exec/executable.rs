@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::runtime::archive::{self, Format, Limits};
+use crate::archive::{self, Format, Limits};
 
 /// Name of the executable in the working directory.
 pub(super) const EXECUTABLE: &str = "exec";

@@ -37,7 +37,10 @@ use self::{
     server::Server,
     skeleton::Skeleton,
 };
-use crate::logs::SENTINEL;
+
+/// Marks the end of an activation's logs.
+#[doc(hidden)]
+pub const SENTINEL: &str = "XXX_THE_END_OF_A_WHISK_ACTIVATION_XXX";
 
 const NO_BINARY: &str = "The action failed to generate or locate a binary. See logs for details.";
 const NO_CODE: &str = "Missing main/no code to execute.";
