@@ -5,7 +5,7 @@ use std::time::Duration;
 use node::{auth::LimitsUpdate, config::StoreLevel};
 use serde_json::{Value, json};
 
-use super::{TestNode, client::Client, invoke::script};
+use super::{TestNode, client::Client, cluster::levels::until, invoke::script};
 
 /// Invokes `name`; its id.
 fn run(user: &Client, name: &str, query: &str, headers: &[(&str, &str)]) -> String {
@@ -21,6 +21,7 @@ fn recorded(user: &Client, query: &str, headers: &[(&str, &str)], last: &str) ->
             run(user, name, query, headers);
         }
     }
+    until("the calls have ended", || user.get("active-activations").ok() == json!([]));
     // A record that was on its way before this one is there when this one is.
     user.record(&run(user, last, query, headers));
     let list: Value = user.get("activations?limit=0").ok();

@@ -31,9 +31,20 @@ pub fn test(test: impl FnOnce(Browser) + Send + 'static) {
     }
     // The namespace has no route to the registry.
     match packages::browser_driver() {
-        Ok(packages) if is_root() => machine::own(|| test(Browser { packages })),
+        Ok(packages) if is_root() => machine::own(|| {
+            disable_ipv6_on_new_links();
+            test(Browser { packages });
+        }),
         Ok(packages) => test(Browser { packages }),
         Err(why) => skip(&why),
+    }
+}
+
+/// A container's link would get its link-local address a second or two after the start, which is such a change too.
+fn disable_ipv6_on_new_links() {
+    let setting = PathBuf::from("/proc/sys/net/ipv6/conf/default/disable_ipv6");
+    if setting.exists() {
+        std::fs::write(setting, "1").unwrap();
     }
 }
 
