@@ -10,7 +10,7 @@ use cluster_tests::{
     background::Background,
     client_command::ClientCommand,
     https::{self, LISTENER},
-    node::TestNode,
+    node::{Options, TestNode, program},
 };
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -35,7 +35,7 @@ const MANIFEST: &str = r"packages:
 
 #[test]
 fn projects_deploy_as_from_linux() {
-    let node = start("");
+    let node = TestNode::start(program(), Options::default());
     let Some(laptop) = Laptop::connected_to(&node) else { return };
     let linux = ClientCommand::new(&node);
     an_app_has_the_same_archive(&node, &laptop.user, &linux);
@@ -154,7 +154,7 @@ fn keys_and_remote_administration_work_without_a_local_node() {
     let remote = ["--url", &url, "--token-file", "token", "--ca-file", "ca.pem"];
     let admin = |command: &[&str]| user.ok(&[command, &remote].concat());
     assert!(admin(&["status"]).contains("node-under-test"));
-    let key = admin(&["user", "create", "--generate", "alice"]);
+    let key = admin(&["user", "create", "alice"]);
     let namespaces = ["namespace", "list", "--apihost", &url, "--auth", key.trim()];
     assert!(user.ok(&[&namespaces[..], &["--ca-file", "ca.pem"]].concat()).contains("alice"));
     assert!(user.fails(3, &namespaces).contains("certificate"));
