@@ -289,10 +289,16 @@ impl Api {
     #[track_caller]
     fn all_pages(&self, list: &str) -> Vec<Value> {
         let mut all = Vec::new();
+        let mut skip = 0;
         loop {
-            match self.get(&format!("{list}&skip={}", all.len())).expect(200) {
+            match self.get(&format!("{list}&skip={skip}")).expect(200) {
                 Value::Array(page) if page.is_empty() => return all,
-                Value::Array(page) => all.extend(page),
+                Value::Array(page) => {
+                    skip += page.len();
+                    // New records push the end of the previous page into this one.
+                    let repeated = page.iter().position(|item| Some(item) == all.last()).map_or(0, |last| last + 1);
+                    all.extend(page.into_iter().skip(repeated));
+                }
                 other => panic!("not a list: {other}"),
             }
         }
