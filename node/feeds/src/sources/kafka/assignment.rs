@@ -39,7 +39,7 @@ const CONSUMER_PROPERTIES: [(&str, &str); 11] = [
     ("max.partition.fetch.bytes", "524288"),
     // With the default of a second, so small a queue would be empty most of the time.
     ("fetch.queue.backoff.ms", "10"),
-    // Bounds how long closing waits for a commit to an unreachable coordinator.
+    // Bounds how long closing waits for a commit that has not found its coordinator.
     ("session.timeout.ms", "10000"),
 ];
 
@@ -194,6 +194,12 @@ impl Assignment {
     /// Copies a committed position to the consumer group. The feed never reads it back, so a failure is ignored.
     pub(super) fn commit(&self, position: &Offsets) {
         let _ = self.list(position).and_then(|list| self.consumer.commit(&list, CommitMode::Async));
+    }
+
+    /// Closing waits for commits in flight, which can take minutes if their broker is down.
+    pub(super) fn close_in_background(self) {
+        // If no thread can be started, the closure is dropped and the consumer closes here.
+        let _ = std::thread::Builder::new().name("kafka-close".to_owned()).spawn(move || drop(self));
     }
 
     fn list(&self, position: &Offsets) -> KafkaResult<TopicPartitionList> {

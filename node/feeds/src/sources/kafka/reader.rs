@@ -79,8 +79,10 @@ impl Reader {
             self.reconcile(&inspector, interruption)?;
             self.send(Output::Lag(self.lag))?;
             let assignment = Assignment::new(&self.config, &self.group, &self.position)?;
-            interruption = Some(self.consume(&inspector, &assignment)?);
-            self.wait_for_commit(&assignment)?;
+            let consumed = self.consume(&inspector, &assignment);
+            let committed = consumed.and_then(|reason| self.wait_for_commit(&assignment).map(|()| reason));
+            assignment.close_in_background();
+            interruption = Some(committed?);
         }
     }
 
