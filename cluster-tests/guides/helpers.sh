@@ -66,7 +66,7 @@ actions() { # NAME...
 server() { # [FILE]
   save "${1:-server.js}" 'import("node:http").then((http) => http.createServer((request, response) => {
     console.log(request.method, request.url);
-    response.setHeader("content-type", "text/plain").end(`Hello ${request.url}`.padEnd(2000));
+    response.setHeader("content-type", "text/plain").end(("Hello " + request.url).padEnd(2000));
   }).listen(process.env.PORT));'
 }
 

@@ -128,6 +128,7 @@ fn dev_deploys_each_save(node: &TestNode, windows: &ClientCommand) {
     windows.write("live/pages/a.html", "second");
     let visitor = Visitor::new(node.address(), "live");
     dev.wait_until("the saved page", |_| (visitor.get("/pages/a.html").text().unwrap() == "second").then_some(()));
+    dev.wait_for("ok: deployed");
     assert!(dev.end_with(Signal::INT).success(), "{}", dev.output());
     assert!(dev.output().contains("keeps running"), "{}", dev.output());
 }
