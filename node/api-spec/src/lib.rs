@@ -12,8 +12,11 @@
 
 pub mod policy;
 mod preview;
+#[doc(hidden)]
 pub mod request;
+#[doc(hidden)]
 pub mod router;
+#[doc(hidden)]
 pub mod swagger;
 
 #[doc(hidden)]

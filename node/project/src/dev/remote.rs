@@ -50,9 +50,9 @@ pub(super) fn run(arguments: &Arguments, namespace: &str) -> Result<(), Error> {
     let host = Host::open(&arguments.connection)?;
     check_namespace(&host, namespace)?;
 
-    let farewell = farewell(&host, &files);
+    let exit_message = exit_message(&host, &files);
     let is_deploying = Arc::new(AtomicBool::new(false));
-    exit_on_stop(farewell.clone(), Arc::clone(&is_deploying))?;
+    exit_on_stop(exit_message.clone(), Arc::clone(&is_deploying))?;
     print_banner(&host)?;
     if directory.join(".env").is_file() {
         output::warning(ENV_FILE_UNUSED);
@@ -60,7 +60,7 @@ pub(super) fn run(arguments: &Arguments, namespace: &str) -> Result<(), Error> {
 
     let target = RemoteTarget { files, created: BTreeSet::new(), is_deploying, is_failing: false };
     let ended = Session::new(host, target, arguments.watch()).run();
-    output::stderr_line(&farewell);
+    output::stderr_line(&exit_message);
     ended
 }
 
@@ -84,7 +84,7 @@ fn print_banner(host: &Host) -> Result<(), ClientError> {
     output::line("Save a file to redeploy. Ctrl-C stops watching and leaves the project deployed.\n")
 }
 
-fn farewell(host: &Host, files: &ProjectFiles) -> String {
+fn exit_message(host: &Host, files: &ProjectFiles) -> String {
     let (namespace, url) = (&host.namespace, host.client.host());
     let removal = if files.manifest_path().is_ok() { "whisp undeploy" } else { "whisp app delete NAME" };
     // Without the same flags, that command could reach the user's default host.
@@ -96,13 +96,13 @@ fn farewell(host: &Host, files: &ProjectFiles) -> String {
 }
 
 /// The main thread may be waiting for a long build, and has nothing to clean up.
-fn exit_on_stop(farewell: String, is_deploying: Arc<AtomicBool>) -> Result<(), Error> {
+fn exit_on_stop(exit_message: String, is_deploying: Arc<AtomicBool>) -> Result<(), Error> {
     signals::on_stop(move || {
         let is_interrupted = is_deploying.load(Ordering::SeqCst);
         if is_interrupted {
             output::warning(INTERRUPTED);
         }
-        output::stderr_line(&farewell);
+        output::stderr_line(&exit_message);
         std::process::exit(if is_interrupted { signals::INTERRUPTED } else { 0 });
     })
     .map_err(|error| Error::Failed(format!("cannot listen for signals: {error}")))
