@@ -43,7 +43,7 @@ use whisp_client::platform;
 
 pub use self::{
     cluster::backup,
-    target::{DEFAULT_DATA_DIR, Target},
+    target::{DEFAULT_DATA_DIR, SERVICE_DATA_DIR, Target},
 };
 use self::{server::ServerCommand, wskdeploy::ExpectedNamespace};
 

@@ -7,7 +7,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, error::ErrorKind, parser::
 /// Default data directory, relative to the working directory.
 pub const DEFAULT_DATA_DIR: &str = "whisp-data";
 /// Data directory of the systemd service.
-const SERVICE_DATA_DIR: &str = "/var/lib/whisp";
+pub const SERVICE_DATA_DIR: &str = "/var/lib/whisp";
 
 /// The node to contact and the output format.
 #[derive(Debug)]

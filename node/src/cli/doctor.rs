@@ -37,17 +37,22 @@ use whisp_containers::manifest::Manifest;
 use whisp_invoke::telemetry;
 
 use self::report::Report;
-use super::{CliError, start};
+use super::{CliError, service, start};
 use crate::config::NodeConfig;
 
 /// How long background tasks of the temporary back end get to end.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs all checks and prints the findings. Fails if any of them is an error.
-pub fn run(arguments: start::Arguments, json: bool) -> Result<(), CliError> {
+pub fn run(mut arguments: start::Arguments, json: bool) -> Result<(), CliError> {
     let mut report = Report::new(json);
     machine::kernel(&mut report);
     machine::processor(&mut report);
+    if let Some(file) = service::default_config()
+        && arguments.fall_back_to_config(file)
+    {
+        report.ok("configuration", format!("checking the service's {}", file.display()));
+    }
     match load(arguments) {
         Ok((config, manifest)) => {
             report.ok("configuration", "valid");

@@ -9,6 +9,7 @@ mod dev_state;
 mod doctor;
 mod offline_report;
 mod runtimes;
+mod service;
 mod socket;
 mod start;
 

@@ -14,6 +14,7 @@ use whisp_containers::{
     manifest::Manifest,
 };
 
+use super::service;
 use crate::config::NodeConfig;
 
 /// The outcome of `install` for one kind.
@@ -53,7 +54,11 @@ pub(super) fn list(config: &NodeConfig) -> Result<Vec<RuntimeInfo>, CliError> {
 }
 
 fn load(options: Options) -> Result<(NodeConfig, Target), CliError> {
-    let config = NodeConfig::load_runtimes(options.config.as_deref(), options.data_dir);
+    let file = match (options.config.as_deref(), &options.data_dir) {
+        (None, None) => service::default_config(),
+        (file, _) => file,
+    };
+    let config = NodeConfig::load_runtimes(file, options.data_dir);
     let config = config.map_err(|error| CliError::Usage(error.to_string()))?;
     let target = Target::local(config.data_dir.clone(), options.json);
     Ok((config, target))

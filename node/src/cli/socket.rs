@@ -10,6 +10,7 @@ use std::{
 };
 
 use reqwest::blocking::ClientBuilder;
+use whisp_cli::SERVICE_DATA_DIR;
 
 use super::CliError;
 use crate::admin;
@@ -52,6 +53,12 @@ fn unreachable(data_dir: &Path, error: &std::io::Error) -> CliError {
         ErrorKind::NotFound | ErrorKind::ConnectionRefused if is_locked(data_dir) => {
             format!(
                 "the node on {dir} is not ready: it is waiting for its cluster, starting or stopping; see `whisp status` and its log"
+            )
+        }
+        // A node that was started by hand on this directory would lack the service's configuration.
+        ErrorKind::NotFound | ErrorKind::ConnectionRefused if data_dir == Path::new(SERVICE_DATA_DIR) => {
+            format!(
+                "no node runs on {dir}; start its service, as with `systemctl start whisp`, and run `whisp doctor` if that fails"
             )
         }
         ErrorKind::NotFound | ErrorKind::ConnectionRefused => {

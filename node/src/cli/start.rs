@@ -1,6 +1,6 @@
 //! `whisp start`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::EnumValueParser;
 use whisp_cli::lenient::Trimmed;
@@ -83,6 +83,15 @@ pub struct Arguments {
 }
 
 impl Arguments {
+    /// Uses `file` as the configuration, unless the arguments already select a node. Returns whether it did.
+    pub(super) fn fall_back_to_config(&mut self, file: &Path) -> bool {
+        if self.config.is_some() || self.data_dir.is_some() || self.dev.is_some() {
+            return false;
+        }
+        self.config = Some(file.to_owned());
+        true
+    }
+
     pub(super) fn load(self) -> Result<NodeConfig, CliError> {
         let seeds = self.join.as_deref().unwrap_or_default();
         let cluster_addr = self.cluster_addr.map(|address| auto_address::resolve(address, seeds)).transpose()?;
@@ -146,6 +155,21 @@ mod tests {
     fn every_flag_has_a_help_text() {
         for flag in Alone::command().get_arguments() {
             assert!(flag.get_help().is_some(), "{} has no help", flag.get_id());
+        }
+    }
+
+    #[test]
+    fn a_fall_back_to_configuration_applies_only_if_no_flag_selects_a_node() {
+        for (flag, expected) in [
+            ("--memory=1GB", Some("default.toml")),
+            ("--config=own.toml", Some("own.toml")),
+            ("--data-dir=d", None),
+            ("--dev", None),
+        ] {
+            let mut arguments = Alone::parse_from(["start", flag]).arguments;
+            let is_used = arguments.fall_back_to_config(Path::new("default.toml"));
+            assert_eq!(arguments.config, expected.map(PathBuf::from), "{flag}");
+            assert_eq!(is_used, expected == Some("default.toml"), "{flag}");
         }
     }
 

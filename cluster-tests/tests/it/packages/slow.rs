@@ -25,6 +25,7 @@ fn the_package_runs_an_example_and_keeps_its_data() {
     assert!(printed.contains("run:  sudo whisp setup --example") && printed.contains("Hello, world!"), "{printed}");
     assert_is_private_and_sandboxed(&debian);
     assert_has_its_files(&debian, "/usr");
+    assert_commands_default_to_the_service(&debian);
     let printed = debian.run_as_user(&documented("start/install.md", "Next steps"));
     assert!(printed.contains("Hello, you!"), "{printed}");
     deploy_app(&debian);
@@ -47,6 +48,8 @@ fn the_package_runs_an_example_and_keeps_its_data() {
     debian.run("systemctl disable --now whisp");
     debian.run_as_user(REINSTALL);
     assert_eq!(debian.run(&format!("{MAIN_PID}; systemctl is-enabled whisp || true")), "0\ndisabled");
+    let error = debian.fail_as_user("sudo whisp status");
+    assert!(error.contains("systemctl start whisp"), "{error}");
 
     assert!(debian.run_as_user("sudo apt-get purge whisp").contains("Whisp's data was kept"));
     assert_eq!(debian.run("find /etc /usr /var/lib/systemd -name '*whisp*'"), "");
@@ -76,6 +79,15 @@ fn lintian_finds_no_error() {
     let packages = dist();
     let script = r#""$0" --no-cfg --fail-on error whisp_*.deb"#;
     println!("{}", output(Command::new("sh").args(["-c", script]).arg(lintian).current_dir(&packages)));
+}
+
+fn assert_commands_default_to_the_service(debian: &Debian) {
+    let findings = debian.run_as_user("sudo whisp doctor");
+    assert!(findings.contains("127.0.0.1:3233 (TCP) is held by the running node"), "{findings}");
+    let runtimes = debian.run_as_user("sudo whisp runtimes list --json");
+    assert!(runtimes.contains("/var/lib/whisp/runtimes"), "{runtimes}");
+    let local = debian.run_as_user("mkdir -p own/whisp-data; cd own; sudo whisp runtimes list --json");
+    assert!(local.contains("whisp-data/runtimes"), "{local}");
 }
 
 fn assert_example_answers(debian: &Debian) {

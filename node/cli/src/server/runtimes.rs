@@ -22,7 +22,7 @@ pub enum Command {
 /// The node's configuration and the output format.
 #[derive(Debug, clap::Args)]
 pub struct Options {
-    /// Configuration file of the node (TOML)
+    /// Configuration file of the node (TOML) [default: /etc/whisp.toml if it is readable and ./whisp-data is absent]
     #[arg(long, value_name = "FILE", env = "WHISP_CONFIG")]
     pub config: Option<PathBuf>,
     /// Data directory of the node [default: whisp-data]
