@@ -80,16 +80,23 @@ impl LossDetector {
 
     /// Ignores the worst links, which may be the fault of the peer: as many as a cluster of this size tolerates.
     fn exceeds_threshold(&self) -> bool {
-        let answering = self.links.values().filter(|link| !link.responses.is_empty());
-        let mut links: Vec<(usize, usize)> = answering.map(|link| (link.losses.len(), link.responses.len())).collect();
-        links.sort_unstable();
+        let mut links: Vec<&Link> = self.links.values().filter(|link| !link.responses.is_empty()).collect();
+        links.sort_unstable_by_key(|link| (link.losses.len(), link.responses.len(), link.has_recurring_losses()));
         links.truncate(links.len().saturating_sub(if links.len() < 4 { 1 } else { 2 }));
-        let (losses, responses) = links.iter().fold((0, 0), |sum, link| (sum.0 + link.0, sum.1 + link.1));
-        losses >= MIN_LOSSES && 10 * losses >= losses + responses
+        let losses: usize = links.iter().map(|link| link.losses.len()).sum();
+        let responses: usize = links.iter().map(|link| link.responses.len()).sum();
+        // A single short outage also loses several requests, but says nothing about the links after it.
+        let is_recurring = links.iter().any(|link| link.has_recurring_losses());
+        is_recurring && losses >= MIN_LOSSES && 10 * losses >= losses + responses
     }
 }
 
 impl Link {
+    /// Consecutive requests are counted as lost at the same instant, so different instants mean separate gaps.
+    fn has_recurring_losses(&self) -> bool {
+        self.losses.front() != self.losses.back()
+    }
+
     /// Messages carry no sequence numbers, so a response is matched with the newest request that lacks one.
     fn match_response(&mut self, now: Instant) {
         self.responses.push_back(now);
@@ -147,6 +154,17 @@ mod tests {
         let mut rng = StdRng::seed_from_u64(1);
         for (peers, faulty) in [(1, 1), (2, 1), (3, 1), (4, 2)] {
             assert_eq!(lossy_times(peers, |peer, _| (peer >= faulty || rng.random_bool(0.4)).then_some(1)), [0_u64; 0]);
+        }
+    }
+
+    #[test]
+    fn a_single_outage_of_any_length_is_not_packet_loss() {
+        for peers in [2, 4, 8] {
+            for length in (100..=1500).step_by(100) {
+                let outage = 10_000..10_000 + length;
+                let lossy = lossy_times(peers, |_, at| (!outage.contains(&at)).then_some(1));
+                assert_eq!(lossy.first(), None, "{peers} peers, {length} ms");
+            }
         }
     }
 
