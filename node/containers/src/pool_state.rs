@@ -167,6 +167,10 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         self.update_key(key, |action, node| action.expire(now, node))
     }
 
+    pub(crate) fn keys(&self) -> Vec<PoolKey> {
+        self.actions.iter().map(|(_, pool)| pool.need.key.clone()).collect()
+    }
+
     /// The actions with a container that nobody has used since `cutoff`. Visits every action.
     pub(crate) fn unused_since(&self, cutoff: Instant) -> Vec<PoolKey> {
         let unused = self.actions.iter().filter(|(_, pool)| pool.lock().unused().any(|idle| idle.last_used <= cutoff));

@@ -10,6 +10,12 @@ const DESTRUCTION_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Pools {
+    /// All actions that have a pool. Unlike [`Self::unused_for`], this includes those whose containers are being paused.
+    #[doc(hidden)]
+    pub fn keys(&self) -> Vec<PoolKey> {
+        self.inner.state.lock().keys()
+    }
+
     /// The actions with a container that has not been used for `age`.
     #[doc(hidden)]
     pub fn unused_for(&self, age: Duration) -> Vec<PoolKey> {

@@ -53,7 +53,7 @@ impl Invoker {
         self.0.context.groups.observe_meta(move |changes| changes.iter().for_each(|change| observer.add(change)));
         loop {
             let names = changed.next_batch().await;
-            for key in pools.unused_for(Duration::ZERO) {
+            for key in pools.keys() {
                 if names.contains(&key.action) && !self.is_current(&key).await {
                     pools.mark_obsolete(&key);
                 }

@@ -62,6 +62,23 @@ fn obsolete_containers_go_first_then_prewarmed_ones_and_eviction_comes_last() {
 }
 
 #[test]
+fn a_container_can_be_marked_as_obsolete_while_it_is_being_paused() {
+    let (replaced, mut node) = (need("replaced", 100), shrinking(1000, 0));
+    node.warm_up(&[&replaced]);
+    node.tick(&replaced, PAUSE_GRACE);
+    assert_eq!(node.log(), ["pause 0"]);
+    assert_eq!(node.state.unused_since(node.now), []);
+
+    for key in node.state.keys() {
+        node.state.mark_obsolete(&key, node.now);
+    }
+    node.paused_with(10);
+    let effects = node.state.remove_obsolete();
+    node.did(effects);
+    assert_eq!(node.log(), ["destroy 0", "replaced is gone"]);
+}
+
+#[test]
 fn a_container_that_is_used_again_is_not_obsolete() {
     let (pinned, unused, mut node) = (need("pinned", 100), need("unused", 100), shrinking(1000, 0));
     node.warm_up(&[&pinned, &unused]);
