@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fall_back_to_configuration_applies_only_if_no_flag_selects_a_node() {
+    fn a_default_configuration_applies_only_if_no_flag_selects_a_node() {
         for (flag, expected) in [
             ("--memory=1GB", Some("default.toml")),
             ("--config=own.toml", Some("own.toml")),
