@@ -3,6 +3,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `doctor/report.rs` | findings and their output |
+//! | `doctor/settings.rs` | which settings are checked |
 //! | `doctor/machine.rs` | kernel, processor, open files, memory, clock |
 //! | `doctor/running.rs` | the node that runs on the data directory, if any |
 //! | `doctor/storage.rs`, `doctor/scratch.rs` | the data directory; the temporary directory for the checks |
@@ -21,12 +22,14 @@ mod running;
 mod runtimes;
 mod scratch;
 mod seeds;
+mod settings;
 mod sizes;
 mod storage;
 
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
+use clap::ArgMatches;
 use futures_util::future::select_all;
 use tokio::{
     runtime::Runtime,
@@ -37,23 +40,18 @@ use whisp_containers::manifest::Manifest;
 use whisp_invoke::telemetry;
 
 use self::report::Report;
-use super::{CliError, service, start};
+use super::{CliError, start};
 use crate::config::NodeConfig;
 
 /// How long background tasks of the temporary back end get to end.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs all checks and prints the findings. Fails if any of them is an error.
-pub fn run(mut arguments: start::Arguments, json: bool) -> Result<(), CliError> {
+pub fn run(flags: &ArgMatches, json: bool) -> Result<(), CliError> {
     let mut report = Report::new(json);
     machine::kernel(&mut report);
     machine::processor(&mut report);
-    if let Some(file) = service::default_config()
-        && arguments.fall_back_to_config(file)
-    {
-        report.ok("configuration", format!("checking the service's {}", file.display()));
-    }
-    match load(arguments) {
+    match settings::choose(flags, &mut report).and_then(load) {
         Ok((config, manifest)) => {
             report.ok("configuration", "valid");
             check_node(&config, &manifest, &mut report)?;

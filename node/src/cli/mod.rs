@@ -38,7 +38,7 @@ impl Server for LocalServer {
     fn run(&self, command: ServerCommand) -> Result<(), CliError> {
         match command {
             ServerCommand::Start(flags) => exit_immediately(start::run(start_arguments(&flags)?)),
-            ServerCommand::Doctor(command) => doctor::run(start_arguments(&command.node)?, command.json),
+            ServerCommand::Doctor(command) => doctor::run(&command.node.0, command.json),
             ServerCommand::Runtimes(command) => runtimes::run(command),
             ServerCommand::OfflineBackup(command) => backup::take_offline(command),
             ServerCommand::VerifyBackup(command) => backup::verify(command),

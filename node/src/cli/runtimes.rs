@@ -1,6 +1,9 @@
 //! `whisp runtimes`: works on the host's files, with or without a running node.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use anyhow::anyhow;
 use serde::Serialize;
@@ -54,14 +57,31 @@ pub(super) fn list(config: &NodeConfig) -> Result<Vec<RuntimeInfo>, CliError> {
 }
 
 fn load(options: Options) -> Result<(NodeConfig, Target), CliError> {
-    let file = match (options.config.as_deref(), &options.data_dir) {
-        (None, None) => service::default_config(),
-        (file, _) => file,
+    // A user who cannot read the service's file gets the defaults.
+    let is_service = service::is_selected(options.config.as_deref(), options.data_dir.as_deref()).unwrap_or(false);
+    let config = if is_service {
+        NodeConfig::load_runtimes(Some(Path::new(service::CONFIG_FILE)), service_data_dir()?)
+    } else {
+        NodeConfig::load_runtimes(options.config.as_deref(), options.data_dir)
     };
-    let config = NodeConfig::load_runtimes(file, options.data_dir);
     let config = config.map_err(|error| CliError::Usage(error.to_string()))?;
     let target = Target::local(config.data_dir.clone(), options.json);
     Ok((config, target))
+}
+
+fn service_data_dir() -> Result<Option<PathBuf>, CliError> {
+    match service::variables() {
+        Ok(variables) => match variables.get("WHISP_DATA_DIR") {
+            Some(path) if path.is_empty() => {
+                Err(CliError::Usage(format!("WHISP_DATA_DIR in {} is empty", service::VARIABLES_FILE)))
+            }
+            path => Ok(path.map(PathBuf::from)),
+        },
+        Err(error) => {
+            eprintln!("warning: the service's variables are ignored: {error}");
+            Ok(None)
+        }
+    }
 }
 
 fn install(config: &NodeConfig, target: &Target, wanted: &[String], reinstall: Reinstall) -> Result<(), CliError> {

@@ -1,12 +1,12 @@
 //! `whisp start`.
 
-use std::path::{Path, PathBuf};
+use std::{io, path::PathBuf};
 
 use clap::builder::EnumValueParser;
 use whisp_cli::lenient::Trimmed;
 use whisp_invoke::telemetry;
 
-use super::{CliError, auto_address};
+use super::{CliError, auto_address, service};
 use crate::{
     config::{Address, BackendChoice, ConfigError, HumanSize, LogFormat, NodeConfig, Raw, put},
     node::{Node, NodeError},
@@ -83,13 +83,11 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    /// Uses `file` as the configuration, unless the arguments already select a node. Returns whether it did.
-    pub(super) fn fall_back_to_config(&mut self, file: &Path) -> bool {
-        if self.config.is_some() || self.data_dir.is_some() || self.dev.is_some() {
-            return false;
+    pub(super) fn selects_service(&self) -> io::Result<bool> {
+        if self.dev.is_some() {
+            return Ok(false);
         }
-        self.config = Some(file.to_owned());
-        true
+        service::is_selected(self.config.as_deref(), self.data_dir.as_deref())
     }
 
     pub(super) fn load(self) -> Result<NodeConfig, CliError> {
@@ -159,17 +157,15 @@ mod tests {
     }
 
     #[test]
-    fn a_default_configuration_applies_only_if_no_flag_selects_a_node() {
-        for (flag, expected) in [
-            ("--memory=1GB", Some("default.toml")),
-            ("--config=own.toml", Some("own.toml")),
-            ("--data-dir=d", None),
-            ("--dev", None),
+    fn the_service_is_selected_only_if_no_flag_selects_another_node() {
+        for (flags, expected) in [
+            ("--config=/etc/whisp.toml --memory=1GB", true),
+            ("--config=own.toml", false),
+            ("--config=/etc/whisp.toml --data-dir=d", false),
+            ("--config=/etc/whisp.toml --dev", false),
         ] {
-            let mut arguments = Alone::parse_from(["start", flag]).arguments;
-            let is_used = arguments.fall_back_to_config(Path::new("default.toml"));
-            assert_eq!(arguments.config, expected.map(PathBuf::from), "{flag}");
-            assert_eq!(is_used, expected == Some("default.toml"), "{flag}");
+            let arguments = Alone::parse_from(format!("start {flags}").split(' ')).arguments;
+            assert_eq!(arguments.selects_service().unwrap(), expected, "{flags}");
         }
     }
 

@@ -84,6 +84,8 @@ fn lintian_finds_no_error() {
 fn assert_commands_default_to_the_service(debian: &Debian) {
     let findings = debian.run_as_user("sudo whisp doctor");
     assert!(findings.contains("127.0.0.1:3233 (TCP) is held by the running node"), "{findings}");
+    let unprivileged = debian.run_as_user("whisp doctor || true");
+    assert!(unprivileged.contains("run `sudo whisp doctor` to check the service"), "{unprivileged}");
     let runtimes = debian.run_as_user("sudo whisp runtimes list --json");
     assert!(runtimes.contains("/var/lib/whisp/runtimes"), "{runtimes}");
     let local = debian.run_as_user("mkdir -p own/whisp-data; cd own; sudo whisp runtimes list --json");
@@ -161,5 +163,8 @@ fn joins_another_cluster(debian: &Debian) {
     let variables = documented("start/install.md", "Adding a machine to a cluster");
     debian.run_as_user(&variables.replace("10.0.0.1:7233", "127.0.0.1:8233").replace("=...", &format!("={token}")));
     debian.wait_for("whisp node list | grep other");
+    let findings = debian.run_as_user("sudo whisp doctor || true");
+    let is_seed_checked = findings.lines().any(|line| line.starts_with("ok") && line.contains("127.0.0.1:8233"));
+    assert!(is_seed_checked, "{findings}");
     assert_eq!(debian.run("stat --format %a /etc/default/whisp; ls -d /var/lib/whisp.old/store | wc -l"), "600\n1");
 }
