@@ -76,6 +76,8 @@ pub(super) struct Action<C, W> {
     pub is_always_on: bool,
     /// Its containers are destroyed as soon as nobody uses them.
     pub is_obsolete: bool,
+    /// An entry of [`Admission::obsolete`] that was consumed during a pause, and is restored when the pause ends.
+    pub deferred_obsolete_mark: Option<Instant>,
     /// Most recently used last. Empty while a waiter is admitted, since a freed container goes to the first waiter.
     pub idle: Vec<Idle<C>>,
     /// Most recently used last, each with the time it was paused.
@@ -116,6 +118,7 @@ impl<C, W> Action<C, W> {
             minimum: 0,
             is_always_on: false,
             is_obsolete: false,
+            deferred_obsolete_mark: None,
             idle: Vec::new(),
             paused: VecDeque::new(),
             busy: 0,

@@ -258,6 +258,9 @@ impl<C: Share, W> Action<C, W> {
             self.history.paused_bytes = Some(idle.held.bytes);
             node.memory.idle(idle.held.bytes);
             self.paused.push_back((idle, now));
+            if let Some(marked_at) = self.deferred_obsolete_mark.take() {
+                node.obsolete.entry(self.id()).or_insert(marked_at);
+            }
         }
     }
 

@@ -75,7 +75,10 @@ impl<C: Share, W, E> PoolState<C, W, E> {
     /// Destroys the obsolete containers of one action. Returns false if no action is marked.
     fn remove_next_obsolete(&mut self) -> bool {
         let Some((id, marked_at)) = self.node.obsolete.pop_first() else { return false };
-        self.apply(id, |action, node| action.remove_unused(marked_at, node));
+        self.apply(id, |action, node| {
+            action.remove_unused(marked_at, node);
+            action.deferred_obsolete_mark = (action.pausing > 0).then_some(marked_at);
+        });
         self.forget_if_unused(id);
         true
     }
