@@ -3,6 +3,7 @@
 //! The file has no name, its loop device detaches itself, and it is mounted only in the sandbox. So the kernel frees
 //! all three when the sandbox ends, however the node does.
 
+mod ledger;
 mod loop_device;
 mod scratch;
 mod space;
@@ -13,10 +14,7 @@ use std::{
     io,
     os::fd::OwnedFd,
     path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -32,8 +30,9 @@ use rustix::{
 
 pub(crate) use self::scratch::Scratch;
 use self::{
+    ledger::{Ledger, LedgerEntry},
     loop_device::LoopDevice,
-    space::{CountGuard, Reclaim, Space},
+    space::{PauseIdle, Reclaim, Space},
     template::Template,
 };
 use crate::{root::ON_DISK, spec::User};
@@ -74,10 +73,10 @@ pub struct ScratchDisks {
     space: Space,
     /// The root directories of the disks that containers have.
     roots: Mutex<Vec<Arc<OwnedFd>>>,
-    paused_bytes: Arc<AtomicU64>,
+    paused_bytes: Ledger,
     /// Why and when a container was last denied a disk.
     denial: Mutex<Option<(String, Instant)>>,
-    running_denied: Arc<AtomicU64>,
+    running_denied: Ledger,
 }
 
 /// A mounted file system that is not attached anywhere yet.
@@ -91,7 +90,7 @@ pub(crate) struct Disk {
 /// Counts a disk's full size as taken until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Reservation {
-    bytes: CountGuard,
+    bytes: LedgerEntry,
     /// Set if the disk has a size of its own.
     pub job_size: Option<ByteSize>,
 }
@@ -116,9 +115,9 @@ impl ScratchDisks {
             template,
             space: Space::new(directory.to_owned(), options.reserve.bytes()),
             roots: Mutex::default(),
-            paused_bytes: Arc::default(),
+            paused_bytes: Ledger::default(),
             denial: Mutex::default(),
-            running_denied: Arc::default(),
+            running_denied: Ledger::default(),
         }
     }
 
@@ -129,7 +128,7 @@ impl ScratchDisks {
 
     /// The part of [`Self::used_bytes`] that belongs to paused and prewarmed containers.
     pub fn paused_bytes(&self) -> u64 {
-        self.paused_bytes.load(Ordering::SeqCst)
+        self.paused_bytes.total()
     }
 
     /// Has `reclaim` called, with the free bytes that are needed, before a container is denied its disk. Only the first
@@ -138,10 +137,16 @@ impl ScratchDisks {
         self.space.reclaim.get_or_init(|| reclaim);
     }
 
+    /// Lets a container that finds no room take the reservation of an idle one. Only the first registration counts.
+    #[doc(hidden)]
+    pub fn pause_idle_with(&self, pause_idle: PauseIdle) {
+        self.space.pause_idle.get_or_init(|| pause_idle);
+    }
+
     /// Why containers that run, or have just started, keep their files in memory although this host provides disks.
     pub fn problem(&self) -> Option<String> {
         let (reason, at) = self.denial.lock().clone()?;
-        let is_current = self.running_denied.load(Ordering::SeqCst) > 0 || at.elapsed() < DENIAL_REPORTED_FOR;
+        let is_current = self.running_denied.total() > 0 || at.elapsed() < DENIAL_REPORTED_FOR;
         is_current.then_some(reason)
     }
 

@@ -45,6 +45,10 @@ const RELEASE_DELAY: Duration = Duration::from_millis(100);
 pub(super) fn start(meter: &DiskMeter, entities: &Entities, pools: &Pools, on: &Handle) -> SpaceRequester {
     let (requester, requests) = SpaceRequester::channel();
     meter.stores.connect(&requester);
+    if let Some(scratch) = &meter.stores.scratch {
+        let pools = pools.clone();
+        scratch.pause_idle_with(Box::new(move |cutoff| pools.pause_idle(cutoff)));
+    }
     let garbage = Arc::new(GarbageCollector::new(entities.clone(), meter.stores.clone(), meter.sites.clone()));
     task::spawn_on(on, Arc::clone(&garbage).run());
     task::spawn_on(on, run(NodeDisk { meter: meter.clone(), pools: pools.clone(), garbage }, requests));

@@ -1,6 +1,6 @@
 //! A node frees disk space before it refuses work, and removes obsolete code without being short of space.
 
-use std::fs;
+use std::{fs, process::Command};
 
 use cluster_tests::{
     archive::Zip,
@@ -86,6 +86,44 @@ fn garbage_and_then_paused_containers_go_before_state_is_refused() {
         assert_eq!(node.metric(PAUSED), 1.0, "another eviction would not help");
         node.stop();
         unmount(&data, UnmountFlags::empty()).unwrap();
+    });
+}
+
+#[test]
+fn idle_containers_are_paused_when_another_needs_their_scratch_reservation() {
+    const CODE: &str = "let calls = 0;
+        const mounts = require('fs').readFileSync('/proc/mounts', 'utf8');
+        const main = () => ({ calls: ++calls, hasDisk: mounts.includes(' /tmp ext4 ') });";
+    // The disk has room for two of these quotas, and no container pauses by itself.
+    const LARGE_QUOTAS: &str =
+        "min_free_disk = '96MB'\n[containers]\nprewarm = []\npause_grace = '5m'\nscratch = '1GB'\n";
+    const MOUNT_DISK: &str = "truncate -s 3300M image; mkfs.ext4 -q -m 0 image; mount -o loop image \"$PWD\"";
+    if !is_root() {
+        return skip("only root may have a small disk of its own");
+    }
+    machine::own(|| {
+        let mut node = TestNode::new(program(), Options { config: LARGE_QUOTAS.to_owned(), ..options() });
+        let data = node.data_dir();
+        fs::create_dir_all(&data).unwrap();
+        assert!(Command::new("sh").args(["-ec", MOUNT_DISK]).current_dir(&data).status().unwrap().success());
+        node.start_again();
+        let key = node.create_user("owner");
+        node.use_key(&key);
+        let api = node.api();
+        let names = ["a", "b", "c", "d"];
+        for name in names {
+            api.put_action(name, "nodejs:default", CODE, ActionOptions::default());
+        }
+
+        for calls in 1..=3 {
+            for name in names {
+                let record = api.invoke(name, &json!({})).expect(200);
+                assert_eq!(record["response"]["result"], json!({ "calls": calls, "hasDisk": true }), "{name}");
+            }
+        }
+        assert!(node.metric(PAUSED) > 0.0);
+        node.stop();
+        unmount(&data, UnmountFlags::DETACH).unwrap();
     });
 }
 

@@ -1,4 +1,4 @@
-//! Removes idle containers on request: those of old versions, and those whose disk space or memory the node needs.
+//! Removes or pauses idle containers on request: those of old versions, and those whose disk space or memory is needed.
 
 use std::time::{Duration, Instant};
 
@@ -48,6 +48,18 @@ impl Pools {
         if has_removed {
             self.wait_for_destructions().await;
         }
+    }
+
+    /// Begins to pause one container that has been idle since `cutoff`. Returns whether any pause is in progress.
+    #[doc(hidden)]
+    pub fn pause_idle(&self, cutoff: Instant) -> bool {
+        let mut is_pausing = false;
+        self.decide(|state| {
+            let (is_in_progress, effects) = state.pause_idle(cutoff);
+            is_pausing = is_in_progress;
+            effects
+        });
+        is_pausing
     }
 
     /// Evicts up to `count` paused containers, beginning with the least valuable, and returns their number.

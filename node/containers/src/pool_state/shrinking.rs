@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{ActionId, Effect, Idle, PoolState, Share, action::Action, admission::Admission};
+use super::{ActionId, Effect, Effects, Idle, PoolState, Share, action::Action, admission::Admission};
 use crate::StartKind;
 
 /// A container that was used this recently is not paused while another has been unused for [`STALE`]. Otherwise busy
@@ -59,6 +59,19 @@ impl<C: Share, W, E> PoolState<C, W, E> {
                 self.apply(id, |action, node| action.next_to_pause().map(|at| action.pause(at, node)));
             }
         }
+    }
+
+    /// Pauses the least recently used container, unless it was used after `cutoff`. Returns whether any pause is in
+    /// progress.
+    pub(crate) fn pause_idle(&mut self, cutoff: Instant) -> (bool, Effects<C, W, E>) {
+        self.node.memory.gate().close();
+        if self.node.limits.pause_grace.is_some()
+            && let Some((last_used, id)) = self.least_recently_used()
+            && last_used <= cutoff
+        {
+            self.apply(id, |action, node| action.next_to_pause().map(|at| action.pause(at, node)));
+        }
+        (self.node.pausing_bytes > 0, self.finish())
     }
 
     /// The action with the least recently used container that can be paused.

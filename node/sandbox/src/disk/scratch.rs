@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use protocol::ByteSize;
 use tokio::task::spawn_blocking;
 
-use super::{Reservation, ScratchDisks, space::CountGuard, used_bytes};
+use super::{Reservation, ScratchDisks, ledger::LedgerEntry, used_bytes};
 
 #[derive(Debug)]
 pub(crate) struct Scratch {
@@ -20,11 +20,11 @@ pub(crate) struct Scratch {
 #[derive(Debug)]
 enum State {
     /// Counted in the reserved bytes or, without a disk, among the denied containers.
-    Running { _counted: CountGuard },
+    Running { _counted: LedgerEntry },
     /// Its files are counted in the paused bytes.
-    Released { _counted: CountGuard },
+    Released { _counted: LedgerEntry },
     /// A job, which could not be replaced if it lost its reservation.
-    AlwaysReserved { _counted: CountGuard },
+    AlwaysReserved { _counted: LedgerEntry },
 }
 
 impl Scratch {
@@ -41,7 +41,7 @@ impl Scratch {
     /// For a container that keeps its files in memory because of `error`.
     pub fn denied(disks: &Arc<ScratchDisks>, error: &io::Error) -> Self {
         disks.record_denial(error);
-        let state = State::Running { _counted: CountGuard::new(&disks.running_denied, 1) };
+        let state = State::Running { _counted: disks.running_denied.add(1) };
         Self { disks: Arc::clone(disks), root: None, size: None, state: Mutex::new(state) }
     }
 
@@ -63,7 +63,7 @@ impl Scratch {
     pub fn release(&self) {
         if self.can_release() {
             let used = self.root.as_deref().map_or(0, used_bytes);
-            *self.state.lock() = State::Released { _counted: CountGuard::new(&self.disks.paused_bytes, used) };
+            *self.state.lock() = State::Released { _counted: self.disks.paused_bytes.add(used) };
         }
     }
 
@@ -74,7 +74,7 @@ impl Scratch {
         }
         let running = match self.root {
             Some(_) => self.disks.reserve().await?.bytes,
-            None => CountGuard::new(&self.disks.running_denied, 1),
+            None => self.disks.running_denied.add(1),
         };
         *self.state.lock() = State::Running { _counted: running };
         Ok(())

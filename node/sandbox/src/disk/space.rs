@@ -5,40 +5,38 @@ use std::{
     fmt, io,
     path::PathBuf,
     pin::Pin,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::OnceLock,
     time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
 
-/// How long a start or a resume waits for garbage to be removed.
+use super::ledger::{Ledger, LedgerEntry};
+
+/// How long a start or a resume waits for idle containers to be paused.
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// About the duration of a pause. One more container is paused after each interval.
+const PAUSE_INTERVAL: Duration = Duration::from_millis(1);
+/// How long it then waits for garbage to be removed.
 const RECLAIM_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long nobody waits for that after it has not helped.
+/// How long nobody waits for either after they have not helped.
 const RECLAIM_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Removes garbage until the disk has the given number of free bytes, if it can.
 pub type Reclaim = Box<dyn Fn(u64) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
+
+/// Begins to pause a container that has been idle since the given time. Returns whether any pause is in progress.
+pub(super) type PauseIdle = Box<dyn Fn(Instant) -> bool + Send + Sync>;
 
 pub(super) struct Space {
     directory: PathBuf,
     /// Free bytes that must remain if all running sandboxes fill their quotas.
     floor: u64,
     /// In bytes.
-    reserved: Arc<AtomicU64>,
+    reserved: Ledger,
+    pub pause_idle: OnceLock<PauseIdle>,
     pub reclaim: OnceLock<Reclaim>,
     reclaim_failed_at: Mutex<Option<Instant>>,
-}
-
-/// Adds an amount to a counter until it is dropped.
-#[derive(Debug)]
-pub(super) struct CountGuard {
-    counter: Arc<AtomicU64>,
-    amount: u64,
-    /// The value to which it raised the counter.
-    position: u64,
 }
 
 impl Space {
@@ -46,7 +44,8 @@ impl Space {
         Self {
             directory,
             floor,
-            reserved: Arc::default(),
+            reserved: Ledger::default(),
+            pause_idle: OnceLock::new(),
             reclaim: OnceLock::new(),
             reclaim_failed_at: Mutex::default(),
         }
@@ -60,20 +59,20 @@ impl Space {
     }
 
     pub fn unreserved(&self) -> io::Result<u64> {
-        Ok(self.room()?.saturating_sub(self.reserved.load(Ordering::SeqCst)))
+        Ok(self.room()?.saturating_sub(self.reserved.total()))
     }
 
-    /// `None` if there is no room for `bytes` even without the garbage.
-    pub async fn reserve(&self, bytes: u64) -> io::Result<Option<CountGuard>> {
+    /// `None` if there is no room for `bytes`, even after pausing idle containers and removing garbage.
+    pub async fn reserve(&self, bytes: u64) -> io::Result<Option<LedgerEntry>> {
         // Counted before the check, so that concurrent callers need room for each other.
-        let reservation = CountGuard::new(&self.reserved, bytes);
+        let reservation = self.reserved.add(bytes);
         if self.fits(&reservation)? {
             return Ok(Some(reservation));
         }
         if self.reclaim_failed_at.lock().is_some_and(|at| at.elapsed() < RECLAIM_BACKOFF) {
             return Ok(None);
         }
-        self.make_room(0).await;
+        self.make_room_for(|| reservation.running_total()).await;
         if self.fits(&reservation)? {
             return Ok(Some(reservation));
         }
@@ -81,35 +80,37 @@ impl Space {
         Ok(None)
     }
 
-    /// Removes garbage until there is room for all reservations and `extra` bytes.
+    /// Tries to make room for all reservations and `extra` bytes.
     pub async fn make_room(&self, extra: u64) {
-        let Some(reclaim) = self.reclaim.get() else { return };
-        let needed = self.floor.saturating_add(self.reserved.load(Ordering::SeqCst)).saturating_add(extra);
-        // It continues after the timeout, for the sandboxes that follow.
-        let _ = tokio::time::timeout(RECLAIM_TIMEOUT, tokio::spawn(reclaim(needed))).await;
+        self.make_room_for(|| self.reserved.total().saturating_add(extra)).await;
     }
 
-    fn fits(&self, reservation: &CountGuard) -> io::Result<bool> {
-        let needed = reservation.position.min(self.reserved.load(Ordering::SeqCst));
-        Ok(needed <= self.room()?)
+    /// Pauses idle containers, which releases their reservations and lowers the `needed` bytes. Removes garbage if that
+    /// is not enough.
+    async fn make_room_for(&self, needed: impl Fn() -> u64) {
+        let is_short = || self.room().is_ok_and(|room| room < needed());
+        if let Some(pause_idle) = self.pause_idle.get() {
+            let began = Instant::now();
+            while is_short() && began.elapsed() < PAUSE_TIMEOUT && pause_idle(began) {
+                tokio::time::sleep(PAUSE_INTERVAL).await;
+            }
+        }
+        if let Some(reclaim) = self.reclaim.get()
+            && is_short()
+        {
+            let free_bytes = self.floor.saturating_add(needed());
+            // It continues after the timeout, for the sandboxes that follow.
+            let _ = tokio::time::timeout(RECLAIM_TIMEOUT, tokio::spawn(reclaim(free_bytes))).await;
+        }
+    }
+
+    fn fits(&self, reservation: &LedgerEntry) -> io::Result<bool> {
+        Ok(reservation.running_total() <= self.room()?)
     }
 }
 
 impl fmt::Debug for Space {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Space").field("reserved", &self.reserved).finish_non_exhaustive()
-    }
-}
-
-impl CountGuard {
-    pub fn new(counter: &Arc<AtomicU64>, amount: u64) -> Self {
-        let position = counter.fetch_add(amount, Ordering::SeqCst) + amount;
-        Self { counter: Arc::clone(counter), amount, position }
-    }
-}
-
-impl Drop for CountGuard {
-    fn drop(&mut self) {
-        self.counter.fetch_sub(self.amount, Ordering::SeqCst);
     }
 }

@@ -22,6 +22,12 @@ impl Node {
         self.log();
     }
 
+    fn pause_idle(&mut self, cutoff: Instant) -> bool {
+        let (is_pausing, effects) = self.state.pause_idle(cutoff);
+        self.did(effects);
+        is_pausing
+    }
+
     fn end_delay_interval(&mut self) {
         assert!(self.state.take_delay_timer().is_some());
         assert!(self.state.take_delay_timer().is_none(), "one timer runs at a time");
@@ -76,6 +82,44 @@ fn a_container_can_be_marked_as_obsolete_while_it_is_being_paused() {
     let effects = node.state.remove_obsolete();
     node.did(effects);
     assert_eq!(node.log(), ["destroy 0", "replaced is gone"]);
+}
+
+#[test]
+fn a_reclaim_pass_during_a_pause_keeps_the_obsolete_mark() {
+    let (replaced, mut node) = (need("replaced", 100), shrinking(1000, 0));
+    node.warm_up(&[&replaced]);
+    node.tick(&replaced, PAUSE_GRACE);
+    node.state.mark_obsolete(&replaced.key, node.now);
+    let effects = node.state.remove_obsolete();
+    node.did(effects);
+    assert_eq!(node.log(), ["pause 0"]);
+
+    node.paused_with(10);
+    let effects = node.state.remove_obsolete();
+    node.did(effects);
+    assert_eq!(node.log(), ["destroy 0", "replaced is gone"]);
+}
+
+#[test]
+fn a_pause_on_request_skips_containers_that_were_used_after_the_cutoff() {
+    let mut node = shrinking(1000, 0);
+    node.warm_up(&[&need("earlier", 100)]);
+    let cutoff = node.now;
+    node.now += Duration::from_millis(1);
+    node.warm_up(&[&need("later", 100)]);
+
+    assert!(node.pause_idle(cutoff));
+    assert!(node.pause_idle(cutoff), "the first pause is still in progress");
+    assert_eq!(node.log(), ["pause 0"]);
+    node.paused_with(10);
+    assert!(!node.pause_idle(cutoff));
+}
+
+#[test]
+fn nothing_is_paused_on_request_if_pausing_is_disabled() {
+    let mut node = Node::new(PoolState::new(Limits { pause_grace: None, ..limits(1000) }, Vec::new()));
+    node.warm_up(&[&need("idle", 100)]);
+    assert!(!node.pause_idle(node.now));
 }
 
 #[test]
