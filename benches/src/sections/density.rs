@@ -15,7 +15,7 @@ use crate::{
     floor::Runtime,
     http::Client,
     load::{closed_loop, histogram},
-    report::{Budget, Row, Section},
+    report::{Budget, Row, Section, median},
     whisp::{Backend, Setup, Whisp},
 };
 
@@ -135,12 +135,16 @@ async fn warm_calls_beside_a_waiter(
     let large = json!({ "exec": { "kind": "nodejs:default", "code": SLEEP }, "limits": { "memory": 512 } });
     node.put_action("large", &large).await?;
     let (calls, second) = (node.blocking_calls("noop"), Duration::from_secs(1));
-    let alone = closed_loop(&calls, 1, second, second).await?.rate();
     let long = node.request("POST", "/actions/large?blocking=true", br#"{"ms":3000}"#);
-    let (waiters, beside) =
-        tokio::join!(try_join_all([node.call(&long), node.call(&long)]), closed_loop(&calls, 1, second, second));
-    waiters?;
-    section.add_fact(format!("{name}, warm calls beside a call that waits for memory"), beside?.rate() / alone, "x");
+    let mut ratios = Vec::new();
+    for _ in 0..bench.rounds(7, 1) {
+        let alone = closed_loop(&calls, 1, second, second).await?.rate();
+        let (waiters, beside) =
+            tokio::join!(try_join_all([node.call(&long), node.call(&long)]), closed_loop(&calls, 1, second, second));
+        waiters?;
+        ratios.push(beside?.rate() / alone);
+    }
+    section.add_fact(format!("{name}, warm calls beside a call that waits for memory"), median(ratios), "x");
     node.stop()
 }
 
