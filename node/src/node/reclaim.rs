@@ -46,8 +46,7 @@ pub(super) fn start(meter: &DiskMeter, entities: &Entities, pools: &Pools, on: &
     let (requester, requests) = SpaceRequester::channel();
     meter.stores.connect(&requester);
     if let Some(scratch) = &meter.stores.scratch {
-        let pools = pools.clone();
-        scratch.pause_idle_with(Box::new(move |cutoff| pools.pause_idle(cutoff)));
+        scratch.pause_idle_with(pools.pause_idle_callback());
     }
     let garbage = Arc::new(GarbageCollector::new(entities.clone(), meter.stores.clone(), meter.sites.clone()));
     task::spawn_on(on, Arc::clone(&garbage).run());

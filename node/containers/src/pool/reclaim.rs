@@ -1,6 +1,9 @@
 //! Removes or pauses idle containers on request: those of old versions, and those whose disk space or memory is needed.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use super::{Pools, State};
 use crate::PoolKey;
@@ -50,9 +53,18 @@ impl Pools {
         }
     }
 
-    /// Begins to pause one container that has been idle since `cutoff`. Returns whether any pause is in progress.
+    /// Returns `pause_idle` as a callback for the back end. Its reference is weak, because the pools own the back end.
     #[doc(hidden)]
-    pub fn pause_idle(&self, cutoff: Instant) -> bool {
+    pub fn pause_idle_callback(&self) -> Box<dyn Fn(Instant) -> bool + Send + Sync> {
+        let weak = Arc::downgrade(&self.inner);
+        Box::new(move |cutoff| {
+            let Some(inner) = weak.upgrade() else { return false };
+            Self { inner }.pause_idle(cutoff)
+        })
+    }
+
+    /// Begins to pause one container that has been idle since `cutoff`. Returns whether any pause is in progress.
+    fn pause_idle(&self, cutoff: Instant) -> bool {
         let mut is_pausing = false;
         self.decide(|state| {
             let (is_in_progress, effects) = state.pause_idle(cutoff);

@@ -578,3 +578,15 @@ async fn unpooled_containers_overtake_the_queue_and_are_bounded() {
     assert_eq!(pools.shutdown(FOREVER).await, 0);
     assert!(matches!(pools.acquire(feed, None).await, Err(AcquireError::ShuttingDown)));
 }
+
+#[tokio::test]
+async fn the_pause_callback_does_not_keep_the_back_end_alive() {
+    let pools = start(&Fake::default(), limits(256));
+    let backend = Arc::downgrade(&pools.inner.backend);
+    let pause_idle = pools.pause_idle_callback();
+    pools.shutdown(FOREVER).await;
+    drop(pools);
+
+    assert_eq!(backend.strong_count(), 0);
+    assert!(!pause_idle(Instant::now()));
+}
