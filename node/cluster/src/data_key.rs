@@ -119,7 +119,7 @@ impl DataKey {
         Self {
             bytes: *key,
             verify: mac(&derived(b"whisp credentials: verify")),
-            seal: XChaCha20Poly1305::new(Key::from_slice(&seal)),
+            seal: XChaCha20Poly1305::new(&Key::from(seal)),
         }
     }
 
@@ -130,22 +130,21 @@ impl DataKey {
 
     /// `key` encrypted, bound to its `uuid`: a version byte, a random nonce, then XChaCha20-Poly1305.
     pub fn seal(&self, uuid: &str, key: &str) -> Vec<u8> {
-        let mut sealed = vec![SEALED_VERSION; 1 + NONCE];
-        rand::rng().fill_bytes(&mut sealed[1..]);
+        let mut nonce = [0; NONCE];
+        rand::rng().fill_bytes(&mut nonce);
         let payload = Payload { msg: key.as_bytes(), aad: uuid.as_bytes() };
         let text = self
             .seal
-            .encrypt(XNonce::from_slice(&sealed[1..]), payload)
+            .encrypt(&XNonce::from(nonce), payload)
             .expect("a credential is far below the cipher's limit of 256 GiB");
-        sealed.extend(text);
-        sealed
+        [&[SEALED_VERSION][..], &nonce[..], &text[..]].concat()
     }
 
     /// The key that [`DataKey::seal`] got; `None` if it was sealed with another data key, for another uuid, or damaged.
     pub fn unseal(&self, uuid: &str, sealed: &[u8]) -> Option<String> {
-        let (nonce, text) = sealed.strip_prefix(&[SEALED_VERSION])?.split_at_checked(NONCE)?;
+        let (nonce, text) = sealed.strip_prefix(&[SEALED_VERSION])?.split_first_chunk::<NONCE>()?;
         let payload = Payload { msg: text, aad: uuid.as_bytes() };
-        let key = self.seal.decrypt(XNonce::from_slice(nonce), payload).ok()?;
+        let key = self.seal.decrypt(&XNonce::from(*nonce), payload).ok()?;
         String::from_utf8(key).ok()
     }
 }

@@ -12,7 +12,7 @@
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use aes_gcm::{
-    Aes128Gcm, AesGcm, KeyInit, Nonce,
+    Aes128Gcm, AesGcm, KeyInit,
     aead::{Aead, consts::U128},
     aes::Aes256,
 };
@@ -185,8 +185,8 @@ impl Cipher {
     /// `nonce`: random, of this cipher's length.
     fn seal(&self, nonce: &[u8], text: &str) -> Vec<u8> {
         let sealed = match self {
-            Self::Aes128(cipher) => cipher.encrypt(Nonce::from_slice(nonce), text.as_bytes()),
-            Self::Aes256(cipher) => cipher.encrypt(Nonce::from_slice(nonce), text.as_bytes()),
+            Self::Aes128(cipher) => cipher.encrypt(nonce.try_into().expect("a 12-byte nonce"), text.as_bytes()),
+            Self::Aes256(cipher) => cipher.encrypt(nonce.try_into().expect("a 128-byte nonce"), text.as_bytes()),
         };
         let sealed = sealed.expect("a parameter is far below the cipher's limit of 64 GiB");
         let mut bytes = (nonce.len() as u32).to_be_bytes().to_vec();
@@ -202,8 +202,8 @@ impl Cipher {
         }
         let (nonce, sealed) = rest.split_at_checked(self.nonce_len())?;
         let text = match self {
-            Self::Aes128(cipher) => cipher.decrypt(Nonce::from_slice(nonce), sealed),
-            Self::Aes256(cipher) => cipher.decrypt(Nonce::from_slice(nonce), sealed),
+            Self::Aes128(cipher) => cipher.decrypt(nonce.try_into().ok()?, sealed),
+            Self::Aes256(cipher) => cipher.decrypt(nonce.try_into().ok()?, sealed),
         };
         String::from_utf8(text.ok()?).ok()
     }

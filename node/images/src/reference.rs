@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_are_those_of_the_registry_client() {
+    fn defaults_are_those_of_docker() {
         let digest = format!("sha256:{}", "0f".repeat(32));
         for (text, complete) in [
             ("alpine", "docker.io/library/alpine:latest"),
@@ -149,7 +149,6 @@ mod tests {
             (&format!("r.example/a@{digest}"), &format!("r.example/a@{digest}")),
         ] {
             assert_eq!(text.parse::<Reference>().unwrap().to_string(), complete);
-            assert_eq!(text.parse::<oci_client::Reference>().unwrap().to_string(), complete);
             assert_eq!(complete.parse::<Reference>(), text.parse());
         }
         assert_eq!(format!("a:1@{digest}").parse::<Reference>().unwrap().digest(), Some(digest.as_str()));

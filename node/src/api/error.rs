@@ -266,7 +266,7 @@ mod tests {
         assert_eq!(texts.len(), ErrorCode::ALL.len());
     }
 
-    #[actix_web::test]
+    #[actix_rt::test]
     async fn the_body_names_the_transaction_as_text() {
         let transaction = TransactionId("t1".into());
         let response = ApiError::from(AuthError::Invalid).respond(&transaction);

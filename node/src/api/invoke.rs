@@ -243,7 +243,7 @@ mod tests {
         }
     }
 
-    #[actix_web::test]
+    #[actix_rt::test]
     async fn outcomes_as_answers() {
         use ActivationStatus::*;
         for (outcome, status) in [(Success, 200), (ApplicationError, 502), (DeveloperError, 502), (WhiskError, 500)] {

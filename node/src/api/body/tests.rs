@@ -27,7 +27,7 @@ async fn read(budget: &Data<BodyBudget>, size: usize, level: Compression) -> Res
     Body::new(&request, payload, budget.clone()).json_of_any_type(&namespace(), MAX_BODY).await
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn a_gzip_body_holds_its_inflated_size() {
     let budget = budget();
     let used = || (permits(MAX_BODY) as usize - budget.all.available_permits()) * PERMIT as usize;
@@ -40,7 +40,7 @@ async fn a_gzip_body_holds_its_inflated_size() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn only_small_bodies_are_inflated_while_the_budget_is_exhausted() {
     let budget = budget();
     let _all = budget.reserve(&namespace(), MAX_BODY.bytes()).await.unwrap();

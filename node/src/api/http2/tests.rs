@@ -185,7 +185,7 @@ fn code(reason: Reason) -> [u8; 4] {
     u32::from(reason).to_be_bytes()
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn handlers_get_each_request_in_the_form_of_http1() {
     tokio::time::pause();
     let (client, _served) = connect().await;
@@ -196,7 +196,7 @@ async fn handlers_get_each_request_in_the_form_of_http1() {
     assert_eq!(text(client.send("POST", "/", &[("content-length", "1")]).0).await, "/ content-length=1 host=a.test");
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn a_bad_head_fails_only_its_own_stream() {
     tokio::time::pause();
     let (client, _served) = connect().await;
@@ -217,7 +217,7 @@ async fn a_bad_head_fails_only_its_own_stream() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn an_upload_of_the_wrong_length_is_reset() {
     tokio::time::pause();
     let (client, _served) = connect().await;
@@ -229,7 +229,7 @@ async fn an_upload_of_the_wrong_length_is_reset() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn an_upload_is_invited_and_may_be_answered_early() {
     tokio::time::pause();
     let (client, _served) = connect().await;
@@ -245,7 +245,7 @@ async fn an_upload_is_invited_and_may_be_answered_early() {
     assert_eq!(began.elapsed().as_secs(), 30);
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn a_response_has_only_the_headers_and_body_that_http2_allows() {
     tokio::time::pause();
     let (client, _served) = connect().await;
@@ -261,7 +261,7 @@ async fn a_response_has_only_the_headers_and_body_that_http2_allows() {
     assert_eq!(client.get("/status?101").await.unwrap_err().reason(), Some(Reason::INTERNAL_ERROR));
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn a_broken_response_is_reset_after_what_it_had_sent() {
     tokio::time::pause();
     let (client, _served) = connect().await;
@@ -271,7 +271,7 @@ async fn a_broken_response_is_reset_after_what_it_had_sent() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn a_stalled_response_blocks_no_other_and_times_out() {
     tokio::time::pause();
     let (client, _served) = connect().await;
@@ -285,7 +285,7 @@ async fn a_stalled_response_blocks_no_other_and_times_out() {
     assert_eq!(text(client.get("/")).await, "/ host=a.test");
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn a_client_that_never_reads_is_bounded_in_memory_and_time() {
     tokio::time::pause();
     let (mut socket, served) = connect_raw().await;
@@ -295,7 +295,7 @@ async fn a_client_that_never_reads_is_bounded_in_memory_and_time() {
     assert!((1..=(80 << 10) / 13).contains(&FLOODED.get()), "{}", FLOODED.get());
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn unread_uploads_are_bounded_and_block_no_other() {
     tokio::time::pause();
     let (client, _served) = connect().await;
@@ -312,7 +312,7 @@ async fn unread_uploads_are_bounded_and_block_no_other() {
     assert_eq!(text(response).await.len(), 1 << 20);
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn unread_uploads_share_the_workers_memory_and_leave_room_for_a_single_one() {
     tokio::time::pause();
     let window = Bytes::from(vec![b'x'; STREAM_WINDOW as usize]);
@@ -342,7 +342,7 @@ async fn unread_uploads_share_the_workers_memory_and_leave_room_for_a_single_one
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn a_reset_or_a_disconnect_ends_waiting_handlers_and_silent_bodies() {
     tokio::time::pause();
     for path in ["/until-gone", "/silent", "/large"] {
@@ -360,7 +360,7 @@ async fn a_reset_or_a_disconnect_ends_waiting_handlers_and_silent_bodies() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn streams_and_resets_are_bounded() {
     tokio::time::pause();
     let ids = |count: u32| (0..count).map(|index| 2 * index + 1);
@@ -393,7 +393,7 @@ async fn streams_and_resets_are_bounded() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn the_preface_each_head_and_an_idle_connection_time_out() {
     tokio::time::pause();
     let (_socket, served) = open().await;
@@ -418,7 +418,7 @@ async fn the_preface_each_head_and_an_idle_connection_time_out() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn goaway_loses_neither_a_running_request_nor_one_on_its_way() {
     tokio::time::pause();
     let (client, served) = connect().await;

@@ -13,7 +13,7 @@
 
 use std::io::Read;
 
-use chacha20poly1305::{AeadInPlace, KeyInit, XChaCha20Poly1305};
+use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305};
 use flate2::{
     Compression,
     read::{DeflateDecoder, DeflateEncoder},
@@ -43,7 +43,8 @@ pub struct Seal {
 impl Seal {
     pub fn new(token: &str) -> Self {
         let derive = |label: &str| Sha256::new().chain_update(label).chain_update(token).finalize();
-        Self { id: derive("whisp gossip key id: ")[0], cipher: XChaCha20Poly1305::new(&derive("whisp gossip key: ")) }
+        let key: [u8; 32] = derive("whisp gossip key: ").into();
+        Self { id: derive("whisp gossip key id: ")[0], cipher: XChaCha20Poly1305::new(&key.into()) }
     }
 
     pub fn seal(&self, message: &[u8]) -> Vec<u8> {
@@ -59,7 +60,7 @@ impl Seal {
         datagram.extend(message);
         let tag = self
             .cipher
-            .encrypt_in_place_detached(&nonce.into(), &head, &mut datagram[head.len() + NONCE..])
+            .encrypt_inout_detached(&nonce.into(), &head, (&mut datagram[head.len() + NONCE..]).into())
             .expect("a datagram is below the cipher's 256 GiB limit");
         datagram.extend(tag);
         datagram
@@ -73,7 +74,7 @@ impl Seal {
         let Some((message, tag)) = rest.split_last_chunk_mut::<TAG>() else { return false };
         let [form, id] = *head;
         let (nonce, tag) = ((*nonce).into(), (*tag).into());
-        if id != self.id || self.cipher.decrypt_in_place_detached(&nonce, head, message, &tag).is_err() {
+        if id != self.id || self.cipher.decrypt_inout_detached(&nonce, head, message.into(), &tag).is_err() {
             return false;
         }
         datagram.truncate(datagram.len() - TAG);

@@ -91,7 +91,7 @@ async fn text(response: HttpResponse) -> String {
     format!("{} {}", response.status().as_u16(), str::from_utf8(&bytes(response).await).unwrap())
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn a_path_finds_a_file_a_page_or_an_index() {
     let names = ["index.html", "about.html", "about/index.html", "a", "a.html", "docs/index.html", "é +%.txt", "b/c"];
     let site = site(&named(&names), "./");
@@ -129,7 +129,7 @@ fn a_redirect_stays_on_the_host_and_below_a_prefix() {
     assert_eq!(get(&site, "//example.org", &[]).status(), 404);
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn dotfiles_links_and_files_outside_the_directory_are_not_served() {
     let archive = zip(&[
         ("secret", b"x"),
@@ -150,7 +150,7 @@ async fn dotfiles_links_and_files_outside_the_directory_are_not_served() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn pages_get_the_fallback_and_other_requests_the_404_page() {
     let site = site(&named(&["app.html", "404.html"]), ".");
     let get = |target, headers| send(&site, Some("./app.html"), Method::GET, target, headers);
@@ -189,7 +189,7 @@ fn an_entity_tag_depends_only_on_the_content() {
     assert_eq!((header(&cached, "etag"), header(&cached, "cache-control").as_str()), (a, "no-cache"));
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn ranges_are_served_from_memory_and_from_disk() {
     for size in [1000, 2 * SMALL + 1] {
         let content = numbers(size);
@@ -226,7 +226,7 @@ async fn ranges_are_served_from_memory_and_from_disk() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn text_is_compressed_however_the_archive_stores_it() {
     for (method, size) in [CompressionMethod::Deflated, CompressionMethod::Stored].into_iter().zip([4 * SMALL, 2000]) {
         let content = numbers(size);
@@ -246,7 +246,7 @@ async fn text_is_compressed_however_the_archive_stores_it() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn precompressed_files_are_chosen_by_weight() {
     let site = site(&named(&["a.js", "a.js.gz", "a.js.br"]), ".");
     for (accepted, coding, name) in [

@@ -28,7 +28,7 @@ async fn outcome(response: impl Into<Option<HttpResponse>>) -> String {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn files_shadow_rules_that_are_not_forced() {
     for (rules, target, expected) in [
         ("", "/about/?a=1", "307 ../about?a=1"),
@@ -69,7 +69,7 @@ fn only_a_forced_rule_withholds_the_asset_of_another_version() {
     assert!(answer_before_server(&forced, request).unwrap().extensions().contains::<routing::ForcedByRule>());
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn a_server_precedes_rewrites_but_not_redirects() {
     let (site, headers) = (site_with("/old /new\n/forced /about 200!\n/* /index.html 200", ""), HeaderMap::new());
     let request =
