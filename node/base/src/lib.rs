@@ -9,4 +9,6 @@ pub mod mapped;
 pub mod metrics;
 #[doc(hidden)]
 pub mod task;
+#[doc(hidden)]
+pub mod test_hooks;
 pub mod units;

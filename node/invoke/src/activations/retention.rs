@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::command::{ShardOp, ShardReply};
-use whisp_base::{clock, task};
+use whisp_base::{clock, task, test_hooks};
 use whisp_cluster::{peer_clocks, raft::Groups};
 
 const LOG_TARGET: &str = "node::activations::retention";
@@ -11,7 +11,7 @@ const LOG_TARGET: &str = "node::activations::retention";
 /// Interval between expiry rounds. An idle round costs one small log entry per shard.
 const INTERVAL: Duration = Duration::from_secs(3600);
 /// Replaces [`INTERVAL`] for the soak benchmark, whose days last minutes.
-const INTERVAL_VARIABLE: &str = "WHISP_TEST_RETENTION_INTERVAL_SECONDS";
+const INTERVAL_HOOK: &str = "RETENTION_INTERVAL_SECONDS";
 /// Delay between a round and the flush that frees its space, which keeps the flush out of the node's startup.
 const FLUSH_DELAY: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(86_400);
@@ -51,9 +51,9 @@ pub async fn run(groups: Groups, retention: Duration) {
 }
 
 fn interval() -> Duration {
-    let Ok(seconds) = std::env::var(INTERVAL_VARIABLE) else { return INTERVAL };
+    let Some(seconds) = test_hooks::value(INTERVAL_HOOK) else { return INTERVAL };
     let interval = seconds.parse().map_or(INTERVAL, Duration::from_secs).max(FLUSH_DELAY);
-    tracing::warn!(target: LOG_TARGET, variable = INTERVAL_VARIABLE, ?interval, "a variable for tests is set");
+    tracing::warn!(target: LOG_TARGET, hook = INTERVAL_HOOK, ?interval, "a test hook is set");
     interval
 }
 

@@ -43,7 +43,7 @@ pub(super) struct Dispatcher {
     policy: Option<RetryPolicy>,
     /// A container for the work. It is given back during a long wait, as there is without a leader.
     held: Option<ReservedContainer>,
-    /// The action of the last decision. Only the injected [`Regression::KeepsFirstDecision`] reads it.
+    /// The action of the last decision. Set only under the injected [`Regression::KeepsFirstDecision`].
     decided: Option<Arc<ResolvedAction>>,
 }
 
@@ -187,14 +187,14 @@ impl Dispatcher {
         };
         let Some(facts) = backlog.lend_while(&mut self.held, read).await else { return Event::Gone };
         let verdict = match self.decided.take() {
-            Some(first) if mistakes::has(Regression::KeepsFirstDecision) => Verdict::Run(first),
-            _ => start::decide(&mut self.job, facts),
+            Some(first) => Verdict::Run(first),
+            None => start::decide(&mut self.job, facts),
         };
         let Verdict::Run(action) = &verdict else {
             backlog.give_back(self.held.take());
             return Event::Decided { verdict, has_container: false };
         };
-        self.decided = Some(Arc::clone(action));
+        self.decided = mistakes::has(Regression::KeepsFirstDecision).then(|| Arc::clone(action));
         let has_container = self.held.as_ref().is_some_and(|held| held.key == pool_key(&self.job.work, action));
         Event::Decided { verdict, has_container }
     }
