@@ -21,14 +21,14 @@ names_binary() { # ARGS...
   [[ " $* " =~ \ --whisp[\ =] ]]
 }
 
-# Leaves a development build at target/debug/whisp. It differs from the tests' only as run-profile.toml says.
+# Leaves the binary of the tests at target/debug/whisp.
 build_development_binary() {
   require_toolchain
   use_rocksdb
   say "building the development binary"
   (
     use_shared_target
-    run_cargo build "${like_tests[@]}" --bin whisp --config .ci/dev/run-profile.toml 9>&-
+    run_cargo build "${like_tests[@]}" --bin whisp 9>&-
     copy_binary debug
   )
 }

@@ -4,6 +4,7 @@ whisp=target/debug/whisp
 # The guest key that `whisp start --dev` creates.
 sample_key=23bc46b1-71f6-4ed5-8c54-816aa4f8c502:123zO3xZCLrMN6v2BKK1dXYFpXlPkccOFqm12CdAsMgRU4VrNZ9lyGVCGuMDGIwP
 sample_path=/api/v1/namespaces/_/actions/hello
+build_note="This build compiles quickly, but its calls are slower. For the fast one, run ./dev build and use target/release/whisp."
 node_pids=()
 install_pids=()
 
@@ -16,12 +17,19 @@ require_free_address() { # ADDRESS ADVICE
 dashboard_address() { echo "127.0.0.1:$((10#${1##*:} + 47))"; } # API_ADDRESS
 
 start_node() { # ARGUMENT...
+  remove_test_hooks
   trap stop_nodes EXIT INT TERM
   # In our process group the node would get Ctrl-C twice, and a second signal aborts its graceful shutdown.
   set -m
   "$whisp" start --dev "$@" &
   node_pids+=($!)
   set +m
+}
+
+# The binary is the one that tests use. Only these variables activate its injected bugs and test hooks.
+remove_test_hooks() {
+  [[ ! -v WHISP_MISTAKE ]] || say "ignoring WHISP_MISTAKE: only tests may inject a bug"
+  unset WHISP_MISTAKE "${!WHISP_TEST_@}"
 }
 
 stop_nodes() {

@@ -29,10 +29,15 @@ lock_shared_target() {
 
 # Runs a Cargo command that compiles, in the sources that belong to the target directory.
 run_cargo() { # ARGUMENT...
+  local settings=()
+  # Huge pages save rustc (jemalloc) and the C compiler (glibc) most of their page faults. Tests must not inherit them.
+  if [[ $1 != nextest && $1 != bench ]]; then
+    settings=("MALLOC_CONF=${MALLOC_CONF-thp:always,metadata_thp:always}" "GLIBC_TUNABLES=${GLIBC_TUNABLES-glibc.malloc.hugetlb=1}")
+  fi
   if target_is_shared; then
-    env -C "$shared_sources" CARGO_TARGET_DIR="$shared_target" cargo "$@"
+    env -C "$shared_sources" CARGO_TARGET_DIR="$shared_target" "${settings[@]}" cargo "$@"
   else
-    cargo "$@"
+    env "${settings[@]}" cargo "$@"
   fi
 }
 

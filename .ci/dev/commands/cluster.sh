@@ -48,6 +48,8 @@ main() {
 
   Dashboard: http://$(dashboard_address "$(api_address 1)")/dashboard/
 
+  $build_note
+
   Ctrl-C stops all nodes.
 
 HELP

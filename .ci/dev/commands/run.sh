@@ -49,6 +49,8 @@ print_examples() { # ADDRESS DASHBOARD_LINK
 
   Dashboard: $2
 
+  $build_note
+
   Ctrl-C stops the node.
 
 HELP
