@@ -21,6 +21,7 @@ mod connections;
 mod containers;
 mod crash;
 mod dashboard;
+mod dev_script;
 mod disk;
 mod docker;
 mod escapes;
