@@ -19,7 +19,7 @@ use cluster_tests::{
     node::{Options, TestNode, program},
     wait,
 };
-use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
 use serde_json::{Value, json};
 use whisp_testkit::skip;
 
@@ -71,8 +71,7 @@ fn full_and_whole_again(node: &mut TestNode) {
     let before = api.invoke_to_record("echo", &json!({ "n": 0 }));
 
     // The node writes until it refuses, long before the disk does.
-    let near = node.data_dir().join("near");
-    leave(&near, 80 << 20);
+    leave(&node.data_dir(), 80 << 20);
     let mut refused = 0;
     for index in 0..400 {
         let reply = put_large(&api, index);
@@ -87,7 +86,7 @@ fn full_and_whole_again(node: &mut TestNode) {
     assert_eq!(refused, 5, "80 MB were enough for all");
 
     // Some more for what follows, then others take everything, in a moment.
-    fs::remove_file(&near).expect("the first ballast can be removed");
+    resize(&node.data_dir(), 320 << 20);
     wait::until(SOON, "room for writes", || put_large(&api, 1000).status == 200);
     // There are two containers: two of these run, two wait.
     let accepted = occupy_containers(node, 2);
@@ -144,7 +143,7 @@ fn full_and_whole_again(node: &mut TestNode) {
     assert_eq!(api.get("/actions/echo").status, 401);
     node.command(&["user", "unblock", "tester"]);
     // With room it is as it was, without a start.
-    fs::remove_file(&far).expect("the second ballast can be removed");
+    fs::remove_file(&far).expect("the ballast can be removed");
     wait::until(SOON, "room for writes", || put_large(&api, 3000).status == 200);
     answered.push(late.headers["x-openwhisk-activation-id"].clone());
     for id in answered.iter().chain(waiting) {
@@ -167,7 +166,7 @@ fn full_and_whole_again(node: &mut TestNode) {
     check(&api, &acknowledged);
     assert_eq!(api.invoke("echo", &json!({ "n": 4 })).expect(200)["response"]["result"], json!({ "n": 4 }));
     assert!(is_refused(&put_large(&api, 4000)));
-    fs::remove_file(&far).expect("the third ballast can be removed");
+    fs::remove_file(&far).expect("the ballast can be removed");
     for id in &waiting {
         let response = api.record(id, SOON)["response"].clone();
         let is_lost = response["result"]["error"].as_str().is_some_and(|text| text.contains("node-under-test"));
@@ -199,7 +198,7 @@ fn delete_and_collect(node: &mut TestNode) {
     api.put("/triggers/t", &json!({})).expect(200);
     api.put_rule("r", "t", "promoted");
 
-    leave(&node.data_dir().join("ballast"), 28 << 20);
+    leave(&node.data_dir(), 28 << 20);
     wait::until(SOON, "the node to notice", || node.metric("node_disk_short") == 1.0);
     api.post("/canaries/promoted", &json!({ "decision": "promote" })).expect(200);
     api.post("/canaries/aborted", &json!({ "decision": "abort" })).expect(200);
@@ -248,12 +247,15 @@ fn check(api: &Api, acknowledged: &HashMap<usize, String>) {
     }
 }
 
-/// Makes `file` so large that `bytes` of its disk are left.
-fn leave(file: &Path, bytes: u64) {
-    let made = File::create(file).expect("there is room yet");
-    let stat = rustix::fs::fstatvfs(&made).expect("a disk");
-    let free = stat.f_bavail * stat.f_frsize;
-    rustix::fs::fallocate(made, rustix::fs::FallocateFlags::empty(), 0, free - bytes).expect("so much is there");
+/// Resizes the tmpfs at `disk` so that `bytes` are free. This is one step. A growing file would pass through every level
+/// of free space, and the node would react to whichever it happened to see.
+fn leave(disk: &Path, bytes: u64) {
+    let stat = rustix::fs::statvfs(disk).expect("a disk");
+    resize(disk, (stat.f_blocks - stat.f_bavail) * stat.f_frsize + bytes);
+}
+
+fn resize(disk: &Path, bytes: u64) {
+    mount_remount(disk, MountFlags::empty(), format!("size={bytes}")).expect("a tmpfs can be resized");
 }
 
 fn fill_up(node: &mut TestNode) {

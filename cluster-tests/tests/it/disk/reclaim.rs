@@ -13,7 +13,7 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use serde_json::{Value, json};
 use whisp_testkit::skip;
 
-use super::{SOON, leave};
+use super::{SOON, leave, resize};
 use crate::state;
 
 const CONFIG: &str = "min_free_disk = '96MB'\ncontainers.prewarm = []\ncontainers.pause_grace = '50ms'\n";
@@ -55,7 +55,7 @@ fn garbage_and_then_paused_containers_go_before_state_is_refused() {
     }
     machine::own(|| {
         let mut node = TestNode::new(program(), options());
-        let (data, ballast) = (node.data_dir(), node.data_dir().join("ballast"));
+        let data = node.data_dir();
         fs::create_dir_all(&data).unwrap();
         mount("none", &data, "tmpfs", MountFlags::empty(), c"size=960m,mode=700").unwrap();
         node.start_again();
@@ -68,19 +68,19 @@ fn garbage_and_then_paused_containers_go_before_state_is_refused() {
         assert_eq!(unpacked(&node), ["current", "replaced"]);
 
         // Nothing that the node holds could make up for this, so only garbage goes.
-        leave(&ballast, STATE_LEVEL - 6 * CODE_BYTES);
+        leave(&data, STATE_LEVEL - 6 * CODE_BYTES);
         wait::until(SOON, "the replaced code to go", || unpacked(&node) == ["current"]);
         assert_eq!(call(&api, "f"), 2, "the container is still there");
 
-        fs::remove_file(&ballast).unwrap();
+        resize(&data, 960 << 20);
         deploy(&api, "g", "other");
         wait::until(SOON, "both containers to pause", || node.metric(PAUSED) == 2.0);
-        leave(&ballast, STATE_LEVEL - CODE_BYTES / 2);
+        leave(&data, STATE_LEVEL - CODE_BYTES / 2);
         assert!(node.metric("node_disk_free_bytes") < STATE_LEVEL as f64);
         assert_eq!(store("a"), 200);
         assert_eq!(unpacked(&node).len(), 1, "one eviction is enough");
 
-        leave(&ballast, STATE_LEVEL - 6 * CODE_BYTES);
+        leave(&data, STATE_LEVEL - 6 * CODE_BYTES);
         assert!(node.metric("node_disk_free_bytes") < STATE_LEVEL as f64);
         assert_eq!(store("b"), 503);
         assert_eq!(node.metric(PAUSED), 1.0, "another eviction would not help");
