@@ -5,13 +5,13 @@
 like_tests=(--workspace --locked --example contract-server)
 
 # Leaves an optimized build at target/PROFILE/whisp, whatever CARGO_TARGET_DIR is.
-build_binary() { # PROFILE
+build_binary() { # PROFILE [CARGO_ARGUMENT...]
   require_toolchain
   use_rocksdb
   say "building the $1 binary"
   ( # The subshell releases the lock before any node starts.
     lock_shared_target
-    run_cargo build --profile "$1" --locked -p whisp --bin whisp 9>&-
+    run_cargo build --profile "$1" --locked -p whisp --bin whisp "${@:2}" 9>&-
     copy_binary "$1"
   )
 }

@@ -124,12 +124,21 @@ pub fn memory(pid: u32) -> anyhow::Result<Memory> {
     Ok(Memory { resident_bytes: bytes("VmRSS")?, anonymous_bytes: bytes("RssAnon")? })
 }
 
-/// Processor time that the process has used, threads that ended included, without its children. In steps of 10 ms.
+/// Processor time that the process has used, threads that ended included, without its children.
 ///
 /// # Errors
 /// If the process has ended.
 pub fn cpu_time(pid: u32) -> anyhow::Result<Duration> {
-    stat_times(pid, 2)
+    let mut clock = 0;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // The process's CPU clock counts nanoseconds, and `/proc` only hundredths of a second.
+    // SAFETY: both calls write only to the local variables that they are given.
+    let is_read = unsafe {
+        libc::clock_getcpuclockid(pid.cast_signed(), &raw mut clock) == 0
+            && libc::clock_gettime(clock, &raw mut time) == 0
+    };
+    anyhow::ensure!(is_read, "the process has ended");
+    Ok(Duration::new(time.tv_sec.try_into()?, time.tv_nsec.try_into()?))
 }
 
 /// The CPU time of the processes `pids` and of all their descendants, including those that have exited.
@@ -139,19 +148,19 @@ pub fn cpu_time(pid: u32) -> anyhow::Result<Duration> {
 pub fn cpu_time_with_descendants(pids: &[u32]) -> anyhow::Result<Duration> {
     let mut total = Duration::ZERO;
     for pid in pids {
-        total += stat_times(*pid, 4)?;
+        total += stat_times(*pid)?;
         // One that exits meanwhile is counted with its parent next time.
-        total += descendants(*pid)?.into_iter().filter_map(|child| stat_times(child, 4).ok()).sum::<Duration>();
+        total += descendants(*pid)?.into_iter().filter_map(|child| stat_times(child).ok()).sum::<Duration>();
     }
     Ok(total)
 }
 
-/// The sum of the first `count` of `utime`, `stime`, `cutime` and `cstime`.
-fn stat_times(pid: u32, count: usize) -> anyhow::Result<Duration> {
+/// The sum of `utime`, `stime`, `cutime` and `cstime`.
+fn stat_times(pid: u32) -> anyhow::Result<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).context("the process has ended")?;
     // The name may hold spaces and brackets; after the last bracket comes the third field.
     let fields = stat.rsplit_once(") ").map_or("", |(_, rest)| rest).split(' ');
-    let ticks: Option<u64> = fields.skip(11).take(count).map(|field| field.parse::<u64>().ok()).sum();
+    let ticks: Option<u64> = fields.skip(11).take(4).map(|field| field.parse::<u64>().ok()).sum();
     let per_second = rustix::param::clock_ticks_per_second();
     Ok(Duration::from_secs_f64(ticks.context("/proc/PID/stat has no times")? as f64 / per_second as f64))
 }

@@ -14,7 +14,14 @@ main() {
     simulate_placement
     extra_arguments=(--simulation "$cache/placement.json")
   else
-    if names_binary "$@"; then use_rocksdb; else build_binary release; fi
+    if names_binary "$@"; then
+      use_rocksdb
+    elif [[ " $* " == *" soak "* ]]; then
+      build_binary soak --features mistakes
+      extra_arguments=(--whisp "$root/target/soak/whisp")
+    else
+      build_binary release
+    fi
     prepare_peers "$@"
   fi
   lock_shared_target

@@ -54,7 +54,7 @@ struct Arguments {
     /// Where nodes keep their data while they are measured; its disk is the one that is measured
     #[arg(long, default_value = "/var/tmp")]
     dir: PathBuf,
-    /// Actions stored for the memory section [default: 100,000, or 10,000 in a quick run]
+    /// Actions stored for memory and after-write [default: 100,000, or 10,000 in a quick run]
     #[arg(long)]
     stored: Option<u32>,
     /// Activation records stored for the history section [default: 200,000, or 20,000 in a quick run]

@@ -50,7 +50,7 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
         }
     }
     if !nodes.is_empty() && debian.is_some() {
-        section.budgets.push(Budget::at_most("CPU of 3 nodes against etcd", ours / of_debian, 1.5, "x"));
+        section.budgets.push(Budget::at_most("CPU of 3 nodes against etcd", ours / of_debian, 1.3, "x"));
     }
     nodes.into_iter().try_for_each(Whisp::stop)?;
     Ok(section)

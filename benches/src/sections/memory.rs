@@ -42,7 +42,7 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
     let idle = Duration::from_secs(if bench.quick { 4 } else { 10 });
     idle_cpu(&node, idle, "empty", &mut section).await?;
 
-    let stored = store(&node, bench.stored).await?;
+    let stored = store(&node, bench.stored, STORE_LIMIT).await?;
     note(&mut section, &format!("right after {stored} actions were stored"), process::memory(node.pid())?);
     tokio::time::sleep(REST).await;
     let full = process::memory(node.pid())?;
@@ -118,7 +118,7 @@ fn busiest_threads(before: &[(String, Duration)], after: &[(String, Duration)], 
 }
 
 /// Stores at least `count` different actions, as fast as the node takes them. Returns how many it took in time.
-async fn store(node: &Whisp, count: u32) -> anyhow::Result<u32> {
+pub(super) async fn store(node: &Whisp, count: u32, limit: Duration) -> anyhow::Result<u32> {
     let body = json!({ "exec": { "kind": "nodejs:default", "code": Runtime::Nodejs.noop() } }).to_string();
     let template = node.request("PUT", "/actions/stored000000?overwrite=true", body.as_bytes());
     let at = template.windows(12).position(|window| window == b"stored000000").context("the path is in the request")?;
@@ -131,7 +131,7 @@ async fn store(node: &Whisp, count: u32) -> anyhow::Result<u32> {
         out[at + 6..at + 12].copy_from_slice(format!("{number:06}").as_bytes());
     };
     let target = Target { address: node.address(), request: Rc::new(request), expect: 200 };
-    let until = Instant::now() + STORE_LIMIT;
+    let until = Instant::now() + limit;
     while next.get() < count && Instant::now() < until {
         let sample = closed_loop(&target, WRITERS, Duration::ZERO, Duration::from_millis(250)).await?;
         // The numbers above would be about actions that are not there.

@@ -2,6 +2,7 @@
 
 mod accept;
 mod actions;
+mod after_write;
 mod alarms;
 mod apps;
 mod baseline;
@@ -26,6 +27,7 @@ pub(crate) mod nodes;
 mod ordering;
 mod payload;
 mod redeploy;
+mod retries;
 pub(crate) mod scaling;
 mod secrets;
 mod soak;
@@ -127,6 +129,10 @@ pub enum Question {
     WakeFrameworks,
     /// Disk space after 50 one-line deployments, against one; downloads packages, so runs only if named
     Redeploy,
+    /// CPU time per retry while 9,000 others wait, against none
+    Retries,
+    /// Idle CPU time after one write among 100,000 actions, against an empty node
+    AfterWrite,
 }
 
 impl Question {
@@ -149,7 +155,7 @@ impl Question {
     ];
 
     /// What `--all` runs: everything except the soak, the deployments and the comparison with another build.
-    pub const ALL: [Question; 32] = [
+    pub const ALL: [Question; 34] = [
         Question::Warm,
         Question::Payload,
         Question::Waiting,
@@ -182,6 +188,8 @@ impl Question {
         Question::Ingress,
         Question::Ordering,
         Question::StateIdempotency,
+        Question::Retries,
+        Question::AfterWrite,
     ];
 
     /// Measures with the default [`Options`].
@@ -234,6 +242,8 @@ impl Question {
             Question::StateIdempotency => state::idempotency::measure(bench, options).await,
             Question::Wake => apps::wake::measure(bench).await,
             Question::WakeFrameworks => apps::wake::frameworks::measure(bench).await,
+            Question::Retries => retries::measure(bench).await,
+            Question::AfterWrite => after_write::measure(bench).await,
             Question::Soak => soak::measure(bench, options).await,
         }
     }

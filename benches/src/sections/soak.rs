@@ -57,6 +57,8 @@ pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<
     let calendar = Calendar::build(&bench.folder)?;
     let node = Whisp::launch(binary, &bench.folder, "soak", SETTINGS, &[], &calendar.environment()).await?;
     let workload = Workload::deploy(&node, &nodejs).await?;
+    let has_hook = node.log().contains("RETENTION_INTERVAL_SECONDS");
+    ensure!(has_hook, "the soak needs a build with test hooks: run `./dev bench soak` without --whisp");
 
     let end = Instant::now() + duration;
     let (counts, days, all_series) =
