@@ -108,10 +108,7 @@ impl Host {
             };
             task::spawn(elections::enable(raft.clone(), timers, silence, left));
         }
-        // Read leases depend on the heartbeats of `meta`, so it always runs on openraft's own timer.
-        if group != GroupId::Meta {
-            task::spawn(Arc::clone(&self.quiescence).run(group, raft.clone(), timers));
-        }
+        task::spawn(Arc::clone(&self.quiescence).run(group, raft.clone(), timers));
         Ok(raft)
     }
 

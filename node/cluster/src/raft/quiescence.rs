@@ -1,4 +1,4 @@
-//! Quiesces idle shards: their replicas stop ticking, and their heartbeats share one message per peer.
+//! Quiesces idle groups: their replicas stop ticking, and the shards' heartbeats share one message per peer.
 //!
 //! openraft ticks five times per heartbeat interval in every replica. A quiescent replica instead wakes once per
 //! interval, together with all others on this node. A leader then sends its heartbeat, which [`HeartbeatBatches`]
@@ -20,7 +20,7 @@ use super::{heartbeat_batch::HeartbeatBatches, leader::is_alone};
 /// A replica quiesces once its log has not grown for this long.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 
-/// What the shard replicas of one node share.
+/// What the replicas of one node share.
 pub(crate) struct Quiescence {
     /// Replicas wake at multiples of the heartbeat interval from here.
     epoch: Instant,
@@ -33,7 +33,7 @@ impl Quiescence {
         Self { epoch: Instant::now(), quiescent: Mutex::default(), batches: Arc::new(batches) }
     }
 
-    /// The number of quiescent replicas.
+    /// The number of quiescent shard replicas.
     pub fn shards(&self) -> usize {
         self.quiescent.lock().len()
     }
@@ -47,7 +47,7 @@ impl Quiescence {
         self.quiescent.lock().remove(&group);
     }
 
-    /// Quiesces the local replica of a shard whenever it is idle, until it stops.
+    /// Quiesces the local replica of a group whenever it is idle, until it stops.
     pub async fn run(self: Arc<Self>, group: GroupId, raft: Raft, timers: Timers) {
         // A failure of the group is reported by `Groups::failed`.
         let _stopped = self.supervise(group, &raft, timers).await;
@@ -76,7 +76,10 @@ impl Quiescence {
             let is_idle = grew_at.elapsed() >= IDLE_AFTER && !is_alone(raft);
             let is_quiescent = is_idle && (state == ServerState::Leader || hears_leader(raft, timers).await?);
             if is_quiescent {
-                self.quiescent.lock().insert(group);
+                // Read leases depend on the heartbeats of `meta`, which must not wait for a shard in a batch.
+                if group != GroupId::Meta {
+                    self.quiescent.lock().insert(group);
+                }
                 raft.runtime_config().tick(false);
                 if state == ServerState::Leader {
                     raft.trigger().heartbeat().await?;
