@@ -1,6 +1,6 @@
 # The binary of the previous release, which the upgrade tests run next to the current one.
 
-previous_commit=5221d0359639c354cac19616cbe8c4c67c5c3206
+previous_commit=30ca7ded049b1ae55d834914b5d4f7901095357c
 previous_binary=$cache/previous/${previous_commit:0:12}/whisp
 
 # Needs ROCKSDB_LIB_DIR. Much faster once the tests are built in CARGO_TARGET_DIR.

@@ -46,6 +46,8 @@ const CLUSTER_PORT: u16 = 7233;
 /// Nodes that know each other. They end with it.
 pub struct Cluster {
     pub nodes: Vec<TestNode>,
+    /// The number of shards. A test that restores a backup with another number sets it.
+    pub shards: usize,
     program: PathBuf,
     like: Options,
     places: Vec<Place>,
@@ -113,7 +115,7 @@ impl Cluster {
             })
             .collect();
         let nodes = starting.into_iter().map(|node| node.join().expect("the node starts")).collect();
-        let mut cluster = Self { nodes, program, like, places };
+        let mut cluster = Self { nodes, shards: SHARDS, program, like, places };
         let key = cluster.nodes[0].create_user("tester");
         cluster.nodes.iter_mut().for_each(|node| node.use_key(&key));
         cluster.settle();
@@ -137,7 +139,7 @@ impl Cluster {
         let places = vec![Place::on_loopback()];
         let mut node = TestNode::start_on(program.clone(), options(&like, 0, &places, 1), fill);
         node.use_key(key);
-        Self { nodes: vec![node], program, like, places }
+        Self { nodes: vec![node], shards: SHARDS, program, like, places }
     }
 
     /// Starts one more node on loopback, which joins through the others.
@@ -213,7 +215,7 @@ impl Cluster {
     /// If there can be no such namespace.
     pub fn shard_of(&self, namespace: &str) -> String {
         let namespace = EntityName::new(namespace).expect("a name");
-        format!("shard {}", ShardId::of(&namespace, SHARDS as u16))
+        format!("shard {}", ShardId::of(&namespace, self.shards as u16))
     }
 
     /// Waits until the nodes that run share all there is: an odd number of them votes in `meta`, five at most, three (or all, if
@@ -236,7 +238,7 @@ impl Cluster {
                 let is_whole = |have: &Vec<Value>| have.len() == wanted && have.iter().all(here);
                 group["voters"].as_array().is_some_and(is_whole) && !group["leader"].is_null()
             };
-            let all = groups.len() == nodes.len() + SHARDS * replicas;
+            let all = groups.len() == nodes.len() + self.shards * replicas;
             if all && groups.iter().all(ready) && has_preferred_leaders(&statuses) {
                 return Ok(());
             }

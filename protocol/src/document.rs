@@ -72,6 +72,9 @@ impl Table {
     /// How much of an ACME CA's rate limits the cluster has used.
     #[doc(hidden)]
     pub const ACME_RATE_LIMITS: Self = Self(28);
+    /// When each app was created. It is keyed by the action's name, and deleted with the action.
+    #[doc(hidden)]
+    pub const APP_INCARNATIONS: Self = Self(29);
 
     pub(crate) const fn required_level(self) -> FeatureLevel {
         match self {
@@ -88,6 +91,7 @@ impl Table {
             | Self::APP_SCHEDULES
             | Self::APP_INGRESS
             | Self::ACME_RATE_LIMITS => FeatureLevel::OPERATIONS,
+            Self::APP_INCARNATIONS => FeatureLevel::INCARNATIONS,
             _ => FeatureLevel::PROGRAMMING_MODEL,
         }
     }

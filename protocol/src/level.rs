@@ -31,8 +31,11 @@ impl FeatureLevel {
     /// Feeds, their work and apps that belong to a namespace instead of a user.
     #[doc(hidden)]
     pub const OPERATIONS: Self = Self(4);
+    /// The incarnations of apps, and redrives that wait for their schedule's unfinished run.
+    #[doc(hidden)]
+    pub const INCARNATIONS: Self = Self(5);
     /// The highest level that this build supports, and the level of a new cluster.
-    pub const NEWEST: Self = Self::OPERATIONS;
+    pub const NEWEST: Self = Self::INCARNATIONS;
 
     /// The setting of `meta` that holds the cluster's level.
     pub const SETTING: &str = "feature-level";

@@ -24,6 +24,9 @@ pub mod annotation {
     pub const INTERRUPTED: &str = "interrupted";
     /// Marks a tick of a schedule that ran no command.
     pub const SKIPPED: &str = "skipped";
+    /// The revision at which the app of a tick was created, if that was at feature level 5 or later.
+    #[doc(hidden)]
+    pub const INCARNATION: &str = "incarnation";
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

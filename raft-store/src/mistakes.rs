@@ -65,6 +65,10 @@ pub enum Regression {
     RetryReleasesOrderingKey,
     /// A flow releases its ordering key when it moves to a step.
     StepReleasesOrderingKey,
+    /// Stored work loses the caller's arguments that equal a parameter.
+    DropsArgumentsEqualToDefaults,
+    /// A task runs in whichever app has the name of its own.
+    IgnoresIncarnations,
 }
 
 /// Whether `mistake` is injected into this process.

@@ -1,11 +1,13 @@
 //! Retries and dead letters on real nodes. `chaos.rs` runs them under random faults.
 
 mod access;
+pub(crate) mod arguments;
 mod blocking_flows;
 mod dead_letters;
 mod durability;
 pub(crate) mod fixture;
 mod interactions;
+pub(crate) mod tasks;
 
 use cluster_tests::client::{annotation, logs, rule_activations};
 use serde_json::json;

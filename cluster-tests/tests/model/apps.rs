@@ -52,6 +52,11 @@ mod slow {
     }
 
     #[test]
+    fn ignoring_incarnations_is_found() {
+        assert_is_found("IgnoresIncarnations");
+    }
+
+    #[test]
     fn keeping_replaced_workers_is_found() {
         assert_is_found("KeepsReplacedWorkers");
     }

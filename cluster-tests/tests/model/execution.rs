@@ -299,10 +299,7 @@ impl Execution {
         }
         step.retry = version.definition.retry.or(step.retry);
         let parameters = entities.parameters(step.target, version);
-        if step.retry.is_some() {
-            // An argument that equals a parameter follows that parameter.
-            step.arguments.retain(|key, value| parameters.get(key) != Some(value));
-        } else {
+        if step.retry.is_none() {
             step.arguments = parameters.into_iter().chain(step.arguments).collect();
         }
         self.state = State::Queued(step);

@@ -239,7 +239,10 @@ impl Generator {
             Profile::Unordered => None,
             Profile::Ordered => self.pick(&[Some("a"), Some("a"), Some("a"), Some("b"), None]),
         };
-        Call { target, key, route: (0..length).map(|_| self.pick(&components)).collect() }
+        let entities = &self.model.entities;
+        let version = entities.resolve(target, Choice::Open);
+        let defaults = version.map(|version| entities.parameters(target, version)).unwrap_or_default();
+        Call { target, key, defaults, route: (0..length).map(|_| self.pick(&components)).collect() }
     }
 
     fn pin(&mut self, target: Target) -> Option<u32> {

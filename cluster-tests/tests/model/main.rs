@@ -100,6 +100,7 @@ mod slow {
         Profile::Ordered;
         releasing_an_ordering_key_at_a_retry_is_found: "RetryReleasesOrderingKey",
         releasing_an_ordering_key_at_a_step_is_found: "StepReleasesOrderingKey",
+        dropping_arguments_that_equal_defaults_is_found: "DropsArgumentsEqualToDefaults",
     }
 }
 

@@ -158,6 +158,8 @@ pub struct Call {
     pub route: Vec<Target>,
     /// The ordering key in the header of a direct call, and the member `key` of the payload.
     pub key: Option<&'static str>,
+    /// The parameters that the action has at the call. Every second call sends them as its own arguments.
+    pub defaults: Arguments,
 }
 
 impl Call {
@@ -170,7 +172,8 @@ impl Call {
         if let Some(key) = self.key {
             payload["key"] = json!(key);
         }
-        arguments(&payload)
+        let repeated = self.defaults.clone().into_iter().filter(|_| work.is_multiple_of(2));
+        repeated.chain(arguments(&payload)).collect()
     }
 }
 

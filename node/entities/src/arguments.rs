@@ -97,11 +97,11 @@ impl ResolvedAction {
 
         // The payload's values by index in `parameters`. The last duplicate key wins.
         let mut given: Vec<Option<&str>> = vec![None; parameters.len()];
-        let mut withheld = false;
+        let mut is_rewritten = false;
         for (key, value) in members.iter() {
             if let Some(place) = self.places.get(key) {
                 given[*place] = Some(value.get());
-                withheld |= parameters[*place].init;
+                is_rewritten |= parameters[*place].init || self.is_default(key, value.get());
             }
         }
 
@@ -119,9 +119,11 @@ impl ResolvedAction {
                 Some(_) => {}
             }
         }
-        if withheld {
+        if is_rewritten {
             let is_init = |key: &str| self.places.get(key).is_some_and(|place| parameters[*place].init);
-            members.iter().filter(|(key, _)| !is_init(key)).for_each(|(key, value)| run.raw(key, value.get()));
+            for (key, value) in members.iter().filter(|(key, _)| !is_init(key)) {
+                self.write_own(&mut run, key, value.get());
+            }
         } else {
             run.members_of(payload);
         }

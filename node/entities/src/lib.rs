@@ -8,13 +8,14 @@
 //! - `rollouts`: how a version of an app enters service.
 //! - `sequences`, `references`: validation of the names by which entities refer to each other.
 //! - `resolve`, `resolved`, `reach`: name resolution and package access control.
-//! - `arguments`, `encryption`: parameter merging and encryption at rest.
+//! - `arguments`, `own_arguments`, `encryption`: parameter merging, its inverse, and encryption at rest.
 //! - `credentials`: where the built-in actions may send the credentials that are bound to them.
 //! - `secrets`: write-only values, and the actions that get them.
 //! - `cache`, `limits`: the read cache and effective namespace limits.
 //! - `quotas`: how much a namespace may store.
 //! - `scales`: how many workers each app runs.
 //! - `ingress`: who may reach each app.
+//! - `incarnation`: what distinguishes an app from a deleted one of the same name.
 //! - `lists`: pagination.
 //! - `stored_kinds`: the kinds that actions may have, and do have.
 //! - `collect`: garbage collection of code blobs.
@@ -30,9 +31,12 @@ mod compat;
 #[doc(hidden)]
 pub mod credentials;
 pub mod encryption;
+#[doc(hidden)]
+pub mod incarnation;
 mod ingress;
 mod limits;
 mod lists;
+mod own_arguments;
 pub mod packages;
 #[doc(hidden)]
 pub mod precondition;

@@ -10,7 +10,7 @@ use protocol::{
 use whisp_admin_api::Audience;
 use whisp_base::clock;
 use whisp_containers::{AcquireError, Need, PoolKey, Pools, backend::CreateError};
-use whisp_entities::{Entities, EntityError, resolved::ResolvedAction};
+use whisp_entities::{Entities, EntityError, incarnation::Incarnation, resolved::ResolvedAction};
 
 use crate::{
     activations::record::{self, Times},
@@ -66,6 +66,8 @@ pub(crate) struct Job {
     /// Set until its acceptance if the job has an ordering key. From then on, the shard keeps the order.
     pub ordering: Option<Box<OrderingTerms>>,
     pub unmerged: Option<Box<Unmerged>>,
+    /// Set once a blocking call waits. Its arguments keep this version's parameters even if it then runs a newer one.
+    pub first_action: Option<Arc<ResolvedAction>>,
     /// When the caller made the invocation that this step or attempt belongs to, in milliseconds since the epoch.
     pub invoked_ms: u64,
 }
@@ -73,7 +75,7 @@ pub(crate) struct Job {
 impl Job {
     pub fn new(work: AcceptedWork, flow: Option<Arc<Flow>>) -> Self {
         let invoked_ms = flow.as_ref().map_or(work.received_ms, |flow| flow.outermost().start_ms);
-        Self { work, flow, stream: None, task: None, ordering: None, unmerged: None, invoked_ms }
+        Self { work, flow, stream: None, task: None, ordering: None, unmerged: None, first_action: None, invoked_ms }
     }
 
     /// The version that the job would run now, if there is one.
@@ -100,6 +102,7 @@ pub(crate) async fn action_of(
 }
 
 /// A release runs in its candidate, and only while the rollout waits for it. Other tasks run in the version that serves.
+/// No task runs in a later app of the same name.
 async fn app_of(
     entities: &Entities,
     work: &AcceptedWork,
@@ -112,7 +115,8 @@ async fn app_of(
     } else {
         None
     };
-    Ok(app.map(|app| Arc::new(app.for_task(task))))
+    let is_same_app = Incarnation::read(entities, &work.action).await?.includes(work.revision);
+    Ok(app.filter(|_| is_same_app).map(|app| Arc::new(app.for_task(task))))
 }
 
 /// The member of a payload that holds the headers of an HTTP request.

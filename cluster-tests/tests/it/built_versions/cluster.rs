@@ -67,7 +67,7 @@ mod slow {
             node.configure(&options(&channel.config()).config);
             node.start_again();
         };
-        let mut cluster = Cluster::start_like(previous.into(), 3, options(""));
+        let mut cluster = crate::upgrade::level_3::start_cluster(previous.into(), 3, options(""));
         let api = api_of(&cluster.nodes[0]);
         build(&api, "old?", &Project::new(&api, "1.0.0").action("old"));
 

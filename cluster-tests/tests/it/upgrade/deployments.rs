@@ -74,7 +74,8 @@ func main() {
     #[test]
     fn access_is_refused_until_every_node_enforces_it_and_outlasts_the_previous_client() {
         let Some(previous) = previous() else { return };
-        let mut node = TestNode::start(previous.clone(), Options::default());
+        let mut cluster = level_3::start_cluster(previous.clone(), 1, Options::default());
+        let mut node = cluster.nodes.remove(0);
         let client = |node: &TestNode, program| {
             let user = ClientCommand::unconfigured(program);
             user.write(".wskprops", format!("APIHOST=http://{}\nAUTH={}\n", node.address(), node.key()));

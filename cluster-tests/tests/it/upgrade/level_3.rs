@@ -1,12 +1,13 @@
 //! Opens `fixtures/level-3.zip`, which version 0.3.0 wrote with [`write`].
 //!
-//! Regenerate it only to add content: `UPDATE_FIXTURES=1 ./dev test upgrade::slow::fresh_data`.
+//! To add content, run `UPDATE_FIXTURES=1 ./dev test upgrade::slow::fresh_data` in a checkout of version 0.4.0.
 //! Nothing in it may expire.
 
 use cluster_tests::{
     apps::{self, Visitor},
     archive::Zip,
     feeds::TestFeed,
+    node::Options,
 };
 
 use super::{team::Team, *};
@@ -53,6 +54,26 @@ pub fn assert_is_whole(fixture: &Fixture, node: &TestNode) {
     assert_eq!(Api::new(node.address(), "").put("//api/tester/site/all", &json!({ "q": 1 })).expect(200)["q"], 1);
     assert!(node.command(&["limits", "quota", "tester"]).contains("777"));
     Api::new(node.address(), fixture.text("deleted_key")).get("/actions").expect(401);
+}
+
+/// A cluster of `program` at level 3, without the fixture's apps and unfinished work.
+pub fn start_cluster(program: PathBuf, size: usize, options: Options) -> Cluster {
+    let mut cluster = Fixture::of_level(LEVEL).opened_by(program).opened_with(options).start_cluster();
+    let api = cluster.nodes[0].api();
+    for path in ["/hosts/pages", "/actions/pages", "/actions/shop"] {
+        api.delete(path).expect(200);
+    }
+    wait::until(TIMEOUT, "the fixture's work to end", || {
+        let active = api.get("/active-activations").expect(200);
+        for work in active.as_array().expect("a list") {
+            api.post(&format!("/activations/{}/cancel", work["activationId"].as_str().expect("an id")), &json!({}));
+        }
+        active == json!([])
+    });
+    (1..size).for_each(|_| cluster.join());
+    cluster.shards = 2;
+    cluster.settle();
+    cluster
 }
 
 #[test]
@@ -143,7 +164,7 @@ fn source_in_a_compiled_language_is_refused_until_finalize() {
     let Some(_php) = cluster_tests::servers::program("php") else { return };
     let fixture = Fixture::of_level(LEVEL);
     let fill = |data_dir: &Path| assert!(restore(&current(), &fixture.backup(), data_dir).status.success());
-    let options = cluster_tests::node::Options { backend: "process", ..super::fixture::options() };
+    let options = Options { backend: "process", ..super::fixture::options() };
     let node = TestNode::start_on(current(), options, fill);
     let api = Api::new(node.address(), fixture.text("key"));
     let put = |kind: &str, code: &str| {

@@ -1,6 +1,6 @@
 //! Opens `fixtures/level-4.zip`, which version 0.4.0 wrote with [`write`].
 //!
-//! Regenerate it only to add content: `UPDATE_FIXTURES=1 ./dev test upgrade::level_4::slow`.
+//! Regenerate it only to add content: `UPDATE_FIXTURES=1 ./dev test upgrade::slow::fresh_data`.
 //! Nothing in it may expire, so it has no writer's receipt, unfinished rollout or ACME rate limit. Unit tests freeze
 //! their bytes.
 
@@ -45,10 +45,10 @@ fn options() -> Options {
 }
 
 /// Fills a new node with what level 4 adds.
-fn write() -> Fixture {
+pub fn write(start: impl FnOnce(Options) -> TestNode) -> Fixture {
     let channel = Channel::start();
     let config = format!("{}{}", fixture::CONFIG, channel.config());
-    let node = TestNode::start(current(), Options { config, ..options() });
+    let node = start(Options { config, ..options() });
     let api = node.api();
     deploy_apps(&node);
     let deleted_key = node.create_user("deleted");
@@ -122,7 +122,7 @@ fn queue_ordered_work(node: &TestNode) -> [String; 2] {
     calls
 }
 
-fn assert_is_whole(fixture: &Fixture, node: &TestNode) {
+pub fn assert_is_whole(fixture: &Fixture, node: &TestNode) {
     fixture.assert_reads(&node.api());
     assert_ordered_work_runs(fixture, node);
     assert_shop_serves(node);
@@ -197,10 +197,7 @@ mod slow {
 
     #[test]
     fn what_this_build_writes_opens_whole() {
-        let fixture = write();
-        if std::env::var_os("UPDATE_FIXTURES").is_some() && backup_version(&fixture.backup()) == LEVEL {
-            fixture.commit_as_level(LEVEL);
-        }
+        let fixture = write(|options| TestNode::start(current(), options));
         for start in [Fixture::start_on_data_dir, Fixture::start_on_backup] {
             assert_is_whole(&fixture, &start(&fixture));
         }

@@ -1,4 +1,4 @@
-//! An app of the previous release gets rollouts, tasks and workers once the upgrade is finalized, and not before.
+//! An app of feature level 3 gets rollouts, tasks and workers once the upgrade is finalized, and not before.
 
 mod slow {
     use cluster_tests::{apps::Visitor, client_command::ClientCommand, cluster::RELAXED, node::Options, workers};
@@ -40,7 +40,7 @@ mod slow {
     fn a_procfile_runs_after_the_upgrade_and_the_old_client_keeps_its_processes() {
         let Some(previous) = previous() else { return };
         let options = Options { config: format!("containers.prewarm = []\n{RELAXED}"), ..Options::default() };
-        let mut cluster = Cluster::start_like(previous.clone(), 3, options);
+        let mut cluster = level_3::start_cluster(previous.clone(), 3, options);
         let (old, new) = (client(previous.clone(), &cluster.nodes[0]), client(current(), &cluster.nodes[0]));
         deploy(&old, &cluster, "first");
 
@@ -62,7 +62,7 @@ mod slow {
             restart_as(&mut cluster.nodes[index], &current());
             cluster.settle();
         }
-        wait_for_stage(&cluster.nodes[0], NEWEST - 1, "finalize");
+        wait_for_stage(&cluster.nodes[0], 3, "finalize");
         finalize(&cluster.nodes[0]);
         wait_for_stage(&cluster.nodes[0], NEWEST, "none");
         assert_eq!(new.ok(&["app", "run", "shop", "--", "printenv", "MARK"]).trim(), "mixed");

@@ -8,8 +8,8 @@ use protocol::{codec, command::MetaKey};
 use super::{load::Load, *};
 
 /// The level and the version of the previous release.
-const PREVIOUS: u32 = 3;
-const PREVIOUS_VERSION: &str = "0.3.0";
+const PREVIOUS: u32 = 4;
+const PREVIOUS_VERSION: &str = "0.4.0";
 /// Requests that each of three nodes serves in each of the eleven phases of the rolling upgrade.
 const REQUESTS_PER_PHASE: usize = 305;
 
@@ -51,7 +51,7 @@ fn assert_locked_out(node: &mut TestNode, previous: &Path) {
 #[test]
 fn fresh_data_of_the_previous_release_is_upgraded() {
     let Some(previous) = previous() else { return };
-    let fixture = level_3::write(TestNode::start(previous, fixture::options()));
+    let fixture = level_4::write(|options| TestNode::start(previous, options));
     if std::env::var_os("UPDATE_FIXTURES").is_some() {
         fixture.commit_as_level(PREVIOUS);
     }
@@ -60,12 +60,12 @@ fn fresh_data_of_the_previous_release_is_upgraded() {
     assert_eq!(upgrade["members"][0]["data_version"], PREVIOUS, "rollback must still work");
     finalize(&node);
     wait_for_stage(&node, NEWEST, "none");
-    level_3::assert_is_whole(&fixture, &node);
+    level_4::assert_is_whole(&fixture, &node);
 }
 
 /// A node of this build at the level of the previous release.
-fn upgraded_node(previous: &Path) -> TestNode {
-    let mut node = TestNode::start(previous.to_owned(), fixture::options());
+fn upgraded_node(previous: &Path, options: Options) -> TestNode {
+    let mut node = TestNode::start(previous.to_owned(), options);
     restart_as(&mut node, &current());
     node
 }
@@ -73,16 +73,18 @@ fn upgraded_node(previous: &Path) -> TestNode {
 #[test]
 fn the_previous_release_runs_the_work_in_a_data_directory_and_a_backup_of_this_build() {
     let Some(previous) = previous() else { return };
-    let fixture = level_3::write(upgraded_node(&previous)).opened_by(previous);
+    let work = level_3::write(upgraded_node(&previous, fixture::options())).opened_by(previous.clone());
+    let apps = level_4::write(|options| upgraded_node(&previous, options)).opened_by(previous);
     for start in [Fixture::start_on_data_dir, Fixture::start_on_backup] {
-        level_3::assert_is_whole(&fixture, &start(&fixture));
+        level_3::assert_is_whole(&work, &start(&work));
+        level_4::assert_is_whole(&apps, &start(&apps));
     }
 }
 
 #[test]
 fn the_previous_release_redrives_a_step_that_this_build_could_not_resolve() {
     let Some(previous) = previous() else { return };
-    let mut node = upgraded_node(&previous);
+    let mut node = upgraded_node(&previous, fixture::options());
     let (api, arguments) = (node.api(), json!({ "n": 1 }));
     for name in ["first", "second"] {
         work::put(&api, name, json!({}), json!({}));
@@ -267,7 +269,6 @@ fn versions_mix_until_finalize_locks_the_previous_one_out() {
     let status = on_old_node(&["status"]);
     let node = format!("n1 (id 1), whisp {PREVIOUS_VERSION}");
     assert!(String::from_utf8_lossy(&status.stdout).contains(&node), "{status:?}");
-    assert_refused(&on_old_node(&words("limits quota tester --worker-memory 1GB")), "needs a newer release");
     let finalized = on_old_node(&["cluster", "finalize"]);
     assert!(stderr(&finalized).contains(&format!("the node supports only feature level {PREVIOUS}")), "{finalized:?}");
 

@@ -37,7 +37,7 @@ mod slow {
 
     use super::*;
     use crate::upgrade::{
-        NEWEST, current,
+        current, level_3,
         slow::{previous, restart_as},
         wait_for_stage,
     };
@@ -46,7 +46,7 @@ mod slow {
     fn labels_get_certificates_with_finalize_and_existing_apps_do_not_redirect() {
         let (Some(previous), Some(mut pebble)) = (previous(), Pebble::new()) else { return };
         let config = format!("{RELAXED}\n[http]\napps_domain = 'apps.test'\n{}{}", https::LISTENER, pebble.config(&[]));
-        let mut cluster = Cluster::start_like(previous, 3, with_config(&config));
+        let mut cluster = level_3::start_cluster(previous, 3, with_config(&config));
         restart_as(&mut cluster.nodes[0], &current());
         cluster.settle();
         pebble.start(cluster.nodes[0].address().port(), Duration::from_secs(86_400));
@@ -65,7 +65,7 @@ mod slow {
         assert_eq!(pebble.issued(), 1);
 
         cluster.nodes[1..].iter_mut().for_each(|node| restart_as(node, &current()));
-        wait_for_stage(&cluster.nodes[0], NEWEST - 1, "finalize");
+        wait_for_stage(&cluster.nodes[0], 3, "finalize");
         finalize(&cluster.nodes[0]);
         wait_for_certificate(&cluster, "shop.apps.test");
         user.ok(&["app", "deploy", "shop", "site"]);

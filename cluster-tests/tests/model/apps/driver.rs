@@ -104,6 +104,11 @@ impl<'a> Driver<'a> {
                 let running = self.attempts.iter().find(|(_, (name, state))| *name == task && state == "running");
                 api.post(&format!("/activations/{}/cancel", running.expect("a running task").0), &json!({}))
             }
+            Operation::RedriveOrphan(task) => {
+                // A dead letter has the ID of its first attempt.
+                let (first, _) = self.attempts.iter().find(|(_, (name, _))| *name == task).expect("an attempt");
+                api.post(&format!("/dead-letters/{first}/redrive"), &json!({}))
+            }
             Operation::Schedule => {
                 let command = self.task_command(TaskName::Tick, Fate::Succeeds);
                 api.put(SCHEDULE, &json!({ "command": command, "cron": "* * * * * *" }))

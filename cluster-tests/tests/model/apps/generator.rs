@@ -15,6 +15,7 @@ pub fn next(model: &Model, random: &mut StdRng) -> Operation {
     let candidates = candidates(model, random);
     let weight = |&(frequency, operation): &(u32, Operation)| match model.status(operation) {
         ..300 => frequency * 5,
+        _ if matches!(operation, Operation::RedriveOrphan(_)) => frequency * 5,
         _ => frequency.min(3),
     };
     candidates.choose_weighted(random, weight).expect("a possible operation").1
@@ -45,7 +46,7 @@ fn candidates(model: &Model, random: &mut StdRng) -> Vec<(u32, Operation)> {
         (when(has_candidate, 8), Operation::Promote),
         (when(has_candidate, 6), Operation::Abort),
         (when(is_in_rollout, 3), Operation::Update),
-        (1, Operation::Delete),
+        (if model.tasks.values().any(|task| task.retries > 0) { 5 } else { 1 }, Operation::Delete),
         (when(can_scale, if app.scale == 0 { 16 } else { 3 }), Operation::Scale(random.random_range(0..=MAX_WORKERS))),
         (when(model.tasks.len() < MAX_TASKS, 6), Operation::Run { fate, retries: random.random_bool(0.3).into() }),
         (2, Operation::Schedule),
@@ -53,6 +54,7 @@ fn candidates(model: &Model, random: &mut StdRng) -> Vec<(u32, Operation)> {
         (3, Operation::RotateSecret),
         (if is_in_rollout { 3 } else { 1 }, Operation::Crash),
     ];
+    candidates.extend(model.orphans.iter().map(|&name| (3, Operation::RedriveOrphan(name))));
     for &name in model.tasks.keys() {
         candidates.push((2, Operation::CancelTask(name)));
         if let TaskName::Run(index) = name {

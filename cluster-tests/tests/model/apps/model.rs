@@ -12,6 +12,8 @@ pub struct Model {
     pub tasks: BTreeMap<TaskName, Task>,
     /// The attempts that have ended, with their states.
     pub ended: Vec<(TaskName, &'static str)>,
+    /// The tasks whose retries failed because their app was deleted.
+    pub orphans: Vec<TaskName>,
     pub workers: BTreeSet<String>,
     /// Every start of a task or worker.
     pub starts: Vec<String>,
@@ -51,7 +53,7 @@ pub struct Rollout {
 pub struct Task {
     pub process: String,
     fate: Fate,
-    retries: u32,
+    pub retries: u32,
 }
 
 impl Version {
@@ -66,6 +68,7 @@ impl Model {
         let App { stable, canary, previous, rollout, has_schedule, .. } = &self.app;
         match operation {
             Proceed | EndTask(_) | RotateSecret | Crash => 200,
+            RedriveOrphan(_) => 409,
             Deploy { .. } | SetVariables { .. } | Restart | Rollback | Promote | Abort | Update
                 if rollout.is_some() =>
             {
@@ -126,6 +129,7 @@ impl Model {
                 self.app.outcome = Some("failed");
             }
             Operation::Update => unreachable!("a rollout refuses it"),
+            Operation::RedriveOrphan(_) => unreachable!("no later app runs it"),
             Operation::Delete => self.delete(),
             Operation::Scale(count) => self.app.scale = count,
             Operation::Run { fate, retries } => self.start_task(TaskName::Run(index), &self.stable(), fate, retries),
@@ -201,6 +205,7 @@ impl Model {
         for (name, task) in std::mem::take(&mut self.tasks) {
             // Its retries find no app.
             self.ended.extend((0..=task.retries).map(|_| (name, "failed")));
+            self.orphans.extend((task.retries > 0).then_some(name));
         }
     }
 

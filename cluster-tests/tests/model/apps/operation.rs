@@ -33,6 +33,8 @@ pub enum Operation {
     },
     EndTask(Index),
     CancelTask(TaskName),
+    /// Redrives a task that became a dead letter because its app was deleted.
+    RedriveOrphan(TaskName),
     /// Sets a schedule that ticks every second, and whose command never exits.
     Schedule,
     Unschedule,

@@ -21,7 +21,7 @@ use whisp_base::clock;
 use whisp_cluster::{audit::Actor, blobs::files};
 
 use crate::{
-    Entities, EntityError,
+    Entities, EntityError, ingress,
     rollouts::{self, Delivery, Operation, Provenance},
     transactions::unchanged,
     versions::{self, HistoryEdit},
@@ -162,6 +162,7 @@ impl Entities {
         let provenance = Provenance { operation, actor, source: stored.filter(|_| sent.is_none()) };
         let mut action = merge(&name, put, new_exec, stored, &self.0.limits, now_ms)?;
         self.plan_app(&mut action, stored, &given_limits, limits)?;
+        let restriction = ingress::take_restriction(&mut action, delivery)?;
         if !matches!(action.exec, Exec::Sequence { .. }) {
             action.parameters = self.0.keyring.lock(action.parameters);
         }
@@ -192,7 +193,8 @@ impl Entities {
             None => edit.into_txn_for(action, 0),
         };
         planned.prepend(history_txn);
-        self.plan_ingress(&planned.action, stored, delivery, &mut planned.txn)?;
+        self.plan_ingress(&planned.action, stored, restriction, &mut planned.txn)?;
+        planned.txn.ops.extend(crate::incarnation::begin(&self.0.groups, &planned.action, stored));
         Ok(planned)
     }
 }

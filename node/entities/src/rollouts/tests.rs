@@ -11,6 +11,7 @@ use super::{advance::MAX_ORPHANS, machine::Event, *};
 use crate::{
     actions::PutAction,
     collect::tests::entities,
+    incarnation::Incarnation,
     versions::{Rollback, Verdict},
 };
 
@@ -219,4 +220,27 @@ async fn assets_stay_for_a_day_after_their_version_has_left_service() {
     app.put("three", Delivery::Direct).await.unwrap();
     assert_eq!(sources(after_ms).await, [two]);
     app.groups.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_incarnation_lasts_through_every_change_but_a_deletion() {
+    let app = Fixture::new().await;
+    let incarnation = async || Incarnation::read(&app.entities, &app.name).await.unwrap();
+    app.deploy("broken", failed()).await;
+    assert_eq!(incarnation().await, Incarnation::Deleted);
+
+    app.deploy("one", PASSED).await;
+    let first = app.serving().await.revision;
+    app.deploy("broken", failed()).await;
+    app.deploy("two", PASSED).await;
+    app.code_after_rollback().await;
+    app.put("three", Delivery::Direct).await.unwrap();
+    assert_eq!(incarnation().await, Incarnation::CreatedAt(first));
+
+    let last = app.serving().await.revision;
+    app.entities.delete_action(app.name.clone()).await.unwrap();
+    assert_eq!(incarnation().await, Incarnation::Deleted);
+    app.put("three", Delivery::Direct).await.unwrap();
+    let (successor, own) = (incarnation().await, app.serving().await.revision);
+    assert_eq!([last, last.pinned(), own].map(|revision| successor.includes(revision)), [false, false, true]);
 }

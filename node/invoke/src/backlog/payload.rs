@@ -4,7 +4,7 @@
 //! parameter applies to retries and redrives, and a dead letter holds only what the caller sent. Ordered work is
 //! stored in the same way, because a flow with an ordering key is expanded only when its turn comes.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use protocol::{
     Activation, ActivationId, ActivationStatus, RawJson,
@@ -14,7 +14,6 @@ use protocol::{
     command::AcceptedWork,
     envelope::{Envelope, Guarded, Input, Work},
     flow::Flow,
-    json::{Members, ObjectWriter},
     level::{Feature, FeatureLevel},
     messages,
     retry::{RetryPolicy, RetryTerms, WhenFull},
@@ -83,9 +82,8 @@ impl Backlog {
     ) -> NewWork {
         let is_retryable = terms.is_some_and(|terms| terms.policy.is_some());
         let work = (is_retryable || !started).then(|| {
-            // The input of a flow is the bare payload already.
-            let strips = (is_retryable || job.ordering.is_some()) && !is_ordered_flow(job, action);
-            let stripped = action.filter(|_| strips).and_then(|action| without_parameters(&job.work, action));
+            let strips = is_retryable || job.ordering.is_some();
+            let stripped = action.filter(|_| strips).and_then(|action| own_arguments(job, action));
             let input = self.own_input(job, action, stripped.as_deref().unwrap_or(&job.work.arguments));
             Work::new(&job.work, input, job.flow.clone())
         });
@@ -260,20 +258,56 @@ fn become_attempt(job: &mut Job, id: ActivationId) {
     }
 }
 
-/// The arguments of `work` without those that equal a parameter of `action`. `None` if they can hold none.
-fn without_parameters(work: &AcceptedWork, action: &ResolvedAction) -> Option<String> {
-    // An array replaces all parameters.
-    let members = (!action.takes_payload_as_is()).then(|| Members::parse(&work.arguments).ok())??;
-    let stored: HashMap<&str, &str> =
-        action.parameters.0.iter().map(|parameter| (&*parameter.key, parameter.value.as_str())).collect();
-    let mut own = ObjectWriter::new(String::with_capacity(work.arguments.len()));
-    for (key, value) in members.iter().filter(|(key, value)| stored.get(key) != Some(&value.get())) {
-        own.raw(key, value.get());
+/// The arguments of `job` as its caller sent them. `None` if they hold no parameter of `action`.
+fn own_arguments(job: &Job, action: &ResolvedAction) -> Option<String> {
+    // The input of a flow is the bare payload already.
+    if job.flow.is_none() && action.action_type != ActionType::Primitive {
+        return None;
     }
-    Some(own.finish())
+    job.first_action.as_deref().unwrap_or(action).own_arguments(&job.work.arguments)
 }
 
 /// Binds sealed init parameters to their activation, and keeps them from passing as its arguments.
 fn init_env_label(id: ActivationId) -> String {
     format!("{id}/init")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+    use crate::job::fixtures::{action, work};
+
+    const PARAMETERS: &str = r#"[{"key":"a","value":1},{"key":"b","value":{"c":" "}},{"key":"token","value":"old"}]"#;
+
+    fn call(action: &ResolvedAction, payload: &str) -> Job {
+        let arguments = action.arguments(payload).unwrap().run.as_str().to_owned();
+        Job::new(AcceptedWork { arguments, ..work() }, None)
+    }
+
+    #[test]
+    fn stored_work_has_exactly_the_arguments_that_were_sent() {
+        let parse = |text: &str| serde_json::from_str::<Value>(text).unwrap();
+        let action = action(PARAMETERS);
+        for sent in [
+            "{}",
+            r#"{"a":1}"#,
+            r#"{"a":2,"x":1}"#,
+            r#"{ "x" : "é", "a" : 1 ,"b":{"c":" "}}"#,
+            r#"{"a":2,"a":1}"#,
+            r#"{"a":1,"a":2}"#,
+            r#"{"\u0061":1}"#,
+        ] {
+            assert_eq!(parse(&own_arguments(&call(&action, sent), &action).unwrap()), parse(sent), "{sent}");
+        }
+    }
+
+    #[test]
+    fn an_update_during_a_blocking_call_neither_stores_a_parameter_nor_drops_an_argument() {
+        let updated = action(r#"[{"key":"a","value":2},{"key":"token","value":"new"}]"#);
+        let first = action(PARAMETERS);
+        let job = Job { first_action: Some(Arc::clone(&first)), ..call(&first, r#"{"a":2}"#) };
+        assert_eq!(own_arguments(&job, &updated).unwrap(), r#"{"a":2}"#);
+    }
 }

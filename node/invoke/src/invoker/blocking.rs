@@ -223,6 +223,7 @@ impl Invoker {
     ) -> Result<Lease, NotHere> {
         let (context, scheduler) = (&self.0.context, &self.0.scheduler);
         let source = if anywhere { Source::Caller { deadline } } else { Source::Peer { deadline } };
+        job.first_action = Some(Arc::clone(action));
         loop {
             match (scheduler.runs_here(action), anywhere) {
                 (true, _) => {}

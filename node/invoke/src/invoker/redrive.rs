@@ -4,18 +4,23 @@
 use std::sync::Arc;
 
 use protocol::{
-    ActivationId, ErrorCode, FullyQualifiedName,
+    ActivationId, ErrorCode, FullyQualifiedName, Revision,
+    cancel::ActiveQuery,
     command::{ShardOp, ShardReply},
     envelope::{Caller, Envelope, Input, Version, Work},
     identity::Identity,
+    level::FeatureLevel,
     retry::{Redrive, RedrivenWork, RetryOp, RetryReply},
+    task::Task,
 };
 use raft_store::mistakes::{self, Regression};
 use whisp_base::clock;
 use whisp_cluster::raft::ProposeError;
-use whisp_entities::{EntityError, auth::Principal, resolve::invoked_name, versions::Selector};
+use whisp_entities::{
+    EntityError, auth::Principal, incarnation::Incarnation, resolve::invoked_name, versions::Selector,
+};
 
-use super::Invoker;
+use super::{Invoker, tasks::MAX_UNFINISHED};
 use crate::{InvocationError, flow};
 
 const LOG_TARGET: &str = "node::invoke::accepted::redrive";
@@ -57,7 +62,13 @@ impl Invoker {
         else {
             return Err(ProposeError::Fatal(format!("the payload of dead letter {id} is unreadable")).into());
         };
-        self.choose_version(&mut work).await?;
+        if let Input::Task(task) = &work.input {
+            // A task keeps its revision, which identifies its app. Its start chooses the version.
+            self.check_same_app(&work.action, work.call().revision).await?;
+            self.check_no_overlap(&work.action, task).await?;
+        } else {
+            self.choose_version(&mut work).await?;
+        }
         self.renew_caller(&mut work.caller, caller);
         let new_id = ActivationId::new(clock::unix_ms());
         work.received_ms = new_id.unix_ms();
@@ -104,6 +115,30 @@ impl Invoker {
             }
             reply => Err(InvocationError::NotRecorded(format!("{reply:?}")).into()),
         }
+    }
+
+    /// Refuses a task that was sent to the version `sent_to` of an earlier app with the name `app`.
+    async fn check_same_app(&self, app: &FullyQualifiedName, sent_to: Revision) -> Result<(), RedriveError> {
+        let current = Incarnation::read(&self.0.context.entities, app).await.map_err(RedriveError::Action)?;
+        if current.includes(sent_to) {
+            return Ok(());
+        }
+        Err(RedriveError::Action(EntityError::conflict(format!(
+            "The task's app '{app}' was deleted, and a new app of that name does not run its tasks. Purge the dead letter."
+        ))))
+    }
+
+    /// Below feature level 5, the shard cannot queue a redrive behind the unfinished run of its schedule.
+    async fn check_no_overlap(&self, app: &FullyQualifiedName, task: &Task) -> Result<(), RedriveError> {
+        if !task.is_scheduled() || self.0.context.groups.has_level(FeatureLevel::INCARNATIONS) {
+            return Ok(());
+        }
+        let name = app.to_string().split_once('/').map(|(_, name)| name.to_owned());
+        let query = ActiveQuery { namespace: app.path.namespace.clone(), id: None, name, limit: MAX_UNFINISHED };
+        let unfinished = self.unfinished_tasks(query).await?;
+        let Some(run) = unfinished.iter().find(|run| run.process == task.process) else { return Ok(()) };
+        let text = format!("The schedule's task {} has not ended. Try again, or run `whisp cluster finalize`.", run.id);
+        Err(RedriveError::Action(EntityError::refused(ErrorCode::TooManyRequests, text)))
     }
 
     /// A dead letter outlives its caller's key, and all users of its namespace. The subject stays, so the own work of a

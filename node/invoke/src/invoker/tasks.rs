@@ -30,7 +30,7 @@ use crate::{
 const LOG_TARGET: &str = "node::invoke::tasks";
 
 /// The most unfinished tasks that a list considers.
-const MAX_UNFINISHED: u32 = 1000;
+pub(super) const MAX_UNFINISHED: u32 = 1000;
 /// How long [`Invoker::await_task`] waits for a record before it checks that the task still exists.
 const AWAIT_ROUND: Duration = Duration::from_secs(30);
 /// The end of a shutdown that is left for killing the last commands and committing their records.
@@ -204,7 +204,7 @@ impl Invoker {
         Ok(tasks)
     }
 
-    async fn unfinished_tasks(&self, query: ActiveQuery) -> Result<Vec<TaskSummary>, ProposeError> {
+    pub(super) async fn unfinished_tasks(&self, query: ActiveQuery) -> Result<Vec<TaskSummary>, ProposeError> {
         let found = self.activations().unfinished_tasks(query).await?;
         Ok(found.iter().filter_map(|(record, state)| TaskSummary::unfinished(record, *state)).collect())
     }

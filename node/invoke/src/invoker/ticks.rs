@@ -14,7 +14,7 @@ use protocol::{
     work::{Fire, NewWork},
 };
 use whisp_base::clock;
-use whisp_entities::resolved::ResolvedAction;
+use whisp_entities::{incarnation::Incarnation, resolved::ResolvedAction};
 use whisp_feeds::{
     app_schedules::AppSchedule,
     host::{Admitted, Committed, Counts, Refusal},
@@ -39,6 +39,7 @@ pub(super) struct TickBatch {
     invoker: Invoker,
     caller: Arc<Identity>,
     app: Arc<ResolvedAction>,
+    incarnation: Incarnation,
     task: TaskSpec,
     ticks: Vec<Tick>,
     counts: Counts,
@@ -70,6 +71,7 @@ impl Invoker {
             Some(app) => app,
             None => context.entities.action(name, None).await.map_err(refusal)?.ok_or(Refusal::Gone)?,
         };
+        let incarnation = Incarnation::read(&context.entities, name).await.map_err(refusal)?;
         let task = TaskSpec {
             process: schedule.process(),
             command: schedule.settings.command.clone(),
@@ -106,7 +108,7 @@ impl Invoker {
             }
         }
         let caller = self.namespace_caller(owner);
-        Ok(TickBatch { invoker: self.clone(), caller, app, task, ticks, counts, _permits: permits })
+        Ok(TickBatch { invoker: self.clone(), caller, app, incarnation, task, ticks, counts, _permits: permits })
     }
 }
 
@@ -127,9 +129,12 @@ impl TickBatch {
     fn draft(&self, session: SessionId) -> FeedDraft {
         let mut draft = FeedDraft::default();
         for (id, tick) in ordered_ids(self.ticks.len()).into_iter().zip(&self.ticks) {
-            let (work, stored) = self.invoker.draft_task(&self.caller, &self.app, id, self.task.clone());
+            let (work, mut stored) = self.invoker.draft_task(&self.caller, &self.app, id, self.task.clone());
             match tick {
                 Tick::Run => {
+                    if let Incarnation::CreatedAt(revision) = self.incarnation {
+                        stored.if_lost.annotations.set(task::annotation::INCARNATION, revision.0);
+                    }
                     draft.fires.push(self.fire(session, stored));
                     draft.work.push(work);
                 }

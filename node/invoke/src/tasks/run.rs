@@ -21,7 +21,7 @@ use whisp_containers::{
     Lease,
     app::{AppServer, OutputSink, ProcessExit},
 };
-use whisp_entities::{auth::Standing, resolved::ResolvedAction};
+use whisp_entities::{auth::Standing, incarnation::Incarnation, resolved::ResolvedAction};
 
 use super::output::TaskOutput;
 use crate::{
@@ -170,7 +170,8 @@ impl TaskRun<'_> {
         loop {
             sleep(CHECK_INTERVAL).await;
             // A deletion is not observed if it precedes the registration, or arrives in a snapshot.
-            if matches!(context.entities.action(&work.action, None).await, Ok(None)) {
+            let incarnation = Incarnation::read(&context.entities, &work.action).await;
+            if incarnation.is_ok_and(|current| !current.includes(work.revision)) {
                 return StopReason::AppDeleted;
             }
             let standing = context.keys.standing(work, self.job.invoked_ms).await;

@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::{
     Batch, ID_RANGE_MS, ShardChange, UnblockedWork, dead_letters, fires, ordering, records,
     retries::{self, Outcome},
-    run_times, steps, tasks,
+    run_times, schedules, steps, tasks,
 };
 use crate::{
     apply::{self, State},
@@ -61,7 +61,7 @@ pub fn accept(
 
 /// Records the new work of `record` as skipped if it is a tick that meets an unfinished one. Returns whether it did.
 pub fn skip(state: &mut impl State, record: &Activation, batch: &mut Batch) -> Result<bool, StoreError> {
-    let Some(skipped) = tasks::skipped(state, record)? else { return Ok(false) };
+    let Some(skipped) = schedules::skipped(state, record)? else { return Ok(false) };
     batch.forget(&record.activation_id);
     records::store(state, Arc::new(skipped), 0, None)?;
     batch.changes.push(ShardChange::Finished(record.activation_id));

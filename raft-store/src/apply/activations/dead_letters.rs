@@ -9,7 +9,7 @@ use protocol::{
     work::Fire,
 };
 
-use super::{Batch, accepted, ordering, retries};
+use super::{Batch, accepted, ordering, retries, schedules::Schedule};
 use crate::{
     apply::{self, ReadState, State},
     error::StoreError,
@@ -103,8 +103,17 @@ pub fn redrive(
     if let Some(refusal) = accepted::refusal(state, now_ms, &record, *backlog_limit, batch)? {
         return Ok(refusal);
     }
-    let terms = apply::get::<DeadLetterOrdering>(state, stored)?;
+    let schedule = Schedule::of_redrive(state, &record)?;
+    let terms = match &schedule {
+        Some(schedule) => Some(schedule.ordering_terms(*backlog_limit)?),
+        None => apply::get::<DeadLetterOrdering>(state, stored)?,
+    };
     if let Some(refusal) = ordering::refusal(state, namespace, terms.as_ref())? {
+        return Ok(refusal);
+    }
+    if let (Some(schedule), Some(terms)) = (&schedule, &terms)
+        && let Some(refusal) = schedule.order_unfinished_run(state, terms)?
+    {
         return Ok(refusal);
     }
     unlist(state, namespace, &letter)?;

@@ -17,6 +17,7 @@ pub(crate) use records::{find_summary, summary};
 mod retention;
 pub(crate) mod retries;
 mod run_times;
+mod schedules;
 mod steps;
 pub(crate) mod tasks;
 #[cfg(test)]

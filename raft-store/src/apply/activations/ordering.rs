@@ -22,6 +22,19 @@ pub fn append(
     owner: Option<SessionId>,
     batch: &mut Batch,
 ) -> Result<(), StoreError> {
+    if link(state, namespace, id, terms)?.waits_for().is_none() {
+        accepted::unblock(state, namespace, id, owner, batch)?;
+    }
+    Ok(())
+}
+
+/// Appends the unfinished activation `id` to the lists of its keys. Unless it is blocked, they must be idle.
+pub fn link(
+    state: &mut impl State,
+    namespace: &EntityName,
+    id: ActivationId,
+    terms: OrderingTerms,
+) -> Result<OrderEntry, StoreError> {
     let mut links = Vec::new();
     for key in list_keys(namespace, &terms) {
         let (previous, list) = match apply::get::<OrderLists>(state, &key)? {
@@ -36,10 +49,7 @@ pub fn append(
     }
     let entry = OrderEntry { terms, accepted_as: id, links };
     apply::put::<OrderEntries>(state, &id, &entry);
-    if entry.waits_for().is_none() {
-        accepted::unblock(state, namespace, id, owner, batch)?;
-    }
-    Ok(())
+    Ok(entry)
 }
 
 /// Whether the work that was accepted as `id` holds its key. While a flow runs, only this shows that it was accepted.

@@ -1,5 +1,4 @@
-//! The indexes of tasks, and the rule that the ticks of a schedule do not overlap. A task is recognized by an annotation
-//! of its record, so other work pays for no read or write.
+//! The indexes of tasks. A task is recognized by an annotation of its record, so other work pays for no read or write.
 
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -32,14 +31,6 @@ pub fn end(state: &mut impl State, record: &Activation) {
 fn key(record: &Activation) -> Option<<UnfinishedTasks as KeySpace>::Key> {
     let task = Task::of(record)?;
     Some((record.namespace.clone(), record.filter_name.to_string(), task.process, record.activation_id))
-}
-
-/// The record with which the new work of `record` ends at once, if it is a tick that meets an unfinished one.
-pub fn skipped(state: &impl ReadState, record: &Activation) -> Result<Option<Activation>, StoreError> {
-    let Some(tick) = Task::of(record).filter(Task::is_scheduled) else { return Ok(None) };
-    let schedule = [record.namespace.as_str(), &*record.filter_name, tick.process.as_str()];
-    let earlier = unfinished(state, schedule, 1)?.pop();
-    Ok(earlier.map(|id| task::skipped(record.clone(), &format!("The schedule's previous task {id} had not ended."))))
 }
 
 /// Up to `limit` unfinished tasks. `scope` is a namespace, which an app and then a process may follow.

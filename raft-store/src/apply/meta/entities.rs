@@ -23,6 +23,10 @@ use crate::{
     },
 };
 
+/// The tables whose documents are keyed by the name of an app, and deleted with it.
+const APP_TABLES: [Table; 5] =
+    [Table::APP_ROLLOUTS, Table::APP_SCALES, Table::APP_SCHEDULES, Table::APP_INGRESS, Table::APP_INCARNATIONS];
+
 /// Applies all ops if all conditions hold, and none otherwise.
 pub fn write(
     state: &mut impl State,
@@ -126,8 +130,8 @@ fn delete(state: &mut impl State, key: &MetaKey, changes: &mut Vec<MetaChange>) 
         changes.push(MetaChange::Deleted(key.clone()));
         if let MetaKey::Entity(name) = key {
             delete_history(state, name, changes)?;
-            // These tables are empty below feature level 4, so replicas that lack this step reach the same state.
-            for table in [Table::APP_ROLLOUTS, Table::APP_SCALES, Table::APP_SCHEDULES, Table::APP_INGRESS] {
+            // These tables are empty below their feature levels, so replicas that lack this step reach the same state.
+            for table in APP_TABLES {
                 delete(state, &MetaKey::Document(table, name.to_string()), changes)?;
             }
         }

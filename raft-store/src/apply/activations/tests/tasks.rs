@@ -1,4 +1,4 @@
-//! The indexes of tasks, and skipped ticks.
+//! The indexes of tasks, skipped ticks, and the redrives of schedules.
 
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -6,7 +6,7 @@ use protocol::{
     cancel::{ActiveQuery, Cancel},
     level::FeatureLevel,
     purge::PurgeOp,
-    retry::{DeadLetterSize, RetryPolicy, RetryTerms, WhenFull},
+    retry::{DeadLetterSize, Redrive, RetryOp, RetryPolicy, RetryTerms, WhenFull},
     task::{Task, annotation, filter_name},
     work::{Fire, NewWork},
 };
@@ -121,4 +121,90 @@ fn a_purge_removes_a_task_from_the_lists_of_its_app_and_process() {
     assert_eq!(listed(&shard), [true; 2]);
     shard.run(&ShardOp::Purge(Arc::new(PurgeOp::Records { namespace: namespace(), records: vec![(NOW, id(1))] })));
     assert_eq!(listed(&shard), [false; 2]);
+}
+
+fn retryable(max: u32) -> Vec<u8> {
+    let policy = Some(RetryPolicy { max, backoff_ms: 100 });
+    RetryTerms { policy, limit: DeadLetterSize { count: 9, bytes: 999 }, when_full: WhenFull::Refuse }
+        .attach(b"payload")
+}
+
+fn fail_run(activation_id: ActivationId) -> ShardOp {
+    let response = Response::failure(ActivationStatus::ApplicationError, "no");
+    let record = Activation { activation_id, response, ..task_record(0, NIGHTLY) };
+    ShardOp::Finish(Arc::new(Finish { session: PEER, record: record.into(), log_parts: 0, store: true }))
+}
+
+/// Redrives the dead letter `n` as the task `10 + n`. A key has room for three.
+fn redrive(n: u64) -> ShardOp {
+    let redrive =
+        Redrive { namespace: namespace(), id: id(n), new_id: id(10 + n), replacement: None, backlog_limit: 30 };
+    ShardOp::Retry(Arc::new(RetryOp::Redrive(redrive)))
+}
+
+/// A shard at level 4 in which the runs 1 to 3 are dead letters.
+fn with_dead_letters() -> Shard {
+    let mut shard = raised();
+    for n in 1..=3 {
+        shard.run(&tick(n, NIGHTLY, retryable(0)));
+        shard.run(&fail_run(id(n)));
+    }
+    shard
+}
+
+fn may_start(shard: &Shard, n: u64) -> bool {
+    shard.unfinished(id(n)).is_some_and(|run| !run.is_blocked())
+}
+
+#[test]
+fn redrives_wait_for_the_retries_of_a_tick_and_for_each_other() {
+    let mut shard = with_dead_letters();
+    shard.run(&tick(4, NIGHTLY, retryable(1)));
+    shard.run(&start(id(4), PEER, 0));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::INCARNATIONS));
+    assert_eq!([1, 2].map(|n| shard.run(&redrive(n))), [ShardReply::Accepted, ShardReply::Accepted]);
+    assert!(matches!(shard.run(&redrive(3)), ShardReply::OrderingRefused(_)));
+    assert_eq!(shard.unfinished(id(4)).unwrap().started, Some(PEER));
+
+    shard.run(&fail_run(id(4)));
+    assert_eq!([11, 12].map(|n| may_start(&shard, n)), [false, false]);
+    let retry: ActivationId =
+        shard.record(id(4)).unwrap().record.annotations.get("nextAttempt").unwrap().read().unwrap();
+    shard.run(&fail_run(retry));
+    assert_eq!([11, 12].map(|n| may_start(&shard, n)), [true, false]);
+    shard.run(&tick(5, NIGHTLY, vec![1]));
+    assert!(is_skipped(&shard, 5));
+
+    shard.run(&ShardOp::Cancel(Cancel { namespace: namespace(), id: id(11), store: true }));
+    assert!(may_start(&shard, 12));
+    shard.run(&finish_task(12, true));
+    shard.run(&redrive(3));
+    assert!(may_start(&shard, 13));
+}
+
+#[test]
+fn level_4_applies_redrives_as_released_and_level_5_adds_none_to_overlapping_runs() {
+    let mut shard = with_dead_letters();
+    for n in [1, 2] {
+        shard.run(&redrive(n));
+        assert!(may_start(&shard, 10 + n));
+    }
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::INCARNATIONS));
+    assert!(matches!(shard.run(&redrive(3)), ShardReply::OrderingRefused(_)));
+    shard.run(&finish_task(11, true));
+    assert_eq!(shard.run(&redrive(3)), ShardReply::Accepted);
+    assert_eq!([12, 13].map(|n| may_start(&shard, n)), [true, false]);
+}
+
+#[test]
+fn the_run_of_a_deleted_app_skips_no_tick_of_its_successor() {
+    let mut shard = raised();
+    shard.run(&tick(1, NIGHTLY, vec![1]));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::INCARNATIONS));
+    for (n, incarnation) in [(2, 7_u64), (3, 7), (4, 8)] {
+        let ShardOp::Fire(mut fire) = tick(n, NIGHTLY, vec![1]) else { unreachable!() };
+        Arc::make_mut(&mut fire).activations[0].if_lost.annotations.set(annotation::INCARNATION, incarnation);
+        shard.run(&ShardOp::Fire(fire));
+        assert_eq!(is_skipped(&shard, n), n == 3, "{n}");
+    }
 }
