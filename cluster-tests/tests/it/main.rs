@@ -27,6 +27,7 @@ mod docker;
 mod escapes;
 mod examples;
 mod feeds;
+mod final_parameters;
 mod flows;
 mod fs_group;
 mod functions;

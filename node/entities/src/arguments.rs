@@ -50,11 +50,16 @@ impl ResolvedAction {
     /// Source: apache/openwhisk `PrimitiveActions.scala`, `Actions.scala` (`isConfigurable`).
     pub fn arguments(&self, payload: &str) -> Result<Arguments, ArgumentsError> {
         let members = Members::parse(payload)?;
-        let is_protected = |key| self.places.get(key).is_some_and(|place| !self.parameters.0[*place].value.is_null());
-        if self.is_final && members.iter().any(|(key, _)| is_protected(key)) {
+        if members.iter().any(|(key, _)| self.is_final_parameter(key)) {
             return Err(ArgumentsError::Final);
         }
         Ok(self.for_invocation(payload, &members))
+    }
+
+    /// Whether the annotation `final` keeps callers from overriding `name`.
+    #[doc(hidden)]
+    pub fn is_final_parameter(&self, name: &str) -> bool {
+        self.is_final && self.places.get(name).is_some_and(|place| !self.parameters.0[*place].value.is_null())
     }
 
     /// Whether [`Self::arguments`] would return every valid payload unchanged.
@@ -70,7 +75,7 @@ impl ResolvedAction {
     }
 
     /// The arguments for one step of a sequence or composition. An array replaces all parameters. As in OpenWhisk,
-    /// `input` may override final parameters.
+    /// `input` may override final parameters. The flow checks what came from outside.
     #[doc(hidden)]
     pub fn step_arguments(&self, input: &RawJson) -> Result<Arguments, ArgumentsError> {
         if input.as_str().trim_start().starts_with('[') {

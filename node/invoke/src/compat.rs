@@ -73,6 +73,7 @@ impl From<InvocationError> for InvokeError {
                 Self::BacklogFull { count: clamp(size.count), allowed: clamp(limit.count) }
             }
             InvocationError::Ordering(refusal) => Self::NotRecorded(refusal.to_string()),
+            InvocationError::FinalParameter => Self::NotRecorded(error.to_string()),
             InvocationError::Key(refusal) => Self::NotRecorded(refusal.to_string()),
         }
     }

@@ -49,6 +49,9 @@ pub enum InvocationError {
     /// Nothing ran, because of the work that its ordering key already has.
     #[error(transparent)]
     Ordering(Box<protocol::ordering::OrderingRefusal>),
+    /// No component ran, because a web request overrides a final parameter inside its flow.
+    #[error("{}", messages::FINAL_PARAMETERS)]
+    FinalParameter,
 }
 
 impl From<AcquireError> for InvocationError {

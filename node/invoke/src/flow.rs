@@ -8,6 +8,7 @@
 
 mod conductor;
 mod frame;
+mod outside;
 mod redrive;
 pub(crate) mod retries;
 
@@ -32,6 +33,7 @@ use whisp_entities::{
 use self::conductor::Continuation;
 pub(crate) use self::{
     frame::state_bytes,
+    outside::OutsideNames,
     redrive::{reopen, reroute_conductor},
 };
 use crate::job::{self, Job, by_same_caller, failure};
@@ -73,6 +75,8 @@ pub(crate) enum Next {
     Step(NextStep),
     /// The record of the outermost flow.
     End(Box<Activation>),
+    /// Like `End`, because input from outside overrides a final parameter. No component has run.
+    Refused(Box<Activation>),
 }
 
 impl Transition {
@@ -80,7 +84,7 @@ impl Transition {
     pub fn split(mut self) -> (Vec<Activation>, Option<NextStep>) {
         match self.next {
             Next::Step(step) => (self.finished, Some(step)),
-            Next::End(record) => {
+            Next::End(record) | Next::Refused(record) => {
                 self.finished.push(*record);
                 (self.finished, None)
             }
@@ -89,9 +93,15 @@ impl Transition {
 }
 
 /// Starts the flow `action`. `work` is its invocation, whose arguments are the bare payload.
-pub(crate) async fn begin(entities: &Entities, work: &AcceptedWork, action: &ResolvedAction, mode: Mode) -> Transition {
+pub(crate) async fn begin(
+    entities: &Entities,
+    work: &AcceptedWork,
+    action: &ResolvedAction,
+    outside: OutsideNames,
+    mode: Mode,
+) -> Transition {
     let flow = Flow { top: frame::open(work, action), outer: Vec::new(), steps: 0, blocking: mode == Mode::Blocking };
-    let mut interpreter = Interpreter { entities, caller: work, flow, mode, reused_id: None, failure: None };
+    let mut interpreter = Interpreter { entities, caller: work, flow, outside, mode, reused_id: None, failure: None };
     let first = interpreter.start(RawJson::checked(&work.arguments));
     interpreter.run(first).await
 }
@@ -104,6 +114,7 @@ pub(crate) async fn repeat(
     mut flow: Flow,
     policy: Option<RetryPolicy>,
 ) -> Transition {
+    let outside = OutsideNames::take(&mut flow);
     flow.top.record.logs.pop();
     flow.steps = flow.steps.saturating_sub(1);
     let (name, input) = (invoked_name(&work.action, work.binding.as_ref()), RawJson::checked(&work.arguments));
@@ -111,6 +122,7 @@ pub(crate) async fn repeat(
         entities,
         caller: work,
         flow,
+        outside,
         mode: Mode::Accepted(policy),
         reused_id: Some(work.activation_id),
         failure: None,
@@ -137,18 +149,27 @@ pub(crate) async fn resume(
         // A conductor must not handle this like the failure of a component.
         return abort(flow, &record.response);
     }
-    let mut interpreter = Interpreter { entities, caller: work, flow, mode, reused_id: None, failure: None };
+    let of_step = OutsideNames::take(&mut flow);
+    // A conductor may pass its input on, whereas the result of a component is trusted.
+    let outside = if awaits_conductor(&flow) { of_step } else { OutsideNames::default() };
+    let mut interpreter = Interpreter { entities, caller: work, flow, outside, mode, reused_id: None, failure: None };
     let next = interpreter.receive(record.response.clone());
     interpreter.run(next).await
 }
 
 /// Ends every frame of `flow` with `response`.
-fn abort(mut flow: Flow, response: &Response) -> Transition {
+fn abort(flow: Flow, response: &Response) -> Transition {
     let mut finished = Vec::new();
+    let outermost = close_all(flow, response, &mut finished);
+    Transition { finished, next: Next::End(outermost), failure: None }
+}
+
+/// Returns the record of the outermost frame, and adds those of the others to `finished`.
+fn close_all(mut flow: Flow, response: &Response, finished: &mut Vec<Activation>) -> Box<Activation> {
     while let Some(record) = frame::pop(&mut flow, response) {
         finished.push(record);
     }
-    Transition { finished, next: Next::End(Box::new(frame::close(flow.top, response.clone()))), failure: None }
+    Box::new(frame::close(flow.top, response.clone()))
 }
 
 /// Ends every frame of `flow` because its current step could not be invoked.
@@ -227,6 +248,7 @@ struct Interpreter<'a> {
     /// Any activation of the flow: they all have the same caller.
     caller: &'a AcceptedWork,
     flow: Flow,
+    outside: OutsideNames,
     mode: Mode,
     /// The id of a step that is replaced, for the frame that takes its place. The previous attempt names it.
     reused_id: Option<ActivationId>,
@@ -241,16 +263,22 @@ impl Interpreter<'_> {
         loop {
             next = match next {
                 Instruction::Call(name, input) => {
+                    self.outside.retain_members_of(&input);
                     match resolve(self.entities, &self.flow, &name).await {
+                        Ok(action) if self.outside.override_final(&action) => {
+                            // It is not retried, or any sender could fill the namespace's dead letters.
+                            let response = application_error(messages::FINAL_PARAMETERS);
+                            let next = Next::Refused(close_all(self.flow, &response, &mut finished));
+                            return Transition { finished, next, failure: None };
+                        }
                         Ok(action) if action.action_type != ActionType::Primitive && !awaits_conductor(&self.flow) => {
                             self.enter(&action, input)
                         }
                         Ok(_) if frame::state_bytes(&self.flow) > MAX_STATE_BYTES => {
                             let response = application_error(messages::STEP_TOO_LARGE);
                             self.note_failure(&response);
-                            let aborted = abort(self.flow, &response);
-                            finished.extend(aborted.finished);
-                            return Transition { finished, next: aborted.next, failure: self.failure };
+                            let next = Next::End(close_all(self.flow, &response, &mut finished));
+                            return Transition { finished, next, failure: self.failure };
                         }
                         Ok(action) => match action.step_arguments(&input) {
                             Ok(merged) => {
@@ -320,6 +348,7 @@ impl Interpreter<'_> {
     ) -> Transition {
         let work = self.component(work, None);
         self.flow.steps += 1;
+        self.outside.save(&mut self.flow);
         let job = Box::new(Job::new(work, Some(Arc::new(self.flow))));
         Transition { finished, next: Next::Step(NextStep { job, action }), failure: self.failure }
     }

@@ -141,6 +141,22 @@ struct Inner {
     throttle: Throttle,
 }
 
+/// Who sent an invocation.
+enum Sender {
+    KeyHolder,
+    /// The caller of a web action, who always waits. It has a sink if the result is to become an HTTP response.
+    Visitor(Option<Sink>),
+}
+
+impl Sender {
+    fn into_stream(self) -> Option<Sink> {
+        match self {
+            Self::KeyHolder => None,
+            Self::Visitor(stream) => stream,
+        }
+    }
+}
+
 impl Invoker {
     #[doc(hidden)]
     pub fn start(Setup { parts, dead_letters, tracer, app_logs, grants, check_web_result }: Setup) -> Self {
@@ -194,10 +210,20 @@ impl Invoker {
         invocation: Invocation,
         permit: Option<Permit>,
     ) -> impl Future<Output = Result<Invoked, InvocationError>> {
-        self.invoke_with_permit(invocation, permit, None)
+        self.invoke_with_permit(invocation, permit, Sender::KeyHolder)
     }
 
-    /// Like [`Self::invoke_admitted`], but returns a streamed body as it is produced instead of collecting it. Dropping
+    /// Like [`Self::invoke_admitted`], for a web request.
+    #[doc(hidden)]
+    pub fn invoke_web(
+        &self,
+        invocation: Invocation,
+        permit: Option<Permit>,
+    ) -> impl Future<Output = Result<Invoked, InvocationError>> {
+        self.invoke_with_permit(invocation, permit, Sender::Visitor(None))
+    }
+
+    /// Like [`Self::invoke_web`], but returns a streamed body as it is produced instead of collecting it. Dropping
     /// this future or the stream cancels the stream.
     #[doc(hidden)]
     pub async fn invoke_streaming(
@@ -206,7 +232,8 @@ impl Invoker {
         permit: Option<Permit>,
     ) -> Result<Answered, InvocationError> {
         let (sink, opening) = stream::sink();
-        match opening.race(std::pin::pin!(self.invoke_with_permit(invocation, permit, Some(sink)))).await {
+        let sender = Sender::Visitor(Some(sink));
+        match opening.race(std::pin::pin!(self.invoke_with_permit(invocation, permit, sender))).await {
             First::Outcome(outcome) => outcome.map(Answered::Whole),
             First::Stream(opened, _) => Ok(Answered::Stream(opened)),
         }
@@ -216,12 +243,12 @@ impl Invoker {
         &self,
         invocation: Invocation,
         permit: Option<Permit>,
-        stream: Option<Sink>,
+        sender: Sender,
     ) -> Result<Invoked, InvocationError> {
-        let Some(permit) = permit else { return self.route(invocation, stream).await };
+        let Some(permit) = permit else { return self.route(invocation, sender).await };
         let invoker = self.clone();
         let invoke = async move {
-            let outcome = invoker.route(invocation, stream).await;
+            let outcome = invoker.route(invocation, sender).await;
             if matches!(outcome, Ok(Invoked::Done(_))) {
                 permit.release();
             }
@@ -230,14 +257,15 @@ impl Invoker {
         DetachOnDrop::new(invoke, &self.0.context.tasks).await
     }
 
-    /// Sends `invocation` down its path. Only a blocking call of a primitive action may open a `stream`.
-    async fn route(&self, invocation: Invocation, stream: Option<Sink>) -> Result<Invoked, InvocationError> {
+    /// Sends `invocation` down its path. Only a blocking call of a primitive action may open a stream.
+    async fn route(&self, invocation: Invocation, sender: Sender) -> Result<Invoked, InvocationError> {
         let context = &self.0.context;
         let _under_way = context.enter()?;
         let deadline = invocation.blocking.map(|wait| Instant::now() + wait);
         let (work, action) = self.new_work(invocation);
         match (action.action_type, deadline) {
             (ActionType::Primitive, Some(deadline)) => {
+                let stream = sender.into_stream();
                 self.run_for_caller(Box::new(Job { stream, ..Job::new(work, None) }), action, deadline).await
             }
             (ActionType::Primitive, None) => {
@@ -245,8 +273,7 @@ impl Invoker {
                 DetachOnDrop::new(self.accept(Job::new(work, None), action, permit), &context.tasks).await
             }
             (_, Some(deadline)) => {
-                let check = stream.map(|_| context.check_web_result);
-                DetachOnDrop::new(self.clone().run_flow(work, action, deadline, check), &context.tasks).await
+                DetachOnDrop::new(self.clone().run_flow(work, action, deadline, sender), &context.tasks).await
             }
             (_, None) => {
                 DetachOnDrop::new(Arc::clone(&self.0.backlog).accept_flow(work, action, None), &context.tasks).await

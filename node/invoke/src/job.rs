@@ -66,6 +66,8 @@ pub(crate) struct Job {
     /// Set until its acceptance if the job has an ordering key. From then on, the shard keeps the order.
     pub ordering: Option<Box<OrderingTerms>>,
     pub unmerged: Option<Box<Unmerged>>,
+    /// Set if the job was loaded with the input of a fire, which includes these.
+    pub trigger_parameters: Option<RawJson>,
     /// Set once a blocking call waits. Its arguments keep this version's parameters even if it then runs a newer one.
     pub first_action: Option<Arc<ResolvedAction>>,
     /// When the caller made the invocation that this step or attempt belongs to, in milliseconds since the epoch.
@@ -75,7 +77,17 @@ pub(crate) struct Job {
 impl Job {
     pub fn new(work: AcceptedWork, flow: Option<Arc<Flow>>) -> Self {
         let invoked_ms = flow.as_ref().map_or(work.received_ms, |flow| flow.outermost().start_ms);
-        Self { work, flow, stream: None, task: None, ordering: None, unmerged: None, first_action: None, invoked_ms }
+        Self {
+            work,
+            flow,
+            stream: None,
+            task: None,
+            ordering: None,
+            unmerged: None,
+            trigger_parameters: None,
+            first_action: None,
+            invoked_ms,
+        }
     }
 
     /// The version that the job would run now, if there is one.

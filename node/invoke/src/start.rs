@@ -26,7 +26,7 @@ use whisp_entities::{
 use crate::{
     activations::record,
     context::Context,
-    flow,
+    flow::{self, OutsideNames},
     job::{Job, failure},
     tasks,
 };
@@ -139,6 +139,12 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
         };
         let Err(text) = checked else { return Verdict::Run(action) };
         let response = failure(ActivationStatus::ApplicationError, &text);
+        return reject(&job.work, version, response, Visibility::Normal);
+    }
+
+    // The action of a step may have been created or changed since its flow checked the input.
+    if action.is_final && job.flow.as_ref().is_some_and(|flow| OutsideNames::of_step(flow).override_final(&action)) {
+        let response = failure(ActivationStatus::ApplicationError, messages::FINAL_PARAMETERS);
         return reject(&job.work, version, response, Visibility::Normal);
     }
 

@@ -10,6 +10,11 @@ use crate::job::failure;
 /// The annotation that selects [`Rules::Strict`]. Only the JSON value `true` counts.
 pub const STRICT: &str = "web-strict";
 
+/// The arguments in which the node describes a request. A caller cannot set them.
+#[doc(hidden)]
+pub const CONTEXT_ARGUMENTS: [&str; 6] =
+    ["__ow_method", "__ow_headers", "__ow_path", "__ow_user", "__ow_query", "__ow_body"];
+
 /// Tells Whisp's launchers that the action has [`Rules::Strict`].
 pub(crate) const STRICT_VARIABLE: &str = "__WHISP_WEB_STRICT";
 

@@ -223,6 +223,7 @@ impl From<InvocationError> for ApiError {
         let code = match &error {
             InvocationError::BacklogFull { .. } => ErrorCode::TooManyRequests,
             InvocationError::DeadLettersFull { .. } | InvocationError::Ordering(_) => ErrorCode::TooManyRequests,
+            InvocationError::FinalParameter => ErrorCode::BadRequest,
             InvocationError::TooLarge => ErrorCode::TooLarge,
             InvocationError::Key(KeyRefusal::Repeated(_)) => ErrorCode::Conflict,
             InvocationError::Key(KeyRefusal::Mismatch(_)) => ErrorCode::Unprocessable,

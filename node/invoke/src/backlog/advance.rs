@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     InvocationError, Invoked,
-    flow::{self, Mode, NextStep, Transition},
+    flow::{self, Mode, NextStep, OutsideNames, Transition},
     job::{Job, failure},
     start::Visibility,
 };
@@ -55,7 +55,8 @@ impl Backlog {
         key: Option<KeyClaim>,
     ) -> Result<Invoked, InvocationError> {
         let id = work.activation_id;
-        let transition = flow::begin(&self.context.entities, &work, &action, Mode::Accepted(None)).await;
+        let transition =
+            flow::begin(&self.context.entities, &work, &action, OutsideNames::default(), Mode::Accepted(None)).await;
         let is_retried = transition.failure.is_some() && retry_policy::of(&action.action.annotations).is_some();
         let (finished, next) = transition.split();
         let (job, action) = match next {
@@ -102,7 +103,11 @@ impl Backlog {
     ) -> Result<(), Response> {
         let (entities, work) = (&self.context.entities, &job.work);
         let (transition, blocking) = match &job.flow {
-            None => (flow::begin(entities, work, action, Mode::Accepted(policy)).await, false),
+            None => {
+                let of_fire = |parameters| OutsideNames::of_fire(&work.arguments, parameters);
+                let outside = job.trigger_parameters.as_ref().map(of_fire).unwrap_or_default();
+                (flow::begin(entities, work, action, outside, Mode::Accepted(policy)).await, false)
+            }
             Some(flow) => (flow::repeat(entities, work, Flow::clone(flow), policy).await, flow.blocking),
         };
         let current =

@@ -149,7 +149,8 @@ impl Backlog {
             }
             Input::Fire(fire) => {
                 let read = || self.context.groups.fire_input(waiting.shard, fire);
-                let input = self.read_with(waiting.id, read, codec::decode).await?;
+                let input = self.read_with(waiting.id, read, codec::decode::<FireInput>).await?;
+                job.trigger_parameters = Some(input.parameters.clone());
                 (self.unseal_fire(fire, &input).map(|arguments| (arguments, Vec::new())), Some(Origin::Rule))
             }
         };

@@ -18,6 +18,7 @@ use whisp_entities::{
     retry_policy,
 };
 
+use super::outside;
 use crate::{activations::record::caused_by, job::failure};
 
 /// The frame of `work`, an invocation of the sequence or conductor `action`.
@@ -71,6 +72,7 @@ pub(super) fn open(work: &AcceptedWork, action: &ResolvedAction) -> Frame {
 /// The record of `frame`, which ends with `response`.
 pub(super) fn close(frame: Frame, response: Response) -> Activation {
     let mut record = frame.record;
+    record.annotations.remove(outside::ANNOTATION);
     if let Some(memory_mb) = frame.max_memory_mb {
         record.annotations.set("limits", limits_annotation(&ActionLimits { memory_mb, ..frame.limits }));
     }

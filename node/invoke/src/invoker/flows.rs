@@ -6,11 +6,11 @@ use std::{sync::Arc, time::Instant};
 use protocol::{command::AcceptedWork, flow::Flow};
 use whisp_entities::resolved::ResolvedAction;
 
-use super::Invoker;
+use super::{Invoker, Sender};
 use crate::{
     InvocationError, Invoked,
     flow::{
-        self, Mode, Next, NextStep,
+        self, Mode, Next, NextStep, OutsideNames,
         retries::{Unconfirmed, mark_unconfirmed},
     },
     job::{Job, by_same_caller},
@@ -21,18 +21,22 @@ const LOG_TARGET: &str = "node::invoke::flow::blocking";
 
 impl Invoker {
     /// Runs the flow `action`. Not cancel safe: dropping it between two steps leaves the flow without a record.
-    /// `check` is set if the result is to become an HTTP response.
     pub(super) async fn run_flow(
         self,
         work: AcceptedWork,
         action: Arc<ResolvedAction>,
         deadline: Instant,
-        check: Option<web::Check>,
+        sender: Sender,
     ) -> Result<Invoked, InvocationError> {
         let (context, id) = (&self.0.context, work.activation_id);
         // Steps register themselves. This entry keeps the flow listed between them.
         let _active = context.active.register(&work, None, &action);
-        let mut transition = flow::begin(&context.entities, &work, &action, Mode::Blocking).await;
+        let outside = match sender {
+            Sender::KeyHolder => OutsideNames::default(),
+            Sender::Visitor(_) => OutsideNames::of_request(&work.arguments),
+        };
+        let check = sender.into_stream().map(|_| context.check_web_result);
+        let mut transition = flow::begin(&context.entities, &work, &action, outside, Mode::Blocking).await;
         // Free the payload.
         let work = by_same_caller(&{ work }, &action);
         loop {
@@ -45,6 +49,10 @@ impl Invoker {
                         web::explain(&mut record, &action, check);
                     }
                     return Ok(context.end_without_run(&work, *record));
+                }
+                Next::Refused(record) => {
+                    context.end_without_run(&work, *record);
+                    return Err(InvocationError::FinalParameter);
                 }
                 Next::Step(NextStep { job, action }) => (job, action),
             };

@@ -16,7 +16,7 @@ use whisp_entities::{
     arguments::{Arguments, ArgumentsError},
     resolved::ResolvedAction,
 };
-use whisp_invoke::media_type::MediaType;
+use whisp_invoke::{media_type::MediaType, web::CONTEXT_ARGUMENTS};
 
 use super::{Forwarded, target::Target};
 use crate::api::extract::header_members;
@@ -27,8 +27,6 @@ const PATH: &str = "__ow_path";
 const USER: &str = "__ow_user";
 const QUERY: &str = "__ow_query";
 const BODY: &str = "__ow_body";
-/// The arguments that a caller cannot set.
-const RESERVED: [&str; 6] = [METHOD, HEADERS, PATH, USER, QUERY, BODY];
 
 /// The bytes that are escaped in `__ow_query`. A space is replaced by `+` afterwards.
 const QUERY_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
@@ -150,9 +148,7 @@ impl Input<'_> {
                 payload.string(name, value);
             }
         }
-        let overrides_final = action.is_final
-            && action.parameters.0.iter().any(|stored| !stored.value.is_null() && names.contains(&*stored.key));
-        if overrides_final || RESERVED.iter().any(|reserved| names.contains(reserved)) {
+        if names.iter().any(|name| action.is_final_parameter(name) || CONTEXT_ARGUMENTS.contains(name)) {
             return Err(ArgumentsError::Final);
         }
         Ok(())

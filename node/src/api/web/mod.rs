@@ -269,7 +269,7 @@ impl WebCall<'_> {
         let (invoker, permit) = (&self.state.invoker, permit.take());
         let answered = match extension {
             Extension::Http => invoker.invoke_streaming(invocation, permit).await,
-            _ => invoker.invoke_admitted(invocation, permit).await.map(Answered::Whole),
+            _ => invoker.invoke_web(invocation, permit).await.map(Answered::Whole),
         };
         answered.map_err(|error| match error {
             InvocationError::Overloaded | InvocationError::NoMemory(_) => ApiError::default_of(ErrorCode::Unavailable),
