@@ -33,9 +33,9 @@ impl CodeCache {
         Ok(Self { files: Blobs::open_copies(dir)?, limit: limit.bytes(), bytes })
     }
 
-    /// The bytes named `sha256`, if they are here and whole.
-    pub(super) fn read(&self, sha256: &[u8; 32]) -> Option<Bytes> {
-        let bytes = self.files.load(sha256);
+    /// The bytes named `sha256`, if they are here and whole. `room` is as for [`Blobs::load`].
+    pub(super) fn read(&self, sha256: &[u8; 32], room: u64) -> Option<Bytes> {
+        let bytes = self.files.load(sha256, room);
         let used = match &bytes {
             Ok(_) => self.files.touch(sha256).map(drop),
             Err(error) if error.is_missing() => Ok(()),
@@ -48,9 +48,9 @@ impl CodeCache {
         bytes.ok()
     }
 
-    /// As [`Blobs::read`]; it does not count as a use.
-    pub(super) fn peek(&self, sha256: &[u8; 32]) -> Result<Bytes, BlobError> {
-        self.files.load(sha256)
+    /// As [`Blobs::load`]; it does not count as a use.
+    pub(super) fn peek(&self, sha256: &[u8; 32], room: u64) -> Result<Bytes, BlobError> {
+        self.files.load(sha256, room)
     }
 
     /// As [`Blobs::read_part`].
@@ -147,15 +147,15 @@ mod tests {
         for (hash, minutes) in [(a, 3), (b, 2), (c, 1)] {
             age(&cache, &hash, Duration::from_secs(60 * minutes));
         }
-        assert!(cache.read(&a).is_some(), "now it is the youngest");
+        assert!(cache.read(&a, 0).is_some(), "now it is the youngest");
         // What was there before a restart counts as well.
         let cache = open();
         let d = copy(&cache, &"d".repeat(30));
-        assert!(cache.read(&b).is_none() && cache.read(&c).is_none(), "of 120 bytes 88 may remain");
-        assert!(cache.read(&a).is_some() && cache.read(&d).is_some());
+        assert!(cache.read(&b, 0).is_none() && cache.read(&c, 0).is_none(), "of 120 bytes 88 may remain");
+        assert!(cache.read(&a, 0).is_some() && cache.read(&d, 0).is_some());
 
         std::fs::write(cache.files.path(&a), "torn").unwrap();
-        assert!(cache.read(&a).is_none() && !cache.files.path(&a).exists());
+        assert!(cache.read(&a, 0).is_none() && !cache.files.path(&a).exists());
     }
 
     #[test]
@@ -172,6 +172,6 @@ mod tests {
         file.set_modified(clock::now() - Duration::from_secs(25 * 3600)).unwrap();
         assert_eq!(cache.take_over(&kept, clock::now()).unwrap(), 1);
         assert!(kept.read(&old).is_err() && kept.read(&young).is_ok());
-        assert_eq!(cache.read(&old).unwrap().as_ref(), b"old");
+        assert_eq!(cache.read(&old, 0).unwrap().as_ref(), b"old");
     }
 }

@@ -86,7 +86,10 @@ impl Cluster {
     /// Like [`Self::read`], but leaves the cache unchanged.
     pub(super) async fn read_once(self: &Arc<Self>, sha256: [u8; 32], size: u64) -> Result<Bytes, ShareError> {
         let cluster = Arc::clone(self);
-        let here = blocking(move || cluster.local.load(&sha256).or_else(|_| cluster.cache.peek(&sha256)));
+        let here = blocking(move || {
+            let room = cluster.catalog.spare_bytes();
+            cluster.local.load(&sha256, room).or_else(|_| cluster.cache.peek(&sha256, room))
+        });
         match here.await? {
             Ok(code) => Ok(code),
             Err(_) => Ok(self.download(sha256, size).await?),
@@ -96,8 +99,10 @@ impl Cluster {
     /// Reads from the local store or the cache. The inner error is the local store's.
     async fn read_here(self: &Arc<Self>, sha256: [u8; 32]) -> Result<Result<Bytes, BlobError>, ShareError> {
         let cluster = Arc::clone(self);
-        let read =
-            blocking(move || cluster.local.load(&sha256).or_else(|error| cluster.cache.read(&sha256).ok_or(error)));
+        let read = blocking(move || {
+            let room = cluster.catalog.spare_bytes();
+            cluster.local.load(&sha256, room).or_else(|error| cluster.cache.read(&sha256, room).ok_or(error))
+        });
         read.await
     }
 

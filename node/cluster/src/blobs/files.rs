@@ -21,7 +21,7 @@ use raft_store::mistakes::{Mistake, makes};
 use sha2::{Digest, Sha256};
 use whisp_base::mapped;
 
-use super::early::RetentionGuard;
+use super::{early::RetentionGuard, snapshots::Snapshots};
 #[doc(inline)]
 pub use crate::{blob_error::BlobError, entities::references::NamedCode};
 
@@ -58,6 +58,7 @@ struct Inner {
     /// Serializes renewal and removal, so that an upload never relies on a file that is being removed.
     renewing: Mutex<()>,
     retention: RetentionGuard,
+    snapshots: Snapshots,
 }
 
 /// Metadata of a blob file.
@@ -83,7 +84,13 @@ impl Blobs {
         if let Some(parent) = dir.parent() {
             sync_dir(parent)?;
         }
-        Ok(Self(Arc::new(Inner { dir, durable: true, renewing: Mutex::new(()), retention: RetentionGuard::default() })))
+        Ok(Self(Arc::new(Inner {
+            dir,
+            durable: true,
+            renewing: Mutex::new(()),
+            retention: RetentionGuard::default(),
+            snapshots: Snapshots::default(),
+        })))
     }
 
     /// Like [`Self::open`], without fsync: cached blobs need not survive a crash.
@@ -94,6 +101,7 @@ impl Blobs {
             durable: false,
             renewing: Mutex::new(()),
             retention: RetentionGuard::default(),
+            snapshots: Snapshots::default(),
         })))
     }
 
@@ -177,18 +185,34 @@ impl Blobs {
         if self::sha256(&bytes) == *sha256 { Ok(bytes) } else { Err(BlobError::Corrupted(path)) }
     }
 
-    /// Like [`Self::read`], but a large blob stays on disk.
-    pub(super) fn load(&self, sha256: &[u8; 32]) -> Result<Bytes, BlobError> {
-        if self.look(sha256).is_none_or(|file| file.size <= mapped::MAX_IN_MEMORY) {
-            return self.read(sha256).map(Bytes::from);
+    /// Like [`Self::read`], but a large blob stays on disk if a copy of it fits into `room` bytes.
+    pub(super) fn load(&self, sha256: &[u8; 32], room: u64) -> Result<Bytes, BlobError> {
+        let in_memory = || self.read(sha256).map(Bytes::from);
+        match self.look(sha256).filter(|file| file.size > mapped::MAX_IN_MEMORY) {
+            None => in_memory(),
+            Some(file) if file.size > room => self.0.snapshots.get(*sha256, in_memory),
+            Some(_) => self.0.snapshots.get(*sha256, || match self.map_copy(sha256) {
+                Ok(copy) => copy.ok_or_else(|| BlobError::Corrupted(self.path(sha256))),
+                // The blob itself may be intact.
+                Err(error) => {
+                    tracing::warn!(target: LOG_TARGET, %error, "failed to copy code blob; reading it into memory");
+                    in_memory()
+                }
+            }),
         }
-        let path = self.path(sha256);
+    }
+
+    /// Maps a private copy of the blob. `None` if its checksum is wrong.
+    fn map_copy(&self, sha256: &[u8; 32]) -> io::Result<Option<Bytes>> {
+        let mut copy = mapped::create_unnamed(&self.unfinished(uuid::Uuid::new_v4().as_bytes()))?;
+        io::copy(&mut File::open(self.path(sha256))?, &mut copy)?;
+        copy.rewind()?;
         // Verified by reading, because a disk error in a mapping is a signal.
-        let Some(file) = open_verified(&path, sha256).map_err(failed("read", &path))? else {
-            return Err(BlobError::Corrupted(path));
-        };
-        // SAFETY: a blob gets its name when it is complete, and is only replaced or removed afterwards.
-        unsafe { mapped::map(&file) }.map_err(failed("map", &path))
+        if hash_of_file(&mut copy)? != *sha256 {
+            return Ok(None);
+        }
+        // SAFETY: the file has no name and no other descriptor.
+        unsafe { mapped::map(&copy) }.map(Some)
     }
 
     /// Up to `most` bytes starting at `offset`, unverified. `None`: there is no such file.

@@ -10,7 +10,7 @@
 //!   be fetched from their channel again (`packages.rs`).
 //!
 //! `serve.rs` handles requests from peers. Blobs are sent in 1 MiB parts, and the bytes of a large one are a
-//! [mapped](whisp_base::mapped) file.
+//! [mapped](whisp_base::mapped) copy of its file (`snapshots.rs`).
 
 mod cache;
 #[doc(hidden)]
@@ -22,6 +22,7 @@ mod missing;
 pub mod packages;
 mod repair;
 mod serve;
+mod snapshots;
 #[cfg(test)]
 mod tests;
 mod upload;
@@ -108,6 +109,11 @@ pub trait Catalog: Send + Sync {
     }
     /// Whether disk space is too low for new data.
     fn is_short(&self) -> bool;
+    /// How much can be written before the disk is short.
+    #[doc(hidden)]
+    fn spare_bytes(&self) -> u64 {
+        if self.is_short() { 0 } else { u64::MAX }
+    }
     /// The versions of actions that reference one of the blobs. May wait for the disk.
     #[doc(hidden)]
     fn versions_using(&self, _blobs: &Hashes) -> Result<BTreeSet<String>, EntityError> {
@@ -130,6 +136,10 @@ impl Catalog for Store {
 
     fn is_short(&self) -> bool {
         self.space().is_short()
+    }
+
+    fn spare_bytes(&self) -> u64 {
+        self.space().free_bytes().saturating_sub(self.space().min_free_bytes())
     }
 
     fn versions_using(&self, blobs: &Hashes) -> Result<BTreeSet<String>, EntityError> {

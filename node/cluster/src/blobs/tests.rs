@@ -363,7 +363,7 @@ async fn a_learner_forgets_copies_but_not_what_it_needs_as_a_voter() {
         learner.blobs.read(code).await.unwrap();
     }
     let copies =
-        || codes.iter().filter(|code| learner.blobs.cluster.as_ref().unwrap().cache.read(&code.sha256).is_some());
+        || codes.iter().filter(|code| learner.blobs.cluster.as_ref().unwrap().cache.read(&code.sha256, 0).is_some());
     let kept = copies().count();
     assert!((1..=4).contains(&kept), "{kept} copies are in the room for 4");
 
