@@ -1,7 +1,21 @@
-//! Reads headers whose values are comma-separated lists (RFC 9110, 5.6.1).
+//! Compares the names of headers, and reads values that are comma-separated lists (RFC 9110, 5.6.1).
+
+use std::borrow::Cow;
 
 use actix_web::http::header::{ACCEPT, HeaderMap, HeaderName};
 use whisp_base::http1;
+
+/// The lower-case `name` with `-` for all punctuation. Servers that turn headers into variables, as CGI and PHP do, read
+/// `x.role`, `x_role` and `x-role` alike, so a header that the node vouches for must be protected in every spelling.
+pub(super) fn folded_name(name: &str) -> Cow<'_, str> {
+    let is_folded = |c: char| c != '-' && !c.is_ascii_alphanumeric();
+    if name.contains(is_folded) { name.replace(is_folded, "-").into() } else { name.into() }
+}
+
+/// Whether `headers` has the lower-case `name` in any [spelling](folded_name).
+pub(super) fn has_name(headers: &[(&str, &str)], name: &str) -> bool {
+    headers.iter().any(|(other, _)| other.len() == name.len() && folded_name(other) == folded_name(name))
+}
 
 /// The elements of all lines of the header `name`.
 pub(super) fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {

@@ -82,7 +82,7 @@ fn a_closed_app_admits_only_keys_that_may_invoke_and_never_sees_them() {
     println!("the app gets the identity, and no credential");
     for (host, base) in entrances {
         let caller = Api::new(node.address(), &invoker).with_header("host", host);
-        let caller = caller.with_header("x-whisp-user", "forged").with_header("x_whisp_role", "forged");
+        let caller = caller.with_header("x-whisp-user", "forged").with_header("x.whisp_role", "forged");
         let seen =
             caller.with_header("cookie", "__Host-whisp-session=forged; a=1").get(&format!("{base}/a")).expect(200);
         assert_eq!(identity(&seen), ["ci", "key:ci", "invoker"]);

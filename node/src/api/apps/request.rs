@@ -17,7 +17,7 @@ use whisp_gateway::policy::is_identity_header;
 use whisp_invoke::apps::ForwardedHeaders;
 
 use super::{compression::original_condition, cookies};
-use crate::api::headers::has_token;
+use crate::api::headers::{folded_name, has_name, has_token};
 
 /// The fetch launcher's header for work that continues after a response.
 pub(super) const WAIT_UNTIL: &str = "x-whisp-wait-until";
@@ -64,11 +64,9 @@ pub(super) fn is_hop_by_hop(name: &str) -> bool {
     )
 }
 
-/// Whether only the node may set a header. CGI-style servers read `_` as `-`.
+/// Whether only the node may set a header.
 fn is_reserved(name: &str) -> bool {
-    if name.contains('_') {
-        return is_reserved(&name.replace('_', "-"));
-    }
+    let name = &*folded_name(name);
     matches!(name, "host" | "content-length" | "expect" | "forwarded" | "x-real-ip" | "x-request-id" | "proxy")
         || name.starts_with("x-forwarded-")
         || name.starts_with("x-whisp-")
@@ -128,7 +126,7 @@ impl Head<'_> {
             let is_allowed = !is_reserved(name) || is_trusted(name);
             let is_option = options.clone().any(|line| http1::has_token(line.as_bytes(), name));
             let is_withheld = self.withholds_authorization && name == "authorization";
-            if !is_allowed || is_option || is_withheld || is_replaced(name) {
+            if !is_allowed || is_option || is_withheld || has_name(self.replaced, name) {
                 continue;
             }
             if name == "cookie" {
@@ -173,15 +171,15 @@ mod tests {
 
     use super::*;
 
-    fn headers(lines: &[(&'static str, &'static str)]) -> HeaderMap {
+    fn headers(lines: &[(&str, &'static str)]) -> HeaderMap {
         let mut headers = HeaderMap::new();
         for (name, value) in lines {
-            headers.append(HeaderName::from_static(name), HeaderValue::from_static(value));
+            headers.append(HeaderName::try_from(*name).unwrap(), HeaderValue::from_static(value));
         }
         headers
     }
 
-    fn encode(given: &[(&'static str, &'static str)], replaced: &[(&str, &str)]) -> Vec<String> {
+    fn encode(given: &[(&str, &'static str)], replaced: &[(&str, &str)]) -> Vec<String> {
         let headers = headers(given);
         let head = Head {
             method: &Method::POST,
@@ -235,6 +233,20 @@ mod tests {
             "content-length: 3",
         ];
         assert_eq!(encode(&forged, &[]), expected);
+    }
+
+    #[test]
+    fn no_punctuation_disguises_a_reserved_or_replaced_header() {
+        let replaced = [("x-tenant", "a"), ("x_plan", "b")];
+        let protected =
+            ["x-whisp-user-id", "x-forwarded-for", "x-real-ip", "x-api-key-id", "x-oidc-sub", "x-tenant", "x-plan"];
+        for mark in "!#$%&'*+-.^_`|~".chars().map(String::from) {
+            for name in protected.map(|name| name.replace('-', &mark)) {
+                assert_eq!(encode(&[(&name, "forged")], &replaced), encode(&[], &replaced));
+            }
+            let own = format!("x{mark}own");
+            assert!(encode(&[(&own, "kept")], &replaced).contains(&format!("{own}: kept")));
+        }
     }
 
     #[test]

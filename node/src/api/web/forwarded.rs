@@ -6,6 +6,7 @@ use super::{
     target::SECRET_HEADER,
     url::{Extension, WebUrl},
 };
+use crate::api::headers::{folded_name, has_name};
 
 pub struct Forwarded<'a> {
     pub backend: &'a Backend,
@@ -33,7 +34,7 @@ impl<'a> Forwarded<'a> {
 
     /// Whether the caller's header `name` is withheld from the action.
     pub(super) fn replaces(&self, name: &str) -> bool {
-        is_identity_header(name) || self.header(name).is_some()
+        is_identity_header(&folded_name(name)) || has_name(self.headers, name)
     }
 
     /// The headers for `__ow_headers`. The secret is left out: an action that echoes its input would publish it.
