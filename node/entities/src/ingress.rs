@@ -2,8 +2,8 @@
 //! served without them.
 
 use protocol::{
-    ErrorCode, FullyQualifiedName, Revision,
-    app::ingress::{AppAccess, Ingress, IngressChange},
+    ErrorCode, FullyQualifiedName, RawJson, Revision,
+    app::ingress::{ACCESS_ANNOTATION, AppAccess, Ingress, IngressChange},
     codec,
     command::{MetaKey, MetaTxn},
     document::Document,
@@ -61,19 +61,18 @@ impl Entities {
         .await
     }
 
-    /// Adds the settings of a new app, and the restriction that `delivery` asks for, to the `txn` that stores `action`.
+    /// Adds the settings of a new app, and the `restriction` of its access, to the `txn` that stores `action`.
     /// A version never widens the access: if its rollout failed, that would expose the `replaced` one.
     pub(crate) fn plan_ingress(
         &self,
         action: &Action,
         replaced: Option<&Action>,
-        delivery: &Delivery,
+        restriction: AppAccess,
         txn: &mut MetaTxn,
     ) -> Result<(), EntityError> {
-        let restriction = match delivery {
-            Delivery::Rollout(request) => request.restriction,
-            Delivery::Direct | Delivery::Canary(_) => AppAccess::Public,
-        };
+        if restriction != AppAccess::Public {
+            self.0.groups.require_level(FeatureLevel::OPERATIONS, "Access rules need")?;
+        }
         let is_new = is_app(action) && !replaced.is_some_and(is_app);
         let is_affected = is_new || restriction != AppAccess::Public;
         if !is_affected || !self.0.groups.has_level(FeatureLevel::OPERATIONS) {
@@ -88,6 +87,22 @@ impl Entities {
         txn.ops.extend((ingress != before).then(|| ingress.put(&key)));
         Ok(())
     }
+}
+
+/// The widest access that `action` may have once it is stored. Removes the annotation with which a copy asks for it.
+pub(crate) fn take_restriction(action: &mut Action, delivery: &Delivery) -> Result<AppAccess, EntityError> {
+    if !is_app(action) {
+        return Ok(AppAccess::Public);
+    }
+    let invalid =
+        |_| EntityError::bad_request(format!("The annotation '{ACCESS_ANNOTATION}' must be {}.", AppAccess::EXPECTED));
+    let annotation = action.annotations.get(ACCESS_ANNOTATION);
+    let inherited: AppAccess = annotation.map_or(Ok(AppAccess::Public), RawJson::read).map_err(invalid)?;
+    action.annotations.remove(ACCESS_ANNOTATION);
+    Ok(match delivery {
+        Delivery::Rollout(request) => inherited.max(request.restriction),
+        Delivery::Direct | Delivery::Canary(_) => inherited,
+    })
 }
 
 /// The settings of an action that has just been read.

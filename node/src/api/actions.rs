@@ -2,7 +2,8 @@
 
 use actix_web::{HttpResponse, http::StatusCode};
 use protocol::{
-    ByteSize, EntityName, ErrorCode, FullyQualifiedName,
+    ByteSize, EntityName, ErrorCode, FullyQualifiedName, RawJson,
+    app::ingress::{ACCESS_ANNOTATION, AppAccess},
     entity::{
         Entity,
         action::{ActionContent, ActionDocument, ActionSettings, ActionSummary},
@@ -104,6 +105,13 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
     }
     found.merged.iter_mut().for_each(|parameters| visible::hide_values(call.access.role, parameters));
     visible::hide_annotations(call.access.role, &mut found.action.annotations);
+    if with_code && resolved.app.is_some() {
+        // Only the current version has the settings, and `resolved` may be an earlier one.
+        let access = entities.resolve(&call.caller.namespace, &name).await?.ingress.access;
+        if access != AppAccess::Public {
+            found.action.annotations.set(ACCESS_ANNOTATION, RawJson::string(access.as_str()));
+        }
+    }
     shown(found, !with_code, permit).await
 }
 

@@ -4,7 +4,7 @@ use protocol::{
     annotations::PROVIDE_API_KEY,
     app::{
         ANNOTATION, App, Form, NATIVE_IMAGE,
-        ingress::AppAccess,
+        ingress::{ACCESS_ANNOTATION, AppAccess},
         processes::{ANNOTATION as PROCESSES_ANNOTATION, AppProcesses},
     },
 };
@@ -85,7 +85,7 @@ impl Exporter<'_> {
         }
         entry.section("limits", limits);
         stored.annotations.retain(|annotation| match annotation.key.as_str() {
-            ANNOTATION | BUILD_ANNOTATION | PROCESSES_ANNOTATION => false,
+            ANNOTATION | ACCESS_ANNOTATION | BUILD_ANNOTATION | PROCESSES_ANNOTATION => false,
             key => key != PROVIDE_API_KEY || annotation.json() != Value::Bool(false),
         });
         entry.section("annotations", self.annotations(&owner, &stored));
