@@ -1,4 +1,4 @@
-# Runs the gate on every change. A tag such as v1.2.3 also publishes a release with the packages of `./dev dist`.
+# Runs the gate on every change. A tag such as v1.2.3 also runs full.yml, and then publishes the packages of `./dev dist`.
 name: CI
 
 on:
@@ -16,31 +16,24 @@ concurrency:
 
 jobs:
   gate:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    # The tests need root, namespaces, cgroups and a Docker engine of their own, and install Debian 12's packages.
-    container:
-      image: rust:1.95-bookworm
-      options: --privileged --init --cgroupns=host
-      volumes: ["/var/lib/docker"]
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - name: Trust the checkout, which another user owns
-        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+    uses: ./.github/workflows/debian.yml
+    with:
+      name: gate
+      command: .ci/run
+      cache: gate
 
   platforms:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 45
-    container: rust:1.95-bookworm
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - run: ./dev lint --platforms
+    uses: ./.github/workflows/debian.yml
+    with:
+      name: platforms
+      command: ./dev lint --platforms
+      cache: platforms
 
+  full:
+    if: github.ref_type == 'tag'
+    uses: ./.github/workflows/full.yml
+
+  # What is published is built without a cache.
   servers:
     if: github.ref_type == 'tag'
     strategy:
@@ -51,7 +44,7 @@ jobs:
     # The packages need the glibc of the system that builds them, or a newer one.
     container: rust:1.95-bookworm
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - name: Trust the checkout, which another user owns
@@ -64,7 +57,7 @@ jobs:
             exit 1
           fi
       - run: ./dev dist
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages-server-${{ runner.arch }}
           path: target/packages/
@@ -82,12 +75,12 @@ jobs:
       TARGET: ${{ matrix.target }}
       CARGO_PROFILE_DIST_STRIP: symbols
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: rustup toolchain install 1.95 --profile minimal --target "$TARGET"
       - run: cargo +1.95 build --locked -p whisp --bin whisp --no-default-features --profile dist --target "$TARGET"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: program-${{ matrix.target }}
           path: target/${{ matrix.target }}/dist/whisp
@@ -109,13 +102,13 @@ jobs:
     env:
       TARGET: ${{ matrix.target }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - name: Trust the checkout, which another user owns
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - if: endsWith(matrix.target, 'darwin')
-        uses: actions/download-artifact@v4
+        uses: actions/download-artifact@v8
         with:
           name: program-${{ matrix.target }}
           path: target/macos
@@ -123,20 +116,52 @@ jobs:
         run: chmod +x target/macos/whisp && ./dev dist --client "$TARGET" --binary target/macos/whisp
       - if: ${{ !endsWith(matrix.target, 'darwin') }}
         run: ./dev dist --client "$TARGET"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages-client-${{ matrix.target }}
           path: target/packages-${{ matrix.target }}/
           if-no-files-found: error
 
+  # Runs the Linux packages that will be published, on both processors.
+  install:
+    needs: [servers, clients]
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v8
+        with:
+          pattern: packages-*
+          path: artifacts
+      - name: Install the server
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes ./artifacts/packages-server-"$RUNNER_ARCH"/whisp_*.deb
+          sudo whisp setup --example
+      - name: Call a function and build two apps with the client
+        run: |
+          mkdir client
+          tar -xf artifacts/packages-client-"$(uname -m)"-unknown-linux-musl/*.tar.gz --strip-components 1 -C client
+          PATH=$PWD/client:$PATH
+          whisp action invoke greet --result | grep 'Hello, world!'
+          sh cluster-tests/tests/it/packages/build-apps.sh | diff - <(printf 'from npm\nfrom pip\n')
+      - if: failure()
+        run: sudo journalctl --unit whisp --no-pager
+
   release:
-    needs: [gate, platforms, servers, clients]
+    needs: [gate, platforms, full, install]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: packages-*
           path: artifacts

@@ -53,6 +53,25 @@ fn other_ways_to_start_work_on_a_kernel_without_landlock() {
     a_containers_root_group_is_used(&vm);
 }
 
+/// As in CI, the container has no systemd, and other processes run beside the node.
+#[test]
+fn the_test_script_delegates_a_containers_group() {
+    let Some(vm) = Vm::boot("") else { return };
+    vm.write("/cgroup.sh", include_str!("../../../../.ci/dev/cgroup.sh"));
+    let script = format!(
+        "umount /sys/fs/cgroup; mount -t cgroup2 none /sys/fs/cgroup; mount -t tmpfs none /run/systemd
+        sleep 1000 &
+        source /cgroup.sh; use_delegated_cgroup
+        {START}; wait"
+    );
+    vm.write("/container.sh", &script);
+    let command = "systemd-run --unit=container -p Delegate=yes unshare --cgroup --mount bash -eu /container.sh";
+    let node = GuestNode::start(&vm, "root", command);
+    assert_eq!(node.warnings("cgroup"), [""; 0]);
+    assert!(node.call("inspect")["cgroup"].as_str().unwrap().starts_with("/dev-test/whisp-w"));
+    node.assert_hog_is_killed(true);
+}
+
 /// The steps are in `small_server/steps.py`, and run in the guest.
 #[test]
 fn the_package_serves_apps_on_a_small_server() {
