@@ -13,13 +13,14 @@ use crate::{
     Error, Problem, Project,
     app::bundle,
     init::project_name,
-    manifest::{self, Context, FORMATS, Param, Purpose, Reading},
+    manifest::{self, Context, FORMATS, FileUse, Param, Purpose, Reading},
     problem::{Location, one_line},
     yaml::{self, Node},
 };
 
 const MAX_FILE_BYTES: u64 = 32 << 20;
-const DEPLOYMENT_FILES: [&str; 2] = ["deployment.yaml", "deployment.yml"];
+pub(crate) const MANIFESTS: [&str; 2] = ["manifest.yaml", "manifest.yml"];
+pub(crate) const DEPLOYMENT_FILES: [&str; 2] = ["deployment.yaml", "deployment.yml"];
 
 /// The flags of wskdeploy that select a project and its inputs.
 #[derive(Clone, Default, clap::Args)]
@@ -150,14 +151,15 @@ impl ProjectFiles {
         let manifest = absolute(&manifest)?;
         let root = manifest.parent().unwrap_or(&manifest);
         let environment = |name: &str| env::var(name).ok().or_else(|| self.default_variables.get(name).cloned());
-        let context = Context { root, purpose, environment: &environment, params };
+        let used_files = paths.iter().map(|path| (path.clone(), FileUse::Configuration)).collect();
+        let context = Context { root, purpose, environment: &environment, params, used_files };
         let mut reading = manifest::read(&manifest_node, deployment.as_ref(), context);
         let real_root = root.canonicalize().unwrap_or_default();
         reading.project.directory_name = real_root.file_name().unwrap_or_default().to_string_lossy().into_owned();
         reading.project.deployment_file = deployment_file;
         reading.project.warnings.splice(0..0, difference);
         match purpose {
-            Purpose::Deploy => reading.project.warnings.extend(self.joined_params()),
+            Purpose::Deploy | Purpose::ListFiles => reading.project.warnings.extend(self.joined_params()),
             // The next word may be `--dry-run`, and nothing else would stop the deletion.
             Purpose::Undeploy => reading.problems.extend(self.joined_params()),
         }
@@ -199,7 +201,7 @@ impl ProjectFiles {
     fn manifest_candidates(&self) -> Vec<PathBuf> {
         match &self.manifest {
             Some(manifest) => vec![manifest.clone()],
-            None => ["manifest.yaml", "manifest.yml"].map(|name| self.in_project(name)).into(),
+            None => MANIFESTS.map(|name| self.in_project(name)).into(),
         }
     }
 
@@ -243,7 +245,7 @@ fn read_text(path: &Path, name: &str) -> Result<String, Problem> {
     text::read(path, MAX_FILE_BYTES).map_err(|error| Location::whole(name).problem(error.to_string()))
 }
 
-fn read_yaml(path: &Path) -> Result<Node, Problem> {
+pub(crate) fn read_yaml(path: &Path) -> Result<Node, Problem> {
     let name = path.to_string_lossy();
     yaml::parse(&name, &read_text(path, &name)?)
 }

@@ -9,6 +9,7 @@
 //! | `triggers` | Triggers, feeds and rules |
 //! | `apis` | Routes and Swagger files |
 //! | `formats`, `protection` | Other platforms' files, and annotations that ask for protection |
+//! | `used_files` | Only the paths, before any app is bundled |
 //! | `references` | Relates the entities to each other, and orders them |
 //!
 //! Source: apache/openwhisk-wskdeploy `parsers/`, `deployers/deploymentreader.go`.
@@ -29,6 +30,7 @@ mod schedules;
 #[cfg(test)]
 mod tests;
 mod triggers;
+mod used_files;
 mod variables;
 
 use std::{
@@ -41,10 +43,11 @@ use serde_json::Value;
 use self::overrides::{Overrides, Target};
 pub(crate) use self::{
     apps::with_keys,
-    formats::FORMATS,
+    formats::{FORMATS, is_project_file},
     inputs::is_ambiguous,
     overrides::Param,
     protection::is_secret,
+    used_files::{FileUse, UsedFiles, files_used_by},
     variables::{as_text, escape},
 };
 use crate::{
@@ -79,15 +82,20 @@ pub(crate) enum Purpose {
     Deploy,
     /// Needs only names, so source files and the variables of inputs may be missing.
     Undeploy,
+    /// Needs only paths, so no code is loaded.
+    ListFiles,
 }
 
 /// What a manifest is read with.
+#[derive(Clone)]
 pub(crate) struct Context<'a> {
     /// The manifest's directory, as an absolute path.
     pub root: &'a Path,
     pub purpose: Purpose,
     pub environment: &'a dyn Fn(&str) -> Option<String>,
     pub params: BTreeMap<String, Param>,
+    /// The files of the command line. Reading adds those of the manifest.
+    pub used_files: UsedFiles,
 }
 
 /// The outcome of reading a manifest. If there are problems, `project` is incomplete and must not be deployed.
@@ -103,8 +111,9 @@ pub(crate) fn read(manifest: &Node, deployment: Option<&Node>, context: Context<
     if let Some(format) = formats::Format::of(manifest) {
         return Reading { problems: vec![manifest.at.problem(format.refusal())], ..Reading::default() };
     }
-    let (overrides, reading) = (Overrides::default(), Reading::default());
-    let mut reader = Reader { context, overrides, scope: BTreeMap::new(), expanded_bytes: 0, reading };
+    // An app may come before the functions whose files it must leave out.
+    let used_files = used_files::list(manifest, deployment, context.clone());
+    let mut reader = Reader::new(Context { used_files, ..context });
     reader.manifest(manifest, deployment);
     reader.report_unused_overrides();
     let mut reading = reader.reading;
@@ -121,7 +130,12 @@ struct Reader<'a> {
     reading: Reading,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    fn new(context: Context<'a>) -> Self {
+        let (overrides, reading) = (Overrides::default(), Reading::default());
+        Self { context, overrides, scope: BTreeMap::new(), expanded_bytes: 0, reading }
+    }
+
     fn manifest(&mut self, manifest: &Node, deployment: Option<&Node>) {
         let top = self.fields(Some(manifest), "the manifest", &["project", "packages", "apps"]);
         let project = self.fields(top.get("project"), "`project`", PROJECT_KEYS);

@@ -25,7 +25,7 @@ use super::{
     site_rules,
     upload::{self, Upload, UploadScope},
 };
-use crate::host::Stored;
+use crate::{host::Stored, manifest::UsedFiles};
 
 /// What the user has given.
 #[derive(Clone)]
@@ -39,6 +39,8 @@ pub(crate) struct AppSource {
     pub previous_processes: AppProcesses,
     /// Of the app's variables.
     pub values: Vec<String>,
+    /// What the same deployment reads for other purposes.
+    pub used_files: UsedFiles,
 }
 
 #[derive(Clone)]
@@ -79,6 +81,7 @@ impl AppSource {
             process_flags: settings.processes.clone(),
             previous_processes: AppProcesses::default(),
             values,
+            used_files: Vec::new(),
         }
     }
 
@@ -153,8 +156,11 @@ impl AppSource {
         let served = if is_built_site { Some(".") } else { plan.static_files().map(|files| files.dir.as_str()) };
         let commands = plan.commands().chain(plan.build_command.as_deref()).map(str::to_owned);
         let values: Vec<String> = self.values.iter().cloned().chain(commands).collect();
-        let (needed, excluded) = (&plan.needed, &plan.excluded);
-        upload::select(&self.path, &UploadScope { needed, excluded, served, is_only_served, values: &values })
+        let (needed, excluded, used_files) = (&plan.needed, &plan.excluded, &self.used_files);
+        upload::select(
+            &self.path,
+            &UploadScope { needed, excluded, served, is_only_served, values: &values, used_files },
+        )
     }
 
     /// Plans on the `uploaded` files, as the node will.
@@ -214,6 +220,7 @@ impl AppSource {
         let plan = if self.image.is_some() { self.draft()? } else { whisp_plan::plan_archive(&tree, &self.settings)? };
         let mut bundle = Bundle { code: Some(code.text), ..Bundle::new(self, plan, &tree) };
         bundle.warnings.extend(site_rules::warnings(&tree, &tree, &bundle.plan));
+        bundle.warnings.extend(bundle.plan.static_files().and_then(|site| upload::archive_warning(&tree, &site.dir)));
         Ok(bundle)
     }
 }

@@ -35,7 +35,9 @@ use super::{
 };
 use crate::{
     Error,
+    files::MANIFESTS,
     host::{Host, Lookup, Parameter, Stored},
+    manifest::FileUse,
     problem::one_line,
     project::{DEFAULT_PACKAGE, split_package},
 };
@@ -196,9 +198,7 @@ impl Arguments {
         let share = self.canary.map(|weight| format!(" for {weight}% of its requests")).unwrap_or_default();
         output::ok(format_args!("deployed version {} of app {}{share}", bold(&started.version), bold(&name)))?;
         urls.iter().try_for_each(|url| output::line(&output::clean(url)))?;
-        if ingress.settings.access != AppAccess::Public {
-            note(&format!("Access: {}.", ingress::describe(ingress.settings)));
-        }
+        note(&format!("Access: {}.", ingress::describe(ingress.settings)));
         if self.canary.is_some() {
             note(&format!("End the canary with `whisp action canary promote {name}` or `abort`."));
         }
@@ -227,7 +227,8 @@ impl Arguments {
             return Err(failed("an image brings its own files; leave out DIR, or add --static".to_owned()));
         }
         let source = AppSource::new(self.path(), &self.settings, build_secrets, values);
-        AppSource { previous_processes, ..source }.bundle().map_err(failed)
+        let used_files = self.environment.env_file.iter().map(|path| (path.clone(), FileUse::Configuration)).collect();
+        AppSource { previous_processes, used_files, ..source }.bundle().map_err(failed)
     }
 
     /// Says what was chosen, and refuses the flags that would have no effect on it.
@@ -237,7 +238,7 @@ impl Arguments {
             note(&format!("Left out by .gitignore: {}.", bundle.ignored));
         }
         bundle.warnings.iter().for_each(output::warning);
-        if ["manifest.yaml", "manifest.yml"].iter().any(|file| self.path().join(file).is_file()) {
+        if MANIFESTS.iter().any(|file| self.path().join(file).is_file()) {
             output::warning("this command does not read the folder's manifest; `whisp deploy` does");
         }
         let has_limits =

@@ -18,7 +18,7 @@ pub(super) struct Flags {
     env: Vec<String>,
     /// Set the variables of a file with NAME=VALUE lines, such as .env
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
-    env_file: Vec<PathBuf>,
+    pub env_file: Vec<PathBuf>,
     /// Remove a variable
     #[arg(long, value_name = "NAME", help_heading = HEADING)]
     unset_env: Vec<String>,

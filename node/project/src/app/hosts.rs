@@ -10,7 +10,7 @@ use whisp_client::{
 
 use super::{
     certificates::{self, CertificateState},
-    is_app, own_name,
+    ingress, is_app, own_name,
     rollout::RolloutError,
 };
 use crate::host::Host;
@@ -274,6 +274,7 @@ fn add(connection: &Connection, app: &str, name: &str, force: bool) -> Result<()
         return Ok(output::json(&claimed)?);
     }
     output::ok(format_args!("app {} is at {}", bold(&app), cell(&claimed["url"])))?;
+    output::stderr_line(&ingress::note(&app, ingress::read(&host, &app)?.settings));
     if claimed["isLocal"] == true {
         output::stderr_line(LOCAL);
     }

@@ -9,7 +9,11 @@ use whisp_client::{
 };
 
 use super::{certificates, manage::Target, rollout};
-use crate::host::{self, Host};
+use crate::{
+    Project,
+    host::{self, Host},
+    problem::one_line,
+};
 
 pub(super) const HEADING: &str = "Access (kept by later deployments)";
 
@@ -68,6 +72,17 @@ pub(super) fn describe(ingress: Ingress) -> String {
     };
     let redirect = if ingress.https_redirect { "on" } else { "off" };
     format!("{} ({who}); HTTPS redirect {redirect}", ingress.access)
+}
+
+/// Tells the user who can reach `app`.
+pub(crate) fn note(app: &str, ingress: Ingress) -> String {
+    one_line(&format!("Access to {app}: {}.", describe(ingress)))
+}
+
+/// The names and settings of the deployed `project`'s apps.
+pub(crate) fn read_all<'p>(host: &Host, project: &'p Project) -> Result<Vec<(&'p str, Ingress)>, Error> {
+    let apps = project.entities.iter().filter(|entity| entity.app().is_some());
+    apps.map(|app| Ok((app.name.as_str(), read(host, &app.name)?.settings))).collect()
 }
 
 /// Why the host cannot make `change`. Ask before anything is stored, because an older host would serve the app to anyone.

@@ -1,9 +1,18 @@
 //! Decides which of a folder's files are uploaded: what Git would take, without secrets and caches.
 //!
 //! `walk` judges each entry with `git_rules` and `private`, and `tokens` edits the configuration of registries.
+//! `site` then removes what visitors must not get, which `content` helps to recognize.
 
+macro_rules! patterns {
+    ($($name:ident = $text:expr;)*) => {
+        $(static $name: LazyLock<Regex> = LazyLock::new(|| Regex::new($text).expect("the pattern is valid"));)*
+    };
+}
+
+mod content;
 mod git_rules;
 mod private;
+mod site;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -24,7 +33,9 @@ use whisp_plan::{
     paths::{file_name, has_extension, join},
 };
 
-use self::{tokens::RegistryFile, walk::Walk};
+pub(super) use self::site::archive_warning;
+use self::{site::Site, tokens::RegistryFile, walk::Walk};
+use crate::manifest::FileUse;
 
 /// Begins the warning that names files such as `.env`.
 pub(crate) const LACKS_VARIABLE_FILES: &str = "files with variables stay on this machine, so the app lacks";
@@ -48,6 +59,8 @@ pub(super) struct UploadScope<'a> {
     pub is_only_served: bool,
     /// Commands and variables, which may name a key file.
     pub values: &'a [String],
+    /// What the same deployment reads for other purposes.
+    pub used_files: &'a [(PathBuf, FileUse)],
 }
 
 #[derive(Default)]
@@ -70,14 +83,16 @@ pub(super) fn select(folder: &Path, scope: &UploadScope<'_>) -> Result<Upload, S
         archive.add_selected(&root, "", &mut |name, path, rule| walk.visit(name, path, rule).map_err(Error::Usage));
     added.map_err(|error| error.to_string())?;
 
-    let Walk { entries, files, ignored, mut secrets, untracked, unusable, .. } = walk;
+    let Walk { entries, files, confirmed, ignored, mut secrets, untracked, unusable, .. } = walk;
     let mut upload = Upload { root, archive, entries, files, warnings: Vec::new(), ignored };
+    let withheld = Site::new(&upload, scope, &confirmed).map(|site| site.withheld()).unwrap_or_default();
+    upload.remove(|name| withheld.contains(name));
     let used = upload.take_used(&mut secrets, scope);
     for name in &used {
         upload.add_file(&upload.root.join(name), name)?;
     }
-    // Visitors get a file as it is. If everything may be served, the folder also has the scripts that build or start it.
-    upload.archive.keep_verbatim(|name| scope.is_only_served || scope.served != Some(".") && scope.serves(name));
+    // Visitors get a file as it is.
+    upload.archive.keep_verbatim(|name| scope.is_only_for_visitors(name));
     upload.warn(
         upload.archive.restored_links().to_vec(),
         "Git checked out links as text, so the app gets them but its detection cannot follow",
@@ -90,6 +105,11 @@ pub(super) fn select(folder: &Path, scope: &UploadScope<'_>) -> Result<Upload, S
         keys,
         "keys and credentials stay on this machine, so the app lacks",
         &format!("use a secret, or {include}"),
+    );
+    upload.warn(
+        withheld.into_iter().collect(),
+        "deployment settings, keys and the source of functions and other apps are not published, so the site lacks",
+        &format!("list them in {IGNORE_FILE} to confirm it, or write `!NAME` there to upload one"),
     );
     upload.warn(
         used,
@@ -149,11 +169,15 @@ impl Upload {
         let sizes: Vec<String> = large.iter().take(3).map(|(name, size)| format!("{name} {} MB", size >> 20)).collect();
         let error = if sizes.is_empty() { error } else { format!("{error} (largest: {})", sizes.join(", ")) };
         let Some((hidden, _)) = large.into_iter().find(|(name, _)| is_hidden(name)) else { return Err(error) };
-        self.archive.retain(|name, _| !is_within(name, &hidden));
-        self.files.retain(|name, _| !is_within(name, &hidden));
-        self.entries.retain(|name| !is_within(name, &hidden));
+        self.remove(|name| is_within(name, &hidden));
         self.warnings.push(format!("the app lacks {hidden}, because the upload failed with it: {error}"));
         self.zip().map_err(|_| error)
+    }
+
+    fn remove(&mut self, matches: impl Fn(&str) -> bool) {
+        self.archive.retain(|name, _| !matches(name));
+        self.files.retain(|name, _| !matches(name));
+        self.entries.retain(|name| !matches(name));
     }
 
     /// What has a megabyte or more at the top of the folder, the largest first.
@@ -234,6 +258,11 @@ impl Upload {
 impl UploadScope<'_> {
     fn serves(&self, name: &str) -> bool {
         self.served.is_some_and(|directory| is_within(name, directory))
+    }
+
+    /// If everything may be served, the folder also has the files that build or start the app.
+    fn is_only_for_visitors(&self, name: &str) -> bool {
+        self.is_only_served || self.served != Some(".") && self.serves(name)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use protocol::app::ingress::Ingress;
 use serde_json::json;
 use whisp_client::{Connection, output};
 
@@ -13,7 +14,7 @@ use super::{
 };
 use crate::{
     Error, Problem, Project, ProjectFiles,
-    app::{certificates, hosts::Hosts, processes, rollout},
+    app::{certificates, hosts::Hosts, ingress, processes, rollout},
     host::Host,
     manifest::{Purpose, Reading},
     problem::{Location, one_line},
@@ -93,7 +94,8 @@ pub(crate) fn deploy(DeployArguments { prune, force, no_cache, strict, common }:
     };
     let names: Vec<&str> = apps.iter().map(|app| app.name.as_str()).collect();
     report.warnings.extend(certificates::wait(&host, &names).into_iter().inspect(|warning| output::warning(warning)));
-    common.print(&host, &project, report, &summary)?;
+    let access = if common.dry_run { Vec::new() } else { ingress::read_all(&host, &project)? };
+    common.print(&host, &project, report, &summary, &access)?;
     note.into_iter().for_each(output::stderr_line);
     Ok(())
 }
@@ -105,7 +107,7 @@ pub(crate) fn undeploy(arguments: UndeployArguments) -> Result<(), Error> {
     let (host, plan) = arguments.prepare(&project, problems, plan)?;
     let summary = Summary::of(&plan);
     let report = arguments.execute(&host, plan)?;
-    arguments.print(&host, &project, report, &summary)
+    arguments.print(&host, &project, report, &summary, &[])
 }
 
 /// What the output without `--json` lists and counts.
@@ -160,12 +162,22 @@ impl UndeployArguments {
         Ok(report)
     }
 
-    fn print(&self, host: &Host, project: &Project, mut report: Report, summary: &Summary) -> Result<(), Error> {
+    fn print(
+        &self,
+        host: &Host,
+        project: &Project,
+        mut report: Report,
+        summary: &Summary,
+        access: &[(&str, Ingress)],
+    ) -> Result<(), Error> {
         if self.connection.json {
             report.warnings.splice(0..0, project.warnings.iter().map(Problem::to_string));
             let mut document = json!(report);
             (document["namespace"], document["dryRun"]) = (json!(host.namespace), json!(self.dry_run));
             document["deploymentFile"] = json!(project.deployment_file);
+            if !access.is_empty() {
+                document["access"] = access.iter().map(|(app, settings)| (*app, settings.access.as_str())).collect();
+            }
             return Ok(output::json(&document)?);
         }
         if self.dry_run {
@@ -192,6 +204,7 @@ impl UndeployArguments {
         for endpoint in &report.urls {
             output::line(&one_line(&format!("  {:width$}  {}", endpoint.name, endpoint.url)))?;
         }
+        access.iter().for_each(|(app, settings)| output::stderr_line(&ingress::note(app, *settings)));
         Ok(())
     }
 }

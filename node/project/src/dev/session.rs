@@ -14,7 +14,7 @@ use whisp_client::{
 };
 
 use super::watch::Watch;
-use crate::{Deployer, Error, Project, Report, host::Host};
+use crate::{Deployer, Error, Project, Report, app::ingress, host::Host};
 
 /// Ends the reloading of a manifest whose list of files never settles.
 const MAX_LOADS: usize = 5;
@@ -192,10 +192,13 @@ impl<T: Target> Session<T> {
 
         let warnings: Vec<String> = project.warnings().iter().map(ToString::to_string).chain(report.warnings).collect();
         let urls: Vec<String> = report.urls.iter().map(|it| format!("  {}  {}", it.name, it.url)).collect();
+        let access = ingress::read_all(&self.host, &project)?;
+        let access: Vec<String> = access.into_iter().map(|(app, settings)| ingress::note(app, settings)).collect();
         let is_new = |line: &&String| !self.shown.contains(line);
         warnings.iter().filter(is_new).for_each(output::warning);
         urls.iter().filter(is_new).try_for_each(|line| output::line(&output::clean(line)))?;
-        self.shown = [file_warnings, warnings, urls].concat();
+        access.iter().filter(is_new).for_each(|line| output::stderr_line(line));
+        self.shown = [file_warnings, warnings, urls, access].concat();
         let is_first = !std::mem::replace(&mut self.has_deployed, true);
         if is_first || !report.changes.is_empty() || self.is_broken {
             output::ok(format_args!("deployed {} in {}ms", output::bold(project.name()), began.elapsed().as_millis()))?;

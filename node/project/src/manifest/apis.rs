@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::{Purpose, Reader};
+use super::{FileUse, Purpose, Reader};
 use crate::{
     files::read_api,
     problem::Location,
@@ -96,6 +96,7 @@ impl Reader<'_> {
             let Some(file) = self.string(Some(item)) else { continue };
             let path = self.context.root.join(&file);
             self.reading.paths.push(path.clone());
+            self.record_use(&path, FileUse::Configuration);
             let document = match self.swagger(&path, &file) {
                 Ok(document) => document,
                 Err(cause) => {

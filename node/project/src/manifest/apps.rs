@@ -10,7 +10,7 @@ use protocol::{
     annotations::{CONDUCTOR, FEED, MIN_WARM, REQUIRE_WHISK_AUTH, RETRY, WEB_EXPORT},
     app::{
         ANNOTATION, Form,
-        ingress::{AppAccess, IngressChange},
+        ingress::{ACCESS_ANNOTATION, AppAccess, IngressChange},
         processes,
     },
 };
@@ -18,7 +18,7 @@ use serde_json::Value;
 use whisp_client::build::{BUILD_ANNOTATION, NOTHING_TO_BUILD, PLAN_ANNOTATION};
 use whisp_plan::paths::INDEX;
 
-use super::{Purpose, Reader, fields::Fields, overrides::Target, variables::as_text};
+use super::{FileUse, Purpose, Reader, fields::Fields, overrides::Target, variables::as_text};
 use crate::{
     app::{
         bundle::{AppSource, Bundle},
@@ -94,6 +94,10 @@ impl Reader<'_> {
         self.secrets(fields.get("secrets"), &mut annotations);
         let build_secrets = self.build_secrets(fields.get("build-secrets"));
         let ingress = self.ingress(&fields);
+        // The client of release 0.4 exports it beside `access`.
+        if annotations.remove(ACCESS_ANNOTATION).is_some() && ingress.access.is_none() {
+            self.error(&entry.at, format!("an app cannot be given the annotation `{ACCESS_ANNOTATION}`; use `access`"));
+        }
         let schedules = self.schedules(fields.get("schedules"));
         let app = App { hosts: self.hosts(fields.get("hosts")), ingress, schedules, bundle: None };
         let mut action = Action {
@@ -109,13 +113,21 @@ impl Reader<'_> {
         let before_settings = self.reading.problems.len();
         let settings = self.settings(&fields);
         let source = self.app_source(&fields, &settings);
+        if let Some(source) = &source {
+            self.record_use(source, FileUse::App);
+            if let Some(files) = settings.files.as_ref().filter(|_| ingress.access > Some(AppAccess::Public)) {
+                self.record_use(&source.join(files), FileUse::App);
+            }
+        }
         // Detection would report the gaps that a mistake leaves.
         let is_sound = fields.is_understood() && self.reading.problems.len() == before_settings;
         let mut bundle = None;
         if let Some(source) = source.filter(|_| is_sound && self.context.purpose == Purpose::Deploy) {
             let has_limits = !action.limits.is_empty() || annotations.contains_key(MIN_WARM);
             let values = parameters.values().map(|input| as_text(input.value.clone())).collect();
-            let prepared = AppSource::new(&source, &settings, build_secrets, values).bundle();
+            let used_files = self.context.used_files.clone();
+            let prepared =
+                AppSource { used_files, ..AppSource::new(&source, &settings, build_secrets, values) }.bundle();
             let checked = prepared.and_then(|mut bundle| {
                 if let Some(warning) = bundle.check_use(has_limits, !parameters.is_empty())? {
                     bundle.warnings.push(warning);

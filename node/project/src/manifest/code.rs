@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use whisp_client::source::{self, Code, NATIVE_IMAGE};
 
-use super::{Purpose, Reader, fields::Fields};
+use super::{FileUse, Purpose, Reader, fields::Fields};
 use crate::{
     project::Action,
     yaml::{Entry, Node},
@@ -96,6 +96,13 @@ impl Reader<'_> {
     }
 
     fn code(&mut self, fields: &Fields<'_>, node: &Node, path: &Path) -> Option<Code> {
+        if self.context.purpose == Purpose::ListFiles {
+            self.record_use(path, FileUse::Function);
+            for item in Self::items(fields.get("include")) {
+                self.inclusions(item).iter().for_each(|(path, _)| self.record_use(path, FileUse::Included));
+            }
+            return None;
+        }
         let loaded = if path.is_dir() { self.folder(fields, path) } else { source::load(path) };
         let code = loaded.map_err(|error| self.error(&node.at, error.to_string())).ok()?;
         for target in &code.outside {

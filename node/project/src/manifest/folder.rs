@@ -62,7 +62,7 @@ impl Reader<'_> {
     }
 
     /// The files and folders that `item` adds, each with its name in the archive.
-    fn inclusions(&mut self, item: &Node) -> Vec<(PathBuf, String)> {
+    pub(super) fn inclusions(&mut self, item: &Node) -> Vec<(PathBuf, String)> {
         let parts: Option<Vec<String>> = Self::items(Some(item)).iter().map(|part| self.string(Some(part))).collect();
         let (source, destination) = match parts.as_deref() {
             Some([source]) => (source, None),

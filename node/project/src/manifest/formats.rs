@@ -1,6 +1,7 @@
-//! Recognizes the project files of other platforms that are built on OpenWhisk.
+//! Recognizes project files: our own, and those of other platforms that are built on OpenWhisk.
 
-use crate::yaml::{Content, Node};
+use super::apps::APP_KEYS;
+use crate::yaml::{Content, Entry, Node};
 
 pub(crate) struct Format {
     /// The file's usual name.
@@ -45,7 +46,34 @@ impl Format {
     }
 }
 
+/// Whether `document` is a manifest or a deployment file. The keys at the top do not tell, because lockfiles and a site's
+/// data have `packages`, `apps` or `project` too.
+pub(crate) fn is_project_file(document: &Node) -> bool {
+    const SECTIONS: [&str; 8] = ["inputs", "annotations", "actions", "sequences", "triggers", "rules", "apis", "apps"];
+    const APP_SETTINGS: [&str; 7] = ["source", "static", "command", "env", "secrets", "access", "annotations"];
+    let is_package = |entry: &Entry| {
+        SECTIONS.iter().any(|key| !section(&entry.value, key).is_empty())
+            || section(&entry.value, "dependencies").iter().any(|it| member(&it.value, "inputs").is_some())
+    };
+    let is_app = |entry: &Entry| {
+        APP_SETTINGS.iter().any(|key| member(&entry.value, key).is_some())
+            && entries(&entry.value).iter().all(|setting| APP_KEYS.contains(&setting.key.as_str()))
+    };
+    let declares =
+        |node: &Node| section(node, "packages").iter().any(is_package) || section(node, "apps").iter().any(is_app);
+    declares(document)
+        || member(document, "project")
+            .is_some_and(|project| declares(project) || !section(project, "inputs").is_empty())
+}
+
+fn section<'n>(node: &'n Node, key: &str) -> &'n [Entry] {
+    member(node, key).map(entries).unwrap_or_default()
+}
+
 fn member<'n>(node: &'n Node, key: &str) -> Option<&'n Node> {
-    let Content::Map(entries) = &node.content else { return None };
-    entries.iter().find(|entry| entry.key == key).map(|entry| &entry.value)
+    entries(node).iter().find(|entry| entry.key == key).map(|entry| &entry.value)
+}
+
+fn entries(node: &Node) -> &[Entry] {
+    if let Content::Map(entries) = &node.content { entries } else { &[] }
 }

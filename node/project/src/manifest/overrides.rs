@@ -15,6 +15,7 @@ use crate::{
 };
 
 /// A value from the command line. It replaces every input of its name, and is a variable.
+#[derive(Clone)]
 pub(crate) struct Param {
     value: Value,
     at: Location,

@@ -27,6 +27,7 @@ impl Case<'_> {
             purpose: if self.undeploy { Purpose::Undeploy } else { Purpose::Deploy },
             environment: &|name| json!({ "WHO": "env", "PORT": "8080" })[name].as_str().map(str::to_owned),
             params: self.params.iter().map(|(key, value)| ((*key).to_owned(), Param::argument(value))).collect(),
+            used_files: Vec::new(),
         };
         let deployment = self.deployment.map(|text| yaml::parse("d", text).unwrap());
         read(&yaml::parse("m", manifest).unwrap(), deployment.as_ref(), context)

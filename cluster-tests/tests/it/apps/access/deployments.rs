@@ -63,6 +63,76 @@ fn an_app_stays_closed_until_it_is_opened_by_name() {
     assert_eq!(status(), 401);
 }
 
+#[test]
+fn a_copy_inherits_the_access_and_deployments_print_it() {
+    let node = start("");
+    let (api, user) = (node.api(), ClientCommand::new(&node));
+    let access = |api: &Api, app: &str| api.get(&format!("/ingress/{app}")).expect(200)["access"].clone();
+    let prints = |command: &str, expected: &str| {
+        let finished = user.run(&words(command));
+        assert!(finished.code == 0 && finished.stderr.contains(expected), "{finished:#?}");
+    };
+    user.write("site/index.html", "secret");
+    user.ok(&words("package create shared --shared yes"));
+    user.ok(&words("app deploy shared/wiki site"));
+    prints("app deploy shared/wiki site --access private", "Access: private");
+    user.ok(&words("action create copy shared/wiki --copy"));
+    assert_eq!(access(&api, "copy"), "private");
+    prints("app host add copy copy", "Access to copy: private");
+    client(&node, "copy", "").get("//").expect(401);
+
+    println!("a copy over an existing app narrows its access, and never widens it");
+    prints("app deploy open site", "Access: public");
+    user.ok(&words("action update copy open --copy"));
+    user.ok(&words("action update open copy --copy"));
+    assert_eq!([access(&api, "copy"), access(&api, "open")], ["private", "private"]);
+
+    println!("a copy that has been opened stays open");
+    set_access(&api, "open", "public");
+    user.ok(&words("action update open -a note 1"));
+    user.write("manifest.yaml", "apps: {open: {source: site}, copy: {source: site}}");
+    prints("deploy", "Access to open: public");
+    assert_eq!(user.json(&["deploy"])["access"], json!({ "open": "public", "copy": "private" }));
+
+    println!("any client's copy inherits it, also of an earlier version or in another namespace");
+    let stranger = Api::new(node.address(), &node.create_user("stranger"));
+    for (api, query) in [(&api, "?version=0.0.1"), (&stranger, "")] {
+        let original = api.get(&format!("//api/v1/namespaces/tester/actions/shared/wiki{query}")).expect(200);
+        let copy = json!({ "exec": original["exec"], "annotations": original["annotations"] });
+        api.put("/actions/third", &copy).expect(200);
+        assert_eq!(access(api, "third"), "private");
+    }
+    assert!(user.run(&words("action update open -a whisp-access closed")).stderr.contains("public, team or private"));
+}
+
+#[test]
+fn a_site_publishes_nothing_that_its_deployment_uses() {
+    let node = start("");
+    let user = ClientCommand::new(&node);
+    let private = [
+        ("shop.yaml", "{apps: {shop: {}}, packages: {p: {actions: {a: {function: '${FILE}'}}}}}"),
+        ("production.yaml", "packages: {p: {inputs: {password: word}}}"),
+        ("staging.yaml", "packages: {p: {inputs: {password: other}}}"),
+        ("values.json", r#"{"FILE": "price.js"}"#),
+        ("price.js", "function main() { return {}; }"),
+        ("production.props", &format!("AUTH={}", node.key())),
+    ];
+    let public = [("index.html", "home"), ("page.js", "1"), ("menu.yaml", "bagel: 3")];
+    for (name, text) in private.iter().chain(&public) {
+        user.write(&format!("shop/{name}"), text);
+    }
+    let finished = user.run(&words("deploy -m shop/shop.yaml -d shop/production.yaml -P shop/values.json"));
+    let status = |(name, _): (&str, &str)| client(&node, "shop", "").get(&format!("//{name}")).status;
+    assert_eq!((private.map(status), public.map(status)), ([404; 6], [200; 3]), "{finished:#?}");
+    assert!(finished.stderr.contains("the site lacks price.js, production.props, "), "{finished:#?}");
+
+    user.write("shop/settings", "color=red");
+    let files =
+        |flags: &str| user.ok(&words(&format!("app deploy shop shop --dry-run --static . --build true{flags}")));
+    assert!(files("").contains("would upload settings"));
+    assert!(!files(" --env-file shop/settings").contains("would upload settings"));
+}
+
 mod slow {
     use super::*;
 

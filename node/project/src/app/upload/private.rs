@@ -135,7 +135,7 @@ fn is_private_key(name: &str, path: &Path) -> bool {
     let base = file_name(name).to_lowercase();
     let read = || text::read(path, MAX_KEY_BYTES).ok();
     match extension(name).as_str() {
-        "p12" | "pfx" | "ppk" | "jks" | "keystore" => true,
+        "p12" | "pfx" | "ppk" | "jks" | "keystore" | "wskprops" => true,
         "" if ["id_rsa", "id_dsa", "id_ecdsa", "id_ed25519"].iter().any(|key| base.starts_with(key)) => true,
         "pem" | "key" => read().is_some_and(|text| match text.contains("-----BEGIN") {
             true => has_key_block(&text),

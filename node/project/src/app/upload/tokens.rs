@@ -7,12 +7,6 @@ use regex::{Captures, Regex};
 
 use super::file_name;
 
-macro_rules! patterns {
-    ($($name:ident = $text:expr;)*) => {
-        $(static $name: LazyLock<Regex> = LazyLock::new(|| Regex::new($text).expect("the pattern is valid"));)*
-    };
-}
-
 patterns! {
     REFERENCE = r"(?:^|:)(?:\$\{[\w.]+(?:\?|:?-)?\}|\$[A-Za-z_]\w*)$";
     DEFAULT_VALUE = r"(\$\{\w+:?-)[^}]+\}";

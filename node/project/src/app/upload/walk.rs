@@ -17,9 +17,7 @@ use super::{
     git_rules::{self, GitRules},
     is_hidden, is_within, private,
 };
-
-/// They describe the deployment, often with its secrets.
-const PROJECT_FILES: [&str; 4] = ["manifest.yaml", "manifest.yml", "deployment.yaml", "deployment.yml"];
+use crate::files::{DEPLOYMENT_FILES, MANIFESTS};
 
 pub(super) struct Walk<'a> {
     root: PathBuf,
@@ -28,6 +26,8 @@ pub(super) struct Walk<'a> {
     tracked: OnceCell<BTreeSet<String>>,
     pub entries: BTreeSet<String>,
     pub files: BTreeMap<String, u64>,
+    /// The entries that a `!` line includes by name.
+    pub confirmed: BTreeSet<String>,
     pub ignored: Vec<String>,
     pub secrets: Vec<String>,
     pub untracked: Vec<String>,
@@ -64,6 +64,7 @@ impl<'a> Walk<'a> {
             tracked: OnceCell::new(),
             entries: BTreeSet::from([".".to_owned()]),
             files: BTreeMap::new(),
+            confirmed: BTreeSet::new(),
             ignored: Vec::new(),
             secrets: Vec::new(),
             untracked: Vec::new(),
@@ -103,7 +104,8 @@ impl<'a> Walk<'a> {
         if scope.is_only_served && is_dotfile && !leads_to_served {
             return if file_name(name) == ".htaccess" { Verdict::Unusable } else { Verdict::Skip };
         }
-        let is_local = PROJECT_FILES.contains(&name)
+        let is_local = MANIFESTS.contains(&name)
+            || DEPLOYMENT_FILES.contains(&name)
             || private::is_tool_state(name)
             || scope.excluded.iter().any(|excluded| excluded == name)
             || rule == IgnoreRule::ExcludedByDefault && !private::is_example(name);
@@ -137,6 +139,7 @@ impl<'a> Walk<'a> {
         }
         self.files.extend(path.metadata().ok().filter(|it| it.is_file()).map(|it| (name.to_owned(), it.len())));
         self.entries.insert(name.to_owned());
+        self.confirmed.extend((rule == IgnoreRule::IncludedByName).then(|| name.to_owned()));
         Ok(())
     }
 

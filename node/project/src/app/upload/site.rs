@@ -1,0 +1,158 @@
+//! Finds the files that a site must not publish: deployment settings, keys, and the source of functions and other apps.
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    path::PathBuf,
+};
+
+use whisp_client::{Properties, text};
+use whisp_plan::{
+    FileTree,
+    paths::{file_name, has_extension},
+};
+
+use super::{
+    MAX_SOURCE_BYTES, Upload, UploadScope,
+    content::{self, PrivateContent},
+    is_within, mentions, some,
+};
+use crate::{
+    files::{MANIFESTS, read_yaml},
+    manifest::{FileUse, UsedFiles, files_used_by},
+};
+
+/// Of the files that a function shares with a site, these may be the function's alone.
+const CODE_EXTENSIONS: &[&str] = &[
+    "js", "mjs", "cjs", "ts", "mts", "py", "rb", "php", "go", "java", "swift", "rs", "sh", "sql", "json", "yaml",
+    "yml", "toml", "ini",
+];
+const MAX_ARCHIVE_DEPTH: usize = 100;
+
+pub(super) struct Site<'a> {
+    upload: &'a Upload,
+    scope: &'a UploadScope<'a>,
+    /// The entries that the user has included by name.
+    confirmed: &'a BTreeSet<String>,
+    /// The real path of the served directory.
+    directory: PathBuf,
+}
+
+/// Whom a file belongs to. Of several claims, the last variant wins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Owner {
+    Site,
+    /// It is published only if a page refers to it.
+    Shared,
+    Other,
+}
+
+impl<'a> Site<'a> {
+    /// `None` if nothing is served.
+    pub fn new(upload: &'a Upload, scope: &'a UploadScope<'a>, confirmed: &'a BTreeSet<String>) -> Option<Self> {
+        let directory = upload.root.join(scope.served?).canonicalize().ok()?;
+        Some(Self { upload, scope, confirmed, directory })
+    }
+
+    /// The names of the files to leave out.
+    pub fn withheld(&self) -> BTreeSet<String> {
+        let mut withheld = BTreeSet::new();
+        let mut used = self.used_from_outside();
+        for name in self.candidates() {
+            let path = self.upload.root.join(name);
+            let is_small = self.upload.files[name] <= content::MAX_BYTES;
+            let read = || is_small.then(|| text::read(&path, content::MAX_BYTES).ok()).flatten();
+            let Some(found) = content::examine(name, read) else { continue };
+            if let (PrivateContent::Project(manifest), Some(directory)) = (found, path.parent()) {
+                used.extend(files_used_by(&manifest, directory));
+            }
+            withheld.insert(name.clone());
+        }
+        let uses = self.by_real_path(used);
+        let mut shared = Vec::new();
+        for name in self.candidates() {
+            match self.owner(name, &uses) {
+                Owner::Shared if !withheld.contains(name) => shared.push(name),
+                Owner::Other => {}
+                Owner::Site | Owner::Shared => continue,
+            }
+            withheld.insert(name.clone());
+        }
+        self.release_referenced(shared, &mut withheld);
+        withheld
+    }
+
+    fn candidates(&self) -> impl Iterator<Item = &String> {
+        self.upload.files.keys().filter(|name| self.scope.serves(name) && !self.confirmed.contains(*name))
+    }
+
+    /// What this command reads, and what `whisp deploy` would read in the site's directory or above it.
+    fn used_from_outside(&self) -> UsedFiles {
+        let mut used = self.scope.used_files.to_vec();
+        used.extend(Properties::default_path().map(|path| (path, FileUse::Configuration)));
+        for directory in self.directory.ancestors() {
+            let paths = MANIFESTS.iter().map(|name| directory.join(name)).filter(|path| path.is_file());
+            let manifests = paths.filter_map(|path| read_yaml(&path).ok());
+            used.extend(manifests.flat_map(|manifest| files_used_by(&manifest, directory)));
+        }
+        used
+    }
+
+    /// Without the folders that hold the whole site, and those that the user has included by name.
+    fn by_real_path(&self, used: UsedFiles) -> HashMap<PathBuf, Vec<FileUse>> {
+        let confirmed: BTreeSet<PathBuf> = self.confirmed.iter().map(|name| self.upload.root.join(name)).collect();
+        let mut uses = HashMap::<PathBuf, Vec<FileUse>>::new();
+        for (path, usage) in used {
+            let Ok(path) = path.canonicalize() else { continue };
+            if path == self.directory && usage == FileUse::Function {
+                uses.entry(path).or_default().push(FileUse::Included);
+            } else if !self.directory.starts_with(&path) && !confirmed.contains(&path) {
+                uses.entry(path).or_default().push(usage);
+            }
+        }
+        uses
+    }
+
+    fn owner(&self, name: &str, uses: &HashMap<PathBuf, Vec<FileUse>>) -> Owner {
+        let path = self.upload.root.join(name);
+        let claims = path.ancestors().filter_map(|ancestor| uses.get(ancestor)).flatten();
+        let owners = claims.map(|usage| match usage {
+            FileUse::Configuration | FileUse::Function => Owner::Other,
+            // The site's build may need a shared library, or the other members of its workspace.
+            _ if !self.scope.is_only_for_visitors(name) => Owner::Site,
+            FileUse::App => Owner::Other,
+            FileUse::Included if has_extension(name, CODE_EXTENSIONS) => Owner::Shared,
+            FileUse::Included => Owner::Site,
+        });
+        owners.max().unwrap_or(Owner::Site)
+    }
+
+    /// Publishes the `shared` files that a published page names, directly or through other such files.
+    fn release_referenced<'s>(&'s self, mut shared: Vec<&'s String>, withheld: &mut BTreeSet<String>) {
+        let is_published = |name: &&String| self.scope.serves(name) && !withheld.contains(*name);
+        let mut unread: Vec<&String> = self.upload.files.keys().filter(is_published).collect();
+        while !shared.is_empty()
+            && let Some(name) = unread.pop()
+        {
+            // A README names files that no browser loads.
+            if !has_extension(name, &["html", "htm", "js", "mjs"]) {
+                continue;
+            }
+            let text = text::read(&self.upload.root.join(name), MAX_SOURCE_BYTES).unwrap_or_default();
+            for referenced in shared.extract_if(.., |name| mentions(&text, file_name(name))) {
+                withheld.remove(referenced);
+                unread.push(referenced);
+            }
+        }
+    }
+}
+
+/// Names the settings and keys in the `served` directory of a zip file that the user has made.
+pub(in crate::app) fn archive_warning(archive: &FileTree, served: &str) -> Option<String> {
+    let is_private = |name: &str| is_within(name, served) && content::examine(name, || archive.read(name)).is_some();
+    let names = archive.find(MAX_ARCHIVE_DEPTH, &[], is_private);
+    let cause = "a zip file is uploaded as it is, so the site publishes the deployment settings or keys in";
+    (!names.is_empty()).then(|| format!("{cause} {}; remove them, or deploy the folder", some(names)))
+}

@@ -1,0 +1,102 @@
+use whisp_client::source::IGNORE_FILE;
+
+use super::*;
+use crate::app::{tests::folder, upload::select};
+
+const DEPLOYMENT: &str = "packages:\n  shop:\n    inputs:\n      password: word\n";
+const FUNCTION: (&str, &str) =
+    ("manifest.yaml", "packages: {p: {actions: {a: {function: api, include: [[lib], [index.html]]}}}}");
+
+fn uploaded(files: &[(&str, &str)], scope: &UploadScope<'_>) -> String {
+    let upload = select(folder(files).path(), scope).unwrap();
+    upload.files.into_keys().collect::<Vec<_>>().join(" ")
+}
+
+fn published(files: &[(&str, &str)]) -> String {
+    uploaded(files, &UploadScope { served: Some("."), is_only_served: true, ..UploadScope::default() })
+}
+
+#[test]
+fn settings_and_keys_are_recognized_under_any_name() {
+    let secret = "a1".repeat(32);
+    let texts = [
+        DEPLOYMENT,
+        "\u{feff}project:\r\n  inputs: {password: word}\r\n",
+        r#"{"project": {"apps": {"shop": {"env": {"A": "word"}}}}}"#,
+        "packages: {p: {dependencies: {db: {inputs: {password: word}}}}}",
+        "packages:\n  shop:\n    inputs:\n      password: 'unclosed\n",
+        "# production\nAPIHOST=whisp.test\nAUTH=a:b\n",
+        "export DATABASE_URL=postgres://shop:word@db.test/shop",
+        &format!("23bc46b1-71f6-4ed5-8c54-816aa4f8c502:{secret}\n"),
+        &format!("whisp-admin.ci.{secret}"),
+        &format!("Bag Attributes\n-----BEGIN EC PRIVATE KEY-----\n{secret}\n"),
+    ];
+    for text in texts {
+        let files = ["live", "stages/live.yaml", "live.yml.orig", "guide.html"].map(|name| (name, text));
+        assert_eq!(published(&files), "guide.html", "{text}");
+        assert_eq!(published(&[("live", text), (IGNORE_FILE, "!live")]), "live", "{text}");
+        assert_eq!(published(&[("a/live", text), (IGNORE_FILE, "!a/*")]), "", "{text}");
+    }
+}
+
+#[test]
+fn data_that_resembles_them_is_published() {
+    for text in [
+        "packages:\n  - apps/*\n",
+        r#"{"packages": {"": {"version": "1.0.0", "dependencies": {"ms": "2"}}}}"#,
+        "project: {name: Portfolio, version: 2}",
+        "apps: {chess: {title: Chess, source: 'https://git.test/chess'}, go: {image: go.png}}",
+        "openapi: 3.0.0\npaths: {}",
+        "VERSION=1.2\nAUTHOR=Ada\nKEYWORDS=a",
+        "TOKEN=$1\ncurl example.test",
+        "A key begins with -----BEGIN PRIVATE KEY----- and is secret.",
+    ] {
+        assert_eq!(published(&[("data/manifest.yaml", text)]), "data/manifest.yaml", "{text}");
+    }
+}
+
+#[test]
+fn a_functions_files_stay_unless_a_page_shares_them() {
+    let mut files = vec![
+        FUNCTION,
+        ("index.html", "<script src='lib/cart.js'></script> api/index.js"),
+        ("README.md", "lib/db.js"),
+        ("api/index.js", "require('./db.js')"),
+        ("api/mail.html", ""),
+        ("lib/cart.js", "import './tax.js'"),
+        ("lib/tax.js", ""),
+        ("lib/db.js", ""),
+    ];
+    assert_eq!(published(&files), "README.md index.html lib/cart.js lib/tax.js");
+    let built = UploadScope { served: Some("."), ..UploadScope::default() };
+    assert_eq!(uploaded(&files, &built), "README.md index.html lib/cart.js lib/db.js lib/tax.js");
+    assert!(uploaded(&files, &UploadScope::default()).contains("api/index.js"), "a server publishes nothing");
+    files.push((IGNORE_FILE, "!api"));
+    assert!(published(&files).contains("api/index.js api/mail.html"));
+}
+
+#[test]
+fn a_function_may_have_the_same_folder_as_the_site() {
+    let manifest = ("manifest.yaml", "packages: {p: {actions: {a: {function: .}}}}");
+    let files = [manifest, ("index.html", "'page.js'"), ("page.js", ""), ("index.js", ""), ("public/a.js", "")];
+    assert_eq!(published(&files), "index.html page.js");
+    let below = UploadScope { served: Some("public"), is_only_served: true, ..UploadScope::default() };
+    assert_eq!(uploaded(&files, &below), "public/a.js");
+}
+
+#[test]
+fn any_manifest_in_the_site_names_functions_and_other_apps() {
+    let manifest = "
+        apps: {site: {source: ..}, api: {source: ../api}, wiki: {source: .., static: wiki, access: team}}
+        packages: {p: {inputs: {file: job}, actions: {a: {function: '../${file}.py'}}}}";
+    let mut files = ["index.html", "api/server.js", "wiki/index.html", "job.py"].map(|name| (name, "")).to_vec();
+    files.push(("ops/all.yaml", manifest));
+    assert_eq!(published(&files), "index.html");
+}
+
+#[test]
+fn a_zip_file_gets_a_warning() {
+    let archive = FileTree::memory([("a/live.yaml", DEPLOYMENT), ("b/index.html", "")]);
+    assert!(archive_warning(&archive, "a").unwrap().contains("in a/live.yaml;"));
+    assert_eq!(archive_warning(&archive, "b"), None);
+}

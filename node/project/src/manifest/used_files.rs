@@ -1,0 +1,50 @@
+//! Lists the files that a manifest names, so that no site publishes them.
+
+use std::{
+    collections::BTreeMap,
+    env,
+    path::{Path, PathBuf},
+};
+
+use super::{Context, Purpose, Reader};
+use crate::yaml::Node;
+
+/// What a deployment does with a file or folder.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FileUse {
+    Configuration,
+    Function,
+    /// A function's `include`, which a site may share.
+    Included,
+    App,
+}
+
+pub(crate) type UsedFiles = Vec<(PathBuf, FileUse)>;
+
+/// The files of a `manifest` in the directory `root`, as far as they can be told without the command that deploys it.
+pub(crate) fn files_used_by(manifest: &Node, root: &Path) -> UsedFiles {
+    let environment = |name: &str| env::var(name).ok();
+    let context = Context {
+        root,
+        purpose: Purpose::ListFiles,
+        environment: &environment,
+        params: BTreeMap::new(),
+        used_files: Vec::new(),
+    };
+    list(manifest, None, context)
+}
+
+/// The files of `context`, and those that the manifest names. Its problems are left to the reading that deploys it.
+pub(super) fn list(manifest: &Node, deployment: Option<&Node>, context: Context<'_>) -> UsedFiles {
+    let mut reader = Reader::new(Context { purpose: Purpose::ListFiles, ..context });
+    reader.manifest(manifest, deployment);
+    reader.context.used_files
+}
+
+impl Reader<'_> {
+    pub(super) fn record_use(&mut self, path: &Path, usage: FileUse) {
+        if self.context.purpose == Purpose::ListFiles {
+            self.context.used_files.push((path.to_owned(), usage));
+        }
+    }
+}
