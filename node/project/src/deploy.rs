@@ -155,9 +155,10 @@ impl Plan {
 
     /// Stops at the first failure. Planning again continues from there.
     fn apply(mut self, host: &Host, on_step: &mut dyn FnMut(&Step)) -> Result<Report, Error> {
-        for (index, step) in self.steps.iter().enumerate() {
+        let total = self.steps.len();
+        for (index, step) in self.steps.iter_mut().enumerate() {
             step.run(host, &mut self.warnings).map_err(|error| {
-                let (change, total) = (&step.change, self.steps.len());
+                let change = &step.change;
                 error.context(format_args!(
                     "stopped after {index} of {total} changes, unable to {} {} {}",
                     change.operation.verb(),

@@ -85,7 +85,7 @@ fn feeds_follow_the_life_of_their_trigger() {
 }
 
 #[test]
-fn the_url_of_a_webhook_has_its_own_line() {
+fn a_webhook_shows_its_url_and_whether_it_is_signed() {
     let (node, user) = start();
     let feed = "//api/v1/namespaces/whisk.system/actions/webhook/receive";
     wait::until(TIMEOUT, "the webhook feed", || node.api().get(feed).status == 200);
@@ -96,7 +96,12 @@ fn the_url_of_a_webhook_has_its_own_line() {
         let printed = user.ok(&words(line));
         let record: Value = serde_json::from_str(&user.ok(&words("trigger get hook"))).unwrap();
         let url = record["response"]["result"]["config"]["url"].as_str().unwrap();
-        assert!(printed.contains(&format!("}}\nwebhook URL: {url}\nok: ")), "{printed}");
+        assert!(printed.contains(&format!("}}\nwebhook URL: {url}\nthe webhook is unsigned: ")), "{printed}");
     }
     assert_eq!(user.json(&words("trigger update hook -p rawBody true"))["name"], "hook");
+    let signed = user.ok(&words("trigger update hook -p signature github -p secret hush"));
+    assert!(signed.contains("the webhook is signed: requests need a github signature\n"), "{signed}");
+    user.write("manifest.yaml", "packages: {default: {triggers: {declared: {feed: /whisk.system/webhook/receive}}}}");
+    let deployed = user.ok(&["deploy"]);
+    assert!(deployed.contains("created feed declared (/whisk.system/webhook/receive, unsigned: "), "{deployed}");
 }

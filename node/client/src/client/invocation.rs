@@ -117,6 +117,21 @@ fn is_array_result(reply: &Reply) -> bool {
 }
 
 impl Invocation {
+    /// Distinguishes a webhook's URL from that of a broker.
+    pub(crate) const WEBHOOK_PATH: &'static str = "/api/v1/hooks/";
+
+    /// Whether the webhook that a feed action has created, updated or read is signed, in words.
+    #[doc(hidden)]
+    pub fn webhook_signature(&self) -> Option<String> {
+        let result: serde_json::Value = serde_json::from_str(self.result()).ok()?;
+        let config = result.get("config").unwrap_or(&result);
+        config["url"].as_str().filter(|url| url.contains(Self::WEBHOOK_PATH))?;
+        Some(match config["signature"].as_str()? {
+            "none" => "unsigned: anyone with the URL can fire it".to_owned(),
+            scheme => format!("signed: requests need a {scheme} signature"),
+        })
+    }
+
     /// The JSON text of the action's result, or `{}` if there is none.
     pub fn result(&self) -> &str {
         #[derive(Deserialize)]

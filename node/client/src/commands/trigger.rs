@@ -17,9 +17,6 @@ use crate::{
     output::{self, bold},
 };
 
-/// Distinguishes a webhook's URL from that of a broker.
-const WEBHOOK_PATH: &str = "/api/v1/hooks/";
-
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// Create a trigger, optionally with a feed that fires it
@@ -276,8 +273,11 @@ fn print_notes(target: &Target, invocation: &Invocation) -> Result<(), Error> {
     }
     // Scripts parse the output of `get` as JSON, and its URL is the one in `config`.
     let url = result["url"].as_str().or(result["config"]["url"].as_str().filter(|_| io::stdout().is_terminal()));
-    if let Some(url) = url.filter(|url| url.contains(WEBHOOK_PATH) && !target.json) {
+    if let Some(url) = url.filter(|url| url.contains(Invocation::WEBHOOK_PATH) && !target.json) {
         output::line(&output::clean(&format!("webhook URL: {url}")))?;
+        if let Some(signature) = invocation.webhook_signature() {
+            output::line(&output::clean(&format!("the webhook is {signature}")))?;
+        }
     }
     let fires: Vec<&str> = texts("nextFires").collect();
     if fires.is_empty() || target.json {

@@ -95,8 +95,6 @@ impl Source for Webhook {
         let mut config = self.created(feed, public_url);
         config.insert("triggerName".into(), json!(format!("/{}", feed.trigger)));
         if let Some(endpoint) = Endpoint::of(&feed.config) {
-            let scheme = endpoint.signature.map_or(json!("none"), |signature| json!(signature.scheme));
-            config.insert("signature".into(), scheme);
             config.insert("headers".into(), json!(endpoint.headers));
             config.extend(endpoint.redirect.map(|redirect| ("redirect".into(), json!(redirect))));
             config.extend(endpoint.id_header.map(|name| ("idHeader".into(), json!(name))));
@@ -107,8 +105,10 @@ impl Source for Webhook {
     }
 
     fn created(&self, feed: &Feed, public_url: &str) -> Parameters {
-        let url = Endpoint::of(&feed.config).map(|endpoint| endpoint.url(public_url, &feed.trigger));
-        url.into_iter().map(|url| ("url".into(), json!(url))).collect()
+        let Some(endpoint) = Endpoint::of(&feed.config) else { return Parameters::new() };
+        let url = json!(endpoint.url(public_url, &feed.trigger));
+        let signature = endpoint.scheme().map_or(json!("none"), |scheme| json!(scheme));
+        Parameters::from_iter([("url".into(), url), ("signature".into(), signature)])
     }
 
     fn secrets(&self, config: &Value) -> Vec<String> {

@@ -74,7 +74,8 @@ impl Step {
         lines
     }
 
-    pub fn run(&self, host: &Host, warnings: &mut Vec<String>) -> Result<(), Error> {
+    /// Adds to the change whether a webhook is signed, which only the host knows if a binding sets it.
+    pub fn run(&mut self, host: &Host, warnings: &mut Vec<String>) -> Result<(), Error> {
         let (client, name) = (&host.client, &self.change.name);
         for request in &self.requests {
             match request {
@@ -111,10 +112,12 @@ impl Step {
                 Request::StartFeed(feed, inputs) => {
                     let started = client.feed(feed, &host.own(name), Lifecycle::Create, inputs)?;
                     warnings.extend(feed_warnings(name, &started));
+                    self.change.details.extend(started.webhook_signature());
                 }
                 Request::UpdateFeed(feed, inputs) => {
                     let updated = client.feed(feed, &host.own(name), Lifecycle::Update, &replacing(inputs))?;
                     warnings.extend(feed_warnings(name, &updated));
+                    self.change.details.extend(updated.webhook_signature());
                     if result(&updated)["replaced"] != true {
                         let cause = "a node of an older release kept the inputs that the manifest omits";
                         warnings.push(format!("feed {name}: {cause}; deploy with --force after the upgrade"));
