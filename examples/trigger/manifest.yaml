@@ -9,6 +9,7 @@ project:
           function: alert.js
       triggers:
         temperature:
+          # These are defaults, which an event can override.
           inputs:
             limit: 8
       rules:

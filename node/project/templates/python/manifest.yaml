@@ -12,6 +12,6 @@ project:
           annotations:
             # An exception answers 500, where OpenWhisk's rules answer 400.
             web-strict: true
-          # The action gets these with the caller's arguments.
+          # The action gets these with the caller's arguments. With `web: true`, callers cannot override them.
           inputs:
             salutation: Hello
