@@ -13,6 +13,9 @@ pub const RAW_HTTP: &str = "raw-http";
 pub const REQUIRE_WHISK_AUTH: &str = "require-whisk-auth";
 /// Web action: handles `OPTIONS` and CORS itself. See [`has_web_custom_options`].
 pub const WEB_CUSTOM_OPTIONS: &str = "web-custom-options";
+/// Web action: a failure is a 500 that reveals nothing, and bodies need no base64.
+#[doc(hidden)]
+pub const WEB_STRICT: &str = "web-strict";
 /// Action: arguments cannot override its parameters. See [`is_final`].
 pub const FINAL: &str = "final";
 /// Action: its code receives the caller's key. See [`provides_api_key`].

@@ -46,6 +46,8 @@ pub mod purge;
 pub mod retry;
 pub mod size;
 #[doc(hidden)]
+pub mod spelling;
+#[doc(hidden)]
 pub mod task;
 pub mod throttle;
 #[doc(hidden)]

@@ -41,7 +41,7 @@ pub(crate) enum Run {
     Function(fn(Call) -> LocalBoxFuture<'static, Outcome>),
 }
 
-/// An element of the `parameters` annotation. It documents a parameter and enforces nothing.
+/// An element of the `parameters` annotation. It enforces nothing, but a feed warns of inputs that have none.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Parameter {
     pub name: &'static str,

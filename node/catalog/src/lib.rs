@@ -9,12 +9,14 @@
 //! | `entities`, `install` | the stored entities, and their installation and update |
 //! | `backend`, `proxy` | containers of the reserved kind: tasks that answer `/init` and `/run` |
 //! | `workers`, `wire`, `worker` | the node's side of a sandboxed worker, the messages, and the worker |
+//! | `feed_inputs` | warnings about inputs that a feed does not declare |
 //! | `call`, `http` | what built-in functions work with |
 
 mod backend;
 mod call;
 mod definition;
 mod entities;
+mod feed_inputs;
 mod http;
 mod install;
 mod packages;

@@ -23,7 +23,7 @@ use whisp_containers::logs::{LogBuffer, Stream};
 use crate::{
     FeedLifecycle, NAMESPACE,
     definition::Run,
-    packages, wire,
+    feed_inputs, packages, wire,
     workers::{ActionWorker, Workers},
 };
 
@@ -116,7 +116,9 @@ impl Proxy {
         let (Some(feeds), Ok(namespace)) = (feeds, EntityName::new(&body.namespace)) else {
             return Response::Unavailable;
         };
-        Response::Result(feeds.handle(path, &namespace, &parameters).await.to_string())
+        let mut result = feeds.handle(path, &namespace, &parameters).await;
+        feed_inputs::report_ignored(path, &parameters, &mut result);
+        Response::Result(result.to_string())
     }
 
     async fn run_function(&mut self, path: &str, body: &RunBody<'_>) -> Response {

@@ -9,6 +9,7 @@
 //! | `name` | [`Name`] and [`Scope`]: qualified names |
 //! | [`source`] | a file, archive or folder becomes the code of an action |
 //! | `build` | asking the host to install and compile that code |
+//! | `annotations` | warnings about annotations that have no effect |
 //! | `secrets` | the flags that name secrets |
 //! | [`text`] | reading the files that users write |
 //! | `yaml`, `problem`, `swagger` | YAML with locations, and API documents; shared with the project commands |
@@ -18,6 +19,8 @@
 //!
 //! The client works with any OpenWhisk host, so entities stay JSON instead of becoming the node's types.
 
+#[doc(hidden)]
+pub mod annotations;
 #[doc(hidden)]
 pub mod build;
 mod client;

@@ -8,7 +8,7 @@ use whisp_entities::resolved::{ActionType, ResolvedAction};
 use crate::job::failure;
 
 /// The annotation that selects [`Rules::Strict`]. Only the JSON value `true` counts.
-pub const STRICT: &str = "web-strict";
+pub const STRICT: &str = protocol::annotations::WEB_STRICT;
 
 /// The arguments in which the node describes a request. A caller cannot set them.
 #[doc(hidden)]

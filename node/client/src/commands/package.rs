@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     Collection, Connection, Error, Method, Name, Reply, Scope,
+    annotations::Annotated,
     name::DEFAULT_NAMESPACE,
     output::{self, bold, clean},
 };
@@ -164,7 +165,8 @@ fn warn_of_feeds(target: &Target, written: &Definition, stored: &Reply) {
 
 impl Contents {
     fn definition(&self) -> Result<Definition, Error> {
-        let (parameters, annotations) = (pairs(self.parameters.read()?), pairs(self.annotations.read()?));
+        let (parameters, annotations) =
+            (pairs(self.parameters.read()?), pairs(self.annotations.read_for(Annotated::Package)?));
         Ok(Definition { parameters, annotations, ..Definition::default() })
     }
 }

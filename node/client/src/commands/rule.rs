@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     Collection, Connection, Error, Name,
+    annotations::Annotated,
     output::{self, bold, clean},
 };
 
@@ -132,7 +133,7 @@ impl Put {
 
     /// The annotations that replace the stored ones. `--ordered` keeps the others, and `--annotation` keeps the ordering.
     fn new_annotations(&self, target: &Target, write: Write) -> Result<Option<Values>, Error> {
-        let mut annotations: Values = self.annotations.read()?;
+        let mut annotations: Values = self.annotations.read_for(Annotated::Rule)?;
         if annotations.is_empty() && self.ordered.is_none() {
             return Ok(None);
         }

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     Collection, Connection, Error, Invocation, Lifecycle, Name,
+    annotations::Annotated,
     output::{self, bold},
 };
 
@@ -132,7 +133,7 @@ impl Put {
 
     fn create(&self, target: &Target, feed: Option<&Name>) -> Result<(), Error> {
         let (definition, for_feed) = self.split(feed)?;
-        let annotations = pairs(with_feed(self.annotations.read()?, feed));
+        let annotations = pairs(with_feed(self.annotations.read_for(Annotated::Trigger)?, feed));
         let reply = target.put(Write::Create, &Definition { annotations, ..definition })?;
         if let Some(feed) = feed {
             let invocation = target.client.feed(feed, &target.name, Lifecycle::Create, &for_feed).map_err(|error| {
@@ -157,7 +158,7 @@ impl Put {
         let Some(stored) = target.find()? else { return self.create(&target, None) };
         let feed = feed_of(&stored);
         let (mut definition, for_feed) = self.split(feed.as_ref())?;
-        let annotations = self.annotations.read()?;
+        let annotations = self.annotations.read_for(Annotated::Trigger)?;
         if !annotations.is_empty() {
             // The host replaces all annotations, and a trigger without this one could not stop its feed.
             definition.annotations = pairs(with_feed(annotations, feed.as_ref()));

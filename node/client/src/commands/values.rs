@@ -10,7 +10,11 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_pars
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::{Error, output, text};
+use crate::{
+    Error,
+    annotations::{self, Annotated},
+    output, text,
+};
 
 /// Far above the 1 MB that hosts accept by default.
 const MAX_FILE_BYTES: u64 = 48 << 20;
@@ -84,6 +88,18 @@ impl<F> Assignments<F> {
                 Assignment::Pair(key, value) => values.extend([parse_pair(key, value)?]),
                 Assignment::File(path) => values.extend(read_file(path)?),
             }
+        }
+        Ok(values)
+    }
+}
+
+impl Assignments<Annotations> {
+    /// Like [`Self::read`], and warns of those that have no effect on `entity`.
+    pub(crate) fn read_for(&self, entity: Annotated) -> Result<Values, Error> {
+        let values = self.read()?;
+        for (key, value) in &values {
+            let value = serde_json::from_str(value.get()).unwrap_or_default();
+            annotations::warning(key, &value, entity).into_iter().for_each(output::warning);
         }
         Ok(values)
     }

@@ -52,7 +52,8 @@ impl Web {
     }
 
     pub fn annotate(self, annotations: &mut Map<String, Value>) {
-        for (key, value) in [(WEB_EXPORT, self != Self::No), (RAW_HTTP, self == Self::Raw), (FINAL, self != Self::No)] {
+        let is_final = self != Self::No || annotations.get(FINAL) == Some(&Value::Bool(true));
+        for (key, value) in [(WEB_EXPORT, self != Self::No), (RAW_HTTP, self == Self::Raw), (FINAL, is_final)] {
             annotations.insert(key.to_owned(), value.into());
         }
     }

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use super::{
     Purpose, Reader,
     overrides::Target,
-    protection::{self, is_secret},
+    protection::is_secret,
     variables::{ExpandError, as_text},
 };
 use crate::{
@@ -254,7 +254,7 @@ impl Reader<'_> {
                     self.error(at, "`require-whisk-auth` must be a boolean, a number or a secret that is not empty");
                 }
                 _ => {
-                    if let Some(warning) = protection::warning(key, &value, target) {
+                    if let Some(warning) = whisp_client::annotations::warning(key, &value, target.annotated()) {
                         self.warn(at, warning);
                     }
                     annotations.insert(key.clone(), value);

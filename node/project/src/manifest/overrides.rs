@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use whisp_client::annotations::Annotated;
 
 use super::{
     DEPENDENCY_KEYS, PACKAGE_KEYS, PROJECT_KEYS, Purpose, Reader, actions::ACTION_KEYS, apps::APP_KEYS, fields::Fields,
@@ -54,6 +55,17 @@ pub(super) enum Target {
 }
 
 impl Target {
+    /// Rules are the only entities that have annotations and no section.
+    pub fn annotated(&self) -> Annotated {
+        match self {
+            Self::Project | Self::Package(_) => Annotated::Package,
+            Self::Action(_) => Annotated::Action,
+            Self::App(_) => Annotated::App,
+            Self::Trigger(_) => Annotated::Trigger,
+            Self::None => Annotated::Rule,
+        }
+    }
+
     fn describe(&self) -> (&'static str, &str) {
         match self {
             Self::Project | Self::None => ("project", ""),

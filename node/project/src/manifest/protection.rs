@@ -1,39 +1,41 @@
 //! Annotations that ask for protection.
 
-use protocol::annotations::REQUIRE_WHISK_AUTH;
+use std::{collections::HashMap, iter::successors};
+
+use protocol::annotations::FINAL;
 use serde_json::Value;
 
-use super::overrides::Target;
+use crate::{
+    problem::Problem,
+    project::{Entity, Spec, split_package},
+};
 
 /// Whether a manifest may give `require-whisk-auth` this value.
 pub(crate) fn is_secret(value: &Value) -> bool {
     value.is_boolean() || value.is_number() || value.as_str().is_some_and(|text| !text.is_empty())
 }
 
-/// The warning for an annotation that asks for protection which Whisp does not give.
-pub(super) fn warning(key: &str, value: &Value, target: &Target) -> Option<String> {
-    let letters = |text: &str| text.to_lowercase().replace(['-', '_'], "");
-    let name = letters(key);
-    // The length bounds the quadratic comparison.
-    let asks_for_authentication = name.starts_with("require") && name.contains("auth")
-        || name == "websecure"
-        || name.len() < 32 && strsim::osa_distance(&name, &letters(REQUIRE_WHISK_AUTH)) <= 2;
-    let consequence = match target {
-        _ if *value == false => return None,
-        Target::Action(_) if key == REQUIRE_WHISK_AUTH => return None,
-        Target::Action(_) if asks_for_authentication => {
-            "so it keeps nobody from calling a web action; use `require-whisk-auth`, or check callers in the code"
-        }
-        Target::App(_) if asks_for_authentication => {
-            "so it keeps nobody from calling the app; check callers in the code"
-        }
-        Target::Package(_) if asks_for_authentication => {
-            "as it is on a package; set `require-whisk-auth` on each action"
-        }
-        Target::Action(_) | Target::Package(_) if name == "disabledownload" => {
-            "so whoever may read an action gets its code; keep secrets out of the code"
-        }
-        _ => return None,
+/// Warns of each web sequence whose callers can replace inputs of its first step. The sequence's own `final` covers only
+/// the inputs of its package.
+pub(super) fn unprotected_inputs(entities: &[Entity]) -> Vec<Problem> {
+    let by_name: HashMap<&str, &Entity> = entities.iter().map(|entity| (entity.name.as_str(), entity)).collect();
+    let first_step = |entity: &&Entity| {
+        let Spec::Sequence(components) = &entity.spec else { return None };
+        let first = components.first().filter(|first| first.namespace.is_none())?;
+        by_name.get(first.name.as_str()).copied()
     };
-    Some(format!("Whisp does not enforce the annotation `{key}`, {consequence}"))
+    let warning = |sequence: &Entity| {
+        // The bound ends a cycle, which is reported elsewhere.
+        let step = successors(first_step(&sequence), first_step).take(entities.len()).last()?;
+        let package = by_name.get(split_package(&sequence.name).0);
+        let is_covered = |key: &String| package.is_some_and(|package| package.parameters.contains_key(key));
+        let (input, _) = step.parameters.iter().find(|(key, input)| !input.value.is_null() && !is_covered(key))?;
+        let message = format!(
+            "callers of the web sequence `{}` can replace the input `{input}` of `{}`; give that action the annotation \
+             `final: true`, or `final: false` to confirm",
+            sequence.name, step.name
+        );
+        (!step.annotations.contains_key(FINAL)).then(|| step.at.problem(message))
+    };
+    entities.iter().filter(|entity| entity.is_web()).filter_map(warning).collect()
 }

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use protocol::annotations::{REQUIRE_WHISK_AUTH, WEB_EXPORT};
 use serde_json::Value;
 
-use super::actions::Web;
+use super::{actions::Web, protection};
 use crate::{
     problem::{Problem, suggestion},
     project::{Entity, EntityKind, Project, Spec, arguments, split_package},
@@ -17,6 +17,7 @@ pub(super) fn link(project: &mut Project, problems: &mut Vec<Problem>) {
     check_names(&project.entities, problems);
     link_routes(project, problems);
     link_feeds(&mut project.entities);
+    project.warnings.extend(protection::unprotected_inputs(&project.entities));
     order_sequences(&mut project.entities, problems);
 }
 

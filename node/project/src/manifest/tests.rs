@@ -249,6 +249,19 @@ fn protection_that_is_not_enforced_gets_a_warning() {
 }
 
 #[test]
+fn inputs_that_the_callers_of_a_web_sequence_can_replace_get_a_warning() {
+    let warnings = |annotations: &str| {
+        let actions = format!("{{a: {{docker: i, inputs: {{to: me}}, annotations: {{{annotations}}}}}}}");
+        let sequences = "{inner: {actions: a}, outer: {actions: inner, web: true}}";
+        let manifest = format!("packages:\n p:\n  actions: {actions}\n  sequences: {sequences}");
+        lines(&Case::default().project(&manifest).warnings).join("\n")
+    };
+    assert!(warnings("").contains("`p/outer` can replace the input `to` of `p/a`"));
+    assert!(warnings("finall: true").contains("did you mean `final`?"));
+    assert_eq!([warnings("final: true"), warnings("final: false")], ["", ""]);
+}
+
+#[test]
 fn the_formats_of_other_platforms_are_named() {
     let case = Case::default();
     for manifest in ["application: {runtimeManifest: {}}", "runtimeManifest: {}", "extensions: {a: {$include: b}}"] {

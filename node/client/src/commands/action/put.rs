@@ -7,6 +7,7 @@ use protocol::annotations::{FINAL, RAW_HTTP, REQUIRE_WHISK_AUTH, SECRETS, WEB_EX
 use super::{build, parameters};
 use crate::{
     Collection, Connection, Error, Name,
+    annotations::Annotated,
     build::{BuildFlags, BuildRequest},
     commands::{
         entity::{Definition, Entity, Exec, Target, Write},
@@ -97,7 +98,8 @@ impl Put {
             return Err(Error::Conflict("Cannot specify both --kind and --docker at the same time.".to_owned()));
         }
         let target = Target::new(&self.connection, Collection::Actions, &self.name)?;
-        let mut annotations = self.annotations.read()?;
+        let mut annotations = self.annotations.read_for(Annotated::Action)?;
+        let asks_for_final = annotations.get(FINAL).is_some_and(|value| value.get() == "true");
         let mut definition = Definition {
             parameters: pairs(self.parameters.read()?),
             limits: self.limits(),
@@ -119,7 +121,8 @@ impl Put {
             source => definition.exec = Some(self.exec(source.map(Path::new))?),
         }
         if let Some(web) = self.web {
-            let flags = [(WEB_EXPORT, web != Web::False), (RAW_HTTP, web == Web::Raw), (FINAL, web != Web::False)];
+            let is_web = web != Web::False;
+            let flags = [(WEB_EXPORT, is_web), (RAW_HTTP, web == Web::Raw), (FINAL, is_web || asks_for_final)];
             annotations.extend(flags.map(|(key, value)| (key.to_owned(), raw(value))));
         }
         let path = self.source.as_deref().filter(|_| !self.copy).map(Path::new);
