@@ -1,7 +1,8 @@
 //! Names secrets on an action or app.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ffi::OsStr};
 
+use clap::{Arg, Command, builder::TypedValueParser, error::ErrorKind};
 use serde::Deserialize;
 
 use crate::{Client, DEFAULT_NAMESPACE, Error, Route, output};
@@ -11,10 +12,10 @@ use crate::{Client, DEFAULT_NAMESPACE, Error, Route, output};
 #[group(id = "secret_flags")]
 pub struct Flags {
     /// Make a secret of the namespace an environment variable; later updates keep it
-    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    #[arg(long, value_name = "NAME", value_parser = NameParser)]
     secret: Vec<String>,
     /// Stop passing a secret
-    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    #[arg(long, value_name = "NAME", value_parser = NameParser)]
     unset_secret: Vec<String>,
 }
 
@@ -67,6 +68,22 @@ pub fn parse_name(text: &str) -> Result<String, &'static str> {
     is_name
         .then(|| text.to_owned())
         .ok_or("expected a name of letters, digits and `_` that does not start with a digit")
+}
+
+/// [`parse_name`] for a flag. Clap's own error would quote the argument, which may be `NAME=VALUE` or the value itself.
+#[derive(Clone)]
+pub struct NameParser;
+
+impl TypedValueParser for NameParser {
+    type Value = String;
+
+    fn parse_ref(&self, command: &Command, flag: Option<&Arg>, text: &OsStr) -> Result<String, clap::Error> {
+        parse_name(&text.to_string_lossy()).map_err(|cause| {
+            let flag = flag.map(Arg::to_string).unwrap_or_default();
+            let message = format!("invalid value for '{flag}': {cause}; `whisp secret set NAME` stores a value\n");
+            clap::Error::raw(ErrorKind::ValueValidation, message).with_cmd(command)
+        })
+    }
 }
 
 pub fn route() -> Route {

@@ -17,7 +17,28 @@ pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, ConfigError> {
 }
 
 pub(super) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, toml::de::Error> {
-    T::deserialize(Lenient(toml::Deserializer::parse(text)?))
+    let parsed = toml::Deserializer::parse(text).and_then(|document| T::deserialize(Lenient(document)));
+    parsed.map_err(|mut error| {
+        // The error quotes its line, which may hold a secret under a misspelled key.
+        error.set_input(Some(&text.split_inclusive('\n').map(mask_value).collect::<String>()));
+        error
+    })
+}
+
+/// `line` with asterisks for all but its key or table name. Byte offsets stay the same.
+fn mask_value(line: &str) -> String {
+    let is_name = |name: &str| name.trim().chars().all(|c| c.is_ascii_alphanumeric() || "_-.[]".contains(c));
+    let kept = match line.split_once('=') {
+        // Base64 on a line of its own may end in `=`.
+        Some((key, value)) if is_name(key) && (key.ends_with(' ') || !matches!(value.trim(), "" | "=")) => {
+            key.len() + 1
+        }
+        None if line.trim_start().starts_with('[') && is_name(line) => line.len(),
+        _ => 0,
+    };
+    let mask =
+        |byte: u8| if byte.is_ascii_whitespace() || b"\"'[]{},".contains(&byte) { char::from(byte) } else { '*' };
+    line[..kept].chars().chain(line[kept..].bytes().map(mask)).collect()
 }
 
 /// Reads a file that a setting names, such as a secret. The error names the file.

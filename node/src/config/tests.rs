@@ -138,3 +138,18 @@ fn an_absent_or_broken_file_is_named() {
         assert!(error.contains(path.to_str().unwrap()), "{error}");
     }
 }
+
+#[test]
+fn an_error_does_not_quote_a_secret() {
+    for (line, quoted) in [
+        ("tokn = 'hush' # hüsh", "2 | tokn = '****'"),
+        ("token = \"hush", "2 | token = \"****"),
+        ("token: hush=a", "line 2"),
+        ("hush==", "line 2"),
+        ("[clutser]", "2 | [clutser]"),
+    ] {
+        let Err(error) = file::parse::<Raw>(&format!("[cluster]\n{line}\n")) else { panic!("{line} is accepted") };
+        let error = error.to_string();
+        assert!(error.contains(quoted) && !error.contains("hush"), "{error}");
+    }
+}

@@ -126,4 +126,8 @@ fn misspelled_settings_get_a_suggestion_without_their_value() {
         assert!(!done.stdout.contains("hush") && !done.stderr.contains("hush"), "{done:#?}");
     }
     assert_eq!(user.run(&words("trigger update hook -p rawBody false -a owner ops")).stderr, "");
+    for flag in ["--secret", "--build-secret"] {
+        let refused = user.run(&["action", "update", "echo", flag, "PASSWORD=hush"]);
+        assert!(refused.code != 0 && refused.stderr.contains(flag) && !refused.stderr.contains("hush"), "{refused:#?}");
+    }
 }

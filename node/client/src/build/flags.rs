@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::{output, secrets::parse_name};
+use crate::{output, secrets::NameParser};
 
 pub const NOTHING_TO_BUILD: &str = "there is nothing to install or build, so --build-secret would have no effect";
 
 #[derive(Debug, clap::Args)]
 pub struct BuildFlags {
     /// Make a secret of the namespace an environment variable of the build; later updates keep it
-    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    #[arg(long, value_name = "NAME", value_parser = NameParser)]
     pub build_secret: Vec<String>,
     /// Stop passing a secret to the build
-    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    #[arg(long, value_name = "NAME", value_parser = NameParser)]
     pub unset_build_secret: Vec<String>,
     /// Install and build again, even if nothing has changed
     #[arg(long)]

@@ -32,7 +32,7 @@ pub enum Command {
         #[arg(long, value_name = "FILE")]
         env_file: Vec<PathBuf>,
         /// Make a secret of the namespace a variable
-        #[arg(long, value_name = "NAME", value_parser = secrets::parse_name)]
+        #[arg(long, value_name = "NAME", value_parser = secrets::NameParser)]
         secret: Vec<String>,
     },
     /// Remove variables or stop passing secrets, and replace the app's containers
