@@ -68,6 +68,7 @@ jobs:
             --volume "$PWD:/whisp" --workdir /whisp --env CARGO_INCREMENTAL=0 "$IMAGE" sleep infinity
           docker exec --interactive debian bash -e <<'END'
           git config --system safe.directory /whisp
+          chmod 1777 /tmp /var/tmp
           # A container has only the devices that existed when it started.
           for number in {0..255}; do [[ -e /dev/loop$number ]] || mknod -m 600 "/dev/loop$number" b 7 "$number"; done
           END
