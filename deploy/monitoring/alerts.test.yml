@@ -208,6 +208,8 @@ tests:
         values: 0 1x10
       - series: whisp_problems{job="whisp", instance="a", kind="scratch_in_memory"}
         values: 0 1x10
+      - series: whisp_problems{job="whisp", instance="a", kind="loop_panicked"}
+        values: 0 1x10
       - series: whisp_problems{job="whisp", instance="b", kind="packet_loss"}
         values: 0 1 1 0x10
     alert_rule_test:
@@ -252,6 +254,14 @@ tests:
             exp_annotations:
               summary: Node a keeps temporary files in memory
               description: They count against memory limits. `whisp status` on that node names the cause.
+      - { alertname: WhispLoopPanicked, eval_time: 5m }
+      - alertname: WhispLoopPanicked
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp, instance: a, kind: loop_panicked }
+            exp_annotations:
+              summary: A background loop of node a has panicked
+              description: The node keeps retrying. `whisp status` on that node names the loop. Please report the bug.
       - { alertname: WhispCodeMissing, eval_time: 5m }
       - alertname: WhispCodeMissing
         eval_time: 6m

@@ -275,6 +275,15 @@ groups:
           summary: Node {{ $labels.instance }} keeps temporary files in memory
           description: They count against memory limits. `whisp status` on that node names the cause.
 
+      - alert: WhispLoopPanicked
+        expr: whisp_problems{kind="loop_panicked"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A background loop of node {{ $labels.instance }} has panicked
+          description: The node keeps retrying. `whisp status` on that node names the loop. Please report the bug.
+
       - alert: WhispBacklog
         expr: sum by (job) (node_accepted_waiting) > 1000
         for: 15m

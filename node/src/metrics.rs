@@ -12,8 +12,8 @@ use prometheus_client::{
     registry::Registry,
 };
 use raft_store::Store;
-use whisp_base::metrics::list::Metric;
 pub use whisp_base::metrics::{list, render};
+use whisp_base::{background::LoopMetrics, metrics::list::Metric};
 use whisp_containers::Pools;
 use whisp_invoke::Invoker;
 
@@ -28,6 +28,7 @@ pub fn registry(node_name: &str, started_ms: u64) -> Registry {
     let labels = vec![("version", env!("CARGO_PKG_VERSION").to_owned()), ("node", node_name)];
     list::INFO.register(&mut registry, Info::new(labels));
     registry.register_collector(Box::new(Process { started_ms }));
+    registry.register_collector(Box::new(LoopMetrics));
     registry
 }
 

@@ -37,6 +37,7 @@ use std::{
 use actix_web::dev::ServerHandle;
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
+use whisp_base::background::loops;
 use whisp_cluster::{
     membership::{identity_check::IdentityCheck, reconciler},
     raft::Groups,
@@ -132,10 +133,12 @@ impl Node {
             let node = Self::launch(config).await?;
             let store = node.groups.store().clone();
             node.announce();
+            let groups = &node.groups;
+            let removed = loops::NODE_TABLE.supervise(|| groups.follow_table());
             let outcome = tokio::select! {
                 signal = system::stop_signal() => signal.map_err(NodeError::io("cannot listen for signals")),
                 cause = node.groups.failed() => Err(NodeError::Failed(cause)),
-                () = node.groups.follow_table() => Err(NodeError::Removed(node.groups.node())),
+                () = removed => Err(NodeError::Removed(node.groups.node())),
                 rejection = node.identity_check.monitor(&node.groups) => Err(NodeError::rejected(rejection)),
             };
             if outcome.as_ref().is_err_and(NodeError::is_rejection) {

@@ -1,26 +1,21 @@
 //! Performs the effects of [rollouts](whisp_entities::rollouts) on the `meta` leader.
 //!
-//! Every node has one task for each unfinished rollout, which waits until the node leads. Each change of the stored state
-//! replaces that task. A deposed leader can do no harm, because effects may be repeated and transitions are conditional.
+//! Each change of a rollout's stored state ends the effect in progress and begins the next. A deposed leader can do no
+//! harm, because effects may be repeated and transitions are conditional.
 
-use std::{
-    collections::{HashMap, HashSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::time::Duration;
 
-use parking_lot::Mutex;
 use protocol::{
     ActivationId, FullyQualifiedName, Revision, app::processes::RELEASE, command::MetaKey, document::Table,
 };
-use raft_store::{
-    MetaChange,
-    mistakes::{self, Regression},
-};
-use tokio::{sync::Notify, task::JoinHandle, time::sleep};
+use raft_store::mistakes::{self, Regression};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use whisp_base::{clock, task};
-use whisp_cluster::raft::Groups;
+use whisp_base::{
+    background::{Controller, PassError, WorkQueue, loops::ROLLOUTS},
+    clock,
+};
+use whisp_cluster::raft::{Groups, leadership::on_meta_leader};
 use whisp_entities::{
     Entities, EntityError,
     rollouts::{
@@ -36,9 +31,7 @@ use whisp_invoke::{
     tasks::{TaskState, TaskSummary},
 };
 
-/// How often a node checks during a rollout whether it has become the leader.
-const LEADER_INTERVAL: Duration = Duration::from_millis(100);
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+const REPEAT_DELAY: Duration = Duration::from_secs(1);
 /// A driver that takes over after a deadline gets this long to read the outcome.
 const MIN_WAIT: Duration = Duration::from_secs(10);
 
@@ -53,79 +46,54 @@ pub(crate) struct RolloutDriver {
     pub sites: Sites,
 }
 
-/// Passes changes from `apply` to [`RolloutDriver::run`].
-#[derive(Default)]
-struct Inbox {
-    changes: Mutex<Changes>,
-    changed: Notify,
+struct RolloutController {
+    driver: RolloutDriver,
+    changed: WorkQueue<FullyQualifiedName>,
 }
 
-#[derive(Default)]
-struct Changes {
-    needs_scan: bool,
-    apps: HashSet<FullyQualifiedName>,
-}
+impl Controller for RolloutController {
+    type Key = FullyQualifiedName;
 
-impl Inbox {
-    fn push(&self, change: &MetaChange) {
-        match change {
-            MetaChange::Put { key: MetaKey::Document(Table::APP_ROLLOUTS, key), .. }
-            | MetaChange::Deleted(MetaKey::Document(Table::APP_ROLLOUTS, key)) => {
-                self.changes.lock().apps.extend(FullyQualifiedName::parse(key).ok());
+    const MAX_BATCH: usize = 1;
+    /// A release command may run for an hour, and must not delay another app.
+    const MAX_IN_FLIGHT: usize = usize::MAX;
+
+    async fn full_pass(&self) -> Result<Vec<FullyQualifiedName>, PassError> {
+        Ok(self.driver.entities.apps_in_rollout().await?)
+    }
+
+    async fn reconcile(&self, apps: &[FullyQualifiedName]) -> Result<(), PassError> {
+        for app in apps {
+            tokio::select! {
+                () = self.changed.changed_if(|changed| changed == app) => {}
+                driven = self.driver.drive(app) => driven?,
             }
-            MetaChange::Reset => self.changes.lock().needs_scan = true,
-            _ => return,
         }
-        self.changed.notify_one();
+        Ok(())
     }
 }
 
 impl RolloutDriver {
     pub async fn run(self, stopped: CancellationToken) {
-        let (driver, inbox) = (Arc::new(self), Arc::<Inbox>::default());
-        let observer = Arc::clone(&inbox);
-        driver.groups.observe_meta(move |changes| changes.iter().for_each(|change| observer.push(change)));
-        let mut tasks: HashMap<FullyQualifiedName, JoinHandle<()>> = HashMap::new();
-        while stopped.run_until_cancelled(inbox.changed.notified()).await.is_some() {
-            tasks.retain(|_, task| !task.is_finished());
-            let Changes { needs_scan, mut apps } = std::mem::take(&mut *inbox.changes.lock());
-            if needs_scan {
-                match driver.entities.apps_in_rollout().await {
-                    Ok(found) => apps.extend(found.into_iter().chain(tasks.keys().cloned())),
-                    Err(error) => {
-                        tracing::error!(%error, "failed to read the rollouts; retrying");
-                        sleep(RETRY_DELAY).await;
-                        inbox.push(&MetaChange::Reset);
-                    }
-                }
-            }
-            for app in apps {
-                tasks.remove(&app).iter().for_each(JoinHandle::abort);
-                tasks.insert(app.clone(), task::spawn(Arc::clone(&driver).drive(app)));
-            }
-        }
-        tasks.values().for_each(JoinHandle::abort);
+        let changed = self.groups.changed_keys(|key| match key {
+            MetaKey::Document(Table::APP_ROLLOUTS, app) => FullyQualifiedName::parse(app).ok(),
+            _ => None,
+        });
+        let controller = RolloutController { driver: self, changed };
+        let control = || ROLLOUTS.control(&controller, &controller.changed);
+        stopped.run_until_cancelled(on_meta_leader(&controller.driver.groups, &ROLLOUTS, control)).await;
     }
 
-    async fn drive(self: Arc<Self>, app: FullyQualifiedName) {
-        loop {
-            let stepped = match self.entities.unfinished_rollout(&app).await {
-                Ok(None) => return,
-                Ok(Some((rollout, revision))) => self.step(&app, rollout, revision).await,
-                Err(error) => Err(error),
-            };
-            if let Err(error) = stepped {
-                tracing::warn!(%app, %error, "failed to advance a rollout; retrying");
-            }
-            // A transition replaces this task, so only a repetition is delayed.
-            sleep(RETRY_DELAY).await;
+    async fn drive(&self, app: &FullyQualifiedName) -> Result<(), EntityError> {
+        while let Some((rollout, revision)) = self.entities.unfinished_rollout(app).await? {
+            self.step(app, rollout, revision).await?;
+            // A transition drops this future, so only a repetition is delayed.
+            sleep(REPEAT_DELAY).await;
         }
+        Ok(())
     }
 
     async fn step(&self, app: &FullyQualifiedName, rollout: Rollout, revision: Revision) -> Result<(), EntityError> {
-        while !self.groups.leads_meta() {
-            sleep(LEADER_INTERVAL).await;
-        }
         tracing::info!(%app, version = %rollout.version, state = rollout.state.name(), "driving rollout");
         let is_restored = rollout.release.as_ref().is_some_and(|it| it.cluster_id != self.groups.settings().cluster_id);
         let event = match rollout.state.effect() {

@@ -41,6 +41,7 @@ mod ipv6;
 mod languages;
 mod libraries;
 mod load;
+mod loops;
 mod min_warm;
 mod missing_code;
 mod monitoring;

@@ -1,6 +1,10 @@
 //! Small utilities that several layers of the node share. Depends on `protocol` only.
 //! The client uses them too, so the crate also compiles for macOS and Windows.
 
+#[doc(hidden)]
+pub mod background;
+#[doc(hidden)]
+pub mod backoff;
 pub mod clock;
 pub mod http1;
 #[cfg(target_os = "linux")]

@@ -4,15 +4,20 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use protocol::{
     command::{MetaKey, MetaTxn},
-    level::{Feature, FeatureLevel},
+    level::Feature,
 };
-use raft_store::{MetaChange, StoreError};
-use tokio::{runtime::Handle, sync::Notify, task::JoinError};
-use whisp_base::{clock, task::boxed};
+use raft_store::StoreError;
+use tokio::runtime::Handle;
+use whisp_base::{
+    background::{self, loops},
+    backoff::Backoff,
+    clock,
+    task::boxed,
+};
 use whisp_cluster::{
     documents::DocumentError,
     raft::{Groups, PROPOSE_TIMEOUT, ProposeError},
@@ -26,8 +31,7 @@ const LOG_TARGET: &str = "node::catalog";
 
 /// How long startup waits. It has just reached a quorum, so this expires only if the quorum is lost again.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
-const MIN_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
 
 #[derive(Debug, thiserror::Error)]
 enum InstallError {
@@ -37,8 +41,6 @@ enum InstallError {
     Document(#[from] DocumentError),
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error(transparent)]
-    Task(#[from] JoinError),
     #[error("the disk is almost full")]
     NoSpace,
 }
@@ -48,40 +50,25 @@ enum InstallError {
 #[boxed]
 pub async fn install(groups: &Groups, deleted: Deleted, runtime: &Handle) {
     let is_finalized = groups.require(Feature::Feeds).is_ok();
-    let (groups, stopped) = (groups.clone(), groups.stopped());
-    let task = runtime.spawn(stopped.run_until_cancelled_owned(async move {
-        finalized(&groups).await;
-        let mut backoff = MIN_BACKOFF;
-        while let Err(error) = reconcile(&groups, deleted).await {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to install the built-in packages; retrying");
-            tokio::time::sleep(backoff).await;
-            backoff = (2 * backoff).min(MAX_BACKOFF);
-        }
-    }));
+    let task = loops::CATALOG.spawn(runtime, groups.clone(), move |groups| async move {
+        groups.stopped().run_until_cancelled(install_when_finalized(&groups, deleted)).await;
+    });
     if is_finalized {
         // The task continues after a timeout, and logs its own failures.
         let _ = tokio::time::timeout(STARTUP_TIMEOUT, task).await;
     }
 }
 
-/// Waits until the cluster's feature level allows the catalog.
-async fn finalized(groups: &Groups) {
-    if groups.require(Feature::Feeds).is_ok() {
-        return;
-    }
-    let changed = Arc::new(Notify::new());
-    let notify = Arc::clone(&changed);
-    groups.observe_meta(move |changes| {
-        let may_raise_level = |change: &MetaChange| match change {
-            MetaChange::Put { key: MetaKey::Setting(name), .. } => name == FeatureLevel::SETTING,
-            other => matches!(other, MetaChange::Reset),
-        };
-        if changes.iter().any(may_raise_level) {
-            notify.notify_one();
-        }
-    });
+async fn install_when_finalized(groups: &Groups, deleted: Deleted) {
+    let settings = groups.changed_keys(|key| matches!(key, MetaKey::Setting(_)).then_some(()));
     while groups.require(Feature::Feeds).is_err() {
-        changed.notified().await;
+        settings.changed().await;
+        settings.take();
+    }
+    let mut backoff = BACKOFF;
+    while let Err(error) = reconcile(groups, deleted).await {
+        tracing::warn!(target: LOG_TARGET, %error, "failed to install the built-in packages; retrying");
+        backoff.sleep().await;
     }
 }
 
@@ -111,12 +98,12 @@ async fn reconcile(groups: &Groups, deleted: Deleted) -> Result<(), InstallError
 
 async fn read_plan(groups: &Groups, deleted: Deleted) -> Result<Option<Plan>, InstallError> {
     let groups = groups.clone();
-    let read = tokio::task::spawn_blocking(move || -> Result<_, InstallError> {
+    let read = background::blocking(move || -> Result<_, InstallError> {
         let (installed, meta) = (groups.document::<Installed>(plan::KEY)?, groups.store().meta());
         let read = |key: &MetaKey| Ok(meta.get(key)?.map(|stored| (stored.revision, stored.value)));
         plan::plan(&Edition::new(release(), &packages::ALL), installed, deleted, clock::unix_ms(), read)
     });
-    read.await?
+    read.await
 }
 
 fn release() -> [u32; 3] {

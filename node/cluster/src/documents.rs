@@ -3,12 +3,13 @@
 use std::ops::ControlFlow;
 
 use protocol::{
-    Revision,
+    FullyQualifiedName, Revision,
     codec::{self, DecodeError},
-    command::{Condition, MetaCommand, MetaOp, MetaReply, MetaTxn},
+    command::{Condition, MetaCommand, MetaKey, MetaOp, MetaReply, MetaTxn},
     document::Document,
 };
 use raft_store::{MetaChange, StoreError};
+use whisp_base::background::WorkQueue;
 
 use crate::raft::{Groups, ProposeError};
 
@@ -97,6 +98,34 @@ impl Groups {
     /// delays `apply` while it runs.
     pub fn observe_meta(&self, observer: impl Fn(&[MetaChange]) + Send + Sync + 'static) {
         self.notifications().observe(Box::new(observer));
+    }
+
+    /// A queue of what `key_of` makes of each written or deleted key of `meta`. A snapshot requests a full pass.
+    #[doc(hidden)]
+    pub fn changed_keys<K: Ord + Clone + Send + Sync + 'static>(
+        &self,
+        key_of: fn(&MetaKey) -> Option<K>,
+    ) -> WorkQueue<K> {
+        let queue = WorkQueue::default();
+        let observer = queue.clone();
+        self.observe_meta(move |changes| {
+            observer.extend(changes.iter().filter_map(|change| match change {
+                MetaChange::Put { key, .. } | MetaChange::Deleted(key) => key_of(key),
+                MetaChange::SessionOpened(_) | MetaChange::SessionExpired(_) | MetaChange::Reset => None,
+            }));
+            if changes.iter().any(|change| matches!(change, MetaChange::Reset)) {
+                observer.request_full_pass();
+            }
+        });
+        queue
+    }
+
+    #[doc(hidden)]
+    pub fn changed_entities(&self) -> WorkQueue<FullyQualifiedName> {
+        self.changed_keys(|key| match key {
+            MetaKey::Entity(name) => Some(name.clone()),
+            _ => None,
+        })
     }
 }
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use protocol::{NodeId, cluster::ClusterSettings};
 use raft_store::{Observer, Store};
-use whisp_base::task::{self, boxed};
+use tokio::runtime::Handle;
+use whisp_base::{background::loops, task::boxed};
 use whisp_transport::{liveness::Members, peers::Peers};
 
 use crate::{
@@ -60,7 +61,9 @@ impl Groups {
     #[doc(hidden)]
     pub fn use_gossip(&self, members: &Members) {
         if self.set_gossip(members) {
-            task::spawn(lossy_leader::run(self.clone(), members.clone()));
+            let state = (self.clone(), members.clone());
+            loops::LOSSY_LEADER
+                .spawn(&Handle::current(), state, |(groups, members)| lossy_leader::run(groups, members));
         }
     }
 }

@@ -21,7 +21,7 @@ use tokio::{
     runtime::Handle,
     sync::{Notify, Semaphore, oneshot},
 };
-use whisp_base::task::{self, boxed};
+use whisp_base::{background::loops, task::boxed};
 
 use self::apps::Destructions;
 use crate::{
@@ -195,7 +195,7 @@ impl Pools {
         let pools = Self { inner: Arc::new(inner) };
         pools.decide(State::open);
         if pools.inner.state.lock().cells_are_reactive() {
-            task::spawn_on(&pools.inner.runtime, pools.clone().follow_cold_starts());
+            loops::PREWARM.spawn(&pools.inner.runtime, pools.clone(), Self::follow_cold_starts);
         }
         Ok(pools)
     }

@@ -12,6 +12,7 @@ use std::{
 };
 
 use protocol::ByteSize;
+use whisp_base::backoff::Backoff;
 
 use crate::{
     Need, config,
@@ -28,8 +29,8 @@ const LOG_TARGET: &str = "node::containers::prewarm";
 /// Source: apache/openwhisk `application.conf`, `prewarm-expiration-limit`.
 const EXPIRED_AT_ONCE: usize = 100;
 
-/// Initial and maximum delay of the exponential backoff after a failed creation.
-const RETRY: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
+/// The backoff after a failed creation.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(600));
 
 /// How many containers of one kind and memory are kept ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,7 +107,7 @@ struct Cell<C> {
     /// Cold starts of this kind and size since the last [`Cells::adjust`].
     cold_starts: usize,
     /// The last creation failed.
-    backoff: Option<Backoff>,
+    backoff: Option<RetryState>,
     /// A memory shortage was logged. Reset when a cell fits again.
     short: bool,
     /// A cell has had to make room for another container.
@@ -117,7 +118,7 @@ struct Cell<C> {
 
 /// Retry state after failed creations.
 #[derive(Debug)]
-struct Backoff {
+struct RetryState {
     /// Consecutive failures.
     failures: u32,
     reason: String,
@@ -258,9 +259,9 @@ impl<C> Cells<C> {
         // Concurrent failures count as one.
         let was_suspended = before.as_ref().is_some_and(|before| before.suspended);
         let failures = before.map_or(0, |before| before.failures) + u32::from(!was_suspended);
-        let pause = RETRY.0 * 2_u32.saturating_pow(failures - 1);
-        cell.backoff = Some(Backoff { failures, reason, suspended: true });
-        Failed { bytes: cell.config.memory.bytes(), retry: (!was_suspended).then_some(pause.min(RETRY.1)), is_news }
+        let pause = RETRY.delay_after(failures);
+        cell.backoff = Some(RetryState { failures, reason, suspended: true });
+        Failed { bytes: cell.config.memory.bytes(), retry: (!was_suspended).then_some(pause), is_news }
     }
 
     pub fn retry(&mut self, id: CellId) {

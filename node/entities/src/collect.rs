@@ -1,47 +1,71 @@
 //! Garbage collection of unreferenced code blobs.
 
-mod current;
+mod counts;
+mod index;
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::atomic::Ordering,
+    time::{Duration, Instant},
+};
 
 use protocol::{command::MetaTxn, level::FeatureLevel};
-use whisp_base::{clock, task::boxed};
-use whisp_cluster::{blobs::early::EarlyCollector, entities::named_code};
+use whisp_base::{
+    background::{self, loops},
+    clock,
+    task::boxed,
+};
+use whisp_cluster::{
+    blobs::{
+        early::{EarlyCollector, Expired},
+        files::NamedCode,
+    },
+    entities::named_code,
+};
 
 #[doc(hidden)]
-pub use self::current::CurrentCode;
+pub use self::{
+    counts::CodeReferences,
+    index::{KeptToolchains, ReferenceIndex},
+};
 use super::{DiskUse, Entities, EntityError};
 
 const LOG_TARGET: &str = "node::entities::collect";
 
 const PERIOD: Duration = Duration::from_secs(3600);
-/// How often a low disk is searched for the blobs of failed writes, which change no entity.
-const LOW_DISK_RESCAN: Duration = Duration::from_secs(60);
+/// How often a low disk gets a full pass. It also finds the blobs of failed writes, which change no entity.
+#[doc(hidden)]
+pub const LOW_DISK_RESCAN: Duration = Duration::from_secs(60);
 
-/// Removes the blobs that this process has seen unreferenced for a while.
+/// Removes the blobs that this process has seen unreferenced for a while. The index starts their grace periods, but only
+/// a full pass over the stored versions removes one.
 #[doc(hidden)]
 pub struct BlobCollector {
     entities: Entities,
+    index: ReferenceIndex,
     tracked: EarlyCollector,
-    /// The count of entity changes before the latest scan, and its time.
-    scanned: Option<(u64, Instant)>,
+    /// The count of entity changes before the files were last listed, and the time.
+    listed: Option<(u64, Instant)>,
+    full_pass_at: Option<Instant>,
 }
 
 impl BlobCollector {
-    pub fn new(entities: Entities) -> Self {
-        Self { entities, tracked: EarlyCollector::default(), scanned: None }
+    pub fn new(entities: Entities, index: ReferenceIndex) -> Self {
+        Self { entities, index, tracked: EarlyCollector::default(), listed: None, full_pass_at: None }
     }
 
-    /// Removes the blobs that have been unreferenced for `retention`, unless this node is taking a backup.
+    /// Removes the blobs that have been unreferenced for `retention`, unless this node is taking a backup. It makes at
+    /// most one full pass in that time, however many versions are replaced.
     #[boxed]
     pub async fn collect(&mut self, retention: Duration) {
-        self.pass_unless_retained(retention.max(self.safe_grace())).await;
+        let is_due = self.full_pass_at.is_none_or(|at| at.elapsed() >= retention);
+        let grace = if is_due { retention.max(self.safe_grace()) } else { Duration::MAX };
+        self.pass_unless_retained(grace).await;
     }
 
     /// Removes all blobs that can be removed safely. A backup protects them only until the node refuses writes.
     #[boxed]
     pub async fn collect_now(&mut self) {
-        self.scanned.take_if(|(_, at)| at.elapsed() >= LOW_DISK_RESCAN);
+        self.listed.take_if(|(_, at)| at.elapsed() >= LOW_DISK_RESCAN);
         if self.entities.0.groups.store().space().is_short() {
             self.pass(self.safe_grace()).await;
         } else {
@@ -60,25 +84,43 @@ impl BlobCollector {
     }
 
     async fn pass(&mut self, grace: Duration) {
-        let changes = self.entities.change_count();
-        let has_expired = !self.tracked.expired(grace).is_empty();
-        if !has_expired && self.scanned.is_some_and(|(seen, _)| seen == changes) {
+        let changes = self.entities.0.caches.entity_changes.load(Ordering::SeqCst);
+        let expired = self.tracked.expired(grace);
+        if expired.is_empty() && self.listed.is_some_and(|(seen, _)| seen == changes) {
             return;
         }
-        self.scanned = Some((changes, Instant::now()));
-        match self.entities.collect_early(std::mem::take(&mut self.tracked), grace).await {
-            Ok((tracked, removed)) => {
-                self.tracked = tracked;
+        // After a failure, the next pass needs no barrier, and starts the grace periods again.
+        self.listed = None;
+        match self.remove_and_track(expired).await {
+            Ok(removed) => {
+                self.listed = Some((changes, Instant::now()));
                 if removed > 0 {
                     tracing::info!(target: LOG_TARGET, removed, "removed unreferenced code blobs");
                 }
             }
-            Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to remove unreferenced code blobs");
-                // The barrier may have failed. The next scan needs none, and starts the grace periods again.
-                self.scanned = None;
-            }
+            Err(error) => tracing::warn!(target: LOG_TARGET, %error, "failed to remove unreferenced code blobs"),
         }
+    }
+
+    async fn remove_and_track(&mut self, expired: Expired) -> Result<u64, EntityError> {
+        let mut tracked = std::mem::take(&mut self.tracked);
+        let named = if expired.is_empty() { self.index.references().await?.blobs() } else { self.full_pass().await? };
+        let blobs = self.entities.0.blobs.clone();
+        let collect = move || tracked.collect(&blobs, &named, &expired).map(|removed| (tracked, removed));
+        let (tracked, removed) = background::blocking(collect).await?;
+        self.tracked = tracked;
+        Ok(removed)
+    }
+
+    async fn full_pass(&mut self) -> Result<NamedCode, EntityError> {
+        // A read index does not cover entries that are appended but uncommitted, which they stay while followers'
+        // disks are full. Once this empty transaction commits, every earlier entry is committed or discarded.
+        let barrier = self.entities.write(MetaTxn::default(), DiskUse::Shrinks).await?;
+        barrier.map_err(|_| EntityError::Internal("a transaction without conditions was rejected".to_owned()))?;
+        self.entities.up_to_date().await?;
+        self.full_pass_at = Some(Instant::now());
+        loops::GARBAGE.count_full_pass();
+        self.entities.reading(|entities| named_code(&entities.0.meta)).await
     }
 }
 
@@ -111,27 +153,6 @@ impl Entities {
         self.reading(|entities| {
             let named = named_code(&entities.0.meta)?;
             Ok(entities.0.blobs.collect(&named, clock::now())?)
-        })
-        .await
-    }
-
-    /// One pass of `collector`. Returns it with the number of blobs removed.
-    async fn collect_early(
-        &self,
-        mut collector: EarlyCollector,
-        grace: Duration,
-    ) -> Result<(EarlyCollector, u64), EntityError> {
-        let expired = collector.expired(grace);
-        if !expired.is_empty() {
-            // A read index does not cover entries that are appended but uncommitted, which they stay while followers'
-            // disks are full. Once this empty transaction commits, every earlier entry is committed or discarded.
-            let barrier = self.write(MetaTxn::default(), DiskUse::Shrinks).await?;
-            barrier.map_err(|_| EntityError::Internal("a transaction without conditions was rejected".to_owned()))?;
-            self.up_to_date().await?;
-        }
-        self.reading(move |entities| {
-            let removed = collector.collect(&entities.0.blobs, &named_code(&entities.0.meta)?, &expired)?;
-            Ok((collector, removed))
         })
         .await
     }
@@ -255,7 +276,7 @@ pub(super) mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let (entities, groups) = entities(dir.path(), None).await;
         let files = || std::fs::read_dir(dir.path().join("blobs")).expect("the folder").count();
-        let mut collector = BlobCollector::new(entities.clone());
+        let mut collector = BlobCollector::new(entities.clone(), ReferenceIndex::observe(&groups));
         for text in ["a", "b", "c"] {
             put(&entities, "one", &text.repeat(100 << 10)).await;
             collector.collect(Duration::ZERO).await;
@@ -273,19 +294,24 @@ pub(super) mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn early_collection_keeps_the_code_of_current_and_earlier_versions() {
+    async fn early_collection_keeps_the_code_of_all_versions_even_if_the_index_is_wrong() {
         let dir = tempfile::tempdir().expect("a folder");
         let (entities, groups) = entities(dir.path(), None).await;
         let versions = ["a", "b", "c"].map(|text| text.repeat(100 << 10));
         for code in &versions {
             put(&entities, "one", code).await;
         }
-        let (collector, first) = entities.collect_early(EarlyCollector::default(), Duration::ZERO).await.unwrap();
-        let (collector, within_grace) = entities.collect_early(collector, EarlyCollector::GRACE).await.unwrap();
-        let (_, after_grace) = entities.collect_early(collector, Duration::ZERO).await.unwrap();
-        assert_eq!([first, within_grace, after_grace], [0, 0, 1]);
-        let is_stored = |code: String| dir.path().join("blobs").join(hex::encode(sha256(code.as_bytes()))).exists();
-        assert_eq!(versions.map(is_stored), [false, true, true]);
+        let is_stored = |code: &String| dir.path().join("blobs").join(hex::encode(sha256(code.as_bytes()))).exists();
+        // The index of another store stands for one that has lost all references.
+        let other_dir = tempfile::tempdir().expect("a folder");
+        let (_, other) = self::entities(other_dir.path(), None).await;
+        let mut collector = BlobCollector::new(entities, ReferenceIndex::observe(&other));
+        collector.pass(Duration::ZERO).await;
+        collector.pass(EarlyCollector::GRACE).await;
+        assert_eq!((versions.each_ref().map(is_stored), collector.full_pass_at), ([true; 3], None));
+        collector.pass(Duration::ZERO).await;
+        assert_eq!(versions.each_ref().map(is_stored), [false, true, true]);
+        other.shutdown().await;
         groups.shutdown().await;
     }
 }

@@ -75,7 +75,6 @@ use protocol::{
     document::Table,
     entity::Entity,
     limits::SystemLimits,
-    toolchain::PinnedToolchain,
 };
 use raft_store::{MetaChange, MetaReader, Stored};
 use whisp_base::task;
@@ -107,6 +106,7 @@ pub struct EntityCaches {
     pinned: PinnedCache,
     limits: LimitsCache,
     rule_ordering: RuleOrderingCache,
+    used_bytes: quotas::UsedBytesCache,
     /// Incremented whenever an entity may have changed.
     entity_changes: AtomicU64,
 }
@@ -116,6 +116,7 @@ impl EntityCaches {
     /// acknowledged.
     pub fn meta_applied(&self, changes: &[MetaChange]) {
         for change in changes {
+            self.used_bytes.meta_applied(change);
             match change {
                 MetaChange::Put { key, .. } | MetaChange::Deleted(key) => match key {
                     MetaKey::Entity(name) => {
@@ -176,8 +177,6 @@ struct Inner {
     quota_locks: quotas::WriteLocks,
     /// The last scan, with the value of `entity_changes` before it.
     stored_kinds: Mutex<Option<(u64, Arc<StoredKinds>)>>,
-    /// Likewise.
-    kept_toolchains: Mutex<Option<(u64, Arc<Vec<PinnedToolchain>>)>>,
 }
 
 /// What [`Entities`] is built from.
@@ -205,7 +204,6 @@ impl Entities {
         Self(Arc::new(Inner {
             meta: groups.store().meta(),
             stored_kinds: Mutex::default(),
-            kept_toolchains: Mutex::default(),
             quota_locks: Default::default(),
             groups,
             caches,

@@ -1,21 +1,22 @@
 //! Quotas: how many entities a namespace may have, and how many bytes they may take. There is none by default.
 //!
-//! This file stores them. `measure` says what a namespace uses, and `enforce` refuses writes. `workers` adds a quota
-//! for the memory of workers.
+//! This file stores them. `measure` says what a namespace uses, `used_bytes` caches that, and `enforce` refuses writes.
+//! `workers` adds a quota for the memory of workers.
 
 mod enforce;
 mod measure;
+mod used_bytes;
 mod workers;
 
 use protocol::{EntityName, Revision, codec, document::Document, level::FeatureLevel, messages};
-use raft_store::{MetaReader, StoreError};
+use raft_store::StoreError;
 use whisp_admin_api::{Quota, Used, WorkerMemory};
 use whisp_base::task;
 use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT};
 
 pub use self::workers::WorkerQuota;
-pub(crate) use self::{enforce::WriteLocks, measure::size};
-use crate::{EntityError, Source};
+pub(crate) use self::{enforce::WriteLocks, measure::size, used_bytes::UsedBytesCache};
+use crate::{Entities, EntityError, Source};
 
 /// Maximum attempts of a conflicting change of a quota.
 const ATTEMPTS: usize = 8;
@@ -33,9 +34,10 @@ pub async fn get(groups: &Groups, namespace: &EntityName) -> Result<(Quota, Used
 }
 
 /// The bytes that `namespace` may still add, if it has such a quota. Blocks on the store.
-pub(crate) fn free_bytes(meta: &MetaReader, namespace: &EntityName) -> Result<Option<u64>, EntityError> {
+pub(crate) fn free_bytes(entities: &Entities, namespace: &EntityName) -> Result<Option<u64>, EntityError> {
+    let meta = &entities.0.meta;
     let Some(limit) = read(meta, namespace)?.and_then(|(_, quota)| quota.bytes) else { return Ok(None) };
-    Ok(Some(limit.saturating_sub(measure::bytes(meta, namespace)?)))
+    Ok(Some(limit.saturating_sub(entities.0.caches.used_bytes.get(meta, namespace)?)))
 }
 
 /// Sets the parts that `update` names and keeps the others. The namespace need not exist yet, and may use more already.

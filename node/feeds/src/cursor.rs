@@ -16,6 +16,7 @@ use protocol::{
     level::FeatureLevel,
     ordering::MAX_KEY_BYTES,
 };
+use whisp_base::backoff::Backoff;
 use whisp_cluster::raft::PROPOSE_TIMEOUT;
 
 use crate::{
@@ -32,8 +33,7 @@ use crate::{
 /// How long a feed waits before it checks a full backlog again.
 const BACKLOG_RETRY: Duration = Duration::from_millis(100);
 /// The range of delays for [`RETRY_WITH_BACKOFF`].
-const MIN_BACKOFF: Duration = Duration::from_millis(5);
-const MAX_BACKOFF: Duration = Duration::from_millis(100);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
 const UNAVAILABLE_RETRY: Duration = Duration::from_millis(500);
 
 /// A row's old and new key.
@@ -95,7 +95,7 @@ pub(crate) struct Cursor<'a> {
     /// The last known number of unfinished activations in the namespace.
     backlog: u32,
     /// The next delay for [`RETRY_WITH_BACKOFF`]. A commit resets it.
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl<'a> Cursor<'a> {
@@ -120,7 +120,7 @@ impl<'a> Cursor<'a> {
             is_split: false,
             is_partitioned: false,
             backlog,
-            backoff: MIN_BACKOFF,
+            backoff: BACKOFF,
         })
     }
 
@@ -153,10 +153,9 @@ impl<'a> Cursor<'a> {
     pub async fn flush(&mut self) -> Result<(), Halt> {
         while self.unsaved.is_some() || !self.pending.is_empty() {
             match self.commit_some().await {
-                Ok(()) => self.backoff = MIN_BACKOFF,
+                Ok(()) => self.backoff.reset(),
                 Err(Halt::Paused { reason, retry_after }) if retry_after == RETRY_WITH_BACKOFF => {
-                    let retry_after = self.backoff;
-                    self.backoff = (retry_after * 2).min(MAX_BACKOFF);
+                    let retry_after = self.backoff.next_delay();
                     return Err(Halt::Paused { reason, retry_after });
                 }
                 Err(halt) => return Err(halt),

@@ -50,7 +50,7 @@ use prometheus_client::registry::Registry;
 use protocol::ByteSize;
 use tokio::{runtime::Handle, sync::Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use whisp_base::clock;
+use whisp_base::{background::loops, clock};
 use whisp_cluster::{data_key::DataKey, raft::Groups};
 use whisp_egress::Egress;
 use whisp_transport::liveness::Members;
@@ -129,8 +129,9 @@ impl Feeds {
         });
         let (tasks, stopping) = (TaskTracker::new(), context.groups.stopped().child_token());
         tasks.spawn_on(supervisor::run(Arc::clone(&context), stopping.clone()), &context.runtime);
-        let releases = stopping.clone().run_until_cancelled_owned(releases::run(Arc::clone(&context)));
-        tasks.spawn_on(releases, &context.runtime);
+        let shared = Arc::clone(&context);
+        let releases = loops::FEED_RELEASES.supervise(move || releases::run(Arc::clone(&shared)));
+        tasks.spawn_on(stopping.clone().run_until_cancelled_owned(releases), &context.runtime);
         tasks.close();
         Self { context, tasks, stopping }
     }

@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use protocol::{Revision, document::Document};
 use tokio::time::Instant;
-use whisp_base::clock;
+use whisp_base::{background::loops, backoff::Backoff, clock};
 use whisp_cluster::documents::Versioned;
 
 use crate::{
@@ -23,15 +23,14 @@ const MAX_RUNNING: usize = 64;
 const MAX_REMOTE_PER_NAMESPACE: usize = 4;
 /// While there are releases, the interval for noticing deadlines, retries and changes of ownership.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-const FIRST_RETRY: Duration = Duration::from_secs(1);
-const LAST_RETRY: Duration = Duration::from_secs(300);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 
 #[derive(Default)]
 struct Releaser {
     /// By key; true for those that contact a server.
     running: HashMap<String, bool>,
-    /// The time of the next attempt, and the delay that led to it.
-    retries: HashMap<String, (Instant, Duration)>,
+    /// The time of the next attempt.
+    retries: HashMap<String, (Instant, Backoff)>,
 }
 
 /// Never returns.
@@ -50,7 +49,10 @@ pub(crate) async fn run(context: Arc<Context>) {
                 if releaser.may_start(key, release) && placement.owner(key) == here {
                     releaser.running.insert(key.clone(), release.is_remote);
                     let (context, key) = (&context, key.clone());
-                    attempts.push(async move { (attempt(context, &key).await, key) });
+                    attempts.push(async move {
+                        let outcome = loops::FEED_RELEASES.isolate(&key, attempt(context, &key)).await;
+                        (outcome.unwrap_or_else(|| Err(Unavailable("it is set aside after a panic".to_owned()))), key)
+                    });
                 }
             }
             !all.is_empty()
@@ -80,11 +82,11 @@ impl Releaser {
     fn ended(&mut self, key: String, outcome: Result<(), Unavailable>) {
         self.running.remove(&key);
         let Err(Unavailable(error)) = outcome else { return };
-        let backoff = self.retries.get(&key).map_or(FIRST_RETRY, |(_, before)| (*before * 2).min(LAST_RETRY));
-        if backoff == FIRST_RETRY {
+        let mut backoff = self.retries.get(&key).map_or(BACKOFF, |(_, backoff)| *backoff);
+        if backoff.failures() == 0 {
             tracing::warn!(target: LOG_TARGET, feed = key, ?error, "failed to release a deleted feed; retrying");
         }
-        self.retries.insert(key, (Instant::now() + backoff, backoff));
+        self.retries.insert(key, (Instant::now() + backoff.next_delay(), backoff));
     }
 }
 

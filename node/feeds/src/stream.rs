@@ -3,6 +3,7 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
+use whisp_base::backoff::Backoff;
 
 use crate::{
     context::{Context, Unavailable},
@@ -13,19 +14,18 @@ use crate::{
     subscription::Spec,
 };
 
-const FIRST_RETRY: Duration = Duration::from_millis(250);
-const LAST_RETRY: Duration = Duration::from_secs(30);
-/// A stream that lasted this long restarts with [`FIRST_RETRY`].
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
+/// A stream that lasted this long restarts with the shortest delay.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 
 /// Runs until the supervisor drops it.
 pub(crate) async fn run(context: &Arc<Context>, key: Arc<str>, monitor: &Arc<Monitor>) -> Infallible {
-    let mut backoff = FIRST_RETRY;
+    let mut backoff = BACKOFF;
     loop {
         let (began, mut has_advanced) = (Instant::now(), false);
         let Err(halt) = connect(context, Arc::clone(&key), monitor, &mut has_advanced).await;
         if has_advanced || began.elapsed() > STABLE_AFTER {
-            backoff = FIRST_RETRY;
+            backoff.reset();
         }
         match halt {
             Halt::Paused { reason, retry_after } => {
@@ -38,8 +38,7 @@ pub(crate) async fn run(context: &Arc<Context>, key: Arc<str>, monitor: &Arc<Mon
             Halt::Failed(error) => monitor.failed(error),
         }
         // Jitter keeps the feeds of one server from reconnecting together.
-        sleep(backoff.mul_f64(rand::random_range(0.5..1.0))).await;
-        backoff = (backoff * 2).min(LAST_RETRY);
+        sleep(backoff.next_delay().mul_f64(rand::random_range(0.5..1.0))).await;
     }
 }
 

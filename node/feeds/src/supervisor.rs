@@ -5,19 +5,21 @@
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
     ops::ControlFlow,
-    panic::AssertUnwindSafe,
     sync::Arc,
     time::Duration,
 };
 
-use futures_util::FutureExt;
 use protocol::{Revision, document::Table};
 use tokio::{
-    sync::Semaphore,
+    sync::{Mutex, Semaphore},
     task::{AbortHandle, Id, JoinSet},
+    time::Instant,
 };
 use tokio_util::sync::CancellationToken;
-use whisp_base::clock;
+use whisp_base::{
+    background::{FULL_PASS_INTERVAL, loops::FEEDS},
+    clock,
+};
 
 use crate::{
     app_schedules::app_of,
@@ -100,7 +102,7 @@ struct Plan {
 }
 
 pub(crate) async fn run(context: Arc<Context>, stopping: CancellationToken) {
-    let mut supervisor = Supervisor {
+    let supervisor = Mutex::new(Supervisor {
         context,
         placement: Placement::default(),
         has_feeds: false,
@@ -111,16 +113,25 @@ pub(crate) async fn run(context: Arc<Context>, stopping: CancellationToken) {
         timers: BTreeSet::new(),
         tasks: JoinSet::new(),
         runs: Arc::new(Semaphore::new(MAX_RUNS)),
-    };
-    stopping.run_until_cancelled(supervisor.supervise()).await;
+    });
+    // The feeds keep running while their supervisor restarts.
+    let supervised = FEEDS.supervise(|| async { supervisor.lock().await.supervise().await });
+    stopping.run_until_cancelled(supervised).await;
+    let mut supervisor = supervisor.into_inner();
     supervisor.slots.keys().for_each(|key| supervisor.context.monitors.remove(key));
     supervisor.tasks.shutdown().await;
 }
 
 impl Supervisor {
     async fn supervise(&mut self) {
+        let mut next_full_pass = Instant::now();
         loop {
-            self.note(self.context.changes.take());
+            let mut dirty = self.context.changes.take();
+            if Instant::now() >= next_full_pass {
+                dirty.everything = true;
+                next_full_pass = Instant::now() + FULL_PASS_INTERVAL;
+            }
+            self.note(dirty);
             if self.reconcile().await.is_err() {
                 // The cause is logged, and the work is still noted.
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -168,6 +179,7 @@ impl Supervisor {
     /// Scans for moved feeds if necessary, and brings one chunk of the outdated ones up to date.
     async fn reconcile(&mut self) -> Result<(), Unavailable> {
         if self.needs_scan {
+            FEEDS.count_full_pass();
             let placement = self.placement.clone();
             let (has_feeds, assigned) = self.context.read(move |context| scan(context, &placement)).await?;
             let moved_away = self.slots.keys().filter(|key| !assigned.contains(*key));
@@ -182,8 +194,9 @@ impl Supervisor {
         let placement = self.placement.clone();
         let plan_all = move |context: &Context| {
             let is_here = |key: &Key| placement.owner(key) == Some(context.groups.node());
-            // An unreadable feed is logged and left out, so that it does not hold up the others.
-            let plan = |key: Key| (is_here(&key).then(|| plan(context, &key).ok().flatten()).flatten(), key);
+            // A feed that is unreadable or panics is left out until the next full pass, so that it holds up no other.
+            let load = |key: &Key| FEEDS.isolate_sync(key, || plan(context, key))?.ok()?;
+            let plan = |key: Key| (is_here(&key).then(|| load(&key)).flatten(), key);
             Ok(keys.into_iter().map(plan).collect::<Vec<_>>())
         };
         for (plan, key) in self.context.read(plan_all).await? {
@@ -268,7 +281,8 @@ impl Supervisor {
 
 /// Pairs the time of a feed's next run with its key.
 async fn reporting(key: Key, run: impl Future<Output = Option<u64>>) -> (Key, Option<u64>) {
-    (key, AssertUnwindSafe(run).catch_unwind().await.unwrap_or_else(|_| Some(after(PANIC_RETRY))))
+    let next_run_ms = FEEDS.isolate(&key, run).await;
+    (key, next_run_ms.unwrap_or_else(|| Some(after(PANIC_RETRY))))
 }
 
 /// Whether there is any feed, and the keys of those assigned to this node. Blocking.

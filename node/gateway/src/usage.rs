@@ -30,7 +30,7 @@ use protocol::{
 };
 use tokio::{runtime::Handle, sync::watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use whisp_base::{clock, metrics::list};
+use whisp_base::{background::loops, clock, metrics::list};
 use whisp_cluster::raft::Groups;
 
 use self::pending::Pending;
@@ -106,7 +106,8 @@ impl Recorder {
         }
         if is_first {
             let (inner, stopped) = (Arc::clone(inner), inner.groups.stopped());
-            let flush = async move { stopped.run_until_cancelled(inner.flush(shard)).await };
+            let flush =
+                async move { stopped.run_until_cancelled(loops::GATEWAY_USAGE.supervise(|| inner.flush(shard))).await };
             self.0.tasks.spawn_on(flush, &self.0.work);
         }
     }

@@ -52,7 +52,7 @@ use protocol::{ActivationId, EntityName, command::AcceptedWork, identity::Identi
 use raft_store::mistakes::{self, Regression};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use whisp_base::clock;
+use whisp_base::{background::loops, clock};
 use whisp_cluster::{raft::Groups, sessions::recovery::Inbox};
 use whisp_containers::Pools;
 use whisp_entities::{
@@ -66,6 +66,7 @@ pub use self::{
     cancel::Cancellation,
     feed_admission::FeedHost,
     fire::{FireError, Firing},
+    obsolete::ObsoleteContainers,
     prefetch::Prefetcher,
     redrive::RedriveError,
     rules::{RuleOutcome, has_active_rule, parameters_json},
@@ -164,7 +165,7 @@ impl Invoker {
         let Remote { members, draining } = remote;
         let throttle = Throttle::start(groups.clone(), entities.clone(), members.clone(), &background);
         if let Some(logs) = &app_logs {
-            whisp_base::task::spawn_on(&background, logs.clone().run(groups.clone()));
+            loops::APP_LOGS.spawn(&background, (logs.clone(), groups.clone()), |(logs, groups)| logs.run(groups));
         }
         let context = Arc::new(Context {
             meter: Meter::start(&groups, &background),

@@ -16,6 +16,7 @@ use std::{
 use async_trait::async_trait;
 use protocol::{NodeId, activation::Response, command::AcceptedWork};
 use tokio::sync::Notify;
+use whisp_base::backoff::Backoff;
 use whisp_cluster::sessions::lifecycle::Waiting;
 use whisp_containers::{
     AcquireError, Lease,
@@ -40,8 +41,7 @@ use crate::{
 const POSITION_TIMEOUT: Duration = Duration::from_millis(20);
 /// Delay before a new waiter considers other nodes. It doubles after each failed attempt, so work that no other node
 /// can run eventually gets a local container.
-const MIN_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(600);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(600));
 
 /// Chooses the node and the container of an activation.
 pub(crate) struct Scheduler {
@@ -151,13 +151,13 @@ impl Scheduler {
         let mut cancelled = call.cancelled();
         let load_changed = &self.load_changed;
         let request = |placement| self.request_container(work, action, source, placement);
-        let (mut answer, mut backoff) = (Box::pin(request(placement)), MIN_BACKOFF);
+        let (mut answer, mut attempt) = (Box::pin(request(placement)), 1);
         loop {
             let placed = tokio::select! {
                 biased;
                 outcome = &mut cancelled => return Scheduled::Left(outcome),
                 placed = &mut answer => Some(placed),
-                () = self.peer_has_capacity(work, action, backoff) => None,
+                () = self.peer_has_capacity(work, action, BACKOFF.delay_after(attempt)) => None,
             };
             let left = match placed {
                 Some(Ok(Placed::Here(lease))) => return Scheduled::Here(Ok(lease)),
@@ -180,7 +180,7 @@ impl Scheduler {
                     return Scheduled::Outdated;
                 }
                 None => {
-                    backoff = (2 * backoff).min(MAX_BACKOFF);
+                    attempt += 1;
                     let mut leaving = Box::pin(call.leave(None));
                     match tokio::time::timeout(POSITION_TIMEOUT, &mut leaving).await {
                         Ok(left) => left,

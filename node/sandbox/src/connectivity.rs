@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
+use whisp_base::background;
 
 use crate::{
     access::Access,
@@ -301,7 +302,6 @@ pub(crate) async fn repeat(check: impl Fn() + Send + Sync + 'static) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let check = Arc::clone(&check);
-        // A panic has been reported by the panic hook, and the next check may succeed.
-        let _ = tokio::task::spawn_blocking(move || check()).await;
+        background::blocking(move || check()).await;
     }
 }

@@ -20,6 +20,7 @@ use tokio::{
     task::{JoinHandle, spawn_blocking},
 };
 use tokio_util::task::TaskTracker;
+use whisp_base::background::loops;
 
 use crate::{
     cgroup::{self, Cgroups},
@@ -118,11 +119,13 @@ impl SandboxHost {
         let shared =
             spawn_blocking(move || Shared::set_up(config, &network, disks, runtime)).await.map_err(panicked)??;
         let shared = Arc::new(shared);
-        let reaper = Arc::clone(&shared.reaper);
-        let mut tasks =
-            vec![tokio::spawn(Arc::clone(&shared.network).maintain()), tokio::spawn(repeat(move || reaper.check()))];
+        let runtime = &Handle::current();
+        let mut tasks = vec![
+            loops::FIREWALL.spawn(runtime, Arc::clone(&shared.network), |network| network.maintain()),
+            loops::SANDBOX_REAPER.spawn(runtime, Arc::clone(&shared.reaper), |reaper| repeat(move || reaper.check())),
+        ];
         if !shared.cgroups.limits_memory() {
-            tasks.push(tokio::spawn(Arc::clone(&shared.watch).run()));
+            tasks.push(loops::MEMORY_WATCH.spawn(runtime, Arc::clone(&shared.watch), |watch| watch.run()));
         }
         if !shared.config.unsafe_no_sandbox {
             let probe = Arc::clone(&shared);

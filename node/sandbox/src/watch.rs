@@ -14,6 +14,7 @@ use std::{
 
 use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags, openat};
+use whisp_base::background::{self, loops};
 
 /// Polling interval.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -52,8 +53,13 @@ impl Watch {
             if trees.is_empty() {
                 continue;
             }
-            // Reading /proc for many processes is too slow for an async worker. Keep polling even after a panic.
-            let _ = tokio::task::spawn_blocking(move || trees.iter().for_each(|tree| enforce_limit(tree))).await;
+            // Reading /proc for many processes is too slow for an async worker.
+            background::blocking(move || {
+                for tree in &trees {
+                    loops::MEMORY_WATCH.isolate_sync(&format_args!("container {:p}", *tree), || enforce_limit(tree));
+                }
+            })
+            .await;
         }
     }
 }

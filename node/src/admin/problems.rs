@@ -40,8 +40,9 @@ const REMOVAL_PENDING: &str = "removal_pending";
 const MEMORY_SHORT: &str = "memory_short";
 const STATE_LIMITED: &str = "state_limited";
 const SCRATCH_IN_MEMORY: &str = "scratch_in_memory";
+const LOOP_PANICKED: &str = "loop_panicked";
 /// The kinds of a node that serves, and so has metrics.
-const KINDS: [&str; 15] = [
+const KINDS: [&str; 16] = [
     NO_QUORUM,
     NO_LEADER,
     NODE_DOWN,
@@ -57,6 +58,7 @@ const KINDS: [&str; 15] = [
     MEMORY_SHORT,
     STATE_LIMITED,
     SCRATCH_IN_MEMORY,
+    LOOP_PANICKED,
 ];
 
 /// Where the problems come from.

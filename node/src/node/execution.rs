@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
-use whisp_base::task;
+use whisp_base::{background::loops, task};
 use whisp_catalog::Catalog;
 use whisp_cluster::blobs::SharedBlobs;
 use whisp_containers::{
@@ -13,10 +13,10 @@ use whisp_containers::{
 use whisp_entities::{
     Entities,
     auth::{self, Authenticator},
-    collect,
+    collect::{self, ReferenceIndex},
 };
 use whisp_invoke::{
-    InvokeConfig, Invoker, Parts, Remote,
+    InvokeConfig, Invoker, ObsoleteContainers, Parts, Remote,
     activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, ordering_metrics::OrderingGauges, retention},
     grants::Grants,
     logs::AppLogs,
@@ -38,6 +38,7 @@ pub(super) struct Execution {
     pub usable_kinds: Vec<String>,
     pub blobs: SharedBlobs,
     pub entities: Entities,
+    pub references: ReferenceIndex,
     pub pools: Pools,
     pub keys: Arc<Authenticator>,
     pub grants: Grants,
@@ -57,7 +58,9 @@ pub(super) async fn start(
     let usable_kinds = kinds.usable(backend.kinds());
     let blobs = start_blobs(shared, registry)?;
     let entities = open_entities(shared, kinds, &blobs);
-    toolchains::start(backend.toolchains(), &entities, &blobs, shared.work);
+    let references = ReferenceIndex::observe(&shared.cluster.groups);
+    loops::REFERENCE_INDEX.spawn(shared.work, references.clone(), ReferenceIndex::run);
+    toolchains::start(backend.toolchains(), &references, &blobs, shared.work);
     let pools = start_pools(shared, manifest, &backend, &entities, &builds, registry)?;
     start_records(shared, registry);
     let keys = start_authenticator(shared);
@@ -73,6 +76,7 @@ pub(super) async fn start(
         usable_kinds,
         blobs,
         entities,
+        references,
         pools,
         keys,
         grants,
@@ -140,7 +144,7 @@ fn start_pools(
     let arbiters = config.resources.actor_threads;
     let pools = Pools::start_with(pool_config, Arc::clone(backend), work.clone(), pool_metrics, arbiters)
         .map_err(NodeError::io("cannot start the actors' thread"))?;
-    task::spawn_on(work, pools.clone().run_trials());
+    loops::CREATION_TRIALS.spawn(work, pools.clone(), Pools::run_trials);
     if let Ok(builder) = &builds.builder {
         let pools = pools.clone();
         builder.reclaim_with(Box::new(move |bytes| pools.reclaim_memory(bytes)));
@@ -158,7 +162,9 @@ fn start_authenticator(shared: &Shared<'_>) -> Arc<Authenticator> {
     let Shared { config, work, .. } = *shared;
     let Joined { directory, key, groups, .. } = shared.cluster;
     let keys = Arc::new(Authenticator::new(Arc::clone(directory), key.clone(), config.auth.failed_logins_per_minute));
-    task::spawn_on(work, auth::RoleKeys::new(groups.clone(), keys.clone()).keep_saving_uses());
+    loops::KEY_USES.spawn(work, (groups.clone(), keys.clone()), |(groups, keys)| {
+        auth::RoleKeys::new(groups, keys).keep_saving_uses()
+    });
     keys
 }
 
@@ -204,25 +210,27 @@ fn start_scheduling(shared: &Shared<'_>, invoker: &Invoker, backend: &Arc<dyn Ba
         whisp_containers::config::NO_IDLE_TIMEOUT => OBSOLETE_AFTER,
         configured => configured.max(OBSOLETE_AFTER),
     };
-    task::spawn_on(work, invoker.clone().remove_obsolete_containers(obsolete_after));
-    task::spawn_on(work, invoker.clone().mark_replaced_containers());
+    task::spawn_on(work, ObsoleteContainers::run(invoker.clone(), obsolete_after));
     let lost = cluster.lost;
     if lost > 0 {
         tracing::info!(target: STARTUP_LOG_TARGET, lost, "activations interrupted by the restart were recorded as lost");
     }
-    task::spawn_on(work, invoker.clone().take_over(cluster.inbox.clone()));
+    let inbox = cluster.inbox.clone();
+    loops::ASSIGNED_WORK.spawn(work, invoker.clone(), move |invoker| invoker.take_over(inbox.clone()));
     if !cluster.address.is_empty() {
         invoker.run_for_others();
         invoker.serve_cancellations();
         invoker.serve_logs();
-        task::spawn_on(work, invoker.clone().tell_load());
-        task::spawn_on(work, invoker.clone().release_on_low_disk_space());
+        loops::LOAD_REPORTS.spawn(work, invoker.clone(), Invoker::tell_load);
+        loops::LOW_DISK_RELEASE.spawn(work, invoker.clone(), Invoker::release_on_low_disk_space);
     }
 }
 
 fn start_maintenance(shared: &Shared<'_>, entities: &Entities, registry: &mut Registry) {
     let Shared { config, cluster, work, .. } = *shared;
-    task::spawn_on(work, retention::run(cluster.groups.clone(), config.activations.retention));
-    task::spawn_on(work, OrderingGauges::register(registry).keep_sampling(cluster.groups.clone()));
-    task::spawn_on(work, collect::run(entities.clone()));
+    let kept_for = config.activations.retention;
+    loops::RETENTION.spawn(work, cluster.groups.clone(), move |groups| retention::run(groups, kept_for));
+    let gauges = OrderingGauges::register(registry);
+    loops::ORDERING_GAUGES.spawn(work, cluster.groups.clone(), move |groups| gauges.clone().keep_sampling(groups));
+    loops::BLOB_EXPIRY.spawn(work, entities.clone(), collect::run);
 }

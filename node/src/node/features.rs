@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::{FutureExt, future::BoxFuture};
 use prometheus_client::registry::Registry;
-use whisp_base::task;
+use whisp_base::{background::loops, task};
 use whisp_containers::disk_space::SpaceRequester;
 use whisp_entities::auth::Users;
 use whisp_feeds::Feeds;
@@ -62,7 +62,7 @@ pub(super) async fn start(
     let prefetcher = Prefetcher::start(invoker, Arc::clone(&execution.backend), registry);
     let keep_workers = invoker.keep_workers(config.cluster.isolated_serving, registry).boxed();
     let disk_meter = disk_meter(shared, execution, &apps);
-    let disk = reclaim::start(&disk_meter, &execution.entities, &execution.pools, work);
+    let disk = reclaim::start(&disk_meter, execution, work);
     let usage = Reports::new(cluster.groups.clone(), config.prices.clone());
 
     cluster.listen_for_earlier_cluster(config).await;
@@ -128,13 +128,13 @@ fn start_monitoring(
         blobs: execution.blobs.clone(),
     };
     registry.register_collector(Box::new(diagnosis.clone()));
-    task::spawn_on(shared.work, disk_metric::register(disk_meter.clone(), registry));
+    disk_metric::start(disk_meter.clone(), shared.work, registry);
     diagnosis
 }
 
 fn start_state(shared: &Shared<'_>, disk: SpaceRequester, registry: &mut Registry) -> Arc<Kv> {
     let kv = Arc::new(Kv::new(shared.cluster.groups.clone(), disk, shared.config.max_state_size, registry));
-    task::spawn_on(shared.work, Arc::clone(&kv).keep_reclaiming());
+    loops::STATE_EXPIRY.spawn(shared.work, Arc::clone(&kv), Kv::keep_reclaiming);
     kv
 }
 

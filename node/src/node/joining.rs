@@ -21,7 +21,7 @@ use tokio::{
     runtime::{Handle, Runtime},
     time::Instant,
 };
-use whisp_base::task;
+use whisp_base::{background::loops, task};
 use whisp_cluster::{
     blobs,
     blobs::SharedBlobs,
@@ -163,10 +163,11 @@ pub(super) async fn join(
         let (key, inbox, draining) = (key.clone(), inbox.clone(), Arc::clone(&draining));
         let (own_code, others) = (Arc::clone(&own_code), members.clone());
         async move {
+            let runtime = &Handle::current();
             groups.use_gossip(&others);
             // Renew the lease from the start: a session without renewals expires.
-            task::spawn(whisp_cluster::read_lease::keep_lease(groups.clone()));
-            task::spawn(groups.clone().monitor_timers());
+            loops::READ_LEASE.spawn(runtime, groups.clone(), whisp_cluster::read_lease::keep_lease);
+            loops::TIMER_MONITOR.spawn(runtime, groups.clone(), Groups::monitor_timers);
             let lost = open_session(&groups, &records, &config, &others, &identity_check).await?;
             groups.check_timers().await?;
             bootstrap::entered(groups.store(), &entered.member)?;
@@ -174,7 +175,7 @@ pub(super) async fn join(
             // After `entered`, because both rewrite the identity.
             groups.serve_token_rotation();
             let drained = groups.clone();
-            groups.peers().serve(&Handle::current(), move |_, call: Drain| {
+            groups.peers().serve(runtime, move |_, call: Drain| {
                 let (groups, draining) = (drained.clone(), Arc::clone(&draining));
                 async move {
                     if let Err(error) = reconciler::drain(&groups, &draining, call.on).await {
@@ -183,12 +184,14 @@ pub(super) async fn join(
                 }
             });
             task::spawn(recovery::run(groups.clone(), inbox, works.clone()));
-            task::spawn(shard_placement::host(groups.clone()));
+            loops::SHARD_REPLICAS.spawn(runtime, groups.clone(), shard_placement::host);
             let prepare = {
                 let groups = groups.clone();
                 move |node| blobs::prepare(groups.clone(), Arc::clone(&own_code), node)
             };
-            task::spawn(reconciler::run(groups, config.cluster.evict_after, works, prepare));
+            loops::MEMBERSHIP.spawn(runtime, groups, move |groups| {
+                reconciler::run(groups, config.cluster.evict_after, works.clone(), prepare.clone())
+            });
             Ok::<_, NodeError>(lost)
         }
     };

@@ -17,19 +17,19 @@ use tokio::{
     sync::mpsc,
     time::{Instant, sleep, timeout},
 };
-use whisp_base::task;
+use whisp_base::{background::loops, task};
 use whisp_containers::{
     Pools,
     backend::process::disk_stores::{CacheKind, CacheSize},
     disk_space::{DiskLevels, SpaceRequest, SpaceRequester},
 };
-use whisp_entities::Entities;
 
 pub(crate) use self::usage::DiskMeter;
 use self::{
     garbage::GarbageCollector,
     order::{Disk, Garbage, Reclaimer},
 };
+use super::execution::Execution;
 
 const LOG_TARGET: &str = "node::reclaim";
 
@@ -42,19 +42,28 @@ const TOOLCHAIN_GRACE: Duration = Duration::from_secs(30);
 /// The kernel releases a removed container's scratch disk in the background.
 const RELEASE_DELAY: Duration = Duration::from_millis(100);
 
-pub(super) fn start(meter: &DiskMeter, entities: &Entities, pools: &Pools, on: &Handle) -> SpaceRequester {
+pub(super) fn start(meter: &DiskMeter, execution: &Execution, on: &Handle) -> SpaceRequester {
+    let Execution { entities, references, pools, .. } = execution;
     let (requester, requests) = SpaceRequester::channel();
     meter.stores.connect(&requester);
     if let Some(scratch) = &meter.stores.scratch {
         scratch.pause_idle_with(pools.pause_idle_callback());
     }
-    let garbage = Arc::new(GarbageCollector::new(entities.clone(), meter.stores.clone(), meter.sites.clone()));
-    task::spawn_on(on, Arc::clone(&garbage).run());
-    task::spawn_on(on, run(NodeDisk { meter: meter.clone(), pools: pools.clone(), garbage }, requests));
+    let garbage = Arc::new(GarbageCollector::new(
+        entities.clone(),
+        references.clone(),
+        meter.stores.clone(),
+        meter.sites.clone(),
+    ));
+    loops::GARBAGE.spawn(on, Arc::clone(&garbage), GarbageCollector::run);
+    let disk = NodeDisk { meter: meter.clone(), pools: pools.clone(), garbage };
+    let reclaim =
+        loops::DISK_RECLAIM.supervise_with((disk, requests), |(disk, requests)| Box::pin(run(disk, requests)));
+    task::spawn_on(on, reclaim);
     requester
 }
 
-async fn run(mut disk: NodeDisk, mut receiver: mpsc::Receiver<SpaceRequest>) {
+async fn run(disk: &mut NodeDisk, receiver: &mut mpsc::Receiver<SpaceRequest>) {
     let levels = DiskLevels::new(disk.meter.store.space().min_free_bytes());
     let mut reclaimer = Reclaimer::new(levels);
     let (mut passed_at, mut free_after) = (Instant::now(), u64::MAX);
@@ -69,7 +78,7 @@ async fn run(mut disk: NodeDisk, mut receiver: mpsc::Receiver<SpaceRequest>) {
             continue;
         }
         let requested: Vec<u64> = requests.iter().map(|request| request.free_bytes).collect();
-        let evicted_containers = reclaimer.pass(&mut disk, &requested).await;
+        let evicted_containers = reclaimer.pass(disk, &requested).await;
         (passed_at, free_after) = (Instant::now(), disk.free_bytes());
         let freed_mb = free_after.saturating_sub(free) >> 20;
         if freed_mb > 0 || evicted_containers > 0 {

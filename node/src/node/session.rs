@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
-use whisp_base::task;
+use whisp_base::background::loops;
 use whisp_cluster::{raft::Groups, sessions::lifecycle};
 use whisp_invoke::Invoker;
 
@@ -14,7 +14,9 @@ pub(super) fn start(shared: &Shared<'_>, invoker: &Invoker) -> CancellationToken
     let groups = shared.cluster.groups.clone();
     let name = shared.config.node_name.clone();
     let renewal = groups.stopped().child_token();
-    task::spawn_on(shared.raft, renew_session(groups, invoker.clone(), name, renewal.clone()));
+    let state = (groups, invoker.clone(), name, renewal.clone());
+    loops::SESSION
+        .spawn(shared.raft, state, |(groups, invoker, name, stop)| renew_session(groups, invoker, name, stop));
     renewal
 }
 

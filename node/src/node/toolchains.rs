@@ -8,86 +8,60 @@ use std::{
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
-use protocol::toolchain::{CondaPackage, PinnedToolchain};
-use tokio::{
-    runtime::Handle,
-    sync::watch,
-    time::{Instant, sleep, timeout},
-};
-use whisp_base::task;
+use protocol::toolchain::CondaPackage;
+use tokio::{runtime::Handle, sync::watch, time::timeout};
+use whisp_base::{background::loops, backoff::Backoff};
 use whisp_cluster::blobs::{
     SharedBlobs,
     packages::{PackageOrigin, PackageReader},
 };
 use whisp_containers::backend::toolchains::{PackageSource, Toolchains};
-use whisp_entities::Entities;
+use whisp_entities::collect::{KeptToolchains, ReferenceIndex};
 
-/// The shortest interval between two looks at the stored versions.
-const SCAN_INTERVAL: Duration = Duration::from_secs(2);
-/// After a scan, the next waits this many times as long (up to [`MAX_BACKOFF`]), which bounds the cost of steady writes.
-const SCAN_PAUSE_FACTOR: u32 = 100;
 /// Interval between repairs and between collections while the kept toolchains stay the same.
 const PERIOD: Duration = Duration::from_secs(10);
-/// The interval between repairs doubles up to this while packages stay missing.
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
-
-/// `None` until the first scan.
-type Kept = Option<Arc<Vec<PinnedToolchain>>>;
+/// The interval between repairs while packages stay missing.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60));
 
 /// A node whose backend has no `toolchains` still keeps packages for its peers.
-pub(super) fn start(toolchains: Option<&Arc<Toolchains>>, entities: &Entities, blobs: &SharedBlobs, on: &Handle) {
-    let (sender, kept) = watch::channel(None);
+pub(super) fn start(toolchains: Option<&Arc<Toolchains>>, index: &ReferenceIndex, blobs: &SharedBlobs, on: &Handle) {
+    let mut kept = index.kept_toolchains();
+    kept.mark_changed();
     if let Some(toolchains) = toolchains {
         let reader = blobs.share_packages(Box::new(Downloads(Arc::clone(toolchains))));
         toolchains.set_peers(Arc::new(ClusterPackages(reader)));
-        task::spawn_on(on, collect(Arc::clone(toolchains), kept.clone()));
+        let toolchains = Arc::clone(toolchains);
+        loops::TOOLCHAIN_COLLECTION.spawn(on, kept.clone(), move |kept| collect(Arc::clone(&toolchains), kept));
     }
-    task::spawn_on(on, repair(blobs.clone(), kept));
-    task::spawn_on(on, scan(entities.clone(), sender));
-}
-
-async fn scan(entities: Entities, kept: watch::Sender<Kept>) {
-    loop {
-        let began = Instant::now();
-        let scanned = entities.kept_toolchains().await;
-        let pause = (began.elapsed() * SCAN_PAUSE_FACTOR).clamp(SCAN_INTERVAL, MAX_BACKOFF);
-        match scanned {
-            Ok(pins) => {
-                kept.send_if_modified(|known| known.replace(Arc::clone(&pins)) != Some(pins));
-                sleep(pause).await;
-            }
-            Err(error) => {
-                tracing::warn!(%error, "failed to list the toolchains of stored versions; collecting none");
-                kept.send_replace(None);
-                sleep(MAX_BACKOFF).await;
-            }
-        }
-    }
+    loops::TOOLCHAIN_REPAIR.spawn(on, blobs.clone(), move |blobs| repair(blobs, kept.clone()));
 }
 
 /// The kept toolchains after their next change, or after `wait`. `None` once the node stops.
-async fn next(kept: &mut watch::Receiver<Kept>, wait: Duration) -> Kept {
+async fn next(kept: &mut watch::Receiver<KeptToolchains>, wait: Duration) -> KeptToolchains {
     if let Ok(changed) = timeout(wait, kept.changed()).await {
         changed.ok()?;
     }
     kept.wait_for(Option::is_some).await.ok()?.clone()
 }
 
-async fn collect(toolchains: Arc<Toolchains>, mut kept: watch::Receiver<Kept>) {
+async fn collect(toolchains: Arc<Toolchains>, mut kept: watch::Receiver<KeptToolchains>) {
     while let Some(pins) = next(&mut kept, PERIOD).await {
         toolchains.collect(&pins).await;
     }
 }
 
-async fn repair(blobs: SharedBlobs, mut kept: watch::Receiver<Kept>) {
-    let (mut wait, mut backoff) = (PERIOD, SCAN_INTERVAL);
+async fn repair(blobs: SharedBlobs, mut kept: watch::Receiver<KeptToolchains>) {
+    let (mut wait, mut backoff) = (PERIOD, BACKOFF);
     while let Some(pins) = next(&mut kept, wait).await {
         let is_complete = blobs.keep_toolchains(&pins).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to check the packages of toolchains");
             false
         });
-        wait = if is_complete { PERIOD } else { backoff };
-        backoff = if is_complete { SCAN_INTERVAL } else { (2 * backoff).min(MAX_BACKOFF) };
+        if is_complete {
+            (wait, backoff) = (PERIOD, BACKOFF);
+        } else {
+            wait = backoff.next_delay();
+        }
     }
 }
 

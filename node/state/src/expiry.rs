@@ -8,8 +8,9 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use protocol::{EntityName, ShardId};
 use raft_store::{ShardReader, StoreError};
 use whisp_base::{
+    background::{self, loops::STATE_EXPIRY},
     clock,
-    task::{self, boxed},
+    task::boxed,
 };
 use whisp_cluster::peer_clocks::is_clock_confirmed;
 
@@ -48,15 +49,18 @@ impl Kv {
         while let Some((namespace, from_ms)) = queue.pop_front().filter(|_| self.groups.leads(shard)) {
             // If the clock was set back, a write would not delete the keys that were due at the beginning.
             let (name, now_ms) = (namespace.clone(), began_ms.min(clock::unix_ms()));
-            let expired = self.read_replica(shard, move |reader| reader.kv_expired(&name, from_ms, now_ms)).await?;
+            let read = self.read_replica(shard, move |reader| reader.kv_expired(&name, from_ms, now_ms));
+            let Some(expired) = STATE_EXPIRY.isolate(&namespace, read).await.transpose()? else { continue };
             let Some(&(last_ms, _)) = expired.last() else { continue };
             is_confirmed = is_confirmed || is_clock_confirmed(&self.groups).await;
             if !is_confirmed {
                 tracing::warn!(target: LOG_TARGET, %shard, "not deleting expired state: peers do not confirm the time");
                 break;
             }
-            self.reclaim(&namespace, expired.into_iter().map(|(_, key)| key).collect()).await?;
-            queue.push_back((namespace, last_ms));
+            let delete = self.reclaim(&namespace, expired.into_iter().map(|(_, key)| key).collect());
+            if STATE_EXPIRY.isolate(&namespace, delete).await.transpose()?.is_some() {
+                queue.push_back((namespace, last_ms));
+            }
         }
         Ok(())
     }
@@ -67,6 +71,6 @@ impl Kv {
         read: impl FnOnce(ShardReader) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, KvError> {
         let reader = self.groups.store().shard(shard);
-        task::blocking(move || read(reader)).await.map_err(failed)?.map_err(failed)
+        background::blocking(move || read(reader)).await.map_err(failed)
     }
 }

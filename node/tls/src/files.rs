@@ -9,6 +9,9 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
+use whisp_base::background;
+
 use crate::{
     CertificateFiles, Source, TlsError,
     certificate::{Certificate, format_time, now},
@@ -48,16 +51,11 @@ impl Files {
         Ok(files)
     }
 
-    pub async fn watch(mut self) {
+    pub async fn watch(files: Arc<Mutex<Self>>) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let reload = tokio::task::spawn_blocking(move || {
-                self.reload(now());
-                self
-            });
-            // Fails only when the runtime shuts down.
-            let Ok(files) = reload.await else { return };
-            self = files;
+            let files = Arc::clone(&files);
+            background::blocking(move || files.lock().reload(now())).await;
         }
     }
 

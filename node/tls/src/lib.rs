@@ -27,13 +27,14 @@ mod served;
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use protocol::level::FeatureLevel;
 use rustls::{ServerConfig, crypto::ring::Ticketer};
 use serde::Serialize;
 use tokio::runtime::Handle;
 pub use whisp_admin_api::{CertificateReport as Status, CertificateSource as Source, CertificateStatus};
-use whisp_base::task::boxed;
+use whisp_base::{background::loops, task::boxed};
 use whisp_cluster::{data_key::DataKey, raft::Groups};
 
 pub use self::{
@@ -111,13 +112,16 @@ impl Certificates {
         let cluster = Cluster::new(config, certificates_per_week, groups, key, served);
         let stopped = cluster.groups.stopped();
         let mut managed = Managed::new(cluster.clone());
-        let first_delay = managed.refresh().await;
-        runtime.spawn(stopped.clone().run_until_cancelled_owned(managed.run(first_delay)));
+        managed.refresh().await;
+        let spawn = |supervised| drop(runtime.spawn(stopped.clone().run_until_cancelled_owned(supervised)));
+        spawn(loops::CERTIFICATES.supervise_with(managed, |managed| Box::pin(managed.run())));
         if !cluster.config.files.is_empty() {
-            runtime.spawn(stopped.clone().run_until_cancelled_owned(files.watch()));
+            let files = Arc::new(Mutex::new(files));
+            spawn(loops::CERTIFICATE_FILES.supervise(move || Files::watch(Arc::clone(&files))));
         }
         if let Some(acme) = cluster.config.acme.clone() {
-            runtime.spawn(stopped.run_until_cancelled_owned(acme::run(cluster.clone(), acme)));
+            let cluster = cluster.clone();
+            spawn(loops::ACME.supervise(move || acme::run(cluster.clone(), acme.clone())));
         }
         Ok(Self { cluster, server_config: Arc::new(server_config) })
     }

@@ -32,10 +32,10 @@ impl Managed {
         Self { cluster, revisions: BTreeMap::new() }
     }
 
-    pub async fn run(mut self, mut delay: Duration) {
+    pub async fn run(&mut self) {
         loop {
+            let delay = self.refresh().await;
             self.cluster.wait(delay).await;
-            delay = self.refresh().await;
         }
     }
 

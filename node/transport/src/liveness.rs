@@ -30,7 +30,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use whisp_base::{clock, task::boxed};
+use whisp_base::{background::loops, clock, task::boxed};
 
 #[doc(hidden)]
 pub use self::conditions::Conditions;
@@ -304,7 +304,7 @@ impl Inner {
                     ended = gossip.termination_watcher() => {
                         ended.err().unwrap_or_else(|| anyhow::anyhow!("gossip server stopped"))
                     }
-                    _ = async {
+                    () = loops::GOSSIP.supervise(|| async {
                         tokio::join!(
                             self.publish_load(&me, &gossip),
                             self.publish_kinds(&gossip),
@@ -312,8 +312,8 @@ impl Inner {
                             self.publish_warm(&gossip),
                             self.follow(me.node, &gossip, messages.watch_loss()),
                             self.search(&gossip),
-                        )
-                    } => {
+                        );
+                    }) => {
                         anyhow::anyhow!("gossip state channels closed")
                     }
                 },

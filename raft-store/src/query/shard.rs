@@ -190,14 +190,34 @@ impl ShardReader {
         let view = self.frozen();
         scan_prefix(&view, &[UnfinishedSpace::NUMBER], &mut |key, value| {
             let (id, unfinished) = (apply::key::<UnfinishedSpace>(key)?, apply::value::<UnfinishedSpace>(value)?);
-            if unfinished.started.is_some()
-                || unfinished.is_blocked()
-                || unfinished.owner.is_none() && retries::due_ms(&view, &id)?.is_some()
-            {
+            if !is_waiting(&view, &id, &unfinished)? {
                 return Ok(ControlFlow::Continue(()));
             }
             Ok(visit(id, unfinished.owner, unfinished.attempt))
         })
+    }
+
+    /// Those of `ids` that [`Self::visit_waiting`] would visit, with their owners and attempts.
+    #[doc(hidden)]
+    pub fn waiting(&self, ids: &[ActivationId]) -> Result<Vec<(ActivationId, Option<SessionId>, u32)>, StoreError> {
+        let (view, mut waiting) = (self.frozen(), Vec::new());
+        for id in ids {
+            if let Some(unfinished) = apply::get::<UnfinishedSpace>(&view, id)?
+                && is_waiting(&view, id, &unfinished)?
+            {
+                waiting.push((*id, unfinished.owner, unfinished.attempt));
+            }
+        }
+        Ok(waiting)
+    }
+
+    /// The owner and attempt of `id`, if it waits for that owner and this can be read without blocking.
+    #[doc(hidden)]
+    pub fn cached_assignment(&self, id: &ActivationId) -> Option<(SessionId, u32)> {
+        let unfinished =
+            self.inner.get_cached::<UnfinishedSpace>(GroupId::Shard(self.shard), &self.group, id).ok()??;
+        let owner = unfinished.owner.filter(|_| unfinished.started.is_none())?;
+        Some((owner, unfinished.attempt))
     }
 
     /// The highest fenced incarnation of `node`, or 0 if none is fenced.
@@ -381,6 +401,13 @@ impl ShardReader {
     fn frozen(&self) -> StateView<'_> {
         self.inner.frozen(GroupId::Shard(self.shard), &self.group)
     }
+}
+
+fn is_waiting(view: &StateView<'_>, id: &ActivationId, unfinished: &UnfinishedValue) -> Result<bool, StoreError> {
+    if unfinished.started.is_some() || unfinished.is_blocked() {
+        return Ok(false);
+    }
+    Ok(unfinished.owner.is_some() || retries::due_ms(view, id)?.is_none())
 }
 
 fn with_work(view: &StateView<'_>, id: ActivationId, unfinished: UnfinishedValue) -> Result<Unfinished, StoreError> {

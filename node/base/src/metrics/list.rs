@@ -71,6 +71,16 @@ metrics! {
         "Gateway calls missing from API usage because it could not be stored in time";
     PROBLEMS: Gauge "whisp_problems" ["kind"]
         "Problems that this node has or sees in its cluster, as `whisp status` lists them";
+    LOOPS_RUNNING: Gauge "whisp_loops_running" ["loop", "scope"]
+        "Running instances of each background loop; the scope is node, meta_leader or shard_leader";
+    LOOP_BUSY: Counter "whisp_loop_busy_seconds_total" ["loop", "scope"]
+        "Time that a background loop has run, excluding waits and blocking I/O";
+    LOOP_FULL_PASSES: Counter "whisp_loop_full_passes_total" ["loop", "scope"]
+        "Passes in which a background loop that follows changes has read all of its items";
+    LOOP_FAILURES: Counter "whisp_loop_failures_total" ["loop", "scope"]
+        "Failed passes of a background loop that its supervisor has retried";
+    LOOP_PANICS: Counter "whisp_loop_panics_total" ["loop", "scope"]
+        "Panics of a background loop, each of which restarts it or sets one item aside";
     RAFT_LEADER: Gauge "whisp_raft_leader" ["group"]
         "Node id of the group's leader as seen by this node, or 0 if there is none or it lacks a quorum";
     RAFT_TERM: Gauge "whisp_raft_term" ["group"] "Raft term of the group, which increases with each election";

@@ -45,7 +45,10 @@ use tokio::{
     runtime::Handle,
     sync::{OwnedSemaphorePermit, Semaphore},
 };
-use whisp_base::task::{self, boxed};
+use whisp_base::{
+    background::loops,
+    task::{self, boxed},
+};
 use whisp_transport::peers::Peers;
 
 #[doc(hidden)]
@@ -227,7 +230,7 @@ impl SharedBlobs {
             repaired: AtomicU64::new(0),
         });
         serve::serve(&cluster);
-        on.spawn(repair::run(Arc::downgrade(&cluster)));
+        loops::BLOB_REPAIR.spawn(on, Arc::downgrade(&cluster), repair::run);
         Self { local: blobs, cluster: Some(cluster) }
     }
 

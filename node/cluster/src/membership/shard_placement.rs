@@ -13,7 +13,10 @@ use protocol::{
     },
 };
 use raft_store::{GroupId, Raft};
-use whisp_base::task::{self, boxed};
+use whisp_base::{
+    background::{self, PassError, loops},
+    task::boxed,
+};
 
 use crate::raft::{Groups, group, leader::LeaderCall};
 
@@ -161,13 +164,7 @@ pub async fn host(groups: Groups) {
         let mut notifications = groups.notifications().of_cluster();
         loop {
             notifications.mark_unchanged();
-            let leaving = match round(&groups).await {
-                Ok(leaving) => leaving,
-                Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, error, "failed to reconcile local shard replicas; retrying");
-                    true
-                }
-            };
+            let leaving = loops::SHARD_REPLICAS.retry(|| round(&groups)).await;
             let pause =
                 async { if leaving { tokio::time::sleep(POLL_INTERVAL).await } else { std::future::pending().await } };
             tokio::select! {
@@ -180,8 +177,8 @@ pub async fn host(groups: Groups) {
 }
 
 /// Returns true while a local replica is waiting to be removed.
-async fn round(groups: &Groups) -> Result<bool, String> {
-    let map = groups.setting::<ShardMap>(ShardMap::SETTING).map_err(|error| error.to_string())?;
+async fn round(groups: &Groups) -> Result<bool, PassError> {
+    let map = groups.setting::<ShardMap>(ShardMap::SETTING)?;
     let Some(map) = map else { return Ok(false) };
     let mut leaving = false;
     for shard in groups.shards() {
@@ -189,7 +186,7 @@ async fn round(groups: &Groups) -> Result<bool, String> {
         match hosted {
             None if wanted => {
                 tracing::info!(target: LOG_TARGET, %shard, "opening shard replica");
-                groups.host().open(GroupId::Shard(shard)).await.map_err(|error| error.to_string())?;
+                groups.host().open(GroupId::Shard(shard)).await?;
             }
             Some(raft) if !wanted => leaving |= !leave(groups, shard, &raft).await?,
             _ => {}
@@ -204,7 +201,7 @@ fn is_wanted(map: &ShardMap, shard: ShardId, node: NodeId) -> bool {
 
 /// Closes and deletes a replica once the shard's leader confirms that this node is no longer a member. Returns false
 /// without that confirmation.
-async fn leave(groups: &Groups, shard: ShardId, raft: &Raft) -> Result<bool, String> {
+async fn leave(groups: &Groups, shard: ShardId, raft: &Raft) -> Result<bool, PassError> {
     let Ok((members, since)) = groups.ask(&MembersOf { shard }, ASK_TIMEOUT).await else { return Ok(false) };
     if members.contains(&groups.node()) {
         return Ok(false);
@@ -212,10 +209,9 @@ async fn leave(groups: &Groups, shard: ShardId, raft: &Raft) -> Result<bool, Str
     tracing::info!(target: LOG_TARGET, %shard, "removing shard replica");
     let group = GroupId::Shard(shard);
     groups.close(group);
-    raft.shutdown().await.map_err(|error| error.to_string())?;
+    raft.shutdown().await?;
     let store = groups.store().clone();
-    let forgotten = task::blocking(move || store.forget(group, since)).await;
-    forgotten.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    background::blocking(move || store.forget(group, since)).await?;
     Ok(true)
 }
 

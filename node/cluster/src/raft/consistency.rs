@@ -16,7 +16,7 @@ use protocol::{
 };
 use raft_store::{GroupId, Raft};
 pub use whisp_admin_api::{Compared, Replica, Verdict};
-use whisp_base::task::boxed;
+use whisp_base::{backoff::Backoff, task::boxed};
 use whisp_transport::peers::PeerError;
 
 use super::{
@@ -34,8 +34,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for a node that is unreachable or does not host the group.
 const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Backoff between polls for a pending checksum.
-const MIN_BACKOFF: Duration = Duration::from_millis(10);
-const MAX_BACKOFF: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 
 /// Why nothing was compared.
 #[derive(Debug, thiserror::Error)]
@@ -161,7 +160,7 @@ impl Groups {
 
     /// Polls `node` until its checksum is ready.
     async fn checksum_of(&self, node: NodeId, question: &GetChecksum, deadline: Instant) -> Result<Checksum, String> {
-        let (mut pause, mut worked) = (MIN_BACKOFF, Instant::now());
+        let (mut backoff, mut worked) = (BACKOFF, Instant::now());
         loop {
             let answer = match node == self.node() {
                 true => Ok(self.checksum_here(question)),
@@ -184,8 +183,7 @@ impl Groups {
             if worked.elapsed() >= UNRESPONSIVE_TIMEOUT || Instant::now() >= deadline {
                 return Err(cause);
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(MAX_BACKOFF);
+            backoff.sleep().await;
         }
     }
 }

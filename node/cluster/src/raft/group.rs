@@ -14,9 +14,9 @@ use protocol::{
     level::FeatureLevel,
     peer::timers::ClusterTimers,
 };
-use raft_store::{GroupId, Observer, Raft, Store, StoreError};
+use raft_store::{GroupId, Observer, Raft, Store, StoreError, keep_log_short};
 use serde::{Serialize, de::DeserializeOwned};
-use whisp_base::task;
+use whisp_base::background::loops;
 use whisp_transport::peers::Peers;
 
 use super::{
@@ -79,7 +79,9 @@ impl Host {
             }
         }
         self.hosted.write().insert(group, raft.clone());
-        task::spawn(raft_store::keep_log_short(self.store.clone(), group, raft.clone()));
+        self.notifications.replicas.send_replace(());
+        let (runtime, store) = (&self.runtime(), self.store.clone());
+        loops::LOG_COMPACTION.spawn(runtime, raft.clone(), move |raft| keep_log_short(store.clone(), group, raft));
         // Query the Raft state directly: metrics may lag behind it.
         let (node, left) = (self.node.0, self.store.left(group)?);
         let alone = raft.with_raft_state(move |state| {
@@ -99,16 +101,17 @@ impl Host {
             if let (true, GroupId::Shard(shard)) = (self.founding, group) {
                 self.raise_founded_shard(shard, &raft).await?;
             }
-            task::spawn(elections::campaign_promptly(raft.clone(), timers));
+            loops::ELECTIONS.spawn(runtime, raft.clone(), move |raft| elections::campaign_promptly(raft, timers));
         } else {
             // An earlier replica of this group may have promised a leader not to campaign.
             let silence = match has_followed || left.is_some() {
                 true => self.timers.silence().max(timers.election_max),
                 false => Duration::ZERO,
             };
-            task::spawn(elections::enable(raft.clone(), timers, silence, left));
+            loops::ELECTIONS.spawn(runtime, raft.clone(), move |raft| elections::enable(raft, timers, silence, left));
         }
-        task::spawn(Arc::clone(&self.quiescence).run(group, raft.clone(), timers));
+        let shared = Arc::clone(&self.quiescence);
+        loops::QUIESCENCE.spawn(runtime, raft.clone(), move |raft| Arc::clone(&shared).run(group, raft, timers));
         Ok(raft)
     }
 

@@ -5,6 +5,7 @@
 //! | `requests` | the read and write methods of [`Groups`] |
 //! | [`proposer`] | batching shard ops into log entries |
 //! | `routing`, `leader` | finding a group's leader, and forwarding requests to it with retries |
+//! | `leadership` | running background loops while this node leads a group |
 //! | `auditor` | the hook that adds audit entries to writes |
 //! | `level` | the feature level, which bounds what may be proposed |
 //! | `query` | shard reads on the leader |
@@ -38,6 +39,8 @@ mod heartbeats;
 mod kv;
 pub(crate) mod latency;
 pub(crate) mod leader;
+#[doc(hidden)]
+pub mod leadership;
 pub(crate) mod level;
 pub(crate) mod network;
 pub(crate) mod node_table;

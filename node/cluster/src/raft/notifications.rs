@@ -1,23 +1,42 @@
 //! Apply notifications, delivered first to the node's caches and then to watchers.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, fmt, sync::Arc};
 
 use parking_lot::Mutex;
-use protocol::{ShardId, command::MetaKey};
+use protocol::{ActivationId, ShardId, command::MetaKey};
 use raft_store::{MetaChange, Observer, ShardChange, Store, UnblockedWork};
 use serde::de::DeserializeOwned;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, watch};
+use whisp_base::background::WorkQueue;
 
 use super::{StartError, group};
 
 type MetaObserver = Box<dyn Fn(&[MetaChange]) + Send + Sync>;
 
-/// How much unblocked work of one shard may wait for its delivery.
-const UNBLOCKED_QUEUE: usize = 16_384;
+/// What the leader of a shard must look at.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum RecoveryKey {
+    /// A session may have ended.
+    Sessions,
+    /// The work has lost its owner, or has got one that does not know yet.
+    Work(ActivationId),
+}
 
-struct UnblockedSubscriber {
-    queue: mpsc::Sender<UnblockedWork>,
-    missed: watch::Sender<()>,
+impl fmt::Display for RecoveryKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Sessions => f.write_str("ended sessions"),
+            Self::Work(id) => write!(f, "activation {id}"),
+        }
+    }
+}
+
+/// The changes of one shard, for its leader.
+#[derive(Default)]
+pub(crate) struct ShardSignals {
+    pub recovery: WorkQueue<RecoveryKey>,
+    /// A retry may have been scheduled.
+    pub retries: Notify,
 }
 
 /// Distributes applied changes.
@@ -27,15 +46,15 @@ pub(crate) struct Notifications {
     observers: Mutex<Vec<MetaObserver>>,
     /// Counts changes of settings and sessions.
     cluster: watch::Sender<u64>,
-    /// Counts work that lost its owner.
-    unowned: watch::Sender<u64>,
-    unblocked: Mutex<HashMap<ShardId, UnblockedSubscriber>>,
+    /// Changes when this node opens a replica.
+    pub replicas: watch::Sender<()>,
+    shards: Mutex<HashMap<ShardId, Arc<ShardSignals>>>,
 }
 
 impl Notifications {
     pub fn new(caches: Arc<dyn Observer>) -> Self {
-        let (cluster, unowned) = Default::default();
-        Self { caches, observers: Mutex::default(), cluster, unowned, unblocked: Mutex::default() }
+        let (cluster, replicas) = Default::default();
+        Self { caches, observers: Mutex::default(), cluster, replicas, shards: Mutex::default() }
     }
 
     pub fn observe(&self, observer: MetaObserver) {
@@ -56,17 +75,8 @@ impl Notifications {
         self.cluster.subscribe()
     }
 
-    /// Changes when accepted work may have no owner.
-    pub fn of_unowned(&self) -> watch::Receiver<u64> {
-        self.unowned.subscribe()
-    }
-
-    /// The ordered work that `shard` unblocks from now on. A shard has one receiver. `missed` is signalled if its queue
-    /// overflows, because `apply` cannot wait.
-    pub fn of_unblocked(&self, shard: ShardId, missed: watch::Sender<()>) -> mpsc::Receiver<UnblockedWork> {
-        let (queue, receiver) = mpsc::channel(UNBLOCKED_QUEUE);
-        self.unblocked.lock().insert(shard, UnblockedSubscriber { queue, missed });
-        receiver
+    pub fn of_shard(&self, shard: ShardId) -> Arc<ShardSignals> {
+        Arc::clone(self.shards.lock().entry(shard).or_default())
     }
 
     /// The setting `name`, once it is applied here.
@@ -96,21 +106,27 @@ impl Observer for Notifications {
         };
         if changes.iter().any(of_cluster) {
             self.cluster.send_modify(|count| *count += 1);
+            self.shards.lock().values().for_each(|signals| signals.recovery.extend([RecoveryKey::Sessions]));
         }
     }
 
     fn work_unblocked(&self, shard: ShardId, work: &[UnblockedWork]) {
-        if let Some(UnblockedSubscriber { queue, missed }) = self.unblocked.lock().get(&shard)
-            && work.iter().any(|work| queue.try_send(*work).is_err())
-        {
-            missed.send_replace(());
-        }
+        self.of_shard(shard).recovery.extend(work.iter().map(|work| RecoveryKey::Work(work.id)));
     }
 
     fn shard_applied(&self, shard: ShardId, changes: &[ShardChange]) {
         self.caches.shard_applied(shard, changes);
-        if changes.iter().any(|change| matches!(change, ShardChange::TakenBack(_) | ShardChange::Reset)) {
-            self.unowned.send_modify(|count| *count += 1);
+        if changes.iter().all(|change| matches!(change, ShardChange::Finished(_))) {
+            return;
         }
+        let signals = self.of_shard(shard);
+        signals.recovery.extend(changes.iter().filter_map(|change| match change {
+            ShardChange::TakenBack(id) => Some(RecoveryKey::Work(*id)),
+            ShardChange::Finished(_) | ShardChange::Reset => None,
+        }));
+        if changes.contains(&ShardChange::Reset) {
+            signals.recovery.request_full_pass();
+        }
+        signals.retries.notify_one();
     }
 }

@@ -15,15 +15,16 @@ use protocol::{
 };
 use raft_store::{GroupId, TypeConfig};
 use tokio::{
+    runtime::Handle,
     sync::{
-        Notify, OwnedSemaphorePermit, Semaphore,
+        Mutex, Notify, OwnedSemaphorePermit, Semaphore,
         mpsc::{self, error::TrySendError},
         oneshot,
     },
     task::JoinHandle,
     time::{Instant, sleep_until, timeout, timeout_at},
 };
-use whisp_base::{clock, task};
+use whisp_base::{background::loops, clock, task};
 
 use super::{
     Groups, MAX_COMMAND, PROPOSE_TIMEOUT, ProposeError,
@@ -107,9 +108,10 @@ impl Proposer {
     pub fn start(groups: &Groups, shard: ShardId) -> Self {
         let (sender, receiver) = mpsc::channel(QUEUE_BYTES / OP_BYTES + CALLBACK_SLOTS);
         let urgent = Arc::new(Notify::new());
-        let (run, stopped) = (run(groups.clone(), shard, receiver, Arc::clone(&urgent)), groups.stopped());
-        task::spawn(async move {
-            stopped.run_until_cancelled(run).await;
+        let state = (groups.clone(), Arc::new(Mutex::new(receiver)), Arc::clone(&urgent));
+        loops::PROPOSER.spawn(&Handle::current(), state, move |(groups, queue, urgent)| async move {
+            let mut queue = queue.lock().await;
+            groups.stopped().run_until_cancelled(run(groups, shard, &mut queue, urgent)).await;
         });
         Self {
             queue: sender,
@@ -175,7 +177,7 @@ fn can_wait(op: &ShardOp) -> bool {
     matches!(op, ShardOp::Finish(_))
 }
 
-async fn run(groups: Groups, shard: ShardId, mut queue: mpsc::Receiver<Proposal>, urgent: Arc<Notify>) {
+async fn run(groups: Groups, shard: ShardId, queue: &mut mpsc::Receiver<Proposal>, urgent: Arc<Notify>) {
     let in_flight = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT));
     let late = Arc::new(Semaphore::new(LATE_ENTRIES));
     let mut held: Option<Proposal> = None;

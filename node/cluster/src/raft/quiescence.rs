@@ -28,6 +28,20 @@ pub(crate) struct Quiescence {
     pub batches: Arc<HeartbeatBatches>,
 }
 
+/// Returns a replica to its own timer. After a panic, it would otherwise send no heartbeats and hold no elections.
+struct WakeOnDrop<'a> {
+    quiescence: &'a Quiescence,
+    group: GroupId,
+    raft: &'a Raft,
+}
+
+impl Drop for WakeOnDrop<'_> {
+    fn drop(&mut self) {
+        self.quiescence.wake(self.group);
+        self.raft.runtime_config().tick(true);
+    }
+}
+
 impl Quiescence {
     pub fn new(batches: HeartbeatBatches) -> Self {
         Self { epoch: Instant::now(), quiescent: Mutex::default(), batches: Arc::new(batches) }
@@ -49,9 +63,9 @@ impl Quiescence {
 
     /// Quiesces the local replica of a group whenever it is idle, until it stops.
     pub async fn run(self: Arc<Self>, group: GroupId, raft: Raft, timers: Timers) {
+        let _guard = WakeOnDrop { quiescence: &self, group, raft: &raft };
         // A failure of the group is reported by `Groups::failed`.
         let _stopped = self.supervise(group, &raft, timers).await;
-        self.wake(group);
     }
 
     async fn supervise(&self, group: GroupId, raft: &Raft, timers: Timers) -> Result<(), Fatal<TypeConfig>> {

@@ -14,6 +14,7 @@ use protocol::{
 use raft_store::{GroupId, StoreError};
 use serde::{Serialize, de::DeserializeOwned};
 use whisp_base::{
+    backoff::Backoff,
     clock,
     task::{self, boxed},
 };
@@ -31,8 +32,7 @@ const LOG_TARGET: &str = "node::cluster::raft::requests";
 /// How long an invocation waits for a read index before it uses local state, on fast disks and links.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_millis(50);
 /// Backoff of [`Groups::insist_shard`].
-const FIRST_RETRY: Duration = Duration::from_millis(50);
-const LAST_RETRY: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 impl Groups {
     /// Writes to `meta`, wherever it is led. Once it is answered, every invocation that begins sees it, on whatever node.
@@ -157,13 +157,12 @@ impl Groups {
     /// [`ProposeError`] for permanent failures only.
     #[boxed]
     pub async fn insist_shard(&self, shard: ShardId, op: ShardOp) -> Result<ShardReply, ProposeError> {
-        let mut pause = FIRST_RETRY;
+        let mut backoff = BACKOFF;
         loop {
             match self.propose_shard(shard, op.clone()).await {
                 Err(error) if error.may_pass() => {
                     tracing::debug!(target: LOG_TARGET, %shard, %error, "shard op not committed; retrying");
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(LAST_RETRY);
+                    backoff.sleep().await;
                 }
                 outcome => return outcome,
             }

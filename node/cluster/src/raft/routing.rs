@@ -15,12 +15,6 @@ impl Groups {
         matches!(self.leader(GroupId::Shard(shard)), Leader::Here(_))
     }
 
-    /// Whether this node believes that it leads `meta`.
-    #[doc(hidden)]
-    pub fn leads_meta(&self) -> bool {
-        matches!(self.leader(GroupId::Meta), Leader::Here(_))
-    }
-
     /// Who leads `group`, as far as this node knows.
     pub(crate) fn leader(&self, group: GroupId) -> Leader {
         if let Some(raft) = self.hosted(group) {

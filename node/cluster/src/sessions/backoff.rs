@@ -8,56 +8,35 @@ use protocol::{
     command::{ShardOp, ShardReply},
     retry::{RetryOp, RetryReply},
 };
-use raft_store::StoreError;
-use tokio::sync::watch;
-use whisp_base::{clock, task};
+use tokio::time::{sleep, timeout};
+use whisp_base::{
+    background::{self, FULL_PASS_INTERVAL, PassError, loops},
+    clock,
+};
 
-use crate::raft::{Groups, ProposeError};
+use crate::raft::Groups;
 
-const LOG_TARGET: &str = "node::cluster::backoff";
-
-/// The shortest interval between passes. Each wake makes recovery scan the shard's unfinished work.
+/// The shortest interval between passes, which lets one commit wake several retries.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
-/// The delay after a failed pass.
-const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The longest interval while a retry is scheduled, so that a jump of the wall clock is noticed.
+const MAX_INTERVAL: Duration = Duration::from_secs(5);
 
-#[derive(Debug, thiserror::Error)]
-enum WakeError {
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    #[error(transparent)]
-    Propose(#[from] ProposeError),
-}
-
-/// Wakes the due attempts of `shard` whenever this node leads it. `wakeups` signals leader changes, and often enough
-/// otherwise to notice a jump of the wall clock. Never returns.
-pub(super) async fn run(groups: &Groups, shard: ShardId, mut wakeups: watch::Receiver<()>) {
-    // A scheduled retry has no owner.
-    let mut scheduled = groups.notifications().of_unowned();
+/// Wakes the attempts of `shard` when they are due. Runs on its leader, and never returns.
+pub(super) async fn run(groups: &Groups, shard: ShardId) {
+    let signals = groups.notifications().of_shard(shard);
     loop {
-        wakeups.mark_unchanged();
-        scheduled.mark_unchanged();
-        let next_pass = wake_due(groups, shard).await.unwrap_or_else(|error| {
-            tracing::warn!(target: LOG_TARGET, %shard, %error, "failed to wake due retries; trying again");
-            Some(RETRY_DELAY)
-        });
-        tokio::select! {
-            // Both senders outlive this task.
-            _ = wakeups.changed() => {}
-            _ = scheduled.changed() => tokio::time::sleep(MIN_INTERVAL).await,
-            () = tokio::time::sleep(next_pass.unwrap_or_default().max(MIN_INTERVAL)), if next_pass.is_some() => {}
+        let until_due = loops::RETRY_TIMER.retry(|| wake_due(groups, shard)).await;
+        let pause = until_due.map_or(FULL_PASS_INTERVAL, |pause| pause.clamp(MIN_INTERVAL, MAX_INTERVAL));
+        if timeout(pause, signals.retries.notified()).await.is_ok() {
+            sleep(MIN_INTERVAL).await;
         }
     }
 }
 
 /// Wakes the attempts that are due. Returns the time until the next pass, or `None` if there is nothing to wait for.
-async fn wake_due(groups: &Groups, shard: ShardId) -> Result<Option<Duration>, WakeError> {
-    if !groups.leads(shard) {
-        return Ok(None);
-    }
+async fn wake_due(groups: &Groups, shard: ShardId) -> Result<Option<Duration>, PassError> {
     let reader = groups.store().shard(shard);
-    let read = task::blocking(move || reader.next_retry_ms()).await;
-    let Some(due_ms) = read.map_err(|_| ProposeError::Stopped)?? else { return Ok(None) };
+    let Some(due_ms) = background::blocking(move || reader.next_retry_ms()).await? else { return Ok(None) };
     let now_ms = clock::unix_ms();
     if due_ms <= now_ms {
         let reply = groups.insist_shard(shard, ShardOp::Retry(Arc::new(RetryOp::Wake { now_ms }))).await?;

@@ -6,11 +6,10 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use protocol::{ActivationId, SessionId, ShardId, peer::leader::Assigned};
-use raft_store::UnblockedWork;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::Notify;
 
 use super::lifecycle::Waiting;
 use crate::raft::Groups;
@@ -48,7 +47,6 @@ impl Inbox {
 }
 
 /// Notifies the owners of one shard's work.
-#[derive(Clone)]
 pub(super) struct OwnerNotifier {
     pub groups: Groups,
     pub inbox: Inbox,
@@ -56,40 +54,6 @@ pub(super) struct OwnerNotifier {
 }
 
 impl OwnerNotifier {
-    /// Delivers ordered work as soon as it is `unblocked`, without a scan of the shard. Signals `missed` for work that
-    /// it did not deliver, so that recovery notifies all owners if this node leads the shard.
-    pub async fn deliver_unblocked(self, mut unblocked: mpsc::Receiver<UnblockedWork>, missed: watch::Sender<()>) {
-        // Deliveries run concurrently, so that an unreachable owner does not delay the others.
-        let mut deliveries = FuturesUnordered::new();
-        let mut received = Vec::new();
-        loop {
-            tokio::select! {
-                count = unblocked.recv_many(&mut received, NOTIFY_BATCH) => {
-                    if count == 0 {
-                        return;
-                    }
-                    deliveries.push(self.deliver_if_leader(std::mem::take(&mut received)));
-                }
-                Some(is_delivered) = deliveries.next() => {
-                    if !is_delivered {
-                        missed.send_replace(());
-                    }
-                }
-            }
-        }
-    }
-
-    async fn deliver_if_leader(&self, work: Vec<UnblockedWork>) -> bool {
-        if !self.groups.leads(self.shard) {
-            return false;
-        }
-        let mut owned = WorkByOwner::new();
-        for UnblockedWork { id, owner, attempt } in work {
-            owned.entry(owner).or_default().push((id, attempt));
-        }
-        self.notify_owners(owned).await
-    }
-
     /// Notifies the owners; false if any did not accept. A lost owner's work is reassigned when its session expires.
     pub async fn notify_owners(&self, owned: WorkByOwner) -> bool {
         let notified = owned.into_iter().map(|(owner, work)| async move {

@@ -8,6 +8,7 @@ use std::{
 
 use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture};
 use async_trait::async_trait;
+use whisp_base::backoff::Backoff;
 
 use super::ActionActor;
 use crate::{AcquireError, Lease, Need, PoolKey, Pools, container::Live, pool_state::Initialization};
@@ -16,8 +17,8 @@ const LOG_TARGET: &str = "node::containers::minimum";
 
 /// How often the actor checks for containers that were evicted or destroyed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Initial and maximum delay of the exponential backoff after a failed start or initialization.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
+/// The backoff after a failed start or initialization.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
 
 /// Loads an action's code into containers that were started in advance.
 #[async_trait]
@@ -61,7 +62,7 @@ pub(super) struct Minimum {
     count: usize,
     initializer: Arc<dyn Initializer>,
     /// The delay after the next failure.
-    backoff: Duration,
+    backoff: Backoff,
     /// Nothing is started or initialized before this time.
     retry_at: Instant,
 }
@@ -78,7 +79,7 @@ impl Handler<KeepWarm> for ActionActor {
     fn handle(&mut self, KeepWarm { count, initializer }: KeepWarm, ctx: &mut Context<Self>) {
         self.pools.decide(|state| state.set_minimum(&self.pool, count));
         let (backoff, retry_at) =
-            self.minimum.take().map_or((BACKOFF.0, Instant::now()), |before| (before.backoff, before.retry_at));
+            self.minimum.take().map_or((BACKOFF, Instant::now()), |before| (before.backoff, before.retry_at));
         self.minimum = (count > 0).then_some(Minimum { count, initializer, backoff, retry_at });
         self.backlog.handled();
         self.maintain_minimum(ctx);
@@ -127,7 +128,7 @@ impl ActionActor {
     fn warmed_up(&mut self, lease: Lease) {
         lease.finish_warm_up();
         if let Some(minimum) = &mut self.minimum {
-            minimum.backoff = BACKOFF.0;
+            minimum.backoff.reset();
         }
     }
 
@@ -135,14 +136,14 @@ impl ActionActor {
     pub(super) fn warm_up_failed(&mut self, error: &dyn Display) {
         let now = Instant::now();
         let Some(minimum) = self.minimum.as_mut().filter(|minimum| minimum.retry_at <= now) else { return };
+        let delay = minimum.backoff.next_delay();
         tracing::warn!(
             target: LOG_TARGET,
             action = %self.pool.need.key.action,
             %error,
-            retry_in = ?minimum.backoff,
+            retry_in = ?delay,
             "failed to warm up a container for the action's minimum"
         );
-        minimum.retry_at = now + minimum.backoff;
-        minimum.backoff = (2 * minimum.backoff).min(BACKOFF.1);
+        minimum.retry_at = now + delay;
     }
 }

@@ -1,7 +1,5 @@
 //! The blobs of a version: its code, its dependency layer and the packages of its toolchains.
 
-use std::sync::{Arc, atomic::Ordering};
-
 use bytes::Bytes;
 use protocol::{
     Revision,
@@ -11,7 +9,7 @@ use protocol::{
     level::FeatureLevel,
     toolchain::PinnedToolchain,
 };
-use whisp_cluster::entities::references::{Referenced, layer_blob};
+use whisp_cluster::entities::references::layer_blob;
 
 use super::TRIES;
 use crate::{DiskUse, Entities, EntityError};
@@ -95,23 +93,6 @@ impl Entities {
     pub async fn has_layer(&self, layer: &DependencyLayer) -> bool {
         let Some(blob) = layer_blob(layer) else { return false };
         self.0.blobs.is_available(&blob).await
-    }
-
-    /// The downloaded toolchains of all current and earlier versions. Scans them, unless none has changed.
-    #[doc(hidden)]
-    pub async fn kept_toolchains(&self) -> Result<Arc<Vec<PinnedToolchain>>, EntityError> {
-        self.reading(|entities| {
-            // The lock is held during the scan, so that concurrent callers share it.
-            let mut cached = entities.0.kept_toolchains.lock();
-            let changes = entities.0.caches.entity_changes.load(Ordering::SeqCst);
-            if let Some((_, toolchains)) = cached.as_ref().filter(|(scanned_at, _)| *scanned_at == changes) {
-                return Ok(Arc::clone(toolchains));
-            }
-            let toolchains = Arc::new(Referenced::scan(&entities.0.meta)?.toolchains);
-            *cached = Some((changes, Arc::clone(&toolchains)));
-            Ok(toolchains)
-        })
-        .await
     }
 }
 

@@ -15,7 +15,6 @@ use protocol::{
     document::Table,
     level::FeatureLevel,
 };
-use raft_store::MetaReader;
 use tokio::sync::OwnedMutexGuard;
 use whisp_admin_api::Quota;
 
@@ -47,7 +46,7 @@ impl Entities {
         let checked = self.reading_twice(move |entities| {
             let (meta, namespace) = (&entities.0.meta, &name.path.namespace);
             workers::check(meta, &name, &txn.ops)?;
-            read(meta, namespace)?.map_or(Ok(()), |(_, quota)| check(meta, namespace, quota, &txn))
+            read(meta, namespace)?.map_or(Ok(()), |(_, quota)| check(entities, namespace, quota, &txn))
         });
         Box::pin(checked).await.map(|()| Some(guard))
     }
@@ -79,7 +78,8 @@ fn has_quota(source: &impl Source, namespace: &EntityName) -> Result<bool, Entit
     Ok(read(source, namespace)?.is_some() || workers::quota(source, namespace)?.is_some())
 }
 
-fn check(meta: &MetaReader, namespace: &EntityName, quota: Quota, txn: &MetaTxn) -> Result<(), EntityError> {
+fn check(entities: &Entities, namespace: &EntityName, quota: Quota, txn: &MetaTxn) -> Result<(), EntityError> {
+    let meta = &entities.0.meta;
     let growth = measure::growth(meta, &txn.ops)?;
     let fits = |unit: &str, limit: u64, used: u64, added: u64, remedy: &str| {
         if used.saturating_add(added) <= limit {
@@ -96,7 +96,8 @@ fn check(meta: &MetaReader, namespace: &EntityName, quota: Quota, txn: &MetaTxn)
         fits("entities", limit, used, growth.entities, "actions, packages, triggers or rules")?;
     }
     if let Some(limit) = quota.bytes.filter(|_| growth.bytes > 0) {
-        fits("bytes", limit, measure::bytes(meta, namespace)?, growth.bytes, "actions or their earlier versions")?;
+        let used = entities.0.caches.used_bytes.get(meta, namespace)?;
+        fits("bytes", limit, used, growth.bytes, "actions or their earlier versions")?;
     }
     Ok(())
 }

@@ -3,7 +3,10 @@
 //! Each version of an entity takes its stored size plus that of its code and its dependency layer, even if it shares them
 //! with another. Toolchains belong to no namespace.
 
-use std::{collections::HashMap, ops::ControlFlow};
+use std::{
+    collections::{BTreeSet, HashMap},
+    ops::ControlFlow,
+};
 
 use protocol::{
     EntityName,
@@ -26,21 +29,23 @@ pub(super) fn entities(meta: &MetaReader, namespace: &EntityName) -> Result<u64,
 
 /// Reads every entity and earlier version of the namespace, but no code.
 pub(super) fn bytes(meta: &MetaReader, namespace: &EntityName) -> Result<u64, StoreError> {
-    let (mut names, mut total) = (Vec::new(), 0);
+    counted_keys(meta, namespace)?.iter().map(|key| Ok(stored_size(meta, key)?.unwrap_or(0))).sum()
+}
+
+/// The keys of the namespace's entities and earlier versions.
+pub(super) fn counted_keys(meta: &MetaReader, namespace: &EntityName) -> Result<BTreeSet<MetaKey>, StoreError> {
+    let mut keys = BTreeSet::new();
     for collection in COLLECTIONS {
         meta.visit_names(namespace, collection, None, &mut |name| {
-            names.push(name);
+            keys.insert(MetaKey::Entity(name));
             ControlFlow::Continue(())
         })?;
     }
-    for name in names {
-        total += stored_size(meta, &MetaKey::Entity(name))?.unwrap_or(0);
-    }
-    meta.visit_documents(Table::ARCHIVED_ACTIONS, &format!("{namespace}/"), &mut |_, stored| {
-        total += size(&stored.value);
+    meta.visit_documents(Table::ARCHIVED_ACTIONS, &format!("{namespace}/"), &mut |key, _| {
+        keys.insert(MetaKey::Document(Table::ARCHIVED_ACTIONS, key));
         ControlFlow::Continue(())
     })?;
-    Ok(total)
+    Ok(keys)
 }
 
 /// How much more is used after `ops`; 0 for what stays or shrinks.
@@ -70,11 +75,20 @@ pub(super) fn growth(meta: &MetaReader, ops: &[MetaOp]) -> Result<Used, StoreErr
     })
 }
 
-fn counts(key: &MetaKey) -> bool {
-    matches!(key, MetaKey::Entity(_) | MetaKey::Document(Table::ARCHIVED_ACTIONS, _))
+/// The namespace against whose quota `key` counts.
+pub(super) fn charged_to(key: &MetaKey) -> Option<&str> {
+    match key {
+        MetaKey::Entity(name) => Some(name.path.namespace.as_str()),
+        MetaKey::Document(Table::ARCHIVED_ACTIONS, key) => key.split('/').next(),
+        _ => None,
+    }
 }
 
-fn stored_size(meta: &MetaReader, key: &MetaKey) -> Result<Option<u64>, StoreError> {
+fn counts(key: &MetaKey) -> bool {
+    charged_to(key).is_some()
+}
+
+pub(super) fn stored_size(meta: &MetaReader, key: &MetaKey) -> Result<Option<u64>, StoreError> {
     Ok(meta.get(key)?.map(|stored| size(&stored.value)))
 }
 

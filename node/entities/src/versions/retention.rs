@@ -37,7 +37,7 @@ impl Entities {
         if !is_app(new) || self.requested_versions(new).is_some() {
             return Ok(());
         }
-        let Some(mut free) = quotas::free_bytes(&self.0.meta, &new.path.namespace)? else { return Ok(()) };
+        let Some(mut free) = quotas::free_bytes(self, &new.path.namespace)? else { return Ok(()) };
         if !edit.history.versions.contains(&replaced) {
             free += size(current);
         }

@@ -23,7 +23,7 @@ use protocol::{
     },
 };
 use raft_store::StoreError;
-use whisp_base::{clock, metrics::list, task};
+use whisp_base::{background, clock, metrics::list};
 use whisp_cluster::raft::Groups;
 
 const LOG_TARGET: &str = "node::activations::ordering";
@@ -81,7 +81,7 @@ impl OrderingGauges {
         let mut logged_at: Option<Instant> = None;
         loop {
             let (groups, began) = (groups.clone(), Instant::now());
-            let Ok(sample) = task::blocking(move || Sample::take(&groups)).await else { return };
+            let sample = background::blocking(move || Sample::take(&groups)).await;
             let may_log = logged_at.is_none_or(|at| at.elapsed() >= OVERDUE);
             match &sample {
                 Ok(sample) if may_log && sample.overdue().next().is_some() => {

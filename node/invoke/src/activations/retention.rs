@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::command::{ShardOp, ShardReply};
-use whisp_base::{clock, task, test_hooks};
+use whisp_base::{background, clock, test_hooks};
 use whisp_cluster::{peer_clocks, raft::Groups};
 
 const LOG_TARGET: &str = "node::activations::retention";
@@ -60,7 +60,7 @@ fn interval() -> Duration {
 /// Lets the store reclaim what any leader has deleted since the previous flush.
 async fn flush(groups: &Groups) {
     let store = groups.store().clone();
-    if let Ok(Err(error)) = task::blocking(move || store.flush_memtables()).await {
+    if let Err(error) = background::blocking(move || store.flush_memtables()).await {
         tracing::warn!(target: LOG_TARGET, %error, "failed to flush the store; retrying in an hour");
     }
 }
@@ -100,7 +100,7 @@ async fn expire_keys(groups: &Groups) {
     for shard in groups.shards().filter(|shard| groups.leads(*shard)) {
         // A shard without keys may be below the feature level of the op.
         let reader = groups.store().shard(shard);
-        let mut more = matches!(task::blocking(move || reader.has_idempotency_keys()).await, Ok(Ok(true)));
+        let mut more = matches!(background::blocking(move || reader.has_idempotency_keys()).await, Ok(true));
         while more {
             let outcome = groups.propose_shard(shard, ShardOp::ExpireKeys).await;
             if let Err(error) = &outcome {

@@ -25,7 +25,7 @@ use protocol::{
 use raft_store::{Space, StoreError};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
-use whisp_base::task;
+use whisp_base::{background::loops, task};
 use whisp_cluster::raft::{Groups, ProposeError};
 
 const LOG_TARGET: &str = "node::activations::store";
@@ -373,7 +373,9 @@ impl Records {
 
     /// Sends outbox records, including an earlier process's, whenever their shard has a leader. Never returns.
     pub async fn send_kept(self) {
-        join_all(self.groups.shards().map(|shard| self.send_kept_of(shard))).await;
+        let records = &self;
+        let send = |shard| loops::RECORD_OUTBOX.supervise(move || records.send_kept_of(shard));
+        join_all(self.groups.shards().map(send)).await;
     }
 
     async fn send_kept_of(&self, shard: ShardId) {

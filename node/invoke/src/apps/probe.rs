@@ -9,10 +9,11 @@ use std::{
 use protocol::{FullyQualifiedName, Revision, app::Form};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-    time::{sleep, timeout},
+    time::timeout,
 };
 use url::{Position, Url};
 use whisp_base::{
+    backoff::Backoff,
     http1::{MAX_HEAD, parse_head},
     task::boxed,
 };
@@ -23,8 +24,7 @@ use super::{Apps, Failure, FailureKind, ForwardedHeaders, Reuse, Target, poll_ch
 use crate::{context::Context, sites::Sites};
 
 /// The delay between attempts doubles within these bounds.
-const MIN_INTERVAL: Duration = Duration::from_millis(20);
-const MAX_INTERVAL: Duration = Duration::from_millis(250);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(250));
 /// The least time that an attempt gets, so that the last one can still report a status.
 const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How much of a body is read, and for how long. Many servers log an error if a client leaves earlier.
@@ -156,13 +156,13 @@ pub(super) struct Probe<'a> {
     origins: Vec<Url>,
     /// How often the probe has moved on to the next origin.
     turn: usize,
-    interval: Duration,
+    backoff: Backoff,
 }
 
 impl<'a> Probe<'a> {
     pub fn new(context: &Context, action: &ResolvedAction, path: &'a str) -> Self {
         let origins = context.app_origins.get().map(|origins| origins(&action.action.fqn())).unwrap_or_default();
-        Self { path, origins, turn: 0, interval: MIN_INTERVAL }
+        Self { path, origins, turn: 0, backoff: BACKOFF }
     }
 
     pub async fn connect_and_send(&self, server: &AppServer) -> Result<u16, NoStatus> {
@@ -203,8 +203,7 @@ impl<'a> Probe<'a> {
         if !matches!(outcome, Ok(502..=504) | Err(NoStatus::Refused)) {
             self.turn += 1;
         }
-        sleep(self.interval).await;
-        self.interval = (2 * self.interval).min(MAX_INTERVAL);
+        self.backoff.sleep().await;
     }
 
     /// The cause of a failure whose last attempt had this `outcome`.
@@ -281,7 +280,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_refusal_changes_the_host_name_and_loading_does_not() {
         let origins = ["https://shop.test", "http://shop.localhost:81"].map(|url| Url::parse(url).unwrap());
-        let mut probe = Probe { path: "/", origins: origins.into(), turn: 0, interval: MIN_INTERVAL };
+        let mut probe = Probe { path: "/", origins: origins.into(), turn: 0, backoff: BACKOFF };
         let (domain, label) = (("https", "shop.test"), ("http", "shop.localhost:81"));
         for (status, next) in [(503, domain), (400, label), (503, label), (404, domain)] {
             probe.prepare_retry(&Ok(status)).await;

@@ -5,6 +5,7 @@ use std::{convert::Infallible, sync::Arc};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use protocol::{command::ShardOp, envelope::Envelope};
 use tokio_util::sync::CancellationToken;
+use whisp_base::background::loops;
 use whisp_cluster::sessions::{lifecycle::Waiting, recovery::Inbox};
 
 use super::{Backlog, OwnedActivation, Session};
@@ -28,20 +29,25 @@ impl Backlog {
         }
     }
 
-    /// Payloads are read one by one, and only to learn which action each is for.
+    /// Payloads are read one by one, and only to learn which action each is for. Work that panics loses its claim, and
+    /// recovery's next full pass delivers it again.
     async fn place_all(self: Arc<Self>, assigned: Vec<Waiting>) {
         for waiting in assigned {
-            let Some(claim) = self.in_flight.take(waiting) else { continue };
-            if self.context.is_stopping() {
-                // The claim above is enough for `release_waiting` to release the work.
-                continue;
-            }
-            let Some(Envelope { ordering, work: Some(work), .. }) = self.read(waiting).await else { continue };
-            let owned = OwnedActivation { waiting, claim };
-            match ordering {
-                Some(_) => self.start_or_enqueue(&work.call(), owned).await,
-                None => self.enqueue_recovered((work.caller.namespace, work.action), owned),
-            }
+            loops::ASSIGNED_WORK.isolate(&waiting.id, self.place_assigned(waiting)).await;
+        }
+    }
+
+    async fn place_assigned(self: &Arc<Self>, waiting: Waiting) {
+        let Some(claim) = self.in_flight.take(waiting) else { return };
+        if self.context.is_stopping() {
+            // The claim above is enough for `release_waiting` to release the work.
+            return;
+        }
+        let Some(Envelope { ordering, work: Some(work), .. }) = self.read(waiting).await else { return };
+        let owned = OwnedActivation { waiting, claim };
+        match ordering {
+            Some(_) => self.start_or_enqueue(&work.call(), owned).await,
+            None => self.enqueue_recovered((work.caller.namespace, work.action), owned),
         }
     }
 

@@ -2,8 +2,9 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use whisp_base::task;
+use whisp_base::background::{self, loops};
 use whisp_containers::{backend::Backend, kinds::labels};
+use whisp_transport::liveness::Members;
 
 use super::Invoker;
 
@@ -18,23 +19,7 @@ impl Invoker {
     pub fn publish_kinds(&self, backend: Arc<dyn Backend>) -> impl Future<Output = ()> + use<> {
         let members = self.members().clone();
         members.publish_kinds(&labels::of_backend(&*backend));
-        async move {
-            let mut before = labels::of_backend(&*backend);
-            loop {
-                tokio::time::sleep(REFRESH_INTERVAL).await;
-                let backend = Arc::clone(&backend);
-                let Ok(kinds) = task::blocking(move || labels::of_backend(&*backend)).await else { continue };
-                for kind in before.iter().filter(|kind| !kinds.contains(kind) && labels::requirement(kind).is_none()) {
-                    tracing::warn!(
-                        target: LOG_TARGET,
-                        kind,
-                        "the interpreter of a kind was removed; `whisp status` shows the remedy"
-                    );
-                }
-                members.publish_kinds(&kinds);
-                before = kinds;
-            }
-        }
+        loops::KINDS.supervise(move || follow_kinds(members.clone(), Arc::clone(&backend)))
     }
 
     /// Logs [`Self::kind_warnings`] once the peers' kinds are known.
@@ -78,5 +63,23 @@ impl Invoker {
             )
         });
         warnings.collect()
+    }
+}
+
+async fn follow_kinds(members: Members, backend: Arc<dyn Backend>) {
+    let mut before = labels::of_backend(&*backend);
+    loop {
+        tokio::time::sleep(REFRESH_INTERVAL).await;
+        let backend = Arc::clone(&backend);
+        let kinds = background::blocking(move || labels::of_backend(&*backend)).await;
+        for kind in before.iter().filter(|kind| !kinds.contains(kind) && labels::requirement(kind).is_none()) {
+            tracing::warn!(
+                target: LOG_TARGET,
+                kind,
+                "the interpreter of a kind was removed; `whisp status` shows the remedy"
+            );
+        }
+        members.publish_kinds(&kinds);
+        before = kinds;
     }
 }

@@ -18,7 +18,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use protocol::{ActivationId, FullyQualifiedName, NodeId, command::AcceptedWork};
-use whisp_base::{clock, metrics::list};
+use whisp_base::{background::loops::MIN_WARM, clock, metrics::list};
 use whisp_containers::{
     Lease, Need, PoolKey,
     action_actor::Initializer,
@@ -72,7 +72,7 @@ impl Invoker {
         };
         ["assigned", "granted", "warm"].into_iter().for_each(|state| reconciler.set_gauge(state, 0));
         list::MIN_WARM.register(registry, reconciler.gauges.clone());
-        reconciler.run()
+        MIN_WARM.supervise_with(reconciler, |reconciler| Box::pin(reconciler.run()))
     }
 
     /// A stand-in for an activation of `action` by its own namespace. `None` if that namespace cannot run it.
@@ -99,10 +99,14 @@ impl Invoker {
 }
 
 impl Reconciler {
-    async fn run(mut self) {
+    async fn run(&mut self) {
+        // A panic may have interrupted a round, so read and plan everything again.
+        self.index.changes.request_full_pass();
+        self.runnable.clear();
+        self.granted.clear();
         loop {
             if self.index.requests.is_empty() && self.targets.is_empty() {
-                self.index.changed().await;
+                self.index.changes.changed().await;
             }
             let requests_changed = self.index.refresh().await;
             let (hosts, runnable) = (self.current_hosts(), self.runnable_requests().await);
@@ -121,9 +125,11 @@ impl Reconciler {
     async fn runnable_requests(&self) -> Vec<FullyQualifiedName> {
         let mut runnable = Vec::new();
         for name in self.index.requests.keys() {
-            if let Ok(Some(action)) = self.invoker.0.context.entities.action(name, None).await
-                && self.invoker.warm_up_work(&action).is_some()
-            {
+            let is_runnable = async {
+                let action = self.invoker.0.context.entities.action(name, None).await;
+                matches!(action, Ok(Some(action)) if self.invoker.warm_up_work(&action).is_some())
+            };
+            if MIN_WARM.isolate(name, is_runnable).await == Some(true) {
                 runnable.push(name.clone());
             }
         }
@@ -175,9 +181,8 @@ impl Reconciler {
         let mut wanted = HashMap::new();
         for (action, count) in &self.granted {
             // Resolve in every round, because a package's parameters change the key without changing the action.
-            wanted.extend(
-                self.targets_of(action, *count).await.into_iter().map(|target| (target.need.key.clone(), target)),
-            );
+            let targets = MIN_WARM.isolate(action, self.targets_of(action, *count)).await.unwrap_or_default();
+            wanted.extend(targets.into_iter().map(|target| (target.need.key.clone(), target)));
         }
         let pools = &self.invoker.0.context.pools;
         let send =

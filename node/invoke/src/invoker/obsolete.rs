@@ -1,15 +1,12 @@
 //! Finds the idle containers that no ordinary call will use again. They hold old code, secrets and tokens.
 
-use std::{collections::HashSet, mem, sync::Arc, time::Duration};
+use std::time::Duration;
 
-use parking_lot::Mutex;
-use protocol::{
-    FullyQualifiedName,
-    command::{AcceptedWork, MetaKey},
+use protocol::{FullyQualifiedName, command::AcceptedWork};
+use whisp_base::{
+    background::{Controller, PassError, loops::OBSOLETE_CONTAINERS},
+    task::boxed,
 };
-use raft_store::MetaChange;
-use tokio::sync::Notify;
-use whisp_base::task::boxed;
 use whisp_containers::PoolKey;
 
 use super::Invoker;
@@ -19,72 +16,60 @@ use crate::job::pool_key;
 const DELAY: Duration = Duration::from_millis(100);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The entities that have been updated or deleted since the pools were last checked.
-#[derive(Default)]
-struct ChangedEntities {
-    names: Mutex<HashSet<FullyQualifiedName>>,
-    added: Notify,
+/// Marks an action's old containers as obsolete when it is updated or deleted, and removes them later.
+pub struct ObsoleteContainers {
+    invoker: Invoker,
+    /// How long an obsolete container stays unused before it is removed.
+    age: Duration,
 }
 
-impl ChangedEntities {
-    fn add(&self, change: &MetaChange) {
-        if let MetaChange::Put { key: MetaKey::Entity(name), .. } | MetaChange::Deleted(MetaKey::Entity(name)) = change
-        {
-            self.names.lock().insert(name.clone());
-            self.added.notify_one();
+impl Controller for ObsoleteContainers {
+    type Key = FullyQualifiedName;
+
+    const MAX_IN_FLIGHT: usize = 4;
+
+    /// Also covers changed secrets, and containers that were busy during an update.
+    async fn full_pass(&self) -> Result<Vec<FullyQualifiedName>, PassError> {
+        let pools = &self.invoker.0.context.pools;
+        for key in pools.unused_for(self.full_pass_interval()) {
+            if OBSOLETE_CONTAINERS.isolate(&key.action, self.is_current(&key)).await == Some(false) {
+                pools.mark_obsolete(&key);
+                pools.remove_unused(&key, self.age);
+            }
         }
+        Ok(Vec::new())
     }
 
-    async fn next_batch(&self) -> HashSet<FullyQualifiedName> {
-        self.added.notified().await;
+    async fn reconcile(&self, names: &[FullyQualifiedName]) -> Result<(), PassError> {
         tokio::time::sleep(DELAY).await;
-        mem::take(&mut *self.names.lock())
+        let pools = &self.invoker.0.context.pools;
+        for key in pools.keys() {
+            if names.binary_search(&key.action).is_ok() && !self.is_current(&key).await {
+                pools.mark_obsolete(&key);
+            }
+        }
+        Ok(())
+    }
+
+    fn full_pass_interval(&self) -> Duration {
+        (self.age / 10).min(MAX_INTERVAL)
     }
 }
 
-impl Invoker {
-    /// Marks an action's old containers as obsolete when it is updated or deleted. Never returns.
-    #[doc(hidden)]
+impl ObsoleteContainers {
+    /// Never returns.
     #[boxed]
-    pub async fn mark_replaced_containers(self) {
-        let pools = &self.0.context.pools;
-        let changed = Arc::new(ChangedEntities::default());
-        let observer = Arc::clone(&changed);
-        self.0.context.groups.observe_meta(move |changes| changes.iter().for_each(|change| observer.add(change)));
-        loop {
-            let names = changed.next_batch().await;
-            for key in pools.keys() {
-                if names.contains(&key.action) && !self.is_current(&key).await {
-                    pools.mark_obsolete(&key);
-                }
-            }
-        }
-    }
-
-    /// Removes the containers that have been unused for `age`, except those of an action's current version. Never returns.
-    ///
-    /// It marks them as obsolete earlier, which covers changed secrets and containers that were busy during an update.
-    #[doc(hidden)]
-    #[boxed]
-    pub async fn remove_obsolete_containers(self, age: Duration) {
-        let pools = &self.0.context.pools;
-        let interval = (age / 10).min(MAX_INTERVAL);
-        loop {
-            tokio::time::sleep(interval).await;
-            for key in pools.unused_for(interval) {
-                if !self.is_current(&key).await {
-                    pools.mark_obsolete(&key);
-                    pools.remove_unused(&key, age);
-                }
-            }
-        }
+    pub async fn run(invoker: Invoker, age: Duration) {
+        let changed = invoker.0.context.groups.changed_entities();
+        let controller = ObsoleteContainers { invoker, age };
+        OBSOLETE_CONTAINERS.supervise(|| OBSOLETE_CONTAINERS.control(&controller, &changed)).await;
     }
 
     /// False for the containers of a binding with its own init parameters, because `key` does not name the binding.
     async fn is_current(&self, key: &PoolKey) -> bool {
-        let context = &self.0.context;
+        let context = &self.invoker.0.context;
         let Ok(Some(action)) = context.entities.action(&key.action, None).await else { return false };
-        let Some(work) = self.warm_up_work(&action) else { return false };
+        let Some(work) = self.invoker.warm_up_work(&action) else { return false };
         // The revision selects a side of a canary, and the namespace must still exist and have access.
         let work = AcceptedWork { revision: key.revision, namespace: key.namespace.clone(), ..work };
         context.keys.owner(&key.namespace).is_ok_and(|owner| owner.is_some())

@@ -26,11 +26,7 @@ use protocol::{
 use raft_store::MetaChange;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
-use whisp_base::{
-    clock,
-    metrics::list,
-    task::{self, boxed},
-};
+use whisp_base::{background::loops::PREFETCH, clock, metrics::list, task::boxed};
 use whisp_cluster::entities::decode;
 use whisp_containers::{
     backend::{Backend, PrefetchOutcome, PrefetchRequest},
@@ -80,7 +76,7 @@ impl Prefetcher {
         list::CODE_PREFETCHES.register(registry, outcomes);
         let (context, observer, worker) = (prefetcher.context(), Arc::clone(&prefetcher), Arc::clone(&prefetcher));
         context.groups.observe_meta(move |changes| changes.iter().for_each(|change| observer.observe(change)));
-        task::spawn_on(&context.background, async move {
+        PREFETCH.spawn(&context.background, (worker, backend), |(worker, backend)| async move {
             worker.context().stopping.run_until_cancelled(worker.run(&*backend)).await;
         });
         prefetcher
@@ -150,7 +146,8 @@ impl Prefetcher {
             };
             let began = Instant::now();
             if budget.allows(began) {
-                let outcome = self.prefetch(backend, &entry.name).await;
+                let outcome = PREFETCH.isolate(&entry.name, self.prefetch(backend, &entry.name)).await;
+                let outcome = outcome.unwrap_or_else(|| Err("the action is set aside after a panic".to_owned()));
                 budget.spend(began.elapsed());
                 self.report(&entry.name, outcome, began.elapsed());
             } else {

@@ -3,14 +3,18 @@
 //! The share is derived as for `min-warm`. A warm container may move at any time but a worker should not, so a node also
 //! records in `meta` which workers it has taken. A node that is cut off can thus take no others.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use prometheus_client::{metrics::gauge::Gauge, registry::Registry};
 use protocol::{ByteSize, FullyQualifiedName, NodeId, SessionId, document::Document};
 use raft_store::mistakes::{self, Regression};
-use whisp_base::{metrics::list, task::boxed};
-use whisp_entities::scales::Scale;
+use whisp_base::{background::loops::WORKER_CLAIMS, metrics::list};
+use whisp_entities::{EntityError, scales::Scale};
 
 use super::Invoker;
 use crate::{
@@ -59,13 +63,13 @@ impl Invoker {
         };
         list::APP_WORKERS.register(registry, reconciler.running.clone());
         list::APP_WORKERS_MISSING.register(registry, reconciler.missing.clone());
-        reconciler.run()
+        // The reconciler survives a panic, or it would start its running workers a second time.
+        WORKER_CLAIMS.supervise_with(reconciler, |reconciler| Box::pin(reconciler.run()))
     }
 }
 
 impl Reconciler {
-    #[boxed]
-    async fn run(mut self) {
+    async fn run(&mut self) {
         let context = Arc::clone(&self.invoker.0.context);
         loop {
             // Read first, so that a node whose isolation has just ended also sees what has moved meanwhile.
@@ -90,25 +94,28 @@ impl Reconciler {
 
     /// Finds each app's serving version with its secrets, and stops the workers of any other.
     async fn resolve_apps(&mut self, context: &Context) {
-        let mut previous = std::mem::take(&mut self.apps);
-        for (name, _) in &self.index.scales {
-            let Ok(serving) = context.entities.serving_app(name).await else {
-                // A failed read is no reason to stop anything.
-                self.apps.extend(previous.remove_entry(name));
-                continue;
-            };
-            let Some(action) = serving else { continue };
-            let Some(work) = self.invoker.warm_up_work(&action) else { continue };
-            let need = command_need(&context.pools, &work, &action);
-            let is_current =
-                |app: &ScaledApp| app.spec.need.key == need.key || mistakes::has(Regression::KeepsReplacedWorkers);
-            if previous.get(name).is_some_and(is_current) {
-                self.apps.extend(previous.remove_entry(name));
-            } else {
-                self.apps.insert(name.clone(), ScaledApp::new(WorkerSpec { action, work, need }));
+        let stop = |app: ScaledApp| app.workers.values().for_each(|worker| worker.stop());
+        let scaled: HashSet<&FullyQualifiedName> = self.index.scales.iter().map(|(name, _)| name).collect();
+        self.apps.extract_if(|name, _| !scaled.contains(name)).for_each(|(_, app)| stop(app));
+        for name in scaled {
+            // A failed read is no reason to stop anything.
+            let Some(Ok(spec)) = WORKER_CLAIMS.isolate(name, self.spec_of(context, name)).await else { continue };
+            let is_current = self.apps.get(name).zip(spec.as_ref()).is_some_and(|(app, spec)| {
+                app.spec.need.key == spec.need.key || mistakes::has(Regression::KeepsReplacedWorkers)
+            });
+            if !is_current {
+                self.apps.remove(name).into_iter().for_each(stop);
+                self.apps.extend(spec.map(|spec| (name.clone(), ScaledApp::new(spec))));
             }
         }
-        previous.values().flat_map(|app| app.workers.values()).for_each(|worker| worker.stop());
+    }
+
+    /// `None` if the app has no version that its namespace can run.
+    async fn spec_of(&self, context: &Context, name: &FullyQualifiedName) -> Result<Option<WorkerSpec>, EntityError> {
+        let Some(action) = context.entities.serving_app(name).await? else { return Ok(None) };
+        let Some(work) = self.invoker.warm_up_work(&action) else { return Ok(None) };
+        let need = command_need(&context.pools, &work, &action);
+        Ok(Some(WorkerSpec { action, work, need }))
     }
 
     /// Stops the workers that are not claimed by `node`, or all of them without one.
@@ -148,14 +155,16 @@ impl Reconciler {
         // Existing claims get their memory before any new one.
         for ((name, _), scale) in self.index.scales.iter().zip(&mut scales) {
             match self.apps.get_mut(name) {
-                Some(app) => round.start_claimed(app, scale),
+                Some(app) => _ = WORKER_CLAIMS.isolate_sync(name, || round.start_claimed(app, scale)),
                 None => release_all(scale, node),
             }
         }
         for ((name, _), scale) in self.index.scales.iter().zip(&mut scales) {
             if let Some(app) = self.apps.get_mut(name) {
-                round.hand_over(app, scale);
-                round.claim_more(app, scale);
+                WORKER_CLAIMS.isolate_sync(name, || {
+                    round.hand_over(app, scale);
+                    round.claim_more(app, scale);
+                });
             }
         }
         scales

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use protocol::{ActivationStatus, NodeId, activation::Response, entity::Exec};
-use whisp_base::task;
+use whisp_base::{backoff::Backoff, task};
 use whisp_containers::kinds::{BUILTIN, labels};
 use whisp_entities::resolved::ResolvedAction;
 use whisp_transport::liveness::Member;
@@ -13,8 +13,8 @@ use crate::{FULL_PAUSE, job::failure};
 
 /// How long to wait for a node of the cluster whose kinds are unknown, before concluding that no node runs a kind.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum delay between attempts to forward.
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// The delay between attempts to forward.
+const BACKOFF: Backoff = Backoff::new(FULL_PAUSE, Duration::from_secs(1));
 
 /// Whether another node runs a kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,12 +29,12 @@ pub(crate) enum Support {
 /// The state of repeated attempts to forward one activation.
 pub(crate) struct Attempts {
     since: Instant,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl Attempts {
     pub fn new() -> Self {
-        Self { since: Instant::now(), backoff: FULL_PAUSE }
+        Self { since: Instant::now(), backoff: BACKOFF }
     }
 
     pub fn elapsed(&self) -> Duration {
@@ -42,8 +42,7 @@ impl Attempts {
     }
 
     pub async fn pause(&mut self) {
-        tokio::time::sleep(self.backoff).await;
-        self.backoff = (2 * self.backoff).min(MAX_BACKOFF);
+        self.backoff.sleep().await;
     }
 }
 

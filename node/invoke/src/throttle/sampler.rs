@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, sleep, sleep_until},
 };
 use tokio_util::task::AbortOnDropHandle;
-use whisp_base::task;
+use whisp_base::{background::loops, task};
 use whisp_cluster::raft::Groups;
 use whisp_transport::{liveness::Members, peers::Peers};
 
@@ -48,11 +48,12 @@ pub(super) fn start(groups: Groups, members: Members, counters: Arc<Counters>, r
     });
     let stopped = groups.stopped();
     let sampler = Sampler { groups, members, counters, probes: HashMap::new() };
-    runtime.spawn(async move { stopped.run_until_cancelled(sampler.run()).await });
+    let sampling = loops::THROTTLE.supervise_with(sampler, |sampler| Box::pin(sampler.run()));
+    runtime.spawn(stopped.run_until_cancelled_owned(sampling));
 }
 
 impl Sampler {
-    async fn run(mut self) {
+    async fn run(&mut self) {
         let mut sweeps = interval(SWEEP_INTERVAL);
         sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

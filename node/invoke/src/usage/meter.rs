@@ -17,7 +17,7 @@ use protocol::{
     usage::{AddUsage, BatchId, DAY_MS, Totals, UsageKey, usage_at},
 };
 use tokio::{runtime::Handle, sync::Notify};
-use whisp_base::clock;
+use whisp_base::{background::loops, clock};
 use whisp_cluster::raft::Groups;
 
 const LOG_TARGET: &str = "node::usage::meter";
@@ -60,7 +60,9 @@ impl Meter {
                 added: Notify::new(),
                 last_batch: BatchId { process: rand::random(), sequence: 0 }.into(),
             });
-            runtime.spawn(groups.stopped().run_until_cancelled_owned(Arc::clone(&meter).run()));
+            loops::USAGE.spawn(runtime, Arc::clone(&meter), |meter| async move {
+                meter.groups.stopped().run_until_cancelled(meter.run()).await;
+            });
             meter
         };
         Self { groups: groups.clone(), shards: groups.shards().map(start).collect() }
@@ -123,9 +125,10 @@ impl Meter {
 impl ShardMeter {
     async fn run(self: Arc<Self>) {
         loop {
+            // Flush first, because a restarted loop may have consumed the notification.
+            self.flush().await;
             self.added.notified().await;
             tokio::time::sleep(FLUSH_DELAY).await;
-            self.flush().await;
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use protocol::{FullyQualifiedName, SessionId, command::MetaKey, document::Table};
 use raft_store::MetaChange;
 use tokio::sync::watch;
-use whisp_base::task;
+use whisp_base::background;
 use whisp_cluster::{
     documents::{DocumentError, Versioned},
     raft::Groups,
@@ -52,10 +52,9 @@ impl ScaleIndex {
             return;
         }
         let groups = self.groups.clone();
-        let read = task::blocking(move || read(&groups).map_err(|error| error.to_string())).await;
-        match read.unwrap_or_else(|aborted| Err(aborted.to_string())) {
+        match background::blocking(move || read(&groups)).await {
             Ok((scales, open)) => (self.scales, self.open, self.is_outdated) = (scales, open, false),
-            Err(error) => tracing::error!(target: LOG_TARGET, error, "failed to read the apps' workers; retrying"),
+            Err(error) => tracing::error!(target: LOG_TARGET, %error, "failed to read the apps' workers; retrying"),
         }
     }
 }

@@ -18,7 +18,7 @@ use protocol::{
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use whisp_admin_api::Audience;
-use whisp_base::{clock, task};
+use whisp_base::{background::loops, backoff::Backoff, clock};
 use whisp_containers::{
     AcquireError, Lease, Need,
     app::{AppServer, ProcessExit},
@@ -36,9 +36,7 @@ use crate::{
     shortage::Shortage,
 };
 
-const MIN_BACKOFF: Duration = Duration::from_secs(1);
-/// A worker that has run for this long begins again with [`MIN_BACKOFF`].
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// How long a worker waits for memory before that is reported.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The grace period after [`Worker::shorten_grace`].
@@ -84,7 +82,8 @@ impl Worker {
             short_grace: CancellationToken::new(),
         });
         context.workers.all.lock().push(Arc::clone(&worker));
-        task::spawn_on(&context.background, Arc::clone(&worker).supervise(Arc::clone(context)));
+        let state = (Arc::clone(&worker), Arc::clone(context));
+        loops::WORKER.spawn(&context.background, state, |(worker, context)| worker.supervise(context));
         worker
     }
 
@@ -116,10 +115,9 @@ impl Worker {
     }
 
     async fn supervise(self: Arc<Self>, context: Arc<Context>) {
-        let mut backoff = Duration::ZERO;
+        let mut backoff = BACKOFF;
         while let Some(uptime) = self.attempt(&context).await {
-            backoff = next_backoff(backoff, uptime);
-            if self.stop.run_until_cancelled(sleep(backoff)).await.is_none() {
+            if self.stop.run_until_cancelled(sleep(backoff.restart_delay(uptime))).await.is_none() {
                 break;
             }
             self.report.lock().restarts += 1;
@@ -218,24 +216,5 @@ impl Worker {
     fn enter(&self, state: WorkerState) {
         let mut report = self.report.lock();
         (report.state, report.since_ms) = (state, clock::unix_ms());
-    }
-}
-
-fn next_backoff(previous: Duration, uptime: Duration) -> Duration {
-    if uptime >= MAX_BACKOFF { MIN_BACKOFF } else { (2 * previous).clamp(MIN_BACKOFF, MAX_BACKOFF) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_backoff_doubles_until_a_worker_stays_up() {
-        let mut backoff = Duration::ZERO;
-        let delays = [0, 0, 59, 0, 0, 0, 0, 0, 60, 0].map(|uptime| {
-            backoff = next_backoff(backoff, Duration::from_secs(uptime));
-            backoff.as_secs()
-        });
-        assert_eq!(delays, [1, 2, 4, 8, 16, 32, 60, 60, 1, 2]);
     }
 }

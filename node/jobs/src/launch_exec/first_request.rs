@@ -24,11 +24,11 @@ use std::{
 };
 
 use rustix::{event::PollFlags, io::ioctl_fionread, pipe::PIPE_BUF};
+use whisp_base::backoff::Backoff;
 
 use super::poll::wait;
 
-const MIN_INTERVAL: Duration = Duration::from_micros(100);
-const MAX_INTERVAL: Duration = Duration::from_millis(4);
+const BACKOFF: Backoff = Backoff::new(Duration::from_micros(100), Duration::from_millis(4));
 
 /// Offers `request` until the program starts reading it, and returns how many bytes it has read. The caller sends the
 /// rest. Everything that `output` yields afterwards was written after that read.
@@ -42,8 +42,9 @@ pub(super) fn deliver(
 ) -> io::Result<usize> {
     let mut input_reader = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path_of(input))?;
     let output_writer = File::options().write(true).custom_flags(libc::O_NONBLOCK).open(path_of(output))?;
-    let mut interval = MIN_INTERVAL;
+    let mut backoff = BACKOFF;
     loop {
+        let interval = backoff.next_delay();
         fill(&output_writer)?;
         let offered = input.write(request)?;
         let exited = wait(&[(exit, PollFlags::IN)], Some(interval))?[0];
@@ -58,7 +59,6 @@ pub(super) fn deliver(
             return Err(io::Error::new(ErrorKind::UnexpectedEof, "the action exited without reading its request"));
         }
         wait(&[(output.as_fd(), PollFlags::IN)], Some(interval))?;
-        interval = MAX_INTERVAL.min(interval * 2);
     }
 }
 

@@ -1,10 +1,11 @@
-//! The problems of a node that still serves, but is short of memory or disk space.
+//! The problems of a node that still serves, but is short of memory or disk space, or has had a panic.
 
 use whisp_admin_api::{Audience, Problem, Severity};
+use whisp_base::background;
 use whisp_containers::disk_space::DiskLevels;
 use whisp_transport::liveness::Conditions;
 
-use super::{Diagnosis, MEMORY_SHORT, SCRATCH_IN_MEMORY, STATE_LIMITED};
+use super::{Diagnosis, LOOP_PANICKED, MEMORY_SHORT, SCRATCH_IN_MEMORY, STATE_LIMITED};
 
 /// The details that a node knows only about itself.
 #[derive(Default)]
@@ -12,6 +13,7 @@ pub(super) struct Causes {
     memory: Option<String>,
     state: Option<String>,
     scratch: Option<String>,
+    panics: Option<String>,
 }
 
 impl Causes {
@@ -23,6 +25,7 @@ impl Causes {
             memory: shortage.map(|shortage| format!("{} {}", shortage.action, shortage.cause(Audience::Operator))),
             state: Some(format!("{} MB are free, and state needs {} MB", free >> 20, needed >> 20)),
             scratch: node.pools.scratch_problem(),
+            panics: background::recent_panics(),
         }
     }
 
@@ -45,6 +48,11 @@ impl Causes {
         if conditions.is_scratch_in_memory {
             let fix = "correct the cause; until then, these files count against their containers' memory limits";
             add(SCRATCH_IN_MEMORY, "keeps temporary files in memory", self.scratch.as_deref(), fix);
+        }
+        if conditions.has_loop_panicked {
+            let fix =
+                "the node keeps retrying; this is a bug in Whisp, so please report it with the panic from its log";
+            add(LOOP_PANICKED, "has had a panic in a background loop", self.panics.as_deref(), fix);
         }
         problems
     }

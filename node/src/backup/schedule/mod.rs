@@ -14,7 +14,7 @@ use prometheus_client::registry::Registry;
 use protocol::{Revision, document::Document, level::FeatureLevel};
 use tokio::{runtime::Handle, time::Instant};
 use whisp_admin_api::BackupSelection;
-use whisp_base::{clock, task};
+use whisp_base::{background::loops, clock, task};
 
 pub use self::state::{problem, status};
 use self::{
@@ -44,7 +44,7 @@ pub fn start(source: &Source, node: &Arc<NodeConfig>, runtime: &Handle, registry
             // A backup that the shutdown interrupts has not failed.
             biased;
             () = stopped.cancelled() => {}
-            () = scheduler.run() => {}
+            () = loops::BACKUPS.supervise(|| scheduler.run()) => {}
         }
     });
 }

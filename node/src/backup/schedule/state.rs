@@ -9,15 +9,14 @@ use protocol::{
 };
 use serde::{Deserialize, Serialize};
 use whisp_admin_api::BackupStatus;
-use whisp_base::clock;
+use whisp_base::{backoff::Backoff, clock};
 use whisp_cluster::{documents::DocumentError, raft::Groups};
 
 use crate::config::{NodeConfig, backups::Backups};
 
 pub(super) const KEY: &str = "schedule";
-/// The delay after a first failure. It doubles up to the interval or [`MAX_BACKOFF`].
-const FIRST_BACKOFF: Duration = Duration::from_secs(60);
-const MAX_BACKOFF: Duration = Duration::from_secs(3600);
+/// The delay after a failure, unless the interval is shorter.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(3600));
 /// How long the node that failed lets the others go first, because the cause may be its own disk or network.
 const YIELD: Duration = Duration::from_secs(3);
 /// A time further in the future came from a wrong clock, and must not postpone backups.
@@ -107,10 +106,7 @@ impl State {
     pub fn is_due(&self, candidate: &Candidate<'_>, now_ms: u64) -> bool {
         let Candidate { node, config, is_new, open_sessions } = *candidate;
         let has_passed = |since_ms, delay| age(since_ms, now_ms).is_none_or(|age| age >= delay);
-        let backoff = |failures: u32| match failures.checked_sub(1) {
-            None => Duration::ZERO,
-            Some(doublings) => (FIRST_BACKOFF * (1 << doublings.min(8))).min(MAX_BACKOFF).min(config.interval),
-        };
+        let backoff = |failures: u32| BACKOFF.delay_after(failures).min(config.interval);
         match (&self.attempt, &self.last) {
             (Some(Attempt { has_failed: true, session, number, at_ms }), _) => {
                 let courtesy = if session.node == node { YIELD } else { Duration::ZERO };

@@ -1,4 +1,4 @@
-//! Removes the files and blobs of replaced and deleted versions. The store is scanned only after it has changed.
+//! Removes the files and blobs of replaced and deleted versions.
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
@@ -6,11 +6,11 @@ use tokio::{
     sync::Mutex,
     time::{Instant, sleep, timeout},
 };
-use whisp_base::task;
+use whisp_base::{background::loops, task};
 use whisp_containers::backend::process::disk_stores::DiskStores;
 use whisp_entities::{
-    Entities,
-    collect::{BlobCollector, CurrentCode},
+    Entities, EntityError,
+    collect::{BlobCollector, CodeReferences, LOW_DISK_RESCAN, ReferenceIndex},
 };
 use whisp_invoke::sites::Sites;
 
@@ -18,7 +18,7 @@ use super::LOG_TARGET;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
-/// After a round, the next waits this many times as long, which bounds the cost of steady writes to a large store.
+/// After a round, the next waits this many times as long, which bounds the cost of listing many files.
 const PAUSE_FACTOR: u32 = 100;
 /// Removing blobs needs a quorum, for which the other steps of reclaiming must not wait.
 const BLOB_WAIT: Duration = Duration::from_secs(1);
@@ -42,34 +42,36 @@ const LOW_DISK: Retention =
 const BLOB_RETENTION: Duration = Duration::from_secs(600);
 
 pub(super) struct GarbageCollector {
-    entities: Entities,
+    index: ReferenceIndex,
     stores: DiskStores,
     sites: Sites,
-    references: Mutex<References>,
+    installations: Mutex<Installations>,
     blobs: Arc<Mutex<BlobCollector>>,
 }
 
 #[derive(Default)]
-struct References {
-    current: CurrentCode,
+struct Installations {
+    /// Those of the current versions at the last update.
+    current: HashSet<String>,
     /// Cached installations that a version has named and no current one names. Those that none has named are still
     /// useful: they belong to compiled projects, which have no layer, or to failed builds.
-    obsolete_installations: HashSet<String>,
+    obsolete: HashSet<String>,
 }
 
-impl References {
-    fn update(&mut self, current: CurrentCode, mut cached_installations: HashSet<String>) {
-        let named = [&self.obsolete_installations, &self.current.installations, &current.earlier_installations];
-        cached_installations.retain(|key| named.iter().any(|keys| keys.contains(key)));
-        self.obsolete_installations = &cached_installations - &current.installations;
-        self.current = current;
+impl Installations {
+    fn update(&mut self, references: &CodeReferences, cached: HashSet<String>) {
+        let (current, mut others): (HashSet<_>, HashSet<_>) =
+            cached.into_iter().partition(|key| references.installations.contains(key));
+        let named = [&self.obsolete, &self.current, &references.earlier_installations];
+        others.retain(|key| named.iter().any(|keys| keys.contains(key)));
+        *self = Self { current, obsolete: others };
     }
 }
 
 impl GarbageCollector {
-    pub fn new(entities: Entities, stores: DiskStores, sites: Sites) -> Self {
-        let blobs = Arc::new(Mutex::new(BlobCollector::new(entities.clone())));
-        Self { entities, stores, sites, references: Mutex::default(), blobs }
+    pub fn new(entities: Entities, index: ReferenceIndex, stores: DiskStores, sites: Sites) -> Self {
+        let blobs = Arc::new(Mutex::new(BlobCollector::new(entities, index.clone())));
+        Self { index, stores, sites, installations: Mutex::default(), blobs }
     }
 
     /// Removes what has outlived its normal retention. Never returns.
@@ -78,36 +80,36 @@ impl GarbageCollector {
         loop {
             sleep(pause).await;
             let began = Instant::now();
-            self.remove_files(&NORMAL).await;
+            self.remove_files(self.index.references().await, &NORMAL).await;
             self.blobs.lock().await.collect(BLOB_RETENTION).await;
             pause = (began.elapsed() * PAUSE_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
         }
     }
 
     pub async fn remove_files_now(&self) {
-        self.remove_files(&LOW_DISK).await;
+        self.remove_files(self.index.scanned_within(LOW_DISK_RESCAN).await, &LOW_DISK).await;
     }
 
     pub async fn remove_blobs_now(&self) {
         let Ok(mut blobs) = Arc::clone(&self.blobs).try_lock_owned() else { return };
         // After a timeout, the task continues.
-        let _ = timeout(BLOB_WAIT, task::spawn(async move { blobs.collect_now().await })).await;
+        let collect = async move { _ = loops::GARBAGE.isolate(&"unreferenced blobs", blobs.collect_now()).await };
+        let _ = timeout(BLOB_WAIT, task::spawn(collect)).await;
     }
 
-    async fn remove_files(&self, retention: &Retention) {
-        let mut references = self.references.lock().await;
-        if !references.current.is_up_to_date(&self.entities) {
-            match CurrentCode::scan(&self.entities).await {
-                Ok(current) => references.update(current, self.stores.installation_keys()),
-                Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, %error, "failed to list the code of current versions");
-                    return;
-                }
+    async fn remove_files(&self, references: Result<Arc<CodeReferences>, EntityError>, retention: &Retention) {
+        let references = match references {
+            Ok(references) => references,
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, %error, "failed to list the code of current versions");
+                return;
             }
-        }
-        self.stores.remove_obsolete_code(&references.current.hashes, retention.code).await;
-        self.stores.remove_installations(&references.obsolete_installations, retention.installations).await;
-        self.sites.remove_obsolete(&references.current.hashes, retention.sites).await;
+        };
+        let mut installations = self.installations.lock().await;
+        installations.update(&references, self.stores.installation_keys());
+        self.stores.remove_obsolete_code(&references.current_code, retention.code).await;
+        self.stores.remove_installations(&installations.obsolete, retention.installations).await;
+        self.sites.remove_obsolete(&references.current_code, retention.sites).await;
     }
 }
 
@@ -121,12 +123,12 @@ mod tests {
 
     #[test]
     fn an_installation_is_obsolete_once_its_versions_are_replaced_or_deleted() {
-        let mut references = References::default();
+        let mut installations = Installations::default();
         let mut obsolete = |current: &str, earlier: &str, cached: &str| {
-            let mut code = CurrentCode::default();
+            let mut code = CodeReferences::default();
             (code.installations, code.earlier_installations) = (keys(current), keys(earlier));
-            references.update(code, keys(cached));
-            references.obsolete_installations.clone()
+            installations.update(&code, keys(cached));
+            installations.obsolete.clone()
         };
         assert_eq!(obsolete("a", "ab", "abc"), keys("b"));
         assert_eq!(obsolete("", "", "abc"), keys("ab"), "the app is deleted");

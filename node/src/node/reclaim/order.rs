@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use whisp_base::backoff::Backoff;
 use whisp_containers::{
     backend::process::disk_stores::{CacheKind, CacheSize},
     disk_space::DiskLevels,
@@ -21,8 +22,7 @@ const TRIAL_EVICTIONS: usize = 4;
 const MIN_YIELD_BYTES: u64 = 1 << 20;
 
 /// The pause after evictions that did not reach their level. It doubles with each such pass in a row.
-const MIN_BACKOFF: Duration = Duration::from_secs(30);
-const MAX_BACKOFF: Duration = Duration::from_secs(3600);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_secs(3600));
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Garbage {
@@ -47,12 +47,12 @@ pub(super) trait Disk {
 pub(super) struct Reclaimer {
     levels: DiskLevels,
     next_eviction: Instant,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl Reclaimer {
     pub fn new(levels: DiskLevels) -> Self {
-        Self { levels, next_eviction: Instant::now(), backoff: MIN_BACKOFF }
+        Self { levels, next_eviction: Instant::now(), backoff: BACKOFF }
     }
 
     /// `requested` are the free bytes that waiting work needs. Returns the number of paused containers evicted.
@@ -86,7 +86,7 @@ impl Reclaimer {
                 shrink_caches(disk, level).await;
             }
             if disk.free_bytes() >= level {
-                self.backoff = MIN_BACKOFF;
+                self.backoff.reset();
                 return total;
             }
             let available = disk.free_bytes() + unused_bytes(disk);
@@ -103,8 +103,7 @@ impl Reclaimer {
             total += evicted;
         }
         if total > 0 {
-            self.next_eviction = Instant::now() + self.backoff;
-            self.backoff = (2 * self.backoff).min(MAX_BACKOFF);
+            self.next_eviction = Instant::now() + self.backoff.next_delay();
         }
         total
     }
@@ -238,7 +237,7 @@ mod tests {
             let mut disk = FakeDisk { held_by_running: 500, ..FakeDisk::with_free(800) };
             evicted.push(reclaimer.pass(&mut disk, &[STATE]).await);
             assert_eq!(disk.unused[CacheKind::Images as usize], 10);
-            tokio::time::advance(MIN_BACKOFF).await;
+            tokio::time::advance(BACKOFF.delay_after(1)).await;
         }
         assert_eq!(evicted, [5, 5, 0, 5, 0, 0, 0, 5]);
     }

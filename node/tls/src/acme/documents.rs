@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use protocol::document::{Document, Table};
 use serde::{Deserialize, Serialize};
+use whisp_base::backoff::Backoff;
 use whisp_cluster::{data_key::DataKey, documents::Versioned, raft::Groups};
 
 use crate::{
@@ -16,7 +17,7 @@ use crate::{
 pub(super) const LEASE: i64 = 180;
 /// The delay after a first failure. Doubling it allows five attempts in the first hour, which is Let's Encrypt's limit.
 const FIRST_BACKOFF: i64 = 120;
-const MAX_BACKOFF: i64 = 6 * 3600;
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(FIRST_BACKOFF as u64), Duration::from_secs(6 * 3600));
 /// After this many failures, a name is tried daily. Let's Encrypt pauses a name that keeps failing more often.
 const DAILY_AFTER: u32 = 100;
 /// The period of Let's Encrypt's longest rate limit.
@@ -137,7 +138,7 @@ impl DomainState {
         let backoff = match retry_after {
             Some(delay) => i64::try_from(delay.as_secs()).unwrap_or(i64::MAX).clamp(FIRST_BACKOFF, MAX_RETRY_AFTER),
             None if self.failures >= DAILY_AFTER => 86_400,
-            None => (FIRST_BACKOFF << self.failures.min(16)).min(MAX_BACKOFF),
+            None => BACKOFF.delay_after(self.failures + 1).as_secs() as i64,
         };
         let error = error.chars().take(MAX_ERROR).map(|c| if c.is_control() { ' ' } else { c }).collect();
         let failures = self.failures.saturating_add(1);

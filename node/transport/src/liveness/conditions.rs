@@ -15,10 +15,11 @@ pub struct Conditions {
     pub is_memory_short: bool,
     pub is_state_limited: bool,
     pub is_scratch_in_memory: bool,
+    pub has_loop_panicked: bool,
 }
 
 impl Conditions {
-    fn by_name(&mut self) -> [(&'static str, &mut bool); 7] {
+    fn by_name(&mut self) -> [(&'static str, &mut bool); 8] {
         [
             ("drained", &mut self.is_drained),
             ("disk", &mut self.is_disk_short),
@@ -27,6 +28,7 @@ impl Conditions {
             ("memory", &mut self.is_memory_short),
             ("state", &mut self.is_state_limited),
             ("scratch", &mut self.is_scratch_in_memory),
+            ("loop-panic", &mut self.has_loop_panicked),
         ]
     }
 
@@ -58,10 +60,11 @@ mod tests {
             is_memory_short: true,
             is_state_limited: true,
             is_scratch_in_memory: true,
+            has_loop_panicked: true,
         };
         assert_eq!(
             (KEY, all.encode().as_str()),
-            ("conditions.1", "drained\ndisk\ncontainers\npacket-loss\nmemory\nstate\nscratch")
+            ("conditions.1", "drained\ndisk\ncontainers\npacket-loss\nmemory\nstate\nscratch\nloop-panic")
         );
         assert_eq!(Conditions::decode(&all.encode()), all);
         assert_eq!(Conditions::decode("later\ndisk"), Conditions { is_disk_short: true, ..Conditions::default() });

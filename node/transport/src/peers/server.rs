@@ -23,6 +23,7 @@ use tokio::{
     task::AbortHandle,
     time::{Sleep, sleep, timeout},
 };
+use whisp_base::background::loops;
 
 use super::{
     Caller, Inner, Introduction,
@@ -54,6 +55,10 @@ pub(super) type Handler = Arc<dyn Fn(Caller, Vec<u8>, Responder) + Send + Sync>;
 
 /// Takes connections until the node stops.
 pub(super) async fn listen(peers: Arc<Inner>, listener: TcpListener) {
+    loops::PEER_LISTENER.supervise(|| accept_all(Arc::clone(&peers), &listener)).await;
+}
+
+async fn accept_all(peers: Arc<Inner>, listener: &TcpListener) {
     let mut handshakes: VecDeque<AbortHandle> = VecDeque::new();
     while let Some(accepted) = peers.stopping.run_until_cancelled(listener.accept()).await {
         match accepted {

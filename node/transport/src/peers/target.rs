@@ -16,6 +16,7 @@ use tokio::{
     sync::watch,
     time::{Instant, timeout, timeout_at},
 };
+use whisp_base::backoff::Backoff;
 
 use super::{
     Inner, PeerError, STOPPING,
@@ -27,9 +28,8 @@ use super::{
 
 /// Shorter than the kernel's one-second SYN retransmission, so that a healed link is noticed sooner.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Initial and maximum backoff after a failed attempt, during which calls fail fast. This adds to failover time.
-const MIN_BACKOFF: Duration = Duration::from_millis(25);
-const MAX_BACKOFF: Duration = Duration::from_millis(200);
+/// The backoff after a failed attempt, during which calls fail fast. This adds to failover time.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(200));
 
 /// How an attempt to connect ended.
 pub(super) type Connected = Result<Arc<Calls>, PeerError>;
@@ -44,7 +44,7 @@ pub(super) struct Target {
 struct LaneSlot {
     state: State,
     /// Backoff to apply after the next failure.
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 enum State {
@@ -61,7 +61,7 @@ enum State {
 
 impl Target {
     pub fn new(address: &str, node: Option<NodeId>) -> Arc<Self> {
-        let slots = Lane::ALL.map(|_| Mutex::new(LaneSlot { state: State::Unused, backoff: MIN_BACKOFF }));
+        let slots = Lane::ALL.map(|_| Mutex::new(LaneSlot { state: State::Unused, backoff: BACKOFF }));
         Arc::new(Self { address: address.to_owned(), node, slots })
     }
 
@@ -113,10 +113,10 @@ impl Target {
             match (&slot.state, &outcome) {
                 (State::GivenUp, Ok(calls)) => calls.retire(),
                 (State::GivenUp, Err(_)) => {}
-                (_, Ok(calls)) => *slot = LaneSlot { state: State::Open(Arc::clone(calls)), backoff: MIN_BACKOFF },
+                (_, Ok(calls)) => *slot = LaneSlot { state: State::Open(Arc::clone(calls)), backoff: BACKOFF },
                 (_, Err(why)) => {
-                    let state = State::Failed { until: Instant::now() + slot.backoff, why: why.clone() };
-                    *slot = LaneSlot { state, backoff: (2 * slot.backoff).min(MAX_BACKOFF) };
+                    let until = Instant::now() + slot.backoff.next_delay();
+                    slot.state = State::Failed { until, why: why.clone() };
                 }
             }
             break outcome;

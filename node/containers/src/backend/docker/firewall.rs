@@ -2,8 +2,9 @@
 
 use std::{net::Ipv4Addr, sync::Arc};
 
-use tokio::task::spawn_blocking;
+use tokio::{runtime::Handle, task::spawn_blocking};
 use tokio_util::task::AbortOnDropHandle;
+use whisp_base::background::loops;
 use whisp_sandbox::{BridgeFirewall, Ipv4Subnet};
 
 use super::{
@@ -44,7 +45,7 @@ impl Firewall {
             spawn_blocking(move || BridgeFirewall::start(&name, (&interface, gateway), api_port, policy, servers));
         match started.await.unwrap_or_else(|error| Err(error.into())).map(Arc::new) {
             Ok(rules) => {
-                let upkeep = tokio::spawn(Arc::clone(&rules).maintain());
+                let upkeep = loops::FIREWALL.spawn(&Handle::current(), Arc::clone(&rules), BridgeFirewall::maintain);
                 Ok(Self::Enforced { rules, _upkeep: AbortOnDropHandle::new(upkeep) })
             }
             Err(error) if rustix::process::geteuid().is_root() => {

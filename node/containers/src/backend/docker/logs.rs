@@ -27,7 +27,7 @@ use tokio::{
     sync::mpsc,
     time::{self, Instant},
 };
-use whisp_base::clock;
+use whisp_base::{backoff::Backoff, clock};
 
 use super::{
     engine::{Call, Engine, EngineError},
@@ -58,7 +58,7 @@ const MAX_READ_AHEAD: usize = 16 << 20;
 const FINAL_TAIL: usize = 1000;
 
 /// Initial and maximum interval for polling the log file. Starts short because a write is likely imminent.
-const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(64));
+const POLL_INTERVAL: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(64));
 
 /// The log of one container.
 #[derive(Debug)]
@@ -311,19 +311,18 @@ impl Logs {
 
 /// Waits for the next entry. Returns `None` at the end of the file if the container has exited. Cancel safe.
 async fn next_of(file: &mut LogFile, has_exited: bool) -> Option<Result<Entry, Broken>> {
-    let mut pause = POLL_INTERVAL.0;
+    let mut backoff = POLL_INTERVAL;
     loop {
         // Yield periodically: the file may hold megabytes of entries.
         tokio::task::consume_budget().await;
         match file.next() {
-            Ok(None) if !has_exited => time::sleep(pause).await,
+            Ok(None) if !has_exited => backoff.sleep().await,
             Ok(next) => return next.map(Ok),
             Err(error) => {
                 tracing::warn!(target: LOG_TARGET, %error, "failed to read container log file");
                 return Some(Err(Broken));
             }
         }
-        pause = POLL_INTERVAL.1.min(pause * 2);
     }
 }
 

@@ -15,6 +15,7 @@ use futures_util::StreamExt;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time};
 use tokio_util::task::AbortOnDropHandle;
+use whisp_base::{background::loops, backoff::Backoff};
 
 use super::{
     OWNER, Ownership,
@@ -23,8 +24,8 @@ use super::{
 
 const LOG_TARGET: &str = "node::containers::backend::docker::removal";
 
-/// Initial and maximum delay of the exponential backoff between sweeps.
-const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// The backoff between sweeps.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// Delays between the sweeps that follow a creation with an unknown outcome.
 const IN_DOUBT_SWEEP_DELAYS: [Duration; 4] =
@@ -79,7 +80,7 @@ impl Removal {
                 removal.0.due.notify_one();
             }
         }
-        let sweeper = removal.0.engine.runtime().spawn(removal.clone().run());
+        let sweeper = loops::DOCKER_REMOVAL.spawn(removal.0.engine.runtime(), removal.clone(), Self::run);
         (removal, AbortOnDropHandle::new(sweeper))
     }
 
@@ -104,7 +105,7 @@ impl Removal {
                             %error,
                             "failed to remove containers during shutdown; retrying"
                         );
-                        time::sleep(RETRY.0).await;
+                        time::sleep(RETRY.delay_after(1)).await;
                     }
                 }
             }
@@ -120,11 +121,10 @@ impl Removal {
     async fn run(self) {
         loop {
             self.0.due.notified().await;
-            let mut pause = RETRY.0;
+            let mut backoff = RETRY;
             while let Err(error) = self.sweep().await {
                 tracing::debug!(target: LOG_TARGET, %error, "failed to remove orphaned containers; retrying");
-                time::sleep(pause).await;
-                pause = (pause * 2).min(RETRY.1);
+                backoff.sleep().await;
             }
         }
     }

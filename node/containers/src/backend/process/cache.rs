@@ -8,7 +8,7 @@ use std::{
     collections::HashMap,
     io,
     path::{Path, PathBuf},
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
@@ -20,6 +20,7 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use whisp_base::background::loops;
 
 use self::disk::Stored;
 pub(super) use self::disk::{Disk, Durability};
@@ -149,14 +150,17 @@ impl Cache {
             Arc::new(Self { disk, policy, slots: Mutex::new(slots), requester: OnceLock::new(), tasks, stopping });
         cache.tasks.spawn_blocking(move || garbage.iter().for_each(|path| disk::remove(path)));
         let weak = Arc::downgrade(&cache);
-        cache.tasks.spawn(cache.stopping.clone().run_until_cancelled_owned(async move {
-            while let Some(cache) = weak.upgrade() {
-                cache.evict().await;
-                drop(cache);
-                tokio::time::sleep(SWEEP_INTERVAL).await;
-            }
-        }));
+        let eviction = loops::CACHE_EVICTION.supervise(move || Self::keep_evicting(weak.clone()));
+        cache.tasks.spawn(cache.stopping.clone().run_until_cancelled_owned(eviction));
         Ok(cache)
+    }
+
+    async fn keep_evicting(weak: Weak<Self>) {
+        while let Some(cache) = weak.upgrade() {
+            cache.evict().await;
+            drop(cache);
+            tokio::time::sleep(SWEEP_INTERVAL).await;
+        }
     }
 
     /// Cancels the fills in progress and waits until their files are removed.

@@ -14,7 +14,7 @@ use prometheus_client::{
 };
 use protocol::FullyQualifiedName;
 use tokio::sync::Notify;
-use whisp_base::{clock, metrics::list, task};
+use whisp_base::{background::loops::APP_MONITOR, clock, metrics::list, task};
 
 use super::{
     health::Observations,
@@ -41,36 +41,46 @@ impl Collector for DownAppsCollector {
     }
 }
 
+struct DownAppsMonitor {
+    apps: Apps,
+    count: Gauge,
+    /// The apps to check, and whether each is down.
+    watched: BTreeMap<FullyQualifiedName, bool>,
+}
+
+impl DownAppsMonitor {
+    async fn run(&mut self) {
+        let Self { apps, count, watched } = self;
+        let (events, stopping) = (&apps.0.context.app_events, &apps.0.context.stopping);
+        while stopping.run_until_cancelled(events.wake.notified()).await.is_some() {
+            for app in events.take_changed() {
+                watched.entry(app).or_default();
+            }
+            let checks: Vec<_> = watched.iter().map(|(app, was_down)| apps.check_app(app.clone(), *was_down)).collect();
+            let outcomes: Vec<_> = stream::iter(checks).buffer_unordered(CONCURRENT_CHECKS).collect().await;
+            *watched = outcomes.into_iter().flatten().collect();
+            count.set(watched.values().filter(|is_down| **is_down).count() as i64);
+            tokio::time::sleep(MIN_INTERVAL).await;
+        }
+    }
+}
+
 impl Apps {
     pub(super) fn start_monitor(&self, registry: &mut Registry) {
         let (context, count) = (&self.0.context, Gauge::default());
         let wake = Arc::clone(&context.app_events.wake);
         registry.register_collector(Box::new(DownAppsCollector { count: count.clone(), wake }));
         list::APP_RESTARTS.register(registry, context.app_events.restarts.clone());
-        task::spawn_on(&context.background, self.clone().monitor(count));
-    }
-
-    async fn monitor(self, count: Gauge) {
-        let (events, stopping) = (&self.0.context.app_events, &self.0.context.stopping);
-        // The apps to check, and whether each is down.
-        let mut watched = BTreeMap::<FullyQualifiedName, bool>::new();
-        while stopping.run_until_cancelled(events.wake.notified()).await.is_some() {
-            for app in events.take_changed() {
-                watched.entry(app).or_default();
-            }
-            let checks: Vec<_> = watched.into_iter().map(|(app, was_down)| self.check_app(app, was_down)).collect();
-            let outcomes: Vec<_> = stream::iter(checks).buffer_unordered(CONCURRENT_CHECKS).collect().await;
-            watched = outcomes.into_iter().flatten().collect();
-            count.set(watched.values().filter(|is_down| **is_down).count() as i64);
-            tokio::time::sleep(MIN_INTERVAL).await;
-        }
+        let monitor = DownAppsMonitor { apps: self.clone(), count, watched: BTreeMap::new() };
+        task::spawn_on(&context.background, APP_MONITOR.supervise_with(monitor, |monitor| Box::pin(monitor.run())));
     }
 
     /// Returns `app` and whether it is down, unless it needs no further check.
     async fn check_app(&self, app: FullyQualifiedName, was_down: bool) -> Option<(FullyQualifiedName, bool)> {
-        let observed = match self.observe_app(&app).await {
-            Ok(observed) => observed,
-            Err(error) => {
+        let observed = match APP_MONITOR.isolate(&app, self.observe_app(&app)).await {
+            Some(Ok(observed)) => observed,
+            None => return Some((app, was_down)),
+            Some(Err(error)) => {
                 tracing::debug!(target: LOG_TARGET, %app, %error, "failed to check the health of an app");
                 return Some((app, was_down));
             }

@@ -1,23 +1,18 @@
 //! The stored actions that ask for a minimum of warm containers, kept up to date from the changes of `meta`.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet},
     ops::ControlFlow,
-    sync::Arc,
 };
 
-use parking_lot::Mutex;
 use protocol::{ByteSize, FullyQualifiedName, app::processes, command::MetaKey, entity::Entity};
-use raft_store::{MetaChange, MetaReader, StoreError};
-use tokio::sync::Notify;
-use whisp_base::task;
+use raft_store::MetaReader;
+use whisp_base::background::{self, Changes, PassError, WorkQueue, loops::MIN_WARM};
 use whisp_cluster::{entities::decode, raft::Groups};
 use whisp_containers::{
     kinds::{BUILTIN, labels},
     min_warm,
 };
-
-const LOG_TARGET: &str = "node::invoke::min_warm::index";
 
 /// What one action asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,63 +22,38 @@ pub(super) struct Request {
     pub memory: ByteSize,
 }
 
+type Names = BTreeSet<FullyQualifiedName>;
 type Requests = BTreeMap<FullyQualifiedName, Request>;
 
 pub(super) struct Index {
     pub requests: Requests,
     meta: MetaReader,
-    inbox: Arc<Inbox>,
-}
-
-/// Passes changes from `apply`, which must not wait for a scan, to [`Index::refresh`].
-#[derive(Default)]
-struct Inbox {
-    changes: Mutex<Changes>,
-    changed: Notify,
-}
-
-#[derive(Default)]
-struct Changes {
-    needs_scan: bool,
-    /// The newest request of each entity written since the last refresh or reset.
-    written: HashMap<FullyQualifiedName, Option<Request>>,
+    pub changes: WorkQueue<FullyQualifiedName>,
 }
 
 impl Index {
     /// An empty index, which the first refresh fills.
     pub fn observe(groups: &Groups) -> Self {
-        let inbox = Arc::<Inbox>::default();
-        let observer = Arc::clone(&inbox);
-        groups.observe_meta(move |changes| changes.iter().for_each(|change| observer.push(change)));
-        Self { requests: Requests::new(), meta: groups.store().meta(), inbox }
-    }
-
-    /// Waits until there may be something to refresh.
-    pub async fn changed(&self) {
-        self.inbox.changed.notified().await;
+        Self { requests: Requests::new(), meta: groups.store().meta(), changes: groups.changed_entities() }
     }
 
     /// Applies the changes since the last call. Returns whether any request changed.
     pub async fn refresh(&mut self) -> bool {
-        let Changes { needs_scan, written } = std::mem::take(&mut *self.inbox.changes.lock());
-        let mut has_changed = needs_scan;
-        if needs_scan {
-            let meta = self.meta.clone();
-            let scanned = task::blocking(move || scan(&meta).map_err(|error| error.to_string())).await;
-            match scanned.unwrap_or_else(|aborted| Err(aborted.to_string())) {
-                Ok(requests) => self.requests = requests,
-                Err(error) => {
-                    tracing::error!(
-                        target: LOG_TARGET,
-                        error,
-                        "failed to read the actions' minimums of warm containers; retrying"
-                    );
-                    self.inbox.push(&MetaChange::Reset);
-                }
+        let names = match self.changes.take() {
+            Changes::Keys(names) if names.is_empty() => return false,
+            Changes::Keys(names) => names,
+            Changes::Unknown => {
+                let mut names = MIN_WARM.retry(|| scan(self.meta.clone())).await;
+                names.extend(self.requests.keys().cloned());
+                names
             }
-        }
-        // The scan may be newer than these writes, but then the next refresh has the later ones.
-        for (name, request) in written {
+        };
+        let mut has_changed = false;
+        for (name, value) in MIN_WARM.retry(|| read(self.meta.clone(), names.clone())).await {
+            let Some(request) = MIN_WARM.isolate_sync(&name, || request(&name, &value?)) else {
+                self.changes.extend([name]);
+                continue;
+            };
             has_changed |= self.requests.get(&name) != request.as_ref();
             match request {
                 Some(request) => self.requests.insert(name, request),
@@ -94,37 +64,40 @@ impl Index {
     }
 }
 
-impl Inbox {
-    fn push(&self, change: &MetaChange) {
-        match change {
-            MetaChange::Put { key: MetaKey::Entity(name), value, .. } => {
-                self.changes.lock().written.insert(name.clone(), request(name, value));
+/// The entities that may have a request.
+async fn scan(meta: MetaReader) -> Result<Names, PassError> {
+    MIN_WARM.count_full_pass();
+    background::blocking(move || {
+        let mut names = Names::new();
+        meta.visit_entities(&mut |name, stored| {
+            if may_have_request(&stored.value) {
+                names.insert(name);
             }
-            MetaChange::Deleted(MetaKey::Entity(name)) => {
-                self.changes.lock().written.insert(name.clone(), None);
-            }
-            MetaChange::Reset => *self.changes.lock() = Changes { needs_scan: true, written: HashMap::new() },
-            _ => return,
-        }
-        self.changed.notify_one();
-    }
+            ControlFlow::Continue(())
+        })?;
+        Ok(names)
+    })
+    .await
 }
 
-fn scan(meta: &MetaReader) -> Result<Requests, StoreError> {
-    let mut requests = Requests::new();
-    meta.visit_entities(&mut |name, stored| {
-        if let Some(request) = request(&name, &stored.value) {
-            requests.insert(name, request);
-        }
-        ControlFlow::Continue(())
-    })?;
-    Ok(requests)
+/// Each name with its stored entity, if that may have a request.
+async fn read(meta: MetaReader, names: Names) -> Result<Vec<(FullyQualifiedName, Option<Vec<u8>>)>, PassError> {
+    let read_one = move |name: FullyQualifiedName| -> Result<_, PassError> {
+        let value = meta.get(&MetaKey::Entity(name.clone()))?.map(|stored| stored.value);
+        Ok((name, value.filter(|value| may_have_request(value))))
+    };
+    background::blocking(move || names.into_iter().map(read_one).collect()).await
+}
+
+/// Few entities have these annotations, and searching for their keys is much cheaper than decoding.
+fn may_have_request(value: &[u8]) -> bool {
+    [min_warm::ANNOTATION, processes::ANNOTATION]
+        .iter()
+        .any(|key| memchr::memmem::find(value, key.as_bytes()).is_some())
 }
 
 /// The request of the stored entity `value`. An invalid annotation, which earlier releases accepted, is ignored.
 fn request(name: &FullyQualifiedName, value: &[u8]) -> Option<Request> {
-    // Few entities have these annotations, and searching for their keys is much cheaper than decoding.
-    [min_warm::ANNOTATION, processes::ANNOTATION].iter().find_map(|key| memchr::memmem::find(value, key.as_bytes()))?;
     let Ok(Entity::Action(action)) = decode(name, value) else { return None };
     let (count, kind) = (min_warm::of(&action).ok()?, action.exec.kind());
     let memory = ByteSize::mib(action.limits.memory_mb.into());

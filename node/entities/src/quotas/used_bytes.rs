@@ -1,0 +1,96 @@
+//! The bytes of the namespaces that write under a quota. After a full pass, a write reads only what has changed.
+
+use std::{collections::HashMap, sync::Arc, time::Instant};
+
+use parking_lot::Mutex;
+use protocol::{EntityName, command::MetaKey};
+use raft_store::{MetaChange, MetaReader, StoreError};
+use whisp_base::background::{Changes, FULL_PASS_INTERVAL, WorkQueue};
+
+use super::measure;
+
+#[derive(Debug, Default)]
+pub(crate) struct UsedBytesCache(Mutex<HashMap<String, Arc<Namespace>>>);
+
+#[derive(Debug)]
+struct Namespace {
+    created: Instant,
+    changes: WorkQueue<MetaKey>,
+    /// Absent during an update, so that a full pass follows one that has failed.
+    sizes: Mutex<Option<Sizes>>,
+}
+
+#[derive(Debug, Default)]
+struct Sizes {
+    by_key: HashMap<MetaKey, u64>,
+    total: u64,
+}
+
+impl UsedBytesCache {
+    pub fn meta_applied(&self, change: &MetaChange) {
+        match change {
+            MetaChange::Put { key, .. } | MetaChange::Deleted(key) => {
+                let Some(name) = measure::charged_to(key) else { return };
+                if let Some(namespace) = self.0.lock().get(name) {
+                    namespace.changes.extend([key.clone()]);
+                }
+            }
+            MetaChange::Reset => self.0.lock().clear(),
+            MetaChange::SessionOpened(_) | MetaChange::SessionExpired(_) => {}
+        }
+    }
+
+    /// The same as [`measure::bytes`]. Blocks on the store.
+    pub fn get(&self, meta: &MetaReader, name: &EntityName) -> Result<u64, StoreError> {
+        let namespace = self.follow(name);
+        let mut stored = namespace.sizes.lock();
+        let (mut sizes, keys) = match (stored.take(), namespace.changes.take()) {
+            (Some(sizes), Changes::Keys(keys)) => (sizes, keys),
+            _ => (Sizes::default(), measure::counted_keys(meta, name)?),
+        };
+        for key in keys {
+            sizes.total -= sizes.by_key.remove(&key).unwrap_or(0);
+            if let Some(size) = measure::stored_size(meta, &key)? {
+                sizes.total += size;
+                sizes.by_key.insert(key, size);
+            }
+        }
+        Ok(stored.insert(sizes).total)
+    }
+
+    /// Also forgets old entries, which frees those of idle namespaces and gives the others a full pass.
+    fn follow(&self, name: &EntityName) -> Arc<Namespace> {
+        let mut all = self.0.lock();
+        all.retain(|_, namespace| namespace.created.elapsed() < FULL_PASS_INTERVAL);
+        let new = || Namespace { created: Instant::now(), changes: WorkQueue::default(), sizes: Mutex::default() };
+        Arc::clone(all.entry(name.to_string()).or_insert_with(|| Arc::new(new())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::FullyQualifiedName;
+
+    use super::*;
+    use crate::collect::tests::{entities, put};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_total_follows_changes_and_reads_nothing_else() {
+        let dir = tempfile::tempdir().unwrap();
+        let (entities, groups) = entities(dir.path(), None).await;
+        let (meta, guest) = (groups.store().meta(), EntityName::new("guest").unwrap());
+        let cached = || entities.0.caches.used_bytes.get(&meta, &guest).unwrap();
+        let unnotified = UsedBytesCache::default();
+        assert_eq!(unnotified.get(&meta, &guest).unwrap(), 0);
+        for (name, size) in [("a", 10), ("b", 500), ("a", 3000), ("a", 20), ("a", 1)] {
+            put(&entities, name, &"x".repeat(size)).await;
+            assert_eq!(cached(), measure::bytes(&meta, &guest).unwrap());
+        }
+        entities.delete_action(FullyQualifiedName::parse("guest/a").unwrap()).await.unwrap();
+        assert_eq!(cached(), measure::bytes(&meta, &guest).unwrap());
+        assert_eq!(unnotified.get(&meta, &guest).unwrap(), 0, "it has not scanned again");
+        unnotified.meta_applied(&MetaChange::Reset);
+        assert_eq!(unnotified.get(&meta, &guest).unwrap(), cached());
+        groups.shutdown().await;
+    }
+}
