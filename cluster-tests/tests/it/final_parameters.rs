@@ -4,7 +4,7 @@ use cluster_tests::{
     client::{annotation, rule_activations},
     client_command::ClientCommand,
     feeds::{TIMEOUT, dev_options},
-    node::{TestNode, program},
+    node::{Options, TestNode, program},
     wait,
 };
 use serde_json::{Value, json};
@@ -43,7 +43,7 @@ const HOOK: &str = "//api/v1/hooks/tester/hook/abcdef0123456789abcdef0123456789"
 const REFUSAL: &str = "Request defines parameters that are not allowed (e.g., reserved properties).";
 
 fn deploy() -> (TestNode, ClientCommand) {
-    let node = TestNode::start(program(), dev_options());
+    let node = TestNode::start(program(), Options { backend: "process", ..dev_options() });
     let feed = "//api/v1/namespaces/whisk.system/actions/webhook/receive";
     wait::until(TIMEOUT, "the webhook feed", || node.api().get(feed).status == 200);
     let user = ClientCommand::new(&node);
