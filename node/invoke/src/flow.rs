@@ -20,7 +20,7 @@ use protocol::{
     command::AcceptedWork,
     flow::{Awaiting, Flow, Frame, Progress},
     messages,
-    retry::RetryPolicy,
+    retry::{RetryPolicy, annotation::WITHDRAWN},
 };
 use raft_store::mistakes::{self, Regression};
 use whisp_base::clock;
@@ -164,6 +164,14 @@ fn abort(flow: Flow, response: &Response) -> Transition {
     Transition { finished, next: Next::End(outermost), failure: None }
 }
 
+/// Ends every frame of `flow` because input from outside overrides a final parameter.
+fn refuse(flow: Flow, mut finished: Vec<Activation>) -> Transition {
+    let mut outermost = close_all(flow, &application_error(messages::FINAL_PARAMETERS), &mut finished);
+    // The shard must not retry it, or any sender could fill the namespace's dead letters.
+    outermost.annotations.set(WITHDRAWN, true);
+    Transition { finished, next: Next::Refused(outermost), failure: None }
+}
+
 /// Returns the record of the outermost frame, and adds those of the others to `finished`.
 fn close_all(mut flow: Flow, response: &Response, finished: &mut Vec<Activation>) -> Box<Activation> {
     while let Some(record) = frame::pop(&mut flow, response) {
@@ -266,10 +274,7 @@ impl Interpreter<'_> {
                     self.outside.retain_members_of(&input);
                     match resolve(self.entities, &self.flow, &name).await {
                         Ok(action) if self.outside.override_final(&action) => {
-                            // It is not retried, or any sender could fill the namespace's dead letters.
-                            let response = application_error(messages::FINAL_PARAMETERS);
-                            let next = Next::Refused(close_all(self.flow, &response, &mut finished));
-                            return Transition { finished, next, failure: None };
+                            return refuse(self.flow, finished);
                         }
                         Ok(action) if action.action_type != ActionType::Primitive && !awaits_conductor(&self.flow) => {
                             self.enter(&action, input)
