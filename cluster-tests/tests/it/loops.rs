@@ -29,7 +29,7 @@ const RUNNING: &str = "whisp_loops_running";
 const PANICS: &str = "whisp_loop_panics_total";
 const FULL_PASSES: &str = "whisp_loop_full_passes_total";
 /// These run only in other configurations, which the module `slow` has.
-const OPTIONAL: [&str; 3] = ["catalog", "docker-removal", "memory-watch"];
+const OPTIONAL: [&str; 4] = ["catalog", "docker-removal", "memory-watch", "prewarm"];
 
 /// The directory that `node/base/src/background/planted.rs` reads.
 struct Panics(TempDir);
@@ -220,6 +220,18 @@ mod slow {
         let node = start_with_panic("catalog", options(""));
         let path = "//api/v1/namespaces/whisk.system/actions/alarms/alarm";
         wait::until(TIMEOUT, "the catalog", || node.api().get(path).status == 200);
+    }
+
+    #[test]
+    fn the_scaling_of_prewarmed_containers_restarts() {
+        let reactive = json!({ "minCount": 1, "maxCount": 2, "ttl": "2 minutes", "threshold": 1, "increment": 1 });
+        let cells = json!([{ "initialCount": 1, "memory": "256 MB", "reactive": reactive }]);
+        let kind = json!({ "kind": "nodejs:20", "default": true, "image": { "name": "unused" }, "stemCells": cells });
+        let manifest = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&manifest, json!({ "runtimes": { "nodejs": [kind] } }).to_string()).unwrap();
+        let config = format!("[containers]\nruntimes_manifest = {:?}\n", manifest.path());
+        let node = start_with_panic("prewarm", options(&config));
+        wait::until(TIMEOUT, "the restart", || by_loop(&node, RUNNING)["prewarm"] == 1);
     }
 
     #[test]
