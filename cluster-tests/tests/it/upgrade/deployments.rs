@@ -26,7 +26,7 @@ mod slow {
                 files.iter().for_each(|(name, text)| _ = user.write(&format!("shop/{name}"), text));
                 let mark = format!("{client} client, {stage} node");
                 user.write("shop/mark", &mark);
-                let deploy = [&["app", "deploy", "shop", "shop"], std::mem::take(&mut first_flags)].concat();
+                let deploy = [&["app", "deploy", "shop", "shop"][..], std::mem::take(&mut first_flags)].concat();
                 let finished = user.run(&deploy);
                 assert_eq!(finished.code, 0, "{mark}: {finished:#?}");
                 assert_eq!(Visitor::new(node.address(), "shop").get("/").text().unwrap(), mark);
