@@ -45,8 +45,6 @@ pub use self::{
 use self::{isolation::SetAsideKeys, report::Stats};
 use crate::{backoff::Backoff, task};
 
-const LOG_TARGET: &str = "node::background";
-
 /// The usual interval between full passes. They only repair what a bug has lost, so they are rare.
 pub const FULL_PASS_INTERVAL: Duration = Duration::from_secs(600);
 /// For a loop or a key that has panicked.

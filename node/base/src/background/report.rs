@@ -15,8 +15,10 @@ use prometheus_client::{
 };
 use tokio::time::Instant;
 
-use super::{BackgroundLoop, LOG_TARGET, LoopScope, loops};
+use super::{BackgroundLoop, LoopScope, loops};
 use crate::metrics::list::{self, Metric};
+
+const LOG_TARGET: &str = "node::background";
 
 /// How long a panic stays a problem. A key is tried again sooner, so a lasting cause stays reported.
 pub(super) const REPORTED_FOR: Duration = Duration::from_secs(900);
