@@ -19,7 +19,7 @@ pub mod annotation {
     pub const DEAD_LETTER: &str = "deadLetter";
     /// The id of the dead letter whose redrive this attempt belongs to.
     pub const REDRIVE_OF: &str = "redriveOf";
-    /// Marks the unstored record of work whose caller got an error instead of 202. It is never retried.
+    /// Marks the record of work that is never retried: its caller got an error instead of 202, or `final` refused it.
     pub const WITHDRAWN: &str = "withdrawn";
     /// Marks a blocking sequence or composition that continues although its caller got an error instead of 202.
     pub const UNCONFIRMED: &str = "unconfirmed";

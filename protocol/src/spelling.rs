@@ -25,7 +25,7 @@ pub fn letters(name: &str) -> String {
 /// places where users may also choose names of their own.
 pub fn resembles(word: &str, name: &str) -> bool {
     let (word, name) = (letters(word), letters(name));
-    let tolerance = if name.len() < 8 { 1 } else { 2 };
+    let tolerance = if name.len() < 10 { 1 } else { 2 };
     // Many short words differ from another only in their first letter.
     let may_be_meant = name.len() >= 8 || word.chars().next() == name.chars().next();
     may_be_meant && word.len() <= name.len() + tolerance && strsim::osa_distance(&word, &name) <= tolerance
