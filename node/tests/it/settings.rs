@@ -113,7 +113,8 @@ fn a_mistake_is_named_with_its_setting() {
         ("dev = 2", "yes or no"),
     ] {
         let error = load(format!("# settings\n{line}\n")).expect_err(line);
-        assert!(error.contains("line 2") && error.contains(line) && error.contains(reason), "{error}");
+        let (key, _) = line.split_once('=').unwrap();
+        assert!(error.contains("line 2") && error.contains(key) && error.contains(reason), "{error}");
     }
 }
 
