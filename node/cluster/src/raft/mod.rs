@@ -31,6 +31,8 @@ pub mod backup_snapshots;
 pub mod consistency;
 mod counts;
 mod elections;
+#[doc(hidden)]
+pub mod end_signals;
 mod error;
 mod failure;
 pub(crate) mod group;

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, watch};
 use whisp_base::background::WorkQueue;
 
-use super::{StartError, group};
+use super::{StartError, end_signals::EndSignals, group};
 
 type MetaObserver = Box<dyn Fn(&[MetaChange]) + Send + Sync>;
 
@@ -49,12 +49,13 @@ pub(crate) struct Notifications {
     /// Changes when this node opens a replica.
     pub replicas: watch::Sender<()>,
     shards: Mutex<HashMap<ShardId, Arc<ShardSignals>>>,
+    pub ends: EndSignals,
 }
 
 impl Notifications {
     pub fn new(caches: Arc<dyn Observer>) -> Self {
-        let (cluster, replicas) = Default::default();
-        Self { caches, observers: Mutex::default(), cluster, replicas, shards: Mutex::default() }
+        let (cluster, replicas, ends) = Default::default();
+        Self { caches, observers: Mutex::default(), cluster, replicas, shards: Mutex::default(), ends }
     }
 
     pub fn observe(&self, observer: MetaObserver) {
@@ -116,6 +117,7 @@ impl Observer for Notifications {
 
     fn shard_applied(&self, shard: ShardId, changes: &[ShardChange]) {
         self.caches.shard_applied(shard, changes);
+        self.ends.applied(changes);
         if changes.iter().all(|change| matches!(change, ShardChange::Finished(_))) {
             return;
         }

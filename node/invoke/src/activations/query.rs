@@ -10,9 +10,10 @@ use protocol::{
     ordering::status::{KeyPage, KeyQuery, Predecessor},
     peer::leader::{Found, Query, Which},
 };
-use whisp_cluster::raft::{Groups, ProposeError};
+use whisp_cluster::raft::{Groups, ProposeError, end_signals::EndSignal};
 
-/// Bounds of the interval at which an outcome is polled. In between, it is a quarter of the time waited so far.
+/// Bounds of the interval at which an outcome is polled. In between, it is a quarter of the time waited so far. The
+/// leader of the shard gets a signal instead, and polls only for the ends that have none.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -82,11 +83,14 @@ impl Activations {
         id: ActivationId,
         wait: Duration,
     ) -> Result<Outcome, ProposeError> {
-        let began = Instant::now();
+        let (began, mut end) = (Instant::now(), EndSignal::subscribe(&self.0, id));
         loop {
             match self.outcome(namespace, id).await? {
                 Outcome::Pending if began.elapsed() < wait => {
-                    tokio::time::sleep((began.elapsed() / 4).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
+                    let is_leader = self.0.leads(self.0.shard_of(namespace));
+                    let interval = if is_leader { wait.saturating_sub(began.elapsed()) } else { began.elapsed() / 4 };
+                    let _ = tokio::time::timeout(interval.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL), end.received())
+                        .await;
                 }
                 outcome => return Ok(outcome),
             }
