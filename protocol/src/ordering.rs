@@ -18,6 +18,8 @@ pub const MAX_KEY_BYTES: usize = 256;
 const MAX_GROUP_BYTES: usize = 192;
 /// One key may use this fraction of its namespace's limits: a tenth.
 const LIMIT_DIVISOR: u32 = 10;
+/// Under a low concurrency limit, one key may use half of it, up to this many.
+const USEFUL_QUEUE: u32 = 50;
 
 /// The terms on which a shard orders one activation. They carry the limit, because `apply` reads no configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,8 +102,9 @@ pub enum OrderingRefusalReason {
 
 /// How many unfinished activations one key may have in a namespace with these limits.
 pub fn key_limit(backlog_limit: u32, concurrent_invocations: Option<u32>) -> u32 {
-    let namespace_limit = backlog_limit.min(concurrent_invocations.unwrap_or(u32::MAX));
-    (namespace_limit / LIMIT_DIVISOR).max(1)
+    let concurrent = concurrent_invocations.unwrap_or(u32::MAX);
+    let of_concurrency = (concurrent / LIMIT_DIVISOR).max((concurrent / 2).min(USEFUL_QUEUE));
+    (backlog_limit / LIMIT_DIVISOR).min(of_concurrency).max(1)
 }
 
 fn member_prefix(group: &str) -> String {
@@ -143,8 +146,9 @@ mod tests {
     }
 
     #[test]
-    fn a_key_gets_a_tenth_of_the_lower_limit_and_at_least_one() {
-        let limits = [(10_000, None), (10_000, Some(100)), (50, Some(100)), (3, None)];
-        assert_eq!(limits.map(|(backlog, concurrent)| key_limit(backlog, concurrent)), [1000, 10, 5, 1]);
+    fn a_key_gets_a_tenth_of_the_limits_or_half_of_a_low_concurrency() {
+        let limits =
+            [(10_000, None), (10_000, Some(1000)), (10_000, Some(200)), (10_000, Some(30)), (50, Some(100)), (3, None)];
+        assert_eq!(limits.map(|(backlog, concurrent)| key_limit(backlog, concurrent)), [1000, 100, 50, 15, 5, 1]);
     }
 }

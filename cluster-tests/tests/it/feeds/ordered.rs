@@ -41,7 +41,7 @@ fn a_feed_waits_at_a_full_key_without_commits_or_throttles_and_drops_nothing() {
     let fixture = Fixture::start();
     let (node, api) = (&fixture.node, fixture.node.api());
     // A key may have 3 activations. The rate leaves one fire for the end, unless waiting uses it up.
-    node.command(&["limits", "set", "tester", "--concurrentInvocations", "30", "--firesPerMinute", "11"]);
+    node.command(&["limits", "set", "tester", "--concurrentInvocations", "7", "--firesPerMinute", "11"]);
     let feed = state_feed(&fixture);
     for (value, key) in ["before"].iter().chain(&["stuck"; 8]).chain(&["after"]).enumerate() {
         api.put(&at(key), &json!(value)).expect(200);
@@ -60,7 +60,7 @@ fn a_feed_waits_at_a_full_key_without_commits_or_throttles_and_drops_nothing() {
 fn a_pointer_gives_fires_webhooks_and_direct_calls_the_same_key() {
     let fixture = Fixture::start();
     let api = fixture.node.api();
-    fixture.node.command(&["limits", "set", "tester", "--concurrentInvocations", "30"]);
+    fixture.node.command(&["limits", "set", "tester", "--concurrentInvocations", "7"]);
     let created = fixture.ordered_feed("webhook/receive", &json!({})).read();
     let url = created["config"]["url"].as_str().unwrap();
     let push = |id: &str, event: &Value| post(url, &[JSON, ("Idempotency-Key", id)], &event.to_string());
