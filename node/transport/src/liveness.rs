@@ -14,7 +14,7 @@ use std::{
     collections::{BTreeMap, HashSet},
     io,
     net::SocketAddr,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
@@ -121,6 +121,7 @@ struct Inner {
     load: watch::Sender<NodeLoad>,
     /// This node's kinds; `None` until they are published.
     kinds: watch::Sender<Option<KindList>>,
+    memory_mb: OnceLock<u64>,
     peer_kinds: Mutex<Arc<PeerKinds>>,
     /// This node's conditions.
     conditions: watch::Sender<Conditions>,
@@ -183,9 +184,15 @@ impl Members {
         });
     }
 
+    /// Sets this node's memory for containers, which is published with its kinds. Only the first call counts.
+    #[doc(hidden)]
+    pub fn set_container_memory(&self, memory_mb: u64) {
+        self.0.memory_mb.get_or_init(|| memory_mb);
+    }
+
     /// Publishes the action kinds that this node runs. An unchanged list is not sent.
     pub fn publish_kinds(&self, kinds: &[String]) {
-        let kinds = Some(KindList::new(kinds));
+        let kinds = Some(KindList::new(kinds).with_memory(self.0.memory_mb.get().copied()));
         self.0.kinds.send_if_modified(|shown| std::mem::replace(shown, kinds) != *shown);
     }
 
@@ -345,6 +352,10 @@ impl Inner {
         loop {
             let current = published.borrow_and_update().clone();
             if let Some(current) = current {
+                // Keys arrive in the order in which they were set, so a peer that knows the kinds knows the memory.
+                if let Some(memory_mb) = current.memory_mb {
+                    gossip.with_chitchat(|chitchat| chitchat.self_node_state().set(kinds::MEMORY_KEY, memory_mb)).await;
+                }
                 gossip.with_chitchat(|chitchat| chitchat.self_node_state().set(kinds::KEY, current.encode())).await;
             }
             if published.changed().await.is_err() {
@@ -479,7 +490,9 @@ fn read(me: NodeId, living: &BTreeMap<ChitchatId, NodeState>) -> PeerStates {
         let bytes = state.get(STATE_KEY).and_then(|news| STANDARD_NO_PAD.decode(news).ok());
         let Some((node, news)) = node.zip(bytes.and_then(|bytes| codec::decode(&bytes).ok())) else { continue };
         peers.news.insert(node, news);
-        peers.kinds.extend(state.get(kinds::KEY).and_then(KindList::decode).map(|kinds| (node, kinds)));
+        let memory_mb = state.get(kinds::MEMORY_KEY).and_then(|value| value.parse().ok());
+        let kinds = state.get(kinds::KEY).and_then(KindList::decode);
+        peers.kinds.extend(kinds.map(|kinds| (node, kinds.with_memory(memory_mb))));
         peers.conditions.insert(node, Conditions::decode(state.get(conditions::KEY).unwrap_or_default()));
         peers.warm.insert(node, WarmActions::decode(state.get(warm::KEY).unwrap_or_default()));
     }

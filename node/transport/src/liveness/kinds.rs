@@ -1,4 +1,4 @@
-//! Which action kinds each peer runs, according to gossip. No I/O, no clock.
+//! Which action kinds each peer runs and how much memory it has, according to gossip. No I/O, no clock.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,6 +10,8 @@ use protocol::NodeId;
 
 /// The gossip key. Its value is the node's kinds, one per line. Nodes of feature level 1 do not publish it.
 pub(super) const KEY: &str = "kinds.1";
+/// Its value is the node's memory for containers, in MB. Nodes before release 0.5.0 do not publish it.
+pub(super) const MEMORY_KEY: &str = "memory.1";
 /// Maximum size of the value. A longer list is published as [`UNKNOWN`].
 const MAX_BYTES: usize = 1024;
 const UNKNOWN: &str = "*";
@@ -18,23 +20,30 @@ const RESTART_GRACE: Duration = Duration::from_secs(60);
 
 /// The kinds of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct KindList(Arc<str>);
+pub(super) struct KindList {
+    lines: Arc<str>,
+    pub memory_mb: Option<u64>,
+}
 
 impl KindList {
     pub fn new(kinds: &[String]) -> Self {
-        Self(kinds.join("\n").into())
+        Self { lines: kinds.join("\n").into(), memory_mb: None }
     }
 
     pub fn decode(value: &str) -> Option<Self> {
-        (value != UNKNOWN).then(|| Self(value.into()))
+        (value != UNKNOWN).then(|| Self { lines: value.into(), memory_mb: None })
+    }
+
+    pub fn with_memory(self, memory_mb: Option<u64>) -> Self {
+        Self { memory_mb, ..self }
     }
 
     pub fn encode(&self) -> &str {
-        if self.0.len() > MAX_BYTES { UNKNOWN } else { &self.0 }
+        if self.lines.len() > MAX_BYTES { UNKNOWN } else { &self.lines }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &str> {
-        self.0.lines()
+        self.lines.lines()
     }
 
     pub fn contains(&self, kind: &str) -> bool {
@@ -70,6 +79,19 @@ impl PeerKinds {
     /// Whether a node that ran `kind` disappeared within the last minute and has not published its kinds since.
     pub fn may_return(&self, kind: &str) -> bool {
         self.absent.values().any(|(kinds, _)| kinds.contains(kind))
+    }
+
+    /// Whether `node` has said that it has less than `memory_mb` for containers.
+    #[doc(hidden)]
+    pub fn is_smaller_than(&self, node: NodeId, memory_mb: u64) -> bool {
+        self.live.get(&node).and_then(|kinds| kinds.memory_mb).is_some_and(|own| own < memory_mb)
+    }
+
+    /// Whether a peer that is live or may return has `memory_mb` for containers, and runs `kind` if that is given.
+    #[doc(hidden)]
+    pub fn any_has_memory(&self, kind: Option<&str>, memory_mb: u64) -> bool {
+        let mut all = self.live.values().chain(self.absent.values().map(|(kinds, _)| kinds));
+        all.any(|kinds| kinds.memory_mb >= Some(memory_mb) && kind.is_none_or(|kind| kinds.contains(kind)))
     }
 
     /// The snapshot that follows this one when gossip lists `live`.
