@@ -107,8 +107,12 @@ def zygote(unpacker):
                 break
             answer += piece
         os.close(reading)
+        # A child that forks again adds the new process's ID between two NUL bytes.
+        before, _, rest = answer.partition(b"\0")
+        grandchild, _, after = rest.partition(b"\0")
+        answer = before + after
         if answer == INSIDE:
-            answer = b'{"pid":%d}' % child
+            answer = b'{"pid":%d}' % int(grandchild or child)
         control.send(answer or b'{"error":"the forked process died"}')
 
 
@@ -134,8 +138,10 @@ def enter(libc, request, fds, report):
         os.write(fds[4 + index], b"0")
     for index in steps["namespaces"]:
         check(libc.setns(fds[4 + index], 0), "setns")
-    if steps["namespaces"] and os.fork() != 0:
-        # Only children of a process that entered a pid namespace are in it.
+    # Only children of a process that entered a pid namespace are in it.
+    child = os.fork() if steps["namespaces"] else 0
+    if child != 0:
+        os.write(report, b"\0%d\0" % child)
         os._exit(0)
     if not steps["namespaces"]:
         # No pid namespace ends this process together with the node, so it ends with the zygote, which does.

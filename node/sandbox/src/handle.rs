@@ -33,7 +33,7 @@ use crate::{
     prepared::{JoinFds, PreparedSandbox},
     seccomp,
     spawn_options::SpawnOptions,
-    spec::{Join, JoinSteps, NOFILE_LIMIT, PIDS_LIMIT, Payload, SandboxError, SandboxSpec, WORK_DIR},
+    spec::{Join, JoinSteps, PIDS_LIMIT, Payload, SandboxError, SandboxSpec, WORK_DIR, open_file_limit},
     termination::Termination,
     watch::Watched,
 };
@@ -50,7 +50,8 @@ pub struct Sandbox {
     memory: u64,
     work_dir: PathBuf,
     used: bool,
-    joined: bool,
+    /// The process that has entered from a zygote.
+    joined: Option<i32>,
 }
 
 #[derive(Debug)]
@@ -68,13 +69,13 @@ impl Sandbox {
             memory: spec.memory.bytes(),
             work_dir: PathBuf::from(WORK_DIR),
             used: false,
-            joined: false,
+            joined: None,
         }
     }
 
     pub(crate) fn plain(shared: Arc<Shared>, plain: Plain) -> Self {
         let (memory, work_dir) = (plain.memory(), plain.folder().to_owned());
-        Self { shared, kind: Some(Kind::Plain(plain)), watched: None, memory, work_dir, used: false, joined: false }
+        Self { shared, kind: Some(Kind::Plain(plain)), watched: None, memory, work_dir, used: false, joined: None }
     }
 
     /// Applies the container's name and limits. Blocking; called once, before the sandbox is handed out.
@@ -109,6 +110,16 @@ impl Sandbox {
     pub fn source_address(&self) -> Option<std::net::IpAddr> {
         let Some(Kind::Prepared(sandbox)) = &self.kind else { return None };
         sandbox.plug.address.map(Into::into)
+    }
+
+    /// The processes from which all others in the container descend, by their IDs on the host.
+    #[doc(hidden)]
+    pub fn root_processes(&self) -> Vec<i32> {
+        match &self.kind {
+            Some(Kind::Prepared(sandbox)) => [sandbox.pid].into_iter().chain(self.joined).collect(),
+            Some(Kind::Plain(plain)) => Vec::from_iter(plain.process().map(|(pid, _)| pid)),
+            None => Vec::new(),
+        }
     }
 
     /// The container's own folder as its processes see it: writable, empty at first, their working directory.
@@ -251,7 +262,7 @@ impl Sandbox {
                     argv,
                     env,
                     nproc: PIDS_LIMIT,
-                    nofile: NOFILE_LIMIT,
+                    nofile: open_file_limit(),
                     image,
                     options: Box::new(options),
                 };
@@ -285,7 +296,7 @@ impl Sandbox {
                 cgroups: Vec::new(),
                 namespaces: Vec::new(),
                 work_dir: self.work_dir.clone(),
-                nofile: NOFILE_LIMIT,
+                nofile: open_file_limit(),
                 nproc: None,
                 user: None,
                 drop_privileges: false,
@@ -339,7 +350,7 @@ impl Sandbox {
     /// # Errors
     /// If there is no such process any more.
     pub fn joined(&mut self, pid: i32) -> Result<(), SandboxError> {
-        self.joined = true;
+        self.joined = Some(pid);
         if let Some(Kind::Plain(plain)) = self.kind.as_mut() {
             plain.joined(pid)?;
             self.watch_plain()?;
@@ -367,7 +378,7 @@ impl Sandbox {
     /// Whether the spawned payload or, after a join, any process other than init is still running.
     pub fn is_alive(&self) -> bool {
         if let Some(Kind::Prepared(sandbox)) = &self.kind
-            && self.joined
+            && self.joined.is_some()
             && sandbox.processes().is_some_and(|count| count < 2)
         {
             // Only PID 1 is left.

@@ -101,6 +101,8 @@ pub use mounts::{CODE_DIR, CodeMount, Mounted, mount_main};
 pub use network::mtu::{ETHERNET_MTU, uplink_mtu};
 #[doc(hidden)]
 pub use spawn_options::{DirectCommand, SpawnOptions};
+#[doc(hidden)]
+pub use spec::open_file_limit;
 pub use spec::{
     Ipv4Subnet, Join, JoinSteps, NOFILE_LIMIT, PIDS_LIMIT, Payload, ReadOnlyPath, SandboxConfig, SandboxError,
     SandboxSpec, User, WORK_DIR,

@@ -17,8 +17,14 @@ pub const WORK_DIR: &str = "/action";
 /// Processes and threads that a container may have.
 pub const PIDS_LIMIT: u32 = 1024;
 
-/// Open files that a process in a container may have.
-pub const NOFILE_LIMIT: u32 = 1024;
+/// Open files that a process in a container may have, if the host allows as many.
+pub const NOFILE_LIMIT: u32 = 65_536;
+
+/// [`NOFILE_LIMIT`], or the node's own hard limit if that is lower.
+pub fn open_file_limit() -> u32 {
+    let allowed = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
+    allowed.and_then(|allowed| u32::try_from(allowed).ok()).map_or(NOFILE_LIMIT, |allowed| allowed.min(NOFILE_LIMIT))
+}
 
 /// How one node sandboxes its containers.
 #[derive(Debug, Clone)]
