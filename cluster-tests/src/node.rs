@@ -210,6 +210,12 @@ impl TestNode {
         self.options.environment = environment;
     }
 
+    /// Changes `--memory` for the next start.
+    #[doc(hidden)]
+    pub fn set_memory(&mut self, memory: &'static str) {
+        self.options.memory = memory;
+    }
+
     /// Starts the process on what lies in the data directory, and waits until it serves. Returns how long that took.
     ///
     /// # Panics

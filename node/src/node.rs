@@ -249,6 +249,9 @@ impl Node {
                 self.invoker.containers_idle().await;
                 // Refuse connections before refusing invocations: a load balancer can retry only the former.
                 self.listeners.close().await;
+            } else {
+                // A release can take minutes, and no other node could answer meanwhile.
+                self.invoker.commands_ended().await;
             }
             self.serving.drain();
             self.invoker.drained().await;

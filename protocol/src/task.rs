@@ -22,6 +22,9 @@ pub mod annotation {
     pub const OUTPUT_BYTES: &str = "outputBytes";
     /// Marks a task that was stopped because its node shut down.
     pub const INTERRUPTED: &str = "interrupted";
+    /// Marks a task whose command certainly did not run.
+    #[doc(hidden)]
+    pub const NOT_STARTED: &str = "notStarted";
     /// Marks a tick of a schedule that ran no command.
     pub const SKIPPED: &str = "skipped";
     /// The revision at which the app of a tick was created, if that was at feature level 5 or later.

@@ -23,6 +23,7 @@ mod proxying;
 mod python;
 mod rollouts;
 mod schedules;
+mod serving_first;
 mod shortage;
 mod starting;
 pub mod status;

@@ -450,8 +450,10 @@ mod slow {
             assert_eq!(record["response"]["result"], case.result, "{}", case.behave);
             let mut lines = lines(&record);
             lines.sort_unstable();
-            assert_eq!(lines, case.logs, "{}", case.behave);
             let timed_out = case.behave == "never_listens";
+            let cpu_reports = lines.extract_if(.., |line| line.contains("milliseconds of CPU time")).count();
+            assert_eq!(cpu_reports, usize::from(timed_out), "{}", case.behave);
+            assert_eq!(lines, case.logs, "{}", case.behave);
             for (key, value) in [("kind", json!("blackbox")), ("timeout", json!(timed_out))] {
                 assert_eq!(annotation(&record, key), Some(&value), "{}: {record}", case.behave);
             }

@@ -1,6 +1,7 @@
 //! Tests of whole nodes and clusters, linked as one program. Run them with cargo-nextest: `.config/nextest.toml` says
 //! which may run together. Tests in a module named `slow` run only in `./dev test --full`.
 
+mod admission;
 mod apps;
 mod audit;
 mod authorization;

@@ -170,8 +170,10 @@ impl Case {
     }
 
     fn check_logs(&self, name: &str, logs: &Value) {
-        let lines: Vec<String> =
+        let mut lines: Vec<String> =
             logs.as_array().expect("logs are a list").iter().map(|line| without_time(line)).collect();
+        let cpu_reports = lines.extract_if(.., |line| line.contains("milliseconds of CPU time")).count();
+        assert_eq!(cpu_reports, usize::from(self.timed_out), "{name}");
         match self.logs {
             Logs::Are(expected) => {
                 let (mut expected, mut lines) = (expected.to_vec(), lines);

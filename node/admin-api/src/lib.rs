@@ -52,7 +52,7 @@ pub use self::{
     toolchains::{
         TOOLS, ToolchainEntry, ToolchainId, ToolchainOrigin, ToolchainRemoval, ToolchainReport, WantedToolchain,
     },
-    upgrade::{Confirmation, FinalizePlan, MemberVersion, NextStep, PublicActions, UpgradeProgress},
+    upgrade::{AffectedActions, Confirmation, FinalizePlan, MemberVersion, NextStep, UpgradeProgress},
     usage::{Grouping, Prices, StoredState, UsageFigures, UsageReport, UsageRow},
     users::{CreatedUser, Departed, RotateKey},
     verify::CODE_GROUP,

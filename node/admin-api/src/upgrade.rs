@@ -8,12 +8,16 @@ use serde::{Deserialize, Serialize};
 pub struct FinalizePlan {
     pub level: FeatureLevel,
     pub target_level: FeatureLevel,
-    pub public_actions: PublicActions,
+    /// Those that become web actions.
+    pub public_actions: AffectedActions,
+    /// Those whose limit `instances` takes effect.
+    #[serde(default)]
+    pub capped_actions: AffectedActions,
 }
 
-/// The actions that finalizing turns into web actions.
+/// The actions whose behaviour finalizing changes.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct PublicActions {
+pub struct AffectedActions {
     pub count: usize,
     /// Fully qualified. The node truncates a long list.
     pub names: Vec<String>,

@@ -109,6 +109,10 @@ impl Backend for Catalog {
         self.inner.scratch_disks()
     }
 
+    fn cores(&self) -> Option<usize> {
+        self.inner.cores()
+    }
+
     fn can_shrink(&self) -> bool {
         self.inner.can_shrink()
     }

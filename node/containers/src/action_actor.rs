@@ -17,7 +17,7 @@ use std::{
 use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, Message, SpawnHandle, WrapFuture};
 pub use minimum::Initializer;
 use minimum::Minimum;
-use protocol::{NodeId, peer::gossip::NodeLoad};
+use protocol::NodeId;
 use registry::Backlog;
 pub use registry::{Acquire, Actors};
 use tokio::sync::oneshot;
@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     AcquireError, Lease, Need, PoolKey, Pools,
     container::{Outcome, Task},
+    need::AdmissionTerms,
     placement::{LocalState, Placed, Placement},
     pool::{Answer, Pool, Responder},
     pool_state::WaiterId,
@@ -48,12 +49,24 @@ impl Pools {
         deadline: Option<Instant>,
         placement: Option<Box<dyn Placement>>,
     ) -> Result<Placed, AcquireError> {
+        self.place_on(need, AdmissionTerms::default(), deadline, placement).await
+    }
+
+    /// [`Pools::place`] with `terms`.
+    #[doc(hidden)]
+    pub async fn place_on(
+        &self,
+        need: Need,
+        terms: AdmissionTerms,
+        deadline: Option<Instant>,
+        placement: Option<Box<dyn Placement>>,
+    ) -> Result<Placed, AcquireError> {
         if need.is_unpooled() {
             return Box::pin(self.acquire_unpooled(need, deadline)).await.map(Placed::Here);
         }
         let (asked, waiter) = (Instant::now(), self.next_waiter());
         let (reply, answer) = oneshot::channel();
-        let result = match self.actors().send(self, &need, Place { waiter, reply, placement }) {
+        let result = match self.actors().send(self, &need, Place { waiter, terms, reply, placement }) {
             Ok(()) => {
                 QueuedRequest { pools: self, key: need.key, waiter, answer, answered: false }.wait(deadline).await
             }
@@ -78,6 +91,7 @@ impl Pools {
 #[rtype(result = "()")]
 struct Place {
     waiter: WaiterId,
+    terms: AdmissionTerms,
     reply: oneshot::Sender<Answer>,
     placement: Option<Box<dyn Placement>>,
 }
@@ -111,12 +125,14 @@ impl Actor for ActionActor {
 impl Handler<Place> for ActionActor {
     type Result = ();
 
-    fn handle(&mut self, Place { waiter, reply, placement }: Place, ctx: &mut Context<Self>) {
+    fn handle(&mut self, Place { waiter, terms, reply, placement }: Place, ctx: &mut Context<Self>) {
         let now = Instant::now();
         if let Some(peer) = self.better_peer(placement, now) {
             // The send fails only if the call was cancelled.
             drop(reply.send(Ok(Placed::Forward(peer))));
-        } else if let Some((action, held)) = self.pool.take_warm() {
+        } else if terms.max_containers.is_none()
+            && let Some((action, held)) = self.pool.take_warm()
+        {
             let lease = Lease::new(self.pools.clone(), Arc::clone(&self.pool), action, held);
             if let Err(Ok(Placed::Here(unwanted))) = reply.send(Ok(Placed::Here(lease))) {
                 unwanted.hand_back();
@@ -127,7 +143,7 @@ impl Handler<Place> for ActionActor {
                 if reply.is_closed() {
                     return Vec::new();
                 }
-                state.enqueue(&self.pool, waiter, Responder { pool: Arc::clone(&self.pool), reply }, now)
+                state.enqueue(&self.pool, terms, waiter, Responder { pool: Arc::clone(&self.pool), reply }, now)
             });
         }
         self.backlog.handled();
@@ -181,7 +197,7 @@ impl ActionActor {
     fn better_peer(&mut self, placement: Option<Box<dyn Placement>>, now: Instant) -> Option<NodeId> {
         let forwarded = self.forwarded.take().filter(|(_, last)| now < *last + LINGER).map_or(0, |(count, _)| count);
         let placement = placement?;
-        let load = NodeLoad { idle: Vec::from_iter(self.pool.idle_hash()), ..self.pools.inner.counters.load() };
+        let load = self.pool.load();
         let peer = placement.better_peer(LocalState { load, containers: self.pool.containers(), forwarded })?;
         self.forwarded = Some((forwarded.saturating_add(1), now));
         Some(peer)

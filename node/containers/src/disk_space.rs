@@ -9,10 +9,14 @@ use tokio::{
 };
 use whisp_base::task::boxed;
 
-/// What caches, toolchains and scratch disks leave free above `min_free_disk`.
+/// What builds, toolchains and scratch disks leave free above `min_free_disk`.
 pub(crate) const CACHE_MARGIN: u64 = 256 << 20;
 /// State stops growing at this multiple of `min_free_disk`, which leaves the rest to records and entities.
 const STATE_FACTOR: u64 = 4;
+
+/// The platform error of an app whose code cannot be unpacked. Tenants may see it.
+pub const NEEDS_CACHE: &str =
+    "The node cannot unpack the app, because its disk or its code cache is full or unavailable; see `whisp status`.";
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an unmet request answers for others, so that a disk that stays low does not delay each of them.
@@ -22,9 +26,9 @@ const MAX_REQUESTS: usize = 1024;
 /// The free bytes below which a node refuses each kind of work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskLevels {
-    /// Writes and non-blocking invocations.
+    /// Writes, non-blocking invocations, and the unpacked code and images without which no container starts.
     pub writes: u64,
-    /// Unpacked code, installations, images, toolchains and scratch disks.
+    /// Installations, toolchains and scratch disks.
     pub caches: u64,
     /// The growth of state.
     pub state: u64,

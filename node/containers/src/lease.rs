@@ -74,12 +74,31 @@ impl Slot {
     fn held(&self, start: StartKind, container: Live) -> Held<Live> {
         Held { id: self.id, bytes: self.bytes, start, container }
     }
+
+    /// Like [`Self::held`], for the handle with which the lease ends.
+    fn end(&self, start: StartKind, container: Live) -> Held<Live> {
+        self.pool.lease_ended(self.id, self.since.0);
+        self.held(start, container)
+    }
+
+    /// Tells the policy what the start has cost, and where the container's calls come from.
+    fn initialized(&self, live: &Live) {
+        if let Some(address) = live.container.source_address() {
+            self.pools.inner.addresses.insert(address, &self.pool, self.id);
+        }
+        if let Some(meter) = live.container.cpu_meter() {
+            // The sample finds the processes that the initialization has started.
+            meter.sample();
+            self.pool.initialized(self.id, meter.lap(), Instant::now());
+        }
+    }
 }
 
 impl Lease {
     pub(crate) fn new(pools: Pools, pool: Arc<Pool>, action: ActionId, held: Held<Live>) -> Self {
         let Held { id, bytes, start, container } = held;
         let since = (Instant::now(), container.start_took);
+        pool.lease_began(id, container.container.cpu_meter(), since.0);
         Self { start, owner: Owner::Pool(Slot { pools, pool, action, id, bytes, since }), live: Some(container) }
     }
 
@@ -98,6 +117,7 @@ impl Lease {
         if let Owner::WarmUp(slot) = &self.owner
             && let Some(live) = self.live.take()
         {
+            slot.initialized(&live);
             slot.pools.decide(|state| state.warmed_up(slot.action, slot.held(self.start, live), Instant::now()));
         }
     }
@@ -109,13 +129,23 @@ impl Lease {
     /// Records that `/init` succeeded. A shared container now accepts other activations.
     pub fn set_initialized(&mut self) {
         (self.initialized, self.boot_permit) = (true, None);
-        if let Owner::Pool(slot) = &self.owner
-            && let Some(live) = self.live.take_if(|live| live.is_shared())
-        {
+        let Owner::Pool(slot) = &self.owner else { return };
+        slot.initialized(self);
+        if let Some(live) = self.live.take_if(|live| live.is_shared()) {
             let (mine, more) = live.split();
             self.live = Some(mine);
             slot.pools.decide(|state| state.opened(slot.action, slot.held(self.start, more)));
         }
+    }
+
+    /// Tells the policy that a call has ended. Returns the container's CPU time since its previous call, if it is measured.
+    #[doc(hidden)]
+    pub fn end_call(&self) -> Option<Duration> {
+        let used = self.container.cpu_meter()?.lap();
+        if let Owner::Pool(slot) = &self.owner {
+            slot.pool.call_ended(slot.id, used, Instant::now());
+        }
+        Some(used)
     }
 
     /// Returns a healthy container for reuse. An uninitialized container is destroyed instead.
@@ -129,18 +159,19 @@ impl Lease {
         {
             let now = Instant::now();
             let observation = Some(slot.observe(&live, now));
-            if let Some(held) = slot.pool.put_warm(slot.held(StartKind::Warm, live), observation, now) {
+            if let Some(held) = slot.pool.put_warm(slot.end(StartKind::Warm, live), observation, now) {
                 slot.pools.decide(|state| state.hand_back(slot.action, held, now));
             }
         }
     }
 
-    /// Whether a namespace with fewer containers waits for memory, so that this one should be given back instead of
-    /// being kept for more work. Takes no lock unless an activation waits for memory.
+    /// Whether the container should be given back instead of being kept for more work: the next call needs a CPU permit, or
+    /// a namespace with fewer containers waits for memory. Takes no lock unless an activation waits.
     #[doc(hidden)]
     pub fn exceeds_share(&self) -> bool {
         let Owner::Pool(Slot { pools, pool, .. }) = &self.owner else { return false };
-        pools.inner.counters.is_contended() && pools.inner.state.lock().exceeds_share(&pool.need.key.namespace)
+        pools.inner.counters.is_contended()
+            && (pool.needs_cpu_permit() || pools.inner.state.lock().exceeds_share(&pool.need.key.namespace))
     }
 
     /// Destroys the container in the background.
@@ -159,7 +190,7 @@ impl Lease {
     pub(crate) fn into_parts(mut self) -> Option<(Pools, ActionId, Held<Live>)> {
         let Owner::Pool(slot) = &self.owner else { return None };
         let live = self.live.take().expect(PRESENT);
-        Some((slot.pools.clone(), slot.action, slot.held(self.start, live)))
+        Some((slot.pools.clone(), slot.action, slot.end(self.start, live)))
     }
 }
 
@@ -167,7 +198,7 @@ impl Drop for Lease {
     fn drop(&mut self) {
         let Some(live) = self.live.take() else { return };
         match &self.owner {
-            Owner::Pool(slot) => slot.pools.decide(|state| state.discard(slot.action, slot.held(self.start, live))),
+            Owner::Pool(slot) => slot.pools.decide(|state| state.discard(slot.action, slot.end(self.start, live))),
             Owner::WarmUp(slot) => {
                 slot.pools.decide(|state| state.warm_up_failed(slot.action, slot.held(self.start, live)));
             }

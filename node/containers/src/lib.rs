@@ -6,6 +6,7 @@
 //! | [`action_actor`], [`placement`] | one actor per action: answers misses and scales its pool |
 //! | [`pool_state`], [`memory`], [`prewarm`] | per-action state and node-wide admission, without a clock or I/O |
 //! | `effects`, [`container`], `shrink` | execution of their decisions |
+//! | `cpu_meter` | the CPU use of a container's processes |
 //! | `creation_health` | trials that tell whether the node can create containers |
 //! | [`lease`], `shared` | a container in use by one or several activations |
 //! | [`min_warm`] | the annotation that keeps containers initialized, and its fair shares |
@@ -26,6 +27,8 @@ pub mod backend;
 pub mod built;
 pub mod config;
 pub mod container;
+#[doc(hidden)]
+pub mod cpu_meter;
 mod creation_health;
 #[doc(hidden)]
 pub mod disk_space;

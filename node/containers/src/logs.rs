@@ -305,7 +305,8 @@ impl LogBuffer {
 }
 
 /// A line that the node adds to a collected log.
-pub(crate) fn node_line(message: &str) -> String {
+#[doc(hidden)]
+pub fn node_line(message: &str) -> String {
     format_line(Stream::Stderr, message, Stamp { now: whisp_base::clock::now(), text: None }.text())
 }
 

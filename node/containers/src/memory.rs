@@ -147,8 +147,7 @@ pub struct Ticket(pub u64);
 /// The queue counts as long once its oldest entry has waited this long.
 const LONG_QUEUE_WAIT: Duration = Duration::from_secs(1);
 
-/// One namespace's activations that wait for memory, FIFO across its actions. A large request at the head blocks
-/// smaller ones, so it cannot starve.
+/// One namespace's activations that wait for admission, FIFO across its actions.
 ///
 /// Under overload a FIFO queue stays full and every request waits for all of it, even after the load drops. A long
 /// queue therefore alternates between its newest and oldest entries: new requests are served quickly, and old ones
@@ -179,9 +178,18 @@ impl<A: Copy> RunBuffer<A> {
         next.map(|(ticket, (action, _))| (*ticket, *action))
     }
 
-    /// When the waiter with `ticket` arrived.
-    pub(crate) fn since(&self, ticket: Ticket) -> Option<Instant> {
-        self.tickets.get(&ticket).map(|(_, since)| *since)
+    /// The waiter that is served if all up to `ticket` must wait.
+    pub(crate) fn after(&self, ticket: Ticket) -> Option<(Ticket, A)> {
+        let next = match self.is_long && self.newest_is_next {
+            true => self.tickets.range(..ticket).next_back(),
+            false => self.tickets.range(Ticket(ticket.0 + 1)..).next(),
+        };
+        next.map(|(ticket, (action, _))| (*ticket, *action))
+    }
+
+    /// The waiters with their arrival times, the oldest first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Ticket, A, Instant)> {
+        self.tickets.iter().map(|(ticket, (action, since))| (*ticket, *action, *since))
     }
 
     /// The waiter that arrived last.

@@ -39,7 +39,7 @@ pub fn of(action: &Action) -> Result<usize, InvalidMinWarm> {
     let count = value.read::<usize>().ok().filter(|count| *count <= MAX).ok_or(InvalidMinWarm::OutOfRange)?;
     match action.limits.instances {
         _ if count > 0 && matches!(action.exec, Exec::Sequence { .. }) => Err(InvalidMinWarm::Sequence),
-        Some(instances) if count > instances as usize => Err(InvalidMinWarm::AboveInstances(instances)),
+        Some(instances @ 1..) if count > instances as usize => Err(InvalidMinWarm::AboveInstances(instances)),
         _ => Ok(count.max(least)),
     }
 }

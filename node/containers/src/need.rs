@@ -18,13 +18,22 @@ pub struct PoolKey {
 
 /// These bits of `environment` mark the key of a pool for commands. The others still identify the environment.
 const COMMAND_BITS: u64 = u64::MAX << 32;
+/// Among the keys for commands, this bit marks those of workers.
+const WORKER_BIT: u64 = 1 << 31;
 
 impl PoolKey {
-    /// The key for the tasks and workers of this version of an app. No request has it.
+    /// The key for the tasks of this version of an app. No request has it.
     #[doc(hidden)]
     #[must_use]
-    pub fn for_commands(self) -> Self {
-        Self { environment: self.environment | COMMAND_BITS, ..self }
+    pub fn for_tasks(self) -> Self {
+        Self { environment: (self.environment | COMMAND_BITS) & !WORKER_BIT, ..self }
+    }
+
+    /// Likewise for its workers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_workers(self) -> Self {
+        Self { environment: self.environment | COMMAND_BITS | WORKER_BIT, ..self }
     }
 
     #[doc(hidden)]
@@ -54,7 +63,52 @@ pub struct Need {
     pub slots: usize,
 }
 
+/// What the containers of a pool run.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WorkClass {
+    Function,
+    Server,
+    Task,
+    Worker,
+}
+
+impl WorkClass {
+    pub(crate) fn is_command(self) -> bool {
+        matches!(self, Self::Task | Self::Worker)
+    }
+}
+
+/// What the admission policy must know about a request besides its [`Need`].
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default)]
+pub struct AdmissionTerms {
+    /// This node's share of the action's `instances`.
+    pub max_containers: Option<usize>,
+    /// The action has an API key, so it may wait for other actions.
+    pub may_call: bool,
+    /// The number of activations above this call.
+    pub depth: u8,
+    /// For a task or worker, the memory of one server of its app.
+    pub server_memory: Option<ByteSize>,
+}
+
+impl AdmissionTerms {
+    /// Deeper calls count as this deep.
+    pub const MAX_DEPTH: u8 = 15;
+}
+
 impl Need {
+    #[doc(hidden)]
+    pub fn class(&self) -> WorkClass {
+        match self.key.is_for_commands() {
+            true if self.key.environment & WORKER_BIT == 0 => WorkClass::Task,
+            true => WorkClass::Worker,
+            false if self.kind.starts_with(crate::app::KIND_PREFIX) => WorkClass::Server,
+            false => WorkClass::Function,
+        }
+    }
+
     /// Whether the container is only a task of the node, which costs no container memory and starts at once.
     pub(crate) fn is_unpooled(&self) -> bool {
         self.memory == ByteSize(0) && self.kind == crate::kinds::BUILTIN

@@ -5,6 +5,7 @@
 //! action's lock, never after.
 
 mod apps;
+mod monitor;
 mod reclaim;
 
 use std::{
@@ -23,7 +24,7 @@ use tokio::{
 };
 use whisp_base::{background::loops, task::boxed};
 
-use self::apps::Destructions;
+use self::{apps::Destructions, monitor::SourceAddresses};
 use crate::{
     Lease, Need, PoolKey,
     action_actor::Actors,
@@ -32,6 +33,7 @@ use crate::{
     container::Live,
     creation_health::CreationHealth,
     metrics::PoolMetrics,
+    need::AdmissionTerms,
     placement::Placed,
     pool_state::{ActionPool, Counters, Limits, PoolState, WaiterId},
     prewarm::StemCell,
@@ -131,6 +133,7 @@ pub(crate) struct Inner {
     pub metrics: PoolMetrics,
     pub creation: CreationHealth,
     pub destructions: Destructions,
+    pub addresses: SourceAddresses,
     /// `None` if paused containers keep their limits.
     pub capacity: Option<Capacity>,
     next_waiter: AtomicU64,
@@ -176,7 +179,11 @@ impl Pools {
         if capacity.is_some() {
             state.enable_shrinking();
         }
+        if let Some(cores) = backend.cores() {
+            state.set_cores(cores);
+        }
         let inner = Inner {
+            addresses: SourceAddresses::default(),
             capacity,
             counters: Arc::clone(state.counters()),
             state: Mutex::new(state),
@@ -194,6 +201,7 @@ impl Pools {
         };
         let pools = Self { inner: Arc::new(inner) };
         pools.decide(State::open);
+        loops::ADMISSION.spawn(&pools.inner.runtime, Arc::downgrade(&pools.inner), Self::monitor);
         if pools.inner.state.lock().cells_are_reactive() {
             loops::PREWARM.spawn(&pools.inner.runtime, pools.clone(), Self::follow_cold_starts);
         }
@@ -210,8 +218,8 @@ impl Pools {
         }
     }
 
-    /// The warm path: leases an initialized container for `key`. Returns `None` if there is none, or if activations are
-    /// queued for memory, so that they are not overtaken.
+    /// The warm path: leases an initialized container for `key`. Returns `None` if there is none, or if admission must
+    /// decide.
     pub fn take_warm(&self, key: &PoolKey) -> Option<Lease> {
         let (pool, (action, held)) =
             self.actors().with_pool(key, |pool| Some((Arc::clone(pool), pool.take_warm()?)))??;
@@ -226,7 +234,18 @@ impl Pools {
     /// # Errors
     /// [`AcquireError`]; nothing ran, so that the work may be placed elsewhere.
     pub async fn acquire(&self, need: Need, deadline: Option<Instant>) -> Result<Lease, AcquireError> {
-        match self.place(need, deadline, None).await? {
+        self.acquire_on(need, AdmissionTerms::default(), deadline).await
+    }
+
+    /// [`Pools::acquire`] with `terms`.
+    #[doc(hidden)]
+    pub async fn acquire_on(
+        &self,
+        need: Need,
+        terms: AdmissionTerms,
+        deadline: Option<Instant>,
+    ) -> Result<Lease, AcquireError> {
+        match self.place_on(need, terms, deadline, None).await? {
             Placed::Here(lease) => Ok(lease),
             Placed::Forward(_) => unreachable!("only a placement forwards"),
         }
@@ -296,7 +315,7 @@ impl Pools {
 
     /// See [`PoolState::lacks_memory`].
     pub fn lacks_memory(&self, key: &PoolKey) -> bool {
-        self.actors().with_pool(key, |pool| pool.lacks_memory()).unwrap_or(false)
+        self.wait_cause(key).is_some()
     }
 
     /// The memory for all containers together.
@@ -313,7 +332,7 @@ impl Pools {
 
     /// The load for placing a call of `key`, which is the only action that it may list as idle. `cores` is not set.
     pub fn load_for(&self, key: &PoolKey) -> NodeLoad {
-        NodeLoad { idle: Vec::from_iter(self.idle_hash(key)), ..self.inner.counters.load() }
+        self.actors().with_pool(key, |pool| pool.load()).unwrap_or_else(|| self.inner.counters.load())
     }
 
     /// The load for a reply to a peer: current totals, and the idle actions as last published. `cores` is not set.

@@ -2,21 +2,21 @@
 //!
 //! | scope | modules | state |
 //! | --- | --- | --- |
-//! | one action | `action`, `action_pool`, `apps`, `history`, `lifecycle`, `scaling`, `warm_ups` | its containers and waiters, behind its own lock |
-//! | the node | `admission`, `backfill`, `eviction`, `eviction_delay`, `fairness`, `reclaim`, `shrinking`, `stem_cells` | memory, the run buffer, queued starts, prewarmed containers |
+//! | one action | `action`, `action_pool`, `apps`, `cpu_use`, `history`, `leases`, `lifecycle`, `scaling`, `warm_ups` | its containers and waiters, behind its own lock |
+//! | the node | `admission`, `eviction`, `eviction_delay`, `fairness`, `policy`, `queue_pass`, `reclaim`, `review`, `shrinking`, `stem_cells` | memory, the run buffer, queued starts, prewarmed containers |
 //!
 //! A warm hit involves only the action's [`ActionPool`]. Every other event goes through [`PoolState`], which locks one
 //! action at a time and then admits the waiters that fit.
 //!
-//! A waiter gets the first of these that is available:
+//! Unless the `policy` holds it, a waiter gets the first of these that is available:
 //! 1. A container of its action: the fullest shared one with a free slot, the most recently used idle one, a pending or
 //!    initializing one with a spare slot, a paused one, one being paused, or one being warmed up for its minimum.
 //! 2. A busy container of its action that will be free before a start could finish.
 //! 3. A stem cell of exactly its kind and memory.
 //! 4. A new container, if memory is free, or `reclaim` can free enough from prewarmed and idle containers.
 //!    Unclaimed warm-ups count as idle. A paused container that was shrunk needs memory in the same way.
-//! 5. An entry in the run buffer, which is round robin between namespaces and FIFO within one. Only `backfill` overtakes
-//!    it, so small requests cannot starve a large one. A long queue also serves its newest entries; see
+//! 5. An entry in the run buffer, which is round robin between namespaces and FIFO within one. The `policy` says who
+//!    overtakes it. A long queue also serves its newest entries; see
 //!    [`RunBuffer`](crate::memory::RunBuffer).
 //!
 //! A waiter with a reserved slot in a pending container is *admitted*. A container that becomes free goes to its
@@ -28,20 +28,26 @@ mod action;
 mod action_pool;
 mod admission;
 mod apps;
-mod backfill;
 mod charges;
 mod counters;
+mod cpu_use;
 mod decision;
 mod eviction;
 mod eviction_delay;
 mod fairness;
 mod history;
+mod leases;
 mod lifecycle;
+mod policy;
+mod queue_pass;
 #[cfg(test)]
 mod random_tests;
 mod reclaim;
+mod review;
 mod scaling;
 mod shrinking;
+#[cfg(test)]
+mod simulation;
 mod stem_cells;
 mod table;
 #[cfg(test)]
@@ -55,10 +61,14 @@ pub use action::Idle;
 pub(crate) use action_pool::ActionPool;
 use admission::Admission;
 pub(crate) use counters::Counters;
+pub(crate) use cpu_use::{CpuSample, SAMPLE_INTERVAL};
 pub use decision::{ContainerId, Effect, Effects, Held, Limits, Refusal, Share, WaiterId};
 #[doc(hidden)]
 pub use history::Observation;
+#[doc(hidden)]
+pub use policy::{WaitCause, server_reserve, worker_uptime_after};
 use protocol::peer::gossip::NodeLoad;
+use queue_pass::PassScope;
 pub use table::ActionId;
 use table::Actions;
 pub(crate) use warm_ups::Initialization;
@@ -94,7 +104,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         Self { actions: Actions::new(), counters: Arc::new(Counters::new(&node.memory)), node }
     }
 
-    /// The warm path: leases a container of `key`. `None` if there is none or the run buffer is not empty.
+    /// The warm path: leases a container of `key`. `None` if there is none, or if admission must decide.
     pub fn take_warm(&mut self, key: &PoolKey) -> Option<(ActionId, Held<C>)> {
         self.actions.pool(self.actions.find(key)?).take_warm()
     }
@@ -246,7 +256,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
 
     /// Whether `key` has a waiter that is not admitted yet.
     pub fn lacks_memory(&mut self, key: &PoolKey) -> bool {
-        self.actions.find(key).is_some_and(|id| self.actions.pool(id).lacks_memory())
+        self.actions.find(key).is_some_and(|id| self.actions.pool(id).wait_cause().is_some())
     }
 
     /// The numbers of leases and of waiters.
@@ -298,7 +308,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         event: impl FnOnce(&mut Action<C, W>, &mut Admission<C, W, E>),
     ) -> Effects<C, W, E> {
         self.apply(id, event);
-        self.serve();
+        self.serve(PassScope::Front(Some(id)));
         self.forget_if_unused(id);
         self.take_effects()
     }
@@ -317,13 +327,12 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         let result = event(&mut action, &mut self.node);
         self.node.eviction.include(&mut action);
         self.node.pause_order.include(&mut action);
-        self.node.backfill.include(&action);
         result
     }
 
     /// Ends an event that concerns no single action.
     fn finish(&mut self) -> Effects<C, W, E> {
-        self.serve();
+        self.serve(PassScope::Front(None));
         self.take_effects()
     }
 
@@ -331,7 +340,11 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         if let Some(pool) = self.actions.remove_if_unused(id) {
             self.node.eviction.remove(id, &mut pool.lock());
             self.node.pause_order.remove(id, &mut pool.lock());
-            self.node.backfill.remove(id);
+            if let Some(now) = self.node.now {
+                self.node.evicted_servers.include(&pool.lock(), now);
+            }
+            self.counters.deactivate(id);
+            pool.lock().is_active = false;
             self.node.obsolete.remove(&id);
             // The actor may register the pool again, after its version has returned to service.
             pool.lock().is_obsolete = false;
@@ -341,8 +354,9 @@ impl<C: Share, W, E> PoolState<C, W, E> {
 
     /// Publishes what the warm path and placement read without the node-wide lock, and returns the work to do.
     fn take_effects(&mut self) -> Effects<C, W, E> {
-        let Admission { memory, buffer, cells, phase, effects, .. } = &mut self.node;
-        if buffer.is_empty() && *phase == Phase::Open {
+        let Admission { memory, buffer, cells, phase, effects, backfill_window, .. } = &mut self.node;
+        self.counters.set_queue(!buffer.is_empty() || *phase != Phase::Open, *backfill_window);
+        if !backfill_window.is_zero() && *phase == Phase::Open {
             memory.gate().open();
         } else {
             memory.gate().close();

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Instant};
 
 pub use whisp_admin_api::{ActionReport, PoolReport, PrewarmReport};
 
-use crate::{Need, Pools};
+use crate::{Need, Pools, pool_state::WaitCause};
 
 /// What the pools are charged, and which of them wait for memory. Sizes are in bytes.
 #[doc(hidden)]
@@ -25,8 +25,8 @@ pub struct PoolMemory {
     /// Idle and paused containers.
     pub idle: u64,
     pub is_always_on: bool,
-    /// The arrival of the oldest waiter that lacks memory.
-    pub waits_since: Option<Instant>,
+    /// The arrival of the oldest waiter that is not admitted, and what the waiters wait for.
+    pub wait: Option<(Instant, WaitCause)>,
 }
 
 impl Pools {
@@ -42,9 +42,9 @@ impl Pools {
         self.inner.backend.scratch_problem()
     }
 
-    /// False if nothing waits for memory. Cheap.
+    /// False if nothing waits for admission. Cheap.
     #[doc(hidden)]
-    pub fn may_lack_memory(&self) -> bool {
+    pub fn has_queue(&self) -> bool {
         self.inner.counters.is_contended()
     }
 }

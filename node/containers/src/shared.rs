@@ -5,7 +5,7 @@
 //!
 //! Source: apache/openwhisk `docs/intra-concurrency.md`.
 
-use std::{convert::Infallible, io, sync::Arc};
+use std::{convert::Infallible, io, net::IpAddr, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -22,6 +22,7 @@ use crate::{
         BinaryCode, CollectedLogs, Connection, Container, CreateError, Footprint, LogRequest, Loss, PreparedCode,
     },
     built::{BuildOffer, PreparedBuild},
+    cpu_meter::CpuMeter,
     logs::{ConcurrentLogs, LiveLog, LogMask, LogWatcher},
     runtime::{Endpoint, proxy_client::ProxyConnection},
 };
@@ -34,6 +35,8 @@ pub(crate) struct Common {
     name: String,
     logs: Option<Arc<ConcurrentLogs>>,
     app: Option<Arc<AppServer>>,
+    source_address: Option<IpAddr>,
+    cpu_meter: Option<Arc<CpuMeter>>,
     commands: mpsc::Sender<Command>,
     /// Idle connections, at most as many as the peak number of users.
     connections: Mutex<Vec<ProxyConnection>>,
@@ -64,8 +67,9 @@ impl Common {
         let (commands, taken) = mpsc::channel(COMMAND_CAPACITY);
         let (name, logs) = (container.name().to_owned(), container.concurrent_logs().cloned());
         let app = container.app().cloned();
+        let (source_address, cpu_meter) = (container.source_address(), container.cpu_meter().cloned());
         runtime.spawn(own(container, taken));
-        Arc::new(Self { name, logs, app, commands, connections: Mutex::default() })
+        Arc::new(Self { name, logs, app, source_address, cpu_meter, commands, connections: Mutex::default() })
     }
 
     /// Takes an idle connection, preferably one that the current worker used last.
@@ -147,6 +151,14 @@ fn gone() -> io::Error {
 impl Container for Part {
     fn name(&self) -> &str {
         &self.0.name
+    }
+
+    fn source_address(&self) -> Option<IpAddr> {
+        self.0.source_address
+    }
+
+    fn cpu_meter(&self) -> Option<&Arc<CpuMeter>> {
+        self.0.cpu_meter.as_ref()
     }
 
     fn app(&self) -> Option<&Arc<AppServer>> {

@@ -71,6 +71,9 @@ pub struct ResolvedAction {
     /// Set by [`Self::for_task`].
     #[doc(hidden)]
     pub task: Option<Arc<Task>>,
+    /// Set for a task or worker, whose own memory limit is in `action`.
+    #[doc(hidden)]
+    pub server_memory_mb: Option<u32>,
     /// Set if a node has built the action.
     #[doc(hidden)]
     pub build: Option<Arc<BuildRecord>>,
@@ -168,6 +171,7 @@ impl ResolvedAction {
             built_label: whisp_containers::kinds::labels::built_label(&action),
             ignores_port_variable: Default::default(),
             task: None,
+            server_memory_mb: None,
             secrets: None,
             ingress: Ingress::default(),
             state_namespace: None,
@@ -197,14 +201,28 @@ impl ResolvedAction {
     #[doc(hidden)]
     pub fn for_task(&self, task: &Arc<Task>) -> Self {
         let timeout_ms = u32::try_from(task.timeout_ms).unwrap_or(u32::MAX);
-        let limits = limits_annotation(&ActionLimits { timeout_ms, concurrency: 1, ..self.action.limits });
+        let command = self.for_command(self.processes.task_memory_mb);
+        let limits = limits_annotation(&ActionLimits { timeout_ms, concurrency: 1, ..command.action.limits });
         Self {
             task: Some(Arc::clone(task)),
             recorded: Recorded { limits, ..self.recorded.clone() },
             pace: Arc::default(),
             role: Role::default(),
-            ..self.clone()
+            ..command
         }
+    }
+
+    /// This version of an app as its workers run it.
+    #[doc(hidden)]
+    pub fn for_worker(&self) -> Self {
+        self.for_command(self.processes.worker_memory_mb)
+    }
+
+    fn for_command(&self, memory_mb: Option<u32>) -> Self {
+        let mut command = self.clone();
+        let server_mb = *command.server_memory_mb.get_or_insert(self.action.limits.memory_mb);
+        command.action.limits.memory_mb = memory_mb.unwrap_or(server_mb);
+        command
     }
 
     /// Decides who gives the code access to state: its own namespace, or another whose binding says so. Its own does

@@ -1,4 +1,5 @@
 //! Tracks which holders of ordering keys wait for a call, so that a call that would wait for one of them is refused.
+//! A chain also has the depth of a call, with which admission lets children go before their parents.
 //!
 //! `AcceptedWork` is frozen, so the chain is a suffix of its transaction ID, which steps, retries and peers inherit.
 //! An action gets it in `__OW_TRANSACTION_ID`, and OpenWhisk's client returns that as `X-Request-ID`. For other clients,
@@ -14,6 +15,8 @@ use protocol::{ActivationId, command::AcceptedWork, trace};
 const SEPARATOR: &str = "~whisp~";
 /// The element that stands for [`CallChain::holds_key`].
 const HOLDS_KEY: &str = "ordered";
+/// The prefix of the element with [`CallChain::depth`].
+const DEPTH: &str = "depth";
 /// A longer chain forgets its outermost holders.
 const MAX_HOLDERS: usize = 16;
 
@@ -24,6 +27,8 @@ pub struct CallChain {
     holders: Vec<Holder>,
     /// Whether the called work has an ordering key itself, or is a step of a flow that has one.
     pub(crate) holds_key: bool,
+    /// The number of activations above the call. Only a node sets it, and actions do not see it.
+    pub(crate) depth: u8,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +50,7 @@ impl CallChain {
         Self {
             holders: suffix.split('.').filter_map(parse).take(MAX_HOLDERS).collect(),
             holds_key: suffix.split('.').any(|element| element == HOLDS_KEY),
+            depth: suffix.split('.').find_map(|element| element.strip_prefix(DEPTH)?.parse().ok()).unwrap_or(0),
         }
     }
 
@@ -56,29 +62,34 @@ impl CallChain {
             return if trace_context.is_empty() { id.into() } else { [id, trace_context].concat().into() };
         }
         let holders = self.holders.iter().map(|Holder { id, until_ms }| format!("{id}-{until_ms}"));
-        let elements: Vec<String> = holders.chain(self.holds_key.then(|| HOLDS_KEY.to_owned())).collect();
+        let depth = (self.depth > 0).then(|| format!("{DEPTH}{}", self.depth));
+        let elements: Vec<String> = holders.chain(self.holds_key.then(|| HOLDS_KEY.to_owned())).chain(depth).collect();
         [id, SEPARATOR, &elements.join("."), trace_context].concat().into()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.holders.is_empty() && !self.holds_key
+        self.holders.is_empty() && !self.holds_key && self.depth == 0
+    }
+
+    pub(crate) fn has_holders(&self) -> bool {
+        !self.holders.is_empty()
     }
 
     /// The chain of a call that arrives at `now_ms` with this one, and whose caller waits for `wait_ms`.
     pub fn for_blocking_call(self, now_ms: u64, wait_ms: u64) -> Self {
         let waiting = self.holders.into_iter().filter(|holder| holder.until_ms > now_ms);
         let holders = waiting.map(|holder| Holder { until_ms: holder.until_ms.min(now_ms + wait_ms), ..holder });
-        Self { holders: holders.collect(), holds_key: false }
+        Self { holders: holders.collect(), ..Self::default() }
     }
 
     /// The chain of the requests that `work` sends while it runs, which it does until `deadline_ms` at most.
     pub(crate) fn inside(work: &AcceptedWork, deadline_ms: u64) -> Self {
-        let Self { mut holders, holds_key } = Self::carried_by(&work.transaction_id);
+        let Self { mut holders, holds_key, .. } = Self::carried_by(&work.transaction_id);
         if holds_key {
             holders.insert(0, Holder { id: work.activation_id, until_ms: deadline_ms });
             holders.truncate(MAX_HOLDERS);
         }
-        Self { holders, holds_key: false }
+        Self { holders, ..Self::default() }
     }
 
     pub(crate) fn contains(&self, id: ActivationId) -> bool {
@@ -180,6 +191,6 @@ mod tests {
         assert_eq!(CallChain::inside(&work, 7).holders.len(), MAX_HOLDERS);
         detach(&mut work);
         assert_eq!(work.transaction_id, "id~whisp~ordered");
-        assert!(CallChain::carried_by("id~whisp~ordered.x-1..-").for_blocking_call(0, 1).is_empty());
+        assert!(CallChain::carried_by("id~whisp~ordered.depth3.x-1..-").for_blocking_call(0, 1).is_empty());
     }
 }

@@ -2,6 +2,7 @@
 
 mod active;
 mod detach;
+mod hosts;
 mod members;
 mod traces;
 
@@ -30,6 +31,7 @@ pub use self::members::MemberAnswer;
 pub(crate) use self::{
     active::{ActiveGuard, ActiveTable},
     detach::DetachOnDrop,
+    hosts::managed_kind,
     traces::child_transaction,
 };
 use crate::{
@@ -128,6 +130,16 @@ impl Context {
         self.is_drained() || self.pools.cannot_create()
     }
 
+    /// Whether peers should send no work, because the disk is low or the links lose packets.
+    pub fn is_impaired(&self) -> bool {
+        self.space().was_short() || self.members.is_lossy_outlier()
+    }
+
+    /// Whether a task or worker runs here.
+    pub fn runs_commands(&self) -> bool {
+        self.workers.leases() > 0 || !self.app_tasks.running().is_empty()
+    }
+
     /// The leases that compete for cores. Those of workers do not count, because workers mostly wait. Cheap.
     pub fn busy_leases(&self) -> usize {
         self.pools.leases().saturating_sub(self.workers.leases())
@@ -160,7 +172,7 @@ impl Context {
     /// [`AcquireError`], except transient errors, which are retried.
     pub async fn container(&self, work: &AcceptedWork, action: &ResolvedAction) -> Result<Lease, AcquireError> {
         loop {
-            match self.pools.acquire(need(&self.pools, work, action), None).await {
+            match self.pools.acquire_on(need(&self.pools, work, action), self.hosts(action).terms(work), None).await {
                 Err(AcquireError::Full | AcquireError::Deadline) => tokio::time::sleep(FULL_PAUSE).await,
                 outcome => return outcome,
             }

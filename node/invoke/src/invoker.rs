@@ -421,6 +421,14 @@ impl Invoker {
         }
     }
 
+    /// Waits until no task or worker runs here.
+    #[doc(hidden)]
+    pub async fn commands_ended(&self) {
+        while self.0.context.runs_commands() {
+            tokio::time::sleep(FULL_PAUSE).await;
+        }
+    }
+
     /// Refuses invocations from now on, and waits until none is under way and all records are committed.
     pub async fn drained(&self) {
         self.0.context.tasks.close();

@@ -63,12 +63,19 @@ pub(crate) struct Used {
     log_limit: ByteSize,
     /// The action was stopped in mid-run, so its logs end without their sentinels.
     is_killed: bool,
+    has_timed_out: bool,
 }
 
 impl Used {
     /// For work that got no container.
-    pub const NOTHING: Self =
-        Self { lease: None, reusable: false, stream: None, log_limit: ByteSize(0), is_killed: false };
+    pub const NOTHING: Self = Self {
+        lease: None,
+        reusable: false,
+        stream: None,
+        log_limit: ByteSize(0),
+        is_killed: false,
+        has_timed_out: false,
+    };
 }
 
 /// Runs `job` on the leased container, or on another if that one is found dead before anything was sent.
@@ -107,11 +114,9 @@ async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mu
                 }
                 let (reusable, log_limit) =
                     (reusable && !is_killed, ByteSize::mib(action.action.limits.logs_mb.into()));
-                return Ran {
-                    response,
-                    times,
-                    used: Used { lease: Some(lease), reusable, stream, log_limit, is_killed },
-                };
+                let has_timed_out = times.timed_out;
+                let used = Used { lease: Some(lease), reusable, stream, log_limit, is_killed, has_timed_out };
+                return Ran { response, times, used };
             }
             Attempt::NotStarted { reason, was_dead } => (reason, !was_dead || lease.start != StartKind::Warm),
             Attempt::NoScratchSpace { reason } => (reason, false),

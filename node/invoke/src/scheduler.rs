@@ -2,7 +2,7 @@
 //!
 //! 1. The action's actor answers "run here" or "forward to that peer". It consults [`PeerChoice`].
 //! 2. If no peer takes the activation, it queues for a local container.
-//! 3. While it waits for memory, it tries the peers again whenever one gains capacity. Each load update wakes one
+//! 3. While it waits for admission, it tries the peers again whenever one gains capacity. Each load update wakes one
 //!    waiter, and the next is woken when that one has left. Waking all would send them all to the same node.
 
 mod forward;
@@ -157,7 +157,7 @@ impl Scheduler {
                 biased;
                 outcome = &mut cancelled => return Scheduled::Left(outcome),
                 placed = &mut answer => Some(placed),
-                () = self.peer_has_capacity(work, action, BACKOFF.delay_after(attempt)) => None,
+                () = self.peer_has_capacity(work, action, source, BACKOFF.delay_after(attempt)) => None,
             };
             let left = match placed {
                 Some(Ok(Placed::Here(lease))) => return Scheduled::Here(Ok(lease)),
@@ -211,14 +211,14 @@ impl Scheduler {
         source: Source,
         placement: Option<Box<dyn Placement>>,
     ) -> Result<Placed, AcquireError> {
-        let pools = &self.context.pools;
+        let (pools, terms) = (&self.context.pools, self.context.hosts(action).terms(work));
         if let Source::Caller { deadline } | Source::Peer { deadline } = source {
-            return pools.place(need(pools, work, action), Some(deadline), placement).await;
+            return pools.place_on(need(pools, work, action), terms, Some(deadline), placement).await;
         }
         // Accepted work outlasts a full queue or disk.
         let request = async {
             if placement.is_some() {
-                match pools.place(need(pools, work, action), None, placement).await {
+                match pools.place_on(need(pools, work, action), terms, None, placement).await {
                     Ok(Placed::Here(lease)) if self.context.space().was_short() => lease.give_back(),
                     Err(AcquireError::Full) => {}
                     placed => return placed,
@@ -235,11 +235,11 @@ impl Scheduler {
     }
 
     /// Sleeps for `backoff`, then waits for a load update that shows capacity for `work` elsewhere.
-    async fn peer_has_capacity(&self, work: &AcceptedWork, action: &ResolvedAction, backoff: Duration) {
+    async fn peer_has_capacity(&self, work: &AcceptedWork, action: &ResolvedAction, source: Source, backoff: Duration) {
         tokio::time::sleep(backoff).await;
         loop {
             self.load_changed.notified().await;
-            if self.sees_vacancy(work, action) {
+            if self.sees_vacancy(work, action, source) {
                 return;
             }
         }

@@ -1,6 +1,7 @@
-//! Explains why work gets no container memory, and remembers it for `whisp status`. All such texts are made here.
+//! Explains why work gets no container, and remembers a lack of memory for `whisp status`. All such texts are made here.
 
 mod usage;
+mod wait_reasons;
 
 use std::{
     collections::VecDeque,
@@ -11,8 +12,9 @@ use std::{
 use parking_lot::Mutex;
 use protocol::{ActivationId, ByteSize, FullyQualifiedName};
 use whisp_admin_api::{Audience, MemoryUsage};
-use whisp_containers::{AcquireError, Need, PoolKey};
+use whisp_containers::{AcquireError, Need, pool_state::WaitCause};
 
+pub use self::wait_reasons::WaitReasons;
 use crate::context::Context;
 
 const LOG_TARGET: &str = "node::invoke::shortage";
@@ -26,7 +28,7 @@ const SNAPSHOT_LIFETIME: Duration = Duration::from_millis(250);
 /// Web actions and sequences do not take their entries, so the oldest are dropped.
 const MAX_TIMEOUTS: usize = 1024;
 
-/// A container that does not fit.
+/// A container that the node does not admit.
 #[derive(Debug, Clone)]
 pub struct Shortage {
     pub action: FullyQualifiedName,
@@ -36,29 +38,62 @@ pub struct Shortage {
 
 #[derive(Debug, Clone)]
 enum Obstacle {
-    Occupied(Arc<MemoryUsage>),
+    Waiting(WaitCause, Arc<MemoryUsage>),
     TooLarge { largest: ByteSize },
 }
 
 impl Shortage {
     /// A clause without its subject.
     pub fn cause(&self, audience: Audience<'_>) -> String {
-        let obstacle = match &self.obstacle {
-            Obstacle::TooLarge { largest } => format!("at most {} MB for a container", largest.as_mib()),
-            Obstacle::Occupied(usage) => {
-                format!("{} MB and uses {}", usage.total >> 20, usage.describe(audience).join(", "))
+        let needs = format!("needs {} MB of memory", self.needed.as_mib());
+        let (cause, usage) = match &self.obstacle {
+            Obstacle::TooLarge { largest } => {
+                return format!("{needs}, but the node has at most {} MB for a container", largest.as_mib());
             }
+            Obstacle::Waiting(cause, usage) => (cause, usage),
         };
-        format!("needs {} MB of memory, but the node has {obstacle}", self.needed.as_mib())
+        let mut lacks = format!("{needs}, but the node has {} MB", usage.total >> 20);
+        let uses = usage.describe(audience);
+        if !uses.is_empty() {
+            lacks = format!("{lacks} and uses {}", uses.join(", "));
+        }
+        match cause {
+            WaitCause::Cpu => "waits for a free core, and its time limit has not begun".to_owned(),
+            WaitCause::Instances => "waits because its limit `instances` allows no further container".to_owned(),
+            WaitCause::Memory => lacks,
+            WaitCause::ServerReserve => {
+                format!("{lacks}; the rest is reserved for servers, or for an earlier task or worker")
+            }
+            WaitCause::ChildReserve => {
+                format!("{lacks}; the rest is reserved for the calls that running actions may make")
+            }
+            WaitCause::Deadlock => {
+                format!(
+                    "is in a deadlock with its callers, which hold the memory or the instances that it waits for: it {lacks}"
+                )
+            }
+        }
     }
 
     /// Sentences with the cause and the remedy. `subject` is the beginning, such as "The worker".
     pub(crate) fn explain(&self, subject: &str, audience: Audience<'_>) -> String {
+        let cause = self.cause(audience);
         let limits = match self.obstacle {
+            Obstacle::Waiting(WaitCause::Cpu | WaitCause::Instances, _) => return format!("{subject} {cause}."),
             Obstacle::TooLarge { .. } => "its memory limit",
-            Obstacle::Occupied(_) => "the memory limits of apps and actions",
+            Obstacle::Waiting(WaitCause::ServerReserve, _) => "--memory, or an app's --task-memory or --worker-memory",
+            Obstacle::Waiting(..) => "the memory limits of apps and actions",
         };
-        format!("{subject} {}. Lower {limits}, or have an operator raise the node's --memory.", self.cause(audience))
+        format!("{subject} {cause}. Lower {limits}, or have an operator raise the node's --memory.")
+    }
+
+    /// Whether more memory would help. A queue for cores or instances is no problem of the node.
+    fn is_of_memory(&self) -> bool {
+        !matches!(self.obstacle, Obstacle::Waiting(WaitCause::Cpu | WaitCause::Instances, _))
+    }
+
+    fn is_deadlock(&self) -> bool {
+        matches!(self.obstacle, Obstacle::Waiting(WaitCause::Deadlock, _))
     }
 }
 
@@ -86,7 +121,9 @@ impl Shortages {
     fn record(&self, shortage: &Shortage) {
         let now = Instant::now();
         let previous = self.latest.lock().replace((now, shortage.clone()));
-        if previous.is_none_or(|(at, _)| now >= at + RETENTION) {
+        if previous
+            .is_none_or(|(at, earlier)| now >= at + RETENTION || shortage.is_deadlock() && !earlier.is_deadlock())
+        {
             let cause = shortage.cause(Audience::Operator);
             tracing::warn!(target: LOG_TARGET, action = %shortage.action, cause, "short of memory for containers");
         }
@@ -102,14 +139,21 @@ struct Snapshot {
     usage: Arc<MemoryUsage>,
     /// The bytes that no container in use holds.
     available: u64,
-    /// The pools that wait for memory, and since when. The longest wait is first.
-    waiting: Vec<(Instant, Arc<Need>)>,
+    /// The pools that wait, since when and for what. Deadlocks are first, and then the longest waits.
+    waiting: Vec<(Instant, WaitCause, Arc<Need>)>,
 }
 
 impl Snapshot {
-    fn shortage(&self, need: &Need) -> Shortage {
-        let obstacle = Obstacle::Occupied(Arc::clone(&self.usage));
+    fn shortage(&self, need: &Need, cause: WaitCause) -> Shortage {
+        let is_reserve = matches!(cause, WaitCause::ServerReserve | WaitCause::ChildReserve);
+        let cause = if is_reserve && self.available < need.memory.bytes() { WaitCause::Memory } else { cause };
+        let obstacle = Obstacle::Waiting(cause, Arc::clone(&self.usage));
         Shortage { action: need.key.action.clone(), needed: need.memory, obstacle }
+    }
+
+    fn waits(&self, at_least: Duration) -> impl Iterator<Item = (&Need, Shortage)> {
+        let long = self.waiting.iter().filter(move |(since, ..)| *since + at_least <= self.taken);
+        long.map(|(_, cause, need)| (&**need, self.shortage(need, *cause)))
     }
 }
 
@@ -123,25 +167,30 @@ impl Context {
             // Built-in actions need no memory, and a slow start can miss a deadline too.
             AcquireError::Full | AcquireError::Deadline if need.memory.bytes() > 0 => {
                 let snapshot = self.memory_snapshot();
-                let is_short = snapshot.available < need.memory.bytes() || !snapshot.waiting.is_empty();
-                is_short.then(|| snapshot.shortage(need))?
+                let own = snapshot.waiting.iter().find(|(.., waiting)| waiting.key == need.key);
+                let is_short = snapshot.available < need.memory.bytes()
+                    || snapshot.waiting.iter().any(|(_, cause, _)| *cause == WaitCause::Memory);
+                snapshot.shortage(need, own.map(|(_, cause, _)| *cause).or(is_short.then_some(WaitCause::Memory))?)
             }
             _ => return None,
         };
-        self.shortages.record(&shortage);
+        if shortage.is_of_memory() {
+            self.shortages.record(&shortage);
+        }
         Some(shortage)
     }
 
-    /// The shortage of a pool that `is_wanted`, if it has waited for memory for `at_least`.
-    pub fn memory_wait(&self, at_least: Duration, is_wanted: impl Fn(&PoolKey) -> bool) -> Option<Shortage> {
-        let snapshot = self.pools.may_lack_memory().then(|| self.memory_snapshot())?;
-        let (since, need) = snapshot.waiting.iter().find(|(_, need)| is_wanted(&need.key))?;
-        (*since + at_least <= snapshot.taken).then(|| snapshot.shortage(need))
+    /// The shortage of a pool that `is_wanted`, if it has waited for `at_least`.
+    pub fn memory_wait(&self, at_least: Duration, is_wanted: impl Fn(&Need) -> bool) -> Option<Shortage> {
+        let snapshot = self.pools.has_queue().then(|| self.memory_snapshot())?;
+        snapshot.waits(at_least).find(|(need, _)| is_wanted(need)).map(|(_, shortage)| shortage)
     }
 
     /// The latest refusal or long wait, if it is recent. Each load report calls this, so no long wait is missed.
     pub fn recent_shortage(&self) -> Option<Shortage> {
-        if let Some(shortage) = self.memory_wait(LONG_WAIT, |_| true) {
+        if self.pools.has_queue()
+            && let Some((_, shortage)) = self.memory_snapshot().waits(LONG_WAIT).find(|(_, it)| it.is_of_memory())
+        {
             self.shortages.record(&shortage);
         }
         self.shortages.recent(Instant::now())
@@ -161,9 +210,10 @@ impl Context {
         let report = self.pools.memory_report();
         let usage = Arc::new(usage::summarize(&report, |app| self.streams.of(app) > 0));
         let available = report.total.saturating_sub(report.pools.iter().map(|pool| pool.busy).sum());
-        let waiting = report.pools.into_iter().filter_map(|pool| Some((pool.waits_since?, pool.need)));
-        let mut waiting: Vec<(Instant, Arc<Need>)> = waiting.collect();
-        waiting.sort_by_key(|(since, _)| *since);
+        let waiting =
+            report.pools.into_iter().filter_map(|pool| pool.wait.map(|(since, cause)| (since, cause, pool.need)));
+        let mut waiting: Vec<(Instant, WaitCause, Arc<Need>)> = waiting.collect();
+        waiting.sort_by_key(|(since, cause, _)| (*cause != WaitCause::Deadlock, *since));
         Snapshot { taken: Instant::now(), usage, available, waiting }
     }
 }

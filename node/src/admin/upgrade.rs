@@ -14,11 +14,11 @@ use actix_web::{
     web::{Data, Json, ServiceConfig, get, post},
 };
 use protocol::{
-    entity::Entity,
+    entity::{Action, Entity},
     level::{Feature, FeatureLevel},
 };
 use raft_store::{MetaReader, StoreError};
-use whisp_admin_api::{Confirmation, FinalizePlan, PublicActions};
+use whisp_admin_api::{AffectedActions, Confirmation, FinalizePlan};
 use whisp_base::task;
 use whisp_cluster::{
     entities::{EntityError, decode},
@@ -38,7 +38,7 @@ static DIGEST_KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 enum UpgradeError {
     #[error(transparent)]
     Finalize(#[from] FinalizeError),
-    #[error("failed to list the actions that would become public: {0}")]
+    #[error("failed to list the actions that finalizing affects: {0}")]
     List(#[from] EntityError),
     #[error("not finalized: the list of actions that would become public has changed; run the command again")]
     ListChanged,
@@ -80,27 +80,35 @@ async fn finalize(admin: Data<AdminState>, confirmation: Json<Confirmation>) -> 
 
 async fn plan(groups: &Groups) -> Result<FinalizePlan, UpgradeError> {
     let level = groups.check_finalize().await?;
-    let mut public_actions = PublicActions::default();
+    let mut public_actions = AffectedActions::default();
     if level < Feature::WebActions.required_level() {
-        let meta = groups.store().meta();
-        let listed = task::blocking(move || exported_actions(&meta)).await;
-        public_actions = listed.map_err(|error| EntityError::from(StoreError::Failed(error.to_string())))??;
+        let is_exported =
+            |action: &Action| action.annotations.get("web-export").is_some_and(|value| value.as_str() == "true");
+        public_actions = list_actions(groups, is_exported).await?;
     }
-    Ok(FinalizePlan { level, target_level: FeatureLevel::NEWEST, public_actions })
+    let mut capped_actions = AffectedActions::default();
+    if level < FeatureLevel::INCARNATIONS {
+        capped_actions = list_actions(groups, |action| action.limits.instances.is_some_and(|cap| cap > 0)).await?;
+    }
+    Ok(FinalizePlan { level, target_level: FeatureLevel::NEWEST, public_actions, capped_actions })
 }
 
-/// Scans all entities for actions whose `web-export` annotation is JSON `true`. Blocks.
-fn exported_actions(meta: &MetaReader) -> Result<PublicActions, EntityError> {
-    let (mut exported, mut digest, mut failure) = (PublicActions::default(), DIGEST_KEY.build_hasher(), None);
+async fn list_actions(groups: &Groups, is_affected: fn(&Action) -> bool) -> Result<AffectedActions, EntityError> {
+    let meta = groups.store().meta();
+    let listed = task::blocking(move || scan_actions(&meta, is_affected)).await;
+    listed.map_err(|error| EntityError::from(StoreError::Failed(error.to_string())))?
+}
+
+/// Visits all entities. Blocks.
+fn scan_actions(meta: &MetaReader, is_affected: fn(&Action) -> bool) -> Result<AffectedActions, EntityError> {
+    let (mut affected, mut digest, mut failure) = (AffectedActions::default(), DIGEST_KEY.build_hasher(), None);
     meta.visit_entities(&mut |name, stored| {
         match decode(&name, &stored.value) {
-            Ok(Entity::Action(action))
-                if action.annotations.get("web-export").is_some_and(|value| value.as_str() == "true") =>
-            {
+            Ok(Entity::Action(action)) if is_affected(&action) => {
                 name.hash(&mut digest);
-                exported.count += 1;
-                if exported.names.len() < MAX_LISTED {
-                    exported.names.push(name.to_string());
+                affected.count += 1;
+                if affected.names.len() < MAX_LISTED {
+                    affected.names.push(name.to_string());
                 }
             }
             Ok(_) => {}
@@ -111,5 +119,5 @@ fn exported_actions(meta: &MetaReader) -> Result<PublicActions, EntityError> {
         }
         ControlFlow::Continue(())
     })?;
-    failure.map_or_else(|| Ok(PublicActions { digest: digest.finish(), ..exported }), Err)
+    failure.map_or_else(|| Ok(AffectedActions { digest: digest.finish(), ..affected }), Err)
 }

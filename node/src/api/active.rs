@@ -60,6 +60,9 @@ pub(super) struct ActiveDocument<'a> {
     /// Set if it is queued behind earlier work with its ordering key.
     #[serde(skip_serializing_if = "Option::is_none")]
     waits_for: Option<&'a Predecessor>,
+    /// Set if it waits for admission.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    wait_reason: Option<&'a str>,
 }
 
 #[derive(Serialize)]
@@ -88,6 +91,7 @@ impl<'a> ActiveDocument<'a> {
             due,
             current,
             waits_for,
+            wait_reason: None,
         }
     }
 }
@@ -110,8 +114,12 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
     let page: &[Active] = active.get(paging.skip..).unwrap_or_default();
     let ids: Vec<ActivationId> = page.iter().map(|active| active.current.id).collect();
     let predecessors = call.state.activations.predecessors(&namespace, ids).await?;
-    let documents =
-        page.iter().zip(&predecessors).map(|(active, ahead)| ActiveDocument::new(&namespace, active, ahead.as_ref()));
+    let reasons = call.state.invoker.wait_reasons(&namespace).await;
+    let documents = page.iter().zip(&predecessors).map(|(active, ahead)| {
+        let awaits_admission = active.state == ActiveState::Queued && ahead.is_none();
+        let wait_reason = reasons.of_activation(&active.current.name).filter(|_| awaits_admission);
+        ActiveDocument { wait_reason, ..ActiveDocument::new(&namespace, active, ahead.as_ref()) }
+    });
     Ok(respond::ok(&documents.collect::<Vec<_>>()))
 }
 

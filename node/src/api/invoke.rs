@@ -82,12 +82,8 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
     drop(body);
     check_runnable(call, &action).await?;
     let invoker = &call.state.invoker;
-    let transaction_id = match wanted.wait {
-        Some(wait) => {
-            ordered_calls::with_call_chain(invoker, call.request(), &call.transaction, call.received_ms, wait)
-        }
-        None => call.transaction.clone(),
-    };
+    let transaction_id =
+        ordered_calls::with_call_chain(invoker, call.request(), &call.transaction, call.received_ms, wanted.wait);
     let invocation = Invocation {
         identity: call.caller.clone(),
         action,

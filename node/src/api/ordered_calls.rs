@@ -72,17 +72,16 @@ pub(super) async fn accept(
     }
 }
 
-/// The transaction ID `id` of a blocking call, with the [`CallChain`] of the action that sent `request`, if any.
+/// The transaction ID `id` of a call, with the [`CallChain`] of the action that sent `request`, if any.
 pub(super) fn with_call_chain(
     invoker: &Invoker,
     request: &HttpRequest,
     id: &TransactionId,
     received_ms: u64,
-    wait: Duration,
+    wait: Option<Duration>,
 ) -> TransactionId {
     let from_header = || Some(CallChain::carried_by(request.headers().get(REQUEST_ID)?.to_str().ok()?));
-    let sent = invoker.chain_of_container(peer_address(request)).or_else(from_header).unwrap_or_default();
-    let chain = sent.for_blocking_call(received_ms, wait.as_millis() as u64);
+    let chain = invoker.chain_of_request(peer_address(request), from_header, received_ms, wait);
     if chain.is_empty() { id.clone() } else { TransactionId(chain.appended_to(&id.0).into()) }
 }
 

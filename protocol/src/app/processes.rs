@@ -45,6 +45,11 @@ pub struct AppProcesses {
     pub stop_grace_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task_timeout_ms: Option<u64>,
+    /// The memory limits of tasks and of workers, if they differ from the servers'. They need feature level 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task_memory_mb: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub worker_memory_mb: Option<u32>,
 }
 
 impl AppProcesses {

@@ -58,6 +58,9 @@ fn work_that_waits_for_memory_says_what_holds_it() {
     assert_eq!(call.status, 202);
     assert_contains(&json!(call.headers["x-whisp-wait-reason"]), &format!("The action {EXPLANATION}"));
     wait_for_text(&format!("The app {EXPLANATION}"), || user.ok(&["app", "get", "shop"]));
+    Visitor::new(node.address(), "hidden").json("/");
+    api.put("/actions/chat?overwrite=true&rollout=true", &server(&[])).expect(200);
+    wait_for_text(&format!("The app {EXPLANATION}"), || api.get("/rollouts/chat").text);
 
     let holders = "uses 256 MB for neighbour/hidden (open streams), 256 MB for tester/chat (open streams)";
     wait_for_text(holders, || node.command(&["status"]));

@@ -3,6 +3,7 @@
 use std::{fs, process::Command};
 
 use cluster_tests::{
+    apps::{self, Visitor},
     archive::Zip,
     client::{ActionOptions, Api},
     is_root, machine,
@@ -84,6 +85,10 @@ fn garbage_and_then_paused_containers_go_before_state_is_refused() {
         assert!(node.metric("node_disk_free_bytes") < STATE_LEVEL as f64);
         assert_eq!(store("b"), 503);
         assert_eq!(node.metric(PAUSED), 1.0, "another eviction would not help");
+
+        leave(&data, (96 << 20) + 2 * CODE_BYTES);
+        apps::deploy(&api, "shop", &apps::server(&[]));
+        Visitor::new(node.address(), "shop").json("/");
         node.stop();
         unmount(&data, UnmountFlags::empty()).unwrap();
     });

@@ -132,8 +132,7 @@ fn an_export_deploys_to_the_same_entities_in_another_namespace() {
     let key = node.create_user("receiver");
     let deploy = ["deploy", "-p", "out/project", "--auth", &key];
     let deployed = user.run(&deploy);
-    assert_eq!((deployed.code, deployed.stderr.lines().count()), (0, 1), "{deployed:#?}");
-    assert!(deployed.stderr.contains("Whisp ignores `instances`"), "{deployed:#?}");
+    assert_eq!((deployed.code, deployed.stderr.lines().count()), (0, 0), "{deployed:#?}");
     let receiver = Api::new(node.address(), &key);
     let (original, copy) = (portable(&api, "tester"), portable(&receiver, "receiver"));
     for (name, entity) in original.as_object().unwrap() {

@@ -86,6 +86,8 @@ fn upgrade_single_node(fixture: &Fixture, node: &mut TestNode) {
         "target_level": NEWEST,
         "public_actions": PUBLIC_ACTIONS,
         "public_action_count": 2,
+        "capped_actions": [],
+        "capped_action_count": 0,
     });
     assert_eq!(finalize(node), expected);
     create_new_entities(node);

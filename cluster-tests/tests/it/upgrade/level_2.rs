@@ -114,6 +114,8 @@ fn upgrade(fixture: &Fixture, mut node: TestNode, run: Run) {
         "target_level": NEWEST,
         "public_actions": [],
         "public_action_count": 0,
+        "capped_actions": [],
+        "capped_action_count": 0,
     });
     assert_eq!(finalize(&node), expected);
     assert_eq!(wait_for_stage(&node, NEWEST, "none")["members"][0]["data_version"], NEWEST);

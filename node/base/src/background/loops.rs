@@ -37,6 +37,7 @@ loops! {
     USAGE: Node "usage";
     THROTTLE: Node "throttle";
     // Containers.
+    ADMISSION: Node "admission";
     LOAD_REPORTS: Node "load-reports";
     KINDS: Node "kinds";
     MIN_WARM: Node "min-warm";

@@ -7,7 +7,7 @@ use std::{
 
 use protocol::level::FeatureLevel;
 use serde_json::{Value, json};
-use whisp_admin_api::{Confirmation, Done, FinalizePlan};
+use whisp_admin_api::{AffectedActions, Confirmation, Done, FinalizePlan};
 
 use crate::{CliError, Target, client, confirm, print};
 
@@ -61,17 +61,25 @@ impl Finalize {
 }
 
 fn summary(plan: &FinalizePlan) -> String {
-    let FinalizePlan { level, target_level, public_actions } = plan;
+    let FinalizePlan { level, target_level, public_actions, capped_actions } = plan;
     let mut text = format!(
         "Finalizing raises the feature level from {level} to {target_level}. \
          It cannot be undone: older versions can no longer run in this cluster.\n"
     );
+    if capped_actions.count > 0 {
+        text += "These actions have the limit `instances`, which begins to cap their containers:\n";
+        text += &list(capped_actions);
+    }
     if public_actions.count == 0 {
         return text + "No action becomes public.\n";
     }
     text += "These actions have the annotation `web-export` and become public web actions:\n";
-    text.extend(public_actions.names.iter().map(|name| format!("  {name}\n")));
-    match public_actions.count.saturating_sub(public_actions.names.len()) {
+    text + &list(public_actions)
+}
+
+fn list(actions: &AffectedActions) -> String {
+    let text: String = actions.names.iter().map(|name| format!("  {name}\n")).collect();
+    match actions.count.saturating_sub(actions.names.len()) {
         0 => text,
         more => format!("{text}  and {more} more\n"),
     }
@@ -84,5 +92,7 @@ fn outcome(plan: &FinalizePlan, finalized: bool) -> Value {
         "target_level": plan.target_level,
         "public_actions": plan.public_actions.names,
         "public_action_count": plan.public_actions.count,
+        "capped_actions": plan.capped_actions.names,
+        "capped_action_count": plan.capped_actions.count,
     })
 }

@@ -22,6 +22,7 @@ mod app;
 mod arguments;
 mod attach;
 mod container;
+mod cpu;
 pub(super) mod credentials;
 mod engine;
 mod extra;
@@ -296,7 +297,7 @@ impl Shared {
         body.entrypoint = entrypoint;
         let (claim, error) = match self.create_and_start(&body, &image, claim.name(), output).await {
             Ok(()) => match DockerContainer::new(self.parts(claim, &image)).await {
-                Ok(container) => return Ok(container),
+                Ok(container) => return Ok(cpu::with_meter(container, &body)),
                 Err(failed) => failed,
             },
             Err(error) => (claim, error),
@@ -389,6 +390,10 @@ impl Shared {
 impl Backend for DockerBackend {
     fn name(&self) -> &'static str {
         "docker"
+    }
+
+    fn cores(&self) -> Option<usize> {
+        cpu::cores(&self.shared.common)
     }
 
     fn can_shrink(&self) -> bool {

@@ -23,6 +23,7 @@ pub use self::prefetch::{PrefetchOutcome, PrefetchRequest};
 pub use crate::shrink::Footprint;
 use crate::{
     built::{BuildOffer, PreparedBuild},
+    cpu_meter::CpuMeter,
     logs::{LogMask, LogWatcher},
     runtime::Endpoint,
 };
@@ -103,6 +104,12 @@ pub trait Backend: Send + Sync + 'static {
         false
     }
 
+    /// The cores that its containers share. `None` if they have no [`Container::cpu_meter`].
+    #[doc(hidden)]
+    fn cores(&self) -> Option<usize> {
+        None
+    }
+
     /// Warnings for `whisp status`, such as a missing sandbox.
     fn warnings(&self) -> Vec<String>;
 
@@ -172,6 +179,12 @@ pub trait Container: Send + Sync {
     /// The source address of its connections to the node, if no other container shares it.
     #[doc(hidden)]
     fn source_address(&self) -> Option<std::net::IpAddr> {
+        None
+    }
+
+    /// `None` if the node cannot see its processes. Its calls then need no CPU permit.
+    #[doc(hidden)]
+    fn cpu_meter(&self) -> Option<&Arc<CpuMeter>> {
         None
     }
 

@@ -229,7 +229,8 @@ impl ProcessBackend {
         }
         config.sandbox.read_only.extend(files.mounts().chain(runtimes.read_only()));
         let socket_dir = config.overlap.then(|| SocketDir::open(&config.state_dir)).transpose().map_err(failed)?;
-        let reserve = ByteSize(DiskLevels::new(options.min_free_disk.map_or(0, ByteSize::bytes)).caches);
+        let levels = DiskLevels::new(options.min_free_disk.map_or(0, ByteSize::bytes));
+        let (reserve, start_reserve) = (ByteSize(levels.caches), ByteSize(levels.writes));
         let toolchains = Toolchains::open(options.toolchains, &config, &runtimes, reserve).map_err(failed)?;
         config.sandbox.read_only.extend(toolchains.read_only());
         let size = Some(options.scratch.unwrap_or(DEFAULT_SCRATCH)).filter(|size| size.bytes() > 0);
@@ -256,7 +257,7 @@ impl ProcessBackend {
             maven: options.maven_repository_url,
             cargo: options.cargo_index_url,
         };
-        let spool = Spool { directory: config.state_dir.clone(), reserve };
+        let spool = Spool { directory: config.state_dir.clone(), reserve, start_reserve };
         let jobs = Jobs::new(
             Arc::clone(&host),
             &launchers.program,
@@ -268,7 +269,7 @@ impl ProcessBackend {
         let jobs = Arc::new(jobs);
         let open_caches = || -> io::Result<_> {
             let capacity = options.code_cache.unwrap_or(DEFAULT_CODE_CACHE);
-            let code = CodeCache::open(&config.state_dir.join("code"), capacity, reserve, Arc::clone(&jobs))?;
+            let code = CodeCache::open(&config.state_dir.join("code"), capacity, start_reserve, Arc::clone(&jobs))?;
             let installations = config.state_dir.join("installations");
             let builder = Builder::open(&installations, reserve, jobs, options.builds)?;
             Ok((Arc::new(code), Arc::new(builder)))
@@ -292,7 +293,7 @@ impl ProcessBackend {
             code,
             builder,
             images: None,
-            reserve,
+            reserve: start_reserve,
             launchers,
             zygotes,
             log_capacity,
@@ -382,6 +383,11 @@ impl Backend for ProcessBackend {
 
     fn disk_stores(&self) -> disk_stores::DiskStores {
         disk_stores::DiskStores::of(self)
+    }
+
+    fn cores(&self) -> Option<usize> {
+        // Containers inherit the node's affinity and quota, which this respects.
+        std::thread::available_parallelism().ok().map(usize::from)
     }
 
     fn can_shrink(&self) -> bool {

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use protocol::{NodeId, peer::gossip::NodeLoad};
 
 use super::LocalState;
+use crate::pool_state::WaitCause;
 
 /// Cost factor for a node without an idle container: a cold start takes more CPU time than most activations.
 const COLD_START_COST: f32 = 2.0;
@@ -113,6 +114,16 @@ pub fn better_place<'a>(own: &NodeLoad, others: impl Iterator<Item = Known<'a>>,
 /// draining.
 pub fn has_vacancy<'a>(own: &NodeLoad, others: impl Iterator<Item = Known<'a>>, wish: &Wish) -> bool {
     better_place(own, others.filter(|other| own.draining || has_container(other.load, wish)), wish).is_some()
+}
+
+/// Whether a peer with `load` may start work at once that waits for `cause` here. Loads show only the memory directly.
+pub fn may_relieve(cause: WaitCause, load: &NodeLoad, wish: &Wish) -> bool {
+    match cause {
+        WaitCause::Memory | WaitCause::Deadlock => true,
+        WaitCause::Cpu | WaitCause::Instances | WaitCause::ServerReserve | WaitCause::ChildReserve => {
+            load.queued == 0 || load.has_idle(wish.key)
+        }
+    }
 }
 
 /// Estimated slowdown relative to the best case. `left` discounts the load; `start` is the cold start factor.

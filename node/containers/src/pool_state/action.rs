@@ -7,13 +7,15 @@ use std::{
 };
 
 use super::{
-    ActionId, Held, Share, WaiterId,
+    ActionId, ContainerId, Held, Share, WaitCause, WaiterId,
     counters::Usage,
+    cpu_use::CpuHistory,
     eviction::Rank,
     history::History,
+    leases::LeasedContainer,
     warm_ups::{Stage, WarmUps},
 };
-use crate::{Need, StartKind, app::KIND_PREFIX, memory::Ticket, report::ActionReport};
+use crate::{Need, StartKind, memory::Ticket, need::WorkClass, report::ActionReport};
 
 /// A container nobody uses.
 #[derive(Debug)]
@@ -29,6 +31,8 @@ pub(super) struct Waiter<W> {
     pub ticket: Ticket,
     pub reply: W,
     pub since: Instant,
+    /// The number of activations above it.
+    pub depth: u8,
 }
 
 /// A container that several activations use at once.
@@ -63,6 +67,15 @@ pub(super) enum Released<C> {
 #[derive(Debug)]
 pub(super) struct Action<C, W> {
     pub need: Arc<Need>,
+    pub class: WorkClass,
+    /// From the [`AdmissionTerms`](crate::need::AdmissionTerms) of its waiters.
+    pub max_containers: Option<usize>,
+    pub may_call: bool,
+    pub server_bytes: u64,
+    /// Whether surveys and reviews visit it.
+    pub is_active: bool,
+    pub last_admission: Option<Instant>,
+    pub last_wait_cause: WaitCause,
     /// Set while admission knows the action: while it has containers, waiters or a minimum.
     pub id: Option<ActionId>,
     /// The action's entry in the eviction order, if any.
@@ -70,6 +83,7 @@ pub(super) struct Action<C, W> {
     /// Likewise in the order of pausing.
     pub pause_rank: Option<Instant>,
     pub history: History,
+    pub cpu: CpuHistory,
     /// The number of containers to keep without calls.
     pub minimum: usize,
     /// Its containers are never paused.
@@ -84,6 +98,7 @@ pub(super) struct Action<C, W> {
     pub paused: VecDeque<(Idle<C>, Instant)>,
     /// Activations that have a container.
     pub busy: usize,
+    pub leased: Vec<LeasedContainer>,
     /// Shared containers in use. Empty if the action's concurrency is 1.
     pub shared: Vec<Shared<C>>,
     /// Pauses in progress. They cannot be cancelled, but a waiter may claim one to resume it right afterwards.
@@ -105,8 +120,18 @@ pub(super) struct Action<C, W> {
 }
 
 impl<C, W> Action<C, W> {
-    pub fn new(need: Arc<Need>) -> Self {
+    pub fn new(need: Arc<Need>, cores: Option<f32>) -> Self {
+        let class = need.class();
         Self {
+            class,
+            max_containers: None,
+            may_call: false,
+            server_bytes: need.memory.bytes(),
+            is_active: false,
+            last_admission: None,
+            last_wait_cause: WaitCause::Memory,
+            cpu: CpuHistory::new(cores.filter(|_| class == WorkClass::Function)),
+            leased: Vec::new(),
             warm_ups: WarmUps::new(need.memory.bytes()),
             need,
             id: None,
@@ -167,6 +192,31 @@ impl<C, W> Action<C, W> {
     /// Containers in use.
     pub fn used(&self) -> usize {
         if self.need.slots == 1 { self.busy } else { self.shared.len() }
+    }
+
+    /// The coming containers that admitted waiters will use.
+    pub fn promised(&self) -> usize {
+        self.coming().min(self.admitted)
+    }
+
+    /// Whether a container that others will use anyway has a slot that is not reserved.
+    pub fn has_pending_shared_slot(&self) -> bool {
+        let unpromised = (self.coming() - self.promised()) * self.need.slots;
+        self.need.slots > 1 && self.pending_slots() - unpromised > self.admitted
+    }
+
+    pub fn has_free_slot_in(&self, id: ContainerId) -> bool {
+        self.shared.iter().any(|shared| shared.held.id == id && shared.has_free_slot(self.need.slots))
+    }
+
+    /// Whether the policy must consider the action when it decides about others.
+    pub fn is_in_use(&self) -> bool {
+        self.busy + self.admitted > 0 || self.class != WorkClass::Function && !self.waiters.is_empty()
+    }
+
+    /// What its waiters that are not admitted wait for.
+    pub fn wait_cause(&self) -> Option<WaitCause> {
+        (self.waiters.len() > self.admitted).then_some(self.last_wait_cause)
     }
 
     /// Queued starts that are no longer needed.
@@ -237,16 +287,16 @@ impl<C, W> Action<C, W> {
     }
 
     pub fn usage(&self) -> Usage {
-        let long_running_bytes = if self.history.is_brief() { 0 } else { self.used() * self.bytes() as usize };
-        let commands = if self.need.key.is_for_commands() { self.used() + self.coming() } else { 0 };
+        let parent_bytes = if self.may_call { (self.used() + self.promised()) * self.bytes() as usize } else { 0 };
+        let commands = if self.class.is_command() { self.used() + self.coming() } else { 0 };
         let command_bytes = commands * self.bytes() as usize;
         Usage {
             leases: self.busy,
             running: self.used(),
             waiters: self.waiters.len(),
-            long_running_bytes,
+            parent_bytes,
             command_bytes,
-            paused_apps: if self.need.kind.starts_with(KIND_PREFIX) { self.paused.len() } else { 0 },
+            paused_apps: if self.class == WorkClass::Server { self.paused.len() } else { 0 },
         }
     }
 
@@ -280,6 +330,7 @@ impl<C: Share, W> Action<C, W> {
 
     /// The handle for the first user of a container that nobody uses.
     pub fn lend(&mut self, held: Held<C>) -> Held<C> {
+        self.leased.push(LeasedContainer::new(held.id, held.start == StartKind::Warm));
         if self.need.slots == 1 {
             return held;
         }
@@ -300,6 +351,17 @@ impl<C: Share, W> Action<C, W> {
 
     /// Releases one user's handle. If `condemned`, the container must not be reused.
     pub fn leave(&mut self, held: Held<C>, condemned: bool) -> Released<C> {
+        let id = held.id;
+        let released = self.leave_slot(held, condemned);
+        if !matches!(released, Released::InUse)
+            && let Some(at) = self.leased.iter().position(|leased| leased.id == id)
+        {
+            self.leased.swap_remove(at);
+        }
+        released
+    }
+
+    fn leave_slot(&mut self, held: Held<C>, condemned: bool) -> Released<C> {
         let at = self.shared.iter().position(|shared| shared.held.id == held.id);
         let Some(Shared { held: kept, users, mut sharing }) = at.map(|at| self.shared.swap_remove(at)) else {
             return if condemned { Released::Condemned(held) } else { Released::Free(held) };

@@ -1,8 +1,8 @@
 //! One action's pool behind its own lock, and the warm path, which takes no other lock.
 //!
-//! The warm path is open while the action has no waiters and the node's [`Gate`](crate::memory::Gate) is open.
-//! Otherwise a container that is taken or returned concerns admission, and goes through
-//! [`PoolState`](super::PoolState).
+//! The warm path is open while the action has no waiters, the policy has nothing to decide about it, and the node's
+//! [`Gate`](crate::memory::Gate) is open. Otherwise a container that is taken or returned concerns admission, and goes
+//! through [`PoolState`](super::PoolState).
 
 use std::{
     ops::{Deref, DerefMut},
@@ -11,10 +11,11 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
+use protocol::peer::gossip::NodeLoad;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ActionId, ContainerId, Counters, Held, Idle, Limits, Observation, Share,
+    ActionId, ContainerId, Counters, Held, Idle, Limits, Observation, Share, WaitCause,
     action::{Action, Released, Sharing},
     counters::Usage,
 };
@@ -37,7 +38,7 @@ impl<C: Share, W> ActionPool<C, W> {
     /// Leases a free slot of a shared container, or else a recently used idle container.
     pub fn take_warm(&self) -> Option<(ActionId, Held<C>)> {
         let mut action = self.lock();
-        if !action.waiters.is_empty() || !self.counters.gate.is_open() {
+        if !self.may_skip_admission(&action) || !self.counters.gate.is_open() {
             return None;
         }
         if let Some(held) = action.take_shared_slot() {
@@ -45,6 +46,9 @@ impl<C: Share, W> ActionPool<C, W> {
             return Some((action.id(), held));
         }
         let at = preferred(&action.idle, C::is_local)?;
+        if action.may_call && !self.counters.has_room_for_parent(action.bytes()) {
+            return None;
+        }
         if !self.counters.gate.try_take(action.bytes()) {
             return None;
         }
@@ -60,7 +64,7 @@ impl<C: Share, W> ActionPool<C, W> {
         observation.inspect(|observation| action.history.observe(*observation, now));
         let shared = action.shared.iter().find(|shared| shared.held.id == held.id);
         let gate = &self.counters.gate;
-        let is_local = action.waiters.is_empty()
+        let is_local = self.may_skip_admission(&action)
             && !action.is_obsolete
             && match shared.map(|shared| (shared.sharing, shared.users)) {
                 None | Some((Sharing::Open, 1)) => action.is_ranked_before(now) && gate.try_put(held.bytes),
@@ -76,6 +80,12 @@ impl<C: Share, W> ActionPool<C, W> {
         }
         None
     }
+
+    fn may_skip_admission(&self, action: &Action<C, W>) -> bool {
+        action.waiters.is_empty()
+            && !action.needs_admission()
+            && action.fits_window(self.counters.backfill_window(), Duration::MAX)
+    }
 }
 
 /// The position in `idle`, which ends with the most recently used, of the container to take.
@@ -88,7 +98,7 @@ fn preferred<C>(idle: &[Idle<C>], is_local: impl Fn(&C) -> bool) -> Option<usize
 impl<C, W> ActionPool<C, W> {
     pub fn new(need: Need, counters: &Arc<Counters>) -> Arc<Self> {
         let (hash, need) = (need.key.hash32(), Arc::new(need));
-        let action = Mutex::new(Action::new(Arc::clone(&need)));
+        let action = Mutex::new(Action::new(Arc::clone(&need), counters.cores()));
         Arc::new(Self { need, hash, counters: Arc::clone(counters), action })
     }
 
@@ -97,7 +107,17 @@ impl<C, W> ActionPool<C, W> {
     pub fn idle_hash(&self) -> Option<u32> {
         let action = self.lock();
         let can_resume = !action.paused.is_empty() && self.counters.available_bytes() >= action.bytes();
-        (can_resume || action.idle.len() + action.with_free_slot() > 0).then_some(self.hash)
+        let is_held = action.wait_cause().is_some_and(|cause| cause != WaitCause::Memory);
+        (!is_held && (can_resume || action.idle.len() + action.with_free_slot() > 0)).then_some(self.hash)
+    }
+
+    /// The node's load for placing a call of this action. Memory that the action may not use does not count as free.
+    pub fn load(&self) -> NodeLoad {
+        let load = NodeLoad { idle: Vec::from_iter(self.idle_hash()), ..self.counters.load() };
+        let action = self.lock();
+        let is_full = action.max_containers.is_some_and(|cap| action.used() + action.promised() >= cap)
+            || action.wait_cause().is_some_and(|cause| !matches!(cause, WaitCause::Memory | WaitCause::Cpu));
+        if is_full { NodeLoad { memory_free_mb: 0, memory_reclaimable_mb: 0, ..load } } else { load }
     }
 
     /// The action's containers, including starting ones.
@@ -121,10 +141,14 @@ impl<C, W> ActionPool<C, W> {
         self.lock().warm_ups.token(id).cloned()
     }
 
-    /// Whether a waiter is not admitted yet.
-    pub fn lacks_memory(&self) -> bool {
-        let action = self.lock();
-        action.waiters.len() > action.admitted
+    /// What the waiters that are not admitted wait for.
+    pub fn wait_cause(&self) -> Option<WaitCause> {
+        self.lock().wait_cause()
+    }
+
+    /// Whether each of its calls needs a free core.
+    pub fn needs_cpu_permit(&self) -> bool {
+        self.lock().cpu.needs_permit()
     }
 
     /// Whether admission knows this pool. If not, it is empty and only its actor can change that.
@@ -153,6 +177,10 @@ pub(super) struct Locked<'a, C, W> {
 impl<C, W> Drop for Locked<'_, C, W> {
     fn drop(&mut self) {
         self.counters.replace(self.before, self.action.usage());
+        if !self.action.is_active && self.action.is_in_use() {
+            self.action.is_active = true;
+            self.counters.activate(self.action.id());
+        }
     }
 }
 

@@ -1,9 +1,9 @@
-//! Node-wide admission: queues a request, finds memory for the waiter at the head of the run buffer, and begins starts.
+//! Node-wide admission: queues a request, finds memory for a waiter, and begins starts.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use protocol::ByteSize;
@@ -11,16 +11,18 @@ use protocol::ByteSize;
 use super::{
     ActionId, ActionPool, ContainerId, Effect, Effects, Held, Idle, Limits, Phase, PoolState, Refusal, Share, WaiterId,
     action::{Action, Waiter},
-    backfill::Candidates,
     eviction::EvictionOrder,
     eviction_delay::EvictionDelay,
     fairness::{FairBuffer, Starts},
+    policy::EvictedServers,
+    queue_pass::PassScope,
     shrinking::PauseOrder,
     warm_ups::Stage,
 };
 use crate::{
     Need,
     memory::{Memory, Ticket},
+    need::AdmissionTerms,
     prewarm::{Cells, StemCell},
 };
 
@@ -46,8 +48,14 @@ pub(super) struct Admission<C, W, E> {
     /// Admitted resumes of shrunk containers, which wait for memory to be released.
     pub resumes: VecDeque<(ActionId, Idle<C>)>,
     pub starts: Starts,
-    pub backfill: Candidates,
-    /// When the last request arrived.
+    /// Calls that run for less than this may overtake the waiters that lack memory.
+    pub backfill_window: Duration,
+    /// Waiters that have lacked memory while others passed them. They keep their turn as the namespaces rotate.
+    pub overtaken: BTreeMap<Ticket, ActionId>,
+    /// Set while a task or worker is admitted, which must not evict the last server of an app with traffic.
+    pub spares_servers: bool,
+    pub evicted_servers: EvictedServers,
+    /// The time of the last request or review.
     pub now: Option<Instant>,
     /// Creations that count against the concurrency limit.
     pub creating: BTreeSet<ContainerId>,
@@ -60,17 +68,22 @@ pub(super) struct Admission<C, W, E> {
 impl<C: Share, W, E> PoolState<C, W, E> {
     /// Handles a request that missed the warm path, creating the action's pool if it has none.
     pub fn acquire(&mut self, need: Need, waiter: WaiterId, reply: W, now: Instant) -> Effects<C, W, E> {
-        let pool = match self.actions.find(&need.key) {
+        let pool = self.pool_for(need);
+        self.enqueue(&pool, AdmissionTerms::default(), waiter, reply, now)
+    }
+
+    pub(super) fn pool_for(&self, need: Need) -> Arc<ActionPool<C, W>> {
+        match self.actions.find(&need.key) {
             Some(id) => Arc::clone(self.actions.pool(id)),
             None => ActionPool::new(need, &self.counters),
-        };
-        self.enqueue(&pool, waiter, reply, now)
+        }
     }
 
     /// Adds a waiter to `pool` and to the run buffer, and serves it at once if possible.
     pub(crate) fn enqueue(
         &mut self,
         pool: &Arc<ActionPool<C, W>>,
+        terms: AdmissionTerms,
         waiter: WaiterId,
         reply: W,
         now: Instant,
@@ -81,9 +94,13 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         let (id, ticket) = (self.actions.register(pool), Ticket(self.node.next_ticket));
         self.node.next_ticket += 1;
         self.node.now = Some(now);
-        self.apply(id, |action, _| action.waiters.push_back(Waiter { id: waiter, ticket, reply, since: now }));
+        let depth = terms.depth.min(AdmissionTerms::MAX_DEPTH);
+        self.apply(id, |action, node| {
+            action.set_terms(terms, node);
+            action.waiters.push_back(Waiter { id: waiter, ticket, reply, since: now, depth });
+        });
         self.node.buffer.push(&pool.need.key.namespace, ticket, id, now);
-        self.serve();
+        self.serve(PassScope::Front(Some(id)));
         if let Some((ticket, id)) = self.node.buffer.shed(&pool.need.key.namespace, ticket) {
             // In a long queue the rejected request was the head, so `update` may admit the next one.
             return self.update(id, |action, node| action.reject(ticket, node));
@@ -91,44 +108,17 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         self.take_effects()
     }
 
-    /// Admits waiters from the head of the run buffer until one does not fit.
-    pub(super) fn serve(&mut self) {
-        let mut passed_over = Vec::new();
-        while let Some((ticket, id)) = self.node.buffer.head() {
-            if !self.admit_to_existing(ticket, id).unwrap_or_else(|| self.admit_to_start(id)) {
-                if self.waits_for_command(id)
-                    && let Some(since) = self.node.buffer.take_head(ticket)
-                {
-                    passed_over.push((ticket, id, since));
-                    continue;
-                }
-                self.backfill(id);
-                // Backfilling may have served the head itself.
-                if self.node.buffer.head() == Some((ticket, id)) {
-                    break;
-                }
-                continue;
-            }
-            self.node.buffer.serve(ticket);
-        }
-        for (ticket, id, since) in passed_over {
-            self.node.buffer.put_back(&self.actions.pool(id).need.key.namespace, ticket, id, since);
-        }
+    /// Admits the waiters that can run, and begins their resumes and starts.
+    pub(super) fn serve(&mut self, scope: PassScope) {
+        self.admit_waiters(scope);
         self.begin_resumes();
         self.begin_starts();
     }
 
-    /// Whether a container of the action `id` fits only after a task or worker has ended. That may take hours, so its
-    /// waiters must not hold up the others.
-    fn waits_for_command(&self, id: ActionId) -> bool {
-        let (need, commands) = (&self.actions.pool(id).need, self.counters.command_bytes());
-        commands > 0 && commands + need.memory.bytes() > self.node.memory.limit()
-    }
-
-    /// Admits the waiter with `ticket` without a start. `Some(false)`: it waits for the memory to resume a container.
-    pub(super) fn admit_to_existing(&mut self, ticket: Ticket, id: ActionId) -> Option<bool> {
-        let is_admitted = self.apply(id, |action, node| action.admit_without_memory(ticket, node));
-        is_admitted.then_some(true).or_else(|| self.admit_to_shrunk(id))
+    /// Admits the waiter with `ticket`, unless it lacks memory.
+    pub(super) fn admit(&mut self, ticket: Ticket, id: ActionId) -> bool {
+        self.apply(id, |action, node| action.admit_without_memory(ticket, node))
+            || self.admit_to_shrunk(id).unwrap_or_else(|| self.admit_to_start(id))
     }
 
     fn admit_to_start(&mut self, id: ActionId) -> bool {
@@ -182,7 +172,10 @@ impl<C, W, E> Admission<C, W, E> {
             pausing_bytes: 0,
             resumes: VecDeque::new(),
             starts: Starts::new(),
-            backfill: Candidates::default(),
+            backfill_window: Duration::MAX,
+            overtaken: BTreeMap::new(),
+            spares_servers: false,
+            evicted_servers: EvictedServers::default(),
             now: None,
             creating: BTreeSet::new(),
             effects: Vec::new(),
@@ -203,7 +196,12 @@ impl<C, W, E> Admission<C, W, E> {
 
     /// Whether containers may be started in advance: no call is waiting for memory or for its start to begin.
     pub fn is_uncontended(&self) -> bool {
-        self.phase == Phase::Open && self.buffer.is_empty() && self.starts.is_empty() && self.resumes.is_empty()
+        self.phase == Phase::Open && !self.is_memory_awaited() && self.starts.is_empty() && self.resumes.is_empty()
+    }
+
+    /// Whether a waiter could use the memory of the next call that ends.
+    pub fn is_memory_awaited(&self) -> bool {
+        self.backfill_window < Duration::MAX
     }
 
     /// Whether `bytes` would fit without the containers that are idle, prewarmed or, if that frees memory, being paused.

@@ -17,12 +17,13 @@ impl<C, W, E> PoolState<C, W, E> {
 
 fn charges<C, W>(action: &Action<C, W>) -> PoolMemory {
     let starting = action.creating + action.warm_ups.claimed() + action.warm_ups.unclaimed();
+    let oldest = action.waiters.iter().skip(action.admitted).map(|waiter| waiter.since).min();
     PoolMemory {
         need: Arc::clone(&action.need),
         busy: action.used() as u64 * action.bytes(),
         starting: starting as u64 * action.bytes(),
         idle: action.unused().map(|idle| idle.held.bytes).sum(),
         is_always_on: action.is_always_on,
-        waits_since: action.waiters.iter().skip(action.admitted).map(|waiter| waiter.since).min(),
+        wait: oldest.zip(action.wait_cause()),
     }
 }

@@ -1,12 +1,19 @@
 //! Totals over all actions, so that reading the node's load takes no lock and visits no action.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
 };
 
+use parking_lot::Mutex;
 use protocol::peer::gossip::NodeLoad;
+use tokio::sync::Notify;
 
+use super::ActionId;
 use crate::memory::{Gate, Memory};
 
 /// One action's contribution to the [`Counters`].
@@ -16,8 +23,8 @@ pub(super) struct Usage {
     /// Containers in use; fewer than `leases` if they are shared.
     pub running: usize,
     pub waiters: usize,
-    /// The memory of the containers in use, unless the action is brief.
-    pub long_running_bytes: usize,
+    /// The memory of the containers in use, if the action may call others.
+    pub parent_bytes: usize,
     /// The memory of tasks and workers.
     pub command_bytes: usize,
     pub paused_apps: usize,
@@ -32,15 +39,22 @@ pub(crate) struct Counters {
     leases: AtomicUsize,
     running: AtomicUsize,
     waiters: AtomicUsize,
-    long_running_bytes: AtomicUsize,
+    parent_bytes: AtomicUsize,
     command_bytes: AtomicUsize,
     paused_apps: AtomicUsize,
     prewarmed_bytes: AtomicU64,
+    cores: AtomicUsize,
+    is_contended: AtomicBool,
+    backfill_window_us: AtomicU64,
+    /// The pools that are in use, or were recently. No other lock is taken under this one.
+    active: Mutex<BTreeSet<ActionId>>,
+    /// Notified when a pool becomes active, a waiter queues or the node stops.
+    pub needs_review: Notify,
 }
 
 impl Counters {
     pub(super) fn new(memory: &Memory) -> Self {
-        let (occupied, leases, running, waiters, long_running_bytes, command_bytes) = Default::default();
+        let (occupied, leases, running, waiters, parent_bytes, command_bytes) = Default::default();
         Self {
             gate: Arc::clone(memory.gate()),
             memory_limit: memory.limit(),
@@ -48,10 +62,15 @@ impl Counters {
             leases,
             running,
             waiters,
-            long_running_bytes,
+            parent_bytes,
             command_bytes,
             paused_apps: AtomicUsize::new(0),
             prewarmed_bytes: AtomicU64::new(0),
+            cores: AtomicUsize::new(0),
+            is_contended: AtomicBool::new(false),
+            backfill_window_us: AtomicU64::new(u64::MAX),
+            active: Mutex::default(),
+            needs_review: Notify::new(),
         }
     }
 
@@ -66,7 +85,7 @@ impl Counters {
         replace(&self.leases, before.leases, after.leases);
         replace(&self.running, before.running, after.running);
         replace(&self.waiters, before.waiters, after.waiters);
-        replace(&self.long_running_bytes, before.long_running_bytes, after.long_running_bytes);
+        replace(&self.parent_bytes, before.parent_bytes, after.parent_bytes);
         replace(&self.command_bytes, before.command_bytes, after.command_bytes);
         replace(&self.paused_apps, before.paused_apps, after.paused_apps);
     }
@@ -79,8 +98,47 @@ impl Counters {
         self.command_bytes.load(Relaxed) as u64
     }
 
-    pub(super) fn long_running_bytes(&self) -> u64 {
-        self.long_running_bytes.load(Relaxed) as u64
+    /// Whether another parent certainly leaves room for children. If not, the policy decides.
+    pub(super) fn has_room_for_parent(&self, bytes: u64) -> bool {
+        let parents = self.parent_bytes.load(Relaxed) as u64;
+        parents == 0 || 2 * (parents + bytes) + self.command_bytes() <= self.memory_limit
+    }
+
+    /// `None` if CPU is not a resource.
+    pub(super) fn cores(&self) -> Option<f32> {
+        Some(self.cores.load(Relaxed) as f32).filter(|cores| *cores > 0.0)
+    }
+
+    pub(super) fn set_cores(&self, cores: usize) {
+        self.cores.store(cores, Relaxed);
+    }
+
+    pub(super) fn active(&self) -> Vec<ActionId> {
+        self.active.lock().iter().copied().collect()
+    }
+
+    pub(super) fn activate(&self, id: ActionId) {
+        self.active.lock().insert(id);
+        self.needs_review.notify_one();
+    }
+
+    pub(super) fn deactivate(&self, id: ActionId) {
+        self.active.lock().remove(&id);
+    }
+
+    pub(super) fn backfill_window(&self) -> Duration {
+        match self.backfill_window_us.load(Relaxed) {
+            u64::MAX => Duration::MAX,
+            micros => Duration::from_micros(micros),
+        }
+    }
+
+    pub(super) fn set_queue(&self, is_contended: bool, backfill_window: Duration) {
+        self.backfill_window_us.store(backfill_window.as_micros().try_into().unwrap_or(u64::MAX), Relaxed);
+        self.is_contended.store(is_contended, Relaxed);
+        if is_contended {
+            self.needs_review.notify_one();
+        }
     }
 
     /// The memory that is free or held by idle and prewarmed containers.
@@ -100,9 +158,9 @@ impl Counters {
         self.occupied.store(bytes, Relaxed);
     }
 
-    /// Whether an activation waits for memory, or the node is stopping.
+    /// Whether an activation waits for admission, or the node is stopping.
     pub fn is_contended(&self) -> bool {
-        !self.gate.is_open()
+        self.is_contended.load(Relaxed)
     }
 
     pub fn leases(&self) -> usize {

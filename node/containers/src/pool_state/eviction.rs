@@ -54,8 +54,14 @@ impl EvictionOrder {
 impl<C: Share, W, E> PoolState<C, W, E> {
     /// Evicts the container with the lowest rank, if `may_evict` allows that. The gate must be closed.
     pub(super) fn evict(&mut self, may_evict: impl Fn(Rank) -> bool) -> bool {
-        while let Some(&(bound, id)) = self.node.eviction.0.first() {
+        let mut spared = BTreeSet::new();
+        while let Some(&(bound, id)) = self.node.eviction.0.iter().find(|(_, id)| !spared.contains(id)) {
             let verdict = self.apply(id, |action, node| {
+                if node.spares_servers && action.existing() <= 1 && node.now.is_some_and(|now| action.has_traffic(now))
+                {
+                    spared.insert(id);
+                    return None;
+                }
                 node.eviction.remove(id, action);
                 // If the bound was out of date, `apply` enters the action again at its true rank.
                 let is_allowed = (action.lowest_rank() == Some(bound)).then(|| may_evict(bound))?;

@@ -48,13 +48,20 @@ impl<Q> RoundRobin<Q> {
         self.spare = self.queues.remove(at).map(|(_, queue)| queue);
     }
 
-    /// Moves on from the front queue, which was served.
-    fn advance(&mut self, is_empty: bool) {
-        if is_empty { self.leave(0) } else { self.queues.rotate_left(1) }
+    /// Moves the queue at `at`, which was served, to the back.
+    fn advance(&mut self, at: usize, is_empty: bool) {
+        if is_empty {
+            self.leave(at);
+        } else if let Some(served) = self.queues.remove(at) {
+            self.queues.push_back(served);
+        }
     }
 }
 
-/// The node's run buffer: the activations that wait for memory.
+/// A waiter's namespace in the order of service, and its ticket.
+pub(super) type QueuePosition = (usize, Ticket);
+
+/// The node's run buffer: the activations that wait for admission.
 #[derive(Debug)]
 pub(super) struct FairBuffer {
     order: RoundRobin<RunBuffer<ActionId>>,
@@ -68,9 +75,16 @@ impl FairBuffer {
         Self { order: RoundRobin::new(), len: 0, bound }
     }
 
-    /// The next waiter to serve.
-    pub fn head(&self) -> Option<(Ticket, ActionId)> {
-        self.order.front()?.head()
+    /// Moves `position` to the next waiter in the order of service, and returns it. `None` is before the first.
+    pub fn advance(&self, position: &mut Option<QueuePosition>) -> Option<(Ticket, ActionId)> {
+        let queues = &self.order.queues;
+        let head_of = |at: usize| Some((at, queues.get(at)?.1.head()?));
+        let (at, (ticket, action)) = match *position {
+            None => head_of(0)?,
+            Some((at, ticket)) => queues[at].1.after(ticket).map(|next| (at, next)).or_else(|| head_of(at + 1))?,
+        };
+        *position = Some((at, ticket));
+        Some((ticket, action))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -79,6 +93,11 @@ impl FairBuffer {
 
     pub fn len(&self) -> usize {
         self.len
+    }
+
+    /// The oldest first.
+    pub fn waiters_of(&self, namespace: &EntityName) -> impl Iterator<Item = (Ticket, ActionId, Instant)> {
+        self.order.position(namespace).into_iter().flat_map(|at| self.order.queues[at].1.iter())
     }
 
     /// Queues the newest ticket.
@@ -93,20 +112,14 @@ impl FairBuffer {
         self.order.join(namespace, || RunBuffer::new(self.bound)).put_back(ticket, action, since);
     }
 
-    /// Removes the head after it was served.
-    pub fn serve(&mut self, ticket: Ticket) {
-        let Some((_, queue)) = self.order.queues.front_mut() else { return };
+    /// Removes a waiter that was served, which ends the turn of its namespace.
+    pub fn serve(&mut self, namespace: &EntityName, ticket: Ticket) {
+        let Some(at) = self.order.position(namespace) else { return };
+        let queue = &mut self.order.queues[at].1;
         queue.serve(ticket);
         self.len -= 1;
         let is_empty = queue.is_empty();
-        self.order.advance(is_empty);
-    }
-
-    /// Removes the head without serving it. Returns its arrival time, for [`Self::put_back`].
-    pub fn take_head(&mut self, ticket: Ticket) -> Option<Instant> {
-        let since = self.order.front()?.since(ticket)?;
-        self.remove_at(0, ticket);
-        Some(since)
+        self.order.advance(at, is_empty);
     }
 
     pub fn remove(&mut self, namespace: &EntityName, ticket: Ticket) {
@@ -165,7 +178,7 @@ impl Starts {
         let Some((_, queue)) = self.0.queues.front_mut() else { return };
         queue.pop_front();
         let is_empty = queue.is_empty();
-        self.0.advance(is_empty);
+        self.0.advance(0, is_empty);
     }
 
     /// Cancels the latest start of `action`.
@@ -189,7 +202,7 @@ impl<C, W, E> PoolState<C, W, E> {
     pub(crate) fn exceeds_share(&self, namespace: &EntityName) -> bool {
         let waiting =
             || self.node.buffer.order.queues.iter().map(|(other, _)| other).filter(|other| *other != namespace);
-        if waiting().next().is_none() {
+        if !self.node.is_memory_awaited() || waiting().next().is_none() {
             return false;
         }
         let mut containers: HashMap<&EntityName, usize> = HashMap::new();

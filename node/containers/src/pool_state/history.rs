@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 const HALF_LIFE: Duration = Duration::from_secs(20 * 60);
 /// Milliseconds of start time per megabyte below which a container counts as free to replace.
 const CHEAP: f32 = 1.0 / 16.0;
-/// An action that holds a container for less than this is brief.
-const BRIEF: Duration = Duration::from_millis(50);
+/// A longer lease says nothing about an app's ordinary requests.
+const MAX_SHORT_RUN: Duration = Duration::from_secs(8);
 
 /// The timings of one lease.
 #[doc(hidden)]
@@ -23,6 +23,8 @@ pub struct Observation {
 pub(super) struct History {
     /// A moving average. `None` while unknown.
     pub run: Option<Duration>,
+    /// Follows shorter runs at once and longer ones slowly, so that an app's streams hardly affect it.
+    pub short_run: Option<Duration>,
     /// The fastest start, because the others competed for CPU.
     pub start: Duration,
     /// When the last lease ended.
@@ -36,15 +38,14 @@ pub(super) struct History {
 impl History {
     pub fn observe(&mut self, Observation { run, start }: Observation, now: Instant) {
         self.run = Some(self.run.map_or(run, |average| (3 * average + run) / 4));
+        if run <= MAX_SHORT_RUN {
+            self.short_run = Some(self.short_run.map_or(run, |short| run.min(2 * short + Duration::from_millis(1))));
+        }
         if self.last_return.is_none() || start < self.start {
             self.start = start;
         }
         let age = self.last_return.replace(now).map_or(Duration::ZERO, |last| now.saturating_duration_since(last));
         self.calls = self.calls * (-age.div_duration_f32(HALF_LIFE)).exp2() + 1.0;
-    }
-
-    pub fn is_brief(&self) -> bool {
-        self.run.is_some_and(|run| run < BRIEF)
     }
 
     /// How much later than under LRU a container of `bytes` is evicted. The order is that of frequency times start cost

@@ -11,13 +11,26 @@ use super::{
     action::{Action, Released},
     admission::Admission,
 };
-use crate::{StartKind, memory::Ticket};
+use crate::{StartKind, memory::Ticket, need::AdmissionTerms};
 
 /// An always-on container beyond the minimum takes CPU time, so it is removed after this long without a request.
 const ALWAYS_ON_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Waiters.
 impl<C: Share, W> Action<C, W> {
+    /// Adopts the `terms` of the newest waiter, and removes the unused containers beyond their cap.
+    pub fn set_terms<E>(&mut self, terms: AdmissionTerms, node: &mut Admission<C, W, E>) {
+        self.max_containers = terms.max_containers;
+        self.may_call |= terms.may_call;
+        self.server_bytes = terms.server_memory.unwrap_or(self.need.memory).bytes();
+        while self.max_containers.is_some_and(|cap| self.existing() > cap.max(self.minimum))
+            && let Some(held) = self.take_least_recently_used()
+        {
+            node.memory.not_idle(held.bytes);
+            node.destroy(held);
+        }
+    }
+
     /// Gives the waiter with `ticket` an existing container, or a slot in a pending one. Returns false if the action
     /// needs memory, to resume a shrunk container or for another one.
     pub fn admit_without_memory<E>(&mut self, ticket: Ticket, node: &mut Admission<C, W, E>) -> bool {
@@ -86,6 +99,9 @@ impl<C: Share, W> Action<C, W> {
     fn hand_to_first<E>(&mut self, held: Held<C>, node: &mut Admission<C, W, E>) {
         if let Some(first) = self.waiters.pop_front() {
             self.busy += 1;
+            if let Some(leased) = self.leased.iter_mut().rfind(|leased| leased.id == held.id) {
+                leased.depth = leased.depth.max(first.depth);
+            }
             node.effects.push(Effect::HandOver { reply: first.reply, action: self.id(), held });
         }
     }
@@ -103,14 +119,24 @@ impl<C: Share, W> Action<C, W> {
 
     /// Cancels the queued starts, then the deferrals, and then the claims on warm-ups that no admitted waiter needs.
     fn cancel_excess_starts<E>(&mut self, node: &mut Admission<C, W, E>) {
-        for _ in 0..self.excess() {
-            self.queued -= 1;
-            node.starts.cancel(&self.need.key.namespace, self.id());
-            node.memory.uncommit(self.bytes());
-        }
+        self.cancel_starts(self.excess(), node);
         self.deferred -= self.deferred.min(self.pending_slots().saturating_sub(self.admitted));
         while self.warm_ups.claimed() > 0 && self.pending_slots() - self.need.slots >= self.admitted {
             self.warm_ups.release_claim(&mut node.memory);
+        }
+    }
+
+    /// Sends the waiters of the starts that have not begun back to the run buffer.
+    pub fn withdraw_queued_starts<E>(&mut self, node: &mut Admission<C, W, E>) {
+        self.cancel_starts(self.queued, node);
+        self.requeue_unreserved(node);
+    }
+
+    fn cancel_starts<E>(&mut self, count: usize, node: &mut Admission<C, W, E>) {
+        for _ in 0..count {
+            self.queued -= 1;
+            node.starts.cancel(&self.need.key.namespace, self.id());
+            node.memory.uncommit(self.bytes());
         }
     }
 

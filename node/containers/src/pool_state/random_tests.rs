@@ -347,10 +347,7 @@ impl World {
     fn keep_warm(&mut self) {
         let index = self.random.random_range(0..self.needs.len());
         let need = self.needs[index].clone();
-        let pool = match self.state.actions.find(&need.key) {
-            Some(id) => Arc::clone(self.state.actions.pool(id)),
-            None => ActionPool::new(need.clone(), self.state.counters()),
-        };
+        let pool = self.state.pool_for(need.clone());
         let mut effects = self.state.set_minimum(&pool, self.random.random_range(0..3));
         let grown = self.state.grow(&need.key, self.now);
         assert!(grown.is_empty() || self.state.node.buffer.is_empty(), "a minimum overtook a waiter");
@@ -401,6 +398,8 @@ impl World {
 
     /// Compares the state's books with the world's.
     fn check(&mut self) {
+        let effects = self.state.review(Vec::new(), self.now);
+        self.take_in(effects);
         let memory = self.state.memory();
         let (limit, committed, occupied) = (memory.limit(), memory.committed(), memory.occupied());
         let evictable = memory.evictable();
@@ -418,6 +417,7 @@ impl World {
         for (_, pool) in self.state.actions.iter() {
             let action = pool.lock();
             running += action.used();
+            assert_eq!(action.leased.len(), action.used());
             let is_ranked = action.lowest_rank().is_none_or(|rank| action.rank.is_some_and(|bound| bound <= rank));
             assert!(is_ranked, "eviction finds every idle container in order");
             queued_bytes += action.queued as u64 * action.bytes();
@@ -463,7 +463,8 @@ impl World {
         assert_eq!(self.state.in_use(), (self.leases.len(), self.waiting.len()), "the counters are exact");
         let load = self.state.load(1);
         assert_eq!((load.running as usize, u64::from(load.memory_free_mb)), (running, (limit - occupied) >> 20));
-        assert_eq!(memory.gate().is_open(), self.state.node.buffer.is_empty(), "no warm hit overtakes a waiter");
+        let is_unrestricted = memory.gate().is_open() && self.state.counters.backfill_window() == Duration::MAX;
+        assert_eq!(is_unrestricted, self.state.node.buffer.is_empty(), "only backfilling overtakes a waiter");
         assert_eq!(waiters, self.waiting.len(), "nobody is forgotten");
         assert_eq!(self.state.node.buffer.len(), waiters - admitted, "who has no promise has a ticket");
         let leased: BTreeSet<u64> = self.leases.iter().map(|(_, held)| held.container).collect();
@@ -476,7 +477,10 @@ impl World {
         assert_eq!(places.len() + in_cells, self.alive.len(), "no container is lost");
 
         // Nobody waits in vain: the head needs more than there is, even if all that is idle were evicted.
-        if let Some((_, id)) = self.state.node.buffer.head() {
+        let overtaken = self.state.node.overtaken.first_key_value().map(|(ticket, id)| (*ticket, *id));
+        let head = self.state.node.buffer.advance(&mut None);
+        let rival = head.and_then(|(_, id)| self.state.waiter_ahead_of(id, &BTreeSet::new(), self.now));
+        if let Some((_, id)) = overtaken.or(rival).or(head) {
             let action = self.state.actions.pool(id).lock();
             let needs_memory = action.paused.back().is_none_or(|(idle, _)| idle.held.bytes < action.bytes());
             assert!(action.idle.is_empty() && needs_memory && action.pausing == action.pausing_claimed);
@@ -630,7 +634,7 @@ fn admission_is_first_come_first_served() {
             }
             world.now += Duration::from_millis(1);
             world.check();
-            let in_buffer = world.state.node.buffer.head().map(|(ticket, _)| ticket);
+            let in_buffer = world.state.node.buffer.advance(&mut None).map(|(ticket, _)| ticket);
             let actions = world.state.actions.iter();
             let admitted = actions.filter_map(|(_, pool)| {
                 let action = pool.lock();

@@ -52,7 +52,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
     /// Turns an idle container of `key` that still needs its code into a warm-up, unless a call is waiting.
     pub(crate) fn begin_initialization(&mut self, key: &PoolKey) -> Option<Initialization<C>> {
         let id = self.actions.find(key)?;
-        if self.node.phase != Phase::Open || !self.node.buffer.is_empty() {
+        if self.node.phase != Phase::Open || self.node.is_memory_awaited() {
             return None;
         }
         self.apply(id, |action, node| {

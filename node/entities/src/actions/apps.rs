@@ -54,6 +54,15 @@ impl Entities {
                 .require_level(FeatureLevel::OPERATIONS, "Release commands, workers and other process settings need")?;
         }
         check_app(&app, action).map_err(EntityError::bad_request)?;
+        let processes = AppProcesses::of(action, &app).map_err(EntityError::bad_request)?;
+        for (what, memory_mb) in [("tasks", processes.task_memory_mb), ("workers", processes.worker_memory_mb)] {
+            let Some(memory_mb) = memory_mb.filter(|_| sets_processes) else { continue };
+            self.0.groups.require_level(FeatureLevel::INCARNATIONS, "Memory limits for tasks and workers need")?;
+            let checked = limits.check_body(&LimitsBody { memory_mb: Some(memory_mb.into()), ..LimitsBody::default() });
+            checked.map_err(|cause| {
+                EntityError::bad_request(format!("The limit of the app's {what} is not valid: {cause}"))
+            })?;
+        }
         if stored.is_some_and(|stored| stored.annotations.get(app::ANNOTATION).is_some()) {
             return Ok(());
         }

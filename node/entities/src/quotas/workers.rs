@@ -4,10 +4,12 @@
 //! can then exceed the quota.
 
 use protocol::{
-    ByteSize, EntityName, ErrorCode, FullyQualifiedName, Revision, codec,
+    ByteSize, EntityName, ErrorCode, FullyQualifiedName, Revision,
+    app::processes::{self, AppProcesses},
+    codec,
     command::{MetaKey, MetaOp},
     document::{Document, Table},
-    entity::Entity,
+    entity::{Action, Entity},
 };
 use raft_store::{MetaReader, Stored};
 use serde::{Deserialize, Serialize};
@@ -66,9 +68,14 @@ pub(super) fn check(meta: &MetaReader, app: &FullyQualifiedName, ops: &[MetaOp])
 fn used_by(source: &impl Source, app: &FullyQualifiedName) -> Result<u64, EntityError> {
     let (Some(_), scale) = Scale::read(source, app)? else { return Ok(0) };
     let Some((_, Entity::Action(current))) = source.entity(app)? else { return Ok(0) };
-    let stable_mb = stable_version(source, app)?.map_or(0, |stable| stable.limits.memory_mb);
-    let each = ByteSize::mib(current.limits.memory_mb.max(stable_mb).into());
+    let stable_mb = stable_version(source, app)?.map_or(0, |stable| worker_memory_mb(&stable));
+    let each = ByteSize::mib(worker_memory_mb(&current).max(stable_mb).into());
     Ok(each.bytes() * scale.total() as u64)
+}
+
+fn worker_memory_mb(app: &Action) -> u32 {
+    let processes = app.annotations.get(processes::ANNOTATION).and_then(|value| value.read::<AppProcesses>().ok());
+    processes.and_then(|processes| processes.worker_memory_mb).unwrap_or(app.limits.memory_mb)
 }
 
 /// The values that `meta` will have once `ops` are applied.

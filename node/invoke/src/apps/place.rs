@@ -46,9 +46,8 @@ const START_BACKOFF: Duration = Duration::from_secs(1);
 const START_MARGIN: Duration = Duration::from_secs(5);
 /// How long a request that cannot run on this node waits for peers that lag behind.
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a rollout may hold up the queue for memory. The time doubles, so that longer requests can end within it.
-const MIN_TURN: Duration = Duration::from_secs(4);
-const MAX_TURN: Duration = Duration::from_secs(16);
+/// How often a request that waits for a container says why in its app's status.
+const REPORT_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Which idle connections a request may use. A server may close one just as the request arrives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,7 +107,7 @@ impl Apps {
         let permits = self.permits()?;
         let mut warm = None;
         if !context.is_draining() && !target.app.sticky {
-            warm = context.pools.take_warm(&target.pool_key()).map(Slot::new);
+            warm = context.hosts(&target.action).take_warm(&target.pool_key()).map(Slot::new);
             let idle = warm.as_ref().zip(reuse.max_idle()).and_then(|(slot, max_idle)| slot.take_idle(max_idle));
             if let Some(stream) = idle
                 && let Some(slot) = warm.take()
@@ -173,35 +172,28 @@ impl Apps {
             }
         }
         if !self.0.scheduler.runs_here(&target.action) {
-            return Scheduled::Left(self.forward_with_retries(target, deadline).await);
+            return self.forward_with_retries(target, deadline).await.map_or(Scheduled::Outdated, Scheduled::Left);
         }
         let call = AppCall { apps: self, target, deadline };
         let work = target.work();
-        let place = || self.0.scheduler.place(&call, &work, &target.action, Source::Caller { deadline });
-        self.wait_in_turns(target, place).await
+        let place = self.0.scheduler.place(&call, &work, &target.action, Source::Caller { deadline });
+        self.reporting_wait(target, place).await
     }
 
-    /// Runs `wait`, which queues for a container. Requests to the stable version queue behind a rollout that waits for
-    /// memory, and an open stream may hold that memory for hours. So a rollout regularly goes to the end of the queue.
-    async fn wait_in_turns<Wait: Future>(&self, target: &Target, wait: impl Fn() -> Wait) -> Wait::Output {
-        let is_rollout = target.action.revision.is_pinned();
-        let mut waiting = pin!(wait());
-        let mut turn = MIN_TURN;
+    /// Awaits `wait`, which queues for a container.
+    async fn reporting_wait<Wait: Future>(&self, target: &Target, wait: Wait) -> Wait::Output {
+        let mut waiting = pin!(wait);
         loop {
-            if let Ok(outcome) = tokio::time::timeout(turn, &mut waiting).await {
+            if let Ok(outcome) = tokio::time::timeout(REPORT_INTERVAL, &mut waiting).await {
                 return outcome;
             }
             self.report_wait(target);
-            if is_rollout && self.0.context.pools.lacks_memory(&target.pool_key()) {
-                waiting.set(wait());
-                turn = (2 * turn).min(MAX_TURN);
-            }
         }
     }
 
     fn report_wait(&self, target: &Target) {
         let (context, key) = (&self.0.context, target.pool_key());
-        if let Some(shortage) = context.memory_wait(Duration::ZERO, |waiting| *waiting == key) {
+        if let Some(shortage) = context.memory_wait(Duration::ZERO, |waiting| waiting.key == key) {
             let message = shortage.explain("The app", Audience::Tenant(&key.namespace));
             context.app_events.request_waits(&target.action, &message);
         }
@@ -229,17 +221,22 @@ impl Apps {
         None
     }
 
-    /// For a kind that only peers run.
-    async fn forward_with_retries(&self, target: &Target, deadline: Instant) -> Result<Tunnel, Failure> {
+    /// For an app that only peers run. `None` once this node runs it.
+    async fn forward_with_retries(&self, target: &Target, deadline: Instant) -> Option<Result<Tunnel, Failure>> {
         let mut attempts = Attempts::new();
         loop {
             if let Some(tunnel) = self.forward(target, None, Vec::new(), deadline).await {
-                return tunnel;
+                return Some(tunnel);
+            }
+            if self.0.scheduler.runs_here(&target.action) {
+                return None;
             }
             let is_alone = self.0.scheduler.candidates(self.0.context.members.live().iter(), &target.action).is_empty();
             if is_alone || attempts.elapsed() >= PEER_TIMEOUT {
                 let kind = target.action.action.exec.kind();
-                return Err(Failure::unavailable(format!("No node that runs the kind '{kind}' took the request.")));
+                return Some(Err(Failure::unavailable(format!(
+                    "No node that runs the kind '{kind}' took the request."
+                ))));
             }
             attempts.pause().await;
         }
@@ -262,12 +259,13 @@ impl Apps {
 
     /// A container of this node, which may not be started yet.
     pub(super) async fn acquire_here(&self, target: &Target, deadline: Instant) -> Result<Lease, AcquireError> {
-        let pools = &self.0.context.pools;
-        if let Some(lease) = pools.take_warm(&target.pool_key()) {
+        let (pools, hosts) = (&self.0.context.pools, self.0.context.hosts(&target.action));
+        if let Some(lease) = hosts.take_warm(&target.pool_key()) {
             return Ok(lease);
         }
         let work = target.work();
-        self.wait_in_turns(target, || pools.acquire(need(pools, &work, &target.action), Some(deadline))).await
+        let acquired = pools.acquire_on(need(pools, &work, &target.action), hosts.terms(&work), Some(deadline));
+        self.reporting_wait(target, acquired).await
     }
 
     /// Connects through `slot`, or through another container of this node if that one's server or version has gone.

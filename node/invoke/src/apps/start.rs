@@ -13,6 +13,7 @@ use whisp_containers::{
     Lease, Need, PoolKey, Pools,
     app::{AppServer, Launch, OutputSink},
     backend::{BinaryCode, CreateError, PreparedCode},
+    disk_space::NEEDS_CACHE,
 };
 use whisp_entities::resolved::ResolvedAction;
 use whisp_plan::{FileTree, may_use_port_variable};
@@ -26,7 +27,7 @@ use super::{
 };
 use crate::{
     built,
-    context::Context,
+    context::{Context, managed_kind},
     job::{server_key, server_need},
 };
 
@@ -94,7 +95,8 @@ pub(crate) fn command_need(pools: &Pools, work: &AcceptedWork, action: &Resolved
 }
 
 pub(crate) fn command_key(work: &AcceptedWork, action: &ResolvedAction) -> PoolKey {
-    server_key(work, action).for_commands()
+    let key = server_key(work, action);
+    if action.task.is_some() { key.for_tasks() } else { key.for_workers() }
 }
 
 /// Spawns `command` in a container of [`command_need`]. Hold the lease while the command runs, and then drop it.
@@ -184,7 +186,7 @@ async fn ignores_port_variable(context: &Context, action: &ResolvedAction, app: 
 }
 
 fn start_failed(context: &Context, action: &ResolvedAction, server: &AppServer, error: CreateError) -> Failure {
-    context.pools.app_start_failed(crate::scheduler::kinds::managed_kind(action), &error);
+    context.pools.app_start_failed(managed_kind(action), &error);
     Failure { output: server.last_output(), ..failure(action, error) }
 }
 
@@ -194,7 +196,7 @@ pub(crate) fn failure(action: &ResolvedAction, error: CreateError) -> Failure {
         CreateError::Developer(cause) => Failure::new(FailureKind::DidNotStart, cause),
         CreateError::Platform(reason) => {
             tracing::error!(target: LOG_TARGET, app = action.full_name, %reason, "failed to start app container");
-            Failure::unavailable(messages::RESOURCE_PROVISION_ERROR)
+            Failure::unavailable(if reason == NEEDS_CACHE { NEEDS_CACHE } else { messages::RESOURCE_PROVISION_ERROR })
         }
     }
 }

@@ -78,8 +78,8 @@ impl Backlog {
         }
         let held = match self.scheduler.schedule(&job, &action, Source::Peer { deadline }, None).await {
             Scheduled::Here(Ok(lease)) => self.reserve(&job.work, &action, lease),
-            // An owner that lacks the kind cannot reproduce the failure, and would offer the work forever.
-            Scheduled::Here(Err(error)) if owner.is_some_and(|owner| self.scheduler.is_unable(owner, &action)) => {
+            // An owner that does not run the action cannot reproduce the failure, and would offer the work forever.
+            Scheduled::Here(Err(error)) if owner.is_some_and(|owner| self.context.hosts(&action).exclude(owner)) => {
                 let Some(response) = no_container(&self.context, &job.work, &action, &error) else {
                     return RunOutcome::Bounced;
                 };
@@ -212,7 +212,7 @@ impl Dispatcher {
         }
     }
 
-    /// Offers work whose kind this node lacks to peers, until one starts it or none is left that could.
+    /// Offers work that this node does not run to peers, until one starts it or none is left that could.
     async fn place_on_peer(&self, action: &Arc<ResolvedAction>) -> Event<Session> {
         let (backlog, job) = (&self.backlog, &self.job);
         let (context, scheduler) = (&backlog.context, &backlog.scheduler);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use protocol::Activation;
+use protocol::{Activation, task};
 use whisp_containers::Lease;
 use whisp_entities::resolved::ResolvedAction;
 
@@ -83,6 +83,7 @@ impl Backlog {
         // The shard recognizes a task by its record, even if its app is gone.
         if let Some(annotation) = job.task.as_ref().map(|task| task.annotation()) {
             record.annotations.set(annotation.key, annotation.value);
+            record.annotations.set(task::annotation::NOT_STARTED, true);
         }
         self.end(job, Ended { record, visibility, used: Used::NOTHING }, drop, claim, session).await;
     }

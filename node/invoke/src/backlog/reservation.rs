@@ -91,7 +91,7 @@ impl Backlog {
         if self.queues.has_waiting(&queue_key(work)) || context.is_draining() || context.space().was_short() {
             return None;
         }
-        let lease = context.pools.take_warm(&pool_key(work, action))?;
+        let lease = context.hosts(action).take_warm(&pool_key(work, action))?;
         Some(self.reserve(work, action, lease))
     }
 

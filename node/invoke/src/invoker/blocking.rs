@@ -109,10 +109,13 @@ impl Invoker {
                 // The wait for a container on the other node timed out.
                 return Box::pin(invoker.accept(*job, action, permit)).await;
             }
-            if !invoker.is_replaced(&job.work).await {
+            let context = &invoker.0.context;
+            // A single node serves while its shutdown waits for tasks and workers anyway.
+            let still_serves = context.members.live().is_empty() && context.runs_commands();
+            // Only this node still has a revision that was replaced.
+            if !still_serves && !invoker.is_replaced(&job.work).await {
                 return Err(InvocationError::Stopping);
             }
-            // Only this node still has that revision.
             Box::pin(invoker.run_blocking(job, action, permit, deadline, true)).await
         };
         DetachOnDrop::new(run, &self.0.context.tasks).await
@@ -149,7 +152,7 @@ impl Invoker {
             Err(rejected) => return Ok(rejected),
         };
         let may_stay = !anywhere || !self.0.scheduler.prefers_peer(&job.work, &action);
-        let warm = if may_stay { context.pools.take_warm(&pool_key(&job.work, &action)) } else { None };
+        let warm = if may_stay { context.hosts(&action).take_warm(&pool_key(&job.work, &action)) } else { None };
         // A call that gets a warm container is registered only by its run.
         let active = warm.is_none().then(|| context.active.register(&job.work, job.flow.as_deref(), &action));
         let lease = match warm {
@@ -227,7 +230,7 @@ impl Invoker {
         loop {
             match (scheduler.runs_here(action), anywhere) {
                 (true, _) => {}
-                (false, true) => return Err(self.run_on_peer(job, action, deadline).await),
+                (false, true) => self.run_on_peer(job, action, deadline).await?,
                 (false, false) => return Err(NotHere::Ended(Err(InvocationError::Overloaded))),
             }
             let began = Instant::now();
@@ -271,34 +274,39 @@ impl Invoker {
         }
     }
 
-    /// Runs `job` on a peer, because this node lacks its kind.
-    async fn run_on_peer(&self, job: &mut Job, action: &mut Arc<ResolvedAction>, deadline: Instant) -> NotHere {
+    /// Runs `job` on a peer, because this node does not run its action. Returns `Ok` once it does.
+    async fn run_on_peer(
+        &self,
+        job: &mut Job,
+        action: &mut Arc<ResolvedAction>,
+        deadline: Instant,
+    ) -> Result<(), NotHere> {
         let (context, scheduler) = (&self.0.context, &self.0.scheduler);
         let mut attempts = Attempts::new();
         loop {
             if let Some(outcome) = scheduler.run_elsewhere(job, action, deadline, None).await {
-                return NotHere::Ended(outcome);
+                return Err(NotHere::Ended(outcome));
             }
             // Peers refuse a revision that was replaced after the call arrived.
             let facts = Facts::read(context, job).await;
             let refused = match self.decide(job, facts) {
                 Ok(current) => std::mem::replace(action, current),
-                Err(rejected) => return NotHere::Ended(Ok(rejected)),
+                Err(rejected) => return Err(NotHere::Ended(Ok(rejected))),
             };
+            if scheduler.runs_here(action) {
+                return Ok(());
+            }
             if action.revision != refused.revision {
-                if scheduler.runs_here(action) {
-                    return NotHere::Accept;
-                }
                 continue;
             }
             match scheduler.support(action, &attempts).await {
                 Support::None => {
                     let record = never_ran(&job.work, action, unsupported(action));
-                    return NotHere::Ended(Ok(context.end_without_run(&job.work, record)));
+                    return Err(NotHere::Ended(Ok(context.end_without_run(&job.work, record))));
                 }
-                _ if is_over(deadline) => return NotHere::Accept,
+                _ if is_over(deadline) => return Err(NotHere::Accept),
                 Support::Live if attempts.elapsed() >= REFUSAL_TIMEOUT => {
-                    return NotHere::Ended(Err(InvocationError::Overloaded));
+                    return Err(NotHere::Ended(Err(InvocationError::Overloaded)));
                 }
                 Support::Live | Support::Unknown => attempts.pause().await,
             }

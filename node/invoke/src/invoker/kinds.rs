@@ -18,6 +18,7 @@ impl Invoker {
     #[doc(hidden)]
     pub fn publish_kinds(&self, backend: Arc<dyn Backend>) -> impl Future<Output = ()> + use<> {
         let members = self.members().clone();
+        members.set_container_memory(self.0.context.pools.memory_limit().as_mib());
         members.publish_kinds(&labels::of_backend(&*backend));
         loops::KINDS.supervise(move || follow_kinds(members.clone(), Arc::clone(&backend)))
     }

@@ -9,9 +9,10 @@ use protocol::{
 };
 use serde::{Deserialize, Serialize};
 use whisp_admin_api::{Audience, MemoryUsage};
+use whisp_containers::need::WorkClass;
 
 use super::Invoker;
-use crate::shortage::Shortage;
+use crate::shortage::{Shortage, WaitReasons};
 
 /// A task may wait this long for other containers to pause before its follower is told.
 const BRIEF_WAIT: Duration = Duration::from_secs(1);
@@ -46,6 +47,11 @@ impl Invoker {
         Some(self.0.context.shortages.take_timeout(id)?.explain("The action", Audience::Tenant(namespace)))
     }
 
+    #[doc(hidden)]
+    pub async fn wait_reasons(&self, namespace: &EntityName) -> WaitReasons {
+        WaitReasons::collect(&self.0.context, namespace).await
+    }
+
     /// Sentences for the owner of `app`, if its tasks wait for memory on any node.
     pub(super) async fn explain_task_wait(&self, app: FullyQualifiedName) -> Option<String> {
         let call = ExplainWait(app);
@@ -61,11 +67,15 @@ impl Invoker {
     }
 
     fn explain_wait_here(&self, ExplainWait(app): &ExplainWait) -> Option<String> {
-        let shortage = self.0.context.memory_wait(BRIEF_WAIT, |key| key.is_for_commands() && key.action == *app)?;
+        let shortage = self
+            .0
+            .context
+            .memory_wait(BRIEF_WAIT, |need| need.class() == WorkClass::Task && need.key.action == *app)?;
         Some(shortage.explain("The task", Audience::Tenant(&app.path.namespace)))
     }
 
     pub(super) fn serve_wait_explanations(&self) {
+        WaitReasons::serve(&self.0.context);
         let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
         let invoker = self.clone();
         peers.serve(runtime, move |_, call: ExplainWait| std::future::ready(invoker.explain_wait_here(&call)));

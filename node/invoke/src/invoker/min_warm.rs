@@ -34,8 +34,8 @@ const LOG_TARGET: &str = "node::invoke::min_warm";
 /// Interval between reconciliations while any action has a minimum.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The nodes that take work, for each kind that an action with a minimum has.
-type Hosts = BTreeMap<String, Vec<NodeId>>;
+/// The nodes that take work, for each kind and memory limit in MB that an action with a minimum has.
+type Hosts = BTreeMap<(String, u64), Vec<NodeId>>;
 
 /// A minimum as an actor gets it.
 struct Target {
@@ -141,13 +141,16 @@ impl Reconciler {
         let (peers, kinds) = (members.live(), members.peer_kinds());
         let own = (!self.invoker.0.context.is_draining()).then(|| self.invoker.0.context.groups.node());
         let mut hosts = Hosts::new();
-        for kind in self.index.requests.values().map(|request| &request.kind) {
-            if !hosts.contains_key(kind) {
-                let able =
-                    peers.iter().filter(|peer| !peer.load.draining && kinds.runs(peer.node, kind) != Some(false));
-                let nodes = able.map(|peer| peer.node).chain(own.filter(|_| members.runs_here(kind)));
-                hosts.insert(kind.clone(), nodes.collect());
-            }
+        let own_mb = self.invoker.0.context.pools.memory_limit().as_mib();
+        for request in self.index.requests.values() {
+            let (kind, memory_mb) = (&request.kind, request.memory.as_mib());
+            hosts.entry((kind.clone(), memory_mb)).or_insert_with(|| {
+                let is_able =
+                    |node: &NodeId| kinds.runs(*node, kind) != Some(false) && !kinds.is_smaller_than(*node, memory_mb);
+                let able = peers.iter().filter(|peer| !peer.load.draining).map(|peer| peer.node).filter(is_able);
+                let fits = memory_mb <= own_mb || !kinds.any_has_memory(Some(kind), memory_mb);
+                able.chain(own.filter(|_| members.runs_here(kind) && fits)).collect()
+            });
         }
         hosts
     }
@@ -156,7 +159,8 @@ impl Reconciler {
         let context = &self.invoker.0.context;
         let demands = self.runnable.iter().map(|action| {
             let request = &self.index.requests[action];
-            let count = min_warm::share(action, request.count, context.groups.node(), &self.hosts[&request.kind]);
+            let hosts = &self.hosts[&(request.kind.clone(), request.memory.as_mib())];
+            let count = min_warm::share(action, request.count, context.groups.node(), hosts);
             Demand { action: action.clone(), count, memory: request.memory }
         });
         let demands: Vec<Demand> = demands.collect();

@@ -1,6 +1,6 @@
 //! Direct calls with an ordering key. Each is accepted work, even if its caller waits.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use protocol::{
     ActivationId, EntityName,
@@ -57,7 +57,7 @@ impl Invoker {
         key: &str,
     ) -> Result<Option<ActivationId>, ProposeError> {
         let chain = CallChain::carried_by(&invocation.transaction_id.0);
-        if chain.is_empty() {
+        if !chain.has_holders() {
             return Ok(None);
         }
         let query = KeyQuery {
@@ -70,10 +70,27 @@ impl Invoker {
         Ok(status.filter(|status| chain.contains(status.head.current.id)).map(|status| status.head.root.id))
     }
 
-    /// The chain of the activation that runs in this node's container with the source address `address`.
+    /// The chain of a call from `address`, whose caller may `wait` for it. Unless one of this node's containers has that
+    /// address, the holders are those that the request has `sent`.
     #[doc(hidden)]
-    pub fn chain_of_container(&self, address: IpAddr) -> Option<CallChain> {
-        self.0.context.callers.get(address)
+    pub fn chain_of_request(
+        &self,
+        address: IpAddr,
+        sent: impl FnOnce() -> Option<CallChain>,
+        received_ms: u64,
+        wait: Option<Duration>,
+    ) -> CallChain {
+        let context = &self.0.context;
+        let mut chain = CallChain::default();
+        if let Some(wait) = wait
+            && let Some(holders) = context.callers.get(address).or_else(sent)
+        {
+            chain = holders.for_blocking_call(received_ms, wait.as_millis() as u64);
+        }
+        if !address.is_loopback() {
+            chain.depth = context.pools.note_call_from(address);
+        }
+        chain
     }
 
     /// Whether the accepted work of `namespace` gets a stored record however it ends.

@@ -113,6 +113,7 @@ impl Reconciler {
     /// `None` if the app has no version that its namespace can run.
     async fn spec_of(&self, context: &Context, name: &FullyQualifiedName) -> Result<Option<WorkerSpec>, EntityError> {
         let Some(action) = context.entities.serving_app(name).await? else { return Ok(None) };
+        let action = Arc::new(action.for_worker());
         let Some(work) = self.invoker.warm_up_work(&action) else { return Ok(None) };
         let need = command_need(&context.pools, &work, &action);
         Ok(Some(WorkerSpec { action, work, need }))

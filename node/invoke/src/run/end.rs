@@ -6,6 +6,7 @@ use protocol::{Activation, ActivationStatus};
 use whisp_containers::{
     Lease,
     backend::{CollectedLogs, LogRequest, PendingLogs},
+    logs::node_line,
 };
 
 use super::Used;
@@ -85,8 +86,10 @@ async fn collect_logs<F: FnOnce(Option<Lease>)>(
     if let Some(stream) = &used.stream {
         Arc::make_mut(&mut record).annotations.0.push(stream.annotation());
     }
+    let cpu_time = used.lease.as_ref().and_then(Lease::end_call);
+    let cpu_until_timeout = cpu_time.filter(|_| used.has_timed_out && used.log_limit.bytes() > 0);
     let reusable = used.lease.as_mut().filter(|_| used.reusable);
-    let (logs, held) = if let Some(mut pending) = reusable.and_then(|lease| lease.container.detach_logs(request)) {
+    let (mut logs, held) = if let Some(mut pending) = reusable.and_then(|lease| lease.container.detach_logs(request)) {
         release(used, free);
         ((&mut pending).await, Held::Logs(pending))
     } else {
@@ -100,6 +103,11 @@ async fn collect_logs<F: FnOnce(Option<Lease>)>(
         used.reusable &= !logs.unreliable;
         (logs, Held::Container(used, free))
     };
+    if let Some(cpu_time) = cpu_until_timeout {
+        let text = format!("The action got {} milliseconds of CPU time before its time limit.", cpu_time.as_millis());
+        // OpenWhisk's warning about incomplete logs stays last.
+        logs.lines.insert(logs.lines.len().saturating_sub(1), node_line(&text));
+    }
     if !logs.lines.is_empty() {
         // The node's own lines stay last.
         Arc::make_mut(&mut record).logs.splice(..0, logs.lines);

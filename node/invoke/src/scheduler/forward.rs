@@ -17,11 +17,14 @@ use protocol::{
     task::Task,
 };
 use rand::seq::IndexedRandom;
-use whisp_containers::placement::rules::{self, Known, Wish};
+use whisp_containers::{
+    placement::rules::{self, Known, Wish},
+    pool_state::WaitCause,
+};
 use whisp_entities::resolved::ResolvedAction;
 use whisp_transport::liveness::Member;
 
-use super::{Owned, Scheduler};
+use super::{Owned, Scheduler, Source};
 use crate::{
     FULL_PAUSE, InvocationError, Invoked,
     job::{Job, never_ran, pool_key},
@@ -64,14 +67,18 @@ impl Scheduler {
     }
 
     /// Whether locally queued `work` should try another node.
-    pub fn sees_vacancy(&self, work: &AcceptedWork, action: &ResolvedAction) -> bool {
-        let pools = &self.context.pools;
-        if !self.context.is_draining() && !pools.lacks_memory(&pool_key(work, action)) {
-            return false;
-        }
-        let live = self.context.members.live();
-        let others = self.candidates(live.iter(), action).into_iter().map(known);
-        rules::has_vacancy(&self.own_load(work, action), others, &self.wish(work, action, None))
+    pub fn sees_vacancy(&self, work: &AcceptedWork, action: &ResolvedAction, source: Source) -> bool {
+        let cause = match (self.context.pools.wait_cause(&pool_key(work, action)), source) {
+            _ if self.context.is_draining() => WaitCause::Memory,
+            (Some(WaitCause::Memory | WaitCause::Deadlock), _) => WaitCause::Memory,
+            // Loads do not show the other causes, so forwarded work could bounce between two nodes that both hold it.
+            (None, _) | (_, Source::Peer { .. }) => return false,
+            (Some(cause), _) => cause,
+        };
+        let (live, wish) = (self.context.members.live(), self.wish(work, action, None));
+        let relieving = live.iter().filter(|peer| rules::may_relieve(cause, &peer.load, &wish));
+        let others = self.candidates(relieving, action).into_iter().map(known);
+        rules::has_vacancy(&self.own_load(work, action), others, &wish)
     }
 
     /// Runs `job` on the peer `first`, or on another that is better than this node. `None`: it is to run here, and
@@ -232,7 +239,7 @@ impl Scheduler {
     /// Completes the load of the `pools` with the state of the node.
     pub fn node_load(&self, pools: NodeLoad) -> NodeLoad {
         // The format is frozen, so lossy links use the flag that has the right effect: no work and no leadership.
-        let disk_short = self.context.space().was_short() || self.context.members.is_lossy_outlier();
+        let disk_short = self.context.is_impaired();
         // Workers mostly wait, so they are no load. A drain waits for them, though.
         let draining = self.context.is_draining();
         let running =

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use protocol::{ActivationStatus, NodeId, activation::Response, entity::Exec};
+use protocol::{ActivationStatus, activation::Response};
 use whisp_base::{backoff::Backoff, task};
-use whisp_containers::kinds::{BUILTIN, labels};
+use whisp_containers::kinds::labels;
 use whisp_entities::resolved::ResolvedAction;
 use whisp_transport::liveness::Member;
 
@@ -49,28 +49,20 @@ impl Attempts {
 impl Scheduler {
     /// Whether this node can start a container for `action`.
     pub fn runs_here(&self, action: &ResolvedAction) -> bool {
-        required_label(action).is_none_or(|kind| self.context.members.runs_here(kind))
+        self.context.hosts(action).include_this_node()
     }
 
-    /// Whether `node` has said that it cannot run `action`.
-    pub fn is_unable(&self, node: NodeId, action: &ResolvedAction) -> bool {
-        required_label(action).is_some_and(|kind| self.context.members.peer_kinds().runs(node, kind) == Some(false))
-    }
-
-    /// Those of the live `peers` that `action` may be sent to. A peer whose kinds are unknown counts, unless this node
-    /// cannot run the action and knows a peer that can.
+    /// Those of the live `peers` that `action` may be sent to.
     pub fn candidates<'a>(&self, peers: impl Iterator<Item = &'a Member>, action: &ResolvedAction) -> Vec<&'a Member> {
-        let Some(kind) = required_label(action) else { return peers.collect() };
-        let kinds = self.context.members.peer_kinds();
-        let mut candidates: Vec<_> = peers.filter(|peer| kinds.runs(peer.node, kind) != Some(false)).collect();
-        if candidates.iter().any(|peer| kinds.knows(peer.node)) && !self.runs_here(action) {
-            candidates.retain(|peer| kinds.knows(peer.node));
-        }
-        candidates
+        self.context.hosts(action).among(peers)
     }
 
     /// Whether a peer runs `action`, which has been refused in all `attempts`.
     pub async fn support(&self, action: &ResolvedAction, attempts: &Attempts) -> Support {
+        if self.context.hosts(action).has_kind_here() {
+            // This node has left it to a peer with more memory, or with a share of its instances.
+            return Support::Live;
+        }
         // Check this first: a node may publish its kinds in between.
         let may_learn = attempts.since.elapsed() < DISCOVERY_TIMEOUT && self.has_unknown_peer().await;
         match self.context.members.peer_kinds().all().contains(label(action)) {
@@ -119,17 +111,4 @@ pub(crate) fn unsupported(action: &ResolvedAction) -> Response {
 /// What a node gossips if it runs `action`.
 pub(crate) fn label(action: &ResolvedAction) -> &str {
     action.built_label.as_deref().unwrap_or_else(|| action.action.exec.kind())
-}
-
-/// The [`label`], unless every node takes the action.
-fn required_label(action: &ResolvedAction) -> Option<&str> {
-    action.built_label.as_deref().or_else(|| managed_kind(action))
-}
-
-/// `None` for a blackbox action: every backend offers that kind, and decides by the image. Likewise for a built-in one.
-pub(crate) fn managed_kind(action: &ResolvedAction) -> Option<&str> {
-    match &action.action.exec {
-        Exec::Managed { kind, .. } => (kind != BUILTIN).then_some(kind),
-        Exec::Blackbox { .. } | Exec::Sequence { .. } => None,
-    }
 }

@@ -64,7 +64,7 @@ mod tests {
 
     fn busy(key: PoolKey, mb: u64) -> PoolMemory {
         let need = Arc::new(Need { key, kind: "nodejs:20".to_owned(), image: None, memory: ByteSize(0), slots: 1 });
-        PoolMemory { need, busy: mb << 20, starting: 0, idle: 0, is_always_on: false, waits_since: None }
+        PoolMemory { need, busy: mb << 20, starting: 0, idle: 0, is_always_on: false, wait: None }
     }
 
     #[test]
@@ -72,7 +72,7 @@ mod tests {
         let pools = vec![
             busy(key("a/chat"), 40),
             busy(key("a/chat"), 40),
-            busy(key("a/chat").for_commands(), 70),
+            busy(key("a/chat").for_tasks(), 70),
             PoolMemory { idle: 60 << 20, is_always_on: true, ..busy(key("a/bot"), 0) },
             PoolMemory { idle: 7 << 20, ..busy(key("b/f"), 50) },
             // Another namespace's use of a shared package is not its owner's business.

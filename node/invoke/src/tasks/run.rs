@@ -36,8 +36,8 @@ use crate::{
 
 /// How often a running task checks that its app and its user still exist.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a shutdown lets a task continue before SIGTERM. A node without peers serves nothing meanwhile, so only a
-/// release, which is never repeated, gets all the time that there is.
+/// How long a shutdown lets a task continue before SIGTERM. Only a release, which is never repeated, gets all the
+/// time that there is.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(30);
 /// How long a stopping node waits for a follower to read the last output.
 const DELIVERY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -198,6 +198,9 @@ impl TaskRun<'_> {
         }
         if matches!(outcome, Outcome::Stopped(StopReason::Shutdown, _)) {
             record.annotations.set(annotation::INTERRUPTED, true);
+        }
+        if matches!(outcome, Outcome::DidNotStart(_)) {
+            record.annotations.set(annotation::NOT_STARTED, true);
         }
         let limit = ByteSize::mib(self.app.action.limits.logs_mb.into()).bytes() as usize;
         if limit > 0 && context.wants_record(context.config.store_accepted, work, record.response.status) {

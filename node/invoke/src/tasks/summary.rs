@@ -74,6 +74,7 @@ impl TaskState {
             _ if is_marked(annotation::INTERRUPTED) => Self::Interrupted,
             _ if is_marked(cancel::ANNOTATION) => Self::Cancelled,
             _ if is_marked("timeout") => Self::TimedOut,
+            _ if is_marked(annotation::NOT_STARTED) => Self::Failed,
             ActivationStatus::WhiskError => Self::Lost,
             ActivationStatus::ApplicationError | ActivationStatus::DeveloperError => Self::Failed,
         }

@@ -150,11 +150,11 @@ impl Sample {
     }
 
     /// Stores the `count` of the rest of the cluster in `minute`, and wakes the requests that wait for it.
-    pub fn finish(self, minute: u64, count: u32) {
+    pub fn finish(self, minute: u64, count: u32, backlog: u32) {
         let mut tally = self.entry.tally();
         match self.entry.counter {
             Counter::Invocations(_) | Counter::Fires(_) => tally.sample_attempts(current_minute(), minute, count),
-            Counter::InFlight(_) => tally.sample_in_flight(count, self.covered),
+            Counter::InFlight(_) => tally.sample_in_flight(count, backlog, self.covered),
         }
         drop(tally);
         self.entry.sampled.send_replace(Some(self.begun));
@@ -187,10 +187,10 @@ mod tests {
         let later = Instant::now();
         counters.order_sample(&entry, later);
         assert!(entry.sampled_since(first).now_or_never().is_none());
-        sample.finish(0, 0);
+        sample.finish(0, 0, 0);
         assert!(entry.sampled_since(first).now_or_never().is_some());
         assert!(entry.sampled_since(later).now_or_never().is_none());
-        counters.begin_samples().await.remove(0).finish(0, 0);
+        counters.begin_samples().await.remove(0).finish(0, 0, 0);
         assert!(entry.sampled_since(later).now_or_never().is_some());
     }
 

@@ -2,7 +2,7 @@
 
 use protocol::{identity::Identity, throttle::Counter};
 
-use super::{Permit, Throttle, Throttled};
+use super::{Permit, Throttle, Throttled, tally::Tally};
 
 impl Throttle {
     /// Admits a fire by `caller` together with its `invocations`. Cancel safe.
@@ -17,7 +17,9 @@ impl Throttle {
         let mut permits = Vec::new();
         if let Some(allowed) = rates.concurrent_invocations {
             for allowed in first_only(allowed, invocations) {
-                permits.push(self.check(Counter::InFlight(caller.namespace.clone()), allowed).acquire().await?);
+                permits.push(
+                    self.check(Counter::InFlight(caller.namespace.clone()), allowed).acquire(Tally::acquire).await?,
+                );
             }
         }
         let count = async {

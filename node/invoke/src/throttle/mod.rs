@@ -27,7 +27,10 @@ use whisp_cluster::raft::Groups;
 use whisp_entities::Entities;
 use whisp_transport::liveness::Members;
 
-use self::counters::{Counters, Entry};
+use self::{
+    counters::{Counters, Entry},
+    tally::Tally,
+};
 
 const LOG_TARGET: &str = "node::throttle";
 
@@ -35,6 +38,9 @@ const LOG_TARGET: &str = "node::throttle";
 const MAX_SAMPLE_AGE: Duration = Duration::from_millis(250);
 /// A request that finds an older sample orders the next one, so that steady traffic does not wait.
 const PREFETCH_AGE: Duration = Duration::from_millis(100);
+
+/// Takes a permit under a concurrency limit.
+type AcquirePermit = fn(&mut Tally, u32) -> Result<(), Throttled>;
 
 /// Why a request was refused. The texts are OpenWhisk's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -91,10 +97,19 @@ impl Throttle {
     /// # Errors
     /// [`Throttled`]. The rate is checked first, and a refused attempt counts against it too.
     pub async fn admit_invocation(&self, caller: &Identity) -> Result<Option<Permit>, Throttled> {
+        self.admit(caller, Tally::acquire).await
+    }
+
+    /// Like [`Self::admit_invocation`], for a request to an app or web action of `owner`.
+    pub async fn admit_visitor(&self, owner: &Identity) -> Result<Option<Permit>, Throttled> {
+        self.admit(owner, Tally::acquire_for_visitor).await
+    }
+
+    async fn admit(&self, caller: &Identity, acquire: AcquirePermit) -> Result<Option<Permit>, Throttled> {
         match self.rates(caller).await {
             Rates { invocations_per_minute: None, concurrent_invocations: None, .. } => Ok(None),
             // Boxed, to keep the future of an unlimited invocation small.
-            rates => Box::pin(self.admit_limited(caller, rates)).await,
+            rates => Box::pin(self.admit_limited(caller, rates, acquire)).await,
         }
     }
 
@@ -107,7 +122,12 @@ impl Throttle {
         self.check(Counter::Fires(caller.uuid.clone()), allowed).count_attempt().await
     }
 
-    async fn admit_limited(&self, caller: &Identity, rates: Rates) -> Result<Option<Permit>, Throttled> {
+    async fn admit_limited(
+        &self,
+        caller: &Identity,
+        rates: Rates,
+        acquire: AcquirePermit,
+    ) -> Result<Option<Permit>, Throttled> {
         // Order both samples before waiting for either, so that they usually share a round trip.
         let rate = rates.invocations_per_minute.map(|n| self.check(Counter::Invocations(caller.uuid.clone()), n));
         let in_flight =
@@ -116,7 +136,7 @@ impl Throttle {
             rate.count_attempt().await?;
         }
         match in_flight {
-            Some(in_flight) => in_flight.acquire().await.map(Some),
+            Some(in_flight) => in_flight.acquire(acquire).await.map(Some),
             None => Ok(None),
         }
     }
@@ -156,14 +176,14 @@ impl Check<'_> {
         tally.count_attempt(current_minute(), self.allowed)
     }
 
-    async fn acquire(self) -> Result<Permit, Throttled> {
+    async fn acquire(self, acquire: AcquirePermit) -> Result<Permit, Throttled> {
         let Self { counters, entry, allowed, arrived } = self;
         entry.sampled_since(arrived - MAX_SAMPLE_AGE).await;
         // Sampled work may have ended since, so only a sample begun after the request arrived can refuse it.
-        if entry.tally().acquire(allowed).is_err() {
+        if acquire(&mut entry.tally(), allowed).is_err() {
             counters.order_sample(&entry, arrived);
             entry.sampled_since(arrived).await;
-            entry.tally().acquire(allowed)?;
+            acquire(&mut entry.tally(), allowed)?;
         }
         Ok(Permit { entry: Some(entry) })
     }

@@ -93,7 +93,7 @@ impl Sampler {
             }
         }
         for (sample, total) in samples.into_iter().zip(totals) {
-            sample.finish(call.minute, total.count.saturating_add(total.backlog));
+            sample.finish(call.minute, total.count, total.backlog);
         }
         if !nodes.is_empty() {
             sleep_until(begun + CALL_SPACING * nodes.len() as u32).await;

@@ -9,8 +9,10 @@ pub(super) struct Tally {
     minute: u64,
     /// Attempts on this node, or permits held on it.
     local: u32,
-    /// Attempts on other nodes, or their permits plus the shard's backlog.
+    /// Attempts on other nodes, or their permits.
     sampled: u32,
+    /// The namespace's accepted work.
+    backlog: u32,
     /// Permits whose work may have joined the backlog after the sample read it.
     handed_over: u32,
 }
@@ -49,7 +51,16 @@ impl Tally {
 /// Invocations in flight.
 impl Tally {
     pub fn acquire(&mut self, allowed: u32) -> Result<(), Throttled> {
-        let count = self.local.saturating_add(self.sampled).saturating_add(self.handed_over);
+        self.acquire_beside(self.backlog.saturating_add(self.handed_over), allowed)
+    }
+
+    /// Accepted work does not count against a visitor, because it can wait for hours.
+    pub fn acquire_for_visitor(&mut self, allowed: u32) -> Result<(), Throttled> {
+        self.acquire_beside(0, allowed)
+    }
+
+    fn acquire_beside(&mut self, accepted: u32, allowed: u32) -> Result<(), Throttled> {
+        let count = self.local.saturating_add(self.sampled).saturating_add(accepted);
         if count >= allowed {
             return Err(Throttled::Concurrency { count, allowed });
         }
@@ -77,10 +88,10 @@ impl Tally {
         self.handed_over
     }
 
-    /// Records the other nodes' permits plus the backlog. `covered` is [`Self::handed_over`] from before the sample
-    /// began: that work is either in `count` or finished.
-    pub fn sample_in_flight(&mut self, count: u32, covered: u32) {
-        self.sampled = count;
+    /// Records the other nodes' permits and the backlog. `covered` is [`Self::handed_over`] from before the sample
+    /// began: that work is either in `backlog` or finished.
+    pub fn sample_in_flight(&mut self, permits: u32, backlog: u32, covered: u32) {
+        (self.sampled, self.backlog) = (permits, backlog);
         self.handed_over = self.handed_over.saturating_sub(covered);
     }
 }
@@ -127,11 +138,19 @@ mod tests {
     #[test]
     fn a_released_permit_is_free_at_once() {
         let mut tally = Tally::default();
-        tally.sample_in_flight(1, 0);
+        tally.sample_in_flight(1, 0, 0);
         assert_eq!(tally.acquire(2), Ok(()));
         assert_eq!(tally.acquire(2), Err(Throttled::Concurrency { count: 2, allowed: 2 }));
         tally.release();
         assert_eq!(tally.acquire(2), Ok(()));
+    }
+
+    #[test]
+    fn only_requests_count_against_a_visitor() {
+        let mut tally = Tally::default();
+        tally.sample_in_flight(1, 30, 0);
+        assert_eq!(tally.acquire_for_visitor(2), Ok(()));
+        assert_eq!(tally.acquire_for_visitor(2), Err(Throttled::Concurrency { count: 2, allowed: 2 }));
     }
 
     #[test]
@@ -141,11 +160,11 @@ mod tests {
         let covered = tally.handed_over();
         tally.hand_over();
         // This sample read the backlog before the acceptance committed.
-        tally.sample_in_flight(0, covered);
+        tally.sample_in_flight(0, 0, covered);
         assert_eq!(tally.acquire(1), Err(Throttled::Concurrency { count: 1, allowed: 1 }));
-        tally.sample_in_flight(1, tally.handed_over());
+        tally.sample_in_flight(0, 1, tally.handed_over());
         assert_eq!(tally.acquire(1), Err(Throttled::Concurrency { count: 1, allowed: 1 }));
-        tally.sample_in_flight(0, tally.handed_over());
+        tally.sample_in_flight(0, 0, tally.handed_over());
         assert_eq!(tally.acquire(1), Ok(()));
     }
 }

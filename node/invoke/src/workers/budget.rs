@@ -1,8 +1,9 @@
-//! How much of a node's memory workers may hold. They are never evicted, so the rest must suffice for requests.
+//! How many workers a node claims. Admission then decides when each may run beside the tasks and servers.
 
 use std::collections::HashMap;
 
 use protocol::{ByteSize, EntityName};
+use whisp_containers::pool_state::server_reserve;
 
 /// The workers of one namespace may have half of the memory, and all workers three quarters. They also leave room for a
 /// server of the largest app among them.
@@ -23,7 +24,7 @@ impl WorkerBudget {
     /// Counts a worker if it fits.
     pub fn try_add(&mut self, namespace: &EntityName, memory: ByteSize) -> bool {
         let own = self.namespaces.get(namespace).unwrap_or(&0) + memory.bytes();
-        let reserve = (self.node / 4).max(self.largest).max(memory.bytes());
+        let reserve = server_reserve(self.node, self.largest.max(memory.bytes()));
         let fits = own <= self.node / 2 && self.total + memory.bytes() + reserve <= self.node;
         if fits {
             self.add(namespace, memory);

@@ -22,6 +22,7 @@ use whisp_base::{background::loops, backoff::Backoff, clock};
 use whisp_containers::{
     AcquireError, Lease, Need,
     app::{AppServer, ProcessExit},
+    pool_state::worker_uptime_after,
 };
 use whisp_entities::resolved::ResolvedAction;
 
@@ -41,6 +42,19 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The grace period after [`Worker::shorten_grace`].
 const SHORT_GRACE: Duration = Duration::from_secs(1);
+/// How often a running worker checks whether a task of its app needs its memory.
+const YIELD_INTERVAL: Duration = Duration::from_millis(500);
+const YIELDED: &str =
+    "The worker has stopped because a task of its app needs the memory. It starts again after the task.";
+
+/// How one run of a worker has ended.
+enum RunEnd {
+    /// It has exited after this long, or did not start.
+    Failed(Duration),
+    /// It has stopped for a task.
+    Yielded,
+    Stopped,
+}
 
 /// What all workers of an app run with. They are replaced when the key of `need` changes.
 pub(crate) struct WorkerSpec {
@@ -116,7 +130,18 @@ impl Worker {
 
     async fn supervise(self: Arc<Self>, context: Arc<Context>) {
         let mut backoff = BACKOFF;
-        while let Some(uptime) = self.attempt(&context).await {
+        let mut yielded_at: Option<Instant> = None;
+        loop {
+            let uptime = match self.attempt(&context, yielded_at.take()).await {
+                RunEnd::Failed(uptime) => uptime,
+                RunEnd::Yielded => {
+                    yielded_at = Some(Instant::now());
+                    self.report.lock().error = Some(YIELDED.to_owned());
+                    self.enter(WorkerState::NoMemory);
+                    continue;
+                }
+                RunEnd::Stopped => break,
+            };
             if self.stop.run_until_cancelled(sleep(backoff.restart_delay(uptime))).await.is_none() {
                 break;
             }
@@ -126,33 +151,36 @@ impl Worker {
         context.workers.all.lock().retain(|worker| !Arc::ptr_eq(worker, &self));
     }
 
-    /// Runs the command once, in a new container. Returns how long it ran, or `None` if it was told to stop.
-    async fn attempt(&self, context: &Context) -> Option<Duration> {
-        let (lease, server) = match self.stop.run_until_cancelled(self.start(context)).await? {
-            Ok(started) => started,
-            Err(failure) => {
+    /// Runs the command once, in a new container.
+    async fn attempt(&self, context: &Context, yielded_at: Option<Instant>) -> RunEnd {
+        let (lease, server) = match self.stop.run_until_cancelled(self.start(context)).await {
+            None => return RunEnd::Stopped,
+            Some(Ok(started)) => started,
+            Some(Err(failure)) => {
                 context.app_events.report(&self.spec.action, &self.process, AppEvent::DidNotStart(&failure));
                 self.fail(WorkerState::Backoff, failure);
-                return Some(Duration::ZERO);
+                return RunEnd::Failed(Duration::ZERO);
             }
         };
         let began = Instant::now();
-        if self.is_node_at_fault.swap(false, Ordering::Relaxed) {
+        if self.is_node_at_fault.swap(false, Ordering::Relaxed) || yielded_at.is_some() {
             self.report.lock().error = None;
         }
         self.enter(WorkerState::Running);
         context.workers.leases.fetch_add(1, Ordering::Relaxed);
         self.meter(context, &Totals { activations: 1, cold_starts: 1, ..Totals::default() });
-        let exit = context.meter.bill_while(&self.spec.action.action, self.run(&server)).await;
+        let min_uptime = yielded_at.map_or(Duration::ZERO, |at| worker_uptime_after(at.elapsed()));
+        let exit = context.meter.bill_while(&self.spec.action.action, self.run(context, &server, min_uptime)).await;
         context.workers.leases.fetch_sub(1, Ordering::Relaxed);
         lease.destroy();
 
-        let cause = format!("The process {} {}.", self.process, exit?);
+        let Some(exit) = exit else { return if self.stop.is_cancelled() { RunEnd::Stopped } else { RunEnd::Yielded } };
+        let cause = format!("The process {} {exit}.", self.process);
         let failure = Failure { kind: FailureKind::Crashed, cause, output: server.last_output() };
         context.app_events.report(&self.spec.action, &self.process, AppEvent::Crashed(&failure));
         self.meter(context, &Totals { failures: 1, ..Totals::default() });
         self.fail(WorkerState::Backoff, failure);
-        Some(began.elapsed())
+        RunEnd::Failed(began.elapsed())
     }
 
     async fn start(&self, context: &Context) -> Result<(Lease, Arc<AppServer>), Failure> {
@@ -171,14 +199,20 @@ impl Worker {
 
     /// Reports a lack of memory without giving up its place in the queue.
     async fn acquire(&self, context: &Context) -> Result<Lease, AcquireError> {
-        let need = &self.spec.need;
-        let mut acquired = pin!(context.pools.acquire(need.clone(), None));
+        let WorkerSpec { action, work, need } = &*self.spec;
+        let mut acquired = pin!(context.pools.acquire_on(need.clone(), context.hosts(action).terms(work), None));
         loop {
             if let Ok(outcome) = timeout(MEMORY_TIMEOUT, &mut acquired).await {
                 return outcome;
             }
-            if let Some(shortage) = context.memory_wait(Duration::ZERO, |key| *key == need.key) {
-                self.fail(WorkerState::NoMemory, self.memory_failure(&shortage));
+            if let Some(shortage) = context.memory_wait(Duration::ZERO, |waiting| waiting.key == need.key) {
+                let has_yielded = self.state() == WorkerState::NoMemory;
+                let failure = if has_yielded {
+                    Failure::new(FailureKind::Unavailable, YIELDED)
+                } else {
+                    self.memory_failure(&shortage)
+                };
+                self.fail(WorkerState::NoMemory, failure);
                 return acquired.await;
             }
         }
@@ -189,16 +223,36 @@ impl Worker {
     }
 
     /// Waits until the process has ended. Returns `None` if it was told to.
-    async fn run(&self, server: &AppServer) -> Option<ProcessExit> {
-        if let Some(exit) = self.stop.run_until_cancelled(server.ended()).await {
-            return Some(exit.clone());
+    async fn run(&self, context: &Context, server: &AppServer, min_uptime: Duration) -> Option<ProcessExit> {
+        tokio::select! {
+            biased;
+            () = self.stop.cancelled() => self.enter(WorkerState::Stopping),
+            exit = server.ended() => return Some(exit.clone()),
+            () = self.begin_yield(context, min_uptime) => {
+                server.note("whisp: the worker stops until a task of its app has ended, because the node lacks memory for both");
+            }
         }
-        self.enter(WorkerState::Stopping);
         server.begin_stop(self.spec.action.processes.stop_grace());
         if self.short_grace.run_until_cancelled(server.ended()).await.is_none() {
             server.stop(SHORT_GRACE).await;
         }
         None
+    }
+
+    /// Enters [`WorkerState::Stopping`] once a task needs the memory. An app's workers stop one at a time, so that no more
+    /// stop than necessary.
+    async fn begin_yield(&self, context: &Context, min_uptime: Duration) {
+        sleep(min_uptime).await;
+        let key = &self.spec.need.key;
+        loop {
+            sleep(YIELD_INTERVAL).await;
+            let workers = context.workers.all.lock();
+            let is_stopping =
+                |other: &Arc<Self>| other.spec.need.key.action == key.action && other.state() == WorkerState::Stopping;
+            if context.pools.is_worker_in_the_way(key) && !workers.iter().any(is_stopping) {
+                return self.enter(WorkerState::Stopping);
+            }
+        }
     }
 
     fn meter(&self, context: &Context, totals: &Totals) {

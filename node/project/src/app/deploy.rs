@@ -92,6 +92,9 @@ pub struct Arguments {
     /// Requests that one container serves at a time [default for a new app: 100]
     #[arg(short, long, value_name = "N", help_heading = LIMITS)]
     concurrency: Option<u32>,
+    /// Most servers in the cluster; further requests wait (0: no cap)
+    #[arg(long, value_name = "N", help_heading = LIMITS)]
+    instances: Option<u32>,
     /// Containers that stay ready without requests
     #[arg(long, value_name = "N", help_heading = LIMITS)]
     min_warm: Option<u32>,
@@ -246,9 +249,10 @@ impl Arguments {
         let is_for_requests = !(self.host.is_empty() && self.domain.is_empty())
             || self.canary.is_some()
             || self.concurrency.is_some()
+            || self.instances.is_some_and(|cap| cap > 0)
             || self.min_warm.is_some_and(|count| count > 0);
         if is_for_requests && !bundle.has_web() {
-            let flags = "--host, --domain, --canary, --concurrency or --min-warm";
+            let flags = "--host, --domain, --canary, --instances, --concurrency or --min-warm";
             return Err(failed(format!("an app without a web process takes no {flags}")));
         }
         if !bundle.needs_build {
@@ -296,8 +300,13 @@ impl Arguments {
         Err(failed(cause))
     }
 
-    fn limits(&self) -> [(&'static str, Option<u32>); 3] {
-        [("memory", self.memory), ("timeout", self.timeout), ("concurrency", self.concurrency)]
+    fn limits(&self) -> [(&'static str, Option<u32>); 4] {
+        [
+            ("memory", self.memory),
+            ("timeout", self.timeout),
+            ("concurrency", self.concurrency),
+            ("instances", self.instances),
+        ]
     }
 
     /// The app stays on its version of the language, unless the project declares another.

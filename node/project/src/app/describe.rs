@@ -49,6 +49,8 @@ pub(super) fn plan(bundle: &Bundle) -> Vec<String> {
         bundle.processes.close_streams.then(|| "a replaced version's streams are closed".to_owned()),
         bundle.processes.stop_grace_ms.map(|ms| format!("containers get {} to stop", duration(ms))),
         bundle.processes.task_timeout_ms.map(|ms| format!("tasks may take {}", duration(ms))),
+        bundle.processes.task_memory_mb.map(|memory_mb| format!("each task gets {memory_mb} MB")),
+        bundle.processes.worker_memory_mb.map(|memory_mb| format!("each worker gets {memory_mb} MB")),
     ];
     let sections: [(&str, Vec<String>); 8] = [
         ("Toolchains", plan.toolchains.iter().flat_map(toolchain).collect()),

@@ -162,6 +162,8 @@ fn process_rows(processes: &Value) -> Vec<(&'static str, String)> {
         ("always on", "alwaysOn", ""),
         ("stop grace", "stopGraceMs", " ms"),
         ("task limit", "taskTimeoutMs", " ms"),
+        ("per task", "taskMemoryMb", " MB"),
+        ("per worker", "workerMemoryMb", " MB"),
     ];
     for (label, member, unit) in settings {
         rows.extend(processes.get(member).map(|value| (label, format!("{}{unit}", cell(value)))));

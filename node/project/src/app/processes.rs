@@ -46,6 +46,12 @@ pub(crate) struct ProcessFlags {
     /// Time limit of the release command and other tasks [default for a new app: 1h]
     #[arg(long = "task-timeout", value_name = "DURATION", value_parser = parse_duration, help_heading = LIFECYCLE)]
     pub task_timeout_ms: Option<u64>,
+    /// Memory of the release command and other tasks, in megabytes (0: as --memory)
+    #[arg(long = "task-memory", value_name = "MB", help_heading = LIFECYCLE)]
+    pub task_memory_mb: Option<u32>,
+    /// Memory of each worker, in megabytes (0: as --memory)
+    #[arg(long = "worker-memory", value_name = "MB", help_heading = LIFECYCLE)]
+    pub worker_memory_mb: Option<u32>,
 }
 
 fn worker(text: &str) -> Result<(String, String), &'static str> {
@@ -64,6 +70,8 @@ impl ProcessFlags {
             close_streams: self.close_streams || kept.close_streams && has_web && !self.no_close_streams,
             stop_grace_ms: self.stop_grace_ms.or(kept.stop_grace_ms),
             task_timeout_ms: self.task_timeout_ms.or(kept.task_timeout_ms),
+            task_memory_mb: self.task_memory_mb.or(kept.task_memory_mb).filter(|memory_mb| *memory_mb > 0),
+            worker_memory_mb: self.worker_memory_mb.or(kept.worker_memory_mb).filter(|memory_mb| *memory_mb > 0),
             ..planned(plan)
         }
     }
@@ -77,6 +85,8 @@ impl ProcessFlags {
             ("--close-streams", self.close_streams),
             ("--stop-grace", self.stop_grace_ms.is_some()),
             ("--task-timeout", self.task_timeout_ms.is_some()),
+            ("--task-memory", self.task_memory_mb.is_some()),
+            ("--worker-memory", self.worker_memory_mb.is_some()),
         ];
         flags.into_iter().find(|(_, is_given)| *is_given).map(|(flag, _)| flag)
     }

@@ -35,6 +35,7 @@ pub(crate) struct Rollout {
     release_task: Option<String>,
     pub start_ms: Option<u64>,
     probe_status: Option<u16>,
+    wait_reason: Option<String>,
     error: Option<String>,
     /// The last lines of a server that failed.
     output: Vec<String>,
@@ -126,9 +127,14 @@ pub(super) fn run(
 /// `None` if the rollout is deleted.
 fn watch(host: &Host, app: &str, route: &Route) -> Result<Option<Rollout>, Error> {
     let mut release = ReleaseOutput::NotBegun;
+    let mut has_explained_wait = false;
     let ended = poll(host, || {
         let Some(current) = find(host, route)? else { return Ok(Some(None)) };
         release.print_next(host, app, &current);
+        if let Some(reason) = current.wait_reason.as_ref().filter(|_| !has_explained_wait) {
+            note(&format!("Waiting to start {app} {}. {reason}", current.version));
+            has_explained_wait = true;
+        }
         Ok(current.has_ended().then_some(Some(current)))
     })?;
     let Some(ended) = ended else { return Ok(None) };

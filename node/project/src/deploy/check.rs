@@ -117,7 +117,7 @@ impl<'a> Planner<'a> {
     fn check_counts(&mut self, entity: &Entity) {
         let max_warm = match &entity.spec {
             Spec::Action(action) => {
-                let instances = action.limits.iter().find(|limit| limit.kind.key == "instances");
+                let instances = action.limits.iter().find(|limit| limit.kind.key == "instances" && limit.value > 0);
                 instances.map_or(MAX_WARM, |limit| limit.value.min(MAX_WARM))
             }
             Spec::Sequence(_) => 0,

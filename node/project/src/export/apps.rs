@@ -167,6 +167,9 @@ fn write_lifecycle(entry: &mut Mapping, stored: &AppProcesses) {
     for (key, ms) in [("stop-grace", stored.stop_grace_ms), ("task-timeout", stored.task_timeout_ms)] {
         ms.into_iter().for_each(|ms| entry.set(key, processes::duration(ms)));
     }
+    for (key, memory_mb) in [("task-memory", stored.task_memory_mb), ("worker-memory", stored.worker_memory_mb)] {
+        memory_mb.into_iter().for_each(|memory_mb| entry.set(key, memory_mb));
+    }
 }
 
 /// A manifest expands no variables in commands and in `spa`.

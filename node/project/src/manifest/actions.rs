@@ -147,12 +147,6 @@ impl Reader<'_> {
             let node = fields.get(kind.key)?;
             let unit = if kind.unit.is_empty() { String::new() } else { format!(" of{}, without the unit", kind.unit) };
             let value = self.parsed(Some(node), &format!("a whole number{unit}"), |text| plain_value(text).as_u64())?;
-            if kind.key == "instances" {
-                self.warn(
-                    &node.at,
-                    "Whisp ignores `instances` when it starts containers; the limit only caps `min-warm`",
-                );
-            }
             Some(Limit { kind, value, at: node.at.clone() })
         });
         limits.collect()

@@ -49,6 +49,8 @@ pub(super) const APP_KEYS: &[&str] = &[
     "close-streams",
     "stop-grace",
     "task-timeout",
+    "task-memory",
+    "worker-memory",
     "env",
     "secrets",
     "build-secrets",

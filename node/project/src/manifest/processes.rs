@@ -11,11 +11,14 @@ use crate::{
 impl Reader<'_> {
     pub(super) fn processes(&mut self, fields: &Fields<'_>) -> ProcessFlags {
         let expected = "a duration such as `30s`, `10m` or `2h`";
+        let megabytes = "a whole number of MB, without the unit";
         let mut flags = ProcessFlags {
             always_on: self.flag(fields.get("always-on")),
             close_streams: self.flag(fields.get("close-streams")),
             stop_grace_ms: self.parsed(fields.get("stop-grace"), expected, |text| parse_duration(text).ok()),
             task_timeout_ms: self.parsed(fields.get("task-timeout"), expected, |text| parse_duration(text).ok()),
+            task_memory_mb: self.parsed(fields.get("task-memory"), megabytes, |text| text.parse().ok()),
+            worker_memory_mb: self.parsed(fields.get("worker-memory"), megabytes, |text| text.parse().ok()),
             ..ProcessFlags::default()
         };
         if let Some(node) = fields.get("release") {

@@ -57,7 +57,7 @@ pub(super) async fn proxy(
         let content = Content::of(request.method(), request.headers()).map_err(ApiError::bad_request)?;
         body.check_declared(service.max_body)?;
         let throttle = incoming.state.invoker.throttle();
-        let _permit = Admitted(throttle.admit_invocation(&report.target.owner).await.map_err(ApiError::from)?);
+        let _permit = Admitted(throttle.admit_visitor(&report.target.owner).await.map_err(ApiError::from)?);
         let stream = (content == Content::WebSocket).then(|| service.apps.open_stream(&report.target)).transpose()?;
         let upload = content.has_body().then(|| Upload {
             body: body.stream(),

@@ -92,7 +92,13 @@ async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiE
     let is_wanted = |it: &Rollout| (id.is_none() || it.id == id) && version.is_none_or(|version| it.version == version);
     let found = call.state.entities.rollouts(&name).await?.into_iter().find(is_wanted);
     let rollout = found.ok_or_else(|| ApiError::new(ErrorCode::NotFound, "There is no such app or rollout."))?;
-    Ok(respond::ok(&rollout.to_json()))
+    let mut document = rollout.to_json();
+    if !rollout.state.has_ended()
+        && let Some(reason) = call.state.invoker.wait_reasons(&name.path.namespace).await.of_server(&name)
+    {
+        document["waitReason"] = reason.into();
+    }
+    Ok(respond::ok(&document))
 }
 
 /// `?id=`: 202 the new rollout · 409 another one is in progress, the app has a canary, or there is no earlier version.

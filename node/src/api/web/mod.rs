@@ -131,7 +131,7 @@ impl WebCall<'_> {
 
     async fn call(&self, url: &WebUrl<'_>, body: &mut Body) -> Result<HttpResponse, ApiError> {
         let target = Target::find(self.state, &url.action).await?;
-        let mut permit = self.state.invoker.throttle().admit_invocation(&target.owner).await?;
+        let mut permit = self.state.invoker.throttle().admit_visitor(&target.owner).await?;
         let response = self.call_admitted(url, &target, body, &mut permit).await;
         // Still here if the request ended before the invocation.
         if let Some(permit) = permit {
@@ -254,7 +254,7 @@ impl WebCall<'_> {
             self.request,
             self.transaction,
             self.received_ms,
-            MAX_WAIT,
+            Some(MAX_WAIT),
         );
         let invocation = Invocation {
             identity: self.state.invoker.namespace_caller(&target.owner),

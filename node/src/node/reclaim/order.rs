@@ -57,9 +57,9 @@ impl Reclaimer {
 
     /// `requested` are the free bytes that waiting work needs. Returns the number of paused containers evicted.
     pub async fn pass(&mut self, disk: &mut impl Disk, requested: &[u64]) -> usize {
-        // The level of state costs no container until a write asks for it.
-        let needed: Vec<u64> = [requested, &[self.levels.writes_resume(), self.levels.caches]].concat();
-        let levels = needed.iter().copied().chain([self.levels.state]);
+        // The levels of caches and of state cost no container until work asks for them.
+        let needed: Vec<u64> = [requested, &[self.levels.writes_resume()]].concat();
+        let levels = needed.iter().copied().chain([self.levels.caches, self.levels.state]);
         let wanted: Vec<u64> = levels.flat_map(|level| [level, level.saturating_add(DiskLevels::HEADROOM)]).collect();
 
         let highest = wanted.iter().copied().max().unwrap_or_default();
@@ -211,6 +211,7 @@ mod tests {
     async fn paused_containers_go_last_and_only_to_prevent_a_refusal() {
         assert_eq!(left(1200, &[]).await, ([0; 4], [10; 3], 5), "not for headroom");
         assert_eq!(left(934, &[]).await, ([0; 4], [10; 3], 5), "nobody writes state");
+        assert_eq!(left(430, &[]).await, ([0; 4], [10; 3], 5), "nothing is built");
         assert_eq!(left(954, &[STATE]).await, ([0; 4], [0; 3], 5));
         assert_eq!(left(934, &[STATE]).await, ([0; 4], [0; 3], 3));
         assert_eq!(left(208, &[]).await, ([0; 4], [0; 3], 4), "writes need no request");

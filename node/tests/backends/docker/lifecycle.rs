@@ -34,7 +34,7 @@ async fn a_container_is_created_with_openwhisks_arguments() {
     let wanted = json!({
         "CpuShares": 128, "NanoCpus": 125_000_000, "Memory": 256 << 20, "MemorySwap": 256 << 20, "PidsLimit": 1024,
         "Privileged": false, "ReadonlyRootfs": false, "CapAdd": null, "Dns": ["192.0.2.53"], "Binds": null,
-        "Ulimits": [{"Name": "nofile", "Hard": 1024, "Soft": 1024}],
+        "Ulimits": [{"Name": "nofile", "Hard": whisp_sandbox::open_file_limit(), "Soft": whisp_sandbox::open_file_limit()}],
     });
     for (key, value) in wanted.as_object().expect("an object") {
         assert_eq!(&host[key], value, "{key}");

@@ -75,6 +75,9 @@ pub struct Put {
     /// Activations that one container runs at a time
     #[arg(short, long, value_name = "N")]
     concurrency: Option<u32>,
+    /// Most containers in the cluster; further calls wait (0: no cap)
+    #[arg(long, value_name = "N")]
+    instances: Option<u32>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -176,10 +179,16 @@ impl Put {
     }
 
     fn limits(&self) -> Values {
-        [("timeout", self.timeout), ("memory", self.memory), ("logs", self.logsize), ("concurrency", self.concurrency)]
-            .into_iter()
-            .filter_map(|(name, limit)| Some((name.to_owned(), raw(limit?))))
-            .collect()
+        [
+            ("timeout", self.timeout),
+            ("memory", self.memory),
+            ("logs", self.logsize),
+            ("concurrency", self.concurrency),
+            ("instances", self.instances),
+        ]
+        .into_iter()
+        .filter_map(|(name, limit)| Some((name.to_owned(), raw(limit?))))
+        .collect()
     }
 
     fn exec(&self, path: Option<&Path>) -> Result<Exec, Error> {

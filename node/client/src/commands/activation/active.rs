@@ -46,6 +46,7 @@ pub(super) struct Item {
     pub due: Option<u64>,
     current: Option<Current>,
     pub waits_for: Option<Predecessor>,
+    wait_reason: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -102,7 +103,12 @@ impl Active {
                 None => item.with_step(&item.name),
             };
             output::line(&clean(&line([&time::local(item.created), &item.activation_id, &item.state, &name])))
-        })
+        })?;
+        let waits = items.iter().filter_map(|item| Some((item.with_step(&item.name), item.wait_reason.as_ref()?)));
+        for (name, reason) in std::collections::BTreeSet::from_iter(waits) {
+            output::stderr_line(&clean(&format!("{name}: {reason}")));
+        }
+        Ok(())
     }
 }
 

@@ -112,10 +112,7 @@ impl AppProcess for DockerApp {
     }
 
     async fn root_pid(&self) -> Option<i32> {
-        let (id, pid) = self.container.lock().await.as_ref()?.process.clone()?;
-        // The number is another process's if the node has a PID namespace of its own.
-        let cgroups = task::blocking(move || std::fs::read_to_string(format!("/proc/{pid}/cgroup"))).await;
-        cgroups.ok()?.ok()?.contains(&id).then_some(pid)
+        self.container.lock().await.as_ref()?.root_pid
     }
 
     async fn listeners(&self) -> Vec<SocketAddr> {

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 
 use bollard::models::{ContainerCreateBody, HostConfig, HostConfigLogConfig, ResourcesUlimits};
 use protocol::ByteSize;
+use whisp_sandbox::open_file_limit;
 
 use super::extra::Extra;
 use crate::backend::ContainerSpec;
@@ -78,7 +79,8 @@ fn joined(own: impl IntoIterator<Item = String>, extra: Option<&[String]>) -> Ve
 
 /// The operator's ulimits, plus the default `nofile` limit unless it is overridden.
 fn ulimits(extra: &[ResourcesUlimits]) -> Vec<ResourcesUlimits> {
-    let files = ResourcesUlimits { name: Some("nofile".to_owned()), soft: Some(1024), hard: Some(1024) };
+    let limit = Some(open_file_limit().into());
+    let files = ResourcesUlimits { name: Some("nofile".to_owned()), soft: limit, hard: limit };
     let replaced = extra.iter().any(|limit| limit.name == files.name);
     Some(files).filter(|_| !replaced).into_iter().chain(extra.iter().cloned()).collect()
 }
@@ -142,7 +144,7 @@ mod tests {
                     "Memory": 268_435_456, "MemorySwap": 268_435_456,
                     "NetworkMode": "whisp-1",
                     "CapDrop": ["NET_RAW", "NET_ADMIN"],
-                    "Ulimits": [{"Name": "nofile", "Soft": 1024, "Hard": 1024}],
+                    "Ulimits": [{"Name": "nofile", "Soft": open_file_limit(), "Hard": open_file_limit()}],
                     "PidsLimit": 1024,
                     "LogConfig": {"Type": "local", "Config": {"max-size": "64m", "max-file": "2", "compress": "false"}},
                 },

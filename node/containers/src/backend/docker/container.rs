@@ -16,6 +16,7 @@ use tokio::{
     net::TcpStream,
     time::{self, Instant},
 };
+use whisp_base::task;
 
 use super::{
     engine::{Call, Engine, EngineError},
@@ -26,6 +27,7 @@ use super::{
 };
 use crate::{
     backend::{CONNECT_RETRY, CollectedLogs, Connection, Container, Footprint, LogRequest, Loss},
+    cpu_meter::CpuMeter,
     logs::{LogMask, LogWatcher, PendingLogs},
     runtime::Endpoint,
 };
@@ -60,8 +62,9 @@ pub(super) struct DockerContainer {
     network: String,
     /// Where its server listens.
     pub port: u16,
-    /// The container's ID, and that of its first process on the engine's host.
-    pub process: Option<(String, i32)>,
+    /// Its first process, if the node can see it.
+    pub root_pid: Option<i32>,
+    pub cpu_meter: Option<Arc<CpuMeter>>,
     /// `None` if the container had exited before its first inspection.
     incarnation: Option<Incarnation>,
     logs: LogQueue,
@@ -115,7 +118,8 @@ impl DockerContainer {
             claim,
             network,
             port: PORT,
-            process: None,
+            root_pid: None,
+            cpu_meter: None,
             incarnation: None,
             logs: LogQueue::new(logs),
             sentinelled,
@@ -134,7 +138,7 @@ impl DockerContainer {
         }
         container.has_exited = !state.running;
         container.incarnation = state.incarnation;
-        container.process = state.process;
+        container.root_pid = visible_pid(state.process).await;
         if let Some(log) = state.log
             && let Some(logs) = container.logs.reader().await
         {
@@ -193,6 +197,14 @@ impl DockerContainer {
     }
 }
 
+/// `process` is a container's ID and its first process. That number is another process's if the node has a PID namespace
+/// of its own.
+async fn visible_pid(process: Option<(String, i32)>) -> Option<i32> {
+    let (id, pid) = process?;
+    let cgroups = task::blocking(move || std::fs::read_to_string(format!("/proc/{pid}/cgroup"))).await;
+    cgroups.ok()?.ok()?.contains(&id).then_some(pid)
+}
+
 /// Retries briefly, since most runtimes listen soon after starting. Each returned failure triggers an inspection, which
 /// costs more than a hundred attempts.
 async fn connect_with_retry(address: SocketAddr) -> io::Result<TcpStream> {
@@ -231,6 +243,10 @@ impl State {
 impl Container for DockerContainer {
     fn name(&self) -> &str {
         self.claim.name()
+    }
+
+    fn cpu_meter(&self) -> Option<&Arc<CpuMeter>> {
+        self.cpu_meter.as_ref()
     }
 
     fn source_address(&self) -> Option<IpAddr> {

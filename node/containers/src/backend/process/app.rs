@@ -42,11 +42,10 @@ use crate::{
     app::{AppContainer, AppProcess, KILLED, Launch, OutputSink, ProcessExit, without_shell},
     backend::{BinaryCode, Container, ContainerSpec, CreateError, Footprint, PreparedCode},
     built::{BuildOffer, PINNED_PREFIX},
+    disk_space::NEEDS_CACHE,
     logs::{Stream, pipes::Pipes},
     runtime::archive::{self, Format},
 };
-
-const NEEDS_CACHE: &str = "apps need the code cache, which is full or unavailable; see `whisp status`";
 
 impl ProcessBackend {
     /// `kind` is the action's, perhaps after [`PINNED_PREFIX`].

@@ -300,7 +300,7 @@ impl Cache {
             }
         };
         let overrun = async {
-            while self.disk.shortfall() < CACHE_MARGIN / 2 {
+            while self.disk.shortfall() <= (CACHE_MARGIN / 2).min(self.disk.reserve / 4) {
                 tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
             }
         };

@@ -22,6 +22,7 @@ use crate::{
         BinaryCode, CollectedLogs, Connection, Container, CreateError, Footprint, LogRequest, Loss, PreparedCode,
     },
     built::{BuildOffer, PreparedBuild},
+    cpu_meter::CpuMeter,
     logs::{self, ConcurrentLogs, LogMask, LogWatcher, Stream},
     runtime::{Endpoint, archive::Format},
 };
@@ -35,6 +36,7 @@ const REASON_POLL: Duration = Duration::from_millis(5);
 pub(super) struct ProcessContainer {
     name: String,
     sandbox: Sandbox,
+    cpu_meter: Arc<CpuMeter>,
     launcher_socket: LauncherSocket,
     output: Output,
     launcher: Launcher,
@@ -62,6 +64,7 @@ impl ProcessContainer {
     ) -> Self {
         Self {
             name,
+            cpu_meter: Arc::new(CpuMeter::new(sandbox.root_processes(), None)),
             sandbox,
             launcher_socket,
             output,
@@ -130,6 +133,10 @@ impl Container for ProcessContainer {
         &self.name
     }
 
+    fn cpu_meter(&self) -> Option<&Arc<CpuMeter>> {
+        Some(&self.cpu_meter)
+    }
+
     fn source_address(&self) -> Option<std::net::IpAddr> {
         self.sandbox.source_address()
     }
@@ -141,6 +148,7 @@ impl Container for ProcessContainer {
             self.launcher = interpreter.map_or(Launcher::Executable, Launcher::of);
             let argv = command.argv(interpreter)?;
             self.sandbox.spawn(Payload { argv, ..payload }).await.map_err(platform)?;
+            self.cpu_meter.set_roots(self.sandbox.root_processes());
         }
         let env = self.build.environment(CODE_DIR, &self.env);
         Ok(PreparedBuild { env, mounts_layer: self.build.layer.is_some() })

@@ -105,7 +105,7 @@ fn a_namespace_exceeds_its_share_while_one_with_two_containers_fewer_waits() {
 fn a_call_that_needs_the_memory_of_a_task_holds_up_no_other() {
     let mut node = node(512, 100);
     let task = of("busy", "app", 256);
-    node.acquire(&Need { key: task.key.clone().for_commands(), ..task });
+    node.acquire(&Need { key: task.key.clone().for_tasks(), ..task });
     node.started();
     node.initialized(1);
     node.acquire(&of("busy", "large", 512));

@@ -12,7 +12,7 @@ use crate::{
         process::{built::Stores, cache::FillError, platform},
     },
     built::{BuildOffer, interpreter_of},
-    disk_space::{CACHE_MARGIN, DiskLevels},
+    disk_space::DiskLevels,
 };
 
 /// The assumed ratio of unpacked to zipped size. A fill that needs more still stops at the cache's own limits.
@@ -87,7 +87,7 @@ impl CodeCache {
         let in_use: u64 = self.cache.usage().values().filter(|usage| usage.holders > 0).map(|usage| usage.bytes).sum();
         let disk = rustix::fs::statvfs(directory).map_err(platform)?;
         // Code that may never be called must not make the node reclaim anything.
-        let levels = DiskLevels::new(reserve.bytes().saturating_sub(CACHE_MARGIN));
+        let levels = DiskLevels::new(reserve.bytes());
         let spare = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(levels.reclaim());
         Ok(in_use + cache_bytes <= capacity.bytes() && cache_bytes + other_bytes <= spare)
     }

@@ -18,8 +18,10 @@ const STEP_BYTES: u64 = 8 << 20;
 #[derive(Clone)]
 pub(in super::super) struct Spool {
     pub directory: PathBuf,
-    /// Free space that is left to the store.
+    /// Free space that results leave to the store.
     pub reserve: ByteSize,
+    /// Likewise for copies of archives, without which containers cannot start.
+    pub start_reserve: ByteSize,
 }
 
 impl Spool {
@@ -28,7 +30,7 @@ impl Spool {
         let mut file = if archive.len() as u64 <= MAX_IN_MEMORY {
             File::from(rustix::fs::memfd_create("archive", MemfdFlags::CLOEXEC)?)
         } else {
-            self.check_room(archive.len() as u64)?;
+            self.check_room(archive.len() as u64, self.start_reserve)?;
             self.create()?
         };
         file.write_all(archive)?;
@@ -45,7 +47,7 @@ impl Spool {
         let mut result = start.as_slice().chain(result);
         let mut file = self.create()?;
         loop {
-            self.check_room(file.stream_position()? + STEP_BYTES)?;
+            self.check_room(file.stream_position()? + STEP_BYTES, self.reserve)?;
             if io::copy(&mut result.by_ref().take(STEP_BYTES), &mut file)? == 0 {
                 // SAFETY: the file has no name and no other descriptor.
                 return unsafe { mapped::map(&file) };
@@ -57,9 +59,9 @@ impl Spool {
         mapped::create_unnamed(&self.directory.join(format!("spool-{:016x}", rand::random::<u64>())))
     }
 
-    fn check_room(&self, bytes: u64) -> io::Result<()> {
+    fn check_room(&self, bytes: u64, reserve: ByteSize) -> io::Result<()> {
         let disk = rustix::fs::statvfs(&self.directory)?;
-        let room = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(self.reserve.bytes());
+        let room = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(reserve.bytes());
         if bytes <= room { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 }
@@ -71,8 +73,8 @@ mod tests {
     #[test]
     fn only_large_archives_need_the_disk_and_none_leaves_a_file() {
         let directory = tempfile::tempdir().unwrap();
-        let spool = Spool { directory: directory.path().to_owned(), reserve: ByteSize(0) };
-        let full = Spool { reserve: ByteSize(u64::MAX), ..spool.clone() };
+        let spool = Spool { directory: directory.path().to_owned(), reserve: ByteSize(0), start_reserve: ByteSize(0) };
+        let full = Spool { reserve: ByteSize(u64::MAX), start_reserve: ByteSize(u64::MAX), ..spool.clone() };
         let content = b"0123456".repeat(3 << 20);
         for size in [0, MAX_IN_MEMORY, MAX_IN_MEMORY + 1, content.len() as u64] {
             let archive = &content[..size as usize];

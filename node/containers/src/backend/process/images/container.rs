@@ -32,6 +32,7 @@ use crate::{
             platform, sandbox_spec,
         },
     },
+    cpu_meter::CpuMeter,
     logs::{LogMask, LogWatcher},
     runtime::Endpoint,
 };
@@ -89,6 +90,7 @@ impl Starter {
             error => CreateError::Platform(format!("cannot start {}: {error}", image.name)),
         })?;
         Ok(ImageContainer {
+            cpu_meter: Arc::new(CpuMeter::new(sandbox.root_processes(), None)),
             name: spec.name.clone(),
             sandbox,
             output,
@@ -135,6 +137,7 @@ fn null() -> io::Result<OwnedFd> {
 pub(super) struct ImageContainer {
     name: String,
     sandbox: Sandbox,
+    cpu_meter: Arc<CpuMeter>,
     output: Output,
     /// Held to protect it from eviction.
     image: Cached,
@@ -166,6 +169,10 @@ async fn connect(sandbox: &Sandbox, deadline: Instant) -> io::Result<Option<TcpS
 impl Container for ImageContainer {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn cpu_meter(&self) -> Option<&Arc<CpuMeter>> {
+        Some(&self.cpu_meter)
     }
 
     fn source_address(&self) -> Option<std::net::IpAddr> {

@@ -33,6 +33,8 @@ export interface ActiveActivation {
   current?: { activationId: string; name: string };
   /** The work with the same ordering key that is directly ahead. */
   waitsFor?: { activationId: string; key: string };
+  /** Why it has no container yet. */
+  waitReason?: string;
 }
 
 const STATES: Record<ActiveActivation['state'], { label: string; tone: Tone }> = {
@@ -116,11 +118,11 @@ export function CancelDialog({ active, onClose }: { active: ActiveActivation; on
   );
 }
 
-export function detailOf({ name, current, due, waitsFor }: ActiveActivation): string {
+export function detailOf({ name, current, due, waitsFor, waitReason }: ActiveActivation): string {
   if (waitsFor) return `Waiting for the key ${waitsFor.key}`;
   const step = current && current.name !== name ? `At ${current.name}` : undefined;
   const retry = due === undefined ? undefined : `Next attempt ${formatDateTime(due)}`;
-  return [step, retry].filter(Boolean).join(' · ');
+  return [step, retry, waitReason].filter(Boolean).join(' · ');
 }
 
 async function cancel(id: string): Promise<void> {

@@ -1,0 +1,151 @@
+//! Measures the CPU use of a container's processes. It reads `/proc`, so it needs neither cgroups nor an engine.
+
+use std::{fs, time::Duration};
+
+use parking_lot::Mutex;
+
+use crate::pool_state::CpuSample;
+
+/// A sample reads at most this many threads, which bounds what a container can make the node do.
+const MAX_THREADS: usize = 256;
+/// The position of `cutime` in a `stat` file, counted from the state. `cstime` follows.
+const CHILD_TIME_FIELD: usize = 13;
+
+#[derive(Debug, Default)]
+pub struct CpuMeter {
+    /// The container's own CPU quota, in cores.
+    quota: Option<f32>,
+    state: Mutex<Readings>,
+}
+
+#[derive(Debug, Default)]
+struct Readings {
+    /// The processes from which all others descend.
+    roots: Vec<i32>,
+    /// As of the last sample.
+    tree: ProcessTree,
+    /// The CPU time when the current call began.
+    lap_start: Duration,
+}
+
+#[derive(Debug, Default)]
+struct ProcessTree {
+    pids: Vec<i32>,
+    runnable_threads: usize,
+    /// The CPU time of the children that these processes have waited for.
+    reaped: Duration,
+}
+
+impl CpuMeter {
+    pub(crate) fn new(roots: Vec<i32>, quota: Option<f32>) -> Self {
+        Self { quota, state: Mutex::new(Readings { roots, ..Readings::default() }) }
+    }
+
+    pub(crate) fn set_roots(&self, roots: Vec<i32>) {
+        self.state.lock().roots = roots;
+    }
+
+    /// Reads two small files per thread.
+    pub(crate) fn sample(&self) -> CpuSample {
+        let roots = self.state.lock().roots.clone();
+        let tree = ProcessTree::read(roots);
+        let runnable_threads = (tree.runnable_threads as f32).min(self.quota.unwrap_or(f32::INFINITY));
+        let total = tree.cpu_time().unwrap_or_default();
+        let mut state = self.state.lock();
+        state.tree = tree;
+        CpuSample { runnable_threads, used: total.saturating_sub(state.lap_start) }
+    }
+
+    /// The CPU time since the previous lap. It takes one system call per process, unless one has exited.
+    pub(crate) fn lap(&self) -> Duration {
+        let mut state = self.state.lock();
+        let total = state.tree.cpu_time().or_else(|| {
+            state.tree = ProcessTree::read(state.roots.clone());
+            state.tree.cpu_time()
+        });
+        let total = total.unwrap_or(state.lap_start);
+        total.saturating_sub(std::mem::replace(&mut state.lap_start, total))
+    }
+}
+
+impl ProcessTree {
+    /// Skips the processes that exit meanwhile.
+    fn read(mut pending: Vec<i32>) -> Self {
+        let (mut tree, mut budget) = (Self::default(), MAX_THREADS);
+        while let Some(pid) = pending.pop().filter(|_| budget > 0) {
+            let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else { continue };
+            let mut reaped = Duration::ZERO;
+            for thread in threads.flatten().take(budget) {
+                budget -= 1;
+                // A process chooses its own name, which need not be UTF-8.
+                let read = |name| {
+                    String::from_utf8_lossy(&fs::read(thread.path().join(name)).unwrap_or_default()).into_owned()
+                };
+                if let Some((is_runnable, child_time)) = parse_stat(&read("stat")) {
+                    tree.runnable_threads += usize::from(is_runnable);
+                    reaped = child_time;
+                }
+                pending.extend(read("children").split_whitespace().filter_map(|child| child.parse::<i32>().ok()));
+            }
+            tree.pids.push(pid);
+            tree.reaped += reaped;
+        }
+        tree
+    }
+
+    /// `None` if the tree must be read again.
+    fn cpu_time(&self) -> Option<Duration> {
+        let own: Duration = self.pids.iter().copied().map(process_time).sum::<Option<Duration>>()?;
+        (!self.pids.is_empty()).then_some(own + self.reaped)
+    }
+}
+
+/// Whether the thread is runnable, and the CPU time of its process's reaped children.
+fn parse_stat(stat: &str) -> Option<(bool, Duration)> {
+    let (_, fields) = stat.rsplit_once(") ")?;
+    let child_times = fields.split(' ').skip(CHILD_TIME_FIELD).take(2);
+    let ticks: u64 = child_times.map(|field| field.parse::<u64>().ok()).sum::<Option<u64>>()?;
+    Some((fields.starts_with('R'), Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second())))
+}
+
+fn process_time(pid: i32) -> Option<Duration> {
+    // This is the ID that `clock_getcpuclockid` returns, without its extra system call.
+    let clock = (!pid << 3) | 2;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: `time` is valid for writing.
+    let status = unsafe { libc::clock_gettime(clock, &raw mut time) };
+    (status == 0).then(|| Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::{BufRead, BufReader},
+        process::{Command, Stdio},
+    };
+
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_forge_the_state() {
+        let stat = "7 (x) R 1) S 1 7 7 0 -1 0 0 0 0 0 5 5 30 20 20 0 1";
+        assert_eq!(parse_stat(stat), Some((false, Duration::from_millis(500))));
+    }
+
+    #[test]
+    fn a_child_counts_while_it_runs_and_after_it_has_exited() {
+        // The kernel ends the child after a second of CPU time.
+        let script = "(ulimit -t 1; echo; while :; do :; done); echo; read line";
+        let mut command = Command::new("sh");
+        command.args(["-c", script]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let mut shell = command.spawn().unwrap();
+        let mut lines = BufReader::new(shell.stdout.take().unwrap()).lines();
+        let meter = CpuMeter::new(vec![shell.id() as i32], Some(0.5));
+        lines.next();
+        assert_eq!(meter.sample().runnable_threads, 0.5);
+        lines.next();
+        assert!(meter.lap() > Duration::from_millis(500));
+        assert!(meter.lap() < Duration::from_millis(500));
+        shell.wait().unwrap();
+    }
+}

@@ -1,0 +1,137 @@
+//! Decides which nodes may run an action: those that have its kind, enough memory, and a share of its `instances`.
+
+use protocol::{ByteSize, NodeId, command::AcceptedWork, entity::Exec, level::FeatureLevel};
+use whisp_containers::{Lease, PoolKey, kinds::BUILTIN, min_warm, need::AdmissionTerms};
+use whisp_entities::resolved::ResolvedAction;
+use whisp_transport::liveness::Member;
+
+use super::Context;
+use crate::call_chain::CallChain;
+
+/// The nodes for one action, as far as gossip knows.
+pub(crate) struct ActionHosts<'a> {
+    context: &'a Context,
+    action: &'a ResolvedAction,
+}
+
+impl Context {
+    pub fn hosts<'a>(&'a self, action: &'a ResolvedAction) -> ActionHosts<'a> {
+        ActionHosts { context: self, action }
+    }
+}
+
+impl ActionHosts<'_> {
+    pub fn include_this_node(&self) -> bool {
+        self.is_able_here() && self.own_share() != Some(0)
+    }
+
+    pub fn has_kind_here(&self) -> bool {
+        self.label().is_none_or(|kind| self.context.members.runs_here(kind))
+    }
+
+    /// Whether the peer `node` is known not to run the action.
+    pub fn exclude(&self, node: NodeId) -> bool {
+        self.is_unable(node) || self.cap().is_some_and(|cap| self.share(cap, node, &self.sharing_nodes()) == 0)
+    }
+
+    /// Those of the live `peers` that the action may be sent to.
+    pub fn among<'m>(&self, peers: impl Iterator<Item = &'m Member>) -> Vec<&'m Member> {
+        let mut hosts = self.able(peers);
+        if let Some(cap) = self.cap() {
+            let nodes = self.sharing_nodes();
+            hosts.retain(|peer| self.share(cap, peer.node, &nodes) > 0);
+        }
+        hosts
+    }
+
+    /// The warm path. A capped action has none, because its shares change with the cluster.
+    pub fn take_warm(&self, key: &PoolKey) -> Option<Lease> {
+        if self.cap().is_some() { None } else { self.context.pools.take_warm(key) }
+    }
+
+    /// The terms on which this node admits `work`.
+    pub fn terms(&self, work: &AcceptedWork) -> AdmissionTerms {
+        let action = self.action;
+        AdmissionTerms {
+            // Work whose start is committed must run here even if the share has moved.
+            max_containers: self.own_share().map(|share| share.max(1)),
+            may_call: action.provides_api_key && action.app.is_none() && action.action.exec.kind() != BUILTIN,
+            depth: CallChain::carried_by(&work.transaction_id).depth,
+            server_memory: action.server_memory_mb.map(|memory_mb| ByteSize::mib(memory_mb.into())),
+        }
+    }
+
+    /// A peer whose kinds are unknown counts, unless this node cannot run the action and knows a peer that can.
+    fn able<'m>(&self, peers: impl Iterator<Item = &'m Member>) -> Vec<&'m Member> {
+        let kinds = self.context.members.peer_kinds();
+        let mut able: Vec<&Member> = peers.filter(|peer| !self.is_unable(peer.node)).collect();
+        if able.iter().any(|peer| kinds.knows(peer.node)) && !self.is_able_here() {
+            able.retain(|peer| kinds.knows(peer.node));
+        }
+        able
+    }
+
+    fn is_able_here(&self) -> bool {
+        self.has_kind_here() && (self.fits_here() || !self.fits_anywhere())
+    }
+
+    fn is_unable(&self, peer: NodeId) -> bool {
+        let kinds = self.context.members.peer_kinds();
+        self.label().is_some_and(|kind| kinds.runs(peer, kind) == Some(false))
+            || kinds.is_smaller_than(peer, self.memory_mb()) && self.fits_anywhere()
+    }
+
+    fn fits_here(&self) -> bool {
+        self.memory_mb() <= self.context.pools.memory_limit().as_mib()
+    }
+
+    /// If not, any node with its kind takes the action, and fails it with the reason.
+    fn fits_anywhere(&self) -> bool {
+        self.fits_here() && self.has_kind_here()
+            || self.context.members.peer_kinds().any_has_memory(self.label(), self.memory_mb())
+    }
+
+    fn memory_mb(&self) -> u64 {
+        self.action.action.limits.memory_mb.into()
+    }
+
+    /// The action's `instances`, if they apply. Tasks and workers have no cap, and older releases would ignore one.
+    fn cap(&self) -> Option<usize> {
+        let cap =
+            self.action.action.limits.instances.filter(|cap| *cap > 0 && self.action.server_memory_mb.is_none())?;
+        self.context.groups.has_level(FeatureLevel::INCARNATIONS).then_some(cap as usize)
+    }
+
+    fn own_share(&self) -> Option<usize> {
+        Some(self.share(self.cap()?, self.context.groups.node(), &self.sharing_nodes()))
+    }
+
+    /// The cap is divided like `min-warm`, so a node's warm containers are within its share.
+    fn share(&self, cap: usize, node: NodeId, nodes: &[NodeId]) -> usize {
+        min_warm::share(&self.action.action.fqn(), cap, node, nodes)
+    }
+
+    /// The nodes that divide the cap. Nodes that take no work count only if there are no others.
+    fn sharing_nodes(&self) -> Vec<NodeId> {
+        let (context, live) = (self.context, self.context.members.live());
+        let peers = self.able(live.iter()).into_iter().map(|peer| (peer.node, peer.load.takes_work()));
+        let takes_work = !context.is_draining() && !context.is_impaired();
+        let own = self.is_able_here().then(|| (context.groups.node(), takes_work));
+        let all: Vec<(NodeId, bool)> = peers.chain(own).collect();
+        let has_willing = all.iter().any(|(_, is_willing)| *is_willing);
+        all.into_iter().filter(|(_, is_willing)| *is_willing == has_willing).map(|(node, _)| node).collect()
+    }
+
+    /// What a node gossips if it runs the action. `None` if every node takes it.
+    fn label(&self) -> Option<&str> {
+        self.action.built_label.as_deref().or_else(|| managed_kind(self.action))
+    }
+}
+
+/// `None` for a blackbox action: every backend offers that kind, and decides by the image. Likewise for a built-in one.
+pub(crate) fn managed_kind(action: &ResolvedAction) -> Option<&str> {
+    match &action.action.exec {
+        Exec::Managed { kind, .. } => (kind != BUILTIN).then_some(kind),
+        Exec::Blackbox { .. } | Exec::Sequence { .. } => None,
+    }
+}
