@@ -140,7 +140,7 @@ fn server_command(bench: &Bench, nodejs: &Interpreter, address: SocketAddr) -> C
 }
 
 /// Deploys the server as the app `server`.
-async fn deploy_server(node: &Whisp, nodejs: &Interpreter) -> anyhow::Result<()> {
+pub(super) async fn deploy_server(node: &Whisp, nodejs: &Interpreter) -> anyhow::Result<()> {
     let app = json!({ "form": "server", "command": format!("node {SERVER_FILE}") });
     deploy(node, nodejs, "server", app, &[(SERVER_FILE, SERVER.to_owned())]).await
 }

@@ -6,6 +6,7 @@ mod after_write;
 mod alarms;
 mod apps;
 mod baseline;
+mod batch;
 mod build_memory;
 pub(crate) mod cluster;
 mod cold;
@@ -133,6 +134,8 @@ pub enum Question {
     Retries,
     /// Idle CPU time after one write among 100,000 actions, against an empty node
     AfterWrite,
+    /// CPU-bound batches against a process pool, an app beside them, and ten times the capacity
+    Batch,
 }
 
 impl Question {
@@ -155,7 +158,7 @@ impl Question {
     ];
 
     /// What `--all` runs: everything except the soak, the deployments and the comparison with another build.
-    pub const ALL: [Question; 34] = [
+    pub const ALL: [Question; 35] = [
         Question::Warm,
         Question::Payload,
         Question::Waiting,
@@ -190,6 +193,7 @@ impl Question {
         Question::StateIdempotency,
         Question::Retries,
         Question::AfterWrite,
+        Question::Batch,
     ];
 
     /// Measures with the default [`Options`].
@@ -242,6 +246,7 @@ impl Question {
             Question::StateIdempotency => state::idempotency::measure(bench, options).await,
             Question::Wake => apps::wake::measure(bench).await,
             Question::WakeFrameworks => apps::wake::frameworks::measure(bench).await,
+            Question::Batch => batch::measure(bench).await,
             Question::Retries => retries::measure(bench).await,
             Question::AfterWrite => after_write::measure(bench).await,
             Question::Soak => soak::measure(bench, options).await,
