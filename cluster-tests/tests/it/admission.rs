@@ -97,7 +97,7 @@ fn calls_that_compute_take_turns_on_one_core_while_others_go_on() {
 
 #[test]
 fn parents_leave_room_for_their_children_and_a_deadlock_is_named() {
-    let mut node = TestNode::start(program(), options("576MB"));
+    let node = TestNode::start(program(), options("576MB"));
     let api = node.api();
     let annotations = Some(json!([{ "key": "provide-api-key", "value": true }]));
     api.put_action(
@@ -112,20 +112,28 @@ fn parents_leave_room_for_their_children_and_a_deadlock_is_named() {
     // Only a container with its own address is recognized as a caller.
     if cluster_tests::is_root() {
         api.put_action("child", PYTHON, SLEEP, ActionOptions { memory_mb: Some(512), ..Default::default() });
-        api.fire("parent", &json!({ "blocking": true }));
+        let parent = api.fire("parent", &json!({ "blocking": true }));
         wait_for_reason(&node, "child: The action is in a deadlock with its callers");
         wait_for_reason(&node, "256 MB for tester/parent");
+        let user = ClientCommand::new(&node);
+        assert!(user.run(&["activation", "active", "--limit", "1"]).stderr.contains("The list ends after 1"));
+        // The remedy applies to the call that waits already.
+        user.ok(&["action", "update", "child", "--memory", "128"]);
+        successes(&api, &[parent]);
     }
-    node.kill();
 }
 
 #[test]
 fn a_container_may_open_as_many_files_as_the_host_allows() {
-    const LIMIT: &str = "import resource\ndef main(args):\n    return [resource.getrlimit(resource.RLIMIT_NOFILE)[0]]";
+    const LIMIT: &str =
+        "import resource\ndef main(args):\n    return {'files': resource.getrlimit(resource.RLIMIT_NOFILE)[0]}";
     let node = TestNode::start(program(), options("1GB"));
     node.api().put_action("limit", PYTHON, LIMIT, ActionOptions::default());
     let allowed = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum.unwrap_or(u64::MAX);
-    assert_eq!(node.api().invoke_to_record("limit", &json!({}))["response"]["result"], json!([allowed.min(65_536)]));
+    assert_eq!(
+        node.api().invoke_to_record("limit", &json!({}))["response"]["result"],
+        json!({ "files": allowed.min(65_536) })
+    );
 }
 
 mod cluster {

@@ -42,6 +42,8 @@ const POSITION_TIMEOUT: Duration = Duration::from_millis(20);
 /// Delay before a new waiter considers other nodes. It doubles after each failed attempt, so work that no other node
 /// can run eventually gets a local container.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(600));
+/// How often a waiter checks whether its action has other limits now.
+const LIMITS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Chooses the node and the container of an activation.
 pub(crate) struct Scheduler {
@@ -78,7 +80,7 @@ pub(crate) enum Scheduled<T = Result<Invoked, InvocationError>> {
     Here(Result<Lease, AcquireError>),
     /// The activation has left this node, with this outcome for its source.
     Left(T),
-    /// Its action has changed while it waited, so it must be decided again before it goes to a peer.
+    /// Its action has changed while it waited, so it must be decided again.
     Outdated,
 }
 
@@ -94,6 +96,11 @@ pub(crate) trait Placeable<Outcome: Send>: Sync {
 
     /// Whether the call still resolves to the version that is being placed.
     async fn is_current(&self) -> bool;
+
+    /// Completes when an update has changed the limits under which the call waits.
+    async fn limits_changed(&self) {
+        std::future::pending().await
+    }
 
     /// Ends the wait for a container.
     async fn cancelled(&self) -> Outcome {
@@ -149,6 +156,7 @@ impl Scheduler {
         }
 
         let mut cancelled = call.cancelled();
+        let mut limits_changed = call.limits_changed();
         let load_changed = &self.load_changed;
         let request = |placement| self.request_container(work, action, source, placement);
         let (mut answer, mut attempt) = (Box::pin(request(placement)), 1);
@@ -157,6 +165,7 @@ impl Scheduler {
                 biased;
                 outcome = &mut cancelled => return Scheduled::Left(outcome),
                 placed = &mut answer => Some(placed),
+                () = &mut limits_changed => return Scheduled::Outdated,
                 () = self.peer_has_capacity(work, action, source, BACKOFF.delay_after(attempt)) => None,
             };
             let left = match placed {
@@ -274,6 +283,18 @@ impl Placeable<Result<Invoked, InvocationError>> for ActivationCall<'_> {
 
     async fn is_current(&self) -> bool {
         self.scheduler.is_current(self.job, self.action).await
+    }
+
+    async fn limits_changed(&self) {
+        let limits = |action: &ResolvedAction| (action.action.limits.memory_mb, action.action.limits.instances);
+        loop {
+            tokio::time::sleep(LIMITS_INTERVAL).await;
+            if let Ok(Some(current)) = self.job.action(&self.scheduler.context.entities).await
+                && limits(&current) != limits(self.action)
+            {
+                return;
+            }
+        }
     }
 
     async fn cancelled(&self) -> Result<Invoked, InvocationError> {

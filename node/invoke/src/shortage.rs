@@ -81,7 +81,7 @@ impl Shortage {
         let limits = match self.obstacle {
             Obstacle::Waiting(WaitCause::Cpu | WaitCause::Instances, _) => return format!("{subject} {cause}."),
             Obstacle::TooLarge { .. } => "its memory limit",
-            Obstacle::Waiting(WaitCause::ServerReserve, _) => "--memory, or an app's --task-memory or --worker-memory",
+            Obstacle::Waiting(WaitCause::ServerReserve, _) => "the memory limits of actions, apps, tasks or workers",
             Obstacle::Waiting(..) => "the memory limits of apps and actions",
         };
         format!("{subject} {cause}. Lower {limits}, or have an operator raise the node's --memory.")

@@ -104,6 +104,11 @@ impl Active {
             };
             output::line(&clean(&line([&time::local(item.created), &item.activation_id, &item.state, &name])))
         })?;
+        if items.len() == limit {
+            output::stderr_line(&format!(
+                "The list ends after {limit} activations; --limit or --skip shows any others."
+            ));
+        }
         let waits = items.iter().filter_map(|item| Some((item.with_step(&item.name), item.wait_reason.as_ref()?)));
         for (name, reason) in std::collections::BTreeSet::from_iter(waits) {
             output::stderr_line(&clean(&format!("{name}: {reason}")));
