@@ -1,6 +1,7 @@
 //! `activation list|get|logs|result|poll|active|cancel`.
 
 mod active;
+mod cancel;
 mod ordering_keys;
 pub(crate) mod record;
 #[doc(hidden)]
@@ -49,8 +50,8 @@ pub enum Command {
     Poll(Poll),
     /// List queued and running activations or their ordering keys, the oldest first
     Active(active::Active),
-    /// Cancel a queued or running activation
-    Cancel(active::Cancel),
+    /// Cancel a queued or running activation, or all of an action
+    Cancel(cancel::Cancel),
 }
 
 #[derive(Debug, clap::Args)]

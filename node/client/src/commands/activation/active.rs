@@ -1,12 +1,12 @@
-//! `activation active|cancel`.
+//! `activation active`.
 
 use protocol::ordering::status::Predecessor;
 use serde::Deserialize;
-use serde_json::{json, value::RawValue};
+use serde_json::value::RawValue;
 
-use super::{name_filter, ordering_keys, record, time};
+use super::{name_filter, ordering_keys, time};
 use crate::{
-    ApiError, Connection, DEFAULT_NAMESPACE, Error, Name, Route,
+    Connection, DEFAULT_NAMESPACE, Error, Name, Route,
     output::{self, bold, clean},
 };
 
@@ -27,22 +27,13 @@ pub struct Active {
     connection: Connection,
 }
 
-#[derive(Debug, clap::Args)]
-pub struct Cancel {
-    /// ID of the activation; that of a step cancels its sequence or composition
-    #[arg(value_parser = parse_id)]
-    id: String,
-    #[command(flatten)]
-    connection: Connection,
-}
-
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Item {
     pub activation_id: String,
     name: String,
     state: String,
-    created: u64,
+    pub created: u64,
     pub due: Option<u64>,
     current: Option<Current>,
     pub waits_for: Option<Predecessor>,
@@ -115,34 +106,4 @@ impl Active {
         }
         Ok(())
     }
-}
-
-impl Cancel {
-    pub fn run(self) -> Result<(), Error> {
-        #[derive(Deserialize)]
-        #[serde(rename_all = "camelCase")]
-        struct Cancelled {
-            activation_id: String,
-            confirmed: bool,
-        }
-        let route = record::route().join(&self.id).join("cancel");
-        let reply = self.connection.client()?.post(&route, &json!({})).map_err(|mut error| {
-            if let Error::Api(error @ ApiError { status: 404, .. }) = &mut error {
-                error.hint = Some("`whisp activation active` shows queued and running activations".to_owned());
-            }
-            error.context(format!("Unable to cancel activation '{}'", self.id))
-        })?;
-        if self.connection.json {
-            return output::line(&output::pretty(&reply.text));
-        }
-        let Cancelled { activation_id, confirmed } = reply.json()?;
-        let done = if confirmed { "cancelled" } else { "requested the cancellation of" };
-        output::ok(format_args!("{done} activation {}", bold(&activation_id)))
-    }
-}
-
-fn parse_id(text: &str) -> Result<String, &'static str> {
-    let id = text.trim().to_ascii_lowercase();
-    let is_id = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    is_id.then_some(id).ok_or("expected 32 hexadecimal digits; see `whisp activation active`")
 }

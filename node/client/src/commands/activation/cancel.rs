@@ -1,0 +1,118 @@
+//! `activation cancel`.
+
+use std::collections::HashSet;
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::{active::Item, record};
+use crate::{
+    ApiError, Client, Connection, DEFAULT_NAMESPACE, Error, Name, Route,
+    output::{self, bold},
+};
+
+/// A host lists at most this many active activations.
+const MAX_LISTED: usize = 10_000;
+const HINT: &str = "`whisp activation active` shows queued and running activations";
+
+#[derive(Debug, clap::Args)]
+pub struct Cancel {
+    /// ID of the activation; that of a step cancels its sequence or composition
+    #[arg(value_parser = parse_id, required_unless_present = "all")]
+    id: Option<String>,
+    /// Cancel all queued and running activations of this action
+    #[arg(long, value_name = "ACTION", conflicts_with = "id")]
+    all: Option<String>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Cancelled {
+    activation_id: String,
+    confirmed: bool,
+}
+
+impl Cancel {
+    pub fn run(self) -> Result<(), Error> {
+        match (&self.id, &self.all) {
+            (Some(id), _) => self.cancel_one(id),
+            (None, Some(action)) => self.cancel_all(&Name::parse(action)?.relative()),
+            (None, None) => unreachable!("clap requires one of the two"),
+        }
+    }
+
+    fn cancel_one(&self, id: &str) -> Result<(), Error> {
+        let reply = self.connection.client()?.post(&route(id), &json!({})).map_err(|mut error| {
+            if let Error::Api(error @ ApiError { status: 404, .. }) = &mut error {
+                error.hint = Some(HINT.to_owned());
+            }
+            error.context(format!("Unable to cancel activation '{id}'"))
+        })?;
+        if self.connection.json {
+            return output::line(&output::pretty(&reply.text));
+        }
+        let Cancelled { activation_id, confirmed } = reply.json()?;
+        output::ok(format_args!("{} activation {}", verb(confirmed), bold(&activation_id)))
+    }
+
+    fn cancel_all(&self, action: &str) -> Result<(), Error> {
+        let mut cancelled: Vec<Cancelled> = Vec::new();
+        cancel_listed(&self.connection.client()?, action, &mut cancelled).map_err(|error| {
+            error
+                .context(format!("Unable to cancel all activations of '{action}' ({} were cancelled)", cancelled.len()))
+        })?;
+        if cancelled.is_empty() {
+            return Err(Error::Failed(format!("'{action}' has nothing to cancel; {HINT}")));
+        }
+        if self.connection.json {
+            return output::json(&cancelled);
+        }
+        let done = verb(cancelled.iter().all(|activation| activation.confirmed));
+        let noun = if cancelled.len() == 1 { "activation" } else { "activations" };
+        output::ok(format_args!("{done} {} {noun} of {}", cancelled.len(), bold(action)))
+    }
+}
+
+/// Lists repeatedly, because pages shift as activations end. It leaves the calls that are newer than the first complete list,
+/// so a caller that keeps sending cannot make it run forever.
+fn cancel_listed(client: &Client, action: &str, cancelled: &mut Vec<Cancelled>) -> Result<(), Error> {
+    let list = Route::new(["namespaces", DEFAULT_NAMESPACE, "active-activations"]).query("name", action);
+    let mut seen: HashSet<String> = HashSet::new();
+    let mut newest: Option<u64> = None;
+    loop {
+        let mut items: Vec<Item> = client.list(&list, 0, MAX_LISTED)?;
+        if newest.is_none() && items.len() < MAX_LISTED {
+            newest = items.iter().map(|item| item.created).max();
+        }
+        items.retain(|item| newest.is_none_or(|newest| item.created <= newest));
+        items.retain(|item| seen.insert(item.activation_id.clone()));
+        if items.is_empty() {
+            return Ok(());
+        }
+        // The oldest go last, or queued calls would start on the containers that they free.
+        for item in items.iter().rev() {
+            match client.post(&route(&item.activation_id), &json!({})) {
+                Ok(reply) => cancelled.push(reply.json()?),
+                // It has ended meanwhile.
+                Err(error) if matches!(error.status(), Some(404 | 409)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+fn route(id: &str) -> Route {
+    record::route().join(id).join("cancel")
+}
+
+fn verb(is_confirmed: bool) -> &'static str {
+    if is_confirmed { "cancelled" } else { "requested the cancellation of" }
+}
+
+fn parse_id(text: &str) -> Result<String, &'static str> {
+    let id = text.trim().to_ascii_lowercase();
+    let is_id = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_id.then_some(id).ok_or("expected 32 hexadecimal digits; see `whisp activation active`, or use --all ACTION")
+}
