@@ -10,6 +10,7 @@
 //! | `queues`, `reservation` | request containers for an action's queue, and share them between actions |
 //! | `machine`, `dispatch` | the state machine from a queued id to a start, and its effects |
 //! | `execution` | runs started work, and ends all work |
+//! | `successor` | starts ordered work in the commit that ends its predecessor |
 //! | `advance` | finishes a step of a flow and accepts the next |
 //!
 //! The owner queues only ids and reads the payload back from the shard when it schedules the activation.
@@ -25,6 +26,7 @@ mod ownership;
 mod payload;
 mod queues;
 mod reservation;
+mod successor;
 
 use std::sync::Arc;
 

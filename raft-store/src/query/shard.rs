@@ -34,8 +34,8 @@ use crate::{
     error::StoreError,
     key_spaces::{
         Backlog, ByName, ByStart, CountByHour, CountByName, DAYS, DaySpace, DeferredEvents, FeedStates, Fences,
-        FireInputs, IdempotencyKeys, KeyCounts, KeySpace, KvHeads, LogParts, RecordValue, Records, UnfinishedSpace,
-        UnfinishedValue, Work, day_prefix,
+        FireInputs, IdempotencyKeys, KeyCounts, KeySpace, KvHeads, LogParts, OrderEntries, RecordValue, Records,
+        UnfinishedSpace, UnfinishedValue, Work, day_prefix,
     },
     keys::{KeyReader, KeyWriter},
     store::{Group, Inner},
@@ -218,6 +218,16 @@ impl ShardReader {
             self.inner.get_cached::<UnfinishedSpace>(GroupId::Shard(self.shard), &self.group, id).ok()??;
         let owner = unfinished.owner.filter(|_| unfinished.started.is_none())?;
         Some((owner, unfinished.attempt))
+    }
+
+    /// Ordered work that waits for nothing but `id`, and the attempt that the end of `id` gives it. `None` also if reading it
+    /// would block.
+    #[doc(hidden)]
+    pub fn cached_successor(&self, id: ActivationId) -> Option<(ActivationId, u32)> {
+        let entry = |id| self.inner.get_cached::<OrderEntries>(GroupId::Shard(self.shard), &self.group, &id).ok()?;
+        let next = entry(id)?.links.iter().find_map(|links| links.next)?;
+        let is_next = entry(next)?.links.iter().all(|links| links.previous.is_none_or(|previous| previous == id));
+        is_next.then_some((next, activations::ordering::UNBLOCKED_ATTEMPT))
     }
 
     /// The highest fenced incarnation of `node`, or 0 if none is fenced.

@@ -83,6 +83,22 @@ fn calls_of_one_key_run_in_order_and_delay_no_others() {
 }
 
 #[test]
+fn a_successor_starts_in_the_log_entry_that_ends_its_predecessor() {
+    const CALLS: usize = 200;
+    let node = start_node("");
+    let keyed = with_key(&node.api(), "k");
+    node.api().put_action("order", "nodejs:20", "echo", ActionOptions::default());
+    let head = keyed.fire("order", &hang());
+    let ids = [(); CALLS].map(|()| keyed.fire("order", &json!({})));
+    let before = node.metric("raft_log_flushed_entries_total");
+    cancel(&node.api(), &head);
+    node.api().record(&ids[CALLS - 1], TIMEOUT);
+    // Separate commits would take two entries for every call.
+    let entries = node.metric("raft_log_flushed_entries_total") - before;
+    assert!(entries < 1.9 * CALLS as f64, "{entries} entries");
+}
+
+#[test]
 fn the_header_is_validated_and_combines_with_an_idempotency_key() {
     let node = start_node("");
     let (api, client) = (node.api(), ClientCommand::new(&node));

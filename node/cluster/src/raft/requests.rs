@@ -211,6 +211,13 @@ impl Groups {
         self.payload(shard, Query::Work { id }).await
     }
 
+    /// The id and attempt of ordered work that the end of `id` unblocks, if a local replica knows it without blocking.
+    #[doc(hidden)]
+    pub fn ordered_successor(&self, shard: ShardId, id: ActivationId) -> Option<(ActivationId, u32)> {
+        self.hosted(GroupId::Shard(shard))?;
+        self.0.store.shard(shard).cached_successor(id)
+    }
+
     /// The encoded input of the fire `id`. `None`: all its activations have ended.
     ///
     /// # Errors

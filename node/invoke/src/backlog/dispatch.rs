@@ -58,7 +58,7 @@ impl Backlog {
             self.give_back(held);
             return None;
         };
-        let mut dispatcher = Dispatcher { policy, ..Dispatcher::new(self, Machine::owned(None), owned, job, held) };
+        let mut dispatcher = Dispatcher::new(self, Machine::owned(None), owned, job, held).with_policy(policy);
         let first = rejection.map_or(Effect::Decide, |rejection| dispatcher.machine.on(Event::Failed(rejection)));
         dispatcher.run(first).await
     }
@@ -137,6 +137,10 @@ impl Dispatcher {
         held: Option<ReservedContainer>,
     ) -> Self {
         Self { backlog: Arc::clone(backlog), machine, owned, job, policy: None, held, decided: None }
+    }
+
+    pub fn with_policy(self, policy: Option<RetryPolicy>) -> Self {
+        Self { policy, ..self }
     }
 
     /// Returns the work if it is to run here.

@@ -2,11 +2,16 @@
 
 use std::sync::Arc;
 
-use protocol::{Activation, task};
-use whisp_containers::Lease;
+use protocol::{Activation, ActivationStatus, task};
+use whisp_containers::{Lease, PoolKey};
 use whisp_entities::resolved::ResolvedAction;
 
-use super::{Backlog, Session, in_flight::ClaimGuard, reservation::ReservedContainer};
+use super::{
+    Backlog, Session,
+    in_flight::ClaimGuard,
+    reservation::{ReservedContainer, Turn},
+    successor::OrderedSuccessor,
+};
 use crate::{
     activations::record,
     call_chain::CallChain,
@@ -54,8 +59,8 @@ impl Backlog {
                     (record::record(&job.work, &action, response, &times), used)
                 }
             };
-            let free = |lease| self.pass_on(key, lease, turn);
-            self.end(job, Ended { record, visibility: Visibility::Normal, used }, free, claim, &session).await;
+            let ended = Ended { record, visibility: Visibility::Normal, used };
+            self.end_run(job, ended, (key, turn), claim, &session).await;
         };
         let run = async {
             // Cancelling the run destroys its container.
@@ -70,10 +75,57 @@ impl Backlog {
         in_transaction(transaction, run).await;
     }
 
+    /// Ends `job`, and passes its container to its action's queue or to the next work with its ordering key.
+    async fn end_run(
+        self: &Arc<Self>,
+        mut job: Job,
+        ended: Ended,
+        (key, turn): (PoolKey, Turn),
+        claim: ClaimGuard,
+        session: &Session,
+    ) {
+        let releases_key = job.flow.is_none() && ended.record.response.status == ActivationStatus::Success;
+        let mut successor: Option<Box<OrderedSuccessor>> = None;
+        if releases_key && self.is_successor_next(&job) {
+            successor = Box::pin(OrderedSuccessor::find(self, &job.work, &key)).await;
+        }
+        let mut kept: Option<ReservedContainer> = None;
+        let free = |lease: Option<Lease>| match lease {
+            Some(lease) if successor.is_some() && self.may_keep(&lease, &turn) => {
+                kept = Some(ReservedContainer { key, lease, turn });
+            }
+            lease => self.pass_on(key, lease, turn),
+        };
+        let guards = (claim, successor.as_deref().map(OrderedSuccessor::predecessor_guard));
+        self.end(&mut job, ended, free, guards, session).await;
+        match (successor, kept) {
+            (Some(successor), Some(held)) if !self.context.is_stopping() => {
+                successor.start(self, held, session.clone())
+            }
+            (_, kept) => {
+                self.give_back(kept);
+                self.flush_for_successor(&job);
+            }
+        }
+    }
+
+    /// Whether `job` has an ordering key, and no queued work goes before the next work with that key.
+    fn is_successor_next(&self, job: &Job) -> bool {
+        CallChain::carried_by(&job.work.transaction_id).holds_key && !self.queues.has_waiting(&queue_key(&job.work))
+    }
+
+    /// The next work with the ordering key of `job` waits for its record, so that must not linger. If work is queued, its
+    /// start ends the linger.
+    fn flush_for_successor(&self, job: &Job) {
+        if self.is_successor_next(job) {
+            self.context.groups.flush_shard(self.context.groups.shard_of(&job.work.namespace));
+        }
+    }
+
     /// Ends `job`, whose start is granted, without running it.
     pub(super) async fn reject(
         self: &Arc<Self>,
-        job: Job,
+        mut job: Job,
         rejection: Box<Rejection>,
         claim: ClaimGuard,
         session: &Session,
@@ -85,7 +137,8 @@ impl Backlog {
             record.annotations.set(annotation.key, annotation.value);
             record.annotations.set(task::annotation::NOT_STARTED, true);
         }
-        self.end(job, Ended { record, visibility, used: Used::NOTHING }, drop, claim, session).await;
+        self.end(&mut job, Ended { record, visibility, used: Used::NOTHING }, drop, claim, session).await;
+        self.flush_for_successor(&job);
     }
 
     /// The one way in which a node ends queued work, whether it ran or not. The shard sees how the attempt ended, and
@@ -95,25 +148,17 @@ impl Backlog {
     /// cannot run the work again.
     async fn end(
         self: &Arc<Self>,
-        job: Job,
+        job: &mut Job,
         Ended { record, visibility, used }: Ended,
         free: impl FnOnce(Option<Lease>),
-        claim: ClaimGuard,
+        claim: impl Send + 'static,
         session: &Session,
     ) {
         let (context, record) = (&*self.context, Arc::new(record));
         let store =
             visibility == Visibility::Normal && context.stores(context.config.store_accepted, &job.work, &record);
-        match job.flow {
-            None => {
-                let holds_key = CallChain::carried_by(&job.work.transaction_id).holds_key;
-                run::end(context, used, record, Ending { accepted: true, store }, free, claim).await;
-                // The next work with the same ordering key waits for this record, so it must not linger. If work is
-                // queued, its start ends the linger.
-                if holds_key && !self.queues.has_waiting(&queue_key(&job.work)) {
-                    context.groups.flush_shard(context.groups.shard_of(&job.work.namespace));
-                }
-            }
+        match job.flow.take() {
+            None => run::end(context, used, record, Ending { accepted: true, store }, free, claim).await,
             Some(flow) => {
                 let record = run::end_step(context, used, record, free).await;
                 Box::pin(self.finish_step(&job.work, flow, record, store, visibility, session)).await;

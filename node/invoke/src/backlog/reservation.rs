@@ -181,13 +181,17 @@ impl Backlog {
         answer.await
     }
 
-    /// Reuses a container for its action's next queued activation, unless it is gone, its `turn` is over, or a namespace
-    /// with fewer containers needs the memory.
-    pub(super) fn pass_on(self: &Arc<Self>, key: PoolKey, lease: Option<Lease>, turn: Turn) {
-        let Some(lease) = lease else { return self.end_turn(turn) };
+    /// Whether a container may take more work: its `turn` is not over, and no waiter needs its core or its memory.
+    pub(super) fn may_keep(&self, lease: &Lease, turn: &Turn) -> bool {
         let length = (STARTS * lease.start_took).clamp(SHORT_TURN, LONG_TURN);
         let is_over = turn.since.elapsed() >= length || self.context.is_draining() || self.context.space().was_short();
-        let next = if is_over || lease.exceeds_share() { None } else { self.queues.next(&turn.key) };
+        !is_over && !lease.exceeds_share()
+    }
+
+    /// Reuses a container for its action's next queued activation, or else gives it back.
+    pub(super) fn pass_on(self: &Arc<Self>, key: PoolKey, lease: Option<Lease>, turn: Turn) {
+        let Some(lease) = lease else { return self.end_turn(turn) };
+        let next = if self.may_keep(&lease, &turn) { self.queues.next(&turn.key) } else { None };
         let held = ReservedContainer { key, lease, turn };
         match next {
             Some(owned) => self.spawn_dispatch(owned, held),

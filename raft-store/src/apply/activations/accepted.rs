@@ -143,8 +143,7 @@ pub fn unblock(
         Some(owner) if !batch.is_fenced(state, owner)? => Some(owner),
         _ => None,
     };
-    // The accepting process may still claim attempt 0, and would ignore its delivery as a duplicate.
-    let attempt = 1;
+    let attempt = ordering::UNBLOCKED_ATTEMPT;
     hold(state, &id, None, UnfinishedValue { namespace: namespace.clone(), owner, attempt, started: None });
     match owner {
         Some(owner) => batch.unblocked.push(UnblockedWork { id, owner, attempt }),
@@ -160,6 +159,7 @@ pub fn start(
     id: &ActivationId,
     session: SessionId,
     attempt: u32,
+    batch: &mut Batch,
 ) -> Result<ShardReply, StoreError> {
     let Some(unfinished) = apply::get::<UnfinishedSpace>(state, id)? else { return Ok(ShardReply::NotGranted) };
     if unfinished.attempt != attempt {
@@ -172,6 +172,8 @@ pub fn start(
         (None, Some(owner)) => {
             hold(state, id, Some(owner), UnfinishedValue { started: Some(session), ..unfinished });
             run_times::start(state, session, *id, now_ms)?;
+            // Work that starts together with its predecessor's end needs no delivery.
+            batch.unblocked.retain(|work| work.id != *id);
             ShardReply::Granted
         }
     })

@@ -178,7 +178,7 @@ fn apply_checked(
 ) -> Result<ShardReply, StoreError> {
     match op {
         ShardOp::Accept(accept) => accepted::accept(state, now_ms, accept, batch),
-        ShardOp::Start { id, session, attempt } => accepted::start(state, now_ms, id, *session, *attempt),
+        ShardOp::Start { id, session, attempt } => accepted::start(state, now_ms, id, *session, *attempt, batch),
         ShardOp::Finish(finish) => retries::finish(state, now_ms, finish, batch),
         ShardOp::Fence { session, node_name } => accepted::fence(state, now_ms, *session, node_name, batch),
         ShardOp::Assign { id, session, attempt } => accepted::assign(state, id, *session, *attempt),

@@ -13,6 +13,10 @@ use crate::{
     key_spaces::{OrderEntries, OrderEntry, OrderLinks, OrderList, OrderListKey, OrderLists, UnfinishedValue},
 };
 
+/// The attempt of work that has just been unblocked. The accepting process may still claim attempt 0, and would ignore its
+/// delivery as a duplicate.
+pub const UNBLOCKED_ATTEMPT: u32 = 1;
+
 /// Appends the new, blocked activation `id` to the lists of its keys. If they were idle, `owner` gets it at once.
 pub fn append(
     state: &mut impl State,
