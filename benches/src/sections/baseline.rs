@@ -6,6 +6,7 @@ use anyhow::Context;
 
 use super::{Bench, Options, clients, executed};
 use crate::{
+    cluster,
     comparison::{Comparison, System},
     floor::Runtime,
     report::{Budget, Section},
@@ -26,6 +27,7 @@ pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<
     let mut section = Section::new("baseline", format!("against {}, medians of {rounds} rounds", baseline.display()));
     let comparison =
         Comparison { clients: &CLIENTS, rounds, duration: bench.time(MEASURE), profiler: options.profiler.as_ref() };
+    let loaded = Comparison { clients: &CLIENTS[1..], ..comparison };
 
     for (backend, case) in [(Backend::Process, NODEJS), (Backend::Simulated, "blocking, no runtime")] {
         let old = Whisp::start(baseline, &bench.folder, "baseline", Setup::new(backend)).await?;
@@ -40,15 +42,15 @@ pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<
         ];
         comparison.run(&blocking, &mut section).await?;
         if backend == Backend::Process {
-            let [old_name, new_name] = names("202s until executed");
-            let accepted = [
-                executed::system(&old_name, slice::from_ref(&old)).await?,
-                executed::system(&new_name, slice::from_ref(&new)).await?.against(old_name),
-            ];
-            Comparison { clients: &CLIENTS[1..], ..comparison }.run(&accepted, &mut section).await?;
+            compare_executed(&loaded, "202s until executed", [&old, &new].map(slice::from_ref), &mut section).await?;
         }
         [old, new].into_iter().try_for_each(Whisp::stop)?;
     }
+
+    let old = cluster::start(baseline, &bench.folder, "baseline-cluster", Backend::Process).await?;
+    let new = cluster::start(binary, &bench.folder, "compared-cluster", Backend::Process).await?;
+    compare_executed(&loaded, "202s until executed, 3 nodes", [&old, &new], &mut section).await?;
+    old.into_iter().chain(new).try_for_each(Whisp::stop)?;
 
     let [old_name, new_name] = names(NODEJS);
     let what = |figure: &str, count| format!("warm {figure} against the baseline, {}", clients(count));
@@ -60,6 +62,17 @@ pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<
         section.budgets.push(Budget::at_least(what("throughput", many), ratio.rate_ratio, 1.0 - TOLERANCE, "x"));
     }
     Ok(section)
+}
+
+async fn compare_executed(
+    comparison: &Comparison<'_>,
+    case: &str,
+    [old, new]: [&[Whisp]; 2],
+    section: &mut Section,
+) -> anyhow::Result<()> {
+    let [old_name, new_name] = names(case);
+    let systems = [executed::system(&old_name, old).await?, executed::system(&new_name, new).await?.against(old_name)];
+    comparison.run(&systems, section).await
 }
 
 fn names(case: &str) -> [String; 2] {

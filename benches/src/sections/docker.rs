@@ -17,6 +17,7 @@ use crate::{
 };
 
 const DIRECT: &str = "direct calls of a container";
+const BASELINE: &str = "baseline docker, warm";
 const SEPARATE: &str = "whisp docker, warm";
 const SHARED: &str = "whisp docker, warm, in one container";
 const KIND: &str = "nodejs:20";
@@ -48,7 +49,7 @@ pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<
         Section::new("docker", format!("a no-op in an image with OpenWhisk's contract, Docker {version}"));
     first(bench, &image, &setup, &mut section.rows, &mut section.budgets).await?;
     let sharing = format!("[limits]\nconcurrency = {{ max = {} }}\n", CLIENTS[1]);
-    warm(bench, options, &image, setup(Vec::new(), &sharing), &mut section).await?;
+    warm(bench, options, &image, || setup(Vec::new(), &sharing), &mut section).await?;
     Ok(section)
 }
 
@@ -129,7 +130,7 @@ async fn warm(
     bench: &Bench,
     options: &Options,
     image: &Image,
-    setup: Setup,
+    setup: impl Fn() -> Setup,
     section: &mut Section,
 ) -> anyhow::Result<()> {
     let direct = RawContainer::start(image, "bridge").await?;
@@ -137,12 +138,19 @@ async fn warm(
     let hot = if bench.quick { HOT / 10 } else { HOT };
     warm_up(&target, hot, || Ok(1)).await?;
     let mut systems = vec![System::new(DIRECT, target)];
-    let node = bench.start("docker-warm", setup).await?;
-    if let Some(node) = &node {
+    let node = bench.start("docker-warm", setup()).await?;
+    let baseline = match &options.baseline {
+        Some(binary) => Some(Whisp::start(binary, &bench.folder, "docker-baseline", setup()).await?),
+        None => None,
+    };
+    for (name, node) in [(BASELINE, &baseline), (SEPARATE, &node)] {
+        let Some(node) = node else { continue };
         node.put_noop("noop", Runtime::Nodejs, KIND).await?;
         let label = node.containers_label()?;
         warm_up(&node.blocking_calls("noop"), hot, || Ok(containers(&label)?.len())).await?;
-        systems.push(System::new(SEPARATE, node.blocking_calls("noop")).against(DIRECT).on([node]));
+        systems.push(System::new(name, node.blocking_calls("noop")).against(DIRECT).on([node]));
+    }
+    if let Some(node) = &node {
         // As direct calls do: several at once in one container.
         let exec = json!({ "kind": KIND, "code": Runtime::Nodejs.noop() });
         node.put_action("shared", &json!({ "exec": exec, "limits": { "concurrency": CLIENTS[1] } })).await?;
@@ -161,7 +169,10 @@ async fn warm(
             section.budgets.push(Budget::at_least(what, ours / direct, 0.8, "x"));
         }
     }
-    node.into_iter().try_for_each(Whisp::stop)
+    if let Some(ratio) = section.ratio(SEPARATE, BASELINE, CLIENTS[1]) {
+        section.budgets.push(Budget::at_least("warm, throughput against the baseline", ratio.rate_ratio, 0.95, "x"));
+    }
+    node.into_iter().chain(baseline).try_for_each(Whisp::stop)
 }
 
 /// Calls with all clients until no container was started for a while and each has answered `hot` calls.

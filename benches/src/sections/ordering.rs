@@ -39,6 +39,7 @@ async fn compare_rates(bench: &Bench, options: &Options, rounds: u32, section: &
     let mut nodes = Vec::new();
     for (binary, build, workload, floor) in [
         (&options.baseline, BASELINE, UNORDERED, ""),
+        (&options.baseline, BASELINE, ONE_KEY, peer.as_str()),
         (&bench.whisp, WHISP, UNORDERED, BASELINE),
         (&bench.whisp, WHISP, MANY_KEYS, peer.as_str()),
         (&bench.whisp, WHISP, ONE_KEY, peer.as_str()),
@@ -70,6 +71,7 @@ async fn compare_rates(bench: &Bench, options: &Options, rounds: u32, section: &
         (ONE_KEY, ONE_KEY.row_name(&peer), "one key against Restate", 1.5),
         (MANY_KEYS, UNORDERED.row_name(WHISP), "1,000 keys against unordered work", 0.8),
         (UNORDERED, UNORDERED.row_name(BASELINE), "unordered work against the baseline", 0.95),
+        (ONE_KEY, ONE_KEY.row_name(BASELINE), "one key against the baseline", 0.95),
     ] {
         if let Some(ratio) = section.ratio(&workload.row_name(WHISP), &reference, CLIENTS) {
             section.budgets.push(Budget::at_least(what, ratio.rate_ratio, target, "x"));
