@@ -54,6 +54,7 @@ fn work_that_waits_for_memory_says_what_holds_it() {
     let _request = Visitor::new(node.address(), "shop").send_head("GET", "/", "");
     let mut task = Background::start(&mut user.command(&["app", "run", "shop", "--", "true"]));
     task.wait_for(&format!("The task {EXPLANATION}"));
+    assert_contains(&json!(user.run(&["app", "tasks", "shop"]).stderr), &format!("The task {EXPLANATION}"));
     let call = api.post("/actions/f?blocking=true&timeout=500", &json!({}));
     assert_eq!(call.status, 202);
     assert_contains(&json!(call.headers["x-whisp-wait-reason"]), &format!("The action {EXPLANATION}"));

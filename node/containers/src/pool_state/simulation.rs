@@ -107,6 +107,19 @@ fn a_batch_of_long_calls_leaves_its_namespace_a_site_and_turns_for_other_work() 
 }
 
 #[test]
+fn a_worker_stops_for_the_tasks_of_its_namespace_and_for_no_others() {
+    for (app, stops) in [("a/shop", true), ("a/blog", true), ("b/blog", false)] {
+        let task = Program::task(app, 100);
+        let mut node = SimulatedNode::new(576, 1, Rules::Current);
+        node.submit(0, 1, &Program::request("a/shop", [Compute(5)]));
+        node.submit(0, 1, &Program::worker("a/shop", 20_000));
+        node.submit(1000, 1, &task);
+        node.run_until(3000);
+        assert_eq!(node.wait_cause(&task).is_none(), stops, "{app}");
+    }
+}
+
+#[test]
 fn calls_that_wait_keep_their_concurrency() {
     let mut node = SimulatedNode::new(8192, 2, Rules::Current);
     node.submit(0, 60, &Program::function("a/fetch", 128, [Sleep(5000)]));

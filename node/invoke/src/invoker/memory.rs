@@ -12,7 +12,10 @@ use whisp_admin_api::{Audience, MemoryUsage};
 use whisp_containers::need::WorkClass;
 
 use super::Invoker;
-use crate::shortage::{Shortage, WaitReasons};
+use crate::{
+    shortage::{Shortage, WaitReasons},
+    tasks::{TaskState, TaskSummary},
+};
 
 /// A task may wait this long for other containers to pause before its follower is told.
 const BRIEF_WAIT: Duration = Duration::from_secs(1);
@@ -52,8 +55,17 @@ impl Invoker {
         WaitReasons::collect(&self.0.context, namespace).await
     }
 
+    /// Gives the queued ones among the `tasks` of one app their reason.
+    pub(super) async fn explain_task_waits(&self, namespace: &EntityName, tasks: &mut [TaskSummary]) {
+        let queued: Vec<&mut TaskSummary> = tasks.iter_mut().filter(|task| task.state == TaskState::Queued).collect();
+        let Some(first) = queued.first() else { return };
+        let Ok(app) = FullyQualifiedName::parse(&format!("{namespace}/{}", first.app)) else { return };
+        let reason = self.explain_task_wait(app).await;
+        queued.into_iter().for_each(|task| task.wait_reason.clone_from(&reason));
+    }
+
     /// Sentences for the owner of `app`, if its tasks wait for memory on any node.
-    pub(super) async fn explain_task_wait(&self, app: FullyQualifiedName) -> Option<String> {
+    async fn explain_task_wait(&self, app: FullyQualifiedName) -> Option<String> {
         let call = ExplainWait(app);
         if let Some(text) = self.explain_wait_here(&call) {
             return Some(text);

@@ -24,7 +24,7 @@ use crate::{
     InvocationError,
     context::DetachOnDrop,
     job::Job,
-    tasks::{TaskSpec, TaskState, TaskSummary},
+    tasks::{TaskSpec, TaskSummary},
 };
 
 const LOG_TARGET: &str = "node::invoke::tasks";
@@ -145,11 +145,7 @@ impl Invoker {
         // In this order, a task that ends between the two reads is found.
         let query = ActiveQuery { namespace: namespace.clone(), id: Some(id), name: None, limit: 1 };
         if let Some(mut task) = self.unfinished_tasks(query).await?.pop() {
-            if task.state == TaskState::Queued
-                && let Ok(app) = FullyQualifiedName::parse(&format!("{namespace}/{}", task.app))
-            {
-                task.wait_reason = self.explain_task_wait(app).await;
-            }
+            self.explain_task_waits(namespace, std::slice::from_mut(&mut task)).await;
             return Ok(Some(task));
         }
         Ok(match self.activations().outcome(namespace, id).await? {
@@ -195,6 +191,7 @@ impl Invoker {
         tasks.retain(|task| process.is_none_or(|process| task.process == process));
         tasks.sort_by_key(|task| Reverse(task.id));
         if let Some(app) = app {
+            self.explain_task_waits(namespace, &mut tasks).await;
             let which = Which { name: Some(task::filter_name(app, process).to_string()), ..Which::default() };
             let records = self.activations().summaries(namespace, which, 0, limit).await?;
             tasks.retain(|task| records.iter().all(|record| record.activation_id != task.id));

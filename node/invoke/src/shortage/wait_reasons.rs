@@ -94,3 +94,11 @@ fn local(context: &Context, namespace: &EntityName) -> Vec<WaitReason> {
     });
     reasons.take(MAX_REASONS_PER_NODE).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<super::ListWaits>();
+    }
+}

@@ -30,7 +30,7 @@ pub struct TaskSummary {
     /// A sentence. Lists do not have it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Why a queued task gets no memory. Lists do not have it.
+    /// Why a queued task gets no memory. A list of all apps does not have it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait_reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

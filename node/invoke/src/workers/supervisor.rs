@@ -42,10 +42,9 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The grace period after [`Worker::shorten_grace`].
 const SHORT_GRACE: Duration = Duration::from_secs(1);
-/// How often a running worker checks whether a task of its app needs its memory.
+/// How often a running worker checks whether a task needs its memory.
 const YIELD_INTERVAL: Duration = Duration::from_millis(500);
-const YIELDED: &str =
-    "The worker has stopped because a task of its app needs the memory. It starts again after the task.";
+const YIELDED: &str = "The worker has stopped because a task needs the memory. It starts again after the task.";
 
 /// How one run of a worker has ended.
 enum RunEnd {
@@ -229,7 +228,7 @@ impl Worker {
             () = self.stop.cancelled() => self.enter(WorkerState::Stopping),
             exit = server.ended() => return Some(exit.clone()),
             () = self.begin_yield(context, min_uptime) => {
-                server.note("whisp: the worker stops until a task of its app has ended, because the node lacks memory for both");
+                server.note("whisp: the worker stops until a task has ended, because the node lacks memory for both");
             }
         }
         server.begin_stop(self.spec.action.processes.stop_grace());
@@ -239,7 +238,7 @@ impl Worker {
         None
     }
 
-    /// Enters [`WorkerState::Stopping`] once a task needs the memory. An app's workers stop one at a time, so that no more
+    /// Enters [`WorkerState::Stopping`] once a task needs the memory. A namespace's workers stop one at a time, so that no more
     /// stop than necessary.
     async fn begin_yield(&self, context: &Context, min_uptime: Duration) {
         sleep(min_uptime).await;
@@ -247,8 +246,9 @@ impl Worker {
         loop {
             sleep(YIELD_INTERVAL).await;
             let workers = context.workers.all.lock();
-            let is_stopping =
-                |other: &Arc<Self>| other.spec.need.key.action == key.action && other.state() == WorkerState::Stopping;
+            let is_stopping = |other: &Arc<Self>| {
+                other.spec.need.key.namespace == key.namespace && other.state() == WorkerState::Stopping
+            };
             if context.pools.is_worker_in_the_way(key) && !workers.iter().any(is_stopping) {
                 return self.enter(WorkerState::Stopping);
             }

@@ -148,6 +148,8 @@ fn print_summary(name: &str, app: &Value, image: Option<&str>) -> Result<(), Err
             ("limits", format!("{memory} MB, {timeout} ms, {concurrency} requests per container")),
             ("servers", format!("{running} (min-warm {warm}), with {streams} open streams")),
         ]);
+        let cap = limits["instances"].as_u64().filter(|cap| *cap > 0);
+        rows.extend(cap.map(|cap| ("instances", format!("at most {cap}"))));
     }
     for (label, value) in rows {
         output::line(&format!("{} {value}", bold(&format!("{label:10}"))))?;

@@ -132,8 +132,10 @@ fn list(target: &Target) -> Result<(), Error> {
         vec![name, pattern(schedule), time_cell(&schedule["nextRun"]), last_run(schedule), timeout, retries, command]
     };
     print_table(&["NAME", "CRON", "NEXT RUN", "LAST RUN", "TIMEOUT", "RETRIES", "COMMAND"], schedules.iter().map(row))?;
-    for schedule in schedules.iter().filter(|schedule| !schedule["problem"].is_null()) {
-        output::warning(format_args!("{} is waiting: {}", cell(&schedule["name"]), cell(&schedule["problem"])));
+    for schedule in &schedules {
+        if let Some(reason) = wait_reason(schedule) {
+            output::warning(format_args!("{} is waiting: {}", cell(&schedule["name"]), cell(reason)));
+        }
     }
     Ok(())
 }
@@ -141,13 +143,18 @@ fn list(target: &Target) -> Result<(), Error> {
 /// One line for each of the listed `schedules`.
 pub(super) fn lines(schedules: &[Value]) -> Vec<String> {
     let line = |schedule: &Value| {
-        let next = match &schedule["problem"] {
-            Value::Null => format!("next {}", time_cell(&schedule["nextRun"])),
-            problem => format!("waiting: {}", cell(problem)),
+        let next = match wait_reason(schedule) {
+            None => format!("next {}", time_cell(&schedule["nextRun"])),
+            Some(reason) => format!("waiting: {}", cell(reason)),
         };
         format!("{} ({}), last run {}, {next}", cell(&schedule["name"]), pattern(schedule), last_run(schedule))
     };
     schedules.iter().map(line).collect()
+}
+
+/// What keeps the schedule from firing, or its queued run from starting.
+fn wait_reason(schedule: &Value) -> Option<&Value> {
+    [&schedule["problem"], &schedule["lastRun"]["waitReason"]].into_iter().find(|reason| !reason.is_null())
 }
 
 fn pattern(schedule: &Value) -> String {

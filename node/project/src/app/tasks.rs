@@ -147,9 +147,14 @@ impl List {
         let row = |task: &Value| {
             let [id, process, state, code, version, command] =
                 ["id", "process", "state", "exitCode", "version", "command"].map(|member| cell(&task[member]));
-            vec![id, time_cell(&task["start"]), process, state, code, version, command]
+            let start = if task["state"] == "queued" { &Value::Null } else { &task["start"] };
+            vec![id, time_cell(start), process, state, code, version, command]
         };
-        Ok(print_table(&["ID", "STARTED", "PROCESS", "STATE", "EXIT", "VERSION", "COMMAND"], tasks.iter().map(row))?)
+        print_table(&["ID", "STARTED", "PROCESS", "STATE", "EXIT", "VERSION", "COMMAND"], tasks.iter().map(row))?;
+        if let Some(reason) = tasks.iter().find_map(|task| task["waitReason"].as_str()) {
+            terminal::warning(reason);
+        }
+        Ok(())
     }
 }
 

@@ -93,11 +93,15 @@ impl Survey {
         self.next_command().is_some_and(|next| next.id == command.id) && self.fits_beside(command, |_| true)
     }
 
-    /// Whether a task of the app of `worker` is next, and fits only without some of that app's workers.
+    /// Whether a task of the namespace of `worker` is next, and fits only without some of that namespace's workers. Those
+    /// of the task's own app stop first.
     pub fn is_worker_in_the_way(&self, worker: &PoolKey) -> bool {
         self.next_command().is_some_and(|next| {
+            let task = &next.need.key;
+            let mut workers = self.pools.iter().filter(|pool| stops_for(pool, next) && pool.containers > 0);
             next.class == WorkClass::Task
-                && next.need.key.action == worker.action
+                && task.namespace == worker.namespace
+                && (task.action == worker.action || workers.all(|pool| pool.need.key.action != task.action))
                 && !self.fits_beside(next, |other| other.class == WorkClass::Worker)
                 && self.fits_beside(next, |other| !stops_for(other, next))
         })
@@ -141,7 +145,8 @@ impl Survey {
     }
 }
 
-/// Only an app's own workers stop for its tasks.
+/// Only a namespace's own workers stop for its tasks.
 fn stops_for(worker: &PoolSummary, task: &PoolSummary) -> bool {
-    (worker.class, task.class) == (WorkClass::Worker, WorkClass::Task) && worker.need.key.action == task.need.key.action
+    (worker.class, task.class) == (WorkClass::Worker, WorkClass::Task)
+        && worker.need.key.namespace == task.need.key.namespace
 }
