@@ -150,7 +150,7 @@ fn render(status: &Status, disk_usage: Option<&DiskUsage>, memory_usage: Option<
             format!("{} of {} prewarmed for {} with {} MB", cells.ready, cells.wanted, cells.kind, cells.memory_mb),
         );
     }
-    lines.add("waiting", format!("{} activations queued for a container", sum(|action| action.waiters)));
+    lines.add("waiting", format!("{} calls or requests queued for a container", sum(|action| action.waiters)));
 
     let mut groups = String::new();
     for group in &status.groups {
@@ -273,7 +273,7 @@ back end    process: nodejs:20 python:3.11
 WARNING     no sandbox
 containers  2 busy, 1 idle, 0 paused, 0 starting, for 1 actions; 512 MB of 2048 MB used
             1 of 1 prewarmed for nodejs:20 with 256 MB
-waiting     3 activations queued for a container
+waiting     3 calls or requests queued for a container
 groups      meta: leader 1, term 2, applied 9, node 3 lags by 1000 entries
             shard 0: no leader, term 2, applied 7, 2 entries not yet applied
 sessions    here (id 1), incarnation 4

@@ -43,7 +43,7 @@ fn a_worker_stops_for_a_task_while_the_server_answers() {
     visitor.json("/");
     wait::eventually(TIMEOUT, "the worker's reason", || {
         let status = api.get("/apps/shop?status=true").text;
-        if status.contains("a task needs the memory") { Ok(()) } else { Err(status) }
+        if status.contains("a task or a nested call needs the memory") { Ok(()) } else { Err(status) }
     });
     node.command(&["limits", "set", "tester", "--concurrentInvocations", "1"]);
     visitor.json("/");

@@ -65,7 +65,7 @@ impl Pools {
         self.actors().with_pool(key, |pool| pool.wait_cause()).flatten()
     }
 
-    /// Whether a task waits that only the stop of a worker with this `key` would let start.
+    /// Whether work waits that only the stop of a worker with this `key` would let start.
     #[doc(hidden)]
     pub fn is_worker_in_the_way(&self, key: &PoolKey) -> bool {
         self.has_queue() && self.inner.state.lock().is_worker_in_the_way(key, Instant::now())

@@ -211,7 +211,13 @@ impl<C, W> Action<C, W> {
 
     /// Whether the policy must consider the action when it decides about others.
     pub fn is_in_use(&self) -> bool {
-        self.busy + self.admitted > 0 || self.class != WorkClass::Function && !self.waiters.is_empty()
+        self.busy + self.admitted > 0
+            || self.class != WorkClass::Function && !self.waiters.is_empty()
+            || self.is_deadlocked()
+    }
+
+    pub fn is_deadlocked(&self) -> bool {
+        self.wait_cause() == Some(WaitCause::Deadlock)
     }
 
     /// What its waiters that are not admitted wait for.

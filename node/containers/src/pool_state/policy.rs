@@ -25,7 +25,7 @@ pub use budget::{server_reserve, worker_uptime_after};
 pub(super) use survey::{PoolSummary, Survey};
 
 use super::action::Action;
-use crate::need::WorkClass;
+use crate::{PoolKey, need::WorkClass};
 
 /// What a waiter waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +67,11 @@ impl Survey {
         } else {
             None
         }
+    }
+
+    /// Whether `worker` must stop, because a task or a child of its namespace could otherwise never start.
+    pub fn is_worker_in_the_way(&self, worker: &PoolKey) -> bool {
+        self.is_task_blocked_by(worker) || self.is_deadlocked_by_workers(&worker.namespace)
     }
 
     fn is_at_cap(&self, pool: &PoolSummary) -> bool {

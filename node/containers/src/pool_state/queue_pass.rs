@@ -135,6 +135,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         let (can_be_held, is_command, bytes) = (action.can_be_held(), action.class.is_command(), action.bytes());
         let may_overtake = action.fits_window(pass.window, pass.longest_wait)
             || action.has_slot_beside_long_lease(pass.now)
+            || action.can_join_turn(pass.now)
             || turn.depth > 0 && pass.waits_for_parents;
         drop(action);
         if can_be_held {

@@ -635,7 +635,8 @@ fn admission_is_first_come_first_served() {
             world.now += Duration::from_millis(1);
             world.check();
             let in_buffer = world.state.node.buffer.advance(&mut None).map(|(ticket, _)| ticket);
-            let actions = world.state.actions.iter();
+            // A call may join a shared container that an earlier call has obtained.
+            let actions = world.state.actions.iter().filter(|(_, pool)| pool.need.slots == 1);
             let admitted = actions.filter_map(|(_, pool)| {
                 let action = pool.lock();
                 action.waiters.iter().take(action.admitted).map(|waiter| waiter.ticket).max()

@@ -71,7 +71,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         self.take_effects()
     }
 
-    /// Whether a task waits that only the stop of a worker with this `key` would let start.
+    /// Whether work waits that only the stop of a worker with this `key` would let start.
     pub(crate) fn is_worker_in_the_way(&self, key: &PoolKey, now: Instant) -> bool {
         self.survey(now).is_worker_in_the_way(key)
     }

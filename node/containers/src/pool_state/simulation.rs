@@ -120,6 +120,26 @@ fn a_worker_stops_for_the_tasks_of_its_namespace_and_for_no_others() {
 }
 
 #[test]
+fn a_site_that_shares_one_container_with_a_batch_answers_all_its_requests_between_two_jobs() {
+    for batch in ["a/batch", "b/batch"] {
+        let mut node = SimulatedNode::new(576, 2, Rules::Current);
+        node.submit(0, 1, &Program::worker("a/shop", 30_000));
+        node.submit(1000, 40, &Program::function(batch, 256, [Sleep(500)]));
+        (0..200).for_each(|n| node.submit(n * 100, 1, &Program::request("a/shop", [Compute(5)])));
+        let wait_ms = node.run().totals["shop"].longest_wait_ms;
+        assert!(wait_ms <= 1200, "{wait_ms} ms beside {batch}");
+    }
+}
+
+#[test]
+fn a_worker_stops_for_a_deadlocked_child_of_its_namespace() {
+    let mut node = SimulatedNode::new(576, 1, Rules::Current);
+    node.submit(0, 1, &Program::worker("a/shop", 20_000));
+    node.submit(1000, 1, &Program::parent("a/parent", 100, Program::function("a/child", 256, [Compute(5)])));
+    assert!(node.run().totals["child"].longest_wait_ms <= 3000);
+}
+
+#[test]
 fn calls_that_wait_keep_their_concurrency() {
     let mut node = SimulatedNode::new(8192, 2, Rules::Current);
     node.submit(0, 60, &Program::function("a/fetch", 128, [Sleep(5000)]));

@@ -42,15 +42,16 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The grace period after [`Worker::shorten_grace`].
 const SHORT_GRACE: Duration = Duration::from_secs(1);
-/// How often a running worker checks whether a task needs its memory.
+/// How often a running worker checks whether other work needs its memory.
 const YIELD_INTERVAL: Duration = Duration::from_millis(500);
-const YIELDED: &str = "The worker has stopped because a task needs the memory. It starts again after the task.";
+const YIELDED: &str =
+    "The worker has stopped because a task or a nested call needs the memory. It starts again afterwards.";
 
 /// How one run of a worker has ended.
 enum RunEnd {
     /// It has exited after this long, or did not start.
     Failed(Duration),
-    /// It has stopped for a task.
+    /// It has stopped for other work.
     Yielded,
     Stopped,
 }
@@ -228,7 +229,7 @@ impl Worker {
             () = self.stop.cancelled() => self.enter(WorkerState::Stopping),
             exit = server.ended() => return Some(exit.clone()),
             () = self.begin_yield(context, min_uptime) => {
-                server.note("whisp: the worker stops until a task has ended, because the node lacks memory for both");
+                server.note("whisp: the worker stops until a task or a nested call has ended, because the node lacks memory for both");
             }
         }
         server.begin_stop(self.spec.action.processes.stop_grace());
@@ -238,7 +239,7 @@ impl Worker {
         None
     }
 
-    /// Enters [`WorkerState::Stopping`] once a task needs the memory. A namespace's workers stop one at a time, so that no more
+    /// Enters [`WorkerState::Stopping`] once other work needs the memory. A namespace's workers stop one at a time, so that no more
     /// stop than necessary.
     async fn begin_yield(&self, context: &Context, min_uptime: Duration) {
         sleep(min_uptime).await;

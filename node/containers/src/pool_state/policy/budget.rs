@@ -95,7 +95,7 @@ impl Survey {
 
     /// Whether a task of the namespace of `worker` is next, and fits only without some of that namespace's workers. Those
     /// of the task's own app stop first.
-    pub fn is_worker_in_the_way(&self, worker: &PoolKey) -> bool {
+    pub(super) fn is_task_blocked_by(&self, worker: &PoolKey) -> bool {
         self.next_command().is_some_and(|next| {
             let task = &next.need.key;
             let mut workers = self.pools.iter().filter(|pool| stops_for(pool, next) && pool.containers > 0);

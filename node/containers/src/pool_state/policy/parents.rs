@@ -4,8 +4,13 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Candidate, Survey, WaitCause};
-use crate::{need::AdmissionTerms, pool_state::action::Action};
+use protocol::EntityName;
+
+use super::{Candidate, PoolSummary, Survey, WaitCause};
+use crate::{
+    need::{AdmissionTerms, WorkClass},
+    pool_state::action::Action,
+};
 
 const DEPTHS: usize = AdmissionTerms::MAX_DEPTH as usize + 1;
 /// A child is assumed to need as much memory as its parent, and at least the default of an action.
@@ -66,8 +71,22 @@ impl Survey {
         if cause == WaitCause::Instances {
             return self.sharing_cap_with(&child.pool).all(|pool| pool.parents.waiting == pool.containers);
         }
-        let waiting: u64 = self.pools.iter().map(|pool| pool.parents.waiting as u64 * pool.bytes()).sum();
+        let waiting = self.waiting_parent_bytes();
         waiting > 0 && self.open_ended_bytes() + waiting + child.pool.bytes() > self.memory_limit
+    }
+
+    /// Whether a child in `namespace` is deadlocked, and would fit without that namespace's workers.
+    pub(super) fn is_deadlocked_by_workers(&self, namespace: &EntityName) -> bool {
+        let own = || self.pools.iter().filter(|pool| pool.need.key.namespace == *namespace);
+        let workers: u64 =
+            own().filter(|pool| pool.class == WorkClass::Worker).map(PoolSummary::open_ended_bytes).sum();
+        let held = self.open_ended_bytes() + self.waiting_parent_bytes();
+        let mut children = own().filter(|pool| pool.is_deadlocked && !self.is_at_cap(pool));
+        children.any(|child| (1..=workers).contains(&(held + child.bytes()).saturating_sub(self.memory_limit)))
+    }
+
+    fn waiting_parent_bytes(&self) -> u64 {
+        self.pools.iter().map(|pool| pool.parents.waiting as u64 * pool.bytes()).sum()
     }
 
     fn parent_bytes_from(&self, depth: u8) -> u64 {

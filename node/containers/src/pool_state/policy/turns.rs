@@ -8,13 +8,21 @@ use std::{
 use crate::{
     memory::Ticket,
     need::WorkClass,
-    pool_state::{ActionId, PoolState},
+    pool_state::{ActionId, PoolState, action::Action},
 };
 
 /// Calls keep their order of arrival for this long, which saves cold starts in a short queue.
 const ARRIVAL_ORDER: Duration = Duration::from_secs(1);
 /// How many other waiting actions are compared.
 const MAX_RIVALS: usize = 16;
+
+impl<C, W> Action<C, W> {
+    /// Whether a call fits into a shared container whose turn is just beginning. Otherwise a server that alternates with a
+    /// batch would answer one request per job.
+    pub fn can_join_turn(&self, now: Instant) -> bool {
+        self.has_pending_shared_slot() || self.last_admission == Some(now) && self.with_free_slot() > 0
+    }
+}
 
 impl<C, W, E> PoolState<C, W, E> {
     /// A waiter of the same namespace that goes before the action `next`, because its own action was served less recently.

@@ -92,7 +92,7 @@ pub(super) fn rows(app: &Value) -> Vec<(&'static str, String)> {
     rows.push(("health", health(status)));
     if app["form"] != "static" {
         let [containers, memory, restarts] = ["containers", "memoryMb", "restarts"].map(|key| cell(&status[key]));
-        rows.push(("containers", format!("{containers}, with {memory} MB of memory reserved")));
+        rows.push(("containers", format!("{containers}, whose memory limits add up to {memory} MB")));
         rows.push(("restarts", restarts));
     }
     rows
