@@ -60,15 +60,16 @@ pub(super) fn meta_voter_count(members: usize) -> usize {
     number - usize::from(number.is_multiple_of(2))
 }
 
-/// Chooses the voters of `meta`. A voter stays unless it is gone and a replacement is
-/// ready. `members` is in order of preference, both for promotion and for staying when there are too many voters.
+/// Chooses the voters of `meta`. Members that are gone do not count, unless fewer than three others remain.
+/// `members` is in order of preference, both for promotion and for staying when there are too many voters.
 fn meta_voters(
     members: &[u64],
     now: &BTreeSet<u64>,
     is_gone: impl Fn(u64) -> bool,
     is_ready: impl Fn(u64) -> bool,
 ) -> Vec<u64> {
-    let number = meta_voter_count(members.len());
+    let present = members.iter().filter(|node| !is_gone(**node)).count();
+    let number = meta_voter_count(present.max(members.len().min(shard_placement::REPLICAS)));
     let mut voters: Vec<u64> = members.iter().copied().filter(|node| now.contains(node)).collect();
     let mut ready: Vec<u64> =
         members.iter().copied().filter(|node| !now.contains(node) && is_ready(*node)).rev().collect();
@@ -437,6 +438,16 @@ mod tests {
         assert_eq!(voters(&[1, 2, 3, 4], &[1, 2, 3], &[], &[4]), [1, 2, 3]);
         assert_eq!(voters(&[1, 2, 3, 4, 5, 6, 7], &[1, 2, 3], &[], &[4, 5, 6, 7]), [1, 2, 3, 4, 5]);
         assert_eq!(voters(&[1, 2], &[1, 2, 3], &[], &[]), [1]);
+    }
+
+    #[test]
+    fn evicted_members_stop_voting_down_to_three_and_vote_again_when_they_return() {
+        let all = [1, 2, 3, 4, 5];
+        assert_eq!(voters(&all, &all, &[1], &[]), [2, 3, 4]);
+        assert_eq!(voters(&all, &all, &[1, 2], &[]), [3, 4, 5]);
+        assert_eq!(voters(&all, &[3, 4, 5], &[1, 2, 3], &[]), [3, 4, 5]);
+        assert_eq!(voters(&all, &[3, 4, 5], &[], &[1, 2]), all);
+        assert_eq!(voters(&[1, 2, 3, 4, 5, 6], &all, &[1], &[6]), [2, 3, 4, 5, 6]);
     }
 
     #[test]

@@ -103,6 +103,19 @@ pub(super) fn next_map(
     balanced(now, &holders(table, now, lost, is_gone))
 }
 
+/// Like [`balanced`], except that the `stuck` shards keep their replicas. A shard without a quorum cannot move, and once all
+/// its replicas are down, only the map says where its data is.
+fn balanced_except(now: &ShardMap, nodes: &[NodeId], stuck: &[GroupId]) -> ShardMap {
+    let can_move = |index: &usize| !stuck.contains(&GroupId::Shard(ShardId(*index as u16)));
+    let movable: Vec<usize> = (0..now.0.len()).filter(can_move).collect();
+    let moved = balanced(&ShardMap(movable.iter().map(|index| now.0[*index].clone()).collect()), nodes);
+    let mut next = now.clone();
+    for (index, replicas) in movable.into_iter().zip(moved.0) {
+        next.0[index] = replicas;
+    }
+    next
+}
+
 /// Commits a new shard map if the placement has changed. Runs on the leader of `meta`.
 ///
 /// # Errors
@@ -110,7 +123,14 @@ pub(super) fn next_map(
 pub(crate) async fn place(groups: &Groups, table: &NodeTable, is_gone: impl Fn(NodeId) -> bool) -> Result<(), String> {
     let now = groups.setting::<ShardMap>(ShardMap::SETTING).map_err(|error| error.to_string())?;
     let Some(now) = now else { return Ok(()) };
-    let next = next_map(table, &now.value, &groups.lost(), is_gone);
+    let lost = groups.lost();
+    let nodes = holders(table, &now.value, &lost, is_gone);
+    let mut next = balanced(&now.value, &nodes);
+    if next != now.value && !lost.is_empty() {
+        let quorums = groups.surveyed_quorums(&groups.reachable()).await.map_err(|error| error.to_string())?;
+        let stuck: Vec<GroupId> = quorums.iter().filter(|quorum| quorum.is_lost()).map(|quorum| quorum.group).collect();
+        next = balanced_except(&now.value, &nodes, &stuck);
+    }
     if next == now.value {
         return Ok(());
     }
@@ -273,6 +293,14 @@ mod tests {
     fn who_was_replaced_gets_no_shard_before_it_is_back() {
         let now = ShardMap(vec![nodes([2, 4, 5])]);
         assert_eq!(holders(&table(), &now, &nodes([3, 4]), |_| false), nodes([2, 4, 5]));
+    }
+
+    #[test]
+    fn a_shard_without_a_quorum_keeps_its_placement_while_the_others_move() {
+        let (live, stuck) = (nodes(1..=3), [GroupId::Shard(ShardId(0))]);
+        let next = balanced_except(&ShardMap(vec![nodes(4..=6), nodes([1, 2, 4])]), &live, &stuck);
+        assert_eq!(next, ShardMap(vec![nodes(4..=6), nodes(1..=3)]));
+        assert_eq!(balanced_except(&next, &live, &stuck), next);
     }
 
     #[test]
