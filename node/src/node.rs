@@ -6,6 +6,7 @@ mod apps;
 pub(crate) mod backends;
 mod catalog;
 mod dashboard;
+mod departure;
 mod egress;
 mod error;
 mod execution;
@@ -158,26 +159,27 @@ impl Node {
             if matches!(outcome, Err(NodeError::Failed(_))) {
                 node.serving.drain();
             }
+            let is_leaving = outcome.is_ok() && node.config.leaves_on_stop;
             let leave = async {
+                if is_leaving {
+                    return departure::leave_cluster(&node).await;
+                }
                 node.drain().await;
                 if matches!(outcome, Err(NodeError::Removed(_))) {
-                    tracing::info!(
-                        "waiting for replicas to move to other nodes; their groups may need this node for a quorum"
-                    );
-                    node.groups.end_session();
-                    node.groups.forgotten().await;
+                    departure::await_handover(&node).await;
                 }
+                Ok(())
             };
-            let drained = tokio::select! {
-                () = leave => true,
+            let (drained, left) = tokio::select! {
+                left = leave => (true, left),
                 signal = system::stop_signal() => {
                     signal.map_err(NodeError::io("cannot listen for signals"))?;
                     tracing::warn!("stopping immediately");
-                    false
+                    (false, if is_leaving { Err(departure::incomplete("it got a second signal")) } else { Ok(()) })
                 }
             };
             node.stop(drained).await;
-            Ok::<_, NodeError>((outcome, store))
+            Ok::<_, NodeError>((outcome.and(left), store))
         })?;
         drop(system);
         // RocksDB may abort a process that exits with the database open.

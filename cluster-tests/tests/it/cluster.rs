@@ -6,6 +6,7 @@ mod members;
 mod quiescence;
 pub mod timers;
 mod token;
+mod tolerance;
 mod usage;
 
 use std::{

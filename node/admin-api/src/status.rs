@@ -14,6 +14,9 @@ pub struct FullStatus {
     /// `None` from a node whose binary does not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problems: Option<Vec<Problem>>,
+    /// How many more nodes can fail while every group keeps its quorum. `None` from a binary that does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tolerated_failures: Option<usize>,
     /// The node that leads each shard once the cluster has settled, by the group's name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub preferred_leaders: BTreeMap<String, u64>,

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 
 use clap::Subcommand;
 use serde_json::json;
+use url::form_urlencoded::Serializer;
 use whisp_admin_api::{Done, DrainNode, NodeInfo, NodeState, RemovalAccepted, WhichNode, enumerate};
 
 use super::{CliError, Target, client, print};
@@ -14,6 +15,8 @@ use super::{CliError, Target, client, print};
 pub enum Command {
     /// List all nodes of the cluster
     List(Target),
+    /// Check that every Raft group keeps its quorum if a node stops now; exits with 1 if not
+    CanStop(One),
     /// Stop a node from taking new work or leading Raft groups until `undrain`; persists across restarts
     Drain(drain::Drain),
     /// Return a drained node to service
@@ -43,6 +46,11 @@ pub fn run(command: Command) -> Result<(), CliError> {
         Command::List(target) => {
             let nodes: Vec<NodeInfo> = client::get(&target, "/nodes")?;
             print(&target, &table(&nodes), &nodes)
+        }
+        Command::CanStop(One { node, target }) => {
+            let query = Serializer::new(String::new()).extend_pairs(node.map(|name| ("node", name))).finish();
+            let spare: WhichNode = client::get(&target, &format!("/nodes/can-stop?{query}"))?;
+            print(&target, &format!("{} can stop safely", spare.node), &spare)
         }
         Command::Drain(command) => command.run(),
         Command::Undrain(one) => one.set_draining(false),

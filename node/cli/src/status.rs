@@ -26,7 +26,11 @@ pub fn run(target: &Target) -> Result<(), CliError> {
     token.add("WARNING", full.token_warning.clone().unwrap_or_default());
     let problems = render_problems(&full.known_problems());
     let status = render(&full.status, full.disk_usage.as_ref(), full.memory_usage.as_ref());
-    print(target, &(problems + &status + &token.0 + &tls + &backups + &timers + &upgrade), &full)
+    print(
+        target,
+        &(problems + &status + &render_tolerance(&full) + &token.0 + &tls + &backups + &timers + &upgrade),
+        &full,
+    )
 }
 
 fn render_problems(problems: &[Problem]) -> String {
@@ -35,6 +39,20 @@ fn render_problems(problems: &[Problem]) -> String {
         let label = if *severity == Severity::Error { "ERROR" } else { "WARNING" };
         lines.add(label, format!("{message}\nfix: {fix}"));
     }
+    lines.0
+}
+
+/// A single node gets no line.
+fn render_tolerance(full: &FullStatus) -> String {
+    let has_peers = full.upgrade.as_ref().is_some_and(|upgrade| upgrade.members.len() > 1);
+    let text = match full.tolerated_failures.filter(|_| has_peers) {
+        None => return String::new(),
+        Some(0) => "the next failure of a node can stop a part of the cluster".to_owned(),
+        Some(1) => "any 1 node can fail".to_owned(),
+        Some(count) => format!("any {count} nodes can fail"),
+    };
+    let mut lines = Lines(String::new());
+    lines.add("tolerance", text);
     lines.0
 }
 

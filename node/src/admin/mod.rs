@@ -15,6 +15,7 @@
 //! | `GET /users/leftovers`, `POST /users/purge` | see `purge.rs` |
 //! | `GET /nodes` | list of [`NodeInfo`] |
 //! | `/token` | see `cluster_token.rs` |
+//! | `GET /nodes/can-stop?node=` | whether every group keeps its quorum without a node |
 //! | `GET /nodes/tasks?node=` | the tasks that run on a node |
 //! | `POST /nodes/drain` [`DrainNode`], `POST /nodes/remove` [`WhichNode`] | `{}`, plus `waits_for` if a removal waits |
 //! | `POST /backup` [`TakeBackup`], optionally with `toolchains` | a self-delimiting backup stream ([`crate::backup`]) |
@@ -45,6 +46,7 @@ mod quotas;
 pub(crate) mod remote;
 mod socket;
 mod status;
+mod stop_check;
 mod throttling;
 pub(crate) mod tls;
 mod tokens;
@@ -69,7 +71,7 @@ pub use whisp_admin_api::{
 };
 use whisp_admin_api::{BackupSelection, CreatedUser, FullStatus, RemovalAccepted, RotateKey, RunningTask};
 use whisp_base::task;
-use whisp_cluster::raft::consistency::Compared;
+use whisp_cluster::{membership::tolerance, raft::consistency::Compared};
 use whisp_entities::auth::{IdentityEntry, LimitsUpdate, NamespaceCredentials, NewUser, Users};
 use whisp_invoke::usage::Reports;
 
@@ -148,6 +150,7 @@ fn app(
         .route("/users/delete", post().to(departures::delete))
         .route("/users/block", post().to(departures::block))
         .route("/nodes", get().to(nodes))
+        .route("/nodes/can-stop", get().to(stop_check::get))
         .route("/nodes/tasks", get().to(node_tasks))
         .route("/nodes/drain", post().to(drain_node))
         .route("/nodes/remove", post().to(remove_node))
@@ -231,7 +234,11 @@ async fn status(admin: Data<AdminState>) -> Answer<FullStatus> {
     status.backend.warnings.extend(admin.nodes.invoker.kind_warnings().await);
     let timers = Some(admin.status.groups.timer_report());
     let tls = admin.tls.as_ref().map(tls::TlsSource::status);
-    let (upgrade, problems) = tokio::join!(upgrade::progress::collect(&admin.nodes), admin.diagnosis.problems());
+    let (upgrade, problems, tolerated_failures) = tokio::join!(
+        upgrade::progress::collect(&admin.nodes),
+        admin.diagnosis.problems(),
+        tolerance::tolerated_failures(&admin.nodes.groups)
+    );
     let token_warning = cluster_token::warning(&admin)?;
     let disk_usage = match admin.disk_meter.clone() {
         Some(meter) => task::blocking(move || meter.measure()).await.ok(),
@@ -240,6 +247,7 @@ async fn status(admin: Data<AdminState>) -> Answer<FullStatus> {
     Ok(Json(FullStatus {
         status,
         problems: Some(problems?),
+        tolerated_failures: Some(tolerated_failures.map_err(NodesError::from)?),
         preferred_leaders: admin.status.preferred_leaders().map_err(NodesError::from)?,
         upgrade: Some(upgrade?),
         timers,

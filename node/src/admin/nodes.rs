@@ -205,7 +205,7 @@ impl Nodes {
         Ok(self.groups.compare_replicas(how.timeout()).await?)
     }
 
-    fn find(&self, name: &str) -> Result<NodeId, NodesError> {
+    pub(super) fn find(&self, name: &str) -> Result<NodeId, NodesError> {
         let table = self.groups.node_table()?.value;
         let number = name.parse().ok();
         let found = table.members().filter(|entry| entry.name == name || Some(entry.node.0) == number);

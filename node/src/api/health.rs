@@ -9,6 +9,7 @@ use actix_web::{
         header::{ACCESS_CONTROL_REQUEST_METHOD, USER_AGENT},
     },
 };
+use whisp_cluster::membership::tolerance;
 
 use super::{ApiState, error::ApiError, operations, pollers::PollerId, proxies::peer_address, respond};
 
@@ -35,17 +36,34 @@ pub fn route(request: &HttpRequest, state: &ApiState) -> Option<Result<HttpRespo
     )
 }
 
-/// `/ready`: 200 · 503 drained, stopping or in the wrong cluster. This only advises load balancers: the node may still serve requests.
+/// `/ready[?quorum]`: 200 · 400 · 503. This only advises load balancers: the node may still serve requests.
 fn ready(request: &HttpRequest, state: &ApiState) -> Result<HttpResponse, ApiError> {
-    let is_displacing = state.groups.displaced_cluster().is_some();
-    let is_ready = state.serving.is_ready() && !state.invoker.is_draining() && !is_displacing;
-    state.serving.record_poll(poller(request), is_ready);
-    if is_ready {
-        Ok(respond::text("ready"))
-    } else if is_displacing {
-        Err(ApiError::unavailable("node is empty, and another cluster expects a member here; see `whisp status`"))
+    let obstacle = obstacle(state, needs_quorum(request.query_string())?);
+    state.serving.record_poll(poller(request), obstacle.is_none());
+    obstacle.map_or_else(|| Ok(respond::text("ready")), |text| Err(ApiError::unavailable(text)))
+}
+
+/// Why the node is not ready.
+fn obstacle(state: &ApiState, needs_quorum: bool) -> Option<&'static str> {
+    if state.groups.displaced_cluster().is_some() {
+        Some("node is empty, and another cluster expects a member here; see `whisp status`")
+    } else if state.serving.is_stopping() || state.invoker.is_draining() {
+        Some("node is drained or shutting down; send requests to another node")
+    } else if !state.serving.is_ready() {
+        Some("the cluster is new, and not all of its expected nodes vote yet; see `whisp status`")
+    } else if needs_quorum && !tolerance::has_meta_quorum(&state.groups) {
+        Some("node does not reach a quorum; see `whisp status`")
     } else {
-        Err(ApiError::unavailable("node is drained or shutting down; send requests to another node"))
+        None
+    }
+}
+
+fn needs_quorum(query: &str) -> Result<bool, ApiError> {
+    let mut parameters = query.split('&').map(|parameter| parameter.split_once('=').unwrap_or((parameter, "")));
+    match parameters.find(|(name, _)| *name == "quorum") {
+        None | Some((_, "false")) => Ok(false),
+        Some((_, "" | "true")) => Ok(true),
+        Some(_) => Err(ApiError::query("quorum", "expected true or false")),
     }
 }
 

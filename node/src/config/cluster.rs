@@ -22,6 +22,7 @@ pub(crate) struct Raw {
     pub bootstrap_expect: Option<usize>,
     pub token: Option<String>,
     evict_after: Option<HumanDuration>,
+    pub leave_on_stop: bool,
     isolated_serving: Option<HumanDuration>,
 }
 

@@ -86,6 +86,8 @@ pub(crate) struct NodeConfig {
     pub tls: Option<tls::Tls>,
     pub dashboard: Option<dashboard::Dashboard>,
     pub cluster: Cluster,
+    /// `cluster.leave_on_stop`.
+    pub leaves_on_stop: bool,
     pub raft: Raft,
     pub timers: TimerSettings,
     pub resources: resources::Resources,
@@ -234,6 +236,7 @@ impl Raw {
             http: self.http.checked()?,
             dashboard: self.dashboard.checked(dev, tls.as_ref())?,
             tls,
+            leaves_on_stop: self.cluster.leave_on_stop,
             cluster: self.cluster.checked()?,
             timers: self.raft.timer_settings()?,
             raft: self.raft.checked()?,

@@ -29,7 +29,7 @@ use whisp_cluster::{
         bootstrap,
         bootstrap::{Candidate, Entered},
         identity_check::IdentityCheck,
-        reconciler, shard_placement,
+        reconciler, shard_placement, tolerance,
     },
     raft::{Groups, Setup},
     sessions::{lifecycle, recovery, recovery::Inbox},
@@ -48,7 +48,7 @@ use whisp_transport::{
 };
 
 use super::{NodeError, listen, threads::on};
-use crate::{admin::problems::startup::StartupReporter, config::NodeConfig};
+use crate::{admin::problems::startup::StartupReporter, api::Serving, config::NodeConfig};
 
 /// How long the founder of an empty cluster listens for the members of an earlier one before it reports ready.
 const FOUNDER_DELAY: Duration = Duration::from_millis(1500);
@@ -78,9 +78,25 @@ pub(super) struct Joined {
     pub lost: u64,
     pub identity_check: IdentityCheck,
     joined_at: Instant,
+    is_first_start: bool,
 }
 
 impl Joined {
+    /// The founding nodes of a new cluster become ready only once it no longer depends on the first of them.
+    pub fn become_ready(&self, config: &NodeConfig, serving: &Serving, runtime: &Handle) {
+        let expected = config.cluster.bootstrap_expect;
+        let is_founding = self.is_first_start && expected > 1 && self.groups.node().0 <= expected as u64;
+        if !is_founding {
+            return serving.ready();
+        }
+        let (groups, serving) = (self.groups.clone(), serving.clone());
+        task::spawn_on(runtime, async move {
+            if tolerance::await_formation(&groups, expected).await {
+                serving.ready();
+            }
+        });
+    }
+
     /// Waits out [`FOUNDER_DELAY`] if it applies to this node.
     pub async fn listen_for_earlier_cluster(&self, config: &NodeConfig) {
         if !self.address.is_empty() && config.cluster.join.is_empty() && self.groups.is_unused() {
@@ -113,7 +129,7 @@ pub(super) async fn join(
     raft: &Runtime,
     work: &Runtime,
 ) -> Result<(Joined, StartupReporter), NodeError> {
-    let Admitted { store, peers, address, token, entered, timers, identity_check, reporter } =
+    let Admitted { store, peers, address, token, entered, timers, identity_check, reporter, is_first_start } =
         enter(config, raft, work).await?;
     let (node, key) = (entered.member.node, entered.key.clone());
 
@@ -212,6 +228,7 @@ pub(super) async fn join(
         lost,
         identity_check,
         joined_at: Instant::now(),
+        is_first_start,
     };
     Ok((joined, reporter))
 }
@@ -226,6 +243,7 @@ struct Admitted {
     timers: Arc<NodeTimers>,
     identity_check: IdentityCheck,
     reporter: StartupReporter,
+    is_first_start: bool,
 }
 
 async fn enter(config: &Arc<NodeConfig>, raft: &Runtime, work: &Runtime) -> Result<Admitted, NodeError> {
@@ -242,6 +260,7 @@ async fn enter(config: &Arc<NodeConfig>, raft: &Runtime, work: &Runtime) -> Resu
     let reporter =
         StartupReporter::start(config, work.handle()).map_err(NodeError::io("cannot create the startup socket"))?;
     let identity = bootstrap::identity(&store, config.cluster.token.as_deref())?;
+    let is_first_start = identity.member.as_ref().is_none_or(|member| member.founding);
     let keyring = Keyring::new(&identity.token, store.tokens()?.secondary.as_deref());
     let (peers, address) = peers(config, &identity, keyring, raft, work)?;
     let token = identity.token.clone();
@@ -276,7 +295,7 @@ async fn enter(config: &Arc<NodeConfig>, raft: &Runtime, work: &Runtime) -> Resu
         let join = config.cluster.join.clone();
         task::spawn_on(raft.handle(), bootstrap::name_strangers(peers.clone(), store.clone(), address.clone(), join));
     }
-    Ok(Admitted { store, peers, address, token, entered, timers, identity_check, reporter })
+    Ok(Admitted { store, peers, address, token, entered, timers, identity_check, reporter, is_first_start })
 }
 
 /// Opens a session and returns the number of activations lost with the previous process.

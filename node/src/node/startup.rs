@@ -77,7 +77,7 @@ impl Node {
         actix_web::rt::spawn(admin_server);
         // Workers may call the API as soon as they start.
         task::spawn_on(work.handle(), keep_workers);
-        serving.ready();
+        cluster.become_ready(&config, &serving, work.handle());
 
         let Joined { groups, members, draining, identity_check, .. } = cluster;
         let execution::Execution { invoker, pools, backend, session_renewal, .. } = execution;

@@ -6,7 +6,8 @@
 //!
 //! Three modules guard against an operator's mistakes: `removal` checks `whisp node remove`, `identity_check` stops
 //! clones and rolled-back members, and `displaced` recognizes a founder that has lost its disk. `reachability` and
-//! `survey` tell operators about quorums. `tokens` has the checks of the cluster token at start and admission.
+//! `survey` tell operators about quorums, and `tolerance` which failures they survive.
+//! `tokens` has the checks of the cluster token at start and admission.
 
 mod admission;
 pub mod bootstrap;
@@ -24,5 +25,7 @@ pub mod removal;
 pub mod shard_placement;
 mod survey;
 pub(crate) mod tokens;
+#[doc(hidden)]
+pub mod tolerance;
 
 pub use crate::raft::node_table::TableError;

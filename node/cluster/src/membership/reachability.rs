@@ -27,6 +27,12 @@ impl Quorum {
     pub fn is_lost(&self) -> bool {
         self.reachable.len() <= self.unreachable.len() && !self.unreachable.is_empty()
     }
+
+    /// How many more of its voters can fail. `None` without a quorum.
+    pub fn spare_voters(&self) -> Option<usize> {
+        let majority = (self.reachable.len() + self.unreachable.len()) / 2 + 1;
+        self.reachable.len().checked_sub(majority)
+    }
 }
 
 /// The nodes that this node can reach; `None` stands for all.
@@ -38,13 +44,17 @@ impl Reachable {
         self.0.as_ref().is_none_or(|nodes| nodes.contains(&node))
     }
 
+    pub(super) fn without(&self, node: NodeId) -> Self {
+        Self(self.0.as_ref().map(|nodes| nodes.iter().copied().filter(|other| *other != node).collect()))
+    }
+
     /// The weaker quorum of `configs`, because a membership change needs both its old and its new one.
     pub(super) fn quorum(&self, group: GroupId, configs: &[Vec<NodeId>]) -> Option<Quorum> {
         let quorums = configs.iter().map(|voters| {
             let (reachable, unreachable) = voters.iter().copied().partition(|voter| self.contains(*voter));
             Quorum { group, reachable, unreachable }
         });
-        quorums.max_by_key(Quorum::is_lost)
+        quorums.rev().min_by_key(Quorum::spare_voters)
     }
 }
 

@@ -34,13 +34,17 @@ impl Groups {
     #[doc(hidden)]
     #[boxed]
     pub async fn request_removal(&self, node: NodeId) -> Result<Removal, TableError> {
-        let (live, quorums) = self.live_quorums().await?;
-        let map = self.setting::<ShardMap>(ShardMap::SETTING);
-        let map = map.map_err(|error| TableError::Unreadable(error.to_string()))?;
-        let health = Health { live, quorums, map: map.map(|map| map.value).unwrap_or_default(), lost: self.lost() };
+        let health = Health::of(self).await?;
         // Inside the compare-and-swap, so that of two concurrent removals, the second accounts for the first.
         self.change_table(|table| health.remove(table, node)).await
     }
+}
+
+/// Removes this node if all its replicas can move at once, to at least three running nodes. Returns whether it did.
+#[boxed]
+pub async fn leave(groups: &Groups) -> Result<bool, TableError> {
+    let health = Health::of(groups).await?;
+    groups.change_table(|table| health.leave(table, groups.node())).await
 }
 
 struct Health {
@@ -52,6 +56,23 @@ struct Health {
 }
 
 impl Health {
+    async fn of(groups: &Groups) -> Result<Self, TableError> {
+        let (live, quorums) = groups.live_quorums().await?;
+        let map = groups.setting::<ShardMap>(ShardMap::SETTING);
+        let map = map.map_err(|error| TableError::Unreadable(error.to_string()))?;
+        Ok(Self { live, quorums, map: map.map(|map| map.value).unwrap_or_default(), lost: groups.lost() })
+    }
+
+    /// No operator has decided on this removal, so it must not cost a replica.
+    fn leave(&self, table: &mut NodeTable, node: NodeId) -> Result<bool, TableError> {
+        let others = table.members().filter(|entry| entry.node != node && self.live.contains(entry.node)).count();
+        let mut next = table.clone();
+        if others >= REPLICAS && self.remove(&mut next, node)? == (Removal::Accepted { waits_for: Vec::new() }) {
+            *table = next;
+        }
+        Ok(table.get(node).is_some_and(|entry| entry.removed))
+    }
+
     /// Changes `table` only if the removal is accepted.
     fn remove(&self, table: &mut NodeTable, node: NodeId) -> Result<Removal, TableError> {
         let mut next = table.clone();

@@ -24,7 +24,7 @@ use crate::raft::Groups;
 /// Short, because `whisp status` waits for it.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// A node that takes longer to answer counts as down.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The voters of a group, as one replica knows them.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -81,7 +81,11 @@ impl Groups {
     }
 
     /// Those of `asked` that answer, and their answers. Includes this node, and removed ones, which may still vote.
-    async fn survey(&self, asked: &Reachable, within: Duration) -> Result<(Reachable, Vec<Voters>), TableError> {
+    pub(super) async fn survey(
+        &self,
+        asked: &Reachable,
+        within: Duration,
+    ) -> Result<(Reachable, Vec<Voters>), TableError> {
         let mut nodes: Vec<NodeId> = self.node_table()?.value.0.iter().map(|entry| entry.node).collect();
         nodes.retain(|node| *node != self.node() && asked.contains(*node));
         let answers = join_all(nodes.into_iter().map(|node| async move {
