@@ -78,15 +78,15 @@ pub(super) struct Joined {
     pub lost: u64,
     pub identity_check: IdentityCheck,
     joined_at: Instant,
-    is_first_start: bool,
+    is_bootstrapping: bool,
 }
 
 impl Joined {
-    /// The founding nodes of a new cluster become ready only once it no longer depends on the first of them.
+    /// The founding nodes of a new cluster become ready only once it no longer depends on the first of them. A restored
+    /// node serves at once, even if it still has its `bootstrap_expect`.
     pub fn become_ready(&self, config: &NodeConfig, serving: &Serving, runtime: &Handle) {
         let expected = config.cluster.bootstrap_expect;
-        let is_founding = self.is_first_start && expected > 1 && self.groups.node().0 <= expected as u64;
-        if !is_founding {
+        if !self.is_bootstrapping {
             return serving.ready();
         }
         let (groups, serving) = (self.groups.clone(), serving.clone());
@@ -129,7 +129,7 @@ pub(super) async fn join(
     raft: &Runtime,
     work: &Runtime,
 ) -> Result<(Joined, StartupReporter), NodeError> {
-    let Admitted { store, peers, address, token, entered, timers, identity_check, reporter, is_first_start } =
+    let Admitted { store, peers, address, token, entered, timers, identity_check, reporter, is_bootstrapping } =
         enter(config, raft, work).await?;
     let (node, key) = (entered.member.node, entered.key.clone());
 
@@ -228,7 +228,7 @@ pub(super) async fn join(
         lost,
         identity_check,
         joined_at: Instant::now(),
-        is_first_start,
+        is_bootstrapping,
     };
     Ok((joined, reporter))
 }
@@ -243,7 +243,7 @@ struct Admitted {
     timers: Arc<NodeTimers>,
     identity_check: IdentityCheck,
     reporter: StartupReporter,
-    is_first_start: bool,
+    is_bootstrapping: bool,
 }
 
 async fn enter(config: &Arc<NodeConfig>, raft: &Runtime, work: &Runtime) -> Result<Admitted, NodeError> {
@@ -260,17 +260,16 @@ async fn enter(config: &Arc<NodeConfig>, raft: &Runtime, work: &Runtime) -> Resu
     let reporter =
         StartupReporter::start(config, work.handle()).map_err(NodeError::io("cannot create the startup socket"))?;
     let identity = bootstrap::identity(&store, config.cluster.token.as_deref())?;
-    let is_first_start = identity.member.as_ref().is_none_or(|member| member.founding);
     let keyring = Keyring::new(&identity.token, store.tokens()?.secondary.as_deref());
     let (peers, address) = peers(config, &identity, keyring, raft, work)?;
     let token = identity.token.clone();
-    let entered = {
+    let (entered, is_bootstrapping) = {
         let (config, store, peers, address) = (Arc::clone(config), store.clone(), peers.clone(), address.clone());
         on(raft, async move {
             let (name, data_dir) = (&config.node_name, &config.data_dir);
             let timers = config.raft.meta;
             let candidate = Candidate { config: &config.cluster, timers, name, address, data_dir, has_data };
-            bootstrap::enter_with(candidate, configured, &store, identity, &peers).await
+            bootstrap::enter_or_bootstrap(candidate, configured, &store, identity, &peers).await
         })
         .await?
     };
@@ -295,7 +294,7 @@ async fn enter(config: &Arc<NodeConfig>, raft: &Runtime, work: &Runtime) -> Resu
         let join = config.cluster.join.clone();
         task::spawn_on(raft.handle(), bootstrap::name_strangers(peers.clone(), store.clone(), address.clone(), join));
     }
-    Ok(Admitted { store, peers, address, token, entered, timers, identity_check, reporter, is_first_start })
+    Ok(Admitted { store, peers, address, token, entered, timers, identity_check, reporter, is_bootstrapping })
 }
 
 /// Opens a session and returns the number of activations lost with the previous process.

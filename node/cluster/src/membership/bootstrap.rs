@@ -142,21 +142,36 @@ pub async fn enter_with<'a>(
     identity: Identity,
     peers: &Peers,
 ) -> Result<Entered, EnterError> {
+    enter_or_bootstrap(candidate, timers, store, identity, peers).await.map(|(entered, _)| entered)
+}
+
+/// Like [`enter_with`]. The flag says whether this node has just agreed with other new nodes to bootstrap the cluster.
+#[doc(hidden)]
+#[boxed]
+pub async fn enter_or_bootstrap<'a>(
+    candidate: Candidate<'a>,
+    timers: Configured,
+    store: &'a Store,
+    identity: Identity,
+    peers: &Peers,
+) -> Result<(Entered, bool), EnterError> {
     let Candidate { config, name, address, data_dir, has_data, .. } = candidate;
     if let Some(member) = identity.member {
         if !member.founding && group::setting::<NodeTable>(store, NodeTable::SETTING)?.is_none() {
             let join = Join { ticket: identity.ticket, name: name.to_owned(), address };
             join_again(peers, store, &config.join, &join).await?;
         }
-        return Ok(Entered { member, key: DataKey::open(data_dir, has_data)?, known: vec![] });
+        return Ok((Entered { member, key: DataKey::open(data_dir, has_data)?, known: vec![] }, false));
     }
-    let entered = if config.join.is_empty() {
-        found(data_dir)?
+    let (entered, is_bootstrapping) = if config.join.is_empty() {
+        (found(data_dir)?, false)
     } else {
-        Newcomer::new(config, timers, name, &identity.ticket, address, peers).enter(store, data_dir).await?
+        let newcomer = Newcomer::new(config, timers, name, &identity.ticket, address, peers);
+        let entered = newcomer.enter(store, data_dir).await?;
+        (entered, config.bootstrap_expect > 1 && newcomer.follows.lock().is_some())
     };
     store.set_identity(&Identity { member: Some(entered.member.clone()), ..identity })?;
-    Ok(entered)
+    Ok((entered, is_bootstrapping))
 }
 
 /// Resends the join request of a node that was admitted but never reached: it may have advertised a wrong address.

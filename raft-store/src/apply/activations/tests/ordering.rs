@@ -212,10 +212,14 @@ fn no_op_starts_blocked_work() {
 #[test]
 fn the_successor_goes_to_the_session_that_ran_its_predecessor() {
     let mut shard = holding([1, 2].map(|n| ordered(n, key("a"))));
-    assert_eq!(shard.run(&start(id(1), PEER, 1)), ShardReply::Granted);
-    shard.run(&finish(id(1), PEER, false));
     let delivery = |n, owner| UnblockedWork { id: id(n), owner, attempt: 1 };
-    assert_eq!(shard.batch.unblocked, [delivery(1, ME), delivery(2, PEER)]);
+    assert_eq!(shard.batch.unblocked, [delivery(1, ME)]);
+    assert_eq!(shard.run(&start(id(1), PEER, 1)), ShardReply::Granted);
+    assert_eq!(shard.run(&start(id(2), PEER, 1)), ShardReply::NotGranted);
+    shard.run(&finish(id(1), PEER, false));
+    assert_eq!(shard.batch.unblocked, [delivery(2, PEER)]);
+    assert_eq!(shard.run(&start(id(2), PEER, 1)), ShardReply::Granted);
+    assert!(shard.batch.unblocked.is_empty(), "started work needs no delivery");
 }
 
 #[test]
