@@ -210,6 +210,7 @@ fn admin_table(key: &str) -> Vec<Row> {
         ("POST", "/users/purge", namespace(), ADMIN),
         ("GET", "/nodes", none(), ADMIN),
         ("GET", "/nodes/tasks?node=absent", none(), admin(400)),
+        ("GET", "/nodes/can-stop?node=absent", none(), admin(400)),
         ("POST", "/nodes/drain", json!({ "on": false }), ADMIN),
         ("POST", "/nodes/remove", json!({ "node": "absent" }), admin(400)),
         ("POST", "/cluster/verify", json!({ "timeout_ms": 60_000 }), ADMIN),
