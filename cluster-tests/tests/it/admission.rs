@@ -133,6 +133,7 @@ fn one_command_cancels_a_batch_of_several_pages_and_no_other_work() {
         api.put_action(name, PYTHON, SLEEP, ActionOptions::default());
         (0..count).for_each(|_| drop(api.fire(name, &json!({ "seconds": 600 }))));
     }
+    assert!(user.run(&["activation", "cancel", "--all", "/foreign/batch"]).stderr.contains("0 were cancelled"));
     assert!(user.ok(&["activation", "cancel", "--all", "batch"]).contains("210 activations of batch"));
     let active = || api.get("/active-activations").expect(200);
     wait::until(TIMEOUT, "one call to remain", || active().as_array().unwrap().len() == 1);

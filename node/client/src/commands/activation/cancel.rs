@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{active::Item, record};
 use crate::{
-    ApiError, Client, Connection, DEFAULT_NAMESPACE, Error, Name, Route,
+    ApiError, Client, Connection, Error, Name, Route,
     output::{self, bold},
 };
 
@@ -38,7 +38,7 @@ impl Cancel {
     pub fn run(self) -> Result<(), Error> {
         match (&self.id, &self.all) {
             (Some(id), _) => self.cancel_one(id),
-            (None, Some(action)) => self.cancel_all(&Name::parse(action)?.relative()),
+            (None, Some(action)) => self.cancel_all(action),
             (None, None) => unreachable!("clap requires one of the two"),
         }
     }
@@ -59,7 +59,7 @@ impl Cancel {
 
     fn cancel_all(&self, action: &str) -> Result<(), Error> {
         let mut cancelled: Vec<Cancelled> = Vec::new();
-        cancel_listed(&self.connection.client()?, action, &mut cancelled).map_err(|error| {
+        cancel_listed(&self.connection.client()?, &Name::parse(action)?, &mut cancelled).map_err(|error| {
             error
                 .context(format!("Unable to cancel all activations of '{action}' ({} were cancelled)", cancelled.len()))
         })?;
@@ -77,8 +77,8 @@ impl Cancel {
 
 /// Lists repeatedly, because pages shift as activations end. It leaves the calls that are newer than the first complete list,
 /// so a caller that keeps sending cannot make it run forever.
-fn cancel_listed(client: &Client, action: &str, cancelled: &mut Vec<Cancelled>) -> Result<(), Error> {
-    let list = Route::new(["namespaces", DEFAULT_NAMESPACE, "active-activations"]).query("name", action);
+fn cancel_listed(client: &Client, action: &Name, cancelled: &mut Vec<Cancelled>) -> Result<(), Error> {
+    let list = Route::new(["namespaces", &action.namespace, "active-activations"]).query("name", action.relative());
     let mut seen: HashSet<String> = HashSet::new();
     let mut newest: Option<u64> = None;
     loop {
