@@ -18,6 +18,7 @@ pub mod config;
 pub mod metrics;
 pub mod node;
 mod rollouts;
+mod shared_settings;
 mod sso;
 #[doc(hidden)]
 pub mod workers;

@@ -15,7 +15,7 @@ use raft_store::Store;
 pub use whisp_base::metrics::{list, render};
 use whisp_base::{background::LoopMetrics, metrics::list::Metric};
 use whisp_containers::Pools;
-use whisp_invoke::Invoker;
+use whisp_invoke::{Invoker, NodeDemand};
 
 /// Media type of [`render`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -127,6 +127,7 @@ impl Collector for Work {
         gauge(encoder, &list::MEMORY_LIMIT, report.memory_total as f64)?;
         gauge(encoder, &list::MEMORY_USED, report.memory_used as f64)?;
         gauge(encoder, &list::MEMORY_IDLE, report.memory_idle as f64)?;
+        gauge(encoder, &list::MEMORY_WANTED, NodeDemand(&self.invoker).memory(&report).bytes() as f64)?;
         gauge(encoder, &list::RUNNING, self.invoker.running() as f64)?;
         gauge(encoder, &list::ACCEPTED_WAITING, self.invoker.queued() as f64)
     }

@@ -1,6 +1,7 @@
 //! A running node: its parts, draining and shutdown. `startup` assembles it.
 
 mod administration;
+mod admission;
 mod allocators;
 mod apps;
 pub(crate) mod backends;
@@ -75,6 +76,7 @@ const STARTUP_LOG_TARGET: &str = "node::node::startup";
 
 /// What every feature's `start` can build on.
 struct Shared<'a> {
+    /// With the cluster's settings as of the start. `cluster.settings` follows those that change.
     config: &'a Arc<NodeConfig>,
     cluster: &'a joining::Joined,
     egress: &'a Egress,
@@ -107,6 +109,7 @@ pub struct Node {
     identity_check: IdentityCheck,
     /// Cancelled at shutdown to stop session renewal.
     session_renewal: CancellationToken,
+    rejoining: CancellationToken,
     rollout_driver: CancellationToken,
     servers: Vec<ServerHandle>,
     pub(crate) admin: AdminState,
@@ -159,7 +162,8 @@ impl Node {
             if matches!(outcome, Err(NodeError::Failed(_))) {
                 node.serving.drain();
             }
-            let is_leaving = outcome.is_ok() && node.config.leaves_on_stop;
+            let is_compute = !node.config.labels.role.stores_data();
+            let is_leaving = outcome.is_ok() && node.config.leaves_on_stop && !is_compute;
             let leave = async {
                 if is_leaving {
                     return departure::leave_cluster(&node).await;
@@ -167,6 +171,8 @@ impl Node {
                 node.drain().await;
                 if matches!(outcome, Err(NodeError::Removed(_))) {
                     departure::await_handover(&node).await;
+                } else if outcome.is_ok() && is_compute {
+                    return departure::leave_as_compute(&node).await;
                 }
                 Ok(())
             };

@@ -35,6 +35,9 @@ pub struct BuildRecord {
     /// Directories of the code that begin the containers' `PATH`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub path: Vec<String>,
+    /// Of the node that built it, such as `x86_64`. From feature level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub architecture: Option<String>,
 }
 
 /// A zip of installed packages, stored as a blob of its own. Containers see the action's code above it.

@@ -1,9 +1,14 @@
 //! Three nodes as one: any answers, and the loss of one costs the others nothing.
 
+mod clocks;
+mod fixture;
 mod kinds;
 mod leases;
 mod members;
 mod quiescence;
+mod roles;
+mod settings;
+mod tags;
 pub mod timers;
 mod token;
 mod tolerance;

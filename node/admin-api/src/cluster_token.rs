@@ -28,4 +28,7 @@ pub struct RotationProgress {
     pub changed: bool,
     /// Calls in flight that were made with the old token. Unless it is 0, the request must be repeated with `token`.
     pub pending_calls: u64,
+    /// The names of the evicted nodes, which do not get the new token.
+    #[serde(default)]
+    pub locked_out: Vec<String>,
 }

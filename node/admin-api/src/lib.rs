@@ -22,6 +22,7 @@ mod problems;
 mod quotas;
 mod status;
 mod tls;
+mod tolerance;
 mod toolchains;
 mod upgrade;
 mod usage;
@@ -44,11 +45,12 @@ pub use self::{
     leftovers::{Kept, Leftovers},
     limits::{Enforce, THROTTLING_PATH, Throttling},
     memory::{Audience, MemoryHolder, MemoryUsage},
-    nodes::{RemovalAccepted, RunningTask},
+    nodes::{ListedNode, NodeLabels, NodeRole, RemovalAccepted, RunningTask},
     problems::{DISK_FULL, Problem, Severity, enumerate},
     quotas::{Quota, QuotaReport, SetQuota, Used, WorkerMemory},
     status::{DiskUsage, FullStatus},
     tls::{Authority, Renew, TlsStatus},
+    tolerance::{FaultTolerance, LostShard},
     toolchains::{
         TOOLS, ToolchainEntry, ToolchainId, ToolchainOrigin, ToolchainRemoval, ToolchainReport, WantedToolchain,
     },

@@ -1,5 +1,7 @@
 //! The bodies of `/nodes`.
 
+use std::collections::BTreeSet;
+
 use protocol::ActivationId;
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +32,56 @@ pub enum NodeState {
     Draining,
     /// Gossip does not report the node as live.
     Silent,
+}
+
+/// An element of the response to `GET /nodes`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ListedNode {
+    #[serde(flatten)]
+    pub info: NodeInfo,
+    #[serde(flatten)]
+    pub labels: NodeLabels,
+    /// Whether it has been down for so long that it holds no vote and no shard.
+    #[serde(default)]
+    pub evicted: bool,
+}
+
+/// What decides which data and work a node gets.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeLabels {
+    pub role: NodeRole,
+    pub zone: Option<String>,
+    pub tags: BTreeSet<String>,
+    pub architecture: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NodeRole {
+    #[default]
+    All,
+    Compute,
+    Data,
+}
+
+impl NodeRole {
+    /// Whether the node may vote and hold shards.
+    pub fn stores_data(self) -> bool {
+        self != Self::Compute
+    }
+
+    pub fn runs_code(self) -> bool {
+        self != Self::Data
+    }
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::All => "all",
+            Self::Compute => "compute",
+            Self::Data => "data",
+        }
+    }
 }
 
 /// Selects a node by name or ID.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{BackupStatus, MemoryUsage, PoolReport, Problem, TimersMs, TlsStatus, UpgradeProgress};
+use crate::{BackupStatus, FaultTolerance, MemoryUsage, PoolReport, Problem, TimersMs, TlsStatus, UpgradeProgress};
 
 /// The response to `GET /status`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -14,9 +14,11 @@ pub struct FullStatus {
     /// `None` from a node whose binary does not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problems: Option<Vec<Problem>>,
-    /// How many more nodes can fail while every group keeps its quorum. `None` from a binary that does not report it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tolerated_failures: Option<usize>,
+    #[serde(flatten)]
+    pub tolerance: FaultTolerance,
+    /// The cluster's settings that some node sets, with the values that apply on this node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub cluster_settings: BTreeMap<String, String>,
     /// The node that leads each shard once the cluster has settled, by the group's name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub preferred_leaders: BTreeMap<String, u64>,

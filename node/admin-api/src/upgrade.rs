@@ -13,6 +13,9 @@ pub struct FinalizePlan {
     /// Those whose limit `instances` takes effect.
     #[serde(default)]
     pub capped_actions: AffectedActions,
+    /// Those whose annotation `invoker-resources` takes effect.
+    #[serde(default)]
+    pub tagged_actions: AffectedActions,
 }
 
 /// The actions whose behaviour finalizing changes.

@@ -7,6 +7,8 @@ pub mod background;
 pub mod backoff;
 pub mod clock;
 pub mod http1;
+#[doc(hidden)]
+pub mod live;
 #[cfg(target_os = "linux")]
 #[doc(hidden)]
 pub mod mapped;

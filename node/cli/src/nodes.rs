@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use clap::Subcommand;
 use serde_json::json;
 use url::form_urlencoded::Serializer;
-use whisp_admin_api::{Done, DrainNode, NodeInfo, NodeState, RemovalAccepted, WhichNode, enumerate};
+use whisp_admin_api::{Done, DrainNode, ListedNode, NodeRole, NodeState, RemovalAccepted, WhichNode, enumerate};
 
 use super::{CliError, Target, client, print};
 
@@ -44,7 +44,7 @@ pub struct Removed {
 pub fn run(command: Command) -> Result<(), CliError> {
     match command {
         Command::List(target) => {
-            let nodes: Vec<NodeInfo> = client::get(&target, "/nodes")?;
+            let nodes: Vec<ListedNode> = client::get(&target, "/nodes")?;
             print(&target, &table(&nodes), &nodes)
         }
         Command::CanStop(One { node, target }) => {
@@ -76,14 +76,16 @@ impl One {
     }
 }
 
-fn table(nodes: &[NodeInfo]) -> String {
-    let header = ["ID", "NAME", "STATE", "CLUSTER", "API", "RUNNING", "WAITING", "FREE", "VERSION"];
+fn table(nodes: &[ListedNode]) -> String {
+    let header =
+        ["ID", "NAME", "STATE", "CLUSTER", "API", "RUNNING", "WAITING", "FREE", "VERSION", "ROLE", "ZONE", "TAGS"];
     let mut rows = vec![header.map(String::from)];
-    for node in nodes {
+    for ListedNode { info: node, labels, evicted } in nodes {
         let state = match node.state {
             NodeState::Here => "here",
             NodeState::Live => "live",
             NodeState::Draining => "draining",
+            NodeState::Silent if *evicted => "evicted",
             NodeState::Silent => "down",
         };
         let dash = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
@@ -97,7 +99,14 @@ fn table(nodes: &[NodeInfo]) -> String {
             node.queued.to_string(),
             format!("{} MB", node.memory_free_mb),
             dash(&node.version),
+            labels.role.as_str().to_owned(),
+            dash(labels.zone.as_deref().unwrap_or_default()),
+            dash(&Vec::from_iter(labels.tags.iter().cloned()).join(",")),
         ]);
+    }
+    let mut labels = nodes.iter().map(|node| &node.labels);
+    if labels.all(|labels| labels.role == NodeRole::All && labels.zone.is_none() && labels.tags.is_empty()) {
+        return super::table::render(rows.into_iter().map(|[unlabelled @ .., _, _, _]| unlabelled), &[5, 6, 7]);
     }
     super::table::render(rows, &[5, 6, 7])
 }
@@ -130,7 +139,7 @@ mod tests {
             ("0.0.0.0:3233", "", NodeState::Here, ["here", "0.0.0.0:3233"]),
             ("", "10.0.0.2:3234", NodeState::Silent, ["down", "-"]),
         ] {
-            let text = table(&[NodeInfo {
+            let info = whisp_admin_api::NodeInfo {
                 id: 1,
                 name: "n1".to_owned(),
                 address: address.to_owned(),
@@ -140,7 +149,8 @@ mod tests {
                 running: 0,
                 queued: 0,
                 memory_free_mb: 0,
-            }]);
+            };
+            let text = table(&[ListedNode { info, labels: Default::default(), evicted: false }]);
             let cells: Vec<_> = text.lines().nth(1).unwrap().split_whitespace().collect();
             assert_eq!([cells[2], cells[4]], shown, "{text}");
         }

@@ -4,8 +4,8 @@ use std::{cmp::Reverse, fmt::Write};
 
 use serde_json::json;
 use whisp_admin_api::{
-    ActionReport, Audience, BackupStatus, CertificateSource, DiskUsage, FullStatus, MemoryUsage, Problem, Severity,
-    Status, TimerReport, TimersMs, TlsStatus, UpgradeProgress,
+    ActionReport, Audience, BackupStatus, CertificateSource, DiskUsage, FaultTolerance, FullStatus, MemoryUsage,
+    Problem, Severity, Status, TimerReport, TimersMs, TlsStatus, UpgradeProgress,
 };
 
 use super::{CliError, Target, admin_token::time, backup::mb, client, print};
@@ -28,7 +28,7 @@ pub fn run(target: &Target) -> Result<(), CliError> {
     let status = render(&full.status, full.disk_usage.as_ref(), full.memory_usage.as_ref());
     print(
         target,
-        &(problems + &status + &render_tolerance(&full) + &token.0 + &tls + &backups + &timers + &upgrade),
+        &(problems + &status + &render_cluster(&full) + &token.0 + &tls + &backups + &timers + &upgrade),
         &full,
     )
 }
@@ -42,10 +42,10 @@ fn render_problems(problems: &[Problem]) -> String {
     lines.0
 }
 
-/// A single node gets no line.
-fn render_tolerance(full: &FullStatus) -> String {
+/// The tolerance and the shared settings. A single node gets no lines.
+fn render_cluster(full: &FullStatus) -> String {
     let has_peers = full.upgrade.as_ref().is_some_and(|upgrade| upgrade.members.len() > 1);
-    let text = match full.tolerated_failures.filter(|_| has_peers) {
+    let text = match full.tolerance.tolerated_failures.filter(|_| has_peers) {
         None => return String::new(),
         Some(0) => "the next failure of a node can stop a part of the cluster".to_owned(),
         Some(1) => "any 1 node can fail".to_owned(),
@@ -53,6 +53,14 @@ fn render_tolerance(full: &FullStatus) -> String {
     };
     let mut lines = Lines(String::new());
     lines.add("tolerance", text);
+    let FaultTolerance { tolerated_zones, required_zones, .. } = &full.tolerance;
+    if !tolerated_zones.is_empty() {
+        lines.add("", format!("any 1 of these zones can fail: {}", tolerated_zones.join(", ")));
+    }
+    if !required_zones.is_empty() {
+        lines.add("", format!("these zones must not fail: {}", required_zones.join(", ")));
+    }
+    lines.add("settings", full.cluster_settings.iter().map(|(key, value)| format!("{key} = {value}\n")).collect());
     lines.0
 }
 

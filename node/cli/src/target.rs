@@ -30,7 +30,7 @@ struct Flags {
     /// Data directory of a node on this machine [default: ./whisp-data if it exists, else /var/lib/whisp]
     #[arg(long, value_name = "DIR", env = "WHISP_DATA_DIR")]
     data_dir: Option<PathBuf>,
-    /// URL of a remote node, such as https://fn.example.com; needs an admin token
+    /// URL of a remote node, such as https://fn.example.com, or several with commas; needs an admin token
     #[arg(long, value_name = "URL", env = "WHISP_ADMIN_URL")]
     url: Option<String>,
     /// File with the admin token for --url [default: the token in WHISP_ADMIN_TOKEN]

@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | [`config`] | the cluster's section of the configuration |
 //! | [`data_key`] | the key that protects stored credentials |
+//! | `roster` | each member's role, zone, tags and settings, and the settings that result |
 //! | `entered` | the result of bootstrap |
 //! | `shared_index` | coalescing concurrent read index requests |
 //! | `leases` | the rules that make local reads of `meta` linearizable |
@@ -44,6 +45,8 @@ pub mod metrics;
 pub mod peer_clocks;
 pub mod raft;
 pub mod read_lease;
+#[doc(hidden)]
+pub mod roster;
 pub mod sessions;
 mod shared_index;
 mod startup;

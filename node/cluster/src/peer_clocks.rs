@@ -1,4 +1,8 @@
-//! Compares this node's wall clock with its peers' before it decides what has expired.
+//! Compares this node's wall clock with its peers'. [`ClockMonitor`] does so continuously, and sweeps that delete data
+//! also ask for confirmation, because they can wait while there is no majority of clocks.
+
+mod monitor;
+mod verdict;
 
 use std::time::Duration;
 
@@ -6,17 +10,19 @@ use futures_util::future::join_all;
 use protocol::peer::leader::WallClock;
 use tokio::runtime::Handle;
 use whisp_base::clock;
+use whisp_transport::peers::Peers;
 
+pub use self::{monitor::ClockMonitor, verdict::ClockVerdict};
 use crate::raft::Groups;
 
-/// Clocks within this distance count as agreeing.
+/// Clocks within this distance confirm a sweep.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(3600);
 /// Timeout for reading a peer's clock.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Tells peers the time when they ask, on the current runtime.
-pub fn serve(groups: &Groups) {
-    groups.peers().serve(&Handle::current(), |_, _: WallClock| async { clock::unix_ms() });
+/// Tells peers what the system's clock says, even if this node does not trust it.
+pub fn serve(peers: &Peers, runtime: &Handle) {
+    peers.serve(runtime, |_, _: WallClock| async { clock::system_ms() });
 }
 
 /// Whether the other nodes agree with the local clock, so that it may decide what is deleted.
@@ -25,11 +31,10 @@ pub async fn is_clock_confirmed(groups: &Groups) -> bool {
     is_right(clock::unix_ms(), &others) == Some(true)
 }
 
-/// What the clocks of the other nodes say; `None`: no answer.
+/// What the reference clocks on other nodes say; `None`: no answer.
 pub async fn times_elsewhere(groups: &Groups) -> Vec<Option<u64>> {
-    let table = groups.node_table().map(|table| table.value).unwrap_or_default();
-    let others = table.members().filter(|entry| entry.node != groups.node());
-    let asked = others.map(|entry| groups.peers().call(entry.node, &WallClock, CLOCK_TIMEOUT));
+    let others = monitor::references(groups.store(), groups.peers()).into_iter().filter(|node| *node != groups.node());
+    let asked = others.map(|node| groups.peers().call(node, &WallClock, CLOCK_TIMEOUT));
     join_all(asked).await.into_iter().map(Result::ok).collect()
 }
 

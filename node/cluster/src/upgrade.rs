@@ -7,7 +7,10 @@
 //!
 //! Every step is idempotent, so any member can resume an interrupted run from the start.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use futures_util::future::join_all;
 use protocol::{
@@ -139,13 +142,17 @@ impl Groups {
     }
 
     async fn check_nodes(&self, table: &NodeTable) -> Result<(), FinalizeError> {
-        let reasons = self.unready_nodes(table).await?;
+        let reasons = self.unready_nodes(table, &BTreeSet::new()).await?;
         if reasons.is_empty() { Ok(()) } else { Err(FinalizeError::NotReady(reasons)) }
     }
 
     /// Describes each member that is silent or older, and each removed node that can still receive log entries.
-    pub(crate) async fn unready_nodes(&self, table: &NodeTable) -> Result<Vec<String>, StoreError> {
-        let answers = table.members().map(|member| async move {
+    pub(crate) async fn unready_nodes(
+        &self,
+        table: &NodeTable,
+        except: &BTreeSet<NodeId>,
+    ) -> Result<Vec<String>, StoreError> {
+        let answers = table.members().filter(|member| !except.contains(&member.node)).map(|member| async move {
             let name = &member.name;
             match self.capabilities(member.node, MEMBER_TIMEOUT).await {
                 Ok(capabilities) if capabilities.highest >= FeatureLevel::NEWEST => None,

@@ -47,12 +47,18 @@ pub fn of(action: &Action) -> Result<usize, InvalidMinWarm> {
 /// The part of the `count` containers of `action` that `node` keeps. The `nodes` get equal parts, and rendezvous
 /// hashing assigns the remainder, so few containers move when a node joins or leaves.
 pub fn share(action: &FullyQualifiedName, count: usize, node: NodeId, nodes: &[NodeId]) -> usize {
-    share_of(action, count, node, nodes)
+    share_of(action, count, node, nodes, |_| None)
 }
 
-/// [`share`] for containers that any `key` identifies.
+/// [`share`] for containers that any `key` identifies. The remainder goes to the nodes' zones in turn.
 #[doc(hidden)]
-pub fn share_of(key: &impl Hash, count: usize, node: NodeId, nodes: &[NodeId]) -> usize {
+pub fn share_of<'z>(
+    key: &impl Hash,
+    count: usize,
+    node: NodeId,
+    nodes: &[NodeId],
+    zone_of: impl Fn(NodeId) -> Option<&'z str>,
+) -> usize {
     if !nodes.contains(&node) {
         return 0;
     }
@@ -63,8 +69,14 @@ pub fn share_of(key: &impl Hash, count: usize, node: NodeId, nodes: &[NodeId]) -
         node.0.hash(&mut hasher);
         (hasher.finish(), node.0)
     };
-    let own = score(node);
-    let rank = nodes.iter().filter(|other| score(**other) > own).count();
+    let mut ranked = nodes.to_vec();
+    ranked.sort_by_cached_key(|node| Reverse(score(*node)));
+    let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut place_in = |zone| *seen.entry(zone).and_modify(|place| *place += 1).or_default();
+    let mut turns: Vec<(usize, NodeId)> =
+        ranked.into_iter().map(|node| (zone_of(node).map_or(0, &mut place_in), node)).collect();
+    turns.sort_by_key(|(turn, _)| *turn);
+    let rank = turns.iter().take_while(|(_, other)| *other != node).count();
     count / nodes.len() + usize::from(rank < count % nodes.len())
 }
 
@@ -116,6 +128,18 @@ mod tests {
 
     fn demand(action: &str, count: usize, memory_mb: u64) -> Demand {
         Demand { action: name(action), count, memory: ByteSize::mib(memory_mb) }
+    }
+
+    #[test]
+    fn shares_cover_as_many_zones_as_there_are_containers() {
+        let nodes: Vec<NodeId> = (0..8).map(NodeId).collect();
+        let zone_of = |node: NodeId| "aaaaaabc".get(node.0 as usize..=node.0 as usize);
+        for (key, count) in (0..50).zip((1..10).cycle()) {
+            let share = |node: &NodeId| share_of(&key, count, *node, &nodes, zone_of);
+            let mut zones: Vec<_> = nodes.iter().filter(|node| share(node) > 0).map(|node| zone_of(*node)).collect();
+            zones.dedup();
+            assert_eq!((nodes.iter().map(share).sum(), zones.len()), (count, count.min(3)));
+        }
     }
 
     #[test]

@@ -150,6 +150,10 @@ impl Entities {
     /// # Errors
     /// If entities or files cannot be read; then no file is removed that an action might name.
     pub async fn collect_code(&self) -> Result<u64, EntityError> {
+        // The ages of files mean nothing while the system's clock is wrong.
+        if clock::is_corrected() {
+            return Ok(0);
+        }
         self.reading(|entities| {
             let named = named_code(&entities.0.meta)?;
             Ok(entities.0.blobs.collect(&named, clock::now())?)
@@ -212,7 +216,7 @@ pub(super) mod tests {
             catalog: Arc::new(groups.store().clone()),
         };
         let blobs = SharedBlobs::start(parts, &Handle::current());
-        let (limits, keyring, members) = (SystemLimits::default(), Keyring::default(), Members::alone());
+        let (limits, keyring, members) = (SystemLimits::default().into(), Keyring::default().into(), Members::alone());
         let setup = Setup {
             groups: groups.clone(),
             caches,
@@ -222,7 +226,7 @@ pub(super) mod tests {
             blobs,
             keyring,
             data_key: None,
-            kept_versions: 1,
+            kept_versions: 1.into(),
         };
         (Entities::open(setup), groups)
     }

@@ -25,11 +25,11 @@ impl Entities {
             caches,
             kinds,
             members: Members::alone(),
-            limits,
+            limits: limits.into(),
             blobs,
-            keyring,
+            keyring: keyring.into(),
             data_key: None,
-            kept_versions: 0,
+            kept_versions: 0.into(),
         })
     }
 }

@@ -18,15 +18,20 @@ use aes_gcm::{
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use protocol::{
-    RawJson,
+    ErrorCode, RawJson,
     entity::{Parameter, Parameters},
 };
 use rand::RngCore;
+use whisp_cluster::blobs::files::sha256;
+
+use crate::EntityError;
 
 /// The keys of a node and which of them new values are encrypted with. The same on all nodes. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Keyring {
     current: Option<String>,
+    /// The cluster's current key, if this node lacks it.
+    missing: Option<String>,
     keys: Arc<BTreeMap<String, Cipher>>,
 }
 
@@ -76,7 +81,45 @@ impl Keyring {
             Some(id) if keys.contains_key(id) => Some(id.to_owned()),
             Some(id) => return Err(KeyringError::Missing(id.to_owned())),
         };
-        Ok(Self { current, keys: Arc::new(keys) })
+        Ok(Self { current, missing: None, keys: Arc::new(keys) })
+    }
+
+    /// The ID of the key for new values, or `off`.
+    #[doc(hidden)]
+    pub fn current_id(&self) -> &str {
+        self.current.as_ref().or(self.missing.as_ref()).map_or("off", String::as_str)
+    }
+
+    /// These keys, in a cluster that encrypts with `id`. `is_same_key`: whether this node has the cluster's key of that ID.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_current(&self, id: &str, is_same_key: bool) -> Self {
+        let (wanted, keys) = (scheme(id).map(|_| id.to_owned()), Arc::clone(&self.keys));
+        match is_same_key && keys.contains_key(id) {
+            true => Self { current: wanted, missing: None, keys },
+            false => Self { current: None, missing: wanted, keys },
+        }
+    }
+
+    /// Each key's ID, with a value that identifies the key without revealing it.
+    #[doc(hidden)]
+    pub fn fingerprints(&self) -> impl Iterator<Item = (&str, String)> {
+        self.keys.iter().map(|(id, cipher)| {
+            let sealed = cipher.seal(&[0; Cipher::LONGEST_NONCE][..cipher.nonce_len()], "whisp key fingerprint");
+            (id.as_str(), hex::encode(&sha256(&sealed)[..8]))
+        })
+    }
+
+    /// Like [`Self::lock`], but refuses to leave a value in the clear that the cluster would encrypt.
+    pub(crate) fn try_lock(&self, parameters: Parameters) -> Result<Parameters, EntityError> {
+        let is_clear = |parameter: &Parameter| parameter.encryption.is_none() && !parameter.value.is_null();
+        match self.missing.as_ref().filter(|_| parameters.0.iter().any(is_clear)) {
+            None => Ok(self.lock(parameters)),
+            Some(id) => Err(EntityError::refused(
+                ErrorCode::Unavailable,
+                format!("This node lacks the key '{id}', with which the cluster encrypts parameters."),
+            )),
+        }
     }
 
     /// Whether new values are encrypted.
@@ -136,6 +179,12 @@ impl Keyring {
             let (parameter, id) = named();
             UnlockError::WrongKey { parameter, id }
         })
+    }
+}
+
+impl PartialEq for Keyring {
+    fn eq(&self, other: &Self) -> bool {
+        self.current == other.current && self.missing == other.missing && self.fingerprints().eq(other.fingerprints())
     }
 }
 

@@ -7,6 +7,7 @@
 //! - `versions`: earlier versions of actions, rollback and canaries.
 //! - `rollouts`: how a version of an app enters service.
 //! - `sequences`, `references`: validation of the names by which entities refer to each other.
+//! - `requirements`: what a node must have to run an action.
 //! - `resolve`, `resolved`, `reach`: name resolution and package access control.
 //! - `arguments`, `own_arguments`, `encryption`: parameter merging, its inverse, and encryption at rest.
 //! - `credentials`: where the built-in actions may send the credentials that are bound to them.
@@ -44,6 +45,8 @@ pub mod precondition;
 pub mod quotas;
 mod reach;
 mod references;
+#[doc(hidden)]
+pub mod requirements;
 pub mod resolve;
 pub mod resolved;
 #[doc(hidden)]
@@ -77,7 +80,7 @@ use protocol::{
     limits::SystemLimits,
 };
 use raft_store::{MetaChange, MetaReader, Stored};
-use whisp_base::task;
+use whisp_base::{live::LiveSetting, task};
 pub use whisp_cluster::entities::EntityError;
 use whisp_cluster::{
     blobs::SharedBlobs,
@@ -112,6 +115,12 @@ pub struct EntityCaches {
 }
 
 impl EntityCaches {
+    /// Drops what was derived from [`Setup::limits`].
+    #[doc(hidden)]
+    pub fn system_limits_changed(&self) {
+        self.limits.0.clear();
+    }
+
     /// Invalidates entries affected by `changes`. Called after the changes are readable and before they are
     /// acknowledged.
     pub fn meta_applied(&self, changes: &[MetaChange]) {
@@ -168,11 +177,11 @@ struct Inner {
     meta: MetaReader,
     caches: Arc<EntityCaches>,
     kinds: Kinds,
-    limits: SystemLimits,
+    limits: LiveSetting<SystemLimits>,
     blobs: SharedBlobs,
-    keyring: Keyring,
+    keyring: LiveSetting<Keyring>,
     data_key: Option<DataKey>,
-    kept_versions: u8,
+    kept_versions: LiveSetting<u8>,
     members: Members,
     quota_locks: quotas::WriteLocks,
     /// The last scan, with the value of `entity_changes` before it.
@@ -188,13 +197,13 @@ pub struct Setup {
     /// The kinds of this node. Actions may also have those that the live `members` run.
     pub kinds: Kinds,
     pub members: Members,
-    pub limits: SystemLimits,
+    pub limits: LiveSetting<SystemLimits>,
     pub blobs: SharedBlobs,
-    pub keyring: Keyring,
+    pub keyring: LiveSetting<Keyring>,
     /// Encrypts secrets. Without it, none can be set.
     pub data_key: Option<DataKey>,
     /// The default of the annotation `keep-versions`.
-    pub kept_versions: u8,
+    pub kept_versions: LiveSetting<u8>,
 }
 
 impl Entities {

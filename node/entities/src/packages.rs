@@ -303,7 +303,7 @@ fn plan_put(
         }
     };
     conditions.insert(0, own);
-    package.parameters = keyring.lock(package.parameters);
+    package.parameters = keyring.try_lock(package.parameters)?;
     package.annotations.remove(BINDING);
     if let Some(binding) = &package.binding {
         package.annotations.set(BINDING, binding.annotation());

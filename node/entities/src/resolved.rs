@@ -21,6 +21,7 @@ use protocol::{
 use serde_json::json;
 
 use super::{
+    requirements::NodeRequirements,
     secrets::ActionSecrets,
     versions::{AssetSource, Role},
 };
@@ -80,6 +81,8 @@ pub struct ResolvedAction {
     /// The placement label, if it differs from the kind.
     #[doc(hidden)]
     pub built_label: Option<String>,
+    #[doc(hidden)]
+    pub requirements: NodeRequirements,
     /// Set if the action names secrets.
     #[doc(hidden)]
     pub secrets: Option<Arc<ActionSecrets>>,
@@ -169,6 +172,7 @@ impl ResolvedAction {
             app,
             build: BuildRecord::of(&action).map(Arc::new),
             built_label: whisp_containers::kinds::labels::built_label(&action),
+            requirements: NodeRequirements::of(&action, &parameters),
             ignores_port_variable: Default::default(),
             task: None,
             server_memory_mb: None,

@@ -11,6 +11,7 @@ use protocol::{
 };
 use raft_store::StoreError;
 use tokio::{runtime::Handle, sync::Semaphore};
+use whisp_base::live::LiveSetting;
 use whisp_cluster::{
     data_key::DataKey,
     documents::DocumentError,
@@ -27,7 +28,7 @@ use crate::{
 const LOG_TARGET: &str = "node::feeds";
 
 pub(crate) struct Context {
-    pub limits: Limits,
+    pub limits: LiveSetting<Limits>,
     pub groups: Groups,
     pub members: Members,
     pub key: DataKey,

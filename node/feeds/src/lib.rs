@@ -50,7 +50,7 @@ use prometheus_client::registry::Registry;
 use protocol::ByteSize;
 use tokio::{runtime::Handle, sync::Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use whisp_base::{background::loops, clock};
+use whisp_base::{background::loops, clock, live::LiveSetting};
 use whisp_cluster::{data_key::DataKey, raft::Groups};
 use whisp_egress::Egress;
 use whisp_transport::liveness::Members;
@@ -110,7 +110,13 @@ pub struct Feeds {
 impl Feeds {
     /// Starts this node's share of the feeds in the background. Without feeds, nothing runs.
     pub fn start(setup: Setup, registry: &mut Registry) -> Self {
-        let Setup { limits, groups, members, key, egress, host, draining, public_url, runtime } = setup;
+        Self::start_with(setup.limits.into(), setup, registry)
+    }
+
+    /// Like [`Self::start`], with `limits` in place of [`Setup::limits`].
+    #[doc(hidden)]
+    pub fn start_with(limits: LiveSetting<Limits>, setup: Setup, registry: &mut Registry) -> Self {
+        let Setup { groups, members, key, egress, host, draining, public_url, runtime, .. } = setup;
         let context = Arc::new(Context {
             changes: Changes::follow(&groups),
             connectors: Connectors::new(egress, limits.connector_memory, runtime.clone()),

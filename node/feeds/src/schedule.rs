@@ -10,8 +10,8 @@ use crate::{
     host::Rules,
     monitor::Monitor,
     owner::Owner,
-    source::{Batch, Delivery, End, Schedule},
-    subscription::{Loaded, after},
+    source::{Batch, Delivery, End, Event, Schedule},
+    subscription::{Loaded, Subscription, after},
 };
 
 /// Frees the run's permit for other feeds while a shard has no leader.
@@ -19,6 +19,14 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Each run reads the shard, so a feed that cannot fire waits at least this long.
 const MIN_RETRY: Duration = Duration::from_millis(500);
 const ERROR_RETRY: Duration = Duration::from_secs(5);
+
+/// A schedule waits for a clock that was set back by at most this much, so that no tick fires twice.
+const MAX_SETBACK_MS: u64 = 5 * 60_000;
+
+/// Whether `time_ms` came from a clock that was far ahead.
+pub(crate) fn is_in_future(time_ms: u64) -> bool {
+    time_ms > clock::unix_ms() + MAX_SETBACK_MS
+}
 
 /// Fires what is due, and returns the time of the next run, if there is one.
 pub(crate) async fn run(context: &Arc<Context>, key: Arc<str>, monitor: &Monitor) -> Option<u64> {
@@ -47,8 +55,9 @@ pub(crate) async fn run(context: &Arc<Context>, key: Arc<str>, monitor: &Monitor
 pub(crate) fn first_run(context: &Context, loaded: &Loaded, schedule: &dyn Schedule) -> Result<u64, Unavailable> {
     let shard = context.groups.store().shard(context.groups.shard_of(loaded.spec().namespace()));
     let state = shard.feed(loaded.spec().id)?.unwrap_or_default();
-    let next = schedule.next(&loaded.feed, loaded.subscription.fired_until(&state.position));
-    Ok(next.ok().filter(|_| state.remaining == 0).unwrap_or(0))
+    let from = loaded.subscription.fired_until(&state.position);
+    let next = schedule.next(&loaded.feed, from);
+    Ok(next.ok().filter(|_| state.remaining == 0 && !is_in_future(from)).unwrap_or(0))
 }
 
 async fn run_once(context: &Arc<Context>, key: Arc<str>) -> Result<Option<u64>, Halt> {
@@ -66,6 +75,17 @@ async fn run_once(context: &Arc<Context>, key: Arc<str>) -> Result<Option<u64>, 
     let mut cursor = Cursor::open(context, &loaded).await?;
     cursor.flush().await?;
     let (from, now) = (loaded.subscription.fired_until(cursor.position()), clock::unix_ms());
+    if is_in_future(from) {
+        let gap = "The clock was set back, so the schedule continues from the present. Ticks may fire a second time.";
+        cursor.offer(Batch { events: vec![Event::Gap(gap.to_owned())], position: now.to_string() })?;
+        cursor.flush().await?;
+        if loaded.subscription.ticks_after_ms > now {
+            context
+                .replace(loaded.revision, &Subscription { ticks_after_ms: now, ..loaded.subscription.clone() })
+                .await?;
+        }
+        return Ok(Some(after(MIN_RETRY)));
+    }
     if schedule.next(&loaded.feed, from).is_ok_and(|tick| tick <= now) {
         let (events, position) = schedule.due(&loaded.feed, from, now);
         if position <= from {

@@ -60,6 +60,8 @@ struct Supervisor {
     slots: HashMap<Key, Slot>,
     /// By wall-clock time in milliseconds since the epoch.
     timers: BTreeSet<(u64, Key)>,
+    /// The latest time that the timers may rest on.
+    latest_ms: u64,
     tasks: JoinSet<(Key, Option<u64>)>,
     runs: Arc<Semaphore>,
 }
@@ -111,6 +113,7 @@ pub(crate) async fn run(context: Arc<Context>, stopping: CancellationToken) {
         outdated: BTreeSet::new(),
         slots: HashMap::new(),
         timers: BTreeSet::new(),
+        latest_ms: 0,
         tasks: JoinSet::new(),
         runs: Arc::new(Semaphore::new(MAX_RUNS)),
     });
@@ -132,6 +135,7 @@ impl Supervisor {
                 next_full_pass = Instant::now() + FULL_PASS_INTERVAL;
             }
             self.note(dirty);
+            self.reload_after_setback();
             if self.reconcile().await.is_err() {
                 // The cause is logged, and the work is still noted.
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -174,6 +178,19 @@ impl Supervisor {
             });
             self.outdated.extend(affected.map(|(key, _)| Arc::clone(key)));
         }
+    }
+
+    fn reload_after_setback(&mut self) {
+        if schedule::is_in_future(self.latest_ms) {
+            let schedules = self.slots.iter().filter(|(_, slot)| slot.role == Role::Schedule);
+            let keys: Vec<Key> = schedules.map(|(key, _)| Arc::clone(key)).collect();
+            for key in keys {
+                self.adopt(Arc::clone(&key), None);
+                self.outdated.insert(key);
+            }
+            self.latest_ms = 0;
+        }
+        self.latest_ms = self.latest_ms.max(clock::unix_ms());
     }
 
     /// Scans for moved feeds if necessary, and brings one chunk of the outdated ones up to date.

@@ -10,7 +10,7 @@ use prometheus_client::{metrics::gauge::Gauge, registry::Registry};
 use protocol::{EntityName, document::Document};
 use tokio::runtime::Handle;
 use whisp_api_spec::swagger::paths;
-use whisp_base::metrics::list;
+use whisp_base::{live::LiveSetting, metrics::list};
 use whisp_cluster::{data_key::DataKey, raft::Groups};
 
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
     table::RoutingTable,
 };
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GatewayConfig {
     /// Per namespace.
     pub max_apis: u32,
@@ -36,10 +36,10 @@ pub struct GatewayConfig {
 pub struct Gateway(pub(crate) Arc<Inner>);
 
 pub(crate) struct Inner {
-    pub config: GatewayConfig,
+    pub config: LiveSetting<GatewayConfig>,
     pub groups: Groups,
     pub key: DataKey,
-    pub names: HostNames,
+    pub names: LiveSetting<HostNames>,
     pub table: Arc<RoutingTable>,
     policies: Policies,
     recorder: Recorder,
@@ -57,13 +57,13 @@ impl Gateway {
         work: &Handle,
         registry: &mut Registry,
     ) -> Self {
-        Self::start_with(config, HostNames::default(), groups, key, policies, work, registry)
+        Self::start_with(config.into(), LiveSetting::default(), groups, key, policies, work, registry)
     }
 
     #[doc(hidden)]
     pub fn start_with(
-        config: GatewayConfig,
-        names: HostNames,
+        config: LiveSetting<GatewayConfig>,
+        names: LiveSetting<HostNames>,
         groups: Groups,
         key: DataKey,
         policies: Policies,

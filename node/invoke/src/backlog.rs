@@ -89,6 +89,10 @@ impl Backlog {
         self.queues.len()
     }
 
+    pub fn queued_for(&self, key: &crate::job::QueueKey) -> usize {
+        self.queues.len_of(key)
+    }
+
     /// Claims new `work` before it is proposed, so that its shard cannot deliver it here a second time.
     pub fn claim(&self, work: &AcceptedWork) -> OwnedActivation {
         let waiting =

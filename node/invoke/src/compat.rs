@@ -13,8 +13,10 @@ use crate::{
 impl Invoker {
     /// An invoker with the default limit of dead letters, and without tracing.
     pub fn new(parts: Parts) -> Self {
-        let dead_letters = DeadLetters::register(parts.groups.clone(), DEFAULT_DEAD_LETTERS, &mut Registry::default());
+        let dead_letters =
+            DeadLetters::register(parts.groups.clone(), DEFAULT_DEAD_LETTERS.into(), &mut Registry::default());
         Self::start(Setup {
+            config: parts.config.clone().into(),
             parts,
             dead_letters,
             tracer: None,

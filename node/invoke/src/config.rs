@@ -71,7 +71,7 @@ pub enum LogFormat {
 }
 
 /// Settings of invocation.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvokeConfig {
     /// Unfinished accepted activations a namespace may have.
     pub backlog_limit: u32,

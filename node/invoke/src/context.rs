@@ -4,6 +4,7 @@ mod active;
 mod detach;
 mod hosts;
 mod members;
+mod placing;
 mod traces;
 
 use std::sync::{
@@ -21,7 +22,7 @@ use tokio_util::{
     sync::CancellationToken,
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
-use whisp_base::task;
+use whisp_base::{live::LiveSetting, task};
 use whisp_cluster::raft::Groups;
 use whisp_containers::{AcquireError, Lease, Pools};
 use whisp_entities::{Entities, auth::Authenticator, resolved::ResolvedAction};
@@ -32,6 +33,7 @@ pub(crate) use self::{
     active::{ActiveGuard, ActiveTable},
     detach::DetachOnDrop,
     hosts::managed_kind,
+    placing::{PlacingGuard, PlacingTable},
     traces::child_transaction,
 };
 use crate::{
@@ -58,7 +60,7 @@ pub(crate) const ARGUMENT_BYTES: usize = 128 << 20;
 pub(crate) const UNCOUNTED: usize = 16 << 10;
 
 pub(crate) struct Context {
-    pub config: InvokeConfig,
+    pub config: LiveSetting<InvokeConfig>,
     pub groups: Groups,
     pub members: Members,
     pub entities: Entities,
@@ -71,6 +73,7 @@ pub(crate) struct Context {
     pub tracer: Option<Tracer>,
     pub check_web_result: web::Check,
     pub active: ActiveTable,
+    pub placing: PlacingTable,
     pub callers: ContainerChains,
     pub app_events: AppEvents,
     pub streams: crate::apps::streams::OpenStreams,
@@ -130,9 +133,9 @@ impl Context {
         self.is_drained() || self.pools.cannot_create()
     }
 
-    /// Whether peers should send no work, because the disk is low or the links lose packets.
+    /// Whether peers should send no work, because the disk is low, the clock is wrong or the links lose packets.
     pub fn is_impaired(&self) -> bool {
-        self.space().was_short() || self.members.is_lossy_outlier()
+        self.space().was_short() || self.members.is_lossy_outlier() || self.members.own_conditions().has_wrong_clock
     }
 
     /// Whether a task or worker runs here.

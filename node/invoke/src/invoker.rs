@@ -16,6 +16,7 @@
 
 mod blocking;
 mod cancel;
+mod demand;
 mod feed_admission;
 mod feed_commit;
 mod feed_ordering;
@@ -52,7 +53,7 @@ use protocol::{ActivationId, EntityName, command::AcceptedWork, identity::Identi
 use raft_store::mistakes::{self, Regression};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use whisp_base::{background::loops, clock};
+use whisp_base::{background::loops, clock, live::LiveSetting};
 use whisp_cluster::{raft::Groups, sessions::recovery::Inbox};
 use whisp_containers::Pools;
 use whisp_entities::{
@@ -64,6 +65,7 @@ use whisp_transport::liveness::Members;
 
 pub use self::{
     cancel::Cancellation,
+    demand::NodeDemand,
     feed_admission::FeedHost,
     fire::{FireError, Firing},
     obsolete::ObsoleteContainers,
@@ -77,7 +79,7 @@ use crate::{
     apps::{AppLimits, Apps, events::AppEvents},
     backlog::Backlog,
     call_chain::ContainerChains,
-    context::{ARGUMENT_BYTES, ActiveTable, Context, DetachOnDrop},
+    context::{ARGUMENT_BYTES, ActiveTable, Context, DetachOnDrop, PlacingTable},
     grants::Grants,
     job::Job,
     logs::{AppLogs, RunningLogs},
@@ -127,6 +129,8 @@ impl Remote {
 /// All that an [`Invoker`] is built from. [`Parts`] is released and cannot grow.
 pub struct Setup {
     pub parts: Parts,
+    /// Replaces [`Parts::config`].
+    pub config: LiveSetting<InvokeConfig>,
     pub dead_letters: DeadLetters,
     /// `None` if tracing is off.
     pub tracer: Option<Tracer>,
@@ -160,8 +164,8 @@ impl Sender {
 
 impl Invoker {
     #[doc(hidden)]
-    pub fn start(Setup { parts, dead_letters, tracer, app_logs, grants, check_web_result }: Setup) -> Self {
-        let Parts { config, groups, entities, keys, pools, remote, records, metrics, background } = parts;
+    pub fn start(Setup { parts, config, dead_letters, tracer, app_logs, grants, check_web_result }: Setup) -> Self {
+        let Parts { groups, entities, keys, pools, remote, records, metrics, background, .. } = parts;
         let Remote { members, draining } = remote;
         let throttle = Throttle::start(groups.clone(), entities.clone(), members.clone(), &background);
         if let Some(logs) = &app_logs {
@@ -170,6 +174,7 @@ impl Invoker {
         let context = Arc::new(Context {
             meter: Meter::start(&groups, &background),
             active: ActiveTable::default(),
+            placing: PlacingTable::default(),
             callers: ContainerChains::default(),
             app_events: AppEvents::default(),
             streams: crate::apps::streams::OpenStreams::default(),

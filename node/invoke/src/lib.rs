@@ -68,8 +68,8 @@ pub use self::{
     context::MemberAnswer,
     error::InvocationError,
     invoker::{
-        Cancellation, FeedHost, FireError, Firing, ObsoleteContainers, Prefetcher, RedriveError, RuleOutcome, Setup,
-        has_active_rule, parameters_json,
+        Cancellation, FeedHost, FireError, Firing, NodeDemand, ObsoleteContainers, Prefetcher, RedriveError,
+        RuleOutcome, Setup, has_active_rule, parameters_json,
     },
 };
 

@@ -257,7 +257,8 @@ async fn attempt(
         action_version: &action.version,
         activation_id: &work.activation_id.to_string(),
         transaction_id: &chain.appended_to(transaction_id(&work.transaction_id)),
-        deadline_ms,
+        // The container reads the system clock.
+        deadline_ms: clock::system_ms() + u64::from(limits.timeout_ms),
         api_key: api_key.as_deref(),
     }
     .body();

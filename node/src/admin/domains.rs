@@ -40,7 +40,7 @@ async fn grant(admin: Data<AdminState>, request: Json<GrantDomain>) -> Answer<Do
     let namespace = EntityName::new(name).map_err(|error| UserError::NamespaceIllegal(name.clone(), error))?;
     let has_user =
         admin.users.has_user(&namespace, None).await?.ok_or_else(|| UserError::NoIdentities(name.clone()))?;
-    let grant = domains::grant_among(&admin.nodes.groups, &admin.host_names, &domain, namespace, has_user).await?;
+    let grant = domains::grant_among(&admin.nodes.groups, &admin.host_names(), &domain, namespace, has_user).await?;
     Ok(Json(described(domain, grant)))
 }
 
@@ -60,7 +60,7 @@ async fn list_hosts(admin: Data<AdminState>) -> Answer<Vec<Host>> {
 }
 
 async fn release(admin: Data<AdminState>, request: Json<ReleaseHost>) -> Answer<Done> {
-    hosts::release(&admin.nodes.groups, &admin.host_names, &request.host).await.map_err(|error| match error {
+    hosts::release(&admin.nodes.groups, &admin.host_names(), &request.host).await.map_err(|error| match error {
         HostError::Taken(text) | HostError::Missing(text) => GatewayError::Refused(text),
         HostError::Other(error) => error,
     })?;

@@ -71,7 +71,7 @@ pub use whisp_admin_api::{
 };
 use whisp_admin_api::{BackupSelection, CreatedUser, FullStatus, RemovalAccepted, RotateKey, RunningTask};
 use whisp_base::task;
-use whisp_cluster::{membership::tolerance, raft::consistency::Compared};
+use whisp_cluster::raft::consistency::Compared;
 use whisp_entities::auth::{IdentityEntry, LimitsUpdate, NamespaceCredentials, NewUser, Users};
 use whisp_invoke::usage::Reports;
 
@@ -99,12 +99,17 @@ pub(crate) struct AdminState {
     pub registry: Arc<Registry>,
     pub usage: Reports,
     pub tls: Option<tls::TlsSource>,
-    pub host_names: whisp_gateway::hosts::HostNames,
     pub dashboard_url: Option<String>,
     /// This and the following are `None` in a program that serves only administration.
     pub apps: Option<whisp_invoke::apps::Apps>,
     pub gateway: Option<whisp_gateway::Gateway>,
     pub disk_meter: Option<crate::node::reclaim::DiskMeter>,
+}
+
+impl AdminState {
+    fn host_names(&self) -> whisp_gateway::hosts::HostNames {
+        self.gateway.as_ref().map(|gateway| gateway.host_names().clone()).unwrap_or_default()
+    }
 }
 
 /// Removes the socket in `data_dir` when its server has stopped.
@@ -176,8 +181,8 @@ fn app(
 
 type Answer<T> = Result<Json<T>, AdminError>;
 
-async fn nodes(admin: Data<AdminState>) -> Answer<Vec<NodeInfo>> {
-    Ok(Json(admin.nodes.list()?))
+async fn nodes(admin: Data<AdminState>) -> Answer<Vec<whisp_admin_api::ListedNode>> {
+    Ok(Json(admin.nodes.list_with_labels()?))
 }
 
 async fn node_tasks(admin: Data<AdminState>, which: Query<WhichNode>) -> Answer<Vec<RunningTask>> {
@@ -234,11 +239,8 @@ async fn status(admin: Data<AdminState>) -> Answer<FullStatus> {
     status.backend.warnings.extend(admin.nodes.invoker.kind_warnings().await);
     let timers = Some(admin.status.groups.timer_report());
     let tls = admin.tls.as_ref().map(tls::TlsSource::status);
-    let (upgrade, problems, tolerated_failures) = tokio::join!(
-        upgrade::progress::collect(&admin.nodes),
-        admin.diagnosis.problems(),
-        tolerance::tolerated_failures(&admin.nodes.groups)
-    );
+    let (upgrade, examined) = tokio::join!(upgrade::progress::collect(&admin.nodes), admin.diagnosis.examine());
+    let (problems, tolerance) = examined?;
     let token_warning = cluster_token::warning(&admin)?;
     let disk_usage = match admin.disk_meter.clone() {
         Some(meter) => task::blocking(move || meter.measure()).await.ok(),
@@ -246,8 +248,9 @@ async fn status(admin: Data<AdminState>) -> Answer<FullStatus> {
     };
     Ok(Json(FullStatus {
         status,
-        problems: Some(problems?),
-        tolerated_failures: Some(tolerated_failures.map_err(NodesError::from)?),
+        problems: Some(problems),
+        tolerance,
+        cluster_settings: admin.diagnosis.settings.in_effect(),
         preferred_leaders: admin.status.preferred_leaders().map_err(NodesError::from)?,
         upgrade: Some(upgrade?),
         timers,

@@ -11,7 +11,7 @@ use std::{
 use protocol::{NodeId, peer::invoke::Drain};
 use raft_store::StoreError;
 use whisp_admin_api::{
-    CompareReplicas, DrainNode, NodeInfo, NodeState, RemovalAccepted, RunningTask, WhichNode, enumerate,
+    CompareReplicas, DrainNode, ListedNode, NodeInfo, NodeState, RemovalAccepted, RunningTask, WhichNode, enumerate,
 };
 use whisp_cluster::{
     membership::{TableError, reconciler, removal::Removal},
@@ -138,6 +138,15 @@ impl Nodes {
             }
         });
         Ok(info.collect())
+    }
+
+    pub(super) fn list_with_labels(&self) -> Result<Vec<ListedNode>, NodesError> {
+        let (nodes, roster) = (self.list()?, self.groups.roster());
+        let labelled = nodes.into_iter().map(|info| {
+            let node = NodeId(info.id);
+            ListedNode { info, labels: roster.labels(node).clone(), evicted: roster.evicted.contains(&node) }
+        });
+        Ok(labelled.collect())
     }
 
     /// Drains or undrains a node. A drained node takes no new work and leads no group, even after a restart.

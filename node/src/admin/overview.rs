@@ -11,7 +11,7 @@ use futures_util::future::{join_all, join3};
 use protocol::NodeId;
 use raft_store::GroupId;
 use serde::Serialize;
-use whisp_admin_api::{Problem, UpgradeProgress};
+use whisp_admin_api::{FaultTolerance, ListedNode, NodeLabels, Problem, UpgradeProgress};
 
 use self::{
     groups::Group,
@@ -25,6 +25,8 @@ pub(super) struct Overview {
     /// The ID of the node that served the request.
     node: u64,
     problems: Vec<Problem>,
+    #[serde(flatten)]
+    tolerance: FaultTolerance,
     nodes: Vec<Member>,
     groups: Vec<Group>,
     upgrade: UpgradeProgress,
@@ -34,6 +36,8 @@ pub(super) struct Overview {
 struct Member {
     #[serde(flatten)]
     info: NodeInfo,
+    #[serde(flatten)]
+    labels: NodeLabels,
     report: Option<NodeReport>,
     /// Why there is no report.
     error: Option<String>,
@@ -42,18 +46,19 @@ struct Member {
 /// Asks all live members concurrently. One that does not answer is listed without its report.
 pub(super) async fn get(admin: Data<AdminState>) -> Answer<Overview> {
     let (cluster, reporter) = (&admin.nodes.groups, Reporter::new(&admin));
-    let members = admin.nodes.list()?.into_iter().map(|info| member(info, cluster.node(), &reporter));
-    let (nodes, upgrade, problems) =
-        join3(join_all(members), progress::collect(&admin.nodes), admin.diagnosis.problems()).await;
+    let members = admin.nodes.list_with_labels()?.into_iter().map(|info| member(info, cluster.node(), &reporter));
+    let (nodes, upgrade, examined) =
+        join3(join_all(members), progress::collect(&admin.nodes), admin.diagnosis.examine()).await;
+    let (problems, tolerance) = examined?;
     let views: Vec<_> =
         nodes.iter().filter_map(|node| Some((node.info.id, node.report.as_ref()?.groups.as_slice()))).collect();
     let ids = [GroupId::Meta].into_iter().chain(cluster.shards().map(GroupId::Shard));
     let groups = ids.map(|id| Group::merge(id.to_string(), &views)).collect();
     let cluster_id = cluster.settings().cluster_id.clone();
-    Ok(Json(Overview { cluster_id, node: cluster.node().0, problems: problems?, nodes, groups, upgrade: upgrade? }))
+    Ok(Json(Overview { cluster_id, node: cluster.node().0, problems, tolerance, nodes, groups, upgrade: upgrade? }))
 }
 
-async fn member(mut info: NodeInfo, local: NodeId, reporter: &Reporter) -> Member {
+async fn member(ListedNode { mut info, labels, .. }: ListedNode, local: NodeId, reporter: &Reporter) -> Member {
     let is_local = info.id == local.0;
     let report = match info.state {
         NodeState::Silent => Err("gossip does not report it as live".to_owned()),
@@ -68,5 +73,5 @@ async fn member(mut info: NodeInfo, local: NodeId, reporter: &Reporter) -> Membe
             (false, false) => NodeState::Live,
         };
     }
-    Member { info, error: report.as_ref().err().cloned(), report: report.ok() }
+    Member { info, labels, error: report.as_ref().err().cloned(), report: report.ok() }
 }

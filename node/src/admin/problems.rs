@@ -1,10 +1,12 @@
 //! What is wrong with the cluster and what to do about it, for `whisp status`, `whisp doctor`, the dashboard and metrics.
 
+mod disagreements;
+mod lost_shards;
 mod resources;
 pub(crate) mod startup;
 mod view;
 
-use std::{fmt, sync::Arc};
+use std::fmt;
 
 use prometheus_client::{
     collector::Collector,
@@ -12,10 +14,14 @@ use prometheus_client::{
     metrics::gauge::ConstGauge,
 };
 use protocol::NodeId;
-use whisp_admin_api::{DISK_FULL, Problem, Severity};
+use whisp_admin_api::{DISK_FULL, FaultTolerance, Problem, Severity};
 use whisp_cluster::{
     blobs::SharedBlobs,
-    membership::reachability::{Quorum, Reachable},
+    membership::{
+        reachability::{Quorum, Reachable},
+        tolerance,
+    },
+    peer_clocks::ClockMonitor,
     raft::Groups,
 };
 use whisp_containers::Pools;
@@ -24,7 +30,7 @@ use whisp_invoke::Invoker;
 use self::view::View;
 pub(crate) use self::view::node_name;
 use super::NodesError;
-use crate::{backup, config::NodeConfig, metrics::list};
+use crate::{backup, metrics::list, shared_settings::SharedSettings};
 
 const NO_QUORUM: &str = "no_quorum";
 const NO_LEADER: &str = "no_leader";
@@ -41,8 +47,12 @@ const MEMORY_SHORT: &str = "memory_short";
 const STATE_LIMITED: &str = "state_limited";
 const SCRATCH_IN_MEMORY: &str = "scratch_in_memory";
 const LOOP_PANICKED: &str = "loop_panicked";
+const CLOCK_OFFSET: &str = "clock_offset";
+const SETTINGS_DIFFER: &str = "settings_differ";
+const UNPLACEABLE: &str = "unplaceable";
+const ZONES: &str = "zones";
 /// The kinds of a node that serves, and so has metrics.
-const KINDS: [&str; 16] = [
+const KINDS: [&str; 20] = [
     NO_QUORUM,
     NO_LEADER,
     NODE_DOWN,
@@ -59,12 +69,17 @@ const KINDS: [&str; 16] = [
     STATE_LIMITED,
     SCRATCH_IN_MEMORY,
     LOOP_PANICKED,
+    CLOCK_OFFSET,
+    SETTINGS_DIFFER,
+    UNPLACEABLE,
+    ZONES,
 ];
 
 /// Where the problems come from.
 #[derive(Clone)]
 pub(crate) struct Diagnosis {
-    pub config: Arc<NodeConfig>,
+    pub settings: SharedSettings,
+    pub clocks: ClockMonitor,
     pub groups: Groups,
     pub invoker: Invoker,
     pub pools: Pools,
@@ -73,13 +88,20 @@ pub(crate) struct Diagnosis {
 
 impl Diagnosis {
     /// Errors come first. Asks the reachable nodes, but needs no quorum.
-    pub async fn problems(&self) -> Result<Vec<Problem>, NodesError> {
+    pub async fn examine(&self) -> Result<(Vec<Problem>, FaultTolerance), NodesError> {
         let reachable = self.groups.reachable();
-        let (quorums, ()) = tokio::join!(self.groups.surveyed_quorums(&reachable), self.blobs.refresh_missing());
-        self.derive(&reachable, quorums?)
+        let (layout, ()) = tokio::join!(self.groups.surveyed_layout(&reachable), self.blobs.refresh_missing());
+        let layout = layout?;
+        let quorums = layout.quorums(&reachable);
+        let lost_shards = lost_shards::find(&self.groups, &quorums).await?;
+        let mut problems = self.derive(&reachable, quorums)?;
+        if let Some(problem) = problems.iter_mut().find(|problem| problem.kind == NO_QUORUM) {
+            problem.message += &lost_shards::describe(&lost_shards);
+        }
+        Ok((problems, FaultTolerance { lost_shards, ..tolerance::assess(&layout, &reachable, &self.groups.roster()) }))
     }
 
-    /// Like [`Self::problems`], without asking or waiting.
+    /// The problems of [`Self::examine`], without asking or waiting.
     fn local_problems(&self) -> Result<Vec<Problem>, NodesError> {
         let reachable = self.groups.reachable();
         self.derive(&reachable, self.groups.quorums(&reachable)?)
@@ -94,6 +116,7 @@ impl Diagnosis {
         view.creation_error = self.pools.creation_error();
         view.causes = resources::Causes::of(self);
         let mut problems = view.problems();
+        problems.extend(disagreements::find(self)?);
         problems.extend(stopped_group(&self.groups));
         problems.extend(foreign_cluster(&self.groups));
         let code = self.blobs.missing().map(|missing| super::code::describe(&missing));
@@ -101,7 +124,7 @@ impl Diagnosis {
         let toolchains = self.blobs.missing_toolchains().map(|missing| super::code::describe_toolchains(&missing));
         problems
             .extend(toolchains.map(|(message, fix)| Problem::new(MISSING_TOOLCHAIN, Severity::Warning, message, fix)));
-        let backup = backup::problem(&self.groups, &self.config);
+        let backup = backup::problem(&self.groups, &self.settings.started());
         problems.extend(backup.map(|it| Problem::new(BACKUP, Severity::Warning, it.summary, it.next_step)));
         problems.sort_by_key(|problem| problem.severity);
         Ok(problems)

@@ -86,11 +86,12 @@ async fn plan(groups: &Groups) -> Result<FinalizePlan, UpgradeError> {
             |action: &Action| action.annotations.get("web-export").is_some_and(|value| value.as_str() == "true");
         public_actions = list_actions(groups, is_exported).await?;
     }
-    let mut capped_actions = AffectedActions::default();
+    let (mut capped_actions, mut tagged_actions) = Default::default();
     if level < FeatureLevel::INCARNATIONS {
         capped_actions = list_actions(groups, |action| action.limits.instances.is_some_and(|cap| cap > 0)).await?;
+        tagged_actions = list_actions(groups, whisp_entities::requirements::names_tags).await?;
     }
-    Ok(FinalizePlan { level, target_level: FeatureLevel::NEWEST, public_actions, capped_actions })
+    Ok(FinalizePlan { level, target_level: FeatureLevel::NEWEST, public_actions, capped_actions, tagged_actions })
 }
 
 async fn list_actions(groups: &Groups, is_affected: fn(&Action) -> bool) -> Result<AffectedActions, EntityError> {

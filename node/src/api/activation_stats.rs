@@ -7,6 +7,7 @@ use protocol::{EntityName, ErrorCode, peer::leader::Which};
 use serde::Serialize;
 use tokio::{sync::Semaphore, time::timeout};
 use whisp_admin_api::Prices;
+use whisp_base::live::LiveSetting;
 use whisp_invoke::activations::{
     scan::{PAGE_RECORDS, Scan},
     stats::{Aggregator, Range, Sequences, Stats},
@@ -14,6 +15,7 @@ use whisp_invoke::activations::{
 
 use super::{activations::activation_query, body::blocking, error::ApiError, extract::Call, respond};
 use crate::config::{NodeConfig, StoreLevel};
+use crate::shared_settings::SharedSettings;
 
 const DEFAULT_RANGE_MS: u64 = 3_600_000;
 const MAX_RECORDS: usize = 50_000;
@@ -23,18 +25,20 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The route's settings and its concurrency limit.
 pub(crate) struct ActivationStats {
-    prices: Prices,
-    stores_all_records: bool,
+    prices: LiveSetting<Prices>,
+    stores_all_records: LiveSetting<bool>,
     permits: Semaphore,
 }
 
 impl ActivationStats {
-    pub fn new(config: &NodeConfig) -> Self {
-        let records = &config.activations;
-        let levels = [records.store_blocking_result_level, records.store_non_blocking_result_level];
+    pub fn new(settings: &SharedSettings) -> Self {
+        let stores_all = |NodeConfig { activations, .. }: &NodeConfig| {
+            let levels = [activations.store_blocking_result_level, activations.store_non_blocking_result_level];
+            levels == [StoreLevel::StoreAlways; 2]
+        };
         Self {
-            prices: config.prices.clone(),
-            stores_all_records: levels == [StoreLevel::StoreAlways; 2],
+            prices: settings.follow(|config| config.prices.clone()),
+            stores_all_records: settings.follow(stores_all),
             permits: Semaphore::new(MAX_CONCURRENT),
         }
     }
@@ -78,5 +82,5 @@ pub(super) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
     }
     let own_prices = prices.clone();
     let stats = blocking(move || aggregator.finish(&own_prices)).await?;
-    Ok(respond::ok(&Document { stats, prices, stores_all_records: *stores_all_records }))
+    Ok(respond::ok(&Document { stats, prices, stores_all_records: **stores_all_records }))
 }

@@ -39,7 +39,10 @@ pub fn route(request: &HttpRequest, state: &ApiState) -> Option<Result<HttpRespo
 /// `/ready[?quorum]`: 200 · 400 · 503. This only advises load balancers: the node may still serve requests.
 fn ready(request: &HttpRequest, state: &ApiState) -> Result<HttpResponse, ApiError> {
     let obstacle = obstacle(state, needs_quorum(request.query_string())?);
-    state.serving.record_poll(poller(request), obstacle.is_none());
+    // A client with several hosts asks before each command, which must not make it a load balancer.
+    if !request.headers().get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"whisp/")) {
+        state.serving.record_poll(poller(request), obstacle.is_none());
+    }
     obstacle.map_or_else(|| Ok(respond::text("ready")), |text| Err(ApiError::unavailable(text)))
 }
 

@@ -21,7 +21,7 @@ use protocol::{
     level::Feature,
 };
 use sha2::{Digest, Sha256};
-use whisp_base::{clock, metrics::list};
+use whisp_base::{clock, live::LiveSetting, metrics::list};
 use whisp_cluster::raft::PROPOSE_TIMEOUT;
 use whisp_invoke::{FireError, InvocationError};
 
@@ -36,12 +36,12 @@ const UNCONFIRMED: &str = "The request was not confirmed in time. Repeat it with
 
 /// The node's settings and metrics for idempotency keys.
 pub(crate) struct Idempotency {
-    limits: KeyLimits,
+    limits: LiveSetting<KeyLimits>,
     requests: Family<[(&'static str, &'static str); 1], Counter>,
 }
 
 impl Idempotency {
-    pub fn new(limits: KeyLimits, registry: &mut Registry) -> Self {
+    pub fn new(limits: LiveSetting<KeyLimits>, registry: &mut Registry) -> Self {
         let this = Self { limits, requests: Family::default() };
         for outcome in ["started", "replayed", "mismatch", "too_many_keys"] {
             this.counter(outcome);

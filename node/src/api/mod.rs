@@ -52,6 +52,7 @@ mod ordering_keys;
 mod packages;
 mod pollers;
 mod proxies;
+mod relay;
 mod remote_admin;
 mod respond;
 mod roles;
@@ -308,6 +309,9 @@ async fn resource(
     body: &mut Body,
 ) -> Result<HttpResponse, ApiError> {
     ordered_calls::refuse_elsewhere(call, path)?;
+    if let Some(peers) = relay::targets(call, path) {
+        return relay::forward(call, &peers, body).await;
+    }
     match (call.method(), path) {
         (&Method::GET, ["actions"] | ["actions", ""]) => actions::list(call, namespace).await,
         (_, ["actions", name]) if !name.is_empty() => {

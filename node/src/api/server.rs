@@ -27,6 +27,7 @@ use super::{
     http2::{Http2Server, Routes},
     listeners::Listeners,
     proxies::{TrustedHeaders, TrustedProxies},
+    relay,
     tls::{Accepted, Acceptor, Stream, TlsListener, set_forwarded_proto},
 };
 use crate::config::{Http, Proxy, machine::Machine};
@@ -64,6 +65,19 @@ pub(crate) fn start_server(
     let (state, bodies) =
         (Data::new(state), Data::new(BodyBudget::new(Machine::detect().large_bodies(), config.body_timeout)));
     let timeouts = Timeouts { head: config.head_timeout, answer: config.body_timeout };
+    let plain = Endpoint {
+        state,
+        bodies,
+        proxy: proxy.clone(),
+        dashboard: None,
+        acceptor: None,
+        timeouts,
+        keep_alive: config.keep_alive,
+        closing: closing.clone(),
+    };
+    if plain.state.services.is_some() {
+        actix_web::rt::spawn(relay::serve(plain.state.groups.clone(), plain.clone().into_routes()));
+    }
     let mut server = ServerBuilder::new()
         .workers(config.workers)
         .max_concurrent_connections(connections_per_worker(config, descriptors()))
@@ -71,16 +85,7 @@ pub(crate) fn start_server(
         .shutdown_timeout(SHUTDOWN_SECONDS);
     let stopping = server.graceful_shutdown_signal();
     for (listener, acceptor, dashboard) in listeners {
-        let endpoint = Endpoint {
-            state: state.clone(),
-            bodies: bodies.clone(),
-            proxy: proxy.clone(),
-            dashboard,
-            acceptor,
-            timeouts,
-            keep_alive: config.keep_alive,
-            closing: closing.clone(),
-        };
+        let endpoint = Endpoint { dashboard, acceptor, ..plain.clone() };
         let stopping = stopping.clone();
         // Connections inherit this. Nagle's algorithm would hold a stream's chunk until the last one is acknowledged.
         rustix::net::sockopt::set_tcp_nodelay(&listener, true)?;

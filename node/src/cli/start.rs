@@ -3,12 +3,13 @@
 use std::{io, path::PathBuf};
 
 use clap::builder::EnumValueParser;
+use whisp_admin_api::NodeRole;
 use whisp_cli::lenient::Trimmed;
 use whisp_invoke::telemetry;
 
 use super::{CliError, auto_address, service};
 use crate::{
-    config::{Address, BackendChoice, ConfigError, HumanSize, LogFormat, NodeConfig, Raw, put},
+    config::{Address, BackendChoice, ConfigError, HumanSize, LogFormat, NodeConfig, Raw, parse_role, put},
     node::{Node, NodeError},
 };
 
@@ -24,6 +25,15 @@ pub struct Arguments {
     /// Name of this node [default: the host name]
     #[arg(long, value_name = "NAME", env = "WHISP_NODE_NAME")]
     node_name: Option<String>,
+    /// What this node does: all, compute (runs code, stores nothing) or data (runs no user code) [default: all]
+    #[arg(long, value_name = "ROLE", value_parser = parse_role, env = "WHISP_NODE_ROLE")]
+    node_role: Option<NodeRole>,
+    /// The group of machines that can fail together; the cluster spreads its data over zones [default: none]
+    #[arg(long, value_name = "NAME", env = "WHISP_ZONE")]
+    zone: Option<String>,
+    /// Comma-separated tags that actions and apps can require, such as gpu
+    #[arg(long = "tag", value_name = "TAG", value_delimiter = ',', env = "WHISP_TAGS")]
+    tags: Option<Vec<String>>,
     /// Development mode: enable the well-known guest key. Requires a loopback API address
     #[arg(long, env = "WHISP_DEV", num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     dev: Option<bool>,
@@ -97,6 +107,9 @@ impl Arguments {
         let mut raw = Raw::read(self.config.as_deref()).map_err(invalid)?;
         put(&mut raw.data_dir, self.data_dir);
         put(&mut raw.node_name, self.node_name);
+        put(&mut raw.node_role, self.node_role);
+        put(&mut raw.zone, self.zone);
+        put(&mut raw.tags, self.tags);
         put(&mut raw.dev, self.dev);
         put(&mut raw.log_format, self.log_format);
         put(&mut raw.http.api_addr, self.api_addr);

@@ -56,20 +56,20 @@ pub fn serve(data_dir: &Path, admin: Admin) -> std::io::Result<Server> {
     let status = Arc::new(admin.status.collector());
     let state = AdminState {
         diagnosis: crate::admin::problems::Diagnosis {
-            config: Arc::clone(&status.config),
+            settings: crate::shared_settings::SharedSettings::new(Arc::clone(&status.config)),
+            clocks: Default::default(),
             groups,
             invoker,
             pools: status.pools.clone(),
             blobs: admin.backup.blobs.clone(),
         },
-        usage: Reports::new(admin.nodes.groups.clone(), Prices::default()),
+        usage: Reports::new(admin.nodes.groups.clone(), Prices::default().into()),
         users: admin.users,
         nodes: admin.nodes,
         backup: admin.backup,
         status,
         registry: admin.registry,
         tls: None,
-        host_names: Default::default(),
         dashboard_url: None,
         apps: None,
         gateway: None,

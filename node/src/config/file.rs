@@ -10,10 +10,12 @@ use whisp_cli::lenient::{BOOLEANS, boolean};
 
 use super::ConfigError;
 
-pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, ConfigError> {
+/// Also returns the file as it was written.
+pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<(T, toml::Table), ConfigError> {
     let text = std::fs::read(path).and_then(|bytes| decode(&bytes));
     let text = text.map_err(|source| ConfigError::Unreadable { path: path.to_owned(), source })?;
-    parse(&text).map_err(|source| ConfigError::Malformed { path: path.to_owned(), source: Box::new(source) })
+    let parsed = parse(&text).and_then(|typed| Ok((typed, parse(&text)?)));
+    parsed.map_err(|source| ConfigError::Malformed { path: path.to_owned(), source: Box::new(source) })
 }
 
 pub(super) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, toml::de::Error> {

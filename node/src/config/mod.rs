@@ -26,6 +26,7 @@ mod http;
 pub(crate) mod idempotency;
 mod images;
 mod ip_network;
+mod labels;
 mod limits;
 mod logs;
 pub(crate) mod machine;
@@ -33,6 +34,7 @@ mod parameter_storage;
 mod raft;
 pub(crate) mod resources;
 mod runtimes;
+pub(crate) mod shared;
 pub(crate) mod sso;
 mod state;
 pub(crate) mod telemetry;
@@ -49,7 +51,7 @@ use std::{
 
 use protocol::{ByteSize, limits::SystemLimits, retry::DeadLetterSize};
 use serde::Deserialize;
-use whisp_admin_api::Prices;
+use whisp_admin_api::{NodeLabels, NodeRole, Prices};
 pub use whisp_base::units::{HumanDuration, HumanSize};
 pub use whisp_cluster::config::Cluster;
 use whisp_containers::backend::process::{ProcessOptions, images::ImageSettings};
@@ -58,7 +60,7 @@ use whisp_entities::encryption::Keyring;
 use whisp_invoke::config::Tracing;
 pub use whisp_invoke::config::{Activations, LogFormat, StoreLevel};
 
-pub(crate) use self::{address::Address, containers::ApiHost};
+pub(crate) use self::{address::Address, containers::ApiHost, labels::parse_role};
 pub use self::{
     auth::Auth,
     http::{Http, Proxy},
@@ -74,6 +76,8 @@ pub(crate) struct NodeConfig {
     pub data_dir: PathBuf,
     pub min_free_disk: ByteSize,
     pub node_name: String,
+    pub labels: NodeLabels,
+    pub written: shared::WrittenKeys,
     pub dev: bool,
     pub log_format: LogFormat,
     pub drain_timeout: Duration,
@@ -144,6 +148,11 @@ pub(crate) struct Raw {
     pub data_dir: Option<PathBuf>,
     min_free_disk: Option<HumanSize>,
     pub node_name: Option<String>,
+    pub node_role: Option<NodeRole>,
+    pub zone: Option<String>,
+    pub tags: Option<Vec<String>>,
+    #[serde(skip)]
+    written: shared::WrittenKeys,
     pub dev: Option<bool>,
     pub log_format: Option<LogFormat>,
     drain_timeout: Option<HumanDuration>,
@@ -190,7 +199,9 @@ pub const DEFAULT_DATA_DIR: &str = whisp_cli::DEFAULT_DATA_DIR;
 impl Raw {
     /// Parses `file`. Without one, no key is set.
     pub fn read(file: Option<&Path>) -> Result<Self, ConfigError> {
-        file.map_or_else(|| Ok(Self::default()), file::read)
+        let Some(file) = file else { return Ok(Self::default()) };
+        let (raw, table) = file::read(file)?;
+        Ok(Self { written: shared::WrittenKeys::of(&table), ..raw })
     }
 
     /// Fills in defaults and validates the result.
@@ -227,6 +238,8 @@ impl Raw {
             data_dir,
             min_free_disk: self.min_free_disk.map_or(ByteSize::mib(256), ByteSize::from),
             node_name: self.node_name.unwrap_or_else(host_name),
+            labels: labels::checked(self.node_role.unwrap_or_default(), self.zone, self.tags.unwrap_or_default())?,
+            written: self.written,
             dev,
             log_format: self.log_format.unwrap_or_default(),
             drain_timeout: self.drain_timeout.map_or(Duration::from_secs(310), Duration::from),
@@ -292,8 +305,18 @@ impl Raw {
                 ),
             ));
         }
+        if config.labels.role == NodeRole::Compute && config.cluster.join.is_empty() {
+            return Err(ConfigError::invalid(
+                "node_role",
+                "a compute node stores no data, so it needs cluster.join (--join)",
+            ));
+        }
         containers::complete(&mut config)?;
         let needed = ByteSize::mib(config.limits.memory_mb.standard.into());
+        if config.labels.role == NodeRole::Data {
+            // Built-in actions count against the budget, although they need no container.
+            config.containers.memory = config.containers.memory.max(needed);
+        }
         if config.containers.memory < needed {
             return Err(ConfigError::invalid(
                 "containers.memory",

@@ -15,15 +15,19 @@ fn the_example_holds_the_defaults() {
 }
 
 /// Keys whose default depends on the machine stand in the example as comments.
-#[test]
-fn the_example_names_every_key() {
+pub(super) fn every_key() -> toml::Table {
     let all = EXAMPLE.lines().map(|line| {
         let assignment = line.strip_prefix("# ").filter(|rest| {
             rest.split_once(" = ").is_some_and(|(key, _)| key.chars().all(|c| c.is_ascii_lowercase() || c == '_'))
         });
         assignment.unwrap_or(line)
     });
-    let table: toml::Table = toml::from_str(&all.collect::<Vec<_>>().join("\n")).unwrap();
+    toml::from_str(&all.collect::<Vec<_>>().join("\n")).unwrap()
+}
+
+#[test]
+fn the_example_names_every_key() {
+    let table = every_key();
     let mut valid = table.clone();
     valid.remove("backups"); // Its keys exclude each other, and name files.
     valid.remove("sso"); // Its callback needs a provider.
@@ -93,6 +97,11 @@ fn nonsense_is_refused_by_name() {
             "parameter_storage.keys: the key 'aes-128' is not base64 of 16 bytes",
         ),
         ("min_free_disk = \"31MB\"", "min_free_disk: must be at least 32 MB"),
+        ("node_role = 'worker'", "expected one of `all`, `compute`, `data`"),
+        ("node_role = 'Compute'", "needs cluster.join"),
+        ("node_role = 'data'\ntags = ['gpu']", "tags: select nodes for code"),
+        ("zone = 'eu west'", "zone: \"eu west\" must have 1 to 63"),
+        ("tags = ['a,b']", "tags: \"a,b\" must have"),
         ("node_name = \"\"", "node_name"),
         ("dev = true\n[http]\napi_addr = \"0.0.0.0:3233\"", "loopback"),
     ] {

@@ -47,7 +47,6 @@ pub(super) fn start(
         diagnosis: features.diagnosis.clone(),
         registry: Arc::new(registry),
         usage: features.usage.clone(),
-        host_names: features.gateway.host_names().clone(),
         dashboard_url: dashboard.map(|dashboard| dashboard.url(tls_source.as_ref())),
         tls: tls_source,
         apps: Some(features.apps.apps.clone()),

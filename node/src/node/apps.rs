@@ -30,7 +30,8 @@ pub(super) fn start(shared: &Shared<'_>, invoker: &Invoker, gateway: &Gateway, r
         directory: config.data_dir.clone(),
         is_disk_short: Box::new(move || store.space().is_short()),
     });
-    AppService { apps, sites, max_body: config.apps.max_body, compresses: config.apps.compress }
+    let max_body = shared.cluster.settings.follow(|config| config.apps.max_body);
+    AppService { apps, sites, max_body, compresses: config.apps.compress }
 }
 
 /// The returned token stops the driver.

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use protocol::NodeId;
 use whisp_cluster::{
     blobs::files::BlobError,
-    membership::{TableError, bootstrap::EnterError, identity_check::Rejection},
+    membership::{TableError, bootstrap::EnterError, identity_check::Rejection, profile::ProfileError},
     raft::StartError,
     read_lease::timers::TimersError,
     sessions::lifecycle::SessionError,
@@ -55,6 +55,15 @@ pub enum NodeError {
     Removed(NodeId),
     #[error("{what}: {source}")]
     Io { what: &'static str, source: std::io::Error },
+}
+
+impl From<ProfileError> for NodeError {
+    fn from(error: ProfileError) -> Self {
+        match error {
+            ProfileError::Refused(reason) => EnterError::Refused(reason).into(),
+            ProfileError::Table(error) => error.into(),
+        }
+    }
 }
 
 impl NodeError {

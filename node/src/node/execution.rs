@@ -30,6 +30,9 @@ use crate::{api::builds::Builds, config::ApiHost, metrics};
 /// Without an idle timeout, containers of replaced and deleted versions are removed after this long without use.
 const OBSOLETE_AFTER: Duration = Duration::from_secs(600);
 
+/// Why a data node does not build a deployment that it could not pass on.
+const DATA_NODE: &str = "it has the role data, and no other node is available";
+
 pub(super) struct Execution {
     /// Includes the catalog's built-in actions.
     pub backend: Arc<dyn Backend>,
@@ -52,7 +55,8 @@ pub(super) async fn start(
     backend: Arc<dyn Backend>,
     registry: &mut Registry,
 ) -> Result<Execution, NodeError> {
-    let builds = Builds { builder: backend.builder(), key: shared.cluster.key.clone() };
+    let builder = if shared.config.labels.role.runs_code() { backend.builder() } else { Err(DATA_NODE) };
+    let builds = Builds { builder, key: shared.cluster.key.clone() };
     let (catalog, backend) = catalog::wrap(backend, shared.egress, shared.config, shared.public_url);
     let kinds = find_kinds(manifest, &*backend);
     let usable_kinds = kinds.usable(backend.kinds());
@@ -104,17 +108,20 @@ fn start_blobs(shared: &Shared<'_>, registry: &mut Registry) -> Result<SharedBlo
 }
 
 fn open_entities(shared: &Shared<'_>, kinds: Kinds, blobs: &SharedBlobs) -> Entities {
-    let Shared { config, cluster, .. } = *shared;
+    let (cluster, settings) = (shared.cluster, &shared.cluster.settings);
+    let limits = settings.follow(|config| config.limits.clone());
+    let caches = Arc::clone(&cluster.entity_caches);
+    settings.listen(move |_| caches.system_limits_changed());
     Entities::open(whisp_entities::Setup {
         groups: cluster.groups.clone(),
         caches: Arc::clone(&cluster.entity_caches),
         kinds,
         members: cluster.members.clone(),
-        limits: config.limits.clone(),
+        limits,
         blobs: blobs.clone(),
-        keyring: config.parameter_storage.clone(),
+        keyring: settings.follow(|config| config.parameter_storage.clone()),
         data_key: Some(cluster.key.clone()),
-        kept_versions: config.versions.keep,
+        kept_versions: settings.follow(|config| config.versions.keep),
     })
 }
 
@@ -133,10 +140,12 @@ fn start_pools(
     };
     // Runtimes for executables pass on only the variables that begin with `__OW_`.
     let env = vec![("__OW_API_HOST".to_owned(), api_url), ("__OW_PUBLIC_URL".to_owned(), public_url.to_owned())];
+    let stem_cells =
+        config.labels.role.runs_code().then(|| StemCell::configured(&config.containers, manifest, entities.kinds()));
     let pool_config = PoolConfig {
         node: cluster.groups.node(),
         limits: (&config.containers).into(),
-        stem_cells: StemCell::configured(&config.containers, manifest, entities.kinds()),
+        stem_cells: stem_cells.unwrap_or_default(),
         prewarm_interval: config.containers.prewarm_interval,
         env,
     };
@@ -177,7 +186,7 @@ async fn start_invoker(
     registry: &mut Registry,
 ) -> Result<Invoker, NodeError> {
     let Shared { config, work, .. } = *shared;
-    let Joined { groups, members, draining, records, .. } = shared.cluster;
+    let Joined { groups, members, draining, records, settings, .. } = shared.cluster;
     let parts = Parts {
         config: InvokeConfig::new(&config.activations),
         groups: groups.clone(),
@@ -189,10 +198,11 @@ async fn start_invoker(
         metrics: ActivationMetrics::register(registry),
         background: work.clone(),
     };
-    let app_logs = AppLogs::open(config.data_dir.join("logs"), config.logs);
+    let app_logs = AppLogs::open(config.data_dir.join("logs"), settings.follow(|config| config.logs));
     let invoker = Invoker::start(whisp_invoke::Setup {
         parts,
-        dead_letters: DeadLetters::register(groups.clone(), config.dead_letters, registry),
+        config: settings.follow(|config| InvokeConfig::new(&config.activations)),
+        dead_letters: DeadLetters::register(groups.clone(), settings.follow(|config| config.dead_letters), registry),
         app_logs: Some(app_logs.map_err(NodeError::io("cannot open the directory `logs` of the data directory"))?),
         tracer: telemetry::start_tracing(config, registry).await?,
         grants: Some(grants.clone()),
@@ -204,7 +214,11 @@ async fn start_invoker(
 fn start_scheduling(shared: &Shared<'_>, invoker: &Invoker, backend: &Arc<dyn Backend>) {
     let Shared { config, cluster, work, .. } = *shared;
     // Kinds must be known before any work is placed.
-    task::spawn_on(work, invoker.publish_kinds(Arc::clone(backend)));
+    if config.labels.role.runs_code() {
+        task::spawn_on(work, invoker.publish_kinds(Arc::clone(backend)));
+    } else {
+        cluster.members.publish_kinds(&[]);
+    }
     task::spawn_on(work, invoker.clone().log_kind_warnings());
     let obsolete_after = match config.containers.idle_timeout {
         whisp_containers::config::NO_IDLE_TIMEOUT => OBSOLETE_AFTER,
@@ -227,9 +241,9 @@ fn start_scheduling(shared: &Shared<'_>, invoker: &Invoker, backend: &Arc<dyn Ba
 }
 
 fn start_maintenance(shared: &Shared<'_>, entities: &Entities, registry: &mut Registry) {
-    let Shared { config, cluster, work, .. } = *shared;
-    let kept_for = config.activations.retention;
-    loops::RETENTION.spawn(work, cluster.groups.clone(), move |groups| retention::run(groups, kept_for));
+    let Shared { cluster, work, .. } = *shared;
+    let kept_for = cluster.settings.follow(|config| config.activations.retention);
+    loops::RETENTION.spawn(work, cluster.groups.clone(), move |groups| retention::run_with(groups, kept_for.clone()));
     let gauges = OrderingGauges::register(registry);
     loops::ORDERING_GAUGES.spawn(work, cluster.groups.clone(), move |groups| gauges.clone().keep_sampling(groups));
     loops::BLOB_EXPIRY.spawn(work, entities.clone(), collect::run);

@@ -63,13 +63,13 @@ pub(super) async fn start(
     let keep_workers = invoker.keep_workers(config.cluster.isolated_serving, registry).boxed();
     let disk_meter = disk_meter(shared, execution, &apps);
     let disk = reclaim::start(&disk_meter, execution, work);
-    let usage = Reports::new(cluster.groups.clone(), config.prices.clone());
+    let usage = Reports::new(cluster.groups.clone(), cluster.settings.follow(|config| config.prices.clone()));
 
     cluster.listen_for_earlier_cluster(config).await;
     let users = start_users(shared).await?;
     let diagnosis = start_monitoring(shared, execution, &disk_meter, registry);
     let http_metrics = HttpMetrics::register(registry);
-    let idempotency = Idempotency::new(config.idempotency, registry);
+    let idempotency = Idempotency::new(cluster.settings.follow(|config| config.idempotency), registry);
     let kv = start_state(shared, disk, registry);
     let cancellations = CancellationMetrics::register(registry);
     let backup = start_backups(shared, execution, registry);
@@ -121,7 +121,8 @@ fn start_monitoring(
 ) -> Diagnosis {
     metrics::register_work(registry, execution.pools.clone(), execution.invoker.clone());
     let diagnosis = Diagnosis {
-        config: Arc::clone(shared.config),
+        settings: shared.cluster.settings.clone(),
+        clocks: shared.cluster.clocks.clone(),
         groups: shared.cluster.groups.clone(),
         invoker: execution.invoker.clone(),
         pools: execution.pools.clone(),
@@ -133,7 +134,8 @@ fn start_monitoring(
 }
 
 fn start_state(shared: &Shared<'_>, disk: SpaceRequester, registry: &mut Registry) -> Arc<Kv> {
-    let kv = Arc::new(Kv::new(shared.cluster.groups.clone(), disk, shared.config.max_state_size, registry));
+    let max_size = shared.cluster.settings.follow(|config| config.max_state_size);
+    let kv = Arc::new(Kv::new(shared.cluster.groups.clone(), disk, max_size, registry));
     loops::STATE_EXPIRY.spawn(shared.work, Arc::clone(&kv), Kv::keep_reclaiming);
     kv
 }

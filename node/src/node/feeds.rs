@@ -20,5 +20,5 @@ pub(super) fn start(shared: &Shared<'_>, invoker: &Invoker, registry: &mut Regis
         public_url: shared.public_url.to_owned(),
         runtime: shared.work.clone(),
     };
-    Feeds::start(setup, registry)
+    Feeds::start_with(shared.cluster.settings.follow(|config| config.feeds), setup, registry)
 }

@@ -1,4 +1,4 @@
-//! Opens the store, joins or bootstraps the cluster, starts the Raft groups and opens a session.
+//! Starts the Raft groups and gossip of an admitted node, and opens a session.
 
 use std::{
     net::SocketAddr,
@@ -13,42 +13,36 @@ use protocol::{
     NodeId, ShardId,
     peer::{gossip::NodeLoad, invoke::Drain},
 };
-use raft_store::{
-    Identity, MetaChange, Observer, ShardChange, Store,
-    mistakes::{Mistake, makes},
-};
+use raft_store::{MetaChange, Observer, ShardChange, Store};
 use tokio::{
     runtime::{Handle, Runtime},
     time::Instant,
 };
+use tokio_util::sync::CancellationToken;
 use whisp_base::{background::loops, task};
 use whisp_cluster::{
     blobs,
     blobs::SharedBlobs,
-    membership::{
-        bootstrap,
-        bootstrap::{Candidate, Entered},
-        identity_check::IdentityCheck,
-        reconciler, shard_placement, tolerance,
-    },
+    membership::{bootstrap, identity_check::IdentityCheck, reconciler, shard_placement, tolerance},
+    peer_clocks::ClockMonitor,
     raft::{Groups, Setup},
     sessions::{lifecycle, recovery, recovery::Inbox},
-    timing,
-    timing::NodeTimers,
 };
 use whisp_entities::{
     EntityCaches,
     auth::{DataKey, Directory},
 };
 use whisp_invoke::activations::store::Records;
-use whisp_transport::{
-    keyring::Keyring,
-    liveness::{Members, Myself},
-    peers::{Peers, Runtimes},
-};
+use whisp_transport::liveness::{Members, Myself};
 
-use super::{NodeError, listen, threads::on};
-use crate::{admin::problems::startup::StartupReporter, api::Serving, config::NodeConfig};
+use super::{
+    NodeError,
+    admission::{Admitted, enter},
+    threads::on,
+};
+use crate::{
+    admin::problems::startup::StartupReporter, api::Serving, config::NodeConfig, shared_settings::SharedSettings,
+};
 
 /// How long the founder of an empty cluster listens for the members of an earlier one before it reports ready.
 const FOUNDER_DELAY: Duration = Duration::from_millis(1500);
@@ -77,6 +71,10 @@ pub(super) struct Joined {
     /// Number of activations that were running when the previous process ended.
     pub lost: u64,
     pub identity_check: IdentityCheck,
+    pub settings: SharedSettings,
+    pub clocks: ClockMonitor,
+    /// Stops a compute node from asking for readmission.
+    pub rejoining: CancellationToken,
     joined_at: Instant,
     is_bootstrapping: bool,
 }
@@ -129,17 +127,29 @@ pub(super) async fn join(
     raft: &Runtime,
     work: &Runtime,
 ) -> Result<(Joined, StartupReporter), NodeError> {
-    let Admitted { store, peers, address, token, entered, timers, identity_check, reporter, is_bootstrapping } =
-        enter(config, raft, work).await?;
+    let settings = SharedSettings::new(Arc::clone(config));
+    let Admitted {
+        store,
+        peers,
+        address,
+        token,
+        entered,
+        timers,
+        identity_check,
+        reporter,
+        is_bootstrapping,
+        readmission,
+    } = enter(config, settings.profile(), raft, work).await?;
     let (node, key) = (entered.member.node, entered.key.clone());
 
+    let clocks = ClockMonitor::start(node, &peers, &store, raft.handle()).await;
     // Create the caches before the groups start, so that they miss no change.
     let directory = Arc::new(Directory::load(store.meta())?);
     let entity_caches = Arc::new(EntityCaches::default());
     let setup = Setup {
         node,
         store: store.clone(),
-        peers,
+        peers: peers.clone(),
         address: address.clone(),
         timers: timers.groups(),
         observer: Arc::new(Caches { entities: Arc::clone(&entity_caches), directory: Arc::clone(&directory) }),
@@ -148,7 +158,13 @@ pub(super) async fn join(
     let groups = tokio::select! {
         groups = on(raft, Groups::start_with(setup, timers)) => groups?,
         rejection = identity_check.rejection() => return Err(NodeError::rejected(rejection)),
+        never = readmission.repeat(&peers, &store) => match never {},
     };
+    let rejoining = groups.stopped().child_token();
+    let state = (readmission, groups.clone(), rejoining.clone());
+    loops::REJOIN.spawn(raft.handle(), state, |(readmission, groups, stop)| async move {
+        stop.run_until_cancelled(readmission.run(groups)).await;
+    });
     // Before gossip starts: a live member that does not serve these calls is taken for a binary of level 1.
     groups.serve_upgrades(raft.handle());
     let (shards, configured) = (groups.settings().shards, config.raft.shards);
@@ -159,6 +175,8 @@ pub(super) async fn join(
         );
     }
     let members = members(config, &groups, &address, api_addr, raft).await?;
+    let state = (clocks.clone(), groups.clone(), members.clone());
+    loops::CLOCK_MONITOR.spawn(raft.handle(), state, |(clocks, groups, members)| clocks.run(groups, members));
     let (is_drained, disk_short) = (store.is_drained()?, store.space().was_short());
     members.publish(NodeLoad { draining: is_drained, disk_short, ..NodeLoad::default() });
     let draining = Arc::new(AtomicBool::new(is_drained));
@@ -174,7 +192,7 @@ pub(super) async fn join(
     let own_code = Arc::default();
     reporter.observe(&groups);
     let begun = {
-        let identity_check = identity_check.clone();
+        let (identity_check, settings) = (identity_check.clone(), settings.clone());
         let (groups, config, records) = (groups.clone(), Arc::clone(config), records.clone());
         let (key, inbox, draining) = (key.clone(), inbox.clone(), Arc::clone(&draining));
         let (own_code, others) = (Arc::clone(&own_code), members.clone());
@@ -184,7 +202,7 @@ pub(super) async fn join(
             // Renew the lease from the start: a session without renewals expires.
             loops::READ_LEASE.spawn(runtime, groups.clone(), whisp_cluster::read_lease::keep_lease);
             loops::TIMER_MONITOR.spawn(runtime, groups.clone(), Groups::monitor_timers);
-            let lost = open_session(&groups, &records, &config, &others, &identity_check).await?;
+            let lost = open_session(&groups, &records, &config, &settings, &others, &identity_check).await?;
             groups.check_timers().await?;
             bootstrap::entered(groups.store(), &entered.member)?;
             groups.let_in(&key);
@@ -205,8 +223,10 @@ pub(super) async fn join(
                 let groups = groups.clone();
                 move |node| blobs::prepare(groups.clone(), Arc::clone(&own_code), node)
             };
+            let evict_after = settings.follow(|config| config.cluster.evict_after);
+            loops::CLUSTER_SETTINGS.spawn(runtime, groups.clone(), move |groups| settings.clone().run(groups));
             loops::MEMBERSHIP.spawn(runtime, groups, move |groups| {
-                reconciler::run(groups, config.cluster.evict_after, works.clone(), prepare.clone())
+                reconciler::run_with(groups, evict_after.clone(), works.clone(), prepare.clone())
             });
             Ok::<_, NodeError>(lost)
         }
@@ -227,74 +247,13 @@ pub(super) async fn join(
         own_code,
         lost,
         identity_check,
+        settings,
+        clocks,
+        rejoining,
         joined_at: Instant::now(),
         is_bootstrapping,
     };
     Ok((joined, reporter))
-}
-
-/// The node's state once its identity in the cluster is established.
-struct Admitted {
-    store: Store,
-    peers: Peers,
-    address: String,
-    token: String,
-    entered: Entered,
-    timers: Arc<NodeTimers>,
-    identity_check: IdentityCheck,
-    reporter: StartupReporter,
-    is_bootstrapping: bool,
-}
-
-async fn enter(config: &Arc<NodeConfig>, raft: &Runtime, work: &Runtime) -> Result<Admitted, NodeError> {
-    let (resources, configured) = (config.resources, config.timers.configured(&config.raft));
-    let store_dir = config.data_dir.join("store");
-    let has_data = store_dir.exists();
-    let options = raft_store::Options {
-        block_cache: usize::try_from(resources.block_cache.bytes()).unwrap_or(usize::MAX),
-        min_free: config.min_free_disk.bytes(),
-        faults: raft_store::Faults { no_sync: makes(Mistake::NoSync), ..raft_store::Faults::default() },
-        ..raft_store::Options::default()
-    };
-    let store = Store::open_with_jobs(&store_dir, options, resources.background_jobs)?;
-    let reporter =
-        StartupReporter::start(config, work.handle()).map_err(NodeError::io("cannot create the startup socket"))?;
-    let identity = bootstrap::identity(&store, config.cluster.token.as_deref())?;
-    let keyring = Keyring::new(&identity.token, store.tokens()?.secondary.as_deref());
-    let (peers, address) = peers(config, &identity, keyring, raft, work)?;
-    let token = identity.token.clone();
-    let (entered, is_bootstrapping) = {
-        let (config, store, peers, address) = (Arc::clone(config), store.clone(), peers.clone(), address.clone());
-        on(raft, async move {
-            let (name, data_dir) = (&config.node_name, &config.data_dir);
-            let timers = config.raft.meta;
-            let candidate = Candidate { config: &config.cluster, timers, name, address, data_dir, has_data };
-            bootstrap::enter_or_bootstrap(candidate, configured, &store, identity, &peers).await
-        })
-        .await?
-    };
-    peers.introduce(bootstrap::introduction(Some(&entered.member), &config.node_name));
-    // From now on, no peer may bootstrap another cluster with this node. Must happen before it serves.
-    on(raft, {
-        let peers = peers.clone();
-        async move { bootstrap::welcome(&peers) }
-    })
-    .await;
-    let (timers, entered) = on(raft, {
-        let (peers, store) = (peers.clone(), store.clone());
-        async move { (timing::choose(configured, &peers, &store, &entered).await, entered) }
-    })
-    .await;
-    let timers = timers?;
-    // After `timing::choose`, which loads the members' addresses, and before any call that changes their view of this node.
-    let identity_check = IdentityCheck::new(entered.member.node, &peers, &store, &store_dir, raft.handle());
-    identity_check.before_start(&address, &config.cluster.join).await.map_err(NodeError::rejected)?;
-    // A new node has just contacted every join address, so only a restarted one needs this check.
-    if entered.known.is_empty() && !entered.member.founding {
-        let join = config.cluster.join.clone();
-        task::spawn_on(raft.handle(), bootstrap::name_strangers(peers.clone(), store.clone(), address.clone(), join));
-    }
-    Ok(Admitted { store, peers, address, token, entered, timers, identity_check, reporter, is_bootstrapping })
 }
 
 /// Opens a session and returns the number of activations lost with the previous process.
@@ -302,6 +261,7 @@ async fn open_session(
     groups: &Groups,
     records: &Records,
     config: &NodeConfig,
+    settings: &SharedSettings,
     members: &Members,
     identity_check: &IdentityCheck,
 ) -> Result<u64, NodeError> {
@@ -319,6 +279,7 @@ async fn open_session(
             let ready = async {
                 let lost = lifecycle::fence_earlier(groups, session, node_name).await?;
                 groups.register(node_name).await?;
+                settings.register(groups).await?;
                 Ok(lost)
             };
             tokio::select! {
@@ -338,28 +299,6 @@ async fn open_session(
         never = groups.report_refused_token() => match never {},
         never = groups.announce(&config.cluster.join, members) => match never {},
     }
-}
-
-/// Starts the peer transport. Also returns the advertised address, which is empty without `cluster.addr`.
-fn peers(
-    config: &NodeConfig,
-    identity: &Identity,
-    keyring: Keyring,
-    raft: &Runtime,
-    work: &Runtime,
-) -> Result<(Peers, String), NodeError> {
-    let Some(address) = config.cluster.addr else { return Ok((Peers::none(), String::new())) };
-    let listener = listen(address)?;
-    let bound = listener.local_addr().map_err(NodeError::io("cannot get the cluster address"))?;
-    // With port 0, advertise the port that the kernel chose.
-    let advertised = if address.port() == 0 { bound.to_string() } else { config.cluster.advertise_addr.clone() };
-    listener.set_nonblocking(true).map_err(NodeError::io("cannot set up the cluster listener"))?;
-    let _on = raft.enter();
-    let listener =
-        tokio::net::TcpListener::from_std(listener).map_err(NodeError::io("cannot set up the cluster listener"))?;
-    let me = bootstrap::introduction(identity.member.as_ref(), &config.node_name);
-    let runtimes = Runtimes { control: raft.handle().clone(), others: work.handle().clone() };
-    Ok((Peers::start_with(listener, keyring, me, runtimes), advertised))
 }
 
 /// Starts gossip and returns the liveness view.

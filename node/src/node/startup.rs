@@ -10,7 +10,7 @@ use whisp_base::{clock, task};
 use whisp_containers::manifest::Manifest;
 
 use super::{
-    Node, NodeError, Shared, administration, apps, backends, dashboard, execution, features,
+    Node, NodeError, Shared, administration, apps, backends, dashboard, departure, execution, features,
     joining::{self, Joined},
     public_api, telemetry, threads, tls,
 };
@@ -21,9 +21,8 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`]; nothing is left running.
-    pub(crate) async fn launch(config: NodeConfig) -> Result<Self, NodeError> {
+    pub(crate) async fn launch(mut config: NodeConfig) -> Result<Self, NodeError> {
         let started_ms = clock::unix_ms();
-        let config = Arc::new(config);
         let manifest = match &config.containers.runtimes_manifest {
             None => Manifest::upstream(),
             Some(path) => Manifest::read(path)?,
@@ -35,15 +34,17 @@ impl Node {
         let metrics_socket = telemetry::MetricsSocket::bind(&config)?;
         let tls = tls::bind(&config)?;
         let dashboard = dashboard::bind(&config)?;
+        departure::discard_handed_over(&mut config).map_err(NodeError::io("cannot discard the handed-over store"))?;
         let raft = threads::start("raft", config.resources.raft_threads)?;
         let work = threads::start("work", config.resources.work_threads)?;
 
-        let (cluster, reporter) = joining::join(&config, api_addr, &raft, &work).await?;
+        let (cluster, reporter) = joining::join(&Arc::new(config), api_addr, &raft, &work).await?;
+        let config = cluster.settings.started();
         let mut registry = metrics::registry(&config.node_name, started_ms);
         metrics::register_store(&mut registry, cluster.store.clone());
         let (backend, egress) = backends::start(&config, &manifest, api_addr, &work, &mut registry).await?;
         let tls = match tls {
-            Some(bound) => Some(bound.start(&cluster.groups, &cluster.key, &work, &mut registry).await?),
+            Some(bound) => Some(bound.start(&cluster, &work, &mut registry).await?),
             None => None,
         };
         let public_url = tls::public_url(&config, api_addr, tls.as_ref());
@@ -79,7 +80,7 @@ impl Node {
         task::spawn_on(work.handle(), keep_workers);
         cluster.become_ready(&config, &serving, work.handle());
 
-        let Joined { groups, members, draining, identity_check, .. } = cluster;
+        let Joined { groups, members, draining, identity_check, rejoining, .. } = cluster;
         let execution::Execution { invoker, pools, backend, session_renewal, .. } = execution;
         Ok(Self {
             config,
@@ -98,6 +99,7 @@ impl Node {
             draining,
             identity_check,
             session_renewal,
+            rejoining,
             rollout_driver,
             servers,
             admin,

@@ -8,10 +8,9 @@ use std::{
 
 use prometheus_client::registry::Registry;
 use tokio::runtime::Runtime;
-use whisp_cluster::{data_key::DataKey, raft::Groups};
 use whisp_tls::{Certificates, TlsConfig, TlsOptions, host_name};
 
-use super::NodeError;
+use super::{NodeError, joining::Joined};
 use crate::{
     admin::tls::TlsSource,
     api::{Handshakes, TlsListener},
@@ -25,9 +24,7 @@ const MAX_INTERFACE_ADDRESSES: usize = 32;
 pub(super) struct Bound {
     socket: OwnedFd,
     address: SocketAddr,
-    config: TlsConfig,
-    http2: bool,
-    options: TlsOptions,
+    tls: config::tls::Tls,
 }
 
 pub(super) struct Tls {
@@ -46,26 +43,29 @@ pub(super) fn bind(config: &NodeConfig) -> Result<Option<Bound>, NodeError> {
     let socket = super::bind(tls.addr)?;
     let address = rustix::net::getsockname(&socket).and_then(SocketAddr::try_from);
     let address = address.map_err(|error| NodeError::io("cannot get the TLS address")(error.into()))?;
-    let options =
-        TlsOptions { apps_domain: Some(config.apps_domain.clone()), certificates_per_week: tls.certificates_per_week };
-    let config = TlsConfig { names: own_names(config, tls), ..tls.certificates.clone() };
-    Ok(Some(Bound { socket, address, config, http2: tls.http2, options }))
+    Ok(Some(Bound { socket, address, tls: tls.clone() }))
 }
 
 impl Bound {
     pub async fn start(
         self,
-        groups: &Groups,
-        key: &DataKey,
+        Joined { groups, key, settings, .. }: &Joined,
         work: &Runtime,
         registry: &mut Registry,
     ) -> Result<Tls, NodeError> {
-        let certificates =
-            Certificates::start_with(self.config, self.options, groups.clone(), key.clone(), work.handle()).await;
+        let (node, tls) = (settings.started(), &self.tls);
+        let options = TlsOptions {
+            apps_domain: Some(node.apps_domain.clone()),
+            certificates_per_week: tls.certificates_per_week,
+        };
+        let config = TlsConfig { names: own_names(&node, tls), ..tls.certificates.clone() };
+        let certificates = Certificates::start_with(config, options, groups.clone(), key.clone(), work.handle()).await;
         let certificates = certificates.map_err(|error| NodeError::io("cannot start TLS")(io::Error::other(error)))?;
         certificates.register_metrics(registry);
+        let following = certificates.clone();
+        settings.listen(move |config| following.set_apps_domain(config.apps_domain.clone()));
         let source = TlsSource { address: self.address, certificates };
-        Ok(Tls { socket: self.socket, http2: self.http2, handshakes: Handshakes::register(registry), source })
+        Ok(Tls { socket: self.socket, http2: tls.http2, handshakes: Handshakes::register(registry), source })
     }
 }
 

@@ -31,7 +31,7 @@ use protocol::{
 };
 use raft_store::mistakes::{Regression, has};
 use tokio::{sync::Semaphore, time::timeout};
-use whisp_base::{clock, metrics::list, task::boxed};
+use whisp_base::{clock, live::LiveSetting, metrics::list, task::boxed};
 use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT, ProposeError};
 use whisp_containers::disk_space::{DiskLevels, SpaceRequester};
 
@@ -48,7 +48,7 @@ pub struct Kv {
     groups: Groups,
     disk: SpaceRequester,
     /// Per namespace.
-    pub max_size: ByteSize,
+    pub max_size: LiveSetting<ByteSize>,
     /// The number of the next proposal, by shard.
     sequences: Vec<AtomicU64>,
     in_flight: Mutex<HashMap<EntityName, Weak<InFlight>>>,
@@ -94,7 +94,7 @@ pub enum KvError {
 }
 
 impl Kv {
-    pub fn new(groups: Groups, disk: SpaceRequester, max_size: ByteSize, registry: &mut Registry) -> Self {
+    pub fn new(groups: Groups, disk: SpaceRequester, max_size: LiveSetting<ByteSize>, registry: &mut Registry) -> Self {
         let sequences = groups.shards().map(|_| AtomicU64::new(0)).collect();
         let (in_flight, operations, keys, bytes) = Default::default();
         let this = Self { groups, disk, max_size, sequences, in_flight, operations, keys, bytes };

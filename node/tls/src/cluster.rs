@@ -55,7 +55,7 @@ impl Cluster {
 fn affects_certificates(change: &MetaChange, served: &Served) -> bool {
     match change {
         MetaChange::Put { key, .. } | MetaChange::Deleted(key) => match key {
-            MetaKey::Document(Table::APP_HOSTS, _) => served.orders_labels,
+            MetaKey::Document(Table::APP_HOSTS, _) => *served.orders_labels,
             MetaKey::Document(table, _) => {
                 [Table::DOMAINS, Table::TLS_AUTHORITY, Table::ACME_CERTIFICATES, Table::ACME_RATE_LIMITS]
                     .contains(table)

@@ -78,6 +78,12 @@ impl Certificates {
         Self::start_with(config, TlsOptions::default(), groups, key, runtime).await
     }
 
+    /// Replaces [`TlsOptions::apps_domain`].
+    #[doc(hidden)]
+    pub fn set_apps_domain(&self, domain: String) {
+        self.cluster.served.set_apps_domain(Some(domain), self.cluster.config.acme.as_ref());
+    }
+
     /// [`Self::start`], with `options`.
     ///
     /// # Errors
@@ -94,10 +100,8 @@ impl Certificates {
         // instant-acme uses the process's default provider.
         whisp_egress::install_crypto_provider();
         let TlsOptions { apps_domain, certificates_per_week } = options;
-        let labels = config.acme.as_ref().zip(apps_domain.as_ref());
-        let orders_labels = labels.is_some_and(|(acme, domain)| names::are_labels_certifiable(acme, domain));
-        let served =
-            Arc::new(Served { apps_domain, orders_labels, has_acme: config.acme.is_some(), ..Served::default() });
+        let served = Arc::new(Served { has_acme: config.acme.is_some(), ..Served::default() });
+        served.set_apps_domain(apps_domain, config.acme.as_ref());
         let files = Files::load(&config.files, Arc::clone(&served))?;
         if let Some(problem) = served.apps_problem() {
             tracing::warn!(target: LOG_TARGET, "{problem}");

@@ -59,8 +59,8 @@ impl NameOrigin {
 /// The configured domains, granted domains and claimed labels that the operator's certificates do not cover.
 pub(crate) async fn wanted(cluster: &Cluster) -> Result<BTreeMap<String, NameOrigin>, TlsError> {
     // A node of release 0.3 would not serve a label's certificate, nor count its own orders.
-    let has_labels = cluster.served.orders_labels && cluster.groups.has_level(FeatureLevel::OPERATIONS);
-    let apps_domain = cluster.served.apps_domain.clone().filter(|_| has_labels);
+    let has_labels = *cluster.served.orders_labels && cluster.groups.has_level(FeatureLevel::OPERATIONS);
+    let apps_domain = Option::clone(&cluster.served.apps_domain).filter(|_| has_labels);
     let mut names = read(&cluster.groups, move |groups| {
         let mut names = BTreeMap::new();
         if let Some(apps_domain) = apps_domain {

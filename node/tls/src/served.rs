@@ -17,12 +17,13 @@ use rustls::{
     sign::CertifiedKey,
 };
 use tokio::sync::watch;
-use whisp_base::metrics::list;
+use whisp_base::{live::LiveSetting, metrics::list};
 
 use crate::{
-    CertificateStatus, Source, Status,
+    AcmeConfig, CertificateStatus, Source, Status,
     apps::{self, OnDemand},
     certificate::{Certificate, format_time, now},
+    names::are_labels_certifiable,
 };
 
 /// A certificate is reported as about to expire in the last tenth of its lifetime, but no earlier than this.
@@ -55,15 +56,23 @@ pub(crate) struct ManagedSet {
 pub(crate) struct Served {
     pub files: RwLock<FileSet>,
     pub managed: RwLock<ManagedSet>,
-    pub apps_domain: Option<String>,
+    pub apps_domain: LiveSetting<Option<String>>,
     pub has_acme: bool,
     /// Whether ACME can certify the labels under `apps_domain`.
-    pub orders_labels: bool,
+    pub orders_labels: LiveSetting<bool>,
     /// Wakes the tasks that order and load certificates.
     pub changed: watch::Sender<()>,
 }
 
 impl Served {
+    pub fn set_apps_domain(&self, domain: Option<String>, acme: Option<&AcmeConfig>) {
+        let labels = acme.zip(domain.as_ref());
+        self.orders_labels.set(labels.is_some_and(|(acme, domain)| are_labels_certifiable(acme, domain)));
+        if self.apps_domain.set(domain) {
+            self.changed.send_replace(());
+        }
+    }
+
     /// The certificate for a client that asked for `host`. Clients that connect to an address name no host.
     fn select(&self, host: Option<&str>, now: i64) -> Option<Arc<CertifiedKey>> {
         let (files, managed) = (self.files.read(), self.managed.read());
@@ -113,7 +122,7 @@ impl Served {
     pub fn apps_problem(&self) -> Option<String> {
         let wildcard = apps::wildcard(self.apps_domain.as_ref()?)?;
         let has_others = self.has_acme || !self.files.read().certificates.is_empty();
-        (has_others && !self.orders_labels && !self.is_covered_by_operator(&wildcard)).then(|| {
+        (has_others && !*self.orders_labels && !self.is_covered_by_operator(&wildcard)).then(|| {
             format!(
                 "no certificate file covers {wildcard} (http.apps_domain), so apps get a certificate from the cluster's \
                  CA, which browsers do not trust; add one to tls.certificates, or use tls.acme with a public domain"
@@ -214,7 +223,7 @@ mod tests {
 
     #[test]
     fn apps_get_the_clusters_wildcard_and_a_warning_until_a_file_covers_them() {
-        let served = Served { apps_domain: Some("apps.test".to_owned()), ..Served::default() };
+        let served = Served { apps_domain: Some("apps.test".to_owned()).into(), ..Served::default() };
         let [node, own] =
             [["api.apps.test"], ["*.apps.test"]].map(|names| certificate(Source::ClusterCa, &names, 9000));
         let [other, wildcard] = [["a.apps.test"], ["*.apps.test"]].map(|names| certificate(Source::File, &names, 9000));

@@ -196,10 +196,18 @@ impl Members {
         self.0.kinds.send_if_modified(|shown| std::mem::replace(shown, kinds) != *shown);
     }
 
-    /// Publishes this node's conditions. Gossip itself determines `loses_packets`.
+    /// Publishes this node's conditions. It leaves `loses_packets` and `has_wrong_clock` as they are.
     #[doc(hidden)]
     pub fn publish_conditions(&self, conditions: Conditions) {
-        self.0.change_conditions(|shown| Conditions { loses_packets: shown.loses_packets, ..conditions });
+        self.0.change_conditions(|shown| {
+            let Conditions { loses_packets, has_wrong_clock, .. } = shown;
+            Conditions { loses_packets, has_wrong_clock, ..conditions }
+        });
+    }
+
+    #[doc(hidden)]
+    pub fn set_wrong_clock(&self, has_wrong_clock: bool) {
+        self.0.change_conditions(|shown| Conditions { has_wrong_clock, ..shown });
     }
 
     /// This node's conditions as last published.
@@ -235,10 +243,11 @@ impl Members {
         let _ = self.0.is_lossy_outlier.subscribe().wait_for(|is_outlier| *is_outlier).await;
     }
 
-    /// Whether this node advertises that it takes no work because of its containers or links.
+    /// Whether this node advertises that it takes no work because of its containers, clock or links.
     #[doc(hidden)]
     pub fn is_impaired(&self) -> bool {
-        self.own_conditions().cannot_create_containers || self.is_lossy_outlier()
+        let conditions = self.own_conditions();
+        conditions.cannot_create_containers || conditions.has_wrong_clock || self.is_lossy_outlier()
     }
 
     /// The nodes that were marked dead in the last minute, each with the least time for which it has been silent.
@@ -281,6 +290,12 @@ impl Members {
     /// Adds `address` (`host:port`) to those probed whenever no live node is known there.
     pub fn meet(&self, address: &str) {
         self.0.addresses.send_if_modified(|addresses| addresses.meet(address));
+    }
+
+    /// Undoes [`Self::meet`], so that nodes that have left do not slow the search for those that are missing.
+    #[doc(hidden)]
+    pub fn forget_address(&self, address: &str) {
+        self.0.addresses.send_modify(|addresses| addresses.forget(address));
     }
 
     /// Gossip datagram counters.

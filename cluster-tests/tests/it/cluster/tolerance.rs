@@ -1,7 +1,5 @@
 //! A cluster says which failures it survives, and keeps that tolerance as nodes come and go.
 
-use std::time::Duration;
-
 use cluster_tests::{
     cluster::{Cluster, RELAXED, TOKEN, with_config},
     node::{Options, TestNode, free_address, program},
@@ -10,7 +8,8 @@ use cluster_tests::{
 use rustix::process::Signal;
 use serde_json::json;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+use super::fixture::*;
+use crate::state;
 
 /// Unlike [`Cluster::start`], this waits for nothing but `/ready`.
 fn bootstrap() -> [TestNode; 3] {
@@ -64,10 +63,54 @@ fn a_stopping_node_hands_over_its_data_unless_fewer_than_three_would_remain() {
     assert!(node.log().contains("it is still a member"));
     node.start_again();
     node.api().put("/packages/after", &json!({})).expect(200);
+
+    leaving.start_again();
+    assert_eq!(leaving.status()["node"], 5, "a node that has left joins as a new member");
+}
+
+#[test]
+fn a_cluster_that_gains_zones_survives_its_largest_one_and_does_without_the_evicted_nodes() {
+    let in_zone_a = vec![("WHISP_ZONE", "a".to_owned())];
+    let config = format!("{RELAXED}[cluster]\nevict_after = '4s'\n");
+    let mut cluster = Cluster::start_like(program(), 2, Options { environment: in_zone_a, ..with_config(&config) });
+    cluster.nodes[0].api().put(&state::at("k"), &json!(1)).expect(200);
+    join_with(&mut cluster, &[("WHISP_ZONE", "b")]);
+    cluster.settle();
+    assert!(cluster.nodes[0].command(&["status"]).contains("these zones must not fail: a\n"));
+    (0..2).for_each(|_| join_with(&mut cluster, &[("WHISP_ZONE", "c")]));
+    cluster.settle();
+    assert_eq!(cluster.nodes[2].status()["tolerated_zones"], json!(["a", "b", "c"]));
+
+    cluster.nodes[..2].iter_mut().for_each(TestNode::kill);
+    let node = &cluster.nodes[2];
+    wait::until(TIMEOUT, "the eviction", || members(node, "evicted") == [true, true, false, false, false]);
+    assert_eq!(node.api().get(&state::at("k")).expect(200), 1);
+    node.command(&["cluster", "verify"]);
+    let rotation = node.try_command(&["token", "rotate"]);
+    let warnings = String::from_utf8_lossy(&rotation.stderr);
+    assert!(rotation.status.success() && warnings.contains("the evicted node n2 is locked out"), "{rotation:?}");
+
+    cluster.nodes[3..].iter_mut().for_each(TestNode::kill);
+    await_problem(&cluster.nodes[2], "no_quorum", &format!("{} holds tester", cluster.shard_of("tester")));
 }
 
 mod slow {
     use super::*;
+    use crate::upgrade::fixture::Fixture;
+
+    #[test]
+    fn nodes_are_replaced_one_after_another_before_the_upgrade_is_finalized() {
+        let options = with_config(&format!("{RELAXED}[cluster]\nevict_after = '4s'\n"));
+        let mut cluster = Fixture::of_level(1).opened_with(options).start_cluster();
+        cluster.shards = cluster.nodes[0].status()["preferred_leaders"].as_object().unwrap().len();
+        (0..2).for_each(|_| cluster.join());
+        for at in [1, 2] {
+            cluster.join();
+            cluster.settle();
+            cluster.nodes[at].kill();
+            cluster.settle();
+        }
+    }
 
     #[test]
     fn evicted_nodes_stop_voting_and_vote_again_when_they_return() {

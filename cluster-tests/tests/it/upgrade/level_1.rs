@@ -88,6 +88,8 @@ fn upgrade_single_node(fixture: &Fixture, node: &mut TestNode) {
         "public_action_count": 2,
         "capped_actions": [],
         "capped_action_count": 0,
+        "tagged_actions": [],
+        "tagged_action_count": 0,
     });
     assert_eq!(finalize(node), expected);
     create_new_entities(node);

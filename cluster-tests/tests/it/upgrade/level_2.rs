@@ -116,6 +116,8 @@ fn upgrade(fixture: &Fixture, mut node: TestNode, run: Run) {
         "public_action_count": 0,
         "capped_actions": [],
         "capped_action_count": 0,
+        "tagged_actions": [],
+        "tagged_action_count": 0,
     });
     assert_eq!(finalize(&node), expected);
     assert_eq!(wait_for_stage(&node, NEWEST, "none")["members"][0]["data_version"], NEWEST);

@@ -26,6 +26,9 @@ loops! {
     SHARD_REPLICAS: Node "shard-replicas";
     LEADER_HINTS: Node "leader-hints";
     LOSSY_LEADER: Node "lossy-leader";
+    REJOIN: Node "rejoin";
+    CLOCK_MONITOR: Node "clock-monitor";
+    CLUSTER_SETTINGS: Node "cluster-settings";
     // Accepted work and its records.
     RECOVERY: ShardLeader "recovery";
     RETRY_TIMER: ShardLeader "retry-timer";

@@ -139,6 +139,8 @@ metrics! {
     WAITING: Gauge "node_container_waiting" [] "Activations queued for container memory";
     MEMORY_LIMIT: Gauge "node_container_memory_limit_bytes" [] "Maximum sum of the memory limits of all containers";
     MEMORY_USED: Gauge "node_container_memory_used_bytes" [] "Sum of the memory limits of existing containers";
+    MEMORY_WANTED: Gauge "node_container_memory_wanted_bytes" []
+        "Container memory with which all work that runs or waits on this node could run at once";
     MEMORY_IDLE: Gauge "node_container_memory_idle_bytes" [] "Sum of the memory limits of idle and paused containers";
     DOCKER_CALL: Histogram "node_docker_call_seconds" ["call"]
         "Docker API call latency: create, start, inspect, pause, unpause, stats, update, remove, list, logs, pull, network, version";

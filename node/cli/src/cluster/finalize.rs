@@ -61,7 +61,7 @@ impl Finalize {
 }
 
 fn summary(plan: &FinalizePlan) -> String {
-    let FinalizePlan { level, target_level, public_actions, capped_actions } = plan;
+    let FinalizePlan { level, target_level, public_actions, capped_actions, tagged_actions } = plan;
     let mut text = format!(
         "Finalizing raises the feature level from {level} to {target_level}. \
          It cannot be undone: older versions can no longer run in this cluster.\n"
@@ -69,6 +69,11 @@ fn summary(plan: &FinalizePlan) -> String {
     if capped_actions.count > 0 {
         text += "These actions have the limit `instances`, which begins to cap their containers:\n";
         text += &list(capped_actions);
+    }
+    if tagged_actions.count > 0 {
+        text += "These actions have the annotation `invoker-resources`. They begin to prefer nodes with those tags, and \
+                 require them from their next update:\n";
+        text += &list(tagged_actions);
     }
     if public_actions.count == 0 {
         return text + "No action becomes public.\n";
@@ -94,5 +99,7 @@ fn outcome(plan: &FinalizePlan, finalized: bool) -> Value {
         "public_action_count": plan.public_actions.count,
         "capped_actions": plan.capped_actions.names,
         "capped_action_count": plan.capped_actions.count,
+        "tagged_actions": plan.tagged_actions.names,
+        "tagged_action_count": plan.tagged_actions.count,
     })
 }

@@ -45,6 +45,12 @@ pub fn run(Arguments { new_token_file, force, target }: Arguments) -> Result<(),
         progress = rotate(Some(progress.token))?;
     }
     eprintln!("whisp: {outcome}");
+    for name in &progress.locked_out {
+        eprintln!(
+            "whisp: warning: the evicted node {name} is locked out; run `whisp node remove {name}`, and add the machine \
+             again with an empty data directory"
+        );
+    }
     // A token that the caller has supplied stays out of the output, which a pipeline may log.
     if new_token_file.is_some() {
         return print(&target, "", &Done {});

@@ -272,7 +272,7 @@ impl Blobs {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(failed("open", &path)(error)),
         };
-        file.set_modified(whisp_base::clock::now()).map_err(failed("renew", &path))?;
+        file.set_modified(whisp_base::clock::system_now()).map_err(failed("renew", &path))?;
         Ok(Some(file))
     }
 

@@ -52,7 +52,7 @@ impl Check {
     pub fn trusts(self, file: &Listed, size: u64) -> bool {
         let is_trusted = match self {
             Self::Length => file.modified != DAMAGED,
-            Self::Whole => clock::now().duration_since(file.modified).is_ok_and(|age| age < RECENT),
+            Self::Whole => clock::system_now().duration_since(file.modified).is_ok_and(|age| age < RECENT),
             Self::Checksum => false,
         };
         is_trusted && file.size == size
@@ -245,7 +245,7 @@ impl Cluster {
             return;
         }
         let cluster = Arc::clone(self);
-        let released = blocking(move || cluster.cache.take_over(&cluster.local, clock::now()));
+        let released = blocking(move || cluster.cache.take_over(&cluster.local, clock::system_now()));
         if let Ok(Err(error)) = released.await {
             tracing::warn!(target: LOG_TARGET, %error, "failed to move code blobs of a former voter to the cache");
         }

@@ -2,36 +2,71 @@
 //! joins while the token is rotated.
 
 use protocol::{
+    NodeId,
     cluster::NodeEntry,
     level::FeatureLevel,
     peer::{
+        Lane, PeerCall,
         join::{Join, Joined},
         level::{Admission, VersionedJoin},
     },
 };
+use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
-use super::{TableError, tokens};
-use crate::{data_key::DataKey, raft::Groups};
+use super::{TableError, profile, tokens};
+use crate::{
+    data_key::DataKey,
+    raft::{Groups, node_table::unreadable},
+    roster::{NodeProfile, NodeRegistry, Roster},
+};
 
 const LOG_TARGET: &str = "node::cluster::table";
+
+/// A join request with the caller's profile, which is stored in the same write. Binaries before level 5 do not serve it.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct ProfiledJoin {
+    pub request: VersionedJoin,
+    pub profile: NodeProfile,
+    /// The ID that the caller was given earlier. It has departed if the table lacks it.
+    pub node: Option<NodeId>,
+}
+
+impl PeerCall for ProfiledJoin {
+    const ID: u16 = 38;
+    const LANE: Lane = Lane::Control;
+    /// `Err`: why the cluster does not take a node with this profile.
+    type Answer = Result<Admission, String>;
+}
+
+impl From<VersionedJoin> for ProfiledJoin {
+    fn from(request: VersionedJoin) -> Self {
+        Self { request, profile: NodeProfile::default(), node: None }
+    }
+}
 
 impl Groups {
     /// Starts serving join requests.
     pub fn let_in(&self, key: &DataKey) {
         let admit = {
             let (groups, key) = (self.clone(), key.clone());
-            move |request: VersionedJoin| {
+            move |request: ProfiledJoin| {
                 let (groups, key) = (groups.clone(), key.clone());
                 async move {
                     groups.admit(&request, &key).await.unwrap_or_else(|error| Admission::Failed(error.to_string()))
                 }
             }
         };
+        let (profiled, groups) = (admit.clone(), self.clone());
+        self.peers().serve(&Handle::current(), move |_, request: ProfiledJoin| {
+            let allowed = profile::check_level(request.profile.labels.role, groups.feature_level());
+            let admission = allowed.map(|()| profiled(request));
+            async move { Ok(admission?.await) }
+        });
         let versioned = admit.clone();
-        self.peers().serve(&Handle::current(), move |_, request: VersionedJoin| versioned(request));
+        self.peers().serve(&Handle::current(), move |_, request: VersionedJoin| versioned(request.into()));
         self.peers().serve(&Handle::current(), move |_, join: Join| {
-            let admission = admit(VersionedJoin { join, highest: FeatureLevel::ACTIONS });
+            let admission = admit(VersionedJoin { join, highest: FeatureLevel::ACTIONS }.into());
             async move {
                 match admission.await {
                     Admission::Admitted { joined, .. } => Ok(joined),
@@ -43,48 +78,59 @@ impl Groups {
     }
 
     /// Registers a new node and builds its join response. Idempotent: the same ticket gets the same node id.
-    async fn admit(&self, request: &VersionedJoin, key: &DataKey) -> Result<Admission, TableError> {
-        let VersionedJoin { join, highest } = request;
+    async fn admit(&self, request: &ProfiledJoin, key: &DataKey) -> Result<Admission, TableError> {
         // The caller has the token of both clusters, and most likely means the other.
         if let Some(cluster) = self.displaced_cluster().and_then(|caller| caller.cluster_id) {
             return Ok(Admission::Failed(format!(
                 "this node is empty, and has the address of a member of cluster {cluster}"
             )));
         }
-        let registered = self.change_table(|table| {
-            // This check must stay inside the compare-and-swap. Finalizing rewrites the registry together with the
-            // level, so an admission that raced with it conflicts and is checked again.
-            let level = self.feature_level().max(self.store().data_version());
-            if *highest < level {
-                return Ok(Err(Admission::TooOld { required: level }));
-            }
-            if let Some(entry) = table.0.iter_mut().find(|entry| entry.ticket == join.ticket) {
-                join.address.clone_into(&mut entry.address);
-                return if entry.removed { Err(TableError::Removed(entry.node)) } else { Ok(Ok((entry.node, level))) };
-            }
-            // A new node would have only one of the two tokens. Starting a rotation also rewrites the registry.
-            if self.token_rotation().map_err(|error| TableError::Unreadable(error.to_string()))?.is_some() {
-                return Ok(Err(Admission::Failed(tokens::UNFINISHED.to_owned())));
-            }
-            let node = table.next();
-            table.0.push(NodeEntry {
-                node,
-                name: join.name.clone(),
-                address: join.address.clone(),
-                ticket: join.ticket.clone(),
-                removed: false,
-            });
-            Ok(Ok((node, level)))
-        });
-        let (node, level) = match registered.await? {
+        let (node, level) = match self.change_registry(|registry| self.enlist(registry, request)).await? {
             Ok(admitted) => admitted,
             Err(refusal) => return Ok(refusal),
         };
-        tracing::info!(target: LOG_TARGET, %node, name = join.name, "node joined the cluster");
+        if request.node.is_none() {
+            tracing::info!(target: LOG_TARGET, %node, name = request.request.join.name, "node joined the cluster");
+        }
         let members = self.node_table()?.value;
         let members = members.members().map(|entry| (entry.node, entry.address.clone())).collect();
         let joined = Joined { node, cluster_id: self.settings().cluster_id.clone(), data_key: key.bytes(), members };
         Ok(Admission::Admitted { joined, level })
+    }
+
+    /// Adds the caller to `registry`, or returns the refusal.
+    fn enlist(
+        &self,
+        registry: &mut NodeRegistry,
+        ProfiledJoin { request: VersionedJoin { join, highest }, profile, node }: &ProfiledJoin,
+    ) -> Result<Result<(NodeId, FeatureLevel), Admission>, TableError> {
+        // This check must stay inside the compare-and-swap. Finalizing rewrites the registry together with the
+        // level, so an admission that raced with it conflicts and is checked again.
+        let level = self.feature_level().max(self.store().data_version());
+        if *highest < level {
+            return Ok(Err(Admission::TooOld { required: level }));
+        }
+        let is_caller = |entry: &&mut NodeEntry| Some(entry.node) == *node || entry.ticket == join.ticket;
+        if let Some(entry) = registry.table.0.iter_mut().find(is_caller) {
+            // A node that has run registers a new address itself, once it has shown that it is no clone.
+            let sessions = self.store().meta().sessions().map_err(unreadable)?;
+            if sessions.iter().all(|newest| Some(newest.session.node) != *node) {
+                join.address.clone_into(&mut entry.address);
+            }
+            return if entry.removed { Err(TableError::Removed(entry.node)) } else { Ok(Ok((entry.node, level))) };
+        }
+        // A new node would have only one of the two tokens. Starting a rotation also rewrites the registry.
+        if self.token_rotation().map_err(unreadable)?.is_some() {
+            return Ok(Err(Admission::Failed(tokens::UNFINISHED.to_owned())));
+        }
+        let node = node.unwrap_or_else(|| registry.next_id());
+        let Join { ticket, name, address } = join.clone();
+        registry.table.0.push(NodeEntry { node, name, address, ticket, removed: false });
+        registry.table.0.sort_by_key(|entry| entry.node);
+        if self.has_level(Roster::LEVEL) {
+            registry.roster.set_profile(node, profile.clone());
+        }
+        Ok(Ok((node, level)))
     }
 }
 

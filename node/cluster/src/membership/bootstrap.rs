@@ -18,20 +18,21 @@ use protocol::{
     level::FeatureLevel,
     peer::{
         join::{Follow, Greet, Greeted, Join},
-        level::{Admission, VersionedJoin},
+        level::{Admission, GetCapabilities, VersionedJoin},
     },
 };
 use raft_store::{Identity, Member, Store, Timers};
 use whisp_base::task::{self, boxed};
 use whisp_transport::peers::{Introduction, PeerError, Peers};
 
-use super::{identity_check, tokens};
+use super::{admission::ProfiledJoin, identity_check, profile, tokens};
 pub use crate::entered::Entered;
 use crate::{
     config::Cluster,
     data_key::{DataKey, DataKeyError},
     raft::{group, level::raise_data_version},
     read_lease::timers::TimersError,
+    roster::{NodeProfile, NodeRole, Roster},
     timing::{Configured, startup},
 };
 
@@ -142,7 +143,9 @@ pub async fn enter_with<'a>(
     identity: Identity,
     peers: &Peers,
 ) -> Result<Entered, EnterError> {
-    enter_or_bootstrap(candidate, timers, store, identity, peers).await.map(|(entered, _)| entered)
+    enter_or_bootstrap(candidate, NodeProfile::default(), timers, store, identity, peers)
+        .await
+        .map(|(entered, _)| entered)
 }
 
 /// Like [`enter_with`]. The flag says whether this node has just agreed with other new nodes to bootstrap the cluster.
@@ -150,23 +153,26 @@ pub async fn enter_with<'a>(
 #[boxed]
 pub async fn enter_or_bootstrap<'a>(
     candidate: Candidate<'a>,
+    profile: NodeProfile,
     timers: Configured,
     store: &'a Store,
     identity: Identity,
     peers: &Peers,
 ) -> Result<(Entered, bool), EnterError> {
     let Candidate { config, name, address, data_dir, has_data, .. } = candidate;
+    let join = Join { ticket: identity.ticket.clone(), name: name.to_owned(), address };
+    let request = VersionedJoin { join, highest: FeatureLevel::NEWEST };
+    let call = ProfiledJoin { request, profile, node: identity.member.as_ref().map(|member| member.node) };
     if let Some(member) = identity.member {
         if !member.founding && group::setting::<NodeTable>(store, NodeTable::SETTING)?.is_none() {
-            let join = Join { ticket: identity.ticket, name: name.to_owned(), address };
-            join_again(peers, store, &config.join, &join).await?;
+            join_again(peers, store, &config.join, &call).await?;
         }
         return Ok((Entered { member, key: DataKey::open(data_dir, has_data)?, known: vec![] }, false));
     }
     let (entered, is_bootstrapping) = if config.join.is_empty() {
         (found(data_dir)?, false)
     } else {
-        let newcomer = Newcomer::new(config, timers, name, &identity.ticket, address, peers);
+        let newcomer = Newcomer::new(config, timers, call, peers);
         let entered = newcomer.enter(store, data_dir).await?;
         (entered, config.bootstrap_expect > 1 && newcomer.follows.lock().is_some())
     };
@@ -174,12 +180,21 @@ pub async fn enter_or_bootstrap<'a>(
     Ok((entered, is_bootstrapping))
 }
 
-/// Resends the join request of a node that was admitted but never reached: it may have advertised a wrong address.
-async fn join_again(peers: &Peers, store: &Store, addresses: &[String], join: &Join) -> Result<(), EnterError> {
-    for address in addresses.iter().filter(|address| **address != join.address) {
-        let answer = request_admission(peers, address, join).await;
+/// Resends the join request of a node that may have departed, or that advertised a wrong address and was never reached.
+pub(super) async fn join_again(
+    peers: &Peers,
+    store: &Store,
+    addresses: &[String],
+    call: &ProfiledJoin,
+) -> Result<(), EnterError> {
+    for address in addresses.iter().filter(|address| **address != call.request.join.address) {
+        let answer = request_admission(peers, address, call).await?;
         match answer.unwrap_or_else(|error| Admission::Failed(error.to_string())) {
-            Admission::Admitted { level, .. } => return Ok(raise_data_version(store, level).await?),
+            Admission::Admitted { joined, level } => {
+                let unknown = joined.members.iter().filter(|(node, _)| peers.address(*node).is_none());
+                unknown.for_each(|(node, address)| peers.learn(*node, address));
+                return Ok(raise_data_version(store, level).await?);
+            }
             Admission::TooOld { required } => return Err(too_old(required)),
             Admission::Failed(cause) => {
                 tracing::warn!(target: LOG_TARGET, address, cause, "failed to send this node's address to a member")
@@ -189,11 +204,31 @@ async fn join_again(peers: &Peers, store: &Store, addresses: &[String], join: &J
     Ok(())
 }
 
-/// Asks the member at `address` to admit this node. A member of level 1 knows only the unversioned call.
-async fn request_admission(peers: &Peers, address: &str, join: &Join) -> Result<Admission, PeerError> {
-    let versioned = VersionedJoin { join: join.clone(), highest: FeatureLevel::NEWEST };
-    match peers.call_address(address, &versioned, JOIN_TIMEOUT).await {
-        Err(PeerError::Unserved(_)) => Ok(match peers.call_address(address, join, JOIN_TIMEOUT).await? {
+/// Asks the member at `address` to admit this node, with the newest call that it serves. The outer error is permanent.
+async fn request_admission(
+    peers: &Peers,
+    address: &str,
+    call: &ProfiledJoin,
+) -> Result<Result<Admission, PeerError>, EnterError> {
+    let unserved = match peers.call_address(address, call, JOIN_TIMEOUT).await {
+        Ok(answer) => return answer.map(Ok).map_err(EnterError::Refused),
+        Err(error @ PeerError::Unserved(_)) => error,
+        Err(error) => return Ok(Err(error)),
+    };
+    let highest = match peers.call_address(address, &GetCapabilities, ASK_TIMEOUT).await {
+        Ok(capabilities) if capabilities.highest < Roster::LEVEL => capabilities.highest,
+        Err(PeerError::Unserved(_)) if call.profile.labels.role == NodeRole::All => FeatureLevel::ACTIONS,
+        // The member is still starting.
+        _ => return Ok(Err(unserved)),
+    };
+    profile::check_level(call.profile.labels.role, highest).map_err(EnterError::Refused)?;
+    Ok(request_without_profile(peers, address, &call.request).await)
+}
+
+/// A member of level 1 knows only the unversioned call.
+async fn request_without_profile(peers: &Peers, address: &str, call: &VersionedJoin) -> Result<Admission, PeerError> {
+    match peers.call_address(address, call, JOIN_TIMEOUT).await {
+        Err(PeerError::Unserved(_)) => Ok(match peers.call_address(address, &call.join, JOIN_TIMEOUT).await? {
             Ok(joined) => Admission::Admitted { joined, level: FeatureLevel::ACTIONS },
             Err(cause) => Admission::Failed(cause),
         }),
@@ -262,29 +297,37 @@ pub async fn name_strangers(peers: Peers, store: Store, address: String, join: V
 struct Newcomer<'a> {
     config: &'a Cluster,
     timers: Configured,
-    join: Join,
+    call: ProfiledJoin,
+    address: String,
     peers: &'a Peers,
     /// The founder that this node has promised to follow.
     follows: Arc<Mutex<Option<String>>>,
 }
 
 impl<'a> Newcomer<'a> {
-    fn new(
-        config: &'a Cluster,
-        timers: Configured,
-        name: &str,
-        ticket: &str,
-        address: String,
-        peers: &'a Peers,
-    ) -> Self {
-        let follows = Arc::new(Mutex::new(None::<String>));
+    fn new(config: &'a Cluster, timers: Configured, call: ProfiledJoin, peers: &'a Peers) -> Self {
+        let address = call.request.join.address.clone();
+        let newcomer = Self { config, timers, call, address, peers, follows: Arc::default() };
+        if newcomer.may_found() {
+            newcomer.serve_founders();
+        }
+        newcomer
+    }
+
+    /// A compute node does not count towards `bootstrap_expect`.
+    fn may_found(&self) -> bool {
+        self.call.profile.labels.role.stores_data()
+    }
+
+    fn serve_founders(&self) {
+        let Self { address, peers, follows, .. } = self;
         let runtime = tokio::runtime::Handle::current();
         let me = address.clone();
         peers.serve(&runtime, move |_, _: Greet| {
             let address = me.clone();
             async move { Greeted::Waiting { address } }
         });
-        let promise = Arc::clone(&follows);
+        let promise = Arc::clone(follows);
         peers.serve(&runtime, move |_, follow: Follow| {
             let mut follows = promise.lock();
             let yes = *follows.get_or_insert_with(|| follow.founder.clone()) == follow.founder;
@@ -293,17 +336,15 @@ impl<'a> Newcomer<'a> {
             }
             async move { yes }
         });
-        let join = Join { ticket: ticket.to_owned(), name: name.to_owned(), address };
-        Self { config, timers, join, peers, follows }
     }
 
     async fn enter(&self, store: &Store, data_dir: &Path) -> Result<Entered, EnterError> {
         let mut next_log = Instant::now() + LOG_DELAYS.0;
         loop {
-            let mut waiting = BTreeSet::from([self.join.address.clone()]);
+            let mut waiting = BTreeSet::from([self.address.clone()]);
             let (mut refused, mut may_help, mut cluster_exists) = (None, false, false);
             for address in &self.config.join {
-                let greet = Greet { address: self.join.address.clone() };
+                let greet = Greet { address: self.address.clone() };
                 match self.peers.call_address(address, &greet, ASK_TIMEOUT).await {
                     Ok(Greeted::Member) => {
                         if let Some(entered) = self.join(address, store, data_dir).await? {
@@ -321,8 +362,8 @@ impl<'a> Newcomer<'a> {
                 return Err(EnterError::Refused(cause));
             }
             let expected = self.config.bootstrap_expect;
-            let is_first = waiting.first() == Some(&self.join.address);
-            if !cluster_exists && expected > 0 && waiting.len() >= expected && is_first {
+            let is_first = waiting.first() == Some(&self.address);
+            if !cluster_exists && self.may_found() && expected > 0 && waiting.len() >= expected && is_first {
                 let founders = waiting.iter().take(expected).cloned().collect();
                 if self.is_followed_by(&founders).await {
                     return found(data_dir);
@@ -347,7 +388,7 @@ impl<'a> Newcomer<'a> {
 
     /// Asks all of `others` to follow this node, unless it follows another. Releases their promises on failure.
     async fn is_followed_by(&self, others: &BTreeSet<String>) -> bool {
-        let me = &self.join.address;
+        let me = &self.address;
         if self.follows.lock().get_or_insert_with(|| me.clone()) != me {
             return false;
         }
@@ -372,7 +413,7 @@ impl<'a> Newcomer<'a> {
         if !startup::adopt(self.timers, self.peers, store, address).await? {
             return Ok(None);
         }
-        match request_admission(self.peers, address, &self.join).await {
+        match request_admission(self.peers, address, &self.call).await? {
             Ok(Admission::Admitted { joined, level }) => {
                 // Before the membership is stored, so that no older binary can ever start as this member.
                 raise_data_version(store, level).await?;

@@ -2,6 +2,7 @@
 //!
 //! [`bootstrap`] creates or joins a cluster, `admission` answers join requests and `registry` lists the nodes.
 //! [`shard_placement`] assigns shards to nodes, and [`reconciler`] changes each group's voters and learners to match.
+//! `voters` has its rules, `eviction` decides who is gone, and `profile` and `compute` register a node's own role.
 //! `progress` is a leader's view of its followers, and `lossy_leader` moves leadership off a node that loses packets.
 //!
 //! Three modules guard against an operator's mistakes: `removal` checks `whisp node remove`, `identity_check` stops
@@ -11,10 +12,15 @@
 
 mod admission;
 pub mod bootstrap;
+#[doc(hidden)]
+pub mod compute;
 mod displaced;
+mod eviction;
 #[doc(hidden)]
 pub mod identity_check;
 pub(crate) mod lossy_leader;
+#[doc(hidden)]
+pub mod profile;
 mod progress;
 #[doc(hidden)]
 pub mod reachability;
@@ -23,9 +29,12 @@ pub(crate) mod registry;
 #[doc(hidden)]
 pub mod removal;
 pub mod shard_placement;
+#[cfg(test)]
+mod simulation;
 mod survey;
 pub(crate) mod tokens;
 #[doc(hidden)]
 pub mod tolerance;
+mod voters;
 
 pub use crate::raft::node_table::TableError;

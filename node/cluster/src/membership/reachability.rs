@@ -44,8 +44,8 @@ impl Reachable {
         self.0.as_ref().is_none_or(|nodes| nodes.contains(&node))
     }
 
-    pub(super) fn without(&self, node: NodeId) -> Self {
-        Self(self.0.as_ref().map(|nodes| nodes.iter().copied().filter(|other| *other != node).collect()))
+    pub(super) fn without(&self, is_lost: impl Fn(NodeId) -> bool) -> Self {
+        Self(self.0.as_ref().map(|nodes| nodes.iter().copied().filter(|node| !is_lost(*node)).collect()))
     }
 
     /// The weaker quorum of `configs`, because a membership change needs both its old and its new one.
@@ -55,6 +55,16 @@ impl Reachable {
             Quorum { group, reachable, unreachable }
         });
         quorums.rev().min_by_key(Quorum::spare_voters)
+    }
+}
+
+/// The voters of each group. A group has two sets during a change.
+#[doc(hidden)]
+pub struct VoterLayout(pub(super) Vec<(GroupId, Vec<Vec<NodeId>>)>);
+
+impl VoterLayout {
+    pub fn quorums(&self, reachable: &Reachable) -> Vec<Quorum> {
+        self.0.iter().filter_map(|(group, configs)| reachable.quorum(*group, configs)).collect()
     }
 }
 
@@ -76,21 +86,21 @@ impl Groups {
     /// If the shard map cannot be read.
     #[doc(hidden)]
     pub fn quorums(&self, reachable: &Reachable) -> Result<Vec<Quorum>, StoreError> {
-        self.quorums_of(&self.local_voters(), reachable)
+        Ok(self.layout_of(&self.local_voters())?.quorums(reachable))
     }
 
     /// Takes each group's newest voters from `known`, or else from the shard map.
-    pub(super) fn quorums_of(&self, known: &[Voters], reachable: &Reachable) -> Result<Vec<Quorum>, StoreError> {
+    pub(super) fn layout_of(&self, known: &[Voters]) -> Result<VoterLayout, StoreError> {
         let map = self.setting::<ShardMap>(ShardMap::SETTING)?;
         let newest = |group: GroupId| {
             let voters = known.iter().filter(|voters| voters.group == group.number()).max_by_key(|voters| voters.since);
-            reachable.quorum(group, &voters?.configs)
+            Some((group, voters?.configs.clone()))
         };
         let shards = self.shards().filter_map(|shard| {
             let group = GroupId::Shard(shard);
-            newest(group).or_else(|| reachable.quorum(group, &[map.as_ref()?.value.replicas(shard).to_vec()]))
+            newest(group).or_else(|| Some((group, vec![map.as_ref()?.value.replicas(shard).to_vec()])))
         });
-        Ok(newest(GroupId::Meta).into_iter().chain(shards).collect())
+        Ok(VoterLayout(newest(GroupId::Meta).into_iter().chain(shards).collect()))
     }
 
     /// State of each group that is here, for status and metrics. A leader that is unreachable or lacks a quorum is not

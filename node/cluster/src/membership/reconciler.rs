@@ -12,23 +12,29 @@ use std::{
 use futures_util::future::{BoxFuture, join_all};
 use openraft::{BasicNode, ChangeMembers, async_runtime::WatchReceiver};
 use protocol::{
-    NodeId, SessionId,
+    NodeId,
     cluster::{NodeTable, ShardMap},
 };
 use raft_store::{
     GroupId, NewestSession, Raft, StoreError,
     mistakes::{Mistake, makes},
 };
-use whisp_base::task::boxed;
+use whisp_base::{live::LiveSetting, task::boxed};
 use whisp_transport::liveness::Members;
 
-use super::{progress::Progress, shard_placement};
-use crate::raft::{Groups, leader::is_alone};
+use super::{
+    eviction::Absences,
+    progress::Progress,
+    shard_placement,
+    voters::{keep_code, keeps_quorum, meta_voters, next_voters},
+};
+use crate::{
+    raft::{Groups, leader::is_alone},
+    roster::NodeRegistry,
+};
 
 const LOG_TARGET: &str = "node::cluster::membership";
 
-/// Maximum number of `meta` voters. All other nodes are learners.
-const MAX_VOTERS: usize = 5;
 /// Intervals between rounds, with and without pending changes.
 const BUSY_INTERVAL: Duration = Duration::from_millis(200);
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,56 +60,6 @@ impl Wanted {
     }
 }
 
-/// The number of `meta` voters among so many members: odd, and at most five.
-pub(super) fn meta_voter_count(members: usize) -> usize {
-    let number = members.clamp(1, MAX_VOTERS);
-    number - usize::from(number.is_multiple_of(2))
-}
-
-/// Chooses the voters of `meta`. Members that are gone do not count, unless fewer than three others remain.
-/// `members` is in order of preference, both for promotion and for staying when there are too many voters.
-fn meta_voters(
-    members: &[u64],
-    now: &BTreeSet<u64>,
-    is_gone: impl Fn(u64) -> bool,
-    is_ready: impl Fn(u64) -> bool,
-) -> Vec<u64> {
-    let present = members.iter().filter(|node| !is_gone(**node)).count();
-    let number = meta_voter_count(present.max(members.len().min(shard_placement::REPLICAS)));
-    let mut voters: Vec<u64> = members.iter().copied().filter(|node| now.contains(node)).collect();
-    let mut ready: Vec<u64> =
-        members.iter().copied().filter(|node| !now.contains(node) && is_ready(*node)).rev().collect();
-    // Those that are gone last, so that they are the first to be dropped.
-    voters.sort_by_key(|voter| is_gone(*voter));
-    voters.truncate(number);
-    // Two by two, so that the number stays odd.
-    while voters.len() < number && (voters.len().is_multiple_of(2) && !ready.is_empty() || ready.len() > 1) {
-        voters.extend(ready.pop());
-    }
-    for voter in &mut voters {
-        if is_gone(*voter)
-            && let Some(node) = ready.pop()
-        {
-            *voter = node;
-        }
-    }
-    voters.sort_unstable();
-    voters
-}
-
-/// Whether the voters may change from `now` to `goal` while the nodes in `without` lack code blobs. Every new voter and
-/// a majority must have all blobs, as after an upload. One existing voter with a full disk thus does not block the
-/// change.
-fn keep_code(goal: &BTreeSet<u64>, now: &BTreeSet<u64>, without: &BTreeSet<u64>) -> bool {
-    without.is_subset(now) && 2 * without.len() < goal.len()
-}
-
-/// Whether the voters may change from `now` to `goal`. A membership takes effect when it is appended, so without a `live`
-/// quorum of `goal`, the group could neither commit it nor undo it.
-fn keeps_quorum(goal: &BTreeSet<u64>, now: &BTreeSet<u64>, live: &BTreeSet<u64>) -> bool {
-    goal.difference(now).all(|new| live.contains(new)) && 2 * goal.intersection(live).count() > goal.len()
-}
-
 /// Removed nodes that are still running. They must learn of their removal and finish their work first.
 fn leaving(groups: &Groups, table: &NodeTable) -> Result<Vec<u64>, StoreError> {
     let sessions = groups.store().meta().sessions()?;
@@ -122,9 +78,22 @@ pub async fn run<P>(
 ) where
     P: Future<Output = bool> + Send,
 {
-    let (since, ended) = (BTreeMap::new(), BTreeMap::new());
+    run_with(groups, evict_after.into(), may_lead, prepare).await;
+}
+
+/// Like [`run`], with an `evict_after` that can change.
+#[doc(hidden)]
+pub async fn run_with<P>(
+    groups: Groups,
+    evict_after: LiveSetting<Duration>,
+    may_lead: impl Fn(NodeId) -> bool + Send + Sync + 'static,
+    prepare: impl Fn(NodeId) -> P + Send + Sync + 'static,
+) where
+    P: Future<Output = bool> + Send,
+{
+    let absences = Absences::new(groups.clone(), evict_after);
     let reconciler =
-        Reconciler { groups, evict_after, may_lead: Box::new(may_lead), started: Instant::now(), since, ended };
+        Reconciler { groups, absences, may_lead: Box::new(may_lead), started: Instant::now(), since: BTreeMap::new() };
     reconcile(reconciler, &|node| Box::pin(prepare(node))).await;
 }
 
@@ -161,29 +130,14 @@ async fn reconcile<'a>(mut reconciler: Reconciler, prepare: &'a Prepare<'a>) {
 
 struct Reconciler {
     groups: Groups,
-    evict_after: Duration,
+    absences: Absences,
     may_lead: Box<dyn Fn(NodeId) -> bool + Send + Sync>,
     started: Instant,
     /// Since when this node leads each group, and in which term.
     since: BTreeMap<GroupId, (u64, Instant)>,
-    /// Sessions that ended without a successor, and when this node first saw that. Tracked on followers too, so that a
-    /// leader change does not restart `evict_after`.
-    ended: BTreeMap<SessionId, Instant>,
 }
 
 impl Reconciler {
-    fn follow_sessions(&mut self) {
-        let first_seen = |session| (session, self.ended.get(&session).copied().unwrap_or_else(Instant::now));
-        self.ended = self.groups.ended_sessions().into_iter().map(first_seen).collect();
-    }
-
-    /// Whether `node` has been unresponsive or without a session for `evict_after`.
-    fn is_gone(&self, progress: &Progress, node: u64) -> bool {
-        let ended = self.ended.iter().find(|(session, _)| session.node.0 == node);
-        let without_session = ended.map_or(Duration::ZERO, |(_, since)| since.elapsed());
-        progress.silent_for(node).max(without_session) >= self.evict_after
-    }
-
     /// Whether this process has just started, in a cluster in which no node has ever restarted.
     fn is_forming(&self) -> bool {
         let is_new = |sessions: Vec<NewestSession>| sessions.iter().all(|newest| newest.session.incarnation == 1);
@@ -194,7 +148,7 @@ impl Reconciler {
     async fn round(&mut self, prepare: &Prepare<'_>) -> bool {
         let here = self.groups.node().0;
         let mut busy = false;
-        self.follow_sessions();
+        self.absences.observe();
         // Such a node would take healthy peers for unresponsive, and it is about to lead nothing.
         if self.groups.gossip().is_some_and(Members::is_lossy_outlier) {
             return false;
@@ -235,8 +189,7 @@ impl Reconciler {
         prepare: &Prepare<'_>,
     ) -> Result<bool, String> {
         let text = |error: &dyn std::fmt::Display| error.to_string();
-        let table = self.groups.setting::<NodeTable>(NodeTable::SETTING).map_err(|error| text(&error))?;
-        let Some(table) = table else { return Ok(false) };
+        let registry = self.groups.registry().map_err(|error| text(&error))?;
         let effective = raft.metrics().borrow_watched().membership_config.membership().clone();
         let (voters, nodes) = (effective.voter_ids().collect::<BTreeSet<_>>(), effective.nodes());
         let nodes: BTreeSet<u64> = nodes.map(|(node, _)| *node).collect();
@@ -250,17 +203,12 @@ impl Reconciler {
         }
         let wanted = match group {
             GroupId::Meta => {
-                let mut members: Vec<u64> = table.value.members().map(|entry| entry.node.0).collect();
-                // Nodes that are unresponsive, drained or low on disk space vote only as a last resort.
-                members.sort_by_cached_key(|node| {
-                    (!progress.has_caught_up(*node), !(self.may_lead)(NodeId(*node)), *node != progress.here)
-                });
-                let gone = |node| self.is_gone(progress, node);
-                let wanted = meta_voters(&members, &voters, gone, |node| progress.has_caught_up(node) && !gone(node));
-                shard_placement::place(&self.groups, &table.value, |node| gone(node.0)).await?;
-                let mut learners = leaving(&self.groups, &table.value).map_err(|error| text(&error))?;
-                learners.extend(members.into_iter().filter(|node| !wanted.contains(node)));
-                Wanted { learners, voters: wanted }
+                if self.absences.record(&registry, progress, &voters).await.map_err(|error| text(&error))? {
+                    return Ok(true);
+                }
+                let is_gone = |node| self.absences.is_gone(&registry.roster, progress, node);
+                shard_placement::place(&self.groups, &registry, is_gone).await?;
+                self.wanted_for_meta(&registry, progress, &voters).map_err(|error| text(&error))?
             }
             GroupId::Shard(shard) => {
                 let map = self.groups.setting::<ShardMap>(ShardMap::SETTING).map_err(|error| text(&error))?;
@@ -286,7 +234,7 @@ impl Reconciler {
             if group == GroupId::Meta {
                 self.groups.reads().grow();
             }
-            let address = table.value.get(NodeId(*node)).map_or_else(String::new, |entry| entry.address.clone());
+            let address = registry.table.get(NodeId(*node)).map_or_else(String::new, |entry| entry.address.clone());
             tracing::info!(target: LOG_TARGET, %group, node, address, "adding learner");
             let added = raft.add_learner(*node, BasicNode::new(address), false).await;
             return added.map(|_| true).map_err(|error| text(&error));
@@ -294,11 +242,12 @@ impl Reconciler {
 
         // Finish an interrupted change before the next one.
         let is_joint = effective.get_joint_config().len() > 1;
-        if let [_, next] = effective.get_joint_config().as_slice() {
-            goal.clone_from(next);
-        }
+        let caught_up = nodes.iter().copied().filter(|node| progress.has_caught_up(*node)).collect();
+        goal = match effective.get_joint_config().as_slice() {
+            [_, next] => next.clone(),
+            _ => next_voters(&voters, &goal, &caught_up, progress.here, &registry.roster),
+        };
         if voters != goal || is_joint {
-            let caught_up = goal.iter().copied().filter(|node| progress.has_caught_up(*node)).collect();
             if !keeps_quorum(&goal, &voters, &caught_up) {
                 return Ok(true);
             }
@@ -347,6 +296,25 @@ impl Reconciler {
             return self.hand_over(group, raft, progress, &BTreeSet::from([best])).await;
         }
         Ok(false)
+    }
+
+    fn wanted_for_meta(
+        &self,
+        registry: &NodeRegistry,
+        progress: &Progress,
+        now: &BTreeSet<u64>,
+    ) -> Result<Wanted, StoreError> {
+        let mut candidates: Vec<u64> = registry.storage_nodes().map(|node| node.0).collect();
+        // Nodes that are unresponsive, drained or low on disk space vote only as a last resort.
+        candidates.sort_by_cached_key(|node| {
+            (!progress.has_caught_up(*node), !(self.may_lead)(NodeId(*node)), *node != progress.here)
+        });
+        let is_gone = |node| self.absences.is_gone(&registry.roster, progress, NodeId(node));
+        let is_ready = |node| progress.has_caught_up(node) && !is_gone(node);
+        let voters = meta_voters(&candidates, now, &registry.roster, is_gone, is_ready);
+        let mut learners = leaving(&self.groups, &registry.table)?;
+        learners.extend(registry.table.members().map(|entry| entry.node.0).filter(|node| !voters.contains(node)));
+        Ok(Wanted { voters, learners })
     }
 
     /// Gives leadership to the first of `successors` that has caught up and may lead, else to another voter. False: there is none.
@@ -420,71 +388,4 @@ pub(crate) async fn transfer(groups: &Groups, group: GroupId, raft: &Raft, succe
     let moved =
         wait.metrics(|now| now.current_leader.is_some_and(|leader| leader != here), "leadership transfer").await;
     moved.map(drop).map_err(|_| format!("node {successor} did not take over leadership"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn voters(members: &[u64], now: &[u64], gone: &[u64], ready: &[u64]) -> Vec<u64> {
-        meta_voters(members, &now.iter().copied().collect(), |node| gone.contains(&node), |node| ready.contains(&node))
-    }
-
-    #[test]
-    fn an_odd_number_votes_and_at_most_five() {
-        assert_eq!(voters(&[1], &[1], &[], &[]), [1]);
-        assert_eq!(voters(&[1, 2], &[1], &[], &[2]), [1]);
-        assert_eq!(voters(&[1, 2, 3], &[1], &[], &[2, 3]), [1, 2, 3]);
-        assert_eq!(voters(&[1, 2, 3, 4], &[1, 2, 3], &[], &[4]), [1, 2, 3]);
-        assert_eq!(voters(&[1, 2, 3, 4, 5, 6, 7], &[1, 2, 3], &[], &[4, 5, 6, 7]), [1, 2, 3, 4, 5]);
-        assert_eq!(voters(&[1, 2], &[1, 2, 3], &[], &[]), [1]);
-    }
-
-    #[test]
-    fn evicted_members_stop_voting_down_to_three_and_vote_again_when_they_return() {
-        let all = [1, 2, 3, 4, 5];
-        assert_eq!(voters(&all, &all, &[1], &[]), [2, 3, 4]);
-        assert_eq!(voters(&all, &all, &[1, 2], &[]), [3, 4, 5]);
-        assert_eq!(voters(&all, &[3, 4, 5], &[1, 2, 3], &[]), [3, 4, 5]);
-        assert_eq!(voters(&all, &[3, 4, 5], &[], &[1, 2]), all);
-        assert_eq!(voters(&[1, 2, 3, 4, 5, 6], &all, &[1], &[6]), [2, 3, 4, 5, 6]);
-    }
-
-    #[test]
-    fn of_too_many_voters_the_fittest_stay() {
-        assert_eq!(voters(&[2, 1], &[1, 2, 3], &[], &[]), [2]);
-        assert_eq!(voters(&[2, 3, 4, 1], &[1, 2, 3, 4, 5], &[], &[]), [2, 3, 4]);
-    }
-
-    #[test]
-    fn who_comes_has_all_code_and_so_does_a_majority() {
-        let keep = |goal: &[u64], without: &[u64]| {
-            let set = |nodes: &[u64]| nodes.iter().copied().collect::<BTreeSet<_>>();
-            keep_code(&set(goal), &set(&[1, 2, 3]), &set(without))
-        };
-        assert!(keep(&[1, 3, 4], &[]) && keep(&[1, 3, 4], &[3]), "one that stays may have no room");
-        assert!(!keep(&[1, 3, 4], &[4]) && !keep(&[1, 3, 4], &[1, 3]));
-        assert!(keep(&[3], &[]) && !keep(&[3], &[3]), "nobody else would have it");
-    }
-
-    #[test]
-    fn a_change_needs_every_new_voter_and_a_majority_alive() {
-        let keeps = |goal: &[u64], live: &[u64]| {
-            let set = |nodes: &[u64]| nodes.iter().copied().collect::<BTreeSet<_>>();
-            keeps_quorum(&set(goal), &set(&[1, 2, 3]), &set(live))
-        };
-        assert!(keeps(&[1, 2], &[1, 2]) && keeps(&[2, 3, 4], &[1, 2, 4]));
-        assert!(!keeps(&[2, 3], &[1, 2]) && !keeps(&[3], &[1, 2]));
-        assert!(!keeps(&[2, 3, 4], &[1, 2, 3]));
-    }
-
-    #[test]
-    fn who_is_gone_votes_until_another_is_ready() {
-        assert_eq!(voters(&[1, 2, 3], &[1, 2, 3], &[2], &[]), [1, 2, 3]);
-        assert_eq!(voters(&[1, 2, 3, 4], &[1, 2, 3], &[2], &[]), [1, 2, 3]);
-        assert_eq!(voters(&[1, 2, 3, 4], &[1, 2, 3], &[2], &[4]), [1, 3, 4]);
-        assert_eq!(voters(&[2, 3], &[1, 2, 3], &[2], &[]), [3]);
-        assert_eq!(voters(&[1, 2, 3], &[1], &[], &[3]), [1], "the second of two comes soon");
-        assert_eq!(voters(&[1, 3, 4, 5], &[1, 2, 3], &[], &[4, 5]), [1, 3, 4]);
-    }
 }

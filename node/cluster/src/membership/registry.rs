@@ -11,13 +11,17 @@ use openraft::async_runtime::WatchReceiver;
 use protocol::{
     NodeId,
     cluster::{NodeEntry, NodeTable},
+    command::{Condition, MetaCommand, MetaKey, MetaReply, MetaTxn},
     peer::join::Greet,
 };
 use whisp_base::task::boxed;
 use whisp_transport::{liveness::Members, peers::PeerError};
 
 use super::{TableError, shard_placement};
-use crate::raft::{Groups, PROPOSE_TIMEOUT};
+use crate::{
+    raft::{Groups, PROPOSE_TIMEOUT, ProposeError, group::put_setting},
+    roster::{NodeRegistry, Roster},
+};
 
 /// How long a registry update is retried after transient errors.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,11 +31,11 @@ const GREET_TIMEOUT: Duration = Duration::from_millis(500);
 /// Interval between address announcements, and between removal checks of a node without a lease.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) fn mark_removed(table: &mut NodeTable, node: NodeId) -> Result<(), TableError> {
-    if table.members().all(|entry| entry.node == node) {
+pub(super) fn mark_removed(registry: &mut NodeRegistry, node: NodeId) -> Result<(), TableError> {
+    if registry.storage_nodes().all(|other| other == node) {
         return Err(TableError::Last);
     }
-    let entry = table.0.iter_mut().find(|entry| entry.node == node).ok_or(TableError::Unknown(node))?;
+    let entry = registry.table.0.iter_mut().find(|entry| entry.node == node).ok_or(TableError::Unknown(node))?;
     entry.removed = true;
     Ok(())
 }
@@ -39,19 +43,20 @@ pub(super) fn mark_removed(table: &mut NodeTable, node: NodeId) -> Result<(), Ta
 impl Groups {
     /// Updates the registry by compare-and-swap. `change` must be idempotent: it may run again after it was committed.
     /// Writes nothing if the registry is unchanged.
-    pub(super) async fn change_table<T>(
+    pub(super) async fn change_registry<T>(
         &self,
-        change: impl Fn(&mut NodeTable) -> Result<T, TableError>,
+        change: impl Fn(&mut NodeRegistry) -> Result<T, TableError>,
     ) -> Result<T, TableError> {
         let deadline = Instant::now() + UPDATE_TIMEOUT;
         loop {
-            let before = self.node_table()?;
-            let mut table = before.value.clone();
-            let outcome = change(&mut table)?;
-            if table == before.value {
+            let before = self.registry()?;
+            let mut next = before.clone();
+            let outcome = change(&mut next)?;
+            next.normalize();
+            if next == before {
                 return Ok(outcome);
             }
-            let heard = match self.change_setting(NodeTable::SETTING, Some(before.revision), &table).await {
+            let heard = match self.write_registry(&next).await {
                 Ok(true) => return Ok(outcome),
                 // Lost a race with another update: catch up before retrying.
                 Ok(false) => self.up_to_date(PROPOSE_TIMEOUT).await,
@@ -64,6 +69,15 @@ impl Groups {
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+
+    /// Stores `registry` unless its revision has been replaced. Returns whether it did.
+    pub(super) async fn write_registry(&self, registry: &NodeRegistry) -> Result<bool, ProposeError> {
+        let conditions = vec![Condition::At(MetaKey::Setting(NodeTable::SETTING.to_owned()), registry.revision)];
+        let mut ops = vec![put_setting(NodeTable::SETTING, &registry.table)];
+        ops.extend(self.has_level(Roster::LEVEL).then(|| put_setting(Roster::SETTING, &registry.roster)));
+        let reply = self.propose_meta(MetaCommand::Write(MetaTxn { conditions, ops })).await?;
+        Ok(matches!(reply, MetaReply::Written { .. }))
     }
 
     /// Registers this node's name and address. Waits as long as there is no leader.
@@ -84,7 +98,7 @@ impl Groups {
                 return Ok(());
             }
         }
-        self.change_table(|table| {
+        self.change_registry(|NodeRegistry { table, .. }| {
             // Not an error for a removed node: it notices the removal soon and shuts down gracefully.
             let entry = table.0.iter_mut().find(|entry| entry.node == me).ok_or(TableError::Unknown(me))?;
             name.clone_into(&mut entry.name);
@@ -100,7 +114,7 @@ impl Groups {
     /// [`TableError`].
     #[boxed]
     pub async fn remove_node(&self, node: NodeId) -> Result<(), TableError> {
-        self.change_table(|table| mark_removed(table, node)).await
+        self.change_registry(|registry| mark_removed(registry, node)).await
     }
 
     /// Keeps announcing this node's address, which may have changed across a restart. Peers may have moved too, so
@@ -128,6 +142,7 @@ impl Groups {
     pub async fn follow_table(&self) {
         let mut notifications = self.notifications().of_cluster();
         let (mut learned, mut forgotten) = (None, HashSet::new());
+        let mut previous = NodeTable::default();
         loop {
             notifications.mark_unchanged();
             if let Ok(table) = self.node_table() {
@@ -138,6 +153,8 @@ impl Groups {
                 for entry in peers.iter().filter(|entry| is_new && !entry.address.is_empty()) {
                     self.peers().learn(entry.node, &entry.address);
                 }
+                self.release_departed(&previous, &table.value);
+                previous.clone_from(&table.value);
                 if table.value.get(self.node()).is_some_and(|entry| entry.removed) {
                     return;
                 }
@@ -156,6 +173,15 @@ impl Groups {
                         return;
                     }
                 }
+            }
+        }
+    }
+
+    fn release_departed(&self, previous: &NodeTable, table: &NodeTable) {
+        for entry in previous.0.iter().filter(|entry| table.get(entry.node).is_none()) {
+            self.peers().release(entry.node);
+            if let Some(members) = self.gossip() {
+                members.forget_address(&entry.address);
             }
         }
     }

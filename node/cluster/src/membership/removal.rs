@@ -3,21 +3,18 @@
 //! A removal cannot be undone and stops the node's API, so one that could not finish is refused. Quorums do not depend
 //! on this check: a node may fail just after it, and [`super::reconciler`] then waits.
 
-use protocol::{
-    NodeId,
-    cluster::{NodeTable, ShardMap},
-};
+use protocol::{NodeId, cluster::ShardMap};
 use raft_store::GroupId;
 use whisp_base::task::boxed;
 
 use super::{
     TableError,
     reachability::{Quorum, Reachable},
-    reconciler::meta_voter_count,
     registry::mark_removed,
     shard_placement::{REPLICAS, next_map},
+    voters::meta_voter_count,
 };
-use crate::raft::Groups;
+use crate::{raft::Groups, roster::NodeRegistry};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Removal {
@@ -36,7 +33,7 @@ impl Groups {
     pub async fn request_removal(&self, node: NodeId) -> Result<Removal, TableError> {
         let health = Health::of(self).await?;
         // Inside the compare-and-swap, so that of two concurrent removals, the second accounts for the first.
-        self.change_table(|table| health.remove(table, node)).await
+        self.change_registry(|registry| health.remove(registry, node)).await
     }
 }
 
@@ -44,7 +41,7 @@ impl Groups {
 #[boxed]
 pub async fn leave(groups: &Groups) -> Result<bool, TableError> {
     let health = Health::of(groups).await?;
-    groups.change_table(|table| health.leave(table, groups.node())).await
+    groups.change_registry(|registry| health.leave(registry, groups.node())).await
 }
 
 struct Health {
@@ -64,43 +61,43 @@ impl Health {
     }
 
     /// No operator has decided on this removal, so it must not cost a replica.
-    fn leave(&self, table: &mut NodeTable, node: NodeId) -> Result<bool, TableError> {
-        let others = table.members().filter(|entry| entry.node != node && self.live.contains(entry.node)).count();
-        let mut next = table.clone();
+    fn leave(&self, registry: &mut NodeRegistry, node: NodeId) -> Result<bool, TableError> {
+        let others = registry.storage_nodes().filter(|other| *other != node && self.live.contains(*other)).count();
+        let mut next = registry.clone();
         if others >= REPLICAS && self.remove(&mut next, node)? == (Removal::Accepted { waits_for: Vec::new() }) {
-            *table = next;
+            *registry = next;
         }
-        Ok(table.get(node).is_some_and(|entry| entry.removed))
+        Ok(registry.table.get(node).is_some_and(|entry| entry.removed))
     }
 
-    /// Changes `table` only if the removal is accepted.
-    fn remove(&self, table: &mut NodeTable, node: NodeId) -> Result<Removal, TableError> {
-        let mut next = table.clone();
+    /// Changes `registry` only if the removal is accepted.
+    fn remove(&self, registry: &mut NodeRegistry, node: NodeId) -> Result<Removal, TableError> {
+        let mut next = registry.clone();
         mark_removed(&mut next, node)?;
-        if next != *table
+        if next != *registry
             && let Some(refusal) = self.refusal(&next, node)
         {
             return Ok(refusal);
         }
-        *table = next;
-        Ok(Removal::Accepted { waits_for: self.blockers(table, node) })
+        *registry = next;
+        Ok(Removal::Accepted { waits_for: self.blockers(registry, node) })
     }
 
-    fn refusal(&self, next: &NodeTable, node: NodeId) -> Option<Removal> {
+    fn refusal(&self, next: &NodeRegistry, node: NodeId) -> Option<Removal> {
         let is_needed = |quorum: &&Quorum| quorum.group == GroupId::Meta || quorum.has_voter(node);
         if let Some(lost) = self.quorums.iter().filter(is_needed).find(|quorum| quorum.is_lost()) {
             return Some(Removal::NoQuorum { group: lost.group, down: lost.unreachable.clone() });
         }
-        let (live, down): (Vec<_>, Vec<_>) =
-            next.members().map(|entry| entry.node).partition(|it| self.live.contains(*it));
+        let (live, down): (Vec<_>, Vec<_>) = next.storage_nodes().partition(|it| self.live.contains(*it));
         let members = live.len() + down.len();
         let largest_group = meta_voter_count(members).max(members.min(REPLICAS));
-        (self.live.contains(node) && 2 * live.len() <= largest_group).then_some(Removal::NeededForQuorum { down })
+        let is_counted = self.live.contains(node) && next.roster.role(node).stores_data();
+        (is_counted && 2 * live.len() <= largest_group).then_some(Removal::NeededForQuorum { down })
     }
 
     /// The nodes that are down and that a shard of `node` needs, as a new voter or for its next quorum.
-    fn blockers(&self, table: &NodeTable, node: NodeId) -> Vec<NodeId> {
-        let map = next_map(table, &self.map, &self.lost, |_| false);
+    fn blockers(&self, registry: &NodeRegistry, node: NodeId) -> Vec<NodeId> {
+        let map = next_map(registry, &self.map, &self.lost, |_| false);
         let mut blockers = Vec::new();
         for now in self.quorums.iter().filter(|quorum| quorum.has_voter(node)) {
             let GroupId::Shard(shard) = now.group else { continue };
@@ -115,7 +112,7 @@ impl Health {
 
 #[cfg(test)]
 mod tests {
-    use protocol::{ShardId, cluster::NodeEntry};
+    use protocol::ShardId;
 
     use super::*;
 
@@ -127,9 +124,7 @@ mod tests {
 
     /// The outcome of the last of the removals, in a cluster whose first nodes vote and hold its only shard.
     fn remove(size: u64, down: &[u64], removed: &[u64]) -> Removal {
-        let text = String::new;
-        let entry = |node| NodeEntry { node, name: text(), address: text(), ticket: text(), removed: false };
-        let mut table = NodeTable(nodes(1..=size).into_iter().map(entry).collect());
+        let mut registry = NodeRegistry::in_zones(&"-".repeat(size as usize));
         let live = Reachable(Some((1..=size).filter(|id| !down.contains(id)).map(NodeId).collect()));
         let map = ShardMap(vec![nodes(1..=size.min(3))]);
         let meta = live.quorum(GroupId::Meta, &[nodes(1..=meta_voter_count(size as usize) as u64)]);
@@ -137,8 +132,8 @@ mod tests {
         let health = Health { live, quorums, map, lost: vec![] };
         let mut last = None;
         for node in removed.iter().copied().map(NodeId) {
-            let outcome = health.remove(&mut table, node).unwrap();
-            assert_eq!(table.get(node).unwrap().removed, matches!(outcome, Removal::Accepted { .. }));
+            let outcome = health.remove(&mut registry, node).unwrap();
+            assert_eq!(registry.table.get(node).unwrap().removed, matches!(outcome, Removal::Accepted { .. }));
             last = Some(outcome);
         }
         last.unwrap()

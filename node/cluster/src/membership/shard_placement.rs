@@ -1,12 +1,12 @@
 //! Shard placement. The leader of `meta` computes the shard map, each node opens and closes its replicas to match, and
 //! each shard's leader changes the membership ([`super::reconciler`]).
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use openraft::async_runtime::WatchReceiver;
 use protocol::{
     NodeId, ShardId,
-    cluster::{NodeTable, ShardMap},
+    cluster::ShardMap,
     peer::{
         PeerCall,
         leader::{MembersOf, NotDone},
@@ -18,7 +18,10 @@ use whisp_base::{
     task::boxed,
 };
 
-use crate::raft::{Groups, group, leader::LeaderCall};
+use crate::{
+    raft::{Groups, group, leader::LeaderCall},
+    roster::{NodeRegistry, Roster},
+};
 
 const LOG_TARGET: &str = "node::cluster::shards";
 
@@ -29,9 +32,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout for fetching a shard's membership from its leader.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Rebalances `now` over `nodes`: [`REPLICAS`] replicas per shard, with replicas and leaders spread evenly. Moves no
-/// more replicas than necessary.
-fn balanced(now: &ShardMap, nodes: &[NodeId]) -> ShardMap {
+/// Rebalances `now` over `nodes`: [`REPLICAS`] replicas per shard in as many zones as possible, and otherwise with replicas
+/// and leaders spread evenly. Moves no more replicas than necessary.
+fn balanced(now: &ShardMap, nodes: &[NodeId], roster: &Roster) -> ShardMap {
     let copies = REPLICAS.min(nodes.len());
     if copies == 0 {
         return now.clone();
@@ -43,26 +46,31 @@ fn balanced(now: &ShardMap, nodes: &[NodeId]) -> ShardMap {
         replicas.truncate(copies);
         replicas.iter().for_each(|node| *held.entry(*node).or_default() += 1);
     }
-    // The least loaded node without a replica of this shard.
-    let emptiest = |held: &BTreeMap<NodeId, usize>, replicas: &[NodeId]| {
-        held.iter().filter(|(node, _)| !replicas.contains(node)).min_by_key(|(_, count)| **count).map(|(node, _)| *node)
+    // The best node for one more of `replicas`, of which those in `staying` remain.
+    let best = |held: &BTreeMap<NodeId, usize>, replicas: &[NodeId], staying: &[NodeId]| {
+        let others = held.iter().filter(|(node, _)| !replicas.contains(node));
+        others.map(|(node, count)| (roster.zone_mates(*node, staying.iter().copied()), *count, *node)).min()
     };
     for replicas in &mut map {
         while replicas.len() < copies
-            && let Some(node) = emptiest(&held, replicas)
+            && let Some((.., node)) = best(&held, replicas, replicas)
         {
             replicas.push(node);
             *held.entry(node).or_default() += 1;
         }
     }
-    // From the fullest nodes to the emptiest, while that makes a difference.
+    // Out of crowded zones, and from the fullest nodes to the emptiest, while that makes a difference.
     loop {
-        let moves = map.iter().enumerate().filter_map(|(shard, replicas)| {
-            let to = emptiest(&held, replicas)?;
-            let place = (0..replicas.len()).max_by_key(|place| held[&replicas[*place]])?;
-            (held[&replicas[place]] > held[&to] + 1).then_some((shard, place, to))
+        let places = (0..map.len()).flat_map(|shard| (0..copies).map(move |place| (shard, place)));
+        let moves = places.filter_map(|(shard, place)| {
+            let mut staying = map[shard].clone();
+            let from = staying.remove(place);
+            let (mates_after, held_there, to) = best(&held, &map[shard], &staying)?;
+            let mates = roster.zone_mates(from, staying);
+            let is_better = (mates_after, held_there + 1) < (mates, held[&from]);
+            is_better.then(|| ((mates - mates_after, Reverse(held_there), held[&from]), shard, place, to))
         });
-        let Some((shard, place, to)) = moves.max_by_key(|(shard, place, _)| held[&map[*shard][*place]]) else { break };
+        let Some((_, shard, place, to)) = moves.max() else { break };
         *held.entry(map[shard][place]).or_default() -= 1;
         *held.entry(to).or_default() += 1;
         map[shard][place] = to;
@@ -81,10 +89,10 @@ fn balanced(now: &ShardMap, nodes: &[NodeId]) -> ShardMap {
     ShardMap(map)
 }
 
-/// The nodes eligible for replicas: all members except those that are gone, or `lost` and without a replica `now`.
+/// The nodes eligible for replicas: all storage nodes except those that are gone, or `lost` and without a replica `now`.
 /// Excluded nodes fill the list up to [`REPLICAS`], since a replica that may return is better than none.
-fn holders(table: &NodeTable, now: &ShardMap, lost: &[NodeId], is_gone: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
-    let members = table.members().map(|entry| entry.node);
+fn holders(registry: &NodeRegistry, now: &ShardMap, lost: &[NodeId], is_gone: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+    let members = registry.storage_nodes();
     let (mut gone, mut holders): (Vec<_>, Vec<_>) =
         members.partition(|node| is_gone(*node) || lost.contains(node) && !now.names(*node));
     gone.sort_by_key(|node| !now.names(*node));
@@ -95,20 +103,20 @@ fn holders(table: &NodeTable, now: &ShardMap, lost: &[NodeId], is_gone: impl Fn(
 
 /// The placement that follows `now`.
 pub(super) fn next_map(
-    table: &NodeTable,
+    registry: &NodeRegistry,
     now: &ShardMap,
     lost: &[NodeId],
     is_gone: impl Fn(NodeId) -> bool,
 ) -> ShardMap {
-    balanced(now, &holders(table, now, lost, is_gone))
+    balanced(now, &holders(registry, now, lost, is_gone), &registry.roster)
 }
 
 /// Like [`balanced`], except that the `stuck` shards keep their replicas. A shard without a quorum cannot move, and once all
 /// its replicas are down, only the map says where its data is.
-fn balanced_except(now: &ShardMap, nodes: &[NodeId], stuck: &[GroupId]) -> ShardMap {
+fn balanced_except(now: &ShardMap, nodes: &[NodeId], roster: &Roster, stuck: &[GroupId]) -> ShardMap {
     let can_move = |index: &usize| !stuck.contains(&GroupId::Shard(ShardId(*index as u16)));
     let movable: Vec<usize> = (0..now.0.len()).filter(can_move).collect();
-    let moved = balanced(&ShardMap(movable.iter().map(|index| now.0[*index].clone()).collect()), nodes);
+    let moved = balanced(&ShardMap(movable.iter().map(|index| now.0[*index].clone()).collect()), nodes, roster);
     let mut next = now.clone();
     for (index, replicas) in movable.into_iter().zip(moved.0) {
         next.0[index] = replicas;
@@ -120,21 +128,25 @@ fn balanced_except(now: &ShardMap, nodes: &[NodeId], stuck: &[GroupId]) -> Shard
 ///
 /// # Errors
 /// A message for the log.
-pub(crate) async fn place(groups: &Groups, table: &NodeTable, is_gone: impl Fn(NodeId) -> bool) -> Result<(), String> {
+pub(crate) async fn place(
+    groups: &Groups,
+    registry: &NodeRegistry,
+    is_gone: impl Fn(NodeId) -> bool,
+) -> Result<(), String> {
     let now = groups.setting::<ShardMap>(ShardMap::SETTING).map_err(|error| error.to_string())?;
     let Some(now) = now else { return Ok(()) };
     let lost = groups.lost();
-    let nodes = holders(table, &now.value, &lost, is_gone);
-    let mut next = balanced(&now.value, &nodes);
+    let nodes = holders(registry, &now.value, &lost, is_gone);
+    let mut next = balanced(&now.value, &nodes, &registry.roster);
     if next != now.value && !lost.is_empty() {
         let quorums = groups.surveyed_quorums(&groups.reachable()).await.map_err(|error| error.to_string())?;
         let stuck: Vec<GroupId> = quorums.iter().filter(|quorum| quorum.is_lost()).map(|quorum| quorum.group).collect();
-        next = balanced_except(&now.value, &nodes, &stuck);
+        next = balanced_except(&now.value, &nodes, &registry.roster, &stuck);
     }
     if next == now.value {
         return Ok(());
     }
-    tracing::info!(target: LOG_TARGET, members = table.members().count(), "rebalancing shards");
+    tracing::info!(target: LOG_TARGET, members = nodes.len(), "rebalancing shards");
     // After a conflicting update, the next round recomputes the map.
     let written = groups.change_setting(ShardMap::SETTING, Some(now.revision), &next).await;
     written.map(drop).map_err(|error| error.to_string())
@@ -237,12 +249,14 @@ async fn leave(groups: &Groups, shard: ShardId, raft: &Raft) -> Result<bool, Pas
 
 #[cfg(test)]
 mod tests {
-    use protocol::cluster::NodeEntry;
-
     use super::*;
 
     fn nodes(ids: impl IntoIterator<Item = u64>) -> Vec<NodeId> {
         ids.into_iter().map(NodeId).collect()
+    }
+
+    fn balanced(now: &ShardMap, nodes: &[NodeId]) -> ShardMap {
+        super::balanced(now, nodes, &Roster::default())
     }
 
     fn moves(before: &ShardMap, after: &ShardMap) -> usize {
@@ -268,15 +282,10 @@ mod tests {
     }
 
     /// Nodes 2 to 5, and 1, which was removed.
-    fn table() -> NodeTable {
-        let entry = |node: u64| NodeEntry {
-            node: NodeId(node),
-            name: String::new(),
-            address: String::new(),
-            ticket: String::new(),
-            removed: node == 1,
-        };
-        NodeTable((1..=5).map(entry).collect())
+    fn table() -> NodeRegistry {
+        let mut registry = NodeRegistry::in_zones("-----");
+        registry.table.0[0].removed = true;
+        registry
     }
 
     #[test]
@@ -298,9 +307,9 @@ mod tests {
     #[test]
     fn a_shard_without_a_quorum_keeps_its_placement_while_the_others_move() {
         let (live, stuck) = (nodes(1..=3), [GroupId::Shard(ShardId(0))]);
-        let next = balanced_except(&ShardMap(vec![nodes(4..=6), nodes([1, 2, 4])]), &live, &stuck);
+        let next = balanced_except(&ShardMap(vec![nodes(4..=6), nodes([1, 2, 4])]), &live, &Roster::default(), &stuck);
         assert_eq!(next, ShardMap(vec![nodes(4..=6), nodes(1..=3)]));
-        assert_eq!(balanced_except(&next, &live, &stuck), next);
+        assert_eq!(balanced_except(&next, &live, &Roster::default(), &stuck), next);
     }
 
     #[test]

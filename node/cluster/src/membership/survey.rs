@@ -17,9 +17,9 @@ use whisp_transport::peers::PeerError;
 
 use super::{
     TableError,
-    reachability::{Quorum, Reachable},
+    reachability::{Quorum, Reachable, VoterLayout},
 };
-use crate::raft::Groups;
+use crate::raft::{Groups, node_table::unreadable};
 
 /// Short, because `whisp status` waits for it.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -69,14 +69,20 @@ impl Groups {
     #[doc(hidden)]
     #[boxed]
     pub async fn surveyed_quorums(&self, reachable: &Reachable) -> Result<Vec<Quorum>, TableError> {
+        Ok(self.surveyed_layout(reachable).await?.quorums(reachable))
+    }
+
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn surveyed_layout(&self, reachable: &Reachable) -> Result<VoterLayout, TableError> {
         let (_, voters) = self.survey(reachable, STATUS_TIMEOUT).await?;
-        self.quorums_of(&voters, reachable).map_err(|error| TableError::Unreadable(error.to_string()))
+        self.layout_of(&voters).map_err(unreadable)
     }
 
     /// The nodes that answer now, and the quorums that they form. Gossip takes seconds to miss a node.
     pub(super) async fn live_quorums(&self) -> Result<(Reachable, Vec<Quorum>), TableError> {
         let (live, voters) = self.survey(&Reachable(None), PROBE_TIMEOUT).await?;
-        let quorums = self.quorums_of(&voters, &live).map_err(|error| TableError::Unreadable(error.to_string()))?;
+        let quorums = self.layout_of(&voters).map_err(unreadable)?.quorums(&live);
         Ok((live, quorums))
     }
 

@@ -1,27 +1,36 @@
 //! Which failures the cluster survives, judged by its groups' actual voters instead of the placement that it aims for.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use protocol::NodeId;
 use raft_store::GroupId;
+use whisp_admin_api::FaultTolerance;
 use whisp_base::task::boxed;
 
 use super::{
     TableError,
-    reachability::{Quorum, Reachable},
-    reconciler::meta_voter_count,
+    reachability::{Quorum, Reachable, VoterLayout},
     shard_placement::REPLICAS,
     survey::{PROBE_TIMEOUT, Voters},
+    voters::{meta_voter_count, meta_voters},
 };
-use crate::raft::Groups;
+use crate::{
+    raft::{Groups, node_table::unreadable},
+    roster::Roster,
+};
 
 const FORMATION_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How many more nodes can fail, whichever they are, while every group keeps its quorum.
-#[boxed]
-pub async fn tolerated_failures(groups: &Groups) -> Result<usize, TableError> {
-    let quorums = groups.surveyed_quorums(&groups.reachable()).await?;
-    Ok(quorums.iter().map(Quorum::spare_voters).min().flatten().unwrap_or(0))
+/// The failures that `layout` survives beyond those of the nodes that are not `reachable`. Lists no lost shards.
+pub fn assess(layout: &VoterLayout, reachable: &Reachable, roster: &Roster) -> FaultTolerance {
+    let spare_voters =
+        |reachable: &Reachable| layout.quorums(reachable).iter().map(Quorum::spare_voters).min().flatten();
+    let running = roster.profiles.keys().filter(|node| reachable.contains(**node));
+    let zones: BTreeSet<&str> = running.filter_map(|node| roster.zone(*node)).collect();
+    let is_spare = |zone: &String| spare_voters(&reachable.without(|node| roster.zone(node) == Some(zone))).is_some();
+    let (tolerated_zones, required_zones) = zones.into_iter().map(str::to_owned).partition(is_spare);
+    let tolerated_failures = Some(spare_voters(reachable).unwrap_or(0));
+    FaultTolerance { tolerated_failures, tolerated_zones, required_zones, lost_shards: Vec::new() }
 }
 
 /// Whether this node reaches a quorum of `meta`. It asks no other node.
@@ -33,9 +42,10 @@ pub fn has_meta_quorum(groups: &Groups) -> bool {
 #[boxed]
 pub async fn groups_that_need(groups: &Groups, node: NodeId) -> Result<Vec<Quorum>, TableError> {
     let (live, voters) = groups.survey(&Reachable(None), PROBE_TIMEOUT).await?;
-    let quorums = groups.quorums_of(&voters, &live.without(node));
-    let mut quorums = quorums.map_err(|error| TableError::Unreadable(error.to_string()))?;
-    quorums.retain(|quorum| quorum.is_lost() && quorum.has_voter(node));
+    let mut layout = groups.layout_of(&voters).map_err(unreadable)?;
+    layout.0.retain(|(_, configs)| configs.iter().any(|voters| voters.contains(&node)));
+    let mut quorums = layout.quorums(&live.without(|other| other == node));
+    quorums.retain(Quorum::is_lost);
     Ok(quorums)
 }
 
@@ -52,7 +62,11 @@ pub async fn await_formation(groups: &Groups, expected: usize) -> bool {
 
 async fn is_formed(groups: &Groups, expected: usize) -> bool {
     let Ok((_, known)) = groups.survey(&Reachable(None), PROBE_TIMEOUT).await else { return false };
-    has_voters(&known, GroupId::Meta, meta_voter_count(expected))
+    let Ok(registry) = groups.registry() else { return false };
+    let members: Vec<u64> = registry.storage_nodes().map(|node| node.0).collect();
+    let wanted = meta_voters(&members, &BTreeSet::new(), &registry.roster, |_| false, |_| true);
+    members.len() >= expected
+        && has_voters(&known, GroupId::Meta, meta_voter_count(expected).min(wanted.len()))
         && groups.shards().all(|shard| has_voters(&known, GroupId::Shard(shard), expected.min(REPLICAS)))
 }
 

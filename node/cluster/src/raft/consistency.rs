@@ -146,7 +146,8 @@ impl Groups {
             }
         };
         let question = GetChecksum { shard, index };
-        let replicas = replicas.into_iter().map(|node| async move {
+        let evicted = &self.roster().evicted;
+        let replicas = replicas.into_iter().filter(|node| !evicted.contains(node)).map(|node| async move {
             let (sum, error) = match self.checksum_of(node, &question, deadline).await {
                 Ok(sum) => (Some(sum), None),
                 Err(error) => (None, Some(error)),

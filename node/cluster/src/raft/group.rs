@@ -23,6 +23,7 @@ use super::{
     Setting, StartError, acknowledgements::Acknowledgements, elections, leader, level::raise_data_version,
     network::Network, notifications::Notifications, quiescence::Quiescence, server::Hosted, timers::NodeTimers,
 };
+use crate::roster::Roster;
 
 /// Timeout for a group to recover its state at startup.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -158,7 +159,9 @@ pub(crate) async fn found(meta: &Raft, host: &Host, wanted: &ClusterSettings) ->
         write_once(meta, ClusterSettings::SETTING, wanted, vec![level, timers]).await?;
     }
     let settings: ClusterSettings = written(&host.store, ClusterSettings::SETTING)?;
-    write_once(meta, NodeTable::SETTING, &NodeTable(vec![me]), vec![]).await?;
+    // A backup has the roster of the old cluster's nodes.
+    let forget_roster = MetaOp::Delete(MetaKey::Setting(Roster::SETTING.to_owned()));
+    write_once(meta, NodeTable::SETTING, &NodeTable(vec![me]), vec![forget_roster]).await?;
     let map = ShardMap(vec![vec![host.node]; settings.shards.into()]);
     write_once(meta, ShardMap::SETTING, &map, vec![]).await?;
     Ok(settings)

@@ -121,6 +121,7 @@ struct Inner {
     backup_snapshots: BackupSnapshots,
     proposers: OnceLock<Vec<Proposer>>,
     gossip: OnceLock<Members>,
+    roster: node_table::CachedRoster,
     /// Last known leaders of remote groups, by group number; 0: unknown.
     leaders: Vec<AtomicU64>,
     /// The incarnation of this process; 0 before it has one.

@@ -1,8 +1,17 @@
 //! Reads the node registry, which [`crate::membership`] maintains.
 
-use protocol::{NodeId, cluster::NodeTable};
+use std::sync::Arc;
 
-use super::{Groups, ProposeError, Setting};
+use protocol::{NodeId, cluster::NodeTable};
+use raft_store::{Store, StoreError};
+
+use super::{Groups, ProposeError, Setting, group};
+use crate::roster::{NodeRegistry, Roster};
+
+const LOG_TARGET: &str = "node::cluster::table";
+
+/// The roster as of a count of [`super::notifications::Notifications::cluster_changes`].
+pub(super) type CachedRoster = parking_lot::RwLock<(Option<u64>, Arc<Roster>)>;
 
 /// Why the node registry could not be read or updated.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -25,10 +34,61 @@ impl Groups {
     /// # Errors
     /// [`TableError::Unreadable`].
     pub fn node_table(&self) -> Result<Setting<NodeTable>, TableError> {
-        match self.setting(NodeTable::SETTING) {
-            Ok(Some(table)) => Ok(table),
-            Ok(None) => Err(TableError::Unreadable("registry not found".to_owned())),
-            Err(error) => Err(TableError::Unreadable(error.to_string())),
+        read_table(self.store())
+    }
+
+    pub(crate) fn registry(&self) -> Result<NodeRegistry, TableError> {
+        read_registry(self.store())
+    }
+
+    /// The roster as applied here. Cheap.
+    #[doc(hidden)]
+    pub fn roster(&self) -> Arc<Roster> {
+        let changes = Some(self.notifications().cluster_changes());
+        let (cached_at, cached) = self.0.roster.read().clone();
+        if cached_at == changes {
+            return cached;
+        }
+        match read_roster(self.store()).map(Arc::new) {
+            Ok(roster) => {
+                *self.0.roster.write() = (changes, Arc::clone(&roster));
+                roster
+            }
+            Err(error) => {
+                tracing::error!(target: LOG_TARGET, %error, "failed to read the roster; using the last one");
+                cached
+            }
         }
     }
+
+    /// Changes after every setting of the cluster, which includes the roster and the feature level, and every session.
+    #[doc(hidden)]
+    pub fn watch_cluster(&self) -> tokio::sync::watch::Receiver<u64> {
+        self.notifications().of_cluster()
+    }
+}
+
+pub(crate) fn read_registry(store: &Store) -> Result<NodeRegistry, TableError> {
+    loop {
+        let Setting { revision, value: table } = read_table(store)?;
+        let roster = read_roster(store)?;
+        // A compute node that has departed between the reads would seem to have the role `all`.
+        if read_table(store)?.revision == revision {
+            return Ok(NodeRegistry { revision, table, roster });
+        }
+    }
+}
+
+fn read_table(store: &Store) -> Result<Setting<NodeTable>, TableError> {
+    let table = group::setting(store, NodeTable::SETTING).map_err(unreadable)?;
+    table.ok_or_else(|| TableError::Unreadable("registry not found".to_owned()))
+}
+
+fn read_roster(store: &Store) -> Result<Roster, TableError> {
+    let roster = group::setting(store, Roster::SETTING).map_err(unreadable)?;
+    Ok(roster.map(|roster| roster.value).unwrap_or_default())
+}
+
+pub(crate) fn unreadable(error: StoreError) -> TableError {
+    TableError::Unreadable(error.to_string())
 }

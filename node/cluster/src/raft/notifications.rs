@@ -76,6 +76,10 @@ impl Notifications {
         self.cluster.subscribe()
     }
 
+    pub fn cluster_changes(&self) -> u64 {
+        *self.cluster.borrow()
+    }
+
     pub fn of_shard(&self, shard: ShardId) -> Arc<ShardSignals> {
         Arc::clone(self.shards.lock().entry(shard).or_default())
     }

@@ -69,7 +69,8 @@ impl Opening {
         let address: Arc<str> = address.into();
         // The local registry may be stale until replication resumes.
         let table = group::setting::<NodeTable>(&store, NodeTable::SETTING)?;
-        let alone = table.as_ref().map_or(founding.is_some(), |table| table.value.0.len() <= 1);
+        let alone =
+            table.as_ref().map_or(founding.is_some(), |table| table.value.0.iter().all(|entry| entry.node == node));
         if let Some(table) = table {
             for entry in table.value.members().filter(|entry| entry.node != node && !entry.address.is_empty()) {
                 peers.learn(entry.node, &entry.address);
@@ -148,6 +149,7 @@ impl Opening {
             backup_snapshots: BackupSnapshots::default(),
             proposers: OnceLock::new(),
             gossip: OnceLock::new(),
+            roster: RwLock::default(),
             incarnation: AtomicU64::new(0),
             sequence: AtomicU64::new(0),
             feature_level: AtomicU32::new(FeatureLevel::ACTIONS.0),

@@ -2,6 +2,7 @@
 //!
 //! A phase is committed to `meta` only after every member has stored the previous one, and no node is admitted
 //! meanwhile. Members are therefore at most one phase apart wherever a rotation stops, and any of them can resume it.
+//! Evicted members take no part, and are locked out.
 
 use std::time::{Duration, Instant};
 
@@ -23,6 +24,7 @@ use crate::{
         tokens::{fingerprint, generate},
     },
     raft::{Groups, PROPOSE_TIMEOUT, ProposeError, Setting, group::put_setting},
+    roster::NodeRegistry,
 };
 
 /// Timeout of a call to one member, which includes a read index and an fsync.
@@ -70,21 +72,23 @@ impl Groups {
     pub async fn rotate_token(&self, wanted: Option<String>, force: bool) -> Result<RotationProgress, RotateError> {
         self.up_to_date(PROPOSE_TIMEOUT).await?;
         self.require_level(FeatureLevel::APPLICATIONS, "rotating the token needs")?;
-        let (table, before, tokens) = (self.node_table()?, self.token_rotation()?, self.store().tokens()?);
+        let (registry, before, tokens) = (self.registry()?, self.token_rotation()?, self.store().tokens()?);
         let token = choose(wanted, &tokens, before.as_ref().map(|before| before.value))?;
         if before.is_none() && token == tokens.primary {
-            return Ok(RotationProgress { token, changed: false, pending_calls: 0 });
+            return Ok(RotationProgress { token, changed: false, pending_calls: 0, locked_out: Vec::new() });
         }
         let new_token = fingerprint(&token);
         if before.as_ref().is_none_or(|before| before.value.new_token != new_token) {
-            self.commit_phase(&table, before, Some(Rotation { new_token, phase: Phase::Install })).await?;
+            self.commit_phase(&registry, before, Some(Rotation { new_token, phase: Phase::Install })).await?;
         }
         let deadline = Instant::now() + DRAIN_WAIT;
         loop {
-            let table = self.node_table()?;
+            let registry = self.registry()?;
             let current = self.token_rotation()?.filter(|current| current.value.new_token == new_token);
             let current = current.ok_or(RotateError::Conflict)?;
-            let pending_calls = self.sync_members(&table.value, &token).await?;
+            let pending_calls = self.sync_members(&registry, &token).await?;
+            let evicted = registry.roster.evicted.iter().filter_map(|node| registry.table.get(*node));
+            let locked_out = evicted.map(|entry| entry.name.clone()).collect();
             let next = match current.value.phase {
                 Phase::Install => Some(Phase::Use),
                 Phase::Use if pending_calls == 0 || force => Some(Phase::Retire),
@@ -92,19 +96,20 @@ impl Groups {
                     tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
                     continue;
                 }
-                Phase::Use => return Ok(RotationProgress { token, changed: true, pending_calls }),
+                Phase::Use => return Ok(RotationProgress { token, changed: true, pending_calls, locked_out }),
                 Phase::Retire => None,
             };
-            self.commit_phase(&table, Some(current), next.map(|phase| Rotation { new_token, phase })).await?;
+            self.commit_phase(&registry, Some(current), next.map(|phase| Rotation { new_token, phase })).await?;
             if next.is_none() {
-                return Ok(RotationProgress { token, changed: true, pending_calls: 0 });
+                return Ok(RotationProgress { token, changed: true, pending_calls: 0, locked_out });
             }
         }
     }
 
     /// Has every member enter the committed phase. Returns the sum of their answers to [`SyncToken`].
-    async fn sync_members(&self, table: &NodeTable, token: &str) -> Result<u64, RotateError> {
-        let answers = join_all(table.members().map(|member| self.sync_member(member, token.to_owned()))).await;
+    async fn sync_members(&self, registry: &NodeRegistry, token: &str) -> Result<u64, RotateError> {
+        let answers =
+            join_all(registry.active_members().map(|member| self.sync_member(member, token.to_owned()))).await;
         let reasons: Vec<String> = answers.iter().filter_map(|answer| answer.clone().err()).collect();
         if reasons.is_empty() { Ok(answers.into_iter().flatten().sum()) } else { Err(RotateError::NotReady(reasons)) }
     }
@@ -123,12 +128,12 @@ impl Groups {
     /// Replaces `before` with `next`, unless it or the registry has changed, and applies that locally.
     async fn commit_phase(
         &self,
-        table: &Setting<NodeTable>,
+        registry: &NodeRegistry,
         before: Option<Setting<Rotation>>,
         next: Option<Rotation>,
     ) -> Result<(), RotateError> {
         // A removed node does not get the token, so no quorum may still depend on it.
-        let reasons = self.unready_nodes(&table.value).await?;
+        let reasons = self.unready_nodes(&registry.table, &registry.roster.evicted).await?;
         if !reasons.is_empty() {
             return Err(RotateError::NotReady(reasons));
         }
@@ -136,11 +141,11 @@ impl Groups {
         let mut ops = vec![next.map_or_else(|| MetaOp::Delete(key()), |next| put_setting(Rotation::SETTING, &next))];
         if before.is_none() {
             // Rewriting the registry makes a concurrent admission conflict and find the rotation.
-            ops.push(put_setting(NodeTable::SETTING, &table.value));
+            ops.push(put_setting(NodeTable::SETTING, &registry.table));
         }
         let conditions = vec![
             before.map_or_else(|| Condition::Absent(key()), |before| Condition::At(key(), before.revision)),
-            Condition::At(MetaKey::Setting(NodeTable::SETTING.to_owned()), table.revision),
+            Condition::At(MetaKey::Setting(NodeTable::SETTING.to_owned()), registry.revision),
         ];
         let reply = self.propose_meta(MetaCommand::Write(MetaTxn { conditions, ops })).await?;
         self.up_to_date(PROPOSE_TIMEOUT).await?;

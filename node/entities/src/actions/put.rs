@@ -18,10 +18,10 @@ use protocol::{
     messages,
 };
 use whisp_base::clock;
-use whisp_cluster::{audit::Actor, blobs::files};
+use whisp_cluster::{audit::Actor, blobs::files, roster::Roster};
 
 use crate::{
-    Entities, EntityError, ingress,
+    Entities, EntityError, ingress, requirements,
     rollouts::{self, Delivery, Operation, Provenance},
     transactions::unchanged,
     versions::{self, HistoryEdit},
@@ -164,7 +164,10 @@ impl Entities {
         self.plan_app(&mut action, stored, &given_limits, limits)?;
         let restriction = ingress::take_restriction(&mut action, delivery)?;
         if !matches!(action.exec, Exec::Sequence { .. }) {
-            action.parameters = self.0.keyring.lock(action.parameters);
+            action.parameters = self.0.keyring.try_lock(action.parameters)?;
+        }
+        if self.0.groups.has_level(Roster::LEVEL) {
+            requirements::activate_tags(&mut action).map_err(EntityError::bad_request)?;
         }
         check_instances(&action.limits, limits).map_err(EntityError::bad_request)?;
         whisp_containers::min_warm::of(&action).map_err(|error| EntityError::bad_request(error.to_string()))?;

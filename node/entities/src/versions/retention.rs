@@ -22,7 +22,7 @@ impl Entities {
     fn requested_versions(&self, action: &Action) -> Option<u8> {
         // An action that is older than the annotation may have any value under its name.
         let own = kept_by_annotation(&action.annotations).ok().flatten();
-        own.or((self.0.kept_versions > 0).then_some(self.0.kept_versions))
+        own.or((*self.0.kept_versions > 0).then_some(*self.0.kept_versions))
     }
 
     /// Deletes the oldest versions of an app until `new` fits into its namespace's quota, because a history that nobody

@@ -135,7 +135,7 @@ impl Call<'_> {
 
     /// Counts the CREATEs in progress too, this one included, so that concurrent ones cannot exceed a limit together.
     async fn check_limits(&self) -> Result<(), Failure> {
-        let (limits, namespace) = (self.context.limits, self.trigger.path.namespace.clone());
+        let (limits, namespace) = (*self.context.limits, self.trigger.path.namespace.clone());
         let (creating, deleted): (Vec<PendingRelease>, Vec<_>) = (self.context.changes.releases_of(&namespace))
             .into_iter()
             .partition(|release| matches!(release.stage, Stage::Creating { .. }));

@@ -7,7 +7,7 @@ pub const DEFAULT_APPS_DOMAIN: &str = "localhost";
 /// Leaves room for a label of 63 characters in a host name of 253.
 const MAX_APPS_DOMAIN: usize = 189;
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostNames {
     /// A result of [`parse_apps_domain`].
     pub apps_domain: String,

@@ -15,6 +15,7 @@ use protocol::{
         DeadLetter, DeadLetterPage, DeadLetterQuery, DeadLetterSize, PageStart, RetryOp, RetryReply, StoredPayload,
     },
 };
+use whisp_base::live::LiveSetting;
 use whisp_cluster::raft::{Groups, ProposeError};
 
 pub use self::document::DeadLetterDocument;
@@ -28,7 +29,7 @@ pub const PAGE: u32 = 200;
 #[derive(Clone)]
 pub struct DeadLetters {
     groups: Groups,
-    limit: DeadLetterSize,
+    limit: LiveSetting<DeadLetterSize>,
     purged: Counter,
     pub redriven: Counter,
     pub refusals: Counter,
@@ -36,7 +37,7 @@ pub struct DeadLetters {
 
 impl DeadLetters {
     /// Also registers the metrics. `limit` applies to each namespace.
-    pub fn register(groups: Groups, limit: DeadLetterSize, registry: &mut Registry) -> Self {
+    pub fn register(groups: Groups, limit: LiveSetting<DeadLetterSize>, registry: &mut Registry) -> Self {
         let (purged, redriven, refusals) = Default::default();
         let dead_letters = Self { groups, limit, purged, redriven, refusals };
         metrics::register(registry, dead_letters.clone());
@@ -44,7 +45,7 @@ impl DeadLetters {
     }
 
     pub fn limit(&self) -> DeadLetterSize {
-        self.limit
+        *self.limit
     }
 
     /// Reads at the shard's leader.

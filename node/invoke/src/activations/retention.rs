@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::command::{ShardOp, ShardReply};
-use whisp_base::{background, clock, test_hooks};
+use whisp_base::{background, clock, live::LiveSetting, test_hooks};
 use whisp_cluster::{peer_clocks, raft::Groups};
 
 const LOG_TARGET: &str = "node::activations::retention";
@@ -21,14 +21,20 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// At startup and then hourly, deletes the records of days that ended more than `retention` ago from the shards this
 /// node leads. Skips the round if peers disagree with the local clock: a clock years ahead would delete everything.
 pub async fn run(groups: Groups, retention: Duration) {
-    peer_clocks::serve(&groups);
+    peer_clocks::serve(groups.peers(), &tokio::runtime::Handle::current());
+    run_with(groups, retention.into()).await;
+}
+
+/// Like [`run`], with a `retention` that can change, on a node that already tells its peers the time.
+#[doc(hidden)]
+pub async fn run_with(groups: Groups, retention: LiveSetting<Duration>) {
     let interval = interval();
     loop {
         let others = peer_clocks::times_elsewhere(&groups).await;
         let now_ms = clock::unix_ms();
         match peer_clocks::is_right(now_ms, &others) {
             Some(true) => {
-                drop_before(&groups, first_kept_day(now_ms, retention)).await;
+                drop_before(&groups, first_kept_day(now_ms, *retention)).await;
                 expire_keys(&groups).await;
             }
             Some(false) => {

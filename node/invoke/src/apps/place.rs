@@ -234,9 +234,9 @@ impl Apps {
             let is_alone = self.0.scheduler.candidates(self.0.context.members.live().iter(), &target.action).is_empty();
             if is_alone || attempts.elapsed() >= PEER_TIMEOUT {
                 let kind = target.action.action.exec.kind();
-                return Some(Err(Failure::unavailable(format!(
-                    "No node that runs the kind '{kind}' took the request."
-                ))));
+                let obstacle = self.0.context.hosts(&target.action).obstacle();
+                let text = obstacle.unwrap_or_else(|| format!("No node that runs the kind '{kind}' took the request."));
+                return Some(Err(Failure::unavailable(text)));
             }
             attempts.pause().await;
         }

@@ -22,6 +22,7 @@ use super::{
 use crate::{
     FULL_PAUSE,
     activations::record,
+    context::PlacingGuard,
     job::{Job, never_ran, no_container, pool_key, queue_key, transaction},
     scheduler::{
         Offered, Owned, Scheduled, Source,
@@ -156,6 +157,11 @@ impl Dispatcher {
             let event = match effect {
                 Effect::Decide => self.decide().await,
                 Effect::Place(action) => Box::pin(self.place(&action)).await,
+                Effect::Acquire(action) if !self.is_allowed_here(&action) => {
+                    let reason =
+                        "The action was updated while it started, and its node lacks what the new version needs.";
+                    Event::Failed(never_ran(&self.job.work, &action, kinds::unplaceable(reason)).into())
+                }
                 Effect::Acquire(action) => {
                     // No other node may run the work, so this continues during shutdown.
                     let acquired = self.backlog.context.container_and_disk_space(&self.job.work, &action).await;
@@ -205,23 +211,28 @@ impl Dispatcher {
 
     /// Finds a container, however long it takes, or starts the work on a peer.
     async fn place(&mut self, action: &Arc<ResolvedAction>) -> Event<Session> {
-        let scheduler = &self.backlog.scheduler;
+        let (context, scheduler) = (&self.backlog.context, &self.backlog.scheduler);
+        let placing = context.placing.enter(queue_key(&self.job.work), action, context.hosts(action).cap());
         if !scheduler.runs_here(action) {
-            return self.place_on_peer(action).await;
+            return self.place_on_peer(action, &placing).await;
         }
-        match scheduler.schedule(&self.job, action, Source::Shard(self.as_owned()), None).await {
+        let scheduled = scheduler.schedule(&self.job, action, Source::Shard(self.as_owned()), None).await;
+        drop(placing);
+        match scheduled {
             Scheduled::Here(acquired) => self.hold(action, acquired).await,
             Scheduled::Outdated => Event::Waited,
             Scheduled::Left(_) => Event::Gone,
         }
     }
 
-    /// Offers work that this node does not run to peers, until one starts it or none is left that could.
-    async fn place_on_peer(&self, action: &Arc<ResolvedAction>) -> Event<Session> {
+    /// Offers work that this node does not run to peers, until one starts it or none has its kind. Work waits for a node
+    /// with its other requirements, because such nodes come and go.
+    async fn place_on_peer(&self, action: &Arc<ResolvedAction>, placing: &PlacingGuard<'_>) -> Event<Session> {
         let (backlog, job) = (&self.backlog, &self.job);
         let (context, scheduler) = (&backlog.context, &backlog.scheduler);
         let mut attempts = Attempts::new();
         while !context.is_stopping() {
+            placing.report(context.hosts(action).obstacle());
             match scheduler.start_elsewhere(self.as_owned(), job, action, None).await {
                 Offered::Started => break,
                 Offered::TimedOut => attempts = Attempts::new(),
@@ -244,6 +255,11 @@ impl Dispatcher {
             }
         }
         Event::Gone
+    }
+
+    fn is_allowed_here(&self, action: &ResolvedAction) -> bool {
+        let context = &self.backlog.context;
+        context.hosts(action).is_allowed_on(context.groups.node())
     }
 
     fn as_owned(&self) -> Owned {

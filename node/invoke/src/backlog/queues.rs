@@ -147,6 +147,10 @@ impl<W> Queues<W> {
         self.0.lock().len
     }
 
+    pub fn len_of(&self, key: &QueueKey) -> usize {
+        self.0.lock().queues.get(key).map_or(0, |queue| queue.waiting.recovered.len() + queue.waiting.new.len())
+    }
+
     /// Whether the action has queued work, which new work must not overtake.
     pub fn has_waiting(&self, key: &QueueKey) -> bool {
         self.0.lock().queues.get(key).is_some_and(|queue| !queue.waiting.is_empty())

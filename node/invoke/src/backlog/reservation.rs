@@ -20,6 +20,8 @@ use super::{
 };
 use crate::job::{QueueKey, pool_key, queue_key};
 
+/// Interval between checks of a queue whose action no live node can run.
+const UNPLACEABLE_INTERVAL: Duration = Duration::from_millis(250);
 /// A container serves one action's queue for this multiple of its startup time before it is released. Otherwise, when
 /// actions compete for memory, cold starts would cost more than the activations.
 const STARTS: u32 = 4;
@@ -106,7 +108,12 @@ impl Backlog {
 
     /// Requests containers as needed until the queue of `key` is empty.
     async fn watch(self: Arc<Self>, key: QueueKey) {
-        while let Look::Ask(more, again) = self.queues.look(&key, Instant::now()) {
+        let look = || match self.context.placing.obstacle(&key) {
+            // More requests would only use up those that other actions may make.
+            Some(_) => Look::Ask(0, Instant::now() + UNPLACEABLE_INTERVAL),
+            None => self.queues.look(&key, Instant::now()),
+        };
+        while let Look::Ask(more, again) = look() {
             (0..more).for_each(|_| self.request_container(key.clone()));
             tokio::select! {
                 biased;

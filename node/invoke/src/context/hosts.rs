@@ -1,8 +1,12 @@
-//! Decides which nodes may run an action: those that have its kind, enough memory, and a share of its `instances`.
+//! Decides which nodes may run an action: those that meet its requirements, and have its kind, enough memory, and a share
+//! of its `instances`.
+
+use std::sync::OnceLock;
 
 use protocol::{ByteSize, NodeId, command::AcceptedWork, entity::Exec, level::FeatureLevel};
+use whisp_admin_api::enumerate;
 use whisp_containers::{Lease, PoolKey, kinds::BUILTIN, min_warm, need::AdmissionTerms};
-use whisp_entities::resolved::ResolvedAction;
+use whisp_entities::{requirements::NodeRequirement, resolved::ResolvedAction};
 use whisp_transport::liveness::Member;
 
 use super::Context;
@@ -12,11 +16,12 @@ use crate::call_chain::CallChain;
 pub(crate) struct ActionHosts<'a> {
     context: &'a Context,
     action: &'a ResolvedAction,
+    has_preferred_node: OnceLock<bool>,
 }
 
 impl Context {
     pub fn hosts<'a>(&'a self, action: &'a ResolvedAction) -> ActionHosts<'a> {
-        ActionHosts { context: self, action }
+        ActionHosts { context: self, action, has_preferred_node: OnceLock::new() }
     }
 }
 
@@ -46,7 +51,50 @@ impl ActionHosts<'_> {
 
     /// The warm path. A capped action has none, because its shares change with the cluster.
     pub fn take_warm(&self, key: &PoolKey) -> Option<Lease> {
-        if self.cap().is_some() { None } else { self.context.pools.take_warm(key) }
+        let may_stay = self.cap().is_none() && self.suits_preference(self.context.groups.node());
+        may_stay.then(|| self.context.pools.take_warm(key))?
+    }
+
+    /// This node's part of a `min-warm` of `count`.
+    pub fn warm_share(&self, count: usize) -> usize {
+        let live = self.context.members.live();
+        let peers = live.iter().filter(|peer| !peer.load.draining && !self.is_unable(peer.node));
+        let own = (self.is_able_here() && !self.context.is_draining()).then(|| self.context.groups.node());
+        let nodes: Vec<NodeId> = peers.map(|peer| peer.node).chain(own).collect();
+        self.share(count, self.context.groups.node(), &nodes)
+    }
+
+    pub fn is_allowed_on(&self, node: NodeId) -> bool {
+        self.meets(&self.action.requirements.strict, node)
+    }
+
+    /// A sentence for users, if the action's requirements leave it without a live node.
+    pub fn obstacle(&self) -> Option<String> {
+        let (here, roster) = (self.context.groups.node(), self.context.groups.roster());
+        let (live, kinds) = (self.context.members.live(), self.context.members.peer_kinds());
+        let mut nodes: Vec<NodeId> = live.iter().map(|peer| peer.node).filter(|node| kinds.knows(*node)).collect();
+        if self.is_able_here() || nodes.iter().any(|peer| !self.is_unable(*peer)) {
+            return None;
+        }
+        nodes.push(here);
+        let mut needs: Vec<String> = Vec::new();
+        for requirement in &self.action.requirements.strict {
+            let before = nodes.len();
+            nodes.retain(|node| requirement.is_met_by(&roster, *node));
+            if nodes.is_empty() || nodes.len() < before && *requirement != NodeRequirement::RunsCode {
+                needs.push(requirement.to_string());
+            }
+            if nodes.is_empty() {
+                break;
+            }
+        }
+        // Otherwise only its kind or memory is missing, which have their own errors.
+        needs.first()?;
+        if !nodes.is_empty() {
+            needs
+                .extend([format!("the kind '{}'", self.action.action.exec.kind()), format!("{} MB", self.memory_mb())]);
+        }
+        Some(format!("No live node has {}, which {} needs.", enumerate(needs.into_iter()), self.action.full_name))
     }
 
     /// The terms on which this node admits `work`.
@@ -72,13 +120,43 @@ impl ActionHosts<'_> {
     }
 
     fn is_able_here(&self) -> bool {
-        self.has_kind_here() && (self.fits_here() || !self.fits_anywhere())
+        let here = self.context.groups.node();
+        self.is_equipped(here) && self.suits_preference(here)
     }
 
     fn is_unable(&self, peer: NodeId) -> bool {
-        let kinds = self.context.members.peer_kinds();
-        self.label().is_some_and(|kind| kinds.runs(peer, kind) == Some(false))
-            || kinds.is_smaller_than(peer, self.memory_mb()) && self.fits_anywhere()
+        !self.is_equipped(peer) || !self.suits_preference(peer)
+    }
+
+    fn is_equipped(&self, node: NodeId) -> bool {
+        let (has_kind, fits) = if node == self.context.groups.node() {
+            (self.has_kind_here(), self.fits_here())
+        } else {
+            let kinds = self.context.members.peer_kinds();
+            let lacks_kind = self.label().is_some_and(|kind| kinds.runs(node, kind) == Some(false));
+            (!lacks_kind, !kinds.is_smaller_than(node, self.memory_mb()))
+        };
+        has_kind && self.is_allowed_on(node) && (fits || !self.fits_anywhere())
+    }
+
+    /// Whether `node` has the preferred tags, or no node that takes work has.
+    fn suits_preference(&self, node: NodeId) -> bool {
+        let preferred = &self.action.requirements.preferred;
+        let find_preferred = || {
+            let live = self.context.members.live();
+            let peers = live.iter().filter(|peer| peer.load.takes_work()).map(|peer| peer.node);
+            let own = self.takes_work_here().then(|| self.context.groups.node());
+            peers.chain(own).any(|node| self.meets(preferred, node) && self.is_equipped(node))
+        };
+        self.meets(preferred, node) || !self.has_preferred_node.get_or_init(find_preferred)
+    }
+
+    fn meets(&self, requirements: &[NodeRequirement], node: NodeId) -> bool {
+        requirements.iter().all(|requirement| requirement.is_met_by(&self.context.groups.roster(), node))
+    }
+
+    fn takes_work_here(&self) -> bool {
+        !self.context.is_draining() && !self.context.is_impaired()
     }
 
     fn fits_here(&self) -> bool {
@@ -96,7 +174,7 @@ impl ActionHosts<'_> {
     }
 
     /// The action's `instances`, if they apply. Tasks and workers have no cap, and older releases would ignore one.
-    fn cap(&self) -> Option<usize> {
+    pub fn cap(&self) -> Option<usize> {
         let cap =
             self.action.action.limits.instances.filter(|cap| *cap > 0 && self.action.server_memory_mb.is_none())?;
         self.context.groups.has_level(FeatureLevel::INCARNATIONS).then_some(cap as usize)
@@ -108,15 +186,15 @@ impl ActionHosts<'_> {
 
     /// The cap is divided like `min-warm`, so a node's warm containers are within its share.
     fn share(&self, cap: usize, node: NodeId, nodes: &[NodeId]) -> usize {
-        min_warm::share(&self.action.action.fqn(), cap, node, nodes)
+        let roster = self.context.groups.roster();
+        min_warm::share_of(&self.action.action.fqn(), cap, node, nodes, |node| roster.zone(node))
     }
 
     /// The nodes that divide the cap. Nodes that take no work count only if there are no others.
     fn sharing_nodes(&self) -> Vec<NodeId> {
         let (context, live) = (self.context, self.context.members.live());
         let peers = self.able(live.iter()).into_iter().map(|peer| (peer.node, peer.load.takes_work()));
-        let takes_work = !context.is_draining() && !context.is_impaired();
-        let own = self.is_able_here().then(|| (context.groups.node(), takes_work));
+        let own = self.is_able_here().then(|| (context.groups.node(), self.takes_work_here()));
         let all: Vec<(NodeId, bool)> = peers.chain(own).collect();
         let has_willing = all.iter().any(|(_, is_willing)| *is_willing);
         all.into_iter().filter(|(_, is_willing)| *is_willing == has_willing).map(|(node, _)| node).collect()

@@ -27,7 +27,7 @@ use crate::{
     run::{self, Ending, Ran},
     scheduler::{
         Scheduled, Source, is_over,
-        kinds::{Attempts, Support, unsupported},
+        kinds::{Attempts, Support, unplaceable, unsupported},
     },
     start::{self, Facts, Verdict, Visibility},
     telemetry::in_this_transaction,
@@ -302,6 +302,10 @@ impl Invoker {
             match scheduler.support(action, &attempts).await {
                 Support::None => {
                     let record = never_ran(&job.work, action, unsupported(action));
+                    return Err(NotHere::Ended(Ok(context.end_without_run(&job.work, record))));
+                }
+                Support::Unplaceable(reason) => {
+                    let record = never_ran(&job.work, action, unplaceable(&reason));
                     return Err(NotHere::Ended(Ok(context.end_without_run(&job.work, record))));
                 }
                 _ if is_over(deadline) => return Err(NotHere::Accept),

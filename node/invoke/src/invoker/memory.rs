@@ -72,13 +72,17 @@ impl Invoker {
         }
         let (members, peers) = (&self.0.context.members, self.0.context.groups.peers());
         let mut nodes: Vec<NodeId> = members.live().iter().map(|member| member.node).collect();
-        nodes.retain(|node| members.conditions(*node).is_memory_short);
+        nodes
+            .retain(|node| members.conditions(*node).is_memory_short || members.conditions(*node).has_unplaceable_work);
         let answers = join_all(nodes.into_iter().map(|node| peers.call(node, &call, PEER_TIMEOUT))).await;
         // Without an answer, the task is shown as queued with no reason.
         answers.into_iter().find_map(|answer| answer.ok().flatten())
     }
 
     fn explain_wait_here(&self, ExplainWait(app): &ExplainWait) -> Option<String> {
+        if let Some(obstacle) = self.0.context.placing.obstacle(&(app.path.namespace.clone(), app.clone())) {
+            return Some(obstacle);
+        }
         let shortage = self
             .0
             .context

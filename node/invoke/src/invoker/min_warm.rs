@@ -6,7 +6,7 @@
 mod index;
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -17,7 +17,7 @@ use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},
     registry::Registry,
 };
-use protocol::{ActivationId, FullyQualifiedName, NodeId, command::AcceptedWork};
+use protocol::{ActivationId, FullyQualifiedName, command::AcceptedWork};
 use whisp_base::{background::loops::MIN_WARM, clock, metrics::list};
 use whisp_containers::{
     Lease, Need, PoolKey,
@@ -34,9 +34,6 @@ const LOG_TARGET: &str = "node::invoke::min_warm";
 /// Interval between reconciliations while any action has a minimum.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The nodes that take work, for each kind and memory limit in MB that an action with a minimum has.
-type Hosts = BTreeMap<(String, u64), Vec<NodeId>>;
-
 /// A minimum as an actor gets it.
 struct Target {
     need: Need,
@@ -47,10 +44,9 @@ struct Target {
 struct Reconciler {
     invoker: Invoker,
     index: Index,
-    hosts: Hosts,
-    /// The requests that their namespaces can run. Others, such as a deleted user's, get no share.
-    runnable: Vec<FullyQualifiedName>,
-    /// This node's shares, cut to the memory that minimums may use.
+    /// This node's shares of the requests that their namespaces can run. Others, such as a deleted user's, get none.
+    shares: Vec<(FullyQualifiedName, usize)>,
+    /// The shares, cut to the memory that minimums may use.
     granted: Vec<(FullyQualifiedName, usize)>,
     /// What the actors were told.
     targets: HashMap<PoolKey, Target>,
@@ -64,8 +60,7 @@ impl Invoker {
         let reconciler = Reconciler {
             invoker: self.clone(),
             index: Index::observe(&self.0.context.groups),
-            hosts: Hosts::new(),
-            runnable: Vec::new(),
+            shares: Vec::new(),
             granted: Vec::new(),
             targets: HashMap::new(),
             gauges: Family::default(),
@@ -102,16 +97,16 @@ impl Reconciler {
     async fn run(&mut self) {
         // A panic may have interrupted a round, so read and plan everything again.
         self.index.changes.request_full_pass();
-        self.runnable.clear();
+        self.shares.clear();
         self.granted.clear();
         loop {
             if self.index.requests.is_empty() && self.targets.is_empty() {
                 self.index.changes.changed().await;
             }
             let requests_changed = self.index.refresh().await;
-            let (hosts, runnable) = (self.current_hosts(), self.runnable_requests().await);
-            if requests_changed || hosts != self.hosts || runnable != self.runnable {
-                (self.hosts, self.runnable) = (hosts, runnable);
+            let shares = self.current_shares().await;
+            if requests_changed || shares != self.shares {
+                self.shares = shares;
                 self.plan();
             }
             self.tell_actors().await;
@@ -122,46 +117,26 @@ impl Reconciler {
         }
     }
 
-    async fn runnable_requests(&self) -> Vec<FullyQualifiedName> {
-        let mut runnable = Vec::new();
-        for name in self.index.requests.keys() {
-            let is_runnable = async {
-                let action = self.invoker.0.context.entities.action(name, None).await;
-                matches!(action, Ok(Some(action)) if self.invoker.warm_up_work(&action).is_some())
+    async fn current_shares(&self) -> Vec<(FullyQualifiedName, usize)> {
+        let context = &self.invoker.0.context;
+        let mut shares = Vec::new();
+        for (name, request) in &self.index.requests {
+            let share = async {
+                let action = context.entities.action(name, None).await.ok()??;
+                self.invoker.warm_up_work(&action)?;
+                Some(context.hosts(&action).warm_share(request.count))
             };
-            if MIN_WARM.isolate(name, is_runnable).await == Some(true) {
-                runnable.push(name.clone());
-            }
+            shares.extend(MIN_WARM.isolate(name, share).await.flatten().map(|share| (name.clone(), share)));
         }
-        runnable
-    }
-
-    fn current_hosts(&self) -> Hosts {
-        let members = self.invoker.members();
-        let (peers, kinds) = (members.live(), members.peer_kinds());
-        let own = (!self.invoker.0.context.is_draining()).then(|| self.invoker.0.context.groups.node());
-        let mut hosts = Hosts::new();
-        let own_mb = self.invoker.0.context.pools.memory_limit().as_mib();
-        for request in self.index.requests.values() {
-            let (kind, memory_mb) = (&request.kind, request.memory.as_mib());
-            hosts.entry((kind.clone(), memory_mb)).or_insert_with(|| {
-                let is_able =
-                    |node: &NodeId| kinds.runs(*node, kind) != Some(false) && !kinds.is_smaller_than(*node, memory_mb);
-                let able = peers.iter().filter(|peer| !peer.load.draining).map(|peer| peer.node).filter(is_able);
-                let fits = memory_mb <= own_mb || !kinds.any_has_memory(Some(kind), memory_mb);
-                able.chain(own.filter(|_| members.runs_here(kind) && fits)).collect()
-            });
-        }
-        hosts
+        shares
     }
 
     fn plan(&mut self) {
         let context = &self.invoker.0.context;
-        let demands = self.runnable.iter().map(|action| {
-            let request = &self.index.requests[action];
-            let hosts = &self.hosts[&(request.kind.clone(), request.memory.as_mib())];
-            let count = min_warm::share(action, request.count, context.groups.node(), hosts);
-            Demand { action: action.clone(), count, memory: request.memory }
+        let demands = self.shares.iter().map(|(action, count)| Demand {
+            action: action.clone(),
+            count: *count,
+            memory: self.index.requests[action].memory,
         });
         let demands: Vec<Demand> = demands.collect();
         let granted = min_warm::grant(&demands, context.pools.memory_limit());
@@ -211,7 +186,9 @@ impl Reconciler {
 
     fn target(&self, action: Arc<ResolvedAction>, count: usize) -> Option<Target> {
         let context = &self.invoker.0.context;
-        let work = self.invoker.warm_up_work(&action)?;
+        // The share is that of the newest version, and the version in service may have other requirements.
+        let is_allowed = context.hosts(&action).is_allowed_on(context.groups.node());
+        let work = self.invoker.warm_up_work(&action).filter(|_| is_allowed)?;
         let need = need(&context.pools, &work, &action);
         let warm_up = WarmUp { invoker: Arc::downgrade(&self.invoker.0), action, init_env: work.init_env };
         Some(Target { need, count, initializer: Arc::new(warm_up) })

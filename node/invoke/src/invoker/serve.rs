@@ -135,6 +135,7 @@ impl Invoker {
             is_memory_short: context.recent_shortage().is_some(),
             is_state_limited: space.last_free_bytes() < DiskLevels::new(space.min_free_bytes()).state,
             is_scratch_in_memory: context.pools.scratch_problem().is_some(),
+            has_unplaceable_work: !context.placing.obstacles().is_empty(),
             has_loop_panicked: background::recent_panics().is_some(),
             ..context.members.own_conditions()
         }

@@ -20,7 +20,7 @@ use std::{
 use parking_lot::Mutex;
 use protocol::{ActivationId, ByteSize, EntityName};
 use tokio::sync::{Notify, Semaphore};
-use whisp_base::task;
+use whisp_base::{live::LiveSetting, task};
 use whisp_cluster::raft::Groups;
 use whisp_containers::{app::OutputSink, logs::Stream};
 use whisp_entities::resolved::ResolvedAction;
@@ -42,7 +42,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 const CONCURRENT_SEARCHES: usize = 2;
 const DISK_SHORT: &str = "its disk is almost full";
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoreLimits {
     pub max_size: ByteSize,
     pub retention: Duration,
@@ -55,7 +55,7 @@ pub struct AppLogs(pub(super) Arc<Store>);
 #[derive(Debug)]
 pub(super) struct Store {
     pub dir: PathBuf,
-    limits: StoreLimits,
+    limits: LiveSetting<StoreLimits>,
     stamps: Stamps,
     /// By `NAMESPACE/NAME`. Never locked during I/O.
     logs: Mutex<BTreeMap<String, Arc<AppLog>>>,
@@ -90,7 +90,7 @@ impl AppLogs {
     ///
     /// # Errors
     /// If its files cannot be read.
-    pub fn open(dir: PathBuf, limits: StoreLimits) -> io::Result<Self> {
+    pub fn open(dir: PathBuf, limits: LiveSetting<StoreLimits>) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
         let store = Store {
             dir,

@@ -16,7 +16,7 @@ const ALL: ProcessFilter = ProcessFilter { process: None, task: None };
 const SERVER: ProcessLabel<'_> = ProcessLabel { version: "0.0.1", process: "web", task: None };
 
 fn open(dir: &Path, limits: StoreLimits) -> AppLogs {
-    AppLogs::open(dir.to_owned(), limits).unwrap()
+    AppLogs::open(dir.to_owned(), limits.into()).unwrap()
 }
 
 /// A container of `app` writes `output` and ends.

@@ -188,7 +188,7 @@ fn body(work: &AcceptedWork, action: &ResolvedAction, code: Code, mut env: Vec<(
     context("__OW_ACTION_VERSION", action.version.clone());
     context("__OW_ACTIVATION_ID", work.activation_id.to_string());
     context("__OW_TRANSACTION_ID", plain_id(&work.transaction_id).to_owned());
-    context("__OW_DEADLINE", (clock::unix_ms() + u64::from(stored.limits.timeout_ms)).to_string());
+    context("__OW_DEADLINE", (clock::system_ms() + u64::from(stored.limits.timeout_ms)).to_string());
     if web::Rules::of(stored) == web::Rules::Strict {
         context(web::STRICT_VARIABLE, "true".to_owned());
     }

@@ -17,12 +17,14 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::new(FULL_PAUSE, Duration::from_secs(1));
 
 /// Whether another node runs a kind.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Support {
     /// A live peer does.
     Live,
     /// A peer may, because its kinds are unknown.
     Unknown,
+    /// No live node meets the action's requirements, for this reason.
+    Unplaceable(String),
     None,
 }
 
@@ -59,13 +61,17 @@ impl Scheduler {
 
     /// Whether a peer runs `action`, which has been refused in all `attempts`.
     pub async fn support(&self, action: &ResolvedAction, attempts: &Attempts) -> Support {
-        if self.context.hosts(action).has_kind_here() {
+        let hosts = self.context.hosts(action);
+        if hosts.has_kind_here() && hosts.obstacle().is_none() {
             // This node has left it to a peer with more memory, or with a share of its instances.
             return Support::Live;
         }
         // Check this first: a node may publish its kinds in between.
         let may_learn = attempts.since.elapsed() < DISCOVERY_TIMEOUT && self.has_unknown_peer().await;
-        match self.context.members.peer_kinds().all().contains(label(action)) {
+        if let Some(reason) = hosts.obstacle() {
+            return if may_learn { Support::Unknown } else { Support::Unplaceable(reason) };
+        }
+        match hosts.has_kind_here() || self.context.members.peer_kinds().all().contains(label(action)) {
             true => Support::Live,
             false if may_learn => Support::Unknown,
             false => Support::None,
@@ -106,6 +112,11 @@ pub(crate) fn unsupported(action: &ResolvedAction) -> Response {
         action.action.exec.kind()
     );
     failure(ActivationStatus::DeveloperError, &text)
+}
+
+/// The response of an activation that cannot wait for a node that meets its requirements.
+pub(crate) fn unplaceable(reason: &str) -> Response {
+    failure(ActivationStatus::WhiskError, reason)
 }
 
 /// What a node gossips if it runs `action`.

@@ -49,7 +49,10 @@ impl WaitReasons {
         if context.groups.has_level(FeatureLevel::INCARNATIONS) {
             let live = context.members.live();
             let mut calls = Vec::new();
-            for peer in live.iter().filter(|peer| peer.load.queued > 0) {
+            for peer in live
+                .iter()
+                .filter(|peer| peer.load.queued > 0 || context.members.conditions(peer.node).has_unplaceable_work)
+            {
                 calls.push(context.groups.peers().call(peer.node, &call, PEER_TIMEOUT));
             }
             reasons.extend(join_all(calls).await.into_iter().flatten().flatten());
@@ -77,6 +80,12 @@ impl WaitReasons {
 }
 
 fn local(context: &Context, namespace: &EntityName) -> Vec<WaitReason> {
+    let unplaceable = context.placing.obstacles().into_iter().filter(|((caller, _), _)| caller == namespace);
+    let unplaceable = unplaceable.map(|((_, action), text)| WaitReason { action, is_server: false, text });
+    unplaceable.chain(in_pools(context, namespace)).take(MAX_REASONS_PER_NODE).collect()
+}
+
+fn in_pools(context: &Context, namespace: &EntityName) -> Vec<WaitReason> {
     if !context.pools.has_queue() {
         return Vec::new();
     }

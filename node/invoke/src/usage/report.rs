@@ -10,7 +10,7 @@ use protocol::{
     usage::{Totals, UsageKey, UsageQuery},
 };
 use whisp_admin_api::{Grouping, Prices, StoredState, UsageFigures, UsageReport, UsageRow};
-use whisp_base::clock;
+use whisp_base::{clock, live::LiveSetting};
 use whisp_cluster::raft::{Groups, ProposeError};
 
 use super::request::{Request, date};
@@ -33,13 +33,13 @@ pub enum UsageError {
 #[derive(Clone)]
 pub struct Reports {
     groups: Groups,
-    prices: Prices,
+    prices: LiveSetting<Prices>,
 }
 
 type GroupKey = (Option<u32>, Option<String>, Option<String>);
 
 impl Reports {
-    pub fn new(groups: Groups, prices: Prices) -> Self {
+    pub fn new(groups: Groups, prices: LiveSetting<Prices>) -> Self {
         Self { groups, prices }
     }
 
@@ -77,7 +77,7 @@ impl Reports {
             from: date(first_day).to_string(),
             to: date(last_day).to_string(),
             by,
-            prices: self.prices.clone(),
+            prices: Prices::clone(&self.prices),
             rows: grouped.into_iter().map(row).collect(),
             total: priced(&total, &self.prices),
             state,

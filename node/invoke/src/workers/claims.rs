@@ -1,9 +1,9 @@
 //! Which workers of one type a node claims. A claim lasts as long as its session, so a worker moves only if its node gives
-//! it up, is lost, or has two more than another.
+//! it up, is lost, or has two more than another, or if all are in one zone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::SessionId;
+use protocol::{NodeId, SessionId};
 
 /// A node that may take workers.
 pub(crate) struct Claimant<'a> {
@@ -15,6 +15,18 @@ pub(crate) struct Claimant<'a> {
     pub share: Option<usize>,
     /// Whether the other nodes have had time to claim their shares.
     pub takes_leftovers: bool,
+    /// The result of [`adds_second_zone`].
+    pub adds_zone: bool,
+}
+
+/// Whether there are several workers, all in one zone, and `node` is in another.
+pub(crate) fn adds_second_zone<'z>(
+    claims: &[Option<SessionId>],
+    node: NodeId,
+    zone_of: impl Fn(NodeId) -> Option<&'z str>,
+) -> bool {
+    let zones: Option<BTreeSet<&str>> = claims.iter().map(|claim| zone_of((*claim)?.node)).collect();
+    claims.len() > 1 && zones.zip(zone_of(node)).is_some_and(|(zones, own)| zones.len() == 1 && !zones.contains(own))
 }
 
 pub(crate) fn is_vacant(claim: Option<SessionId>, open: &BTreeSet<SessionId>) -> bool {
@@ -27,7 +39,8 @@ impl Claimant<'_> {
         let held = claims.iter().filter(|claim| **claim == Some(self.session)).count();
         let vacant: Vec<usize> = (0..claims.len()).filter(|index| is_vacant(claims[*index], self.open)).collect();
         let wanted = if vacant.is_empty() {
-            Vec::from_iter(self.share.and_then(|_| surplus(claims, held)))
+            let movable = surplus(claims, held).or(self.adds_zone.then_some(0));
+            Vec::from_iter(self.share.and(movable))
         } else {
             let missing = self.share.unwrap_or(0).saturating_sub(held);
             // One leftover at a time, so that the nodes with room take turns.
@@ -50,7 +63,6 @@ fn surplus(claims: &[Option<SessionId>], held: usize) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use protocol::NodeId;
     use whisp_containers::min_warm::share_of;
 
     use super::*;
@@ -59,6 +71,10 @@ mod tests {
 
     fn session(node: u64) -> SessionId {
         SessionId { node: NodeId(node), incarnation: 1 }
+    }
+
+    fn zone_of(node: NodeId) -> Option<&'static str> {
+        [None, Some("a"), Some("b")][node.0 as usize / 10]
     }
 
     fn held(claims: &Claims, node: u64) -> usize {
@@ -73,9 +89,11 @@ mod tests {
         for round in 0..100 {
             let before = starts;
             for &(node, room) in rooms {
-                let share = Some(share_of(&claims.len(), claims.len(), NodeId(node), &nodes));
+                let share = Some(share_of(&claims.len(), claims.len(), NodeId(node), &nodes, zone_of));
+                let adds_zone = adds_second_zone(claims, NodeId(node), zone_of);
                 let mut free = held(claims, node)..room;
-                let claimant = Claimant { session: session(node), open: &open, share, takes_leftovers: round > 0 };
+                let claimant =
+                    Claimant { session: session(node), open: &open, share, takes_leftovers: round > 0, adds_zone };
                 claimant.claim(claims, || free.next().inspect(|_| starts += 1).is_some());
             }
             if round > 0 && starts == before {
@@ -83,6 +101,14 @@ mod tests {
             }
         }
         panic!("the nodes keep moving workers: {claims:?}");
+    }
+
+    #[test]
+    fn one_worker_moves_when_a_second_zone_appears() {
+        let mut claims = vec![Some(session(10)), Some(session(11))];
+        assert_eq!(settle(&mut claims, &[(10, 9), (11, 9), (12, 9)]), 0);
+        assert_eq!(settle(&mut claims, &[(10, 9), (11, 9), (20, 9), (21, 9)]), 1);
+        assert_eq!(held(&claims, 20), 1);
     }
 
     #[test]
@@ -113,7 +139,8 @@ mod tests {
     fn a_node_without_a_share_takes_no_running_worker() {
         let open = [session(1), session(2)].into();
         let mut claims = vec![Some(session(1)); 4];
-        Claimant { session: session(2), open: &open, share: None, takes_leftovers: true }.claim(&mut claims, || true);
+        Claimant { session: session(2), open: &open, share: None, takes_leftovers: true, adds_zone: false }
+            .claim(&mut claims, || true);
         assert_eq!(held(&claims, 1), 4);
     }
 }

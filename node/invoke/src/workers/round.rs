@@ -13,7 +13,7 @@ use whisp_entities::scales::Scale;
 use super::{
     Worker, WorkerSpec,
     budget::WorkerBudget,
-    claims::{Claimant, is_vacant},
+    claims::{Claimant, adds_second_zone, is_vacant},
 };
 use crate::{context::Context, scheduler::Scheduler};
 
@@ -128,10 +128,14 @@ impl Round<'_> {
         let takes_leftovers = app.vacant_since.is_some_and(|since| since.elapsed() >= timeout);
         let mut nodes = self.able_peers(app);
         nodes.push(session.node);
+        let roster = context.groups.roster();
         for (worker_type, claims) in scale.workers.iter_mut().filter(|(name, _)| app.command(name).is_some()) {
             let key = (&app.spec.work.action, worker_type);
-            let share = has_share.then(|| min_warm::share_of(&key, claims.len(), session.node, &nodes));
-            Claimant { session, open, share, takes_leftovers }.claim(claims, || app.reserve(&mut self.claimed));
+            let share = has_share
+                .then(|| min_warm::share_of(&key, claims.len(), session.node, &nodes, |node| roster.zone(node)));
+            let adds_zone = adds_second_zone(claims, session.node, |node| roster.zone(node));
+            Claimant { session, open, share, takes_leftovers, adds_zone }
+                .claim(claims, || app.reserve(&mut self.claimed));
         }
     }
 

@@ -1,11 +1,17 @@
-//! The problems of a node that still serves, but is short of memory or disk space, or has had a panic.
+//! The problems of a node that still serves, but lacks memory, disk space, the right time or a place for its work, or has
+//! had a panic.
 
 use whisp_admin_api::{Audience, Problem, Severity};
 use whisp_base::background;
+use whisp_cluster::peer_clocks::ClockVerdict;
 use whisp_containers::disk_space::DiskLevels;
+use whisp_invoke::NodeDemand;
 use whisp_transport::liveness::Conditions;
 
-use super::{Diagnosis, LOOP_PANICKED, MEMORY_SHORT, SCRATCH_IN_MEMORY, STATE_LIMITED};
+use super::{
+    CLOCK_OFFSET, Diagnosis, LOOP_PANICKED, MEMORY_SHORT, SCRATCH_IN_MEMORY, STATE_LIMITED, UNPLACEABLE,
+    disagreements::span,
+};
 
 /// The details that a node knows only about itself.
 #[derive(Default)]
@@ -14,6 +20,8 @@ pub(super) struct Causes {
     state: Option<String>,
     scratch: Option<String>,
     panics: Option<String>,
+    clock: Option<String>,
+    placement: Option<String>,
 }
 
 impl Causes {
@@ -26,6 +34,15 @@ impl Causes {
             state: Some(format!("{} MB are free, and state needs {} MB", free >> 20, needed >> 20)),
             scratch: node.pools.scratch_problem(),
             panics: background::recent_panics(),
+            clock: match node.clocks.verdict() {
+                ClockVerdict::Wrong { ahead_ms } => Some(format!(
+                    "it is {} {}",
+                    span(ahead_ms.unsigned_abs()),
+                    if ahead_ms > 0 { "ahead" } else { "behind" }
+                )),
+                _ => None,
+            },
+            placement: NodeDemand(&node.invoker).obstacle(),
         }
     }
 
@@ -48,6 +65,15 @@ impl Causes {
         if conditions.is_scratch_in_memory {
             let fix = "correct the cause; until then, these files count against their containers' memory limits";
             add(SCRATCH_IN_MEMORY, "keeps temporary files in memory", self.scratch.as_deref(), fix);
+        }
+        if conditions.has_wrong_clock {
+            let fix = "synchronize its clock; until then it uses the cluster's time, and other nodes take its work";
+            add(CLOCK_OFFSET, "has a clock that differs from the cluster's", self.clock.as_deref(), fix);
+        }
+        if conditions.has_unplaceable_work {
+            let fix =
+                "start such a node, update the action, or end the work with `whisp activation cancel --all ACTION`";
+            add(UNPLACEABLE, "has accepted work that waits for a suitable node", self.placement.as_deref(), fix);
         }
         if conditions.has_loop_panicked {
             let fix =

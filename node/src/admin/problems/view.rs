@@ -31,6 +31,7 @@ struct Member {
     node: NodeId,
     name: String,
     is_removed: bool,
+    stores_data: bool,
     /// `None` if it is unreachable.
     conditions: Option<Conditions>,
 }
@@ -43,10 +44,18 @@ impl View {
         conditions: impl Fn(NodeId) -> Conditions,
     ) -> Result<Self, TableError> {
         let table = groups.node_table()?.value;
-        let members = table.0.iter().map(|entry| Member {
+        let roster = groups.roster();
+        // A compute node that is down leaves by itself.
+        let matters = |node: NodeId| {
+            roster.role(node).stores_data()
+                || reachable.contains(node)
+                || quorums.iter().any(|quorum| quorum.has_voter(node))
+        };
+        let members = table.0.iter().filter(|entry| matters(entry.node)).map(|entry| Member {
             node: entry.node,
             name: node_name(&table, entry.node),
             is_removed: entry.removed,
+            stores_data: roster.role(entry.node).stores_data(),
             conditions: reachable.contains(entry.node).then(|| conditions(entry.node)),
         });
         let leaderless = groups.report().into_iter().filter(|group| group.leader.is_none());
@@ -95,7 +104,11 @@ impl View {
 
     /// How to save every replica that is left.
     fn rescue(&self) -> String {
-        let survivors: Vec<&Member> = self.members.iter().filter(|member| member.conditions.is_some()).collect();
+        let survivors: Vec<&Member> = self
+            .members
+            .iter()
+            .filter(|member| member.conditions.is_some() && (member.stores_data || member.node == self.here))
+            .collect();
         let restore = "restore a new cluster from `whisp cluster backup FILE --offline --data-dir DIR";
         if survivors.len() <= 1 {
             return format!("stop this node and {restore}`");
@@ -182,6 +195,7 @@ mod tests {
             node: NodeId(id),
             name: format!("n{id}"),
             is_removed: false,
+            stores_data: true,
             conditions: (!down.contains(&id)).then(Conditions::default),
         };
         let quorum = |group, voters: &[u64]| {

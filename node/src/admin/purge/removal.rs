@@ -61,7 +61,7 @@ pub(super) async fn run(admin: &AdminState, namespace: &EntityName, who: &str) -
     let labels = survey::host_names(admin, namespace).await?;
     require_no_user(admin, namespace).await?;
     for label in labels {
-        match hosts::release(groups, &admin.host_names, &label).await {
+        match hosts::release(groups, &admin.host_names(), &label).await {
             Ok(()) | Err(HostError::Missing(_)) => {}
             Err(HostError::Taken(text)) => return Err(AdminError::refused(text)),
             Err(HostError::Other(error)) => return Err(error.into()),

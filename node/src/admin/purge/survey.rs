@@ -181,7 +181,7 @@ impl Survey {
     /// Below feature level 3, a shard cannot remove a namespace.
     async fn add_unpurgeable(&mut self, admin: &AdminState, records: u64) -> Result<(), ProposeError> {
         const UNTIL: &str = "readable by a later user until a purge after `whisp cluster finalize`";
-        let (groups, retention) = (&admin.nodes.groups, admin.status.config.activations.retention);
+        let (groups, retention) = (&admin.nodes.groups, admin.diagnosis.settings.current().activations.retention);
         self.kept("activation_records", Some(records), UNTIL);
         if groups.require(Feature::Usage).is_ok() {
             let (namespace, last_day) = (&self.leftovers.namespace, (clock::unix_ms() / DAY_MS) as u32);

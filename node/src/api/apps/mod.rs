@@ -41,6 +41,7 @@ use std::sync::Arc;
 
 use actix_web::{HttpRequest, HttpResponse};
 use protocol::{ByteSize, EntityName, FullyQualifiedName, TransactionId, app::ingress::AppAccess, messages};
+use whisp_base::live::LiveSetting;
 use whisp_entities::resolved::ResolvedAction;
 use whisp_gateway::AppHost;
 use whisp_invoke::{
@@ -58,7 +59,7 @@ pub(crate) struct AppService {
     pub apps: Apps,
     pub sites: Sites,
     /// The largest request body.
-    pub max_body: ByteSize,
+    pub max_body: LiveSetting<ByteSize>,
     /// Whether the responses of servers may be compressed.
     pub compresses: bool,
 }

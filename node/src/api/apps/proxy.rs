@@ -55,14 +55,14 @@ pub(super) async fn proxy(
     let client = ClientConnection::of(request);
     let begun = async {
         let content = Content::of(request.method(), request.headers()).map_err(ApiError::bad_request)?;
-        body.check_declared(service.max_body)?;
+        body.check_declared(*service.max_body)?;
         let throttle = incoming.state.invoker.throttle();
         let _permit = Admitted(throttle.admit_visitor(&report.target.owner).await.map_err(ApiError::from)?);
         let stream = (content == Content::WebSocket).then(|| service.apps.open_stream(&report.target)).transpose()?;
         let upload = content.has_body().then(|| Upload {
             body: body.stream(),
             is_chunked: content == Content::Chunked,
-            allowed: service.max_body,
+            allowed: *service.max_body,
         });
         let (exchange, head) = send(incoming, content, upload, &client, &mut report).await?;
         Ok::<_, Refusal>((exchange, head, stream))
@@ -148,7 +148,7 @@ async fn send(
 
 fn head(incoming: &Incoming<'_>, target: &Target, content: Content) -> Bytes {
     let request = incoming.request;
-    let deadline = (target.app.form == Form::Lambda).then(|| clock::unix_ms() + target.timeout().as_millis() as u64);
+    let deadline = (target.app.form == Form::Lambda).then(|| clock::system_ms() + target.timeout().as_millis() as u64);
     let (deadline, trace) =
         (deadline.map(|deadline| deadline.to_string()), current_trace().map(|trace| trace.to_string()));
     let added = [(DEADLINE, &deadline), (TRACEPARENT, &trace)]

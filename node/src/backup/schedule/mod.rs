@@ -88,6 +88,10 @@ impl Scheduler {
 
     /// Clears `is_new` once this process has claimed a backup, or has seen that none is needed.
     async fn claim(&self, is_new: &mut bool) -> anyhow::Result<Option<Claim>> {
+        // The directory may be on a disk that vanishes with a compute node.
+        if !self.node.labels.role.stores_data() {
+            return Ok(None);
+        }
         let groups = &self.source.groups;
         let Some(session) = groups.session().filter(|_| groups.has_level(FeatureLevel::APPLICATIONS)) else {
             return Ok(None);

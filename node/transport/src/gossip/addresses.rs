@@ -35,6 +35,10 @@ impl Addresses {
         true
     }
 
+    pub fn forget(&mut self, address: &str) {
+        self.discovered.retain(|known| known != address);
+    }
+
     /// Resolves all addresses, skipping those that fail.
     pub async fn resolve(&self) -> Vec<SocketAddr> {
         let found = join_all(self.seeds.iter().chain(&self.discovered).map(|address| resolve(address))).await;

@@ -11,20 +11,24 @@ pub struct Conditions {
     pub is_disk_short: bool,
     pub cannot_create_containers: bool,
     pub loses_packets: bool,
+    pub has_wrong_clock: bool,
     /// This and the following are only reported: the node still takes work.
     pub is_memory_short: bool,
     pub is_state_limited: bool,
     pub is_scratch_in_memory: bool,
     pub has_loop_panicked: bool,
+    pub has_unplaceable_work: bool,
 }
 
 impl Conditions {
-    fn by_name(&mut self) -> [(&'static str, &mut bool); 8] {
+    fn by_name(&mut self) -> [(&'static str, &mut bool); 10] {
         [
             ("drained", &mut self.is_drained),
             ("disk", &mut self.is_disk_short),
             ("containers", &mut self.cannot_create_containers),
             ("packet-loss", &mut self.loses_packets),
+            ("clock", &mut self.has_wrong_clock),
+            ("unplaceable", &mut self.has_unplaceable_work),
             ("memory", &mut self.is_memory_short),
             ("state", &mut self.is_state_limited),
             ("scratch", &mut self.is_scratch_in_memory),
@@ -57,6 +61,8 @@ mod tests {
             is_disk_short: true,
             cannot_create_containers: true,
             loses_packets: true,
+            has_wrong_clock: true,
+            has_unplaceable_work: true,
             is_memory_short: true,
             is_state_limited: true,
             is_scratch_in_memory: true,

@@ -22,6 +22,7 @@ struct Node {
     target: Option<Arc<Target>>,
     traffic: Arc<Traffic>,
     is_removed: bool,
+    has_left: bool,
     is_cut: bool,
 }
 
@@ -65,6 +66,7 @@ impl Directory {
         if node.is_removed || node.target.as_ref().is_some_and(|target| target.address == address) {
             return None;
         }
+        node.has_left = false;
         node.target.replace(Target::new(address, Some(id)))
     }
 
@@ -72,6 +74,13 @@ impl Directory {
     pub fn forget(&mut self, id: NodeId) -> Option<Arc<Target>> {
         let node = self.nodes.entry(id).or_default();
         node.is_removed = true;
+        node.target.take()
+    }
+
+    /// Drops a node's address until it is learned again.
+    pub fn release(&mut self, id: NodeId) -> Option<Arc<Target>> {
+        let node = self.nodes.get_mut(&id)?;
+        node.has_left = true;
         node.target.take()
     }
 
@@ -136,9 +145,10 @@ impl Directory {
         id.map(|id| Arc::clone(&self.nodes.entry(id).or_default().traffic)).unwrap_or_default()
     }
 
-    /// All other known nodes that have not been removed.
+    /// All other known nodes that have neither left nor been removed.
     pub fn members(&self) -> impl Iterator<Item = (NodeId, Option<&Arc<Target>>, &Traffic)> {
-        let members = self.nodes.iter().filter(|(id, node)| !node.is_removed && Some(**id) != self.me.node);
+        let members =
+            self.nodes.iter().filter(|(id, node)| !node.is_removed && !node.has_left && Some(**id) != self.me.node);
         members.map(|(id, node)| (*id, node.target.as_ref(), &*node.traffic))
     }
 

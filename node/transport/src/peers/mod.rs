@@ -285,6 +285,15 @@ impl Peers {
         self.0.refuse();
     }
 
+    /// Stops calling and reporting `node`, which has left but may rejoin.
+    #[doc(hidden)]
+    pub fn release(&self, node: NodeId) {
+        let former = self.0.directory.write().release(node);
+        if let Some(former) = former {
+            former.give_up(Some("the node has left the cluster"));
+        }
+    }
+
     pub fn address(&self, node: NodeId) -> Option<String> {
         self.0.directory.read().address(node)
     }

@@ -285,7 +285,7 @@ impl Drop for Staging {
 
 /// The time since the file was written. `None` if it is absent or dated in the future.
 pub(super) fn age(path: &Path) -> Option<Duration> {
-    whisp_base::clock::now().duration_since(path.metadata().ok()?.modified().ok()?).ok()
+    whisp_base::clock::system_now().duration_since(path.metadata().ok()?.modified().ok()?).ok()
 }
 
 /// Creates a directory whose mode does not depend on the umask.

@@ -12,6 +12,7 @@ use protocol::{
 use serde_json::json;
 use tokio::sync::mpsc;
 use whisp_base::task::boxed;
+use whisp_cluster::roster::Roster;
 use whisp_containers::backend::process::builds::{
     BuildError, BuildEvent, BuildLog, BuildOutput, BuildPermit, BuildRequest, Builder, Layering, PreparedBuild,
     QueuedBuild, StoredLayer,
@@ -109,7 +110,8 @@ impl Entities {
             tracing::info!(target: LOG_TARGET, action = %name, bytes, elapsed_ms, "built action");
             output
         };
-        let record = record_of(digest, &request, &prepared, &output);
+        let architecture = self.0.groups.has_level(Roster::LEVEL).then(|| std::env::consts::ARCH.to_owned());
+        let record = BuildRecord { architecture, ..record_of(digest, &request, &prepared, &output) };
         Ok(FinishedBuild { name, put, output, binary: request.form.is_some(), record, digests, prepared, permit })
     }
 

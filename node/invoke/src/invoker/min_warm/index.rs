@@ -9,16 +9,12 @@ use protocol::{ByteSize, FullyQualifiedName, app::processes, command::MetaKey, e
 use raft_store::MetaReader;
 use whisp_base::background::{self, Changes, PassError, WorkQueue, loops::MIN_WARM};
 use whisp_cluster::{entities::decode, raft::Groups};
-use whisp_containers::{
-    kinds::{BUILTIN, labels},
-    min_warm,
-};
+use whisp_containers::{kinds::BUILTIN, min_warm};
 
 /// What one action asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Request {
     pub count: usize,
-    pub kind: String,
     pub memory: ByteSize,
 }
 
@@ -101,6 +97,5 @@ fn request(name: &FullyQualifiedName, value: &[u8]) -> Option<Request> {
     let Ok(Entity::Action(action)) = decode(name, value) else { return None };
     let (count, kind) = (min_warm::of(&action).ok()?, action.exec.kind());
     let memory = ByteSize::mib(action.limits.memory_mb.into());
-    let label = labels::built_label(&action).unwrap_or_else(|| kind.to_owned());
-    (count > 0 && kind != BUILTIN).then_some(Request { count, kind: label, memory })
+    (count > 0 && kind != BUILTIN).then_some(Request { count, memory })
 }

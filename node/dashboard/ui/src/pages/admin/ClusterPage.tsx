@@ -98,6 +98,22 @@ function Totals({ overview }: { overview: Overview }) {
         hint={`largest lag: ${plural(lag, 'entry', 'entries')}`}
         tone={led < groups.length ? 'danger' : undefined}
       />
+      {nodes.length > 1 && <Tolerance overview={overview} />}
     </Stats>
+  );
+}
+
+function Tolerance({ overview }: { overview: Overview }) {
+  const { tolerated_failures: failures, tolerated_zones: spare, required_zones: needed } = overview;
+  const parts = ['can fail'];
+  if (spare.length > 0) parts.push(`or zone ${spare.join(' or ')}`);
+  if (needed.length > 0) parts.push(`but not zone ${needed.join(' or ')}`);
+  return (
+    <Stat
+      label="Fault tolerance"
+      value={plural(failures, 'node')}
+      hint={parts.join(', ')}
+      tone={failures === 0 || needed.length > 0 ? 'warning' : undefined}
+    />
   );
 }

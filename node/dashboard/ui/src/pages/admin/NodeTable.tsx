@@ -11,6 +11,7 @@ export function NodeTable({ overview }: { overview: Overview }) {
   const columns: Column<Member>[] = [
     { header: 'Name', cell: (node) => node.name, sortBy: (node) => node.name },
     { header: 'State', cell: (node) => <NodeState node={node} />, width: 120 },
+    ...(overview.nodes.some(labels) ? [{ header: 'Labels', cell: labels, sortBy: labels, secondary: true }] : []),
     { header: 'Running', cell: (node) => load(node, node.running), sortBy: (node) => node.running, ...number },
     { header: 'Queued', cell: (node) => load(node, node.queued), sortBy: (node) => node.queued, ...number },
     {
@@ -46,6 +47,10 @@ export function NodeTable({ overview }: { overview: Overview }) {
       />
     </Card>
   );
+}
+
+function labels({ role, zone, tags }: Member): string {
+  return [role !== 'all' && role, zone && `zone ${zone}`, ...tags].filter(Boolean).join(', ');
 }
 
 export function NodeState({ node }: { node: Member }) {

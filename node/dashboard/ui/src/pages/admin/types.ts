@@ -6,6 +6,11 @@ export interface Overview {
   node: number;
   /** Errors first. */
   problems: Problem[];
+  /** How many more nodes can fail while every group keeps its quorum. */
+  tolerated_failures: number;
+  /** Any one of these can fail. */
+  tolerated_zones: string[];
+  required_zones: string[];
   nodes: Member[];
   groups: Group[];
   upgrade: Upgrade;
@@ -23,6 +28,9 @@ export interface Member {
   id: number;
   name: string;
   address: string;
+  role: 'all' | 'compute' | 'data';
+  zone: string | null;
+  tags: string[];
   state: 'here' | 'live' | 'draining' | 'silent';
   api_addr: string;
   version: string;

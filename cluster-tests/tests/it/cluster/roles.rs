@@ -1,0 +1,108 @@
+//! Compute nodes come and go, and data nodes run no user code.
+
+use cluster_tests::{
+    apps::{self, Visitor},
+    archive::Zip,
+    cluster::{Cluster, RELAXED, with_config},
+    node::{Options, program},
+    wait,
+};
+use rustix::process::Signal;
+use serde_json::json;
+
+use super::fixture::*;
+use crate::state;
+
+fn with_eviction(size: usize) -> Cluster {
+    Cluster::start_like(program(), size, with_config(&format!("{RELAXED}[cluster]\nevict_after = '3s'\n")))
+}
+
+#[test]
+fn compute_nodes_hold_nothing_leave_by_themselves_and_rejoin() {
+    let mut cluster = with_eviction(1);
+    (0..2).for_each(|_| join_with(&mut cluster, &[COMPUTE]));
+    cluster.settle();
+    let [stable, killed, stopped] = &mut cluster.nodes[..] else { unreachable!() };
+    killed.api().put(&state::at("k"), &json!(1)).expect(200);
+    killed.kill();
+    stopped.stop();
+    assert!(!members(stable, "id").contains(&json!(3)));
+    assert_eq!(stable.api().get(&state::at("k")).expect(200), 1);
+    stable.api().put_action("echo", "nodejs:20", "echo", Default::default());
+
+    wait::until(TIMEOUT, "the silent node to be dropped", || members(stable, "id") == [1]);
+    let token = stable.command(&["token", "rotate"]);
+    for node in [killed, stopped] {
+        node.set_argument("--token", &token);
+        node.start_again();
+        node.api().invoke("echo", &json!({})).expect(200);
+    }
+    assert_eq!(members(stable, "id"), [1, 2, 3]);
+}
+
+#[test]
+fn a_data_node_answers_every_request_while_a_compute_node_builds_and_runs() {
+    let config = format!("{RELAXED}[containers]\nprewarm = []\n");
+    let mut cluster = Cluster::start_like(program(), 1, Options { config, ..Options::default() });
+    cluster.nodes[0].set_memory("0MB");
+    restart_with(&mut cluster.nodes[0], &[DATA]);
+    let api = cluster.nodes[0].api();
+    api.put_action("echo", "nodejs:default", "function main(args) { return args }", Default::default());
+    let queued = [(); 3].map(|()| api.fire("echo", &json!({})));
+    await_problem(&cluster.nodes[0], "unplaceable", "No live node has the role 'all' or 'compute'");
+    assert_eq!(cluster.nodes[0].metric("node_container_memory_wanted_bytes"), f64::from(3 * (256 << 20)));
+
+    join_with(&mut cluster, &[COMPUTE]);
+    assert_eq!(queued.map(|id| api.record(&id, TIMEOUT)["response"]["success"].take()), [true; 3]);
+    let code = Zip::default().file("index.js", 0o644, "exports.main = () => require('./made.json')").code();
+    let command = json!({ "key": "whisp-build", "value": { "command": "echo '{\"made\": 1}' > made.json" } });
+    let body = json!({ "exec": { "kind": "nodejs:default", "code": code }, "annotations": [command] });
+    let built = api.put("/actions/built?build=true&stream=true", &body).text;
+    assert!(built.contains(&format!(r#""architecture":"{}""#, std::env::consts::ARCH)), "{built}");
+    assert_eq!(api.invoke("built", &json!({})).expect(200)["response"]["result"]["made"], 1);
+    api.put("/actions/built", &body).expect(409);
+    apps::deploy(&api, "site", &apps::server(&[]));
+    let data = &cluster.nodes[0];
+    assert_eq!(Visitor::new(data.address(), "site").get("/").status(), 200);
+    assert!(!data.log().contains("built action") && !["echo", "built", "site"].iter().any(|name| has_run(data, name)));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_compute_node_that_was_paused_rejoins_without_a_restart() {
+        let mut cluster = with_eviction(1);
+        join_with(&mut cluster, &[COMPUTE]);
+        let [stable, paused] = &cluster.nodes[..] else { unreachable!() };
+        paused.signal(Signal::STOP);
+        wait::until(TIMEOUT, "the silent node to be dropped", || members(stable, "id") == [1]);
+        stable.api().put("/packages/missed", &json!({})).expect(200);
+        paused.signal(Signal::CONT);
+        wait::until(TIMEOUT, "the node to catch up", || paused.api().get("/packages/missed").status == 200);
+        assert_eq!(members(stable, "role"), ["all", "compute"]);
+    }
+
+    #[test]
+    fn a_role_changes_with_a_restart_unless_no_node_would_store_data() {
+        let mut cluster = with_eviction(1);
+        let founder = &mut cluster.nodes[0];
+        founder.api().put(&state::at("k"), &json!(1)).expect(200);
+        founder.stop();
+        set_variables(founder, &[COMPUTE]);
+        founder.launch();
+        assert_eq!(founder.ended(TIMEOUT).code(), Some(1));
+        assert!(founder.log().contains("no other member stores data"));
+        set_variables(founder, &[]);
+        founder.start_again();
+
+        join_with(&mut cluster, &[COMPUTE]);
+        restart_with(&mut cluster.nodes[1], &[DATA]);
+        cluster.settle();
+        restart_with(&mut cluster.nodes[0], &[COMPUTE]);
+        cluster.settle();
+        cluster.nodes[0].stop();
+        assert_eq!(members(&cluster.nodes[1], "role"), ["data"]);
+        assert_eq!(cluster.nodes[1].api().get(&state::at("k")).expect(200), 1);
+    }
+}
