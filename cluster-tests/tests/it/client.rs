@@ -6,6 +6,7 @@ mod api;
 mod client_only;
 mod connection;
 mod events;
+mod host_lists;
 mod other_hosts;
 mod packages;
 mod shell;

@@ -1,5 +1,6 @@
 //! Requests to the OpenWhisk API.
 
+pub(crate) mod hosts;
 mod invocation;
 mod reply;
 mod route;
@@ -9,6 +10,7 @@ pub(crate) mod web;
 use std::{
     fmt,
     io::{Cursor, Read},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -19,9 +21,11 @@ use reqwest::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
-use url::Url;
 
-use self::transport::Tls;
+use self::{
+    hosts::{ApiHost, HostList, Repeat},
+    transport::{NoResponse, Tls},
+};
 pub use self::{
     invocation::{Invocation, Lifecycle, Outcome},
     reply::Reply,
@@ -45,11 +49,11 @@ const MAX_LISTED: usize = 1_000_000;
 pub(crate) const ACTIVATION_ID: &str = "x-openwhisk-activation-id";
 const WAIT_REASON: &str = "x-whisp-wait-reason";
 
-/// A host and a key. Clones share their connections. Requests block, so do not make them in an async task.
+/// A host, or several of one cluster, and a key. Clones share their connections. Requests block, so do not make
+/// them in an async task.
 #[derive(Clone)]
 pub struct Client {
-    http: blocking::Client,
-    url: Url,
+    hosts: HostList,
     options: Options,
     idempotency_key: Option<String>,
     ordering_key: Option<String>,
@@ -80,9 +84,23 @@ pub(crate) struct OpenResponse {
     pub started: Instant,
 }
 
+/// A JSON body, which each attempt reads from its start.
+struct Upload<'a> {
+    json: Arc<[u8]>,
+    progress: Option<&'a Progress>,
+}
+
+impl Upload<'_> {
+    fn body(&self) -> Body {
+        let Some(progress) = self.progress else { return self.json.to_vec().into() };
+        progress.set_position(0);
+        Body::sized(progress.wrap_read(Cursor::new(Arc::clone(&self.json))), self.json.len() as u64)
+    }
+}
+
 impl Client {
     /// A client for `host`, such as `http://127.0.0.1:3233`, with the key `uuid:secret`. It reads no properties;
-    /// [`crate::Connection::client`] does.
+    /// [`crate::Connection::client`] does. With a comma-separated list, it fails over between the hosts.
     ///
     /// # Errors
     /// If `host` is not a URL.
@@ -94,11 +112,11 @@ impl Client {
             verbose: false,
             progress: true,
         };
-        Self::with_options(transport::parse_host(host)?, &Tls::default(), options)
+        Ok(Self::with_options(HostList::new(host, &Tls::default())?, options))
     }
 
-    pub(crate) fn with_options(url: Url, tls: &Tls, options: Options) -> Result<Self, Error> {
-        Ok(Self { http: transport::http_client(&url, tls)?, url, options, idempotency_key: None, ordering_key: None })
+    pub(crate) fn with_options(hosts: HostList, options: Options) -> Self {
+        Self { hosts, options, idempotency_key: None, ordering_key: None }
     }
 
     /// Sends `key` as the `Idempotency-Key` of this client's invocations and fires.
@@ -112,9 +130,20 @@ impl Client {
         Self { ordering_key: Some(key), ..self }
     }
 
-    /// The host's URL, without a trailing slash.
+    /// The URL of the host in use, without a trailing slash.
     pub fn host(&self) -> &str {
-        self.url.as_str().trim_end_matches('/')
+        self.hosts.current().base()
+    }
+
+    /// For a URL that is stored, and must not depend on which host answers.
+    #[doc(hidden)]
+    pub fn first_host(&self) -> &str {
+        self.hosts.all()[0].base()
+    }
+
+    /// All hosts, separated by commas.
+    pub(crate) fn host_list(&self) -> String {
+        self.hosts.all().iter().map(ApiHost::base).collect::<Vec<_>>().join(",")
     }
 
     /// `uuid:secret`.
@@ -124,7 +153,11 @@ impl Client {
 
     /// The URL of `route`.
     pub fn url(&self, route: &Route) -> String {
-        format!("{}/api{}{route}", self.host(), Route::new([self.options.api_version.as_str()]))
+        format!("{}{}", self.host(), self.path(route))
+    }
+
+    fn path(&self, route: &Route) -> String {
+        format!("/api{}{route}", Route::new([self.options.api_version.as_str()]))
     }
 
     /// Sends a request, with `json` as its body, and returns the response whatever its status.
@@ -132,7 +165,11 @@ impl Client {
     /// # Errors
     /// [`Error::Unreachable`]. The methods below also return [`Error::Api`] for a status other than 2xx.
     pub fn send(&self, method: Method, route: &Route, json: Option<Vec<u8>>) -> Result<Reply, Error> {
-        self.execute(method, &self.url(route), json.map(|json| (json.len() as u64, json.into())))
+        self.exchange(method, &self.path(route), json).map(|raw| self.reply(raw))
+    }
+
+    pub(crate) fn get_raw(&self, route: &Route) -> Result<RawReply, Error> {
+        self.exchange(Method::GET, &self.path(route), None)
     }
 
     pub fn get(&self, route: &Route) -> Result<Value, Error> {
@@ -161,16 +198,19 @@ impl Client {
     /// Like [`Self::put`], but returns when the response begins, whatever its status.
     pub(crate) fn start_put(&self, route: &Route, body: &impl Serialize) -> Result<OpenResponse, Error> {
         let json = to_json(body)?;
-        if json.len() < LARGE_UPLOAD {
-            return self.start(Method::PUT, &self.url(route), Some((json.len() as u64, json.into())));
+        let mut progress = None;
+        if json.len() >= LARGE_UPLOAD {
+            // A host that rejects the key closes the connection in mid-upload, which would hide the reason.
+            self.namespace()?;
+            let name = percent_encoding::percent_decode_str(route.path().rsplit('/').next().unwrap_or_default());
+            let label = format!("uploading {}", name.decode_utf8_lossy());
+            progress = Some(Progress::bytes(&label, Some(json.len() as u64), self.options.progress));
         }
-        // A host that rejects the key closes the connection in mid-upload, which would hide the reason.
-        self.namespace()?;
-        let name = percent_encoding::percent_decode_str(route.path().rsplit('/').next().unwrap_or_default());
-        let (label, length) = (format!("uploading {}", name.decode_utf8_lossy()), json.len() as u64);
-        let progress = Progress::bytes(&label, Some(length), self.options.progress);
-        let body = Body::sized(progress.wrap_read(Cursor::new(json)), length);
-        self.start(Method::PUT, &self.url(route), Some((length, body)))
+        let upload = Upload { json: json.into(), progress: progress.as_ref() };
+        self.hosts.send(Repeat::Never, |host| {
+            let open = self.start(host, Method::PUT, &self.path(route), Some(&upload))?;
+            Ok((open.response.status(), open))
+        })
     }
 
     pub fn post(&self, route: &Route, body: &impl Serialize) -> Result<Reply, Error> {
@@ -217,7 +257,7 @@ impl Client {
     /// Also returns the key's role, which only Whisp 0.3 and later report.
     #[doc(hidden)]
     pub fn namespace_and_role(&self) -> Result<(String, Option<String>), Error> {
-        let raw = self.exchange(Method::GET, &self.url(&Route::new(["namespaces"])), None)?;
+        let raw = self.get_raw(&Route::new(["namespaces"]))?;
         let role = raw.headers.get("x-whisp-role").and_then(|role| role.to_str().ok()).map(str::to_owned);
         let names: Vec<String> = self.reply(raw).success()?.json()?;
         let namespace = names.into_iter().next().ok_or_else(|| Error::Failed("The key has no namespace".to_owned()))?;
@@ -237,20 +277,30 @@ impl Client {
 
     /// The document at the host's root, with its `runtimes` and `limits`.
     pub fn host_info(&self) -> Result<Value, Error> {
-        self.execute(Method::GET, &format!("{}/", self.host()), None)?.success()?.json()
+        self.reply(self.exchange(Method::GET, "/", None)?).success()?.json()
     }
 
-    fn execute(&self, method: Method, url: &str, body: Option<(u64, Body)>) -> Result<Reply, Error> {
-        self.exchange(method, url, body).map(|raw| self.reply(raw))
+    fn exchange(&self, method: Method, path: &str, json: Option<Vec<u8>>) -> Result<RawReply, Error> {
+        // A second PUT would store another version or conflict with the first, and a second DELETE would get 404.
+        let is_safe = method == Method::GET || method == Method::POST && self.idempotency_key.is_some();
+        let upload = json.map(|json| Upload { json: json.into(), progress: None });
+        let raw = self.hosts.send(if is_safe { Repeat::Safe } else { Repeat::Never }, |host| {
+            let open = self.start(host, method.clone(), path, upload.as_ref())?;
+            Ok((open.response.status(), self.receive(host, open)?))
+        })?;
+        within_limit(raw)
     }
 
-    pub(crate) fn exchange(&self, method: Method, url: &str, body: Option<(u64, Body)>) -> Result<RawReply, Error> {
-        self.read_body(self.start(method, url, body)?)
-    }
-
-    fn start(&self, method: Method, url: &str, body: Option<(u64, Body)>) -> Result<OpenResponse, Error> {
+    fn start(
+        &self,
+        host: &ApiHost,
+        method: Method,
+        path: &str,
+        upload: Option<&Upload<'_>>,
+    ) -> Result<OpenResponse, NoResponse> {
+        let url = format!("{}{path}", host.base());
         let (user, password) = self.key().split_once(':').unwrap_or((self.key(), ""));
-        let mut request = self.http.request(method.clone(), url).header(ACCEPT, "application/json").timeout(TIMEOUT);
+        let mut request = host.http.request(method.clone(), &url).header(ACCEPT, "application/json").timeout(TIMEOUT);
         if !self.key().is_empty() {
             request = request.basic_auth(user, Some(password));
         }
@@ -263,29 +313,30 @@ impl Client {
         let has_option = |option: &str| method == Method::PUT && url.split(['?', '&']).any(|pair| pair == option);
         let (builds, streams) = (has_option("build=true"), has_option("stream=true"));
         let mut timeout = TIMEOUT;
-        if let Some((length, body)) = body {
-            timeout += Duration::from_secs(length / MIN_UPLOAD_RATE);
+        if let Some(upload) = upload {
+            timeout += Duration::from_secs(upload.json.len() as u64 / MIN_UPLOAD_RATE);
             let total = timeout + BUILD_TIMEOUT * u32::from(builds || streams);
-            request = request.header(CONTENT_TYPE, "application/json").timeout(total).body(body);
+            request = request.header(CONTENT_TYPE, "application/json").timeout(total).body(upload.body());
         }
         let started = Instant::now();
         // A node that builds unasked begins its response at once.
         let sent =
-            if streams && !builds { transport::send_within(&self.url, request, timeout)? } else { request.send() };
-        let response = sent.map_err(|error| transport::unreachable(&self.url, &error.without_url()))?;
-        Ok(OpenResponse { response, request: format!("{method} {}", url.split('?').next().unwrap_or(url)), started })
+            if streams && !builds { transport::send_within(&host.url, request, timeout)? } else { request.send() };
+        let response = sent.map_err(|error| NoResponse::of_request(&host.url, error))?;
+        Ok(OpenResponse { response, request: format!("{method} {}", url.split('?').next().unwrap_or(&url)), started })
     }
 
-    pub(crate) fn read_body(
-        &self,
-        OpenResponse { response, request, started }: OpenResponse,
-    ) -> Result<RawReply, Error> {
+    pub(crate) fn read_body(&self, open: OpenResponse) -> Result<RawReply, Error> {
+        within_limit(self.receive(self.hosts.current(), open)?)
+    }
+
+    /// Reads at most one byte more than a response may have.
+    fn receive(&self, host: &ApiHost, open: OpenResponse) -> Result<RawReply, NoResponse> {
+        let OpenResponse { response, request, started } = open;
         let (status, headers) = (response.status().as_u16(), response.headers().clone());
         let mut bytes = Vec::new();
         let read = response.take(MAX_RESPONSE_BYTES + 1).read_to_end(&mut bytes);
-        if read.map_err(|error| self.interrupted(&transport::root_cause(&error)))? as u64 > MAX_RESPONSE_BYTES {
-            return Err(Error::Failed(format!("The response exceeds {} MB; ask for less", MAX_RESPONSE_BYTES >> 20)));
-        }
+        read.map_err(|error| NoResponse::interrupted(&host.url, &transport::root_cause(&error)))?;
         let raw = RawReply { status, headers, body: bytes };
         self.trace(&request, started, &raw);
         Ok(raw)
@@ -300,7 +351,7 @@ impl Client {
     }
 
     pub(crate) fn interrupted(&self, cause: &str) -> Error {
-        transport::interrupted(&self.url, cause)
+        NoResponse::interrupted(&self.hosts.current().url, cause).into()
     }
 
     pub(crate) fn reply(&self, RawReply { status, headers, body }: RawReply) -> Reply {
@@ -322,6 +373,13 @@ impl fmt::Debug for Client {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Client").field("host", &self.host()).finish_non_exhaustive()
     }
+}
+
+fn within_limit(raw: RawReply) -> Result<RawReply, Error> {
+    if raw.body.len() as u64 > MAX_RESPONSE_BYTES {
+        return Err(Error::Failed(format!("The response exceeds {} MB; ask for less", MAX_RESPONSE_BYTES >> 20)));
+    }
+    Ok(raw)
 }
 
 fn to_json(body: &impl Serialize) -> Result<Vec<u8>, Error> {

@@ -5,7 +5,7 @@ use std::{env, fmt, path::PathBuf};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 
 use crate::{
-    Client, Error, Properties,
+    Client, Error, HostList, Properties,
     client::{
         Options,
         transport::{self, Tls},
@@ -30,7 +30,8 @@ pub struct Connection {
     /// Print the output as JSON
     #[arg(long)]
     pub json: bool,
-    /// URL of the API; HTTPS unless it starts with http:// [default: WHISK_APIHOST, .wskprops, the local node]
+    /// URL of the API, or several with commas; HTTPS unless it starts with http://
+    /// [default: WHISK_APIHOST, .wskprops, the local node]
     #[arg(long, value_name = "HOST", help_heading = HEADING)]
     pub apihost: Option<String>,
     /// Key of the namespace [default: WHISK_AUTH, .wskprops]
@@ -97,7 +98,7 @@ impl Connection {
     fn client_with(&self, settings: &Settings, (key, key_hint): (String, String)) -> Result<Client, Error> {
         let (api_version, verbose) = (settings.api_version.clone(), self.verbose || self.debug);
         let options = Options { key, key_hint, api_version, verbose, progress: !self.json };
-        Client::with_options(transport::parse_host(settings.host())?, &settings.tls, options)
+        Ok(Client::with_options(HostList::new(settings.host(), &settings.tls)?, options))
     }
 
     pub(crate) fn settings(&self) -> Result<Settings, Error> {
@@ -143,7 +144,7 @@ impl Settings {
             Some((key, source)) => {
                 Ok((key.clone(), format!("check the key in {source}, or set one with `whisp property set --auth KEY`")))
             }
-            None if transport::is_loopback(&transport::parse_host(self.host())?) => {
+            None if HostList::parse(self.host())?.iter().all(transport::is_loopback) => {
                 Ok((DEVELOPMENT_KEY.to_owned(), NO_KEY.to_owned()))
             }
             None => Err(Error::Usage(format!(
@@ -186,5 +187,6 @@ mod tests {
         assert_eq!(resolve(None).host(), DEFAULT_HOST);
         assert_eq!(resolve(None).credentials().unwrap().0, DEVELOPMENT_KEY);
         assert_eq!(resolve(Some("fn.test")).credentials().unwrap_err().exit_code(), 2);
+        assert_eq!(resolve(Some("localhost,fn.test")).credentials().unwrap_err().exit_code(), 2);
     }
 }

@@ -5,7 +5,7 @@
 //! | [`commands`] | the commands: their flags, requests and output |
 //! | `connection` | [`Connection`]: flags, environment and `.wskprops` select a host and a key |
 //! | `properties` | [`Properties`]: the `.wskprops` file |
-//! | `client` | [`Client`]: requests, paged listings, invocations and feeds |
+//! | `client` | [`Client`]: requests, failover, paged listings, invocations and feeds |
 //! | `name` | [`Name`] and [`Scope`]: qualified names |
 //! | [`source`] | a file, archive or folder becomes the code of an action |
 //! | `build` | asking the host to install and compile that code |
@@ -44,6 +44,8 @@ pub mod text;
 #[doc(hidden)]
 pub mod yaml;
 
+#[doc(hidden)]
+pub use self::client::hosts::HostList;
 pub use self::{
     client::{Client, Collection, Invocation, Lifecycle, Method, Outcome, Reply, Route},
     commands::Command,

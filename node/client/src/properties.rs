@@ -1,4 +1,6 @@
 //! The `.wskprops` file: lines of `NAME=value`, shared with `wsk`, `wskdeploy` and other OpenWhisk tools.
+//!
+//! Those tools read one host. So a list of hosts is stored on a line of its own, with its first entry in `APIHOST`.
 
 use std::{
     env,
@@ -7,9 +9,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{Error, platform, text};
+use crate::{Error, HostList, platform, text};
 
 const MAX_BYTES: u64 = 1 << 20;
+const HOST: &str = "APIHOST";
+const HOST_LIST: &str = "WHISP_HOSTS";
 
 /// The contents of a properties file. Saving keeps its comments and unknown names. Not `Debug`: it holds a key.
 #[derive(Clone, Default)]
@@ -52,6 +56,13 @@ impl Properties {
 
     /// The last value of `name`, such as `APIHOST`, unless it is empty.
     pub fn get(&self, name: &str) -> Option<&str> {
+        let value = self.stored(name)?;
+        // If another tool has changed the host, the list belongs to the previous cluster.
+        let extends_value = |list: &&str| name == HOST && HostList::entries(list).next() == Some(value);
+        self.stored(HOST_LIST).filter(extends_value).or(Some(value))
+    }
+
+    fn stored(&self, name: &str) -> Option<&str> {
         self.lines.iter().rev().find_map(|line| value_of(line, name)).filter(|value| !value.is_empty())
     }
 
@@ -65,13 +76,21 @@ impl Properties {
         }
         let position = self.lines.iter().position(|line| value_of(line, name).is_some());
         self.unset(name);
-        self.lines.insert(position.unwrap_or(self.lines.len()), format!("{name}={value}"));
+        let hosts: Vec<&str> = HostList::entries(value).filter(|_| name == HOST).collect();
+        if hosts.len() > 1 {
+            self.lines.push(format!("{HOST_LIST}={}", hosts.join(",")));
+        }
+        let position = position.unwrap_or(usize::MAX).min(self.lines.len());
+        self.lines.insert(position, format!("{name}={}", hosts.first().unwrap_or(&value)));
         Ok(())
     }
 
     /// Removes `name` in memory.
     pub fn unset(&mut self, name: &str) {
         self.lines.retain(|line| value_of(line, name).is_none());
+        if name == HOST {
+            self.unset(HOST_LIST);
+        }
     }
 
     /// Replaces the file atomically, with mode 600 on Unix. If it is a symbolic link, replaces the target.
@@ -159,6 +178,20 @@ mod tests {
         assert_eq!(fs::read_to_string(&target).unwrap(), "# mine\nAUTH=3\nOTHER=x\nAPIHOST=h\n");
         assert_eq!(target.metadata().unwrap().permissions().mode() & 0o777, 0o600);
         assert!(link.is_symlink());
+    }
+
+    #[test]
+    fn other_tools_find_one_host_and_can_replace_a_list() {
+        let mut properties = Properties::default();
+        properties.set("APIHOST", "a, b").unwrap();
+        assert_eq!(properties.lines, ["WHISP_HOSTS=a,b", "APIHOST=a"]);
+        assert_eq!(properties.get("APIHOST"), Some("a,b"));
+        for edited in ["c", "a,c"] {
+            properties.lines[1] = format!("APIHOST={edited}");
+            assert_eq!(properties.get("APIHOST"), Some(edited));
+        }
+        properties.set("APIHOST", "a").unwrap();
+        assert_eq!(properties.lines, ["APIHOST=a"]);
     }
 
     #[test]

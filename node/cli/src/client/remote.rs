@@ -9,16 +9,22 @@ use reqwest::{
 };
 use url::{Host, Url};
 use whisp_admin_api::{ADMIN_TOKEN_PREFIX, REMOTE_PREFIX};
+use whisp_client::HostList;
 
 use crate::{CliError, target::RemoteNode};
 
 const TOKEN_VARIABLE: &str = "WHISP_ADMIN_TOKEN";
+const EXPECTED: &str = "expected a URL such as https://fn.example.com";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the configured builder and the URL that precedes the admin routes.
 pub(super) fn configure(builder: ClientBuilder, node: &RemoteNode) -> Result<(ClientBuilder, String), CliError> {
-    let url = parse_url(&node.url).map_err(|reason| CliError::Usage(format!("--url: {reason}")))?;
+    let urls = parse_urls(&node.url).map_err(|reason| CliError::Usage(format!("--url: {reason}")))?;
     let headers = HeaderMap::from_iter([(AUTHORIZATION, authorization(node)?)]);
+    let url = match urls.as_slice() {
+        [only] => only.clone(),
+        _ => select(node)?,
+    };
     let builder = builder.default_headers(headers).connect_timeout(CONNECT_TIMEOUT);
     let builder = match &node.ca_file {
         // A proxy would see the token.
@@ -29,9 +35,20 @@ pub(super) fn configure(builder: ClientBuilder, node: &RemoteNode) -> Result<(Cl
     Ok((builder, format!("{}{REMOTE_PREFIX}", url.as_str().trim_end_matches('/'))))
 }
 
+fn select(node: &RemoteNode) -> Result<Url, CliError> {
+    HostList::select(&node.url, node.ca_file.clone()).map_err(|error| match error {
+        whisp_client::Error::Unreachable(message) => CliError::NoNode(message),
+        error => CliError::Usage(error.to_string()),
+    })
+}
+
+fn parse_urls(text: &str) -> Result<Vec<Url>, &'static str> {
+    let urls: Vec<Url> = HostList::entries(text).map(parse_url).collect::<Result<_, _>>()?;
+    if urls.is_empty() { Err(EXPECTED) } else { Ok(urls) }
+}
+
 /// A URL without a scheme means HTTPS, as it does for `wsk`.
 fn parse_url(text: &str) -> Result<Url, &'static str> {
-    const EXPECTED: &str = "expected a URL such as https://fn.example.com";
     let text = text.trim();
     let url = if text.contains("://") { Url::parse(text) } else { Url::parse(&format!("https://{text}")) };
     let url = url.map_err(|_| EXPECTED)?;
@@ -114,11 +131,11 @@ mod tests {
         ] {
             assert_eq!(parse_url(text).unwrap().as_str(), url);
         }
-        for text in ["http://fn.test", "http://10.0.0.1:3233", "http://localhost.fn.test"] {
-            assert!(parse_url(text).unwrap_err().contains("clear text"), "{text}");
+        for text in ["http://fn.test", "http://10.0.0.1:3233", "http://localhost.fn.test", "a.test,http://b.test"] {
+            assert!(parse_urls(text).unwrap_err().contains("clear text"), "{text}");
         }
         for text in ["", "ftp://fn.test", "https://a:b@fn.test", "https://fn.test/?a"] {
-            assert!(parse_url(text).unwrap_err().starts_with("expected a URL"), "{text}");
+            assert!(parse_urls(text).unwrap_err().starts_with("expected a URL"), "{text}");
         }
     }
 }

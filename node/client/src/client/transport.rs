@@ -12,8 +12,11 @@ use url::{Host, Url};
 
 use crate::{Error, text};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_PEM_BYTES: u64 = 4 << 20;
+const START_NODE: &str = "start a node with `whisp start`, or select another host with --apihost";
+const CHECK_HOST: &str = "check the host with `whisp property get --apihost`";
+const CHECK_NODES: &str = "check the addresses, and that the nodes are running";
 
 /// How an HTTPS connection is authenticated.
 #[derive(Debug, Clone, Default)]
@@ -26,14 +29,21 @@ pub(crate) struct Tls {
 }
 
 /// Parses an API host. Without a scheme it means HTTPS: plain HTTP is used only if it is written out.
-pub(crate) fn parse_host(text: &str) -> Result<Url, Error> {
+pub(super) fn parse_host(text: &str) -> Result<Url, Error> {
     let text = text.trim();
     let url = if text.contains("://") { Url::parse(text) } else { Url::parse(&format!("https://{text}")) };
     let is_plain = |url: &Url| url.username().is_empty() && url.password().or(url.query()).or(url.fragment()).is_none();
-    // The message leaves the text out, because a mistaken value may be a key.
-    url.ok().filter(|url| matches!(url.scheme(), "http" | "https") && is_plain(url)).ok_or_else(|| {
-        Error::Failed("The API host is not valid; write it like https://fn.example.com or http://127.0.0.1:3233".into())
-    })
+    url.ok().filter(|url| matches!(url.scheme(), "http" | "https") && is_plain(url)).ok_or_else(invalid_host)
+}
+
+/// The message leaves the text out, because a mistaken value may be a key.
+pub(super) fn invalid_host() -> Error {
+    Error::Failed("The API host is not valid; write it like https://fn.example.com or http://127.0.0.1:3233".into())
+}
+
+/// `url` without a trailing slash.
+pub(super) fn base(url: &Url) -> &str {
+    url.as_str().trim_end_matches('/')
 }
 
 pub(crate) fn is_loopback(url: &Url) -> bool {
@@ -99,41 +109,80 @@ pub(super) fn send_within(
     url: &Url,
     request: blocking::RequestBuilder,
     timeout: Duration,
-) -> Result<reqwest::Result<blocking::Response>, Error> {
+) -> Result<reqwest::Result<blocking::Response>, NoResponse> {
     let (sender, response) = mpsc::sync_channel(1);
     let spawned = thread::Builder::new().spawn(move || drop(sender.send(request.send())));
-    spawned.map_err(|error| Error::Failed(format!("Unable to start a thread: {error}")))?;
-    response.recv_timeout(timeout).map_err(|_| interrupted(url, "operation timed out"))
+    spawned.map_err(|error| NoResponse::unsent(format!("cannot start a thread: {error}"), "try again"))?;
+    response.recv_timeout(timeout).map_err(|_| NoResponse::interrupted(url, "operation timed out"))
 }
 
-/// Explains why a request to `url` got no response.
-pub(super) fn unreachable(url: &Url, error: &reqwest::Error) -> Error {
-    let (host, cause) = (url.as_str().trim_end_matches('/'), root_cause(error));
-    if !error.is_connect() {
-        return interrupted(url, &cause);
+/// Why one host gave no usable response.
+pub(super) struct NoResponse {
+    /// Names the host.
+    pub cause: String,
+    /// The user's next step.
+    pub step: String,
+    /// Whether the host may have received the request.
+    pub may_be_sent: bool,
+}
+
+impl NoResponse {
+    pub fn of_request(url: &Url, error: reqwest::Error) -> Self {
+        let error = error.without_url();
+        let (host, cause) = (base(url), root_cause(&error));
+        if !error.is_connect() {
+            return Self::interrupted(url, &cause);
+        }
+        let use_http = format!("if plain HTTP is intended, write {}", host.replacen("https", "http", 1));
+        let (cause, step) = if cause.contains("UnknownIssuer") {
+            ("its certificate is not trusted", "pass its CA with --ca-file (`whisp tls ca` prints a cluster's)")
+        } else if cause.contains("certificate") {
+            (cause.as_str(), "check the host name, --ca-file and --cert")
+        } else if cause.contains("InvalidContentType") {
+            ("it does not speak HTTPS", use_http.as_str())
+        } else if is_loopback(url) {
+            (cause.as_str(), START_NODE)
+        } else {
+            (cause.as_str(), CHECK_HOST)
+        };
+        Self::unsent(format!("cannot connect to {host}: {cause}"), step)
     }
-    let (cause, step) = if cause.contains("UnknownIssuer") {
-        ("its certificate is not trusted", "pass its CA with --ca-file (`whisp tls ca` prints a cluster's)".to_owned())
-    } else if cause.contains("certificate") {
-        (cause.as_str(), "check the host name, --ca-file and --cert".to_owned())
-    } else if cause.contains("InvalidContentType") {
-        ("it does not speak HTTPS", format!("if plain HTTP is intended, write {}", host.replacen("https", "http", 1)))
-    } else if is_loopback(url) {
-        (cause.as_str(), "start a node with `whisp start`, or select another host with --apihost".to_owned())
-    } else {
-        (cause.as_str(), "check the host with `whisp property get --apihost`".to_owned())
-    };
-    Error::Unreachable(format!("cannot connect to {host}: {cause}; {step}"))
+
+    /// A health check failed, so the request itself was not sent.
+    pub fn of_check(url: &Url, error: reqwest::Error) -> Self {
+        let failure = Self::of_request(url, error);
+        // The other steps correct a TLS setting, which applies to a list too.
+        let is_down = failure.may_be_sent || [START_NODE, CHECK_HOST].contains(&failure.step.as_str());
+        if is_down { Self::unsent(failure.cause, CHECK_NODES) } else { failure }
+    }
+
+    pub fn unavailable(url: &Url) -> Self {
+        Self::unsent(format!("{} is not ready", base(url)), CHECK_NODES)
+    }
+
+    /// The connection failed after it was established.
+    pub fn interrupted(url: &Url, cause: &str) -> Self {
+        let host = base(url);
+        if url.scheme() == "http" && cause.contains("invalid HTTP version") {
+            let step = format!("try {}", host.replacen("http", "https", 1));
+            return Self::unsent(format!("{host} does not speak plain HTTP"), &step);
+        }
+        Self {
+            cause: format!("no complete response from {host}: {cause}"),
+            step: "check whether the request took effect before repeating it".to_owned(),
+            may_be_sent: true,
+        }
+    }
+
+    fn unsent(cause: String, step: &str) -> Self {
+        Self { cause, step: step.to_owned(), may_be_sent: false }
+    }
 }
 
-/// The connection failed after the request may have been sent.
-pub(super) fn interrupted(url: &Url, cause: &str) -> Error {
-    let host = url.as_str().trim_end_matches('/');
-    Error::Unreachable(if url.scheme() == "http" && cause.contains("invalid HTTP version") {
-        format!("{host} does not speak plain HTTP; try {}", host.replacen("http", "https", 1))
-    } else {
-        format!("no complete response from {host}: {cause}; check whether the request took effect before repeating it")
-    })
+impl From<NoResponse> for Error {
+    fn from(NoResponse { cause, step, .. }: NoResponse) -> Self {
+        Self::Unreachable(format!("{cause}; {step}"))
+    }
 }
 
 pub(super) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {

@@ -7,7 +7,7 @@ use reqwest::{
     header::{CONTENT_TYPE, HeaderMap},
 };
 
-use super::{Client, Route, transport};
+use super::{ApiHost, Client, NoResponse, Repeat, Route, transport};
 use crate::{Error, output};
 
 /// The host ends a stream at its action's timeout. This only covers a host that has vanished.
@@ -30,21 +30,30 @@ impl Client {
     /// # Errors
     /// [`Error::Unreachable`].
     pub(crate) fn call_web(&self, web: WebRequest) -> Result<WebResponse, Error> {
-        let (method, url) = (if web.json.is_some() { Method::POST } else { Method::GET }, self.url(&web.route));
-        let mut request = self.http.request(method.clone(), &url).timeout(TIMEOUT);
+        // Even a GET runs the action.
+        self.hosts.send(Repeat::Never, |host| {
+            let response = self.start_web(host, &web)?;
+            Ok((response.status(), WebResponse(response)))
+        })
+    }
+
+    fn start_web(&self, host: &ApiHost, web: &WebRequest) -> Result<blocking::Response, NoResponse> {
+        let method = if web.json.is_some() { Method::POST } else { Method::GET };
+        let url = format!("{}{}", host.base(), self.path(&web.route));
+        let mut request = host.http.request(method.clone(), &url).timeout(TIMEOUT);
         if web.sends_key {
             let (user, password) = self.key().split_once(':').unwrap_or((self.key(), ""));
             request = request.basic_auth(user, Some(password));
         }
-        if let Some(json) = web.json {
+        if let Some(json) = web.json.clone() {
             request = request.header(CONTENT_TYPE, "application/json").body(json);
         }
-        let sent = request.headers(web.headers).send();
-        let response = sent.map_err(|error| transport::unreachable(&self.url, &error.without_url()))?;
+        let sent = request.headers(web.headers.clone()).send();
+        let response = sent.map_err(|error| NoResponse::of_request(&host.url, error))?;
         if self.options.verbose {
             output::stderr_line(&format!("{method} {url}: {}", response.status().as_u16()));
         }
-        Ok(WebResponse(response))
+        Ok(response)
     }
 }
 

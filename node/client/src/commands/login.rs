@@ -56,7 +56,7 @@ impl Login {
             )));
         }
         let client = self.connection.anonymous_client()?;
-        let flags = Connection { apihost: Some(client.host().to_owned()), ..self.connection.clone() };
+        let flags = Connection { apihost: Some(client.host_list()), ..self.connection.clone() };
         property::store(&mut file, &flags, None)?;
 
         let mut issued = self.sign_in(&client).map_err(|error| error.context("Unable to sign in"))?;
@@ -109,7 +109,7 @@ pub fn logout(connection: &Connection) -> Result<(), Error> {
     match post(&client, "logout", &json!({})) {
         Ok(_) => {}
         // The sign-in has ended already.
-        Err(error) if error.status() == Some(401) && is_saved && file.get("APIHOST") == Some(client.host()) => {}
+        Err(error) if error.status() == Some(401) && is_saved && file.get("APIHOST") == Some(&client.host_list()) => {}
         Err(error) => return Err(error.context("Unable to sign out")),
     }
     if is_saved {

@@ -9,7 +9,7 @@ use clap::Arg;
 use serde_json::{Value, json};
 
 use crate::{
-    Connection, DEFAULT_NAMESPACE, Error, Properties, Route,
+    Connection, DEFAULT_NAMESPACE, Error, HostList, Properties, Route,
     client::transport,
     output::{self, bold},
     platform,
@@ -148,8 +148,8 @@ pub(super) fn program() -> &'static str {
 fn checked(flag: &str, value: &str) -> Result<String, Error> {
     match flag {
         "apihost" => {
-            let url = transport::parse_host(value)?;
-            if url.scheme() == "http" && !transport::is_loopback(&url) {
+            let urls = HostList::parse(value)?;
+            if urls.iter().any(|url| url.scheme() == "http" && !transport::is_loopback(url)) {
                 output::warning("with http:// the key crosses the network unencrypted; prefer https://");
             }
         }

@@ -10,7 +10,7 @@ use protocol::kv::{MAX_VALUE_BYTES, check_key};
 use serde_json::{Value, json};
 
 use super::{activation::time::parse_duration, api::reports::cell};
-use crate::{Connection, DEFAULT_NAMESPACE, Error, Route, client::Method, output};
+use crate::{Connection, DEFAULT_NAMESPACE, Error, Route, output};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -96,7 +96,7 @@ pub fn run(command: Command) -> Result<(), Error> {
 impl Key {
     fn get(&self) -> Result<(), Error> {
         let client = self.connection.client()?;
-        let response = client.exchange(Method::GET, &client.url(&self.route()), None)?;
+        let response = client.get_raw(&self.route())?;
         if response.status != 200 {
             return Err(client.reply(response).error());
         }

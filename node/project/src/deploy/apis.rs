@@ -69,7 +69,7 @@ impl Planner<'_> {
         let warnings = foreign_targets(document, &host.namespace);
         self.warnings.extend(warnings.into_iter().map(|warning| entity.at.problem(warning).to_string()));
         let mut document = document.clone();
-        swagger::retarget(&mut document, "_", &host.namespace, host.client.host());
+        swagger::retarget(&mut document, "_", &host.namespace, host.client.first_host());
         document[SWAGGER_MARKER] = json!(marker);
         let details = self.stored_document(&entity.name)?.map(|stored| {
             let has_same_operations = swagger::operations(stored).count() == swagger::operations(&document).count();
@@ -103,7 +103,7 @@ impl Planner<'_> {
             Some(document) => Some(document.clone()),
             None => self.stored_document(base_path)?.cloned(),
         };
-        match whisp_api_spec::preview(apidoc, response, &host.namespace, host.client.host(), before) {
+        match whisp_api_spec::preview(apidoc, response, &host.namespace, host.client.first_host(), before) {
             Ok(after) => drop(self.previews.insert(base_path.to_owned(), after)),
             Err(cause) if host.has_whisp_gateway()? => {
                 self.problems.push(entity.at.problem(format!("the gateway would refuse `{}`: {cause}", entity.name)));
