@@ -2,7 +2,7 @@
 //!
 //! | Module | Job |
 //! | --- | --- |
-//! | `settings`, `processes`, `environment` | What the user says about the app, and its variables |
+//! | `settings`, `processes`, `tags`, `environment` | What the user says about the app, and its variables |
 //! | `upload` | Which files go into the archive |
 //! | `bundle` | Plans with `whisp-plan` and zips, without a host |
 //! | `fit`, `local_go` | Adapt a bundle to a host that cannot execute its plan |
@@ -35,6 +35,7 @@ mod scale;
 pub(crate) mod schedule;
 pub(crate) mod settings;
 mod site_rules;
+pub(crate) mod tags;
 pub(crate) mod tasks;
 #[cfg(test)]
 mod tests;

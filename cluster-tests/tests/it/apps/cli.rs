@@ -1,6 +1,7 @@
 //! `whisp app`, and apps in `whisp deploy`, `export` and `dev`. Detection has unit tests.
 
 mod operating;
+mod tags;
 
 use std::fs;
 

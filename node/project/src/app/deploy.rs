@@ -32,6 +32,7 @@ use super::{
     release::Release,
     rollout,
     settings::Settings,
+    tags::TagFlags,
 };
 use crate::{
     Error,
@@ -98,6 +99,8 @@ pub struct Arguments {
     /// Containers that stay ready without requests
     #[arg(long, value_name = "N", help_heading = LIMITS)]
     min_warm: Option<u32>,
+    #[command(flatten)]
+    tags: TagFlags,
     #[command(flatten)]
     connection: Connection,
 }
@@ -241,6 +244,7 @@ impl Arguments {
             note(&format!("Left out by .gitignore: {}.", bundle.ignored));
         }
         bundle.warnings.iter().for_each(output::warning);
+        self.tags.warning(bundle).into_iter().for_each(output::warning);
         if MANIFESTS.iter().any(|file| self.path().join(file).is_file()) {
             output::warning("this command does not read the folder's manifest; `whisp deploy` does");
         }
@@ -328,8 +332,10 @@ impl Arguments {
         let min_warm = self.min_warm.filter(|_| has_server);
         annotations.extend(min_warm.map(|count| (MIN_WARM.to_owned(), json!(count))));
         annotations.extend(secrets.map(|names| (SECRETS.to_owned(), json!(names))));
+        annotations.extend(self.tags.annotation());
         let (exec, mut removed) = (bundle.exec(), bundle.absent_annotations());
         removed.extend((!has_server).then_some(MIN_WARM));
+        removed.extend(self.tags.removed_annotation());
         let annotations: Value =
             annotations.into_iter().map(|(key, value)| json!({ "key": key, "value": value })).collect();
         let limits = self.limits().into_iter().filter_map(|(member, limit)| Some((member.to_owned(), json!(limit?))));

@@ -17,7 +17,7 @@ use whisp_client::{
 };
 
 use self::status::items;
-use super::{hosts::Hosts, ingress, is_app, own_name, schedule};
+use super::{hosts::Hosts, ingress, is_app, own_name, schedule, tags};
 use crate::{
     Error,
     host::{self, Host, Stored},
@@ -82,6 +82,7 @@ pub(super) fn get(target: &Target) -> Result<(), Error> {
     app["limits"] = stored.limits.clone();
     app["minWarm"] = annotations.get(MIN_WARM).cloned().unwrap_or(json!(0));
     app["secrets"] = annotations.get(SECRETS).cloned().unwrap_or(json!([]));
+    app["tags"] = json!(tags::of(&annotations).unwrap_or_default());
     app["buildSecrets"] = build::secrets_in(annotations.get(PLAN_ANNOTATION)).collect();
     let toolchains = annotations.get(BUILT_ANNOTATION).and_then(|built| built["toolchains"].as_array());
     let brief = |pinned: &Value| json!({ "tool": pinned["tool"], "version": pinned["version"] });
@@ -150,6 +151,8 @@ fn print_summary(name: &str, app: &Value, image: Option<&str>) -> Result<(), Err
         ]);
         let cap = limits["instances"].as_u64().filter(|cap| *cap > 0);
         rows.extend(cap.map(|cap| ("instances", format!("at most {cap}"))));
+        let tags: Vec<String> = items("tags").map(cell).collect();
+        rows.extend((!tags.is_empty()).then(|| ("tags", joined(tags))));
     }
     for (label, value) in rows {
         output::line(&format!("{} {value}", bold(&format!("{label:10}"))))?;

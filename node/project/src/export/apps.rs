@@ -21,7 +21,7 @@ use whisp_plan::{
 use super::{Exporter, values::set_build_secrets};
 use crate::{
     EntityKind, Error,
-    app::{hosts::Hosts, ingress, processes, settings::check_variable},
+    app::{hosts::Hosts, ingress, processes, settings::check_variable, tags},
     host::{Parameter, Stored},
     manifest::{as_text, escape},
     project::{LIMITS, split_package},
@@ -67,6 +67,10 @@ impl Exporter<'_> {
         }
         if has_web && !ingress.https_redirect {
             entry.set("https-redirect", false);
+        }
+        if let Some(required) = tags::of(&annotations) {
+            entry.set("tags", required.iter().map(|tag| escape(tag)).collect::<Vec<_>>());
+            stored.annotations.retain(|annotation| annotation.key != tags::ANNOTATION);
         }
         entry.section("schedules", super::schedules::of_app(self.host, name)?);
 

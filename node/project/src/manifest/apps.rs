@@ -14,7 +14,7 @@ use protocol::{
         processes,
     },
 };
-use serde_json::Value;
+use serde_json::{Map, Value};
 use whisp_client::build::{BUILD_ANNOTATION, NOTHING_TO_BUILD, PLAN_ANNOTATION};
 use whisp_plan::paths::INDEX;
 
@@ -24,6 +24,7 @@ use crate::{
         bundle::{AppSource, Bundle},
         hosts,
         settings::{self, Settings},
+        tags,
     },
     project::{Action, App, Entity, Input, Inputs, Spec, in_package},
     yaml::{Entry, Node, plain_value},
@@ -58,6 +59,7 @@ pub(super) const APP_KEYS: &[&str] = &[
     "access",
     "https-redirect",
     "schedules",
+    "tags",
     "limits",
     "annotations",
     "description",
@@ -94,6 +96,7 @@ impl Reader<'_> {
             }
         }
         self.secrets(fields.get("secrets"), &mut annotations);
+        let required_tags = self.tags(fields.get("tags"), &mut annotations);
         let build_secrets = self.build_secrets(fields.get("build-secrets"));
         let ingress = self.ingress(&fields);
         // The client of release 0.4 exports it beside `access`.
@@ -135,6 +138,7 @@ impl Reader<'_> {
                     bundle.warnings.push(warning);
                     annotations.remove(MIN_WARM);
                 }
+                bundle.warnings.extend(tags::warning(&required_tags, &bundle).map(str::to_owned));
                 let has_hosts = app.hosts.as_ref().is_some_and(|hosts| !hosts.is_empty());
                 if !bundle.has_web() && (has_hosts || annotations.contains_key(MIN_WARM)) {
                     return Err("an app without a web process takes no `hosts` or `min-warm`".to_owned());
@@ -250,6 +254,17 @@ impl Reader<'_> {
         }
     }
 
+    fn tags(&mut self, node: Option<&Node>, annotations: &mut Map<String, Value>) -> Vec<String> {
+        let Some(node) = node else { return Vec::new() };
+        let parse = |text: &str| tags::parse(text).ok();
+        let items = Self::items(Some(node)).iter();
+        let required: Vec<String> = items.filter_map(|item| self.parsed(Some(item), tags::EXPECTED, parse)).collect();
+        if annotations.insert(tags::ANNOTATION.to_owned(), required.clone().into()).is_some() {
+            self.error(&node.at, format!("`tags` sets the annotation `{}`; remove one of the two", tags::ANNOTATION));
+        }
+        required
+    }
+
     fn hosts(&mut self, node: Option<&Node>) -> Option<Vec<String>> {
         let expected = "a label such as `shop` or a domain such as `shop.example.com`; `hosts: []` gives the app none";
         let parse = |text: &str| hosts::label_or_domain(text).ok().filter(|_| !plain_value(text).is_boolean());
@@ -272,6 +287,6 @@ pub(crate) fn with_keys(message: &str) -> String {
     ];
     let message = flags.into_iter().fold(message.to_owned(), |message, (flag, key)| message.replace(flag, key));
     // A message may quote a command such as `cargo build --release` or `gunicorn --workers 2`.
-    let keys = APP_KEYS.iter().filter(|key| !["web", "release", "workers", "access"].contains(key));
+    let keys = APP_KEYS.iter().filter(|key| !["web", "release", "workers", "access", "tags"].contains(key));
     keys.fold(message, |message, key| message.replace(&format!(" --{key}"), &format!(" `{key}`")))
 }
