@@ -49,6 +49,11 @@ install_mosquitto() {
   try_packages mosquitto-clients || return 0
 }
 
+install_keepalived() {
+  install_without_service keepalived
+  try_packages curl || return 0
+}
+
 install_registry() {
   install_without_service docker-registry
 }

@@ -172,6 +172,8 @@ mod cluster {
 }
 
 mod slow {
+    mod keepalived;
+
     use cluster_tests::cluster::USUAL;
 
     use super::*;
