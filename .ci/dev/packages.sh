@@ -18,6 +18,7 @@ has_package() { # NAME
     golang-go) have go ;;
     iproute2) have ip ;;
     libclang-dev) has_libclang ;;
+    libfaketime) compgen -G '/usr/lib/*/faketime' >/dev/null || compgen -G '/usr/lib*/faketime' >/dev/null ;;
     libsnappy-dev) [[ -f $(static_library snappy) ]] ;;
     libssl-dev) pkg-config --exists openssl 2>/dev/null ;;
     libzstd-dev) [[ -f $(static_library zstd) ]] ;;

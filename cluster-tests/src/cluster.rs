@@ -11,6 +11,7 @@ use protocol::{EntityName, ShardId};
 use serde_json::Value;
 
 use crate::{
+    layout::Layout,
     machine::Disk,
     network::{Host, Network},
     node::{self, Options, TestNode, free_address},
@@ -167,12 +168,23 @@ impl Cluster {
         self.launch(Place::on(host))
     }
 
+    /// Adds a node on loopback that joins through the others once the test starts it.
+    #[doc(hidden)]
+    pub fn add_stopped(&mut self) -> &mut TestNode {
+        self.add(Place::on_loopback())
+    }
+
     fn launch(&mut self, place: Place) -> &mut TestNode {
+        let node = self.add(place);
+        node.launch();
+        node
+    }
+
+    fn add(&mut self, place: Place) -> &mut TestNode {
         self.places.push(place);
         let options = options(&self.like, self.nodes.len(), &self.places, 0);
         let mut node = TestNode::new(self.program.clone(), options);
         node.use_key(self.nodes[0].key());
-        node.launch();
         self.nodes.push(node);
         self.nodes.last_mut().expect("one was just added")
     }
@@ -220,25 +232,22 @@ impl Cluster {
 
     /// Waits until the nodes that run share all there is: an odd number of them votes in `meta`, five at most, three (or all, if
     /// they are fewer) in every shard, and all groups have a leader. Who does not run votes nowhere then.
+    /// Compute nodes do not count, and none of three or more zones has a majority in any group.
     /// Each shard is led by its preferred node, so no leader changes afterwards unless the test causes it.
     ///
     /// # Panics
     /// If that takes more than a minute.
     pub fn settle(&self) {
         let nodes: Vec<&TestNode> = self.nodes.iter().filter(|node| node.runs()).collect();
-        let (voters, replicas) = (nodes.len().min(5), nodes.len().min(3));
-        let voters = voters - usize::from(voters.is_multiple_of(2));
         wait::eventually(Duration::from_secs(60), "all groups to have their voters and preferred leaders", || {
             let statuses: Vec<Value> = nodes.iter().map(|node| node.status()).collect();
             let groups: Vec<&Value> =
                 statuses.iter().filter_map(|status| status["groups"].as_array()).flatten().collect();
-            let here = |node: &Value| statuses.iter().any(|status| status["node"] == *node);
-            let ready = |group: &&Value| {
-                let wanted = if group["group"] == "meta" { voters } else { replicas };
-                let is_whole = |have: &Vec<Value>| have.len() == wanted && have.iter().all(here);
-                group["voters"].as_array().is_some_and(is_whole) && !group["leader"].is_null()
-            };
-            let all = groups.len() == nodes.len() + self.shards * replicas;
+            let output = nodes[0].try_command(&["node", "list", "--json"]);
+            let list: Vec<Value> = serde_json::from_slice(&output.stdout).map_err(|_| format!("{output:?}"))?;
+            let layout = Layout::new(statuses.iter().filter_map(|status| status["node"].as_u64()), &list);
+            let ready = |group: &&Value| layout.is_complete(group) && !group["leader"].is_null();
+            let all = groups.len() == nodes.len() + self.shards * layout.shard_replicas();
             if all && groups.iter().all(ready) && has_preferred_leaders(&statuses) {
                 return Ok(());
             }

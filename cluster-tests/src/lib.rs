@@ -6,6 +6,7 @@
 //! | [`cluster`] | several nodes that found a cluster together |
 //! | [`network`] | hosts for them, and links that fail |
 //! | [`slow_disks`] | slow fsyncs for them |
+//! | [`clock`] | wrong wall clocks for them |
 //! | [`chaos`] | a cluster under load while everything fails, and what must hold nevertheless |
 //! | [`client`] | the API over HTTP |
 //! | [`apps`] | apps as the API deploys them, and their visitors |
@@ -32,11 +33,13 @@ pub mod background;
 pub mod chaos;
 pub mod client;
 pub mod client_command;
+pub mod clock;
 pub mod cluster;
 pub mod collector;
 pub mod feeds;
 pub mod gate;
 pub mod https;
+mod layout;
 pub mod machine;
 pub mod network;
 pub mod node;

@@ -16,6 +16,7 @@ main() {
     build_binary release
     binary=(--whisp "$root/target/release/whisp")
   fi
+  require_packages libfaketime
   use_etcd
   use_tool cargo-nextest
   use_shared_target

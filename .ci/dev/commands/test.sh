@@ -27,6 +27,7 @@ main() {
   if [[ $profile == full || ${arguments[*]} =~ slow|languages|swift ]]; then install_action_languages; fi
   if [[ $profile == full || ${arguments[*]} =~ slow|apps|examples|job_queues ]]; then install_without_service redis-server; fi
   if [[ $profile == full || ${arguments[*]} =~ slow|tls|http2 ]]; then require_packages default-jdk-headless nghttp2-client; fi
+  if [[ $profile == full || ${arguments[*]} =~ slow|balancer|keepalived ]]; then install_keepalived; fi
   record_phase setup "$SECONDS" ok
 
   if [[ $selection == filtered ]]; then
@@ -89,7 +90,7 @@ parse_arguments() {
 }
 
 prepare_tests() {
-  local packages=(git jq npm zip python3-venv golang-go nftables procps e2fsprogs)
+  local packages=(git jq npm zip python3-venv golang-go nftables procps e2fsprogs libfaketime)
   if ((EUID == 0)) && ! docker_is_running; then
     require_toolchain "${packages[@]}" docker.io
     docker_is_running || start_docker
