@@ -50,7 +50,10 @@ struct Arguments {
     /// Run only the operator's schedule
     #[arg(long, conflicts_with_all = ["kills", "losses", "slow_kills", "requests", "rate", "without_flows"])]
     operator: bool,
-    /// Skip the operator's schedule
+    /// Run only the loss of each of three zones of nine nodes
+    #[arg(long, conflicts_with_all = ["operator", "nodes", "seconds", "kills", "losses", "slow_kills", "requests", "rate", "without_flows", "without_operator"])]
+    zones: bool,
+    /// Skip the operator's schedule and the loss of zones
     #[arg(long, conflicts_with = "operator")]
     without_operator: bool,
     /// The operator's steps [default: all]
@@ -98,6 +101,13 @@ enum Profile {
 }
 
 impl Profile {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Default => "default",
+            Self::Fast => "fast",
+        }
+    }
+
     fn options(self) -> Options {
         with_config(match self {
             Self::Default => USUAL,
@@ -117,6 +127,11 @@ impl Profile {
 impl Arguments {
     fn takes(&self, step: Step) -> bool {
         self.steps.is_empty() || self.steps.contains(&step)
+    }
+
+    fn skips_operator(&self) -> bool {
+        // A program without flows has no state either.
+        self.without_operator || self.without_flows || self.seconds == 0
     }
 
     fn mix(&self) -> Mix {
@@ -151,7 +166,11 @@ const STALE: f64 = 0.01;
 
 /// True: nothing was wrong.
 fn run(arguments: &Arguments, program: &Path) -> bool {
-    let is_well = arguments.operator || arguments.without_single_node || single_node(program);
+    if arguments.zones {
+        return zone_loss(arguments, program);
+    }
+    let mut is_well = arguments.operator || arguments.without_single_node || single_node(program);
+    is_well &= arguments.operator || arguments.skips_operator() || zone_loss(arguments, program);
     arguments.nodes.iter().fold(is_well, |is_well, nodes| {
         println!("{nodes} nodes");
         let nodes = usize::from(*nodes);
@@ -293,9 +312,7 @@ fn beats_etcd(network: &Network, kills: usize, median: Duration) -> bool {
 }
 
 fn operator_schedule(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
-    // A program without flows has no state either.
-    let is_skipped = arguments.without_operator || arguments.without_flows || arguments.seconds == 0;
-    if is_skipped && !arguments.operator {
+    if arguments.skips_operator() && !arguments.operator {
         return true;
     }
     println!("  an operator's schedule");
@@ -303,11 +320,19 @@ fn operator_schedule(arguments: &Arguments, program: &Path, nodes: usize) -> boo
         program: program.to_owned(),
         previous: arguments.previous.clone(),
         nodes,
-        profile: if arguments.profile == Profile::Fast { "fast" } else { "default" },
+        profile: arguments.profile.name(),
         steps: Step::all().iter().copied().filter(|step| arguments.takes(*step)).collect(),
         time: Duration::from_secs(arguments.seconds),
         seed: arguments.seed.unwrap_or_else(rand::random),
     });
+    println!("{report}");
+    report.wrong.is_empty()
+}
+
+fn zone_loss(arguments: &Arguments, program: &Path) -> bool {
+    println!("9 nodes\n  each of three zones is killed");
+    let seed = arguments.seed.unwrap_or_else(rand::random);
+    let report = operator::lose_each_zone(program.to_owned(), arguments.profile.name(), seed);
     println!("{report}");
     report.wrong.is_empty()
 }

@@ -15,7 +15,7 @@
 //! | [`effects`] | what the faults brought about: leases, leaders and nodes that were lost |
 //! | [`failover`] | leaders are killed, and it is measured how long nobody takes a write |
 //! | [`takeover`] | nodes are lost with accepted work, and it is measured when that has its records |
-//! | [`rolling`] | all nodes are restarted under load |
+//! | [`rolling`] | all nodes are restarted or replaced under load |
 //! | [`latency`] | all disks and links are slow, and the cluster must stay stable |
 //! | [`quorum`] | a majority is killed, and the remaining node must refuse writes |
 //! | [`operator`] | an operator removes, clones, empties and rolls back nodes, also at the wrong moment |

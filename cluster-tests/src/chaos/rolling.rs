@@ -1,4 +1,4 @@
-//! All nodes are restarted, one after the other, while requests come at a steady rate.
+//! All nodes are restarted or replaced, one after the other, while requests come at a steady rate.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -147,6 +147,60 @@ pub fn restart_all(cluster: &mut Cluster, rate: usize, least: usize, stale: f64)
 /// # Panics
 /// If a node does not stop in order or does not come back.
 pub fn restart_all_with(cluster: &mut Cluster, rate: usize, least: usize, stale: f64, mix: Mix) -> Rolling {
+    let mut seen = under_load(cluster, rate, least, mix, |cluster, began| {
+        for (number, node) in (1..).zip(&mut cluster.nodes) {
+            sleep(PAUSE);
+            println!("    {:7.3} n{number} is restarted", began.elapsed().as_secs_f64());
+            node.stop();
+            node.start_again();
+        }
+    });
+    seen.wrong.timing.extend(seen.missing(rate, cluster.nodes.len(), mix));
+    seen.wrong.misses.extend(kept_leadership(cluster));
+    if seen.stale as f64 > stale * seen.activations.len() as f64 {
+        seen.wrong.timing.push(format!(
+            "{} of {} activations were perhaps out of date",
+            seen.stale,
+            seen.activations.len()
+        ));
+    }
+    seen
+}
+
+/// Replaces every node under the load and the checks of [`restart_all_with`]. As soon as a new node is ready, an old one gets
+/// SIGTERM. The nodes need `cluster.leave_on_stop`.
+///
+/// # Panics
+/// If a node does not start, or does not exit with 0.
+#[doc(hidden)]
+pub fn replace_all(cluster: &mut Cluster, rate: usize) -> Rolling {
+    let size = cluster.nodes.len();
+    for _ in 0..size {
+        cluster.add_stopped();
+    }
+    let mut seen = under_load(cluster, rate, 0, Mix::WithFlows, |cluster, began| {
+        sleep(PAUSE);
+        for old in 0..size {
+            println!("    {:7.3} n{} is replaced", began.elapsed().as_secs_f64(), old + 1);
+            cluster.nodes[size + old].start_again();
+            cluster.nodes[old].stop();
+        }
+        sleep(PAUSE);
+    });
+    let idle = (0..2 * size).filter(|node| !seen.parts.contains_key(&(*node, Kind::Blocking)));
+    seen.wrong.misses.extend(idle.map(|node| format!("n{} answered no call", node + 1)));
+    seen
+}
+
+/// Sends requests to the ready nodes during `maintain`, which is given their start time, and checks the records afterwards.
+/// The first node must run before, and the last one afterwards.
+fn under_load(
+    cluster: &mut Cluster,
+    rate: usize,
+    least: usize,
+    mix: Mix,
+    maintain: impl FnOnce(&mut Cluster, Instant),
+) -> Rolling {
     let body = json!({ "exec": { "kind": "nodejs:20", "code": "x" } });
     cluster.nodes[0].api().put(&format!("/actions/{ACTION}?overwrite=true"), &body).expect(200);
     let apis: Vec<Api> = cluster.nodes.iter().map(|node| node.api()).collect();
@@ -154,7 +208,7 @@ pub fn restart_all_with(cluster: &mut Cluster, rate: usize, least: usize, stale:
     if mix == Mix::WithFlows {
         apps::App::create(&apis[0]);
     }
-    let ready: Vec<AtomicBool> = apis.iter().map(|_| AtomicBool::new(true)).collect();
+    let ready: Vec<AtomicBool> = cluster.nodes.iter().map(|node| AtomicBool::new(node.runs())).collect();
     let (next, over) = (AtomicUsize::new(0), AtomicBool::new(false));
     let seen = Mutex::new(Rolling::default());
     let began = Instant::now();
@@ -206,36 +260,23 @@ pub fn restart_all_with(cluster: &mut Cluster, rate: usize, least: usize, stale:
             });
         }
         let _over = SetOnDrop(&over);
-        for node in 0..cluster.nodes.len() {
-            sleep(PAUSE);
-            println!("    {:7.3} n{} is restarted", began.elapsed().as_secs_f64(), node + 1);
-            cluster.nodes[node].stop();
-            cluster.nodes[node].start_again();
-        }
+        maintain(cluster, began);
         while next.load(Ordering::SeqCst) < least {
             sleep(LOOK_EVERY);
         }
     });
     cluster.settle();
     let mut seen = seen.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let (records, found) = records::check(&apis[0], &seen.activations, RECORDED);
+    let last = &apis[apis.len() - 1];
+    let (records, found) = records::check(last, &seen.activations, RECORDED);
     seen.wrong.violations.extend(found);
     if let Some(flows) = flows {
         seen.wrong.misses.extend(flows.lacking(&FLOWS));
-        seen.wrong.extend(flows.check(&apis[0], &[]));
+        seen.wrong.extend(flows.check(last, &[]));
     }
     // The summary of a trigger's record has no status.
     let failed = records.iter().filter(|record| record["name"] != flows::TRIGGER && record["statusCode"] != 0);
     seen.wrong.misses.extend(failed.map(|record| format!("an activation failed: {record}")));
-    seen.wrong.timing.extend(seen.missing(rate, apis.len(), mix));
-    seen.wrong.misses.extend(kept_leadership(cluster));
-    if seen.stale as f64 > stale * seen.activations.len() as f64 {
-        seen.wrong.timing.push(format!(
-            "{} of {} activations were perhaps out of date",
-            seen.stale,
-            seen.activations.len()
-        ));
-    }
     seen
 }
 

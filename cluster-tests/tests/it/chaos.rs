@@ -87,18 +87,28 @@ mod slow {
 
     #[test]
     fn each_slip_of_an_operator_loses_nothing_and_hides_no_outage() {
+        take_once(|step| *step < Step::LoseZone);
+    }
+
+    #[test]
+    fn each_slip_of_an_operator_with_unequal_nodes_loses_nothing() {
+        take_once(|step| *step >= Step::LoseZone);
+    }
+
+    fn take_once(is_chosen: fn(&Step) -> bool) {
+        let steps: Vec<Step> = Step::all().iter().copied().filter(is_chosen).collect();
         let report = operator::run(&operator::Plan {
             program: program(),
             previous: None,
             nodes: 3,
             profile: "default",
-            steps: Step::all().to_vec(),
+            steps: steps.clone(),
             time: Duration::ZERO,
             seed: whisp_testkit::seed(),
         });
         println!("{report}");
         report.wrong.assert_correct();
-        assert_eq!(report.rounds.len(), Step::all().len());
+        assert_eq!(report.rounds.len(), steps.len());
     }
 
     #[test]

@@ -29,6 +29,7 @@ mod escapes;
 mod examples;
 mod feeds;
 mod final_parameters;
+mod fleet;
 mod flows;
 mod fs_group;
 mod functions;

@@ -3,19 +3,23 @@
 use std::{
     collections::BTreeSet,
     fs::{self, File},
+    process::ExitStatus,
     thread::sleep,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use protocol::level::FeatureLevel;
+use rustix::process::Signal;
+use serde_json::{Value, json};
 
 use super::{
     DEADLINE, Plan, items,
-    server::{Role, Server},
+    server::{NodeRole, Role, Server, Settings},
 };
-use crate::cluster::TOKEN;
+use crate::{cluster::TOKEN, layout::Layout};
 
+pub(super) const ZONES: [&str; 3] = ["a", "b", "c"];
 /// Most polls start a process for each node.
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// The exit code of a node that was removed.
@@ -67,6 +71,17 @@ impl Fleet {
             }
             None => self.restore_fixture()?,
         }
+        self.start_founder()
+    }
+
+    /// Starts a single new node in a zone, so that later nodes get zones too.
+    pub fn found_in_zone(&mut self) -> Result<()> {
+        self.servers[0].settings.zone = Some(ZONES[0]);
+        self.servers[0].configure(TOKEN, &[]);
+        self.start_founder()
+    }
+
+    fn start_founder(&mut self) -> Result<()> {
         self.servers[0].launch(Role::Joining);
         self.await_joins()?;
         self.shards = u16::try_from(items(&self.servers[0].status()?["groups"]).len() - 1)?;
@@ -126,31 +141,90 @@ impl Fleet {
         self.servers[index].kill(Role::Down);
     }
 
+    /// Kills all members in `zone` at once.
+    pub fn kill_zone(&mut self, zone: &str) {
+        let mut doomed = self.with_role(Role::Member);
+        doomed.retain(|index| self.servers[*index].settings.zone == Some(zone));
+        for index in &doomed {
+            self.servers[*index].node.signal(Signal::KILL);
+        }
+        for index in doomed {
+            self.kill(index);
+        }
+    }
+
+    /// Sends SIGTERM to a node, which must exit with 0.
+    pub fn stop(&mut self, index: usize) -> Result<()> {
+        self.servers[index].role = Role::Exempt;
+        self.servers[index].node.signal(Signal::TERM);
+        let status = self.await_exit(index)?;
+        ensure!(status.success(), "{} ended with {status} after SIGTERM", self.servers[index].name);
+        Ok(())
+    }
+
+    pub fn await_exit(&mut self, index: usize) -> Result<ExitStatus> {
+        let what = format!("{} to exit", self.servers[index].name);
+        self.wait(&what, |fleet| fleet.servers[index].exit.context("it still runs"))
+    }
+
+    /// Restarts a member with other settings.
+    pub fn reconfigure(&mut self, index: usize, change: impl FnOnce(&mut Settings)) -> Result<()> {
+        self.stop(index)?;
+        change(&mut self.servers[index].settings);
+        self.servers[index].launch(Role::Member);
+        self.await_return(index)
+    }
+
+    /// Waits until a restarted node is ready. It must have kept its ID.
+    pub fn await_return(&mut self, index: usize) -> Result<()> {
+        let id = self.servers[index].id;
+        self.wait("a node to return", |fleet| fleet.servers[index].become_member())?;
+        ensure!(self.servers[index].id == id, "node {id} has returned as node {}", self.servers[index].id);
+        Ok(())
+    }
+
     pub fn restart_killed(&mut self) -> Result<()> {
         let killed = self.with_role(Role::Down);
         for index in &killed {
             self.servers[*index].launch(Role::Member);
         }
         for index in killed {
-            self.wait("a killed node to return", |fleet| fleet.servers[index].become_member())?;
+            self.await_return(index)?;
         }
         Ok(())
     }
 
     /// Starts a new node on a spare server.
     pub fn add_node(&mut self) -> Result<()> {
-        let spare = self.with_role(Role::Spare).pop().context("no server is spare")?;
-        self.start_empty(spare)
+        self.start_empty(self.spare()?)
+    }
+
+    pub fn spare(&self) -> Result<usize> {
+        self.with_role(Role::Spare).pop().context("no server is spare")
     }
 
     /// Replaces whatever is on a server with a new node.
     pub fn start_empty(&mut self, index: usize) -> Result<()> {
+        self.start_empty_as(index, NodeRole::All)
+    }
+
+    pub fn start_empty_as(&mut self, index: usize, node_role: NodeRole) -> Result<()> {
+        self.servers[index].kill(Role::Spare);
+        let zone = self.smallest_zone();
         let server = &mut self.servers[index];
-        server.kill(Role::Spare);
+        server.settings = Settings { node_role, zone, ..Settings::default() };
         server.empty_disk()?;
         server.configure(&self.token, &self.seeds);
         server.launch(Role::Joining);
         Ok(())
+    }
+
+    /// `None` while the cluster has no zones.
+    fn smallest_zone(&self) -> Option<&'static str> {
+        let in_use = self.servers.iter().filter(|server| server.role != Role::Spare);
+        let zones: Vec<&str> = in_use.filter_map(|server| server.settings.zone).collect();
+        let smallest = ZONES.into_iter().min_by_key(|zone| zones.iter().filter(|other| *other == zone).count());
+        smallest.filter(|_| !zones.is_empty())
     }
 
     pub fn await_joins(&mut self) -> Result<()> {
@@ -186,7 +260,7 @@ impl Fleet {
     pub fn retire(&mut self, index: usize) -> Result<()> {
         self.servers[index].role = Role::Exempt;
         self.unregister(self.servers[index].id)?;
-        let status = self.wait("a removed node to exit", |fleet| fleet.servers[index].exit.context("it still runs"))?;
+        let status = self.await_exit(index)?;
         ensure!(status.code() == Some(REMOVED), "the removed node ended with {status}");
         self.servers[index].role = Role::Spare;
         Ok(())
@@ -203,38 +277,51 @@ impl Fleet {
         Ok(())
     }
 
-    /// Waits until every group has all its voters among the members, and no member reports a problem.
+    /// Waits until every group has all its voters where roles and zones want them, and no member reports a problem.
     pub fn settle(&mut self) -> Result<()> {
         self.wait("the cluster to settle", |fleet| fleet.check_settled())
     }
 
     fn check_settled(&self) -> Result<()> {
         let members = self.members().count();
-        let meta_voters = if members < 5 { 3 } else { 5 };
+        let list = self.any_member()?.node_list()?;
+        self.check_node_list(&list)?;
+        let layout = Layout::new(self.members().map(|server| server.id), &list);
+        // A busy machine can look like a lossy network, and a removal can empty a zone.
+        let is_excused = |kind: &Value| kind == "packet_loss" || (kind == "zones" && !layout.tolerates_zone_loss());
         let mut replicas = 0;
         for server in self.members() {
             ensure!(server.is_ready(), "{} is not ready", server.name);
             let status = server.status()?;
-            // A busy machine can look like a lossy network.
-            let is_well = items(&status["problems"]).iter().all(|problem| problem["kind"] == "packet_loss");
+            let is_well = items(&status["problems"]).iter().all(|problem| is_excused(&problem["kind"]));
             ensure!(is_well, "{} reports {}", server.name, status["problems"]);
+            if layout.tolerates_zone_loss() {
+                let tolerated = &status["tolerated_zones"];
+                ensure!(*tolerated == json!(ZONES), "{} tolerates the loss of the zones {tolerated}", server.name);
+            }
             for group in items(&status["groups"]) {
-                let voters = items(&group["voters"]);
-                let wanted = if group["group"] == "meta" { meta_voters } else { 3 };
-                let are_members = voters.iter().all(|voter| self.members().any(|member| *voter == member.id));
-                ensure!(voters.len() == wanted && are_members, "{} has {group}", server.name);
+                ensure!(layout.is_complete(group), "{} has {group}", server.name);
                 replicas += 1;
             }
         }
         ensure!(replicas == members + 3 * usize::from(self.shards), "the members have {replicas} replicas");
-        self.check_node_list()
+        Ok(())
     }
 
-    fn check_node_list(&self) -> Result<()> {
-        let list = self.any_member()?.node_list()?;
+    /// Requires that the last node of a server is not in `whisp node list`.
+    pub fn check_unlisted(&self, index: usize) -> Result<()> {
+        let (server, list) = (&self.servers[index], self.any_member()?.node_list()?);
+        ensure!(list.iter().all(|node| node["id"] != server.id), "{} is still listed: {list:?}", server.name);
+        Ok(())
+    }
+
+    fn check_node_list(&self, list: &[Value]) -> Result<()> {
         let is_listed = |server: &Server| {
             let (api, peer) = (server.node.address().to_string(), server.cluster_address.to_string());
-            list.iter().any(|node| node["id"] == server.id && node["api_addr"] == api && node["address"] == peer)
+            let Some(node) = list.iter().find(|node| node["id"] == server.id) else { return false };
+            let has_role = node["role"].as_str().unwrap_or("all") == server.settings.node_role.as_str();
+            let has_zone = node["zone"].as_str() == server.settings.zone;
+            node["api_addr"] == api && node["address"] == peer && has_role && has_zone
         };
         ensure!(list.len() == self.members().count() && self.members().all(is_listed), "the node list is {list:?}");
         Ok(())

@@ -23,6 +23,9 @@ use crate::{
 
 /// Code of this size is stored as a blob.
 const BLOB_SIZE: usize = 70 << 10;
+/// The lifetime of an expiring key, which outlasts any run.
+pub(super) const TTL_SECONDS: i64 = 7 * 86_400;
+const STATE: &str = "//api/v1/state/containers/_/data";
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// What a write stores.
@@ -32,6 +35,7 @@ pub(super) enum Write {
     /// An action with a code blob.
     Code,
     State,
+    ExpiringState,
     /// A non-blocking invocation, which must get a record.
     Invocation,
 }
@@ -75,6 +79,12 @@ impl Ledger {
         self.entries().len()
     }
 
+    /// For each Raft group: its name, and the shard and kind of a write that goes to it.
+    pub fn probes(&self) -> impl Iterator<Item = (String, usize, Write)> {
+        let shards = (0..self.keys.len()).map(|shard| (format!("shard {shard}"), shard, Write::State));
+        shards.chain([("meta".to_owned(), 0, Write::Package)])
+    }
+
     /// One client, until the run is over. It uses only shard 0, so that the steps also meet idle shards.
     pub fn keep_writing(&self, clients: &Clients, nodes: &[SocketAddr], mut rng: StdRng) {
         let writes = [Write::Package, Write::State, Write::Invocation].into_iter().cycle();
@@ -99,7 +109,11 @@ impl Ledger {
                 put(format!("/packages/{name}"), json!({ "annotations": [{ "key": "a", "value": marker }] }))?
             }
             Write::Code => put(format!("/actions/{name}"), action(&format!("// {marker}{}", "!".repeat(BLOB_SIZE))))?,
-            Write::State => put(format!("//api/v1/state/containers/_/data/{name}"), json!(marker))?,
+            Write::State => put(format!("{STATE}/{name}"), json!(marker))?,
+            Write::ExpiringState => {
+                let path = format!("{STATE}/{name}");
+                Entry { path: path.clone(), ..put(format!("{path}?ttl={TTL_SECONDS}"), json!(marker))? }
+            }
             Write::Invocation => {
                 let arguments = json!({ "simulate": { "after_ms": 100, "noted_in": self.starts.path() } });
                 let id = send(&api, "POST", "/actions/work", &arguments)?.activation_id();
@@ -157,7 +171,7 @@ fn action(code: &str) -> Value {
     json!({ "exec": { "kind": "nodejs:20", "code": code } })
 }
 
-fn send(api: &Api, method: &str, path: &str, body: &Value) -> Result<Reply> {
+pub(super) fn send(api: &Api, method: &str, path: &str, body: &Value) -> Result<Reply> {
     let reply = api.request(method, path, Some(body))?;
     ensure!(matches!(reply.status, 200 | 202), "{}: {}", reply.status, reply.text);
     Ok(reply)

@@ -2,7 +2,7 @@
 //!
 //! `schedule` draws rounds from the seed, and `steps` carries them out on a `fleet` of servers. `service` checks that
 //! the cluster serves or says why not, and `ledger` that no acknowledged write is lost. `docs/internals/operator-test.md`
-//! has the details.
+//! has the details. `zone_loss` is a fixed scenario with the same load and checks.
 
 mod fleet;
 mod ledger;
@@ -10,6 +10,7 @@ mod schedule;
 mod server;
 mod service;
 mod steps;
+mod zone_loss;
 
 use std::{collections::BTreeMap, fmt, fs, net::SocketAddr, path::PathBuf, thread, time::Duration};
 
@@ -17,8 +18,8 @@ use anyhow::{Context, Result, ensure};
 use rand::{SeedableRng, rngs::StdRng};
 use serde_json::Value;
 
-pub use self::schedule::Step;
 use self::{fleet::Fleet, ledger::Ledger, schedule::Schedule, server::Role, steps::Operator};
+pub use self::{schedule::Step, zone_loss::lose_each_zone};
 use super::{Clients, Findings, SetOnDrop, registers::Registers, shortfall};
 
 /// How long any expected state may take to come about. The run checks outcomes, not speed.
@@ -32,7 +33,7 @@ pub struct Plan {
     pub program: PathBuf,
     /// The previous release, which then creates the cluster. `None`: the cluster is restored from that release's fixture.
     pub previous: Option<PathBuf>,
-    /// 3 or 5.
+    /// The schedule needs 3 to 5.
     pub nodes: usize,
     /// The value of `raft.profile`.
     pub profile: &'static str,
@@ -57,7 +58,9 @@ pub struct Report {
 impl fmt::Display for Report {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { rounds, writes, operations, wrong } = self;
-        writeln!(formatter, "  {} rounds: {rounds:?}", rounds.values().sum::<usize>())?;
+        if !rounds.is_empty() {
+            writeln!(formatter, "  {} rounds: {rounds:?}", rounds.values().sum::<usize>())?;
+        }
         writeln!(formatter, "  {writes} writes read back; {operations} operations checked for linearizability")?;
         write!(formatter, "  {wrong}")
     }
@@ -68,10 +71,23 @@ impl fmt::Display for Report {
 /// # Panics
 /// If a process cannot be started or stopped.
 pub fn run(plan: &Plan) -> Report {
+    run_script(
+        plan,
+        |fleet| fleet.found(plan),
+        |fleet, ledger, clients, report| follow_schedule(plan, fleet, ledger, clients, report),
+    )
+}
+
+/// Starts the first node with `found`, adds the others, and runs `script` under load.
+fn run_script(
+    plan: &Plan,
+    found: impl FnOnce(&mut Fleet) -> Result<()>,
+    script: impl FnOnce(&mut Fleet, &Ledger, &Clients, &mut Report) -> Result<()>,
+) -> Report {
     println!("    seed {}", plan.seed);
     let mut fleet = Fleet::new(plan);
     let mut report = Report::default();
-    if let Err(error) = run_under_load(plan, &mut fleet, &mut report) {
+    if let Err(error) = found(&mut fleet).and_then(|()| run_under_load(plan, &mut fleet, &mut report, script)) {
         report.wrong.misses.push(format!("{error:#}"));
     }
     for server in fleet.servers.iter_mut().chain([&mut fleet.outsider]) {
@@ -86,8 +102,12 @@ pub fn run(plan: &Plan) -> Report {
     report
 }
 
-fn run_under_load(plan: &Plan, fleet: &mut Fleet, report: &mut Report) -> Result<()> {
-    fleet.found(plan)?;
+fn run_under_load(
+    plan: &Plan,
+    fleet: &mut Fleet,
+    report: &mut Report,
+    script: impl FnOnce(&mut Fleet, &Ledger, &Clients, &mut Report) -> Result<()>,
+) -> Result<()> {
     let ledger = Ledger::create(fleet.any_member()?, fleet.shards)?;
     fleet.refill()?;
     let nodes: Vec<SocketAddr> = fleet.servers.iter().map(|server| server.node.address()).collect();
@@ -101,7 +121,7 @@ fn run_under_load(plan: &Plan, fleet: &mut Fleet, report: &mut Report) -> Result
         scope.spawn(|| state.use_as_state(&clients, rng(4)));
         scope.spawn(|| state.use_as_state(&clients, rng(5)));
         let _over = SetOnDrop(&clients.is_over);
-        follow_schedule(plan, fleet, &ledger, &clients, report)
+        script(fleet, &ledger, &clients, report)
     });
     for (name, registers) in [("entities", entities), ("state", state)] {
         let (operations, violations) = registers.check();
@@ -123,6 +143,9 @@ fn follow_schedule(
     clients: &Clients,
     report: &mut Report,
 ) -> Result<()> {
+    if !plan.steps.contains(&Step::Finalize) && plan.steps.iter().any(|step| step.needs_finalize()) {
+        fleet.wait("the newest level", |fleet| fleet.any_member()?.command(steps::FINALIZE))?;
+    }
     for (number, round) in Schedule::new(plan.seed, plan.nodes, &plan.steps).enumerate() {
         if number >= plan.steps.len() && clients.began.elapsed() >= plan.time {
             break;

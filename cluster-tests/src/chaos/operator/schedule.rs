@@ -32,6 +32,22 @@ pub enum Step {
     LoseMajority,
     /// Delete the code files of all nodes, and put one node's back
     LoseCode,
+    /// Restart the nodes into three zones, and kill one zone
+    LoseZone,
+    /// Kill a compute node, and restart it once the cluster has dropped it
+    KillCompute,
+    /// Send SIGTERM to a compute node
+    StopCompute,
+    /// Restart a compute node that has left and missed a token rotation
+    RejoinCompute,
+    /// Restart a node as a compute node, as a data node, and as before
+    ChangeRole,
+    /// Start a node, and send SIGTERM to one that leaves on stop
+    Replace,
+    /// Give two nodes different shared settings, and remove them again
+    DifferSettings,
+    /// Set the clock of a shard's leader back and forward
+    JumpClock,
 }
 
 /// What else happens to the cluster during a step.
@@ -51,6 +67,12 @@ impl Step {
         Self::value_variants()
     }
 
+    /// Whether the step uses a feature that the previous level lacks.
+    pub(super) fn needs_finalize(self) -> bool {
+        use Step::{ChangeRole, DifferSettings, KillCompute, LoseZone, RejoinCompute, StopCompute};
+        matches!(self, LoseZone | KillCompute | StopCompute | RejoinCompute | ChangeRole | DifferSettings)
+    }
+
     /// The moments at which the step is taken. The first is the most harmful, and even a short run has it.
     fn moments(self) -> &'static [Moment] {
         use Moment::{AnotherDown, Calm, DuringJoin, Interrupted};
@@ -64,7 +86,14 @@ impl Step {
             Self::EmptyFounder => &[Calm, AnotherDown],
             Self::RotateToken => &[Interrupted, AnotherDown, DuringJoin, Calm],
             Self::Finalize => &[Interrupted],
-            Self::LoseMajority | Self::LoseCode => &[Calm],
+            Self::LoseMajority | Self::LoseCode | Self::LoseZone => &[Calm],
+            Self::KillCompute | Self::ChangeRole => &[AnotherDown, Calm],
+            Self::StopCompute | Self::RejoinCompute => &[Interrupted, AnotherDown, Calm],
+            // Only in a calm cluster must the handover succeed.
+            Self::Replace => &[Calm, Interrupted, AnotherDown],
+            Self::DifferSettings => &[DuringJoin, AnotherDown, Calm],
+            // Of three nodes with one down, the correct clocks would be no majority.
+            Self::JumpClock => &[Calm, DuringJoin],
         }
     }
 }
@@ -102,6 +131,10 @@ impl Schedule {
         let with_moment = |step: &Step| (*step, step.moments()[pass % step.moments().len()]);
         self.pending = self.steps.iter().map(with_moment).collect();
         self.pending.shuffle(&mut self.rng);
+        if let Some(finalize) = self.pending.iter().position(|(step, _)| *step == Step::Finalize) {
+            // Rounds are taken from the end, so this postpones the steps that would come too early.
+            self.pending[finalize..].sort_by_key(|(step, _)| !step.needs_finalize());
+        }
         self.steps.retain(|step| *step != Step::Finalize);
         self.passes += 1;
     }
@@ -160,6 +193,14 @@ mod tests {
         let rollbacks = rounds(1, 20).into_iter().filter(|round| round.step == Step::RollBack);
         let moments: BTreeSet<Moment> = rollbacks.map(|round| round.moment).collect();
         assert_eq!(moments, BTreeSet::from([Moment::Calm, Moment::DuringJoin]));
+    }
+
+    #[test]
+    fn no_step_comes_before_its_feature_level() {
+        for seed in 0..20 {
+            let mut early = rounds(seed, 1).into_iter().take_while(|round| round.step != Step::Finalize);
+            assert!(early.all(|round| !round.step.needs_finalize()));
+        }
     }
 
     #[test]

@@ -17,6 +17,7 @@ use super::DEADLINE;
 use crate::{
     chaos::HURRY,
     client::Api,
+    clock::FakeClock,
     cluster::with_config,
     node::{Options, TestNode, free_address},
     proc::Process,
@@ -37,6 +38,51 @@ pub(super) enum Role {
     Exempt,
 }
 
+/// The value of `--node-role`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum NodeRole {
+    #[default]
+    All,
+    Compute,
+    Data,
+}
+
+impl NodeRole {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::All => "all",
+            Self::Compute => "compute",
+            Self::Data => "data",
+        }
+    }
+}
+
+/// How a node differs from the others. A change takes effect at its next start.
+#[derive(Default)]
+pub(super) struct Settings {
+    /// A compute node also has the tag `compute`.
+    pub node_role: NodeRole,
+    pub zone: Option<&'static str>,
+    pub leaves_on_stop: bool,
+    /// Lines of the configuration file with settings of the whole cluster.
+    pub shared: &'static str,
+    pub clock: Option<FakeClock>,
+}
+
+impl Settings {
+    /// Omits defaults, because earlier releases refuse these keys.
+    fn to_toml(&self) -> String {
+        let role = self.node_role.as_str();
+        let lines = [
+            (self.node_role != NodeRole::All).then(|| format!("node_role = {role:?}\n")),
+            (self.node_role == NodeRole::Compute).then(|| format!("tags = [{role:?}]\n")),
+            self.zone.map(|zone| format!("zone = {zone:?}\n")),
+            self.leaves_on_stop.then(|| "cluster.leave_on_stop = true\n".to_owned()),
+        ];
+        lines.into_iter().flatten().collect::<String>() + self.shared
+    }
+}
+
 pub(super) struct Server {
     pub name: String,
     pub node: TestNode,
@@ -48,6 +94,10 @@ pub(super) struct Server {
     pub token: String,
     /// How its latest process ended, unless the schedule ended it.
     pub exit: Option<ExitStatus>,
+    pub settings: Settings,
+    /// The lines of the configuration file that all servers have.
+    config: String,
+    seeds: Vec<(&'static str, String)>,
     /// Where the log of its latest process begins.
     log_offset: usize,
 }
@@ -57,21 +107,41 @@ impl Server {
         let cluster_address = free_address();
         let arguments = vec!["--cluster-addr".to_owned(), cluster_address.to_string()];
         let node = TestNode::new(program.to_owned(), Options { name: name.clone(), arguments, ..with_config(config) });
-        Self { name, node, cluster_address, role: Role::Spare, id: 0, token: String::new(), exit: None, log_offset: 0 }
+        Self {
+            name,
+            node,
+            cluster_address,
+            role: Role::Spare,
+            id: 0,
+            token: String::new(),
+            exit: None,
+            settings: Settings::default(),
+            config: config.to_owned(),
+            seeds: Vec::new(),
+            log_offset: 0,
+        }
     }
 
     /// Sets how its node finds the cluster. Without `seeds`, a node with an empty disk founds one.
     pub fn configure(&mut self, token: &str, seeds: &[(&'static str, String)]) {
         token.clone_into(&mut self.token);
-        let mut environment = seeds.to_vec();
-        environment.push(("WHISP_TOKEN", token.to_owned()));
+        self.seeds = seeds.to_vec();
+        self.apply_settings();
+    }
+
+    fn apply_settings(&mut self) {
+        let mut environment = self.seeds.clone();
+        environment.push(("WHISP_TOKEN", self.token.clone()));
+        environment.extend(self.settings.clock.iter().flat_map(FakeClock::variables));
         self.node.set_environment(environment);
+        self.node.configure(&format!("{}{}", self.config, self.settings.to_toml()));
     }
 
     pub fn launch(&mut self, role: Role) {
         self.role = role;
         self.exit = None;
         self.log_offset = self.node.log().len();
+        self.apply_settings();
         self.node.launch();
     }
 

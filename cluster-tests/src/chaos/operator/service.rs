@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{
     fleet::Fleet,
     items,
-    ledger::{Ledger, Write},
+    ledger::Ledger,
     server::{Role, Server},
 };
 
@@ -38,10 +38,9 @@ pub(super) fn check(fleet: &mut Fleet, ledger: &Ledger) -> Result<usize> {
 /// Writes to every group through `server`, and returns the groups that failed with their errors.
 fn probe(server: &Server, ledger: &Ledger) -> Vec<(String, anyhow::Error)> {
     let node = server.node.address();
-    let shards = (0..ledger.keys.len()).map(|shard| (format!("shard {shard}"), shard, Write::State));
-    let writes = shards.chain([("meta".to_owned(), 0, Write::Package)]);
     thread::scope(|scope| {
-        let probes: Vec<_> = writes
+        let probes: Vec<_> = ledger
+            .probes()
             .map(|(group, shard, write)| scope.spawn(move || Some((group, ledger.write(node, shard, write).err()?))))
             .collect();
         probes.into_iter().filter_map(|probe| probe.join().expect("a write does not panic")).collect()
@@ -68,6 +67,10 @@ fn has_majority(replica: &Value, lost: &BTreeSet<u64>) -> bool {
     // During a change, a shard lists the union of two sets of three, each of which needs a majority.
     let size = if replica["group"] == "meta" { voters.len() } else { voters.len().min(3) };
     2 * missing < size
+}
+
+pub(super) fn has_problem(status: &Value, kind: &str) -> bool {
+    items(&status["problems"]).iter().any(|problem| problem["kind"] == kind)
 }
 
 /// Requires that `whisp status` and `whisp doctor` both report an error whose text contains `topic`.

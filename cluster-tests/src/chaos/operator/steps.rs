@@ -1,5 +1,11 @@
 //! Carries out a round: the step at its moment, the check of the service, and the repair that the manual prescribes.
 
+mod clock;
+mod replacement;
+mod roles;
+mod settings;
+mod zones;
+
 use std::{
     fs,
     thread::{self, sleep},
@@ -19,11 +25,16 @@ use super::{
     server::{Role, copy_directory, copy_of},
     service,
 };
-use crate::chaos::Clients;
+use crate::{
+    chaos::{Clients, TIMEOUT},
+    client::Api,
+};
 
 /// How long a step stays unrepaired: longer than a session, and than the leaders need to react to it.
 const EXPOSURE: Duration = Duration::from_secs(4);
-const VERIFY: &[&str] = &["cluster", "verify", "--timeout", "30s"];
+const ROTATE: &[&str] = &["token", "rotate"];
+pub(super) const FINALIZE: &[&str] = &["cluster", "finalize", "--yes"];
+pub(super) const VERIFY: &[&str] = &["cluster", "verify", "--timeout", "30s"];
 
 pub(super) struct Operator<'r> {
     fleet: &'r mut Fleet,
@@ -67,6 +78,14 @@ impl<'r> Operator<'r> {
             Step::Finalize => self.finalize(),
             Step::LoseMajority => self.lose_majority(),
             Step::LoseCode => self.lose_code(),
+            Step::LoseZone => self.lose_zone(),
+            Step::KillCompute => self.kill_compute(),
+            Step::StopCompute => self.stop_compute(),
+            Step::RejoinCompute => self.rejoin_compute(),
+            Step::ChangeRole => self.change_role(),
+            Step::Replace => self.replace(),
+            Step::DifferSettings => self.differ_settings(),
+            Step::JumpClock => self.jump_clock(),
         }?;
         self.fleet.await_joins()?;
         if self.fleet.members().count() > self.fleet.size {
@@ -143,6 +162,11 @@ impl<'r> Operator<'r> {
     fn insist(&mut self, arguments: &[&str]) -> Result<()> {
         let console = self.console;
         self.fleet.wait("a command to succeed", |fleet| fleet.servers[console].command(arguments).map(drop))
+    }
+
+    /// A client of one server, for the namespace in shard 0.
+    fn api(&self, index: usize) -> Api {
+        Api::with_timeout(self.fleet.servers[index].node.address(), &self.ledger.keys[0], TIMEOUT)
     }
 
     fn victim_id(&self) -> u64 {
@@ -257,8 +281,11 @@ impl<'r> Operator<'r> {
     }
 
     fn rotate_token(&mut self) -> Result<()> {
-        const ROTATE: &[&str] = &["token", "rotate"];
         self.at_moment(|operator| operator.attempt(ROTATE))?;
+        self.complete_rotation()
+    }
+
+    fn complete_rotation(&mut self) -> Result<()> {
         self.insist(ROTATE)?;
         let token = self.fleet.servers[self.console].command(&["token"])?;
         ensure!(token != self.fleet.token, "the token has not changed");
@@ -271,7 +298,6 @@ impl<'r> Operator<'r> {
 
     /// A cluster is finalized only once, so this round has two wrong moments.
     fn finalize(&mut self) -> Result<()> {
-        const FINALIZE: &[&str] = &["cluster", "finalize", "--yes"];
         self.fleet.kill(self.victim);
         self.attempt(FINALIZE)?;
         let level = self.fleet.servers[self.console].status()?["upgrade"]["level"].take();
