@@ -44,7 +44,9 @@ impl SharedSettings {
 
     pub fn profile(&self) -> NodeProfile {
         let awaits_restart = shared::awaiting_restart(&self.started(), &self.current());
-        NodeProfile { labels: self.0.own.labels.clone(), settings: self.0.declared.clone(), awaits_restart }
+        let NodeConfig { labels, containers, .. } = &*self.0.own;
+        let memory_mb = if labels.role.runs_code() { containers.memory.as_mib() } else { 0 };
+        NodeProfile { labels: labels.clone(), memory_mb, settings: self.0.declared.clone(), awaits_restart }
     }
 
     /// The configuration as of [`Self::register`], with which the node's parts start.

@@ -20,6 +20,8 @@ pub type SettingValues = BTreeMap<String, String>;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeProfile {
     pub labels: NodeLabels,
+    /// Its memory for users' containers.
+    pub memory_mb: u64,
     /// The settings that must agree, as far as the node sets them. Secrets appear as fingerprints.
     pub settings: SettingValues,
     /// The keys whose new values the node adopts only when it restarts.
@@ -33,8 +35,13 @@ pub struct Roster {
     pub evicted: BTreeSet<NodeId>,
     /// The cluster's value of each key that some member sets.
     pub settings: SettingValues,
+    /// Those of these keys that a majority of the storage nodes has set at some time.
+    pub confirmed: BTreeSet<String>,
     /// Compute nodes leave the table, but their IDs are not given to others.
     highest_departed: u64,
+    /// The most memory that a departed compute node had.
+    departed_memory_mb: u64,
+    removed: BTreeSet<NodeId>,
 }
 
 /// The node table and the roster at one revision.
@@ -79,6 +86,11 @@ impl Roster {
         self.profiles.get(&node).and_then(|profile| profile.settings.get(key)) == self.settings.get(key)
     }
 
+    /// Whether a member has `memory_mb` for containers, or a compute node had, so that another like it may come.
+    pub fn expects_memory(&self, memory_mb: u64) -> bool {
+        self.departed_memory_mb >= memory_mb || self.profiles.values().any(|profile| profile.memory_mb >= memory_mb)
+    }
+
     pub fn set_profile(&mut self, node: NodeId, profile: NodeProfile) {
         self.profiles.insert(node, profile);
         self.settle();
@@ -87,6 +99,14 @@ impl Roster {
     fn settle(&mut self) {
         let keys: BTreeSet<&String> = self.profiles.values().flat_map(|profile| profile.settings.keys()).collect();
         self.settings = keys.into_iter().filter_map(|key| Some((key.clone(), self.next_value(key)?))).collect();
+        let is_confirmed = |key: &&String| self.confirmed.contains(*key) || self.is_set_by_majority(key);
+        self.confirmed = self.settings.keys().filter(is_confirmed).cloned().collect();
+    }
+
+    fn is_set_by_majority(&self, key: &str) -> bool {
+        let counts = |node: &NodeId| self.role(*node).stores_data() && !self.removed.contains(node);
+        let setting = self.declarations(key).filter(|(node, _)| counts(node)).count();
+        2 * setting > self.profiles.keys().copied().filter(counts).count()
     }
 
     /// A value changes once all nodes that set it agree. Compute nodes count only if no other node sets it.
@@ -121,7 +141,8 @@ impl NodeRegistry {
             return;
         }
         self.table.0.retain(|entry| entry.node != node);
-        self.roster.profiles.remove(&node);
+        let memory_mb = self.roster.profiles.remove(&node).map_or(0, |profile| profile.memory_mb);
+        self.roster.departed_memory_mb = self.roster.departed_memory_mb.max(memory_mb);
         self.roster.highest_departed = self.roster.highest_departed.max(node.0);
     }
 
@@ -130,6 +151,7 @@ impl NodeRegistry {
         for entry in self.table.0.iter().filter(|entry| entry.removed) {
             self.roster.evicted.remove(&entry.node);
             if let Some(profile) = self.roster.profiles.get_mut(&entry.node) {
+                self.roster.removed.insert(entry.node);
                 *profile = NodeProfile { labels: profile.labels.clone(), ..NodeProfile::default() };
             }
         }

@@ -18,10 +18,11 @@ pub(super) struct Raw {
 }
 
 const DAY: Duration = Duration::from_secs(86_400);
+pub(super) const DEFAULT_RETENTION: Duration = DAY.saturating_mul(7);
 
 impl Raw {
     pub fn checked(self) -> Result<Activations, ConfigError> {
-        let retention = self.retention.map_or(7 * DAY, Duration::from);
+        let retention = self.retention.map_or(DEFAULT_RETENTION, Duration::from);
         if retention < DAY {
             return Err(ConfigError::invalid("activations.retention", "must be at least 1d"));
         }

@@ -22,7 +22,7 @@ use self::{
     keys::{AT_START, COMPARED, CURRENT_KEY, LIVE},
     text::SettingText,
 };
-use super::{HumanSize, NodeConfig, Raw};
+use super::{HumanSize, NodeConfig, Raw, activations::DEFAULT_RETENTION};
 
 const UNSET: &str = "nothing";
 
@@ -108,8 +108,8 @@ pub(crate) fn effective(own: &NodeConfig, roster: &Roster, node: NodeId) -> Node
             );
         }
     }
-    let retentions = roster.declarations(RETENTION).filter_map(|(_, value)| Duration::read(value));
-    let retention = retentions.fold(config.activations.retention, Duration::max);
+    let held = is_retention_held(roster).then_some(DEFAULT_RETENTION);
+    let retention = retentions(roster).chain(held).fold(config.activations.retention, Duration::max);
     config.activations.retention = retention;
     config.logs.retention = retention;
     // The two values may come from different files.
@@ -117,6 +117,15 @@ pub(crate) fn effective(own: &NodeConfig, roster: &Roster, node: NodeId) -> Node
     let current = config.parameter_storage.current_id();
     config.parameter_storage = own.parameter_storage.with_current(current, has_current_key(roster, node));
     config
+}
+
+/// Whether the default applies although some node sets less. One file must not delete what most nodes have kept so far.
+pub(crate) fn is_retention_held(roster: &Roster) -> bool {
+    !roster.confirmed.contains(RETENTION) && retentions(roster).max().is_some_and(|longest| longest < DEFAULT_RETENTION)
+}
+
+fn retentions(roster: &Roster) -> impl Iterator<Item = Duration> {
+    roster.declarations(RETENTION).filter_map(|(_, value)| Duration::read(value))
 }
 
 /// Whether `node` can encrypt parameters as the cluster does.

@@ -3,6 +3,7 @@
 use cluster_tests::{
     apps::{self, Visitor},
     archive::Zip,
+    client::ActionOptions,
     cluster::{Cluster, RELAXED, with_config},
     node::{Options, program},
     wait,
@@ -81,6 +82,27 @@ mod slow {
         paused.signal(Signal::CONT);
         wait::until(TIMEOUT, "the node to catch up", || paused.api().get("/packages/missed").status == 200);
         assert_eq!(members(stable, "role"), ["all", "compute"]);
+    }
+
+    #[test]
+    fn work_waits_with_a_reason_for_the_successor_of_the_only_large_node() {
+        let mut cluster = Cluster::start(program(), 1);
+        join_with(&mut cluster, &[COMPUTE]);
+        let [small, large] = &mut cluster.nodes[..] else { unreachable!() };
+        large.stop();
+        // The restart also clears what gossip remembers of the large node.
+        small.set_memory("256MB");
+        restart_with(small, &[]);
+        let api = small.api();
+        api.put_action("big", "nodejs:20", "echo", ActionOptions { memory_mb: Some(512), ..Default::default() });
+        let queued = api.fire("big", &json!({}));
+        await_problem(small, "unplaceable", "No live node has 512 MB for containers, which /tester/big needs.");
+        large.start_again();
+        assert_eq!(api.record(&queued, TIMEOUT)["response"]["success"], true);
+
+        large.kill();
+        wait::until(TIMEOUT, "its session to end", || small.status()["sessions"].as_array().unwrap().len() == 1);
+        small.command(&["cluster", "verify"]);
     }
 
     #[test]

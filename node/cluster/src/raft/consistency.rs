@@ -146,8 +146,10 @@ impl Groups {
             }
         };
         let question = GetChecksum { shard, index };
-        let evicted = &self.roster().evicted;
-        let replicas = replicas.into_iter().filter(|node| !evicted.contains(node)).map(|node| async move {
+        let (roster, lost) = (self.roster(), self.lost());
+        let is_gone =
+            |node: &NodeId| roster.evicted.contains(node) || !roster.role(*node).stores_data() && lost.contains(node);
+        let replicas = replicas.into_iter().filter(|node| !is_gone(node)).map(|node| async move {
             let (sum, error) = match self.checksum_of(node, &question, deadline).await {
                 Ok(sum) => (Some(sum), None),
                 Err(error) => (None, Some(error)),

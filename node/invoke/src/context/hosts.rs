@@ -68,7 +68,7 @@ impl ActionHosts<'_> {
         self.meets(&self.action.requirements.strict, node)
     }
 
-    /// A sentence for users, if the action's requirements leave it without a live node.
+    /// A sentence for users, if the action's requirements or its size leave it without a live node.
     pub fn obstacle(&self) -> Option<String> {
         let (here, roster) = (self.context.groups.node(), self.context.groups.roster());
         let (live, kinds) = (self.context.members.live(), self.context.members.peer_kinds());
@@ -88,11 +88,13 @@ impl ActionHosts<'_> {
                 break;
             }
         }
-        // Otherwise only its kind or memory is missing, which have their own errors.
-        needs.first()?;
-        if !nodes.is_empty() {
-            needs
-                .extend([format!("the kind '{}'", self.action.action.exec.kind()), format!("{} MB", self.memory_mb())]);
+        if nodes.iter().any(|node| self.has_kind(*node)) {
+            needs.push(format!("{} MB for containers", self.memory_mb()));
+        } else if needs.is_empty() {
+            // A missing kind has its own error.
+            return None;
+        } else if !nodes.is_empty() {
+            needs.push(format!("the kind '{}'", self.action.action.exec.kind()));
         }
         Some(format!("No live node has {}, which {} needs.", enumerate(needs.into_iter()), self.action.full_name))
     }
@@ -129,14 +131,19 @@ impl ActionHosts<'_> {
     }
 
     fn is_equipped(&self, node: NodeId) -> bool {
-        let (has_kind, fits) = if node == self.context.groups.node() {
-            (self.has_kind_here(), self.fits_here())
-        } else {
-            let kinds = self.context.members.peer_kinds();
-            let lacks_kind = self.label().is_some_and(|kind| kinds.runs(node, kind) == Some(false));
-            (!lacks_kind, !kinds.is_smaller_than(node, self.memory_mb()))
+        let fits = match node == self.context.groups.node() {
+            true => self.fits_here(),
+            false => !self.context.members.peer_kinds().is_smaller_than(node, self.memory_mb()),
         };
-        has_kind && self.is_allowed_on(node) && (fits || !self.fits_anywhere())
+        self.has_kind(node) && self.is_allowed_on(node) && (fits || !self.fits_anywhere())
+    }
+
+    /// True for a peer whose kinds are unknown.
+    fn has_kind(&self, node: NodeId) -> bool {
+        if node == self.context.groups.node() {
+            return self.has_kind_here();
+        }
+        self.label().is_none_or(|kind| self.context.members.peer_kinds().runs(node, kind) != Some(false))
     }
 
     /// Whether `node` has the preferred tags, or no node that takes work has.
@@ -167,6 +174,7 @@ impl ActionHosts<'_> {
     fn fits_anywhere(&self) -> bool {
         self.fits_here() && self.has_kind_here()
             || self.context.members.peer_kinds().any_has_memory(self.label(), self.memory_mb())
+            || self.context.groups.roster().expects_memory(self.memory_mb())
     }
 
     fn memory_mb(&self) -> u64 {

@@ -1,9 +1,13 @@
 //! What the work on this node asks of the cluster, for operators and autoscalers.
 
+use std::collections::BTreeSet;
+
 use protocol::ByteSize;
 use whisp_admin_api::PoolReport;
 
 use super::Invoker;
+
+const MAX_OBSTACLES: usize = 5;
 
 #[doc(hidden)]
 pub struct NodeDemand<'a>(pub &'a Invoker);
@@ -26,6 +30,8 @@ impl NodeDemand<'_> {
 
     /// Why some of the backlog can run on no live node.
     pub fn obstacle(&self) -> Option<String> {
-        self.0.0.context.placing.obstacles().into_iter().map(|(_, text)| text).min()
+        let texts: BTreeSet<String> = self.0.0.context.placing.obstacles().into_iter().map(|(_, text)| text).collect();
+        let more = (texts.len() > MAX_OBSTACLES).then(|| format!("{} more actions wait.", texts.len() - MAX_OBSTACLES));
+        texts.into_iter().take(MAX_OBSTACLES).chain(more).reduce(|text, next| format!("{text} {next}"))
     }
 }

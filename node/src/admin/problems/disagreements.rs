@@ -8,7 +8,7 @@ use whisp_cluster::{membership::TableError, peer_clocks::ClockVerdict, roster::R
 use whisp_entities::requirements::KEY_SETTING;
 
 use super::{CLOCK_OFFSET, Diagnosis, SETTINGS_DIFFER, ZONES, node_name};
-use crate::config::shared::{RETENTION, Sharing};
+use crate::config::shared::{RETENTION, Sharing, is_retention_held};
 
 /// For each list of nodes in a message.
 const MAX_NAMED: usize = 5;
@@ -19,6 +19,7 @@ pub(super) fn find(node: &Diagnosis) -> Result<Vec<Problem>, TableError> {
     for (key, stored) in &members.roster.settings {
         problems.extend(members.difference(key, stored).or_else(|| members.only_on_compute_nodes(key)));
     }
+    problems.extend(members.held_retention());
     problems.extend(members.pending_restarts());
     let labels = &node.settings.started().labels;
     if (labels.zone.is_some() || !labels.tags.is_empty()) && !node.groups.has_level(Roster::LEVEL) {
@@ -76,6 +77,13 @@ impl Declarations<'_> {
             format!("only compute nodes have the setting {key}, so it returns to its default when they leave");
         (!is_anchored && Sharing::of(key) == Sharing::Live)
             .then(|| warning(SETTINGS_DIFFER, message, "set it on the nodes that store data"))
+    }
+
+    fn held_retention(&self) -> Option<Problem> {
+        let nodes: Vec<NodeId> = self.roster.declarations(RETENTION).map(|(node, _)| node).collect();
+        let message = format!("the setting {RETENTION} is below its default only on {}", self.names(&nodes));
+        let fix = "set it on a majority of the nodes that store data, or on none; until then, the default applies";
+        is_retention_held(self.roster).then(|| warning(SETTINGS_DIFFER, message, fix))
     }
 
     fn pending_restarts(&self) -> impl Iterator<Item = Problem> {

@@ -31,6 +31,7 @@ struct Member {
     node: NodeId,
     name: String,
     is_removed: bool,
+    is_evicted: bool,
     stores_data: bool,
     /// `None` if it is unreachable.
     conditions: Option<Conditions>,
@@ -55,6 +56,7 @@ impl View {
             node: entry.node,
             name: node_name(&table, entry.node),
             is_removed: entry.removed,
+            is_evicted: roster.evicted.contains(&entry.node),
             stores_data: roster.role(entry.node).stores_data(),
             conditions: reachable.contains(entry.node).then(|| conditions(entry.node)),
         });
@@ -132,10 +134,14 @@ impl View {
         (!self.leaderless.is_empty()).then(|| Problem::new(NO_LEADER, Severity::Warning, message, fix))
     }
 
-    fn of_member(&self, Member { node, name, conditions, .. }: &Member) -> Vec<Problem> {
+    fn of_member(&self, Member { node, name, is_evicted, conditions, .. }: &Member) -> Vec<Problem> {
         let Some(conditions) = conditions else {
             let fix = match self.quorums.iter().any(|quorum| quorum.is_lost() && quorum.has_voter(*node)) {
                 true => "restart or reconnect it, and keep its data directory, which a quorum needs".to_owned(),
+                false if *is_evicted => format!(
+                    "it was evicted, so other nodes hold its data; restart it, or run `whisp node remove {}`",
+                    node.0
+                ),
                 false => {
                     format!("restart or reconnect it; if it is lost, add a node and run `whisp node remove {}`", node.0)
                 }
@@ -195,6 +201,7 @@ mod tests {
             node: NodeId(id),
             name: format!("n{id}"),
             is_removed: false,
+            is_evicted: false,
             stores_data: true,
             conditions: (!down.contains(&id)).then(Conditions::default),
         };

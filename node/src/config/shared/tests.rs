@@ -107,6 +107,14 @@ fn a_difference_keeps_the_longest_retention_and_otherwise_the_stored_value() {
 }
 
 #[test]
+fn a_retention_below_the_default_needs_a_majority_once() {
+    let short = "activations.retention = '1d'";
+    for (files, days) in [(["", "", short], 7), (["", short, short], 1), ([short, "", ""], 1)] {
+        assert_eq!(cluster(files).1.map(|it| it.activations.retention.as_secs() / 86_400), [days; 3], "{files:?}");
+    }
+}
+
+#[test]
 fn access_to_the_host_and_keys_are_compared_but_never_adopted() {
     let key =
         |key: &str| format!("parameter_storage = {{ current = 'aes-128', keys.aes-128 = '{}A==' }}", key.repeat(21));

@@ -27,12 +27,12 @@ impl Conditions {
             ("disk", &mut self.is_disk_short),
             ("containers", &mut self.cannot_create_containers),
             ("packet-loss", &mut self.loses_packets),
-            ("clock", &mut self.has_wrong_clock),
-            ("unplaceable", &mut self.has_unplaceable_work),
             ("memory", &mut self.is_memory_short),
             ("state", &mut self.is_state_limited),
             ("scratch", &mut self.is_scratch_in_memory),
             ("loop-panic", &mut self.has_loop_panicked),
+            ("clock", &mut self.has_wrong_clock),
+            ("unplaceable", &mut self.has_unplaceable_work),
         ]
     }
 
@@ -70,7 +70,10 @@ mod tests {
         };
         assert_eq!(
             (KEY, all.encode().as_str()),
-            ("conditions.1", "drained\ndisk\ncontainers\npacket-loss\nmemory\nstate\nscratch\nloop-panic")
+            (
+                "conditions.1",
+                "drained\ndisk\ncontainers\npacket-loss\nmemory\nstate\nscratch\nloop-panic\nclock\nunplaceable"
+            )
         );
         assert_eq!(Conditions::decode(&all.encode()), all);
         assert_eq!(Conditions::decode("later\ndisk"), Conditions { is_disk_short: true, ..Conditions::default() });
