@@ -20,11 +20,17 @@ const FORMATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// # Errors
 /// If one does not start, or they do not form a cluster within a minute.
 pub async fn start(binary: &Path, folder: &Path, name: &str, backend: Backend) -> anyhow::Result<Vec<Whisp>> {
+    start_like(binary, folder, name, &Setup::new(backend)).await
+}
+
+/// [`start`] with further settings.
+pub(crate) async fn start_like(binary: &Path, folder: &Path, name: &str, like: &Setup) -> anyhow::Result<Vec<Whisp>> {
     let addresses = [(); SIZE].map(|()| whisp_testkit::free_address().to_string());
     let (all, size) = (addresses.join(","), SIZE.to_string());
     let nodes = (1..).zip(&addresses).map(|(number, address)| {
         let arguments = ["--cluster-addr", address, "--join", &all, "--bootstrap-expect", &size, "--token", TOKEN];
-        let setup = Setup { arguments: arguments.map(str::to_owned).to_vec(), ..Setup::new(backend) };
+        let mut setup = like.clone();
+        setup.arguments.extend(arguments.map(str::to_owned));
         async move { Whisp::start(binary, folder, &format!("{name}-{number}"), setup).await }
     });
     let nodes = try_join_all(nodes).await?;
@@ -51,13 +57,37 @@ pub(crate) async fn grow(
     nodes: &mut Vec<Whisp>,
     size: usize,
 ) -> anyhow::Result<()> {
-    let members: Value = serde_json::from_slice(&nodes[0].command(&["node", "list", "--json"])?)?;
-    let seed = members[0]["address"].as_str().context("the first node has no cluster address")?;
+    let seed = seed(&nodes[0])?;
     while nodes.len() < size {
-        let address = whisp_testkit::free_address().to_string();
-        let arguments = ["--cluster-addr", &address, "--join", seed, "--token", TOKEN].map(str::to_owned).to_vec();
-        let setup = Setup { arguments, prewarm: Some(Vec::new()), ..Setup::new(Backend::Process) };
-        nodes.push(Whisp::start(binary, folder, &format!("{name}-{}", nodes.len() + 1), setup).await?);
+        let setup = Setup { prewarm: Some(Vec::new()), ..Setup::new(Backend::Process) };
+        nodes.push(join(binary, folder, &format!("{name}-{}", nodes.len() + 1), &seed, setup).await?);
     }
     Ok(())
+}
+
+/// An address through which nodes can join the cluster of `member`.
+pub(crate) fn seed(member: &Whisp) -> anyhow::Result<String> {
+    let members: Value = serde_json::from_slice(&member.command(&["node", "list", "--json"])?)?;
+    Ok(members[0]["address"].as_str().context("the first node has no cluster address")?.to_owned())
+}
+
+/// Starts a node that joins through `seed`.
+pub(crate) async fn join(
+    binary: &Path,
+    folder: &Path,
+    name: &str,
+    seed: &str,
+    mut setup: Setup,
+) -> anyhow::Result<Whisp> {
+    let address = whisp_testkit::free_address().to_string();
+    setup.arguments.extend(["--cluster-addr", &address, "--join", seed, "--token", TOKEN].map(str::to_owned));
+    Whisp::start(binary, folder, name, setup).await
+}
+
+/// Stops `nodes` together. Stopping them in turn would move leaders and shards again and again.
+pub(crate) fn stop(nodes: Vec<Whisp>) -> anyhow::Result<()> {
+    std::thread::scope(|scope| {
+        let stops: Vec<_> = nodes.into_iter().map(|node| scope.spawn(move || node.stop())).collect();
+        stops.into_iter().try_for_each(|stop| stop.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
 }

@@ -10,6 +10,7 @@ mod batch;
 mod build_memory;
 pub(crate) mod cluster;
 mod cold;
+mod compute;
 mod density;
 mod deploy;
 mod docker;
@@ -136,6 +137,8 @@ pub enum Question {
     AfterWrite,
     /// CPU-bound batches against a process pool, an app beside them, and ten times the capacity
     Batch,
+    /// One namespace's backlog on three nodes with nine compute nodes, against the three alone
+    Compute,
 }
 
 impl Question {
@@ -158,7 +161,7 @@ impl Question {
     ];
 
     /// What `--all` runs: everything except the soak, the deployments and the comparison with another build.
-    pub const ALL: [Question; 35] = [
+    pub const ALL: [Question; 36] = [
         Question::Warm,
         Question::Payload,
         Question::Waiting,
@@ -194,6 +197,7 @@ impl Question {
         Question::Retries,
         Question::AfterWrite,
         Question::Batch,
+        Question::Compute,
     ];
 
     /// Measures with the default [`Options`].
@@ -247,6 +251,7 @@ impl Question {
             Question::Wake => apps::wake::measure(bench).await,
             Question::WakeFrameworks => apps::wake::frameworks::measure(bench).await,
             Question::Batch => batch::measure(bench).await,
+            Question::Compute => compute::measure(bench).await,
             Question::Retries => retries::measure(bench).await,
             Question::AfterWrite => after_write::measure(bench).await,
             Question::Soak => soak::measure(bench, options).await,

@@ -38,11 +38,7 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
         let ratio = per_node[SIZES.len() - 1][at] / per_node[0][at];
         section.budgets.push(Budget::at_most(format!("{what} of one of 25 nodes against one of 3"), ratio, 1.5, "x"));
     }
-    // Stopping them in turn would move leaders and shards again and again.
-    std::thread::scope(|scope| {
-        let stops: Vec<_> = nodes.into_iter().map(|node| scope.spawn(move || node.stop())).collect();
-        stops.into_iter().try_for_each(|stop| stop.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    })?;
+    cluster::stop(nodes)?;
     Ok(section)
 }
 
