@@ -19,13 +19,15 @@ tests:
               description: >-
                 Add the nodes to a job with "whisp" in its name. Until then, a node that is down raises no alert.
 
-  - name: one node stays down, another restarts, and another program is down
+  - name: one node stays down, another restarts, and a compute node and another program are down
     interval: 1m
     input_series:
       - series: up{job="whisp", instance="a"}
         values: 1 0x10
       - series: up{job="whisp", instance="b"}
         values: 1 0 0 1x10
+      - series: up{job="whisp", instance="d", node_role="compute"}
+        values: 1 0x10
       - series: up{job="postgres", instance="c"}
         values: 0x10
     alert_rule_test:
@@ -621,3 +623,48 @@ tests:
               description: >-
                 The last scheduled backup is older than twice backups.interval, or none has succeeded. `whisp status`
                 shows the cause.
+
+  - name: clocks, settings, zones and placement
+    interval: 1m
+    input_series:
+      - series: whisp_problems{job="whisp", instance="a", kind="clock_offset"}
+        values: 0 1x40
+      - series: whisp_problems{job="whisp", instance="a", kind="settings_differ"}
+        values: 0 1x40
+      - series: whisp_problems{job="whisp", instance="a", kind="zones"}
+        values: 0 1x40
+      - series: whisp_problems{job="whisp", instance="a", kind="unplaceable"}
+        values: 0 1x40
+    alert_rule_test:
+      - { alertname: WhispClockOffset, eval_time: 5m }
+      - alertname: WhispClockOffset
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp }
+            exp_annotations:
+              summary: A clock in whisp disagrees with the others
+              description: '`whisp status` names the node and the offset. Repair its time synchronization.'
+      - { alertname: WhispSettingsDiffer, eval_time: 30m }
+      - alertname: WhispSettingsDiffer
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp }
+            exp_annotations:
+              summary: The nodes of whisp have different cluster settings
+              description: '`whisp status` names the settings. Give them the same value in every file that sets them.'
+      - { alertname: WhispZonesUnsafe, eval_time: 30m }
+      - alertname: WhispZonesUnsafe
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp }
+            exp_annotations:
+              summary: The zones of whisp do not protect it
+              description: '`whisp status` names the cause. Give every node a zone, and finalize any upgrade.'
+      - { alertname: WhispWorkUnplaceable, eval_time: 10m }
+      - alertname: WhispWorkUnplaceable
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp }
+            exp_annotations:
+              summary: No node of whisp can run some work
+              description: '`whisp status` says what the work needs. Add such a node, or change the action.'

@@ -13,8 +13,9 @@ groups:
           description: >-
             Add the nodes to a job with "whisp" in its name. Until then, a node that is down raises no alert.
 
+      # Compute nodes come and go. The scrape configuration gives them this label.
       - alert: WhispNodeDown
-        expr: up{job=~".*whisp.*"} == 0
+        expr: up{job=~".*whisp.*", node_role!="compute"} == 0
         for: 3m
         labels:
           severity: critical
@@ -166,6 +167,42 @@ groups:
           description: >-
             The last scheduled backup is older than twice backups.interval, or none has succeeded. `whisp status` shows
             the cause.
+
+      - alert: WhispClockOffset
+        expr: max by (job) (whisp_problems{kind="clock_offset"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A clock in {{ $labels.job }} disagrees with the others
+          description: '`whisp status` names the node and the offset. Repair its time synchronization.'
+
+      - alert: WhispSettingsDiffer
+        expr: max by (job) (whisp_problems{kind="settings_differ"}) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: The nodes of {{ $labels.job }} have different cluster settings
+          description: '`whisp status` names the settings. Give them the same value in every file that sets them.'
+
+      - alert: WhispZonesUnsafe
+        expr: max by (job) (whisp_problems{kind="zones"}) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: The zones of {{ $labels.job }} do not protect it
+          description: '`whisp status` names the cause. Give every node a zone, and finalize any upgrade.'
+
+      - alert: WhispWorkUnplaceable
+        expr: max by (job) (whisp_problems{kind="unplaceable"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: No node of {{ $labels.job }} can run some work
+          description: '`whisp status` says what the work needs. Add such a node, or change the action.'
 
       - alert: WhispMixedVersions
         expr: count by (job) (count by (job, version) (whisp_info)) > 1

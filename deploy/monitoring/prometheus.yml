@@ -11,3 +11,6 @@ scrape_configs:
   - job_name: whisp
     static_configs:
       - targets: ["127.0.0.1:3233"]
+      # Compute nodes raise no alert when they are gone.
+      - targets: []
+        labels: { node_role: compute }
