@@ -62,9 +62,14 @@ pub fn failure(command: &mut Command) -> String {
 /// The first `sh` block below `heading` in a page of the documentation.
 #[track_caller]
 pub fn documented(page: &str, heading: &str) -> String {
+    documented_block(page, heading, "sh")
+}
+
+#[track_caller]
+pub fn documented_block(page: &str, heading: &str, language: &str) -> String {
     let text = std::fs::read_to_string(repository("docs").join(page)).unwrap();
     let (_, section) = text.split_once(&format!("# {heading}\n")).expect("the page has this heading");
-    section.split_once("```sh\n").unwrap().1.split_once("```").unwrap().0.to_owned()
+    section.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0.to_owned()
 }
 
 #[test]

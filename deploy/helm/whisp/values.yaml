@@ -11,6 +11,38 @@ image:
 # Three nodes tolerate the loss of one. Before you lower this, remove each node with `whisp node remove`.
 replicas: 3
 
+# A Deployment of nodes that run code and store nothing, so that they can come and go.
+compute:
+  # Ignored with autoscaling.
+  replicas: 0
+  # The container memory of each pod. Default: config.containers.memory.
+  memory: ""
+  # Default: config.tags.
+  tags: []
+  antiAffinity: preferred
+  topologySpreadConstraints: []
+  # If set here, these replace the values at the top level: resources, nodeSelector, tolerations, affinity,
+  # priorityClassName and terminationGracePeriodSeconds.
+
+  # A ScaledObject; needs KEDA and Prometheus.
+  autoscaling:
+    enabled: false
+    # Required: the URL of Prometheus.
+    prometheus: ""
+    # The job that scrapes all pods, and labels compute pods node_role=compute. Default: that of monitoring.enabled.
+    job: ""
+    minReplicas: 0
+    maxReplicas: 10
+    # The percentage of the cluster's container memory that running and waiting work should need.
+    targetUtilization: 80
+
+zones:
+  # Spreads the pods over topology.kubernetes.io/zone, and gives each node its zone. Needs Kubernetes 1.35, or the
+  # feature gate PodTopologyLabelsAdmission.
+  enabled: false
+  # "preferred" also schedules a pod of the StatefulSet that makes the zones uneven, as it always does for compute pods.
+  spread: required
+
 token:
   # A Secret with the cluster token under the key `token`. Default: the chart generates one and keeps it.
   # Set this if the chart is rendered without access to the cluster, as by `helm template` and Argo CD.
@@ -18,6 +50,7 @@ token:
 
 # The nodes' configuration file, as YAML; docs/reference/configuration.md lists the keys. It is stored in a Secret.
 # The data directory, node name, listen addresses and seed nodes are set by the chart.
+# cluster.leave_on_stop is refused, because a rollout would remove each node for good.
 config:
   log_format: json
   containers:
@@ -73,7 +106,7 @@ podLabels: {}
 # Longer than http.shutdown_delay plus drain_timeout, so that running activations finish.
 terminationGracePeriodSeconds: 360
 
-# Lets evictions take one pod at a time. Not created for a single replica, where it would protect nothing.
+# Lets evictions take one pod of the StatefulSet at a time. Not created for a single replica.
 podDisruptionBudget:
   enabled: true
 
@@ -95,6 +128,13 @@ ingress:
   annotations: {}
   # A Secret with the host's certificate. Without one, clients send their keys in clear text.
   tlsSecret: ""
+  apps:
+    # Also routes every name directly below config.http.apps_domain.
+    enabled: false
+    # The apps' own domains.
+    domains: []
+    # A Secret with a certificate for the wildcard and those domains. Default: ingress.tlsSecret.
+    tlsSecret: ""
 
 monitoring:
   # A PodMonitor; needs the Prometheus Operator.

@@ -106,22 +106,23 @@ impl Kubernetes {
         String::from_utf8(STANDARD.decode(secret["data"][key].as_str().unwrap()).unwrap()).unwrap()
     }
 
-    /// Defines a kind of the Prometheus Operator, without its schema.
-    pub fn define_monitoring_kind(&mut self, kind: &str) {
+    /// Defines a custom kind in an `api` such as `keda.sh/v1alpha1`, without its schema.
+    pub fn define_kind(&mut self, api: &str, kind: &str) {
+        let (group, version) = api.split_once('/').unwrap();
         let plural = kind.to_lowercase() + "s";
         let schema = json!({ "openAPIV3Schema": { "type": "object", "x-kubernetes-preserve-unknown-fields": true } });
         let definition = json!({
-            "metadata": { "name": format!("{plural}.monitoring.coreos.com") },
+            "metadata": { "name": format!("{plural}.{group}") },
             "spec": {
-                "group": "monitoring.coreos.com",
+                "group": group,
                 "scope": "Namespaced",
                 "names": { "kind": kind, "plural": plural },
-                "versions": [{ "name": "v1", "served": true, "storage": true, "schema": schema }],
+                "versions": [{ "name": version, "served": true, "storage": true, "schema": schema }],
             },
         });
         let request = self.client.post(format!("{}/apis/apiextensions.k8s.io/v1/customresourcedefinitions", self.url));
         request.bearer_auth(TOKEN).json(&definition).send().unwrap().error_for_status().unwrap();
-        let (client, url) = (&self.client, format!("{}/apis/monitoring.coreos.com/v1", self.url));
+        let (client, url) = (&self.client, format!("{}/apis/{api}", self.url));
         self.server.wait_until(|| {
             let listed = client.get(&url).bearer_auth(TOKEN).send().and_then(|response| response.text());
             listed.ok().filter(|listed| listed.contains(&plural)).ok_or("the kind is not served")

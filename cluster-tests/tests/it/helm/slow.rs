@@ -1,5 +1,6 @@
 //! Installs and upgrades the chart, and runs the containers that it describes in Docker.
 
+mod compute;
 mod pods;
 
 use std::{fs, net::SocketAddr, time::Duration};
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 use super::kubernetes::Kubernetes;
 use crate::{
     compose::engine::{Engine, with_image},
-    packages::{documented, failure, output},
+    packages::{documented, documented_block, failure, output},
 };
 
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -20,8 +21,8 @@ const UPGRADE: &str = "helm upgrade --install whisp deploy/helm/whisp --create-n
 fn the_chart_installs_and_upgrades_and_keeps_its_token() {
     let Some(tools) = servers::installed("kubernetes") else { return };
     let mut kubernetes = Kubernetes::start(&tools);
-    kubernetes.define_monitoring_kind("PodMonitor");
-    kubernetes.define_monitoring_kind("PrometheusRule");
+    kubernetes.define_kind("monitoring.coreos.com/v1", "PodMonitor");
+    kubernetes.define_kind("monitoring.coreos.com/v1", "PrometheusRule");
     let upgrade = |settings: &str| output(&mut kubernetes.shell(&format!("{UPGRADE} {settings}")));
     output(&mut kubernetes.shell("helm lint --strict deploy/helm/whisp --set image.repository=whisp"));
     for (settings, expected) in [
@@ -29,6 +30,14 @@ fn the_chart_installs_and_upgrades_and_keeps_its_token() {
         ("replicas=0", "replicas"),
         ("replicaCount=5", "replicaCount"),
         ("config.cluster.token=0123456789abcdef", "token"),
+        ("config.cluster.leave_on_stop=true", "leave_on_stop"),
+        ("config.node_role=compute", "node_role"),
+        ("compute.autoscaling.enabled=true", "set monitoring.enabled"),
+        ("compute.autoscaling.enabled=true,monitoring.enabled=true", "set compute.autoscaling.prometheus"),
+        ("compute.autoscaling.enabled=true,compute.autoscaling.minReplicas=11", "exceeds maxReplicas"),
+        ("compute.autoscaling.enabled=true,config.node_role=data", "minReplicas to at least 1"),
+        ("ingress.apps.enabled=true", "needs ingress.enabled"),
+        ("ingress.enabled=true,ingress.host=fn.test,ingress.apps.enabled=true", "set config.http.apps_domain"),
         ("ingress.enabled=true", "set ingress.host"),
         ("monitoring.enabled=true,monitoring.rules=alerts.yml", "use --set-file"),
     ] {
@@ -49,12 +58,13 @@ fn the_chart_installs_and_upgrades_and_keeps_its_token() {
     // Kubernetes restarts the pods if, and only if, their template changes.
     upgrade("");
     let before = pod();
-    upgrade("--set replicas=5");
+    upgrade("--set replicas=5,compute.replicas=2,compute.memory=1GB,compute.nodeSelector.spot=yes");
     assert_eq!((&kubernetes.stateful_set()["spec"]["replicas"], &pod()), (&json!(5), &before));
     upgrade("--set config.containers.memory=1GB");
     assert_ne!(pod(), before);
 
     assert_optional_objects(&kubernetes);
+    assert_routes_apps(&kubernetes);
     for command in ["helm rollback whisp 1", "helm uninstall whisp", UPGRADE] {
         output(&mut kubernetes.shell(command));
         assert_eq!(kubernetes.secret("whisp-token", "token"), token, "after {command}");
@@ -79,6 +89,24 @@ fn assert_selects_the_pods(kubernetes: &Kubernetes) {
     ] {
         assert_eq!(selector, &set["template"]["metadata"]["labels"]);
     }
+    let compute = spec("apis/apps/v1", "deployments/whisp-compute");
+    assert_eq!(compute["replicas"], 0);
+    let name = "app.kubernetes.io/name";
+    assert_ne!(compute["template"]["metadata"]["labels"][name], set["selector"]["matchLabels"][name]);
+}
+
+/// Upgrades with the values below `heading` in the documentation, and further `flags`.
+fn upgrade_as_documented(kubernetes: &Kubernetes, heading: &str, flags: &str) {
+    let values = documented_block("operate/kubernetes.md", heading, "yaml");
+    servers::run(&mut kubernetes.shell(&format!("{UPGRADE} --values - {flags}")), values.as_bytes());
+}
+
+fn assert_routes_apps(kubernetes: &Kubernetes) {
+    upgrade_as_documented(kubernetes, "Route apps", "");
+    let ingress = kubernetes.find("apis/networking.k8s.io/v1", "ingresses/whisp").unwrap()["spec"].take();
+    let hosts: Vec<&Value> = ingress["rules"].as_array().unwrap().iter().map(|rule| &rule["host"]).collect();
+    assert_eq!(hosts, ["fn.example.com", "*.apps.example.com", "www.example.com"]);
+    assert_eq!(ingress["tls"][1], json!({ "hosts": hosts[1..], "secretName": "apps-example-com" }));
 }
 
 fn assert_optional_objects(kubernetes: &Kubernetes) {

@@ -82,6 +82,8 @@ impl Worker {
             format!("--advertise-address={node}"),
             format!("--service-cluster-ip-range={services}"),
             "--kubelet-preferred-address-types=InternalIP".to_owned(),
+            // The default from Kubernetes 1.35.
+            "--feature-gates=PodTopologyLabelsAdmission=true".to_owned(),
         ];
         let kubernetes = Kubernetes::start_with(tools, &arguments);
 
@@ -138,7 +140,7 @@ impl Drop for Worker {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let script = "kubectl get pods; kubectl events --types=Warning; \
-                          kubectl logs --prefix --tail=40 --selector=app.kubernetes.io/name=whisp";
+                          kubectl logs --prefix --tail=40 --selector=app.kubernetes.io/instance=whisp";
             let _ = self.kubernetes.shell(script).status();
         }
     }

@@ -6,8 +6,9 @@ has no dots, as the name of a Service must. */}}
 {{- $name | trunc 52 | trimAll "-" -}}
 {{- end }}
 
+{{/* Compute pods have another name, because the StatefulSet's selector cannot change and would match any added label. */}}
 {{- define "whisp.selector" -}}
-app.kubernetes.io/name: whisp
+app.kubernetes.io/name: whisp{{ if .IsCompute }}-compute{{ end }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
@@ -16,6 +17,12 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{- define "whisp.image" -}}
+{{- $repository := required "set image.repository to where you pushed the image built from deploy/Dockerfile" .Values.image.repository -}}
+image: {{ printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- end }}
 
 {{- define "whisp.tokenSecret" -}}

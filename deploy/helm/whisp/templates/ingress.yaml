@@ -1,5 +1,12 @@
 {{- with .Values.ingress }}
 {{- if .enabled }}
+{{- $apps := .apps | default dict }}
+{{- $appHosts := list }}
+{{- if $apps.enabled }}
+{{- $domain := dig "http" "apps_domain" "" ($.Values.config | default dict) | required "set config.http.apps_domain to the domain below which apps are served" }}
+{{- $appHosts = prepend ($apps.domains | default list) (printf "*.%s" (lower $domain)) }}
+{{- end }}
+{{- $appSecret := and $apps.enabled ($apps.tlsSecret | default .tlsSecret) }}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
@@ -12,13 +19,20 @@ spec:
   {{- with .className }}
   ingressClassName: {{ quote . }}
   {{- end }}
-  {{- if .tlsSecret }}
+  {{- if or .tlsSecret $appSecret }}
   tls:
+    {{- if .tlsSecret }}
     - hosts: [{{ quote .host }}]
       secretName: {{ quote .tlsSecret }}
+    {{- end }}
+    {{- if $appSecret }}
+    - hosts: {{ toJson $appHosts }}
+      secretName: {{ quote $appSecret }}
+    {{- end }}
   {{- end }}
   rules:
-    - host: {{ required "set ingress.host to the name at which clients reach the API" .host | quote }}
+    {{- range prepend $appHosts (required "set ingress.host to the name at which clients reach the API" .host) }}
+    - host: {{ quote . }}
       http:
         paths:
           - path: /
@@ -27,5 +41,8 @@ spec:
               service:
                 name: {{ include "whisp.name" $ }}
                 port: { name: api }
+    {{- end }}
+{{- else if dig "apps" "enabled" false . }}
+{{- fail "ingress.apps.enabled needs ingress.enabled" }}
 {{- end }}
 {{- end }}

@@ -7,12 +7,22 @@ metadata:
   labels: {{- toYaml $labels | nindent 4 }}
 spec:
   selector:
-    matchLabels: {{- include "whisp.selector" . | nindent 6 }}
+    matchLabels:
+      app.kubernetes.io/instance: {{ .Release.Name | quote }}
+    matchExpressions:
+      - { key: app.kubernetes.io/name, operator: In, values: [whisp, whisp-compute] }
   podMetricsEndpoints:
     - port: metrics
       interval: {{ .Values.monitoring.interval }}
       # Otherwise the pod's namespace would replace the label `namespace` of actions.
       honorLabels: true
+      # For the alerts and the autoscaler.
+      relabelings:
+        - action: replace
+          sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_name]
+          regex: whisp-compute
+          targetLabel: node_role
+          replacement: compute
 {{- with .Values.monitoring.rules }}
 {{- $file := fromYaml . }}
 ---

@@ -38,6 +38,9 @@ def main(args):
     }
 ";
 const ECHO: &str = "import time\ndef main(args):\n    time.sleep(0.2)\n    return args";
+const JOB: &str = "import time\ndef main(args):\n    time.sleep(5)\n    return {}";
+/// They fit beside the StatefulSet on a machine with two cores.
+const SMALL_COMPUTE_PODS: &str = "compute.resources.requests.cpu=100m,compute.resources.requests.memory=1Gi";
 
 #[test]
 fn no_call_fails_during_a_rolling_upgrade_or_the_deletion_of_a_pod() {
@@ -49,11 +52,7 @@ fn no_call_fails_during_a_rolling_upgrade_or_the_deletion_of_a_pod() {
             worker.run("kubectl delete pod whisp-0 --timeout=3m");
             wait_for_pods(worker);
         });
-        let api = Api::new(service, &key);
-        for id in accepted {
-            let record = api.record(&id, TIMEOUT);
-            assert_eq!(record["response"]["success"], true, "{record}");
-        }
+        assert_succeed(&Api::new(service, &key), accepted);
         let images = worker.run("kubectl get pods -o jsonpath={.items[*].spec.containers[0].image}");
         assert_eq!(images.matches("whisp:next").count(), 3, "{images}");
         assert_each_pod_runs_actions(worker, &key);
@@ -76,7 +75,69 @@ fn pods_with_only_ipv6_return_after_a_kill_a_token_rotation_and_the_deletion_of_
         worker.run("kubectl delete pods --all --timeout=3m");
         wait_for_pods(worker);
         assert_each_pod_runs_actions(worker, &key);
+
+        worker.run(&format!("{UPGRADE} --set compute.replicas=1,{SMALL_COMPUTE_PODS}"));
+        wait_for_compute_nodes(worker, 1);
     });
+}
+
+#[test]
+fn no_call_fails_while_compute_pods_scale_from_zero_to_three_and_back() {
+    with_worker(IPV4, |worker| {
+        worker.run("kubectl label node worker topology.kubernetes.io/zone=east");
+        let settings = format!("zones.enabled=true,config.containers.memory=512MB,{SMALL_COMPUTE_PODS}");
+        let (service, key) = install(worker, &settings);
+        let api = Api::new(service, &key);
+        api.put_action("job", "python:default", JOB, ActionOptions::default());
+        // More than the StatefulSet can run at once.
+        let burst = || (0..24).map(|_| api.fire("job", &json!({}))).collect::<Vec<_>>();
+        let accepted = under_load(service, &key, || {
+            worker.run(&documented("operate/kubernetes.md", "Compute pods"));
+            let nodes = wait_for_compute_nodes(worker, 3);
+            assert!(nodes.iter().all(|node| node["zone"] == "east"), "{nodes:?}");
+            let endpoints = worker.run("kubectl get endpointslices -o jsonpath={..targetRef.name}");
+            assert!(endpoints.contains("whisp-0") && !endpoints.contains("compute"), "{endpoints}");
+            assert_eq!(worker.run("kubectl get pdb whisp -o jsonpath={.status.expectedPods}"), "3");
+
+            assert_succeed(&api, burst());
+            for node in nodes.iter().filter(|node| node["role"] == "compute") {
+                let log = worker.run(&format!("kubectl logs {}", node["name"]));
+                assert!(log.contains("_alice_job"), "no job ran on {node}");
+            }
+
+            let running = burst();
+            worker.run(&format!("{UPGRADE} --set compute.replicas=0"));
+            wait::until(TIMEOUT, "the compute pods to end", || !worker.run("kubectl get pods").contains("compute"));
+            wait_for_compute_nodes(worker, 0);
+            assert_succeed(&api, running);
+        });
+        assert_succeed(&api, accepted);
+        wait_for_pods(worker);
+
+        worker.run("kubectl label node worker topology.kubernetes.io/zone-");
+        worker.run(&format!("{UPGRADE} --set compute.replicas=1"));
+        wait::until(TIMEOUT, "a pod without a zone to say so", || {
+            worker.run("kubectl get pods -o jsonpath={..terminated.message}").contains("the pod has no label")
+        });
+    });
+}
+
+/// Returns all nodes, once they are the StatefulSet's and `count` live compute nodes.
+fn wait_for_compute_nodes(worker: &Worker, count: usize) -> Vec<Value> {
+    wait::eventually(TIMEOUT, "the compute nodes", || {
+        let list = worker.run("kubectl exec whisp-0 -- whisp node list --json");
+        let nodes: Vec<Value> = serde_json::from_str(&list).unwrap();
+        let live = nodes.iter().filter(|node| node["role"] == "compute" && node["state"] == "live").count();
+        if live == count && nodes.len() == PODS.len() + count { Ok(nodes) } else { Err(list) }
+    })
+}
+
+#[track_caller]
+fn assert_succeed(api: &Api, ids: impl IntoIterator<Item = String>) {
+    for id in ids {
+        let record = api.record(&id, TIMEOUT);
+        assert_eq!(record["response"]["success"], true, "{record}");
+    }
 }
 
 /// Follows the documentation, and creates the actions. Returns the Service's address and a user's key.
