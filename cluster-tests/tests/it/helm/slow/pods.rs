@@ -40,7 +40,7 @@ def main(args):
 const ECHO: &str = "import time\ndef main(args):\n    time.sleep(0.2)\n    return args";
 const JOB: &str = "import time\ndef main(args):\n    time.sleep(5)\n    return {}";
 /// They fit beside the StatefulSet on a machine with two cores.
-const SMALL_COMPUTE_PODS: &str = "compute.resources.requests.cpu=100m,compute.resources.requests.memory=1Gi";
+const SMALL_COMPUTE_PODS: &str = "compute.resources.requests.cpu=300m,compute.resources.requests.memory=1Gi";
 
 #[test]
 fn no_call_fails_during_a_rolling_upgrade_or_the_deletion_of_a_pod() {
@@ -85,7 +85,9 @@ fn pods_with_only_ipv6_return_after_a_kill_a_token_rotation_and_the_deletion_of_
 fn no_call_fails_while_compute_pods_scale_from_zero_to_three_and_back() {
     with_worker(IPV4, |worker| {
         worker.run("kubectl label node worker topology.kubernetes.io/zone=east");
-        let settings = format!("zones.enabled=true,config.containers.memory=512MB,{SMALL_COMPUTE_PODS}");
+        // A CPU request is also a weight, so a larger one would starve the compute pods.
+        let small = "config.containers.memory=512MB,resources.requests.cpu=300m";
+        let settings = format!("zones.enabled=true,{small},{SMALL_COMPUTE_PODS}");
         let (service, key) = install(worker, &settings);
         let api = Api::new(service, &key);
         api.put_action("job", "python:default", JOB, ActionOptions::default());
