@@ -18,6 +18,7 @@ require('./harness').run(async ({ page, open, until, screenshot, input }) => {
 
   await open('/cluster');
   for (const name of ['n1', 'n2', 'n3']) await row(name).getByText('Live').waitFor();
+  await page.getByText(/Fault tolerance\s*1 node\s*can fail/).waitFor();
   await tab('Containers');
   await row('tester/hello').first().waitFor();
   await screenshot('admin-containers');

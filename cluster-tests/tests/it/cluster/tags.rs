@@ -8,13 +8,13 @@ use crate::upgrade::fixture::Fixture;
 
 fn on_gpu(is_strict: bool) -> ActionOptions {
     let policy = json!({ "key": "invoker-resources-strict-policy", "value": is_strict });
-    let annotations = json!([{ "key": "invoker-resources", "value": ["gpu"] }, policy]);
+    let annotations = json!([{ "key": "invoker-resources", "value": ["gpu", "ssd"] }, policy]);
     ActionOptions { annotations: Some(annotations), ..Default::default() }
 }
 
 #[test]
 fn work_waits_with_a_reason_for_a_node_with_its_tag() {
-    const REASON: &str = "No live node has the tag 'gpu', which /tester/strict needs.";
+    const REASON: &str = "No live node has the tag 'gpu' and the tag 'ssd', which /tester/strict needs.";
     let mut cluster = Cluster::start(program(), 1);
     let api = cluster.nodes[0].api();
     api.put_action("strict", "nodejs:20", "echo", on_gpu(true));
@@ -29,6 +29,9 @@ fn work_waits_with_a_reason_for_a_node_with_its_tag() {
     api.invoke("lenient", &json!({})).expect(200);
     assert!(!has_run(&cluster.nodes[0], "strict") && has_run(&cluster.nodes[1], "lenient"));
     await_problem(&cluster.nodes[0], "unplaceable", "");
+
+    cluster.nodes[1].command(&["node", "drain"]);
+    api.invoke("strict", &json!({})).expect(200);
 }
 
 #[test]

@@ -77,17 +77,13 @@ impl ActionHosts<'_> {
             return None;
         }
         nodes.push(here);
-        let mut needs: Vec<String> = Vec::new();
-        for requirement in &self.action.requirements.strict {
-            let before = nodes.len();
-            nodes.retain(|node| requirement.is_met_by(&roster, *node));
-            if nodes.is_empty() || nodes.len() < before && *requirement != NodeRequirement::RunsCode {
-                needs.push(requirement.to_string());
-            }
-            if nodes.is_empty() {
-                break;
-            }
-        }
+        let is_scarce = |requirement: &&NodeRequirement| {
+            let meeting = nodes.iter().filter(|node| requirement.is_met_by(&roster, **node)).count();
+            meeting == 0 || meeting < nodes.len() && **requirement != NodeRequirement::RunsCode
+        };
+        let mut needs: Vec<String> =
+            self.action.requirements.strict.iter().filter(is_scarce).map(ToString::to_string).collect();
+        nodes.retain(|node| self.is_allowed_on(*node));
         if nodes.iter().any(|node| self.has_kind(*node)) {
             needs.push(format!("{} MB for containers", self.memory_mb()));
         } else if needs.is_empty() {

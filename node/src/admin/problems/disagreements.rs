@@ -72,11 +72,14 @@ impl Declarations<'_> {
     }
 
     fn only_on_compute_nodes(&self, key: &str) -> Option<Problem> {
-        let is_anchored = self.roster.declarations(key).any(|(node, _)| self.roster.role(node).stores_data());
-        let message =
-            format!("only compute nodes have the setting {key}, so it returns to its default when they leave");
+        let nodes: Vec<NodeId> = self.roster.declarations(key).map(|(node, _)| node).collect();
+        let is_anchored = nodes.iter().any(|node| self.roster.role(*node).stores_data());
+        let message = format!(
+            "the cluster takes the setting {key} from compute nodes ({}), and loses it when they leave",
+            self.names(&nodes)
+        );
         (!is_anchored && Sharing::of(key) == Sharing::Live)
-            .then(|| warning(SETTINGS_DIFFER, message, "set it on the nodes that store data"))
+            .then(|| warning(SETTINGS_DIFFER, message, "set it on the nodes that store data, or on none"))
     }
 
     fn held_retention(&self) -> Option<Problem> {
