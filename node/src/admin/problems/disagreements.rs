@@ -78,7 +78,8 @@ impl Declarations<'_> {
             "the cluster takes the setting {key} from compute nodes ({}), and loses it when they leave",
             self.names(&nodes)
         );
-        (!is_anchored && Sharing::of(key) == Sharing::Live)
+        let is_in_effect = key != RETENTION || !is_retention_held(self.roster);
+        (is_in_effect && !is_anchored && Sharing::of(key) == Sharing::Live)
             .then(|| warning(SETTINGS_DIFFER, message, "set it on the nodes that store data, or on none"))
     }
 
