@@ -71,6 +71,8 @@ fn a_node_without_settings_follows_its_cluster_through_a_change_of_timers() {
     let joined = wait_for_timers(&cluster.nodes[1], "custom", true);
     assert_eq!([&joined["meta"], &joined["shard"]], [&timers["meta"], &timers["shard"]]);
 
+    // While it caught up, the node may have logged the founding timers.
+    let earlier = cluster.nodes[1].log().len();
     // Of two nodes only the first votes, so its restart completes the change.
     cluster.nodes[0].kill();
     cluster.nodes[0].configure("raft.profile = 'default'");
@@ -79,7 +81,7 @@ fn a_node_without_settings_follows_its_cluster_through_a_change_of_timers() {
     wait_for_warning(&cluster.nodes[1], &["node n1 runs other Raft timers (profile default)"], || {});
     // The node logs this once the confirmation is on its disk, even if no later write follows.
     wait::eventually(TIMEOUT, "the confirmation in the log", || {
-        let log = cluster.nodes[1].log();
+        let log = cluster.nodes[1].log().split_off(earlier);
         if log.contains("the cluster's Raft timers differ from this node's") { Ok(()) } else { Err(log) }
     });
     cluster.nodes[1].kill();
