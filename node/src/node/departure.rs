@@ -45,9 +45,11 @@ pub(super) fn discard_handed_over(config: &mut NodeConfig) -> io::Result<()> {
 /// Follows the drain of a compute node.
 pub(super) async fn leave_as_compute(node: &Node) -> Result<(), NodeError> {
     node.rejoining.cancel();
+    if timeout(DEPARTURE_TIMEOUT, compute::is_released(&node.groups)).await != Ok(true) {
+        return Err(incomplete("it still holds replicas from its earlier role"));
+    }
     match timeout(DEPARTURE_TIMEOUT, compute::depart(&node.groups)).await {
-        Ok(Ok(true)) => tracing::info!("left the cluster"),
-        Ok(Ok(false)) => return Err(incomplete("it still holds replicas from its earlier role")),
+        Ok(Ok(())) => tracing::info!("left the cluster"),
         Ok(Err(_)) | Err(_) => tracing::warn!("failed to reach a leader; the cluster drops this node once it has one"),
     }
     for shard in node.groups.shards() {

@@ -79,20 +79,23 @@ impl Readmission {
     }
 }
 
-/// Takes this compute node, whose session is closed, out of the registry. Returns false if it may still hold a replica
-/// from an earlier role.
+/// Whether no group depends on a replica that this compute node has from an earlier role.
 #[boxed]
-pub async fn depart(groups: &Groups) -> Result<bool, TableError> {
+pub async fn is_released(groups: &Groups) -> bool {
     let node = groups.node();
     let votes = groups.hosted(GroupId::Meta).is_some_and(|meta| meta.voter_ids().any(|voter| voter == node.0));
     let has_shards = groups.hosted_groups().len() > 1;
-    if votes || has_shards && shard_placement::released(groups, vec![node]).await.is_empty() {
-        return Ok(false);
-    }
+    !votes && (!has_shards || !shard_placement::released(groups, vec![node]).await.is_empty())
+}
+
+/// Takes this compute node out of the registry. Its session is closed, and it [`is_released`].
+#[boxed]
+pub async fn depart(groups: &Groups) -> Result<(), TableError> {
+    let node = groups.node();
     groups.end_session();
     let departed = groups.change_registry(|registry| {
         registry.depart(node);
-        Ok(true)
+        Ok(())
     });
     departed.await
 }
