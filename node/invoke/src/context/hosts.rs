@@ -1,10 +1,11 @@
 //! Decides which nodes may run an action: those that meet its requirements, and have its kind, enough memory, and a share
 //! of its `instances`.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use protocol::{ByteSize, NodeId, command::AcceptedWork, entity::Exec, level::FeatureLevel};
 use whisp_admin_api::enumerate;
+use whisp_cluster::roster::Roster;
 use whisp_containers::{Lease, PoolKey, kinds::BUILTIN, min_warm, need::AdmissionTerms};
 use whisp_entities::{requirements::NodeRequirement, resolved::ResolvedAction};
 use whisp_transport::liveness::Member;
@@ -16,12 +17,13 @@ use crate::call_chain::CallChain;
 pub(crate) struct ActionHosts<'a> {
     context: &'a Context,
     action: &'a ResolvedAction,
+    roster: OnceLock<Arc<Roster>>,
     has_preferred_node: OnceLock<bool>,
 }
 
 impl Context {
     pub fn hosts<'a>(&'a self, action: &'a ResolvedAction) -> ActionHosts<'a> {
-        ActionHosts { context: self, action, has_preferred_node: OnceLock::new() }
+        ActionHosts { context: self, action, roster: OnceLock::new(), has_preferred_node: OnceLock::new() }
     }
 }
 
@@ -155,7 +157,8 @@ impl ActionHosts<'_> {
     }
 
     fn meets(&self, requirements: &[NodeRequirement], node: NodeId) -> bool {
-        requirements.iter().all(|requirement| requirement.is_met_by(&self.context.groups.roster(), node))
+        let roster = || self.roster.get_or_init(|| self.context.groups.roster());
+        requirements.iter().all(|requirement| requirement.is_met_by(roster(), node))
     }
 
     fn takes_work_here(&self) -> bool {
