@@ -4,6 +4,7 @@
 //   --unless FILE       does nothing if that file exists
 //   --install COMMAND   fills the DIRECTORY, if the project has no esbuild of its own
 //   --unexported        finds the function even if the file does not export it
+//   --shown-as NAME     names the FILE in errors and in the source map
 //   --set-main          makes the result the `main` of package.json
 //
 // `NAME.ts` and its relative imports become one file with a source map. A second file, `NAME.mjs`, turns source maps on,
@@ -16,7 +17,12 @@ const path = require('path');
 // Bundled CommonJS files call `require`, which an ES module lacks.
 const REQUIRE = "import { createRequire as __whispCreateRequire } from 'module'; const require = __whispCreateRequire(import.meta.url);";
 
-/** @typedef {{ build(options: object): Promise<unknown>, formatMessages(messages: object[], options: object): Promise<string[]> }} Esbuild */
+/**
+ * @typedef {object} Esbuild
+ * @property {(options: object) => Promise<unknown>} build
+ * @property {(code: string, options: object) => Promise<unknown>} transform
+ * @property {(messages: object[], options: object) => Promise<string[]>} formatMessages
+ */
 
 const values = (/** @type {string} */ option) => process.argv.filter((_, index) => process.argv[index - 1] === option);
 
@@ -24,11 +30,15 @@ async function main() {
     if (values('--unless').some((built) => fs.existsSync(built))) return;
     const file = process.argv[2];
     const [name] = values('--export');
+    const stem = file.slice(0, -path.extname(file).length);
+    const esbuild = await loadEsbuild();
+    const compile = () => bundle(esbuild, file, stem, values('--formats')[0].split(','));
     if (process.argv.includes('--unexported')) {
+        // With the appended line, an unclosed bracket would be reported beyond the end of the file.
+        await esbuild.transform(fs.readFileSync(file, 'utf8'), { loader: 'ts' }).catch(compile);
         fs.appendFileSync(file, `\n;if (typeof ${name} === 'function') (globalThis as any).__whispEntry = ${name};\n`);
     }
-    const stem = file.slice(0, -path.extname(file).length);
-    const compiled = await bundle(await loadEsbuild(), file, stem, values('--formats')[0].split(','));
+    const compiled = await compile();
     // Launchers would prefer the leftovers of an earlier compilation.
     for (const extension of ['.js', '.mjs', '.cjs']) fs.rmSync(stem + extension, { force: true });
     fs.writeFileSync(`${stem}.mjs`, loader(compiled, name));
@@ -79,14 +89,31 @@ async function bundle(esbuild, file, stem, [format, ...others]) {
             logLevel: 'silent',
             logOverride: { 'empty-import-meta': 'error' },
         });
+        renameInSourceMap(`${outfile}.map`, file);
         return outfile;
     } catch (error) {
-        const { errors } = /** @type {{ errors?: object[] }} */ (error);
+        const { errors } = /** @type {{ errors?: { location: { file: string } | null }[] }} */ (error);
         if (errors === undefined) throw error;
         if (others.length > 0) return bundle(esbuild, file, stem, others);
+        const [shown = file] = values('--shown-as');
+        for (const { location } of errors) {
+            if (location?.file === file) location.file = shown;
+        }
         console.error((await esbuild.formatMessages(errors.slice(0, 10), { kind: 'error' })).join('').trimEnd());
-        throw new Error(`esbuild cannot compile ${file}`);
+        throw new Error(`esbuild cannot compile ${shown}`);
     }
+}
+
+/**
+ * @param {string} mapFile
+ * @param {string} file
+ */
+function renameInSourceMap(mapFile, file) {
+    const [shown] = values('--shown-as');
+    if (shown === undefined) return;
+    const map = JSON.parse(fs.readFileSync(mapFile, 'utf8'));
+    map.sources = map.sources.map((/** @type {string} */ source) => (source === file ? encodeURIComponent(shown) : source));
+    fs.writeFileSync(mapFile, JSON.stringify(map));
 }
 
 /**

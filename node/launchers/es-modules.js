@@ -12,14 +12,17 @@ const EXPORT_KEYS = ['.', 'node', 'import', 'default'];
 /**
  * Imports single-file source. As in a script, its entry function need not be exported.
  *
- * @param {string} code
+ * @param {import('./init-errors.js').Source} source
  * @param {string} main
+ * @param {string} urlComment names the source in stack traces
  * @returns {Promise<{ declared: unknown, exported: unknown }>} the value of `main` in the module's scope, and the exports
  */
-async function importText(code, main) {
+async function importText(source, main, urlComment) {
     const file = path.resolve('index.mjs');
-    fs.writeFileSync(file, `${code}\n;export const __whispEntry = () => ${main};\n`);
-    const exported = await importFile(file);
+    fs.writeFileSync(file, `${source.code}\n;export const __whispEntry = () => ${main};${urlComment}\n`);
+    const exported = await importFile(file).catch((error) => {
+        throw require('./init-errors.js').locate(error, pathToFileURL(file).href, source);
+    });
     try {
         return { declared: exported.__whispEntry(), exported };
     } catch (error) {

@@ -28,32 +28,11 @@ function wrap(handler, secret) {
 }
 
 /**
- * Like `new Function`, whose header would shift every line number by two, and names the script after its source file.
- *
- * @param {string[]} parameters
- * @param {string} body
- * @param {string} url
- * @returns {Function}
- */
-function compile(parameters, body, url) {
-    return (0, eval)(`(function (${parameters.join(', ')}) { ${body}\n})${sourceUrlComment(url)}`);
-}
-
-/**
- * @param {string} url
- * @returns {string}
- */
-function sourceUrlComment(url) {
-    return `\n//# sourceURL=${url}`;
-}
-
-/**
  * @param {string} file the action's source on the developer's machine
  * @returns {string}
  */
 function sourceUrl(file) {
-    // V8 ignores a source URL that contains a quote.
-    return require('url').pathToFileURL(file).href.replaceAll("'", '%27');
+    return require('url').pathToFileURL(file).href;
 }
 
-module.exports = { wrap, compile, sourceUrl, sourceUrlComment };
+module.exports = { wrap, sourceUrl };

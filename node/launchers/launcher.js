@@ -79,9 +79,10 @@ async function init(message) {
     } catch (error) {
         status = 'stopped';
         explainMissingLibrary(error);
-        report('Error during initialization:', error);
+        const { locate, userStack } = require('./init-errors.js');
+        report('Error during initialization:', locate(error));
         await flushOutput();
-        const text = error && error.stack ? String(error.stack) : error;
+        const text = error && error.stack ? userStack(String(error.stack)) : error;
         return new Refusal(502, `Initialization has failed due to: ${text}`);
     }
 }
@@ -107,15 +108,19 @@ function loadText(source, main, inspect) {
     // The names that OpenWhisk's `eval` leaves in scope. The code has a function of its own, so it may declare them too.
     const scope = { require: ownRequire, module, exports: module.exports, fs, path };
     const parameters = [...Object.keys(scope), '__filename', '__dirname'];
-    const url = inspect?.sourceUrl(env.__WHISP_INSPECT);
-    const toFunction = (body) => (inspect ? inspect.compile(parameters, body, url) : new Function(...parameters, body));
+    const name = env.__WHISP_SOURCE?.endsWith('js') ? env.__WHISP_SOURCE : 'index.js';
+    // V8 ignores a source URL that contains a space or a quote. A regular expression would delay the cold start.
+    const url = (inspect?.sourceUrl(env.__WHISP_INSPECT) ?? encodeURI(name)).replaceAll("'", '%27');
+    const urlComment = `\n//# sourceURL=${url}`;
+    // The header of `new Function` would shift every line number by two.
+    const toFunction = (body) => (0, eval)(`(function (${parameters.join(', ')}) { ${body}\n})${urlComment}`);
     const compile = (keyword) => toFunction(`return (${keyword} () { ${code}
 ;try {
     return ${toSymbol(main, '')};
 } catch (e) {
     if (e.name === 'ReferenceError') return module.exports.${main} || exports.${main};
     throw e;
-}})()`);
+}})`);
     let evaluate;
     try {
         evaluate = compile('function');
@@ -125,13 +130,12 @@ function loadText(source, main, inspect) {
             evaluate = compile('async function');
         } catch (error) {
             const { MODULE_SYNTAX, importText } = require('./es-modules.js');
-            if (!MODULE_SYNTAX.test(error.message)) throw error;
-            const named = inspect ? code + inspect.sourceUrlComment(url) : code;
-            const imported = importText(named, toSymbol(main, '"use strict";'));
+            if (!MODULE_SYNTAX.test(error.message)) throw require('./init-errors.js').findSyntaxError({ name, code }) ?? error;
+            const imported = importText({ name, code }, toSymbol(main, '"use strict";'), urlComment);
             return imported.then(({ declared, exported }) => declared ?? findExport(exported, main));
         }
     }
-    const entry = evaluate(...Object.values(scope), file, process.cwd());
+    const entry = evaluate(...Object.values(scope), file, process.cwd())();
     module.loaded = true;
     return entry;
 }

@@ -64,6 +64,8 @@ class Launcher:
         self.script = script
         self.buffer = b""
         self.main = None
+        # The action's directory, from the time that its code is read.
+        self.folder = None
         # What `/run` set last in the environment; most of it stays the same, and setting costs more than comparing.
         self.context = {}
         # The process cannot be used after these answers.
@@ -169,7 +171,7 @@ class Launcher:
         return b'{"ok":true}\n'
 
     def attempt(self, text, step):
-        """Does one step of /init; its failure goes to the logs, and `text` into the answer."""
+        """Does one step of /init; its failure goes to the logs, and `text` with its location into the answer."""
         try:
             return step()
         except (Refusal, layout.LayoutError) as error:
@@ -177,6 +179,8 @@ class Launcher:
         except SystemExit:
             self.log("Command exited abruptly during initialization.")
         except BaseException as error:
+            if self.folder is not None:
+                text += layout.describe_error(error, self.folder)
             text += self.log_error(error)
         self.ending = True
         self.flush()
@@ -210,8 +214,9 @@ class Launcher:
         source = os.path.join(folder, layout.SOURCE)
         process.set_main(source)
         layout.set_search_path(root, folder, LOADED, os.path.dirname(self.script))
+        self.folder = folder
         with open(source, "rb") as file:
-            return source, compile(file.read(), source, "exec", dont_inherit=True)
+            return source, compile(file.read(), layout.original_path(source), "exec", dont_inherit=True)
 
     def unpack(self, archive, format, folder):
         """Extraction is the node's own code, for all runtimes; it refuses what would leave the folder."""
@@ -227,7 +232,7 @@ class Launcher:
         sys.modules["main__"] = module
         exec(code, module.__dict__)
         if not hasattr(module, main):
-            raise ImportError("cannot import name '%s' from 'main__' (%s)" % (main, source))
+            raise ImportError("cannot import name '%s' from 'main__' (%s)" % (main, code.co_filename))
         return getattr(module, main)
 
     # ---- /run --------------------------------------------------------------------------------------------------
@@ -312,7 +317,10 @@ class Launcher:
 
     def log_error(self, error, end=""):
         """Logs the exception that is being handled. Returns what to append to the error in the result."""
-        self.log(traceback.format_exc()[:-1] + end)
+        frames = error.__traceback__
+        while frames is not None and frames.tb_frame.f_globals is globals():
+            frames = frames.tb_next
+        self.log("".join(traceback.format_exception(type(error), error, frames))[:-1] + end)
         remedy = layout.missing_stock_library(error)
         if remedy is None:
             return ""

@@ -38,6 +38,9 @@ pub const MIN_WARM: &str = "min-warm";
 /// Action: the secrets that become its environment variables.
 #[doc(hidden)]
 pub const SECRETS: &str = "whisp-secrets";
+/// Action: the name of the single file that its code was read from, for stack traces. See [`source_file`].
+#[doc(hidden)]
+pub const SOURCE_FILE: &str = "whisp-source";
 /// Rule: its activations run in order per key. See [`crate::ordering::rule`].
 #[doc(hidden)]
 pub const ORDERED: &str = "ordered";
@@ -45,6 +48,14 @@ pub const ORDERED: &str = "ordered";
 pub const BINDING: &str = "binding";
 /// Action or package: descriptions of its parameters, for summaries.
 pub const PARAMETERS: &str = "parameters";
+
+/// The value of [`SOURCE_FILE`], if it is a file's name of at most 255 bytes.
+#[doc(hidden)]
+pub fn source_file(annotations: &Parameters) -> Option<String> {
+    let name: String = serde_json::from_str(annotations.get(SOURCE_FILE)?.as_str()).ok()?;
+    let is_valid = name.len() <= 255 && name.contains('.') && !name.contains(|c: char| c == '/' || c.is_control());
+    is_valid.then_some(name)
+}
 
 /// Whether the action is a web action. Only the JSON value `true` counts.
 pub fn is_web_exported(annotations: &Parameters) -> bool {

@@ -401,10 +401,10 @@ mod slow {
             .limits(None, Some(128), None),
         Case::new("syntax", "def main(args:\n  return {}")
             .logs(Logs::Between("stderr: ", WARNING))
-            .breaks(Error("The action failed to generate or locate a binary. See logs for details.")),
+            .breaks(Expected::ErrorBegins("The action failed to generate or locate a binary. See logs for details.\nSyntaxError")),
         Case::new("import", "import nothing_of_that_name\ndef main(args):\n  return {}")
             .logs(Logs::Between("stderr: Traceback", WARNING))
-            .breaks(Error("Cannot start action. Check logs for details.")),
+            .breaks(Expected::ErrorBegins("Cannot start action. Check logs for details.\nModuleNotFoundError")),
         Case { reused: false, ..Case::new("flood", "def main(args):\n  for _ in range(60000): print('flood ' + 'x' * 40)\n  return {}") }
             .limits(None, None, Some(1))
             .logs(Logs::Truncated),

@@ -1,5 +1,7 @@
 //! Turns a file, an archive or a folder into the code of an action.
 
+#[doc(hidden)]
+pub mod advice;
 mod archive;
 mod git_index;
 #[doc(hidden)]
@@ -106,6 +108,13 @@ pub fn load(path: &Path) -> Result<Code, Error> {
 /// Whether `path` is a folder or a zip file.
 pub(crate) fn is_project(path: &Path) -> bool {
     path.is_dir() || extension(path) == "zip"
+}
+
+/// The name that stack traces should show for the code at `path`. Archives keep the names of their files.
+#[doc(hidden)]
+pub fn trace_name(path: &Path) -> Option<&str> {
+    let is_script = matches!(kind_of(path), Some("nodejs:default" | "python:default")) && !path.is_dir();
+    path.file_name()?.to_str().filter(|_| is_script)
 }
 
 /// The default kind for a file's extension.

@@ -86,6 +86,9 @@ pub struct PlanSettings {
     /// Whether an action's code is text. The tree then has it as [`crate::source_file_name`].
     #[serde(skip_serializing_if = "is_default")]
     pub is_single_file: bool,
+    /// The name that a single file has for its author.
+    #[serde(skip_serializing_if = "is_default")]
+    pub source_file: Option<String>,
     /// Whether the output must run on nodes of release 0.3.0. They have only the host's toolchains, and apply neither
     /// `run_env` nor `path`.
     #[serde(skip_serializing_if = "is_default")]
@@ -126,6 +129,7 @@ impl PlanSettings {
             is_derived,
             main: action.exec.main().map(str::to_owned),
             is_single_file: action.exec.code().is_some_and(|code| !code.binary),
+            source_file: protocol::annotations::source_file(&action.annotations),
             for_old_nodes: false,
             ..settings
         })

@@ -145,7 +145,10 @@ async fn failures_of_init_are_in_the_logs() {
     ];
     for (code, error, log) in cases {
         let (status, result, logs) = once(&subject, text(code), "main", json!({})).await;
-        assert_eq!((status, result), (ActivationStatus::DeveloperError, json!({ "error": error })), "{code}");
+        let mut lines = result["error"].as_str().expect("a text").lines();
+        assert_eq!((status, lines.next()), (ActivationStatus::DeveloperError, Some(error)), "{code}");
+        let is_exception = !log.starts_with("Command exited");
+        assert_eq!(lines.next().map(|cause| cause.contains(log)), is_exception.then_some(true), "{result}");
         assert!(logs.contains(log), "{code}: {logs}");
     }
     fixture.stop().await;

@@ -39,7 +39,7 @@ fn portable(api: &Api, namespace: &str) -> Value {
         entity.retain(|key, _| !["version", "updated", "actions", "feeds", "x-whisp-project"].contains(&key.as_str()));
         for pairs in ["annotations", "parameters"] {
             if let Some(Value::Array(pairs)) = entity.get_mut(pairs) {
-                pairs.retain(|pair| pair["key"] != "whisp-project");
+                pairs.retain(|pair| pair["key"] != "whisp-project" && pair["key"] != "whisp-source");
                 pairs.sort_by_key(|pair| pair["key"].to_string());
             }
         }
@@ -130,7 +130,8 @@ fn an_export_deploys_to_the_same_entities_in_another_namespace() {
     );
 
     let key = node.create_user("receiver");
-    let deploy = ["deploy", "-p", "out/project", "--auth", &key];
+    // The simulated backend cannot initialize an image without code.
+    let deploy = ["deploy", "-p", "out/project", "--no-check", "--auth", &key];
     let deployed = user.run(&deploy);
     assert_eq!((deployed.code, deployed.stderr.lines().count()), (0, 0), "{deployed:#?}");
     let receiver = Api::new(node.address(), &key);

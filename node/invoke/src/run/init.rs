@@ -103,13 +103,35 @@ pub(crate) async fn warm_up(
     if action.app.is_some() {
         return crate::apps::start::start(context, work, action, lease).await.map_err(|failure| failure.cause);
     }
+    load(context, work, action, lease).await.map_err(|failure| match failure {
+        InitFailure::NotStarted(reason) => reason,
+        InitFailure::Response(response) => {
+            response.result.map_or_else(String::new, |result| result.as_str().chars().take(200).collect())
+        }
+    })
+}
+
+pub(crate) enum InitFailure {
+    /// Another container may succeed.
+    NotStarted(String),
+    /// What an activation would have got.
+    Response(Response),
+}
+
+/// Initializes a function's container without running an activation.
+pub(crate) async fn load(
+    context: &Context,
+    work: &AcceptedWork,
+    action: &ResolvedAction,
+    lease: &mut Lease,
+) -> Result<(), InitFailure> {
     let api_key = api_key(context, work, action);
     match initialize(context, work, action, lease, api_key.as_deref(), Times::default()).await {
         Ok(_) => Ok(()),
-        Err(Attempt::NotStarted { reason, .. } | Attempt::NoScratchSpace { reason }) => Err(reason),
-        Err(Attempt::Ran { response, .. }) => {
-            Err(response.result.map_or_else(String::new, |result| result.as_str().chars().take(200).collect()))
+        Err(Attempt::NotStarted { reason, .. } | Attempt::NoScratchSpace { reason }) => {
+            Err(InitFailure::NotStarted(reason))
         }
+        Err(Attempt::Ran { response, .. }) => Err(InitFailure::Response(response)),
     }
 }
 
@@ -191,6 +213,9 @@ fn body(work: &AcceptedWork, action: &ResolvedAction, code: Code, mut env: Vec<(
     context("__OW_DEADLINE", (clock::system_ms() + u64::from(stored.limits.timeout_ms)).to_string());
     if web::Rules::of(stored) == web::Rules::Strict {
         context(web::STRICT_VARIABLE, "true".to_owned());
+    }
+    if let (Code::Text(_), Some(name)) = (&code, protocol::annotations::source_file(&stored.annotations)) {
+        context("__WHISP_SOURCE", name);
     }
     let init = |code| Init { name: stored.name.as_str(), main: stored.exec.main(), code, env: &env }.body();
     match code {

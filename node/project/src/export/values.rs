@@ -1,6 +1,6 @@
 //! Writes inputs and annotations so that a manifest reads them back unchanged.
 
-use protocol::annotations::{BINDING, EXEC, REQUIRE_WHISK_AUTH};
+use protocol::annotations::{BINDING, EXEC, REQUIRE_WHISK_AUTH, SOURCE_FILE};
 use serde_json::{Value, json};
 use whisp_client::build::{self, BUILT_ANNOTATION, PLAN_ANNOTATION};
 
@@ -41,7 +41,7 @@ impl Exporter<'_> {
         let is_automatic = |key: &str| match key {
             EXEC => !stored.exec.is_null(),
             BINDING => stored.provider().is_some(),
-            _ => [MARKER, WSKDEPLOY_MARKER, BUILT_ANNOTATION, PLAN_ANNOTATION].contains(&key),
+            _ => [MARKER, WSKDEPLOY_MARKER, BUILT_ANNOTATION, PLAN_ANNOTATION, SOURCE_FILE].contains(&key),
         };
         let mut annotations = Mapping::default();
         for annotation in stored.annotations.iter().filter(|annotation| !is_automatic(&annotation.key)) {

@@ -7,6 +7,7 @@ pub(super) const FILES: &[(&str, &str)] = &[
     ("launcher.js", include_str!("../../../../launchers/launcher.js")),
     ("concurrent.js", include_str!("../../../../launchers/concurrent.js")),
     ("es-modules.js", include_str!("../../../../launchers/es-modules.js")),
+    ("init-errors.js", include_str!("../../../../launchers/init-errors.js")),
     ("inspect.js", include_str!("../../../../launchers/inspect.js")),
     ("responses.js", include_str!("../../../../launchers/responses.js")),
     ("streams.js", include_str!("../../../../launchers/streams.js")),

@@ -117,6 +117,7 @@ fn compiled_entry(tree: &FileTree, manifest: &Value, settings: &PlanSettings) ->
     let mut entry = CompiledEntry::find(tree, &modules, first)?;
     entry.options =
         if settings.is_single_file && first != "default" { &["--set-main", "--unexported"] } else { &["--set-main"] };
+    entry.shown_name = settings.source_file.clone().filter(|_| settings.is_single_file);
     Some(entry)
 }
 

@@ -19,6 +19,8 @@ pub(super) struct CompiledEntry {
     preferred: Vec<String>,
     /// Further options of `build-typescript.js`.
     pub options: &'static [&'static str],
+    /// The file's name in errors and stack traces, if it was uploaded without one.
+    pub shown_name: Option<String>,
 }
 
 impl CompiledEntry {
@@ -28,7 +30,7 @@ impl CompiledEntry {
         preferred.truncate(preferred.iter().position(|file| tree.has(file))? + 1);
         let file = preferred.pop().filter(|file| has_extension(file, COMPILED_EXTENSIONS))?;
         preferred.retain(|file| has_extension(file, PLAIN_EXTENSIONS) && !file.contains("js/index."));
-        Some(Self { file, export: export.to_owned(), preferred, options: &[] })
+        Some(Self { file, export: export.to_owned(), preferred, options: &[], shown_name: None })
     }
 
     /// Appends the compilation, which follows the project's own steps.
@@ -41,6 +43,7 @@ impl CompiledEntry {
         let mut arguments =
             vec![self.file.as_str(), "--export", &self.export, "--formats", format, "--esbuild", &esbuild_dir];
         arguments.extend(self.options);
+        arguments.extend(self.shown_name.iter().flat_map(|name| ["--shown-as", name.as_str()]));
         let may_be_built = !plan.build.is_empty() && !self.preferred.is_empty();
         if may_be_built {
             arguments.extend(self.preferred.iter().flat_map(|file| ["--unless", file]));
