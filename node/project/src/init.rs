@@ -23,7 +23,7 @@ pub struct Arguments {
     /// Directory of the project, created if it is missing. It also names the project and its package
     #[arg(value_name = "DIR", default_value = ".")]
     directory: PathBuf,
-    /// A function in nodejs or python, or an app
+    /// A function in nodejs, typescript or python, or an app
     #[arg(short, long, value_enum, default_value_t = Template::Nodejs)]
     template: Template,
     /// Print the output as JSON
@@ -35,6 +35,8 @@ pub struct Arguments {
 enum Template {
     #[value(aliases = ["node", "js", "javascript"])]
     Nodejs,
+    #[value(alias = "ts")]
+    Typescript,
     #[value(alias = "py")]
     Python,
     /// An app with Hono and TypeScript
@@ -48,22 +50,52 @@ enum Template {
     Static,
 }
 
-/// The path and contents of each file of a template.
+/// A path in the project, and the contents.
+type File = (&'static str, &'static str);
+
+/// The in-memory state clients for tests, and the types of the real one.
+const NODEJS_STATE: File = ("tests/whisp-state.cjs", include_str!("../templates/state/whisp-state.cjs"));
+const PYTHON_STATE: File = ("tests/whisp_state.py", include_str!("../templates/state/whisp_state.py"));
+const STATE_TYPES: File = ("whisp-state.d.ts", include_str!("../../launchers/state/whisp-state.d.ts"));
+
+/// The files in a template's directory, and those that it shares with others.
 macro_rules! files {
-    ($template:literal: $($file:literal),*) => {
-        &[$(($file, include_str!(concat!("../templates/", $template, "/", $file)))),*]
+    ($template:literal: $($file:literal),* $(; $($shared:ident),*)?) => {
+        &[$(($file, include_str!(concat!("../templates/", $template, "/", $file))),)* $($($shared),*)?]
     };
 }
 
 impl Template {
-    fn files(self) -> &'static [(&'static str, &'static str)] {
+    fn files(self) -> &'static [File] {
         match self {
-            Self::Nodejs => files!("nodejs": "manifest.yaml", "actions/greet.js"),
-            Self::Python => files!("python": "manifest.yaml", "actions/greet.py"),
-            Self::Hono => files!("hono": "manifest.yaml", "package.json", "tsconfig.json", "src/index.ts"),
-            Self::Fastapi => files!("fastapi": "manifest.yaml", "requirements.txt", "main.py"),
-            Self::Go => files!("go": "manifest.yaml", "go.mod", "main.go"),
-            Self::Static => files!("static": "manifest.yaml", "public/index.html", "public/style.css"),
+            Self::Nodejs => files!("nodejs": "manifest.yaml", "actions/greet.js", "tests/greet.test.js"; NODEJS_STATE),
+            Self::Typescript => files!(
+                "typescript": "manifest.yaml", "package.json", "tsconfig.json", "actions/greet.ts", "tests/greet.test.ts";
+                NODEJS_STATE, STATE_TYPES
+            ),
+            Self::Python => files!("python": "manifest.yaml", "actions/greet.py", "tests/test_greet.py"; PYTHON_STATE),
+            Self::Hono => files!(
+                "hono": "manifest.yaml", "package.json", "tsconfig.json", "src/index.ts", "tests/app.test.ts";
+                NODEJS_STATE, STATE_TYPES
+            ),
+            Self::Fastapi => {
+                files!("fastapi": "manifest.yaml", "requirements.txt", "main.py", "tests/test_main.py"; PYTHON_STATE)
+            }
+            Self::Go => files!("go": "manifest.yaml", "go.mod", "main.go", "main_test.go"),
+            Self::Static => {
+                files!("static": "manifest.yaml", "public/index.html", "public/style.css", "tests/links.test.mjs")
+            }
+        }
+    }
+
+    /// To be run in the project's directory.
+    fn test_command(self) -> &'static str {
+        match self {
+            Self::Nodejs | Self::Static => "node --test",
+            Self::Typescript | Self::Hono => "npm install && npm test",
+            Self::Python => "python3 -m unittest discover tests",
+            Self::Fastapi => "pip install -r requirements.txt && python3 -m unittest discover tests",
+            Self::Go => "go test",
         }
     }
 }
@@ -98,6 +130,7 @@ pub fn run(Arguments { directory, template, json }: Arguments) -> Result<(), Err
     for path in &created {
         output::line(&format!("created {}", output::clean(path)))?;
     }
+    output::line(&format!("Test it in its directory with: {}", template.test_command()))?;
     if !cfg!(target_os = "linux") {
         let project = if is_here { String::new() } else { format!(" --project {}", shell_word(&directory)) };
         return Ok(output::line(&format!("Deploy it with: whisp deploy{}", output::clean(&project)))?);
@@ -160,7 +193,7 @@ mod tests {
             ("日本語", "app"),
             (&long, &long[..MAX_NAME_LENGTH]),
         ] {
-            for template in [Template::Nodejs, Template::Python] {
+            for template in [Template::Nodejs, Template::Typescript, Template::Python] {
                 let parent = tempfile::tempdir().unwrap();
                 let directory = parent.path().join(directory);
                 run(Arguments { directory: directory.clone(), template, json: true }).unwrap();

@@ -44,7 +44,7 @@ fn a_debugger_stops_at_a_breakpoint_reads_a_variable_and_resumes() {
 
     println!("saving resumes the paused activation, and the new code can be debugged, here as an ES module");
     let code = developer.read("actions/greet.js");
-    let module = code.replace("function main", "export function main");
+    let module = code.replace("function main", "export function main").replace("exports.main = main;", "");
     developer.save("actions/greet.js", &module);
     assert_eq!(dev.api().record(&paused, TIMEOUT)["response"]["success"], true);
     let mut debugger = attach(&mut dev, "greet.js", LINE);

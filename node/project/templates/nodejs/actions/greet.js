@@ -7,3 +7,5 @@ function main({ salutation, name = 'world' }) {
   console.log(`greeting ${name}`);
   return { body: { greeting: `${salutation}, ${name}!` } };
 }
+
+exports.main = main;

@@ -1,0 +1,18 @@
+# `whisp dev` runs this project locally and redeploys it on every save. `whisp deploy` deploys it to your host.
+project:
+  name: PROJECT_NAME
+  packages:
+    PROJECT_NAME:
+      actions:
+        greet:
+          # The host compiles the TypeScript.
+          function: actions/greet.ts
+          runtime: nodejs:default
+          # Anybody can call a web action over HTTP, without a key.
+          web: true
+          annotations:
+            # An exception answers 500 and reveals nothing, where OpenWhisk's rules can answer 200 with its stack.
+            web-strict: true
+          # The action gets these with the caller's arguments. With `web: true`, callers cannot override them.
+          inputs:
+            salutation: Hello
