@@ -1,11 +1,16 @@
 //! The project commands: init, dev, deploy, undeploy and export.
 
 mod apis;
+mod checks;
 mod compatibility;
 mod deploy;
 mod dev;
 mod export;
 mod init;
+mod restore;
+mod schedules;
+mod stages;
+mod traces;
 
 use cluster_tests::{
     client::Api,

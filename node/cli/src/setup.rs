@@ -36,8 +36,8 @@ pub struct Arguments {
     /// Replace another host or key in .wskprops
     #[arg(long)]
     force: bool,
-    /// Seconds to wait for a node on this machine to start
-    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+    /// Time to wait for a node on this machine to start; a bare number is in seconds
+    #[arg(long, value_name = "DURATION", value_parser = whisp_client::units::seconds, default_value = "30s")]
     timeout: u64,
     #[command(flatten)]
     target: Target,
@@ -52,7 +52,7 @@ pub fn run(Arguments { user, example, force, timeout, target }: Arguments) -> Re
     let NamespaceCredentials { namespace, credentials } = find_or_create(&target, &user)?;
     let key = credentials.to_string();
 
-    let path = Properties::default_path();
+    let path = whisp_client::contexts::active_path().map_err(|error| CliError::Usage(error.to_string()))?;
     // The admin socket is not needed from here on.
     #[cfg(unix)]
     let path = sudo::become_invoker(path).context("cannot switch to the user who ran sudo")?;

@@ -37,8 +37,10 @@ pub(super) fn add_flags(root: Command) -> Command {
             "export" => "`whisp export DIR` writes the whole namespace",
             _ => return command,
         };
+        // A stage selects its key later than this flag is checked, and has a `namespace` of its own.
+        let stage = (command.get_name() != "export").then_some("stage");
         command
-            .arg(flag("namespace", "NAMESPACE").short('n'))
+            .arg(flag("namespace", "NAMESPACE").short('n').conflicts_with_all(stage))
             .arg(flag("config", "FILE").value_parser(refusal("name the file in the variable WSK_CONFIG_FILE")))
             .arg(flag("projectname", "NAME").value_parser(refusal(naming)))
     })

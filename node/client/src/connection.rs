@@ -10,7 +10,7 @@ use crate::{
         Options,
         transport::{self, Tls},
     },
-    output,
+    contexts, output,
 };
 
 /// The default address of a node on this machine.
@@ -20,6 +20,9 @@ pub const DEVELOPMENT_KEY: &str =
     "23bc46b1-71f6-4ed5-8c54-816aa4f8c502:123zO3xZCLrMN6v2BKK1dXYFpXlPkccOFqm12CdAsMgRU4VrNZ9lyGVCGuMDGIwP";
 const NO_KEY: &str = "no key is set: run `whisp setup` (with sudo for the system service), \
     `eval \"$(whisp dev --env)\"` for `whisp dev`, or `whisp property set --auth KEY`";
+/// The first one that is set applies.
+pub(crate) const HOST_VARIABLES: [&str; 2] = ["WHISK_APIHOST", "WHISP_APIHOST"];
+pub(crate) const KEY_VARIABLES: [&str; 2] = ["WHISK_AUTH", "WHISP_AUTH"];
 const HEADING: &str = "Connection";
 
 /// The global flags of `wsk`. A flag overrides its environment variable, which overrides `.wskprops`.
@@ -31,10 +34,10 @@ pub struct Connection {
     #[arg(long)]
     pub json: bool,
     /// URL of the API, or several with commas; HTTPS unless it starts with http://
-    /// [default: WHISK_APIHOST, .wskprops, the local node]
+    /// [default: WHISK_APIHOST, WHISP_APIHOST, .wskprops, the local node]
     #[arg(long, value_name = "HOST", help_heading = HEADING)]
     pub apihost: Option<String>,
-    /// Key of the namespace [default: WHISK_AUTH, .wskprops]
+    /// Key of the namespace [default: WHISK_AUTH, WHISP_AUTH, .wskprops]
     #[arg(short = 'u', long, value_name = "UUID:KEY", help_heading = HEADING)]
     pub auth: Option<String>,
     /// Version in the API's path [default: WHISK_APIVERSION, .wskprops, v1]
@@ -68,6 +71,8 @@ fn maybe_empty_path() -> impl TypedValueParser<Value = PathBuf> {
 /// The settings that are in effect, before defaults.
 pub(crate) struct Settings {
     pub host: Option<String>,
+    /// The flag, variable or file that `host` came from.
+    pub host_source: Option<String>,
     /// The key, and where it came from.
     pub key: Option<(String, String)>,
     pub api_version: String,
@@ -102,27 +107,31 @@ impl Connection {
     }
 
     pub(crate) fn settings(&self) -> Result<Settings, Error> {
-        Ok(self.resolve(&Properties::load()?, |name| env::var(name).ok()))
+        Ok(self.resolve(&Properties::load()?, variable))
     }
 
-    fn resolve(&self, properties: &Properties, variable: impl Fn(&str) -> Option<String>) -> Settings {
+    pub(crate) fn resolve(&self, properties: &Properties, variable: impl Fn(&str) -> Option<String>) -> Settings {
         let file = properties.path().map(|path| path.display().to_string()).unwrap_or_default();
         // An empty value, as from an unset shell variable, counts as absent, as it does for wsk.
-        let first = |flag: &Option<String>, flag_name: &str, variable_name: &str, property: &str| {
+        let first = |flag: &Option<String>, flag_name: &str, variables: &[&str], property: &str| {
             let property = properties.get(property).map(str::to_owned);
-            [(flag.clone(), flag_name), (variable(variable_name), variable_name), (property, file.as_str())]
-                .into_iter()
+            std::iter::once((flag.clone(), flag_name))
+                .chain(variables.iter().map(|&name| (variable(name), name)))
+                .chain([(property, file.as_str())])
                 .filter_map(|(value, source)| Some((value?.trim().to_owned(), source.to_owned())))
                 .find(|(value, _)| !value.is_empty())
         };
         let path = |flag: &Option<PathBuf>, fallback: Option<&str>| {
             flag.clone().filter(|path| !path.as_os_str().is_empty()).or(fallback.map(PathBuf::from))
         };
-        let ca_file = first(&None, "", "WHISP_CA_FILE", "CA_FILE");
+        let ca_file = first(&None, "", &["WHISP_CA_FILE"], "CA_FILE");
+        let (host, host_source) = first(&self.apihost, "--apihost", &HOST_VARIABLES, "APIHOST").unzip();
         Settings {
-            host: first(&self.apihost, "", "WHISK_APIHOST", "APIHOST").map(|(host, _)| host),
-            key: first(&self.auth, "--auth", "WHISK_AUTH", "AUTH"),
-            api_version: first(&self.apiversion, "", "WHISK_APIVERSION", "APIVERSION").map_or("v1".into(), |it| it.0),
+            host,
+            host_source,
+            key: first(&self.auth, "--auth", &KEY_VARIABLES, "AUTH"),
+            api_version: first(&self.apiversion, "", &["WHISK_APIVERSION"], "APIVERSION")
+                .map_or("v1".into(), |it| it.0),
             tls: Tls {
                 insecure: self.insecure,
                 ca_file: path(&self.ca_file, ca_file.as_ref().map(|(path, _)| path.as_str())),
@@ -133,13 +142,20 @@ impl Connection {
     }
 }
 
+/// The value of an environment variable, unless it is blank or `--context` overrides it.
+pub(crate) fn variable(name: &str) -> Option<String> {
+    let is_overridden =
+        contexts::is_selected_by_flag() && (HOST_VARIABLES.contains(&name) || KEY_VARIABLES.contains(&name));
+    env::var(name).ok().filter(|value| !is_overridden && !value.trim().is_empty())
+}
+
 impl Settings {
     pub fn host(&self) -> &str {
         self.host.as_deref().map_or(DEFAULT_HOST, |host| host.trim_end_matches('/'))
     }
 
     /// The key to send, and the next step if the host rejects it.
-    fn credentials(&self) -> Result<(String, String), Error> {
+    pub fn credentials(&self) -> Result<(String, String), Error> {
         match &self.key {
             Some((key, source)) => {
                 Ok((key.clone(), format!("check the key in {source}, or set one with `whisp property set --auth KEY`")))
@@ -176,6 +192,16 @@ mod tests {
         let settings = flags.resolve(&properties, |name| (name != "WHISK_APIVERSION").then(|| "variable\r".into()));
         assert_eq!((settings.host(), settings.api_version.as_str()), ("flag", "file"));
         assert_eq!(settings.key, Some(("variable".to_owned(), "WHISK_AUTH".to_owned())));
+    }
+
+    #[test]
+    fn whisp_variables_rank_between_those_of_wsk_and_the_file() {
+        let mut properties = Properties::default();
+        properties.set("APIHOST", "file").unwrap();
+        let variable = |name: &str| Some(if name == "WHISK_APIHOST" { String::new() } else { name.to_owned() });
+        let settings = Connection::default().resolve(&properties, variable);
+        assert_eq!(settings.host(), "WHISP_APIHOST");
+        assert_eq!(settings.key.unwrap().0, "WHISK_AUTH");
     }
 
     #[test]

@@ -5,12 +5,14 @@
 //! | [`commands`] | the commands: their flags, requests and output |
 //! | `connection` | [`Connection`]: flags, environment and `.wskprops` select a host and a key |
 //! | `properties` | [`Properties`]: the `.wskprops` file |
+//! | `contexts`, `destination` | named properties files, and comparing the hosts that they select |
 //! | `client` | [`Client`]: requests, failover, paged listings, invocations and feeds |
 //! | `name` | [`Name`] and [`Scope`]: qualified names |
 //! | [`source`] | a file, archive or folder becomes the code of an action |
 //! | `build` | asking the host to install and compile that code |
 //! | `annotations` | warnings about annotations that have no effect |
 //! | `secrets` | the flags that name secrets |
+//! | `units` | durations and sizes whose unit is optional |
 //! | [`text`] | reading the files that users write |
 //! | `yaml`, `problem`, `swagger` | YAML with locations, and API documents; shared with the project commands |
 //! | [`output`], [`progress`] | the terminal |
@@ -25,7 +27,13 @@ pub mod annotations;
 pub mod build;
 mod client;
 pub mod commands;
+#[doc(hidden)]
+pub mod confirm;
 mod connection;
+#[doc(hidden)]
+pub mod contexts;
+#[doc(hidden)]
+pub mod destination;
 mod error;
 mod name;
 pub mod output;
@@ -41,6 +49,8 @@ pub mod source;
 #[doc(hidden)]
 pub mod swagger;
 pub mod text;
+#[doc(hidden)]
+pub mod units;
 #[doc(hidden)]
 pub mod yaml;
 

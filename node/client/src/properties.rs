@@ -3,13 +3,12 @@
 //! Those tools read one host. So a list of hosts is stored on a line of its own, with its first entry in `APIHOST`.
 
 use std::{
-    env,
     fs::{self, File},
     io::{self, Write},
     path::{Path, PathBuf},
 };
 
-use crate::{Error, HostList, platform, text};
+use crate::{Error, HostList, contexts, platform, text};
 
 const MAX_BYTES: u64 = 1 << 20;
 const HOST: &str = "APIHOST";
@@ -23,20 +22,18 @@ pub struct Properties {
 }
 
 impl Properties {
-    /// `WSK_CONFIG_FILE`, or `~/.wskprops`. An empty `WSK_CONFIG_FILE` means no file, as it does for `wsk`.
+    /// The file of the selected context, `WSK_CONFIG_FILE`, or `~/.wskprops`. An empty `WSK_CONFIG_FILE` means no file,
+    /// as it does for `wsk`.
     pub fn default_path() -> Option<PathBuf> {
-        match env::var_os("WSK_CONFIG_FILE") {
-            Some(path) => (!path.is_empty()).then(|| path.into()),
-            None => platform::home_dir().map(|home| home.join(".wskprops")),
-        }
+        contexts::active_path().ok().flatten()
     }
 
     /// Reads the file at [`Self::default_path`].
     ///
     /// # Errors
-    /// If it exists but cannot be read.
+    /// If it exists but cannot be read, or the selected context is missing.
     pub fn load() -> Result<Self, Error> {
-        Self::default_path().map_or_else(|| Ok(Self::default()), Self::load_from)
+        contexts::active_path()?.map_or_else(|| Ok(Self::default()), Self::load_from)
     }
 
     /// Reads `path`. A missing file is an empty one.
@@ -48,6 +45,11 @@ impl Properties {
         let text = if path.exists() { text::read(&path, MAX_BYTES)? } else { String::new() };
         let lines = text.lines().flat_map(|line| line.split('\r')).map(str::to_owned).collect();
         Ok(Self { path: Some(path), lines })
+    }
+
+    /// Saving this replaces whatever is at `path`.
+    pub(crate) fn empty(path: PathBuf) -> Self {
+        Self { path: Some(path), lines: Vec::new() }
     }
 
     pub fn path(&self) -> Option<&Path> {

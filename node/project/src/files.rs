@@ -34,6 +34,9 @@ pub struct ProjectFiles {
     /// File whose inputs and annotations replace the manifest's [default: deployment.yaml beside the manifest]
     #[arg(short, long, value_name = "FILE")]
     deployment: Option<PathBuf>,
+    /// Stage of the manifest, which selects the host, the key and the values
+    #[arg(long, value_name = "NAME")]
+    pub(crate) stage: Option<String>,
     /// Set the variable KEY, and every input of that name
     #[arg(long, num_args = 2, value_names = ["KEY", "VALUE"], allow_hyphen_values = true)]
     param: Vec<String>,
@@ -152,7 +155,8 @@ impl ProjectFiles {
         let root = manifest.parent().unwrap_or(&manifest);
         let environment = |name: &str| env::var(name).ok().or_else(|| self.default_variables.get(name).cloned());
         let used_files = paths.iter().map(|path| (path.clone(), FileUse::Configuration)).collect();
-        let context = Context { root, purpose, environment: &environment, params, used_files };
+        let context =
+            Context { root, purpose, stage: self.stage.as_deref(), environment: &environment, params, used_files };
         let mut reading = manifest::read(&manifest_node, deployment.as_ref(), context);
         let real_root = root.canonicalize().unwrap_or_default();
         reading.project.directory_name = real_root.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -209,6 +213,9 @@ impl ProjectFiles {
         self.manifest_candidates().into_iter().find(|path| path.is_file()).ok_or_else(|| {
             let next_step = match FORMATS.iter().find(|format| self.in_project(format.file).is_file()) {
                 Some(format) => format.refusal(),
+                None if absolute(&self.in_project(".")).is_ok_and(|folder| bundle::recognize(&folder).is_ok()) => {
+                    "`whisp app deploy NAME FOLDER` deploys it as an app, and `whisp init` creates a project".to_owned()
+                }
                 None => "create a project with `whisp init`, or name one with --project DIR".to_owned(),
             };
             Error::Failed(one_line(&match (&self.manifest, &self.project) {

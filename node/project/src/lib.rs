@@ -5,9 +5,11 @@
 //! | `files` | [`ProjectFiles`]: finds a project's files and loads it |
 //! | `yaml`, `manifest` | Parse and validate a manifest |
 //! | `project` | [`Project`]: the entities that it declares |
+//! | `stage` | Selects a stage's context, and refuses other clusters |
 //! | `deploy` | `whisp deploy` and `undeploy`, and the [`Deployer`] |
 //! | `app` | `whisp app`, and what deploys a manifest's apps |
 //! | `secret`, `dotenv` | `whisp secret`, and `.env` files |
+//! | `schedule`, `function_schedule` | `whisp schedule`, and the entities of a function's `schedule` |
 //! | `export` | `whisp export` |
 //! | `init`, `dev` | `whisp init` and `whisp dev` |
 //! | `host`, `feed`, `swagger` | Read the entities, feeds and APIs of a host |
@@ -22,13 +24,16 @@ mod error;
 mod export;
 mod feed;
 mod files;
+mod function_schedule;
 mod host;
 mod init;
 mod manifest;
 mod marker;
 mod problem;
 mod project;
+mod schedule;
 mod secret;
+mod stage;
 mod swagger;
 mod yaml;
 
@@ -36,6 +41,7 @@ mod yaml;
 pub use self::{
     app::AppCommand,
     dev::{LocalNode, ReadState, SavedKey, signals::on_stop},
+    schedule::ScheduleCommand,
     secret::SecretCommand,
 };
 pub use self::{

@@ -5,6 +5,7 @@
 //! | `fields`, `variables` | Keys and scalars, and the variables in them |
 //! | `inputs`, `overrides` | Inputs and annotations, and their replacements from the deployment file and `--param` |
 //! | `actions`, `code`, `folder` | Actions and sequences, and their files |
+//! | `stages` | The stages, and the cluster of the chosen one |
 //! | `apps` | Apps |
 //! | `triggers` | Triggers, feeds and rules |
 //! | `apis` | Routes and Swagger files |
@@ -27,6 +28,7 @@ mod processes;
 mod protection;
 mod references;
 mod schedules;
+mod stages;
 #[cfg(test)]
 mod tests;
 mod triggers;
@@ -56,7 +58,7 @@ use crate::{
     yaml::{Entry, Node},
 };
 
-const PROJECT_KEYS: &[&str] = &["name", "namespace", "version", "inputs", "packages", "apps", "config"];
+const PROJECT_KEYS: &[&str] = &["name", "namespace", "version", "inputs", "packages", "apps", "config", "stages"];
 const PACKAGE_KEYS: &[&str] = &[
     "actions",
     "apps",
@@ -92,6 +94,8 @@ pub(crate) struct Context<'a> {
     /// The manifest's directory, as an absolute path.
     pub root: &'a Path,
     pub purpose: Purpose,
+    /// The value of `--stage`.
+    pub stage: Option<&'a str>,
     pub environment: &'a dyn Fn(&str) -> Option<String>,
     pub params: BTreeMap<String, Param>,
     /// The files of the command line. Reading adds those of the manifest.
@@ -137,10 +141,11 @@ impl<'a> Reader<'a> {
     }
 
     fn manifest(&mut self, manifest: &Node, deployment: Option<&Node>) {
-        let top = self.fields(Some(manifest), "the manifest", &["project", "packages", "apps"]);
+        let top = self.fields(Some(manifest), "the manifest", &["project", "packages", "apps", "stages"]);
         let project = self.fields(top.get("project"), "`project`", PROJECT_KEYS);
         self.reading.project.declared_name = self.string(project.get("name")).filter(|name| !name.is_empty());
-        let overridden = deployment.map(|deployment| self.deployment_project(deployment)).unwrap_or_default();
+        let stage = self.stages(&top, &project, deployment);
+        let overridden = stage.or_else(|| Some(self.deployment_project(deployment?))).unwrap_or_default();
         self.scope_inputs(project.get("inputs"), &Target::Project);
         self.namespace(project.get("namespace"));
         self.deployment_entities(&overridden);
@@ -185,7 +190,8 @@ impl<'a> Reader<'a> {
             self.dependency(dependency);
         }
         for action in self.entries(fields.get("actions"), "`actions`") {
-            self.action(&name, action);
+            let action = self.staged(&name, action, Target::Action);
+            self.action(&name, &action);
         }
         self.apps(&name, fields.get("apps"));
         for sequence in self.entries(fields.get("sequences"), "`sequences`") {

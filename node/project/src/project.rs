@@ -28,6 +28,7 @@ pub struct Project {
     pub(crate) directory_name: String,
     /// The deployment file that applies.
     pub(crate) deployment_file: Option<String>,
+    pub(crate) stage: crate::stage::StageChoice,
     /// The values of `namespace` keys.
     pub(crate) namespaces: Vec<(String, Location)>,
     /// In the order of deployment.
@@ -253,6 +254,26 @@ pub(crate) struct LimitKind {
     /// What follows `min` and `max` in the names of the namespace's bounds.
     pub bound: &'static str,
     pub unit: &'static str,
+}
+
+impl LimitKind {
+    /// Converts a value such as `30s` or `1GB` to the limit's own unit.
+    pub fn parse_with_unit(&self, text: &str) -> Option<u64> {
+        match self.unit {
+            " ms" => whisp_client::units::milliseconds(text).ok().map(u64::from),
+            " MB" => whisp_client::units::megabytes(text).ok().map(u64::from),
+            _ => None,
+        }
+    }
+
+    /// What a manifest may give as its value.
+    pub fn expected(&self) -> &'static str {
+        match self.unit {
+            " ms" => "a duration such as `30s`, or a whole number of ms",
+            " MB" => "a size in whole megabytes, such as `512MB` or `1GB`",
+            _ => "a whole number",
+        }
+    }
 }
 
 pub(crate) static LIMITS: [LimitKind; 5] = [

@@ -1,7 +1,6 @@
 //! `whisp login` and `whisp logout`: single sign-on.
 
 use std::{
-    env,
     io::{self, IsTerminal},
     path::{Path, PathBuf},
     thread,
@@ -14,7 +13,7 @@ use super::{
     api::reports::{cell, time_cell},
     property,
 };
-use crate::{Client, Connection, Error, Properties, Route, output, text};
+use crate::{Client, Connection, Error, Properties, Route, connection, output, text};
 
 /// The property that holds the uuid of the key that `whisp login` saved. Any other key may be irreplaceable.
 const SIGN_IN: &str = "SIGN_IN";
@@ -66,8 +65,8 @@ impl Login {
         // Other tools would go on to address the previous key's namespace.
         file.unset("NAMESPACE");
         file.save()?;
-        if env::var_os("WHISK_AUTH").is_some_and(|key| !key.is_empty()) {
-            output::warning(format_args!("WHISK_AUTH overrides the key in {path}; unset it"));
+        for name in connection::KEY_VARIABLES.into_iter().filter(|name| connection::variable(name).is_some()) {
+            output::warning(format_args!("{name} overrides the key in {path}; unset it"));
         }
         issued["warnings"].as_array().into_iter().flatten().for_each(|warning| output::warning(cell(warning)));
         if self.connection.json {

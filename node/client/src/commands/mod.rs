@@ -1,11 +1,13 @@
 //! The commands of `wsk`, one module for each noun.
 //!
 //! `values` parses `--param` and its relatives. `entity`, `listing` and `summary` print what the nouns have in common.
-//! Scripts parse that output, so its wording and spacing are those of `wsk`.
+//! Scripts parse that output, so its wording and spacing are those of `wsk`, except on a terminal.
 
 mod action;
 pub mod activation;
 pub mod api;
+#[doc(hidden)]
+pub mod context;
 mod dlq;
 mod entity;
 #[doc(hidden)]
@@ -20,11 +22,15 @@ mod property;
 mod rule;
 #[doc(hidden)]
 pub mod state;
+#[doc(hidden)]
+pub mod suggest;
 mod summary;
 #[doc(hidden)]
 pub mod table;
 mod trigger;
 mod values;
+#[doc(hidden)]
+pub mod whoami;
 
 use crate::Error;
 

@@ -5,7 +5,7 @@ use std::{env, path::PathBuf};
 use whisp_client::Connection;
 
 use super::watch::{Method, Watch};
-use crate::ProjectFiles;
+use crate::{ProjectFiles, deploy::Safety};
 
 const PORT_VARIABLE: &str = "WHISP_DEV_PORT";
 const DASHBOARD_PORT_VARIABLE: &str = "WHISP_DEV_DASHBOARD_PORT";
@@ -36,6 +36,9 @@ pub struct Arguments {
     /// Port for the debugger; 0 picks any [default: 9229, or the next free one]
     #[arg(long, value_name = "PORT", env = INSPECT_PORT_VARIABLE)]
     pub(super) inspect_port: Option<u16>,
+    /// Store functions without first checking that they load
+    #[arg(long)]
+    no_check: bool,
     /// Poll the files for changes, for network file systems and shared folders
     #[arg(long)]
     poll: bool,
@@ -70,6 +73,11 @@ impl Arguments {
         }
     }
 
+    pub(super) fn safety(&self) -> Safety {
+        // The container of a check would take the debugger's port.
+        Safety::of_command(self.no_check || self.inspect.is_some())
+    }
+
     pub(super) fn watch(&self) -> Watch {
         Watch::new(if self.poll { Method::Polling } else { Method::Events })
     }
@@ -92,6 +100,7 @@ impl Arguments {
         let connection = &self.connection;
         first_given(&[
             ("--apihost", connection.apihost.is_some()),
+            ("--context", whisp_client::contexts::is_selected_by_flag()),
             ("--auth", connection.auth.is_some()),
             ("--apiversion", connection.apiversion.is_some()),
             ("--ca-file", connection.ca_file.is_some()),

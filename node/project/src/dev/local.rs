@@ -46,7 +46,7 @@ const DASHBOARD_PORT: u16 = 3280;
 const INSPECT_PORT: u16 = 9229;
 
 /// The client's variables that take precedence over the file in `WSK_CONFIG_FILE`.
-const OVERRIDING_VARIABLES: [&str; 2] = ["WHISK_APIHOST", "WHISK_AUTH"];
+const OVERRIDING_VARIABLES: [&str; 5] = ["WHISK_APIHOST", "WHISK_AUTH", "WHISP_APIHOST", "WHISP_AUTH", "WHISP_CONTEXT"];
 
 pub(super) fn run(mut arguments: Arguments, LocalNode { read_state, remove_cgroups }: LocalNode) -> Result<(), Error> {
     if let Some(path) = arguments.supervise {
@@ -91,7 +91,7 @@ fn develop(arguments: &Arguments, directory: &Path, scratch: &Scratch, read_stat
         scratch::write_private(&scratch.properties(), &format!("APIHOST={}\nAUTH={}\n", access.host, access.key))?;
         print_banner(arguments, &access, scratch, inspector.as_ref(), restored_keys)?;
         let target = LocalTarget::new(&mut node, &arguments.files, directory, inspector);
-        Session::new(Host::connect(client)?, target, arguments.watch()).run()
+        Session::new(Host::connect(client)?, target, arguments).run()
     });
     if node.is_stopping() { Ok(()) } else { served }
 }

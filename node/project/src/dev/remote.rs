@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use whisp_client::{Error as ClientError, output};
+use whisp_client::{Error as ClientError, destination::Destination, output};
 use whisp_plan::shell;
 
 use super::{
@@ -26,6 +26,7 @@ use crate::{
     app::{processes, rollout},
     deploy::namespace_problems,
     host::Host,
+    manifest::Purpose,
     project::{Entity, Id},
 };
 
@@ -47,6 +48,12 @@ struct RemoteTarget {
 /// `namespace` is empty if the user has named none.
 pub(super) fn run(arguments: &Arguments, namespace: &str) -> Result<(), Error> {
     let (files, directory) = arguments.files.or_app()?;
+    match files.read(Purpose::ListFiles, &mut Vec::new()) {
+        Ok(reading) => reading.project.stage.select(&arguments.connection)?,
+        Err(error) if files.stage.is_some() => return Err(error),
+        // The session reports it, and waits for a fix.
+        Err(_) => {}
+    }
     let host = Host::open(&arguments.connection)?;
     check_namespace(&host, namespace)?;
 
@@ -59,7 +66,7 @@ pub(super) fn run(arguments: &Arguments, namespace: &str) -> Result<(), Error> {
     }
 
     let target = RemoteTarget { files, created: BTreeSet::new(), is_deploying, is_failing: false };
-    let ended = Session::new(host, target, arguments.watch()).run();
+    let ended = Session::new(host, target, arguments).run();
     output::stderr_line(&exit_message);
     ended
 }
@@ -117,6 +124,7 @@ impl Target for RemoteTarget {
     }
 
     fn deploy(&mut self, host: &Host, deployer: &mut Deployer, project: &mut Project) -> Result<Report, Error> {
+        project.stage.check(&Destination::of_client(&host.client)?)?;
         let problems = namespace_problems(host, project);
         if !problems.is_empty() {
             return Err(Error::invalid(problems));
@@ -126,7 +134,10 @@ impl Target for RemoteTarget {
         for app in apps.iter().filter(|_| has_rollouts) {
             rollout::wait_for_earlier(host, &app.name)?;
         }
-        for (_, name) in deployer.keep_dropped(project, &self.created) {
+        let mut kept = deployer.keep_dropped(project, &self.created);
+        // Removing its schedule is a change of the function, which every deployment makes.
+        kept.retain(|(_, name)| !crate::function_schedule::belongs_to(project, name));
+        for (_, name) in kept {
             output::warning(format_args!("{name} left the project, but is not deleted: this run did not create it"));
         }
 

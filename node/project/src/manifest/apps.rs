@@ -68,7 +68,8 @@ pub(super) const APP_KEYS: &[&str] = &[
 impl Reader<'_> {
     pub(super) fn apps(&mut self, package: &str, node: Option<&Node>) {
         for entry in self.entries(node, "`apps`") {
-            self.app(package, entry);
+            let entry = self.staged(package, entry, Target::App);
+            self.app(package, &entry);
         }
     }
 
@@ -228,7 +229,8 @@ impl Reader<'_> {
 
     /// Every value is text as it was written, so that `1.10` and `no` arrive unchanged.
     fn environment(&mut self, node: Option<&Node>, target: &Target) -> Inputs {
-        let (entries, overrides) = (self.entries(node, "`env`"), self.overrides.inputs(target));
+        let entries = self.entries(node, "`env`");
+        let overrides = self.overriding_inputs(entries, target);
         let merged: BTreeMap<&str, &Entry> = entries.iter().chain(&overrides).map(|it| (&*it.key, it)).collect();
         let mut variables = Inputs::new();
         for Entry { key, at, value } in merged.into_values() {

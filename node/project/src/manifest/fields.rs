@@ -51,6 +51,11 @@ fn advice(key: &str) -> Option<&'static str> {
         "concurrentActivations" => "use `concurrency` for activations per container",
         "userInvocationRate" | "codeSize" | "parameterSize" => "the host's operator sets this limit, so remove it",
         "parameters" | "params" => "did you mean `inputs`?",
+        "cron" | "timezone" => {
+            "an action takes `schedule: {cron: PATTERN, timezone: ZONE}`, and a trigger takes it under `inputs`"
+        }
+        "retry" => "did you mean `retries`?",
+        "environment" => "did you mean `env`?",
         "kind" => "did you mean `runtime`?",
         "image" => "did you mean `docker`?",
         "application" => "did you mean `project`?",
@@ -90,7 +95,8 @@ impl Reader<'_> {
                 self.warn(at, format!("`{key}` is ignored in {what}; set it in the manifest"));
                 continue;
             }
-            let next_step = match (advice(key), closest(key, keys.iter().copied())) {
+            let advice = advice(key).filter(|_| !keys.iter().any(|known| known.eq_ignore_ascii_case(key)));
+            let next_step = match (advice, closest(key, keys.iter().copied())) {
                 (Some(advice), _) => advice.to_owned(),
                 (None, Some(similar)) => format!("did you mean `{similar}`?"),
                 (None, None) => format!("check its indentation, or use one of: {}", keys.join(", ")),

@@ -100,7 +100,8 @@ impl Reader<'_> {
 
     fn read_inputs(&mut self, node: Option<&Node>, target: &Target, on_input: fn(&mut Self, &str, &Value)) -> Inputs {
         let problems = self.reading.problems.len();
-        let (entries, overrides) = (self.entries(node, "`inputs`"), self.overrides.inputs(target));
+        let entries = self.entries(node, "`inputs`");
+        let overrides = self.overriding_inputs(entries, target);
         let mut unmatched: BTreeMap<&str, &Entry> = overrides.iter().map(|entry| (entry.key.as_str(), entry)).collect();
         let mut pairs: Vec<_> = entries.iter().map(|entry| (entry, unmatched.remove(entry.key.as_str()))).collect();
         pairs.extend(unmatched.into_values().map(|entry| (entry, None)));
@@ -246,7 +247,9 @@ impl Reader<'_> {
             }
             match (key.as_str(), target) {
                 _ if !failures.is_empty() => self.report_failures(failures),
-                (MARKER, _) | (EXEC, Target::Action(_)) | (BINDING, Target::Package(_)) => {
+                (MARKER | whisp_cron::DeclaredSchedules::ANNOTATION, _)
+                | (EXEC, Target::Action(_))
+                | (BINDING, Target::Package(_)) => {
                     self.warn(at, format!("the annotation `{key}` is set automatically, so this one is ignored"));
                 }
                 (FEED, Target::Trigger(_)) => self.error(at, "use the trigger's key `feed` instead of this annotation"),

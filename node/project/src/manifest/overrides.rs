@@ -1,7 +1,11 @@
-//! Values that replace the manifest's: the deployment file, `--param` and `--param-file`.
+//! Values that replace the manifest's: a stage or the deployment file, `--param` and `--param-file`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
+use protocol::spelling::resembles;
 use serde_json::Value;
 use whisp_client::annotations::Annotated;
 
@@ -12,8 +16,14 @@ use super::{
 use crate::{
     problem::{Location, suggestion},
     project::{DEFAULT_PACKAGE, in_package},
-    yaml::{Entry, Node},
+    yaml::{Content, Entry, Node},
 };
+
+/// The keys that a stage may set and a deployment file may not.
+const ACTION_SETTINGS: &[&str] = &["limits", "env", "secrets", "schedule", "retries"];
+const APP_SETTINGS: &[&str] = &["limits", "hosts", "access", "secrets", "schedules"];
+/// Of these settings, a stage replaces only the entries that it names.
+const MERGED_SETTINGS: [&str; 2] = ["limits", "env"];
 
 /// A value from the command line. It replaces every input of its name, and is a variable.
 #[derive(Clone)]
@@ -40,7 +50,7 @@ impl Param {
     }
 }
 
-/// What a section of the deployment file applies to.
+/// What a section of a stage or of the deployment file applies to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Target {
     Project,
@@ -66,6 +76,14 @@ impl Target {
         }
     }
 
+    fn settings(&self) -> &'static [&'static str] {
+        match self {
+            Self::Action(_) => ACTION_SETTINGS,
+            Self::App(_) => APP_SETTINGS,
+            _ => &[],
+        }
+    }
+
     fn describe(&self) -> (&'static str, &str) {
         match self {
             Self::Project | Self::None => ("project", ""),
@@ -82,12 +100,15 @@ pub(super) struct Overrides {
     sections: BTreeMap<Target, Section>,
     /// The targets that the manifest declares.
     declared: BTreeSet<Target>,
+    is_stage: bool,
 }
 
 struct Section {
     at: Location,
     inputs: Vec<Entry>,
     annotations: Vec<Entry>,
+    /// Empty once they have been applied.
+    settings: Vec<Entry>,
 }
 
 impl Overrides {
@@ -105,7 +126,7 @@ impl Overrides {
     }
 }
 
-/// The parts of a deployment file whose names may use the project's inputs.
+/// The parts of a stage or a deployment file whose names may use the project's inputs.
 #[derive(Default)]
 pub(super) struct Entities<'n> {
     packages: Option<&'n Node>,
@@ -131,11 +152,55 @@ impl Reader<'_> {
         Entities { packages, apps: [top.get("apps"), project.get("apps")] }
     }
 
+    /// Like [`Self::deployment_project`], for the chosen stage.
+    pub(super) fn stage_project<'n>(&mut self, at: &Location, stage: &Fields<'n>) -> Entities<'n> {
+        self.overrides.is_stage = true;
+        self.add_section(Target::Project, at, stage);
+        Entities { packages: stage.get("packages"), apps: [stage.get("apps"), None] }
+    }
+
+    /// The `entry` of an action or app in `package`, with the settings of the stage in place of its own.
+    pub(super) fn staged<'n>(
+        &mut self,
+        package: &str,
+        entry: &'n Entry,
+        target: fn(String) -> Target,
+    ) -> Cow<'n, Entry> {
+        let mut entry = Cow::Borrowed(entry);
+        if !self.overrides.is_stage {
+            return entry;
+        }
+        let target = target(in_package(package, &self.name(&entry)));
+        if let Some(section) = self.overrides.sections.get_mut(&target) {
+            merge(&mut entry.to_mut().value, std::mem::take(&mut section.settings), &MERGED_SETTINGS);
+        }
+        entry
+    }
+
+    /// The inputs that replace the `declared` ones or add to them.
+    pub(super) fn overriding_inputs(&mut self, declared: &[Entry], target: &Target) -> Vec<Entry> {
+        let overrides = self.overrides.inputs(target);
+        if self.overrides.is_stage {
+            self.warn_of_misspellings(declared, &overrides);
+        }
+        overrides
+    }
+
+    /// A misspelled name would leave the manifest's value in effect.
+    fn warn_of_misspellings(&mut self, declared: &[Entry], overrides: &[Entry]) {
+        let lacks = |entries: &[Entry], key: &str| entries.iter().all(|entry| entry.key != key);
+        for Entry { key, at, .. } in overrides.iter().filter(|entry| lacks(declared, &entry.key)) {
+            if let Some(similar) = declared.iter().find(|it| resembles(key, &it.key) && lacks(overrides, &it.key)) {
+                self.warn(at, format!("the stage adds `{key}` and replaces nothing; did you mean `{}`?", similar.key));
+            }
+        }
+    }
+
     pub(super) fn deployment_entities(&mut self, entities: &Entities<'_>) {
         entities.apps.into_iter().for_each(|apps| self.app_sections(DEFAULT_PACKAGE, apps));
         let keys = ["inputs", "annotations", "actions", "apps", "triggers", "dependencies", "namespace"];
         for package in self.entries(entities.packages, "`packages`") {
-            let fields = self.fields_ignoring(Some(&package.value), "a deployment file's package", &keys, PACKAGE_KEYS);
+            let fields = self.section_fields(package, "package", &keys, &[], PACKAGE_KEYS);
             let name = self.name(package);
             self.add_section(Target::Package(name.clone()), &package.at, &fields);
             self.add_sections(fields.get("actions"), "action", ACTION_KEYS, |action| {
@@ -150,7 +215,7 @@ impl Reader<'_> {
     fn app_sections(&mut self, package: &str, node: Option<&Node>) {
         for entry in self.entries(node, "`apps`") {
             let keys = ["env", "annotations"];
-            let fields = self.fields_ignoring(Some(&entry.value), "a deployment file's app", &keys, APP_KEYS);
+            let fields = self.section_fields(entry, "app", &keys, APP_SETTINGS, APP_KEYS);
             let target = Target::App(in_package(package, &self.name(entry)));
             self.add_section(target, &entry.at, &fields);
         }
@@ -164,12 +229,26 @@ impl Reader<'_> {
         target: impl Fn(String) -> Target,
     ) {
         for entry in self.entries(node, "this section") {
-            let what = format!("a deployment file's {noun}");
             let keys = ["inputs", "annotations", "namespace"];
-            let fields = self.fields_ignoring(Some(&entry.value), &what, &keys, manifest_keys);
             let target = target(self.name(entry));
+            let fields = self.section_fields(entry, noun, &keys, target.settings(), manifest_keys);
             self.add_section(target, &entry.at, &fields);
         }
+    }
+
+    /// A stage also takes `settings`. A deployment file ignores the other `manifest_keys`, as wskdeploy does.
+    fn section_fields<'n>(
+        &mut self,
+        entry: &'n Entry,
+        noun: &str,
+        keys: &[&str],
+        settings: &[&str],
+        manifest_keys: &[&str],
+    ) -> Fields<'n> {
+        if self.overrides.is_stage {
+            return self.fields(Some(&entry.value), &format!("a stage's {noun}"), &[keys, settings].concat());
+        }
+        self.fields_ignoring(Some(&entry.value), &format!("a deployment file's {noun}"), keys, manifest_keys)
     }
 
     fn add_section(&mut self, target: Target, at: &Location, fields: &Fields<'_>) {
@@ -177,7 +256,10 @@ impl Reader<'_> {
         let key = if matches!(target, Target::App(_)) { "env" } else { "inputs" };
         let inputs = self.entries(fields.get(key), &format!("`{key}`")).to_vec();
         let annotations = self.entries(fields.get("annotations"), "`annotations`").to_vec();
-        if let Some(first) = self.overrides.sections.insert(target, Section { at: at.clone(), inputs, annotations }) {
+        let keys = if self.overrides.is_stage { target.settings() } else { &[] };
+        let settings = keys.iter().filter_map(|key| fields.entry(key)).cloned().collect();
+        let section = Section { at: at.clone(), inputs, annotations, settings };
+        if let Some(first) = self.overrides.sections.insert(target, section) {
             self.error(at, format!("this entity already has a section, at {}", first.at));
         }
     }
@@ -187,7 +269,10 @@ impl Reader<'_> {
         if self.context.purpose == Purpose::Undeploy {
             return;
         }
-        let Overrides { sections, declared } = std::mem::take(&mut self.overrides);
+        let Overrides { sections, declared, .. } = std::mem::take(&mut self.overrides);
+        for setting in declared.iter().filter_map(|target| sections.get(target)).flat_map(|section| &section.settings) {
+            self.error(&setting.at, format!("a sequence has no `{}`; set it on its actions", setting.key));
+        }
         for (target, section) in sections.iter().filter(|(target, _)| !declared.contains(target)) {
             let (noun, name) = target.describe();
             let others = declared.iter().map(Target::describe).filter(|(other, _)| *other == noun);
@@ -199,6 +284,27 @@ impl Reader<'_> {
             let key = key.split_once('=').map_or_else(|| key.clone(), |(name, _)| format!("{name}=..."));
             let message = format!("the project has no input or variable `{key}`");
             if param.is_from_file { self.warn(&param.at, message) } else { self.error(&param.at, message) }
+        }
+    }
+}
+
+/// Sets `replacements` in `mapping`. Those whose key is in `nested` are merged in turn.
+fn merge(mapping: &mut Node, replacements: Vec<Entry>, nested: &[&str]) {
+    if mapping.is_null() {
+        mapping.content = Content::Map(Vec::new());
+    }
+    // The reader of `mapping` reports any other value.
+    let Content::Map(entries) = &mut mapping.content else { return };
+    for replacement in replacements {
+        let Some(entry) = entries.iter_mut().find(|entry| entry.key == replacement.key) else {
+            entries.push(replacement);
+            continue;
+        };
+        let is_nested = nested.contains(&entry.key.as_str());
+        match &replacement.value.content {
+            Content::Map(inner) if is_nested => merge(&mut entry.value, inner.clone(), &[]),
+            _ if is_nested && replacement.value.is_null() => {}
+            _ => *entry = replacement,
         }
     }
 }

@@ -1,3 +1,6 @@
+mod scheduled;
+mod stages;
+
 use std::{fs, io::Cursor};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -12,6 +15,7 @@ struct Case<'a> {
     deployment: Option<&'a str>,
     params: &'a [(&'a str, &'a str)],
     undeploy: bool,
+    stage: Option<&'a str>,
 }
 
 impl Case<'_> {
@@ -24,6 +28,7 @@ impl Case<'_> {
         }
         let context = Context {
             root: root.path(),
+            stage: self.stage,
             purpose: if self.undeploy { Purpose::Undeploy } else { Purpose::Deploy },
             environment: &|name| json!({ "WHO": "env", "PORT": "8080" })[name].as_str().map(str::to_owned),
             params: self.params.iter().map(|(key, value)| ((*key).to_owned(), Param::argument(value))).collect(),
@@ -160,7 +165,7 @@ fn every_problem_is_reported_once_with_its_line() {
       actions:
         a: {fucntion: a.js}
         b: {function: missing.js, web: maybe}
-        c: {function: a.js, runtime: python, limits: {memory: 1, timeout: 5s}}
+        c: {function: a.js, runtime: python, limits: {memory: 1, timeout: 5x}}
         d: {code: x, inputs: {n: {type: integer, value: hunter2}, m: {type: string, valeu: 1}}}
         e+: {function: a.js, include: [x]}
         f: {function: a.js, web: false, annotations: {require-whisk-auth: ""}}
@@ -186,7 +191,7 @@ fn every_problem_is_reported_once_with_its_line() {
             "m:10:40: expected `true`, `false` or `raw`",
             "m:11:38: the runtime `python` cannot run a nodejs file",
             "m:11:55: unsupported key `memory` in `limits`; did you mean `memorySize`?",
-            "m:11:75: expected a whole number of ms",
+            "m:11:75: expected a duration such as `30s`",
             "m:12:9: the language of `d` is unknown",
             "m:12:31: the input `n` must be an integer",
             "m:12:85: unsupported key `valeu`",

@@ -27,6 +27,7 @@ pub(crate) fn files_used_by(manifest: &Node, root: &Path) -> UsedFiles {
     let context = Context {
         root,
         purpose: Purpose::ListFiles,
+        stage: None,
         environment: &environment,
         params: BTreeMap::new(),
         used_files: Vec::new(),

@@ -1,0 +1,102 @@
+//! Contexts, and stages that reach only their own cluster.
+
+use std::os::unix::fs::PermissionsExt;
+
+use cluster_tests::{client_command::ClientCommand, feeds::dev_options, node::program};
+use serde_json::{Value, json};
+
+use super::{object, start};
+
+/// The input `mode` of the package on the host of `owner`, or null if that has no package.
+fn deployed_mode(owner: &ClientCommand) -> Value {
+    if owner.json(&["package", "list"]) == json!([]) {
+        return Value::Null;
+    }
+    object(&owner.json(&["package", "get", "shop"])["parameters"])["mode"].clone()
+}
+
+#[track_caller]
+fn refuses(user: &ClientCommand, line: &str, cause: &str) {
+    let refusal = user.fails(1, &line.split(' ').collect::<Vec<_>>());
+    assert!(refusal.contains(cause), "{refusal}");
+}
+
+#[test]
+fn a_stage_reaches_only_its_own_cluster_from_a_laptop_and_from_ci() {
+    let (staging, staging_owner) = start(dev_options());
+    let (production, production_owner) = start(dev_options());
+    let [staging_url, production_url] = [&staging, &production].map(|node| format!("http://{}", node.address()));
+    let modes = || json!([deployed_mode(&staging_owner), deployed_mode(&production_owner)]);
+    let mut manifest = json!({
+        "packages": { "shop": { "inputs": { "mode": "$MODE" } } },
+        "stages": {
+            "staging": { "inputs": { "MODE": "test" } },
+            "production": { "apihost": production_url, "inputs": { "MODE": "live" } },
+        },
+    });
+
+    println!("a laptop whose saved host is staging");
+    let laptop = ClientCommand::new(&staging);
+    laptop.write("manifest.yaml", manifest.to_string());
+    for command in ["deploy", "undeploy", "dev --remote nobody"] {
+        refuses(&laptop, command, "choose one with --stage");
+        refuses(&laptop, &format!("{command} --stage production"), &format!("but the host is {staging_url}"));
+    }
+    laptop.ok(&["context", "add", "staging"]);
+    laptop.ok(&["context", "add", "production", "--apihost", &production_url, "--auth", production.key()]);
+    refuses(&laptop, "deploy --stage staging --context production", "but the host is");
+    refuses(&laptop, &format!("deploy --stage production --apihost {production_url},{staging_url}"), "from --apihost");
+    assert_eq!(modes(), json!([null, null]));
+    laptop.ok(&["deploy", "--stage", "production"]);
+    laptop.ok(&["context", "use", "production"]);
+    laptop.ok(&["deploy", "--stage", "staging"]);
+    assert_eq!(modes(), json!(["test", "live"]));
+    laptop.ok(&["undeploy", "--stage", "production"]);
+
+    println!("CI, which has only variables");
+    let mut ci = ClientCommand::unconfigured(program());
+    ci.write("manifest.yaml", manifest.to_string());
+    ci.set_variable("WHISP_APIHOST", &staging_url);
+    ci.set_variable("WHISP_AUTH", staging.key());
+    refuses(&ci, "deploy --stage production", "from WHISP_APIHOST");
+    refuses(&ci, "deploy --stage staging", "give the stage an `apihost`");
+    ci.set_variable("WHISP_APIHOST", format!("{production_url}/"));
+    ci.set_variable("WHISP_AUTH", production.key());
+    manifest["stages"]["production"]["namespace"] = "another".into();
+    ci.write("another.yaml", manifest.to_string());
+    refuses(&ci, "deploy --stage production -m another.yaml", "is for the namespace `another`");
+    assert_eq!(modes(), json!(["test", null]));
+    ci.ok(&["deploy", "--stage", "production"]);
+    assert_eq!(modes(), json!(["test", "live"]));
+}
+
+#[test]
+fn whoami_follows_contexts_variables_and_flags() {
+    let (node, mut user) = start(dev_options());
+    let url = format!("http://{}", node.address());
+    let viewer = user.json(&["key", "create", "reader", "--role", "viewer"])["key"].as_str().unwrap().to_owned();
+    let identity = |user: &ClientCommand, arguments: &[&str]| {
+        let shown = user.json(arguments);
+        json!([shown["context"], shown["role"]])
+    };
+    user.ok(&["context", "add", "reader", "--apihost", &url]);
+    let file = user.home().join(".config/whisp/contexts/reader.wskprops");
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), format!("APIHOST={url}\n"));
+    user.ok(&["property", "set", "--context", "reader", "--auth", &viewer]);
+    assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    assert!(user.fails(2, &["context", "add", "reader"]).contains("--force"));
+    assert!(user.fails(2, &["action", "list", "--context", "raeder"]).contains("did you mean `reader`?"));
+
+    assert_eq!(identity(&user, &["whoami"]), json!(["default", "owner"]));
+    user.ok(&["context", "use", "reader"]);
+    assert_eq!(identity(&user, &["whoami"]), json!(["reader", "viewer"]));
+    assert!(!user.ok(&["whoami"]).contains(viewer.split_once(':').unwrap().1));
+    user.set_variable("WHISP_AUTH", node.key());
+    assert_eq!(identity(&user, &["whoami"]), json!(["reader", "owner"]));
+    assert_eq!(identity(&user, &["--context", "reader", "whoami"]), json!(["reader", "viewer"]));
+
+    user.ok(&["context", "remove", "reader"]);
+    assert_eq!(user.json(&["context", "list"]), json!([{ "name": "default", "apihost": url, "current": true }]));
+    user.set_variable("WHISP_CONTEXT", "reader");
+    assert!(user.fails(2, &["whoami"]).contains("no context `reader`"));
+}

@@ -1,0 +1,123 @@
+//! The stage of a deployment, and the check that keeps it from any other cluster.
+
+use whisp_client::{
+    Connection,
+    contexts::{self, SelectedBy},
+    destination::{ApiHosts, Destination},
+};
+
+use crate::{Error, Problem, problem::Location};
+
+/// What `--stage` and the manifest's `stages` amount to.
+#[derive(Default)]
+pub(crate) enum StageChoice {
+    /// The manifest has no stages.
+    #[default]
+    Unstaged,
+    Chosen(Stage),
+    /// No valid stage was chosen, so only a local `whisp dev` may run the project.
+    Refused(Vec<Problem>),
+}
+
+pub(crate) struct Stage {
+    pub name: String,
+    pub at: Location,
+    pub context: String,
+    /// Without them, only the context identifies the cluster.
+    pub hosts: Option<ApiHosts>,
+}
+
+impl StageChoice {
+    /// Makes `connection` use the stage's context, if this machine has it. It sends no request.
+    ///
+    /// # Errors
+    /// As [`Self::check`].
+    pub fn select(&self, connection: &Connection) -> Result<(), Error> {
+        let Some(stage) = self.stage()? else { return Ok(()) };
+        if contexts::find(&stage.context)?.is_some() {
+            contexts::select(&stage.context, SelectedBy::Stage);
+        }
+        self.check(&Destination::of(connection)?)
+    }
+
+    /// # Errors
+    /// If a stage must be chosen, or `actual` is not the stage's cluster.
+    pub fn check(&self, actual: &Destination) -> Result<(), Error> {
+        let Some(stage) = self.stage()? else { return Ok(()) };
+        let saved = contexts::find(&stage.context)?.as_ref().map(Destination::of_file).transpose()?;
+        match stage.mismatch(actual, saved.as_ref()) {
+            Some(cause) => Err(Error::invalid(vec![stage.at.problem(format!("the stage `{}` {cause}", stage.name))])),
+            None => Ok(()),
+        }
+    }
+
+    fn stage(&self) -> Result<Option<&Stage>, Error> {
+        match self {
+            Self::Unstaged => Ok(None),
+            Self::Chosen(stage) => Ok(Some(stage)),
+            Self::Refused(problems) => Err(Error::invalid(problems.clone())),
+        }
+    }
+}
+
+impl Stage {
+    /// Why `actual` is refused. `saved` is the destination of the stage's context.
+    fn mismatch(&self, actual: &Destination, saved: Option<&Destination>) -> Option<String> {
+        let context = &self.context;
+        let Some(expected) = self.hosts.as_ref().or(saved.map(|saved| &saved.hosts)) else {
+            return Some(format!(
+                "needs the context `{context}`; run `whisp context add {context} --apihost URL --auth KEY`, \
+                 or for CI give the stage an `apihost`"
+            ));
+        };
+        if !expected.includes(&actual.hosts) {
+            let source = actual.source.as_ref().map(|source| format!(" (from {source})")).unwrap_or_default();
+            let next_step = match saved {
+                Some(_) => "correct or remove that setting".to_owned(),
+                None => format!(
+                    "run `whisp context add {context} --apihost {expected} --auth KEY`, or set WHISP_APIHOST and WHISP_AUTH"
+                ),
+            };
+            return Some(format!("is for {expected}, but the host is {}{source}; {next_step}", actual.hosts));
+        }
+        // Another key may be that of another stage on the same cluster.
+        let has_other_key = self.hosts.is_none() && saved.is_some_and(|saved| saved.key != actual.key);
+        has_other_key.then(|| {
+            format!(
+                "takes only the key of the context `{context}`; to allow others, give it an `apihost` and a `namespace`"
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn destination(host: &str, key: &str) -> Destination {
+        Destination { hosts: ApiHosts::parse(host).unwrap(), source: None, key: Some(key.to_owned()) }
+    }
+
+    fn stage(host: Option<&str>) -> Stage {
+        let hosts = host.map(|host| ApiHosts::parse(host).unwrap());
+        Stage { name: "live".to_owned(), at: Location::whole("m"), context: "live".to_owned(), hosts }
+    }
+
+    #[test]
+    fn the_host_of_the_manifest_overrules_the_context() {
+        let (stage, wrong) = (stage(Some("a.test")), destination("b.test", "1"));
+        for saved in [None, Some(&wrong)] {
+            assert_eq!(stage.mismatch(&destination("a.test", "2"), saved), None);
+            assert!(stage.mismatch(&wrong, saved).unwrap().starts_with("is for https://a.test, but"));
+        }
+    }
+
+    #[test]
+    fn a_stage_without_a_host_takes_only_its_context() {
+        let (stage, saved) = (stage(None), destination("a.test", "1"));
+        assert_eq!(stage.mismatch(&saved, Some(&saved)), None);
+        assert!(stage.mismatch(&saved, None).unwrap().starts_with("needs the context"));
+        assert!(stage.mismatch(&destination("b.test", "1"), Some(&saved)).unwrap().starts_with("is for"));
+        assert!(stage.mismatch(&destination("a.test", "2"), Some(&saved)).unwrap().starts_with("takes only the key"));
+    }
+}
