@@ -3,9 +3,12 @@
 use std::{fs, path::Path, thread};
 
 use cluster_tests::{
+    apps,
+    archive::Zip,
     client::{Api, Reply},
     feeds::dev_options,
     node::{TestNode, program},
+    rollouts,
 };
 use serde_json::{Value, json};
 
@@ -83,4 +86,33 @@ fn a_quota_refuses_only_the_growth_of_its_namespace() {
     node.command(&["user", "delete", "alice"]);
     assert!(node.command(&["user", "purge", "alice", "--yes"]).contains("1 quota setting"));
     assert_eq!(quota(&[]), "entities: 0 (no quota)\nbytes: 0 (no quota)");
+}
+
+#[test]
+fn copies_of_an_apps_version_push_out_no_other() {
+    let node = TestNode::start(program(), dev_options());
+    let api = node.api();
+    for _ in 0..2 {
+        let incompressible: String = (0..4000).map(|_| format!("{:x}", rand::random::<u128>())).collect();
+        let files = Zip::default().file("app.js", 0o644, &incompressible);
+        let app = apps::definition("nodejs:default", files, json!({ "form": "server", "command": "node app.js" }));
+        rollouts::begin(&api, "shop", &app);
+        rollouts::wait_for_state(&api, "shop", "succeeded");
+    }
+    let quota: Value = serde_json::from_str(&node.command(&["limits", "quota", "tester", "--json"])).unwrap();
+    let leave_free = |bytes: u64| {
+        let limit = quota["used"]["bytes"].as_u64().unwrap() + bytes;
+        node.command(&["limits", "quota", "tester", "--storage", &format!("{limit} B")]);
+    };
+    let restart = json!({ "operation": "restart" });
+    leave_free(0);
+    assert_refused(api.put("/rollouts/shop", &restart), "quota");
+
+    leave_free(10_000);
+    let rollback = json!({ "operation": "rollback", "version": "0.0.1" });
+    for change in [restart, json!({ "operation": "env", "set": { "A": "1" } }), rollback] {
+        api.put("/rollouts/shop", &change).expect(202);
+        rollouts::wait_for_state(&api, "shop", "succeeded");
+    }
+    assert_eq!(api.get("/versions/shop").expect(200).as_array().unwrap().len(), 4);
 }

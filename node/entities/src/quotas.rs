@@ -1,10 +1,11 @@
 //! Quotas: how many entities a namespace may have, and how many bytes they may take. There is none by default.
 //!
-//! This file stores them. `measure` says what a namespace uses, `used_bytes` caches that, and `enforce` refuses writes.
+//! This file stores them. `measure` and `tally` say what a namespace uses, `used_bytes` caches that, and `enforce` refuses writes.
 //! `workers` adds a quota for the memory of workers.
 
 mod enforce;
 mod measure;
+mod tally;
 mod used_bytes;
 mod workers;
 
@@ -15,7 +16,11 @@ use whisp_base::task;
 use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT};
 
 pub use self::workers::WorkerQuota;
-pub(crate) use self::{enforce::WriteLocks, measure::size, used_bytes::UsedBytesCache};
+pub(crate) use self::{
+    enforce::WriteLocks,
+    tally::{Footprint, Tally},
+    used_bytes::UsedBytesCache,
+};
 use crate::{Entities, EntityError, Source};
 
 /// Maximum attempts of a conflicting change of a quota.

@@ -14,12 +14,13 @@ use protocol::{
     command::{MetaKey, MetaOp, MetaTxn},
     document::Table,
     level::FeatureLevel,
+    messages,
 };
 use tokio::sync::OwnedMutexGuard;
 use whisp_admin_api::Quota;
 
 use super::{measure, read, workers};
-use crate::{CachedSource, Entities, EntityError, Source};
+use crate::{CachedSource, Entities, EntityError, Source, versions::default_history::ExpendableVersions};
 
 /// Queues the writes of each namespace on this node.
 #[derive(Default)]
@@ -46,9 +47,13 @@ impl Entities {
         let checked = self.reading_twice(move |entities| {
             let (meta, namespace) = (&entities.0.meta, &name.path.namespace);
             workers::check(meta, &name, &txn.ops)?;
-            read(meta, namespace)?.map_or(Ok(()), |(_, quota)| check(entities, namespace, quota, &txn))
+            read(meta, namespace)?.map_or(Ok(Vec::new()), |(_, quota)| make_room(entities, &name, quota, &txn))
         });
-        Box::pin(checked).await.map(|()| Some(guard))
+        for MetaTxn { conditions, ops } in Box::pin(checked).await? {
+            let written = Box::pin(self.0.groups.write_if(conditions, ops)).await?;
+            written.ok_or_else(|| EntityError::conflict(messages::CONCURRENT_MODIFICATION))?;
+        }
+        Ok(Some(guard))
     }
 
     /// The entity that `txn` stores, or whose canary or workers it changes, if its namespace has a quota.
@@ -76,6 +81,22 @@ impl Entities {
 
 fn has_quota(source: &impl Source, namespace: &EntityName) -> Result<bool, EntityError> {
     Ok(read(source, namespace)?.is_some() || workers::quota(source, namespace)?.is_some())
+}
+
+/// The deletions of default history after which `txn`, which writes `name`, fits into `quota`.
+fn make_room(
+    entities: &Entities,
+    name: &FullyQualifiedName,
+    quota: Quota,
+    txn: &MetaTxn,
+) -> Result<Vec<MetaTxn>, EntityError> {
+    let namespace = &name.path.namespace;
+    let Err(refusal) = check(entities, namespace, quota, txn) else { return Ok(Vec::new()) };
+    let is_enough = |mut ops: Vec<MetaOp>| {
+        ops.extend_from_slice(&txn.ops);
+        check(entities, namespace, quota, &MetaTxn { conditions: Vec::new(), ops }).is_ok()
+    };
+    ExpendableVersions::read(entities, name)?.plan(is_enough).ok_or(refusal)
 }
 
 fn check(entities: &Entities, namespace: &EntityName, quota: Quota, txn: &MetaTxn) -> Result<(), EntityError> {

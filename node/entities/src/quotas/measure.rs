@@ -1,7 +1,4 @@
 //! What a namespace uses, and what a transaction adds to that. All of it blocks on the store.
-//!
-//! Each version of an entity takes its stored size plus that of its code and its dependency layer, even if it shares them
-//! with another. Toolchains belong to no namespace.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -9,15 +6,15 @@ use std::{
 };
 
 use protocol::{
-    EntityName,
-    built::BuildRecord,
-    codec,
+    EntityName, FullyQualifiedName,
     command::{MetaKey, MetaOp},
     document::Table,
-    entity::{Collection, Entity},
+    entity::{Collection, history::archive_prefix},
 };
 use raft_store::{MetaReader, StoreError};
 use whisp_admin_api::Used;
+
+use super::tally::{Footprint, Tally};
 
 const COLLECTIONS: [Collection; 4] =
     [Collection::Actions, Collection::Packages, Collection::Triggers, Collection::Rules];
@@ -29,7 +26,11 @@ pub(super) fn entities(meta: &MetaReader, namespace: &EntityName) -> Result<u64,
 
 /// Reads every entity and earlier version of the namespace, but no code.
 pub(super) fn bytes(meta: &MetaReader, namespace: &EntityName) -> Result<u64, StoreError> {
-    counted_keys(meta, namespace)?.iter().map(|key| Ok(stored_size(meta, key)?.unwrap_or(0))).sum()
+    let mut tally = Tally::default();
+    for key in counted_keys(meta, namespace)? {
+        stored(meta, &key)?.iter().for_each(|footprint| tally.add(footprint));
+    }
+    Ok(tally.bytes())
 }
 
 /// The keys of the namespace's entities and earlier versions.
@@ -50,25 +51,27 @@ pub(super) fn counted_keys(meta: &MetaReader, namespace: &EntityName) -> Result<
 
 /// How much more is used after `ops`; 0 for what stays or shrinks.
 pub(super) fn growth(meta: &MetaReader, ops: &[MetaOp]) -> Result<Used, StoreError> {
-    let mut sizes: HashMap<&MetaKey, Option<u64>> = HashMap::new();
-    for op in ops {
-        let (key, new) = match op {
-            MetaOp::Put { key, value, .. } if counts(key) => (key, Some(size(value))),
-            MetaOp::Delete(key) if counts(key) => (key, None),
-            MetaOp::Copy { from, to } if counts(to) => {
-                (to, sizes.get(from).map_or_else(|| stored_size(meta, from), |size| Ok(*size))?)
-            }
-            _ => continue,
-        };
-        sizes.insert(key, new);
+    let written = ops.iter().filter_map(|op| match op {
+        MetaOp::Put { key, .. } | MetaOp::Delete(key) | MetaOp::Copy { to: key, .. } => entity_of(key),
+        _ => None,
+    });
+    let mut footprints = HashMap::new();
+    for name in BTreeSet::from_iter(written) {
+        footprints.extend(versions(meta, &name)?);
     }
-    let (mut before, mut after) = (Used::default(), Used::default());
-    for (key, new) in sizes {
-        for (used, size) in [(&mut before, stored_size(meta, key)?), (&mut after, new)] {
-            used.entities += u64::from(size.is_some() && matches!(key, MetaKey::Entity(_)));
-            used.bytes += size.unwrap_or(0);
+    let before = used_by(&footprints);
+    for op in ops {
+        match op {
+            MetaOp::Put { key, value, .. } if counts(key) => _ = footprints.insert(key.clone(), Footprint::of(value)),
+            MetaOp::Delete(key) => _ = footprints.remove(key),
+            MetaOp::Copy { from, to } if counts(to) => {
+                let copy = footprints.get(from).cloned();
+                footprints.extend(copy.map(|copy| (to.clone(), copy)));
+            }
+            _ => {}
         }
     }
+    let after = used_by(&footprints);
     Ok(Used {
         entities: after.entities.saturating_sub(before.entities),
         bytes: after.bytes.saturating_sub(before.bytes),
@@ -88,18 +91,32 @@ fn counts(key: &MetaKey) -> bool {
     charged_to(key).is_some()
 }
 
-pub(super) fn stored_size(meta: &MetaReader, key: &MetaKey) -> Result<Option<u64>, StoreError> {
-    Ok(meta.get(key)?.map(|stored| size(&stored.value)))
+/// The entity of which `key` stores a version.
+fn entity_of(key: &MetaKey) -> Option<FullyQualifiedName> {
+    match key {
+        MetaKey::Entity(name) => Some(name.clone()),
+        MetaKey::Document(Table::ARCHIVED_ACTIONS, key) => FullyQualifiedName::parse(key.split_once('#')?.0).ok(),
+        _ => None,
+    }
 }
 
-/// A corrupt entity counts without code, and is reported when it is used.
-pub(crate) fn size(entity: &[u8]) -> u64 {
-    let code = match codec::decode(entity) {
-        Ok(Entity::Action(action)) => {
-            let layer = BuildRecord::of(&action).and_then(|record| record.layer);
-            action.exec.code().map_or(0, |code| code.size) + layer.map_or(0, |layer| layer.size)
-        }
-        _ => 0,
-    };
-    entity.len() as u64 + code
+/// The current and the earlier versions of the entity `name`.
+fn versions(meta: &MetaReader, name: &FullyQualifiedName) -> Result<HashMap<MetaKey, Footprint>, StoreError> {
+    let mut footprints = HashMap::new();
+    let key = MetaKey::Entity(name.clone());
+    footprints.extend(stored(meta, &key)?.map(|current| (key, current)));
+    meta.visit_documents(Table::ARCHIVED_ACTIONS, &archive_prefix(name), &mut |key, stored| {
+        footprints.insert(MetaKey::Document(Table::ARCHIVED_ACTIONS, key), Footprint::of(&stored.value));
+        ControlFlow::Continue(())
+    })?;
+    Ok(footprints)
+}
+
+fn used_by(footprints: &HashMap<MetaKey, Footprint>) -> Used {
+    let entities = footprints.keys().filter(|key| matches!(key, MetaKey::Entity(_))).count() as u64;
+    Used { entities, bytes: Tally::of(footprints.values()).bytes() }
+}
+
+pub(super) fn stored(meta: &MetaReader, key: &MetaKey) -> Result<Option<Footprint>, StoreError> {
+    Ok(meta.get(key)?.map(|stored| Footprint::of(&stored.value)))
 }

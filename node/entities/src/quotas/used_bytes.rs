@@ -7,7 +7,7 @@ use protocol::{EntityName, command::MetaKey};
 use raft_store::{MetaChange, MetaReader, StoreError};
 use whisp_base::background::{Changes, FULL_PASS_INTERVAL, WorkQueue};
 
-use super::measure;
+use super::{Footprint, Tally, measure};
 
 #[derive(Debug, Default)]
 pub(crate) struct UsedBytesCache(Mutex<HashMap<String, Arc<Namespace>>>);
@@ -22,8 +22,8 @@ struct Namespace {
 
 #[derive(Debug, Default)]
 struct Sizes {
-    by_key: HashMap<MetaKey, u64>,
-    total: u64,
+    by_key: HashMap<MetaKey, Footprint>,
+    total: Tally,
 }
 
 impl UsedBytesCache {
@@ -49,13 +49,15 @@ impl UsedBytesCache {
             _ => (Sizes::default(), measure::counted_keys(meta, name)?),
         };
         for key in keys {
-            sizes.total -= sizes.by_key.remove(&key).unwrap_or(0);
-            if let Some(size) = measure::stored_size(meta, &key)? {
-                sizes.total += size;
-                sizes.by_key.insert(key, size);
+            if let Some(old) = sizes.by_key.remove(&key) {
+                sizes.total.remove(&old);
+            }
+            if let Some(new) = measure::stored(meta, &key)? {
+                sizes.total.add(&new);
+                sizes.by_key.insert(key, new);
             }
         }
-        Ok(stored.insert(sizes).total)
+        Ok(stored.insert(sizes).total.bytes())
     }
 
     /// Also forgets old entries, which frees those of idle namespaces and gives the others a full pass.

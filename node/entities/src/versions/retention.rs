@@ -1,31 +1,37 @@
 //! How many earlier versions an action keeps.
 
+use std::collections::HashMap;
+
 use protocol::{
     annotations::KEEP_VERSIONS,
     codec,
     entity::{Action, Entity, Parameters, history::VersionId},
 };
 
-use super::{HistoryEdit, archived};
-use crate::{Entities, EntityError, quotas, rollouts::is_app};
+use super::{HistoryEdit, archived, default_history};
+use crate::{
+    Entities, EntityError,
+    quotas::{self, Footprint, Tally},
+    rollouts::Operation,
+};
 
 #[doc(hidden)]
 pub const MAX_KEPT: u8 = 50;
-const DEFAULT_KEPT_OF_APPS: u8 = 10;
+const DEFAULT_KEPT: u8 = 10;
 
 impl Entities {
     pub(crate) fn kept_versions(&self, action: &Action) -> u8 {
-        self.requested_versions(action).unwrap_or(if is_app(action) { DEFAULT_KEPT_OF_APPS } else { 0 })
+        self.requested_versions(action).unwrap_or(if default_history::applies_to(action) { DEFAULT_KEPT } else { 0 })
     }
 
     /// The number that the action's owner or the operator has chosen.
-    fn requested_versions(&self, action: &Action) -> Option<u8> {
+    pub(super) fn requested_versions(&self, action: &Action) -> Option<u8> {
         // An action that is older than the annotation may have any value under its name.
         let own = kept_by_annotation(&action.annotations).ok().flatten();
         own.or((*self.0.kept_versions > 0).then_some(*self.0.kept_versions))
     }
 
-    /// Deletes the oldest versions of an app until `new` fits into its namespace's quota, because a history that nobody
+    /// Deletes the oldest versions until `new` fits into its namespace's quota, because a history that nobody
     /// asked for must not block a deployment. `new` replaces `current`, which has the ID `replaced`. Blocks on the store.
     pub(super) fn fit_default_history(
         &self,
@@ -34,12 +40,25 @@ impl Entities {
         current: &Action,
         new: &Action,
     ) -> Result<(), EntityError> {
-        if !is_app(new) || self.requested_versions(new).is_some() {
+        if !default_history::applies_to(new) || self.requested_versions(new).is_some() {
             return Ok(());
         }
-        let Some(mut free) = quotas::free_bytes(self, &new.path.namespace)? else { return Ok(()) };
+        // A restart ends with as many versions as it began with.
+        if edit.log.as_ref().and_then(|log| log.of(new)).is_some_and(|it| it.operation == Operation::Restart) {
+            return Ok(());
+        }
+        let Some(free) = quotas::free_bytes(self, &new.path.namespace)? else { return Ok(()) };
+        let mut tally = Tally::of([&footprint(current)]);
+        let mut footprints = HashMap::from([(replaced.revision, footprint(current))]);
+        for &id in edit.history.versions.iter().filter(|id| **id != replaced) {
+            let earlier = footprint(&archived(&self.0.meta, &new.fqn(), id)?.0);
+            tally.add(&earlier);
+            footprints.insert(id.revision, earlier);
+        }
+        let allowed = tally.bytes().saturating_add(free);
+        tally.add(&footprint(new));
         if !edit.history.versions.contains(&replaced) {
-            free += size(current);
+            tally.remove(&footprints[&replaced.revision]);
         }
         let stable = edit.history.canary.map(|canary| canary.stable);
         let source = edit.log.as_ref().and_then(|log| log.of(new)?.source);
@@ -47,11 +66,10 @@ impl Entities {
             edit.history.versions.iter().copied().filter(|id| Some(*id) != stable).collect();
         // The version that a rollback copies goes last, because the rollback may fail.
         expendable.sort_by_key(|id| Some(id.version) != source);
-        while free < size(new)
+        while tally.bytes() > allowed
             && let Some(oldest) = expendable.pop()
         {
-            free +=
-                if oldest == replaced { size(current) } else { size(&archived(&self.0.meta, &new.fqn(), oldest)?.0) };
+            tally.remove(&footprints[&oldest.revision]);
             edit.delete(oldest);
         }
         Ok(())
@@ -69,6 +87,6 @@ pub(crate) fn kept_by_annotation(annotations: &Parameters) -> Result<Option<u8>,
     }
 }
 
-fn size(version: &Action) -> u64 {
-    quotas::size(&codec::encode(&Entity::Action(version.clone())))
+fn footprint(version: &Action) -> Footprint {
+    Footprint::of(&codec::encode(&Entity::Action(version.clone())))
 }

@@ -1,0 +1,97 @@
+//! Adds up the bytes of stored entities. Code and dependencies that several versions of one action share count once, so a
+//! restart, a rollback or a changed variable needs no room for a second copy. Toolchains belong to no namespace.
+
+use std::collections::HashMap;
+
+use protocol::{FullyQualifiedName, built::BuildRecord, codec, entity::Entity};
+
+/// What one version of an entity stores.
+#[derive(Debug, Clone)]
+pub(crate) struct Footprint {
+    own_bytes: u64,
+    archives: Vec<Archive>,
+}
+
+/// An action's code or dependency layer.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Archive {
+    action: FullyQualifiedName,
+    sha256: String,
+    bytes: u64,
+}
+
+impl Footprint {
+    /// A corrupt entity counts without code, and is reported when it is used.
+    pub fn of(entity: &[u8]) -> Self {
+        let mut archives = Vec::new();
+        if let Ok(Entity::Action(action)) = codec::decode(entity) {
+            let archive = |sha256, bytes| Archive { action: action.fqn(), sha256, bytes };
+            let layer = BuildRecord::of(&action).and_then(|record| record.layer);
+            archives.extend(action.exec.code().map(|code| archive(hex::encode(code.sha256), code.size)));
+            archives.extend(layer.map(|layer| archive(layer.sha256, layer.size)));
+        }
+        Self { own_bytes: entity.len() as u64, archives }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Tally {
+    references: HashMap<Archive, usize>,
+    bytes: u64,
+}
+
+impl Tally {
+    pub fn of<'a>(footprints: impl IntoIterator<Item = &'a Footprint>) -> Self {
+        let mut tally = Self::default();
+        footprints.into_iter().for_each(|footprint| tally.add(footprint));
+        tally
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub fn add(&mut self, footprint: &Footprint) {
+        self.bytes += footprint.own_bytes;
+        for archive in &footprint.archives {
+            let references = self.references.entry(archive.clone()).or_default();
+            if *references == 0 {
+                self.bytes += archive.bytes;
+            }
+            *references += 1;
+        }
+    }
+
+    /// `footprint` must have been added.
+    pub fn remove(&mut self, footprint: &Footprint) {
+        self.bytes -= footprint.own_bytes;
+        for archive in &footprint.archives {
+            match self.references.get_mut(archive) {
+                Some(references) if *references > 1 => *references -= 1,
+                _ => {
+                    self.references.remove(archive);
+                    self.bytes -= archive.bytes;
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shared_code_counts_until_the_last_version_of_its_action_goes() {
+        let [a, b] = ["guest/a", "guest/b"].map(|name| {
+            let action = FullyQualifiedName::parse(name).unwrap();
+            Footprint { own_bytes: 1, archives: vec![Archive { action, sha256: "same".to_owned(), bytes: 100 }] }
+        });
+        let mut tally = Tally::of([&a, &a, &b]);
+        for (before, removed) in [(203, &a), (202, &a), (101, &b)] {
+            assert_eq!(tally.bytes(), before);
+            tally.remove(removed);
+        }
+        assert_eq!(tally.bytes(), 0);
+    }
+}
