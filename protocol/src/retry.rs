@@ -172,6 +172,9 @@ pub enum RetryOp {
     Redrive(Redrive),
     /// Deletes dead letters with their payloads. Answered with [`RetryReply::Purged`].
     Purge { namespace: EntityName, ids: Vec<ActivationId> },
+    /// Ends the backoff of the attempt `id`, if it belongs to `namespace`. Answered with [`RetryReply::Woken`]. It needs
+    /// feature level 5.
+    WakeEarly { namespace: EntityName, id: ActivationId },
 }
 
 /// Removes a dead letter and accepts its work again, all or nothing. The work has no owner until it is assigned.

@@ -3,5 +3,6 @@
 mod calls;
 mod client;
 mod durability;
+mod repair;
 pub mod self_wait;
 mod visibility;

@@ -1,5 +1,7 @@
-//! `…/active-activations` and `…/activations/{id}/cancel`: the queued and running activations of the caller's own
+//! `…/active-activations` and `…/activations/{id}/cancel|retry`: the queued and running activations of the caller's own
 //! namespace.
+
+use std::sync::Arc;
 
 use actix_web::{HttpResponse, http::StatusCode};
 use prometheus_client::{
@@ -9,8 +11,10 @@ use prometheus_client::{
 use protocol::{
     ActivationId, EntityName, ErrorCode,
     cancel::{Active, ActiveQuery, ActiveState},
-    level::Feature,
+    command::{ShardOp, ShardReply},
+    level::{Feature, FeatureLevel},
     ordering::status::Predecessor,
+    retry::{RetryOp, RetryReply},
 };
 use serde::Serialize;
 use whisp_base::metrics;
@@ -21,6 +25,7 @@ use super::{activations::activation_query, error::ApiError, extract::Call, respo
 /// The end of the last page, which bounds the replies of nodes and shards.
 const MAX_LISTED: usize = 10_000;
 const ALREADY_ENDED: &str = "The activation has already ended.";
+const NOT_IN_BACKOFF: &str = "The activation is queued or running, so it does not wait for a retry.";
 const UNREACHABLE: &str = "The activation was not found, but may be on a node that did not answer. Try again later.";
 
 /// Counts requests to cancel.
@@ -121,6 +126,27 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
         ActiveDocument { wait_reason, ..ActiveDocument::new(&namespace, active, ahead.as_ref()) }
     });
     Ok(respond::ok(&documents.collect::<Vec<_>>()))
+}
+
+/// `POST …/activations/{id}/retry`: 202 its backoff has ended · 400 no id, or below feature level 5 · 403 · 404 · 409 it is
+/// not in backoff · 503.
+pub async fn retry(call: &Call, namespace: EntityName, id: &str) -> Result<HttpResponse, ApiError> {
+    let id: ActivationId = id.parse().map_err(|error| ApiError::bad_request(format!("{error}")))?;
+    call.must_own(&namespace, format_args!("{namespace}/{id}"))?;
+    let groups = &call.state.groups;
+    groups.require_level(FeatureLevel::INCARNATIONS, "Early retries need")?;
+    let attempt = match call.state.invoker.find_active(&namespace, id).await? {
+        Ok(active) => active.current.id,
+        Err(Cancellation::NotFound) => return Err(ApiError::missing()),
+        Err(Cancellation::Unreachable) => return Err(ApiError::unavailable(UNREACHABLE)),
+        Err(_) => return Err(ApiError::new(ErrorCode::Conflict, ALREADY_ENDED)),
+    };
+    let shard = groups.shard_of(&namespace);
+    match groups.propose_shard(shard, ShardOp::Retry(Arc::new(RetryOp::WakeEarly { namespace, id: attempt }))).await? {
+        ShardReply::Retry(RetryReply::Woken { count: 0 }) => Err(ApiError::new(ErrorCode::Conflict, NOT_IN_BACKOFF)),
+        ShardReply::Retry(RetryReply::Woken { .. }) => Ok(super::invoke::accepted(&attempt)),
+        _ => Err(ApiError::unavailable("The cluster's upgrade has not reached this namespace yet. Try again.")),
+    }
 }
 
 /// `POST …/activations/{id}/cancel`: 200 its record says that it was cancelled · 202 it was told to stop · 400 no id ·

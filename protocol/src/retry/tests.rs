@@ -49,6 +49,10 @@ fn stored_types_have_their_frozen_bytes() {
     let namespace = EntityName::new("n").unwrap();
     let replacement = Some(RedrivenWork { work: vec![9], enclosing: vec![] });
     let redrive = Redrive { namespace: namespace.clone(), id: id(1), new_id: id(2), replacement, backlog_limit: 7 };
+    assert_eq!(
+        hex::encode(codec::encode(&RetryOp::WakeEarly { namespace: namespace.clone(), id: id(1) })),
+        "010300000001000000000000006e01010101010101010101010101010101"
+    );
     let ops = [RetryOp::Wake { now_ms: 5 }, RetryOp::Redrive(redrive), RetryOp::Purge { namespace, ids: vec![id(1)] }];
     assert_eq!(
         ops.map(|op| hex::encode(codec::encode(&op))),

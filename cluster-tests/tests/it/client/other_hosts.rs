@@ -73,7 +73,10 @@ fn a_trigger_is_kept_while_its_feed_cannot_be_invoked() {
 
 #[test]
 fn redriving_all_dead_letters_waits_for_a_throttled_one() {
-    let letters = ("200 OK", r#"[{"activationId": "a", "failed": 1}, {"activationId": "b", "failed": 2}]"#);
+    let letters = (
+        "200 OK",
+        r#"[{"activationId": "a", "action": "n/x", "failed": 1}, {"activationId": "b", "action": "n/x", "failed": 2}]"#,
+    );
     let throttled = ("429 Too Many Requests", r#"{"error": "Too many requests", "code": "t"}"#);
     let accepted = ("202 Accepted", r#"{"activationId": "new"}"#);
     let (finished, requests) = run("dlq redrive --all", &[letters, throttled, throttled, accepted, accepted]);

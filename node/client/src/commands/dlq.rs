@@ -1,19 +1,18 @@
 //! `whisp dlq`: the dead letters of the key's namespace.
 
+mod redrive_all;
+
 use std::{thread, time::Duration};
 
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 
+use self::redrive_all::{Letter, redrive_all};
 use super::api::reports::{cell, print_table, time_cell};
 use crate::{Client, Connection, DEFAULT_NAMESPACE, Error, Route, output};
 
 /// The most characters of an error in a table.
 const MAX_ERROR_CHARS: usize = 60;
-/// How long `redrive --all` waits for one letter to be accepted. It outlasts a limit per minute.
-const MAX_THROTTLED_WAIT: Duration = Duration::from_secs(90);
-const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -60,14 +59,6 @@ struct Identified {
     activation_id: String,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct ListedLetter {
-    activation_id: String,
-    /// Milliseconds since the epoch.
-    failed: u64,
-}
-
 pub fn run(command: Command) -> Result<(), Error> {
     match command {
         Command::List { limit, after, connection } => list(&connection, limit, after.as_deref()),
@@ -110,69 +101,57 @@ fn list(connection: &Connection, limit: u32, after: Option<&str>) -> Result<(), 
 }
 
 impl Selection {
-    fn redrive(mut self) -> Result<(), Error> {
+    fn redrive(self) -> Result<(), Error> {
         let client = self.connection.client()?;
-        if self.all {
-            // Listed once, so that work that fails again is not redriven forever.
-            let mut letters: Vec<ListedLetter> = client.get_as(&route()).map_err(unable_to_list)?;
-            // The work of an ordering key fails in its order, whereas the IDs of one millisecond are in random order.
-            letters.sort_by_key(|letter| letter.failed);
-            self.ids = letters.into_iter().map(|letter| letter.activation_id).collect();
-        }
+        // Listed once, so that work that fails again is not redriven forever.
+        let letters: Vec<Letter> = if self.all { client.get_as(&route()).map_err(unable_to_list)? } else { Vec::new() };
         let mut redriven = Vec::new();
         let mut has_waited = false;
-        let mut wait = |refusal: &Error, delay: Duration| {
+        let wait = |refusal: &Error, delay: Duration| {
             if !has_waited {
-                output::warning(format_args!("waiting until the host accepts more work: {refusal}"));
+                output::warning(format_args!("waiting until the host accepts more work: {}", refusal.root()));
                 has_waited = true;
             }
             thread::sleep(delay);
         };
-        let outcome = self.for_each("redrive", |id| {
-            let post = || client.post(&route().join(id).join("redrive"), &json!({}));
-            // Skipping a refused letter would let later ones of its ordering key overtake it.
-            let reply = if self.all { retry_throttled(post, &mut wait) } else { post() };
-            let new: Identified = reply?.json()?;
-            redriven.push(json!({ "deadLetter": id, "activationId": new.activation_id }));
-            self.say(&format!("redrove {id} with id {}", output::clean(&new.activation_id)))
-        });
+        let mut outcome = Ok(());
+        let mut redrive = |id: &str| {
+            for_letter("redrive", id, &mut outcome, || {
+                let new: Identified = client.post(&route().join(id).join("redrive"), &json!({}))?.json()?;
+                redriven.push(json!({ "deadLetter": id, "activationId": new.activation_id }));
+                self.say(&format!("redrove {id} with id {}", output::clean(&new.activation_id)))
+            })
+        };
+        let ended = if self.all {
+            redrive_all(&letters, redrive, wait)
+        } else {
+            self.ids.iter().try_for_each(|id| redrive(id))
+        };
         if self.connection.json {
             output::json(&redriven)?;
-        } else if self.ids.is_empty() {
+        } else if self.all && letters.is_empty() {
             output::ok("there are no dead letters")?;
         }
-        outcome
+        ended.and(outcome)
     }
 
     fn purge(self) -> Result<(), Error> {
         let client = self.connection.client()?;
         let mut purged = if self.all { purge_all(&client)? } else { 0 };
-        let outcome = self.for_each("purge", |id| {
-            client.delete(&route().join(id))?;
-            purged += 1;
-            self.say(&format!("purged {id}"))
+        let mut outcome = Ok(());
+        let ended = self.ids.iter().try_for_each(|id| {
+            for_letter("purge", id, &mut outcome, || {
+                client.delete(&route().join(id))?;
+                purged += 1;
+                self.say(&format!("purged {id}"))
+            })
         });
         if self.connection.json {
             output::json(&json!({ "purged": purged }))?;
         } else if self.all {
             output::ok(format!("purged {purged} dead letter{}", if purged == 1 { "" } else { "s" }))?;
         }
-        outcome
-    }
-
-    /// Continues after an error that concerns only one letter, and then fails with its exit code.
-    fn for_each(&self, verb: &str, mut act: impl FnMut(&str) -> Result<(), Error>) -> Result<(), Error> {
-        let mut outcome = Ok(());
-        for id in &self.ids {
-            match act(id).map_err(|error| error.context(format!("Unable to {verb} dead letter {id}"))) {
-                Err(error) if matches!(error.status(), Some(403 | 404 | 409)) => {
-                    error.report();
-                    outcome = Err(Error::Reported(error.exit_code()));
-                }
-                other => other?,
-            }
-        }
-        outcome
+        ended.and(outcome)
     }
 
     fn say(&self, message: &str) -> Result<(), Error> {
@@ -180,24 +159,20 @@ impl Selection {
     }
 }
 
-/// Repeats `request` with exponential backoff while it gets 429, for at most [`MAX_THROTTLED_WAIT`].
-fn retry_throttled<T>(
-    request: impl Fn() -> Result<T, Error>,
-    mut wait: impl FnMut(&Error, Duration),
-) -> Result<T, Error> {
-    let (mut delay, mut remaining) = (FIRST_RETRY_DELAY, MAX_THROTTLED_WAIT);
-    loop {
-        let refusal = match request() {
-            Err(error) if error.status() == Some(429) => error,
-            outcome => return outcome,
-        };
-        if remaining.is_zero() {
-            let seconds = MAX_THROTTLED_WAIT.as_secs();
-            return Err(refusal.context(format!("refused for {seconds} s, so it and the later ones stay in the list")));
+/// Reports an error that concerns only the letter `id`, and leaves its exit code in `outcome`. Returns any other error.
+fn for_letter(
+    verb: &str,
+    id: &str,
+    outcome: &mut Result<(), Error>,
+    act: impl FnOnce() -> Result<(), Error>,
+) -> Result<(), Error> {
+    match act().map_err(|error| error.context(format!("Unable to {verb} dead letter {id}"))) {
+        Err(error) if matches!(error.status(), Some(403 | 404 | 409)) => {
+            error.report();
+            *outcome = Err(Error::Reported(error.exit_code()));
+            Ok(())
         }
-        wait(&refusal, delay);
-        remaining -= delay;
-        delay = (delay * 2).min(MAX_RETRY_DELAY).min(remaining);
+        other => other,
     }
 }
 
@@ -218,20 +193,4 @@ fn unable_to_list(error: Error) -> Error {
 fn parse_id(text: &str) -> Result<String, &'static str> {
     let is_id = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_id.then(|| text.to_ascii_lowercase()).ok_or("expected an activation ID of 32 hexadecimal digits")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::ApiError;
-
-    #[test]
-    fn only_a_429_is_retried_and_not_forever() {
-        for (status, expected) in [(429, MAX_THROTTLED_WAIT), (503, Duration::ZERO)] {
-            let refuse = || Err::<(), Error>(ApiError { status, message: "No.".into(), code: None, hint: None }.into());
-            let mut waited = Duration::ZERO;
-            let error = retry_throttled(refuse, |_, delay| waited += delay).unwrap_err();
-            assert_eq!((error.status(), waited), (Some(status), expected));
-        }
-    }
 }

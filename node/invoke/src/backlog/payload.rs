@@ -252,8 +252,8 @@ fn become_attempt(job: &mut Job, id: ActivationId) {
         // A caller waits for a whole flow, but only for the first attempt of an action.
         call_chain::detach(&mut job.work);
     }
-    // `waitTime` counts from the end of the backoff.
-    (job.work.activation_id, job.work.received_ms) = (id, id.unix_ms());
+    // `waitTime` counts from the end of the backoff, which a user may have brought forward.
+    (job.work.activation_id, job.work.received_ms) = (id, id.unix_ms().min(whisp_base::clock::unix_ms()));
     if let Some(step) = job.flow.as_mut().and_then(|flow| Arc::make_mut(flow).top.record.logs.last_mut()) {
         *step = id.to_string();
     }

@@ -86,7 +86,7 @@ impl Invoker {
     /// If the shard cannot be read or written now. The activation may be cancelled nevertheless.
     #[doc(hidden)]
     pub async fn cancel(&self, namespace: &EntityName, id: ActivationId) -> Result<Cancellation, ProposeError> {
-        let mut target = match self.find(namespace, id).await? {
+        let mut target = match self.find_active(namespace, id).await? {
             Ok(target) => target,
             Err(ended) => return Ok(ended),
         };
@@ -120,7 +120,8 @@ impl Invoker {
     }
 
     /// The active invocation that `id` belongs to, which may be an attempt that has failed. `Err` if there is none.
-    async fn find(
+    #[doc(hidden)]
+    pub async fn find_active(
         &self,
         namespace: &EntityName,
         named: ActivationId,

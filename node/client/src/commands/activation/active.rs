@@ -31,7 +31,7 @@ pub struct Active {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Item {
     pub activation_id: String,
-    name: String,
+    pub name: String,
     state: String,
     pub created: u64,
     pub due: Option<u64>,

@@ -2,12 +2,13 @@
 
 use std::collections::HashSet;
 
+use clap::builder::NonEmptyStringValueParser;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{active::Item, record};
+use super::{active::Item, ordering_keys::OrderingKey, record};
 use crate::{
-    ApiError, Client, Connection, Error, Name, Route,
+    ApiError, Client, Connection, DEFAULT_NAMESPACE, Error, Name, Route,
     output::{self, bold},
 };
 
@@ -23,6 +24,9 @@ pub struct Cancel {
     /// Cancel all queued and running activations of this action
     #[arg(long, value_name = "ACTION", conflicts_with = "id")]
     all: Option<String>,
+    /// With --all, cancel only the activations with this ordering key
+    #[arg(long, value_name = "KEY", requires = "all", conflicts_with = "id", value_parser = NonEmptyStringValueParser::new())]
+    ordering_key: Option<String>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -59,12 +63,18 @@ impl Cancel {
 
     fn cancel_all(&self, action: &str) -> Result<(), Error> {
         let mut cancelled: Vec<Cancelled> = Vec::new();
-        cancel_listed(&self.connection.client()?, &Name::parse(action)?, &mut cancelled).map_err(|error| {
+        let (client, name) = (self.connection.client()?, Name::parse(action)?);
+        let list = || match &self.ordering_key {
+            Some(key) => list_with_key(&client, &name, key),
+            None => list_active(&client, &name),
+        };
+        cancel_listed(&client, list, &mut cancelled).map_err(|error| {
             error
                 .context(format!("Unable to cancel all activations of '{action}' ({} were cancelled)", cancelled.len()))
         })?;
         if cancelled.is_empty() {
-            return Err(Error::Failed(format!("'{action}' has nothing to cancel; {HINT}")));
+            let scope = if self.ordering_key.is_some() { " with this ordering key" } else { "" };
+            return Err(Error::Failed(format!("'{action}' has nothing to cancel{scope}; {HINT}")));
         }
         if self.connection.json {
             return output::json(&cancelled);
@@ -77,12 +87,15 @@ impl Cancel {
 
 /// Lists repeatedly, because pages shift as activations end. It leaves the calls that are newer than the first complete list,
 /// so a caller that keeps sending cannot make it run forever.
-fn cancel_listed(client: &Client, action: &Name, cancelled: &mut Vec<Cancelled>) -> Result<(), Error> {
-    let list = Route::new(["namespaces", &action.namespace, "active-activations"]).query("name", action.relative());
+fn cancel_listed(
+    client: &Client,
+    list: impl Fn() -> Result<Vec<Item>, Error>,
+    cancelled: &mut Vec<Cancelled>,
+) -> Result<(), Error> {
     let mut seen: HashSet<String> = HashSet::new();
     let mut newest: Option<u64> = None;
     loop {
-        let mut items: Vec<Item> = client.list(&list, 0, MAX_LISTED)?;
+        let mut items: Vec<Item> = list()?;
         if newest.is_none() && items.len() < MAX_LISTED {
             newest = items.iter().map(|item| item.created).max();
         }
@@ -103,6 +116,34 @@ fn cancel_listed(client: &Client, action: &Name, cancelled: &mut Vec<Cancelled>)
     }
 }
 
+pub(super) fn list_active(client: &Client, action: &Name) -> Result<Vec<Item>, Error> {
+    let route = Route::new(["namespaces", &action.namespace, "active-activations"]).query("name", action.relative());
+    client.list(&route, 0, MAX_LISTED)
+}
+
+/// The activation that holds `key`, and then those that wait for it.
+fn list_with_key(client: &Client, action: &Name, key: &str) -> Result<Vec<Item>, Error> {
+    let own = Route::new(["namespaces", DEFAULT_NAMESPACE]);
+    let mut waiting: Vec<Item> = client.list(&own.clone().join("active-activations"), 0, MAX_LISTED)?;
+    let route = own.join("ordering-keys").query("name", action.to_string()).query("key", key);
+    let Some(OrderingKey { key, head, .. }) = client.get_as::<Vec<OrderingKey>>(&route)?.pop() else {
+        return Ok(Vec::new());
+    };
+    waiting.retain(|item| item.waits_for.as_ref().is_some_and(|ahead| ahead.key == key));
+    let mut items = vec![head];
+    // The action's bindings share its keys under other names, so only the links between activations show their calls.
+    while let Some(next) = waiting.iter().position(|item| follows(item, &items[items.len() - 1])) {
+        items.push(waiting.remove(next));
+    }
+    // An activation with two keys shows only one of its links.
+    items.extend(waiting.into_iter().filter(|item| item.name == action.relative()));
+    Ok(items)
+}
+
+fn follows(item: &Item, previous: &Item) -> bool {
+    item.waits_for.as_ref().is_some_and(|ahead| ahead.activation_id.to_string() == previous.activation_id)
+}
+
 fn route(id: &str) -> Route {
     record::route().join(id).join("cancel")
 }
@@ -111,7 +152,7 @@ fn verb(is_confirmed: bool) -> &'static str {
     if is_confirmed { "cancelled" } else { "requested the cancellation of" }
 }
 
-fn parse_id(text: &str) -> Result<String, &'static str> {
+pub(super) fn parse_id(text: &str) -> Result<String, &'static str> {
     let id = text.trim().to_ascii_lowercase();
     let is_id = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_id.then_some(id).ok_or("expected 32 hexadecimal digits; see `whisp activation active`, or use --all ACTION")

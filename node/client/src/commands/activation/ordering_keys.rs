@@ -12,13 +12,13 @@ use crate::{
 #[derive(Deserialize)]
 pub(super) struct OrderingKey {
     action: String,
-    key: String,
+    pub key: String,
     count: u32,
     limit: u32,
     since: u64,
     attempt: u32,
     node: Option<String>,
-    head: Item,
+    pub head: Item,
 }
 
 pub(super) fn print(keys: &[OrderingKey]) -> Result<(), Error> {
@@ -27,6 +27,9 @@ pub(super) fn print(keys: &[OrderingKey]) -> Result<(), Error> {
     print_table(&header, keys.iter().map(|key| key.row(now_ms)))?;
     if !keys.is_empty() {
         output::stderr_line("To let a key continue, cancel what it waits for: whisp activation cancel ID");
+    }
+    if keys.iter().any(|key| key.head.due.is_some()) {
+        output::stderr_line("To end a backoff after a repair: whisp activation retry ID");
     }
     Ok(())
 }

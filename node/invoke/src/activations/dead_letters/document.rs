@@ -2,7 +2,7 @@
 
 use protocol::{
     ActivationId, RawJson,
-    envelope::{Envelope, Guarded, Input},
+    envelope::{self, Envelope, Guarded, Input},
     retry::{DeadLetter, StoredPayload},
 };
 use serde::Serialize;
@@ -24,6 +24,9 @@ pub struct DeadLetterDocument<'a> {
     status: &'static str,
     error: &'a str,
     size: u64,
+    /// They are stored with the payload, and unknown without it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ordering_keys: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     payload: Option<RawJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -56,10 +59,15 @@ impl<'a> DeadLetterDocument<'a> {
             status: letter.status.as_str(),
             error: &letter.error,
             size: letter.bytes,
+            ordering_keys: stored.map(ordering_keys),
             payload_omitted: payload.as_ref().err().copied(),
             payload: payload.ok(),
         }
     }
+}
+
+fn ordering_keys(stored: &StoredPayload) -> Vec<String> {
+    envelope::ordering(&stored.work).map(|terms| terms.keys.as_slice().to_vec()).unwrap_or_default()
 }
 
 fn visible_payload(stored: &StoredPayload) -> Result<RawJson, Omitted> {

@@ -302,3 +302,20 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn only_its_namespace_wakes_an_attempt_early_and_only_once() {
+    let mut shard = raised();
+    shard.run(&accept_retryable(1, 1));
+    shard.run(&fail(id(1)));
+    let attempt = shard.link(id(1), annotation::NEXT_ATTEMPT).unwrap();
+    let wake = |namespace| retry_op(RetryOp::WakeEarly { namespace, id: attempt });
+    assert_eq!(shard.run(&wake(namespace())), ShardReply::LevelTooLow);
+
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::INCARNATIONS));
+    for (namespace, count) in [(EntityName::new("other").unwrap(), 0), (namespace(), 1), (namespace(), 0)] {
+        assert_eq!(shard.run(&wake(namespace)), ShardReply::Retry(RetryReply::Woken { count }));
+    }
+    assert_eq!(shard.run(&assign(attempt, PEER, 0)), ShardReply::Assigned);
+    assert_eq!(shard.woken_at(NOW + HOUR), 0);
+}
