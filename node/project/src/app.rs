@@ -31,7 +31,7 @@ mod manage;
 pub(crate) mod processes;
 pub(crate) mod release;
 pub(crate) mod rollout;
-mod scale;
+pub(crate) mod scale;
 pub(crate) mod schedule;
 pub(crate) mod settings;
 mod site_rules;

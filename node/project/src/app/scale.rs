@@ -9,6 +9,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use whisp_client::{Connection, Route, commands::table::print_table, output};
+use whisp_plan::shell;
 
 use super::own_name;
 use crate::{
@@ -101,6 +102,14 @@ impl Report {
         };
         print_table(&["TYPE", "COUNT", "NODES", "COMMAND"], self.workers.iter().map(row))
     }
+}
+
+/// The command that gives a copy of `app` the workers that it runs now, if it runs any.
+pub(crate) fn command_for_copy(host: &Host, app: &str) -> Result<Option<String>, whisp_client::Error> {
+    let report: Report = host.client.get_as(&host::route("scales", &host.own(app)))?;
+    let running = report.workers.iter().filter(|(_, workers)| workers.count > 0 && workers.command.is_some());
+    let counts: Vec<String> = running.map(|(name, workers)| format!("{name}={}", workers.count)).collect();
+    Ok((!counts.is_empty()).then(|| format!("whisp app scale {} {}", shell::quote(app), counts.join(" "))))
 }
 
 /// Stores the counts, and waits briefly for nodes to take the workers.

@@ -21,7 +21,7 @@ use whisp_plan::{
 use super::{Exporter, values::set_build_secrets};
 use crate::{
     EntityKind, Error,
-    app::{hosts::Hosts, ingress, processes, settings::check_variable, tags},
+    app::{hosts::Hosts, ingress, processes, scale, settings::check_variable, tags},
     host::{Parameter, Stored},
     manifest::{as_text, escape},
     project::{LIMITS, split_package},
@@ -57,6 +57,11 @@ impl Exporter<'_> {
         write_settings(&mut entry, settings);
         write_lifecycle(&mut entry, &processes);
         set_build_secrets(&mut entry, &stored);
+        if !processes.workers.is_empty()
+            && let Some(command) = scale::command_for_copy(self.host, name)?
+        {
+            self.warnings.push(format!("{owner}: a copy starts no workers; after deploying it, run `{command}`"));
+        }
         let hosts: Vec<String> = Hosts::read(self.host)?.of(name).map(|claim| claim.host.clone()).collect();
         if has_web {
             entry.set("hosts", hosts);
@@ -72,7 +77,7 @@ impl Exporter<'_> {
             entry.set("tags", required.iter().map(|tag| escape(tag)).collect::<Vec<_>>());
             stored.annotations.retain(|annotation| annotation.key != tags::ANNOTATION);
         }
-        entry.section("schedules", super::schedules::of_app(self.host, name)?);
+        entry.section("schedules", super::schedules::of_app(self.host, name, &mut self.warnings)?);
 
         let (mut variables, mut limits) = (Mapping::default(), Mapping::default());
         let inherited: Vec<Parameter> = inherited.iter().map(Parameter::as_variable).collect();
@@ -89,7 +94,11 @@ impl Exporter<'_> {
         }
         entry.section("limits", limits);
         stored.annotations.retain(|annotation| match annotation.key.as_str() {
-            ANNOTATION | ACCESS_ANNOTATION | BUILD_ANNOTATION | PROCESSES_ANNOTATION => false,
+            ANNOTATION
+            | ACCESS_ANNOTATION
+            | BUILD_ANNOTATION
+            | PROCESSES_ANNOTATION
+            | whisp_cron::DeclaredSchedules::ANNOTATION => false,
             key => key != PROVIDE_API_KEY || annotation.json() != Value::Bool(false),
         });
         entry.section("annotations", self.annotations(&owner, &stored));
