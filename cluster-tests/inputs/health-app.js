@@ -1,4 +1,4 @@
-// A server that loads slowly, accepts only the host name `ALLOWED`, and hangs on request.
+// A server that loads slowly, accepts only the host name `ALLOWED`, and hangs or fails on request.
 const instance = require("node:crypto").randomUUID();
 const { ALLOWED = "shop.localhost", V } = process.env;
 let probes = 0;
@@ -12,6 +12,9 @@ const server = require("node:http").createServer((request, response) => {
     probe = request.headers;
   }
   if (probes < Number(process.env.READY_AT_PROBE ?? 0)) return response.writeHead(503).end();
+  if (pathname === "/fail") process.env.STATUS = searchParams.get("status");
+  if (pathname === "/error") return response.writeHead(500).end();
+  if (pathname !== "/state" && process.env.STATUS) return response.writeHead(Number(process.env.STATUS)).end();
   if (pathname === "/exit") process.exit(1);
   if (pathname === "/hang") Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);
   if (pathname === "/events") return response.writeHead(200, { "content-type": "text/event-stream" }).write("first");

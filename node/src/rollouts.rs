@@ -126,6 +126,11 @@ impl RolloutDriver {
             Err(Failure { kind: FailureKind::NotFound, .. }) => return Ok(Event::Cancelled(NO_USER.to_owned())),
             Err(failure) => return Err(EntityError::Unavailable(failure.cause)),
         };
+        // A version that cannot be promoted must not migrate the database. The state `starting` repeats an inconclusive check.
+        if let Err(Failure { kind: FailureKind::DidNotStart, cause, .. }) = self.apps.trials().check_fit(&target).await
+        {
+            return Ok(Event::Cancelled(cause));
+        }
         let command = target.action.processes.release.as_deref();
         let command = command.ok_or_else(|| EntityError::Corrupted(format!("{app} has no release command")))?;
         // That of a deleted app with the same name may still be in its grace period.

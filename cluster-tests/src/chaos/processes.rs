@@ -74,7 +74,7 @@ impl Processes {
         let note = |event: &str| format!("note {} {event} {number}", self.journal.path().display());
         let end = if number.is_multiple_of(3) { "exit 1".to_owned() } else { note("released") };
         let release = format!("{}; sleep 0.3; {end}", note("release"));
-        let worker = format!("{}; sleep infinity", note("worker"));
+        let worker = format!("{}; sleep infinity", note("$WHISP_PROCESS"));
         let mut definition = apps::server(&[("ANSWER", &number.to_string())]);
         definition["limits"] = json!({ "memory": 128 });
         definition["annotations"] = json!([
@@ -157,8 +157,11 @@ fn check_journal(journal: &str, failed: &BTreeSet<u64>) -> Vec<String> {
         let is_repeated = !seen.insert((process, subject));
         let fault = match process {
             "release" | "task" if is_repeated => "started again",
-            "web" | "worker" if !seen.contains(&("released", subject)) => "started before its release succeeded",
-            "worker" if subject.parse().is_ok_and(|number| failed.contains(&number)) => "ran in a failed version",
+            "release" | "released" | "task" => continue,
+            _ if !seen.contains(&("released", subject)) => "started before its release succeeded",
+            // The server and the worker's trial decide whether a version fails.
+            "web" | "worker.0" => continue,
+            _ if subject.parse().is_ok_and(|number| failed.contains(&number)) => "ran in a failed version",
             _ => continue,
         };
         violations.push(format!("{process} {subject} {fault}"));
@@ -176,6 +179,6 @@ mod tests {
         assert_eq!(check("release 1\nreleased 1\nweb 1\nworker 1\nworker 1\ntask a\ntask b"), [""; 0]);
         assert_eq!(check("release 1\nrelease 1\ntask a\ntask a"), ["release 1 started again", "task a started again"]);
         assert_eq!(check("release 1\nweb 1\nreleased 1"), ["web 1 started before its release succeeded"]);
-        assert_eq!(check("released 2\nweb 2\nworker 2"), ["worker 2 ran in a failed version"]);
+        assert_eq!(check("released 2\nweb 2\nworker.0 2\nworker.1 2"), ["worker.1 2 ran in a failed version"]);
     }
 }

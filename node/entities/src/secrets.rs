@@ -1,8 +1,9 @@
 //! Secrets: named values of a namespace, which are encrypted with the data key and reach only its actions and feeds.
 //!
-//! This file stores them. `binding` gives them to the actions that name them.
+//! This file stores them. `binding` gives them to the actions that name them, and `proposed` has values that are only tried.
 
 mod binding;
+mod proposed;
 
 use std::ops::ControlFlow;
 
@@ -17,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use whisp_base::clock;
 use whisp_cluster::data_key::DataKey;
 
-pub use self::binding::ActionSecrets;
+pub use self::{binding::ActionSecrets, proposed::ProposedVariables};
 use crate::{DiskUse, Entities, EntityError, Source, resolve::locate, versions::read_live};
 
 const MAX_NAME: usize = 128;
@@ -40,7 +41,7 @@ impl Document for StoredSecret {
 /// A secret without its value.
 #[derive(Debug, Serialize)]
 pub struct SecretInfo {
-    name: String,
+    pub name: String,
     updated: u64,
 }
 
@@ -82,8 +83,20 @@ fn associated_data(key: &str) -> String {
     format!("secret:{key}")
 }
 
+fn check_value(value: &str) -> Result<(), EntityError> {
+    if value.len() > MAX_VALUE_BYTES {
+        let text = format!("A secret may have {MAX_VALUE_BYTES} bytes, and this one has {}.", value.len());
+        return Err(EntityError::refused(ErrorCode::TooLarge, text));
+    }
+    if value.contains('\0') {
+        return Err(EntityError::bad_request("A secret cannot contain a NUL character. Encode it as base64."));
+    }
+    Ok(())
+}
+
 impl Entities {
     /// Creates or replaces a secret. Once this returns, no activation or request starts with the previous value.
+    /// An unchanged value is not written, because a new revision would replace the containers that have it.
     #[doc(hidden)]
     pub async fn set_secret(
         &self,
@@ -91,17 +104,15 @@ impl Entities {
         name: SecretName,
         value: &str,
     ) -> Result<SecretInfo, EntityError> {
-        if value.len() > MAX_VALUE_BYTES {
-            let text = format!("A secret may have {MAX_VALUE_BYTES} bytes, and this one has {}.", value.len());
-            return Err(EntityError::refused(ErrorCode::TooLarge, text));
-        }
-        if value.contains('\0') {
-            return Err(EntityError::bad_request("A secret cannot contain a NUL character. Encode it as base64."));
-        }
+        check_value(value)?;
         let key = name.key(&namespace);
         let sealed = self.secrets_key()?.seal(&associated_data(&key), value);
+        let value = value.to_owned();
         self.transact(DiskUse::Grows, move |entities| {
             entities.check_secrets_level()?;
+            if let Some(stored) = entities.secret_with_value(&key, &value) {
+                return Ok((SecretInfo { name: name.0.clone(), updated: stored.updated_ms }, MetaTxn::default()));
+            }
             let existing = entities.read_secrets(&namespace)?;
             if existing.len() >= MAX_SECRETS && existing.iter().all(|secret| secret.name != name.0) {
                 return Err(EntityError::bad_request(format!(
@@ -187,6 +198,13 @@ impl Entities {
         let unreadable =
             || EntityError::bad_request(format!("The secret {} cannot be decrypted. Set it again.", name.0));
         Ok(Some((revision, value.ok_or_else(unreadable)?)))
+    }
+
+    /// The secret `key`, if it has `value`. An unreadable one counts as different, so that setting it repairs it.
+    fn secret_with_value(&self, key: &str, value: &str) -> Option<StoredSecret> {
+        let (_, stored) = self.read_secret(key).ok()??;
+        let current = self.secrets_key().ok()?.unseal(&associated_data(key), &stored.sealed)?;
+        (current == value).then_some(stored)
     }
 
     fn read_secrets(&self, namespace: &EntityName) -> Result<Vec<SecretInfo>, EntityError> {

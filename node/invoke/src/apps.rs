@@ -6,7 +6,8 @@
 //! | `access` | decide which callers an app admits |
 //! | `place`, `start` | find a container here or on a peer, and start its server |
 //! | `sticky` | keep the requests and streams of a sticky app on one node |
-//! | `probe`, `watchdog` | wait until a new server is ready, and replace a hung one |
+//! | `probe`, `watchdog` | wait until a new server is ready, and replace a hung or failing one |
+//! | `trial` | try a version's workers before its promotion, and an app with new variables before they are stored |
 //! | `warm_up` | start a version's `min-warm` containers before its promotion |
 //! | `forwarded` | the headers that the node adds to requests and probes |
 //! | `api_key` | replace the containers when the key that they got changes |
@@ -29,6 +30,7 @@ mod stats;
 mod status;
 mod sticky;
 pub(crate) mod streams;
+mod trial;
 mod tunnel;
 mod upstream;
 mod warm_up;
@@ -54,6 +56,7 @@ pub use self::{
     stats::AppStats,
     status::AppStatus,
     streams::{Activity, StreamPermit},
+    trial::{CheckedApp, Trials},
     upstream::{Location, Upstream, poll_chunk},
 };
 use self::{place::FailedStarts, report::Metrics, stats::Stats, tunnel::Tunnels};
@@ -196,6 +199,7 @@ impl Apps {
         apps.stop_replaced_servers();
         apps.serve_tunnels();
         apps.serve_warm_ups();
+        apps.trials().serve();
         apps.serve_stats();
         apps.serve_status(registry);
         apps

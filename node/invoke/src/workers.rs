@@ -15,7 +15,7 @@ pub(crate) mod round;
 mod supervisor;
 
 use std::sync::{
-    Arc,
+    Arc, Weak,
     atomic::{AtomicUsize, Ordering},
 };
 
@@ -31,6 +31,8 @@ use crate::FULL_PAUSE;
 pub(crate) struct Workers {
     all: Mutex<Vec<Arc<Worker>>>,
     leases: AtomicUsize,
+    /// The namespaces whose trials wait for a container.
+    trials: Mutex<Vec<Weak<EntityName>>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +70,19 @@ impl Workers {
     pub fn reports(&self, namespace: &EntityName) -> Vec<WorkerReport> {
         let all = self.all.lock();
         all.iter().filter(|worker| worker.namespace() == namespace).map(|worker| worker.report()).collect()
+    }
+
+    /// Until the result is dropped, the workers of `namespace` make room even if they have just stopped for a release command.
+    pub fn announce_trial(&self, namespace: &EntityName) -> Arc<EntityName> {
+        let announcement = Arc::new(namespace.clone());
+        let mut trials = self.trials.lock();
+        trials.retain(|trial| trial.strong_count() > 0);
+        trials.push(Arc::downgrade(&announcement));
+        announcement
+    }
+
+    fn has_trial(&self, namespace: &EntityName) -> bool {
+        self.trials.lock().iter().filter_map(Weak::upgrade).any(|trial| *trial == *namespace)
     }
 
     /// How many containers the workers hold. Cheap.

@@ -1,5 +1,7 @@
 //! `whisp secret`.
 
+mod check;
+
 use std::{
     io::{self, IsTerminal, Read},
     path::{Path, PathBuf},
@@ -15,6 +17,7 @@ use whisp_client::{
     text,
 };
 
+use self::check::CheckFlags;
 use crate::dotenv;
 
 /// The host's limit, so that an import is refused before it sets anything.
@@ -24,7 +27,9 @@ const MAX_VALUE_BYTES: usize = 16 << 10;
 #[derive(clap::Subcommand)]
 pub enum SecretCommand {
     /// Create or replace a secret, with the value from standard input or a prompt
-    #[command(after_help = "Examples:\n  whisp secret set DB_PASSWORD\n  whisp secret set TLS_KEY < key.pem")]
+    #[command(
+        after_help = "Examples:\n  whisp secret set DB_PASSWORD\n  whisp secret set TLS_KEY < key.pem\n  whisp secret set DATABASE_URL --check"
+    )]
     Set {
         /// Its name, which is also that of its environment variable
         name: String,
@@ -32,12 +37,16 @@ pub enum SecretCommand {
         #[arg(hide = true)]
         value: Vec<String>,
         #[command(flatten)]
+        check: CheckFlags,
+        #[command(flatten)]
         connection: Connection,
     },
     /// Create or replace a secret for each NAME=VALUE line of a file
     Import {
         /// A file such as .env
         file: PathBuf,
+        #[command(flatten)]
+        check: CheckFlags,
         #[command(flatten)]
         connection: Connection,
     },
@@ -64,7 +73,7 @@ impl SecretCommand {
     /// The caller reports it, and exits with its code.
     pub fn run(self) -> Result<(), Error> {
         match self {
-            Self::Set { name, value, connection } => {
+            Self::Set { name, value, check, connection } => {
                 if !value.is_empty() || name.contains('=') {
                     return Err(Error::Usage(
                         "Give only the name. The value comes from standard input or a prompt, which keeps it out of \
@@ -76,10 +85,12 @@ impl SecretCommand {
                     (parse_name(&name).map_err(|cause| Error::Usage(cause.to_owned()))?, connection.client()?);
                 // Fails before the prompt if the key or the host is wrong.
                 secrets::names(&client)?;
-                let stored = set(&client, &name, &read_value(&name)?)?;
+                let value = read_value(&name)?;
+                check.approve(&client, &[(name.as_str(), value.as_str())].into())?;
+                let stored = set(&client, &name, &value)?;
                 report(&connection, &stored, "set", &name)
             }
-            Self::Import { file, connection } => import(&file, &connection),
+            Self::Import { file, check, connection } => import(&file, &check, &connection),
             Self::List { connection } => {
                 let listed = connection.client()?.get_as::<Vec<Value>>(&secrets::route());
                 let listed = listed.map_err(|error| error.context("Unable to list the secrets"))?;
@@ -92,6 +103,8 @@ impl SecretCommand {
             }
             Self::Delete { name, force, connection } => {
                 let deleted = connection.client()?.delete(&secrets::route().join(&name).query("force", force));
+                let meant = || whisp_client::commands::suggest::among(&connection.client().ok()?, "secrets", &name);
+                let deleted = deleted.map_err(|error| whisp_client::commands::suggest::add_to(error, meant));
                 let deleted = deleted.map_err(|error| error.context(format!("Unable to delete secret {name}")))?;
                 report(&connection, &deleted.json()?, "deleted", &name)
             }
@@ -108,7 +121,7 @@ fn set(client: &Client, name: &str, value: &str) -> Result<Value, Error> {
     stored.map_err(|error| error.context(format!("Unable to set secret {name}")))?.json()
 }
 
-fn import(file: &Path, connection: &Connection) -> Result<(), Error> {
+fn import(file: &Path, check: &CheckFlags, connection: &Connection) -> Result<(), Error> {
     let variables = dotenv::read(file).map_err(Error::Usage)?;
     let is_refused =
         |name: &str, value: &str| name.starts_with("__") || value.len() > MAX_VALUE_BYTES || value.contains('\0');
@@ -122,6 +135,7 @@ fn import(file: &Path, connection: &Connection) -> Result<(), Error> {
     }
     let (client, mut stored) = (connection.client()?, Vec::new());
     secrets::names(&client)?;
+    check.approve(&client, &variables.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect())?;
     for (name, value) in &variables {
         stored.push(set(&client, name, value)?);
         if !connection.json {

@@ -65,6 +65,24 @@ fn every_container_passes_a_probe_that_looks_like_a_request() {
     assert_ne!(instance(&visitor), second);
 }
 
+#[test]
+fn a_server_that_keeps_failing_its_probe_is_replaced() {
+    let node = TestNode::start(program(), Options::default());
+    let user = user_of(&node);
+    let visitors = ["route", "waiting", "broken"].map(|app| {
+        run(&user, &format!("app deploy {app} app --env ALLOWED=* --probe /ready"));
+        Visitor::new(node.address(), app)
+    });
+    let before = visitors.each_ref().map(instance);
+    for (visitor, path) in visitors.iter().zip(["/error", "/fail?status=503", "/fail?status=500"]) {
+        assert!(visitor.get(path).status().is_server_error());
+    }
+    let status = || node.api().get("/apps/broken?status=true").text;
+    wait::until(TIMEOUT, "the replacement", || status().contains("failed 10 probes in a row"));
+    let kept: Vec<bool> = visitors.iter().zip(before).map(|(visitor, old)| instance(visitor) == old).collect();
+    assert_eq!(kept, [true, true, false]);
+}
+
 mod slow {
     use rustix::process::Signal;
 

@@ -1,6 +1,7 @@
 //! Workers: the long-running processes of apps.
 
 mod slow;
+mod trials;
 
 use cluster_tests::{
     apps::{self, TIMEOUT},
@@ -17,7 +18,8 @@ const IDLE: &str = "echo started $__OW_ACTION_VERSION; sleep infinity";
 const STUBBORN: &str = "trap; echo started; sleep infinity";
 
 fn simulated(memory: &'static str) -> Options {
-    Options { memory, ..with_config(&format!("{RELAXED}[containers]\nprewarm = []\n")) }
+    let environment = vec![("WHISP_TEST_WORKER_TRIAL_MS", "100".to_owned())];
+    Options { memory, environment, ..with_config(&format!("{RELAXED}[containers]\nprewarm = []\n")) }
 }
 
 /// An app with the annotation `whisp-processes`.
@@ -65,10 +67,10 @@ fn wait_for_workers(node: &TestNode, count: usize, missing: usize) {
     });
 }
 
-/// The workers' log lines that contain `text`.
+/// The workers' log lines that contain `text`, without those of trials.
 fn lines(api: &Api, text: &str) -> Vec<Value> {
     let page = api.get("/livelogs?source=apps&name=shop&process=worker&tail=1000").expect(200);
-    let lines = page["lines"].as_array().unwrap().iter();
+    let lines = page["lines"].as_array().unwrap().iter().filter(|line| line["process"] != "worker.0");
     lines.filter(|line| line["text"].as_str().unwrap().contains(text)).cloned().collect()
 }
 

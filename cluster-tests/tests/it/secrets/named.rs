@@ -173,9 +173,9 @@ fn a_manifest_and_an_app_get_imported_secrets() {
 
     assert!(set(&user, "TOKEN", PASSWORD));
     assert_eq!(visitor.get("/").text().unwrap(), PASSWORD);
-    wait::eventually(TIMEOUT, "the output of both containers", || {
+    wait::eventually(TIMEOUT, "the output of both servers and the trial", || {
         let printed = user.ok(&["app", "logs", "p/api"]);
-        if printed.matches("token=***").count() == 2 { Ok(()) } else { Err(printed) }
+        if printed.matches("token=***").count() == 3 { Ok(()) } else { Err(printed) }
     });
     let failed = refusal(&user, &["app", "deploy", "p/api", "shop/api", "--env", "FAIL=1", "--unset-secret", "EMPTY"]);
     assert!(failed.contains("token=***") && !failed.contains(PASSWORD), "{failed}");

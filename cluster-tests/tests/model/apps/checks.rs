@@ -14,6 +14,7 @@ use crate::{checks::Violation, driver::TIMEOUT, operation::Index};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(15);
 const SERVER: &str = "web ";
+const WORKER_TRIAL: &str = "worker.0 ";
 
 /// Waits until the app is in the model's state. Meanwhile nothing else may start, and requests must be answered as
 /// before the operation or as after it.
@@ -37,11 +38,16 @@ pub fn settle(model: &Model, driver: &mut Driver, earlier_answer: Option<Index>)
 }
 
 fn check_starts(model: &Model, journal: &Journal) -> Result<(), Violation> {
-    let is_released = |process: &String| process.strip_prefix(SERVER).is_some_and(|it| model.released.contains(it));
+    let is_released = |process: &String| checked_version(process).is_some_and(|it| model.released.contains(it));
     match without(&journal.started, &model.starts).into_iter().find(|process| !is_released(process)) {
         Some(process) => Err(format!("`{process}` must not have started, or not again")),
         None => Ok(()),
     }
+}
+
+/// The version of a process that may run before its promotion.
+fn checked_version(process: &str) -> Option<&str> {
+    process.strip_prefix(SERVER).or_else(|| Some(process.strip_prefix(WORKER_TRIAL)?.rsplit_once(' ')?.0))
 }
 
 fn compare(model: &Model, driver: &mut Driver, journal: &Journal) -> Result<(), Violation> {

@@ -32,7 +32,8 @@ const SCHEDULE: &str = "/schedules/shop?name=job";
 
 /// Starts a node for any number of histories. `regression` names a fault to inject.
 pub fn start_node(regression: Option<&str>) -> TestNode {
-    let environment = Vec::from_iter(regression.map(|name| (raft_store::mistakes::VARIABLE, name.to_owned())));
+    let mut environment = Vec::from_iter(regression.map(|name| (raft_store::mistakes::VARIABLE, name.to_owned())));
+    environment.push(("WHISP_TEST_WORKER_TRIAL_MS", "20".to_owned()));
     let config = CONFIG.to_owned();
     TestNode::start(
         program(),

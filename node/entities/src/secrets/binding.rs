@@ -17,7 +17,7 @@ use protocol::{
 use raft_store::mistakes::{self, Regression};
 use whisp_containers::logs::{LogMask, SecretPatterns};
 
-use super::{SecretName, dependency};
+use super::{ProposedVariables, SecretName, dependency};
 use crate::{Entities, EntityError, Source, resolved::ResolvedAction};
 
 const MAX_PER_ACTION: usize = 64;
@@ -38,6 +38,11 @@ impl fmt::Debug for ActionSecrets {
 }
 
 impl ActionSecrets {
+    pub(super) fn new(variables: Result<Vec<(String, String)>, String>) -> Self {
+        let patterns = SecretPatterns::new(variables.iter().flatten().map(|(_, value)| value.clone()).collect());
+        Self { variables, patterns: Arc::new(patterns) }
+    }
+
     /// Bytes in memory, roughly. Most belong to the searcher of `patterns`.
     pub(crate) fn weight(&self) -> usize {
         self.variables.iter().flatten().map(|(name, value)| name.len() + 32 * value.len()).sum()
@@ -91,8 +96,8 @@ pub(super) fn named_by(action: &Action) -> Result<BTreeSet<SecretName>, String> 
 
 /// What an action's secrets are now.
 #[derive(Default)]
-struct Values {
-    variables: Vec<(String, String)>,
+pub(super) struct Values {
+    pub variables: Vec<(String, String)>,
     revisions: Vec<Revision>,
 }
 
@@ -125,9 +130,7 @@ impl Entities {
         if !mistakes::has(Regression::KeepsOldSecrets) {
             action.environment = hasher.finish();
         }
-        let variables = values.map(|values| values.variables);
-        let patterns = SecretPatterns::new(variables.iter().flatten().map(|(_, value)| value.clone()).collect());
-        action.secrets = Some(Arc::new(ActionSecrets { variables, patterns: Arc::new(patterns) }));
+        action.secrets = Some(Arc::new(ActionSecrets::new(values.map(|values| values.variables))));
         Ok(())
     }
 
@@ -163,7 +166,11 @@ impl Entities {
     }
 
     fn read_values(&self, action: &Action) -> Result<Values, EntityError> {
-        self.read_named(&action.path.namespace, named_by(action).map_err(EntityError::bad_request)?)
+        self.read_named(
+            &action.path.namespace,
+            named_by(action).map_err(EntityError::bad_request)?,
+            &ProposedVariables::default(),
+        )
     }
 
     /// The secrets that a build may read, by name. Blocks on the store.
@@ -173,12 +180,23 @@ impl Entities {
         names: &[String],
     ) -> Result<Vec<(String, String)>, EntityError> {
         let names = names.iter().map(|name| SecretName::new(name)).collect::<Result<_, _>>();
-        Ok(self.read_named(namespace, names.map_err(EntityError::bad_request)?)?.variables)
+        Ok(self
+            .read_named(namespace, names.map_err(EntityError::bad_request)?, &ProposedVariables::default())?
+            .variables)
     }
 
-    fn read_named(&self, namespace: &EntityName, names: BTreeSet<SecretName>) -> Result<Values, EntityError> {
+    pub(super) fn read_named(
+        &self,
+        namespace: &EntityName,
+        names: BTreeSet<SecretName>,
+        proposed: &ProposedVariables,
+    ) -> Result<Values, EntityError> {
         let (mut values, mut missing) = (Values::default(), Vec::new());
         for name in names {
+            if let Some(value) = proposed.get(&name) {
+                values.variables.push((name.0, value.to_owned()));
+                continue;
+            }
             let Some((revision, value)) = self.secret_value(namespace, &name)? else {
                 missing.push(name.0);
                 continue;

@@ -18,7 +18,7 @@ use whisp_base::{
     task::boxed,
 };
 use whisp_containers::{app::AppServer, backend::CreateError};
-use whisp_entities::{resolved::ResolvedAction, versions::Selector};
+use whisp_entities::{resolved::ResolvedAction, secrets::ProposedVariables, versions::Selector};
 
 use super::{Apps, Failure, FailureKind, ForwardedHeaders, Reuse, Target, poll_chunk, start_timeout};
 use crate::{context::Context, sites::Sites};
@@ -81,6 +81,20 @@ pub(super) async fn gate(
     }
 }
 
+/// Waits for any response to `GET /` from a new `server`, if its app has no probe for [`gate`].
+pub(super) async fn await_response(
+    context: &Context,
+    action: &ResolvedAction,
+    server: &AppServer,
+) -> Result<(), CreateError> {
+    if action.app.as_ref().is_some_and(|app| app.probe.is_some()) {
+        return Ok(());
+    }
+    let probe = Probe::new(context, action, "/");
+    let outcome = attempt(Instant::now() + start_timeout(action), probe.connect_and_send(server)).await;
+    if outcome.is_ok() { Ok(()) } else { Err(CreateError::Developer(probe.describe(&outcome))) }
+}
+
 impl Apps {
     /// Sets where probes get their host names. Only the first call counts.
     #[doc(hidden)]
@@ -88,7 +102,8 @@ impl Apps {
         self.0.context.app_origins.get_or_init(|| origins);
     }
 
-    /// Checks that a version of the app `name` can serve its static files, and that its server starts and answers.
+    /// Checks that a version of the app `name` can serve its static files, that its server starts and answers, and that its
+    /// workers fit and start.
     pub async fn start_and_probe(
         &self,
         sites: &Sites,
@@ -100,7 +115,8 @@ impl Apps {
         self.probe(&target).await
     }
 
-    /// Starts a server of `target`, here or on a peer, probes it, and then starts its warm containers. Cancel safe.
+    /// Starts a server of `target`, here or on a peer, probes it, tries the workers, and then starts its warm containers.
+    /// Cancel safe.
     ///
     /// Without a configured probe any response will do, because an app need not serve `GET /`. But there must be one: a
     /// server such as gunicorn opens its port before it loads the app.
@@ -109,11 +125,12 @@ impl Apps {
     /// [`FailureKind::Unavailable`] says nothing about the version.
     #[boxed]
     async fn probe(&self, target: &Target) -> Result<Probed, Failure> {
-        if target.app.form == Form::Static || target.app.no_web {
-            return Ok(Probed::default());
+        let has_server = target.app.form != Form::Static && !target.app.no_web;
+        let probed = if has_server { self.probe_one(target).await? } else { Probed::default() };
+        self.trials().try_workers(target, &ProposedVariables::default()).await?;
+        if has_server {
+            self.warm_up(target).await;
         }
-        let probed = self.probe_one(target).await?;
-        self.warm_up(target).await;
         Ok(probed)
     }
 
@@ -168,6 +185,16 @@ impl<'a> Probe<'a> {
     pub async fn connect_and_send(&self, server: &AppServer) -> Result<u16, NoStatus> {
         let mut stream = server.connect().await.map_err(|_| NoStatus::Refused)?;
         exchange(&mut stream, &self.request()).await
+    }
+
+    /// Like [`Self::connect_and_send`], but moves on from the host names that the app redirects or refuses.
+    pub async fn status_for_accepted_host(&mut self, server: &AppServer) -> Result<u16, NoStatus> {
+        loop {
+            match self.connect_and_send(server).await {
+                Ok(300..500) if self.has_untried_origin() => self.turn += 1,
+                outcome => return outcome,
+            }
+        }
     }
 
     /// The scheme and the authority of the current attempt.

@@ -55,14 +55,7 @@ pub(crate) async fn start(
 ) -> Result<(), Failure> {
     let began = Instant::now();
     let server = server_of(lease)?;
-    let started = async {
-        let (launch, output) = prepare(context, work, action, lease, WEB, None).await?;
-        let timeout = start_timeout(action);
-        let deadline = Instant::now() + timeout;
-        let ignores_port_variable = Box::pin(ignores_port_variable(context, action, &launch.app));
-        server.start_on_any_port(&launch, output, timeout, ignores_port_variable).await?;
-        probe::gate(context, action, &server, deadline).await
-    };
+    let started = launch_server(context, work, action, lease, &server);
     let key = server_key(work, action);
     let started = tokio::select! {
         started = started => started,
@@ -87,6 +80,22 @@ pub(crate) async fn start(
     lease.start_took += began.elapsed();
     lease.set_initialized();
     Ok(())
+}
+
+/// Returns once `server` listens, and has passed the app's probe if it has one.
+pub(super) async fn launch_server(
+    context: &Context,
+    work: &AcceptedWork,
+    action: &ResolvedAction,
+    lease: &mut Lease,
+    server: &Arc<AppServer>,
+) -> Result<(), CreateError> {
+    let (launch, output) = prepare(context, work, action, lease, WEB, None).await?;
+    let timeout = start_timeout(action);
+    let deadline = Instant::now() + timeout;
+    let ignores_port_variable = Box::pin(ignores_port_variable(context, action, &launch.app));
+    server.start_on_any_port(&launch, output, timeout, ignores_port_variable).await?;
+    probe::gate(context, action, server, deadline).await
 }
 
 /// A container for one task or worker. Requests never get it.
@@ -117,7 +126,7 @@ pub(crate) async fn start_command(
     Ok(server)
 }
 
-fn server_of(lease: &Lease) -> Result<Arc<AppServer>, Failure> {
+pub(super) fn server_of(lease: &Lease) -> Result<Arc<AppServer>, Failure> {
     lease.container.app().cloned().ok_or_else(|| Failure::new(FailureKind::DidNotStart, NOT_AN_APP))
 }
 

@@ -130,15 +130,18 @@ struct Local {
     slot: Slot,
     /// When the request began to be sent.
     sent_at: Option<Instant>,
-    /// `None` once the server has reacted.
+    /// `None` once the server has reacted, unless that was a server error.
     watchdog: Option<Watchdog>,
+    has_reacted: bool,
 }
 
 impl Local {
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
-        self.watchdog = None;
+        if !std::mem::replace(&mut self.has_reacted, true) {
+            self.watchdog.take_if(|watchdog| !watchdog.suspects(&buffer.filled()[before..]));
+        }
         if buffer.filled().len() > before
             && let Some(server) = self.slot.server()
         {
@@ -152,9 +155,13 @@ impl Local {
 impl Drop for Upstream {
     fn drop(&mut self) {
         if let Some(Route::Local(local)) = self.route.take()
-            && let Local { stream, slot, sent_at: Some(sent_at), watchdog: Some(watchdog) } = *local
+            && let Local { stream, slot, sent_at: Some(sent_at), watchdog: Some(watchdog), has_reacted } = *local
         {
-            watchdog.unanswered(slot, Some(stream), sent_at.elapsed());
+            if has_reacted {
+                watchdog.failed(slot);
+            } else {
+                watchdog.unanswered(slot, Some(stream), sent_at.elapsed());
+            }
         }
     }
 }
@@ -163,7 +170,7 @@ const HAS_ROUTE: &str = "a connection has its route until it is consumed";
 
 impl Upstream {
     pub(super) fn local(stream: TcpStream, slot: Slot, is_reused: bool, watchdog: Watchdog, permits: Permits) -> Self {
-        let local = Local { stream, slot, sent_at: None, watchdog: Some(watchdog) };
+        let local = Local { stream, slot, sent_at: None, watchdog: Some(watchdog), has_reacted: false };
         Self { route: Some(Route::Local(Box::new(local))), is_reused, _permits: permits }
     }
 
@@ -208,6 +215,9 @@ impl Upstream {
             && let Some(server) = local.slot.running_server()
         {
             server.put_idle(local.stream);
+            if let Some(watchdog) = local.watchdog {
+                watchdog.failed(local.slot);
+            }
         }
     }
 

@@ -1,4 +1,4 @@
-//! Probes a server that has left requests unanswered, and replaces it if it is hung.
+//! Probes a server that has left requests unanswered or failed them, and replaces it if it is hung or keeps failing its probe.
 //!
 //! A server with one worker looks the same on a slow route as when it is hung, and only time tells them apart. So a
 //! server counts as hung once it has sent nothing, on any connection, for as long as it may take to start.
@@ -35,8 +35,18 @@ const LATE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 const VERSION_INTERVAL: Duration = Duration::from_secs(1);
 /// The most time between SIGTERM and SIGKILL. A hung process rarely handles signals, and requests are stuck in it.
 const MAX_STOP_GRACE: Duration = Duration::from_secs(2);
+/// A server is replaced once this many probes in a row have failed.
+const FAILED_PROBES: u32 = 10;
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// A slower probe ends the check for failures. Unanswered requests then show whether the server is hung.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Acts on a request that a server of this node did not answer.
+/// Whether a new container may repair what causes `status`. With 503, an app says that it waits for something else.
+fn is_own_failure(status: u16) -> bool {
+    status >= 500 && status != 503
+}
+
+/// Acts on a request that a server of this node did not answer, or answered with a server error.
 pub(super) struct Watchdog {
     apps: Apps,
     action: Arc<ResolvedAction>,
@@ -60,6 +70,60 @@ impl Watchdog {
         }
     }
 
+    /// Whether the response that begins with `bytes` is a reason to probe the server.
+    pub fn suspects(&self, bytes: &[u8]) -> bool {
+        bytes.get("HTTP/1.1 ".len()) == Some(&b'5') && self.probe_path().is_some()
+    }
+
+    /// The server has answered the request with a server error.
+    pub fn failed(self, slot: Slot) {
+        if let Some(server) = slot.running_server().cloned()
+            && server.silence().begin_check()
+        {
+            let runtime = self.apps.0.context.background.clone();
+            task::spawn_on(&runtime, self.check_failing(slot, server));
+        }
+    }
+
+    async fn check_failing(self, slot: Slot, server: Arc<AppServer>) {
+        let status = tokio::select! {
+            biased;
+            () = self.apps.0.context.stopping.cancelled() => None,
+            () = self.version_replaced() => None,
+            status = self.persistent_failure(&server) => status,
+        };
+        if let Some(status) = status {
+            self.report(&server, &format!("failed {FAILED_PROBES} probes in a row, the last with status {status}"));
+            server.begin_stop(self.action.processes.stop_grace());
+            return slot.destroy();
+        }
+        drop(slot);
+        // One broken route must not cause a probe for each of its requests.
+        sleep(PROBE_INTERVAL).await;
+        server.silence().pass_check();
+    }
+
+    /// The last status, if all of [`FAILED_PROBES`] fail.
+    async fn persistent_failure(&self, server: &AppServer) -> Option<u16> {
+        let mut probe = Probe::new(&self.apps.0.context, &self.action, self.probe_path()?);
+        let mut failures = 0;
+        loop {
+            let status = timeout(PROBE_TIMEOUT, probe.status_for_accepted_host(server)).await.ok()?.ok()?;
+            if !is_own_failure(status) {
+                return None;
+            }
+            failures += 1;
+            if failures == FAILED_PROBES {
+                return Some(status);
+            }
+            sleep(PROBE_INTERVAL).await;
+        }
+    }
+
+    fn probe_path(&self) -> Option<&str> {
+        self.action.app.as_ref()?.probe.as_deref()
+    }
+
     /// The server has refused the request's connection. Its other requests may finish.
     pub async fn refused(self, slot: Slot) {
         // An exit is reported where the server was started.
@@ -75,13 +139,13 @@ impl Watchdog {
     /// Holds `slot`, because a container without requests would be paused.
     async fn check(self, slot: Slot, server: Arc<AppServer>) {
         let context = &self.apps.0.context;
-        let path = self.action.app.as_ref().and_then(|app| app.probe.as_deref()).unwrap_or(DEFAULT_PATH);
+        let path = self.probe_path().unwrap_or(DEFAULT_PATH);
         let probe = Probe::new(context, &self.action, path);
         let limit = start_timeout(&self.action);
         tokio::select! {
             biased;
             () = server.silence().ended() => {}
-            // Any status will do: a new container would not repair the database behind a 503.
+            // Any status shows that the server is not hung.
             _ = probe.connect_and_send(&server) => server.silence().end(),
             () = context.stopping.cancelled() => {}
             () = self.version_replaced() => {}

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use protocol::{ByteSize, EntityName};
 use whisp_containers::pool_state::server_reserve;
+use whisp_entities::scales::MAX_WORKERS;
 
 /// The workers of one namespace may have half of the memory, and all workers three quarters. They also leave room for a
 /// server of the largest app among them.
@@ -30,6 +31,12 @@ impl WorkerBudget {
             self.add(namespace, memory);
         }
         fits
+    }
+
+    /// How many more workers with `memory` fit, if their app's server needs `server`.
+    pub fn capacity(&self, namespace: &EntityName, memory: ByteSize, server: ByteSize) -> usize {
+        let mut budget = Self { largest: self.largest.max(server.bytes()), ..self.clone() };
+        (0..MAX_WORKERS).take_while(|_| budget.try_add(namespace, memory)).count()
     }
 
     /// Counts a worker that exists already.

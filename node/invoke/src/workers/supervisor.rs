@@ -242,10 +242,13 @@ impl Worker {
     /// Enters [`WorkerState::Stopping`] once other work needs the memory. A namespace's workers stop one at a time, so that no more
     /// stop than necessary.
     async fn begin_yield(&self, context: &Context, min_uptime: Duration) {
-        sleep(min_uptime).await;
+        let began = Instant::now();
         let key = &self.spec.need.key;
         loop {
             sleep(YIELD_INTERVAL).await;
+            if began.elapsed() < min_uptime && !context.workers.has_trial(self.namespace()) {
+                continue;
+            }
             let workers = context.workers.all.lock();
             let is_stopping = |other: &Arc<Self>| {
                 other.spec.need.key.namespace == key.namespace && other.state() == WorkerState::Stopping

@@ -1,0 +1,99 @@
+//! Tries the apps that use a secret with its new value, and decides whether to store that.
+
+use std::{
+    collections::BTreeMap,
+    io::{self, IsTerminal},
+    sync::mpsc::{self, RecvTimeoutError},
+    thread,
+    time::Duration,
+};
+
+use serde::Deserialize;
+use serde_json::json;
+use whisp_client::{Client, DEFAULT_NAMESPACE, Error, Route, confirm, output};
+
+/// A check that takes longer says what it waits for.
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
+
+#[derive(clap::Args)]
+pub struct CheckFlags {
+    /// Refuse a value unless all apps that use it start with it; by default, ask on a terminal and warn elsewhere
+    #[arg(long)]
+    check: bool,
+    /// Do not try the apps first
+    #[arg(long, conflicts_with = "check")]
+    no_check: bool,
+}
+
+#[derive(Deserialize)]
+struct Report {
+    apps: Vec<CheckedApp>,
+}
+
+#[derive(Deserialize)]
+struct CheckedApp {
+    name: String,
+    outcome: String,
+    #[serde(default)]
+    cause: String,
+    output: Vec<String>,
+}
+
+impl CheckFlags {
+    /// Fails if `values` must not be stored.
+    pub(super) fn approve(&self, client: &Client, values: &BTreeMap<&str, &str>) -> Result<(), Error> {
+        if self.no_check {
+            return Ok(());
+        }
+        match request(client, values) {
+            Ok(Report { mut apps }) => {
+                apps.retain(|app| app.outcome != "passed");
+                if apps.is_empty() {
+                    return Ok(());
+                }
+                apps.iter().for_each(CheckedApp::print);
+            }
+            Err(error) => match (error.status(), self.check) {
+                (Some(404 | 405), true) => {
+                    return Err(Error::Failed(format!("--check needs a newer release of Whisp on {}", client.host())));
+                }
+                (_, true) => return Err(error.context("Unable to try the apps, so no secret was changed")),
+                // The host has no checks, or will refuse the secret for the same reason.
+                (Some(400..=405), false) => return Ok(()),
+                (_, false) => output::warning(format_args!("cannot try the apps with the new value: {error}")),
+            },
+        }
+        if self.check || is_declined()? {
+            return Err(Error::Failed("No secret was changed. To skip the check, use --no-check".to_owned()));
+        }
+        Ok(())
+    }
+}
+
+impl CheckedApp {
+    fn print(&self) {
+        let predicate = if self.outcome == "failed" { "does not start" } else { "could not be tried" };
+        output::warning(format_args!("app {} {predicate} with the new value: {}", self.name, self.cause));
+        self.output.iter().for_each(|line| output::stderr_line(&format!("  {}", output::stderr_log_text(line))));
+    }
+}
+
+fn request(client: &Client, values: &BTreeMap<&str, &str>) -> Result<Report, Error> {
+    let (_in_progress, ended) = mpsc::channel::<()>();
+    thread::spawn(move || {
+        if io::stderr().is_terminal() && ended.recv_timeout(QUIET_PERIOD) == Err(RecvTimeoutError::Timeout) {
+            output::stderr_line("Trying the apps with the new value. This can take a minute.");
+        }
+    });
+    let route = Route::new(["namespaces", DEFAULT_NAMESPACE, "app-trials"]);
+    client.post(&route, &json!({ "secrets": values }))?.json()
+}
+
+/// Asks only on a terminal.
+fn is_declined() -> Result<bool, Error> {
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return Ok(false);
+    }
+    let consent = confirm::ask("Store it anyway? The previous value cannot be restored.");
+    Ok(!consent.map_err(|error| Error::Failed(format!("Unable to read the answer: {error}")))?)
+}
