@@ -12,11 +12,14 @@ pub mod api;
 pub mod backup;
 pub mod cli;
 // Deprecated in unit tests only, so that lint fails if other code in this crate uses a released form.
+mod app_schedules;
 #[cfg_attr(test, deprecated = "use the complete private type")]
 mod compat;
 pub mod config;
+mod incidents;
 pub mod metrics;
 pub mod node;
+mod notifications;
 mod rollouts;
 mod shared_settings;
 mod sso;

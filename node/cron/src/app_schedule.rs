@@ -1,12 +1,15 @@
 //! What users say about a schedule of an app.
 
+use std::collections::BTreeSet;
+
 use protocol::{
     app::processes::{SCHEDULE, check_command, check_task_timeout},
+    entity::Action,
     retry::RetryPolicy,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{CronDialect, Pattern, expand};
+use crate::{CronDialect, Pattern, expand, shorten};
 
 pub const MAX_SCHEDULES_PER_APP: usize = 100;
 const MAX_NAME: usize = 100;
@@ -35,6 +38,51 @@ pub struct ScheduleSettings {
     pub managed: bool,
 }
 
+/// The schedules that a manifest declared for a version of an app. Copies of the version have the same value.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DeclaredSchedules {
+    /// Differs between deployments, even if they declare the same schedules.
+    pub deployment: String,
+    pub schedules: Vec<AppSchedule>,
+}
+
+impl DeclaredSchedules {
+    pub const ANNOTATION: &str = "whisp-schedules";
+
+    /// # Errors
+    /// A sentence, if the annotation is invalid.
+    pub fn of(action: &Action) -> Result<Option<Self>, String> {
+        let Some(value) = action.annotations.get(Self::ANNOTATION) else { return Ok(None) };
+        let invalid = |cause: String| format!("The annotation '{}' is invalid: {}.", Self::ANNOTATION, shorten(&cause));
+        let declared: Self = value.read().map_err(|error| invalid(error.to_string()))?;
+        declared.check().map_err(invalid)?;
+        Ok(Some(declared))
+    }
+
+    fn check(&self) -> Result<(), String> {
+        if self.deployment.len() > MAX_NAME {
+            return Err(format!("'deployment' may have {MAX_NAME} bytes"));
+        }
+        if self.schedules.len() > MAX_SCHEDULES_PER_APP {
+            return Err(format!("an app may have {MAX_SCHEDULES_PER_APP} schedules"));
+        }
+        let mut names = BTreeSet::new();
+        if let Some(repeated) = self.schedules.iter().find(|schedule| !names.insert(&schedule.name)) {
+            return Err(format!("two schedules are named {:?}", repeated.name));
+        }
+        self.schedules.iter().try_for_each(AppSchedule::check)
+    }
+}
+
+/// Checks a pattern or macro of the standard dialect.
+///
+/// # Errors
+/// The cause, as a clause.
+pub fn check_cron(cron: &str, timezone: Option<&str>) -> Result<(), String> {
+    Pattern::compile(expand(cron).unwrap_or(cron), CronDialect::Standard, timezone).map(drop)
+}
+
 impl AppSchedule {
     /// # Errors
     /// The cause, as a clause.
@@ -51,8 +99,7 @@ impl AppSchedule {
         if settings.retries > RetryPolicy::MAX_RETRIES {
             return Err(format!("a schedule may have at most {} retries", RetryPolicy::MAX_RETRIES));
         }
-        let pattern = expand(&settings.cron).unwrap_or(&settings.cron);
-        Pattern::compile(pattern, CronDialect::Standard, settings.timezone.as_deref()).map(drop)
+        check_cron(&settings.cron, settings.timezone.as_deref())
     }
 
     /// The name of its tasks in logs and lists.

@@ -8,7 +8,7 @@ mod pattern;
 
 #[doc(hidden)]
 pub use self::{
-    app_schedule::{AppSchedule, MAX_SCHEDULES_PER_APP, ScheduleSettings},
+    app_schedule::{AppSchedule, DeclaredSchedules, MAX_SCHEDULES_PER_APP, ScheduleSettings, check_cron},
     pattern::{CronDialect, Pattern, expand, has_seconds, month_warning, time_zone},
 };
 

@@ -4,6 +4,7 @@
 //! deleted. From then on the feeds have no owner, even if the app is created again, and the supervisor removes them.
 
 mod settings;
+pub(crate) mod versions;
 
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 
@@ -22,10 +23,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use whisp_base::{clock, task::boxed};
 use whisp_cluster::{audit::acting, entities::EntityError, raft::PROPOSE_TIMEOUT};
-pub use whisp_cron::AppSchedule;
 use whisp_cron::MAX_SCHEDULES_PER_APP;
+pub use whisp_cron::{AppSchedule, DeclaredSchedules};
 
 pub(crate) use self::settings::{ScheduleSource, schedule_of};
+pub use self::versions::VersionedSchedules;
 use crate::{
     Feeds,
     context::{Context, Unavailable},
@@ -49,6 +51,7 @@ pub struct ScheduleStatus {
     pub next_run: Option<u64>,
     /// Why its ticks are waiting.
     pub problem: Option<String>,
+    pub paused: bool,
 }
 
 /// The feeds of an app's schedules, by schedule name. Its key is the app's name.
@@ -77,13 +80,20 @@ impl Feeds {
     #[doc(hidden)]
     #[boxed]
     pub async fn app_schedules(&self, app: &FullyQualifiedName) -> Result<Vec<ScheduleStatus>, EntityError> {
+        // If this fails, the ticks wait too, and their `problem` says so.
+        let _ = versions::await_current(&self.context, app).await;
         let feeds = Stored::read(&self.context, app).await?.feeds;
         let subscriptions = feeds.values().map(|loaded| loaded.subscription.clone()).collect();
         let statuses = statuses(&self.context, &app.path.namespace, subscriptions).await?;
         let describe = |(loaded, status): (&Loaded, Value)| {
             let schedule = schedule_of(&loaded.feed)?;
             let next_run = next_fire(&self.context, &loaded.subscription, clock::unix_ms());
-            Ok(ScheduleStatus { schedule, next_run, problem: problem(&status) })
+            Ok(ScheduleStatus {
+                schedule,
+                next_run,
+                problem: problem(&status),
+                paused: loaded.subscription.is_paused(),
+            })
         };
         feeds.values().zip(statuses).map(describe).collect()
     }
@@ -106,35 +116,28 @@ impl Feeds {
         if context.groups.store().space().is_short() {
             return Err(EntityError::NoSpace);
         }
-        let now_ms = clock::unix_ms();
-        let invalid = |cause| EntityError::bad_request(format!("The schedule is not valid: {cause}."));
-        let config = settings::alarm_config(&schedule, now_ms).map_err(invalid)?.to_string();
-        let subscription = |id: FeedId, ticks_after_ms| {
-            let sealed_config = context.key.seal(&id.to_string(), &config);
-            let spec = Spec { trigger: app.clone(), id, source: ScheduleSource.name().to_owned(), sealed_config };
-            let subject = subject.to_owned();
-            Subscription { spec, subject, changed_ms: now_ms, ticks_after_ms, events_before: 0, disabled: None }
-        };
-        let new = subscription(FeedId(rand::random()), now_ms);
+        versions::await_current(context, app).await?;
+        let new = new_subscription(context, app, FeedId(rand::random()), &schedule, subject)?;
         let mut intent = None;
         for _ in 0..ATTEMPTS {
             let stored = Stored::read(context, app).await?;
             stored.check_runs_commands()?;
-            let written = if let Some(loaded) = stored.feeds.get(&schedule.name) {
-                let state = context.state(loaded.spec()).await?.0.unwrap_or_default();
-                let changed = subscription(loaded.spec().id, loaded.ticks_after_change(&state.position, now_ms));
-                context.replace(loaded.revision, &changed).await?
+            let (written, feed) = if let Some(loaded) = stored.feeds.get(&schedule.name) {
+                let changed = changed_subscription(context, loaded, &schedule, subject).await?;
+                (context.replace(loaded.revision, &changed).await?, changed)
             } else {
                 stored.check_limits(context).await?;
                 let intent = match intent {
                     Some(intent) => intent,
                     None => *intent.insert(begin_creation(context, &new.spec).await?),
                 };
-                let txn = stored.addition(&schedule.name, &new, intent);
-                context.write_if(txn.conditions, txn.ops).await?
+                let mut txn = stored.index_update([(schedule.name.clone(), new.spec.id)]);
+                complete_creation(&mut txn, &new, intent);
+                (context.write_if(txn.conditions, txn.ops).await?, new.clone())
             };
             if written.is_some() {
-                return Ok(ScheduleStatus { schedule, next_run: next_fire(context, &new, now_ms), problem: None });
+                let next_run = next_fire(context, &feed, feed.changed_ms);
+                return Ok(ScheduleStatus { schedule, next_run, problem: None, paused: feed.is_paused() });
             }
         }
         Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION))
@@ -149,12 +152,13 @@ impl Feeds {
     pub async fn delete_app_schedule(&self, app: &FullyQualifiedName, name: &str) -> Result<AppSchedule, EntityError> {
         let context = &self.context;
         context.groups.up_to_date(PROPOSE_TIMEOUT).await?;
+        versions::await_current(context, app).await?;
         for _ in 0..ATTEMPTS {
             let mut stored = Stored::read(context, app).await?;
             let Some(loaded) = stored.feeds.remove(name) else {
                 return Err(EntityError::refused(ErrorCode::NotFound, format!("The app has no schedule '{name}'.")));
             };
-            let mut txn = stored.index_update(None);
+            let mut txn = stored.index_update([]);
             txn.ops.extend(deletion(loaded.spec()));
             if let Some(deleted) = context.write_if(txn.conditions, txn.ops).await? {
                 context.remove_state(loaded.spec(), deleted).await?;
@@ -163,6 +167,55 @@ impl Feeds {
         }
         Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION))
     }
+}
+
+/// The feed of the schedule `name` of `app`.
+pub(crate) async fn find(
+    context: &Arc<Context>,
+    app: &FullyQualifiedName,
+    name: &str,
+) -> Result<Option<Loaded>, Unavailable> {
+    versions::await_current(context, app).await?;
+    let app = app.clone();
+    let stored = context.read(move |context| Stored::read_blocking(context, app)).await?;
+    Ok(stored.and_then(|mut stored| stored.feeds.remove(name)))
+}
+
+fn new_subscription(
+    context: &Context,
+    app: &FullyQualifiedName,
+    id: FeedId,
+    schedule: &AppSchedule,
+    subject: &str,
+) -> Result<Subscription, EntityError> {
+    let now_ms = clock::unix_ms();
+    let invalid = |cause| EntityError::bad_request(format!("The schedule is not valid: {cause}."));
+    let config = settings::alarm_config(schedule, now_ms).map_err(invalid)?;
+    let sealed_config = context.key.seal(&id.to_string(), &config.to_string());
+    let spec = Spec { trigger: app.clone(), id, source: ScheduleSource.name().to_owned(), sealed_config };
+    let subject = subject.to_owned();
+    Ok(Subscription { spec, subject, changed_ms: now_ms, ticks_after_ms: now_ms, events_before: 0, disabled: None })
+}
+
+/// Keeps the pause of `current`, and a tick that is due.
+async fn changed_subscription(
+    context: &Context,
+    current: &Loaded,
+    schedule: &AppSchedule,
+    subject: &str,
+) -> Result<Subscription, EntityError> {
+    let spec = current.spec();
+    let new = new_subscription(context, &spec.trigger, spec.id, schedule, subject)?;
+    let state = context.state(spec).await?.0.unwrap_or_default();
+    let ticks_after_ms = current.ticks_after_change(&state.position, new.changed_ms);
+    Ok(Subscription { ticks_after_ms, disabled: current.subscription.pause(), ..new })
+}
+
+/// Replaces the release at `intent` by `subscription`.
+fn complete_creation(txn: &mut MetaTxn, subscription: &Subscription, intent: Revision) {
+    let spec = &subscription.spec;
+    txn.conditions.push(Release::unchanged(&spec.release_key(), Some(intent)));
+    txn.ops.extend([subscription.put(&spec.key()), Release::delete(&spec.release_key())]);
 }
 
 /// Opens the feed's position, under a release that removes it unless the creation completes. Returns the release's
@@ -177,10 +230,12 @@ async fn begin_creation(context: &Arc<Context>, spec: &Spec) -> Result<Revision,
     is_open.then_some(intent).ok_or_else(conflict)
 }
 
-fn problem(status: &Value) -> Option<String> {
+/// Why a feed with this `status` does not tick, unless a user has paused it.
+pub(crate) fn problem(status: &Value) -> Option<String> {
     let text = match status["state"].as_str()? {
         "paused" => &status["pauseReason"],
         "retrying" => &status["lastError"]["message"],
+        _ if status["reason"]["kind"] == "USER" => return None,
         _ => &status["reason"]["message"],
     };
     text.as_str().map(str::to_owned)
@@ -214,7 +269,9 @@ impl Stored {
 
     fn check_runs_commands(&self) -> Result<(), EntityError> {
         match self.form {
-            None => Err(EntityError::bad_request("Only apps have schedules. For an action, use an alarm and a rule.")),
+            None => {
+                Err(EntityError::bad_request("Only apps run commands. Give a function `schedule` in its manifest."))
+            }
             Some(Form::Static) => Err(EntityError::bad_request("A static site has no processes to schedule.")),
             Some(_) => Ok(()),
         }
@@ -225,6 +282,14 @@ impl Stored {
         if self.feeds.len() >= MAX_SCHEDULES_PER_APP {
             return Err(too_many("An app", MAX_SCHEDULES_PER_APP));
         }
+        if self.room_in_namespace(context).await? == 0 {
+            return Err(too_many("A namespace", context.limits.max_per_namespace));
+        }
+        Ok(())
+    }
+
+    /// How many more schedules the app's namespace may have.
+    async fn room_in_namespace(&self, context: &Arc<Context>) -> Result<usize, Unavailable> {
         let prefix = format!("{}/", self.app.path.namespace);
         let count = move |context: &Context| {
             let mut count = 0;
@@ -234,23 +299,12 @@ impl Stored {
             })?;
             Ok(count)
         };
-        if context.read(count).await? >= context.limits.max_per_namespace {
-            return Err(too_many("A namespace", context.limits.max_per_namespace));
-        }
-        Ok(())
-    }
-
-    /// Replaces the release at `intent` by `subscription`.
-    fn addition(&self, name: &str, subscription: &Subscription, intent: Revision) -> MetaTxn {
-        let spec = &subscription.spec;
-        let mut txn = self.index_update(Some((name.to_owned(), spec.id)));
-        txn.conditions.push(Release::unchanged(&spec.release_key(), Some(intent)));
-        txn.ops.extend([subscription.put(&spec.key()), Release::delete(&spec.release_key())]);
-        txn
+        let count = context.read(count).await?;
+        Ok(context.limits.max_per_namespace.saturating_sub(count))
     }
 
     /// Writes the index of `self.feeds` and `added`, unless the app or its index has changed.
-    fn index_update(&self, added: Option<(String, FeedId)>) -> MetaTxn {
+    fn index_update(&self, added: impl IntoIterator<Item = (String, FeedId)>) -> MetaTxn {
         let key = self.app.to_string();
         let kept = self.feeds.iter().map(|(name, loaded)| (name.clone(), loaded.spec().id));
         let conditions = vec![
@@ -277,7 +331,7 @@ pub(crate) fn subscription_key(app: &FullyQualifiedName, id: FeedId) -> String {
 }
 
 /// The app, if the subscription `key` is a schedule's.
-pub(crate) fn app_of(key: &str) -> Option<&str> {
+pub fn app_of(key: &str) -> Option<&str> {
     key.split_once(SEPARATOR).map(|(app, _)| app)
 }
 

@@ -70,6 +70,18 @@ pub trait Host: Send + Sync {
         Err(Refusal::Unavailable("This host runs no tasks.".to_owned()))
     }
 
+    /// The version of `app` that is in service, if there is one.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    #[doc(hidden)]
+    async fn serving_version(
+        &self,
+        _app: &FullyQualifiedName,
+    ) -> Result<Option<protocol::entity::Action>, Unavailable> {
+        Ok(None)
+    }
+
     /// The payload limit in bytes that [`Host::admit`] applies to the events of `owner`, if the host tells it.
     ///
     /// # Errors

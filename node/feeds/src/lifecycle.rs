@@ -124,7 +124,7 @@ impl<'a> Call<'a> {
     /// The position is kept. A schedule continues from now, and is enabled again if it had ended.
     async fn update(&self) -> Result<Value, Failure> {
         let loaded = self.load().await?;
-        let was_disabled = loaded.subscription.disabled.is_some();
+        let was_disabled = loaded.subscription.has_ended();
         if was_disabled && !matches!(self.source.delivery(), Delivery::Schedule(_)) {
             return Err(Failure::Refused(format!("/{} cannot be updated because it is disabled", self.trigger)));
         }
@@ -141,7 +141,14 @@ impl<'a> Call<'a> {
         self.source.add_previous(&mut change.config, &current.config);
         self.context.connectors.update(self.source, &change, &state.position).await?;
         let events_before = if was_disabled { state.events } else { subscription.events_before };
-        let updated = Subscription { spec, changed_ms, ticks_after_ms, events_before, disabled: None, ..subscription };
+        let updated = Subscription {
+            spec,
+            changed_ms,
+            ticks_after_ms,
+            events_before,
+            disabled: subscription.pause(),
+            ..subscription
+        };
         self.context.replace(revision, &updated).await?.ok_or(Failure::Conflict)?;
         let mut result = self.success();
         result.extend(self.source.created(&feed, &self.context.public_url));

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use whisp_base::clock;
 
 use crate::{
+    app_schedules::versions,
     context::{Context, Unavailable},
     cursor::{Cursor, Halt, current_owner},
     host::Rules,
@@ -72,6 +73,9 @@ async fn run_once(context: &Arc<Context>, key: Arc<str>) -> Result<Option<u64>, 
     }
     let Delivery::Schedule(schedule) = loaded.source.delivery() else { return Err(Halt::Superseded) };
 
+    if loaded.spec().is_app_schedule() {
+        versions::check_current(context, &loaded.spec().trigger).await?;
+    }
     let mut cursor = Cursor::open(context, &loaded).await?;
     cursor.flush().await?;
     let (from, now) = (loaded.subscription.fired_until(cursor.position()), clock::unix_ms());

@@ -33,6 +33,9 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the release of a deleted feed is retried.
 const RELEASE_RETRY_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 
+/// The [`Disabled::reason`] that marks a schedule as paused. It is stored, so it must not change.
+pub(crate) const PAUSED: &str = "The schedule is paused. `whisp schedule resume` continues it.";
+
 /// A feed. Its key is [`Spec::key`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Subscription {
@@ -102,6 +105,20 @@ impl Subscription {
         txn.conditions.push(Self::unchanged(&key, stored.as_ref().map(|stored| stored.revision)));
         let corrupted = |error| EntityError::Corrupted(format!("feed of {trigger}: {error}"));
         stored.map(|stored| codec::decode(&stored.value).map_err(corrupted)).transpose()
+    }
+
+    /// A user's pause, which outlasts changes of the schedule.
+    pub fn pause(&self) -> Option<Disabled> {
+        self.disabled.clone().filter(|disabled| disabled.reason == PAUSED)
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.pause().is_some()
+    }
+
+    /// Whether the feed has disabled itself.
+    pub fn has_ended(&self) -> bool {
+        self.disabled.is_some() && !self.is_paused()
     }
 
     /// The time up to which a schedule at `position` has no ticks left.

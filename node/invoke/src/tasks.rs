@@ -6,11 +6,13 @@
 //! | `run` | runs the command, stops it if necessary, and makes the record |
 //! | `output` | buffers the command's output for followers and for the record |
 //! | `local` | the tasks of this node |
+//! | `scheduled_time` | tells the run of a schedule its planned time |
 //! | `summary` | a task as the API shows it |
 
 mod local;
 pub(crate) mod output;
 mod run;
+pub(crate) mod scheduled_time;
 mod summary;
 
 use std::time::Duration;
@@ -20,7 +22,7 @@ use protocol::{
     retry::RetryPolicy,
 };
 
-pub(crate) use self::{local::LocalTasks, run::run};
+pub(crate) use self::{local::LocalTasks, run::run, summary::annotated};
 pub use self::{
     output::{OutputChunk, OutputPage, OutputRead, OutputStream},
     summary::{TaskState, TaskSummary},

@@ -1,4 +1,6 @@
-//! `…/schedules`: the commands that an app runs periodically. Not in OpenWhisk.
+//! `…/schedules`: the commands that an app runs periodically, and all schedules of a namespace. Not in OpenWhisk.
+
+mod namespace;
 
 use actix_web::{HttpResponse, http::Method};
 use futures_util::future::try_join_all;
@@ -6,13 +8,11 @@ use protocol::{ByteSize, EntityName, FullyQualifiedName};
 use serde::Serialize;
 use whisp_cluster::audit::acting;
 use whisp_feeds::app_schedules::{AppSchedule, ScheduleStatus};
-use whisp_invoke::tasks::TaskSummary;
+use whisp_invoke::{schedule_runs::ScheduleRuns, tasks::TaskSummary};
 
 use super::{audit, body::Body, error::ApiError, extract::Call, hosts::short_name, respond};
 
 const MAX_BODY: ByteSize = ByteSize(64 << 10);
-/// How many of a schedule's newest tasks are searched for its last run.
-const RECENT_TASKS: usize = 50;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -34,6 +34,7 @@ pub async fn route(
     body: &mut Body,
 ) -> Result<HttpResponse, ApiError> {
     let app = match *path {
+        [] => return namespace::route(call, namespace).await,
         [name] if !name.is_empty() => call.entity(namespace, None, name)?,
         [package, name] if !name.is_empty() => call.entity(namespace, Some(package), name)?,
         _ => return Err(ApiError::no_route()),
@@ -65,9 +66,7 @@ pub async fn route(
 }
 
 async fn with_last_run(call: &Call, app: &FullyQualifiedName, status: ScheduleStatus) -> Result<Listed, ApiError> {
-    let (name, process) = (short_name(app), status.schedule.process());
-    let tasks = call.state.invoker.tasks(&app.path.namespace, Some(&name), Some(&process), RECENT_TASKS).await?;
-    // The ticks that were skipped during a task are newer than it, but must not hide its outcome.
-    let last_run = tasks.into_iter().max_by_key(|task| task.end.unwrap_or(u64::MAX));
+    let runs = ScheduleRuns { invoker: call.state.invoker.clone(), namespace: app.path.namespace.clone() };
+    let last_run = runs.last_task(&short_name(app), &status.schedule.process()).await?;
     Ok(Listed { status, last_run })
 }

@@ -47,3 +47,17 @@ pub(super) fn start_rollouts(shared: &Shared<'_>, execution: &Execution, service
     task::spawn_on(shared.work, driver.run(stop.clone()));
     stop
 }
+
+/// The controller ends with `stop`.
+pub(super) fn start_schedules(
+    shared: &Shared<'_>,
+    execution: &Execution,
+    feeds: &whisp_feeds::Feeds,
+    stop: &CancellationToken,
+) {
+    let groups = shared.cluster.groups.clone();
+    task::spawn_on(
+        shared.work,
+        crate::app_schedules::run(groups, feeds.clone(), execution.invoker.clone(), stop.clone()),
+    );
+}

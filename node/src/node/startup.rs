@@ -70,6 +70,7 @@ impl Node {
         drop(reporter);
         let sockets = public_api::listen(&shared, api_socket, tls, dashboard, admin.tls.as_ref())?;
         let rollout_driver = apps::start_rollouts(&shared, &execution, &features.apps);
+        apps::start_schedules(&shared, &execution, &feeds, &rollout_driver);
         let serving = Serving::default();
         let (api_server, listeners) = public_api::start(&shared, &execution, features, &admin, &serving, sockets)?;
         let mut servers = vec![api_server.handle(), admin_server.handle()];

@@ -3,6 +3,8 @@
 use crate::definition::{Action, Package, Parameter, Run};
 
 const PAYLOAD: Parameter = Parameter::optional("trigger_payload", "The object that the trigger is fired with");
+const TIME: Parameter =
+    Parameter::optional("includeTime", "true adds the planned time to the payload, as scheduledTime");
 const START: Parameter = Parameter::optional("startDate", "The earliest fire: ISO 8601 or milliseconds since 1970");
 const STOP: Parameter = Parameter::optional("stopDate", "The latest fire: ISO 8601 or milliseconds since 1970");
 
@@ -25,6 +27,7 @@ pub(super) static PACKAGE: Package = Package {
                 ),
                 Parameter::optional("timezone", "An IANA time zone; the default is UTC"),
                 PAYLOAD,
+                TIME,
                 START,
                 STOP,
                 Parameter::optional("maxTriggers", "The number of fires after which the feed is disabled"),
@@ -38,7 +41,7 @@ pub(super) static PACKAGE: Package = Package {
         Action {
             name: "interval",
             description: "Fires at the start date, by default in 30 seconds, and then at a fixed interval",
-            parameters: &[Parameter::required("minutes", "The interval in whole minutes"), PAYLOAD, START, STOP],
+            parameters: &[Parameter::required("minutes", "The interval in whole minutes"), PAYLOAD, TIME, START, STOP],
             sample_input: r#"{"minutes": 15, "trigger_payload": {"job": "poll"}}"#,
             sample_output: r#"{"job": "poll"}"#,
             run: Run::Feed,
@@ -49,6 +52,7 @@ pub(super) static PACKAGE: Package = Package {
             parameters: &[
                 Parameter::required("date", "ISO 8601 or milliseconds since 1970"),
                 PAYLOAD,
+                TIME,
                 Parameter::optional(
                     "deleteAfterFire",
                     "false, true to delete the trigger, or rules to delete its rules too",

@@ -86,6 +86,7 @@ fn runs_on_java(action: &Action) -> bool {
 
 pub(crate) fn check_app(app: &App, action: &Action) -> Result<(), String> {
     AppProcesses::of(action, app)?;
+    whisp_feeds::app_schedules::DeclaredSchedules::of(action)?;
     let has_minimum = whisp_containers::min_warm::of(action).is_ok_and(|count| count > 0);
     if app.no_web && has_minimum {
         return Err("An app without a web process cannot have 'min-warm'.".to_owned());

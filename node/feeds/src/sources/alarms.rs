@@ -19,12 +19,17 @@ use serde_json::{Value, json};
 use whisp_cron::CronDialect;
 
 use self::timing::{Kind, Ticks, Timing};
-use crate::source::{Connector, Delivery, Dialect, End, Event, Feed, Invalid, Parameters, Request, Schedule, Source};
+use crate::source::{
+    Connector, Delivery, Dialect, End, Event, Feed, Invalid, MAX_PAYLOAD, Parameters, Request, Schedule, Source,
+};
 
 /// The number of `nextFires` in the results of CREATE and UPDATE.
 const NEXT_FIRES: usize = 3;
+/// The option that adds [`SCHEDULED_TIME`] to each payload.
+const INCLUDE_TIME: &str = "includeTime";
+const SCHEDULED_TIME: &str = "scheduledTime";
 
-/// Its configuration is `{"payload": object, "timing": Timing}`.
+/// Its configuration is `{"payload": object, "timing": Timing}`, with `"includeTime": true` if that is set.
 pub struct Alarms;
 
 impl Source for Alarms {
@@ -59,7 +64,16 @@ impl Source for Alarms {
             // OpenWhisk's package binds an empty `trigger_payload`.
             (None, None) => json!({ "payload": "" }),
         };
-        Ok(json!({ "payload": payload, "timing": timing }))
+        let mut config = json!({ "payload": payload, "timing": timing });
+        if parameters::include_time(request)?.unwrap_or_else(|| request.current.is_some_and(includes_time)) {
+            config[INCLUDE_TIME] = true.into();
+            if payload_at(&config, request.now_ms).as_str().len() > MAX_PAYLOAD {
+                return Err(Invalid(format!(
+                    "trigger_payload and its time must not be larger than {MAX_PAYLOAD} bytes"
+                )));
+            }
+        }
+        Ok(config)
     }
 
     fn describe(&self, feed: &Feed, _public_url: &str) -> Parameters {
@@ -67,6 +81,7 @@ impl Source for Alarms {
             ("name", json!(feed.trigger.name.as_str())),
             ("namespace", json!(feed.trigger.path.namespace.as_str())),
             ("payload", feed.config["payload"].clone()),
+            (INCLUDE_TIME, feed.config[INCLUDE_TIME].clone()),
         ];
         if let Ok(timing) = timing_of(&feed.config) {
             members.push(("strict", json!(timing.strict)));
@@ -139,8 +154,28 @@ impl Schedule for Alarms {
         // `next` disables a feed whose configuration is unusable.
         let Ok(timing) = timing_of(&feed.config) else { return (Vec::new(), after_ms) };
         let Ok(ticks) = Ticks::of(&timing) else { return (Vec::new(), after_ms) };
-        ticks.due(&RawJson::checked(&feed.config["payload"].to_string()), after_ms, now_ms)
+        ticks.due(|tick_ms| payload_at(&feed.config, tick_ms), after_ms, now_ms)
     }
+}
+
+/// The payload of the tick that is planned for `tick_ms`.
+pub(crate) fn payload_at(config: &Value, tick_ms: u64) -> RawJson {
+    let mut payload = config["payload"].clone();
+    if let Some(members) = payload.as_object_mut().filter(|_| includes_time(config)) {
+        members.insert(SCHEDULED_TIME.to_owned(), date::display_in(tick_ms, &TimeZone::UTC).into());
+    }
+    RawJson::checked(&payload.to_string())
+}
+
+/// The planned time in the `payload` of a tick, in ISO 8601.
+#[doc(hidden)]
+pub fn scheduled_time(payload: &RawJson) -> Option<String> {
+    payload.read::<Value>().ok()?[SCHEDULED_TIME].as_str().map(str::to_owned)
+}
+
+/// An app's schedule always does.
+fn includes_time(config: &Value) -> bool {
+    config[INCLUDE_TIME] == true || config.get("schedule").is_some()
 }
 
 /// The configuration of an alarm that ticks forever, by a valid pattern or macro of the standard dialect.

@@ -99,6 +99,12 @@ impl Host for FeedHost {
         Ok(Box::new(self.0.admit_ticks(owner, app, schedule, events, backlog).await?))
     }
 
+    async fn serving_version(&self, app: &FullyQualifiedName) -> Result<Option<protocol::entity::Action>, Unavailable> {
+        let serving = self.0.0.context.entities.serving_app(app).await;
+        let serving = serving.map_err(|error| Unavailable(error.text().to_owned()))?;
+        Ok(serving.map(|version| version.action.clone()))
+    }
+
     async fn max_payload(&self, owner: &Identity) -> Result<Option<u64>, Refusal> {
         self.0.max_event_bytes(owner).await.map(Some)
     }

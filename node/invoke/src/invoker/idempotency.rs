@@ -58,7 +58,7 @@ impl Invoker {
         }
     }
 
-    pub(super) fn activations(&self) -> Activations {
+    pub(crate) fn activations(&self) -> Activations {
         Activations::new(self.0.context.groups.clone())
     }
 }

@@ -90,8 +90,10 @@ impl Invoker {
         app: &ResolvedAction,
         id: ActivationId,
         spec: TaskSpec,
+        transaction_id: String,
     ) -> (AcceptedWork, NewWork) {
-        let NewTask { job, app, terms } = self.new_task(caller, app, id, spec);
+        let NewTask { mut job, app, terms } = self.new_task(caller, app, id, spec);
+        job.work.transaction_id = transaction_id;
         let stored = self.0.backlog.new_work(&job, Some(&app), terms, false);
         (job.work, stored)
     }

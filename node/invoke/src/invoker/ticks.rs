@@ -18,7 +18,9 @@ use whisp_entities::{incarnation::Incarnation, resolved::ResolvedAction};
 use whisp_feeds::{
     app_schedules::AppSchedule,
     host::{Admitted, Committed, Counts, Refusal},
+    schedule_control::NOT_SERVING,
     source::Event,
+    sources::alarms,
 };
 
 use super::{
@@ -27,13 +29,12 @@ use super::{
     feed_commit::{FeedDraft, ordered_ids},
 };
 use crate::{
-    tasks::{TaskSpec, retry_policy},
+    tasks::{TaskSpec, retry_policy, scheduled_time},
     throttle::Permit,
 };
 
 /// Keeps a log entry small, in which each tick repeats the command.
 const MAX_TICKS_PER_COMMIT: usize = 16;
-const NOT_SERVING: &str = "No version of the app is in service.";
 
 pub(super) struct TickBatch {
     invoker: Invoker,
@@ -47,7 +48,7 @@ pub(super) struct TickBatch {
 }
 
 enum Tick {
-    Run,
+    Run { scheduled_time: Option<String> },
     Skip { reason: String },
 }
 
@@ -91,7 +92,7 @@ impl Invoker {
                     counts.without_rules += 1;
                     ticks.push(Tick::Skip { reason: NOT_SERVING.to_owned() });
                 }
-                Event::Fire(_) | Event::KeyedFire(..) => {
+                Event::Fire(payload) | Event::KeyedFire(payload, _) => {
                     let admitted = if counts.fired < allowed.saturating_sub(backlog) {
                         self.throttle().admit_event(owner, 1).await.map_err(throttled)
                     } else {
@@ -103,7 +104,7 @@ impl Invoker {
                         Err(_) => break,
                     }
                     counts.fired += 1;
-                    ticks.push(Tick::Run);
+                    ticks.push(Tick::Run { scheduled_time: alarms::scheduled_time(payload) });
                 }
             }
         }
@@ -121,17 +122,27 @@ impl Admitted for TickBatch {
     async fn commit(self: Box<Self>, change: FeedChange) -> Result<Committed, Refusal> {
         let (invoker, namespace) = (self.invoker.clone(), self.caller.namespace.clone());
         let bytes = self.ticks.len() * self.task.command.len();
-        invoker.commit_feed(namespace, change, bytes, Box::new(move |session| self.draft(session))).await
+        let ids = ordered_ids(self.ticks.len());
+        let first = ids.first().copied();
+        let committed =
+            invoker.commit_feed(namespace, change, bytes, Box::new(move |session| self.draft(session, &ids)));
+        // The records are those of the tasks, not of their fires.
+        Ok(Committed { first, ..committed.await? })
     }
 }
 
 impl TickBatch {
-    fn draft(&self, session: SessionId) -> FeedDraft {
+    fn draft(&self, session: SessionId, ids: &[ActivationId]) -> FeedDraft {
         let mut draft = FeedDraft::default();
-        for (id, tick) in ordered_ids(self.ticks.len()).into_iter().zip(&self.ticks) {
-            let (work, mut stored) = self.invoker.draft_task(&self.caller, &self.app, id, self.task.clone());
+        for (&id, tick) in ids.iter().zip(&self.ticks) {
+            let transaction_id = match tick {
+                Tick::Run { scheduled_time: Some(time) } => scheduled_time::transaction_id(id, time),
+                _ => id.to_string(),
+            };
+            let (work, mut stored) =
+                self.invoker.draft_task(&self.caller, &self.app, id, self.task.clone(), transaction_id);
             match tick {
-                Tick::Run => {
+                Tick::Run { .. } => {
                     if let Incarnation::CreatedAt(revision) = self.incarnation {
                         stored.if_lost.annotations.set(task::annotation::INCARNATION, revision.0);
                     }

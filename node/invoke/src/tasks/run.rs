@@ -124,7 +124,9 @@ impl TaskRun<'_> {
         let keys = &self.context.keys;
         let owner = keys.owner(&self.job.work.namespace).ok().flatten();
         let owner = owner.ok_or_else(|| Failure::new(FailureKind::DidNotStart, messages::NAMESPACE_BLACKLISTED))?;
-        let work = AcceptedWork { init_env: api_key::variables(keys, &owner, self.app), ..self.job.work.clone() };
+        let mut init_env = api_key::variables(keys, &owner, self.app);
+        init_env.extend(super::scheduled_time::variable(&self.job.work.transaction_id));
+        let work = AcceptedWork { init_env, ..self.job.work.clone() };
         let output = self.output.clone();
         let tee: OutputSink = Box::new(move |stream, bytes| output.write(stream, bytes));
         let Task { process, command, .. } = self.task;

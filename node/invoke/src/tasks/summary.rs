@@ -66,7 +66,7 @@ impl TaskState {
         !matches!(self, Self::Queued | Self::Running)
     }
 
-    fn of(record: &Activation) -> Self {
+    pub(crate) fn of(record: &Activation) -> Self {
         let is_marked = |key: &str| annotated(record, key) == Some(true);
         match record.response.status {
             ActivationStatus::Success => Self::Succeeded,
@@ -127,6 +127,6 @@ impl TaskSummary {
     }
 }
 
-fn annotated<T: DeserializeOwned>(record: &Activation, key: &str) -> Option<T> {
+pub(crate) fn annotated<T: DeserializeOwned>(record: &Activation, key: &str) -> Option<T> {
     record.annotations.get(key)?.read().ok()
 }

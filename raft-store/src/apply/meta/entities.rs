@@ -24,8 +24,14 @@ use crate::{
 };
 
 /// The tables whose documents are keyed by the name of an app, and deleted with it.
-const APP_TABLES: [Table; 5] =
-    [Table::APP_ROLLOUTS, Table::APP_SCALES, Table::APP_SCHEDULES, Table::APP_INGRESS, Table::APP_INCARNATIONS];
+const APP_TABLES: [Table; 6] = [
+    Table::APP_ROLLOUTS,
+    Table::APP_SCALES,
+    Table::APP_SCHEDULES,
+    Table::APP_SCHEDULE_SETS,
+    Table::APP_INGRESS,
+    Table::APP_INCARNATIONS,
+];
 
 /// Applies all ops if all conditions hold, and none otherwise.
 pub fn write(

@@ -213,9 +213,14 @@ fn deleting_an_action_or_its_package_deletes_only_its_own_history() {
             History::default().put(&name.to_string()),
         ];
         meta.write(vec![], ops);
-        for table in
-            [Table::APP_ROLLOUTS, Table::APP_SCALES, Table::APP_SCHEDULES, Table::APP_INGRESS, Table::APP_INCARNATIONS]
-        {
+        for table in [
+            Table::APP_ROLLOUTS,
+            Table::APP_SCALES,
+            Table::APP_SCHEDULES,
+            Table::APP_SCHEDULE_SETS,
+            Table::APP_INGRESS,
+            Table::APP_INCARNATIONS,
+        ] {
             meta.write(vec![], vec![put(MetaKey::Document(table, name.to_string()), b"state", 2)]);
         }
         assert_eq!(common::get::<Values>(&meta.state, &archived).unwrap().unwrap().value, b"old");

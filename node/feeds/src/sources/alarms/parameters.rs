@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use whisp_cron::{CronDialect, shorten};
 
 use super::{
+    INCLUDE_TIME,
     date::Date,
     timing::{DeleteAfterFire, Kind, MINUTE_MS, Ticks, Timing, compile},
 };
@@ -60,7 +61,7 @@ pub(super) fn create(request: &Request<'_>) -> Result<Timing, Invalid> {
 
 /// The stored kind decides which parameters apply, whichever of the three actions is invoked.
 pub(super) fn update(request: &Request<'_>, mut timing: Timing) -> Result<Timing, Invalid> {
-    let mut is_updated = false;
+    let mut is_updated = include_time(request)?.is_some();
     let mut changed = |name| given(request, name).inspect(|_| is_updated = true);
     let mut new_strict = None;
     changed("trigger_payload");
@@ -130,6 +131,11 @@ pub(super) fn payload(request: &Request<'_>) -> Result<Option<Value>, Invalid> {
         return Err(Invalid(format!("the trigger_payload parameter must not be larger than {MAX_PAYLOAD} bytes")));
     }
     Ok(Some(payload))
+}
+
+pub(super) fn include_time(request: &Request<'_>) -> Result<Option<bool>, Invalid> {
+    let Some(value) = request.parameters.get(INCLUDE_TIME).filter(|value| !value.is_null()) else { return Ok(None) };
+    text(value).parse().map(Some).map_err(|_| invalid("includeTime parameter must be one of [false, true]."))
 }
 
 /// The parameter `name`, unless it is falsy in JavaScript.

@@ -226,6 +226,18 @@ fn clock_changes_neither_skip_nor_repeat_a_fixed_time() {
 }
 
 #[test]
+fn a_late_tick_has_its_planned_time_until_that_option_is_unset() {
+    let due = |feed: &Feed| Alarms.due(feed, ms(NOW), ms("2030-01-01T03:07")).0;
+    let feed = create("alarm", json!({ "cron": "0 4 * * *", "timezone": "Europe/Berlin", "includeTime": true }));
+    let feed = update(&feed, json!({ "trigger_payload": { "job": 1 } })).unwrap();
+    assert_eq!(due(&feed), [Event::Fire(json!({ "job": 1, "scheduledTime": "2030-01-01T03:00:00Z" }).into())]);
+    assert!(update(&feed, json!({ "includeTime": "maybe" })).is_err());
+    assert!(update(&feed, json!({ "trigger_payload": "x".repeat(MAX_PAYLOAD - 20) })).is_err());
+    let feed = update(&feed, json!({ "includeTime": false })).unwrap();
+    assert_eq!(due(&feed), [Event::Fire(json!({ "job": 1 }).into())]);
+}
+
+#[test]
 fn a_long_outage_leaves_one_gap_but_a_once_still_fires() {
     let fire = Event::Fire(json!({ "payload": "" }).into());
     let feed = create("alarm", json!({ "cron": "* * * * *" }));

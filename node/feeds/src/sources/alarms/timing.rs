@@ -94,7 +94,7 @@ impl<'a> Ticks<'a> {
     }
 
     /// One batch of the ticks in `after_ms + 1 ..= now_ms`, and the time up to which it covers them.
-    pub(super) fn due(&self, payload: &RawJson, after_ms: u64, now_ms: u64) -> (Vec<Event>, u64) {
+    pub(super) fn due(&self, payload_at: impl Fn(u64) -> RawJson, after_ms: u64, now_ms: u64) -> (Vec<Event>, u64) {
         let (mut events, mut position) = (Vec::new(), after_ms);
         let oldest_ms = now_ms.saturating_sub(MAX_LATE_MINUTES * MINUTE_MS);
         if !matches!(self.timing.kind, Kind::Once { .. })
@@ -107,12 +107,12 @@ impl<'a> Ticks<'a> {
             )));
             position = oldest_ms - 1;
         }
-        let room = (MAX_BATCH_BYTES / payload.as_str().len()).min(MAX_BATCH_EVENTS);
+        let room = (MAX_BATCH_BYTES / payload_at(now_ms).as_str().len()).min(MAX_BATCH_EVENTS);
         while let Some(tick) = self.after(position).filter(|tick| *tick <= now_ms) {
             if events.len() >= room.max(1) {
                 return (events, position);
             }
-            events.push(Event::Fire(payload.clone()));
+            events.push(Event::Fire(payload_at(tick)));
             position = tick;
         }
         (events, position.max(now_ms))

@@ -1,0 +1,227 @@
+//! The runs of schedules. That of an app is a task, and that of an alarm is a fire with the activations of its rules.
+
+use futures_util::future::try_join_all;
+use protocol::{
+    Activation, ActivationId, ActivationStatus, EntityName, FullyQualifiedName,
+    cancel::{ActiveQuery, ActiveState},
+    idempotency::Outcome,
+    messages,
+    peer::leader::Which,
+    retry::annotation::{ATTEMPT, NEXT_ATTEMPT, REDRIVE_OF, RETRY_OF},
+    task::Task,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use whisp_base::task::boxed;
+use whisp_cluster::raft::ProposeError;
+use whisp_feeds::{
+    app_schedules::AppSchedule,
+    schedule_control::{ScheduleKind, ScheduleSummary},
+};
+
+use crate::{
+    Invoker,
+    tasks::{TaskState, TaskSummary, annotated},
+};
+
+/// How many of a schedule's newest tasks are searched for its last run.
+const RECENT_TASKS: usize = 50;
+/// How many of an app's unfinished tasks are searched for outdated runs.
+const MAX_UNFINISHED: u32 = 1000;
+const MAX_ERROR_CHARACTERS: usize = 500;
+
+/// The last attempt of a run that has ended, or else its first. Times are in milliseconds since the epoch.
+#[derive(Debug, Serialize)]
+pub struct Run {
+    id: ActivationId,
+    state: RunState,
+    start: u64,
+    end: Option<u64>,
+    attempt: Option<u32>,
+    pub error: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum RunState {
+    Retrying,
+    /// No record was kept.
+    Unknown,
+    #[serde(untagged)]
+    Attempt(TaskState),
+}
+
+/// An unfinished run whose schedule has another command by now.
+pub struct OutdatedRun {
+    id: ActivationId,
+    is_waiting_retry: bool,
+}
+
+/// A line in the log of a trigger's record.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct RuleLine {
+    activation_id: Option<ActivationId>,
+    error: Option<String>,
+    rule: String,
+    action: String,
+}
+
+impl RuleLine {
+    fn is_inactive(&self) -> bool {
+        self.error == Some(messages::rule_inactive(&self.rule, &self.action))
+    }
+}
+
+pub struct ScheduleRuns {
+    pub invoker: Invoker,
+    pub namespace: EntityName,
+}
+
+impl ScheduleRuns {
+    #[boxed]
+    pub async fn last(&self, schedule: &ScheduleSummary) -> Result<Option<Run>, ProposeError> {
+        let id = match &schedule.kind {
+            ScheduleKind::App { app, process } => self.last_task(app, process).await?.map(|task| task.id),
+            ScheduleKind::Function => {
+                let which = Which { name: Some(schedule.name.clone()), ..Which::default() };
+                let fires = self.invoker.activations().summaries(&self.namespace, which, 0, 1).await?;
+                fires.first().map(|fire| fire.activation_id)
+            }
+        };
+        let Some(id) = id else { return Ok(None) };
+        self.get(schedule, id).await.map(Some)
+    }
+
+    /// `id` is that of the task or of the fire.
+    #[boxed]
+    pub async fn get(&self, schedule: &ScheduleSummary, id: ActivationId) -> Result<Run, ProposeError> {
+        match schedule.kind {
+            ScheduleKind::App { .. } => self.of_activation(id).await,
+            ScheduleKind::Function => self.of_fire(id).await,
+        }
+    }
+
+    #[boxed]
+    pub async fn last_task(&self, app: &str, process: &str) -> Result<Option<TaskSummary>, ProposeError> {
+        let tasks = self.invoker.tasks(&self.namespace, Some(app), Some(process), RECENT_TASKS).await?;
+        // The ticks that were skipped during a task are newer than it, but must not hide its outcome.
+        Ok(tasks.into_iter().max_by_key(|task| task.end.unwrap_or(u64::MAX)))
+    }
+
+    /// The worst outcome among the fire's rules.
+    async fn of_fire(&self, id: ActivationId) -> Result<Run, ProposeError> {
+        let Some(fire) = self.invoker.activations().get(&self.namespace, id).await? else {
+            return Ok(Run::without_record(id, RunState::Unknown));
+        };
+        let mut runs = Vec::new();
+        for line in fire.logs.iter().filter_map(|line| serde_json::from_str::<RuleLine>(line).ok()) {
+            if let Some(id) = line.activation_id {
+                runs.push(self.of_activation(id).await?);
+            } else if !line.is_inactive() {
+                let error =
+                    Some(format!("The action /{} was not invoked. {}", line.action, line.error.unwrap_or_default()));
+                runs.push(Run { state: RunState::Attempt(TaskState::Failed), error, ..Run::ended(&fire) });
+            }
+        }
+        let worst = runs.into_iter().max_by_key(|run| run.state.severity());
+        Ok(worst.unwrap_or_else(|| Run { state: RunState::Attempt(TaskState::Skipped), ..Run::ended(&fire) }))
+    }
+
+    /// Follows the attempts of the work that `id` belongs to.
+    async fn of_activation(&self, id: ActivationId) -> Result<Run, ProposeError> {
+        let activations = self.invoker.activations();
+        // In this order, work that ends between the reads is found.
+        let query = ActiveQuery { namespace: self.namespace.clone(), id: Some(id), name: None, limit: 1 };
+        let active = activations.unfinished(query).await?.pop();
+        let mut id = active.as_ref().map_or(id, |active| active.root.id);
+        let mut failed = None;
+        while let Outcome::Ended(record) = activations.outcome(&self.namespace, id).await? {
+            let Some(next) = annotated(&record, NEXT_ATTEMPT) else { return Ok(Run::ended(&record)) };
+            failed = Some(Run::ended(&record));
+            id = next;
+        }
+        Ok(match (active.map(|active| active.state), failed) {
+            (None, _) => Run::without_record(id, RunState::Unknown),
+            (Some(_), Some(failed)) => Run { state: RunState::Retrying, ..failed },
+            (Some(ActiveState::Running { .. }), None) => Run::without_record(id, RunState::Attempt(TaskState::Running)),
+            (Some(ActiveState::Queued), None) => Run::without_record(id, RunState::Attempt(TaskState::Queued)),
+            (Some(ActiveState::Backoff { .. }), None) => Run::without_record(id, RunState::Retrying),
+        })
+    }
+
+    /// Leaves out redrives, whose old command a user has asked for.
+    #[boxed]
+    pub async fn outdated(
+        &self,
+        app: &FullyQualifiedName,
+        schedules: &[AppSchedule],
+    ) -> Result<Vec<OutdatedRun>, ProposeError> {
+        if schedules.is_empty() {
+            return Ok(Vec::new());
+        }
+        let name = app.to_string().split_once('/').map(|(_, name)| name.to_owned());
+        let query = ActiveQuery { namespace: self.namespace.clone(), id: None, name, limit: MAX_UNFINISHED };
+        let mut outdated = Vec::new();
+        for (record, state) in self.invoker.activations().unfinished_tasks(query).await? {
+            let Some(task) = Task::of(&record) else { continue };
+            let is_replaced =
+                schedules.iter().any(|it| it.process() == task.process && it.settings.command != task.command);
+            if is_replaced && record.annotations.get(REDRIVE_OF).is_none() {
+                let is_waiting = !matches!(state, ActiveState::Running { .. });
+                let is_waiting_retry = is_waiting && record.annotations.get(RETRY_OF).is_some();
+                outdated.push(OutdatedRun { id: record.activation_id, is_waiting_retry });
+            }
+        }
+        Ok(outdated)
+    }
+
+    /// Cancels the retries of `runs`. A first attempt, or one that has started, is awaited. Cancel safe.
+    #[boxed]
+    pub async fn drop_retries(&self, runs: Vec<OutdatedRun>) -> Result<(), ProposeError> {
+        let cancellations = runs.into_iter().map(|run| async move {
+            if !run.is_waiting_retry {
+                self.invoker.await_task(&self.namespace, run.id).await?;
+            }
+            self.invoker.cancel(&self.namespace, run.id).await
+        });
+        try_join_all(cancellations).await.map(drop)
+    }
+}
+
+impl Run {
+    fn without_record(id: ActivationId, state: RunState) -> Self {
+        Self { id, state, start: id.unix_ms(), end: None, attempt: None, error: None }
+    }
+
+    fn ended(record: &Activation) -> Self {
+        Self {
+            id: record.activation_id,
+            state: RunState::Attempt(TaskState::of(record)),
+            start: record.start_ms,
+            end: record.end_ms,
+            attempt: annotated(record, ATTEMPT),
+            error: error_of(record),
+        }
+    }
+}
+
+impl RunState {
+    fn severity(self) -> u8 {
+        match self {
+            Self::Attempt(TaskState::Succeeded) => 0,
+            Self::Unknown => 1,
+            Self::Attempt(TaskState::Queued | TaskState::Running) => 2,
+            Self::Retrying => 3,
+            Self::Attempt(_) => 4,
+        }
+    }
+}
+
+fn error_of(record: &Activation) -> Option<String> {
+    let result = record.response.result.as_ref().filter(|_| record.response.status != ActivationStatus::Success)?;
+    let result: Value = result.read().ok()?;
+    let error = result.get("error")?;
+    let text = error.as_str().or(error["message"].as_str()).map_or_else(|| error.to_string(), str::to_owned);
+    Some(text.chars().take(MAX_ERROR_CHARACTERS).collect())
+}
