@@ -16,6 +16,7 @@ pub(crate) struct RunningFeed {
     pub is_stream: bool,
     /// A suspended feed has not ended: it continues once its user is unblocked.
     pub has_ended: bool,
+    pub is_paused: bool,
 }
 
 impl RunningFeed {
@@ -43,9 +44,15 @@ impl RunningFeed {
         }
         secrets.retain(|secret| !inputs.contains_key(secret));
         let is_stream = matches!(package, "messaging" | "mqtt" | "postgres" | "cloudant" | "s3");
-        let has_ended = result["status"]["active"] == false && result["status"]["state"] != "suspended";
-        Some(Self { inputs, secrets, is_stream, has_ended })
+        let is_paused = is_paused(&result["status"]);
+        let has_ended = !is_paused && result["status"]["active"] == false && result["status"]["state"] != "suspended";
+        Some(Self { inputs, secrets, is_stream, has_ended, is_paused })
     }
+}
+
+/// Whether a user has paused the alarm with this `status`.
+pub(crate) fn is_paused(status: &Value) -> bool {
+    status["reason"]["kind"] == "USER"
 }
 
 /// Undoes what the feeds of a system package rename and add. Returns the secrets that such a feed usually has.

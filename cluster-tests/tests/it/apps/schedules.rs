@@ -1,6 +1,6 @@
 //! Schedules: commands of an app that alarms run as tasks.
 
-use std::time::Duration;
+use std::{fs, time::Duration};
 
 use cluster_tests::{
     apps,
@@ -8,7 +8,7 @@ use cluster_tests::{
     client_command::ClientCommand,
     feeds::dev_options,
     node::{Options, TestNode, program},
-    wait,
+    rollouts, wait,
 };
 use serde_json::{Value, json};
 use whisp_base::clock::unix_ms;
@@ -75,10 +75,142 @@ fn a_schedule_runs_its_command_and_skips_ticks_while_it_runs() {
     assert!(user.ok(&["app", "schedule", "list", "shop"]).contains("no schedules"));
 }
 
-mod slow {
-    use std::fs;
+#[test]
+fn schedules_follow_a_promotion_without_its_client_and_a_rollback() {
+    let (node, api) = simulated();
+    let user = ClientCommand::new(&node);
+    let write = |release: &str, schedules: &[(&str, &str)]| {
+        let entry =
+            |(name, command): &(&str, &str)| (name.to_string(), json!({ "cron": "@yearly", "command": command }));
+        let schedules: Value = schedules.iter().map(entry).collect();
+        user.write("web/app.js", "");
+        user.write("web/Procfile", format!("web: node app.js\nrelease: {release}\n"));
+        user.write(
+            "manifest.yaml",
+            format!("apps:\n  web:\n    source: web\n    kind: nodejs\n    schedules: {schedules}\n"),
+        );
+    };
+    let commands = || -> Value {
+        let listed = api.get("/schedules/web").expect(200);
+        listed.as_array().unwrap().iter().map(|it| (it["name"].as_str().unwrap(), it["command"].clone())).collect()
+    };
+    // The second deployment makes no version.
+    for command in ["typo", "old"] {
+        write("exit 0", &[("a", command), ("b", "dropped")]);
+        user.ok(&["deploy"]);
+    }
+    put(&api, "web", "manual", "@yearly").expect(200);
+    user.ok(&["schedule", "pause", "web:a"]);
+    let old = json!({ "a": "old", "b": "dropped", "manual": "exit 0" });
 
+    write("exit 1", &[("a", "failed")]);
+    assert!(user.run(&["deploy"]).stderr.contains("The release command failed"));
+    assert_eq!(commands(), old);
+
+    let gate = user.home().join("gate");
+    write(&format!("until {}", gate.display()), &[("a", "new"), ("c", "added")]);
+    let mut client = user.command(&["deploy"]).spawn().unwrap();
+    wait::until(TIMEOUT, "the release", || api.get("/rollouts/web").expect(200)["state"] == "releasing");
+    client.kill().unwrap();
+    client.wait().unwrap();
+    assert_eq!(commands(), old);
+    fs::write(gate, "").unwrap();
+    rollouts::wait_for_state(&api, "web", "succeeded");
+    assert_eq!(commands(), json!({ "a": "new", "c": "added", "manual": "exit 0" }));
+
+    user.ok(&["app", "rollback", "web"]);
+    assert_eq!(commands(), old);
+    assert_eq!(api.get("/schedules").expect(200)[0]["state"], "paused");
+}
+
+#[test]
+fn retries_keep_their_planned_time_and_end_when_the_command_changes() {
+    let (node, api) = simulated();
+    let user = ClientCommand::new(&node);
+    let notes = user.home().join("notes");
+    let set = |command: &str| {
+        let schedule = json!({ "command": command, "cron": EVERY_SECOND, "retries": 100 });
+        api.put("/schedules/shop?name=job", &schedule).expect(200);
+    };
+    set(&format!("note {} at $WHISP_SCHEDULED_TIME; exit 1", notes.display()));
+    wait_for_task(&api, "shop", "job", |task| task["attempt"] == 2 && task["state"] == "failed");
+    let text = fs::read_to_string(notes).unwrap();
+    let times: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("at ")).collect();
+    assert!(times[0].ends_with('Z') && times[0] == times[1], "{text}");
+    assert_eq!(api.get("/schedules").expect(200)[0]["lastRun"]["state"], "retrying");
+    assert!(user.fails(1, &["schedule", "run", "shop"]).contains("skipped"));
+
+    // The new command runs only if the old one's retries have ended. It is replaced in turn while it runs.
+    let gate = user.home().join("gate");
+    let held = format!("until {}; exit 7", gate.display());
+    set(&held);
+    wait_for_task(&api, "shop", "job", |task| task["command"] == held.as_str() && task["state"] == "running");
+    set("exit 0");
+    fs::write(gate, "").unwrap();
+    wait_for_task(&api, "shop", "job", |task| task["exitCode"] == 7 && task["state"] == "failed");
+    wait_for_task(&api, "shop", "job", |task| task["state"] == "succeeded");
+}
+
+mod slow {
     use super::*;
+
+    #[test]
+    fn a_paused_schedule_does_not_tick_or_catch_up() {
+        let (mut node, api) = simulated();
+        put(&api, "shop", "job", "@yearly").expect(200);
+        api.post("/schedules?name=shop:job&operation=pause", &json!({})).expect(200);
+        assert_eq!(put(&api, "shop", "job", EVERY_SECOND).expect(200)["paused"], true);
+        node.kill();
+        node.start_again();
+        let api = node.api();
+        wait_for_ticks(&api, "shop");
+        wait_for_ticks(&api, "shop");
+        assert!(tasks(&api, "shop", "job").is_empty());
+
+        let resumed_ms = unix_ms();
+        api.post("/schedules?name=shop:job&operation=resume", &json!({})).expect(200);
+        wait_for_task(&api, "shop", "job", |task| task["state"] == "succeeded");
+        let count = tasks(&api, "shop", "job").len() as u64;
+        assert!(count <= unix_ms() / 1000 - resumed_ms / 1000, "{count} tasks");
+    }
+
+    #[test]
+    fn declared_schedules_wait_for_a_canary_and_survive_a_backup() {
+        let (mut old, api) = simulated();
+        let version = |deployment: &str, cron: &str| {
+            let schedules = json!([{ "name": deployment, "command": "exit 0", "cron": cron, "managed": true }]);
+            let value = json!({ "deployment": deployment, "schedules": schedules });
+            let mut definition = apps::server(&[]);
+            definition["annotations"].as_array_mut().unwrap().push(json!({ "key": "whisp-schedules", "value": value }));
+            definition
+        };
+        api.put("/actions/shop?overwrite=true", &version("one", "never")).expect(400);
+        api.put("/actions/shop?overwrite=true", &version("one", "@yearly")).expect(200);
+        api.put("/schedules/shop?name=added", &json!({ "command": "x", "cron": "@yearly", "managed": true }))
+            .expect(200);
+        api.put("/actions/shop?overwrite=true&canary=50", &version("two", "@yearly")).expect(200);
+        assert_eq!(names(&api, "shop"), json!(["added", "one"]));
+        let user = ClientCommand::new(&old);
+        user.ok(&["action", "canary", "promote", "shop"]);
+        assert_eq!(names(&api, "shop"), json!(["two"]));
+        user.ok(&["schedule", "pause", "shop"]);
+
+        let backup = user.home().join("backup").display().to_string();
+        old.command(&["cluster", "backup", &backup]);
+        old.kill();
+        let mut new = TestNode::start_on(program(), dev_options(), |data_dir| {
+            user.ok(&["cluster", "restore", &backup, "--data-dir", data_dir.to_str().unwrap()]);
+        });
+        new.use_key(old.key());
+        let api = new.api();
+        assert_eq!(api.get("/schedules").expect(200)[0]["state"], "paused");
+        ClientCommand::new(&new).ok(&["app", "rollback", "shop"]);
+        assert_eq!(names(&api, "shop"), json!(["added", "one"]));
+
+        api.delete("/actions/shop").expect(200);
+        api.put("/actions/shop", &version("one", "@yearly")).expect(200);
+        assert_eq!(names(&api, "shop"), json!(["one"]));
+    }
 
     #[test]
     fn a_tick_runs_in_the_version_that_serves() {

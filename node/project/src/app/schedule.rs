@@ -112,7 +112,10 @@ fn report(connection: &Connection, verb: &str, app: &str, schedule: &Value) -> R
     if connection.json {
         return Ok(output::json(schedule)?);
     }
-    let next = schedule.get("nextRun").map(|time| format!("; its next run is at {}", time_cell(time)));
+    let next = schedule.get("nextRun").map(|time| match schedule["paused"] == true {
+        true => "; it stays paused".to_owned(),
+        false => format!("; its next run is at {}", time_cell(time)),
+    });
     let (name, app) = (bold(&cell(&schedule["name"])), bold(app));
     Ok(output::ok(format_args!("{verb} the schedule {name} of app {app}{}", next.unwrap_or_default()))?)
 }
@@ -129,7 +132,8 @@ fn list(target: &Target) -> Result<(), Error> {
     let row = |schedule: &Value| {
         let [name, retries, command] = ["name", "retries", "command"].map(|member| cell(&schedule[member]));
         let timeout = schedule["timeoutMs"].as_u64().map_or_else(|| "default".to_owned(), duration);
-        vec![name, pattern(schedule), time_cell(&schedule["nextRun"]), last_run(schedule), timeout, retries, command]
+        let next = if schedule["paused"] == true { "paused".to_owned() } else { time_cell(&schedule["nextRun"]) };
+        vec![name, pattern(schedule), next, last_run(schedule), timeout, retries, command]
     };
     print_table(&["NAME", "CRON", "NEXT RUN", "LAST RUN", "TIMEOUT", "RETRIES", "COMMAND"], schedules.iter().map(row))?;
     for schedule in &schedules {
@@ -144,6 +148,7 @@ fn list(target: &Target) -> Result<(), Error> {
 pub(super) fn lines(schedules: &[Value]) -> Vec<String> {
     let line = |schedule: &Value| {
         let next = match wait_reason(schedule) {
+            None if schedule["paused"] == true => "paused".to_owned(),
             None => format!("next {}", time_cell(&schedule["nextRun"])),
             Some(reason) => format!("waiting: {}", cell(reason)),
         };
@@ -161,7 +166,7 @@ fn pattern(schedule: &Value) -> String {
     format!("{} {}", cell(&schedule["cron"]), output::clean(schedule["timezone"].as_str().unwrap_or("UTC")))
 }
 
-fn last_run(schedule: &Value) -> String {
+pub(crate) fn last_run(schedule: &Value) -> String {
     match &schedule["lastRun"] {
         Value::Null => "none".to_owned(),
         task => format!("{} {}", time_cell(&task["start"]), cell(&task["state"])),
@@ -181,8 +186,20 @@ pub(crate) fn obstacle(host: &Host) -> Result<Option<String>, whisp_client::Erro
     Ok((!rollout::is_supported(host)?).then(|| format!("a schedule {}", rollout::UNSUPPORTED)))
 }
 
+#[derive(serde::Deserialize)]
+pub(crate) struct Listed {
+    #[serde(flatten)]
+    pub schedule: AppSchedule,
+    #[serde(default)]
+    pub paused: bool,
+}
+
 /// The schedules of `app`. There are none if the app is missing, or the host is too old to have any.
 pub(crate) fn read(host: &Host, app: &str) -> Result<Vec<AppSchedule>, whisp_client::Error> {
+    Ok(read_with_pauses(host, app)?.into_iter().map(|listed| listed.schedule).collect())
+}
+
+pub(crate) fn read_with_pauses(host: &Host, app: &str) -> Result<Vec<Listed>, whisp_client::Error> {
     match host.client.get_as(&host::route("schedules", &host.own(app))) {
         // Release 0.3 refuses unknown routes to roles below owner.
         Err(error) if matches!(error.status(), Some(403..=405)) => Ok(Vec::new()),

@@ -1,21 +1,111 @@
-//! Plans an app's schedules. They change after its new version is in service, so a failed rollout leaves them alone.
+//! Plans the schedules of apps, and the removal of those of functions.
+//!
+//! From feature level 5, an app's new version carries its schedules, and the host applies them when that version serves.
+//! The requests that follow a rollout then only repeat this, and report a schedule that a limit has refused.
+
+use std::collections::BTreeSet;
 
 use protocol::app::Form;
-use serde_json::json;
-use whisp_client::Error;
+use serde_json::{Value, json};
+use whisp_client::{Error, Route};
+use whisp_cron::DeclaredSchedules;
 
 use super::{
-    Operation,
+    Operation, Plan,
     plan::Planner,
+    removal::{self, Selection},
     step::{Request, Step},
 };
 use crate::{
-    EntityKind,
+    EntityKind, Project,
     app::schedule,
-    project::{App, Entity},
+    function_schedule,
+    host::Host,
+    marker,
+    project::{App, Entity, Id},
 };
 
+/// Adds to `plan` the deletion of the trigger and rule of each function that has lost its `schedule`. They are part of
+/// the function, so this needs no `--prune`.
+pub(super) fn add_removals(host: &Host, project: &Project, plan: &mut Plan) -> Result<(), Error> {
+    // Such a host is too old to have any.
+    if !host.shows_own_parameters {
+        return Ok(());
+    }
+    let handled: BTreeSet<Id> =
+        project.entities.iter().map(Entity::id).chain(plan.steps.iter().map(Step::id)).collect();
+    let mut dropped = BTreeSet::new();
+    for (name, trigger) in host.list("triggers")? {
+        let annotations = trigger.annotation_map();
+        let Some(function) = function_schedule::function_of(&name, &annotations) else { continue };
+        if handled.contains(&(EntityKind::Trigger.collection(), name)) {
+            continue;
+        }
+        let owners = marker::owner(&annotations).zip(project.declared_name.as_deref());
+        match (project.actions().any(|action| action.name == function), owners) {
+            (true, Some((owner, own))) if owner != own => {
+                plan.warnings
+                    .push(format!("the schedule of {function} is kept, because the project {owner} deployed it"));
+            }
+            (true, _) => {
+                dropped.extend(function_schedule::ids(&function).into_iter().filter(|id| !handled.contains(id)))
+            }
+            (false, Some((owner, own))) if owner == own => plan.warnings.push(format!(
+                "{function} left the manifest, but keeps its schedule; `whisp deploy --prune` deletes both"
+            )),
+            (false, _) => {}
+        }
+    }
+    if !dropped.is_empty() {
+        plan.steps.splice(..0, removal::plan(host, project, Selection::Listed(&dropped))?.steps);
+    }
+    Ok(())
+}
+
+/// Gives the app's schedules to the version that `step` stores, if there is one.
+fn declare_in_version(host: &Host, app: &App, step: &mut Step) -> Result<(), Error> {
+    for request in &mut step.requests {
+        if let Request::App { release: Some(release), .. } = request
+            && let Some(annotations) = release.body["annotations"].as_array_mut()
+            && has_level_5(host)?
+        {
+            let deployment = jiff::Timestamp::now().to_string();
+            let declared = DeclaredSchedules { deployment, schedules: app.schedules.clone() };
+            annotations.push(json!({ "key": DeclaredSchedules::ANNOTATION, "value": declared }));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn stays_paused(name: &str) -> String {
+    format!("the schedule {name} stays paused; `whisp schedule resume {name}` continues it")
+}
+
+/// For a host that has apps.
+fn has_level_5(host: &Host) -> Result<bool, Error> {
+    let support: Value = host.client.get_as(&Route::new(["namespaces", &host.namespace, "builds"]))?;
+    Ok(support["versionedSchedules"] == true)
+}
+
 impl Planner<'_> {
+    /// Reports what the host lacks, if `trigger` is a function's schedule. OpenWhisk would misread its months. Returns
+    /// whether the host may ignore an input of the alarm.
+    pub(super) fn check_function_schedule(&mut self, trigger: &Entity) -> Result<bool, Error> {
+        let Some(function) = function_schedule::function_of(&trigger.name, &trigger.annotations) else {
+            return Ok(false);
+        };
+        if let Some(cause) = schedule::obstacle(self.host)? {
+            self.problems.push(trigger.at.problem(format!("{cause}; for this host, declare a trigger and a rule")));
+            return Ok(true);
+        }
+        if has_level_5(self.host)? {
+            return Ok(false);
+        }
+        let remedy = "deploy again once the host has feature level 5";
+        self.warnings.push(format!("the runs of {function} may lack `scheduledTime`; {remedy}"));
+        Ok(true)
+    }
+
     /// Adds the changes of the app's schedules to its `step`.
     pub(super) fn with_schedules(
         &mut self,
@@ -30,12 +120,19 @@ impl Planner<'_> {
             }
             self.problems.extend(schedule::obstacle(host)?.map(|cause| entity.at.problem(cause)));
         }
+        if let Some(step) = &mut step {
+            declare_in_version(host, app, step)?;
+        }
         let mut add = |detail: String, request: Request| {
             let step = step.get_or_insert_with(|| Step::new(Operation::Update, EntityKind::Action, name, Vec::new()));
             step.change.details.push(detail);
             step.requests.push(request);
         };
-        let stored = schedule::read(host, name)?;
+        let listed = schedule::read_with_pauses(host, name)?;
+        let paused =
+            listed.iter().filter(|it| it.paused && app.schedules.iter().any(|own| own.name == it.schedule.name));
+        self.warnings.extend(paused.map(|it| stays_paused(&format!("{name}:{}", it.schedule.name))));
+        let stored: Vec<_> = listed.into_iter().map(|listed| listed.schedule).collect();
         for other in stored.iter().filter(|other| app.schedules.iter().all(|declared| declared.name != other.name)) {
             let (is_managed, other) = (other.settings.managed, &other.name);
             if is_managed {

@@ -37,6 +37,7 @@ enum FeedDrift {
 
 impl Planner<'_> {
     pub(super) fn trigger(&mut self, entity: &Entity, feed: Option<&Feed>) -> Result<Vec<Step>, Error> {
+        let is_provisional = self.check_function_schedule(entity)?;
         let stored = self.stored(entity)?;
         let (old_feed, new_feed) = (
             stored.as_ref().and_then(|stored| stored.feed(&self.host.namespace)),
@@ -65,6 +66,8 @@ impl Planner<'_> {
         let Some((feed, action)) = feed.zip(new_feed) else { return Ok(steps) };
         // Not keyed with the caller's key: a colleague's deployment, or a new key, must not restart the feed.
         let digest = marker::digest(&self.host.own(&entity.name).to_string(), &(&feed.inputs, &feed.inherited));
+        // The first deployment after the host's upgrade then writes the feed again.
+        let digest = if is_provisional { marker::digest(&digest, &"provisional") } else { digest };
         if old_digest.as_deref() == Some(host::HIDDEN) {
             self.warnings.push(format!("feed {}: comparing it needs the role 'deployer'", entity.name));
             return Ok(steps);
@@ -121,6 +124,9 @@ impl Planner<'_> {
         if status["state"] == "suspended" {
             let reason = status["reason"]["message"].as_str().unwrap_or_default();
             self.warnings.push(format!("feed {trigger} is suspended: {reason}"));
+        }
+        if crate::feed::is_paused(status) {
+            self.warnings.push(super::schedules::stays_paused(trigger));
         }
         // A feed that has reached its end has a new date too, and must not start again.
         let is_changed = status["state"] != "disabled" && deployed_ms.is_some_and(|ms| status["dateChanged"] != ms);

@@ -24,6 +24,9 @@ impl Exporter<'_> {
     pub(super) fn triggers(&mut self) -> Result<(), Error> {
         for name in self.host.list("triggers")?.into_keys() {
             let Some(mut stored) = self.fetch(EntityKind::Trigger, &name)? else { continue };
+            if self.fold_schedule(&name, &stored)? {
+                continue;
+            }
             let (owner, mut trigger) = (format!("trigger {name}"), Mapping::default());
             let has_feed = match stored.feed(&self.host.namespace) {
                 Some(feed) => self.feed(&mut trigger, &name, &feed)?,
@@ -91,6 +94,7 @@ impl Exporter<'_> {
         if running.inputs.contains_key("maxTriggers") {
             self.warnings.push(format!("{owner}: the count towards maxTriggers starts at 0 again"));
         }
+        self.warnings.extend(running.is_paused.then(|| super::schedules::pause_warning(owner)));
         if running.is_stream {
             let certificates = "add any certificates that its inputs lack";
             self.warnings.push(format!("{owner}: the feed's position is not exported; {certificates}"));
@@ -107,6 +111,10 @@ impl Exporter<'_> {
 
     pub(super) fn rules(&mut self) -> Result<(), Error> {
         for name in self.host.list("rules")?.into_keys() {
+            // The `schedule` of its function stands for it.
+            if self.is_omitted("rules", &self.host.own(&name)) {
+                continue;
+            }
             let Some(mut stored) = self.fetch(EntityKind::Rule, &name)? else { continue };
             let Some((trigger, action)) = rule_target(&stored.trigger).zip(rule_target(&stored.action)) else {
                 self.omit(EntityKind::Rule, &name, "it names no trigger or no action");

@@ -1,14 +1,16 @@
 //! Actions and sequences.
 
-use protocol::annotations::{CONDUCTOR, FINAL, RAW_HTTP, SECRETS, WEB_EXPORT};
+use protocol::annotations::{CONDUCTOR, FINAL, RAW_HTTP, RETRY, SECRETS, WEB_EXPORT};
+use protocol::retry::RetryPolicy;
 use serde_json::{Map, Value, json};
 use whisp_client::build::PLAN_ANNOTATION;
 use whisp_plan::PlanSettings;
 
-use super::{Reader, overrides::Target};
+use super::{Reader, as_text, fields::Fields, overrides::Target};
 use crate::{
-    project::{Action, Entity, LIMITS, Limit, Reference, Spec, in_package},
-    yaml::{Entry, Node, plain_value},
+    app::settings::check_variable,
+    project::{Action, Entity, Input, Inputs, LIMITS, Limit, Reference, Spec, in_package},
+    yaml::{Content, Entry, Node, plain_value},
 };
 
 pub(super) const ACTION_KEYS: &[&str] = &[
@@ -21,6 +23,9 @@ pub(super) const ACTION_KEYS: &[&str] = &[
     "include",
     "exclude",
     "inputs",
+    "env",
+    "schedule",
+    "retries",
     "secrets",
     "build-secrets",
     "annotations",
@@ -67,9 +72,12 @@ impl Reader<'_> {
         self.namespace(fields.get("namespace"));
 
         let problems = self.reading.problems.len();
-        let parameters = self.inputs(fields.get("inputs"), &target);
+        let mut parameters = self.inputs(fields.get("inputs"), &target);
+        self.add_variables(&fields, &mut parameters);
+        self.add_schedule(&name, fields.entry("schedule"));
         let mut annotations = self.annotations(fields.get("annotations"), &target);
         self.secrets(fields.get("secrets"), &mut annotations);
+        self.retries(fields.get("retries"), &mut annotations);
         let build_secrets = self.build_secrets(fields.get("build-secrets"));
         if !build_secrets.is_empty() {
             let settings = PlanSettings { build_secrets, ..PlanSettings::default() };
@@ -83,6 +91,41 @@ impl Reader<'_> {
         let version = self.version(fields.get("version"));
         self.forgive_since(problems);
         self.add(Entity { parameters, annotations, version, ..Entity::new(name, &entry.at, Spec::Action(action)) });
+    }
+
+    /// Adds a function's `env` to its `parameters`. `--param` and an overriding input replace a value, as for any input.
+    fn add_variables(&mut self, fields: &Fields<'_>, parameters: &mut Inputs) {
+        let inputs = match fields.get("inputs").map(|node| &node.content) {
+            Some(Content::Map(entries)) => entries.as_slice(),
+            _ => &[],
+        };
+        let secrets = Self::items(fields.get("secrets"));
+        for Entry { key, at, value } in self.entries(fields.get("env"), "`env`") {
+            // Only an app has a port.
+            if let Some(cause) = check_variable(key).err().filter(|_| key != "PORT") {
+                self.error(at, cause);
+            } else if inputs.iter().any(|input| input.key == *key) {
+                self.error(at, format!("`{key}` is also among the function's `inputs`; remove one of the two"));
+            } else if secrets.iter().any(|secret| secret.text() == Some(key.as_str())) {
+                self.error(at, format!("`{key}` is also among the function's `secrets`; remove one of the two"));
+            }
+            let param = self.context.params.get_mut(key).map(|param| param.take());
+            let replacement = param.or_else(|| parameters.remove(key).map(|input| input.value));
+            if let Some(text) = replacement.map(as_text).or_else(|| self.string(Some(value))) {
+                parameters.insert(key.clone(), Input { value: Value::String(text), init: true });
+            }
+        }
+    }
+
+    /// Sets `max` in the annotation `retry`, which may give the backoff.
+    fn retries(&mut self, node: Option<&Node>, annotations: &mut Map<String, Value>) {
+        let expected = format!("a number of retries from 0 to {}", RetryPolicy::MAX_RETRIES);
+        let parse = |text: &str| text.parse::<u32>().ok().filter(|max| *max <= RetryPolicy::MAX_RETRIES);
+        let Some((node, max)) = node.zip(self.parsed(node, &expected, parse)) else { return };
+        match annotations.entry(RETRY).or_insert_with(|| json!({})) {
+            Value::Object(policy) if !policy.contains_key("max") => _ = policy.insert("max".to_owned(), max.into()),
+            _ => self.error(&node.at, "`retries` sets `max` of the annotation `retry`; remove one of the two"),
+        }
     }
 
     pub(super) fn sequence(&mut self, package: &str, entry: &Entry) {
@@ -145,8 +188,8 @@ impl Reader<'_> {
         let fields = self.fields(node, "`limits`", &LIMITS.each_ref().map(|kind| kind.key));
         let limits = LIMITS.iter().filter_map(|kind| {
             let node = fields.get(kind.key)?;
-            let unit = if kind.unit.is_empty() { String::new() } else { format!(" of{}, without the unit", kind.unit) };
-            let value = self.parsed(Some(node), &format!("a whole number{unit}"), |text| plain_value(text).as_u64())?;
+            let parse = |text: &str| plain_value(text).as_u64().or_else(|| kind.parse_with_unit(text));
+            let value = self.parsed(Some(node), kind.expected(), parse)?;
             Some(Limit { kind, value, at: node.at.clone() })
         });
         limits.collect()

@@ -27,7 +27,11 @@ fn check_names(entities: &[Entity], problems: &mut Vec<Problem>) {
     for entity in entities {
         if let Some(first) = seen.insert(&entity.name, entity) {
             let (name, kind, at) = (&entity.name, first.kind(), &first.at);
-            problems.push(entity.at.problem(format!("`{name}` is also the name of the {kind} at {at}; change one")));
+            let is_alarm = matches!(&entity.spec, Spec::Trigger(Some(feed)) if feed.action.name == "alarms/alarm");
+            let hint =
+                if is_alarm && kind == EntityKind::Action { ", or give the action a `schedule` instead" } else { "" };
+            problems
+                .push(entity.at.problem(format!("`{name}` is also the name of the {kind} at {at}; change one{hint}")));
         }
     }
     for entity in entities {

@@ -1,14 +1,47 @@
-//! The `schedules` of an app.
+//! The `schedule` of a function, and the `schedules` of an app.
 
+use protocol::EntityName;
 use whisp_client::commands::activation::time::parse_duration;
-use whisp_cron::{AppSchedule, MAX_SCHEDULES_PER_APP, ScheduleSettings};
+use whisp_cron::{AppSchedule, MAX_SCHEDULES_PER_APP, ScheduleSettings, check_cron};
 
 use super::Reader;
-use crate::yaml::{Entry, Node};
+use crate::{
+    function_schedule::{FunctionSchedule, rule_name},
+    yaml::{Content, Entry, Node, plain_value},
+};
 
 const SCHEDULE_KEYS: &[&str] = &["cron", "command", "timezone", "timeout", "retries"];
 
 impl Reader<'_> {
+    /// Adds the trigger and the rule for the `schedule` of `function`.
+    pub(super) fn add_schedule(&mut self, function: &str, entry: Option<&Entry>) {
+        let Some(entry) = entry else { return };
+        let Some(schedule) = self.function_schedule(entry) else { return };
+        if let Err(cause) = check_cron(&schedule.cron, schedule.timezone.as_deref()) {
+            return self.error(&entry.value.at, cause);
+        }
+        if EntityName::new(&rule_name(function)).is_err() {
+            return self
+                .error(&entry.at, "a scheduled function needs a name of up to 242 characters, with its package");
+        }
+        schedule.entities(function, &entry.at).into_iter().for_each(|entity| self.add(entity));
+    }
+
+    /// A pattern, a mapping, or `false`, with which a stage or a variable turns the schedule off.
+    fn function_schedule(&mut self, entry: &Entry) -> Option<FunctionSchedule> {
+        if matches!(entry.value.content, Content::Map(_)) {
+            let fields = self.fields(Some(&entry.value), "a function's schedule", &["cron", "timezone"]);
+            let cron = self.required(&fields, "cron", entry);
+            return Some(FunctionSchedule { timezone: self.string(fields.get("timezone")), cron: self.string(cron)? });
+        }
+        if entry.value.is_null() || entry.value.text().is_none() {
+            self.error(&entry.at, "expected one cron pattern such as `0 3 * * *`, or `false`");
+            return None;
+        }
+        let cron = self.string(Some(&entry.value)).filter(|text| plain_value(text).as_bool() != Some(false))?;
+        Some(FunctionSchedule { cron, timezone: None })
+    }
+
     pub(super) fn schedules(&mut self, node: Option<&Node>) -> Vec<AppSchedule> {
         let entries = self.entries(node, "`schedules`");
         if let Some(excess) = entries.get(MAX_SCHEDULES_PER_APP) {

@@ -28,6 +28,13 @@ impl Mapping {
         self.0.push((key.to_owned(), Item::Mapping(mapping)));
     }
 
+    pub fn nested_mut(&mut self, key: &str) -> Option<&mut Mapping> {
+        self.0.iter_mut().find_map(|(other, item)| match item {
+            Item::Mapping(mapping) if other.as_str() == key => Some(mapping),
+            _ => None,
+        })
+    }
+
     /// Adds `mapping` unless it is empty.
     pub fn section(&mut self, key: &str, mapping: Mapping) {
         if !mapping.0.is_empty() {
