@@ -7,6 +7,8 @@ mod apps;
 mod blobs;
 #[doc(hidden)]
 pub mod build;
+#[doc(hidden)]
+pub mod candidate;
 mod put;
 
 use bytes::Bytes;

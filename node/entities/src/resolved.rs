@@ -78,6 +78,9 @@ pub struct ResolvedAction {
     /// Set if a node has built the action.
     #[doc(hidden)]
     pub build: Option<Arc<BuildRecord>>,
+    /// The zip of the build's dependency layer, for a version that is checked before it is stored.
+    #[doc(hidden)]
+    pub unstored_layer: Option<Bytes>,
     /// The placement label, if it differs from the kind.
     #[doc(hidden)]
     pub built_label: Option<String>,
@@ -174,6 +177,7 @@ impl ResolvedAction {
             built_label: whisp_containers::kinds::labels::built_label(&action),
             requirements: NodeRequirements::of(&action, &parameters),
             ignores_port_variable: Default::default(),
+            unstored_layer: None,
             task: None,
             server_memory_mb: None,
             secrets: None,

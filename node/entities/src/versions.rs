@@ -1,7 +1,7 @@
 //! Earlier versions of actions. [`protocol::entity::history`] describes how they are stored.
 //!
 //! - `index`: edits of an action's history, as part of a transaction.
-//! - `history`: listing and deleting versions; `retention`: how many are kept.
+//! - `history`: listing and deleting versions; `retention`, `default_history`: how many are kept.
 //! - `rollback`, `canary`: the operations that return an earlier version to service, and `checks` for both.
 //! - `rollout`: ends the canary of an app's version that a client has had probed. [`crate::rollouts`] need no client.
 //! - `lookup`: which version an activation runs.
@@ -12,6 +12,7 @@
 mod assets;
 mod canary;
 mod checks;
+pub(crate) mod default_history;
 mod history;
 mod index;
 mod lookup;

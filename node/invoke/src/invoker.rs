@@ -9,6 +9,7 @@
 //! | `redrive`, `cancel` | accept a dead letter again, and list or stop active work |
 //! | `tasks`, `task_output` | submit, list and follow commands that run in apps |
 //! | `logs` | follow and search logs on all nodes |
+//! | `load_check` | initialize a function before it is stored |
 //! | `prefetch` | unpack new versions before their first call |
 //! | `purge` | flush or delete what this node holds of a namespace |
 //! | `serve`, `serve_streams` | run what peers forward |
@@ -24,6 +25,7 @@ mod fire;
 mod flows;
 mod idempotency;
 mod kinds;
+pub mod load_check;
 mod logs;
 mod memory;
 mod min_warm;

@@ -26,7 +26,7 @@ use whisp_entities::{EntityError, encryption::UnlockError, resolved::ResolvedAct
 use self::{call::call, init::initialize};
 pub(crate) use self::{
     end::{Ending, end, end_step},
-    init::warm_up,
+    init::{InitFailure, load, warm_up},
 };
 use crate::{
     activations::record::Times,

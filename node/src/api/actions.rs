@@ -115,22 +115,15 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
     shown(found, !with_code, permit).await
 }
 
-/// `PUT …/actions/[{package}/]{name}?overwrite=&canary=&rollout=&build=&stream=&noCache=&ifMatch=`: 200 the stored action ·
+/// `PUT …/actions/[{package}/]{name}?overwrite=&canary=&rollout=&build=&stream=&noCache=&checked=&ifMatch=`: 200 the stored action ·
 /// 400 · 403 · 404 no such package · 409 already exists, wrong entity type, no code during a canary, or
 /// a rollout or concurrent update · 413 · 429 too many builds.
 pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     let entities = &call.state.entities;
     entities.check_home(&call.caller.namespace, &name).await?;
     let body = body.json(&call.caller.namespace, MAX_BODY).await?;
-    let limits = entities.limits(&call.caller.namespace).await?;
-    let sizes = Sizes {
-        exec: entities.system_limits().exec,
-        parameters: limits.sizes.parameters,
-        annotations: entities.system_limits().parameters,
-    };
-    let overwrite = call.query.boolean("overwrite", false);
-    let decoding = entities.clone();
-    let (mut put, mut permit) = body.decode(move |body| decode(body, &decoding, sizes, overwrite)).await?;
+    let decode = decoder(call, call.query.boolean("overwrite", false)).await?;
+    let (mut put, mut permit) = body.decode(decode).await?;
     let (delivery, if_match) = (versions::delivery(call)?, collections::if_match(call)?);
     if let Some(scope) = entities.needs_build(&name, &mut put, call.query.boolean("build", false)?).await? {
         return Box::pin(builds::put(call, name, put, scope, delivery, if_match, permit)).await;
@@ -164,6 +157,20 @@ struct Sizes {
     exec: ByteSize,
     parameters: ByteSize,
     annotations: ByteSize,
+}
+
+/// [`decode`] with the caller's limits.
+pub(super) async fn decoder(
+    call: &Call,
+    overwrite: Result<bool, ApiError>,
+) -> Result<impl FnOnce(&ReadBody) -> Result<PutAction, ApiError> + use<>, ApiError> {
+    let entities = call.state.entities.clone();
+    let sizes = Sizes {
+        parameters: entities.limits(&call.caller.namespace).await?.sizes.parameters,
+        exec: entities.system_limits().exec,
+        annotations: entities.system_limits().parameters,
+    };
+    Ok(move |body: &ReadBody| decode(body, &entities, sizes, overwrite))
 }
 
 /// Validates the large members, their sizes, the query, then the rest. The order decides which error is reported.

@@ -1,5 +1,7 @@
 //! Builds: `PUT …/actions/{name}?build=true` and `GET …/builds`. Not in OpenWhisk.
 
+mod checked;
+pub(super) mod history;
 mod stream;
 
 use std::{future::pending, sync::Arc, time::Duration};
@@ -17,12 +19,14 @@ use whisp_entities::{
     actions::{
         PutAction,
         build::{BuildScope, CacheUse, FinishedBuild, PendingBuild},
+        candidate::Candidate,
     },
     precondition::IfMatch,
     rollouts::Delivery,
 };
 use whisp_invoke::sites::read_rules;
 
+use self::checked::CheckedBuilds;
 use super::{
     ApiState, actions, audit,
     body::{BodyBudget, BodyPermit, MAX_BODY, blocking},
@@ -40,8 +44,14 @@ static LARGE_READS: Semaphore = Semaphore::const_new(1);
 pub(crate) struct Builds {
     /// Or why the backend has none.
     pub builder: Result<Arc<Builder>, &'static str>,
+    /// Such a backend runs no code, so its checks would say nothing.
+    pub is_simulated: bool,
     pub key: DataKey,
+    pub checked: CheckedBuilds,
 }
+
+/// Receives the output of a build if its response is streamed.
+pub(super) type Listener = Option<mpsc::Sender<BuildEvent>>;
 
 /// `GET …/builds`: 200 whether this node builds · 403. Clients ask first, because other hosts ignore `build=true`.
 pub fn get(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError> {
@@ -56,9 +66,21 @@ pub fn get(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError
     };
     document["architecture"] = std::env::consts::ARCH.into();
     document["streams"] = true.into();
+    document["versionedSchedules"] = call.state.groups.has_level(FeatureLevel::INCARNATIONS).into();
     document["plans"] = true.into();
     document["toolchains"] = call.state.groups.has_level(FeatureLevel::OPERATIONS).into();
+    document["checks"] = call.state.services().is_ok_and(|services| !services.builds.is_simulated).into();
+    if let Ok(builder) = builder(call) {
+        let kinds = call.state.entities.cluster_kinds();
+        let built =
+            kinds.families().values().flatten().map(|kind| kind.kind.as_str()).filter(|kind| kinds.is_built(kind));
+        document["unbuildable"] = built.filter_map(|kind| Some((kind, builder.obstacle(kind)?))).collect();
+    }
     Ok(respond::ok(&document))
+}
+
+pub(super) fn can_build(call: &Call, kind: &str) -> bool {
+    builder(call).is_ok_and(|builder| builder.obstacle(kind).is_none())
 }
 
 /// Builds the code of `put` and stores the output. Beyond [`actions::put`]: 400 with `output` if the build fails · 429 ·
@@ -72,73 +94,121 @@ pub async fn put(
     if_match: Option<IfMatch>,
     body: Option<BodyPermit>,
 ) -> Result<HttpResponse, ApiError> {
-    let is_streamed = call.query.boolean("stream", false)?;
     let deployment = Deployment {
         state: call.state.clone(),
         bodies: call.bodies.clone(),
         transaction: call.transaction.clone(),
-        builder: Arc::clone(builder(call)?),
         name: name.clone(),
         delivery: delivery.clone(),
         if_match,
-        cache_use: if call.query.boolean("noCache", false)? { CacheUse::Replace } else { CacheUse::Reuse },
         is_static_only: call.query.boolean("staticOnly", false)?,
     };
-    let key = call.state.services()?.builds.key.clone();
-    let build = call.state.entities.check_build(name.clone(), put, scope, delivery, key).await?;
-    let queued = deployment.builder.enqueue(call.caller.namespace.as_str()).map_err(|error| refusal(&error))?;
+    let candidate = Candidate { name: name.clone(), package_parameters: None };
+    let build = Build::enqueue(call, candidate, put, scope, delivery).await?;
     // From here on the queue bounds the memory, and other requests need not wait for a build.
     drop(body);
-    if !is_streamed {
-        return Ok(deployment.run(build, queued, None).await);
-    }
     let package = name.path.package.as_ref().map(EntityName::as_str);
     let path: Vec<&str> = ["actions"].into_iter().chain(package).chain([name.name.as_str()]).collect();
     let actor = audit::actor(call, &path);
-    Ok(stream::respond(|listener| acting(actor, deployment.run(build, queued, Some(listener)))))
+    respond_with(call, |listener| acting(actor, deployment.run(build, listener))).await
 }
 
-/// The parts of a request that its build needs. A streamed build outlives the handler.
+/// The response of `work`, or with `stream=true` a [`stream`] that ends with it.
+pub(super) async fn respond_with<F>(call: &Call, work: impl FnOnce(Listener) -> F) -> Result<HttpResponse, ApiError>
+where
+    F: Future<Output = HttpResponse> + 'static,
+{
+    if call.query.boolean("stream", false)? {
+        return Ok(stream::respond(|listener| work(Some(listener))));
+    }
+    Ok(Box::pin(work(None)).await)
+}
+
+pub(super) async fn disconnected(listener: &Listener) {
+    match listener {
+        Some(listener) => listener.closed().await,
+        None => pending().await,
+    }
+}
+
+/// A valid request with its place in the queue. A streamed build outlives the handler.
+pub(super) struct Build {
+    state: Data<ApiState>,
+    transaction: TransactionId,
+    builder: Arc<Builder>,
+    name: FullyQualifiedName,
+    cache_use: CacheUse,
+    pending: PendingBuild,
+    queued: QueuedBuild,
+}
+
+impl Build {
+    pub async fn enqueue(
+        call: &Call,
+        candidate: Candidate,
+        put: PutAction,
+        scope: BuildScope,
+        delivery: Delivery,
+    ) -> Result<Self, ApiError> {
+        let (builder, builds) = (Arc::clone(builder(call)?), &call.state.services()?.builds);
+        let cache_use = if call.query.boolean("noCache", false)? { CacheUse::Replace } else { CacheUse::Reuse };
+        let name = candidate.name.clone();
+        let mut pending = call.state.entities.check_build(candidate, put, scope, delivery, builds.key.clone()).await?;
+        let queued = builder.enqueue(call.caller.namespace.as_str()).map_err(|error| refusal(&error))?;
+        if call.query.boolean("checked", false)? {
+            pending.checked = builds.checked.take(&name);
+        }
+        Ok(Self {
+            state: call.state.clone(),
+            transaction: call.transaction.clone(),
+            builder,
+            name,
+            cache_use,
+            pending,
+            queued,
+        })
+    }
+
+    /// Ends the build if `listener` goes away. An error is the request's response.
+    pub async fn run(self, listener: &Listener) -> Result<FinishedBuild, HttpResponse> {
+        let Self { state, transaction, builder, name, cache_use, pending, queued } = self;
+        let mut recording = history::Recording::start(&name, pending.log(listener.clone()));
+        let built = tokio::select! {
+            biased;
+            () = disconnected(listener) => {
+                tracing::info!(action = %name, "ended a build whose client disconnected");
+                recording.cancel(&state).await;
+                return Err(ApiError::unavailable("The client disconnected.").respond(&transaction));
+            }
+            built = state.entities.build(pending, &builder, queued, cache_use, &mut recording.log) => built,
+        };
+        // The check has recorded the same build.
+        if !built.as_ref().is_ok_and(|built| built.reuses_check) {
+            recording.finish(&state, built.as_ref().err()).await;
+        }
+        built.map_err(|error| failure(&error, &transaction))
+    }
+}
+
+/// The parts of a request that are needed to store the output of its build.
 struct Deployment {
     state: Data<ApiState>,
     bodies: Data<BodyBudget>,
     transaction: TransactionId,
-    builder: Arc<Builder>,
     name: FullyQualifiedName,
     delivery: Delivery,
     if_match: Option<IfMatch>,
-    cache_use: CacheUse,
     is_static_only: bool,
 }
 
 impl Deployment {
     /// If `listener` goes away, that ends the build, but not the storing of its output.
-    async fn run(
-        self,
-        build: PendingBuild,
-        queued: QueuedBuild,
-        listener: Option<mpsc::Sender<BuildEvent>>,
-    ) -> HttpResponse {
-        let disconnected = async {
-            match &listener {
-                Some(listener) => listener.closed().await,
-                None => pending().await,
-            }
-        };
-        let building = self.state.entities.build(build, &self.builder, queued, self.cache_use, listener.clone());
-        let built = tokio::select! {
-            biased;
-            () = disconnected => {
-                tracing::info!(action = %self.name, "ended a build whose client disconnected");
-                return ApiError::unavailable("The client disconnected.").respond(&self.transaction);
-            }
-            built = building => built,
-        };
-        match built {
+    async fn run(self, build: Build, listener: Listener) -> HttpResponse {
+        match build.run(&listener).await {
             Ok(built) => {
                 self.store(built, listener.as_ref()).await.unwrap_or_else(|error| error.respond(&self.transaction))
             }
-            Err(error) => self.failure(&error),
+            Err(response) => response,
         }
     }
 
@@ -162,12 +232,12 @@ impl Deployment {
         self.state.prefetch(&written.action).await;
         actions::shown(written, false, body).await
     }
+}
 
-    fn failure(&self, error: &BuildError) -> HttpResponse {
-        let BuildError::Failed { output, .. } = error else { return refusal(error).respond(&self.transaction) };
-        let body = json!({ "error": error.to_string(), "code": self.transaction, "output": output });
-        respond::json(error::status(error.code()), &body)
-    }
+fn failure(error: &BuildError, transaction: &TransactionId) -> HttpResponse {
+    let BuildError::Failed { output, .. } = error else { return refusal(error).respond(transaction) };
+    let body = json!({ "error": error.to_string(), "code": transaction, "output": output });
+    respond::json(error::status(error.code()), &body)
 }
 
 /// Returns the warnings about the site's rules. Runs before the output is stored, because a new app serves its files

@@ -86,7 +86,7 @@ struct WasRelayed;
 pub(super) fn targets(call: &Call, path: &[&str]) -> Option<Vec<NodeId>> {
     let is_deployment = matches!(
         (call.method(), path),
-        (&Method::PUT, ["actions" | "packages" | "rollouts", ..])
+        (&Method::PUT, ["actions" | "checks" | "packages" | "rollouts", ..])
             | (&Method::PUT | &Method::POST, ["versions", ..])
             | (&Method::GET, ["builds"])
     );
@@ -107,16 +107,27 @@ pub(super) fn targets(call: &Call, path: &[&str]) -> Option<Vec<NodeId>> {
 
 /// Tries the next of `targets` only if the request has certainly not arrived.
 pub(super) async fn forward(call: &Call, targets: &[NodeId], body: &mut Body) -> Result<HttpResponse, ApiError> {
-    let (request, peers) = (call.request(), call.state.groups.peers());
     let body = body.bytes(&call.caller.namespace, MAX_BODY).await?;
+    forward_bytes(call, targets, body.bytes.clone(), None).await
+}
+
+/// [`forward`] for a body that has been read. The peer also gets the header `flag`.
+pub(super) async fn forward_bytes(
+    call: &Call,
+    targets: &[NodeId],
+    body: Bytes,
+    flag: Option<&str>,
+) -> Result<HttpResponse, ApiError> {
+    let (request, peers) = (call.request(), call.state.groups.peers());
     let mut headers = end_to_end(request.headers());
+    headers.extend(flag.map(|name| (name.to_owned(), b"true".to_vec())));
     headers.push(("x-request-id".to_owned(), call.transaction.0.as_bytes().to_vec()));
     let relayed = RelayedRequest {
         method: request.method().to_string(),
         target: request.uri().path_and_query().map(ToString::to_string).unwrap_or_default(),
         headers,
         client: client_address(request),
-        body: body.bytes.clone(),
+        body,
     };
     for node in targets.iter().copied() {
         match peers.call(node, &relayed, RESPONSE_TIMEOUT).await {

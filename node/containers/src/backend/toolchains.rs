@@ -190,6 +190,15 @@ impl Toolchains {
         self.channel.is_some() && facts(tool).package.is_some()
     }
 
+    /// Why no build can get any version of `tool`, and the remedy.
+    pub(crate) fn obstacle(&self, tool: Tool) -> Option<String> {
+        let is_obtainable = self.host.of(tool).next().is_some()
+            || self.can_download(tool)
+            || self.store.installations().iter().any(|installation| installation.pin.tool == tool)
+            || self.store.in_use().iter().any(|pin| pin.tool == tool && !pin.packages.is_empty());
+        (!is_obtainable).then(|| format!("The node has no {}. {}", facts(tool).title, self.advice(tool)))
+    }
+
     /// A sentence that says how this node can get `tool`.
     pub fn advice(&self, tool: Tool) -> String {
         let facts = facts(tool);

@@ -82,7 +82,7 @@ pub(crate) enum PlannedCode {
 }
 
 /// A checked body of `PUT`.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct PutAction {
     pub overwrite: bool,
     pub content: ActionContent,

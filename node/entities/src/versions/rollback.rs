@@ -134,6 +134,7 @@ impl Entities {
             Some(count) => action.annotations.set(KEEP_VERSIONS, count.clone()),
             None => action.annotations.remove(KEEP_VERSIONS),
         }
+        super::default_history::inherit(&mut action, &current);
         let mut planned = plan_write(self.with_current_key(action), code, Some(id.revision))?;
         if matches!(planned.code, PlannedCode::New(..)) {
             return Err(EntityError::conflict("The version is too large to restore with encrypted parameters."));

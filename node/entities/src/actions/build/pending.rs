@@ -1,12 +1,14 @@
 //! Validates a `PUT` before its build, and collects what the build gets.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use protocol::{
     EntityName, FullyQualifiedName, Revision,
     built::BuildRecord,
     command::{Condition, MetaKey},
     document::Document,
-    entity::{Action, Entity, ExecBody, exec::CodeBody},
+    entity::{Action, ExecBody, Parameters, exec::CodeBody},
     identity::UserDeletion,
     level::FeatureLevel,
     messages,
@@ -19,7 +21,7 @@ use whisp_plan::PlanSettings;
 use super::BuildScope;
 use crate::{
     Entities, EntityError,
-    actions::{PutAction, put},
+    actions::{PutAction, candidate::Candidate, put},
     resolved::ResolvedAction,
     rollouts::Delivery,
 };
@@ -36,6 +38,8 @@ pub struct PendingBuild {
     /// The version that is replaced. Its record is empty if it was not built.
     pub(super) replaced: Option<(ResolvedAction, BuildRecord)>,
     pub(super) digests: BuildDigests,
+    /// A version that a check has built. Its output is reused if it had the same inputs.
+    pub checked: Option<Arc<ResolvedAction>>,
 }
 
 /// Makes digests that reveal nothing about secrets, and match those of no other namespace.
@@ -66,13 +70,14 @@ impl Entities {
     #[doc(hidden)]
     pub async fn check_build(
         &self,
-        name: FullyQualifiedName,
+        candidate: Candidate,
         mut put: PutAction,
         scope: BuildScope,
         delivery: Delivery,
         key: DataKey,
     ) -> Result<PendingBuild, EntityError> {
         self.check_disk_space()?;
+        let name = candidate.name.clone();
         let limits = self.limits(&name.path.namespace).await?;
         put::check_content(&put, &limits, &self.0.limits)?;
         self.up_to_date().await?;
@@ -86,26 +91,26 @@ impl Entities {
                 let record = BuildRecord::of(&action).unwrap_or_default();
                 (ResolvedAction::new(action, revision, replaced.inline_code.clone(), None, None), record)
             });
-            let trial = PutAction { content: put.content.clone(), settings: put.settings.clone(), ..put };
-            let trial = put::PutWithOutput { put: trial, output: None };
+            let trial = put::PutWithOutput { put: put.clone(), output: None };
             let action = entities.plan_put(name.clone(), trial, replaced, &delivery, None, &limits)?.action;
             entities.check_named_secrets(&action)?;
             let (Some(named), Some(code)) = (action.exec.code(), code_of(&mut put)) else {
                 return Err(EntityError::Internal("a build was planned without code".to_owned()));
             };
             let (source_sha256, source) = (named.sha256, Bytes::from(std::mem::take(&mut code.bytes)));
-            let mut request = entities.build_request(action, source, scope)?;
+            let mut request = entities.build_request(&action, source, scope)?;
+            request.variables.extend(entities.build_variables(action, candidate.inherited(entities)?)?);
             let secrets = entities.build_secrets(&name.path.namespace, &request.settings.build_secrets)?;
             request.variables.extend(secrets.clone());
             let secrets = secrets.into_iter().map(|(_, value)| value).collect();
             let digests = entities.build_digests(key, name.path.namespace.clone())?;
-            Ok(PendingBuild { name, put, request, source_sha256, secrets, replaced: previous, digests })
+            Ok(PendingBuild { name, put, request, source_sha256, secrets, replaced: previous, digests, checked: None })
         };
         self.reading(check).await
     }
 
-    fn build_request(&self, action: Action, source: Bytes, scope: BuildScope) -> Result<BuildRequest, EntityError> {
-        let mut settings = PlanSettings::of(&action).map_err(|refusal| EntityError::bad_request(refusal.0))?;
+    fn build_request(&self, action: &Action, source: Bytes, scope: BuildScope) -> Result<BuildRequest, EntityError> {
+        let mut settings = PlanSettings::of(action).map_err(|refusal| EntityError::bad_request(refusal.0))?;
         settings.for_old_nodes = !self.0.groups.has_level(FeatureLevel::OPERATIONS);
         let kind = action.exec.kind().to_owned();
         let form = match (scope, whisp_plan::source_file_name(&kind)) {
@@ -113,17 +118,22 @@ impl Entities {
             (BuildScope::Project, Some(name)) if settings.is_single_file => Some(SourceForm::File(name.to_owned())),
             (BuildScope::Project, _) => Some(SourceForm::Archive),
         };
-        let variables = self.build_variables(action)?.into_iter().collect();
-        Ok(BuildRequest { kind, source, form, settings, variables, previous_toolchains: Vec::new() })
+        Ok(BuildRequest {
+            kind,
+            source,
+            form,
+            settings,
+            variables: Default::default(),
+            previous_toolchains: Vec::new(),
+        })
     }
 
-    /// Those that the running code gets, without its secrets. Reads the action's package.
-    fn build_variables(&self, action: Action) -> Result<Vec<(String, String)>, EntityError> {
-        let package = action.fqn().package().map(|name| crate::Source::entity(&self.0.meta, &name)).transpose()?;
-        let inherited = match package.flatten() {
-            Some((_, Entity::Package(package))) => Some(package.parameters),
-            _ => None,
-        };
+    /// Those that the running code gets, without its secrets.
+    fn build_variables(
+        &self,
+        action: Action,
+        inherited: Option<Parameters>,
+    ) -> Result<Vec<(String, String)>, EntityError> {
         let resolved = ResolvedAction::new(action, Revision(0), None, inherited.as_ref(), None);
         resolved.run_env(&self.0.keyring, &[]).map_err(|error| EntityError::bad_request(error.to_string()))
     }

@@ -1,0 +1,106 @@
+//! The history that nobody has configured: that of apps, and of the functions that `whisp deploy` has written.
+
+use std::ops::ControlFlow;
+
+use protocol::{
+    EntityName, FullyQualifiedName,
+    command::{MetaOp, MetaTxn},
+    document::Table,
+    entity::{
+        Action,
+        history::{VersionId, archive_keys},
+    },
+};
+use serde_json::{Map, Value};
+
+use super::Versions;
+use crate::{Entities, EntityError, rollouts::is_app};
+
+/// The annotation of `whisp deploy`, and its member that asks for history.
+const MARKER: &str = "whisp-project";
+const HISTORY: &str = "history";
+
+pub(super) fn applies_to(action: &Action) -> bool {
+    is_app(action) || is_marked(action)
+}
+
+fn is_marked(action: &Action) -> bool {
+    marker(action).is_some_and(|marker| marker.get(HISTORY) == Some(&Value::Bool(true)))
+}
+
+fn marker(action: &Action) -> Option<Map<String, Value>> {
+    action.annotations.get(MARKER)?.read().ok()
+}
+
+/// Keeps history on when `restored`, which may be older than the marker, replaces `current`.
+pub(super) fn inherit(restored: &mut Action, current: &Action) {
+    if is_marked(current) && !is_marked(restored) {
+        let mut marker = marker(restored).or_else(|| marker(current)).unwrap_or_default();
+        marker.insert(HISTORY.to_owned(), true.into());
+        restored.annotations.set(MARKER, Value::Object(marker));
+    }
+}
+
+/// The earlier versions of a namespace's functions that yield to its quota.
+#[derive(Default)]
+pub(crate) struct ExpendableVersions {
+    functions: Vec<Versions>,
+    /// Oldest first, each with the index of its function.
+    versions: Vec<(VersionId, usize)>,
+}
+
+impl ExpendableVersions {
+    /// Leaves out the entity that is being `written`, whose own transaction edits its history. Blocks on the store.
+    pub fn read(entities: &Entities, written: &FullyQualifiedName) -> Result<Self, EntityError> {
+        let mut expendable = Self::default();
+        for name in actions_with_history(entities, &written.path.namespace)?.iter().filter(|name| *name != written) {
+            let function = match entities.with_versions(name, Ok) {
+                // The action has been deleted meanwhile.
+                Err(EntityError::Refused(..)) => continue,
+                read => read?,
+            };
+            let action = &function.current;
+            if is_app(action) || !is_marked(action) || entities.requested_versions(action).is_some() {
+                continue;
+            }
+            let (history, index) = (&function.edit.history, expendable.functions.len());
+            let unused = history.versions.iter().filter(|id| history.canary.is_none_or(|canary| canary.stable != **id));
+            expendable.versions.extend(unused.map(|id| (*id, index)));
+            expendable.functions.push(function);
+        }
+        expendable.versions.sort_by_key(|(id, _)| id.revision);
+        Ok(expendable)
+    }
+
+    /// The transactions that delete the fewest versions whose deletion `is_enough`. `None` if all of them are too few.
+    pub fn plan(self, is_enough: impl Fn(Vec<MetaOp>) -> bool) -> Option<Vec<MetaTxn>> {
+        let counts: Vec<usize> = (1..=self.versions.len()).collect();
+        let count = *counts.get(counts.partition_point(|count| !is_enough(self.deletions(*count))))?;
+        let mut transactions = Vec::new();
+        for (index, mut function) in self.functions.into_iter().enumerate() {
+            let mut own = self.versions[..count].iter().filter(|(_, owner)| *owner == index).peekable();
+            if own.peek().is_some() {
+                own.for_each(|(id, _)| function.edit.delete(*id));
+                transactions.push(function.into_txn());
+            }
+        }
+        Some(transactions)
+    }
+
+    fn deletions(&self, count: usize) -> Vec<MetaOp> {
+        let oldest = self.versions[..count].iter();
+        oldest
+            .flat_map(|(id, index)| archive_keys(&self.functions[*index].current.fqn(), id.revision))
+            .map(MetaOp::Delete)
+            .collect()
+    }
+}
+
+fn actions_with_history(entities: &Entities, namespace: &EntityName) -> Result<Vec<FullyQualifiedName>, EntityError> {
+    let mut names = Vec::new();
+    entities.0.meta.visit_documents(Table::ACTION_HISTORIES, &format!("{namespace}/"), &mut |key, _| {
+        names.extend(FullyQualifiedName::parse(&key).ok());
+        ControlFlow::Continue(())
+    })?;
+    Ok(names)
+}
