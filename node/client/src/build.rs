@@ -1,9 +1,11 @@
 //! Asks the host to install and compile an action's code, and shows the build's output.
 
+pub mod check;
 mod flags;
+mod imports;
 mod stream;
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 pub use protocol::built::ANNOTATION as BUILT_ANNOTATION;
@@ -27,6 +29,10 @@ pub struct BuildSupport {
     pub toolchains: bool,
     /// The node's processor, such as `x86_64`.
     pub architecture: Option<String>,
+    /// Whether it can initialize a function without storing it.
+    pub checks: bool,
+    /// The kinds that it lists but has no compiler for, each with the reason.
+    pub unbuildable: BTreeMap<String, String>,
 }
 
 impl BuildSupport {
@@ -106,6 +112,21 @@ impl BuildRequest {
         body: &impl Serialize,
         warnings: &mut Vec<String>,
     ) -> Result<Reply, Error> {
+        let sent = self.send(client, route, body, stream::Echo::Always, warnings)?;
+        if !sent.has_failed_installation {
+            return sent.reply.success();
+        }
+        put_unbuilt(client, route, body, &sent.reply.error(), warnings)
+    }
+
+    fn send(
+        &self,
+        client: &Client,
+        route: &Route,
+        body: &impl Serialize,
+        echo: stream::Echo,
+        warnings: &mut Vec<String>,
+    ) -> Result<Sent, Error> {
         // A node also builds unasked, as for a kind whose interpreter it must download.
         let mut building = route.clone().query("stream", true);
         let mut is_asked = self.builds() && !self.host_decides;
@@ -121,26 +142,39 @@ impl BuildRequest {
                 building = building.query(option, true);
             }
         }
-
-        let (reply, mut new_warnings) = stream::receive(client, client.start_put(&building, body)?)?;
-        new_warnings.retain(|warning| !self.shown_warnings.contains(warning));
+        let (reply, mut new_warnings) = stream::receive(client, client.start_put(&building, body)?, echo)?;
+        new_warnings.retain(|warning| !self.shown_warnings.contains(warning) && !warnings.contains(warning));
         if reply.is_success() {
             warnings.extend(new_warnings);
-            return Ok(reply);
+        } else {
+            // They may explain the failure.
+            new_warnings.iter().for_each(output::warning);
         }
-        // They may explain the failure.
-        new_warnings.iter().for_each(output::warning);
-        if !is_asked || self.is_required() || !matches!(reply.status, 400 | 429 | 503) {
-            return reply.success();
-        }
-        // If the request itself is at fault, this one fails too.
-        let stored = client.put(route, body)?;
-        let name = percent_encoding::percent_decode_str(route.path().rsplit('/').next().unwrap_or_default());
-        let (name, cause) = (name.decode_utf8_lossy(), reply.error());
-        warnings
-            .push(format!("{name} was stored without its dependencies, which each node will try to install. {cause}"));
-        Ok(stored)
+        let has_failed_installation = is_asked && !self.is_required() && matches!(reply.status, 400 | 429 | 503);
+        Ok(Sent { reply, has_failed_installation })
     }
+}
+
+struct Sent {
+    reply: Reply,
+    /// Whether the request may have failed only in a build that the code might do without.
+    has_failed_installation: bool,
+}
+
+/// Stores the code as it is, after its installation has failed for `cause`.
+fn put_unbuilt(
+    client: &Client,
+    route: &Route,
+    body: &impl Serialize,
+    cause: &Error,
+    warnings: &mut Vec<String>,
+) -> Result<Reply, Error> {
+    // If the request itself is at fault, this one fails too.
+    let stored = client.put(route, body)?;
+    let name = percent_encoding::percent_decode_str(route.path().rsplit('/').next().unwrap_or_default());
+    let name = name.decode_utf8_lossy();
+    warnings.push(format!("{name} was stored without its dependencies, which each node will try to install. {cause}"));
+    Ok(stored)
 }
 
 /// Whether the build with this value of [`BUILT_ANNOTATION`] did more than download the interpreter of a script.

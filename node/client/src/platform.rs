@@ -51,6 +51,12 @@ pub fn is_invoked_as(program: &OsStr, name: &str) -> bool {
     program.ends_with(name)
 }
 
+/// Whether this program was started under the name of one of OpenWhisk's tools, whose behaviour it then keeps.
+pub fn is_wsk() -> bool {
+    let program = std::env::args_os().next().unwrap_or_default();
+    is_invoked_as(&program, "wsk") || is_invoked_as(&program, "wskdeploy")
+}
+
 /// `path` as a node spells it: with slashes, and without the decomposed accents of the macOS Finder.
 pub fn slashed(path: &Path) -> String {
     let text = path.to_string_lossy().replace(MAIN_SEPARATOR, "/");

@@ -8,19 +8,25 @@
 //! | `app_variables` | Keeps the variables that an app has besides those of the manifest |
 //! | `builds` | Plans plain actions with their builds |
 //! | `removal` | Plans deletions |
+//! | `apply` | Executes a plan, after `load_checks` has initialized its functions |
+//! | `restore`, `interruption` | Undo a deployment that has failed or was interrupted |
 //! | `step`, `report` | The requests of a change, and how changes are shown |
 
 mod apis;
 mod app_variables;
+mod apply;
 mod apps;
 mod builds;
 mod check;
 pub(crate) mod command;
 mod compare;
 mod ingress;
+mod interruption;
+mod load_checks;
 mod plan;
 mod removal;
 mod report;
+mod restore;
 mod runtimes;
 mod schedules;
 mod step;
@@ -30,8 +36,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use whisp_client::Client;
 
+pub(crate) use self::apply::Safety;
 pub use self::report::{Change, Endpoint, Operation, Report};
-use self::{plan::Planner, removal::Selection, report::ChangeLine, step::Step};
+use self::{
+    apply::Execution, interruption::Interruption, plan::Planner, removal::Selection, report::ChangeLine, step::Step,
+};
 use crate::{
     Error, Problem, Project,
     app::hosts::Hosts,
@@ -43,13 +52,18 @@ use crate::{
 /// Deploys a project repeatedly, for a caller that is the only one to change the project's entities.
 pub struct Deployer {
     client: Client,
+    safety: Safety,
     /// What earlier calls deployed. The value is the entity's serialization, or `None` after a failed call.
     deployed: BTreeMap<Id, Option<Vec<u8>>>,
 }
 
 impl Deployer {
     pub fn new(client: Client) -> Self {
-        Self { client, deployed: BTreeMap::new() }
+        Self::with_safety(client, Safety::None)
+    }
+
+    pub(crate) fn with_safety(client: Client, safety: Safety) -> Self {
+        Self { client, safety, deployed: BTreeMap::new() }
     }
 
     /// Writes what differs from the host, and deletes what earlier calls deployed and `project` no longer has. Entities
@@ -86,12 +100,20 @@ impl Deployer {
         let plan = Plan::deployment(
             host,
             project,
-            &Options { removal, force: false, no_cache: false, strict: false, unchanged: &unchanged },
+            &Options {
+                removal,
+                force: false,
+                no_cache: false,
+                strict: false,
+                safety: self.safety,
+                unchanged: &unchanged,
+            },
         )?;
         self.deployed.extend(current.keys().filter(|id| !unchanged.contains(*id)).map(|id| (id.clone(), None)));
-        let mut report = plan.apply(host, &mut |step: &Step| on_change(&step.change, step.lines()))?;
+        let mut on_step = |step: &Step| on_change(&step.change, step.lines());
+        let mut report = Execution::new(host, plan, &Interruption::default(), &mut on_step).run(project)?;
         self.deployed = current;
-        report.urls = endpoints(host, project)?;
+        report.urls.splice(0..0, endpoints(host, project)?);
         Ok(report)
     }
 }
@@ -105,12 +127,14 @@ struct Options<'a> {
     no_cache: bool,
     /// Refuse an old runtime instead of replacing it.
     strict: bool,
+    safety: Safety,
     /// Entities that are known to be as the project declares them.
     unchanged: &'a BTreeSet<Id>,
 }
 
 #[derive(Default)]
 struct Plan {
+    safety: Safety,
     steps: Vec<Step>,
     unchanged: usize,
     /// Like `unchanged`, but a trigger and its feed count separately, as they do when they change.
@@ -124,10 +148,12 @@ impl Plan {
     fn deployment(host: &Host, project: &Project, options: &Options<'_>) -> Result<Self, Error> {
         let removal = options.removal.map(|selection| removal::plan(host, project, selection)).transpose()?;
         let mut removal = removal.unwrap_or_default();
+        schedules::add_removals(host, project, &mut removal)?;
         let mut planner = Planner::new(host, project, options.force);
         planner.no_cache = options.no_cache;
+        planner.keeps_history = options.safety == Safety::Checked;
         planner.check(&removal.steps.iter().map(Step::id).collect(), options.strict)?;
-        let mut plan = Self::default();
+        let mut plan = Self { safety: options.safety, ..Self::default() };
         for entity in &project.entities {
             let steps = if options.unchanged.contains(&entity.id()) { Vec::new() } else { planner.steps(entity)? };
             plan.unchanged += usize::from(steps.is_empty());
@@ -147,28 +173,12 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The report of a dry run.
+    /// Its URLs are those of the webhooks that have been written.
     fn describe(self) -> Report {
+        let webhook = |step: &Step| Some(Endpoint { name: step.change.name.clone(), url: step.webhook_url.clone()? });
+        let urls = self.steps.iter().filter_map(webhook).collect();
         let changes = self.steps.into_iter().map(|step| step.change).collect();
-        Report { changes, unchanged: self.unchanged, urls: Vec::new(), warnings: self.warnings }
-    }
-
-    /// Stops at the first failure. Planning again continues from there.
-    fn apply(mut self, host: &Host, on_step: &mut dyn FnMut(&Step)) -> Result<Report, Error> {
-        let total = self.steps.len();
-        for (index, step) in self.steps.iter_mut().enumerate() {
-            step.run(host, &mut self.warnings).map_err(|error| {
-                let change = &step.change;
-                error.context(format_args!(
-                    "stopped after {index} of {total} changes, unable to {} {} {}",
-                    change.operation.verb(),
-                    step.noun(),
-                    change.name
-                ))
-            })?;
-            on_step(step);
-        }
-        Ok(self.describe())
+        Report { changes, unchanged: self.unchanged, urls, warnings: self.warnings }
     }
 }
 

@@ -170,7 +170,7 @@ pub(crate) struct Version {
     pub revision: u64,
     /// The percentage of invocations that it receives.
     pub weight: u8,
-    stable: bool,
+    pub stable: bool,
 }
 
 /// An API of the gateway.
@@ -245,14 +245,17 @@ impl Host {
 
     /// The canary of `action`. `None` also on a host without versions: OpenWhisk, or Whisp below feature level 2.
     pub fn canary(&self, action: &Name) -> Result<Option<Canary>, Error> {
-        let mut versions = match self.client.get_as::<Vec<Version>>(&route("versions", action)) {
-            Ok(versions) => versions.into_iter(),
-            Err(error) if matches!(error.status(), Some(400 | 403..=405)) => return Ok(None),
-            Err(error) => return Err(error.context(format_args!("cannot read the versions of {action}"))),
-        };
-        // The current version comes first.
+        let mut versions = self.versions(action)?.into_iter();
         let (candidate, stable) = (versions.next(), versions.find(|version| version.stable));
         Ok(candidate.zip(stable).map(|(candidate, stable)| Canary { candidate, stable }))
+    }
+
+    /// The versions of `action`, beginning with the current one. Empty on a host without versions.
+    pub fn versions(&self, action: &Name) -> Result<Vec<Version>, Error> {
+        match self.client.get_as(&route("versions", action)) {
+            Err(error) if matches!(error.status(), Some(400 | 403..=405)) => Ok(Vec::new()),
+            read => read.map_err(|error| error.context(format_args!("cannot read the versions of {action}"))),
+        }
     }
 
     /// The summaries of a collection, by relative name.

@@ -35,6 +35,9 @@ pub(crate) struct Marker {
     /// The `dateChanged` of the built-in feed that `digest` describes. Another date means a manual change.
     #[serde(rename = "feedChanged", skip_serializing_if = "Option::is_none")]
     pub feed_changed: Option<u64>,
+    /// Asks the host to keep a function's earlier versions, as far as the quota allows.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub history: bool,
 }
 
 impl Marker {

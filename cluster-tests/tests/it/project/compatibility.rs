@@ -89,7 +89,7 @@ fn a_dry_run_finds_the_actions_that_the_host_would_refuse() {
             .expect(400);
     }
     user.write("manifest.yaml", manifest("code: '#!/bin/sh', runtime: rust", 0, 50));
-    user.ok(&["deploy"]);
+    user.ok(&["deploy", "--no-check"]);
 }
 
 #[test]

@@ -54,7 +54,7 @@ project:
               order: {method: post, response: json}
 "#;
 
-fn write_project(user: &mut ClientCommand) {
+pub(super) fn write_project(user: &mut ClientCommand) {
     user.set_variable("SECRET", "s3cr3t-value");
     user.write("manifest.yaml", MANIFEST);
     user.write("order.js", "function main(a) { return a }");
@@ -62,7 +62,7 @@ fn write_project(user: &mut ClientCommand) {
     user.write("script.sh", "#!/bin/sh\necho {}\n");
 }
 
-fn edit(user: &ClientCommand, from: &str, to: &str) {
+pub(super) fn edit(user: &ClientCommand, from: &str, to: &str) {
     let manifest = std::fs::read_to_string(user.home().join("manifest.yaml")).unwrap();
     assert!(manifest.contains(from), "{from}");
     user.write("manifest.yaml", manifest.replace(from, to));
@@ -267,9 +267,13 @@ fn a_feed_restarts_only_when_its_inputs_change() {
     );
     let url = |api: &Api| read_feed(api, "webhook/receive", "hook")["config"]["url"].as_str().unwrap().to_owned();
     let cron = |api: &Api| read_feed(api, "alarms/alarm", "tick")["config"]["cron"].clone();
-    let first_url = url(&api);
+    assert_eq!((snapshot(&api), api.get("/feeds").expect(200)), (json!({}), json!([])));
 
-    edit(&user, "wrong", "0 0 1 jan *");
+    edit(&user, "wrong", "0 0 1 feb *");
+    let (printed, first_url) = (user.ok(&["deploy"]), url(&api));
+    assert!(printed.contains(&format!("  hook  {first_url}")), "{printed}");
+
+    edit(&user, "feb", "jan");
     edit(&user, "note: a", "note: b");
     assert_eq!(changes(&user, &["deploy"]), ["update trigger hook (annotation note)", "update feed tick (restart)"]);
     assert_eq!((url(&api), cron(&api)), (first_url, json!("0 0 1 jan *")));

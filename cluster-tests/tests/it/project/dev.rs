@@ -41,6 +41,14 @@ fn every_kind_of_save_is_deployed_and_mistakes_can_be_fixed() {
         assert_eq!(dev.greet("Ada"), format!("Hello, Ada{mark}"));
     }
 
+    println!("a syntax error");
+    let working = developer.read("actions/greet.js");
+    developer.save("actions/greet.js", "function main( {");
+    assert!(dev.process.wait_for("Waiting for a fix").contains("SyntaxError"));
+    assert_eq!(dev.greet("Ada"), "Hello, Ada.");
+    developer.save("actions/greet.js", &working);
+    dev.deployed();
+
     println!("an action whose folder does not exist yet, in a manifest with a BOM, CRLF and another namespace");
     let extended =
         format!("{manifest}        count:\n          function: lib/count\n          runtime: nodejs:default\n");

@@ -2,6 +2,7 @@
 
 mod build;
 mod canary;
+mod check;
 mod get;
 mod history;
 mod invoke;

@@ -68,6 +68,20 @@ impl Claim {
 pub(crate) struct Hosts(Vec<Claim>);
 
 impl Hosts {
+    /// Returns those of `names` that `app` has claimed since to what they were.
+    pub fn restore(&self, host: &Host, app: &str, names: &[String]) -> Result<(), Error> {
+        let current = Self::read(host)?;
+        let mut claimed = names.iter().filter(|name| current.of(app).any(|claim| claim.is(name)));
+        claimed.try_for_each(|name| self.undo_claim(host, name).map(drop))
+    }
+
+    fn undo_claim(&self, host: &Host, name: &str) -> Result<Value, Error> {
+        match self.0.iter().find(|claim| claim.is(name)) {
+            Some(earlier) => claim(host, name, &earlier.action),
+            None => release(host, name),
+        }
+    }
+
     /// # Errors
     /// Also if the host has no apps.
     pub fn read(host: &Host) -> Result<Self, Error> {
@@ -154,11 +168,7 @@ pub(crate) fn claim_for<T>(
     let is_refused = |error: &Error| !(is_reserved && error.status() == Some(409));
     if matches!(&deployed, Err(RolloutError::Failed(error)) if is_refused(error)) {
         for name in claimed {
-            let undone = match before.0.iter().find(|claim| claim.is(name)) {
-                Some(earlier) => claim(host, name, &earlier.action),
-                None => release(host, name),
-            };
-            undone.err().into_iter().for_each(output::warning);
+            before.undo_claim(host, name).err().into_iter().for_each(output::warning);
         }
     }
     let deployed = deployed?;

@@ -29,8 +29,10 @@ impl Planner<'_> {
         self.force = force;
         let Some(mut step) = step else { return Ok(None) };
         step.change.details.extend(is_rebuilt.then(|| "build".to_owned()));
-        if build.is_required() || build.no_cache {
-            self.check_build(entity, &build, &BuildSupport::of(&self.host.client)?);
+        if build.builds() || build.is_required() {
+            let support = BuildSupport::of(&self.host.client)?;
+            self.check_build(entity, &build, &support);
+            self.check_compiler(entity, &support);
         }
         let with_build = |request| match request {
             Request::Put(route, body) => Request::Build(route, body, build.clone()),
@@ -43,6 +45,15 @@ impl Planner<'_> {
     pub(super) fn check_build(&mut self, entity: &Entity, build: &BuildRequest, support: &BuildSupport) {
         if let Some(reason) = support.refusal(build) {
             self.problems.push(entity.at.problem(format!("`{}` needs a build. {reason}", entity.name)));
+        }
+    }
+
+    fn check_compiler(&mut self, entity: &Entity, support: &BuildSupport) {
+        let Spec::Action(action) = &entity.spec else { return };
+        let kind = self.runtimes.resolve(&action.kind);
+        if let Some(reason) = support.unbuildable.get(kind) {
+            self.problems
+                .push(action.kind_at.problem(format!("the host cannot build source code for `{kind}`. {reason}")));
         }
     }
 

@@ -7,7 +7,11 @@ use serde_json::json;
 use whisp_client::{Connection, output};
 
 use super::{
-    Operation, Options, Plan, Report, endpoints, namespace_problems,
+    Operation, Options, Plan, Report, Safety,
+    apply::Execution,
+    endpoints,
+    interruption::Interruption,
+    namespace_problems,
     removal::{self, Selection},
     report::ChangeLine,
     step::Step,
@@ -47,6 +51,9 @@ pub struct DeployArguments {
     /// Install and build every app and action again, even if nothing has changed
     #[arg(long)]
     no_cache: bool,
+    /// Store functions without first checking that they load
+    #[arg(long)]
+    no_check: bool,
     /// Refuse an old runtime that the host lacks, instead of using its language's default
     #[arg(long)]
     strict: bool,
@@ -54,7 +61,9 @@ pub struct DeployArguments {
     common: UndeployArguments,
 }
 
-pub(crate) fn deploy(DeployArguments { prune, force, no_cache, strict, common }: DeployArguments) -> Result<(), Error> {
+pub(crate) fn deploy(
+    DeployArguments { prune, force, no_cache, no_check, strict, common }: DeployArguments,
+) -> Result<(), Error> {
     let Reading { project, mut problems, .. } = common.files.read(Purpose::Deploy, &mut Vec::new())?;
     let name = project.declared_name.as_deref();
     if prune && name.is_none() {
@@ -63,7 +72,8 @@ pub(crate) fn deploy(DeployArguments { prune, force, no_cache, strict, common }:
     }
     // An invalid manifest has gaps, which would look like entities to prune.
     let removal = name.filter(|_| prune && problems.is_empty()).map(Selection::Abandoned);
-    let options = Options { removal, force, no_cache, strict, unchanged: &BTreeSet::new() };
+    let safety = Safety::of_command(no_check);
+    let options = Options { removal, force, no_cache, strict, safety, unchanged: &BTreeSet::new() };
     let is_applied = !common.dry_run && problems.is_empty();
     let apps: Vec<&Entity> = project.entities.iter().filter(|entity| is_applied && entity.app().is_some()).collect();
     let mut has_rollouts = false;
@@ -74,13 +84,19 @@ pub(crate) fn deploy(DeployArguments { prune, force, no_cache, strict, common }:
         }
         Plan::deployment(host, &project, &options)
     })?;
-    if has_rollouts {
+    let interruption = Interruption::default();
+    // The host completes or undoes a rollout without this command.
+    let is_one_rollout = has_rollouts && matches!(plan.steps.as_slice(), [only] if only.is_app);
+    if is_applied && safety != Safety::None && !is_one_rollout {
+        interruption.listen()?;
+    } else if has_rollouts {
         rollout::explain_interruption(if let [only] = apps.as_slice() { &only.name } else { "NAME" });
     }
     let summary = Summary::of(&plan);
-    let mut report = common.execute(&host, plan)?;
+    let mut report = common.execute(&host, &project, plan, &interruption)?;
+    interruption.end();
     if !common.dry_run {
-        report.urls = endpoints(&host, &project)?;
+        report.urls.splice(0..0, endpoints(&host, &project)?);
     }
     for app in apps.iter().filter(|app| has_rollouts && report.changes.iter().any(|change| change.name == app.name)) {
         processes::note_stopped_workers(&host, &app.name, &processes::of(&app.annotations));
@@ -103,10 +119,14 @@ pub(crate) fn deploy(DeployArguments { prune, force, no_cache, strict, common }:
 pub(crate) fn undeploy(arguments: UndeployArguments) -> Result<(), Error> {
     let Reading { mut project, problems, .. } = arguments.files.read(Purpose::Undeploy, &mut Vec::new())?;
     project.warnings.clear();
-    let plan = |host: &Host| Ok(removal::plan(host, &project, Selection::Declared)?);
+    let plan = |host: &Host| {
+        let mut plan = removal::plan(host, &project, Selection::Declared)?;
+        super::schedules::add_removals(host, &project, &mut plan)?;
+        Ok(plan)
+    };
     let (host, plan) = arguments.prepare(&project, problems, plan)?;
     let summary = Summary::of(&plan);
-    let report = arguments.execute(&host, plan)?;
+    let report = arguments.execute(&host, &project, plan, &Interruption::default())?;
     arguments.print(&host, &project, report, &summary, &[])
 }
 
@@ -130,6 +150,7 @@ impl UndeployArguments {
         mut problems: Vec<Problem>,
         plan: impl FnOnce(&Host) -> Result<Plan, Error>,
     ) -> Result<(Host, Plan), Error> {
+        project.stage.select(&self.connection)?;
         if let Some(file) = project.deployment_file.as_ref().filter(|_| !self.connection.json) {
             output::stderr_line(&one_line(&format!("using the deployment file {file}")));
         }
@@ -145,19 +166,26 @@ impl UndeployArguments {
         }
     }
 
-    fn execute(&self, host: &Host, plan: Plan) -> Result<Report, Error> {
+    fn execute(
+        &self,
+        host: &Host,
+        project: &Project,
+        plan: Plan,
+        interruption: &Interruption,
+    ) -> Result<Report, Error> {
         // Shown first, because a failed change ends the command.
         plan.warnings.iter().for_each(output::warning);
         let shown = plan.warnings.len();
         if self.dry_run {
             return Ok(plan.describe());
         }
-        let report = plan.apply(host, &mut |step: &Step| {
+        let mut print = |step: &Step| {
             // A closed pipe must not leave the deployment half done. The summary reports other failures to write.
             if !self.connection.json {
                 let _ = step.lines().iter().try_for_each(|line| output::line(&line.to_string()));
             }
-        })?;
+        };
+        let report = Execution::new(host, plan, interruption, &mut print).run(project)?;
         report.warnings.iter().skip(shown).for_each(output::warning);
         Ok(report)
     }

@@ -52,6 +52,15 @@ pub(super) fn inputs(declared: &Inputs, marker: &Marker, stored: &Stored, inheri
     details
 }
 
+/// Whether the `details` from [`inputs`] may include an input that is or was an environment variable.
+pub(super) fn has_variable(details: &[String], declared: &Inputs, stored: &Stored) -> bool {
+    let declared = declared.iter().filter(|(_, input)| input.init).map(|(key, _)| key);
+    let mut variables = declared.chain(stored.parameters.iter().filter(|stored| stored.init).map(|stored| &stored.key));
+    variables.any(|key| {
+        details.iter().any(|detail| detail == "inputs" || detail.strip_prefix("input ") == Some(key.as_str()))
+    })
+}
+
 /// `None` for a ciphertext.
 fn has_value(stored: &Parameter, declared: &Value) -> Option<bool> {
     match stored.encryption.as_deref() {

@@ -18,7 +18,7 @@ use crate::{
     EntityKind, Problem, Project,
     host::{self, Api, Host, Lookup, Parameter, Stored},
     marker::{self, MARKER, Marker},
-    project::{Action, DEFAULT_PACKAGE, Entity, Id, Reference, Spec, split_package},
+    project::{Action, DEFAULT_PACKAGE, Entity, Id, Inputs, Reference, Spec, split_package},
 };
 
 /// Reads from the host, and never writes to it.
@@ -28,6 +28,8 @@ pub(super) struct Planner<'a> {
     pub declared: HashMap<Id, &'a Entity>,
     pub force: bool,
     pub no_cache: bool,
+    /// Whether the functions that are written get the default history.
+    pub keeps_history: bool,
     pub runtimes: Runtimes,
     pub apis: Option<BTreeMap<String, Api>>,
     /// The built-in feeds, by trigger.
@@ -49,6 +51,7 @@ impl<'a> Planner<'a> {
             declared,
             force,
             no_cache: false,
+            keeps_history: false,
             runtimes,
             apis: None,
             feeds: None,
@@ -102,7 +105,10 @@ impl<'a> Planner<'a> {
         details.extend((stored.provider() != provider).then(|| "location".to_owned()));
         details.extend((stored.publish != public && provider.is_none()).then(|| "public".to_owned()));
         details.extend(self.replaced_metadata(entity, &entity.annotations, &stored));
-        Ok(self.step(entity, Some(details), vec![self.put(entity, body)]))
+        let changes_variables = compare::has_variable(&details, &entity.parameters, &stored);
+        let Some(mut step) = self.step(entity, Some(details), vec![self.put(entity, body)]) else { return Ok(None) };
+        step.changes_variables = changes_variables;
+        Ok(Some(step))
     }
 
     /// The parameters of `package` that [`Self::stored`] shows on its actions and bindings.
@@ -122,7 +128,10 @@ impl<'a> Planner<'a> {
 
     /// `stored` is the outcome of [`Self::stored_action`].
     pub fn action_step(&mut self, entity: &Entity, stored: Option<&(Stored, Stored)>) -> Option<Step> {
-        let marker = self.action_marker(entity);
+        // Turning history off would delete it, which an unchecked deployment must not do.
+        let has_history = stored.is_some_and(|(stored, _)| Marker::read(stored.annotation_map().get(MARKER)).history);
+        let history = entity.app().is_none() && (self.keeps_history || has_history);
+        let marker = Marker { history, ..self.action_marker(entity) };
         let Some((stored, package)) = stored else {
             let body = self.action_body(entity, &entity.annotations, &marker);
             return self.step(entity, None, vec![self.put(entity, body)]);
@@ -284,15 +293,24 @@ impl<'a> Planner<'a> {
 pub(super) fn body(entity: &Entity, annotations: &Map<String, Value>, marker: &Marker) -> Value {
     let mut annotations = annotations.clone();
     marker.write(MARKER, &mut annotations);
+    if let Spec::Action(Action { source: Some(path), app: None, .. }) = &entity.spec
+        && let Some(name) = whisp_client::source::trace_name(path)
+    {
+        annotations.entry(protocol::annotations::SOURCE_FILE).or_insert_with(|| name.into());
+    }
     let annotations: Value =
         annotations.into_iter().map(|(key, value)| json!({ "key": key, "value": value })).collect();
-    let parameters = entity.parameters.iter().map(|(key, input)| match input.init {
-        true => json!({ "key": key, "value": input.value, "init": true }),
-        false => json!({ "key": key, "value": input.value }),
-    });
-    let mut body = json!({ "annotations": annotations, "parameters": parameters.collect::<Value>() });
+    let mut body = json!({ "annotations": annotations, "parameters": parameters(&entity.parameters) });
     if let Some(version) = &entity.version {
         body["version"] = json!(version);
     }
     body
+}
+
+pub(super) fn parameters(inputs: &Inputs) -> Value {
+    let pairs = inputs.iter().map(|(key, input)| match input.init {
+        true => json!({ "key": key, "value": input.value, "init": true }),
+        false => json!({ "key": key, "value": input.value }),
+    });
+    pairs.collect()
 }

@@ -14,7 +14,7 @@ pub struct Report {
     pub changes: Vec<Change>,
     /// The number of declared entities that needed no change.
     pub unchanged: usize,
-    /// The URLs of web actions, apps and routes.
+    /// The URLs of web actions, apps and routes, and of the webhooks that were written.
     pub urls: Vec<Endpoint>,
     pub warnings: Vec<String>,
 }

@@ -13,7 +13,7 @@ use whisp_client::{
     output, secrets,
 };
 
-use super::watch::Watch;
+use super::{arguments::Arguments, watch::Watch};
 use crate::{Deployer, Error, Project, Report, app::ingress, host::Host};
 
 /// Ends the reloading of a manifest whose list of files never settles.
@@ -85,12 +85,12 @@ struct Retry {
 }
 
 impl<T: Target> Session<T> {
-    pub fn new(host: Host, target: T, watch: Watch) -> Self {
+    pub fn new(host: Host, target: T, arguments: &Arguments) -> Self {
         Self {
-            deployer: Deployer::new(host.client.clone()),
+            deployer: Deployer::with_safety(host.client.clone(), arguments.safety()),
             host,
             target,
-            watch,
+            watch: arguments.watch(),
             paths: Vec::new(),
             shown: Vec::new(),
             is_broken: false,

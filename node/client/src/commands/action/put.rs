@@ -4,7 +4,7 @@ use std::path::Path;
 
 use protocol::annotations::{FINAL, RAW_HTTP, REQUIRE_WHISK_AUTH, SECRETS, WEB_EXPORT};
 
-use super::{build, parameters};
+use super::{build, check::CheckFlags, parameters};
 use crate::{
     Collection, Connection, Error, Name,
     annotations::Annotated,
@@ -56,6 +56,8 @@ pub struct Put {
     #[command(flatten)]
     build: BuildFlags,
     #[command(flatten)]
+    checking: CheckFlags,
+    #[command(flatten)]
     annotations: Assignments<Annotations>,
     /// Serve the action over HTTP without a key; raw passes the request body unparsed
     #[arg(long, value_name = "MODE", ignore_case = true)]
@@ -63,14 +65,14 @@ pub struct Put {
     /// Require this secret in the X-Require-Whisk-Auth header; true generates one, false removes it
     #[arg(long, value_name = "SECRET", allow_hyphen_values = true)]
     web_secure: Option<String>,
-    /// Time limit in milliseconds
-    #[arg(short, long, value_name = "MS")]
+    /// Time limit, such as 30s; a bare number is in milliseconds
+    #[arg(short, long, value_name = "DURATION", value_parser = crate::units::milliseconds)]
     timeout: Option<u32>,
-    /// Memory limit in megabytes
-    #[arg(short, long, value_name = "MB")]
+    /// Memory limit, such as 1GB; a bare number is in megabytes
+    #[arg(short, long, value_name = "SIZE", value_parser = crate::units::megabytes)]
     memory: Option<u32>,
-    /// Log limit in megabytes
-    #[arg(short, long, value_name = "MB")]
+    /// Log limit, such as 5MB; a bare number is in megabytes
+    #[arg(short, long, value_name = "SIZE", value_parser = crate::units::megabytes)]
     logsize: Option<u32>,
     /// Activations that one container runs at a time
     #[arg(short, long, value_name = "N")]
@@ -129,6 +131,10 @@ impl Put {
             annotations.extend(flags.map(|(key, value)| (key.to_owned(), raw(value))));
         }
         let path = self.source.as_deref().filter(|_| !self.copy).map(Path::new);
+        let names_source = !self.sequence && crate::commands::property::program() != "wsk";
+        if let Some(name) = path.and_then(source::trace_name).filter(|_| names_source) {
+            annotations.entry(protocol::annotations::SOURCE_FILE.to_owned()).or_insert_with(|| raw(name));
+        }
         let mut request = build::request(&definition, &annotations, path);
         if request.is_none() && !self.build.is_empty() {
             return Err(Error::Usage(
@@ -169,10 +175,7 @@ impl Put {
             route = route.query("canary", weight);
         }
         let mut warnings = Vec::new();
-        let stored = match request {
-            Some(request) => request.put(&target.client, &route, &definition, &mut warnings),
-            None => target.client.put(&route, &definition),
-        };
+        let stored = self.checking.put(&target, &route, &definition, request.as_ref(), &mut warnings);
         warnings.extend(removal.filter(|_| stored.is_ok()));
         warnings.iter().for_each(output::warning);
         target.done(write.verb(), &stored.map_err(target.unable(write.verb()))?)
@@ -204,15 +207,11 @@ impl Put {
             (Some(kind), ..) => (kind.as_str(), None),
             (None, Some(image), _) => ("blackbox", Some(image)),
             (None, None, Some(kind)) => (kind, None),
-            (None, None, None) => {
-                return Err(Error::Usage(format!(
-                    "Unable to tell the kind of '{}'; add --kind, such as --kind nodejs:default. An executable needs \
-                     --kind go:default if it loops over stdin and writes results to descriptor 3, or --native if it \
-                     runs once per activation and prints its result",
-                    path.unwrap_or(Path::new("")).display()
-                )));
-            }
+            (None, None, None) => return Err(source::advice::unknown_kind(path.unwrap_or(Path::new("")))),
         };
+        if let Some(advice) = path.filter(|_| kind.starts_with("python")).and_then(source::advice::python_entry) {
+            output::warning(advice);
+        }
         let code = code.map(|code| code.text);
         Ok(Exec { kind: kind.to_owned(), code, image, main: self.main.clone(), ..Exec::default() })
     }

@@ -23,6 +23,8 @@ use crate::{
     host::Host,
 };
 
+const INSTALL_LIBRARIES: &str = "to get the stock libraries on this node, restart with `whisp dev --install-libraries`";
+
 pub(super) struct LocalTarget<'a> {
     node: &'a mut Node,
     files: &'a ProjectFiles,
@@ -52,13 +54,15 @@ impl Target for LocalTarget<'_> {
             output::warning(error);
         }
         apps::adapt(project);
-        let (mut changed, mut lines) = (Vec::<String>::new(), Vec::<String>::new());
-        let report = deployer.deploy_to(host, project, &mut |change, shown| {
+        let (mut changed, mut printed) = (Vec::<String>::new(), Ok(()));
+        let report = deployer.deploy_to(host, project, &mut |change, lines| {
             changed.push(change.name.clone());
-            lines.extend(shown.iter().map(ToString::to_string));
+            printed = lines.iter().try_for_each(|line| output::line(&output::clean(&line.to_string())));
         });
-        // Changes are reported even if a later one failed.
-        lines.iter().try_for_each(|line| output::line(&output::clean(line)))?;
+        printed?;
+        if report.as_ref().is_err_and(|error| error.to_string().contains(libraries::MISSING)) {
+            output::warning(INSTALL_LIBRARIES);
+        }
         if let Some(inspector) = &mut self.inspector
             && changed.iter().any(|name| inspector.depends_on(name))
         {
@@ -79,7 +83,7 @@ impl Target for LocalTarget<'_> {
         live.print(activation)?;
         let mut texts = activation.logs.iter().map(String::as_str).chain([result]);
         if !activation.response.success && texts.any(|text| text.contains(libraries::MISSING)) {
-            output::warning("to get the stock libraries on this node, restart with `whisp dev --install-libraries`");
+            output::warning(INSTALL_LIBRARIES);
         }
         Ok(())
     }

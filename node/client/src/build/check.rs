@@ -1,0 +1,182 @@
+//! Has the host build and initialize a function before it is stored.
+
+use serde::{Deserialize, Serialize};
+use whisp_plan::BuildNeed;
+
+use super::{BuildRequest, BuildSupport, imports, put_unbuilt, stream::Echo, zip_tree};
+use crate::{Client, Error, Name, Reply, Route, output};
+
+/// How a node's log says that the installation at a container's first start has failed.
+const NOT_INSTALLED: &str = " not installed: ";
+const SHOWN_LINES: usize = 30;
+const NEEDS_PACKAGES: &str = "the code needs packages that cannot be installed";
+
+#[derive(Debug, Deserialize)]
+#[serde(tag = "outcome", rename_all = "lowercase")]
+pub enum Outcome {
+    Loaded { output: Vec<String> },
+    Failed(LoadFailure),
+    Busy,
+    Skipped { reason: String },
+}
+
+impl Outcome {
+    /// Why the host could not tell, as a sentence.
+    pub fn skip_reason(&self) -> Option<&str> {
+        match self {
+            Self::Busy => Some("The node has no room for another container."),
+            Self::Skipped { reason } => Some(reason),
+            Self::Loaded { .. } | Self::Failed(_) => None,
+        }
+    }
+
+    fn of(reply: Reply) -> Result<Self, Error> {
+        match reply.status {
+            // An older node behind the same address answers 403 or 404, and a proxy may give up. If the request itself
+            // is at fault, its `PUT` fails too.
+            403..=405 | 429 | 502..=504 => Ok(Self::Skipped { reason: reply.error().to_string() }),
+            _ => reply.success()?.json(),
+        }
+    }
+}
+
+#[derive(Debug, Deserialize)]
+pub struct LoadFailure {
+    reason: String,
+    output: Vec<String>,
+}
+
+impl LoadFailure {
+    /// The reason and the last output, indented and without control characters.
+    pub fn lines(&self) -> Vec<String> {
+        let is_repeated = |line: &str| self.reason.contains(line.trim_start_matches("Error during initialization: "));
+        let output: Vec<&str> = self
+            .output
+            .iter()
+            .map(String::as_str)
+            .filter(|line| !is_repeated(line) && !is_runtime_frame(line))
+            .collect();
+        let lines = self.reason.lines().chain(output[output.len().saturating_sub(SHOWN_LINES)..].iter().copied());
+        lines.map(|line| format!("  {}", output::clean(line))).collect()
+    }
+
+    /// The reason on one line.
+    pub fn summary(&self) -> String {
+        self.reason.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    /// Whether the code itself is known to be wrong, whatever its inputs and the services that it uses.
+    pub fn is_in_source(&self) -> bool {
+        const SIGNS: &[&str] = &[
+            "ReferenceError",
+            "NameError",
+            "cannot import name",
+            "Action entrypoint",
+            "SyntaxError",
+            "IndentationError",
+            "TabError",
+            "No module named",
+            "Cannot find module",
+            "Cannot find package",
+        ];
+        // `JSON.parse` throws a SyntaxError too.
+        let mut lines = self.output.iter().chain([&self.reason]).filter(|line| !line.contains("JSON"));
+        lines.any(|line| SIGNS.iter().any(|sign| line.contains(sign)))
+    }
+}
+
+/// Whether `line` is a stack frame of Node.js or of the launcher.
+fn is_runtime_frame(line: &str) -> bool {
+    let Some(frame) = line.trim_start().strip_prefix("at ") else { return false };
+    let place = frame.rsplit([' ', '(']).next().unwrap_or(frame);
+    place.starts_with("node:") || place.starts_with("/whisp/")
+}
+
+/// What a check means for the `PUT` that follows it.
+#[derive(Debug, Default)]
+pub enum Preparation {
+    /// No check has built the code.
+    #[default]
+    None,
+    /// The host has the output, if there was anything to build. These are the build's warnings.
+    Built(Vec<String>),
+    /// The installation failed with this error, and the code does without it.
+    Unbuilt(Error),
+}
+
+/// A `PUT` of a function.
+pub struct FunctionUpdate<'a, B> {
+    pub client: &'a Client,
+    pub name: &'a Name,
+    pub body: &'a B,
+    /// The body's `exec.code`.
+    pub code: Option<&'a str>,
+    pub build: &'a BuildRequest,
+    /// Whether a check waits for room on a busy node.
+    pub waits: bool,
+}
+
+impl<B: Serialize> FunctionUpdate<'_, B> {
+    /// Builds and initializes the function on a host with [`BuildSupport::checks`].
+    ///
+    /// # Errors
+    /// If the host refuses the body, or a build fails that the code needs.
+    pub fn check(&self) -> Result<(Outcome, Preparation), Error> {
+        let mut warnings = Vec::new();
+        let sent = self.build.send(self.client, &self.check_route(), self.body, Echo::Always, &mut warnings)?;
+        if sent.has_failed_installation && sent.reply.status == 400 {
+            return Ok((self.check_unbuilt(&sent.reply)?, Preparation::Unbuilt(sent.reply.error())));
+        }
+        let preparation = if sent.reply.is_success() { Preparation::Built(warnings) } else { Preparation::None };
+        Ok((Outcome::of(sent.reply)?, preparation))
+    }
+
+    /// Like [`BuildRequest::put`], but fails if the code needs packages that cannot be installed.
+    pub fn store(&self, route: &Route, preparation: &Preparation, warnings: &mut Vec<String>) -> Result<Reply, Error> {
+        let Self { client, body, build, .. } = *self;
+        let sent = match preparation {
+            Preparation::None => build.send(client, route, body, Echo::Always, warnings)?,
+            Preparation::Built(of_check) => {
+                warnings.extend_from_slice(of_check);
+                build.send(client, &route.clone().query("checked", true), body, Echo::OnFailure, warnings)?
+            }
+            Preparation::Unbuilt(cause) => return put_unbuilt(client, route, body, cause, warnings),
+        };
+        if !sent.has_failed_installation {
+            return sent.reply.success();
+        }
+        if BuildSupport::of(client)?.checks {
+            self.check_unbuilt(&sent.reply)?;
+        }
+        put_unbuilt(client, route, body, &sent.reply.error(), warnings)
+    }
+
+    /// Finds out whether the code does without the installation whose `failure` this is. A bundle may list packages
+    /// that it contains, and the node may have others as stock libraries.
+    fn check_unbuilt(&self, failure: &Reply) -> Result<Outcome, Error> {
+        let as_it_is = BuildRequest::new(BuildNeed::Nothing);
+        let sent = as_it_is.send(self.client, &self.check_route(), self.body, Echo::OnFailure, &mut Vec::new())?;
+        let outcome = Outcome::of(sent.reply)?;
+        let imports = self.code.and_then(zip_tree).map(|tree| imports::of_listed_packages(&tree)).unwrap_or_default();
+        let needed = match &outcome {
+            Outcome::Failed(load) => {
+                load.lines().iter().for_each(|line| output::stderr_line(line));
+                return Err(failure.error().context(NEEDS_PACKAGES));
+            }
+            // The initialization has not reached the imports inside functions.
+            Outcome::Loaded { output } if output.iter().any(|line| line.contains(NOT_INSTALLED)) => {
+                imports.iter().find(|import| import.is_nested)
+            }
+            Outcome::Busy | Outcome::Skipped { .. } if failure.status == 400 => imports.first(),
+            _ => None,
+        };
+        let Some(imports::Import { file, package, .. }) = needed else { return Ok(outcome) };
+        Err(failure.error().context(output::clean(&format!("{NEEDS_PACKAGES} ({file} imports {package})"))))
+    }
+
+    fn check_route(&self) -> Route {
+        let Name { namespace, package, entity } = self.name;
+        let segments = ["namespaces", namespace.as_str(), "checks"].into_iter().chain(package.as_deref());
+        Route::new(segments).join(entity).query("wait", self.waits)
+    }
+}

@@ -1,0 +1,66 @@
+//! `--check` and `--no-check` of `whisp action create` and `update`.
+
+use whisp_plan::BuildNeed;
+
+use crate::{
+    Error, Reply, Route,
+    build::{
+        BuildRequest, BuildSupport,
+        check::{FunctionUpdate, Outcome, Preparation},
+    },
+    commands::entity::{Definition, Target},
+    output, platform,
+};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct CheckFlags {
+    /// Initialize the function first, without calling it, and store it only if it loads
+    #[arg(long, conflicts_with_all = ["no_check", "sequence"])]
+    check: bool,
+    /// Store the function even if packages that it needs cannot be installed
+    #[arg(long)]
+    no_check: bool,
+}
+
+impl CheckFlags {
+    /// Sends `body` to `route`. `build` is `None` without code.
+    pub fn put(
+        &self,
+        target: &Target,
+        route: &Route,
+        body: &Definition,
+        build: Option<&BuildRequest>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Reply, Error> {
+        let client = &target.client;
+        let build = match build {
+            None if !self.check => return client.put(route, body),
+            Some(build) if self.no_check || platform::is_wsk() && !self.check => {
+                return build.put(client, route, body, warnings);
+            }
+            _ => build.cloned().unwrap_or_else(|| BuildRequest::new(BuildNeed::Nothing)),
+        };
+        let code = body.exec.as_ref().and_then(|exec| exec.code.as_deref());
+        let update = FunctionUpdate { client, name: &target.name, body, code, build: &build, waits: true };
+        let preparation = if self.check { check(&update)? } else { Preparation::None };
+        update.store(route, &preparation, warnings)
+    }
+}
+
+fn check(update: &FunctionUpdate<'_, Definition>) -> Result<Preparation, Error> {
+    if !BuildSupport::of(update.client)?.checks {
+        output::warning(
+            "the function is not checked, because the host is older than Whisp 0.5 or only simulates containers",
+        );
+        return Ok(Preparation::None);
+    }
+    let (outcome, preparation) = update.check()?;
+    if let Outcome::Failed(failure) = &outcome {
+        failure.lines().iter().for_each(|line| output::stderr_line(line));
+        return Err(Error::Failed("the function cannot load, so nothing was stored".to_owned()));
+    }
+    if let Some(reason) = outcome.skip_reason() {
+        output::warning(format_args!("the function is not checked. {reason}"));
+    }
+    Ok(preparation)
+}

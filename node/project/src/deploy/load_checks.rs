@@ -1,0 +1,311 @@
+//! Has the host build and initialize the functions that a plan changes, before anything is replaced.
+
+use std::{collections::BTreeSet, thread};
+
+use protocol::annotations::{EXEC, PROVIDE_API_KEY};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use whisp_client::{
+    Route,
+    build::{
+        BuildRequest, BuildSupport,
+        check::{FunctionUpdate, LoadFailure, Outcome, Preparation},
+    },
+    output,
+};
+use whisp_plan::BuildNeed;
+
+use super::{
+    Operation,
+    plan::parameters,
+    step::{Request, Step},
+};
+use crate::{
+    EntityKind, Error, Project,
+    app::is_app,
+    host::Host,
+    project::{Entity, Inputs, Spec, split_package},
+};
+
+/// More would take containers from the functions that serve.
+const CONCURRENT_CHECKS: usize = 2;
+/// Fewer functions are checked one at a time.
+const MIN_FOR_CONCURRENCY: usize = 8;
+
+pub(super) struct LoadChecks<'a> {
+    host: &'a Host,
+    project: &'a Project,
+    /// Cleared once the node has been busy, so that a deployment waits for it only once.
+    waits: bool,
+    /// The functions whose check has ended without a failure.
+    passed: BTreeSet<String>,
+    pub warnings: Vec<String>,
+}
+
+/// A function or app that would not work after the deployment.
+pub(super) struct Failure {
+    pub name: String,
+    pub lines: Vec<String>,
+    /// Whether its initialization may have called something that the deployment has yet to create.
+    pub may_need_new_entities: bool,
+}
+
+/// A function as the deployment would leave it.
+struct Function<'a> {
+    name: String,
+    is_new: bool,
+    /// `None` if only its package changes.
+    body: Option<&'a Value>,
+    build: BuildRequest,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct CheckBody<'a> {
+    #[serde(flatten)]
+    action: Option<&'a Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    package_parameters: Option<Value>,
+}
+
+#[derive(Deserialize)]
+struct AppTrials {
+    apps: Vec<AppTrial>,
+}
+
+#[derive(Deserialize)]
+struct AppTrial {
+    name: String,
+    outcome: String,
+    cause: Option<String>,
+    output: Vec<String>,
+}
+
+impl<'a> Function<'a> {
+    fn stored(name: &str) -> Self {
+        Self { name: name.to_owned(), is_new: false, body: None, build: BuildRequest::new(BuildNeed::Nothing) }
+    }
+
+    fn written_by(step: &'a Step) -> Option<Self> {
+        let (body, build) =
+            match step.requests.first().filter(|_| step.change.entity == EntityKind::Action && !step.is_app)? {
+                Request::Build(_, body, build) => (body, build.clone()),
+                Request::Put(_, body) => (body, BuildRequest::new(BuildNeed::Nothing)),
+                _ => return None,
+            };
+        // An action may be an app by its annotation alone.
+        let is_app = body["annotations"].as_array()?.iter().any(|it| it["key"] == protocol::app::ANNOTATION);
+        let is_new = step.change.operation == Operation::Create;
+        (!is_app).then(|| Self { name: step.change.name.clone(), is_new, body: Some(body), build })
+    }
+}
+
+impl<'a> LoadChecks<'a> {
+    /// `None` if `steps` need no check, or the host has none.
+    pub fn of(host: &'a Host, project: &'a Project, steps: &[Step]) -> Result<Option<Self>, Error> {
+        let is_needed = steps.iter().any(|step| Function::written_by(step).is_some() || changes_package_inputs(step));
+        let is_possible = is_needed && has_checks(host)?;
+        Ok(is_possible.then(|| Self { host, project, waits: true, passed: BTreeSet::new(), warnings: Vec::new() }))
+    }
+
+    /// Checks what has not passed yet, and gives each step the outcome of its build.
+    ///
+    /// # Errors
+    /// If a build fails, or the host refuses a function.
+    pub fn run(&mut self, steps: &mut [Step]) -> Result<Vec<Failure>, whisp_client::Error> {
+        let mut functions: Vec<Function<'_>> = steps.iter().filter_map(Function::written_by).collect();
+        let mut failures = Vec::new();
+        for package in steps.iter().filter(|step| changes_package_inputs(step)) {
+            let (apps, others) = self.unwritten_actions(&package.change.name, steps)?;
+            if !apps.is_empty() {
+                failures.extend(self.try_apps(&package.change.name, steps)?);
+            }
+            if package.changes_variables {
+                functions.extend(others.iter().map(|name| Function::stored(name)));
+            }
+        }
+        self.pass_concurrently(&functions);
+        functions.retain(|function| !self.passed.contains(&function.name));
+
+        let mut preparations = Vec::new();
+        for function in functions {
+            let name = function.name.clone();
+            let verb = if function.is_new { "create" } else { "update" };
+            let checked =
+                self.check(&function).map_err(|error| error.context(format_args!("unable to {verb} action {name}")));
+            match checked? {
+                Ok(preparation) => preparations.push((name, preparation)),
+                Err(failure) => {
+                    let may_need_new_entities = !failure.is_in_source() && self.can_call_new_entities(&name, steps);
+                    failures.push(Failure { name, lines: failure.lines(), may_need_new_entities });
+                }
+            }
+        }
+        for (name, preparation) in preparations {
+            if let Some(step) = steps.iter_mut().find(|step| step.is_for_action(&name)) {
+                step.preparation = Some(preparation);
+            }
+            self.passed.insert(name);
+        }
+        Ok(failures)
+    }
+
+    /// Saves time on the functions without a build. Any outcome but success is left to [`Self::check`], because it may
+    /// be due to the competition.
+    fn pass_concurrently(&mut self, functions: &[Function<'_>]) {
+        let plain: Vec<&Function<'_>> =
+            functions.iter().filter(|it| !it.build.builds() && !self.passed.contains(&it.name)).collect();
+        if plain.len() < MIN_FOR_CONCURRENCY {
+            return;
+        }
+        let loads = |function: &Function<'_>| {
+            matches!(self.send(function, self.package_inputs(&function.name), false), Ok((Outcome::Loaded { .. }, _)))
+        };
+        let pass = |share: &[&Function<'_>]| -> Vec<String> {
+            share.iter().take_while(|function| loads(function)).map(|function| function.name.clone()).collect()
+        };
+        let passed: Vec<String> = thread::scope(|scope| {
+            let shares = plain.chunks(plain.len().div_ceil(CONCURRENT_CHECKS));
+            let threads: Vec<_> = shares.map(|share| scope.spawn(move || pass(share))).collect();
+            threads.into_iter().flat_map(|thread| thread.join().unwrap_or_default()).collect()
+        });
+        self.passed.extend(passed);
+    }
+
+    /// The inner error stops the deployment.
+    fn check(&mut self, function: &Function<'_>) -> Result<Result<Preparation, LoadFailure>, whisp_client::Error> {
+        let name = &function.name;
+        let (outcome, preparation) = match self.send(function, self.package_inputs(name), self.waits) {
+            // The deployment does not write it, so it may well have a kind or a secret that is gone.
+            Err(error) if function.body.is_none() && error.status().is_some() => {
+                (Outcome::Skipped { reason: error.to_string() }, Preparation::None)
+            }
+            sent => sent?,
+        };
+        self.waits &= !matches!(outcome, Outcome::Busy);
+        if let Some(reason) = outcome.skip_reason() {
+            self.warnings.push(format!("{name} is not checked. {reason}"));
+        }
+        let Outcome::Failed(failure) = outcome else { return Ok(Ok(preparation)) };
+        let Some(excuse) = self.excuse(function, &failure) else { return Ok(Err(failure)) };
+        self.warnings.push(format!("{name} cannot load, {excuse}. {}", failure.summary()));
+        Ok(Ok(preparation))
+    }
+
+    /// Why the deployment breaks nothing despite the `failure`. The function's callers may supply its variables, or a
+    /// service that it connects to may be down.
+    fn excuse(&self, function: &Function<'_>, failure: &LoadFailure) -> Option<String> {
+        if function.body.is_some() && failure.is_in_source() {
+            return None;
+        }
+        if !function.is_new {
+            let (stored, _) = self.send(&Function::stored(&function.name), None, self.waits).ok()?;
+            return matches!(stored, Outcome::Failed(_))
+                .then(|| "but neither can the version that is in service".to_owned());
+        }
+        let package = split_package(&function.name).0;
+        let binds_package =
+            |entity: &&Entity| matches!(&entity.spec, Spec::Binding(provider) if provider.name == package);
+        let working = self.project.entities.iter().filter(binds_package).find(|binding| {
+            let mut inputs = self.package_inputs(&function.name).cloned().unwrap_or_default();
+            inputs.extend(binding.parameters.clone());
+            matches!(self.send(function, Some(&inputs), self.waits), Ok((Outcome::Loaded { .. }, _)))
+        });
+        working.map(|binding| format!("except through the binding {}", binding.name))
+    }
+
+    /// Without `package_inputs`, the stored ones apply.
+    fn send(
+        &self,
+        function: &Function<'_>,
+        package_inputs: Option<&Inputs>,
+        waits: bool,
+    ) -> Result<(Outcome, Preparation), whisp_client::Error> {
+        let body = &CheckBody { action: function.body, package_parameters: package_inputs.map(parameters) };
+        let code = function.body.and_then(|body| body["exec"]["code"].as_str());
+        let name = &self.host.own(&function.name);
+        FunctionUpdate { client: &self.host.client, name, body, code, build: &function.build, waits }.check()
+    }
+
+    /// The stored apps and functions of `package` that no step replaces or deletes.
+    fn unwritten_actions(
+        &self,
+        package: &str,
+        steps: &[Step],
+    ) -> Result<(Vec<String>, Vec<String>), whisp_client::Error> {
+        let mut actions = self.host.list("actions")?;
+        actions.retain(|name, stored| {
+            split_package(name).0 == package
+                && stored.annotation_map().get(EXEC).is_none_or(|kind| kind != "sequence")
+                && !steps.iter().any(|step| step.is_for_action(name) && step.replaces_entity())
+        });
+        Ok(actions.keys().cloned().partition(|name| is_app(&actions[name])))
+    }
+
+    /// Starts the apps of `package` with its new inputs, except those whose rollouts will.
+    fn try_apps(&mut self, package: &str, steps: &[Step]) -> Result<Vec<Failure>, whisp_client::Error> {
+        let replaced = steps.iter().filter(|step| step.is_app && step.replaces_entity());
+        let except: Vec<&String> = replaced.map(|step| &step.change.name).collect();
+        let inputs = self.declared(EntityKind::Package, package).map(|package| parameters(&package.parameters));
+        let body = json!({ "package": { "name": package, "parameters": inputs }, "except": except });
+        let trials: AppTrials = match self.host.client.post(&Route::new(["namespaces", "_", "app-trials"]), &body) {
+            Err(error) if error.status().is_some() => {
+                self.warnings.push(format!("the apps of {package} are not checked with its new inputs. {error}"));
+                return Ok(Vec::new());
+            }
+            reply => reply?.json()?,
+        };
+        let mut failures = Vec::new();
+        for AppTrial { name, outcome, cause, output: lines } in trials.apps {
+            if outcome == "failed" {
+                let lines = cause.iter().chain(&lines).map(|line| format!("  {}", output::clean(line))).collect();
+                failures.push(Failure { name, lines, may_need_new_entities: false });
+            } else if outcome != "passed" {
+                self.warnings.push(format!("{name} is not checked. {}", cause.unwrap_or_default()));
+            }
+        }
+        Ok(failures)
+    }
+
+    /// Any function can reach apps and web actions. Other actions need the API key.
+    fn can_call_new_entities(&self, function: &str, steps: &[Step]) -> bool {
+        let declared = |name: &str| self.declared(EntityKind::Action, name);
+        let has_key =
+            declared(function).is_some_and(|it| it.annotations.get(PROVIDE_API_KEY) == Some(&Value::Bool(true)));
+        let mut new =
+            steps.iter().filter(|step| step.change.operation == Operation::Create && !step.is_for_action(function));
+        new.any(|step| declared(&step.change.name).is_some_and(|action| has_key || step.is_app || action.is_web()))
+    }
+
+    fn package_inputs(&self, function: &str) -> Option<&'a Inputs> {
+        self.declared(EntityKind::Package, split_package(function).0).map(|package| &package.parameters)
+    }
+
+    fn declared(&self, kind: EntityKind, name: &str) -> Option<&'a Entity> {
+        self.project.entities.iter().find(|entity| entity.kind() == kind && entity.name == name)
+    }
+}
+
+fn has_checks(host: &Host) -> Result<bool, whisp_client::Error> {
+    match BuildSupport::of(&host.client) {
+        // A proxy in front of OpenWhisk may forbid the routes that it does not know.
+        Err(error) if error.status() == Some(403) => Ok(false),
+        support => Ok(support?.checks),
+    }
+}
+
+fn changes_package_inputs(step: &Step) -> bool {
+    step.change.entity == EntityKind::Package && step.change.details.iter().any(|detail| detail.starts_with("input"))
+}
+
+/// `consequence` says what has become of the deployment.
+pub(super) fn refusal(failures: &[Failure], consequence: &str) -> Error {
+    let names: Vec<&str> = failures.iter().map(|failure| failure.name.as_str()).collect();
+    let mut lines = vec![format!("{} cannot load, so {consequence}", names.join(", "))];
+    for failure in failures {
+        lines.extend((failures.len() > 1).then(|| format!("{}:", failure.name)));
+        lines.extend_from_slice(&failure.lines);
+    }
+    lines.push("--no-check skips this check.".to_owned());
+    Error::Failed(lines.join("\n"))
+}
