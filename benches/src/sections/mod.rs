@@ -8,6 +8,7 @@ mod apps;
 mod baseline;
 mod batch;
 mod build_memory;
+mod checked_deploy;
 pub(crate) mod cluster;
 mod cold;
 mod compute;
@@ -131,6 +132,8 @@ pub enum Question {
     WakeFrameworks,
     /// Disk space after 50 one-line deployments, against one; downloads packages, so runs only if named
     Redeploy,
+    /// A checked deployment of 50 functions, against an unchecked one and their cold starts; runs only if named
+    CheckedDeploy,
     /// CPU time per retry while 9,000 others wait, against none
     Retries,
     /// Idle CPU time after one write among 100,000 actions, against an empty node
@@ -243,6 +246,7 @@ impl Question {
             Question::BuildMemory => build_memory::measure(bench).await,
             Question::Deploy => deploy::measure(bench).await,
             Question::FirstCall => first_call::measure(bench).await,
+            Question::CheckedDeploy => checked_deploy::measure(bench).await,
             Question::Redeploy => redeploy::measure(bench).await,
             Question::Uploads => apps::uploads::measure(bench).await,
             Question::Ingress => apps::ingress::measure(bench, options).await,
