@@ -152,7 +152,7 @@ impl Node {
                 return Ok((outcome, store));
             }
             match &outcome {
-                Ok(()) => {}
+                Ok(()) => whisp_invoke::telemetry::expect_stop(),
                 Err(NodeError::Removed(_)) => {
                     tracing::warn!("this node was removed; keep it running and keep its data until it exits");
                 }

@@ -10,7 +10,11 @@ pub mod export;
 #[doc(hidden)]
 pub mod tracer;
 
-use std::{fmt, io::IsTerminal};
+use std::{
+    fmt,
+    io::IsTerminal,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use protocol::{TransactionId, trace::TraceContext};
 use tokio::task::futures::TaskLocalFuture;
@@ -39,6 +43,17 @@ const LOG_TARGET: &str = "node::telemetry";
 pub const FILTER_VARIABLE: &str = "WHISP_LOG";
 /// Silences noise: openraft logs every election at `info`, and actix logs malformed requests as errors.
 const DEFAULT_FILTER: &str = "info,openraft=error,actix_server=warn,actix_http::h1=off";
+
+/// These log an error for each call that reaches a stopped Raft group, and for each poll of a closed listener.
+const NOISY_WHILE_STOPPING: [&str; 2] = ["openraft::raft::raft_inner", "actix_server::accept"];
+
+static IS_STOPPING: AtomicBool = AtomicBool::new(false);
+
+/// Leaves out, from now on, the errors with which libraries react to an orderly stop of the process.
+#[doc(hidden)]
+pub fn expect_stop() {
+    IS_STOPPING.store(true, Ordering::Release);
+}
 
 /// [`FILTER_VARIABLE`] is not a valid filter.
 #[derive(Debug, thiserror::Error)]
@@ -130,6 +145,10 @@ impl<S: Subscriber> Layer<S> for WithExtra {
     fn enabled(&self, metadata: &Metadata<'_>, context: Context<'_, S>) -> bool {
         let extra = || TRANSACTION.try_with(|this| this.as_ref().is_some_and(|this| this.extra_logging)) == Ok(true);
         Layer::<S>::enabled(&self.0, metadata, context) || (Self::may_be_extra(metadata) && extra())
+    }
+
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        !(IS_STOPPING.load(Ordering::Acquire) && NOISY_WHILE_STOPPING.contains(&event.metadata().target()))
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
@@ -275,6 +294,23 @@ mod tests {
             "{text}"
         );
         assert!(!text.contains("of another"), "{text}");
+    }
+
+    #[test]
+    fn only_the_expected_errors_of_a_stop_are_left_out() {
+        let buffer = Buffer::default();
+        let writer = buffer.clone();
+        let lines = lines(LogFormat::Text, move || writer.clone(), false);
+        let subscriber = tracing_subscriber::registry().with(WithExtra(filter(None).unwrap())).with(lines);
+        tracing::subscriber::with_default(subscriber, || {
+            tracing::event!(target: "actix_server::accept", Level::ERROR, "kept");
+            expect_stop();
+            tracing::event!(target: "actix_server::accept", Level::ERROR, "noise");
+            tracing::event!(target: "openraft::raft::raft_inner", Level::ERROR, "noise");
+            tracing::event!(target: "openraft::core", Level::ERROR, "kept");
+        });
+        let text = String::from_utf8(buffer.0.lock().clone()).unwrap();
+        assert_eq!((text.matches("kept").count(), text.lines().count()), (2, 2), "{text}");
     }
 
     /// Three lines: without a transaction, in one, and in a task that goes on with it.
