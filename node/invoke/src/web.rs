@@ -55,6 +55,9 @@ pub(crate) fn explain(record: &mut Activation, action: &ResolvedAction, check: C
         let time = Timestamp::from_millisecond(record.end_ms.unwrap_or(record.start_ms) as i64).unwrap_or_default();
         record.logs.push(format!("{time:.9} stderr: {text}"));
     }
+    if status < 400 {
+        return;
+    }
     record.annotations.set("webError", RawJson::from(json!({ "status": status, "reason": reason })));
     if rules == Rules::Strict && record.response.status == ActivationStatus::Success {
         record.response = failure(ActivationStatus::ApplicationError, &text);

@@ -3,6 +3,7 @@
 //! [`claims`] decides whether a request is for an app's host, and [`answer`] serves it.
 //!
 //! - `internal`: requests from the namespace's own code.
+//! - `unclaimed`: the home page of a name under `localhost` that has no app.
 //! - `gate`: whether a request may pass, with `redirect` for HTTPS and `sign_in` for browsers.
 //! - `identity`, `cookies`, `caching`: what the app learns of its caller, and what it and shared caches do not get.
 //! - `version`, `canary`: the version that answers.
@@ -34,6 +35,7 @@ mod request;
 mod response;
 pub(super) mod rollout;
 pub(super) mod sign_in;
+pub(super) mod unclaimed;
 mod version;
 mod websocket;
 

@@ -47,9 +47,17 @@ pub fn transcode(result: &str, rules: Rules) -> Result<Reply, Flaw> {
     reply(result, |members, content_type| Ok(content(members, content_type, rules)?.map(Content::into_entity)))
 }
 
-/// The error of [`transcode`], without the work of indenting a body.
-pub fn flaw(result: &str, rules: Rules) -> Option<Flaw> {
-    reply(result, |members, content_type| content(members, content_type, rules).map(|_| None)).err()
+/// The status or the error of [`transcode`], without the work of indenting a body.
+pub fn check(result: &str, rules: Rules) -> Result<StatusCode, Flaw> {
+    let empty = || Entity { content_type: HTML.into(), body: Bytes::new() };
+    let reply = reply(result, |members, content_type| Ok(content(members, content_type, rules)?.map(|_| empty())))?;
+    Ok(reply.status)
+}
+
+/// Whether `result` has members, but none that a response is made from.
+pub fn is_plain_data(result: &str) -> bool {
+    let Ok(members) = Members::parse(result) else { return false };
+    members.iter().next().is_some() && ["statusCode", "headers", "body"].iter().all(|name| members.get(name).is_none())
 }
 
 /// Like [`transcode`] for a result whose body follows as a stream. The entity is empty, and typed like a string.

@@ -20,6 +20,8 @@ pub const JSON: &str = "application/json";
 pub const HTML: &str = "text/html; charset=UTF-8";
 const TEXT: &str = "text/plain; charset=UTF-8";
 const SVG: &str = "image/svg+xml";
+const HINT: HeaderName = HeaderName::from_static("x-whisp-hint");
+const NO_BODY: &str = "the result has no `body`; return {\"body\": ...}, or add .json to the action's name in the URL";
 
 /// An action's response, before content negotiation.
 #[derive(Debug)]
@@ -72,7 +74,13 @@ pub fn transcode(response: &Response, extension: Extension, rules: Rules) -> Res
     // The other extensions would send an error with the status 200.
     let is_strict_error = rules == Rules::Strict && response.status != ActivationStatus::Success;
     let (content_type, body) = match if is_strict_error { Extension::Http } else { extension } {
-        Extension::Http => return Ok(http_result::transcode(value, rules)?),
+        Extension::Http => {
+            let mut reply = http_result::transcode(value, rules)?;
+            if is_discarded(response, value, reply.status) {
+                reply.headers.push((HINT, HeaderValue::from_static(NO_BODY)));
+            }
+            return Ok(reply);
+        }
         Extension::Json if value.starts_with(['{', '[']) => (JSON, pretty(value)),
         Extension::Json => return Err(OutputError::Invalid(JSON)),
         Extension::Html => (HTML, content(value, "html").and_then(string).ok_or(OutputError::Invalid("text/html"))?),
@@ -86,13 +94,26 @@ pub fn transcode(response: &Response, extension: Extension, rules: Rules) -> Res
     Ok(Reply { status: StatusCode::OK, headers: Vec::new(), entity: Some(entity) })
 }
 
-/// Why [`transcode`] fails for `.http`, unless the record says so already.
+/// Whether the action returned data, and its caller gets none of it. Deployed actions rely on that 204.
+fn is_discarded(response: &Response, value: &str, status: StatusCode) -> bool {
+    status == StatusCode::NO_CONTENT
+        && response.status == ActivationStatus::Success
+        && http_result::is_plain_data(value)
+}
+
+/// Why [`transcode`] fails or discards the result for `.http`, unless the record says so already.
 pub fn unsendable(response: &Response, rules: Rules) -> Option<Unsendable> {
     let value = value(response, rules).ok()?;
     if response.status != ActivationStatus::Success && !value.starts_with('{') {
         return None;
     }
-    let reason = http_result::flaw(value, rules)?.to_string();
+    let reason = match http_result::check(value, rules) {
+        Ok(status) => {
+            let hint = || Unsendable { status: status.as_u16(), reason: NO_BODY.to_owned() };
+            return is_discarded(response, value, status).then(hint);
+        }
+        Err(flaw) => flaw.to_string(),
+    };
     let status = if rules == Rules::Strict { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::BAD_REQUEST };
     Some(Unsendable { status: status.as_u16(), reason })
 }

@@ -95,6 +95,20 @@ fn the_record_says_why_a_result_was_not_sent() {
 }
 
 #[test]
+fn a_result_without_a_body_gets_a_hint_and_stays_a_success() {
+    let site = strict_site("web-no-body");
+    for (result, has_hint) in [(json!({"hello": "world"}), true), (json!({"statusCode": 204, "id": 1}), false)] {
+        for action in ["echo", "strict"] {
+            let answer = call(&site, action, result.clone());
+            assert_eq!((answer.status, answer.header("x-whisp-hint").is_some()), (204, has_hint), "{answer:?}");
+            let record = record(&site, &answer);
+            assert_eq!(record["logs"].to_string().contains("the result has no `body`"), has_hint, "{record}");
+            assert_eq!((web_error(&record), &record["response"]["status"]), (None, &json!("success")));
+        }
+    }
+}
+
+#[test]
 fn a_sequence_has_its_own_rules_and_record() {
     let site = Site::new("web-strict-sequence");
     let annotations = super::entries(json!({"web-export": true, "web-strict": true}));
