@@ -38,7 +38,8 @@ impl RegistryTool {
         } else {
             ""
         };
-        format!("npm install {package} --prefix {} --no-save --legacy-peer-deps{settings}", self.dir)
+        // The user can do nothing about warnings that concern a package of Whisp's choice.
+        format!("npm install {package} --prefix {} --no-save --legacy-peer-deps --loglevel=error{settings}", self.dir)
     }
 
     /// Installs the tool in the cached phase.
