@@ -11,6 +11,7 @@ mod other_hosts;
 mod packages;
 mod shell;
 mod sources;
+mod usability;
 
 use cluster_tests::{
     client_command::ClientCommand,

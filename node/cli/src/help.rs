@@ -31,7 +31,10 @@ for most refusals, such as 148 for 404.";
 
 /// Headings, with the subcommands under each.
 const CLIENT_GROUPS: [(&str, &[&str]); 2] = [
-    ("Develop a project", &["init", "dev", "deploy", "undeploy", "export", "app", "secret", "state"]),
+    (
+        "Develop a project",
+        &["init", "dev", "deploy", "undeploy", "export", "app", "schedule", "secret", "notify", "state"],
+    ),
     (
         "Work with a namespace (compatible with wsk)",
         &[
@@ -47,6 +50,8 @@ const CLIENT_GROUPS: [(&str, &[&str]); 2] = [
             "namespace",
             "login",
             "logout",
+            "whoami",
+            "context",
             "key",
             "audit",
             "property",

@@ -16,12 +16,16 @@ pub mod client;
 mod client_only;
 mod cluster;
 mod confirm;
+mod context_flag;
 mod domains;
+mod examples;
 mod help;
 mod images;
 pub mod lenient;
 mod limits;
+mod name_completion;
 mod nodes;
+mod notify;
 pub mod server;
 mod setup;
 mod shell;
@@ -33,6 +37,7 @@ mod token;
 mod toolchains;
 mod usage;
 mod user;
+mod verbs;
 mod wsk;
 mod wskdeploy;
 
@@ -57,7 +62,8 @@ struct Cli {
 
 /// The whole grammar, for a program called `name`.
 fn grammar(name: &'static str) -> clap::Command {
-    let root = help::apply(wskdeploy::add_flags(Cli::command().name(name)));
+    let root = help::apply(wskdeploy::add_flags(context_flag::add(Cli::command().name(name))));
+    let root = if name == "wsk" { root } else { examples::add(verbs::add_synonyms(root)) };
     if server::installed().is_some() { root } else { client_only::add_notes(root) }
 }
 
@@ -69,6 +75,7 @@ struct Parsed {
 
 impl FromArgMatches for Parsed {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        context_flag::apply(matches);
         Ok(Self { cli: Cli::from_arg_matches(matches)?, namespace: ExpectedNamespace::find(matches)? })
     }
 
@@ -84,9 +91,15 @@ enum Command {
     /// Deploy and manage web apps, which run unchanged at their own host name
     #[command(subcommand)]
     App(Box<whisp_project::AppCommand>),
+    /// List, run, pause and resume the scheduled jobs of functions and apps
+    #[command(subcommand)]
+    Schedule(Box<whisp_project::ScheduleCommand>),
     /// Store passwords and tokens that actions and apps get as environment variables
     #[command(subcommand)]
     Secret(Box<whisp_project::SecretCommand>),
+    /// Post failures to Slack, Discord, ntfy or a webhook, and list what is failing
+    #[command(subcommand)]
+    Notify(Box<notify::Command>),
     /// Read and write the namespace's key-value store
     #[command(subcommand)]
     State(Box<whisp_client::commands::state::Command>),
@@ -97,6 +110,11 @@ enum Command {
     Login(Box<whisp_client::commands::login::Login>),
     /// End the sign-in and remove its key
     Logout(Box<whisp_client::Connection>),
+    /// Save hosts and keys under names, and switch between them
+    #[command(subcommand)]
+    Context(Box<whisp_client::commands::context::Command>),
+    /// Show the namespace, role and host in effect, and where they are set
+    Whoami(Box<whisp_client::Connection>),
     /// Show who changed what in the namespace, when and from where
     Audit(Box<audit::OfNamespace>),
     #[command(flatten)]
@@ -210,6 +228,9 @@ fn parse_and_run(arguments: Vec<OsString>) -> ExitCode {
     let is_wskdeploy = is_invoked_as("wskdeploy");
     let name = if is_wskdeploy || is_invoked_as("wsk") { "wsk" } else { "whisp" };
     let root = grammar(name);
+    if arguments.get(1).is_some_and(|word| word == name_completion::COMMAND) {
+        return print_help(&name_completion::complete(root, &arguments[2..]).join("\n"));
+    }
     let wsk::CommandLine { arguments, noun, is_project } =
         if is_wskdeploy { wskdeploy::normalize(&root, &arguments) } else { wsk::normalize(&root, arguments) };
     let words = arguments.get(1..).unwrap_or_default();
@@ -218,14 +239,17 @@ fn parse_and_run(arguments: Vec<OsString>) -> ExitCode {
         return print_help(&wskdeploy::help(&root, program));
     }
     let refusal = if server::installed().is_none() { client_only::refusal(words) } else { None };
-    let parsed = lenient::parse::<Parsed>(root, arguments);
+    let parsed = lenient::parse::<Parsed>(root, &arguments);
     let is_help = parsed.as_ref().is_err_and(|error| !error.use_stderr());
     if let Some(refusal) = refusal.filter(|_| !is_help) {
         return refusal.report().into();
     }
     let Parsed { cli, namespace } = match parsed {
         Ok(parsed) => parsed,
-        Err(error) => {
+        Err(mut error) => {
+            if error.kind() == ErrorKind::InvalidSubcommand {
+                verbs::suggest(&mut error, &grammar(name), words);
+            }
             let is_wsk = noun.map_or(name == "wsk", |noun| whisp_client::Command::has_subcommand(&noun));
             if is_wsk && error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
                 return print_help(&error.to_string());
@@ -251,11 +275,15 @@ fn parse_and_run(arguments: Vec<OsString>) -> ExitCode {
             error.report();
             return error.exit_code().into();
         }
+        Command::Schedule(command) => return exit_as_client(command.run()),
+        Command::Notify(command) => return exit_as_client(command.run()),
         Command::Secret(command) => return exit_as_client(command.run()),
         Command::Key(command) => return exit_as_client(whisp_client::commands::key::run(*command)),
         Command::State(command) => return exit_as_client(whisp_client::commands::state::run(*command)),
         Command::Login(command) => return exit_as_client(command.run()),
         Command::Logout(connection) => return exit_as_client(whisp_client::commands::login::logout(&connection)),
+        Command::Context(command) => return exit_as_client(whisp_client::commands::context::run(*command)),
+        Command::Whoami(connection) => return exit_as_client(whisp_client::commands::whoami::run(&connection)),
         Command::Audit(command) => return exit_as_client(command.run()),
         Command::Client(command) => return exit_as_client(command.run()),
         Command::Start(flags) => ServerCommand::Start(flags).run(),

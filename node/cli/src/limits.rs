@@ -64,23 +64,23 @@ pub struct Set {
     /// Whether activation records are stored
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     store_activations: Option<bool>,
-    /// Minimum memory limit of an action
-    #[arg(long, value_name = "MB")]
+    /// Minimum memory limit of an action; a bare number is in megabytes
+    #[arg(long, value_name = "SIZE", value_parser = whisp_client::units::megabytes)]
     min_action_memory: Option<u32>,
-    /// Maximum memory limit of an action
-    #[arg(long, value_name = "MB")]
+    /// Maximum memory limit of an action; a bare number is in megabytes
+    #[arg(long, value_name = "SIZE", value_parser = whisp_client::units::megabytes)]
     max_action_memory: Option<u32>,
-    /// Minimum log size limit of an action
-    #[arg(long, value_name = "MB")]
+    /// Minimum log size limit of an action; a bare number is in megabytes
+    #[arg(long, value_name = "SIZE", value_parser = whisp_client::units::megabytes)]
     min_action_logs: Option<u32>,
-    /// Maximum log size limit of an action
-    #[arg(long, value_name = "MB")]
+    /// Maximum log size limit of an action; a bare number is in megabytes
+    #[arg(long, value_name = "SIZE", value_parser = whisp_client::units::megabytes)]
     max_action_logs: Option<u32>,
-    /// Minimum timeout of an action
-    #[arg(long, value_name = "MS")]
+    /// Minimum timeout of an action; a bare number is in milliseconds
+    #[arg(long, value_name = "DURATION", value_parser = whisp_client::units::milliseconds)]
     min_action_timeout: Option<u32>,
-    /// Maximum timeout of an action
-    #[arg(long, value_name = "MS")]
+    /// Maximum timeout of an action; a bare number is in milliseconds
+    #[arg(long, value_name = "DURATION", value_parser = whisp_client::units::milliseconds)]
     max_action_timeout: Option<u32>,
     /// Minimum limit on concurrent activations per container
     #[arg(long, value_name = "N")]

@@ -12,7 +12,7 @@ use clap_mangen::{
     roff::{Roff, roman},
 };
 
-use super::{CliError, help, print_text};
+use super::{CliError, help, name_completion, print_text};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -54,8 +54,8 @@ impl Completions {
         let name = root.get_name().to_owned();
         // The generator panics on a write error, such as a closed pipe, so it writes to memory.
         let mut script = Vec::new();
-        clap_complete::generate(shell, &mut root, name, &mut script);
-        print_text(String::from_utf8_lossy(&script).trim_end())
+        clap_complete::generate(shell, &mut root, &name, &mut script);
+        print_text(&name_completion::add_to(String::from_utf8_lossy(&script).trim_end(), shell, &name))
     }
 }
 

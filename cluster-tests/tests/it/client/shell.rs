@@ -203,7 +203,7 @@ mod slow {
     fn fish_and_zsh_complete_commands_and_flags() {
         let user = installed(ClientCommand::unconfigured(built()));
         let script = "whisp completions fish | source
-                      complete -C 'whisp activation re' | cut -f1; complete -C 'whisp logs --fo' | cut -f1";
+                      complete -C 'whisp activation res' | cut -f1; complete -C 'whisp logs --fo' | cut -f1";
         assert_eq!(run("fish", &user, script), "result\n--follow\n");
 
         // zsh completes only in its line editor, which needs a terminal.

@@ -23,9 +23,9 @@ pub struct Drain {
     /// Wait until the node has finished its activations and tasks; Ctrl-C does not undo the drain [default: on a terminal]
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     wait: Option<bool>,
-    /// Stop waiting after this many seconds; with --wait, the exit code is then 1 [default: 330, plus the time that its
-    /// tasks have left]
-    #[arg(long, value_name = "SECONDS")]
+    /// Stop waiting after this time, such as 10m; a bare number is in seconds. With --wait, the exit code is then 1
+    /// [default: 330s, plus the time that its tasks have left]
+    #[arg(long, value_name = "DURATION", value_parser = whisp_client::units::seconds)]
     timeout: Option<u64>,
 }
 

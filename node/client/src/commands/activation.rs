@@ -1,9 +1,12 @@
-//! `activation list|get|logs|result|poll|active|cancel`.
+//! `activation list|get|logs|result|poll|active|cancel|retry`.
 
 mod active;
 mod cancel;
 mod ordering_keys;
 pub(crate) mod record;
+mod retry;
+mod search;
+pub(crate) mod steps;
 #[doc(hidden)]
 pub mod time;
 
@@ -16,6 +19,8 @@ use self::record::{Activation, strip_prefix};
 use super::{
     logs::{self, Follower},
     property::program,
+    suggest,
+    table::{is_interactive, print_table},
 };
 use crate::{Client, Connection, Error, Scope, output};
 
@@ -52,6 +57,8 @@ pub enum Command {
     Active(active::Active),
     /// Cancel a queued or running activation, or all of an action
     Cancel(cancel::Cancel),
+    /// Start the next attempt of a failed activation now, instead of after its backoff
+    Retry(retry::Retry),
 }
 
 #[derive(Debug, clap::Args)]
@@ -67,11 +74,15 @@ pub struct List {
     /// Print whole records, with logs and results
     #[arg(short, long)]
     full: bool,
-    /// Only activations that started at this time or later, in milliseconds since the epoch
-    #[arg(long, value_name = "MS")]
+    /// Only activations with this outcome; failure stands for all three errors
+    #[arg(long, value_parser = search::STATUSES)]
+    status: Option<String>,
+    /// Only activations that started at this time or later: an age such as 2h, a time in RFC 3339, or milliseconds
+    /// since the epoch
+    #[arg(long, value_name = "TIME", value_parser = time::parse_time)]
     since: Option<u64>,
-    /// Only activations that started at this time or earlier, in milliseconds since the epoch
-    #[arg(long, value_name = "MS")]
+    /// Only activations that started at this time or earlier, written as for --since
+    #[arg(long, value_name = "TIME", value_parser = time::parse_time)]
     upto: Option<u64>,
     #[command(flatten)]
     connection: Connection,
@@ -93,9 +104,12 @@ pub struct Which {
 pub struct Poll {
     /// Only activations of this action or trigger
     name: Option<String>,
-    /// Stop after this many seconds; 0 means never
-    #[arg(short, long, value_name = "SECONDS", default_value_t = 0)]
-    exit: u32,
+    /// Stop after this time, such as 5m; a bare number is in seconds, and 0 means never
+    #[arg(short, long, value_name = "DURATION", value_parser = crate::units::seconds, default_value_t = 0)]
+    exit: u64,
+    /// Begin this long ago, such as 10m or 2h
+    #[arg(long, value_name = "DURATION", value_parser = time::parse_duration)]
+    since: Option<u64>,
     /// Begin this many seconds ago; the --since flags add up
     #[arg(long, value_name = "N")]
     since_seconds: Option<u32>,
@@ -120,11 +134,18 @@ pub fn run(command: Command) -> Result<(), Error> {
             let field = field.or_else(|| which.id.take_if(|_| which.last));
             get(&which, field.as_deref(), summary, logs)
         }
-        Command::Logs { which, strip } => print_logs(&which.fetch("logs for ")?, strip, which.connection.json),
-        Command::Result(which) => output::line(&output::pretty(which.fetch("result for ")?.result_json())),
+        Command::Logs { which, strip } => {
+            let client = which.connection.client()?;
+            print_logs(&client, &which.fetch(&client, "logs for ")?, strip, which.connection.json)
+        }
+        Command::Result(which) => {
+            let activation = which.fetch(&which.connection.client()?, "result for ")?;
+            output::line(&output::pretty(activation.result_json()))
+        }
         Command::Poll(poll) => poll.run(),
         Command::Active(active) => active.run(),
         Command::Cancel(cancel) => cancel.run(),
+        Command::Retry(retry) => retry.run(),
     }
 }
 
@@ -138,8 +159,9 @@ pub(crate) fn name_filter(text: Option<&str>) -> Result<Option<String>, Error> {
 
 impl List {
     fn run(self) -> Result<(), Error> {
-        let mut route = record::route();
-        if let Some(name) = name_filter(self.name.as_deref())? {
+        let mut route = self.status.as_deref().map_or_else(record::route, search::route);
+        let name = name_filter(self.name.as_deref())?;
+        if let Some(name) = &name {
             route = route.query("name", name);
         }
         for (key, time) in [("since", self.since), ("upto", self.upto)] {
@@ -147,12 +169,14 @@ impl List {
                 route = route.query(key, time);
             }
         }
-        if self.full {
+        if self.full && self.status.is_none() {
             route = route.query("docs", true);
         }
         let client = self.connection.client()?;
         // As with wsk, 0 means one page, not a namespace's whole history.
         let records: Result<Vec<Box<RawValue>>, _> = match self.limit {
+            limit if self.status.is_some() => search::list(&client, &route, self.skip, limit)
+                .and_then(|found| if self.full { search::records(&client, &found) } else { Ok(found) }),
             0 => client.get_as(&route.query("limit", 0).query("skip", self.skip)),
             limit => client.list(&route, self.skip, limit),
         };
@@ -161,12 +185,36 @@ impl List {
             return output::json(&records);
         }
         let activations = records.iter().map(|json| Activation::parse(json)).collect::<Result<Vec<_>, _>>()?;
+        if let Some(name) = name.filter(|_| activations.is_empty()) {
+            suggest::warn_of_filter(&client, &name);
+        }
         if !self.full {
-            return output::line(&table(&activations));
+            return if is_interactive() { print_list(&activations) } else { output::line(&table(&activations)) };
         }
         output::line(&output::bold("activations"))?;
         activations.iter().try_for_each(|activation| output::line(&activation.pretty()))
     }
+}
+
+fn print_list(activations: &[Activation]) -> Result<(), Error> {
+    if activations.is_empty() {
+        return output::line(
+            "No finished activations were found. `whisp activation active` lists the unfinished ones.",
+        );
+    }
+    let row = |activation: &Activation| {
+        let duration = time::duration(activation.duration);
+        // The record of a trigger says nothing about the actions that it started.
+        let (status, duration) = match activation.annotation("initTime") {
+            _ if activation.end == 0 && activation.status_code == 0 => ("fired", "-".to_owned()),
+            Some(_) => (activation.short_status(), format!("{duration} (cold)")),
+            None => (activation.short_status(), duration),
+        };
+        let Activation { start, activation_id, version, .. } = activation;
+        let cells: [&str; 6] = [&time::local(*start), activation_id, activation.path(), version, status, &duration];
+        cells.map(|cell| output::clean(cell).into_owned()).to_vec()
+    };
+    print_table(&["STARTED", "ID", "NAME", "VERSION", "STATUS", "DURATION"], activations.iter().map(row))
 }
 
 /// The columns of `wsk`, which scripts cut by position. Without activations it prints an empty line.
@@ -216,18 +264,17 @@ fn shorten(text: &str, width: usize) -> String {
 
 impl Which {
     /// `part` names what the user asked for in an error, such as `logs for `.
-    fn fetch(&self, part: &str) -> Result<Activation, Error> {
-        let client = self.connection.client()?;
+    fn fetch(&self, client: &Client, part: &str) -> Result<Activation, Error> {
         let id = match (&self.id, self.last) {
             (Some(_), true) => return Err(Error::Failed("Give an activation ID or --last, not both".to_owned())),
             (Some(id), false) => id.trim().to_owned(),
-            (None, _) => last_id(&client).map_err(|error| error.context(format!("Unable to get {part}activation")))?,
+            (None, _) => last_id(client).map_err(|error| error.context(format!("Unable to get {part}activation")))?,
         };
         if matches!(id.as_str(), "" | "." | "..") {
             // The request would go to the listing instead.
             return Err(Error::Failed(format!("'{id}' is not an activation ID; see `whisp activation list`")));
         }
-        Activation::fetch(&client, &id).map_err(|mut error| {
+        Activation::fetch(client, &id).map_err(|mut error| {
             if let Error::Api(error @ crate::ApiError { status: 404, .. }) = &mut error {
                 error.hint = Some("it may still be running; `whisp activation list` shows finished ones".to_owned());
             }
@@ -248,7 +295,8 @@ fn get(which: &Which, field: Option<&str>, summary: bool, logs: bool) -> Result<
     };
     // A wrong field is reported before any request.
     field.map(|field| member(&Activation::default(), field)).transpose()?;
-    let (activation, json) = (which.fetch("")?, which.connection.json);
+    let client = which.connection.client()?;
+    let (activation, json) = (which.fetch(&client, "")?, which.connection.json);
     let id = output::bold(&activation.activation_id);
     match field {
         _ if summary && json => output::line(&member(&activation, "response")?),
@@ -256,9 +304,11 @@ fn get(which: &Which, field: Option<&str>, summary: bool, logs: bool) -> Result<
             let Activation { namespace, name, response, end, .. } = &activation;
             let (status, time) = (&response.status, time::local_as(*end, "%Y-%m-%d %H:%M:%S %z %Z"));
             output::line(&output::clean(&format!("activation result for '/{namespace}/{name}' ({status} at {time})")))?;
-            output::line(&output::pretty(activation.result_json()))
+            output::line(&output::pretty(activation.result_json()))?;
+            steps::report_failure(&client, &activation);
+            Ok(())
         }
-        _ if logs => print_logs(&activation, true, json),
+        _ if logs => print_logs(&client, &activation, true, json),
         Some(field) => {
             if !json {
                 output::ok(format_args!("got activation {id}, displaying field {}", output::bold(field)))?;
@@ -273,12 +323,17 @@ fn get(which: &Which, field: Option<&str>, summary: bool, logs: bool) -> Result<
     }
 }
 
-fn print_logs(activation: &Activation, strip: bool, json: bool) -> Result<(), Error> {
+fn print_logs(client: &Client, activation: &Activation, strip: bool, json: bool) -> Result<(), Error> {
     let mut lines = activation.logs.iter().map(|line| if strip { strip_prefix(line) } else { line });
     if json {
         return output::json(&json!({ "logs": lines.collect::<Vec<_>>() }));
     }
-    lines.try_for_each(|line| output::line(&output::stdout_log_text(line)))
+    if is_interactive() && !activation.steps().is_empty() {
+        return steps::print_all(client, activation);
+    }
+    lines.try_for_each(|line| output::line(&output::stdout_log_text(line)))?;
+    steps::report_failure(client, activation);
+    Ok(())
 }
 
 impl Poll {
@@ -286,11 +341,12 @@ impl Poll {
         let (client, name) = (self.connection.client()?, name_filter(self.name.as_deref())?);
         let units =
             [(self.since_seconds, 1), (self.since_minutes, 60), (self.since_hours, 3600), (self.since_days, 86_400)];
-        let follower = match units.iter().map(|(count, seconds)| u64::from(count.unwrap_or(0)) * seconds).sum() {
-            0u64 => Follower::from_now(&client, name.as_deref())?,
-            seconds => Follower::since(name.as_deref(), time::ago(seconds * 1000)),
+        let seconds: u64 = units.iter().map(|(count, seconds)| u64::from(count.unwrap_or(0)) * seconds).sum();
+        let follower = match self.since.unwrap_or(0).saturating_add(seconds * 1000) {
+            0 => Follower::from_now(&client, name.as_deref())?,
+            ms => Follower::since(name.as_deref(), time::ago(ms)),
         };
-        let limit = (self.exit > 0).then(|| Duration::from_secs(self.exit.into()));
+        let limit = (self.exit > 0).then(|| Duration::from_secs(self.exit));
         if self.connection.json {
             return follower.follow(&client, limit, logs::print_json);
         }

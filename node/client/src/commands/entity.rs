@@ -3,7 +3,10 @@
 use protocol::{annotations::ORDERED, ordering::rule::KeyPointer};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::values::{Pair, Values};
+use super::{
+    suggest,
+    values::{Pair, Values},
+};
 use crate::{
     Client, Collection, Connection, Error, Method, Name, Reply,
     output::{
@@ -79,6 +82,14 @@ impl Entity {
         }
     }
 
+    /// `[package/]name`.
+    pub fn relative_name(&self) -> String {
+        match self.namespace.split_once('/') {
+            Some((_, package)) => format!("{package}/{}", self.name),
+            None => self.name.clone(),
+        }
+    }
+
     pub fn full_name(&self) -> String {
         format!("/{}/{}", self.namespace, self.name)
     }
@@ -113,10 +124,13 @@ impl Target {
         Ok(Self { name: Name::parse(name)?, client: connection.client()?, collection, json: connection.json })
     }
 
-    /// Adds `Unable to VERB action 'NAME'` to an error.
+    /// Adds `Unable to VERB action 'NAME'` to an error, and a suggestion if a name seems mistyped.
     pub fn unable(&self, verb: &str) -> impl Fn(Error) -> Error + use<> {
         let context = format!("Unable to {verb} {} '{}'", self.collection.singular(), self.name.relative());
-        move |error| error.context(&context)
+        let (client, collection) = (self.client.clone(), self.collection);
+        // A new entity's name cannot be wrong.
+        let name = (verb != "create" && verb != "update").then(|| self.name.clone());
+        move |error| suggest::explain(error, &client, collection, name.as_ref()).context(&context)
     }
 
     /// Gets the entity; an action comes without its code.
@@ -126,15 +140,19 @@ impl Target {
 
     /// Like [`Self::get`], with another `verb` in the error.
     pub fn get_to(&self, verb: &str) -> Result<Reply, Error> {
+        self.fetch().map_err(self.unable(verb))
+    }
+
+    fn fetch(&self) -> Result<Reply, Error> {
         let route = self.name.route(self.collection);
         let route = if self.collection == Collection::Actions { route.query("code", false) } else { route };
-        self.client.send(Method::GET, &route, None).and_then(Reply::success).map_err(self.unable(verb))
+        self.client.send(Method::GET, &route, None).and_then(Reply::success)
     }
 
     pub fn find(&self) -> Result<Option<Entity>, Error> {
-        match self.get() {
+        match self.fetch() {
             Err(error) if error.is_not_found() => Ok(None),
-            other => other?.json().map(Some),
+            other => other.map_err(self.unable("get"))?.json().map(Some),
         }
     }
 

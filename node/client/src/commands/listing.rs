@@ -1,12 +1,16 @@
 //! The `list` verb of actions, packages, triggers and rules.
 
+mod details;
+mod tables;
+
 use protocol::annotations::EXEC;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::entity::Entity;
+use self::details::{Details, PRIVATE};
+use super::{entity::Entity, property::program, suggest, table::is_interactive};
 use crate::{
-    Client, Collection, Connection, DEFAULT_NAMESPACE, Error, Scope,
+    Client, Collection, Connection, DEFAULT_NAMESPACE, Error, Name, Scope,
     output::{self, bold, clean},
 };
 
@@ -40,8 +44,16 @@ impl List {
             Collection::Actions => Scope::parse(self.scope.as_deref())?,
             _ => Scope::parse_namespace(self.scope.as_deref())?,
         };
-        let entries = fetch(&self.connection.client()?, collection, &scope, self.selection)?;
-        if self.connection.json { output::json(&entries) } else { print(collection, &entries) }
+        let client = self.connection.client()?;
+        let entries = fetch(&client, collection, &scope, self.selection)?;
+        if self.connection.json {
+            return output::json(&entries);
+        }
+        print(&client, collection, &entries)?;
+        if is_interactive() && !entries.is_empty() && entries.len() == self.selection.limit {
+            output::line("There may be more; --limit 0 lists all.")?;
+        }
+        Ok(())
     }
 }
 
@@ -68,6 +80,8 @@ pub fn fetch(
     selection: Selection,
 ) -> Result<Vec<Entry>, Error> {
     let mut entries = fetch_unsorted(client, collection, scope, selection).map_err(|error| {
+        let name = |entity| Name { namespace: scope.namespace.clone(), package: None, entity };
+        let error = suggest::explain(error, client, Collection::Packages, scope.package.clone().map(name).as_ref());
         let namespace = if scope.namespace == DEFAULT_NAMESPACE { "default" } else { &scope.namespace };
         error.context(format!("Unable to obtain the list of {} for namespace '{namespace}'", collection.plural()))
     })?;
@@ -110,10 +124,15 @@ fn sort_key(collection: Collection, entity: &Entity) -> (bool, String) {
     }
 }
 
-pub fn print(collection: Collection, entries: &[Entry]) -> Result<(), Error> {
+/// Prints a table for a person, and otherwise the columns of `wsk`.
+pub fn print(client: &Client, collection: Collection, entries: &[Entry]) -> Result<(), Error> {
+    let details = Details::new(client, collection);
+    if is_interactive() {
+        return tables::print(&details, &client.namespace()?, collection, entries);
+    }
     output::line(&bold(collection.plural()))?;
     for Entry { entity, .. } in entries {
-        let details = match collection {
+        let mut columns = match collection {
             Collection::Actions => format!("private {}", entity.annotation::<String>(EXEC).unwrap_or_default()),
             Collection::Rules => match entity.ordering() {
                 Some(ordering) => format!("{:20} {:8} ordered {ordering}", "private", entity.status),
@@ -122,7 +141,11 @@ pub fn print(collection: Collection, entries: &[Entry]) -> Result<(), Error> {
             Collection::Packages if entity.publish => "shared".to_owned(),
             _ => "private".to_owned(),
         };
-        output::line(&clean(&format!("{:70} {details}", entity.full_name())))?;
+        // To `wsk`, "private" only means that the entity is not a shared package.
+        if let Some(access) = (program() != "wsk").then(|| details.access(entity)).filter(|access| *access != PRIVATE) {
+            columns = format!("{columns} {access}");
+        }
+        output::line(&clean(&format!("{:70} {columns}", entity.full_name())))?;
     }
     Ok(())
 }

@@ -19,7 +19,10 @@ use self::{
     search::Search,
 };
 pub use super::activation::record::{Activation, Response};
-use super::activation::{name_filter, record::strip_prefix, time};
+use super::{
+    activation::{name_filter, record::strip_prefix, steps, time},
+    suggest,
+};
 use crate::{Client, Connection, DEFAULT_NAMESPACE, Error, Route, output};
 
 const DEFAULT_TAIL: u32 = 10;
@@ -92,9 +95,15 @@ pub fn run(arguments: Arguments) -> Result<(), Error> {
     }
     let (name, tail) = (name.as_deref(), options.tail.unwrap_or(DEFAULT_TAIL) as usize);
     let (mut live, mut count) = (options.live_logs(selection), 0);
+    // Without a name, the steps of a sequence are printed in their own right.
+    let shows_steps = name.is_some() && options.format() == Format::Text;
+    let show = |live: &mut LiveLogs, activation: &Activation| {
+        live.print(activation)?;
+        if shows_steps { steps::print_failure(&client, activation) } else { Ok(()) }
+    };
     let mut print = |activation: &Activation| {
         count += 1;
-        live.print(activation)
+        show(&mut live, activation)
     };
     let mut follower = match options.since {
         Some(ms) => Some(Follower::since(name, time::ago(ms))),
@@ -117,11 +126,14 @@ pub fn run(arguments: Arguments) -> Result<(), Error> {
         Some(Err(error)) => return Err(explain(error, SHOW_LIVE)),
         _ => {}
     }
+    if let Some(name) = name.filter(|_| count + live.count == 0) {
+        suggest::warn_of_filter(&client, name);
+    }
     match follower.filter(|_| options.follow) {
         Some(mut follower) => follower::repeat(None, || {
             // The records do not wait for live lines that a host refuses.
             let polled = if shows_live { poll_again(&mut live, &client) } else { Ok(()) };
-            follower.poll(&client, |activation| live.print(activation)).and(polled)
+            follower.poll(&client, |activation| show(&mut live, activation)).and(polled)
         }),
         None => report_if_none(count + live.count, "activations", name),
     }
@@ -140,9 +152,9 @@ impl AppArguments {
             .find(&Route::new(["namespaces", DEFAULT_NAMESPACE, "apps"].into_iter().chain(app.split('/'))))?
             .is_none()
         {
-            output::warning(format_args!(
-                "no app is named '{app}'; see `whisp app list`, or `whisp logs` for an action"
-            ));
+            let question = suggest::among(&client, "apps", app).as_deref().map(suggest::question);
+            let advice = question.as_deref().unwrap_or("see `whisp app list`, or `whisp logs` for an action");
+            output::warning(format_args!("no app is named '{app}'; {advice}"));
         }
         let selection = Selection { name: name.clone(), only_apps: true, process, task };
         if let Some(text) = &options.search {

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::listing::{self, Selection};
+use super::{
+    listing::{self, Selection},
+    table::is_interactive,
+};
 use crate::{
     Collection, Connection, DEFAULT_NAMESPACE, Error, Route, Scope,
     output::{self, bold, clean},
@@ -60,6 +63,12 @@ impl Get {
         }
         let namespace = if scope.namespace == DEFAULT_NAMESPACE { "default" } else { &scope.namespace };
         output::line(&format!("Entities in namespace: {}", bold(namespace)))?;
-        listings.iter().try_for_each(|(collection, entries)| listing::print(*collection, entries))
+        for (collection, entries) in &listings {
+            if is_interactive() {
+                output::line(&format!("\n{}", bold(collection.plural())))?;
+            }
+            listing::print(&client, *collection, entries)?;
+        }
+        Ok(())
     }
 }

@@ -107,7 +107,9 @@ pub fn run(command: Command) -> Result<(), Error> {
             let route = target.name.route(Collection::Packages).query("overwrite", overwrite);
             let definition = Definition { binding, ..contents.definition()? };
             let reply = target.client.put(&route, &definition);
-            let reply = reply.map_err(|error| error.context("Binding creation failed"))?;
+            let meant = || super::suggest::entity(&target.client, Collection::Packages, &package);
+            let reply =
+                reply.map_err(|error| super::suggest::add_to(error, meant).context("Binding creation failed"))?;
             if overwrite {
                 warn_of_feeds(&target, &definition, &reply);
             }

@@ -195,6 +195,12 @@ fn save(file: &Properties, connection: &Connection, changes: &[(&str, String)]) 
 }
 
 impl Get {
+    /// The key that is sent when none is set, if the host accepts it.
+    fn development_key(&self) -> Option<String> {
+        let client = self.connection.client().ok().filter(|_| program() != "wsk")?;
+        client.namespace().is_ok().then(|| client.key().to_owned())
+    }
+
     fn run(self) -> Result<(), Error> {
         let own = [
             ("namespace", self.namespace),
@@ -221,9 +227,14 @@ impl Get {
             Ok(Value::Null)
         };
         let build = |member| info.as_ref().ok().and_then(|info| info.get(member)?.as_str()).unwrap_or("Unknown").into();
+        let saved_key = settings.key.as_ref().map(|(key, _)| key.clone());
+        let mut key = saved_key.or_else(|| is_wanted("auth").then(|| self.development_key())?).unwrap_or_default();
+        if super::table::is_interactive() && !self.connection.json && !named.contains(&"auth") && !key.is_empty() {
+            key = format!("{}:... (--auth prints the whole key)", key.split_once(':').unwrap_or_default().0);
+        }
         let mut rows: Vec<(&str, &str, String)> = vec![
             ("apihost", "whisk API host\t\t", settings.host().to_owned()),
-            ("auth", "whisk auth\t\t", settings.key.clone().map(|(key, _)| key).unwrap_or_default()),
+            ("auth", "whisk auth\t\t", key),
             ("namespace", "whisk namespace\t\t", namespace.unwrap_or_else(|| DEFAULT_NAMESPACE.to_owned())),
             ("cert", "client cert\t\t", path(&settings.tls.client_cert)),
             ("key", "Client key\t\t", path(&settings.tls.client_key)),

@@ -1,9 +1,16 @@
 //! The client's tables, for the project commands.
 
+use std::io::{self, IsTerminal};
+
 use serde_json::Value;
 
-use super::api::reports;
+use super::{api::reports, property::program};
 use crate::Error;
+
+/// Whether a person reads stdout. Scripts, and the users of `wsk`, get the output of `wsk`.
+pub(super) fn is_interactive() -> bool {
+    io::stdout().is_terminal() && program() != "wsk"
+}
 
 /// `value` as text that is safe for a terminal. An absent one is a dash.
 pub fn cell(value: &Value) -> String {

@@ -9,7 +9,8 @@ use super::{
     entity::{Definition, Entity, Target, Write},
     listing::List,
     property::program,
-    summary,
+    suggest, summary,
+    table::is_interactive,
     values::{self, Annotations, Assignments, IdempotencyKey, Parameters, Values, pairs, raw},
 };
 use crate::{
@@ -138,6 +139,7 @@ impl Put {
         if let Some(feed) = feed {
             let invocation = target.client.feed(feed, &target.name, Lifecycle::Create, &for_feed).map_err(|error| {
                 roll_back(target, feed, &error);
+                let error = suggest::explain_feed(error, &target.client, feed);
                 target.unable("create")(error.context(format!("feed {feed}")))
             })?;
             if !target.json {
@@ -287,6 +289,11 @@ fn print_notes(target: &Target, invocation: &Invocation) -> Result<(), Error> {
     output::line(&output::clean(&format!("next fires: {}", fires.join(", "))))
 }
 
+/// A person needs only the feed's result.
 fn print_record(invocation: &Invocation) -> Result<(), Error> {
-    output::line(&output::pretty(&invocation.reply.text))
+    match invocation.result() {
+        _ if !is_interactive() => output::line(&output::pretty(&invocation.reply.text)),
+        "{}" => Ok(()),
+        result => output::line(&output::pretty(result)),
+    }
 }

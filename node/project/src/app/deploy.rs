@@ -84,11 +84,11 @@ pub struct Arguments {
     access: Option<AppAccess>,
     #[command(flatten)]
     redirect: RedirectFlags,
-    /// Memory of each container, in megabytes
-    #[arg(short, long, value_name = "MB", help_heading = LIMITS)]
+    /// Memory of each container, such as 1GB; a bare number is in megabytes
+    #[arg(short, long, value_name = "SIZE", value_parser = whisp_client::units::megabytes, help_heading = LIMITS)]
     memory: Option<u32>,
-    /// Longest wait for the start of a response, in milliseconds
-    #[arg(short, long, value_name = "MS", help_heading = LIMITS)]
+    /// Longest wait for the start of a response, such as 30s; a bare number is in milliseconds
+    #[arg(short, long, value_name = "DURATION", value_parser = whisp_client::units::milliseconds, help_heading = LIMITS)]
     timeout: Option<u32>,
     /// Requests that one container serves at a time [default for a new app: 100]
     #[arg(short, long, value_name = "N", help_heading = LIMITS)]

@@ -12,7 +12,10 @@ use serde_json::{Value, json};
 use whisp_client::{
     Connection, Route,
     build::{self, BUILT_ANNOTATION, PLAN_ANNOTATION},
-    commands::table::{cell, print_table, time_cell},
+    commands::{
+        suggest,
+        table::{cell, print_table, time_cell},
+    },
     output::{self, bold},
 };
 
@@ -48,8 +51,9 @@ impl Target {
         let host = Host::open(&self.connection)?;
         let name = own_name(&host, &self.name)?;
         let route = host::route("actions", &host.own(&name)).query("code", false);
-        let stored: Stored =
-            host.client.get_as(&route).map_err(|error| error.context(format_args!("cannot get app {name}")))?;
+        let meant = || suggest::among(&host.client, "apps", &name);
+        let found = host.client.get_as(&route).map_err(|error| suggest::add_to(error, meant));
+        let stored: Stored = found.map_err(|error| error.context(format_args!("cannot get app {name}")))?;
         if !is_app(&stored) {
             return Err(Error::Failed(format!("`{name}` is a plain action, not an app; use `whisp action` for it")));
         }

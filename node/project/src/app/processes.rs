@@ -46,11 +46,11 @@ pub(crate) struct ProcessFlags {
     /// Time limit of the release command and other tasks [default for a new app: 1h]
     #[arg(long = "task-timeout", value_name = "DURATION", value_parser = parse_duration, help_heading = LIFECYCLE)]
     pub task_timeout_ms: Option<u64>,
-    /// Memory of the release command and other tasks, in megabytes (0: as --memory)
-    #[arg(long = "task-memory", value_name = "MB", help_heading = LIFECYCLE)]
+    /// Memory of the release command and other tasks, such as 1GB; a bare number is such as 1GB; a bare number is in megabytes (0: as --memory)
+    #[arg(long = "task-memory", value_name = "SIZE", value_parser = whisp_client::units::megabytes, help_heading = LIFECYCLE)]
     pub task_memory_mb: Option<u32>,
     /// Memory of each worker, in megabytes (0: as --memory)
-    #[arg(long = "worker-memory", value_name = "MB", help_heading = LIFECYCLE)]
+    #[arg(long = "worker-memory", value_name = "SIZE", value_parser = whisp_client::units::megabytes, help_heading = LIFECYCLE)]
     pub worker_memory_mb: Option<u32>,
 }
 

@@ -40,6 +40,9 @@ impl Reader<'_> {
         }
 
         let detected = code.as_ref().and_then(|code| code.kind);
+        // `include` can supply the entry point.
+        let whole_source = action.source.as_deref().filter(|_| fields.get("include").is_none());
+        let python_advice = whole_source.and_then(source::advice::python_entry);
         if action.image.is_some() || fields.get("docker").is_some() {
             "blackbox".clone_into(&mut action.kind);
         } else if runtime.is_some() {
@@ -52,7 +55,11 @@ impl Reader<'_> {
         } else if let Some(detected) = detected {
             detected.clone_into(&mut action.kind);
         } else if (code.is_some() || action.code.is_some()) && fields.is_understood() {
-            self.error(&entry.at, format!("the language of `{}` is unknown; add a `runtime`", entry.key));
+            let advice = python_advice.as_deref().unwrap_or("add a `runtime`");
+            self.error(&entry.at, format!("the language of `{}` is unknown; {advice}", entry.key));
+        }
+        if let Some(advice) = python_advice.filter(|_| family(&action.kind) == "python") {
+            self.warn(&entry.at, advice);
         }
         if function.is_none() && fields.get("code").is_none() && action.kind != "blackbox" && fields.is_understood() {
             self.error(&entry.at, format!("the action `{}` needs `function`, `code` or `docker`", entry.key));

@@ -1,6 +1,7 @@
 //! An app's keys for its release command, its workers and how its containers stop.
 
 use protocol::app::processes::{check_command, check_worker_name};
+use whisp_client::units;
 
 use super::{Reader, fields::Fields};
 use crate::{
@@ -11,14 +12,14 @@ use crate::{
 impl Reader<'_> {
     pub(super) fn processes(&mut self, fields: &Fields<'_>) -> ProcessFlags {
         let expected = "a duration such as `30s`, `10m` or `2h`";
-        let megabytes = "a whole number of MB, without the unit";
+        let megabytes = "a size in whole megabytes, such as `512MB` or `1GB`";
         let mut flags = ProcessFlags {
             always_on: self.flag(fields.get("always-on")),
             close_streams: self.flag(fields.get("close-streams")),
             stop_grace_ms: self.parsed(fields.get("stop-grace"), expected, |text| parse_duration(text).ok()),
             task_timeout_ms: self.parsed(fields.get("task-timeout"), expected, |text| parse_duration(text).ok()),
-            task_memory_mb: self.parsed(fields.get("task-memory"), megabytes, |text| text.parse().ok()),
-            worker_memory_mb: self.parsed(fields.get("worker-memory"), megabytes, |text| text.parse().ok()),
+            task_memory_mb: self.parsed(fields.get("task-memory"), megabytes, |text| units::megabytes(text).ok()),
+            worker_memory_mb: self.parsed(fields.get("worker-memory"), megabytes, |text| units::megabytes(text).ok()),
             ..ProcessFlags::default()
         };
         if let Some(node) = fields.get("release") {

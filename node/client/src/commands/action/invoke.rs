@@ -5,6 +5,7 @@ use protocol::ordering::MAX_KEY_BYTES;
 use crate::{
     Client, Collection, Connection, Error, Outcome,
     commands::{
+        activation::steps,
         entity::Target,
         values::{Assignments, IdempotencyKey, Parameters},
     },
@@ -85,6 +86,11 @@ impl Invoke {
             output::stderr_line(&json);
         } else {
             output::stderr_line(&format!("ok: invoked {name} with id {id}\n{json}"));
+        }
+        if !target.json
+            && let Ok(record) = invocation.reply.json()
+        {
+            steps::report_failure(&target.client, &record);
         }
         Err(Error::Reported(exit_code))
     }

@@ -115,6 +115,11 @@ impl Activation {
         self.annotation("kind")?.as_str()
     }
 
+    /// The activation IDs of the steps that have run, if this is a sequence.
+    pub(crate) fn steps(&self) -> &[String] {
+        if self.kind() == Some("sequence") { &self.logs } else { &[] }
+    }
+
     /// `[package/]name`.
     pub fn path(&self) -> &str {
         let path = self.annotation("path").and_then(Value::as_str).and_then(|path| path.split_once('/'));

@@ -40,6 +40,15 @@ pub fn parse_duration(text: &str) -> Result<u64, &'static str> {
     duration.and_then(|it| u64::try_from(it.as_millis()).ok()).ok_or("expected a duration such as 30s, 10m, 2h or 1d")
 }
 
+/// Parses milliseconds since the epoch, a duration before now, or a time in RFC 3339, into the first of these.
+pub(crate) fn parse_time(text: &str) -> Result<u64, &'static str> {
+    let timestamp = || u64::try_from(text.parse::<Timestamp>().ok()?.as_millisecond()).ok();
+    // 0 would mean that the flag is absent.
+    let before_now = || parse_duration(text).ok().map(|ms| ago(ms).max(1));
+    let unix_ms = text.parse().ok().or_else(before_now).or_else(timestamp);
+    unix_ms.ok_or("expected an age such as 10m, a time such as 2030-01-31T12:00:00Z, or milliseconds since the epoch")
+}
+
 /// A duration as Go prints it: `0s`, `12ms`, `1.5s` or `1m0.25s`.
 pub fn duration(ms: u64) -> String {
     let (hours, minutes, seconds) = (ms / 3_600_000, ms / 60_000 % 60, (ms % 60_000) as f64 / 1000.0);

@@ -1,7 +1,7 @@
 //! `api list`.
 
 use super::management::{self, Operation, Selection, general};
-use crate::{Connection, Error, output};
+use crate::{Connection, Error, commands::table, output};
 
 /// `wsk` cuts action names and API names to these widths.
 const MAX_ACTION_WIDTH: usize = 40;
@@ -47,9 +47,23 @@ impl Arguments {
         if self.connection.json {
             return output::json(&operations);
         }
+        if table::is_interactive() && !self.full {
+            return print_list(&operations);
+        }
         output::ok("APIs")?;
         if self.full { print_full(&operations) } else { print_table(&operations) }
     }
+}
+
+fn print_list(operations: &[Operation]) -> Result<(), Error> {
+    if operations.is_empty() {
+        return output::line("No APIs were found. Create one with `whisp api create BASE_PATH PATH VERB ACTION`.");
+    }
+    let row = |it: &Operation| {
+        let cells: [&str; 4] = [&it.api_name, &it.verb.to_uppercase(), &it.action, &it.url];
+        cells.map(|cell| output::clean(cell).into_owned()).to_vec()
+    };
+    table::print_table(&["API", "METHOD", "ACTION", "URL"], operations.iter().map(row))
 }
 
 fn print_full(operations: &[Operation]) -> Result<(), Error> {

@@ -1,0 +1,118 @@
+//! What a listing does not say about its entries: who can call them, where, and how their feeds are doing.
+
+use std::{cell::OnceCell, collections::HashMap};
+
+use protocol::annotations::{FEED, REQUIRE_WHISK_AUTH, WEB_EXPORT};
+use serde_json::Value;
+
+use crate::{Client, Collection, DEFAULT_NAMESPACE, Error, Route, commands::entity::Entity, output};
+
+pub(super) const PRIVATE: &str = "private";
+const UNKNOWN: &str = "unknown";
+
+/// Another listing by name, which is requested when an entry first needs it. `None` if that failed.
+type Lookup = OnceCell<Option<HashMap<String, Value>>>;
+
+pub(super) struct Details<'a> {
+    client: &'a Client,
+    collection: Collection,
+    apps: Lookup,
+    feeds: Lookup,
+    packages: Lookup,
+    schedules: Lookup,
+}
+
+impl<'a> Details<'a> {
+    pub fn new(client: &'a Client, collection: Collection) -> Self {
+        Self {
+            client,
+            collection,
+            apps: Lookup::new(),
+            feeds: Lookup::new(),
+            packages: Lookup::new(),
+            schedules: Lookup::new(),
+        }
+    }
+
+    /// Who can call `entity` at a URL of its own, in one word.
+    pub fn access(&self, entity: &Entity) -> &str {
+        match self.collection {
+            Collection::Actions if is_app(entity) => match self.app(entity) {
+                // A host without access rules serves every app to anyone.
+                Some(app) => app["access"].as_str().unwrap_or("public"),
+                None => UNKNOWN,
+            },
+            Collection::Actions if is_web(entity) => match entity.annotation::<Value>(REQUIRE_WHISK_AUTH) {
+                None | Some(Value::Bool(false)) => "public",
+                Some(Value::Bool(true)) => "web-key",
+                Some(_) => "web-secret",
+            },
+            Collection::Triggers if self.feed(entity).is_some_and(|feed| feed["source"] == "webhook") => "webhook",
+            _ => PRIVATE,
+        }
+    }
+
+    /// The URL of an app or a web action.
+    pub fn url(&self, action: &Entity) -> Option<String> {
+        if is_app(action) {
+            return self.app(action)?["url"].as_str().map(str::to_owned);
+        }
+        let (namespace, package) = action.namespace.split_once('/').unwrap_or((&action.namespace, "default"));
+        is_web(action).then(|| self.client.url(&Route::new(["web", namespace, package, &action.name])))
+    }
+
+    /// Whether other namespaces can invoke `action` through its package.
+    pub fn is_shared(&self, action: &Entity) -> bool {
+        let Some((namespace, package)) = action.namespace.split_once('/') else { return false };
+        let list = || self.client.list_all(&Collection::Packages.route(namespace));
+        find(&self.packages, "packages", list, package).is_some_and(|package| package["publish"] == true)
+    }
+
+    /// The built-in feed of `trigger`.
+    pub fn feed(&self, trigger: &Entity) -> Option<&Value> {
+        trigger.annotation::<String>(FEED)?;
+        find(&self.feeds, "feeds", || self.client.list_all(&route("feeds")), &trigger.name)
+    }
+
+    /// The schedule of `trigger`, if its feed is an alarm.
+    pub fn schedule(&self, trigger: &Entity) -> Option<&Value> {
+        self.feed(trigger).filter(|feed| feed["source"] == "alarms")?;
+        find(&self.schedules, "schedules", || self.client.get_as(&route("schedules")), &trigger.name)
+    }
+
+    fn app(&self, action: &Entity) -> Option<&Value> {
+        let app = find(&self.apps, "apps", || self.client.get_as(&route("apps")), &action.relative_name())?;
+        // The listing may be that of another namespace's package.
+        (app["namespace"].as_str() == action.namespace.split('/').next()).then_some(app)
+    }
+}
+
+pub(super) fn is_app(action: &Entity) -> bool {
+    action.annotation::<Value>(protocol::app::ANNOTATION).is_some()
+}
+
+fn is_web(action: &Entity) -> bool {
+    action.annotation(WEB_EXPORT) == Some(true)
+}
+
+fn route(listing: &str) -> Route {
+    Route::new(["namespaces", DEFAULT_NAMESPACE, listing])
+}
+
+fn find<'a>(
+    lookup: &'a Lookup,
+    what: &str,
+    list: impl FnOnce() -> Result<Vec<Value>, Error>,
+    name: &str,
+) -> Option<&'a Value> {
+    let by_name = lookup.get_or_init(|| match list() {
+        Ok(entries) => entries.into_iter().map(|entry| Some((entry["name"].as_str()?.to_owned(), entry))).collect(),
+        // OpenWhisk and earlier releases lack some of these listings.
+        Err(error) if error.is_not_found() => None,
+        Err(error) => {
+            output::warning(format_args!("unable to list the {what}, so some details are missing: {error}"));
+            None
+        }
+    });
+    by_name.as_ref()?.get(name)
+}

@@ -1,0 +1,188 @@
+//! Finds the entity that a mistyped name was meant for.
+//!
+//! The lookups follow a failure that is reported anyway, so one that fails only leaves out the suggestion.
+
+use protocol::spelling;
+
+use super::{
+    activation::record::{self, Activation},
+    entity::Entity,
+    property::program,
+};
+use crate::{Client, Collection, DEFAULT_NAMESPACE, Error, Name, Route, output};
+
+/// The namespace of the built-in packages.
+const SYSTEM: &str = "whisk.system";
+const PAGE: usize = 200;
+/// Of each collection, only the most recently changed entities are compared.
+const MAX_PAGES: usize = 5;
+
+/// Ends `error` with the name that `meant` finds, if the host may have refused a name. A missing package of another
+/// namespace gets 403.
+pub fn add_to(error: Error, meant: impl FnOnce() -> Option<String>) -> Error {
+    with_hint(error, || meant().as_deref().map(question))
+}
+
+fn with_hint(error: Error, hint: impl FnOnce() -> Option<String>) -> Error {
+    match error {
+        Error::Api(mut error) if matches!(error.status, 400 | 403 | 404) && program() != "wsk" => {
+            error.hint = error.hint.or_else(hint);
+            error.into()
+        }
+        other => other,
+    }
+}
+
+pub fn question(meant: &str) -> String {
+    format!("did you mean `{meant}`?")
+}
+
+/// [`add_to`] for a request about the entity `name`, or about another one that it refers to.
+pub(super) fn explain(error: Error, client: &Client, collection: Collection, name: Option<&Name>) -> Error {
+    let own = name.filter(|_| error.status() != Some(400)).map(|name| (collection, name.clone()));
+    match error.api().and_then(|error| missing_reference(&error.message)).or(own) {
+        Some((collection, name)) => add_to(error, || entity(client, collection, &name)),
+        None => error,
+    }
+}
+
+/// [`add_to`] for a refused call of the feed action `name`. "Not authorized" alone would put the blame on the key.
+pub(super) fn explain_feed(error: Error, client: &Client, name: &Name) -> Error {
+    let hint = || {
+        let advice = feed(client, name).as_deref().map(question);
+        let advice = advice.unwrap_or_else(|| format!("see `whisp package list /{SYSTEM}`"));
+        format!("this namespace has access to no such feed; {advice}")
+    };
+    with_hint(error, || (!exists(client, Collection::Actions, name)).then(hint))
+}
+
+/// The part of a rule or the step of a sequence that the host's `message` says is missing.
+fn missing_reference(message: &str) -> Option<(Collection, Name)> {
+    let forms = [
+        (Collection::Actions, "There is no action '", "'"),
+        (Collection::Actions, "action ", " does not exist"),
+        (Collection::Triggers, "trigger ", " does not exist"),
+    ];
+    forms.into_iter().find_map(|(collection, before, after)| {
+        let (name, _) = message.split_once(before)?.1.split_once(after)?;
+        Some((collection, Name::parse(name).ok()?))
+    })
+}
+
+/// The entity that `name` was meant for, unless it exists.
+pub fn entity(client: &Client, collection: Collection, name: &Name) -> Option<String> {
+    if exists(client, collection, name) {
+        return None;
+    }
+    let in_namespace = |namespace: &str| {
+        let found = closest(&name.relative(), &names(client, collection, namespace))?;
+        Some(qualified(namespace, &found))
+    };
+    in_namespace(&name.namespace).or_else(|| match collection {
+        Collection::Actions => in_packages(client, name, name.package.as_deref()?, |_| None),
+        _ => None,
+    })
+}
+
+/// Like [`entity`] for a feed action, for which the name of its package is hint enough.
+pub fn feed(client: &Client, name: &Name) -> Option<String> {
+    if exists(client, Collection::Actions, name) {
+        return None;
+    }
+    let package = name.package.as_ref().unwrap_or(&name.entity);
+    let first_feed = |package: &Entity| package.feeds.first().map(|feed| feed.name.clone());
+    in_packages(client, name, package, first_feed).or_else(|| entity(client, Collection::Actions, name))
+}
+
+/// Looks into the package that resembles `package`. No listing has the actions of bindings and shared packages.
+fn in_packages(client: &Client, name: &Name, package: &str, fallback: fn(&Entity) -> Option<String>) -> Option<String> {
+    [name.namespace.as_str(), SYSTEM].into_iter().find_map(|namespace| {
+        let package = closest(package, &names(client, Collection::Packages, namespace))?;
+        let contents: Entity = client.get_as(&Collection::Packages.route(namespace).join(&package)).ok()?;
+        let actions: Vec<String> = contents.actions.iter().chain(&contents.feeds).map(|it| it.name.clone()).collect();
+        let action = closest(&name.entity, &actions).or_else(|| fallback(&contents))?;
+        Some(qualified(namespace, &format!("{package}/{action}")))
+    })
+}
+
+/// Warns if a filter that matches no activation seems mistyped.
+pub(super) fn warn_of_filter(client: &Client, filter: &str) {
+    if let Some(meant) = activation_filter(client, filter) {
+        output::warning(format_args!("no action or trigger is named '{filter}'; {}", question(&meant)));
+    }
+}
+
+fn activation_filter(client: &Client, filter: &str) -> Option<String> {
+    let (name, collections) = (Name::parse(filter).ok()?, [Collection::Actions, Collection::Triggers]);
+    if program() == "wsk" || collections.iter().any(|collection| exists(client, *collection, &name)) {
+        return None;
+    }
+    // Only the records name the actions of other namespaces that have run here.
+    let recent: Vec<Activation> = client.list(&record::route(), 0, PAGE).ok()?;
+    let mut candidates: Vec<String> = recent.iter().map(|activation| activation.path().to_owned()).collect();
+    candidates.extend(collections.into_iter().flat_map(|collection| names(client, collection, DEFAULT_NAMESPACE)));
+    closest(filter, &candidates).filter(|meant| meant != filter)
+}
+
+/// What `word` was meant for among the namespace's `apps` or `secrets`.
+pub fn among(client: &Client, listing: &str, word: &str) -> Option<String> {
+    closest(word, &listed(client, listing)).filter(|meant| meant != word)
+}
+
+/// The names in a listing of the key's namespace that has no pages.
+pub fn listed(client: &Client, listing: &str) -> Vec<String> {
+    let route = Route::new(["namespaces", DEFAULT_NAMESPACE, listing]);
+    let entries: Vec<serde_json::Value> = client.get_as(&route).unwrap_or_default();
+    entries.iter().filter_map(|entry| entry["name"].as_str()).map(str::to_owned).collect()
+}
+
+/// The names of entities, as `[package/]name`.
+pub fn names(client: &Client, collection: Collection, namespace: &str) -> Vec<String> {
+    let mut names = Vec::new();
+    for _ in 0..MAX_PAGES {
+        let page: Vec<Entity> = client.list(&collection.route(namespace), names.len(), PAGE).unwrap_or_default();
+        names.extend(page.iter().map(Entity::relative_name));
+        if page.len() < PAGE {
+            break;
+        }
+    }
+    names
+}
+
+fn exists(client: &Client, collection: Collection, name: &Name) -> bool {
+    client.get(&name.route(collection).query("code", false)).is_ok()
+}
+
+fn qualified(namespace: &str, relative: &str) -> String {
+    if namespace == DEFAULT_NAMESPACE { relative.to_owned() } else { format!("/{namespace}/{relative}") }
+}
+
+/// Like [`spelling::closest`], but the package may also be missing or wrong.
+fn closest(word: &str, candidates: &[String]) -> Option<String> {
+    fn short(name: &str) -> &str {
+        name.rsplit('/').next().unwrap_or(name)
+    }
+    let all = || candidates.iter().map(String::as_str);
+    let meant = spelling::closest(short(word), all().map(short))?;
+    let namesakes = || all().filter(|candidate| short(candidate) == meant);
+    spelling::closest(word, namesakes()).or_else(|| namesakes().min()).map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_counts_before_the_package() {
+        let candidates = ["sent", "mail/send", "text/send", "mail/list"].map(String::from);
+        for (word, meant) in [
+            ("send", Some("mail/send")),
+            ("txet/send", Some("text/send")),
+            ("text/sned", Some("text/send")),
+            ("LIST", Some("mail/list")),
+            ("mail/fax", None),
+        ] {
+            assert_eq!(closest(word, &candidates).as_deref(), meant, "{word}");
+        }
+    }
+}
