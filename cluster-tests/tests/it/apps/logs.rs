@@ -162,9 +162,7 @@ mod slow {
             search(&stranger, "q=needle").is_empty()
                 && texts(&stranger.get("/livelogs?name=shop").expect(200)).is_empty()
         );
-        for query in
-            ["livelogs?tail=1001", "livelogs?cursor=x", "livelogs?tail=1&since=1", "logsearch?q=a&limit=0", "logsearch"]
-        {
+        for query in ["livelogs?tail=1001", "livelogs?cursor=x", "livelogs?tail=1&since=1", "logsearch?q=a&limit=0"] {
             api.get(&format!("/{query}")).expect(400);
         }
 

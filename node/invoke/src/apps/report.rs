@@ -29,6 +29,8 @@ use crate::activations::record::{Times, record};
 
 /// A record keeps this many characters of the path, and never the query, which may hold secrets.
 const MAX_PATH: usize = 256;
+/// Has the method, the path and the status for lists of records, which leave out results.
+const REQUEST_ANNOTATION: &str = "request";
 
 pub(super) struct Metrics {
     requests: [Counter; CLASSES.len()],
@@ -155,7 +157,8 @@ impl Apps {
 
     fn record(&self, target: &Target, served: &Served<'_>, now_ms: u64) {
         let path: String = served.path.chars().take(MAX_PATH).collect();
-        let mut result = json!({ "method": served.method, "path": path, "statusCode": served.status });
+        let request = json!({ "method": served.method, "path": path, "statusCode": served.status });
+        let mut result = request.clone();
         if let Some(error) = served.error() {
             result["error"] = json!(error);
             result["requestId"] = json!(served.transaction_id);
@@ -175,8 +178,10 @@ impl Apps {
             timed_out: served.failure.is_some_and(|failure| failure.kind == FailureKind::TimedOut),
         };
         let work = AcceptedWork { transaction_id: served.transaction_id.to_owned(), ..target.work() };
+        let mut record = record(&work, &target.action, response, &times);
+        record.annotations.set(REQUEST_ANNOTATION, request);
         // The caller may be a destructor on a runtime that is shutting down.
         let _runtime = self.0.context.background.enter();
-        self.0.context.end_without_run(&work, record(&work, &target.action, response, &times));
+        self.0.context.end_without_run(&work, record);
     }
 }

@@ -68,9 +68,11 @@ pub(in crate::api) async fn get(call: &Call, namespace: EntityName) -> Result<Ht
     let (query, which) = (&call.query, activation_query(&call.query)?);
     let processes = process_filter(query)?;
     let (apps, records) = sources(query, &processes)?;
-    let text = query.get("q").filter(|text| text.chars().count() <= MAX_TEXT).map(str::to_lowercase);
-    let text = text
-        .ok_or_else(|| ApiError::query("q", format!("it must be the text to find, of 1 to {MAX_TEXT} characters")))?;
+    let text = query.get("q").unwrap_or_default();
+    if text.chars().count() > MAX_TEXT {
+        return Err(ApiError::query("q", format!("it must be the text to find, of 1 to {MAX_TEXT} characters")));
+    }
+    let text = text.to_lowercase();
     let limit = line_count(query, "limit", 1)?.unwrap_or(DEFAULT_LINES);
     let from = query.parsed("cursor", "the `next` of an earlier response")?;
     let from = from.unwrap_or(Position { apps: u64::MAX, record: None });
