@@ -18,6 +18,8 @@ pub mod activations;
 #[doc(hidden)]
 pub mod apps;
 mod backlog;
+#[doc(hidden)]
+pub mod build_history;
 mod built;
 #[doc(hidden)]
 pub mod call_chain;
@@ -35,6 +37,8 @@ pub mod logs;
 #[doc(hidden)]
 pub mod media_type;
 mod run;
+#[doc(hidden)]
+pub mod schedule_runs;
 mod scheduler;
 #[doc(hidden)]
 pub mod shortage;
@@ -69,7 +73,7 @@ pub use self::{
     error::InvocationError,
     invoker::{
         Cancellation, FeedHost, FireError, Firing, NodeDemand, ObsoleteContainers, Prefetcher, RedriveError,
-        RuleOutcome, Setup, has_active_rule, parameters_json,
+        RuleOutcome, Setup, has_active_rule, load_check, parameters_json,
     },
 };
 

@@ -48,6 +48,8 @@ pub const MAX_LINES: usize = 1000;
 /// A node's answer ends once it has this many bytes of apps' lines, or of activations' lines.
 pub const PAGE_BYTES: usize = 512 << 10;
 pub const NANOS_PER_MS: u64 = 1_000_000;
+/// The name of the log that holds a namespace's builds. No app can have it.
+pub(crate) const BUILD_LOG: &str = "#builds";
 /// The stream of the lines in which the node reports missing output.
 const NOTE_STREAM: &str = "whisp";
 

@@ -102,7 +102,7 @@ pub(super) async fn follow(call: &Call, namespace: EntityName) -> Result<HttpRes
 }
 
 /// Responds with `document`, which counts towards the memory for bodies while a slow client reads it.
-async fn answer(call: &Call, document: &impl Serialize) -> Result<HttpResponse, ApiError> {
+pub(super) async fn answer(call: &Call, document: &impl Serialize) -> Result<HttpResponse, ApiError> {
     let text = serde_json::to_string(document).map_err(respond::json_error)?;
     let permit = call.bodies.reserve(&call.caller.namespace, text.len() as u64).await?;
     Ok(respond::large_json(text, permit))

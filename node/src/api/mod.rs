@@ -12,10 +12,12 @@ mod activation_stats;
 mod activations;
 mod active;
 mod app_list;
+mod app_trials;
 mod apps;
 mod audit;
 mod body;
 pub(crate) mod builds;
+mod checks;
 mod client;
 mod collections;
 mod connection;
@@ -37,6 +39,7 @@ mod hooks;
 mod hosts;
 mod http2;
 mod idempotency;
+mod incidents;
 mod info;
 mod invoke;
 mod keys;
@@ -190,6 +193,8 @@ async fn answer_as(
             Box::pin(gateway::answer(&request, claim, body, &state, &transaction, received_ms)).await
     {
         return response;
+    } else if let Some(response) = apps::unclaimed::answer(&request, &state, &transaction) {
+        return error_page::negotiate(request.headers(), response, &transaction);
     } else if let Some(path) = apps::internal::path(&request) {
         return Box::pin(apps::internal::answer(&request, path, body, &state, &transaction)).await;
     } else if let Some(path) = request.uri().path().strip_prefix(hooks::PATH) {
@@ -327,7 +332,9 @@ async fn resource(
             action(call, name, body).await
         }
 
+        (&Method::PUT, ["checks", rest @ ..]) => Box::pin(checks::put(call, namespace, rest, body)).await,
         (&Method::GET, ["builds"]) => builds::get(call, &namespace),
+        (&Method::GET, ["buildlogs"]) => builds::history::get(call, namespace).await,
 
         (&Method::GET, ["packages"] | ["packages", ""]) => packages::list(call, namespace).await,
         (method, ["packages", name]) if !name.is_empty() => {
@@ -362,6 +369,7 @@ async fn resource(
         (&Method::GET, ["active-activations"]) => active::list(call, namespace).await,
         (&Method::GET, ["ordering-keys"]) => ordering_keys::list(call, namespace).await,
         (&Method::POST, ["activations", id, "cancel"]) => active::cancel(call, namespace, id).await,
+        (&Method::POST, ["activations", id, "retry"]) => active::retry(call, namespace, id).await,
         (_, ["dead-letters", rest @ ..]) => dead_letters::route(call, namespace, rest).await,
         (&Method::GET, ["activationstats"]) => activation_stats::get(call, namespace).await,
 
@@ -372,6 +380,9 @@ async fn resource(
         (_, ["schedules", rest @ ..]) => schedules::route(call, namespace, rest, body).await,
         (_, ["scales", rest @ ..]) => scales::route(call, namespace, rest, body).await,
         (_, ["tasks", rest @ ..]) => tasks::route(call, namespace, rest, body).await,
+        (&Method::POST, ["app-trials"]) => app_trials::post(call, namespace, body).await,
+        (&Method::GET | &Method::DELETE, ["incidents"]) => Box::pin(incidents::incidents(call, namespace)).await,
+        (_, ["notifications"]) => Box::pin(incidents::notifications(call, namespace, body)).await,
         (_, ["secrets", rest @ ..]) => secrets::route(call, namespace, rest, body).await,
         (_, ["hosts", rest @ ..]) => hosts::route(call, namespace, rest, body).await,
 

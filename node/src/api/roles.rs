@@ -19,18 +19,19 @@ pub(super) fn needed(method: &Method, path: &[&str]) -> Role {
         (&Method::POST, "actions" | "triggers", _) | (&Method::GET, "activations", [_, "result"]) => Role::Invoker,
         (
             &Method::GET,
-            "actions" | "packages" | "triggers" | "rules" | "feeds" | "versions" | "canaries" | "builds" | "secrets"
-            | "activations" | "active-activations" | "activationsearch" | "activationstats" | "livelogs" | "logsearch"
-            | "apps" | "appstats" | "hosts" | "apis" | "apiusage" | "apilogs" | "apikeys" | "apisharing" | "sharedapis"
-            | "scales" | "tasks" | "usage" | "limits" | "rollouts" | "schedules" | "ingress" | "ordering-keys",
+            "actions" | "packages" | "triggers" | "rules" | "feeds" | "incidents" | "notifications" | "versions"
+            | "canaries" | "builds" | "secrets" | "activations" | "active-activations" | "activationsearch"
+            | "activationstats" | "livelogs" | "logsearch" | "apps" | "appstats" | "hosts" | "apis" | "apiusage"
+            | "apilogs" | "apikeys" | "apisharing" | "sharedapis" | "scales" | "tasks" | "usage" | "limits"
+            | "rollouts" | "schedules" | "ingress" | "ordering-keys",
             _,
         ) => Role::Viewer,
-        // Dead letters show their payloads, so reading them needs this role too.
+        // Dead letters show their payloads and builds may print variables, so reading them needs this role too.
         (
             _,
             "actions" | "packages" | "triggers" | "rules" | "versions" | "canaries" | "secrets" | "activations"
-            | "scales" | "tasks" | "dead-letters" | "schedules" | "rollouts" | "hosts" | "apikeys" | "apisharing"
-            | "ingress",
+            | "scales" | "tasks" | "checks" | "dead-letters" | "incidents" | "notifications" | "app-trials"
+            | "buildlogs" | "schedules" | "rollouts" | "hosts" | "apikeys" | "apisharing" | "ingress",
             _,
         ) => Role::Deployer,
         _ => Role::Owner,

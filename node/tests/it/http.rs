@@ -42,6 +42,7 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("GET", "activations/0123456789abcdef0123456789abcdef/logs", true),
     ("GET", "activations/0123456789abcdef0123456789abcdef/result", true),
     ("POST", "activations/0123456789abcdef0123456789abcdef/cancel", true),
+    ("POST", "activations/0123456789abcdef0123456789abcdef/retry", true),
     ("GET", "active-activations", true),
     ("GET", "ordering-keys", true),
     ("GET", "tasks", true),
@@ -72,6 +73,8 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("GET", "apps", true),
     ("GET", "apps/a", true),
     ("GET", "apps/p/a", true),
+    ("GET", "schedules", true),
+    ("POST", "schedules", true),
     ("GET", "schedules/a", true),
     ("GET", "schedules/p/a", true),
     ("PUT", "schedules/a", true),
@@ -99,7 +102,14 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("GET", "hosts", true),
     ("PUT", "hosts/h", true),
     ("DELETE", "hosts/h", true),
+    ("GET", "incidents", true),
+    ("DELETE", "incidents", true),
+    ("GET", "notifications", true),
+    ("PUT", "notifications", true),
+    ("POST", "notifications", true),
+    ("DELETE", "notifications", true),
     ("GET", "secrets", true),
+    ("POST", "app-trials", true),
     ("PUT", "secrets/S", true),
     ("DELETE", "secrets/S", true),
     ("GET", "keys", true),
@@ -107,6 +117,7 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("DELETE", "keys/k", true),
     ("GET", "audit", true),
     ("GET", "builds", true),
+    ("GET", "buildlogs", true),
     ("GET", "apis", true),
     ("GET", "apiusage", true),
     ("GET", "apilogs", true),
@@ -136,6 +147,7 @@ fn every_route_wants_its_owner() {
         if *forbidden {
             let named = path.trim_start_matches("/api/v1/namespaces/it-owner").trim_end_matches('/');
             let named = named.trim_end_matches("/logs").trim_end_matches("/result").trim_end_matches("/cancel");
+            let named = named.trim_end_matches("/retry");
             // A list names the namespace, a package's actions the package, if they are only to be read.
             let resource = match (*method, named) {
                 (_, "/actions" | "/triggers" | "/rules" | "/activations" | "/limits" | "/apikeys/k") => {

@@ -284,6 +284,7 @@ fn triggers_rules_sequences_and_invokers_answer_as_documented() {
     }
     assert_ne!(call("get", "activationsearch?limit=1", None, 200).json()["next"], Value::Null);
     assert_eq!(call("get", "livelogs", None, 200).json()["more"], false);
+    call("get", "buildlogs", None, 200);
     assert_eq!(call("get", "logsearch?q=x", None, 200).json()["next"], Value::Null);
     assert_ne!(call("get", "activationstats", None, 200).json()["total"]["activations"], 0);
     assert_eq!(call("get", "activationstats?name=a", None, 200).json()["versions"][0]["version"], "0.0.1");
@@ -291,6 +292,7 @@ fn triggers_rules_sequences_and_invokers_answer_as_documented() {
     call("put", "actions/a?overwrite=true&canary=10", Some(with_history), 200);
     call("put", "canaries/a", Some(json!({"weight": 50, "stable": "0.0.1"})), 200);
     call("get", "canaries/a", None, 200);
+    call("put", "checks/a", Some(json!({})), 200);
     call("get", "versions/a", None, 200);
     call("post", "canaries/a", Some(json!({"decision": "promote"})), 200);
     call("post", "versions/a", Some(json!({"version": "0.0.1", "force": true})), 200);

@@ -48,6 +48,9 @@ fn output_arrives_during_the_build_and_a_disconnect_ends_it() {
     assert!(output.contains(&"done".to_owned()), "{output:?}");
     assert_eq!((&outcome["status"], &outcome["body"]["version"]), (&json!(200), &json!("0.0.1")), "{outcome}");
     assert_eq!(outcome["body"]["exec"].get("code"), None);
+    cluster_tests::wait::until(Duration::from_secs(60), "the first build to be listed", || {
+        history::builds(&node.api(), "").iter().any(|build| build["outcome"] == "cancelled")
+    });
     let trail = node.api().get("/audit").expect(200);
     assert_eq!([&trail[0]["who"], &trail[0]["request"]], ["user:tester", "PUT actions/a"]);
 }

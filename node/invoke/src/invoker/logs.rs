@@ -12,7 +12,7 @@ use whisp_base::{clock, task};
 use super::Invoker;
 use crate::{
     MemberAnswer,
-    logs::{Gathered, Line, LiveCursor, Position, ProcessFilter, Scan, Scanned, Selection},
+    logs::{AppLogs, Gathered, Line, LiveCursor, Position, ProcessFilter, Scan, Scanned, Selection},
 };
 
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(2);
@@ -238,7 +238,11 @@ impl Invoker {
         peers.serve(runtime, move |_, call: Filtered<SearchLogs>| invoker.clone().search_here(call.0, call.1));
     }
 
-    /// Writes the last output of apps, after their containers have ended.
+    pub(crate) fn app_logs(&self) -> Option<&AppLogs> {
+        self.0.context.app_logs.as_ref()
+    }
+
+    /// Writes the queued lines now.
     #[doc(hidden)]
     pub async fn flush_logs(&self) {
         if let Some(logs) = &self.0.context.app_logs {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use whisp_base::task;
 
 use super::{
-    AppLogs, Line, NOTE_STREAM, Origin, PAGE_BYTES, ProcessFilter, contains,
+    AppLogs, BUILD_LOG, Line, NOTE_STREAM, Origin, PAGE_BYTES, ProcessFilter, contains,
     segments::{Entry, Segment},
     store::Store,
     time_of,
@@ -62,7 +62,10 @@ impl AppLogs {
 impl Store {
     pub fn scan(&self, scan: &Scan, processes: &ProcessFilter, max_bytes: usize) -> io::Result<Scanned> {
         let written = self.written.load(Ordering::SeqCst);
-        let (logs, upto) = (self.select(&scan.namespace, scan.name.as_deref()), scan.upto.min(written));
+        let upto = scan.upto.min(written);
+        let mut logs = self.select(&scan.namespace, scan.name.as_deref());
+        // Fewer roles may read builds than the output of apps.
+        logs.retain(|log| scan.name.is_some() || log.names().1 != BUILD_LOG);
         // Each with the first rank that it can hold. The segments of different apps overlap.
         let mut segments: Vec<(u64, &str, Segment)> = Vec::new();
         for log in logs.iter().filter(|_| scan.limit > 0 && scan.from <= upto) {

@@ -128,7 +128,7 @@ impl AppLogs {
         self.sink_of(format!("{namespace}/{}", action.recorded.filter_name), label, limit)
     }
 
-    pub(super) fn sink_of(&self, app: String, label: ProcessLabel<'_>, limit: ByteSize) -> OutputSink {
+    pub(crate) fn sink_of(&self, app: String, label: ProcessLabel<'_>, limit: ByteSize) -> OutputSink {
         if limit.bytes() == 0 {
             return Box::new(|_, _| {});
         }

@@ -22,7 +22,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use protocol::{ByteSize, ErrorCode};
+use protocol::{ByteSize, ErrorCode, toolchain::Tool};
 use whisp_base::task;
 use whisp_jobs::JobRequest;
 use whisp_sandbox::Sandbox;
@@ -30,7 +30,7 @@ use whisp_sandbox::Sandbox;
 pub use self::{
     execute::{BuildOutput, Layering},
     installations::StoredLayer,
-    log::{BuildEvent, BuildLog},
+    log::{BuildEvent, BuildLog, Tail},
     prepare::{BuildRequest, PreparedBuild},
     queue::{BuildPermit, QueuedBuild},
 };
@@ -137,6 +137,13 @@ impl Builder {
 
     pub(super) fn warning(&self) -> Option<String> {
         self.installations.warning()
+    }
+
+    /// Why every build of source code in `kind` would fail.
+    pub fn obstacle(&self, kind: &str) -> Option<String> {
+        let tools = [Tool::Go, Tool::Java, Tool::Php, Tool::Ruby, Tool::Swift];
+        let tool = tools.into_iter().find(|tool| kind.split(':').next() == Some(tool.as_str()))?;
+        self.jobs.toolchains.obstacle(tool)
     }
 
     pub fn options(&self) -> BuildOptions {

@@ -38,6 +38,8 @@ pub enum CacheUse {
 
 /// An output that is not stored yet.
 pub struct FinishedBuild {
+    /// Whether the output is that of the check before the deployment.
+    pub reuses_check: bool,
     name: FullyQualifiedName,
     put: PutAction,
     output: BuildOutput,
@@ -47,12 +49,35 @@ pub struct FinishedBuild {
     digests: BuildDigests,
     /// Holds the toolchains until the stored version does.
     prepared: PreparedBuild,
-    permit: BuildPermit,
+    _permit: BuildPermit,
+}
+
+impl PendingBuild {
+    /// The log for [`Entities::build`], which masks this build's secrets.
+    pub fn log(&self, listener: Option<mpsc::Sender<BuildEvent>>) -> BuildLog {
+        BuildLog::new(self.secrets.clone(), listener)
+    }
 }
 
 impl FinishedBuild {
     pub fn code(&self) -> &[u8] {
         &self.output.code
+    }
+
+    /// The request that stores the output.
+    pub(in crate::actions) fn to_put(&self) -> (PutAction, BuildParts) {
+        let (mut put, output) = (self.put.clone(), &self.output);
+        put.content.annotations.get_or_insert_default().set(built::ANNOTATION, self.record.to_annotation());
+        if let Some(code) = code_of(&mut put) {
+            *code = CodeBody { sent: output.code.len() as u64, bytes: Vec::new(), binary: self.binary };
+        }
+        if let Some(ExecBody::Managed { kind, .. }) = &mut put.content.exec
+            && let Some(chosen) = host_kind(&self.prepared, kind)
+        {
+            *kind = chosen;
+        }
+        let same_owner = Some(self.digests.same_owner());
+        (put, BuildParts { code: Some(output.code.clone()), layer: output.layer_zip.clone(), same_owner })
     }
 
     pub fn source_size(&self) -> usize {
@@ -77,10 +102,9 @@ impl Entities {
         builder: &Builder,
         queued: QueuedBuild,
         cache_use: CacheUse,
-        listener: Option<mpsc::Sender<BuildEvent>>,
+        log: &mut BuildLog,
     ) -> Result<FinishedBuild, BuildError> {
-        let PendingBuild { name, put, mut request, source_sha256, secrets, replaced, digests } = pending;
-        let mut log = BuildLog::new(secrets, listener);
+        let PendingBuild { name, put, mut request, source_sha256, replaced, digests, checked, .. } = pending;
         if queued.must_wait() {
             log.progress("Waiting for other builds on this node");
         }
@@ -91,11 +115,16 @@ impl Entities {
         request.previous_toolchains = reusable.map(|(_, record)| record.toolchains.clone()).unwrap_or_default();
         let same_kind = reusable.map(|(action, _)| action).filter(|it| it.action.exec.kind() == request.kind);
         let previous_source = Box::pin(async move { self.source(same_kind?).await.ok()? });
-        let prepared = builder.prepare(&permit, &request, previous_source, &mut log).await?;
+        let prepared = builder.prepare(&permit, &request, previous_source, log).await?;
         let for_old_nodes = request.settings.for_old_nodes;
         let digest = digests.of(&json!([hex::encode(source_sha256), for_old_nodes, prepared.build_inputs()]));
 
-        let output = if let Some(output) = self.earlier_output(reusable, &digest).await {
+        let checked = checked.and_then(|checked| checked_output(&checked, &digest));
+        let reuses_check = checked.is_some();
+        let output = if let Some(output) = checked {
+            log.progress("Reusing the build that was checked");
+            output
+        } else if let Some(output) = self.earlier_output(reusable, &digest).await {
             log.progress("Reusing the last build, because nothing has changed");
             output
         } else {
@@ -103,7 +132,7 @@ impl Entities {
             let stored = self.stored_layer(replaced.and_then(|(_, record)| record.layer), &key).await;
             let layering =
                 (!for_old_nodes).then_some(Layering { key, stored, reinstall: cache_use == CacheUse::Replace });
-            let built = builder.execute(&permit, &prepared, layering, &mut log).await;
+            let built = builder.execute(&permit, &prepared, layering, log).await;
             let output = built.map_err(|error| with_diagnostic(error, &request.kind))?;
             let bytes = output.code.len() + output.layer_zip.as_ref().map_or(0, |zip| zip.len());
             let elapsed_ms = started.elapsed().as_millis() as u64;
@@ -112,7 +141,17 @@ impl Entities {
         };
         let architecture = self.0.groups.has_level(Roster::LEVEL).then(|| std::env::consts::ARCH.to_owned());
         let record = BuildRecord { architecture, ..record_of(digest, &request, &prepared, &output) };
-        Ok(FinishedBuild { name, put, output, binary: request.form.is_some(), record, digests, prepared, permit })
+        Ok(FinishedBuild {
+            reuses_check,
+            name,
+            put,
+            output,
+            binary: request.form.is_some(),
+            record,
+            digests,
+            prepared,
+            _permit: permit,
+        })
     }
 
     /// # Errors
@@ -124,19 +163,8 @@ impl Entities {
         delivery: Delivery,
         if_match: Option<IfMatch>,
     ) -> Result<ActionWithCode, EntityError> {
-        let FinishedBuild { name, mut put, output, binary, record, digests, prepared, permit: _permit } = build;
-        put.content.annotations.get_or_insert_default().set(built::ANNOTATION, record.to_annotation());
-        if let Some(code) = code_of(&mut put) {
-            *code = CodeBody { sent: output.code.len() as u64, bytes: Vec::new(), binary };
-        }
-        if let Some(ExecBody::Managed { kind, .. }) = &mut put.content.exec
-            && let Some(chosen) = host_kind(&prepared, kind)
-        {
-            *kind = chosen;
-        }
-        let parts =
-            BuildParts { code: Some(output.code), layer: output.layer_zip, same_owner: Some(digests.same_owner()) };
-        self.put_built(name, put, delivery, if_match, parts).await
+        let (put, parts) = build.to_put();
+        self.put_built(build.name.clone(), put, delivery, if_match, parts).await
     }
 
     /// The output of the `replaced` version, if building would only repeat it and it can be read.
@@ -165,6 +193,11 @@ impl Entities {
         let read = async move { entities.layer(&wanted).await.map_err(|error| error.to_string()) };
         Some(StoredLayer { layer, read: Box::pin(read) })
     }
+}
+
+fn checked_output(checked: &ResolvedAction, digest: &str) -> Option<BuildOutput> {
+    let layer = checked.build.as_ref().filter(|record| record.digest == digest)?.layer.clone();
+    Some(BuildOutput { code: checked.inline_code.clone()?, layer, layer_zip: checked.unstored_layer.clone() })
 }
 
 fn record_of(digest: String, request: &BuildRequest, prepared: &PreparedBuild, output: &BuildOutput) -> BuildRecord {

@@ -2,6 +2,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use whisp_plan::shell::WARNING_PREFIX;
 
@@ -30,11 +31,34 @@ pub struct BuildLog {
     filter: MaskFilter,
     /// The masked start of a line that has not ended.
     partial: Vec<u8>,
-    tail: VecDeque<String>,
-    tail_bytes: usize,
+    tail: Tail,
+    /// Unlike `tail`, it has the node's own lines and warnings too.
+    transcript: Mutex<Tail>,
     total_bytes: usize,
     /// The number of lines, at the end of the output, that the listener has not got.
     withheld: usize,
+}
+
+/// The last lines of a text, within [`MAX_TAIL_BYTES`].
+#[derive(Debug, Clone, Default)]
+pub struct Tail {
+    pub lines: VecDeque<String>,
+    /// The number of earlier lines.
+    pub omitted: usize,
+    bytes: usize,
+}
+
+impl Tail {
+    fn push(&mut self, line: String) {
+        self.bytes += line.len() + LINE_OVERHEAD;
+        self.lines.push_back(line);
+        while self.bytes > MAX_TAIL_BYTES
+            && let Some(oldest) = self.lines.pop_front()
+        {
+            self.bytes -= oldest.len() + LINE_OVERHEAD;
+            self.omitted += 1;
+        }
+    }
 }
 
 impl BuildLog {
@@ -48,12 +72,26 @@ impl BuildLog {
 
     /// Says what the node is doing. A listener that is behind does not get the line.
     pub fn progress(&self, line: &str) {
+        let line = self.mask(line);
+        self.transcript.lock().push(line.clone());
         if let Some(slot) = self.listener.as_ref().and_then(|listener| listener.try_reserve().ok()) {
-            slot.send(BuildEvent::Output(vec![self.mask(line)]));
+            slot.send(BuildEvent::Output(vec![line]));
         }
     }
 
+    /// The end of all that the build has reported, with or without a listener.
+    pub fn transcript(&self) -> Tail {
+        self.transcript.lock().clone()
+    }
+
     pub(super) async fn warn(&self, warnings: Vec<String>) {
+        for warning in &warnings {
+            self.transcript.lock().push(format!("{WARNING_PREFIX}{}", self.mask(warning)));
+        }
+        self.send_warnings(warnings).await;
+    }
+
+    async fn send_warnings(&self, warnings: Vec<String>) {
         if !warnings.is_empty() {
             let masked = warnings.iter().map(|warning| self.mask(warning)).collect();
             self.send(BuildEvent::Warnings(masked)).await;
@@ -85,7 +123,7 @@ impl BuildLog {
         if withheld == 0 {
             return;
         }
-        let mut lines = self.last_lines().split_off(self.tail.len().saturating_sub(withheld));
+        let mut lines = self.last_lines().split_off(self.tail.lines.len().saturating_sub(withheld));
         if withheld > lines.len() {
             lines.insert(0, format!("({} lines were left out)", withheld - lines.len()));
         }
@@ -93,7 +131,7 @@ impl BuildLog {
     }
 
     pub(crate) fn last_lines(&self) -> Vec<String> {
-        self.tail.iter().cloned().collect()
+        self.tail.lines.iter().cloned().collect()
     }
 
     async fn emit_lines(&mut self) {
@@ -116,19 +154,14 @@ impl BuildLog {
         }
         let warnings = take_warnings(&mut lines);
         self.send(BuildEvent::Output(lines)).await;
-        self.warn(warnings).await;
+        self.send_warnings(warnings).await;
         self.withheld = 0;
     }
 
     fn keep(&mut self, line: &str) {
         self.total_bytes += line.len() + LINE_OVERHEAD;
-        self.tail_bytes += line.len() + LINE_OVERHEAD;
-        self.tail.push_back(line.to_owned());
-        while self.tail_bytes > MAX_TAIL_BYTES
-            && let Some(oldest) = self.tail.pop_front()
-        {
-            self.tail_bytes -= oldest.len() + LINE_OVERHEAD;
-        }
+        self.tail.push(line.to_owned());
+        self.transcript.get_mut().push(line.to_owned());
     }
 
     async fn send(&self, event: BuildEvent) {
@@ -218,6 +251,16 @@ mod tests {
         let shown = lines.iter().filter(|line| line.starts_with('x')).count();
         assert!(shown < 8500 && lines.contains(&format!("({} lines were left out)", 10_000 - shown)), "{shown}");
         assert_eq!(lines.last().unwrap(), "the cause");
+    }
+
+    #[tokio::test]
+    async fn the_transcript_has_each_line_once_and_no_secret() {
+        let mut log = BuildLog::new(vec!["hunter22".to_owned()], None);
+        log.progress("one hunter22");
+        log.warn(vec!["two hunter22".to_owned()]).await;
+        log.write(b"three hunter22\nwhisp: warning: four\n").await;
+        let expected = ["one ***", "whisp: warning: two ***", "three ***", "whisp: warning: four"];
+        assert_eq!(log.transcript().lines, expected);
     }
 
     #[test]
