@@ -155,7 +155,7 @@ require('./harness').run(async ({ page, open, key, api, until, input }) => {
     await card(title).locator('canvas').waitFor();
 
   // Deleting asks first.
-  await link(NAME).click();
+  await card('Busiest actions').locator(link(NAME)).click();
   await press('Delete');
   await press('Cancel');
   await api('GET', ROUTE);

@@ -18,7 +18,6 @@ require('./harness').run(async (tools) => {
   await review('activations-active');
   await onPhone(tools, async () => {
     assert.deepEqual(await cutOff(page.locator('.table-scroller, td:has(time, .badge, button)')), []);
-    await tools.screenshot('activations-active-narrow');
   });
 
   await press('Cancel chain');

@@ -21,13 +21,13 @@ require('./harness').run(async ({ page, open, until, screenshot, input }) => {
   await page.getByText(/Fault tolerance\s*1 node\s*can fail/).waitFor();
   await tab('Containers');
   await row('tester/hello').first().waitFor();
+  await page.getByRole('button', { name: 'Queued' }).click();
   await screenshot('admin-containers');
   await tab('Upgrade');
   await row('n3').waitFor();
   await screenshot('admin-upgrade');
   await onPhone({ page, until }, async () => {
     await until(async () => assert.deepEqual(await cutOff(page.locator('.table-scroller, th:visible')), []));
-    await screenshot('admin-upgrade-narrow');
   });
 
   await tab('Nodes');
@@ -61,5 +61,6 @@ require('./harness').run(async ({ page, open, until, screenshot, input }) => {
   await page.getByText('n3 is down or unreachable.').waitFor();
   process.kill(input.secondPid, 'SIGKILL');
   await page.getByText('no quorum: 1 of 3 voters reachable').waitFor();
+  await page.getByText(/Fault tolerance\s*Exceeded/).waitFor();
   await screenshot('admin-no-quorum');
 });

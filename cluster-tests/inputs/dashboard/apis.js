@@ -110,7 +110,6 @@ require('./harness').run(async (tools) => {
   assert.deepEqual(await cutOff(times), []);
   await onPhone(tools, async () => {
     await until(async () => assert.deepEqual(await cutOff(table.locator('td:nth-child(-n + 2)')), []));
-    await tools.screenshot('api-responses-phone');
   });
   await choose('Status', '5xx');
   await until(async () => assert.deepEqual(await columns('Responses', 1, 4), [['500', MARKUP]]));

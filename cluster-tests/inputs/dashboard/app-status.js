@@ -6,7 +6,7 @@ const { signIn } = require('./sign-in');
 
 require('./harness').run(async (tools) => {
   const { page, open, key, api, until } = tools;
-  const { press, fill, choose, submit, submitAndFail, cells, review } = controlsOf(tools);
+  const { press, fill, choose, submit, submitAndFail, cells, listed, review } = controlsOf(tools);
   const { tab, shows, visit, reviewAll } = appToolsOf(tools);
   const hasRow = (table, pattern) => until(async () => assert.match((await cells(table)).join('\n'), pattern));
   async function newestRollout() {
@@ -22,7 +22,7 @@ require('./harness').run(async (tools) => {
   await open('/apps/shop?tab=processes');
   await hasRow('Workers', /^mail.1,running,/);
   await hasRow('Latest tasks', /^run,succeeded,echo migrating,0,/);
-  await hasRow('Schedules', /^report,–,true,0 3 29 2 \* UTC,in /);
+  await listed('Schedules', /^shop:report 0 3 29 2 \*.* runs true, next on Feb 29.* No run is recorded/);
   await reviewAll('app-processes');
   await page.getByRole('link', { name: 'mail.1' }).click();
   await shows(['sending']);

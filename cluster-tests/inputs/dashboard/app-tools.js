@@ -20,7 +20,6 @@ exports.appToolsOf = (tools) => {
       await controlsOf(tools).review(name);
       await onPhone(tools, async () => {
         assert.deepEqual(await cutOff(page.locator('.table-scroller, .logs')), [], name);
-        await tools.screenshot(`${name}-phone`);
       });
     },
   };

@@ -1,6 +1,5 @@
 // The pages and dialogs below pass axe-core in both themes and fit a phone's width.
 const { checkAccessibility } = require('./accessibility');
-const { onPhone } = require('./phone');
 const { signIn } = require('./sign-in');
 
 const CODE = `// Prices an order.
@@ -11,7 +10,7 @@ function main({ items = 3, fail }) {
 }
 `;
 
-require('./harness').run(async ({ page, open, key, api, until, screenshot, input }) => {
+require('./harness').run(async ({ page, open, key, api, screenshot, input }) => {
   async function check(name, ready) {
     await page.getByText(ready).filter({ visible: true }).first().waitFor();
     for (const colorScheme of ['dark', 'light']) {
@@ -19,7 +18,6 @@ require('./harness').run(async ({ page, open, key, api, until, screenshot, input
       await checkAccessibility(page);
     }
     await screenshot(name);
-    await onPhone({ page, until }, () => screenshot(`${name}-narrow`));
   }
 
   await open('/');
@@ -55,7 +53,7 @@ require('./harness').run(async ({ page, open, key, api, until, screenshot, input
     ['activations', '/activations', 'Fired'],
     ['activation', `/activations/${failure.activationId}`, 'no discount code'],
     ['waterfall', `/activations/${sequence.activationId}`, 'shop/price'],
-    ['fire', `/activations/${fire.activationId}`, 'Invoked'],
+    ['fire', `/activations/${fire.activationId}`, 'Succeeded'],
     ['overview', '/', 'Busiest actions'],
     ['settings', '/actions/shop/price?tab=settings', 'Show values'],
     ['secrets', '/secrets', 'shop/price'],

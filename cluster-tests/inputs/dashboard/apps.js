@@ -77,7 +77,7 @@ require('./harness').run(async (tools) => {
   assert.equal(await dialog.getByRole('switch').count(), 0);
   await press('Cancel');
   await open('/');
-  await page.getByText('which few requests to apps have').waitFor();
+  await until(async () => assert.deepEqual(await cells('Apps in the last hour'), [['shop', 'up', '4', '0']]));
   await review('overview-with-apps');
 
   const { activationId } = await api('POST', 'actions/job', { wait: 59_000 });

@@ -1,7 +1,8 @@
+const assert = require('node:assert/strict');
 const { checkAccessibility } = require('./accessibility');
 
 /** Shorthands for the dashboard's dialogs, selects and tables. */
-exports.controlsOf = ({ page, screenshot }) => {
+exports.controlsOf = ({ page, until, screenshot }) => {
   const dialog = page
     .getByRole('dialog')
     .or(page.getByRole('alertdialog'))
@@ -33,6 +34,13 @@ exports.controlsOf = ({ page, screenshot }) => {
       await dialog.locator('[type=submit]').click();
       await dialog.getByText(error).waitFor();
     },
+    /** Waits until the list `name` has exactly one item for each of the `patterns`, in their order. */
+    listed: (name, ...patterns) =>
+      until(async () => {
+        const items = await page.getByRole('list', { name }).getByRole('listitem').allInnerTexts();
+        assert.equal(items.length, patterns.length, items.join('\n\n'));
+        patterns.forEach((pattern, index) => assert.match(items[index].replace(/\s+/g, ' '), pattern));
+      }),
     /** The text of each cell in a table's body. */
     cells: (name) =>
       page

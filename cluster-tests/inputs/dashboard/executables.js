@@ -103,7 +103,6 @@ require('./harness').run(async (tools) => {
       const statusAndTime = cells.filter({ hasText: /Application error|\d\d:\d\d:\d\d/ });
       assert.equal(await statusAndTime.count(), route === '/activations' ? 3 : 2);
       await until(async () => assert.deepEqual(await cutOff(statusAndTime), []));
-      await screenshot('activations-phone');
     });
   }
 

@@ -8,7 +8,7 @@ const { signIn } = require('./sign-in');
 const HOUR_MS = 3_600_000;
 
 require('./harness').run(async (tools) => {
-  const { page, open, key, api, until, screenshot } = tools;
+  const { page, open, key, api, until } = tools;
   const { press, fill, choose, submit, cells, review } = controlsOf(tools);
   const alerts = () => page.getByRole('alert').locator('.notice-text').allTextContents();
   const expectAlerts = (texts) => until(async () => assert.deepEqual(await alerts(), texts));
@@ -73,6 +73,5 @@ require('./harness').run(async (tools) => {
   await review('triggers-gaps');
   await onPhone(tools, async () => {
     await until(async () => assert.deepEqual(await cutOff(page.locator('td', { hasText: '2 h ago' })), []));
-    await screenshot('triggers-gaps-phone');
   });
 });

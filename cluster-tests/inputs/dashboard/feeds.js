@@ -4,7 +4,7 @@ const { controlsOf } = require('./controls');
 
 require('./harness').run(async (tools) => {
   const { page, open, until, input } = tools;
-  const { press, fill, choose, submit, submitAndFail, cells, review } = controlsOf(tools);
+  const { press, fill, choose, submit, submitAndFail, cells, listed, review } = controlsOf(tools);
 
   await open('/triggers');
   await press('New trigger');
@@ -32,6 +32,8 @@ require('./harness').run(async (tools) => {
     assert.match(rows.sensors, /\|Retrying\|.*refused/i);
   });
   await review('triggers');
+  await open('/');
+  await listed('Needs attention', /^sensors Feed .*refused/i);
   await page.getByRole('link', { name: 'sensors' }).click();
   await page
     .getByRole('alert')

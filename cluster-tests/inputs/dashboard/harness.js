@@ -1,5 +1,5 @@
 // Runs one browser test of the dashboard in Chromium. A test fails on any CSP violation, uncaught exception, console
-// error, native dialog, cookie or request to another origin.
+// error, native dialog, cookie or request to another origin, and on a clipped control wherever it calls `screenshot`.
 //
 //   require('./harness').run(async ({ page, open, api, until, screenshot, input }) => { ... });
 //
@@ -9,7 +9,7 @@
 //   DASHBOARD_URL          the node's `dashboard_url`
 //   DASHBOARD_KEY          a namespace key
 //   DASHBOARD_INPUT        optional JSON for the script; the browser may also visit its origin `provider`
-//   DASHBOARD_SCREENSHOTS  optional directory; `screenshot` does nothing without it
+//   DASHBOARD_SCREENSHOTS  optional directory; `screenshot` saves nothing without it
 //   DASHBOARD_DIST         optional output of ui/build.mjs, served in place of the embedded files
 /* global document */
 const assert = require('node:assert/strict');
@@ -17,6 +17,7 @@ const fs = require('node:fs');
 const path = require('node:path');
 const { setTimeout: sleep } = require('node:timers/promises');
 const { chromium } = require('playwright-core');
+const { clippedOn } = require('./clipping');
 
 // Generous, because tests share the machine with debug builds of other nodes.
 const TIMEOUT_MS = 60_000;
@@ -104,7 +105,13 @@ async function serveDist(context) {
   });
 }
 
-function toolsFor(page) {
+async function saveScreenshot(page, name) {
+  if (!screenshots) return;
+  const file = path.join(screenshots, `${name}.png`);
+  await page.screenshot({ path: file, fullPage: true, animations: 'disabled', caret: 'initial' });
+}
+
+function toolsFor(page, problems) {
   return {
     page,
     url,
@@ -114,12 +121,13 @@ function toolsFor(page) {
     input,
     /** Goes to a route such as `/actions`. */
     open: (route = '/') => page.goto(`${url}#${route}`),
-    /** Saves NAME-light.png and NAME-dark.png. */
+    /** Looks for clipped controls, and saves NAME-WIDTH.png, NAME-light.png and NAME-dark.png. */
     async screenshot(name) {
+      const clipped = await clippedOn(page, (width) => saveScreenshot(page, `${name}-${width}`));
+      problems.push(...clipped.map((text) => `${name}: ${text}`));
       for (const colorScheme of screenshots ? ['dark', 'light'] : []) {
         await page.emulateMedia({ colorScheme });
-        const file = path.join(screenshots, `${name}-${colorScheme}.png`);
-        await page.screenshot({ path: file, fullPage: true, animations: 'disabled', caret: 'initial' });
+        await saveScreenshot(page, `${name}-${colorScheme}`);
       }
     },
   };
@@ -144,7 +152,7 @@ async function browse(test) {
     context.on('requestfailed', (request) => console.error(`${request.url()}: ${request.failure()?.errorText}`));
     const page = await context.newPage();
     try {
-      await test(toolsFor(page));
+      await test(toolsFor(page, problems));
     } catch (error) {
       console.error(
         `problems: ${problems.join('\n')}\n${page.url()} shows:\n${await page.locator('body').innerText()}`,

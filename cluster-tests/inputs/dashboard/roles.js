@@ -5,7 +5,7 @@ const { controlsOf } = require('./controls');
 const { signIn } = require('./sign-in');
 
 const CHANGE =
-  /^(New|Create|Add|Edit|Override|Replace|Choose|Save|Delete|Remove|Purge|Cancel \w|Roll|Promote|Abort|Change|Start|Turn|Issue|Require|Revoke|Read)\b/;
+  /^(New|Create|Add|Edit|Override|Replace|Choose|Save|Delete|Remove|Purge|Cancel \w|Roll|Promote|Abort|Change|Start|Turn|Issue|Require|Revoke|Read|Run|Pause|Resume)\b/;
 const needs = (role) => `needs the role '${role}'`;
 
 require('./harness').run(async (tools) => {
@@ -64,14 +64,16 @@ require('./harness').run(async (tools) => {
       ['/activations', 'Fired'],
       ['/activations/active', 'Queued and running'],
       [`/activations/${call.activationId}`, forInvoker('"answer": 42')],
-      [`/activations/${fire.activationId}`, 'Invoked', forInvoker('given')],
+      [`/activations/${fire.activationId}`, 'Succeeded', forInvoker('given')],
       ['/logs', 'Waiting for output'],
       ['/dead-letters', 'Not allowed', needs('deployer')],
       [`/dead-letters/${call.activationId}`, 'Not allowed', needs('deployer')],
+      ['/schedules', 'Run now'],
+      ['/builds', 'Not allowed', needs('deployer')],
       ['/packages', 'private'],
       ['/packages/shop', 'You cannot read the values'],
       ['/triggers', 'tick'],
-      ['/triggers/tick', 'Next fire', 'You cannot read the configuration', 'Fired', forInvoker('given')],
+      ['/triggers/tick', 'Next fire', 'You cannot read the configuration', 'Succeeded', forInvoker('given')],
       ['/rules', 'on-tick'],
       ['/rules/on-tick', 'shop/price'],
       ['/apis', 'Prices'],

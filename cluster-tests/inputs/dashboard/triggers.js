@@ -60,7 +60,7 @@ require('./harness').run(async (tools) => {
     headers: { Authorization: `Basic ${btoa(key)}` },
   });
   assert.match(await record.text(), new RegExp(`"id": ?${BIG}`));
-  await until(async () => assert.equal((await cells('Recent fires'))[0][1], 'Fired'));
+  await until(async () => assert.equal((await cells('Recent fires'))[0][1], 'Succeeded'));
   await review('trigger');
 
   // The switch works by keyboard and keeps the focus.

@@ -4,6 +4,7 @@ mod actions;
 mod active;
 mod admin;
 mod apps;
+mod attention;
 mod dead_letters;
 mod events;
 mod http2;

@@ -10,6 +10,8 @@ export const links = {
   activation: (id: string) => href(['activations', id]),
   /** Filters: `name` (exact), `q` (part of a name), `status` and `range`. */
   activations: (filters?: Query) => href(['activations'], filters),
+  build: (id: string) => href(['builds', id]),
+  schedules: (search?: string) => href(['schedules'], { q: search }),
   deadLetter: (id: string) => href(['dead-letters', id]),
   state: (key?: string) => href(key ? ['state', key] : ['state']),
   trigger: (name: string) => href(['triggers', name]),

@@ -9,7 +9,7 @@ const ROW_HEIGHT = 42;
 /** Shorter tables are rendered whole, so that the browser's own search finds every row. */
 const MAX_UNVIRTUALIZED_ROWS = 100;
 /** The least width of a column without a `width`. A table that does not fit scrolls sideways. */
-const MIN_COLUMN_WIDTH = 150;
+const MIN_COLUMN_WIDTH = 110;
 const ROWS_PER_PAGE_KEY = 10;
 const collator = new Intl.Collator('en', { numeric: true });
 

@@ -3,6 +3,7 @@ export { Badge, Card, Command, Copyable, Facts, Meter, Page, Stat, Stats, Time, 
 export { ConfirmDialog, FormDialog } from './Dialog';
 export { JsonField, SearchField, Segmented, Select, Switch, TextField } from './fields';
 export { Icon, type IconName } from './Icon';
+export * from './Items';
 export { JsonView, TextView } from './JsonView';
 export { Plot, type Series } from './Plot';
 export { EmptyState, ErrorState, Loaded, Loading, Notice } from './states';

@@ -7,11 +7,13 @@ import { ClusterSection } from '../pages/admin';
 import { ApisSection } from '../pages/apis';
 import { AppsSection } from '../pages/apps';
 import { AuditSection, ClusterAuditSection } from '../pages/audit';
+import { BuildsSection } from '../pages/builds';
 import { DeadLettersSection } from '../pages/dead-letters';
 import { KeysSection } from '../pages/keys';
 import { LogsSection } from '../pages/logs';
 import { OverviewSection } from '../pages/overview';
 import { PackagesSection } from '../pages/packages';
+import { SchedulesSection } from '../pages/schedules';
 import { SecretsSection } from '../pages/secrets';
 import { StateSection } from '../pages/state';
 import { RulesSection, TriggersSection } from '../pages/triggers';
@@ -30,8 +32,10 @@ export const SECTIONS: Section[] = [
   { paths: [''], label: 'Overview', icon: 'overview', needs: 'key', component: OverviewSection },
   { paths: ['apps'], label: 'Apps', icon: 'app', needs: 'key', component: AppsSection },
   { paths: ['actions', 'new-action'], label: 'Actions', icon: 'action', needs: 'key', component: ActionsSection },
+  { paths: ['schedules'], label: 'Schedules', icon: 'schedule', needs: 'key', component: SchedulesSection },
   { paths: ['activations'], label: 'Activations', icon: 'activation', needs: 'key', component: ActivationsSection },
   { paths: ['logs'], label: 'Logs', icon: 'logs', needs: 'key', component: LogsSection },
+  { paths: ['builds'], label: 'Builds', icon: 'build', needs: 'key', component: BuildsSection },
   { paths: ['dead-letters'], label: 'Dead letters', icon: 'alert', needs: 'key', component: DeadLettersSection },
   { paths: ['packages'], label: 'Packages', icon: 'package', needs: 'key', component: PackagesSection },
   { paths: ['triggers'], label: 'Triggers', icon: 'trigger', needs: 'key', component: TriggersSection },

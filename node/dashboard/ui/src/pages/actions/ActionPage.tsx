@@ -26,6 +26,8 @@ import { links } from '../../links';
 import { href, navigate } from '../../router';
 import { ActivationList } from '../activations/ActivationList';
 import { AppRecords } from '../apps/AppPage';
+import { FailedWorkNotices } from '../attention/incidents';
+import { BuildList } from '../builds/BuildList';
 import { Metrics } from '../overview/Metrics';
 import { RangePicker, useStats } from '../overview/range';
 import { Code } from './Code';
@@ -48,6 +50,7 @@ export function ActionPage({ name }: { name: string }) {
   const action = query.data;
   // Through a binding, the API returns the provider's action and refuses to change it.
   const isBound = action !== undefined && `${action.namespace}/${action.name}` !== `${namespace}/${name}`;
+  const isBuilt = action !== undefined && annotation(action, 'whisp-built') !== undefined && !isBound;
   const hasAppPage = action !== undefined && isApp(action) && !isBound;
   useEffect(() => {
     if (hasAppPage) window.location.replace(links.app(name));
@@ -86,6 +89,7 @@ export function ActionPage({ name }: { name: string }) {
               <Notice>This action belongs to /{action.namespace} and cannot be changed through a binding.</Notice>
             )}
             {isWeb(action) && <WebUrl action={action} path={[namespace, packageName ?? 'default', action.name]} />}
+            <FailedWorkNotices names={[name]} />
             <Tabs
               label="Action"
               tabs={[
@@ -106,6 +110,7 @@ export function ActionPage({ name }: { name: string }) {
                       { id: 'metrics', label: 'Metrics', content: <ActionMetrics name={name} /> },
                     ]),
                 ...(isBound ? [] : [{ id: 'versions', label: 'Versions', content: <ActionVersions name={name} /> }]),
+                ...(isBuilt ? [{ id: 'builds', label: 'Builds', content: <BuildList name={name} /> }] : []),
                 {
                   id: 'settings',
                   label: 'Settings',

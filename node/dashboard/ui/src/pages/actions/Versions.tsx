@@ -134,22 +134,30 @@ function History({ name, unit, figures: all, error, children, versions }: Versio
         </>
       ),
     },
-    { header: 'Updated', width: 110, secondary: true, cell: (row) => <Time ms={row.updated} /> },
+    { header: 'Updated', width: 100, secondary: true, cell: (row) => <Time ms={row.updated} /> },
     ...(isApp ? ORIGIN_COLUMNS : [CODE_COLUMN]),
-    { header: 'Traffic', width: 72, align: 'end', cell: (row) => `${row.weight}%` },
+    { header: 'Traffic', width: 68, narrowWidth: 52, align: 'end', cell: (row) => `${row.weight}%` },
     {
       header: isApp ? 'Requests' : 'Runs',
-      width: 96,
+      width: 84,
+      secondary: true,
       align: 'end',
       cell: (row) => formatCount(figures(row)?.count),
     },
-    { header: 'Errors', width: 80, align: 'end', cell: (row) => formatPercent(errorRate(figures(row))) },
-    { header: 'p50', width: 84, align: 'end', cell: (row) => formatDuration(figures(row)?.p50) },
-    { header: 'p99', width: 84, align: 'end', cell: (row) => formatDuration(figures(row)?.p99) },
+    {
+      header: 'Errors',
+      width: 72,
+      narrowWidth: 56,
+      align: 'end',
+      cell: (row) => formatPercent(errorRate(figures(row))),
+    },
+    { header: 'p50', width: 80, align: 'end', secondary: true, cell: (row) => formatDuration(figures(row)?.p50) },
+    { header: 'p99', width: 80, align: 'end', secondary: true, cell: (row) => formatDuration(figures(row)?.p99) },
     {
       header: 'Roll back',
       hideHeader: true,
-      width: 120,
+      width: 114,
+      narrowWidth: 104,
       align: 'end',
       cell: (row) =>
         !row.current && (

@@ -20,7 +20,7 @@ import { formatDateTime, formatDuration, plural, shellWord } from '../../format'
 import { links } from '../../links';
 import { setQueryParams, useRoute } from '../../router';
 import { RANGES } from '../overview/range';
-import { isActivationId, kindOf, nameOf, StatusBadge, STATUSES, timeAnnotation } from './record';
+import { appWorkOf, isActivationId, kindOf, nameOf, StatusBadge, STATUSES, timeAnnotation } from './record';
 import { useActivationSearch, type Filters } from './search';
 
 const NO_FILTERS: Filters = { name: '', q: '', status: '', cold: '', minDuration: '', range: '' };
@@ -48,8 +48,14 @@ const CHOICES: [filter: keyof Filters, label: string, options: Record<string, st
   ],
 ];
 
+function titleColumn(header: string, text: (record: ActivationSummary) => string): Column<ActivationSummary> {
+  return { header, narrowWidth: 100, cell: (record) => <span title={text(record)}>{text(record)}</span> };
+}
+
+const NAME = titleColumn('Name', (record) => [nameOf(record), appWorkOf(record)].filter(Boolean).join(' · '));
+// Earlier releases recorded a request's path only in its result.
+const APP_WORK = titleColumn('Request or task', (record) => appWorkOf(record) ?? 'Request');
 const COLUMNS: Column<ActivationSummary>[] = [
-  { header: 'Name', narrowWidth: 100, cell: nameOf },
   { header: 'Status', width: 156, narrowWidth: 140, cell: (record) => <StatusBadge record={record} /> },
   { header: 'Started', width: 190, narrowWidth: 94, cell: (record) => <Timestamp ms={record.start} /> },
   { header: 'Kind', width: 130, secondary: true, cell: (record) => <span className="muted">{kindOf(record)}</span> },
@@ -75,7 +81,7 @@ const COLUMNS: Column<ActivationSummary>[] = [
 ];
 
 /** The live list with its filters. With `action`, it shows only that action's activations. */
-export function ActivationList({ action }: { action?: string }) {
+export function ActivationList({ action, isApp }: { action?: string; isApp?: boolean }) {
   const { query } = useRoute();
   const chosen = Object.fromEntries(Object.keys(NO_FILTERS).map((name) => [name, query.get(name) ?? ''])) as Filters;
   const isFiltered = Object.values(chosen).some(Boolean);
@@ -109,7 +115,7 @@ export function ActivationList({ action }: { action?: string }) {
     <EmptyState
       icon="activation"
       title="No activations yet"
-      action={<Command>{`whisp action invoke ${shellWord(action ?? 'NAME')} --result`}</Command>}
+      action={!isApp && <Command>{`whisp action invoke ${shellWord(action ?? 'NAME')} --result`}</Command>}
     >
       They appear here as soon as they finish.
     </EmptyState>
@@ -147,7 +153,7 @@ export function ActivationList({ action }: { action?: string }) {
         {() => (
           <Table
             label="Activations"
-            columns={COLUMNS}
+            columns={[isApp ? APP_WORK : NAME, ...COLUMNS]}
             rows={rows}
             rowKey={(record) => record.activationId}
             rowHref={(record) => links.activation(record.activationId)}

@@ -1,7 +1,6 @@
 import { useQuery } from '@tanstack/react-query';
 
 import { annotation } from '../../api/entities';
-import { apiPath, hasStatus, request } from '../../api/http';
 import { useRefusal } from '../../api/role';
 import type { Activation } from '../../api/types';
 import { Card, Copyable, Facts, JsonView, LinkButton, Loaded, Page, Stat, Stats, Tabs, Time } from '../../components';
@@ -9,27 +8,15 @@ import { formatDateTime, formatDuration, MISSING } from '../../format';
 import { links } from '../../links';
 import { Attempts } from '../dead-letters/letter';
 import { Logs } from './Logs';
+import { activationQuery } from './query';
 import { entityLink, hasSteps, isTrigger, kindOf, nameOf, StatusBadge, timeAnnotation } from './record';
 import { RuleOutcomes } from './RuleOutcomes';
 import { StreamStats } from '../streams/StreamStats';
 import { Unrecorded } from './Unrecorded';
 import { Waterfall } from './Waterfall';
 
-const QUICK_POLLS = 10;
-
-/** A record is stored some time after its activation ends, so a missing one is polled for: quickly, then slowly. */
 export function useActivation(id: string) {
-  return useQuery({
-    queryKey: ['activation', id],
-    queryFn: ({ signal }) =>
-      request<Activation>('GET', apiPath('activations', id), { signal }).catch((error: unknown) => {
-        if (hasStatus(error, 404)) return null;
-        throw error;
-      }),
-    // A record never changes.
-    staleTime: ({ state }) => (state.data ? 'static' : 0),
-    refetchInterval: ({ state }) => state.data === null && (state.dataUpdateCount < QUICK_POLLS ? 400 : 3000),
-  });
+  return useQuery(activationQuery(id));
 }
 
 export function ActivationPage({ id }: { id: string }) {

@@ -20,10 +20,10 @@ interface LogLine {
   plain: string;
 }
 
-/** An activation's log lines, as text in their terminal colors. */
-export function Logs({ lines }: { lines: string[] }) {
+/** The log lines of an activation or a build, as text in their terminal colors. */
+export function Logs({ lines, opensAtEnd }: { lines: string[]; opensAtEnd?: boolean }) {
   const [search, setSearch] = useState('');
-  const [limit, setLimit] = useState(LINES_PER_STEP);
+  const [limit, setLimit] = useState(opensAtEnd ? lines.length : LINES_PER_STEP);
   const parsed = useMemo(() => parse(lines), [lines]);
   const matching = useMemo(() => {
     const matches = matcher(search);
@@ -40,7 +40,7 @@ export function Logs({ lines }: { lines: string[] }) {
         </div>
       )}
       <div className="text-view">
-        <div className="logs" tabIndex={0} role="group" aria-label="Log lines">
+        <div ref={opensAtEnd ? scrollToEnd : null} className="logs" tabIndex={0} role="group" aria-label="Log lines">
           {matching.slice(0, limit).map((line, index) => (
             <Line key={index} line={line} />
           ))}
@@ -56,6 +56,10 @@ export function Logs({ lines }: { lines: string[] }) {
       )}
     </>
   );
+}
+
+function scrollToEnd(view: HTMLElement | null): void {
+  view?.scrollTo({ top: view.scrollHeight });
 }
 
 /** As in a terminal, a style lasts until it is reset, but only within its stream. */

@@ -1,6 +1,26 @@
+import { useQueries } from '@tanstack/react-query';
+
+import { annotation } from '../../api/entities';
 import type { Activation } from '../../api/types';
-import { Badge, Card, Table, type Column } from '../../components';
+import { Badge, Card, Table, type Column, type Tone } from '../../components';
 import { links } from '../../links';
+import { activationQuery } from './query';
+import { StatusBadge } from './record';
+
+/** OpenWhisk's text for a rule that a fire skips. */
+const INACTIVE_RULE = /^Rule '.*' is inactive/;
+/** The outcome of a fire reads the records of at most this many rules. */
+const MAX_READ = 10;
+/** What became of a rule's activation, the worst first. */
+const RESULTS = {
+  'Action failed': 'danger',
+  'Not invoked': 'warning',
+  Retried: 'warning',
+  Cancelled: 'neutral',
+  Invoked: 'neutral',
+  Succeeded: 'success',
+} satisfies Record<string, Tone>;
+type Result = keyof typeof RESULTS;
 
 /** One log line of a trigger's record. Names start with the namespace. */
 interface Outcome {
@@ -13,15 +33,7 @@ interface Outcome {
 const COLUMNS: Column<Outcome>[] = [
   { header: 'Rule', cell: ({ rule }) => <a href={links.rule(rule.split('/').at(-1) ?? '')}>{rule}</a> },
   { header: 'Action', cell: ({ action }) => action, secondary: true },
-  {
-    header: 'Outcome',
-    width: 140,
-    cell: ({ activationId }) => (
-      <Badge dot tone={activationId ? 'success' : 'warning'}>
-        {activationId ? 'Invoked' : 'Not invoked'}
-      </Badge>
-    ),
-  },
+  { header: 'Outcome', width: 140, narrowWidth: 116, cell: (outcome) => <WorstResult outcomes={[outcome]} /> },
   {
     header: 'Activation or reason',
     cell: ({ activationId, error }) => {
@@ -50,6 +62,32 @@ export function RuleOutcomes({ record }: { record: Activation }) {
       />
     </Card>
   );
+}
+
+/** What became of the work that a trigger's fire started. */
+export function FireOutcome({ record }: { record: Activation }) {
+  const outcomes = record.logs.flatMap(parse).filter(({ error }) => !INACTIVE_RULE.test(String(error)));
+  return outcomes.length > 0 ? <WorstResult outcomes={outcomes} /> : <StatusBadge record={record} />;
+}
+
+function WorstResult({ outcomes }: { outcomes: Outcome[] }) {
+  const ids = outcomes.flatMap(({ activationId }) => activationId ?? []);
+  const records = useQueries({ queries: ids.slice(0, MAX_READ).map(activationQuery) });
+  const results = new Set(ids.map((_, index) => resultOf(records[index]?.data)));
+  if (ids.length < outcomes.length) results.add('Not invoked');
+  const worst = (Object.keys(RESULTS) as Result[]).find((result) => results.has(result)) ?? 'Not invoked';
+  return (
+    <Badge dot tone={RESULTS[worst]}>
+      {worst}
+    </Badge>
+  );
+}
+
+function resultOf(record?: Activation | null): Result {
+  if (!record) return 'Invoked';
+  if (record.response.success) return 'Succeeded';
+  if (annotation(record, 'cancelled')) return 'Cancelled';
+  return annotation(record, 'nextAttempt') ? 'Retried' : 'Action failed';
 }
 
 /** Other lines, such as a note that the logs were truncated, are shown only on the JSON tab. */

@@ -23,6 +23,8 @@ export function statusOf(record: ActivationSummary | Activation): { label: strin
     'response' in record
       ? STATUSES.find(({ text }) => text === record.response.status)
       : STATUSES[record.statusCode ?? 0];
+  const request = requestOf(record);
+  if (request && found) return { label: `HTTP ${request.statusCode}`, tone: found.tone };
   if (!isTrigger(record)) return found ?? { label: 'Unknown', tone: 'neutral' };
   // A feed reports lost events as a failed fire, which only the full record shows.
   return found?.tone === 'success' ? { label: 'Fired', tone: 'neutral' } : { label: 'Failed', tone: 'danger' };
@@ -44,6 +46,18 @@ export function isTrigger(record: ActivationSummary): boolean {
 /** Sequences and compositions, whose logs are the IDs of their steps. */
 export function hasSteps(record: ActivationSummary): boolean {
   return annotation(record, 'kind') === 'sequence';
+}
+
+/** Only the record of a request to an app has one. */
+export function requestOf(record: ActivationSummary) {
+  return annotation(record, 'request') as { method: string; path: string; statusCode: number } | undefined;
+}
+
+/** What an app did: `GET /cart`, or `Task schedule.report`. */
+export function appWorkOf(record: ActivationSummary): string | undefined {
+  const request = requestOf(record);
+  const task = annotation(record, 'task') as { process: string } | undefined;
+  return request ? `${request.method} ${request.path}` : task && `Task ${task.process}`;
 }
 
 export function kindOf(record: ActivationSummary): string {

@@ -105,6 +105,9 @@ function Totals({ overview }: { overview: Overview }) {
 
 function Tolerance({ overview }: { overview: Overview }) {
   const { tolerated_failures: failures, tolerated_zones: spare, required_zones: needed } = overview;
+  if (overview.problems.some(({ kind }) => kind === 'no_quorum')) {
+    return <Stat label="Fault tolerance" value="Exceeded" hint="a quorum is lost" tone="danger" />;
+  }
   const parts = ['can fail'];
   if (spare.length > 0) parts.push(`or zone ${spare.join(' or ')}`);
   if (needed.length > 0) parts.push(`but not zone ${needed.join(' or ')}`);

@@ -8,7 +8,7 @@ import type { Member, Pool } from './types';
 type Row = Pool & { node: Member };
 
 function count(header: string, value: (row: Row) => number): Column<Row> {
-  return { header, cell: (row) => formatCount(value(row)), sortBy: value, align: 'end', width: 88 };
+  return { header, cell: (row) => formatCount(value(row)), sortBy: value, align: 'end', width: 88, narrowWidth: 62 };
 }
 
 function memory({ memory_mb, busy, starting, idle, paused }: Row): number {
@@ -23,10 +23,11 @@ const COLUMNS: Column<Row>[] = [
     cell: ({ node }) => <a href={href(['cluster', String(node.id)])}>{node.name}</a>,
     sortBy: (row) => row.node.name,
     width: 130,
+    narrowWidth: 64,
   },
   { header: 'Kind', cell: (row) => row.kind, sortBy: (row) => row.kind, width: 120, secondary: true },
   count('Busy', (row) => row.busy),
-  count('Starting', (row) => row.starting),
+  { ...count('Starting', (row) => row.starting), secondary: true },
   count('Idle', (row) => row.idle + row.paused),
   count('Queued', (row) => row.waiters),
   {

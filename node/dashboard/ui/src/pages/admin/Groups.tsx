@@ -9,7 +9,7 @@ import type { Group, Member, Overview, Replica } from './types';
 /** Under load a healthy replica trails its leader by the entries in flight. */
 const NOTABLE_LAG = 100;
 
-const GROUP: Column<Group> = { header: 'Group', cell: (group) => group.group, width: 110 };
+const GROUP: Column<Group> = { header: 'Group', narrowWidth: 76, cell: (group) => group.group, width: 110 };
 
 /** Followers keep naming a failed leader until they elect another. */
 export function hasLeader({ nodes }: Overview, { leader }: Group): boolean {
@@ -26,6 +26,7 @@ export function Groups({ overview }: { overview: Overview }) {
     GROUP,
     {
       header: 'Leader',
+      narrowWidth: 84,
       cell: (group) => (hasLeader(overview, group) ? leader(group) : <Badge tone="danger">None</Badge>),
       sortBy: leader,
       width: 150,
@@ -42,6 +43,7 @@ export function Groups({ overview }: { overview: Overview }) {
     { header: 'Last entry', cell: (group) => formatCount(group.last_log), align: 'end', width: 130, secondary: true },
     {
       header: 'Lag',
+      narrowWidth: 60,
       cell: (group) => formatCount(lag(group)),
       sortBy: (group) => lag(group) ?? 0,
       align: 'end',
@@ -77,10 +79,17 @@ export function NodeGroups({ overview, node }: { overview: Overview; node: Membe
     GROUP,
     {
       header: 'Role',
+      narrowWidth: 80,
       cell: (group) => <Badge tone={role(group) === 'Leader' ? 'accent' : 'neutral'}>{role(group)}</Badge>,
     },
-    { header: 'Applied entry', cell: (group) => formatCount(own(group)?.applied), align: 'end', width: 140 },
-    { header: 'Lag', cell: (group) => formatCount(own(group)?.lag), align: 'end', width: 90 },
+    {
+      header: 'Applied entry',
+      narrowWidth: 100,
+      cell: (group) => formatCount(own(group)?.applied),
+      align: 'end',
+      width: 140,
+    },
+    { header: 'Lag', narrowWidth: 60, cell: (group) => formatCount(own(group)?.lag), align: 'end', width: 90 },
   ];
   return (
     <Card flush>

@@ -138,11 +138,16 @@ function Cache({ node, report }: { node: string; report: Report }) {
 }
 
 const COLUMNS: Column<Row>[] = [
-  { header: 'Image', cell: (row) => <span title={row.reference}>{row.reference}</span>, sortBy: (row) => row.reference },
+  {
+    header: 'Image',
+    cell: (row) => <span title={row.reference}>{row.reference}</span>,
+    sortBy: (row) => row.reference,
+  },
   { header: 'Kinds', cell: (row) => row.kinds.join(', ') || MISSING, width: 120, secondary: true },
   {
     header: 'Digest',
-    cell: ({ cached }) => (cached ? <code title={cached.digest}>{cached.digest.slice(0, SHORT_DIGEST)}</code> : MISSING),
+    cell: ({ cached }) =>
+      cached ? <code title={cached.digest}>{cached.digest.slice(0, SHORT_DIGEST)}</code> : MISSING,
     width: 190,
     secondary: true,
   },
@@ -153,9 +158,16 @@ const COLUMNS: Column<Row>[] = [
     align: 'end',
     width: 100,
   },
-  { header: 'Containers', cell: ({ cached }) => formatCount(cached?.containers), align: 'end', width: 110 },
+  {
+    header: 'Containers',
+    secondary: true,
+    cell: ({ cached }) => formatCount(cached?.containers),
+    align: 'end',
+    width: 110,
+  },
   {
     header: 'Pulled',
+    secondary: true,
     cell: ({ cached, isPulling }) => (cached ? <Time ms={cached.pulled_ms} /> : isPulling ? 'In progress' : 'Not yet'),
     width: 130,
   },

@@ -7,18 +7,30 @@ import type { Member, Overview, Report } from './types';
 export function NodeTable({ overview }: { overview: Overview }) {
   const load = (node: Member, value: number) => (node.state === 'silent' ? MISSING : formatCount(value));
   const leads = (node: Member) => overview.groups.filter((group) => group.leader === node.id).length;
-  const number = { align: 'end', width: 90 } as const;
+  const number = { align: 'end', width: 80 } as const;
   const columns: Column<Member>[] = [
-    { header: 'Name', cell: (node) => node.name, sortBy: (node) => node.name },
-    { header: 'State', cell: (node) => <NodeState node={node} />, width: 120 },
+    { header: 'Name', narrowWidth: 70, cell: (node) => node.name, sortBy: (node) => node.name },
+    { header: 'State', narrowWidth: 100, cell: (node) => <NodeState node={node} />, width: 120 },
     ...(overview.nodes.some(labels) ? [{ header: 'Labels', cell: labels, sortBy: labels, secondary: true }] : []),
-    { header: 'Running', cell: (node) => load(node, node.running), sortBy: (node) => node.running, ...number },
-    { header: 'Queued', cell: (node) => load(node, node.queued), sortBy: (node) => node.queued, ...number },
+    {
+      header: 'Running',
+      narrowWidth: 70,
+      cell: (node) => load(node, node.running),
+      sortBy: (node) => node.running,
+      ...number,
+    },
+    {
+      header: 'Queued',
+      secondary: true,
+      cell: (node) => load(node, node.queued),
+      sortBy: (node) => node.queued,
+      ...number,
+    },
     {
       header: 'Container memory',
       cell: ({ report }) => (report ? <MemoryMeter report={report} /> : MISSING),
       sortBy: (node) => node.report?.containers.memory_used ?? 0,
-      width: 230,
+      width: 204,
       secondary: true,
     },
     { header: 'Leads', cell: (node) => load(node, leads(node)), sortBy: leads, ...number, secondary: true },
@@ -30,6 +42,7 @@ export function NodeTable({ overview }: { overview: Overview }) {
     },
     {
       header: 'Drain',
+      narrowWidth: 104,
       cell: (node) => <DrainButton overview={overview} node={node} />,
       align: 'end',
       width: 120,

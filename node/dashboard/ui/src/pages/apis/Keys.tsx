@@ -38,7 +38,7 @@ export function Keys({ api }: { api: Api }) {
 
   const columns: Column<ApiKey>[] = [
     { header: 'Name', cell: (key) => key.name || MISSING },
-    { header: 'ID', cell: (key) => <span className="mono">{key.id}</span>, width: 170 },
+    { header: 'ID', narrowWidth: 140, cell: (key) => <span className="mono">{key.id}</span>, width: 170 },
     {
       header: 'Issued by',
       cell: (key) => (

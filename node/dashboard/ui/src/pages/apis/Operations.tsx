@@ -41,12 +41,12 @@ export function Operations({ api, domains }: { api: Api; domains: string[] }) {
         </span>
       ),
     },
-    { header: 'Action', cell: (row) => <Target action={row.action} /> },
+    { header: 'Action', secondary: true, cell: (row) => <Target action={row.action} /> },
   ];
   const columns: Column<Row>[] = [
     ...routeColumns,
     { header: 'Response', cell: (row) => row.responseType ?? MISSING, width: 100, secondary: true },
-    { header: 'Access', cell: (row) => <Access alternatives={row.alternatives} />, width: 150 },
+    { header: 'Access', narrowWidth: 110, cell: (row) => <Access alternatives={row.alternatives} />, width: 150 },
     {
       header: 'Own rate limit',
       cell: ({ limits }) => <span title={limits.join('\n')}>{limits.join(', ') || MISSING}</span>,
@@ -54,6 +54,7 @@ export function Operations({ api, domains }: { api: Api; domains: string[] }) {
     },
     {
       header: 'Commands',
+      narrowWidth: 80,
       hideHeader: true,
       width: 100,
       align: 'end',

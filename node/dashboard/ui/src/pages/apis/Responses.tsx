@@ -37,7 +37,7 @@ export function Responses({ api }: { api: Api }) {
 
   const columns: Column<LoggedResponse>[] = [
     { header: 'Time', cell: (row) => <Timestamp ms={row.time} />, width: 190, narrowWidth: 94 },
-    { header: 'Status', cell: (row) => <Status status={row.status} />, width: 76 },
+    { header: 'Status', narrowWidth: 54, cell: (row) => <Status status={row.status} />, width: 76 },
     {
       header: 'Request',
       cell: ({ request }) => (
@@ -48,7 +48,7 @@ export function Responses({ api }: { api: Api }) {
     },
     { header: 'Latency', cell: (row) => formatDuration(row.latencyMs), width: 90, align: 'end', secondary: true },
     { header: 'Key', cell: ({ key }) => (key ? keyName(key) : MISSING), width: 120, secondary: true },
-    { header: 'Outcome', cell: (row) => <Outcome response={row} />, width: 230 },
+    { header: 'Outcome', narrowWidth: 104, cell: (row) => <Outcome response={row} />, width: 230 },
     {
       header: 'Request ID',
       cell: ({ requestId }) => <CopyButton text={requestId} label={`Copy request ID ${requestId}`} />,

@@ -1,21 +1,11 @@
 import { matcher } from '../../api/entities';
 import { apiPath } from '../../api/http';
 import { refresh, useApi } from '../../api/queries';
-import {
-  Card,
-  Command,
-  EmptyState,
-  IconButton,
-  Loaded,
-  Page,
-  SearchField,
-  Table,
-  Time,
-  type Column,
-} from '../../components';
+import { Card, Command, EmptyState, IconButton, Loaded, Page, SearchField, Table, type Column } from '../../components';
 import { formatCount, MISSING, plural } from '../../format';
 import { links } from '../../links';
 import { useQueryParam } from '../../router';
+import { FailedWorkNotices } from '../attention/incidents';
 import { WITH_STATUS, type App, type AppStatus, type BoundHost } from './api';
 import { HostLink, HostTable } from './Hosts';
 import { HealthBadge, HealthNotice, MissingNodes, runningWorkers, versionsOf } from './Status';
@@ -28,7 +18,7 @@ function figure(header: string, width: number, cell: (status: AppStatus) => stri
 }
 
 const COLUMNS: Column<App>[] = [
-  { header: 'Name', width: 160, narrowWidth: 80, cell: ({ name }) => name, sortBy: ({ name }) => name },
+  { header: 'Name', width: 136, narrowWidth: 80, cell: ({ name }) => name, sortBy: ({ name }) => name },
   {
     header: 'URL',
     narrowWidth: 140,
@@ -41,20 +31,12 @@ const COLUMNS: Column<App>[] = [
     cell: ({ status }) => <HealthBadge status={status} />,
     sortBy: ({ status }) => status?.health ?? '',
   },
-  { header: 'Version', width: 136, secondary: true, cell: versionsOf },
+  { header: 'Version', width: 116, secondary: true, cell: versionsOf },
   figure('Containers', 120, ({ containers, memoryMb }) => (containers > 0 ? `${containers} · ${memoryMb} MB` : '0')),
   figure('Restarts', 76, ({ restarts }) => formatCount(restarts)),
   figure('Workers', 76, runningWorkers),
   figure('Tasks', 60, ({ unfinishedTasks }) => formatCount(unfinishedTasks)),
-  { header: 'Access', width: 76, secondary: true, cell: ({ access }) => access ?? MISSING },
-  {
-    header: 'Updated',
-    width: 104,
-    align: 'end',
-    secondary: true,
-    cell: ({ updated }) => <Time ms={updated} />,
-    sortBy: ({ updated }) => updated,
-  },
+  { header: 'Access', width: 80, secondary: true, cell: ({ access }) => access ?? MISSING },
 ];
 
 export function AppList() {
@@ -68,6 +50,7 @@ export function AppList() {
       {down.slice(0, MAX_NOTICES).map((app) => (
         <HealthNotice key={app.name} app={app} showsError />
       ))}
+      <FailedWorkNotices names={list.data?.map(({ name }) => name) ?? []} />
       <Card flush>
         <Loaded query={list}>
           {(apps) =>

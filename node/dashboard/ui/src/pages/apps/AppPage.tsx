@@ -28,6 +28,8 @@ import { href, navigate, useQueryParam } from '../../router';
 import { Settings } from '../actions/Settings';
 import { Versions } from '../actions/Versions';
 import { ActivationList } from '../activations/ActivationList';
+import { FailedWorkNotices } from '../attention/incidents';
+import { BuildList } from '../builds/BuildList';
 import { LogPanel } from '../logs/LogPanel';
 import { Access } from './Access';
 import { RELOAD_MS, useAppStats, WITH_STATUS, type App } from './api';
@@ -95,6 +97,7 @@ export function AppPage({ name }: { name: string }) {
               </div>
             )}
             <HealthNotice app={app} />
+            <FailedWorkNotices names={[name]} />
             <RolloutNotice app={app} />
             <Tabs
               label="App"
@@ -104,6 +107,7 @@ export function AppPage({ name }: { name: string }) {
                 { id: 'logs', label: 'Logs', content: <AppLogs app={app} action={action.data} /> },
                 { id: 'records', label: 'Records', content: <AppRecords name={name} /> },
                 { id: 'versions', label: 'Versions', content: <AppVersions name={name} /> },
+                { id: 'builds', label: 'Builds', content: <BuildList name={name} /> },
                 {
                   id: 'settings',
                   label: 'Settings',
@@ -164,7 +168,7 @@ export function AppRecords({ name }: { name: string }) {
   return (
     <>
       <Notice>Only failed requests and a sample of the others get a record, so this list is incomplete.</Notice>
-      <ActivationList action={name} />
+      <ActivationList action={name} isApp />
     </>
   );
 }

@@ -1,25 +1,17 @@
 /** An app's workers, tasks and schedules. */
 import { apiPath } from '../../api/http';
 import { useApi } from '../../api/queries';
-import { Badge, Card, Loaded, Notice, Table, Time, type Column, type Tone } from '../../components';
+import { Card, Loaded, Notice, Table, Time, type Column } from '../../components';
 import { formatCount, formatDuration, MISSING, shellWord } from '../../format';
 import { links } from '../../links';
-import { RELOAD_MS, type App, type AppSchedule, type AppTask, type AppWorker } from './api';
+import { useSchedules } from '../schedules/api';
+import { ScheduleList } from '../schedules/ScheduleList';
+import { RELOAD_MS, type App, type AppTask, type AppWorker } from './api';
+import { StateBadge } from './StateBadge';
 
 const LATEST_TASKS = 20;
-/** The other states are failures. */
-const TONES: Record<string, Tone> = {
-  queued: 'info',
-  starting: 'info',
-  running: 'success',
-  succeeded: 'success',
-  stopping: 'neutral',
-  cancelled: 'neutral',
-  skipped: 'neutral',
-  unknown: 'warning',
-};
 
-const stateBadge = ({ state }: { state: string }) => <Badge tone={TONES[state] ?? 'danger'}>{state}</Badge>;
+const stateBadge = ({ state }: { state: string }) => <StateBadge state={state} />;
 const STATE = { header: 'State', width: 120, narrowWidth: 100, cell: stateBadge };
 const PROCESS = { header: 'Process', width: 180, narrowWidth: 110, cell: (row: { process: string }) => row.process };
 const COMMAND = {
@@ -52,18 +44,11 @@ const TASKS: Column<AppTask>[] = [
   { header: 'Started', width: 110, align: 'end', cell: ({ start }) => <Time ms={start} /> },
 ];
 
-const SCHEDULES: Column<AppSchedule>[] = [
-  { ...PROCESS, header: 'Name', cell: ({ name }) => name },
-  { ...STATE, header: 'Last run', cell: ({ lastRun }) => (lastRun ? stateBadge(lastRun) : MISSING) },
-  COMMAND,
-  { header: 'Cron', secondary: true, cell: ({ cron, timezone }) => <code>{`${cron} ${timezone ?? 'UTC'}`}</code> },
-  { header: 'Next run', width: 110, align: 'end', cell: ({ nextRun }) => <Time ms={nextRun} /> },
-];
-
 export function Processes({ app: { name, status } }: { app: App }) {
   const query = { app: name, limit: LATEST_TASKS };
   const tasks = useApi<AppTask[]>(apiPath('tasks'), { query, refetchInterval: RELOAD_MS });
-  const schedules = useApi<AppSchedule[]>(apiPath('schedules', name), { refetchInterval: RELOAD_MS });
+  const schedules = useSchedules();
+  const own = schedules.data?.filter(({ kind, targets }) => kind === 'app' && targets.includes(name)) ?? [];
   const workers = status?.workers ?? [];
   const logsOf = (process: string) => links.app(name, { tab: 'logs', process });
   return (
@@ -96,20 +81,8 @@ export function Processes({ app: { name, status } }: { app: App }) {
         </Loaded>
       </Card>
       <Card title="Schedules" flush>
-        {schedules.data?.map((row) => (
-          <Problem key={row.name} of={row.name} text={row.problem} />
-        ))}
         <Loaded query={schedules}>
-          {(rows) => (
-            <Table
-              label="Schedules"
-              columns={SCHEDULES}
-              rows={rows}
-              rowKey={(row) => row.name}
-              rowHref={(row) => logsOf(`schedule.${row.name}`)}
-              empty={<None command="whisp app schedule" />}
-            />
-          )}
+          {() => (own.length > 0 ? <ScheduleList schedules={own} /> : <None command="whisp app schedule" />)}
         </Loaded>
       </Card>
     </>

@@ -4,6 +4,8 @@ import { useApi } from '../../api/queries';
 import type { Rollout } from '../../api/rollouts';
 
 export const RELOAD_MS = 5000;
+/** Listing apps reads all actions, so the page that stays open repeats it less often. */
+export const OVERVIEW_RELOAD_MS = 30_000;
 export const WITH_STATUS = { query: { status: true }, refetchInterval: RELOAD_MS };
 
 export interface Host {
@@ -74,16 +76,6 @@ export interface AppTask {
   exitCode?: number;
 }
 
-export interface AppSchedule {
-  name: string;
-  command: string;
-  cron: string;
-  timezone: string | null;
-  nextRun: number | null;
-  problem: string | null;
-  lastRun: AppTask | null;
-}
-
 export interface MinuteFigures {
   start: number;
   requests: number;
@@ -110,7 +102,11 @@ export interface AppStats {
   timeline?: { missingNodes: string[]; minutes: MinuteFigures[] };
 }
 
+export function useAppsWithStatus() {
+  return useApi<App[]>(apiPath('apps'), { ...WITH_STATUS, refetchInterval: OVERVIEW_RELOAD_MS });
+}
+
 /** The requests of the last hour. */
-export function useAppStats(name: string) {
-  return useApi<AppStats>(apiPath('appstats', name), { refetchInterval: RELOAD_MS });
+export function useAppStats(name: string, refetchInterval = RELOAD_MS) {
+  return useApi<AppStats>(apiPath('appstats', name), { refetchInterval });
 }

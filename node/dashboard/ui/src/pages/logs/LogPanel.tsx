@@ -86,6 +86,6 @@ function Matches({ selection, text }: { selection: Selection; text: string }) {
   );
 }
 
-function Warnings({ warnings }: { warnings: string[] }) {
+export function Warnings({ warnings }: { warnings: string[] }) {
   return warnings.length > 0 && <Notice tone="warning">{[...new Set(warnings)].join(' ')}</Notice>;
 }

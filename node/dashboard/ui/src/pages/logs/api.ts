@@ -8,6 +8,8 @@ const POLL_INTERVAL_MS = 500;
 /** The pause before a page that is already waiting, which leaves the browser time for input. */
 const CATCH_UP_MS = 100;
 const RETRY_MS = 2000;
+/** How often a live view reads the lines of the activations that have ended. */
+const RECORDS_INTERVAL_MS = 5000;
 const TAIL = 200;
 const MATCHES_PER_PAGE = 200;
 /** A live view keeps the newest lines, up to both limits. */
@@ -54,13 +56,21 @@ export function useLiveLogs({ name, source, process, activation }: Selection, is
     if (!isLive) return;
     const controller = new AbortController();
     const { signal } = controller;
+    let recordsDue = source || activation ? Infinity : 0;
+    async function readRecords(): Promise<LogLine[]> {
+      if (performance.now() < recordsDue) return [];
+      recordsDue = performance.now() + RECORDS_INTERVAL_MS;
+      const { lines } = await request<Lines>('GET', apiPath('logsearch'), { query: { name, limit: TAIL }, signal });
+      return lines.filter((line) => line.activationId).reverse();
+    }
     async function read(): Promise<number> {
       const start = cursor.current ? { cursor: cursor.current } : { tail: TAIL };
       const options = { query: { name, source, process, activation, ...start }, signal };
       const page = await request<Lines & { cursor: string; more: boolean }>('GET', apiPath('livelogs'), options);
+      const recorded = await readRecords();
       signal.throwIfAborted();
       cursor.current = page.cursor;
-      setData((before) => append(before, page));
+      setData((before) => addRecorded(append(before, page), recorded));
       setError(null);
       return page.more ? CATCH_UP_MS : POLL_INTERVAL_MS;
     }
@@ -91,6 +101,20 @@ function append(before: Live | undefined, { lines: added, warnings }: Lines): Li
     characters += all[--first]?.text.length ?? 0;
   }
   return { lines: all.slice(first), warnings, dropped: (before?.dropped ?? 0) + first };
+}
+
+/** Inserts lines of records by their time, except those that were shown live or are older than the view keeps. */
+function addRecorded(live: Live, recorded: LogLine[]): Live {
+  if (recorded.length === 0) return live;
+  const keyOf = ({ activationId, time, text }: LogLine) => `${activationId} ${time} ${text}`;
+  const msOf = (line?: LogLine) => Date.parse(line?.time ?? '') || 0;
+  const shown = new Set(live.lines.map(keyOf));
+  const added = recorded.filter(
+    (line) => !shown.has(keyOf(line)) && (!live.dropped || msOf(line) > msOf(live.lines[0])),
+  );
+  if (added.length === 0) return live;
+  const lines = [...live.lines, ...added].sort((a, b) => msOf(a) - msOf(b));
+  return append({ ...live, lines: [] }, { ...live, lines });
 }
 
 /** The lines that contain `text`, in pages from the newest. */

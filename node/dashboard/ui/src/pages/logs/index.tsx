@@ -1,18 +1,14 @@
 import { EmptyState, Page } from '../../components';
-import { links } from '../../links';
 import { LogPanel } from './LogPanel';
 
 export function LogsSection() {
   const empty = (
     <EmptyState icon="logs" title="Waiting for output">
-      <p>
-        Lines of apps and of long activations appear here as they are written. Those of short ones are in{' '}
-        <a href={links.activations()}>their records</a>.
-      </p>
+      What functions and apps write to stdout and stderr appears here.
     </EmptyState>
   );
   return (
-    <Page title="Logs" description="The output of apps and running activations. A search also covers all records.">
+    <Page title="Logs" description="The newest output of functions and apps. A search goes further back.">
       <LogPanel selection={{}} empty={empty} />
     </Page>
   );

@@ -1,19 +1,16 @@
-import { useQuery } from '@tanstack/react-query';
-
-import { apiPath, request } from '../../api/http';
+import { apiPath } from '../../api/http';
 import { useApi } from '../../api/queries';
 import type { ActivationStats } from '../../api/types';
 import { Card, Command, EmptyState, LinkButton, Loaded, Notice, Page, Table, type Column } from '../../components';
 import { formatCount, formatDuration, formatNumber } from '../../format';
 import { links } from '../../links';
-import type { App } from '../apps/api';
+import { useAppsWithStatus } from '../apps/api';
+import { Attention } from '../attention/Attention';
 import { isUnsupported, useSize } from '../state/api';
 import { SizeStats } from '../state/SizeStats';
+import { AppTraffic } from './AppTraffic';
 import { Metrics } from './Metrics';
 import { RangePicker, useRange, useStats } from './range';
-
-/** Listing apps reads all actions, so it is rarely repeated. */
-const APPS_STALE_MS = 300_000;
 
 type Row = ActivationStats['actions'][number];
 
@@ -44,18 +41,14 @@ const COLUMNS: Column<Row>[] = [
 export function OverviewSection() {
   const stats = useStats();
   const { range } = useRange();
-  const apps = useQuery({
-    queryKey: ['app names'],
-    queryFn: async () => new Set((await request<App[]>('GET', apiPath('apps'))).map(({ name }) => name)),
-    staleTime: APPS_STALE_MS,
-  }).data;
+  const apps = useAppsWithStatus().data ?? [];
   return (
-    <Page title="Overview" actions={<RangePicker />}>
-      {apps && apps.size > 0 && (
-        <Notice action={<LinkButton href="#/apps">Go to apps</LinkButton>}>
-          These figures come from records, which few requests to apps have. An app's page counts all of its requests.
-        </Notice>
-      )}
+    <Page title="Overview">
+      <Attention />
+      {apps.length > 0 && <AppTraffic apps={apps} />}
+      <div className="row">
+        <RangePicker />
+      </div>
       <Loaded query={stats}>
         {(data) =>
           data.total.activations === 0 && data.storesAllRecords ? (
@@ -67,7 +60,7 @@ export function OverviewSection() {
                 <Table
                   label="Busiest actions"
                   columns={COLUMNS}
-                  rows={data.actions.filter((row) => !apps?.has(row.name))}
+                  rows={data.actions.filter((row) => !apps.some(({ name }) => name === row.name))}
                   rowKey={(row) => row.name}
                   rowHref={(row) => links.action(row.name, { tab: 'metrics', range: range.value })}
                   empty={<EmptyState icon="activation" title="No stored activations in this period" />}

@@ -95,7 +95,7 @@ function Counters({ feed }: { feed: Feed }) {
         hint={feed.status.lag === undefined ? 'Not reported' : 'Not yet fired'}
       />
       <Stat
-        label="Failures"
+        label="Unreadable events"
         value={formatCount(failures)}
         hint="Too large or undecodable"
         tone={failures ? 'danger' : undefined}

@@ -18,8 +18,10 @@ import {
 } from '../../components';
 import { links } from '../../links';
 import { href, navigate } from '../../router';
+import { FailedWorkNotices, useFailedWork } from '../attention/incidents';
 import { RecentFires } from './fires';
 import { ActionLink, RuleOrder, RuleSwitch } from './rules';
+import { ActionFails, actionName } from './TriggerState';
 import type { Rule } from './types';
 
 export function RulePage({ name }: { name: string }) {
@@ -44,13 +46,7 @@ export function RulePage({ name }: { name: string }) {
     <Page
       title={name}
       parents={[{ label: 'Rules', href: href(['rules']) }]}
-      badges={
-        query.isSuccess && (
-          <Badge tone={query.data.status === 'active' ? 'success' : 'neutral'} dot>
-            {query.data.status === 'active' ? 'Active' : 'Inactive'}
-          </Badge>
-        )
-      }
+      badges={query.isSuccess && <RuleState rule={query.data} />}
       actions={
         query.isSuccess && (
           <Button needs="deployer" icon="trash" onPress={() => setDeleting(true)}>
@@ -76,6 +72,17 @@ export function RulePage({ name }: { name: string }) {
   );
 }
 
+function RuleState({ rule }: { rule: Rule }) {
+  const isFailing = useFailedWork([actionName(rule.action)]).length > 0;
+  const isActive = rule.status === 'active';
+  if (isActive && isFailing) return <ActionFails />;
+  return (
+    <Badge tone={isActive ? 'success' : 'neutral'} dot>
+      {isActive ? 'Active' : 'Inactive'}
+    </Badge>
+  );
+}
+
 function Details({ rule }: { rule: Rule }) {
   const trigger = rule.trigger.name;
   const isOrphan = hasStatus(useApi(apiPath('triggers', trigger)).error, 404);
@@ -84,6 +91,7 @@ function Details({ rule }: { rule: Rule }) {
       {isOrphan && (
         <Notice tone="warning">The trigger {trigger} no longer exists. Create it again, then enable this rule.</Notice>
       )}
+      <FailedWorkNotices names={[actionName(rule.action)]} />
       <Card title="Rule">
         <Facts
           items={[

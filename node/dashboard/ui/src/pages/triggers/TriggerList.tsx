@@ -20,9 +20,10 @@ import { formatCount, MISSING, plural } from '../../format';
 import { links } from '../../links';
 import { useQueryParam } from '../../router';
 import { useFeeds } from './feeds';
-import { FeedState, formatLag } from './feedStatus';
+import { formatLag } from './feedStatus';
 import { NewTriggerDialog } from './NewTriggerDialog';
 import { sourceLabel } from './sources';
+import { actionName, TriggerState } from './TriggerState';
 import type { Feed, RuleSummary } from './types';
 import { FeedWarnings } from './warnings';
 
@@ -31,7 +32,8 @@ interface Row {
   /** Empty without a feed. */
   source: string;
   feed?: Feed;
-  rules?: number;
+  /** One for each rule, once the rules are loaded. */
+  actions?: string[];
 }
 
 const COLUMNS: Column<Row>[] = [
@@ -40,12 +42,14 @@ const COLUMNS: Column<Row>[] = [
     header: 'Feed',
     cell: ({ source }) => <span title={source}>{source || MISSING}</span>,
     sortBy: (row) => row.source,
-    width: 130,
+    width: 120,
     secondary: true,
   },
   {
     header: 'State',
-    cell: ({ feed }) => (feed ? <FeedState feed={feed} /> : MISSING),
+    cell: ({ name, feed, actions = [] }) => (
+      <TriggerState name={name} feed={feed} actions={actions} fallback={MISSING} />
+    ),
     sortBy: (row) => row.feed?.status.state ?? '',
     width: 120,
     narrowWidth: 110,
@@ -54,22 +58,22 @@ const COLUMNS: Column<Row>[] = [
     header: 'Next fire',
     cell: ({ feed }) => <Time ms={Date.parse(feed?.status.nextFire ?? '')} />,
     sortBy: (row) => Date.parse(row.feed?.status.nextFire ?? '') || Number.MAX_SAFE_INTEGER,
-    width: 100,
+    width: 84,
     secondary: true,
   },
   {
     header: 'Gaps',
     cell: (row) => <Gaps feed={row.feed} />,
     sortBy: (row) => row.feed?.status.gaps ?? -1,
-    width: 136,
+    width: 124,
     narrowWidth: 130,
   },
-  { header: 'Rules', cell: (row) => formatCount(row.rules), width: 70, align: 'end', secondary: true },
+  { header: 'Rules', cell: (row) => formatCount(row.actions?.length), width: 60, align: 'end', secondary: true },
   {
     header: 'Events',
     cell: (row) => formatCount(row.feed?.status.events),
     sortBy: (row) => row.feed?.status.events ?? -1,
-    width: 90,
+    width: 80,
     align: 'end',
     secondary: true,
   },
@@ -91,12 +95,14 @@ export function TriggerList() {
   const [search, setSearch] = useQueryParam('q');
   const [isCreating, setCreating] = useState(false);
 
-  const ruleCounts = new Map<string, number>();
-  for (const { trigger } of rules.data ?? []) ruleCounts.set(trigger.name, (ruleCounts.get(trigger.name) ?? 0) + 1);
+  const actions = new Map<string, string[]>();
+  for (const { trigger, action } of rules.data ?? []) {
+    actions.set(trigger.name, [...(actions.get(trigger.name) ?? []), actionName(action)]);
+  }
   const rowOf = (trigger: Entity): Row => {
     const feed = feeds.data?.get(trigger.name);
     const source = sourceLabel(textAnnotation(trigger, 'feed') ?? feed?.source ?? '');
-    return { name: trigger.name, source, feed, rules: rules.data && (ruleCounts.get(trigger.name) ?? 0) };
+    return { name: trigger.name, source, feed, actions: rules.data && (actions.get(trigger.name) ?? []) };
   };
   const matches = matcher(search);
 

@@ -6,14 +6,15 @@ import { useApi } from '../../api/queries';
 import { Button, Card, EmptyState, LinkButton, Loaded, Page, Table, type Column } from '../../components';
 import { links } from '../../links';
 import { href } from '../../router';
+import { FailedWorkNotices } from '../attention/incidents';
 import { Parameters } from '../parameters/Parameters';
 import { DeleteTriggerDialog } from './DeleteTriggerDialog';
 import { FeedCard } from './FeedCard';
 import { useFeeds } from './feeds';
-import { FeedState } from './feedStatus';
 import { FireCard, RecentFires } from './fires';
 import { NewRuleDialog } from './NewRuleDialog';
 import { ActionLink, RuleSwitch } from './rules';
+import { activeActions, TriggerState } from './TriggerState';
 import type { Reference, RuleStatus, Trigger } from './types';
 import { FeedWarnings } from './warnings';
 
@@ -36,6 +37,7 @@ export function TriggerPage({ name }: { name: string }) {
   const close = () => setDialog(undefined);
   const feed = feeds.data?.get(name);
   const feedAction = query.data && textAnnotation(query.data, 'feed');
+  const actions = query.data ? activeActions(query.data) : [];
   const missing = (
     <Card>
       <EmptyState
@@ -52,7 +54,7 @@ export function TriggerPage({ name }: { name: string }) {
     <Page
       title={name}
       parents={[{ label: 'Triggers', href: href(['triggers']) }]}
-      badges={feed && <FeedState feed={feed} />}
+      badges={<TriggerState name={name} feed={feed} actions={actions} />}
       actions={
         query.isSuccess && (
           <Button needs="deployer" icon="trash" onPress={() => setDialog('delete')}>
@@ -62,6 +64,7 @@ export function TriggerPage({ name }: { name: string }) {
       }
     >
       <FeedWarnings trigger={name} />
+      <FailedWorkNotices names={actions} />
       <Loaded query={query} missing={missing}>
         {(trigger) => (
           <>

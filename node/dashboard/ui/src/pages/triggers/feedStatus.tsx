@@ -13,7 +13,8 @@ const TONES: Record<string, Tone> = {
 };
 
 export function FeedState({ feed }: { feed: Feed }) {
-  const { state } = feed.status;
+  // The node reports a paused schedule as a feed that its user has disabled.
+  const state = feed.status.reason?.kind === 'USER' ? 'paused' : feed.status.state;
   return (
     <Badge tone={TONES[state]} dot>
       {state.charAt(0).toUpperCase() + state.slice(1)}

@@ -41,7 +41,7 @@ export function qualifyAction(name: string): string | undefined {
 export async function invokeFeed(
   feed: string,
   trigger: string,
-  lifecycleEvent: 'CREATE' | 'READ' | 'DELETE',
+  lifecycleEvent: 'CREATE' | 'READ' | 'UPDATE' | 'DELETE',
   parameters: object = {},
 ): Promise<unknown> {
   const [, owner, ...name] = qualifyAction(feed)?.split('/').map(encodeURIComponent) ?? [];

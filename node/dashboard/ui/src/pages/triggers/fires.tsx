@@ -6,20 +6,10 @@ import { apiPath, request } from '../../api/http';
 import { useApi, useWrite } from '../../api/queries';
 import { useRefusal } from '../../api/role';
 import type { Activation } from '../../api/types';
-import {
-  Badge,
-  Button,
-  Card,
-  EmptyState,
-  JsonField,
-  LinkButton,
-  Loaded,
-  Notice,
-  Table,
-  type Column,
-} from '../../components';
+import { Button, Card, EmptyState, JsonField, LinkButton, Loaded, Notice, Table, type Column } from '../../components';
 import { formatDateTime } from '../../format';
 import { links } from '../../links';
+import { FireOutcome } from '../activations/RuleOutcomes';
 import { POLL_INTERVAL_MS } from './feeds';
 
 const RECENT_FIRES = 5;
@@ -67,15 +57,7 @@ export function FireCard({ trigger }: { trigger: string }) {
 
 const COLUMNS: Column<Activation>[] = [
   { header: 'Time', cell: (fire) => formatDateTime(fire.start), width: 190 },
-  {
-    header: 'Outcome',
-    cell: ({ response }) => (
-      <Badge tone={response.success ? 'neutral' : 'danger'} dot>
-        {response.success ? 'Fired' : 'Failed'}
-      </Badge>
-    ),
-    width: 100,
-  },
+  { header: 'Outcome', cell: (fire) => <FireOutcome record={fire} />, width: 130 },
   {
     header: 'Payload',
     cell: ({ response }) => <span className="mono muted">{preview(response.result)}</span>,

@@ -44,7 +44,7 @@ export interface Feed {
     events?: number;
     failures?: number;
     gaps?: number;
-    reason?: { message: string };
+    reason?: { kind: string; message: string };
     pauseReason?: string;
     lastError?: Incident;
     lastGap?: Incident;

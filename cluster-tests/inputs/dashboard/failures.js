@@ -1,0 +1,75 @@
+// From the first page to the cause, for functions and apps; and the output of builds and finished functions.
+const assert = require('node:assert/strict');
+const { appToolsOf } = require('./app-tools');
+const { controlsOf } = require('./controls');
+const { fixturesOf } = require('./fixtures');
+const { signIn } = require('./sign-in');
+
+require('./harness').run(async (tools) => {
+  const { page, open, key, api, until } = tools;
+  const { press, fill, submit, cells, listed, review } = controlsOf(tools);
+  const { tab, shows, visit } = appToolsOf(tools);
+  const { putFunction, build, deployShop, rollout } = fixturesOf(tools);
+  const hasRow = (table, pattern) => until(async () => assert.match((await cells(table)).join('\n'), pattern));
+
+  // A source that does not answer must not pass for a healthy one.
+  await page.route('**/incidents', (route) => route.fulfill({ status: 503, json: { error: 'No leader.' } }));
+  await open('/');
+  await signIn(page, key);
+  await page.getByText('These could not be checked: background work. No leader.').waitFor();
+  assert.equal(await page.getByText(/Nothing needs attention|Checking functions/).count(), 0);
+  await page.unroute('**/incidents');
+  await page.getByText('Nothing needs attention.').waitFor();
+
+  await putFunction('price', { error: 'out of stock' });
+  await api('POST', 'actions/price?blocking=true', {});
+  await open('/logs');
+  await shows(['price ran']);
+  await putFunction('charge', { error: 'card declined' }, { retry: { max: 1, backoff: '1ms' } });
+  await api('POST', 'actions/charge', {});
+  await shows(['price ran', 'charge ran', 'charge ran']);
+
+  await deployShop();
+  await open('/apps/shop?tab=processes');
+  await press('Edit shop:report');
+  await fill({ 'Cron pattern': '0 4 29 feb *' });
+  await submit();
+  await press('Pause shop:report');
+  await press('Run now shop:report');
+  await listed('Schedules', /^shop:report paused 0 4 29 feb .* runs exit 5.* Last run failed/);
+  await press('Resume shop:report');
+  await page.getByText('schedule.report of shop failed').waitFor();
+  await api('PUT', 'rollouts/shop', { operation: 'env', set: { BROKEN: 'yes' } });
+  await rollout('shop', 'failed');
+  await api('PUT', 'secrets/PASSWORD', { value: 'hunter22' });
+  assert.equal(await visit('/cart/7?token=private'), 502);
+  await tab('Records');
+  await hasRow('Activations', /^GET \/cart\/7,HTTP 502,/m);
+  await hasRow('Activations', /^Task schedule.report,/m);
+  await review('app-records');
+
+  await open('/');
+  await listed(
+    'Needs attention',
+    /^shop App .* It is down: its server does not start/,
+    /^shop:report Schedule .* Its last run failed/,
+    /^shop App .* Its last rollout failed/,
+    /^charge Function .* 1 background call failed/,
+    /^price Function .* 1 call failed in the last hour/,
+    /^1 dead letter/,
+  );
+  await hasRow('Apps in the last hour', /^shop,down,1,1$/);
+  await review('failures');
+  await press('Dismiss charge');
+  await submit();
+  await page.getByText('1 background call failed').waitFor({ state: 'detached' });
+
+  await build('thumbnail', 'echo compiled');
+  await assert.rejects(build('thumbnail', "seq 2000; echo '<b>no such module'; exit 3"), /exit code 3/);
+  await open('/actions/thumbnail?tab=builds');
+  await hasRow('Builds', /^thumbnail,failed,.*exit code 3\nthumbnail,succeeded,[^\n]*$/);
+  await review('builds');
+  await page.getByRole('table').getByRole('link').first().click();
+  await until(async () => assert.equal(await page.locator('.log-text').last().textContent(), '<b>no such module'));
+  await tools.screenshot('build');
+});

@@ -1,0 +1,118 @@
+import { useState } from 'react';
+
+import { apiPath, request } from '../../api/http';
+import { useApi } from '../../api/queries';
+import { useRefusal, useRole } from '../../api/role';
+import { Badge, Button, Card, FormDialog, Item, Items, Notice, Time } from '../../components';
+import { formatCount } from '../../format';
+import { useAppsWithStatus } from '../apps/api';
+import { MissingNodes } from '../apps/Status';
+import { useSchedules } from '../schedules/api';
+import { useFeeds } from '../triggers/feeds';
+import { useFailedCalls } from './failedCalls';
+import { LastFailure, useIncidents } from './incidents';
+import { findProblems, type Problem } from './problems';
+
+const SHOWN_AT_FIRST = 8;
+const DEAD_LETTERS = { query: { count: true }, refetchInterval: 10_000 };
+
+/** The namespace's problems. It says that there are none only if every source has answered. */
+export function Attention() {
+  const role = useRole();
+  const mayReadLetters = !useRefusal('deployer') && role !== undefined;
+  const letters = useApi<{ count: number }>(apiPath('dead-letters'), { ...DEAD_LETTERS, enabled: mayReadLetters });
+  const apps = useAppsWithStatus();
+  const feeds = useFeeds();
+  const schedules = useSchedules();
+  const incidents = useIncidents();
+  const calls = useFailedCalls();
+  const problems = findProblems({
+    apps: apps.data,
+    feeds: feeds.data,
+    schedules: schedules.data,
+    incidents: incidents.data,
+    calls: calls.data,
+    deadLetters: letters.data?.count,
+  });
+
+  const named = { apps, feeds, schedules, calls, 'background work': incidents, 'dead letters': letters };
+  const sources = Object.entries(named);
+  const failed = sources.flatMap(([name, { error }]) => (error ? [{ name, error }] : []));
+  const isLoading = sources.some(([, source]) => source.isLoading);
+  return (
+    <>
+      <MissingNodes names={apps.data?.[0]?.status?.missingNodes} />
+      {failed[0] && (
+        <Notice tone="warning">
+          These could not be checked: {failed.map(({ name }) => name).join(', ')}. {failed[0].error.message}
+        </Notice>
+      )}
+      {problems.length > 0 && <ProblemList problems={problems} />}
+      {problems.length === 0 && failed.length === 0 && (
+        <Notice tone={isLoading ? 'info' : 'success'}>
+          {isLoading ? 'Checking functions, schedules, feeds and apps…' : 'Nothing needs attention.'}
+        </Notice>
+      )}
+    </>
+  );
+}
+
+function ProblemList({ problems }: { problems: Problem[] }) {
+  const [showsAll, setShowsAll] = useState(false);
+  const [dismissed, setDismissed] = useState<string>();
+  const shown = showsAll ? problems : problems.slice(0, SHOWN_AT_FIRST);
+  return (
+    <Card title="Needs attention" flush>
+      <Items label="Needs attention">
+        {shown.map(({ tone, subject, name, href, summary, error, time, activationId, incident }, index) => (
+          <Item
+            key={index}
+            title={name}
+            href={href}
+            badges={
+              <>
+                <Badge tone={tone} dot>
+                  {subject}
+                </Badge>
+                <span className="hint">{time != null && <Time ms={time} />}</span>
+              </>
+            }
+            error={error}
+            actions={
+              (activationId ?? incident) && (
+                <>
+                  {activationId && <LastFailure id={activationId} />}
+                  {incident && (
+                    <Button needs="deployer" aria-label={`Dismiss ${name}`} onPress={() => setDismissed(incident)}>
+                      Dismiss
+                    </Button>
+                  )}
+                </>
+              )
+            }
+          >
+            <p className="muted">{summary}</p>
+          </Item>
+        ))}
+      </Items>
+      {shown.length < problems.length && (
+        <div className="card-footer">
+          <Button onPress={() => setShowsAll(true)}>Show all {formatCount(problems.length)}</Button>
+        </div>
+      )}
+      {dismissed && <Dismiss name={dismissed} onClose={() => setDismissed(undefined)} />}
+    </Card>
+  );
+}
+
+function Dismiss({ name, onClose }: { name: string; onClose: () => void }) {
+  const dismiss = () => request('DELETE', apiPath('incidents'), { query: { name } });
+  return (
+    <FormDialog title={`Dismiss the failures of ${name}?`} submitLabel="Dismiss" onSubmit={dismiss} onClose={onClose}>
+      <p>
+        This closes its open incidents for everyone, and another failure opens a new one. Failed calls of the last hour
+        stay listed as a warning.
+      </p>
+    </FormDialog>
+  );
+}

@@ -1,0 +1,49 @@
+/** The failures that the cluster has seen, and that have not recovered. */
+import { apiPath, hasStatus } from '../../api/http';
+import { useApi } from '../../api/queries';
+import { LinkButton, Notice, Time } from '../../components';
+import { plural } from '../../format';
+import { links } from '../../links';
+
+const RELOAD_MS = 5000;
+const MAX_NOTICES = 3;
+
+export interface OpenIncident {
+  /** `work` is background work, a task or a scheduled run that failed for good. */
+  kind: 'work' | 'feed' | 'rollout' | 'app' | 'worker' | 'notification';
+  name: string;
+  process?: string | null;
+  summary: string;
+  count: number;
+  last: number;
+  message: string | null;
+  activationId?: string | null;
+}
+
+export function useIncidents() {
+  return useApi<OpenIncident[]>(apiPath('incidents'), { refetchInterval: RELOAD_MS });
+}
+
+/** The incidents of the background work of the actions or apps `names`. */
+export function useFailedWork(names: string[]): OpenIncident[] {
+  return useIncidents().data?.filter(({ kind, name }) => kind === 'work' && names.includes(name)) ?? [];
+}
+
+export function FailedWorkNotices({ names }: { names: string[] }) {
+  const { error } = useIncidents();
+  const failed = useFailedWork(names);
+  // The route answers 400 until an upgrade is finalized, which the overview reports.
+  if (error && !hasStatus(error, 400) && names.length > 0) {
+    return <Notice tone="warning">Background work could not be checked. {error.message}</Notice>;
+  }
+  return failed.slice(0, MAX_NOTICES).map(({ name, process, count, last, message, activationId }) => (
+    <Notice key={`${name}:${process}`} tone="danger" action={activationId && <LastFailure id={activationId} />}>
+      {process ? `${process} of ${name}` : name} failed {count > 1 && `${plural(count, 'time')}, most recently `}
+      <Time ms={last} />. {message}
+    </Notice>
+  ));
+}
+
+export function LastFailure({ id }: { id: string }) {
+  return <LinkButton href={links.activation(id)}>Last failure</LinkButton>;
+}

@@ -1,0 +1,130 @@
+/** Decides what needs attention. Several sources can report one problem, which is then listed once. */
+import { plural } from '../../format';
+import { links } from '../../links';
+import { href } from '../../router';
+import type { App } from '../apps/api';
+import { isFailure } from '../apps/StateBadge';
+import { processOf, type Schedule } from '../schedules/api';
+import { stallReason } from '../triggers/feedStatus';
+import type { Feed } from '../triggers/types';
+import type { FailedCalls } from './failedCalls';
+import type { OpenIncident } from './incidents';
+
+export interface Problem {
+  /** The same for all reports of one problem. */
+  key: string;
+  tone: 'danger' | 'warning';
+  subject: 'App' | 'Schedule' | 'Feed' | 'Function' | 'Work' | 'Notification';
+  name: string;
+  href?: string;
+  summary: string;
+  error?: string | null;
+  time?: number | null;
+  activationId?: string | null;
+  /** The name of the incident, if dismissing that removes the problem. */
+  incident?: string;
+}
+
+/** A source is absent until it is loaded. */
+interface Sources {
+  apps?: App[];
+  feeds?: Map<string, Feed>;
+  schedules?: Schedule[];
+  incidents?: OpenIncident[];
+  calls?: FailedCalls[];
+  deadLetters?: number;
+}
+
+/** Failures come before warnings. */
+export function findProblems(sources: Sources): Problem[] {
+  const { apps = [], feeds, schedules = [], incidents = [], calls = [], deadLetters = 0 } = sources;
+  // An earlier source says more about a problem than a later one.
+  const reports = [
+    apps.flatMap(ofHealth),
+    [...(feeds?.values() ?? [])].flatMap(ofFeed),
+    schedules.flatMap((schedule) => ofSchedule(schedule, incidents)),
+    incidents.map(ofIncident).sort((a, b) => a.key.localeCompare(b.key)),
+    calls.map(ofCalls),
+    ofDeadLetters(deadLetters),
+  ];
+  const problems: Problem[] = [];
+  for (const report of reports) {
+    const known = new Set(problems.map(({ key }) => key));
+    problems.push(...report.filter(({ key }) => !known.has(key)));
+  }
+  return problems.sort((a, b) => Number(b.tone === 'danger') - Number(a.tone === 'danger'));
+}
+
+const workKey = (name: string, process?: string | null) => `work:${name}:${process ?? ''}`;
+const aboutApp = (name: string) => ({ key: `app:${name}`, subject: 'App', name, href: links.app(name) }) as const;
+const aboutFeed = (name: string) =>
+  ({ key: `feed:${name}`, subject: 'Feed', name, href: links.trigger(name) }) as const;
+const aboutSchedule = (name: string) =>
+  ({ ...aboutFeed(name), subject: 'Schedule', href: links.schedules(name) }) as const;
+const aboutFunction = (name: string) =>
+  ({ key: workKey(name), subject: 'Function', name, href: links.action(name, { tab: 'activations' }) }) as const;
+
+function ofHealth({ name, status }: App): Problem[] {
+  if (!status?.reason) return [];
+  const { health, reason, lastError } = status;
+  const tone = health === 'down' ? 'danger' : 'warning';
+  const summary = `It is ${health}: ${reason}.`;
+  return [{ ...aboutApp(name), tone, summary, error: lastError?.message, time: lastError?.time }];
+}
+
+function ofFeed(feed: Feed): Problem[] {
+  const { state } = feed.status;
+  const summary = stallReason(feed);
+  // A feed is also disabled when a user pauses it, and after its last planned fire.
+  if (!summary || state === 'disabled') return [];
+  return [{ ...aboutFeed(feed.name), tone: state === 'retrying' ? 'danger' : 'warning', summary }];
+}
+
+function ofSchedule(schedule: Schedule, incidents: OpenIncident[]): Problem[] {
+  const { name, targets, state, problem, lastRun } = schedule;
+  const about = aboutSchedule(name);
+  if (state === 'waiting') return [{ ...about, tone: 'warning', summary: problem ?? 'Its runs are waiting.' }];
+  // No further run would clear the problem of a schedule that has stopped, so it is left to its incident.
+  if (state !== 'active' || !lastRun || !isFailure(lastRun.state)) return [];
+  const keys = targets.map((target) => workKey(target, processOf(schedule)));
+  const incident = incidents.find((it) => it.kind === 'work' && keys.includes(workKey(it.name, it.process)));
+  const key = incident ? workKey(incident.name, incident.process) : (keys[0] ?? name);
+  const summary = incident && incident.count > 1 ? `${plural(incident.count, 'run')} failed.` : 'Its last run failed.';
+  const error = lastRun.error ?? incident?.message;
+  return [{ ...about, key, tone: 'danger', summary, error, time: lastRun.end, activationId: lastRun.id }];
+}
+
+function ofIncident({ kind, name, process, summary, count, last, message, activationId }: OpenIncident): Problem {
+  const details = { tone: 'danger', error: message, time: last, activationId, incident: name } as const;
+  const processes = { ...details, ...aboutApp(name), href: links.app(name, { tab: 'processes' }) };
+  switch (kind) {
+    case 'work':
+      return process
+        ? { ...processes, key: workKey(name, process), summary: `The task ${process} failed ${plural(count, 'time')}.` }
+        : { ...details, ...aboutFunction(name), summary: `${plural(count, 'background call')} failed.` };
+    case 'feed': {
+      const about = process ? aboutSchedule(`${name}:${process.replace(/^schedule\./, '')}`) : aboutFeed(name);
+      return { ...details, ...about, summary: 'It has stalled.' };
+    }
+    case 'rollout':
+      return { ...details, ...aboutApp(name), key: `rollout:${name}`, summary: 'Its last rollout failed.' };
+    case 'notification':
+      return { ...details, key: `notification:${name}`, subject: 'Notification', name, summary };
+    case 'app':
+      return { ...details, ...aboutApp(name), summary: 'It is down.' };
+    case 'worker':
+      return { ...processes, summary: `The worker ${process} is down.` };
+  }
+}
+
+function ofCalls({ name, count, isPartial, latest }: FailedCalls): Problem {
+  const summary = `${isPartial ? 'At least ' : ''}${plural(count, 'call')} failed in the last hour.`;
+  return { ...aboutFunction(name), tone: 'warning', summary, time: latest.start, activationId: latest.activationId };
+}
+
+function ofDeadLetters(count: number): Problem[] {
+  if (count === 0) return [];
+  const name = plural(count, 'dead letter');
+  const summary = 'This work has used up its retries. Redrive or delete it.';
+  return [{ key: 'dead letters', tone: 'warning', subject: 'Work', name, href: href(['dead-letters']), summary }];
+}
