@@ -53,6 +53,8 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("GET", "livelogs", true),
     ("GET", "logsearch", true),
     ("GET", "activationstats", true),
+    ("PUT", "checks/a", true),
+    ("PUT", "checks/p/a", true),
     ("GET", "versions/a", true),
     ("POST", "versions/a", true),
     ("DELETE", "versions/a", true),
