@@ -43,6 +43,8 @@ mod layout;
 pub mod machine;
 pub mod network;
 pub mod node;
+#[doc(hidden)]
+pub mod notifications;
 pub mod packages;
 pub mod proc;
 pub mod rollouts;

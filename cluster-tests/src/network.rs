@@ -224,7 +224,7 @@ impl Switch {
     }
 }
 
-fn address(number: usize) -> Ipv4Addr {
+pub(crate) fn address(number: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, u8::try_from(number + 1).expect("a network of a test is small"))
 }
 

@@ -267,6 +267,9 @@ pub enum ShardOp {
     /// Answered with [`ShardReply::Kv`].
     #[doc(hidden)]
     Kv(Arc<kv::Write>),
+    /// Answered with [`ShardReply::Finished`].
+    #[doc(hidden)]
+    Incident(Arc<crate::incident::IncidentOp>),
 }
 
 /// Logs above this many bytes go into the shard as parts, so that no entry exceeds [`MAX_ENTRY`].

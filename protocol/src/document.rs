@@ -75,6 +75,12 @@ impl Table {
     /// When each app was created. It is keyed by the action's name, and deleted with the action.
     #[doc(hidden)]
     pub const APP_INCARNATIONS: Self = Self(29);
+    /// The URLs to which notices are posted. Keys begin with `{namespace}/`.
+    #[doc(hidden)]
+    pub const NOTIFICATION_TARGETS: Self = Self(30);
+    /// The schedules that belong to the versions of each app. It is keyed by the action's name, and deleted with the action.
+    #[doc(hidden)]
+    pub const APP_SCHEDULE_SETS: Self = Self(35);
 
     pub(crate) const fn required_level(self) -> FeatureLevel {
         match self {
@@ -91,7 +97,7 @@ impl Table {
             | Self::APP_SCHEDULES
             | Self::APP_INGRESS
             | Self::ACME_RATE_LIMITS => FeatureLevel::OPERATIONS,
-            Self::APP_INCARNATIONS => FeatureLevel::INCARNATIONS,
+            Self::NOTIFICATION_TARGETS | Self::APP_SCHEDULE_SETS | Self::APP_INCARNATIONS => FeatureLevel::INCARNATIONS,
             _ => FeatureLevel::PROGRAMMING_MODEL,
         }
     }

@@ -12,7 +12,7 @@ use crate::{
     command::{Condition, MetaCommand, MetaKey, MetaOp, ShardOp},
     entity::{Collection, Entity, Exec},
     feed::FeedOp,
-    retry::RetryTerms,
+    retry::{RetryOp, RetryTerms},
 };
 
 /// A set of formats. Also the version of a data directory and of a backup.
@@ -230,10 +230,12 @@ impl ShardOp {
             Self::AddApiCalls(_) => Feature::Apis.required_level(),
             Self::Feed(op) if matches!(**op, FeedOp::OpenWatch { .. }) => FeatureLevel::APPLICATIONS,
             Self::Feed(_) => Feature::Feeds.required_level(),
+            Self::Retry(op) if matches!(**op, RetryOp::WakeEarly { .. }) => FeatureLevel::INCARNATIONS,
             Self::Retry(_) => Feature::Retries.required_level(),
             Self::AddUsage(_) => Feature::Usage.required_level(),
             Self::Keyed(_) | Self::Withdraw { .. } | Self::ExpireKeys => Feature::IdempotencyKeys.required_level(),
             Self::Cancel(_) => Feature::Cancellation.required_level(),
+            Self::Incident(_) => FeatureLevel::INCARNATIONS,
             Self::Purge(_) | Self::Kv(_) => FeatureLevel::APPLICATIONS,
             Self::Fire(_) | Self::AcceptStep(_) | Self::Advance(_) => FeatureLevel::PROGRAMMING_MODEL,
         }

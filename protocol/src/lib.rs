@@ -31,6 +31,8 @@ pub mod flow;
 pub mod idempotency;
 pub mod identity;
 pub mod ids;
+#[doc(hidden)]
+pub mod incident;
 pub mod json;
 #[doc(hidden)]
 pub mod kv;

@@ -9,6 +9,7 @@
 //! | [`retries`] | retryable work with repeated idempotency keys, and its checker |
 //! | [`apps`] | requests to an app while it is deployed again, and their checker |
 //! | [`processes`] | rollouts, tasks and workers, and their checker |
+//! | [`notifications`] | failing jobs, and the notices that must arrive |
 //! | [`Starts`] | every start of user code, noted outside the cluster |
 //! | [`accepted`] | when accepted work has its record, and what that says |
 //! | [`records`] | whether each activation has one |
@@ -36,6 +37,7 @@ mod findings;
 mod flows;
 pub mod invocations;
 pub mod latency;
+mod notifications;
 #[doc(hidden)]
 pub mod operator;
 pub mod overload;
@@ -75,6 +77,7 @@ use faults::{Done, Fault};
 pub use findings::Findings;
 use flows::Flows;
 use invocations::{Counts, Invocations};
+use notifications::FailingJobs;
 use processes::Processes;
 use registers::Registers;
 use retries::Retries;
@@ -105,7 +108,7 @@ pub enum Mix {
     /// Plain actions only, which every feature level has.
     Actions,
     /// Trigger fires and sequences take the place of some of those invocations, and an app gets requests. Random
-    /// faults also get retryable work, operations on state, rollouts, tasks and workers.
+    /// faults also get retryable work, operations on state, rollouts, tasks, workers and notifications.
     WithFlows,
 }
 
@@ -272,6 +275,7 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     let retries = (mix == Mix::WithFlows).then(|| Retries::create(&cluster.nodes, HURRY));
     let app = (mix == Mix::WithFlows).then(|| apps::App::create(&clients.apis[0]));
     let processes = (mix == Mix::WithFlows).then(|| Processes::create(&cluster.nodes, HURRY));
+    let jobs = (mix == Mix::WithFlows).then(|| FailingJobs::create(&cluster.nodes, HURRY));
     let mut effects = Effects::default();
     let mut rng = StdRng::seed_from_u64(plan.seed);
     let done = thread::scope(|scope| {
@@ -300,6 +304,9 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
         }
         if let Some(processes) = &processes {
             scope.spawn(move || processes.send(clients, StdRng::seed_from_u64(plan.seed.rotate_left(24))));
+        }
+        if let Some(jobs) = &jobs {
+            scope.spawn(move || jobs.send(clients, StdRng::seed_from_u64(plan.seed.rotate_left(40))));
         }
         if let Some(state) = &state {
             for client in 1..=3 {
@@ -348,6 +355,9 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     }
     if let Some(app) = app {
         wrong.extend(app.check(plan.stale));
+    }
+    if let Some(jobs) = jobs {
+        wrong.extend(jobs.check());
     }
     if let Some(processes) = processes {
         wrong.extend(processes.check(&cluster.nodes));

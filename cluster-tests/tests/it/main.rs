@@ -47,6 +47,7 @@ mod loops;
 mod min_warm;
 mod missing_code;
 mod monitoring;
+mod notifications;
 mod npm_client;
 mod operator_mistakes;
 mod ordering;

@@ -17,6 +17,7 @@ mod leftovers;
 mod limits;
 mod memory;
 mod nodes;
+mod notifications;
 mod pools;
 mod problems;
 mod quotas;
@@ -46,6 +47,7 @@ pub use self::{
     limits::{Enforce, THROTTLING_PATH, Throttling},
     memory::{Audience, MemoryHolder, MemoryUsage},
     nodes::{ListedNode, NodeLabels, NodeRole, RemovalAccepted, RunningTask},
+    notifications::{NewNotificationTarget, NotificationTarget, WhichNotificationTarget},
     problems::{DISK_FULL, Problem, Severity, enumerate},
     quotas::{Quota, QuotaReport, SetQuota, Used, WorkerMemory},
     status::{DiskUsage, FullStatus},

@@ -135,10 +135,11 @@ mod tests {
 
     #[test]
     fn the_feed_actions_are_those_of_the_sources() {
-        let all: [&dyn Source; 9] = [
+        let all: [&dyn Source; 10] = [
             &sources::alarms::Alarms,
             &sources::couchdb::CouchDb,
             &sources::github::GitHub,
+            &sources::incidents::IncidentSource,
             &sources::kafka::Kafka,
             &sources::mqtt::Mqtt,
             &sources::postgres::Postgres,

@@ -42,6 +42,7 @@ pub(crate) fn report_ignored(path: &str, inputs: &Map<String, Value>, result: &m
             (Some(error), Some(meant)) => error.push_str(&format!(" ({ignored}; did you mean `{meant}`?)")),
             (Some(_), None) => {}
             (None, Some(meant)) => warn(result, format!("{ignored}; did you mean `{meant}`?")),
+            (None, None) if known.is_empty() => warn(result, format!("{ignored}; it has no inputs")),
             (None, None) => warn(result, format!("{ignored}; its inputs are {}", known.join(", "))),
         }
     }
@@ -85,7 +86,7 @@ mod tests {
         for (path, name, advice) in [
             ("alarms/alarm", "timeZone", "did you mean `timezone`?"),
             ("alarms/alarm", "payload", "did you mean `trigger_payload`?"),
-            ("alarms/once", "timezone", "its inputs are date, deleteAfterFire, trigger_payload"),
+            ("alarms/once", "timezone", "its inputs are date, deleteAfterFire, includeTime, trigger_payload"),
             ("webhook/receive", "signingSecret", "did you mean `secret`?"),
             ("webhook/receive", "secret=hush", "did you mean `secret`?"),
             ("mqtt/feed", "username", "did you mean `user`?"),

@@ -12,7 +12,7 @@ use self::{
     finalize::Finalize,
     verify::Verify,
 };
-use super::{CliError, audit::OfCluster, server::ServerCommand};
+use super::{CliError, Target, audit::OfCluster, notify::TargetCommand, server::ServerCommand};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -49,6 +49,11 @@ pub enum Command {
     Finalize(Finalize),
     /// Show who changed what, when and from where, in all namespaces and as an operator
     Audit(OfCluster),
+    /// Post the cluster's problems to Slack, Discord, ntfy or a webhook
+    ///
+    /// A cluster that has lost its quorum cannot send messages, so also monitor /ready?quorum from outside.
+    #[command(subcommand)]
+    Notify(TargetCommand<Target>),
 }
 
 pub fn run(command: Command) -> Result<(), CliError> {
@@ -58,6 +63,7 @@ pub fn run(command: Command) -> Result<(), CliError> {
         Command::Restore(command) => ServerCommand::Restore(command).run(),
         Command::Verify(command) => command.run(),
         Command::Finalize(command) => command.run(),
+        Command::Notify(command) => command.run(),
         Command::Audit(command) => command.run(),
     }
 }

@@ -18,7 +18,7 @@ use crate::{Egress, EgressError, WorkerSpec, describe, http_client, run_worker};
 pub const FETCH_COMMAND: &str = "fetch-url";
 
 const MEMORY: ByteSize = ByteSize::mib(128);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Exceeds [`REQUEST_TIMEOUT`], so that the worker normally reports the cause.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_ERROR_BYTES: usize = 1024;
@@ -42,10 +42,20 @@ impl Egress {
     /// # Errors
     /// [`FetchError`], also if the body exceeds `max_bytes`.
     pub async fn get(&self, url: &str, max_bytes: usize) -> Result<Bytes, FetchError> {
-        let spec = WorkerSpec { name: "fetch".to_owned(), command: FETCH_COMMAND, memory: MEMORY };
+        self.exchange(FETCH_COMMAND, url, max_bytes).await
+    }
+
+    /// Starts a worker whose `command` calls [`answer_once`], and returns its answer to `request`.
+    pub(crate) async fn exchange(
+        &self,
+        command: &'static str,
+        request: &str,
+        max_bytes: usize,
+    ) -> Result<Bytes, FetchError> {
+        let spec = WorkerSpec { name: "fetch".to_owned(), command, memory: MEMORY };
         let (worker, connection) = self.spawn(spec).await?;
         let exchange = async {
-            match ask(connection, url, max_bytes).await.map(Bytes::from) {
+            match ask(connection, request, max_bytes).await.map(Bytes::from) {
                 Ok(answer) if answer.first() == Some(&SUCCESS) && answer.len() - 1 <= max_bytes => {
                     Ok(answer.slice(1..))
                 }
@@ -60,10 +70,10 @@ impl Egress {
     }
 }
 
-async fn ask(connection: std::os::unix::net::UnixStream, url: &str, max_bytes: usize) -> io::Result<Vec<u8>> {
+async fn ask(connection: std::os::unix::net::UnixStream, request: &str, max_bytes: usize) -> io::Result<Vec<u8>> {
     let mut connection = UnixStream::from_std(connection)?;
     connection.write_u64(max_bytes as u64).await?;
-    connection.write_all(url.as_bytes()).await?;
+    connection.write_all(request.as_bytes()).await?;
     connection.shutdown().await?;
     let mut answer = Vec::new();
     connection.take(max_bytes.saturating_add(MAX_ERROR_BYTES) as u64).read_to_end(&mut answer).await?;
@@ -72,11 +82,15 @@ async fn ask(connection: std::os::unix::net::UnixStream, url: &str, max_bytes: u
 
 /// Entry point of `whisp fetch-url`.
 pub fn fetch_main() -> ExitCode {
+    answer_once(download)
+}
+
+pub(crate) fn answer_once(handle: impl AsyncFn(&str, u64) -> Result<Vec<u8>, String>) -> ExitCode {
     run_worker(async |mut connection: UnixStream| {
         let max_bytes = connection.read_u64().await?;
-        let mut url = String::new();
-        connection.read_to_string(&mut url).await?;
-        let (status, bytes) = match download(&url, max_bytes).await {
+        let mut request = String::new();
+        connection.read_to_string(&mut request).await?;
+        let (status, bytes) = match handle(&request, max_bytes).await {
             Ok(body) => (SUCCESS, body),
             Err(text) => (FAILURE, text.into_bytes()),
         };

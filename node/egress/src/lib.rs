@@ -18,6 +18,7 @@ mod host;
 mod http;
 #[doc(hidden)]
 pub mod parameters;
+mod post;
 mod runtime;
 mod worker;
 
@@ -28,5 +29,7 @@ pub use host::{Egress, EgressConfig, EgressError, WorkerSpec};
 #[doc(hidden)]
 pub use http::retry_after;
 pub use http::{describe, http_client, install_crypto_provider};
+#[doc(hidden)]
+pub use post::{POST_COMMAND, post_main};
 pub use runtime::run_worker;
 pub use worker::Worker;

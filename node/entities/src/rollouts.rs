@@ -39,6 +39,9 @@ pub use self::{
 use self::{log::StoredRollouts, machine::RolloutState};
 use crate::{Entities, EntityError, Source, resolved::ResolvedAction};
 
+/// The cause of a rollout that a user has aborted.
+pub const CANCELLED: &str = "The rollout was cancelled.";
+
 /// What lists show of an app's versions.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct RolloutSummary {

@@ -296,7 +296,7 @@ pub(crate) async fn restore_state(context: &Arc<Context>, loaded: &Loaded) -> Re
         Progress { position, remaining: 1, deferred }
     };
     let progress = match loaded.source.delivery() {
-        Delivery::Stream => with_gap(context.connectors.prepare(loaded.source, &loaded.feed).await?),
+        Delivery::Stream => with_gap(context.first_position(loaded.source, &loaded.feed).await?),
         Delivery::Schedule(_) => with_gap(context.started_ms.to_string()),
         Delivery::Push => Progress { position: Position::new(), remaining: 0, deferred: Vec::new() },
     };

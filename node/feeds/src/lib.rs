@@ -10,9 +10,11 @@
 //! | `lifecycle` | CREATE, READ, UPDATE and DELETE |
 //! | `ordered_rules` | which ordered rules a feed refuses |
 //! | `app_schedules` | alarms whose ticks become the tasks of an app |
+//! | `schedule_control` | lists, runs, pauses and resumes alarms and the schedules of apps |
 //! | `changes`, `placement` | following `meta`, and choosing the node that runs a feed |
 //! | `supervisor` | starts and stops this node's feeds, and holds the timers |
 //! | `schedule`, `stream`, `push` | the three ways in which events arrive |
+//! | `notices`, `stalls` | the feed of incidents, and the incidents of feeds |
 //! | `cursor`, `shard` | committing events together with the position |
 //! | `connector` | the sandboxed process that talks to servers |
 //! | `releases` | cleaning up after deleted feeds |
@@ -28,6 +30,7 @@ pub mod host;
 mod lifecycle;
 mod metrics;
 mod monitor;
+mod notices;
 mod ordered_rules;
 mod owner;
 mod placement;
@@ -35,10 +38,13 @@ mod push;
 mod redact;
 mod releases;
 mod schedule;
+#[doc(hidden)]
+pub mod schedule_control;
 mod secrets;
 mod shard;
 pub mod source;
 pub mod sources;
+mod stalls;
 mod status;
 mod stream;
 mod subscription;

@@ -154,6 +154,12 @@ impl Monitors {
         self.0.lock().remove(key);
     }
 
+    /// The keys of the feeds whose health is `wanted`.
+    pub fn matching(&self, wanted: impl Fn(&Health) -> bool) -> Vec<Arc<str>> {
+        let all = self.0.lock();
+        all.values().filter(|monitor| wanted(&monitor.health.lock())).map(|monitor| Arc::clone(&monitor.key)).collect()
+    }
+
     pub fn health(&self, GetHealth(keys): &GetHealth) -> Vec<Option<Health>> {
         let all = self.0.lock();
         keys.iter().map(|key| all.get(key.as_str()).map(|monitor| monitor.health.lock().clone())).collect()

@@ -109,13 +109,16 @@ fn suspension(context: &Context, owner: &Owner) -> Option<&'static str> {
 
 /// The first tick after `after_ms`, if `feed` is a schedule that has one.
 pub(crate) fn next_fire(context: &Context, feed: &Subscription, after_ms: u64) -> Option<u64> {
+    if feed.disabled.is_some() {
+        return None;
+    }
     let Delivery::Schedule(schedule) = feed.spec.source()?.delivery() else { return None };
     let (_, opened, _) = feed.spec.open(context).ok()?;
     schedule.next(&opened, after_ms).ok()
 }
 
 /// The health of the feeds `keys` on `node`. Empty if it does not answer.
-async fn ask(context: &Context, node: NodeId, keys: Vec<String>) -> Vec<(String, Option<Health>)> {
+pub(crate) async fn ask(context: &Context, node: NodeId, keys: Vec<String>) -> Vec<(String, Option<Health>)> {
     let call = GetHealth(keys);
     let health = if node == context.groups.node() {
         context.monitors.health(&call)
@@ -132,9 +135,11 @@ fn render(
     stored: Option<FeedState>,
     health: Option<Option<Health>>,
 ) -> Value {
-    let changed_ms = feed.disabled.as_ref().map_or(feed.changed_ms, |disabled| disabled.since_ms);
+    let changed_ms =
+        feed.disabled.as_ref().filter(|_| feed.has_ended()).map_or(feed.changed_ms, |disabled| disabled.since_ms);
     let mut status = json!({ "active": true, "dateChanged": changed_ms, "dateChangedISO": iso(changed_ms) });
     let reason = match &feed.disabled {
+        Some(pause) if feed.is_paused() => Some((State::Disabled, "USER", pause.reason.as_str())),
         Some(disabled) => Some((State::Disabled, "AUTO", disabled.reason.as_str())),
         None => suspension.map(|message| (State::Suspended, "ADMIN", message)),
     };

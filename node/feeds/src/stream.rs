@@ -9,8 +9,9 @@ use crate::{
     context::{Context, Unavailable},
     cursor::{Cursor, Halt},
     monitor::Monitor,
-    secrets,
-    sources::state,
+    notices, secrets,
+    source::Source,
+    sources::{incidents::IncidentSource, state},
     subscription::Spec,
 };
 
@@ -58,6 +59,9 @@ async fn connect(
     if flush(&mut cursor, monitor).await? {
         monitor.connecting();
     }
+    if loaded.source.name() == IncidentSource.name() {
+        return notices::follow(context, loaded.spec().namespace(), cursor, monitor).await;
+    }
     if loaded.watch().is_some() {
         return follow_changes(context, loaded.spec(), cursor, monitor).await;
     }
@@ -102,7 +106,7 @@ async fn follow_changes(
 }
 
 /// Waits out every pause, and returns whether there was one. The source gets no acknowledgement meanwhile.
-async fn flush(cursor: &mut Cursor<'_>, monitor: &Monitor) -> Result<bool, Halt> {
+pub(crate) async fn flush(cursor: &mut Cursor<'_>, monitor: &Monitor) -> Result<bool, Halt> {
     let mut was_paused = false;
     loop {
         match cursor.flush().await {

@@ -137,7 +137,7 @@ fn redact(value: &mut Value) {
         Value::Object(members) => {
             members.retain(|_, member| !member.is_null());
             for (name, member) in members.iter_mut() {
-                if name == "credentials" || name.to_ascii_lowercase().contains("token") {
+                if name == "credentials" || name == "url" || name.to_ascii_lowercase().contains("token") {
                     *member = "<redacted>".into();
                 }
             }
@@ -148,7 +148,9 @@ fn redact(value: &mut Value) {
 }
 
 fn looks_secret(text: &str) -> bool {
-    text.contains(ADMIN_TOKEN_PREFIX) || text.split(|c: char| !c.is_alphanumeric()).any(|word| word.len() > MAX_WORD)
+    text.contains(ADMIN_TOKEN_PREFIX)
+        || text.contains("://")
+        || text.split(|c: char| !c.is_alphanumeric()).any(|word| word.len() > MAX_WORD)
 }
 
 #[cfg(test)]

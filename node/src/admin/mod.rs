@@ -24,6 +24,7 @@
 //! | `POST /limits/get` [`OfNamespace`] | [`LimitsUpdate`] |
 //! | `POST /limits/set` [`SetLimits`], `POST /limits/delete` [`OfNamespace`] | `{}` |
 //! | `GET /audit` | see `trail.rs` |
+//! | `/notifications` | see `notifications.rs` |
 //! | `/quotas` | see `quotas.rs` |
 //! | `GET /throttling`, `POST /throttling` | whether throttling is on; see `throttling.rs` |
 //! | `/admin-tokens`, `/images`, `/tls`, `/toolchains`, `/usage` | see `tokens.rs`, `images.rs`, `tls.rs`, `toolchains.rs` and `usage.rs` |
@@ -39,6 +40,7 @@ mod domains;
 mod error;
 mod images;
 mod nodes;
+mod notifications;
 mod overview;
 pub(crate) mod problems;
 pub(crate) mod purge;
@@ -102,6 +104,7 @@ pub(crate) struct AdminState {
     pub dashboard_url: Option<String>,
     /// This and the following are `None` in a program that serves only administration.
     pub apps: Option<whisp_invoke::apps::Apps>,
+    pub notifier: Option<crate::notifications::Notifier>,
     pub gateway: Option<whisp_gateway::Gateway>,
     pub disk_meter: Option<crate::node::reclaim::DiskMeter>,
 }
@@ -165,6 +168,7 @@ fn app(
         .route("/limits/set", post().to(set_limits))
         .route("/limits/delete", post().to(delete_limits))
         .configure(cluster_token::routes)
+        .configure(notifications::routes)
         .configure(purge::routes)
         .configure(quotas::routes)
         .configure(throttling::routes)

@@ -102,7 +102,7 @@ impl Diagnosis {
     }
 
     /// The problems of [`Self::examine`], without asking or waiting.
-    fn local_problems(&self) -> Result<Vec<Problem>, NodesError> {
+    pub fn local_problems(&self) -> Result<Vec<Problem>, NodesError> {
         let reachable = self.groups.reachable();
         self.derive(&reachable, self.groups.quorums(&reachable)?)
     }

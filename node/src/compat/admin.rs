@@ -72,6 +72,7 @@ pub fn serve(data_dir: &Path, admin: Admin) -> std::io::Result<Server> {
         tls: None,
         dashboard_url: None,
         apps: None,
+        notifier: None,
         gateway: None,
         disk_meter: None,
     };

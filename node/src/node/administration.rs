@@ -50,6 +50,7 @@ pub(super) fn start(
         dashboard_url: dashboard.map(|dashboard| dashboard.url(tls_source.as_ref())),
         tls: tls_source,
         apps: Some(features.apps.apps.clone()),
+        notifier: Some(features.notifier.clone()),
         gateway: Some(features.gateway.clone()),
         disk_meter: Some(features.disk_meter.clone()),
     };

@@ -22,7 +22,10 @@ use super::{
 use crate::{
     admin::{disk_metric, problems::Diagnosis},
     api::{AppService, CancellationMetrics, HttpMetrics, Idempotency},
-    backup, metrics,
+    backup,
+    incidents::{self, IncidentSources},
+    metrics,
+    notifications::Notifier,
     sso::Sso,
 };
 
@@ -36,6 +39,7 @@ pub(super) struct Features {
     pub usage: Reports,
     pub users: Users,
     pub diagnosis: Diagnosis,
+    pub notifier: Notifier,
     pub http_metrics: HttpMetrics,
     pub idempotency: Idempotency,
     pub kv: Arc<Kv>,
@@ -68,6 +72,7 @@ pub(super) async fn start(
     cluster.listen_for_earlier_cluster(config).await;
     let users = start_users(shared).await?;
     let diagnosis = start_monitoring(shared, execution, &disk_meter, registry);
+    let notifier = start_notifier(shared);
     let http_metrics = HttpMetrics::register(registry);
     let idempotency = Idempotency::new(cluster.settings.follow(|config| config.idempotency), registry);
     let kv = start_state(shared, disk, registry);
@@ -83,12 +88,14 @@ pub(super) async fn start(
         usage,
         users,
         diagnosis,
+        notifier,
         http_metrics,
         idempotency,
         kv,
         cancellations,
         backup,
     };
+    start_incidents(shared, execution, &features);
     Ok((features, keep_workers))
 }
 
@@ -131,6 +138,23 @@ fn start_monitoring(
     registry.register_collector(Box::new(diagnosis.clone()));
     disk_metric::start(disk_meter.clone(), shared.work, registry);
     diagnosis
+}
+
+fn start_notifier(shared: &Shared<'_>) -> Notifier {
+    let Shared { cluster, egress, public_url, work, .. } = *shared;
+    Notifier::start(cluster.groups.clone(), cluster.key.clone(), egress.clone(), public_url.to_owned(), work)
+}
+
+fn start_incidents(shared: &Shared<'_>, execution: &Execution, features: &Features) {
+    let sources = IncidentSources {
+        groups: shared.cluster.groups.clone(),
+        entities: execution.entities.clone(),
+        feeds: features.feeds.clone(),
+        apps: features.apps.apps.clone(),
+        diagnosis: features.diagnosis.clone(),
+        notifier: features.notifier.clone(),
+    };
+    incidents::start(sources, shared.work);
 }
 
 fn start_state(shared: &Shared<'_>, disk: SpaceRequester, registry: &mut Registry) -> Arc<Kv> {

@@ -81,6 +81,7 @@ pub(super) fn start(
         apps: features.apps,
         cancellations: features.cancellations,
         feeds: features.feeds,
+        notifier: features.notifier,
         gateway: features.gateway,
         idempotency: features.idempotency,
         kv: features.kv,

@@ -11,6 +11,7 @@ use crate::{
     feed::{FeedId, FeedState},
     idempotency::{Binding, KeyDigest, Outcome},
     ids::{ActivationId, NodeId, ShardId},
+    incident::{Incident, IncidentKey, NoticePage},
     kv,
     names::EntityName,
     ordering::{
@@ -126,6 +127,12 @@ pub enum Query {
     /// [`Found::OrderingAdmission`]. From feature level 4.
     #[doc(hidden)]
     OrderingAdmission { namespace: EntityName, fires: Vec<Vec<OrderingTerms>> },
+    /// Answered with [`Found::Incidents`]. From feature level 5.
+    #[doc(hidden)]
+    Incidents { namespace: EntityName },
+    /// The notices that follow the number `after`. Answered with [`Found::Notices`]. From feature level 5.
+    #[doc(hidden)]
+    Notices { namespace: EntityName, after: u64 },
 }
 
 /// A filter on a namespace's records; `None` is unbounded. Times are inclusive, in milliseconds since the epoch.
@@ -170,6 +177,10 @@ pub enum Found {
     Predecessors(Vec<Option<Predecessor>>),
     #[doc(hidden)]
     OrderingAdmission(Option<Box<OrderingRefusal>>),
+    #[doc(hidden)]
+    Incidents(Vec<(IncidentKey, Incident)>),
+    #[doc(hidden)]
+    Notices(NoticePage),
 }
 
 impl PeerCall for QueryShard {

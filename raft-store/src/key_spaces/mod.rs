@@ -25,6 +25,7 @@
 //! | `idempotency.rs` | 0x3a–0x3d | |
 //! | `kv.rs` | 0x40–0x47 | |
 //! | `ordering.rs` | 0x50–0x52 | |
+//! | `incidents.rs` | 0x58–0x5a | |
 //!
 //! `meta.rs` has the spaces of the `meta` group (0x10–0x16), and `log.rs` those of the `log` family.
 
@@ -33,6 +34,7 @@ mod api_usage;
 mod define;
 mod feeds;
 mod idempotency;
+mod incidents;
 mod kv;
 mod log;
 mod meta;
@@ -47,6 +49,7 @@ pub use api_usage::*;
 pub use define::{DAYS, DaySpace, KeySpace, day_prefix};
 pub use feeds::*;
 pub use idempotency::*;
+pub use incidents::*;
 pub use kv::*;
 pub use log::*;
 pub use meta::*;

@@ -15,6 +15,7 @@ use protocol::{
     cancel::{Active, ActiveQuery, ActiveState},
     feed::{FeedId, FeedState},
     idempotency::{Binding, KeyDigest, Outcome},
+    incident::{Incident, IncidentKey, NoticePage},
     kv,
     level::FeatureLevel,
     ordering::{
@@ -28,7 +29,7 @@ use rocksdb::DBRawIterator;
 use crate::{
     apply::{
         self, ReadState,
-        activations::{self, HOUR_MS, hour_of, level, purge, retries},
+        activations::{self, HOUR_MS, hour_of, incidents, level, purge, retries},
         scan_prefix,
     },
     error::StoreError,
@@ -363,6 +364,18 @@ impl ShardReader {
     #[doc(hidden)]
     pub fn remainder(&self, namespace: &EntityName) -> Result<Remainder, StoreError> {
         purge::remainder(&self.frozen(), namespace)
+    }
+
+    /// The incidents of `namespace`, or of all namespaces, including those that have ended recently.
+    #[doc(hidden)]
+    pub fn incidents(&self, namespace: Option<&EntityName>) -> Result<Vec<(IncidentKey, Incident)>, StoreError> {
+        incidents::list(&self.frozen(), namespace)
+    }
+
+    /// The first notices that follow the number `after`.
+    #[doc(hidden)]
+    pub fn notices(&self, namespace: &EntityName, after: u64) -> Result<NoticePage, StoreError> {
+        incidents::notices(&self.frozen(), namespace, after)
     }
 
     #[doc(hidden)]

@@ -54,6 +54,7 @@ loops! {
     DOCKER_REMOVAL: Node "docker-removal";
     // Apps.
     ROLLOUTS: MetaLeader "rollouts";
+    APP_SCHEDULES: MetaLeader "app-schedules";
     REPLACED_SERVERS: Node "replaced-servers";
     APP_MONITOR: Node "app-monitor";
     APP_LOGS: Node "app-logs";
@@ -72,6 +73,9 @@ loops! {
     // Other features.
     FEEDS: Node "feeds";
     FEED_RELEASES: Node "feed-releases";
+    INCIDENT_SURVEY: Node "incident-survey";
+    INCIDENTS: Node "incidents";
+    NOTIFICATIONS: Node "notifications";
     CATALOG: Node "catalog";
     STATE_EXPIRY: Node "state-expiry";
     KEY_USES: Node "key-uses";

@@ -3,6 +3,7 @@
 mod alarms;
 mod cloudant;
 mod github;
+mod incidents;
 mod messaging;
 mod mqtt;
 mod postgres;
@@ -17,10 +18,11 @@ mod websocket;
 
 use crate::definition::{Action, Package};
 
-pub(crate) static ALL: [&Package; 14] = [
+pub(crate) static ALL: [&Package; 15] = [
     &alarms::PACKAGE,
     &cloudant::PACKAGE,
     &github::PACKAGE,
+    &incidents::PACKAGE,
     &messaging::PACKAGE,
     &mqtt::PACKAGE,
     &postgres::PACKAGE,

@@ -70,6 +70,7 @@ fn document_kind(table: Table) -> Option<&'static str> {
         Table::APP_HOSTS => "host",
         Table::APP_INGRESS => "access to",
         Table::APP_SCALES => "workers of",
+        Table::NOTIFICATION_TARGETS => "notification target",
         Table::SECRETS => "secret",
         Table::ROLE_KEYS => "key",
         Table::QUOTAS => "quotas of",

@@ -5,6 +5,7 @@ use std::{ops::ControlFlow, time::Duration};
 use protocol::{
     EntityName,
     feed::FeedId,
+    incident::NoticePage,
     kv::{Answer, Read, watch::Events},
     peer::leader::{Found, NotDone, Query, QueryShard, Which},
 };
@@ -24,6 +25,16 @@ use super::{
 const LONG_POLL: Duration = Duration::from_secs(2);
 
 impl Groups {
+    /// The first notices of `namespace` that follow the number `after`.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn notices(&self, namespace: &EntityName, after: u64) -> Result<NoticePage, ProposeError> {
+        match self.query(self.shard_of(namespace), Query::Notices { namespace: namespace.clone(), after }).await? {
+            Found::Notices(page) => Ok(page),
+            _ => Err(ProposeError::Fatal("unexpected reply to a read of notices".to_owned())),
+        }
+    }
+
     /// The events that follow the number `after` in the change log of `feed`. Waits for one, but not for long. `None` if
     /// the feed has no change log.
     #[doc(hidden)]
@@ -124,6 +135,8 @@ pub(super) fn read(reader: &ShardReader, query: Query) -> Result<Found, StoreErr
         }
         Query::DeadLetters(query) => Found::DeadLetters(reader.dead_letters(&query)?),
         Query::Usage(query) => Found::Usage(reader.usage(&query)?),
+        Query::Incidents { namespace } => Found::Incidents(reader.incidents(Some(&namespace))?),
+        Query::Notices { namespace, after } => Found::Notices(reader.notices(&namespace, after)?),
         Query::Remainder { namespace } => Found::Remainder(reader.remainder(&namespace)?),
         Query::Kv { namespace, read } => Found::Kv(reader.kv(&namespace, read, clock::unix_ms())?),
         Query::FireInput { id } => Found::Work(reader.fire_input(&id)?),

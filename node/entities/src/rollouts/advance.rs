@@ -41,7 +41,7 @@ impl Entities {
     #[doc(hidden)]
     pub async fn cancel_rollout(&self, name: FullyQualifiedName) -> Result<Rollout, EntityError> {
         self.check_rollouts_level()?;
-        let rollout = self.apply_event(name, None, Event::Cancelled("The rollout was cancelled.".to_owned())).await?;
+        let rollout = self.apply_event(name, None, Event::Cancelled(super::CANCELLED.to_owned())).await?;
         rollout.ok_or_else(|| EntityError::conflict("The app has no rollout in progress."))
     }
 

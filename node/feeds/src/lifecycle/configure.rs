@@ -6,7 +6,8 @@ use serde_json::Value;
 use super::{Call, Failure};
 use crate::{
     secrets::{self, Configured, Given},
-    source::{Feed, Parameters, Request},
+    source::{Feed, Parameters, Request, Source},
+    sources::incidents::IncidentSource,
     subscription::{Loaded, Spec},
 };
 
@@ -41,6 +42,10 @@ impl Call<'_> {
             secrets::configure(self.source, &request, &given, references)?;
         if let Some(option) = self.source.needs_level_3(&config) {
             self.require_level_3(option)?;
+        }
+        if self.source.name() == IncidentSource.name() {
+            let checked = self.context.groups.require_level(FeatureLevel::INCARNATIONS, "A feed of incidents needs");
+            checked.map_err(|error| Failure::Refused(error.to_string()))?;
         }
         let text = with_references.to_string();
         if text.len() > MAX_CONFIG {

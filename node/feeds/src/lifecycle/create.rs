@@ -76,7 +76,7 @@ impl Call<'_> {
         now_ms: u64,
     ) -> Result<(), (Failure, Option<Stage>)> {
         self.check_limits().await.map_err(|failure| (failure, None))?;
-        let prepared = self.context.connectors.prepare(self.source, feed).await;
+        let prepared = self.context.first_position(self.source, feed).await;
         let refused = Stage::Deleted { deadline_ms: after(REFUSED_RETRY_PERIOD) };
         let position = prepared.map_err(|error| (error.into(), Some(refused)))?;
         let subscription = Subscription {
@@ -115,6 +115,9 @@ impl Call<'_> {
                 Subscription::unchanged(&key, replaced.as_ref().map(|replaced| replaced.revision)),
                 Release::unchanged(&intent_key, Some(intent)),
             ];
+            let is_same_source = |old: &&Subscription| old.spec.source == subscription.spec.source;
+            let disabled = replaced.as_ref().map(|old| &old.value).filter(is_same_source).and_then(Subscription::pause);
+            let subscription = Subscription { disabled, ..subscription.clone() };
             let mut ops = vec![subscription.put(&key), Release::delete(&intent_key)];
             ops.extend(replaced.as_ref().map(|replaced| replaced.value.spec.put_release(Stage::deleted())));
             let Some(revision) = self.context.write_if(conditions, ops).await? else { continue };

@@ -12,13 +12,14 @@ use crate::{
 
 /// By source, the members of READ's `config` that a position or a delivery ID belongs to. Other sources lose no event to
 /// a CREATE.
-const ORIGINS: [(&str, &[&str]); 7] = [
+const ORIGINS: [(&str, &[&str]); 8] = [
     ("kafka", &["topic"]),
     ("mqtt", &["url", "topic"]),
     ("postgres", &["host", "port", "dbname", "username", "publication"]),
     ("couchdb", &["host", "port", "dbname", "since"]),
     ("s3", &["endpoint", "bucket", "prefix", "suffix"]),
     ("state", &["prefix", "includeValue"]),
+    ("incidents", &[]),
     ("webhook", &[]),
 ];
 

@@ -5,6 +5,8 @@ mod broker;
 pub mod couchdb;
 pub(crate) mod credentials;
 pub mod github;
+#[doc(hidden)]
+pub mod incidents;
 pub mod kafka;
 pub mod mqtt;
 pub mod postgres;
@@ -16,10 +18,11 @@ pub mod webhook;
 
 use crate::{app_schedules::ScheduleSource, source::Source};
 
-pub(crate) static ALL: [&dyn Source; 10] = [
+pub(crate) static ALL: [&dyn Source; 11] = [
     &alarms::Alarms,
     &couchdb::CouchDb,
     &github::GitHub,
+    &incidents::IncidentSource,
     &kafka::Kafka,
     &mqtt::Mqtt,
     &postgres::Postgres,

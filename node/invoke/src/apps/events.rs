@@ -105,6 +105,8 @@ pub(crate) struct AppEvents {
     table: Arc<Mutex<Table>>,
     /// Wakes the monitor.
     pub(super) wake: Arc<Notify>,
+    /// The apps that the monitor has last found down.
+    pub(super) down: Arc<Mutex<Vec<FullyQualifiedName>>>,
     pub(super) restarts: Counter,
 }
 

@@ -5,11 +5,13 @@
 //! | `nodes` | asks all nodes and merges their reports |
 //! | `health` | decides from them whether an app is down |
 //! | `workers` | finds the workers that are missing |
+//! | `outages` | the findings for incidents |
 //! | `monitor` | keeps the metric of apps that are down |
 
 mod health;
 mod monitor;
 mod nodes;
+mod outages;
 mod workers;
 
 use std::collections::BTreeMap;

@@ -36,7 +36,8 @@ pub(super) const COLLECTIONS: [(Collection, &str); 4] = [
 ];
 
 /// Tables whose keys begin with `{namespace}/`, and whose documents nothing else refers to.
-pub(super) const PLAIN_TABLES: [(Table, &str); 5] = [
+pub(super) const PLAIN_TABLES: [(Table, &str); 6] = [
+    (Table::NOTIFICATION_TARGETS, "notification_targets"),
     (Table::ROLE_KEYS, "role_keys"),
     (Table::KEY_USES, "key_use_records"),
     (Table::SECRETS, "secrets"),

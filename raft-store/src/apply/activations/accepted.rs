@@ -13,7 +13,9 @@ use protocol::{
 use serde::Serialize;
 
 use super::{
-    Batch, ID_RANGE_MS, ShardChange, UnblockedWork, dead_letters, fires, ordering, records,
+    Batch, ID_RANGE_MS, ShardChange, UnblockedWork, dead_letters, fires,
+    incidents::FinalOutcome,
+    ordering, records,
     retries::{self, Outcome},
     run_times, schedules, steps, tasks,
 };
@@ -256,6 +258,7 @@ pub fn fence(
             let record = apply::get::<IfLost>(state, &id)?.ok_or_else(|| broken(&id, "no record for its loss"))?;
             let mut record = Arc::new(lost_record(run_times::until(state, holder, record, now_ms)?, node_name));
             if let Outcome::Final(enclosing) = retries::end_attempt(state, now_ms, &unfinished, &mut record, batch)? {
+                FinalOutcome { record: &record, enclosing: &enclosing, is_stored: true }.count(state, now_ms)?;
                 steps::fail(state, enclosing, &record, batch)?;
             }
             records::store(state, record, 0, None)?;

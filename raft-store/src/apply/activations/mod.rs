@@ -7,6 +7,7 @@ pub(crate) mod dead_letters;
 pub(crate) mod feeds;
 mod fires;
 mod idempotency;
+pub(crate) mod incidents;
 mod kv;
 pub(crate) mod ordering;
 pub(crate) mod purge;
@@ -201,6 +202,7 @@ fn apply_checked(
         ShardOp::Withdraw { id, .. } => idempotency::withdraw(state, id, batch),
         ShardOp::ExpireKeys => idempotency::expire(state, now_ms),
         ShardOp::Cancel(op) => cancel::cancel(state, now_ms, op, batch),
+        ShardOp::Incident(op) => incidents::apply(state, now_ms, op),
         ShardOp::Purge(op) => purge::apply(state, op),
         ShardOp::Kv(write) => kv::apply(state, now_ms, write, &mut batch.appended).map(ShardReply::Kv),
     }
@@ -227,7 +229,7 @@ fn session_of(op: &ShardOp) -> Option<SessionId> {
         ShardOp::Keyed(keyed) => session_of(&keyed.op),
         ShardOp::Withdraw { session, .. } => Some(*session),
         ShardOp::ExpireKeys | ShardOp::Cancel(_) | ShardOp::Purge(_) | ShardOp::Kv(_) => None,
-        ShardOp::AddApiCalls(_) | ShardOp::Retry(_) => None,
+        ShardOp::AddApiCalls(_) | ShardOp::Incident(_) | ShardOp::Retry(_) => None,
         ShardOp::Start { session, .. }
         | ShardOp::Assign { session, .. }
         | ShardOp::Release { session, .. }

@@ -8,7 +8,7 @@ use protocol::{
     purge::{PurgeOp, Remainder},
 };
 
-use super::{find_summary, hour_of, idempotency, kv, tasks};
+use super::{find_summary, hour_of, idempotency, incidents, kv, tasks};
 use crate::{
     apply::{self, ReadState, State, after_prefix},
     error::StoreError,
@@ -83,6 +83,7 @@ fn delete_remainder(state: &mut impl State, namespace: &EntityName) -> Result<bo
     if !records.is_empty() || apply::get::<Backlog>(state, namespace)?.unwrap_or(0) > 0 {
         return Ok(false);
     }
+    incidents::purge(state, namespace)?;
     let mut more = idempotency::purge(state, namespace)?;
     for days in [usage(state, namespace)?, api_usage(state, namespace)?] {
         days.iter().take(BATCH_DAYS).flatten().for_each(|prefix| delete_prefix(state, prefix));

@@ -45,6 +45,12 @@ pub fn finish(state: &mut impl State, finish: &Finish, batch: &mut Batch) -> Res
             None => {}
         }
     }
+    write_end(state, finish, batch)
+}
+
+/// [`finish`] for an activation that is not unfinished any more, and has no record yet.
+pub fn write_end(state: &mut impl State, finish: &Finish, batch: &mut Batch) -> Result<ShardReply, StoreError> {
+    let id = finish.record.activation_id;
     if finish.store {
         store(state, Arc::clone(&finish.record), finish.log_parts, Some(finish.session))?;
     } else {

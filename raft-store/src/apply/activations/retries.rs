@@ -10,7 +10,7 @@ use protocol::{
     retry::{RetryOp, RetryReply, RetryTerms, WhenFull, annotation},
 };
 
-use super::{Batch, ShardChange, accepted, dead_letters, ordering, records, steps, tasks};
+use super::{Batch, ShardChange, accepted, dead_letters, incidents::FinalOutcome, ordering, records, steps, tasks};
 use crate::{
     apply::{self, ReadState, State},
     error::StoreError,
@@ -34,6 +34,7 @@ pub enum Outcome {
 pub fn apply(state: &mut impl State, now_ms: u64, op: &RetryOp, batch: &mut Batch) -> Result<ShardReply, StoreError> {
     match op {
         RetryOp::Wake { now_ms } => wake(state, *now_ms, batch),
+        RetryOp::WakeEarly { namespace, id } => wake_early(state, now_ms, namespace, *id, batch),
         RetryOp::Redrive(redrive) => dead_letters::redrive(state, now_ms, redrive, batch),
         RetryOp::Purge { namespace, ids } => dead_letters::purge(state, namespace, ids),
     }
@@ -61,17 +62,16 @@ pub fn finish(
     batch: &mut Batch,
 ) -> Result<ShardReply, StoreError> {
     let id = finish.record.activation_id;
-    if batch.new.contains(&id) || apply::get::<Retries>(state, &id)?.is_none() {
-        return records::finish(state, finish, batch);
-    }
-    let unfinished = apply::get::<UnfinishedSpace>(state, &id)?.ok_or_else(|| accepted::broken(&id, "a policy"))?;
+    let unfinished = if batch.new.contains(&id) { None } else { apply::get::<UnfinishedSpace>(state, &id)? };
+    let Some(unfinished) = unfinished else { return records::finish(state, finish, batch) };
     let mut finish = finish.clone();
-    if let Outcome::Final(enclosing) = end_attempt(state, now_ms, &unfinished, &mut finish.record, batch)?
-        && finish.store
-    {
-        steps::fail(state, enclosing, &finish.record, batch)?;
+    if let Outcome::Final(enclosing) = end_attempt(state, now_ms, &unfinished, &mut finish.record, batch)? {
+        FinalOutcome { record: &finish.record, enclosing: &enclosing, is_stored: finish.store }.count(state, now_ms)?;
+        if finish.store {
+            steps::fail(state, enclosing, &finish.record, batch)?;
+        }
     }
-    records::finish(state, &finish, batch)
+    records::write_end(state, &finish, batch)
 }
 
 /// Removes the unfinished work that ended in `record`, or moves it to its next attempt or a dead letter. Adds the links
@@ -179,13 +179,35 @@ fn wake(state: &mut impl State, now_ms: u64, batch: &mut Batch) -> Result<ShardR
         due.push(apply::key::<Backoffs>(key)?);
         Ok(if due.len() < WAKE_BATCH { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
-    for key @ (_, id) in &due {
-        let retry = apply::get::<Retries>(state, id)?.ok_or_else(|| accepted::broken(id, "a backoff"))?;
-        apply::put::<Retries>(state, id, &RetryState { due_ms: None, ..retry });
-        apply::delete::<Backoffs>(state, key);
-        batch.changes.push(ShardChange::TakenBack(*id));
+    for (due_ms, id) in &due {
+        end_backoff(state, *due_ms, *id, batch)?;
     }
     Ok(ShardReply::Retry(RetryReply::Woken { count: due.len() as u64 }))
+}
+
+/// The attempt keeps its ID, which has the planned time, because the record of the previous attempt links to it.
+fn wake_early(
+    state: &mut impl State,
+    now_ms: u64,
+    namespace: &EntityName,
+    id: ActivationId,
+    batch: &mut Batch,
+) -> Result<ShardReply, StoreError> {
+    let if_lost = apply::get::<IfLost>(state, &id)?.filter(|record| record.namespace == *namespace);
+    let (Some(if_lost), Some(due_ms)) = (if_lost, due_ms(state, &id)?) else {
+        return Ok(ShardReply::Retry(RetryReply::Woken { count: 0 }));
+    };
+    apply::put::<IfLost>(state, &id, &Activation { start_ms: now_ms, end_ms: Some(now_ms), ..if_lost });
+    end_backoff(state, due_ms, id, batch)?;
+    Ok(ShardReply::Retry(RetryReply::Woken { count: 1 }))
+}
+
+fn end_backoff(state: &mut impl State, due_ms: u64, id: ActivationId, batch: &mut Batch) -> Result<(), StoreError> {
+    let retry = apply::get::<Retries>(state, &id)?.ok_or_else(|| accepted::broken(&id, "a backoff"))?;
+    apply::put::<Retries>(state, &id, &RetryState { due_ms: None, ..retry });
+    apply::delete::<Backoffs>(state, &(due_ms, id));
+    batch.changes.push(ShardChange::TakenBack(id));
+    Ok(())
 }
 
 fn link(record: &mut Activation, retry: &RetryState) {

@@ -11,7 +11,9 @@ use protocol::{
 };
 
 use super::{
-    Batch, accepted, dead_letters, ordering, records,
+    Batch, accepted, dead_letters,
+    incidents::FinalOutcome,
+    ordering, records,
     retries::{self, Outcome},
 };
 use crate::{
@@ -57,6 +59,7 @@ pub fn advance(
     if advance.finished.is_empty() && current.as_ref().and_then(UnfinishedValue::holder) != Some(advance.session) {
         return Ok(ShardReply::Dropped);
     }
+    let ends_accepted_flow = current.is_some() && advance.next.is_none();
     let mut finished = advance.finished.clone();
     match (current, finished.first_mut().filter(|step| step.record.activation_id == advance.current)) {
         (Some(unfinished), Some(step)) => {
@@ -71,12 +74,15 @@ pub fn advance(
         (None, _) => {}
     }
     let mut result = None;
-    for mut finish in finished {
+    for finish in &mut finished {
         match &finish.record.response.result {
             Some(own) => result = Some(own.clone()),
             None => Arc::make_mut(&mut finish.record).response.result = result.clone(),
         }
-        records::finish(state, &finish, batch)?;
+        records::finish(state, finish, batch)?;
+    }
+    if let Some(outermost) = finished.last().filter(|_| ends_accepted_flow) {
+        FinalOutcome { record: &outermost.record, enclosing: &[], is_stored: outermost.store }.count(state, now_ms)?;
     }
     if let Some(next) = &advance.next {
         // A node that lost contact with an earlier step may have recorded the flow as failed.

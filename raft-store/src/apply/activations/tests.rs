@@ -5,6 +5,7 @@ mod cancel;
 mod feeds;
 mod flows;
 mod idempotency;
+mod incidents;
 mod kv;
 mod ordering;
 mod ordering_status;

@@ -59,7 +59,9 @@ impl DownAppsMonitor {
             let checks: Vec<_> = watched.iter().map(|(app, was_down)| apps.check_app(app.clone(), *was_down)).collect();
             let outcomes: Vec<_> = stream::iter(checks).buffer_unordered(CONCURRENT_CHECKS).collect().await;
             *watched = outcomes.into_iter().flatten().collect();
-            count.set(watched.values().filter(|is_down| **is_down).count() as i64);
+            let down: Vec<_> = watched.iter().filter(|(_, is_down)| **is_down).map(|(app, _)| app.clone()).collect();
+            count.set(down.len() as i64);
+            *events.down.lock() = down;
             tokio::time::sleep(MIN_INTERVAL).await;
         }
     }

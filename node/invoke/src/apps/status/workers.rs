@@ -9,7 +9,7 @@ use crate::workers::{WorkerReport, WorkerState};
 #[derive(Debug, Serialize)]
 pub(super) struct WorkerStatus {
     /// Such as `worker.1`.
-    process: String,
+    pub process: String,
     command: String,
     node: Option<String>,
     state: ShownState,
@@ -17,7 +17,7 @@ pub(super) struct WorkerStatus {
     /// When it entered its state, in milliseconds since the epoch.
     since: Option<u64>,
     restarts: u32,
-    error: Option<String>,
+    pub error: Option<String>,
 }
 
 #[derive(Debug, Serialize)]

@@ -1,0 +1,71 @@
+//! Turns failures into [incidents](protocol::incident) and notices (decision 0054). Shards count failed work by
+//! themselves. `notifications.rs` and the feed of incidents deliver the notices.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `assessment` | says whether a subject is failing |
+//! | `survey` | on every node, opens incidents for what looks wrong there |
+//! | `announcer` | on a shard's leader, ends incidents and has them announced |
+//! | `mask` | removes secrets from a message |
+
+mod announcer;
+mod assessment;
+mod mask;
+mod survey;
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use protocol::{
+    EntityName,
+    command::ShardOp,
+    incident::{Finding, Incident, IncidentKey, IncidentOp},
+    level::FeatureLevel,
+    peer::leader::{Found, Query},
+};
+use tokio::runtime::Handle;
+use whisp_base::{background::loops, task};
+use whisp_cluster::raft::Groups;
+use whisp_entities::EntityError;
+
+pub(crate) use self::assessment::IncidentSources;
+use self::survey::Survey;
+
+pub(crate) const LEVEL: FeatureLevel = FeatureLevel::INCARNATIONS;
+/// How many subjects a loop assesses at once.
+const CONCURRENT_CHECKS: usize = 16;
+
+/// The namespace that has the cluster's problems and the operators' notification targets.
+pub(crate) fn operators() -> EntityName {
+    EntityName::new("whisk.system").expect("a valid name")
+}
+
+pub(crate) fn start(sources: IncidentSources, runtime: &Handle) {
+    let stopped = sources.groups.stopped().clone();
+    let survey = loops::INCIDENT_SURVEY.supervise_with(Survey::new(sources.clone()), |survey| Box::pin(survey.run()));
+    let announcer = loops::INCIDENTS.supervise(move || announcer::run(sources.clone()));
+    for run in [survey, announcer] {
+        task::spawn_on(runtime, stopped.clone().run_until_cancelled_owned(run).map(drop));
+    }
+}
+
+/// The open incidents of `namespace`, the latest failure first.
+pub(crate) async fn list(groups: &Groups, namespace: &EntityName) -> Result<Vec<(IncidentKey, Incident)>, EntityError> {
+    groups.require_level(LEVEL, "Incidents need")?;
+    let found = groups.query(groups.shard_of(namespace), Query::Incidents { namespace: namespace.clone() }).await?;
+    let Found::Incidents(mut incidents) = found else {
+        return Err(EntityError::Internal("unexpected reply to a read of incidents".to_owned()));
+    };
+    incidents.retain(|(_, incident)| incident.is_open());
+    incidents.sort_by_key(|(_, incident)| std::cmp::Reverse(incident.last_ms));
+    Ok(incidents)
+}
+
+pub(crate) async fn observe(groups: &Groups, key: &IncidentKey, finding: Finding) -> Result<(), EntityError> {
+    propose(groups, &key.namespace, IncidentOp::Observe { key: key.clone(), finding }).await
+}
+
+async fn propose(groups: &Groups, namespace: &EntityName, op: IncidentOp) -> Result<(), EntityError> {
+    groups.propose_shard(groups.shard_of(namespace), ShardOp::Incident(Arc::new(op))).await?;
+    Ok(())
+}

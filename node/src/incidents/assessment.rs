@@ -1,0 +1,101 @@
+//! Says whether a subject is failing. The same answer opens an incident and ends it.
+
+use protocol::{
+    ErrorCode, FullyQualifiedName,
+    app::processes::SCHEDULE,
+    incident::{Finding, IncidentKey, IncidentKind, OVERFLOW, RETENTION_MS},
+};
+use whisp_admin_api::Problem;
+use whisp_base::clock;
+use whisp_cluster::raft::Groups;
+use whisp_entities::{
+    Entities, EntityError,
+    rollouts::{CANCELLED, machine::RolloutState},
+};
+use whisp_feeds::Feeds;
+use whisp_invoke::apps::Apps;
+
+use crate::{admin::problems::Diagnosis, notifications::Notifier};
+
+/// The parts of the node that know what is failing.
+#[derive(Clone)]
+pub(crate) struct IncidentSources {
+    pub groups: Groups,
+    pub entities: Entities,
+    pub feeds: Feeds,
+    pub apps: Apps,
+    pub diagnosis: Diagnosis,
+    pub notifier: Notifier,
+}
+
+impl IncidentSources {
+    /// The findings about `key`, oldest first. There are none if its state is unknown.
+    pub(super) async fn assess(&self, key: &IncidentKey) -> Result<Vec<Finding>, EntityError> {
+        let finding = match (key.kind, entity_of(key)) {
+            _ if key.name == OVERFLOW => None,
+            (IncidentKind::Feed, _) => self.feeds.assess(key).await?,
+            (IncidentKind::Notification, _) => Some(self.notifier.assess(key).await?),
+            (IncidentKind::Cluster, _) => Some(self.problem(&key.name)?),
+            (IncidentKind::Work, Some(action)) => self.is_deleted(key, &action).await?.then_some(Finding::Dismissed),
+            (IncidentKind::Rollout, Some(app)) => return self.rollouts(&app).await,
+            (IncidentKind::App, Some(app)) => self.apps.assess_server(&app).await?,
+            (IncidentKind::Worker, Some(app)) => Some(self.apps.assess_workers(&app).await?),
+            (_, None) => None,
+        };
+        Ok(Vec::from_iter(finding))
+    }
+
+    pub(super) fn problems(&self) -> Result<Vec<Problem>, EntityError> {
+        self.diagnosis.local_problems().map_err(|error| EntityError::Unavailable(error.to_string()))
+    }
+
+    fn problem(&self, kind: &str) -> Result<Finding, EntityError> {
+        let problems = self.problems()?.into_iter().filter(|problem| problem.kind == kind);
+        let messages: Vec<String> = problems.map(|problem| problem.message).collect();
+        if messages.is_empty() {
+            return Ok(Finding::Healthy);
+        }
+        Ok(Finding::Down { message: messages.join("; "), count: messages.len() as u64 })
+    }
+
+    /// Whether the action or schedule is gone, so that its work can never succeed.
+    async fn is_deleted(&self, key: &IncidentKey, action: &FullyQualifiedName) -> Result<bool, EntityError> {
+        match self.entities.resolve(&key.namespace, action).await {
+            Err(EntityError::Refused(ErrorCode::NotFound | ErrorCode::Forbidden | ErrorCode::Conflict, _)) => {
+                return Ok(true);
+            }
+            resolved => resolved?,
+        };
+        let Some((SCHEDULE, name)) = key.process.as_deref().and_then(|process| process.split_once('.')) else {
+            return Ok(false);
+        };
+        Ok(self.feeds.app_schedules(action).await?.iter().all(|status| status.schedule.name != name))
+    }
+
+    async fn rollouts(&self, app: &FullyQualifiedName) -> Result<Vec<Finding>, EntityError> {
+        let rollouts = self.entities.rollouts(app).await?;
+        if rollouts.is_empty() {
+            return Ok(vec![Finding::Dismissed]);
+        }
+        let mut findings = Vec::new();
+        for rollout in rollouts.into_iter().rev() {
+            match rollout.state {
+                RolloutState::Succeeded { .. } => findings.push(Finding::Healthy),
+                RolloutState::Failed { cause, .. } if cause.starts_with(CANCELLED) => {}
+                // The shard may have forgotten that it has counted this one.
+                RolloutState::Failed { .. } if rollout.started_ms + RETENTION_MS < clock::unix_ms() => findings.clear(),
+                RolloutState::Failed { cause, .. } => {
+                    let message = format!("Version {}: {cause}", rollout.version);
+                    findings.push(Finding::Failed { message, activation: None, serial: Some(rollout.started_ms) });
+                }
+                _ => {}
+            }
+        }
+        Ok(findings)
+    }
+}
+
+pub(super) fn entity_of(key: &IncidentKey) -> Option<FullyQualifiedName> {
+    let own = format!("{}/{}", key.namespace, key.name);
+    FullyQualifiedName::parse(key.name.strip_prefix('/').unwrap_or(&own)).ok()
+}

@@ -1,0 +1,116 @@
+//! Removes from an incident's message what must not leave the cluster.
+
+use std::sync::Arc;
+
+use protocol::{
+    entity::Exec,
+    incident::{Incident, IncidentKey, MAX_MESSAGE_BYTES, shorten},
+};
+use serde_json::Value;
+use whisp_base::background;
+use whisp_containers::logs::{LogMask, SecretPatterns};
+use whisp_entities::{Entities, EntityError, secrets::SecretName};
+
+use super::assessment::entity_of;
+
+const MAX_SHOWN_BYTES: usize = 400;
+/// A shorter parameter is more likely a word of the message than a password.
+const MIN_PARAMETER_BYTES: usize = 8;
+/// A longer run of letters and digits may be a key. An activation's ID has this many.
+const MAX_WORD_BYTES: usize = 32;
+/// In a message that was cut, this much of a secret's beginning counts as the secret.
+const MIN_PREFIX_BYTES: usize = 8;
+const MASK: &str = "***";
+const WITHHELD: &str = "`whisp notify incidents` shows the error.";
+
+/// Empty for a recovery, which needs no cause.
+pub(super) async fn message(entities: &Entities, key: &IncidentKey, incident: &Incident) -> String {
+    if !incident.is_open() && !incident.has_unannounced_failures() {
+        return String::new();
+    }
+    let text = incident.message.clone();
+    match sensitive_values(entities, key).await {
+        Ok(values) => background::blocking(move || without(values, &text)).await,
+        Err(error) => {
+            tracing::warn!(subject = %key, %error, "failed to read the secrets to mask; withholding the message");
+            WITHHELD.to_owned()
+        }
+    }
+}
+
+/// The namespace's secrets, and the parameters of the subject if it is an action.
+async fn sensitive_values(entities: &Entities, key: &IncidentKey) -> Result<Vec<String>, EntityError> {
+    let (reader, namespace) = (entities.clone(), key.namespace.clone());
+    let secrets = entities.secrets(namespace.clone()).await?;
+    let read = move || -> Result<Vec<String>, EntityError> {
+        let mut values = Vec::new();
+        for secret in secrets {
+            let name = SecretName::new(&secret.name).map_err(EntityError::Corrupted)?;
+            values.extend(reader.secret_value(&namespace, &name)?.map(|(_, value)| value));
+        }
+        Ok(values)
+    };
+    let mut values = background::blocking(read).await?;
+
+    let Some(name) = entity_of(key) else { return Ok(values) };
+    let action = match entities.resolve(&key.namespace, &name).await {
+        Err(EntityError::Refused(..)) => return Ok(values),
+        action => action?,
+    };
+    let mut actions = vec![action.clone()];
+    if let Exec::Sequence { components } = &action.action.exec {
+        for component in components {
+            actions.extend(entities.resolve(&key.namespace, component).await.ok());
+        }
+    }
+    for parameter in actions.iter().flat_map(|action| &action.parameters.0) {
+        let value = entities.keyring().unlock(parameter).map_err(|error| EntityError::Internal(error.to_string()))?;
+        add_strings(value.read().unwrap_or_default(), &mut values);
+    }
+    Ok(values)
+}
+
+fn add_strings(value: Value, strings: &mut Vec<String>) {
+    match value {
+        Value::String(text) if text.len() >= MIN_PARAMETER_BYTES => strings.push(text),
+        Value::Array(items) => items.into_iter().for_each(|item| add_strings(item, strings)),
+        Value::Object(members) => members.into_values().for_each(|member| add_strings(member, strings)),
+        _ => {}
+    }
+}
+
+/// `text` on one line, without `secrets`, passwords in URLs and anything that looks like a key.
+fn without(secrets: Vec<String>, text: &str) -> String {
+    let was_cut = text.len() >= MAX_MESSAGE_BYTES;
+    let beginnings = secrets.iter().filter(|secret| was_cut && secret.len() > MIN_PREFIX_BYTES);
+    let end = beginnings.filter_map(|secret| text.find(&secret[..secret.floor_char_boundary(MIN_PREFIX_BYTES)])).min();
+    let text = shorten(text, end.unwrap_or(text.len()));
+    let text = LogMask::new(Some(Arc::new(SecretPatterns::new(secrets))), &[]).apply(&text);
+    let words = text.split(|c: char| c.is_whitespace() || c.is_control()).filter(|word| !word.is_empty());
+    shorten(&words.map(mask_word).collect::<Vec<_>>().join(" "), MAX_SHOWN_BYTES)
+}
+
+fn mask_word(word: &str) -> String {
+    let with_login = word.split_once("://").and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?.1)));
+    let shown = with_login.map_or_else(|| word.to_owned(), |(scheme, host)| format!("{scheme}://{MASK}@{host}"));
+    let keys = word.split(|c: char| !c.is_ascii_alphanumeric()).filter(|run| run.len() > MAX_WORD_BYTES);
+    keys.fold(shown, |shown, key| shown.replace(key, MASK))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_logins_and_keys_are_masked_on_one_line() {
+        let text = format!("hunter2 failed\n\u{1b}at postgres://ada:p@ss@db/shop with id:{}", "k".repeat(64));
+        assert_eq!(without(vec!["hunter2".to_owned()], &text), "*** failed at postgres://***@db/shop with id:***");
+    }
+
+    #[test]
+    fn a_secret_that_the_shard_has_cut_is_not_shown() {
+        let secret = "abc-".repeat(500);
+        let stored = shorten(&format!("bad key {secret}"), MAX_MESSAGE_BYTES);
+        assert_eq!(without(vec![secret], &stored), "bad key …");
+    }
+}

@@ -1,0 +1,184 @@
+//! Stores [incidents](protocol::incident). A final failure of accepted work is counted by the op that ends the work, so
+//! no crash can lose it.
+
+use std::ops::ControlFlow;
+
+use protocol::{
+    Activation, ActivationStatus, EntityName,
+    command::ShardReply,
+    incident::{
+        Finding, Incident, IncidentKey, IncidentKind, IncidentOp, IncidentStep, MAX_INCIDENTS, MAX_NOTICES, Notice,
+        NoticePage, OVERFLOW,
+    },
+    json::Members,
+    level::FeatureLevel,
+    retry::annotation::WITHDRAWN,
+    task::{Task, annotation::SKIPPED},
+};
+
+use super::level;
+use crate::{
+    apply::{self, ReadState, State, after_prefix, scan_prefix},
+    error::StoreError,
+    key_spaces::{IncidentSummaries, IncidentSummary, Incidents, KeySpace, Notices},
+    keys::KeyWriter,
+};
+
+const MAX_PAGE: u64 = 50;
+
+pub fn apply(state: &mut impl State, now_ms: u64, op: &IncidentOp) -> Result<ShardReply, StoreError> {
+    match op {
+        IncidentOp::Observe { key, finding } => observe(state, now_ms, key, finding)?,
+        IncidentOp::Advance { key, masked } => advance(state, now_ms, key, masked)?,
+    }
+    Ok(ShardReply::Finished)
+}
+
+/// The end of accepted work that gets no further attempt.
+pub struct FinalOutcome<'a> {
+    pub record: &'a Activation,
+    /// The flows that end with it, the outermost last.
+    pub enclosing: &'a [Activation],
+    /// If not, nothing of its result may be kept.
+    pub is_stored: bool,
+}
+
+impl FinalOutcome<'_> {
+    pub fn count(self, state: &mut impl State, now_ms: u64) -> Result<(), StoreError> {
+        let Self { record, enclosing, is_stored } = self;
+        let (status, work) = (record.response.status, enclosing.last().unwrap_or(record));
+        let has_succeeded = status == ActivationStatus::Success;
+        if level(state)? < FeatureLevel::INCARNATIONS
+            || has_succeeded && summary(state, &work.namespace)?.incidents == 0
+        {
+            return Ok(());
+        }
+        let task = Task::of(work);
+        let is_dropped = [WITHDRAWN, SKIPPED].into_iter().any(|mark| record.annotations.get(mark).is_some());
+        // A failed release command is its rollout's incident.
+        if is_dropped || record.response.is_cancelled() || task.as_ref().is_some_and(Task::is_release) {
+            return Ok(());
+        }
+        let finding = if has_succeeded {
+            Finding::Healthy
+        } else {
+            let error = is_stored.then(|| error_text(record)).flatten();
+            let message = error.unwrap_or_else(|| status.as_str().to_owned());
+            Finding::Failed { message, activation: is_stored.then_some(work.activation_id), serial: None }
+        };
+        let (namespace, process) = (work.namespace.clone(), task.map(|task| task.process));
+        observe(
+            state,
+            now_ms,
+            &IncidentKey { namespace, kind: IncidentKind::Work, name: name_of(work), process },
+            &finding,
+        )
+    }
+}
+
+/// The name by which the namespace of `record` calls its action.
+fn name_of(record: &Activation) -> String {
+    let path: Option<String> = record.annotations.get("path").and_then(|path| path.read().ok());
+    let foreign = path.filter(|path| path.split('/').next() != Some(record.namespace.as_str()));
+    match foreign {
+        Some(path) if record.annotations.get("binding").is_none() => format!("/{path}"),
+        _ => record.filter_name.to_string(),
+    }
+}
+
+fn error_text(record: &Activation) -> Option<String> {
+    let error = Members::parse(record.response.result.as_ref()?.as_str()).ok()?.get("error")?.get();
+    let message = Members::parse(error).ok().and_then(|members| members.get("message"));
+    let json = message.map_or(error, |message| message.get());
+    Some(protocol::RawJson::checked(json).read().unwrap_or_else(|_| json.to_owned()))
+}
+
+fn observe(state: &mut impl State, now_ms: u64, key: &IncidentKey, finding: &Finding) -> Result<(), StoreError> {
+    let stored = apply::get::<Incidents>(state, key)?;
+    if stored.is_none() {
+        if !finding.is_failure() {
+            return Ok(());
+        }
+        let mut summary = summary(state, &key.namespace)?;
+        if summary.incidents >= MAX_INCIDENTS && key.name != OVERFLOW {
+            return observe(state, now_ms, &IncidentKey::new(&key.namespace, key.kind, OVERFLOW), finding);
+        }
+        summary.incidents += 1;
+        apply::put::<IncidentSummaries>(state, &key.namespace, &summary);
+    }
+    let mut incident = stored.clone().unwrap_or_default();
+    incident.observe(finding, now_ms);
+    if stored.as_ref() != Some(&incident) {
+        apply::put::<Incidents>(state, key, &incident);
+    }
+    Ok(())
+}
+
+fn advance(state: &mut impl State, now_ms: u64, key: &IncidentKey, masked: &str) -> Result<(), StoreError> {
+    let Some(mut incident) = apply::get::<Incidents>(state, key)? else { return Ok(()) };
+    let mut summary = summary(state, &key.namespace)?;
+    match incident.due(now_ms) {
+        None => return Ok(()),
+        Some(IncidentStep::Expire) => {
+            summary.incidents = summary.incidents.saturating_sub(1);
+            apply::delete::<Incidents>(state, key);
+        }
+        Some(IncidentStep::Announce(status)) => {
+            summary.newest_notice += 1;
+            let (number, shown) = (summary.newest_notice, incident.announce(status, masked, now_ms));
+            let notice = Notice { number, status, key: key.clone(), incident: shown };
+            apply::put::<Incidents>(state, key, &incident);
+            apply::put::<Notices>(state, &(key.namespace.clone(), number), &notice);
+            if number > MAX_NOTICES {
+                apply::delete::<Notices>(state, &(key.namespace.clone(), number - MAX_NOTICES));
+            }
+        }
+    }
+    apply::put::<IncidentSummaries>(state, &key.namespace, &summary);
+    Ok(())
+}
+
+pub fn purge(state: &mut impl State, namespace: &EntityName) -> Result<(), StoreError> {
+    if super::retries::take::<IncidentSummaries>(state, namespace)?.is_some() {
+        for prefix in [Incidents::NUMBER, Notices::NUMBER].map(|space| prefix(space, Some(namespace))) {
+            state.delete_range(prefix.clone(), after_prefix(&prefix));
+        }
+    }
+    Ok(())
+}
+
+/// The incidents of `namespace`, or of all namespaces.
+pub fn list(
+    state: &impl ReadState,
+    namespace: Option<&EntityName>,
+) -> Result<Vec<(IncidentKey, Incident)>, StoreError> {
+    let mut found = Vec::new();
+    scan_prefix(state, &prefix(Incidents::NUMBER, namespace), &mut |key, value| {
+        found.push((apply::key::<Incidents>(key)?, apply::value::<Incidents>(value)?));
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(found)
+}
+
+pub fn notices(state: &impl ReadState, namespace: &EntityName, after: u64) -> Result<NoticePage, StoreError> {
+    let newest = summary(state, namespace)?.newest_notice;
+    let dropped = newest.saturating_sub(MAX_NOTICES);
+    let start = after.clamp(dropped, newest);
+    let mut notices = Vec::new();
+    for number in start + 1..=newest.min(start + MAX_PAGE) {
+        notices.extend(apply::get::<Notices>(state, &(namespace.clone(), number))?);
+    }
+    Ok(NoticePage { notices, missed: dropped.saturating_sub(after), newest })
+}
+
+fn summary(state: &impl ReadState, namespace: &EntityName) -> Result<IncidentSummary, StoreError> {
+    Ok(apply::get::<IncidentSummaries>(state, namespace)?.unwrap_or_default())
+}
+
+fn prefix(space: u8, namespace: Option<&EntityName>) -> Vec<u8> {
+    let mut out = KeyWriter::new(space);
+    if let Some(namespace) = namespace {
+        out.text(namespace.as_str());
+    }
+    out.finish()
+}
