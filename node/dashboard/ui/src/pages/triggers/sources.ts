@@ -125,6 +125,7 @@ export const SOURCES: Source[] = [
     fields: [{ parameter: 'prefix', label: 'Key prefix', placeholder: 'order.' }],
     example: '{"includeValue": true}',
   },
+  { label: 'Incidents', action: '/whisk.system/incidents/changes', fields: [], example: '{}' },
 ];
 
 /** The name of a built-in source, or else the feed action as given. */
