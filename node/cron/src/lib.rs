@@ -3,6 +3,7 @@
 //! The crate is internal.
 
 mod app_schedule;
+mod aws;
 mod field;
 mod pattern;
 

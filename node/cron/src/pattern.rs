@@ -58,6 +58,9 @@ impl Pattern {
     }
 
     fn parse(text: &str, dialect: CronDialect, zone: TimeZone) -> Result<Self, String> {
+        if let Some(refusal) = crate::aws::refusal(text) {
+            return Err(refusal);
+        }
         let [second, minute, hour, day, month, weekday] = fields(text)?;
         let mut translated = Vec::new();
         for (field, text) in [(Field::SECOND, second), (Field::MINUTE, minute), (Field::HOUR, hour)] {
