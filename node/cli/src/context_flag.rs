@@ -1,6 +1,11 @@
 //! `--context`, which every command with a host and a key takes.
 
-use clap::{Arg, ArgMatches, Command};
+use std::ffi::OsString;
+
+use clap::{
+    Arg, ArgMatches, Command,
+    error::{ContextKind, ContextValue},
+};
 use whisp_client::contexts::{self, SelectedBy};
 
 const FLAG: &str = "context";
@@ -17,10 +22,32 @@ pub(super) fn add(command: Command) -> Command {
 
 /// Selects the context that the command line names.
 pub(super) fn apply(matches: &ArgMatches) {
+    contexts::hints::set_grammar(|words| words.first() != Some(&"context") && takes(words, FLAG));
     if let Ok(Some(name)) = matches.try_get_one::<String>(FLAG) {
         contexts::select(name, SelectedBy::Flag);
     }
     if let Some((_, verb)) = matches.subcommand() {
         apply(verb);
     }
+}
+
+/// Names the flag that chooses a stage here, if the unknown flag of `error` does so elsewhere.
+pub(super) fn suggest(error: &mut clap::Error, words: &[OsString]) {
+    let unknown = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+    if !["--stage", "--env", "--environment", "--profile"].contains(&unknown.as_str()) {
+        return;
+    }
+    let words: Vec<&str> = words.iter().filter_map(|word| word.to_str()).collect();
+    if let Some(flag) = ["stage", FLAG].into_iter().find(|flag| takes(&words, flag)) {
+        let tip = format!("to choose staging or production, this command takes `--{flag} NAME`");
+        error.remove(ContextKind::SuggestedArg);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+}
+
+/// Whether the command that `words` begin with has the long `flag`.
+fn takes(words: &[&str], flag: &str) -> bool {
+    let root = super::grammar("whisp");
+    let command = words.iter().fold(&root, |command, word| command.find_subcommand(word).unwrap_or(command));
+    command.get_arguments().any(|argument| argument.get_long() == Some(flag))
 }

@@ -250,6 +250,9 @@ fn parse_and_run(arguments: Vec<OsString>) -> ExitCode {
             if error.kind() == ErrorKind::InvalidSubcommand {
                 verbs::suggest(&mut error, &grammar(name), words);
             }
+            if error.kind() == ErrorKind::UnknownArgument {
+                context_flag::suggest(&mut error, words);
+            }
             let is_wsk = noun.map_or(name == "wsk", |noun| whisp_client::Command::has_subcommand(&noun));
             if is_wsk && error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
                 return print_help(&error.to_string());

@@ -156,7 +156,7 @@ fn print_list<Api: NotificationApi>(api: &Api, targets: &[NotificationTarget]) -
         return output::json(&targets);
     }
     if targets.is_empty() {
-        return output::line(&no_targets::<Api>());
+        return output::line(&output::advice(no_targets::<Api>()));
     }
     let row = |target: &NotificationTarget| {
         let [name, format, host] = [&target.name, &target.format, &target.host].map(|text| cell(&json!(text)));

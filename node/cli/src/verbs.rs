@@ -9,8 +9,14 @@ use clap::{
 use protocol::spelling::closest;
 
 /// A noun that has one verb of a group accepts the others for it.
-const SYNONYMS: [&[&str]; 5] =
-    [&["get", "show"], &["list", "ls"], &["create", "add"], &["delete", "remove", "rm"], &["history", "versions"]];
+const SYNONYMS: [&[&str]; 6] = [
+    &["get", "show"],
+    &["list", "ls"],
+    &["create", "add"],
+    &["delete", "remove", "rm"],
+    &["history", "versions"],
+    &["set", "put"],
+];
 
 /// What other platforms call a command.
 const FOREIGN: [(&str, &str); 9] = [

@@ -92,7 +92,9 @@ impl Connection {
                 "no API host is set, so the key goes to {DEFAULT_HOST}; set one with `whisp property set --apihost`"
             ));
         }
-        self.client_with(&settings, settings.credentials()?)
+        let credentials = settings.credentials()?;
+        crate::contexts::hints::note_key(&credentials.0);
+        self.client_with(&settings, credentials)
     }
 
     /// A client that sends no key.

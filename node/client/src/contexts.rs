@@ -1,5 +1,7 @@
 //! Named contexts. Each is a properties file of its own, which takes the place of `~/.wskprops` while it is selected.
 
+pub mod hints;
+
 use std::{
     env, fs, io,
     path::{Path, PathBuf},

@@ -17,7 +17,7 @@ use serde::Serialize;
 #[doc(hidden)]
 pub use self::colour::{log_text, wants_colour};
 pub use self::json::{Layout, pretty, pretty_with};
-use crate::Error;
+use crate::{Error, contexts::hints};
 
 /// Prints `text` and a newline on stdout, as it is.
 ///
@@ -42,6 +42,10 @@ fn unwritten(error: io::Error) -> Error {
 
 /// Prints `ok: MESSAGE` on stdout.
 pub fn ok(message: impl Display) -> Result<(), Error> {
+    if let Some(context) = hints::implicit_context() {
+        stderr_line(&format!("using the context {context}"));
+    }
+    let message = hints::with_context(&message.to_string());
     line(&format!("{} {message}", styled("32", "ok:", io::stdout().is_terminal())))
 }
 
@@ -59,12 +63,18 @@ pub fn stderr_line(text: &str) {
 
 /// Prints `warning: MESSAGE` on stderr, cleaned.
 pub fn warning(message: impl Display) {
-    stderr_line(&format!("{} {}", styled("33", "warning:", io::stderr().is_terminal()), clean(&message.to_string())));
+    stderr_line(&format!("{} {}", styled("33", "warning:", io::stderr().is_terminal()), advice(message)));
 }
 
 /// Prints `error: MESSAGE` on stderr, cleaned.
 pub fn error(message: impl Display) {
-    stderr_line(&format!("{} {}", styled("31", "error:", io::stderr().is_terminal()), clean(&message.to_string())));
+    stderr_line(&format!("{} {}", styled("31", "error:", io::stderr().is_terminal()), advice(message)));
+}
+
+/// `message`, cleaned, with the selected context in the commands that it suggests.
+#[doc(hidden)]
+pub fn advice(message: impl Display) -> String {
+    clean(&hints::with_context(&message.to_string())).into_owned()
 }
 
 /// Cleans `text`, and makes it bold if stdout is a terminal.

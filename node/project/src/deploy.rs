@@ -187,7 +187,7 @@ pub(crate) fn namespace_problems(host: &Host, project: &Project) -> Vec<Problem>
     let mut problems = Vec::new();
     for (namespace, at) in project.namespaces.iter().filter(|(namespace, _)| *namespace != host.namespace) {
         let cause = format!("this is for the namespace `{namespace}`, but the key is for `{}`", host.namespace);
-        problems.push(at.problem(format!("{cause}; use another key, or remove this line")));
+        problems.push(at.problem(format!("{cause}; use the key or context of that namespace, or correct this line")));
     }
     problems
 }

@@ -52,7 +52,7 @@ impl Error {
         let text = self.to_string();
         let mut lines = text.lines();
         output::error(lines.next().unwrap_or_default());
-        lines.for_each(|line| output::stderr_line(&output::clean(line)));
+        lines.for_each(|line| output::stderr_line(&output::advice(line)));
     }
 }
 

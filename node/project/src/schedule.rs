@@ -199,7 +199,11 @@ fn select(schedules: &[Value], wanted: &str) -> Result<String, String> {
         }
     }
     let similar = suggestion(wanted, schedules.iter().flat_map(names));
-    let hint = if similar.is_empty() { "; `whisp schedule list` shows all" } else { &similar };
+    let hint = if similar.is_empty() {
+        "; `whisp schedule list` shows all, and `whisp action invoke` runs any function"
+    } else {
+        &similar
+    };
     Err(format!("there is no schedule `{wanted}`{hint}"))
 }
 

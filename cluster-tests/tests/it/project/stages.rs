@@ -51,6 +51,14 @@ fn a_stage_reaches_only_its_own_cluster_from_a_laptop_and_from_ci() {
     laptop.ok(&["context", "use", "production"]);
     laptop.ok(&["deploy", "--stage", "staging"]);
     assert_eq!(modes(), json!(["test", "live"]));
+    refuses(&laptop, "schedule run absent --context staging", "`whisp schedule list --context staging`");
+    laptop.write(
+        "secret.yaml",
+        "{packages: {p: {actions: {a: {code: x, runtime: nodejs, secrets: [DB]}}}}, stages: {staging: {}}}",
+    );
+    refuses(&laptop, "deploy --stage staging -m secret.yaml", "`whisp secret set --context staging`");
+    assert!(laptop.fails(2, &["secret", "put", "DB", "--stage", "staging"]).contains("`--context NAME`"));
+    assert_eq!(laptop.run(&["trigger", "create", "t"]).stderr, "using the context production\n");
     laptop.ok(&["undeploy", "--stage", "production"]);
 
     println!("CI, which has only variables");

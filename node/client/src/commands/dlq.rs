@@ -88,7 +88,9 @@ fn list(connection: &Connection, limit: u32, after: Option<&str>) -> Result<(), 
         error: String,
     }
     let row = |row: Row| {
-        let error: String = row.error.chars().take(MAX_ERROR_CHARS).collect();
+        // A JavaScript exception is stored as an object.
+        let exception: Value = serde_json::from_str(&row.error).unwrap_or_default();
+        let error: String = exception["message"].as_str().unwrap_or(&row.error).chars().take(MAX_ERROR_CHARS).collect();
         let cells = [row.action, row.attempts, error.into()].map(|value| cell(&value));
         [cell(&row.activation_id), time_cell(&row.failed)].into_iter().chain(cells).collect()
     };

@@ -23,6 +23,7 @@ use crate::{
     manifest::{Purpose, Reading},
     problem::{Location, one_line},
     project::Entity,
+    stage::StageChoice,
 };
 
 /// The arguments of `whisp undeploy`, which `whisp deploy` has too.
@@ -156,7 +157,12 @@ impl UndeployArguments {
         }
         project.warnings.iter().for_each(output::warning);
         let planned = Host::open(&self.connection).map_err(Error::from).and_then(|host| {
-            problems.extend(namespace_problems(&host, project));
+            let mismatches = namespace_problems(&host, project);
+            // What the wrong namespace lacks would only mislead.
+            if !mismatches.is_empty() && matches!(project.stage, StageChoice::Chosen(_)) {
+                return Err(Error::invalid(mismatches));
+            }
+            problems.extend(mismatches);
             plan(&host).map(|plan| (host, plan))
         });
         match planned {

@@ -1,0 +1,61 @@
+//! Keeps a user of several contexts from acting on the wrong one: a suggested command names the selected context, and a
+//! success names a context that the command line does not.
+
+use std::sync::OnceLock;
+
+use super::{DEFAULT, SELECTED, active, find};
+
+/// Says whether the command with these words, after the program's name, takes `--context`.
+pub type TakesContext = fn(&[&str]) -> bool;
+
+static TAKES_CONTEXT: OnceLock<TakesContext> = OnceLock::new();
+/// The key of the command's first client. A flag or a variable may have replaced the context's.
+static USED_KEY: OnceLock<String> = OnceLock::new();
+
+pub fn set_grammar(takes_context: TakesContext) {
+    TAKES_CONTEXT.get_or_init(|| takes_context);
+}
+
+pub(crate) fn note_key(key: &str) {
+    USED_KEY.get_or_init(|| key.to_owned());
+}
+
+/// `message` with `--context` in the commands that it quotes, if a flag or a stage has selected one.
+pub(crate) fn with_context(message: &str) -> String {
+    match SELECTED.get().zip(TAKES_CONTEXT.get()) {
+        Some(((context, _), takes_context)) => add_flag(message, context, *takes_context),
+        None => message.to_owned(),
+    }
+}
+
+/// The named context whose key the command has used, unless the command line selects it.
+pub(crate) fn implicit_context() -> Option<String> {
+    let key = USED_KEY.get().filter(|_| SELECTED.get().is_none())?;
+    let name = active().ok()?.filter(|name| name != DEFAULT)?;
+    let is_used = find(&name).ok()??.get("AUTH") == Some(key.as_str());
+    is_used.then_some(name)
+}
+
+fn add_flag(message: &str, context: &str, takes_context: TakesContext) -> String {
+    let mut parts: Vec<String> = message.split('`').map(str::to_owned).collect();
+    for part in parts.iter_mut().skip(1) {
+        let Some(command) = part.strip_prefix("whisp ") else { continue };
+        let words: Vec<&str> = command.split(' ').collect();
+        if !words.contains(&"--context") && !words.contains(&"--stage") && takes_context(&words) {
+            let end = part.find(" -- ").unwrap_or(part.len());
+            part.insert_str(end, &format!(" --context {context}"));
+        }
+    }
+    parts.join("`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::add_flag;
+
+    #[test]
+    fn only_commands_that_take_the_flag_get_it() {
+        let hinted = add_flag("run `whisp app run a -- ls` or `whisp status`", "live", |words| words[0] == "app");
+        assert_eq!(hinted, "run `whisp app run a --context live -- ls` or `whisp status`");
+    }
+}
