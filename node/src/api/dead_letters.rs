@@ -52,7 +52,7 @@ fn letters(call: &Call) -> &DeadLetters {
     call.state.invoker.dead_letters()
 }
 
-/// `GET ?after=&limit=&count=`: 200 the list, oldest first and whole by default, or its size and limit · 400.
+/// `GET ?after=&limit=&count=&orderingKeys=`: 200 the list, oldest first and whole by default, or its size and limit · 400.
 async fn list(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError> {
     let start = match call.query.get("after") {
         Some(id) => PageStart::After(id.parse::<ActivationId>().map_err(|error| ApiError::query("after", error))?),
@@ -75,12 +75,17 @@ async fn list(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiEr
     }
     let query = DeadLetterQuery { namespace: namespace.clone(), start, limit, max_payload_bytes: LISTED_PAYLOAD_BYTES };
     let shard = call.state.groups.shard_of(namespace);
-    large::in_pieces(call, Some(shard), || documents(letters(call).clone(), query.clone())).await
+    let with_keys = call.query.boolean("orderingKeys", false)?;
+    large::in_pieces(call, Some(shard), || documents(letters(call).clone(), query.clone(), with_keys)).await
 }
 
 /// The JSON array of the letters that `query` selects, with one page in memory at a time.
-fn documents(letters: DeadLetters, query: DeadLetterQuery) -> impl Stream<Item = Result<Bytes, ApiError>> + 'static {
-    let pages = stream::try_unfold((letters, query, ""), |(letters, mut query, mut separator)| async move {
+fn documents(
+    letters: DeadLetters,
+    query: DeadLetterQuery,
+    with_keys: bool,
+) -> impl Stream<Item = Result<Bytes, ApiError>> + 'static {
+    let pages = stream::try_unfold((letters, query, ""), move |(letters, mut query, mut separator)| async move {
         if query.limit == 0 {
             return Ok::<_, ApiError>(None);
         }
@@ -88,7 +93,9 @@ fn documents(letters: DeadLetters, query: DeadLetterQuery) -> impl Stream<Item =
         let mut text = String::new();
         for (letter, payload) in &page {
             text += std::mem::replace(&mut separator, ",");
-            text += &serde_json::to_string(&DeadLetterDocument::new(letter, payload.as_ref())).map_err(json_error)?;
+            let stored = payload.as_ref();
+            let document = DeadLetterDocument::new(letter, stored).with_ordering_keys(stored.filter(|_| with_keys));
+            text += &serde_json::to_string(&document).map_err(json_error)?;
             query.start = PageStart::After(letter.id);
         }
         query.limit = if page.len() < PAGE as usize { 0 } else { query.limit - PAGE };

@@ -13,7 +13,10 @@ fn a_stuck_key_delays_no_other_redrive_and_can_be_retried_or_cancelled() {
     put_failing(&api, "copy", json!({ "max": 0 }));
     let [of_full_key, of_idle_key] = ["full", "idle"].map(|key| {
         let id = send("copy", key);
-        assert_eq!(dead_letter(&api, &id)["orderingKeys"], json!([key]));
+        dead_letter(&api, &id);
+        let letters = api.get("/dead-letters?orderingKeys=true").expect(200);
+        let letter = letters.as_array().unwrap().iter().find(|letter| letter["activationId"] == id);
+        assert_eq!(letter.unwrap()["orderingKeys"], json!([key]));
         id
     });
     for action in ["copy", "mail"] {

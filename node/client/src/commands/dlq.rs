@@ -106,7 +106,11 @@ impl Selection {
     fn redrive(self) -> Result<(), Error> {
         let client = self.connection.client()?;
         // Listed once, so that work that fails again is not redriven forever.
-        let letters: Vec<Letter> = if self.all { client.get_as(&route()).map_err(unable_to_list)? } else { Vec::new() };
+        let letters: Vec<Letter> = if self.all {
+            client.get_as(&route().query("orderingKeys", true)).map_err(unable_to_list)?
+        } else {
+            Vec::new()
+        };
         let mut redriven = Vec::new();
         let mut has_waited = false;
         let wait = |refusal: &Error, delay: Duration| {

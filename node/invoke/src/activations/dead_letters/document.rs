@@ -59,10 +59,16 @@ impl<'a> DeadLetterDocument<'a> {
             status: letter.status.as_str(),
             error: &letter.error,
             size: letter.bytes,
-            ordering_keys: stored.map(ordering_keys),
+            ordering_keys: None,
             payload_omitted: payload.as_ref().err().copied(),
             payload: payload.ok(),
         }
+    }
+
+    /// Adds the keys of `stored`, if it is given.
+    #[doc(hidden)]
+    pub fn with_ordering_keys(self, stored: Option<&StoredPayload>) -> Self {
+        Self { ordering_keys: stored.map(ordering_keys), ..self }
     }
 }
 
