@@ -68,6 +68,8 @@ pub fn warning(message: impl Display) {
 
 /// Prints `error: MESSAGE` on stderr, cleaned.
 pub fn error(message: impl Display) {
+    let context = hints::implicit_context().map(|context| format!("in the context {context}: ")).unwrap_or_default();
+    let message = format!("{context}{message}");
     stderr_line(&format!("{} {}", styled("31", "error:", io::stderr().is_terminal()), advice(message)));
 }
 

@@ -46,7 +46,8 @@ impl Flags {
 }
 
 pub fn describe_missing(names: &str) -> String {
-    format!("the namespace has no secret {names}; create it with `whisp secret set`")
+    let name = if names.contains(',') { "NAME" } else { names };
+    format!("the namespace has no secret {names}; create it with `whisp secret set {name}`")
 }
 
 /// For an `--env` that has the name of one of the action's secrets. It is no error, because a build gets the variable.

@@ -56,8 +56,8 @@ fn a_stage_reaches_only_its_own_cluster_from_a_laptop_and_from_ci() {
         "secret.yaml",
         "{packages: {p: {actions: {a: {code: x, runtime: nodejs, secrets: [DB]}}}}, stages: {staging: {}}}",
     );
-    refuses(&laptop, "deploy --stage staging -m secret.yaml", "`whisp secret set --context staging`");
-    assert!(laptop.fails(2, &["secret", "put", "DB", "--stage", "staging"]).contains("`--context NAME`"));
+    refuses(&laptop, "deploy --stage staging -m secret.yaml", "`whisp secret set DB --context staging`");
+    assert!(laptop.run(&["secret", "put", "DB", "--stage", "staging"]).stderr.contains("`--context NAME`"));
     assert_eq!(laptop.run(&["trigger", "create", "t"]).stderr, "using the context production\n");
     laptop.ok(&["undeploy", "--stage", "production"]);
 

@@ -2,6 +2,7 @@
 
 mod active;
 mod cancel;
+pub(crate) mod exception;
 mod ordering_keys;
 pub(crate) mod record;
 mod retry;
@@ -333,6 +334,9 @@ fn print_logs(client: &Client, activation: &Activation, strip: bool, json: bool)
     }
     lines.try_for_each(|line| output::line(&output::stdout_log_text(line)))?;
     steps::report_failure(client, activation);
+    if activation.steps().is_empty() && !crate::platform::is_wsk() {
+        exception::lines(activation).iter().for_each(|line| output::stderr_line(&output::stderr_log_text(line)));
+    }
     Ok(())
 }
 

@@ -20,8 +20,9 @@ use self::{
 };
 pub use super::activation::record::{Activation, Response};
 use super::{
-    activation::{name_filter, record::strip_prefix, steps, time},
+    activation::{exception, name_filter, record::strip_prefix, steps, time},
     suggest,
+    table::is_interactive,
 };
 use crate::{Client, Connection, DEFAULT_NAMESPACE, Error, Route, output};
 
@@ -232,7 +233,10 @@ fn print_record(activation: &Activation, lines: &[String], format: Format) -> Re
     };
     output::line(&output::bold(&format!("{} {} {id} {outcome}", time::local(*start), activation.path())))?;
     texts.try_for_each(print_indented)?;
-    if !response.success && response.result.is_some() {
+    let trace = exception::lines(activation);
+    if trace.len() > 1 && is_interactive() {
+        trace.iter().map(String::as_str).try_for_each(print_indented)?;
+    } else if !response.success && response.result.is_some() {
         output::line(&format!("  result: {}", one_line(activation.result_json())))?;
     }
     Ok(())

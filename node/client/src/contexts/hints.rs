@@ -1,5 +1,5 @@
 //! Keeps a user of several contexts from acting on the wrong one: a suggested command names the selected context, and a
-//! success names a context that the command line does not.
+//! success or error names a context that the command line does not.
 
 use std::sync::OnceLock;
 
