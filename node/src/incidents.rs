@@ -5,12 +5,14 @@
 //! | --- | --- |
 //! | `assessment` | says whether a subject is failing |
 //! | `survey` | on every node, opens incidents for what looks wrong there |
+//! | `signatures` | opens and ends the incidents of webhooks that refuse their senders |
 //! | `announcer` | on a shard's leader, ends incidents and has them announced |
 //! | `mask` | removes secrets from a message |
 
 mod announcer;
 mod assessment;
 mod mask;
+mod signatures;
 mod survey;
 
 use std::sync::Arc;
@@ -28,8 +30,8 @@ use whisp_base::{background::loops, task};
 use whisp_cluster::raft::Groups;
 use whisp_entities::EntityError;
 
-pub(crate) use self::assessment::IncidentSources;
 use self::survey::Survey;
+pub(crate) use self::{assessment::IncidentSources, signatures::SignatureReports};
 
 pub(crate) const LEVEL: FeatureLevel = FeatureLevel::INCARNATIONS;
 /// How many subjects a loop assesses at once.

@@ -18,7 +18,7 @@ use protocol::{
 };
 use serde::{Deserialize, Serialize};
 use tokio::{runtime::Handle, sync::Semaphore};
-use url::Url;
+use url::{Host, Url};
 use whisp_admin_api::{NewNotificationTarget, NotificationTarget};
 use whisp_base::{
     background::{self, loops},
@@ -40,6 +40,8 @@ const MAX_NAME_BYTES: usize = 64;
 const MAX_URL_BYTES: usize = 2048;
 /// On one node at a time, so that tests leave egress workers for deliveries.
 const MAX_TESTS: usize = 4;
+const LOOPBACK_ADVICE: &str = ". Without --dev, messages leave from a sandbox with a loopback interface of its own; use \
+                               another address of the machine, and add it to egress.allowed_networks";
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -162,7 +164,10 @@ impl Notifier {
     async fn post(&self, target: &Target, message: &Message) -> Result<(), String> {
         let url = self.url_of(target).ok_or("its URL cannot be decrypted; add it again")?;
         let (content_type, body) = message.encode(target.stored.format);
-        self.egress.post(&url, content_type, &body).await.map_err(|error| error.to_string())
+        self.egress.post(&url, content_type, &body).await.map_err(|error| {
+            let advice = if is_loopback(&url) && error.to_string().contains("connect") { LOOPBACK_ADVICE } else { "" };
+            format!("{error}{advice}")
+        })
     }
 
     fn url_of(&self, target: &Target) -> Option<Url> {
@@ -260,6 +265,14 @@ fn parse_url(text: &str) -> Result<Url, EntityError> {
     let rule =
         format!("The URL must begin with https:// or http://, and have at most {MAX_URL_BYTES} bytes and no spaces.");
     url.ok_or_else(|| EntityError::bad_request(rule))
+}
+
+fn is_loopback(url: &Url) -> bool {
+    match url.host() {
+        Some(Host::Ipv4(address)) => address.is_loopback(),
+        Some(Host::Ipv6(address)) => address.is_loopback(),
+        host => host == Some(Host::Domain("localhost")),
+    }
 }
 
 fn check_name(name: String) -> Result<String, EntityError> {

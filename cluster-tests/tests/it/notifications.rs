@@ -143,6 +143,24 @@ fn targets_are_validated_replaced_limited_and_not_inherited() {
     assert_eq!(successor.get("/notifications").expect(200), json!([]));
 }
 
+#[test]
+fn a_refused_signature_is_an_incident_and_a_previous_secret_bridges_a_rotation() {
+    let node = start("");
+    let (api, feed) = (node.api(), TestFeed::new(&node, "push", "webhook/receive"));
+    let created = feed.succeeds("CREATE", &json!({ "signature": "github", "secret": "new" }));
+    let post = |secret: &str| crate::feeds::webhook::post_signed(created["url"].as_str().unwrap(), secret);
+    let summary = || api.get("/incidents").expect(200)[0]["summary"].clone();
+    assert_eq!(["new", "old"].map(post), [202, 403]);
+    wait::until(TIMEOUT, "the incident", || summary() == "The webhook push has refused a signature.");
+
+    feed.succeeds("UPDATE", &json!({ "previousSecret": "old" }));
+    assert_eq!(["old", "new"].map(post), [202, 202]);
+    wait::until(TIMEOUT, "its end", || summary().is_null());
+    assert_eq!(post("other"), 403);
+    feed.succeeds("UPDATE", &json!({ "previousSecret": "" }));
+    assert_eq!(["old", "", "new"].map(post), [403, 403, 202]);
+}
+
 mod cluster {
     use super::*;
 

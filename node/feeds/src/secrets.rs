@@ -60,8 +60,10 @@ pub(crate) fn resolve(
     lookup: impl Fn(&str) -> Lookup,
 ) -> Result<Vec<Reference>, Unavailable> {
     let mut references = Vec::new();
-    for (credential, name) in stored_names(source, config) {
-        credential.replace(config, placeholder());
+    let named = stored_names(source, config);
+    // Parsing one credential may read the whole configuration.
+    named.iter().for_each(|(credential, _)| credential.replace(config, placeholder()));
+    for (credential, name) in named {
         let state = require(&name, lookup(&name)?).and_then(|(revision, value)| {
             let value =
                 credential.parse(value, config).map_err(|cause| format!("The secret {name} is invalid: {cause}"))?;

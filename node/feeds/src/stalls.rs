@@ -10,6 +10,7 @@ use crate::{
     Feeds,
     context::Unavailable,
     monitor::{Health, State},
+    sources::incidents::SIGNATURE,
     status::ask,
     subscription::Subscription,
 };
@@ -26,10 +27,16 @@ impl Feeds {
     #[doc(hidden)]
     #[boxed]
     pub async fn assess(&self, feed: &IncidentKey) -> Result<Option<Finding>, Unavailable> {
-        let (context, key) = (&self.context, feed.to_string());
+        let is_about_signatures = feed.process.as_deref() == Some(SIGNATURE);
+        let key = if is_about_signatures { format!("{}/{}", feed.namespace, feed.name) } else { feed.to_string() };
+        let context = &self.context;
         let document = Subscription::meta_key(&key);
         if context.read(move |context| context.revision(&document)).await?.is_none() {
             return Ok(Some(Finding::Dismissed));
+        }
+        // Only a delivery can show that the sender and the webhook agree again.
+        if is_about_signatures {
+            return Ok(None);
         }
         let Some(node) = context.placement().owner(&key) else { return Ok(None) };
         Ok(ask(context, node, vec![key]).await.pop().and_then(|(_, health)| health).as_ref().map(finding))

@@ -85,9 +85,13 @@ async fn deliver(
     let headers: Headers =
         header_members(request.headers()).map(|(name, value)| (name.to_owned(), value.into_owned())).collect();
     let body = body.bytes(namespace, limit).await?;
-    let (received, _permit) =
-        body.decode(move |body| endpoint.receive(&headers, &body.bytes, received_ms).map_err(rejection)).await?;
-    let (payload, delivery_id, redirect) = match received {
+    let (received, _permit) = body.decode(move |body| Ok(endpoint.receive(&headers, &body.bytes, received_ms))).await?;
+    match &received {
+        Err(Rejection::Signature(cause)) => services.signatures.report(&state.groups, &trigger, Some(cause)),
+        Ok(Received::Event { .. }) => services.signatures.report(&state.groups, &trigger, None),
+        _ => {}
+    }
+    let (payload, delivery_id, redirect) = match received.map_err(rejection)? {
         Received::Event { payload, delivery_id, redirect } => (payload, delivery_id, redirect),
         Received::Challenge(challenge) => return Ok(respond::ok(&json!({ "challenge": challenge }))),
         Received::Ping => return Ok(HttpResponse::Ok().finish()),

@@ -41,6 +41,7 @@ pub(crate) struct Services {
     pub kv: Arc<whisp_state::Kv>,
     pub notifier: crate::notifications::Notifier,
     pub prefetcher: Arc<whisp_invoke::Prefetcher>,
+    pub signatures: crate::incidents::SignatureReports,
     pub sso: crate::sso::Sso,
     pub usage: whisp_invoke::usage::Reports,
     /// `metrics.on_api`.

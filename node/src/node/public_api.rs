@@ -82,6 +82,7 @@ pub(super) fn start(
         cancellations: features.cancellations,
         feeds: features.feeds,
         notifier: features.notifier,
+        signatures: Default::default(),
         gateway: features.gateway,
         idempotency: features.idempotency,
         kv: features.kv,

@@ -12,7 +12,7 @@ use super::{SYSTEM, TIMEOUT, invoke};
 use crate::upgrade::fixture::Fixture;
 
 const PACKAGES: &str =
-    "alarms cloudant github messaging mqtt postgres s3 samples slack state utils weather webhook websocket";
+    "alarms cloudant github incidents messaging mqtt postgres s3 samples slack state utils weather webhook websocket";
 
 /// The shared packages, sorted.
 fn packages(api: &Api) -> String {

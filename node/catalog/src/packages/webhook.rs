@@ -12,6 +12,7 @@ pub(super) static PACKAGE: Package = Package {
         parameters: &[
             Parameter::optional("signature", "The required signature: github, slack, standard, stripe or none"),
             Parameter::optional("secret", "The sender's signing secret").secret(),
+            Parameter::optional("previousSecret", "A second signing secret, accepted during a rotation").secret(),
             Parameter::optional("redirect", "The page that a browser is sent to after posting a form"),
             Parameter::optional("headers", "Further request headers to pass in __ow_headers, separated by commas"),
             Parameter::optional("idHeader", "The request header that identifies a delivery"),

@@ -7,7 +7,7 @@ use super::{Call, Failure};
 use crate::{
     secrets::{self, Configured, Given},
     source::{Feed, Parameters, Request, Source},
-    sources::incidents::IncidentSource,
+    sources::{credentials::PREVIOUS_SECRET, incidents::IncidentSource},
     subscription::{Loaded, Spec},
 };
 
@@ -43,8 +43,12 @@ impl Call<'_> {
         if let Some(option) = self.source.needs_level_3(&config) {
             self.require_level_3(option)?;
         }
-        if self.source.name() == IncidentSource.name() {
-            let checked = self.context.groups.require_level(FeatureLevel::INCARNATIONS, "A feed of incidents needs");
+        let additions = [
+            (self.source.name() == IncidentSource.name(), "A feed of incidents needs"),
+            (config.pointer(PREVIOUS_SECRET.pointer).is_some(), "previousSecret needs"),
+        ];
+        if let Some((_, what_needs)) = additions.into_iter().find(|(is_used, _)| *is_used) {
+            let checked = self.context.groups.require_level(FeatureLevel::INCARNATIONS, what_needs);
             checked.map_err(|error| Failure::Refused(error.to_string()))?;
         }
         let text = with_references.to_string();

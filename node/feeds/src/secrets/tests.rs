@@ -42,6 +42,9 @@ fn with(parameter: &str, value: Value) -> Value {
         "clientCertificate": "-----BEGIN CERTIFICATE-----", "clientKey": "-----BEGIN PRIVATE KEY-----",
         "bucket": "b", "accessKeyId": "a", "secretAccessKey": "s",
     });
+    if parameter == "previousSecret" {
+        all["secret"] = json!({ "secret": "S" });
+    }
     all[parameter] = value;
     all
 }
@@ -52,7 +55,7 @@ fn every_credential_is_stored_as_its_reference() {
     for source in sources::ALL
         .map(|source| source.name())
         .into_iter()
-        .filter(|source| !matches!(*source, "alarms" | "schedules" | "state"))
+        .filter(|source| !matches!(*source, "alarms" | "incidents" | "schedules" | "state"))
     {
         assert!(!credentials::of(source).is_empty(), "{source}");
         for &Credential { parameter, pointer, .. } in credentials::of(source) {

@@ -49,6 +49,14 @@ pub(crate) const SIGNING_SECRET: Credential = Credential {
     },
 };
 
+pub(crate) const PREVIOUS_SECRET: Credential = Credential {
+    parameter: webhook::PREVIOUS_SECRET,
+    pointer: "/endpoint/previous_secret",
+    parse: |given, _, config| {
+        webhook::previous_secret(given, &webhook::Endpoint::of(config).ok_or_else(webhook::unreadable)?)
+    },
+};
+
 /// By `Source::name`. A webhook's token is not among them, because results show it in the URL.
 pub(crate) fn of(source: &str) -> &'static [Credential] {
     match source {
@@ -57,7 +65,7 @@ pub(crate) fn of(source: &str) -> &'static [Credential] {
         "couchdb" => &[PASSWORD, IAM_API_KEY],
         "s3" => &S3,
         "github" => &[ACCESS_TOKEN],
-        "webhook" => &[SIGNING_SECRET],
+        "webhook" => &[SIGNING_SECRET, PREVIOUS_SECRET],
         _ => &[],
     }
 }

@@ -5,6 +5,9 @@ use serde_json::{Value, json};
 
 use crate::source::{Connector, Delivery, Dialect, Feed, Invalid, Parameters, Request, Source};
 
+/// The process of a feed's incident that is about refused signatures.
+pub const SIGNATURE: &str = "signature";
+
 pub struct IncidentSource;
 
 impl Source for IncidentSource {
@@ -81,6 +84,9 @@ pub fn summary(key: &IncidentKey, count: u64, status: NoticeStatus) -> String {
         },
         (IncidentKind::Rollout, _) => (format!("The rollout of the app {name}"), &failed, &succeeded),
         (IncidentKind::Feed, None) => (format!("The feed of the trigger {name}"), "has stalled", "runs again"),
+        (IncidentKind::Feed, Some(SIGNATURE)) => {
+            (format!("The webhook {name}"), "has refused a signature", "accepts deliveries again")
+        }
         (IncidentKind::Feed, Some(_)) => (format!("A schedule of the app {name}"), "has stalled", "runs again"),
         (IncidentKind::App, _) => (format!("The app {name}"), "is down", "is up again"),
         (IncidentKind::Worker, _) => {

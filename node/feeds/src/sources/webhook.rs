@@ -25,7 +25,9 @@ const MAX_TEXT: usize = 2048;
 const MAX_NAMES: usize = 100;
 const TOKEN_LENGTHS: std::ops::RangeInclusive<usize> = 32..=128;
 const SCHEMES: &str = "'github', 'slack', 'standard' or 'stripe'";
-const UPDATABLE: [&str; 8] = ["token", "signature", "secret", "redirect", "headers", "idHeader", "idField", "rawBody"];
+pub(super) const PREVIOUS_SECRET: &str = "previousSecret";
+const UPDATABLE: [&str; 9] =
+    ["token", "signature", "secret", PREVIOUS_SECRET, "redirect", "headers", "idHeader", "idField", "rawBody"];
 
 /// Its configuration is `{"endpoint": Endpoint}`.
 pub struct Webhook;
@@ -66,7 +68,12 @@ impl Source for Webhook {
             }
             endpoint.token = token.to_owned();
         }
+        let earlier_scheme = endpoint.scheme();
         endpoint.signature = signature(parameters, endpoint.signature.take())?;
+        if endpoint.scheme() != earlier_scheme {
+            endpoint.previous_secret = None;
+        }
+        endpoint.previous_secret = previous_secret(parameters, &endpoint)?;
         if let Some(redirect) = text(parameters, "redirect")? {
             let url = (!redirect.is_empty()).then(|| http_url("redirect", redirect)).transpose()?;
             endpoint.redirect = url.map(String::from);
@@ -112,8 +119,8 @@ impl Source for Webhook {
     }
 
     fn secrets(&self, config: &Value) -> Vec<String> {
-        let Some(Endpoint { token, signature, .. }) = Endpoint::of(config) else { return Vec::new() };
-        signature.map(|signature| signature.secret).into_iter().chain([token]).collect()
+        let Some(Endpoint { token, signature, previous_secret, .. }) = Endpoint::of(config) else { return Vec::new() };
+        signature.map(|signature| signature.secret).into_iter().chain(previous_secret).chain([token]).collect()
     }
 
     fn needs_level_3(&self, config: &Value) -> Option<&'static str> {
@@ -159,6 +166,17 @@ pub(super) fn signature(parameters: &Parameters, current: Option<Signature>) -> 
         _ => return Ok(Some(signature)),
     };
     Err(Invalid(format!("The parameter 'secret' must be {expected}.")))
+}
+
+/// Applies the parameter `previousSecret` to `endpoint`, which already has its new signature.
+pub(super) fn previous_secret(parameters: &Parameters, endpoint: &Endpoint) -> Result<Option<String>, Invalid> {
+    let secret = match text(parameters, PREVIOUS_SECRET)? {
+        None => return Ok(endpoint.previous_secret.clone()),
+        Some("") => return Ok(None),
+        Some(secret) => Parameters::from_iter([("secret".to_owned(), secret.into())]),
+    };
+    let renamed = |Invalid(cause)| Invalid(cause.replace("'secret'", "'previousSecret'"));
+    Ok(signature(&secret, endpoint.signature.clone()).map_err(renamed)?.map(|previous| previous.secret))
 }
 
 fn header_name(parameter: &str, name: &str) -> Result<String, Invalid> {

@@ -27,6 +27,9 @@ pub type Headers = BTreeMap<String, String>;
 pub struct Endpoint {
     pub(crate) token: String,
     pub(crate) signature: Option<Signature>,
+    /// Also accepted, while the sender changes to the current secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) previous_secret: Option<String>,
     pub(crate) redirect: Option<String>,
     /// The lower-case names of headers that actions get in addition to the standard ones.
     pub(crate) headers: Vec<String>,
@@ -69,7 +72,16 @@ impl Endpoint {
     /// An endpoint with a random token.
     pub(crate) fn new(signature: Option<Signature>) -> Self {
         let token = hex::encode(rand::random::<[u8; 16]>());
-        Self { token, signature, redirect: None, headers: Vec::new(), id_header: None, id_field: None, raw_body: false }
+        Self {
+            token,
+            signature,
+            previous_secret: None,
+            redirect: None,
+            headers: Vec::new(),
+            id_header: None,
+            id_field: None,
+            raw_body: false,
+        }
     }
 
     /// The endpoint in a feed's `config`, if it has one.
@@ -103,7 +115,10 @@ impl Endpoint {
             return Ok(Received::Ping);
         }
         if let Some(signature) = &self.signature {
-            signature.verify(headers, body, now_ms).map_err(Rejection::Signature)?;
+            let previous = self.previous_secret.clone().map(|secret| Signature { scheme: signature.scheme, secret });
+            if previous.is_none_or(|previous| previous.verify(headers, body, now_ms).is_err()) {
+                signature.verify(headers, body, now_ms).map_err(Rejection::Signature)?;
+            }
         }
         let header = |name: &str| headers.get(name).filter(|value| !value.is_empty()).cloned();
         if header("content-encoding").is_some_and(|coding| !coding.eq_ignore_ascii_case("identity")) {

@@ -102,10 +102,11 @@ function ofIncident({ kind, name, process, summary, count, last, message, activa
       return process
         ? { ...processes, key: workKey(name, process), summary: `The task ${process} failed ${plural(count, 'time')}.` }
         : { ...details, ...aboutFunction(name), summary: `${plural(count, 'background call')} failed.` };
-    case 'feed': {
-      const about = process ? aboutSchedule(`${name}:${process.replace(/^schedule\./, '')}`) : aboutFeed(name);
-      return { ...details, ...about, summary: 'It has stalled.' };
-    }
+    case 'feed':
+      if (process === 'signature') return { ...details, ...aboutFeed(name), summary: 'It has refused a signature.' };
+      // Any other process is the feed of an app's schedule.
+      if (process) return { ...processes, key: `feed:${name}:${process}`, summary: 'A schedule has stalled.' };
+      return { ...details, ...aboutFeed(name), summary: 'It has stalled.' };
     case 'rollout':
       return { ...details, ...aboutApp(name), key: `rollout:${name}`, summary: 'Its last rollout failed.' };
     case 'notification':
@@ -113,7 +114,7 @@ function ofIncident({ kind, name, process, summary, count, last, message, activa
     case 'app':
       return { ...details, ...aboutApp(name), summary: 'It is down.' };
     case 'worker':
-      return { ...processes, summary: `The worker ${process} is down.` };
+      return { ...processes, summary: 'Not all of its workers run.' };
   }
 }
 
