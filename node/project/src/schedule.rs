@@ -200,7 +200,7 @@ fn select(schedules: &[Value], wanted: &str) -> Result<String, String> {
     }
     let similar = suggestion(wanted, schedules.iter().flat_map(names));
     let hint = if similar.is_empty() {
-        "; `whisp schedule list` shows all, and `whisp action invoke` runs any function"
+        "; `whisp schedule list` shows all, and `whisp action invoke NAME -p scheduledTime TIME` runs a function without one"
     } else {
         &similar
     };

@@ -34,6 +34,7 @@ impl StageChoice {
     /// As [`Self::check`].
     pub fn select(&self, connection: &Connection) -> Result<(), Error> {
         let Some(stage) = self.stage()? else { return Ok(()) };
+        contexts::hints::note_stage(&stage.name);
         if contexts::find(&stage.context)?.is_some() {
             contexts::select(&stage.context, SelectedBy::Stage);
         }

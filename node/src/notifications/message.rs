@@ -2,7 +2,7 @@
 
 use protocol::{
     EntityName,
-    incident::{Notice, NoticePage, NoticeStatus, shorten},
+    incident::{IncidentKind, Notice, NoticePage, NoticeStatus, shorten},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -13,6 +13,7 @@ use crate::incidents::operators;
 
 /// Discord's limit of 2,000 characters is the lowest.
 const MAX_TEXT_BYTES: usize = 1900;
+const NOT_REPEATED: &str = "\n  Failed work does not run again by itself; whisp dlq list shows what can be redriven.";
 const JSON: &str = "application/json";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,7 +109,8 @@ fn heading(namespace: &EntityName, public_url: &str) -> String {
 fn lines(Notice { status, key, incident, .. }: &Notice) -> String {
     let summary = summary(key, incident.count, *status);
     if *status == NoticeStatus::Recovered {
-        return format!("\nRECOVERED: {summary}");
+        let advice = if key.kind == IncidentKind::Work { NOT_REPEATED } else { "" };
+        return format!("\nRECOVERED: {summary}{advice}");
     }
     let details = incident.activation.map(|id| format!("\n  whisp activation get {id}")).unwrap_or_default();
     format!("\nFAILING: {summary}\n  {}{details}", incident.message)
@@ -116,7 +118,7 @@ fn lines(Notice { status, key, incident, .. }: &Notice) -> String {
 
 #[cfg(test)]
 mod tests {
-    use protocol::incident::{Incident, IncidentKey, IncidentKind};
+    use protocol::incident::{Incident, IncidentKey};
 
     use super::{MessageFormat::*, *};
 

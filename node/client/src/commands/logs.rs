@@ -24,7 +24,7 @@ use super::{
     suggest,
     table::is_interactive,
 };
-use crate::{Client, Connection, DEFAULT_NAMESPACE, Error, Route, output};
+use crate::{Client, Connection, DEFAULT_NAMESPACE, Error, Route, contexts::hints, output};
 
 const DEFAULT_TAIL: u32 = 10;
 /// Most activations that `--tail` can ask for. The rest of the window is reserved for following.
@@ -205,7 +205,8 @@ impl Options {
 fn report_if_none(count: usize, what: &str, name: Option<&str>) -> Result<(), Error> {
     if count == 0 {
         let of = name.map_or_else(String::new, |name| format!(" of '{}'", output::clean(name)));
-        output::stderr_line(&format!("No {what}{of} found; add --follow to wait for them"));
+        let place = hints::implicit_context().map(|context| format!(" in the context {context}")).unwrap_or_default();
+        output::stderr_line(&format!("No {what}{of} found{place}; add --follow to wait for them"));
     }
     Ok(())
 }

@@ -306,6 +306,9 @@ pub(super) fn refusal(failures: &[Failure], consequence: &str) -> Error {
         lines.extend((failures.len() > 1).then(|| format!("{}:", failure.name)));
         lines.extend_from_slice(&failure.lines);
     }
+    if lines.iter().any(|line| line.contains("Cannot find module '.")) {
+        lines.push("If `function` names a file, only that is uploaded. Name a folder to include others.".to_owned());
+    }
     lines.push("--no-check skips this check.".to_owned());
     Error::Failed(lines.join("\n"))
 }
