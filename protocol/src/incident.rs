@@ -3,6 +3,7 @@
 //! A shard keeps one [`Incident`] for each [`IncidentKey`]. When one is due, the shard appends a [`Notice`] to the
 //! namespace's log, from which feeds and notification targets read. Replicas must agree on all constants here.
 
+pub mod error_text;
 #[cfg(test)]
 mod tests;
 

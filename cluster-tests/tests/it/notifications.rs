@@ -71,6 +71,38 @@ fn final_failures_arrive_once_without_secrets_and_a_failing_handler_causes_no_lo
 }
 
 #[test]
+fn values_that_change_between_a_failure_and_its_notice_stay_masked() {
+    let node = start("");
+    let (api, provider) = (node.api(), Api::new(node.address(), &node.create_user("provider")));
+    let receiver = add_receiver(&api);
+    let bound = json!([{ "key": "key", "value": "a-bound-key" }]);
+    provider.put("/packages/shared", &json!({ "publish": true, "parameters": bound })).expect(200);
+    put(&provider, "shared/unshared", Value::Null, json!({}));
+    api.put("/packages/bound", &json!({ "binding": { "namespace": "provider", "name": "shared" } })).expect(200);
+    for name in ["deleted", "updated"] {
+        put(&api, name, Value::Null, json!({ "key": "a-bound-key" }));
+    }
+    api.put_sequence("sequence", &["deleted"]);
+    api.put("/secrets/DB", &json!({ "value": "a-bound-key" })).expect(200);
+    let exec = json!({ "kind": "nodejs:20", "code": "echo" });
+    let annotations = json!([{ "key": "whisp-secrets", "value": ["DB"] }]);
+    api.put("/actions/rotated", &json!({ "exec": exec, "annotations": annotations })).expect(200);
+
+    let names = ["deleted", "updated", "sequence", "rotated", "bound/unshared"];
+    let failure = json!({ "error": "a-bound-key was declined for an-argument", "card": "an-argument" });
+    for id in names.map(|name| api.fire(name, &failure)) {
+        api.record(&id, TIMEOUT);
+    }
+    api.put("/secrets/DB", &json!({ "value": "another-key" })).expect(200);
+    api.delete("/actions/deleted").expect(200);
+    put(&api, "updated", Value::Null, json!({ "key": "another-key" }));
+    provider.put("/packages/shared?overwrite=true", &json!({ "publish": false })).expect(200);
+
+    let messages = names.map(|name| receiver.wait_for(&format!("failing work {name}"))["message"].take());
+    assert_eq!(messages, ["*** was declined for ***"; 5]);
+}
+
+#[test]
 fn rollouts_apps_workers_and_feeds_report_their_failure_and_recovery() {
     let node = TestNode::start(program(), Options { backend: "process", ..options("") });
     let api = node.api();

@@ -4,6 +4,7 @@
 
 mod binding;
 mod proposed;
+mod sensitive;
 
 use std::ops::ControlFlow;
 
@@ -18,7 +19,11 @@ use serde::{Deserialize, Serialize};
 use whisp_base::clock;
 use whisp_cluster::data_key::DataKey;
 
-pub use self::{binding::ActionSecrets, proposed::ProposedVariables};
+pub use self::{
+    binding::ActionSecrets,
+    proposed::ProposedVariables,
+    sensitive::{sensitive_arguments, sensitive_values},
+};
 use crate::{DiskUse, Entities, EntityError, Source, resolve::locate, versions::read_live};
 
 const MAX_NAME: usize = 128;

@@ -1,26 +1,26 @@
-//! Removes from an incident's message what must not leave the cluster.
+//! Removes from an incident's message what must not leave the cluster. The values that failed work had itself are
+//! [already masked](protocol::incident::error_text).
 
 use std::sync::Arc;
 
 use protocol::{
     entity::Exec,
-    incident::{Incident, IncidentKey, MAX_MESSAGE_BYTES, shorten},
+    incident::{Incident, IncidentKey, error_text::MASK, shorten},
 };
-use serde_json::Value;
 use whisp_base::background;
 use whisp_containers::logs::{LogMask, SecretPatterns};
-use whisp_entities::{Entities, EntityError, secrets::SecretName};
+use whisp_entities::{
+    Entities, EntityError,
+    secrets::{SecretName, sensitive_values},
+};
 
 use super::assessment::entity_of;
 
 const MAX_SHOWN_BYTES: usize = 400;
-/// A shorter parameter is more likely a word of the message than a password.
-const MIN_PARAMETER_BYTES: usize = 8;
 /// A longer run of letters and digits may be a key. An activation's ID has this many.
 const MAX_WORD_BYTES: usize = 32;
 /// In a message that was cut, this much of a secret's beginning counts as the secret.
 const MIN_PREFIX_BYTES: usize = 8;
-const MASK: &str = "***";
 const WITHHELD: &str = "`whisp notify incidents` shows the error.";
 
 /// Empty for a recovery, which needs no cause.
@@ -29,7 +29,7 @@ pub(super) async fn message(entities: &Entities, key: &IncidentKey, incident: &I
         return String::new();
     }
     let text = incident.message.clone();
-    match sensitive_values(entities, key).await {
+    match current_values(entities, key).await {
         Ok(values) => background::blocking(move || without(values, &text)).await,
         Err(error) => {
             tracing::warn!(subject = %key, %error, "failed to read the secrets to mask; withholding the message");
@@ -39,7 +39,7 @@ pub(super) async fn message(entities: &Entities, key: &IncidentKey, incident: &I
 }
 
 /// The namespace's secrets, and the parameters of the subject if it is an action.
-async fn sensitive_values(entities: &Entities, key: &IncidentKey) -> Result<Vec<String>, EntityError> {
+async fn current_values(entities: &Entities, key: &IncidentKey) -> Result<Vec<String>, EntityError> {
     let (reader, namespace) = (entities.clone(), key.namespace.clone());
     let secrets = entities.secrets(namespace.clone()).await?;
     let read = move || -> Result<Vec<String>, EntityError> {
@@ -63,25 +63,13 @@ async fn sensitive_values(entities: &Entities, key: &IncidentKey) -> Result<Vec<
             actions.extend(entities.resolve(&key.namespace, component).await.ok());
         }
     }
-    for parameter in actions.iter().flat_map(|action| &action.parameters.0) {
-        let value = entities.keyring().unlock(parameter).map_err(|error| EntityError::Internal(error.to_string()))?;
-        add_strings(value.read().unwrap_or_default(), &mut values);
-    }
+    values.extend(actions.iter().flat_map(|action| sensitive_values(action, entities.keyring())));
     Ok(values)
-}
-
-fn add_strings(value: Value, strings: &mut Vec<String>) {
-    match value {
-        Value::String(text) if text.len() >= MIN_PARAMETER_BYTES => strings.push(text),
-        Value::Array(items) => items.into_iter().for_each(|item| add_strings(item, strings)),
-        Value::Object(members) => members.into_values().for_each(|member| add_strings(member, strings)),
-        _ => {}
-    }
 }
 
 /// `text` on one line, without `secrets`, passwords in URLs and anything that looks like a key.
 fn without(secrets: Vec<String>, text: &str) -> String {
-    let was_cut = text.len() >= MAX_MESSAGE_BYTES;
+    let was_cut = text.ends_with('…');
     let beginnings = secrets.iter().filter(|secret| was_cut && secret.len() > MIN_PREFIX_BYTES);
     let end = beginnings.filter_map(|secret| text.find(&secret[..secret.floor_char_boundary(MIN_PREFIX_BYTES)])).min();
     let text = shorten(text, end.unwrap_or(text.len()));
@@ -99,6 +87,8 @@ fn mask_word(word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use protocol::incident::MAX_MESSAGE_BYTES;
+
     use super::*;
 
     #[test]

@@ -83,7 +83,7 @@ impl LogMask {
     }
 
     /// The secrets in `text`, by their start. Sentinels are skipped, or a value such as `XXXX` would destroy them.
-    fn find(&self, text: &[u8]) -> Vec<Range<usize>> {
+    pub fn find(&self, text: &[u8]) -> Vec<Range<usize>> {
         let (mut found, mut start) = (Vec::new(), 0);
         for end in memmem::find_iter(text, SENTINEL).chain([text.len()]) {
             let within = self.find_unordered(&text[start..end]);

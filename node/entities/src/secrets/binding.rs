@@ -27,7 +27,7 @@ const MAX_BYTES_PER_ACTION: usize = 64 << 10;
 /// The secrets of one resolved action.
 pub struct ActionSecrets {
     /// By name. The error says why the action cannot run.
-    variables: Result<Vec<(String, String)>, String>,
+    pub(super) variables: Result<Vec<(String, String)>, String>,
     patterns: Arc<SecretPatterns>,
 }
 

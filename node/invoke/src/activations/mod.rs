@@ -2,6 +2,7 @@
 
 #[doc(hidden)]
 pub mod dead_letters;
+pub(crate) mod error_secrets;
 pub mod metrics;
 #[doc(hidden)]
 pub mod ordering_metrics;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use protocol::{Activation, ActivationStatus, task};
 use whisp_containers::{Lease, PoolKey};
-use whisp_entities::resolved::ResolvedAction;
+use whisp_entities::resolved::{ActionType, ResolvedAction};
 
 use super::{
     Backlog, Session,
@@ -13,7 +13,7 @@ use super::{
     successor::OrderedSuccessor,
 };
 use crate::{
-    activations::record,
+    activations::{error_secrets, record},
     call_chain::CallChain,
     job::{Job, queue_key, transaction},
     run::{self, Ending, Ran, Used},
@@ -52,13 +52,16 @@ impl Backlog {
         let (id, transaction) = (job.work.activation_id, transaction(&job.work));
         let run = async {
             let ReservedContainer { key, lease, turn } = held;
-            let (record, used) = match &job.task {
+            let (mut record, used) = match &job.task {
                 Some(task) => (tasks::run(&self.context, &job, task, &action, lease).await, Used::NOTHING),
                 None => {
                     let Ran { response, times, used } = run::run(&self.context, &job, &action, lease).await;
                     (record::record(&job.work, &action, response, &times), used)
                 }
             };
+            if record.response.status != ActivationStatus::Success || action.action_type == ActionType::Conductor {
+                error_secrets::mark(&mut record, &job.work.arguments, &action, self.context.entities.keyring()).await;
+            }
             let ended = Ended { record, visibility: Visibility::Normal, used };
             self.end_run(job, ended, (key, turn), claim, &session).await;
         };

@@ -8,9 +8,8 @@ use protocol::{
     command::ShardReply,
     incident::{
         Finding, Incident, IncidentKey, IncidentKind, IncidentOp, IncidentStep, MAX_INCIDENTS, MAX_NOTICES, Notice,
-        NoticePage, OVERFLOW,
+        NoticePage, OVERFLOW, error_text,
     },
-    json::Members,
     level::FeatureLevel,
     retry::annotation::WITHDRAWN,
     task::{Task, annotation::SKIPPED},
@@ -62,7 +61,7 @@ impl FinalOutcome<'_> {
         let finding = if has_succeeded {
             Finding::Healthy
         } else {
-            let error = is_stored.then(|| error_text(record)).flatten();
+            let error = is_stored.then(|| error_text::masked(record)).flatten();
             let message = error.unwrap_or_else(|| status.as_str().to_owned());
             Finding::Failed { message, activation: is_stored.then_some(work.activation_id), serial: None }
         };
@@ -84,13 +83,6 @@ fn name_of(record: &Activation) -> String {
         Some(path) if record.annotations.get("binding").is_none() => format!("/{path}"),
         _ => record.filter_name.to_string(),
     }
-}
-
-fn error_text(record: &Activation) -> Option<String> {
-    let error = Members::parse(record.response.result.as_ref()?.as_str()).ok()?.get("error")?.get();
-    let message = Members::parse(error).ok().and_then(|members| members.get("message"));
-    let json = message.map_or(error, |message| message.get());
-    Some(protocol::RawJson::checked(json).read().unwrap_or_else(|_| json.to_owned()))
 }
 
 fn observe(state: &mut impl State, now_ms: u64, key: &IncidentKey, finding: &Finding) -> Result<(), StoreError> {

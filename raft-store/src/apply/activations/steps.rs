@@ -6,6 +6,7 @@ use std::sync::Arc;
 use protocol::{
     Activation, SessionId,
     command::ShardReply,
+    incident::error_text,
     retry::RetryReply,
     work::{AcceptStep, Advance, Step},
 };
@@ -82,7 +83,9 @@ pub fn advance(
         records::finish(state, finish, batch)?;
     }
     if let Some(outermost) = finished.last().filter(|_| ends_accepted_flow) {
-        FinalOutcome { record: &outermost.record, enclosing: &[], is_stored: outermost.store }.count(state, now_ms)?;
+        let mut record = Arc::clone(&outermost.record);
+        error_text::inherit_marks(&mut record, &finished[0].record);
+        FinalOutcome { record: &record, enclosing: &[], is_stored: outermost.store }.count(state, now_ms)?;
     }
     if let Some(next) = &advance.next {
         // A node that lost contact with an earlier step may have recorded the flow as failed.
