@@ -270,6 +270,9 @@ pub enum ShardOp {
     /// Answered with [`ShardReply::Finished`].
     #[doc(hidden)]
     Incident(Arc<crate::incident::IncidentOp>),
+    /// Answered with [`ShardReply::Accepted`] or [`ShardReply::MapRefused`].
+    #[doc(hidden)]
+    Map(Arc<crate::map::MapOp>),
 }
 
 /// Logs above this many bytes go into the shard as parts, so that no entry exceeds [`MAX_ENTRY`].
@@ -361,6 +364,8 @@ pub enum ShardReply {
     Kv(kv::Outcome),
     #[doc(hidden)]
     OrderingRefused(Box<crate::ordering::OrderingRefusal>),
+    #[doc(hidden)]
+    MapRefused(crate::map::MapRefusal),
 }
 
 /// The payload of an accepted activation. It refers to the API key by its uuid, and never contains the secret.

@@ -17,6 +17,7 @@ use crate::{
     command::AcceptedWork,
     flow::Flow,
     level::FeatureLevel,
+    map::SharedParameters,
     ordering::OrderingTerms,
     retry::RetryTerms,
     task::Task,
@@ -105,6 +106,8 @@ pub enum Input {
     Fire(ActivationId),
     /// The command of a task, whose action is an app. From feature level 4.
     Task(Arc<Task>),
+    /// The JSON object `arguments`, over the `parameters` of the map that accepted the work. From feature level 5.
+    Map { parameters: Option<SharedParameters>, arguments: String },
 }
 
 /// A value that is encrypted with the data key if it may hold credentials.

@@ -13,6 +13,7 @@ use crate::{
     ids::{ActivationId, NodeId, ShardId},
     incident::{Incident, IncidentKey, NoticePage},
     kv,
+    map::query::{MapAnswer, MapQuery},
     names::EntityName,
     ordering::{
         OrderingRefusal, OrderingTerms,
@@ -133,6 +134,9 @@ pub enum Query {
     /// The notices that follow the number `after`. Answered with [`Found::Notices`]. From feature level 5.
     #[doc(hidden)]
     Notices { namespace: EntityName, after: u64 },
+    /// Answered with [`Found::Maps`]. From feature level 5.
+    #[doc(hidden)]
+    Maps { namespace: EntityName, query: MapQuery },
 }
 
 /// A filter on a namespace's records; `None` is unbounded. Times are inclusive, in milliseconds since the epoch.
@@ -181,6 +185,8 @@ pub enum Found {
     Incidents(Vec<(IncidentKey, Incident)>),
     #[doc(hidden)]
     Notices(NoticePage),
+    #[doc(hidden)]
+    Maps(MapAnswer),
 }
 
 impl PeerCall for QueryShard {

@@ -26,6 +26,7 @@
 //! | `kv.rs` | 0x40–0x47 | |
 //! | `ordering.rs` | 0x50–0x52 | |
 //! | `incidents.rs` | 0x58–0x5a | |
+//! | `maps.rs` | 0x60–0x67 | |
 //!
 //! `meta.rs` has the spaces of the `meta` group (0x10–0x16), and `log.rs` those of the `log` family.
 
@@ -37,6 +38,7 @@ mod idempotency;
 mod incidents;
 mod kv;
 mod log;
+mod maps;
 mod meta;
 mod ordering;
 mod records;
@@ -52,6 +54,7 @@ pub use idempotency::*;
 pub use incidents::*;
 pub use kv::*;
 pub use log::*;
+pub use maps::*;
 pub use meta::*;
 pub use ordering::*;
 pub use records::*;

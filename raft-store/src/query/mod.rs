@@ -4,6 +4,7 @@
 pub(crate) mod active;
 pub(crate) mod api_usage;
 pub(crate) mod kv;
+pub(crate) mod maps;
 mod meta;
 pub(crate) mod ordering;
 pub(crate) mod outcome;

@@ -18,6 +18,10 @@ use protocol::{
     incident::{Incident, IncidentKey, NoticePage},
     kv,
     level::FeatureLevel,
+    map::{
+        Map, MapUsage,
+        query::{MapAnswer, MapQuery},
+    },
     ordering::{
         OrderingRefusal, OrderingTerms,
         status::{KeyPage, KeyQuery, Predecessor},
@@ -370,6 +374,28 @@ impl ShardReader {
     #[doc(hidden)]
     pub fn incidents(&self, namespace: Option<&EntityName>) -> Result<Vec<(IncidentKey, Incident)>, StoreError> {
         incidents::list(&self.frozen(), namespace)
+    }
+
+    #[doc(hidden)]
+    pub fn maps(&self, namespace: &EntityName, query: MapQuery) -> Result<MapAnswer, StoreError> {
+        super::maps::read(&self.frozen(), namespace, query)
+    }
+
+    /// Up to `limit` maps that have expired before `now_ms`.
+    #[doc(hidden)]
+    pub fn expired_maps(&self, now_ms: u64, limit: u32) -> Result<Vec<(EntityName, ActivationId)>, StoreError> {
+        super::maps::expired(&self.frozen(), now_ms, limit)
+    }
+
+    /// The usage of each namespace that has a map.
+    #[doc(hidden)]
+    pub fn map_usages(&self) -> Result<Vec<(EntityName, MapUsage)>, StoreError> {
+        super::maps::usages(&self.frozen())
+    }
+
+    #[doc(hidden)]
+    pub fn unfinished_maps(&self) -> Result<Vec<Map>, StoreError> {
+        super::maps::unfinished(&self.frozen())
     }
 
     /// The first notices that follow the number `after`.

@@ -107,6 +107,12 @@ pub fn insert(
     let started = started.then_some(owner);
     let unfinished = UnfinishedValue { namespace: namespace.clone(), owner: Some(owner), attempt: 0, started };
     schedule(state, &id, unfinished, envelope::ordering(work), batch)?;
+    store_payload(state, work, if_lost)
+}
+
+/// Stores what the scheduled activation of `if_lost` runs, and its retry policy.
+pub fn store_payload(state: &mut impl State, work: &[u8], if_lost: &Activation) -> Result<(), StoreError> {
+    let (id, namespace) = (if_lost.activation_id, &if_lost.namespace);
     apply::put_as::<Work>(state, &id, &WorkOf { work });
     apply::put::<IfLost>(state, &id, if_lost);
     tasks::begin(state, if_lost);
@@ -258,7 +264,8 @@ pub fn fence(
             let record = apply::get::<IfLost>(state, &id)?.ok_or_else(|| broken(&id, "no record for its loss"))?;
             let mut record = Arc::new(lost_record(run_times::until(state, holder, record, now_ms)?, node_name));
             if let Outcome::Final(enclosing) = retries::end_attempt(state, now_ms, &unfinished, &mut record, batch)? {
-                FinalOutcome { record: &record, enclosing: &enclosing, is_stored: true }.count(state, now_ms)?;
+                let outcome = FinalOutcome { record: &record, enclosing: &enclosing, is_stored: true };
+                outcome.report(state, now_ms, None, batch)?;
                 steps::fail(state, enclosing, &record, batch)?;
             }
             records::store(state, record, 0, None)?;

@@ -11,7 +11,7 @@ use protocol::{
     task::Task,
 };
 
-use super::{Batch, ShardChange, accepted, idempotency, records, run_times};
+use super::{Batch, ShardChange, accepted, idempotency, incidents::FinalOutcome, maps::ItemEnd, records, run_times};
 use crate::{
     apply::{self, State},
     error::StoreError,
@@ -36,10 +36,12 @@ pub fn cancel(state: &mut impl State, now_ms: u64, op: &Cancel, batch: &mut Batc
     for record in [Activation { duration_ms: None, ..record }].into_iter().chain(enclosing) {
         let id = record.activation_id;
         batch.forget(&id);
+        let record = Arc::new(cancelled(record, now_ms, ran_ms));
+        let outcome = FinalOutcome { record: &record, enclosing: &[], is_stored: op.store };
+        batch.ended_items.extend(ItemEnd::of(&outcome, None));
         if records::has_ended(state, &id)? {
             continue;
         }
-        let record = Arc::new(cancelled(record, now_ms, ran_ms));
         // A rollout or a client waits for the outcome of a task.
         if op.store || Task::of(&record).is_some() {
             records::store(state, record, 0, None)?;

@@ -4,7 +4,7 @@
 use std::ops::ControlFlow;
 
 use protocol::{
-    Activation, ActivationStatus, EntityName,
+    Activation, ActivationStatus, EntityName, SessionId,
     command::ShardReply,
     incident::{
         Finding, Incident, IncidentKey, IncidentKind, IncidentOp, IncidentStep, MAX_INCIDENTS, MAX_NOTICES, Notice,
@@ -15,7 +15,7 @@ use protocol::{
     task::{Task, annotation::SKIPPED},
 };
 
-use super::level;
+use super::{Batch, level, maps::ItemEnd};
 use crate::{
     apply::{self, ReadState, State, after_prefix, scan_prefix},
     error::StoreError,
@@ -43,7 +43,20 @@ pub struct FinalOutcome<'a> {
 }
 
 impl FinalOutcome<'_> {
-    pub fn count(self, state: &mut impl State, now_ms: u64) -> Result<(), StoreError> {
+    /// Tells the map of an item, and counts other work towards its incident. `holder` is the session that had the work.
+    pub fn report(
+        self,
+        state: &mut impl State,
+        now_ms: u64,
+        holder: Option<SessionId>,
+        batch: &mut Batch,
+    ) -> Result<(), StoreError> {
+        let Some(end) = ItemEnd::of(&self, holder) else { return self.count(state, now_ms) };
+        batch.ended_items.push(end);
+        Ok(())
+    }
+
+    fn count(self, state: &mut impl State, now_ms: u64) -> Result<(), StoreError> {
         let Self { record, enclosing, is_stored } = self;
         let (status, work) = (record.response.status, enclosing.last().unwrap_or(record));
         let has_succeeded = status == ActivationStatus::Success;
@@ -76,7 +89,7 @@ impl FinalOutcome<'_> {
 }
 
 /// The name by which the namespace of `record` calls its action.
-fn name_of(record: &Activation) -> String {
+pub(super) fn name_of(record: &Activation) -> String {
     let path: Option<String> = record.annotations.get("path").and_then(|path| path.read().ok());
     let foreign = path.filter(|path| path.split('/').next() != Some(record.namespace.as_str()));
     match foreign {
@@ -85,7 +98,12 @@ fn name_of(record: &Activation) -> String {
     }
 }
 
-fn observe(state: &mut impl State, now_ms: u64, key: &IncidentKey, finding: &Finding) -> Result<(), StoreError> {
+pub(super) fn observe(
+    state: &mut impl State,
+    now_ms: u64,
+    key: &IncidentKey,
+    finding: &Finding,
+) -> Result<(), StoreError> {
     let stored = apply::get::<Incidents>(state, key)?;
     if stored.is_none() {
         if !finding.is_failure() {

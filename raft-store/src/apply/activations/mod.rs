@@ -9,6 +9,7 @@ mod fires;
 mod idempotency;
 pub(crate) mod incidents;
 mod kv;
+pub(crate) mod maps;
 pub(crate) mod ordering;
 pub(crate) mod purge;
 mod records;
@@ -60,7 +61,7 @@ pub enum ShardChange {
     Reset,
 }
 
-/// Ordered work that an op has unblocked and assigned. The shard's leader must notify the owner.
+/// Ordered work that an op has unblocked and assigned, or a new item of a map. The shard's leader must notify the owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct UnblockedWork {
@@ -79,6 +80,8 @@ pub struct Batch {
     pub(crate) unblocked: Vec<UnblockedWork>,
     /// The accepted work that the current op has ended, and whose ordering keys it has yet to release.
     ended: Vec<(ActivationId, UnfinishedValue)>,
+    /// The items that the current op has ended, and whose maps it has yet to tell.
+    ended_items: Vec<maps::ItemEnd>,
     /// A cache of [`Fences`] by node. Almost all ops come from the same few sessions.
     fences: BTreeMap<NodeId, Option<u64>>,
     /// Activations known to be absent from the state. An id is removed once an op may have stored it.
@@ -166,6 +169,7 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &ShardOp, batch: &mut Batc
         apply::put::<Level>(state, &(), &required);
     }
     let reply = apply_checked(state, now_ms, op, batch)?;
+    maps::settle_ended(state, now_ms, batch)?;
     ordering::release_ended(state, batch)?;
     Ok(reply)
 }
@@ -203,6 +207,7 @@ fn apply_checked(
         ShardOp::ExpireKeys => idempotency::expire(state, now_ms),
         ShardOp::Cancel(op) => cancel::cancel(state, now_ms, op, batch),
         ShardOp::Incident(op) => incidents::apply(state, now_ms, op),
+        ShardOp::Map(op) => maps::apply(state, now_ms, op, batch),
         ShardOp::Purge(op) => purge::apply(state, op),
         ShardOp::Kv(write) => kv::apply(state, now_ms, write, &mut batch.appended).map(ShardReply::Kv),
     }
@@ -229,7 +234,7 @@ fn session_of(op: &ShardOp) -> Option<SessionId> {
         ShardOp::Keyed(keyed) => session_of(&keyed.op),
         ShardOp::Withdraw { session, .. } => Some(*session),
         ShardOp::ExpireKeys | ShardOp::Cancel(_) | ShardOp::Purge(_) | ShardOp::Kv(_) => None,
-        ShardOp::AddApiCalls(_) | ShardOp::Incident(_) | ShardOp::Retry(_) => None,
+        ShardOp::AddApiCalls(_) | ShardOp::Incident(_) | ShardOp::Map(_) | ShardOp::Retry(_) => None,
         ShardOp::Start { session, .. }
         | ShardOp::Assign { session, .. }
         | ShardOp::Release { session, .. }

@@ -6,11 +6,14 @@ use std::{ops::ControlFlow, sync::Arc};
 use protocol::{
     Activation, ActivationId, ActivationStatus, EntityName, RawJson,
     command::{Finish, ShardReply},
+    map::map_of,
     ordering::OrderingTerms,
-    retry::{RetryOp, RetryReply, RetryTerms, WhenFull, annotation},
+    retry::{RetryOp, RetryPolicy, RetryReply, RetryTerms, WhenFull, annotation},
 };
 
-use super::{Batch, ShardChange, accepted, dead_letters, incidents::FinalOutcome, ordering, records, steps, tasks};
+use super::{
+    Batch, ShardChange, accepted, dead_letters, incidents::FinalOutcome, maps, ordering, records, steps, tasks,
+};
 use crate::{
     apply::{self, ReadState, State},
     error::StoreError,
@@ -54,6 +57,17 @@ pub fn register(
     Ok(())
 }
 
+/// Keeps the new item `id` of a map from being assigned until `due_ms`.
+pub fn delay(state: &mut impl State, id: ActivationId, due_ms: u64) {
+    let policy = RetryPolicy { max: 0, backoff_ms: 0 };
+    apply::put::<Retries>(
+        state,
+        &id,
+        &RetryState { policy, first: id, number: 1, redrive_of: None, due_ms: Some(due_ms) },
+    );
+    apply::put::<Backoffs>(state, &(due_ms, id), &());
+}
+
 /// Like [`records::finish`], and retries failed work or makes it a dead letter.
 pub fn finish(
     state: &mut impl State,
@@ -65,8 +79,10 @@ pub fn finish(
     let unfinished = if batch.new.contains(&id) { None } else { apply::get::<UnfinishedSpace>(state, &id)? };
     let Some(unfinished) = unfinished else { return records::finish(state, finish, batch) };
     let mut finish = finish.clone();
+    maps::limit_record(state, map_of(&finish.record), &mut finish)?;
     if let Outcome::Final(enclosing) = end_attempt(state, now_ms, &unfinished, &mut finish.record, batch)? {
-        FinalOutcome { record: &finish.record, enclosing: &enclosing, is_stored: finish.store }.count(state, now_ms)?;
+        let outcome = FinalOutcome { record: &finish.record, enclosing: &enclosing, is_stored: finish.store };
+        outcome.report(state, now_ms, unfinished.holder(), batch)?;
         if finish.store {
             steps::fail(state, enclosing, &finish.record, batch)?;
         }
@@ -84,7 +100,8 @@ pub fn end_attempt(
     batch: &mut Batch,
 ) -> Result<Outcome, StoreError> {
     let id = record.activation_id;
-    let Some(retry) = apply::get::<Retries>(state, &id)? else {
+    // Its map retries an item.
+    let Some(retry) = apply::get::<Retries>(state, &id)?.filter(|_| map_of(record).is_none()) else {
         return accepted::remove(state, &id, unfinished, batch).map(Outcome::Final);
     };
     let record = Arc::make_mut(record);
@@ -95,6 +112,9 @@ pub fn end_attempt(
     }
     accepted::unschedule(state, &id, unfinished, batch)?;
     if retry.number > retry.policy.max {
+        if maps::is_step_of_item(state, id)? {
+            return accepted::discard_payload(state, &id).map(Outcome::Final);
+        }
         record.annotations.set(annotation::DEAD_LETTER, id_json(retry.first));
         return dead_letters::insert(state, now_ms, &retry, record).map(Outcome::Final);
     }
@@ -131,6 +151,7 @@ pub fn schedule(
             if_lost.cause = Some(flow.activation_id);
             flow.logs.pop();
             flow.logs.push(id.to_string());
+            maps::track_step(state, enclosing, id)?;
         }
         apply::put::<Parents>(state, &id, &parent);
     }

@@ -7,6 +7,7 @@ use protocol::{
     Activation, SessionId,
     command::ShardReply,
     incident::error_text,
+    map::map_of,
     retry::RetryReply,
     work::{AcceptStep, Advance, Step},
 };
@@ -14,6 +15,7 @@ use protocol::{
 use super::{
     Batch, accepted, dead_letters,
     incidents::FinalOutcome,
+    maps::{self, ItemEnd},
     ordering, records,
     retries::{self, Outcome},
 };
@@ -62,6 +64,10 @@ pub fn advance(
     }
     let ends_accepted_flow = current.is_some() && advance.next.is_none();
     let mut finished = advance.finished.clone();
+    let map = current.as_ref().and(outermost_flow(advance)).and_then(map_of);
+    for finish in &mut finished {
+        maps::limit_record(state, map, finish)?;
+    }
     match (current, finished.first_mut().filter(|step| step.record.activation_id == advance.current)) {
         (Some(unfinished), Some(step)) => {
             if let Outcome::Retried = retries::end_attempt(state, now_ms, &unfinished, &mut step.record, batch)? {
@@ -85,13 +91,16 @@ pub fn advance(
     if let Some(outermost) = finished.last().filter(|_| ends_accepted_flow) {
         let mut record = Arc::clone(&outermost.record);
         error_text::inherit_marks(&mut record, &finished[0].record);
-        FinalOutcome { record: &record, enclosing: &[], is_stored: outermost.store }.count(state, now_ms)?;
+        let outcome = FinalOutcome { record: &record, enclosing: &[], is_stored: outermost.store };
+        outcome.report(state, now_ms, Some(advance.session), batch)?;
     }
     if let Some(next) = &advance.next {
         // A node that lost contact with an earlier step may have recorded the flow as failed.
         if let Some(outermost) = next.enclosing.last()
             && records::has_ended(state, &outermost.activation_id)?
         {
+            let lost = FinalOutcome { record: outermost, enclosing: &[], is_stored: false };
+            batch.ended_items.extend(ItemEnd::of(&lost, None));
             return Ok(ShardReply::Dropped);
         }
         insert(state, advance.session, next, batch)?;
@@ -101,6 +110,13 @@ pub fn advance(
         }
     }
     Ok(ShardReply::Advanced)
+}
+
+fn outermost_flow(advance: &Advance) -> Option<&Activation> {
+    match &advance.next {
+        Some(next) => next.enclosing.last(),
+        None => advance.finished.last().map(|finish| &*finish.record),
+    }
 }
 
 /// Ends the flows in `enclosing` with the response of `step`, which ended without a successor.
@@ -125,5 +141,5 @@ fn insert(state: &mut impl State, owner: SessionId, step: &Step, batch: &mut Bat
     let new = &step.work;
     accepted::insert(state, owner, &new.work, &new.if_lost, new.started, batch)?;
     apply::put::<Parents>(state, &new.if_lost.activation_id, &Parent::Flows(step.enclosing.clone()));
-    Ok(())
+    maps::track_step(state, &step.enclosing, new.if_lost.activation_id)
 }

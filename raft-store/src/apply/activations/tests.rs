@@ -7,6 +7,7 @@ mod flows;
 mod idempotency;
 mod incidents;
 mod kv;
+mod maps;
 mod ordering;
 mod ordering_status;
 mod purge;
