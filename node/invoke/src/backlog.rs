@@ -11,6 +11,7 @@
 //! | `machine`, `dispatch` | the state machine from a queued id to a start, and its effects |
 //! | `execution` | runs started work, and ends all work |
 //! | `successor` | starts ordered work in the commit that ends its predecessor |
+//! | `items` | what differs for the items of maps |
 //! | `advance` | finishes a step of a flow and accepts the next |
 //!
 //! The owner queues only ids and reads the payload back from the shard when it schedules the activation.
@@ -21,6 +22,7 @@ mod dispatch;
 mod execution;
 mod in_doubt;
 mod in_flight;
+mod items;
 mod machine;
 mod ownership;
 mod payload;
@@ -38,6 +40,7 @@ use whisp_cluster::sessions::{lifecycle::Waiting, recovery::Inbox};
 pub(crate) use self::{
     acceptance::{Candidate, Proposed, with_key},
     in_doubt::{Doubt, Settled, may_still_commit},
+    items::ACTION_GONE,
     payload::record_if_lost,
 };
 use self::{

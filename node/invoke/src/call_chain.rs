@@ -1,5 +1,6 @@
 //! Tracks which holders of ordering keys wait for a call, so that a call that would wait for one of them is refused.
-//! A chain also has the depth of a call, with which admission lets children go before their parents.
+//! A chain also has the depth of a call, with which admission lets children go before their parents, and the
+//! number of maps around it.
 //!
 //! `AcceptedWork` is frozen, so the chain is a suffix of its transaction ID, which steps, retries and peers inherit.
 //! An action gets it in `__OW_TRANSACTION_ID`, and OpenWhisk's client returns that as `X-Request-ID`. For other clients,
@@ -17,6 +18,8 @@ const SEPARATOR: &str = "~whisp~";
 const HOLDS_KEY: &str = "ordered";
 /// The prefix of the element with [`CallChain::depth`].
 const DEPTH: &str = "depth";
+/// The prefix of the element with [`CallChain::map_depth`].
+const MAP_DEPTH: &str = "maps";
 /// A longer chain forgets its outermost holders.
 const MAX_HOLDERS: usize = 16;
 
@@ -29,6 +32,8 @@ pub struct CallChain {
     pub(crate) holds_key: bool,
     /// The number of activations above the call. Only a node sets it, and actions do not see it.
     pub(crate) depth: u8,
+    /// The number of maps whose items have led to the call.
+    pub(crate) map_depth: u8,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +45,11 @@ struct Holder {
 }
 
 impl CallChain {
+    /// The chain of work within `map_depth` maps, for which nobody waits.
+    pub(crate) fn in_maps(map_depth: u8) -> Self {
+        Self { map_depth, ..Self::default() }
+    }
+
     /// The chain in the transaction ID `carrier`, without malformed elements.
     pub fn carried_by(carrier: &str) -> Self {
         let Some((_, suffix)) = trace::transaction_id(carrier).split_once(SEPARATOR) else { return Self::default() };
@@ -47,10 +57,13 @@ impl CallChain {
             let (id, until_ms) = element.split_once('-')?;
             Some(Holder { id: id.parse().ok()?, until_ms: until_ms.parse().ok()? })
         };
+        let number =
+            |prefix: &str| suffix.split('.').find_map(|element| element.strip_prefix(prefix)?.parse::<u8>().ok());
         Self {
             holders: suffix.split('.').filter_map(parse).take(MAX_HOLDERS).collect(),
             holds_key: suffix.split('.').any(|element| element == HOLDS_KEY),
-            depth: suffix.split('.').find_map(|element| element.strip_prefix(DEPTH)?.parse().ok()).unwrap_or(0),
+            depth: number(DEPTH).unwrap_or(0),
+            map_depth: number(MAP_DEPTH).unwrap_or(0),
         }
     }
 
@@ -63,12 +76,14 @@ impl CallChain {
         }
         let holders = self.holders.iter().map(|Holder { id, until_ms }| format!("{id}-{until_ms}"));
         let depth = (self.depth > 0).then(|| format!("{DEPTH}{}", self.depth));
-        let elements: Vec<String> = holders.chain(self.holds_key.then(|| HOLDS_KEY.to_owned())).chain(depth).collect();
+        let map_depth = (self.map_depth > 0).then(|| format!("{MAP_DEPTH}{}", self.map_depth));
+        let elements: Vec<String> =
+            holders.chain(self.holds_key.then(|| HOLDS_KEY.to_owned())).chain(depth).chain(map_depth).collect();
         [id, SEPARATOR, &elements.join("."), trace_context].concat().into()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.holders.is_empty() && !self.holds_key && self.depth == 0
+        self.holders.is_empty() && !self.holds_key && self.depth == 0 && self.map_depth == 0
     }
 
     pub(crate) fn has_holders(&self) -> bool {
@@ -79,17 +94,17 @@ impl CallChain {
     pub fn for_blocking_call(self, now_ms: u64, wait_ms: u64) -> Self {
         let waiting = self.holders.into_iter().filter(|holder| holder.until_ms > now_ms);
         let holders = waiting.map(|holder| Holder { until_ms: holder.until_ms.min(now_ms + wait_ms), ..holder });
-        Self { holders: holders.collect(), ..Self::default() }
+        Self { holders: holders.collect(), ..Self::in_maps(self.map_depth) }
     }
 
     /// The chain of the requests that `work` sends while it runs, which it does until `deadline_ms` at most.
     pub(crate) fn inside(work: &AcceptedWork, deadline_ms: u64) -> Self {
-        let Self { mut holders, holds_key, .. } = Self::carried_by(&work.transaction_id);
+        let Self { mut holders, holds_key, map_depth, .. } = Self::carried_by(&work.transaction_id);
         if holds_key {
             holders.insert(0, Holder { id: work.activation_id, until_ms: deadline_ms });
             holders.truncate(MAX_HOLDERS);
         }
-        Self { holders, ..Self::default() }
+        Self { holders, ..Self::in_maps(map_depth) }
     }
 
     pub(crate) fn contains(&self, id: ActivationId) -> bool {

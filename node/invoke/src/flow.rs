@@ -32,6 +32,7 @@ use whisp_entities::{
 
 use self::conductor::Continuation;
 pub(crate) use self::{
+    conductor::action_name,
     frame::state_bytes,
     outside::OutsideNames,
     redrive::{reopen, reroute_conductor},

@@ -85,6 +85,7 @@ use crate::{
     grants::Grants,
     job::Job,
     logs::{AppLogs, RunningLogs},
+    maps::{MapSettings, Maps},
     scheduler::Scheduler,
     stream::{self, Answered, First, Sink},
     tasks::LocalTasks,
@@ -329,6 +330,12 @@ impl Invoker {
         permit: Option<OwnedSemaphorePermit>,
     ) -> impl Future<Output = Result<Invoked, InvocationError>> + use<> {
         Arc::clone(&self.0.backlog).accept(job, Some(action), permit, None)
+    }
+
+    /// Starts the service for maps. Call it once.
+    #[doc(hidden)]
+    pub fn start_maps(&self, settings: LiveSetting<MapSettings>, registry: &mut Registry) -> Maps {
+        Maps::new(Arc::clone(&self.0.context), Arc::clone(&self.0.backlog), settings, registry)
     }
 
     /// Starts serving apps, with at most `max_connections` connections to them in use. Call it once.

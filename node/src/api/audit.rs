@@ -9,7 +9,7 @@ use super::{error::ApiError, extract::Call, proxies::client_address, respond};
 
 /// `None` for requests that change nothing. `path` follows the namespace.
 pub(super) fn actor(call: &Call, path: &[&str]) -> Option<Actor> {
-    if matches!((call.method(), path), (&Method::GET, _) | (&Method::POST, ["triggers", ..])) {
+    if matches!((call.method(), path), (&Method::GET, _) | (&Method::POST, ["triggers" | "maps", ..])) {
         return None;
     }
     let request = format!("{} {}", call.method(), path.join("/"));

@@ -96,6 +96,7 @@ async fn route(
         (&Method::PUT, ["data", key]) => put(call, kv, key, depth, body).await,
         (&Method::POST, ["data", key]) => increment(call, kv, key, depth, body).await,
         (&Method::DELETE, ["data", key]) => delete(call, kv, key, depth).await,
+        (&Method::GET, ["maps", id, "results"]) => Box::pin(super::maps::results(call, id)).await,
         (&Method::POST, ["batch"]) => batch(call, kv, depth, body).await,
         _ => Err(ApiError::no_route()),
     }

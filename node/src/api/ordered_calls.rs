@@ -93,6 +93,7 @@ pub(super) fn refuse_elsewhere(call: &Call, path: &[&str]) -> Result<(), ApiErro
     let hint = match path {
         ["triggers", ..] => "To order a trigger's events, give its rules the annotation 'ordered'.",
         ["dead-letters", ..] => "A redrive keeps the key of its dead letter.",
+        ["maps", ..] => "To run one input at a time, set 'parallel' to 1.",
         ["tasks" | "schedules", ..] => "Tasks cannot be ordered.",
         _ => return Ok(()),
     };

@@ -39,6 +39,7 @@ pub(crate) struct Services {
     pub gateway: whisp_gateway::Gateway,
     pub grants: whisp_invoke::grants::Grants,
     pub kv: Arc<whisp_state::Kv>,
+    pub maps: whisp_invoke::maps::Maps,
     pub notifier: crate::notifications::Notifier,
     pub prefetcher: Arc<whisp_invoke::Prefetcher>,
     pub signatures: crate::incidents::SignatureReports,

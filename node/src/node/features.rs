@@ -9,7 +9,7 @@ use whisp_containers::disk_space::SpaceRequester;
 use whisp_entities::auth::Users;
 use whisp_feeds::Feeds;
 use whisp_gateway::Gateway;
-use whisp_invoke::{Prefetcher, usage::Reports};
+use whisp_invoke::{Prefetcher, maps::Maps, usage::Reports};
 use whisp_state::Kv;
 
 use super::{
@@ -43,6 +43,7 @@ pub(super) struct Features {
     pub http_metrics: HttpMetrics,
     pub idempotency: Idempotency,
     pub kv: Arc<Kv>,
+    pub maps: Maps,
     pub cancellations: CancellationMetrics,
     pub backup: backup::Source,
 }
@@ -76,6 +77,7 @@ pub(super) async fn start(
     let http_metrics = HttpMetrics::register(registry);
     let idempotency = Idempotency::new(cluster.settings.follow(|config| config.idempotency), registry);
     let kv = start_state(shared, disk, registry);
+    let maps = invoker.start_maps(cluster.settings.follow(|config| config.maps), registry);
     let cancellations = CancellationMetrics::register(registry);
     let backup = start_backups(shared, execution, registry);
     let features = Features {
@@ -92,6 +94,7 @@ pub(super) async fn start(
         http_metrics,
         idempotency,
         kv,
+        maps,
         cancellations,
         backup,
     };

@@ -86,6 +86,7 @@ pub(super) fn start(
         gateway: features.gateway,
         idempotency: features.idempotency,
         kv: features.kv,
+        maps: features.maps,
         prefetcher: features.prefetcher,
         sso: features.sso,
         usage: features.usage,

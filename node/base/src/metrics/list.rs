@@ -169,6 +169,10 @@ metrics! {
         "State keys in shards that this node leads";
     STATE_BYTES: Gauge "whisp_state_bytes" []
         "Size of the state in shards that this node leads";
+    MAPS_RUNNING: Gauge "whisp_maps_running" []
+        "Running maps in shards that this node leads";
+    MAP_BYTES: Gauge "whisp_map_bytes" []
+        "Size of maps' inputs and results in shards that this node leads";
     CANCELLATIONS: Counter "whisp_cancellations_total" ["outcome"]
         "Requests to cancel an activation: cancelled, requested (not confirmed), too_late or not_found";
     RETRIES: Counter "whisp_retries_total" [] "Retries whose backoff ended in shards that this node leads";

@@ -44,6 +44,7 @@ pub(crate) mod leader;
 #[doc(hidden)]
 pub mod leadership;
 pub(crate) mod level;
+mod maps;
 pub(crate) mod network;
 pub(crate) mod node_table;
 pub(crate) mod notifications;

@@ -137,6 +137,7 @@ pub(super) fn read(reader: &ShardReader, query: Query) -> Result<Found, StoreErr
         Query::Usage(query) => Found::Usage(reader.usage(&query)?),
         Query::Incidents { namespace } => Found::Incidents(reader.incidents(Some(&namespace))?),
         Query::Notices { namespace, after } => Found::Notices(reader.notices(&namespace, after)?),
+        Query::Maps { namespace, query } => Found::Maps(reader.maps(&namespace, query)?),
         Query::Remainder { namespace } => Found::Remainder(reader.remainder(&namespace)?),
         Query::Kv { namespace, read } => Found::Kv(reader.kv(&namespace, read, clock::unix_ms())?),
         Query::FireInput { id } => Found::Work(reader.fire_input(&id)?),

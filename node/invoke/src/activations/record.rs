@@ -96,9 +96,10 @@ pub fn fallback(work: &AcceptedWork, version: Option<SemVer>, response: Response
     }
 }
 
-/// The `causedBy` annotation, if `work` has a parent activation.
+/// The `causedBy` annotation, if `work` has a parent activation or a map.
 pub(crate) fn caused_by(work: &AcceptedWork) -> Option<Parameter> {
-    work.cause.map(|_| Parameter::new("causedBy", RawJson::string("sequence")))
+    let kind = if protocol::map::is_map(work.cause?) { "map" } else { "sequence" };
+    Some(Parameter::new("causedBy", RawJson::string(kind)))
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use protocol::{
     command::{AcceptedWork, Finish, ShardOp, ShardReply},
     flow::Flow,
     idempotency::KeyClaim,
+    map::map_of,
     messages,
     retry::RetryPolicy,
     work::Advance,
@@ -23,7 +24,7 @@ use whisp_entities::{resolved::ResolvedAction, retry_policy};
 use super::{
     Backlog, Session,
     acceptance::{Candidate, Proposed, with_key},
-    payload,
+    items, payload,
 };
 use crate::{
     InvocationError, Invoked,
@@ -219,8 +220,16 @@ impl Backlog {
     ) -> ShardOp {
         let (context, caller) = (&self.context, current.work);
         let level = if current.blocking { context.config.store_blocking } else { context.config.store_accepted };
+        let is_in_map = match next {
+            Some(next) => items::is_item_or_step(&next.job),
+            None => finished.last().and_then(map_of).is_some(),
+        };
         let flows = finished.iter().map(|record| {
-            let store = current.visibility == Visibility::Normal && context.stores(level, caller, record);
+            let store = match current.visibility {
+                Visibility::Hidden => false,
+                Visibility::Normal if is_in_map => items::stores(context, caller, record),
+                Visibility::Normal => context.stores(level, caller, record),
+            };
             Finish { session, record: Arc::new(record.clone()), log_parts: 0, store }
         });
         let mut finished: Vec<Finish> = current.step.iter().cloned().chain(flows).collect();

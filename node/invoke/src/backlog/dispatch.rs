@@ -15,6 +15,7 @@ use whisp_entities::resolved::ResolvedAction;
 use super::{
     Backlog, OwnedActivation, Session,
     execution::Started,
+    items,
     machine::{Effect, Event, Machine},
     payload::Loaded,
     reservation::ReservedContainer,
@@ -288,6 +289,12 @@ impl Dispatcher {
         let (backlog, waiting) = (&self.backlog, self.owned.waiting);
         if self.held.is_some() && backlog.context.is_stopping() {
             return Event::Gone;
+        }
+        if self.held.is_some()
+            && items::is_item(&self.job)
+            && let Some(session) = items::local_grant(backlog, waiting)
+        {
+            return Event::Granted(session);
         }
         let Some(session) = backlog.lend_while(&mut self.held, backlog.grant(waiting)).await else {
             tracing::info!(

@@ -3,7 +3,7 @@
 use std::{convert::Infallible, sync::Arc};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use protocol::{command::ShardOp, envelope::Envelope};
+use protocol::{command::ShardOp, envelope::Envelope, map::is_map};
 use tokio_util::sync::CancellationToken;
 use whisp_base::background::loops;
 use whisp_cluster::sessions::{lifecycle::Waiting, recovery::Inbox};
@@ -14,8 +14,8 @@ use crate::{FULL_PAUSE, activations::store::LAST_PATIENCE};
 const LOG_TARGET: &str = "node::invoke::accepted::ownership";
 
 impl Backlog {
-    /// Schedules work from `inbox`: what ended sessions left behind, retries that are due, and unblocked ordered work.
-    /// Returns when scheduling stops.
+    /// Schedules work from `inbox`: what ended sessions left behind, retries that are due, unblocked ordered work and
+    /// the items of maps. Returns when scheduling stops.
     pub async fn take_over(self: Arc<Self>, inbox: Inbox) {
         *self.inbox.lock() = inbox.clone();
         loop {
@@ -46,6 +46,7 @@ impl Backlog {
         let Some(Envelope { ordering, work: Some(work), .. }) = self.read(waiting).await else { return };
         let owned = OwnedActivation { waiting, claim };
         match ordering {
+            None if work.cause.is_some_and(is_map) => self.start_or_enqueue(&work.call(), owned).await,
             Some(_) => self.start_or_enqueue(&work.call(), owned).await,
             None => self.enqueue_recovered((work.caller.namespace, work.action), owned),
         }

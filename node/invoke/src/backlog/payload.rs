@@ -15,6 +15,7 @@ use protocol::{
     envelope::{Envelope, Guarded, Input, Work},
     flow::Flow,
     level::{Feature, FeatureLevel},
+    map::SharedParameters,
     messages,
     retry::{RetryPolicy, RetryTerms, WhenFull},
     work::{FireInput, NewWork, Step},
@@ -23,7 +24,7 @@ use whisp_base::clock;
 use whisp_cluster::{raft::ProposeError, sessions::lifecycle::Waiting};
 use whisp_containers::kinds::BUILTIN;
 use whisp_entities::{
-    arguments::rule_payload,
+    arguments::{overlay, rule_payload},
     resolved::{ActionType, ResolvedAction},
     retry_policy,
 };
@@ -147,6 +148,10 @@ impl Backlog {
                 job.task = Some(task);
                 (Some(Default::default()), None)
             }
+            Input::Map { parameters, arguments } => {
+                let arguments = self.with_shared(stored.id, parameters, arguments);
+                (arguments.map(|arguments| (arguments, Vec::new())), Some(Origin::Rule))
+            }
             Input::Fire(fire) => {
                 let read = || self.context.groups.fire_input(waiting.shard, fire);
                 let input = self.read_with(waiting.id, read, codec::decode::<FireInput>).await?;
@@ -189,6 +194,19 @@ impl Backlog {
             Guarded::Sealed(sealed) => serde_json::from_str(&key.unseal(&init_env_label(id), &sealed)?).ok()?,
         };
         Some((arguments, init_env))
+    }
+
+    /// `arguments` over the `parameters` of `map`.
+    fn with_shared(
+        &self,
+        map: ActivationId,
+        parameters: Option<SharedParameters>,
+        arguments: String,
+    ) -> Option<String> {
+        let Some(parameters) = parameters else { return Some(arguments) };
+        let parameters = self.context.keys.data_key().unseal(&map.to_string(), &parameters.sealed)?;
+        let merged = overlay(&RawJson::checked(&parameters), &RawJson::checked(&arguments)).ok()?;
+        Some(merged.as_str().to_owned())
     }
 
     fn unseal_fire(&self, fire: ActivationId, input: &FireInput) -> Option<String> {

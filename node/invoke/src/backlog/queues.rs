@@ -88,20 +88,37 @@ struct Queue<W> {
 struct Items<W> {
     recovered: VecDeque<(W, Instant)>,
     new: VecDeque<(W, Instant)>,
+    /// The items of maps. They take turns with new work, so that a call does not wait behind a whole window.
+    mapped: VecDeque<(W, Instant)>,
+    is_turn_of_maps: bool,
 }
 
 impl<W> Items<W> {
+    fn len(&self) -> usize {
+        self.recovered.len() + self.new.len() + self.mapped.len()
+    }
+
     fn is_empty(&self) -> bool {
-        self.recovered.is_empty() && self.new.is_empty()
+        self.len() == 0
     }
 
     /// The earliest enqueue time.
     fn since(&self) -> Option<Instant> {
-        self.recovered.front().into_iter().chain(self.new.front()).map(|(_, since)| *since).min()
+        [&self.recovered, &self.new, &self.mapped]
+            .into_iter()
+            .filter_map(VecDeque::front)
+            .map(|(_, since)| *since)
+            .min()
     }
 
     fn pop(&mut self) -> Option<W> {
-        self.recovered.pop_front().or_else(|| self.new.pop_front()).map(|(work, _)| work)
+        let lanes = if self.is_turn_of_maps {
+            [&mut self.recovered, &mut self.mapped, &mut self.new]
+        } else {
+            [&mut self.recovered, &mut self.new, &mut self.mapped]
+        };
+        self.is_turn_of_maps = !self.is_turn_of_maps;
+        lanes.into_iter().find_map(VecDeque::pop_front).map(|(work, _)| work)
     }
 }
 
@@ -110,7 +127,12 @@ impl<W> State<W> {
         let shards = self.asking.shards.len() as u16;
         let new = || Queue {
             shard: shard_of(&key.0, shards).0.into(),
-            waiting: Items { recovered: VecDeque::new(), new: VecDeque::new() },
+            waiting: Items {
+                recovered: VecDeque::new(),
+                new: VecDeque::new(),
+                mapped: VecDeque::new(),
+                is_turn_of_maps: false,
+            },
             asking: 0,
             serving: 0,
             watched: false,
@@ -148,7 +170,7 @@ impl<W> Queues<W> {
     }
 
     pub fn len_of(&self, key: &QueueKey) -> usize {
-        self.0.lock().queues.get(key).map_or(0, |queue| queue.waiting.recovered.len() + queue.waiting.new.len())
+        self.0.lock().queues.get(key).map_or(0, |queue| queue.waiting.len())
     }
 
     /// Whether the action has queued work, which new work must not overtake.
@@ -163,6 +185,10 @@ impl<W> Queues<W> {
     /// Enqueues `waiting` behind other recovered work, and ahead of all else.
     pub fn push_recovered(&self, key: &QueueKey, waiting: W, now: Instant) -> Pushed {
         self.insert(key, |items| items.recovered.push_back((waiting, now)))
+    }
+
+    pub fn push_mapped(&self, key: &QueueKey, waiting: W, now: Instant) -> Pushed {
+        self.insert(key, |items| items.mapped.push_back((waiting, now)))
     }
 
     fn insert(&self, key: &QueueKey, insert: impl FnOnce(&mut Items<W>)) -> Pushed {
@@ -303,6 +329,19 @@ mod tests {
     fn is_empty(queues: &Queues<Waiting>) -> bool {
         let state = queues.0.lock();
         state.queues.is_empty() && state.asking.shards == [0] && state.asking.namespaces.is_empty() && state.len == 0
+    }
+
+    #[test]
+    fn calls_take_turns_with_the_items_of_maps() {
+        let queues = Queues::new(1);
+        let key = crate::job::queue_key(&crate::job::fixtures::work());
+        for item in ["item 1", "item 2", "item 3"] {
+            queues.push_mapped(&key, item, Instant::now());
+        }
+        for call in ["call 1", "call 2"] {
+            queues.push(&key, call, Instant::now());
+        }
+        assert_eq!(queues.take_all(), ["call 1", "item 1", "call 2", "item 2", "item 3"]);
     }
 
     #[test]

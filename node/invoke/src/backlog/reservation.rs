@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use protocol::command::AcceptedWork;
+use protocol::{command::AcceptedWork, map::is_map};
 use whisp_cluster::raft::PROPOSE_TIMEOUT;
 use whisp_containers::{Lease, PoolKey};
 use whisp_entities::resolved::ResolvedAction;
@@ -76,13 +76,19 @@ impl Backlog {
         self.serve_queue(key, pushed);
     }
 
-    /// Starts unblocked ordered `work` on an idle container, as new work would at its acceptance, or else queues it. In
-    /// the queue it could wait for a container that another key keeps busy.
+    fn enqueue_item(self: &Arc<Self>, key: QueueKey, owned: OwnedActivation) {
+        let pushed = self.queues.push_mapped(&key, owned, Instant::now());
+        self.serve_queue(key, pushed);
+    }
+
+    /// Starts unblocked ordered `work`, or an item of a map, on an idle container, as new work would at its acceptance, or
+    /// else queues it. In the queue it could wait for a container that other work keeps busy.
     pub(super) async fn start_or_enqueue(self: &Arc<Self>, work: &AcceptedWork, owned: OwnedActivation) {
         // The dispatcher resolves the action again, and reports any error.
         let action = self.context.entities.action_for(work).await.ok().flatten();
         match action.and_then(|action| self.take_warm(work, &action)) {
             Some(held) => self.spawn_dispatch(owned, held),
+            None if work.cause.is_some_and(is_map) => self.enqueue_item(queue_key(work), owned),
             None => self.enqueue(queue_key(work), owned),
         }
     }

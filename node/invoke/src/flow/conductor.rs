@@ -52,10 +52,15 @@ fn is_object(json: &str) -> bool {
 /// `name` and `package/name` are relative. A name with a leading slash or three segments is absolute.
 fn component_name(json: &RawValue, namespace: &EntityName) -> Option<FullyQualifiedName> {
     let text: String = serde_json::from_str(json.get()).ok()?;
+    action_name(&text, namespace)
+}
+
+/// Reads `[/namespace/][package/]action` for a caller in `namespace`.
+pub(crate) fn action_name(text: &str, namespace: &EntityName) -> Option<FullyQualifiedName> {
     let absolute = match text.strip_prefix('/') {
         Some(absolute) => absolute.to_owned(),
         None if text.split('/').count() < 3 => format!("{namespace}/{text}"),
-        None => text,
+        None => text.to_owned(),
     };
     if absolute.split('/').any(str::is_empty) {
         return None;

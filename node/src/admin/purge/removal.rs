@@ -42,7 +42,13 @@ const CONCURRENT_CANCELLATIONS: usize = 64;
 /// Returns when all is removed or [`WORK_TIME`] is over. `who` is for the log.
 pub(super) async fn run(admin: &AdminState, namespace: &EntityName, who: &str) -> Result<(), AdminError> {
     let (groups, invoker, began) = (&admin.nodes.groups, &admin.nodes.invoker, Instant::now());
-    // Work goes first, while the limits still say whether its records are stored.
+    // A map would replace each item that is cancelled.
+    while remove_maps(admin, namespace).await? {
+        if began.elapsed() >= WORK_TIME {
+            return Ok(());
+        }
+    }
+    // Work goes next, while the limits still say whether its records are stored.
     if groups.require(Feature::Cancellation).is_ok() {
         let active = invoker.active(survey::all_active(namespace)).await?;
         require_no_user(admin, namespace).await?;
@@ -82,6 +88,18 @@ pub(super) async fn run(admin: &AdminState, namespace: &EntityName, who: &str) -
         remove_activity(admin, namespace, began + WORK_TIME).await?;
     }
     Ok(())
+}
+
+/// Removes a batch of maps, and returns whether there were any.
+async fn remove_maps(admin: &AdminState, namespace: &EntityName) -> Result<bool, AdminError> {
+    let groups = &admin.nodes.groups;
+    if !groups.has_level(FeatureLevel::INCARNATIONS) {
+        return Ok(false);
+    }
+    let maps = groups.maps(namespace, None, BATCH_KEYS as u32).await?;
+    require_no_user(admin, namespace).await?;
+    try_join_all(maps.iter().map(|map| whisp_invoke::maps::purge(groups, map))).await?;
+    Ok(!maps.is_empty())
 }
 
 /// Removes records, state, usage, idempotency keys and apps' logs. The next survey finds what is left.

@@ -1,0 +1,202 @@
+//! `…/maps`: one action run over many inputs. Not in OpenWhisk.
+
+use std::{ops::RangeInclusive, time::Duration};
+
+use actix_web::{
+    HttpResponse,
+    http::{Method, StatusCode},
+};
+use protocol::{
+    ActivationId, EntityName, ErrorCode, FullyQualifiedName,
+    level::FeatureLevel,
+    map::{Map, query::ResultQuery},
+};
+use whisp_entities::{EntityError, resolve::invoked_name};
+use whisp_invoke::{
+    InvocationError,
+    maps::{
+        MAX_DEPTH, Maps, Requester,
+        document::{MapDocument, ResultsDocument},
+        request::{self, MAX_REQUEST, MapRequest, RunSettings},
+    },
+};
+
+use super::{
+    body::Body, collections, error::ApiError, extract::Call, idempotency::KeyedRequest, invoke, large, ordered_calls,
+    respond, roles,
+};
+
+const DEFAULT_LIST: u32 = 30;
+const MAX_LIST: u32 = 200;
+const DEFAULT_RESULTS: u32 = 1000;
+const MAX_RESULTS: u32 = 10_000;
+const MAX_WAIT_MS: u32 = 30_000;
+
+/// A request about the maps of the caller's namespace.
+struct MapCall<'a> {
+    call: &'a Call,
+    maps: &'a Maps,
+    namespace: &'a EntityName,
+}
+
+/// `path` follows `maps`. Every route answers 400 below feature level 5, 403 for another namespace, 404 and 503.
+pub async fn route(
+    call: &Call,
+    namespace: EntityName,
+    path: &[&str],
+    body: &mut Body,
+) -> Result<HttpResponse, ApiError> {
+    let own = || MapCall::new(call, &namespace);
+    match (call.method(), path) {
+        (&Method::GET, []) => own()?.list().await,
+        (&Method::POST, []) => own()?.create(body).await,
+        (&Method::GET, ["limits"] | ["limits", ""]) => Ok(respond::ok(&own()?.maps.limits(&namespace).await?)),
+        (_, ["" | "limits"]) => Err(ApiError::no_route()),
+        (&Method::GET, [id]) => Ok(ok(own()?.maps.get(&namespace, parse_id(id)?).await?)),
+        (&Method::DELETE, [id]) => Ok(ok(own()?.maps.delete(&namespace, parse_id(id)?).await?)),
+        (&Method::GET, [id, "results"]) => own()?.results(parse_id(id)?).await,
+        (&Method::POST, [id, "inputs"]) => own()?.upload(parse_id(id)?, body).await,
+        (&Method::POST, [id, "start"]) => own()?.start(parse_id(id)?, body).await,
+        (&Method::POST, [id, "cancel"]) => Ok(ok(own()?.maps.cancel(&namespace, parse_id(id)?).await?)),
+        (&Method::POST, [id, "rerun"]) => own()?.rerun(parse_id(id)?, body).await,
+        _ => Err(ApiError::no_route()),
+    }
+}
+
+/// The results of the map `id`, for a container with its state token.
+pub async fn results(call: &Call, id: &str) -> Result<HttpResponse, ApiError> {
+    MapCall::new(call, &call.caller.namespace)?.results(parse_id(id)?).await
+}
+
+impl<'a> MapCall<'a> {
+    fn new(call: &'a Call, namespace: &'a EntityName) -> Result<Self, ApiError> {
+        call.must_own(namespace, namespace)?;
+        call.state.groups.require_level(FeatureLevel::INCARNATIONS, "Maps need")?;
+        Ok(Self { call, maps: &call.state.services()?.maps, namespace })
+    }
+
+    /// `?limit=&before=`: 200, the newest first.
+    async fn list(&self) -> Result<HttpResponse, ApiError> {
+        let limit = self.number("limit", 1..=MAX_LIST)?.unwrap_or(DEFAULT_LIST);
+        let before = self.call.query.parsed("before", "the ID of a map")?;
+        let maps = self.call.state.groups.maps(self.namespace, before, limit).await?;
+        let documents: Vec<MapDocument> = maps.into_iter().map(MapDocument::from).collect();
+        collections::document(self.call, &documents).await
+    }
+
+    /// 202 · 413 · 422 the idempotency key had another body · 429 · 508.
+    async fn create(&self, body: &mut Body) -> Result<HttpResponse, ApiError> {
+        let body = body.json(self.namespace, MAX_REQUEST).await?;
+        let request = MapRequest::parse(body.text()?, self.namespace)?;
+        let keyed = KeyedRequest::of(self.call, "maps", &request.action, body.text()?)?;
+        if let Some(keyed) = &keyed
+            && let Some(earlier) = keyed.earlier().await?
+        {
+            return Ok(earlier.mark(accepted(self.maps.get(self.namespace, earlier.id).await?)));
+        }
+        let requester = self.admit(&request.action, request.then.as_ref()).await?;
+        let created = self.maps.create(&requester, request, keyed.as_ref().map(KeyedRequest::claim)).await?;
+        let created = created.map_err(InvocationError::Key);
+        let Some(keyed) = keyed else { return Ok(accepted(self.maps.get(self.namespace, created?).await?)) };
+        let bound = keyed.accepted(created)?;
+        Ok(bound.mark(accepted(self.maps.get(self.namespace, bound.id).await?)))
+    }
+
+    /// 200 · 409 a gap, or other content · 413.
+    async fn upload(&self, id: ActivationId, body: &mut Body) -> Result<HttpResponse, ApiError> {
+        let body = body.json(self.namespace, MAX_REQUEST).await?;
+        let (change, _permit) = body.decode(|body| Ok(request::upload(body.text()?)?)).await?;
+        Ok(ok(self.maps.advance(self.namespace, id, change).await?))
+    }
+
+    /// 202 · 409 another total.
+    async fn start(&self, id: ActivationId, body: &mut Body) -> Result<HttpResponse, ApiError> {
+        let change = request::start(body.json(self.namespace, MAX_REQUEST).await?.text()?)?;
+        Ok(accepted(self.maps.advance(self.namespace, id, change).await?))
+    }
+
+    /// 202 · 409 running, or nothing left · 429 · 508.
+    async fn rerun(&self, id: ActivationId, body: &mut Body) -> Result<HttpResponse, ApiError> {
+        let settings = RunSettings::parse(body.json(self.namespace, MAX_REQUEST).await?.text()?)?;
+        let map = self.maps.get(self.namespace, id).await?;
+        let action = invoked_name(&map.held.action, map.held.binding.as_ref());
+        let requester = self.admit(&action, map.options.then.as_ref()).await?;
+        let run = settings.run.unwrap_or(map.run + 1);
+        Ok(accepted(self.maps.rerun(&requester, map, run, settings).await?))
+    }
+
+    /// `?from=&limit=&failed=&wait=`: 200.
+    async fn results(&self, id: ActivationId) -> Result<HttpResponse, ApiError> {
+        let query = ResultQuery {
+            id,
+            from: self.number("from", 0..=u32::MAX)?.unwrap_or(0),
+            limit: self.number("limit", 1..=MAX_RESULTS)?.unwrap_or(DEFAULT_RESULTS),
+            omits_successes: self.call.query.boolean("failed", false)?,
+        };
+        let wait = Duration::from_millis(self.number("wait", 0..=MAX_WAIT_MS)?.unwrap_or(0).into());
+        self.maps.await_results(self.namespace, query, wait).await?;
+        large::whole(self.call, self.call.state.groups.shard_of(self.namespace), async || {
+            let page = self.maps.results(self.namespace, query).await?;
+            serde_json::to_string(&ResultsDocument::from(page)).map_err(respond::json_error)
+        })
+        .await
+    }
+
+    /// A run is admitted like one invocation of its actions.
+    async fn admit(
+        &self,
+        action: &FullyQualifiedName,
+        then: Option<&FullyQualifiedName>,
+    ) -> Result<Requester, ApiError> {
+        let call = self.call;
+        let invoker = &call.state.invoker;
+        let _permit = invoker.throttle().admit_invocation(call.account()).await?;
+        for name in [action].into_iter().chain(then) {
+            let action =
+                call.state.entities.resolve(self.namespace, name).await.map_err(|error| naming(name, error))?;
+            roles::check_action(call, &action.action)?;
+            invoke::check_runnable(call, &action).await?;
+        }
+        // Only a call that waits inherits its caller's chain.
+        let transaction_id = ordered_calls::with_call_chain(
+            invoker,
+            call.request(),
+            &call.transaction,
+            call.received_ms,
+            Some(Duration::ZERO),
+        );
+        let requester = Requester { identity: call.caller.clone(), transaction_id, extra_logging: call.extra_logging };
+        if requester.map_depth() >= MAX_DEPTH {
+            return Err(ApiError::loop_detected(format!("Maps can be nested only {MAX_DEPTH} deep.")));
+        }
+        Ok(requester)
+    }
+
+    fn number(&self, name: &str, allowed: RangeInclusive<u32>) -> Result<Option<u32>, ApiError> {
+        let expected = format!("from {} to {}", allowed.start(), allowed.end());
+        match self.call.query.parsed::<u32>(name, &expected)? {
+            Some(number) if !allowed.contains(&number) => Err(ApiError::query(name, format!("it must be {expected}"))),
+            number => Ok(number),
+        }
+    }
+}
+
+/// A request has a map and up to two actions, so a 404 must say which is missing.
+fn naming(action: &FullyQualifiedName, error: EntityError) -> ApiError {
+    match error.code() {
+        ErrorCode::NotFound => ApiError::new(ErrorCode::NotFound, format!("The action '{action}' does not exist.")),
+        _ => error.into(),
+    }
+}
+
+fn parse_id(text: &str) -> Result<ActivationId, ApiError> {
+    text.parse().map_err(|_| ApiError::bad_request("The ID of a map has 32 hexadecimal digits."))
+}
+
+fn ok(map: Map) -> HttpResponse {
+    respond::ok(&MapDocument::from(map))
+}
+
+fn accepted(map: Map) -> HttpResponse {
+    respond::json(StatusCode::ACCEPTED, &MapDocument::from(map))
+}
