@@ -4,7 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{RawJson, entity::Action, toolchain::PinnedToolchain};
+use crate::{
+    RawJson,
+    entity::Action,
+    large_file::{ChunkHash, LargeFile},
+    toolchain::PinnedToolchain,
+};
 
 /// Only nodes write this annotation. Its value is a [`BuildRecord`].
 pub const ANNOTATION: &str = "whisp-built";
@@ -55,6 +60,15 @@ pub struct DependencyLayer {
     /// Of the zip, in hexadecimal.
     pub sha256: String,
     pub size: u64,
+    /// From feature level 5, a large zip is stored as these chunks instead of one blob.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub chunks: Vec<ChunkHash>,
+}
+
+impl DependencyLayer {
+    pub fn chunked(&self) -> Option<LargeFile> {
+        (!self.chunks.is_empty()).then(|| LargeFile { size: self.size, chunks: self.chunks.clone() })
+    }
 }
 
 impl BuildRecord {
@@ -62,7 +76,7 @@ impl BuildRecord {
     pub fn of(action: &Action) -> Option<Self> {
         let annotation = action.annotations.get(ANNOTATION)?;
         let record: Self = annotation.read().ok()?;
-        if annotation.as_str().starts_with(WRITTEN_BY_NODE) {
+        if is_written_by_node(annotation) {
             return Some(record);
         }
         let Self { digest, source_size, binary, size, .. } = record;
@@ -71,6 +85,14 @@ impl BuildRecord {
 
     /// The only form in which [`Self::of`] trusts all of the record.
     pub fn to_annotation(&self) -> RawJson {
-        RawJson::checked(&serde_json::json!(self).to_string().replacen('{', WRITTEN_BY_NODE, 1))
+        written_by_node(&serde_json::json!(self))
     }
+}
+
+pub(crate) fn written_by_node(object: &serde_json::Value) -> RawJson {
+    RawJson::checked(&object.to_string().replacen('{', WRITTEN_BY_NODE, 1))
+}
+
+pub(crate) fn is_written_by_node(annotation: &RawJson) -> bool {
+    annotation.as_str().starts_with(WRITTEN_BY_NODE)
 }

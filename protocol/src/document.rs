@@ -81,6 +81,12 @@ impl Table {
     /// The schedules that belong to the versions of each app. It is keyed by the action's name, and deleted with the action.
     #[doc(hidden)]
     pub const APP_SCHEDULE_SETS: Self = Self(35);
+    /// See [`crate::hold`].
+    #[doc(hidden)]
+    pub const VERSION_HOLDS: Self = Self(36);
+    /// The unused uploads of each namespace, at the key `{namespace}/`.
+    #[doc(hidden)]
+    pub const UPLOADS: Self = Self(38);
 
     pub(crate) const fn required_level(self) -> FeatureLevel {
         match self {
@@ -97,7 +103,11 @@ impl Table {
             | Self::APP_SCHEDULES
             | Self::APP_INGRESS
             | Self::ACME_RATE_LIMITS => FeatureLevel::OPERATIONS,
-            Self::NOTIFICATION_TARGETS | Self::APP_SCHEDULE_SETS | Self::APP_INCARNATIONS => FeatureLevel::INCARNATIONS,
+            Self::UPLOADS
+            | Self::NOTIFICATION_TARGETS
+            | Self::VERSION_HOLDS
+            | Self::APP_SCHEDULE_SETS
+            | Self::APP_INCARNATIONS => FeatureLevel::INCARNATIONS,
             _ => FeatureLevel::PROGRAMMING_MODEL,
         }
     }

@@ -28,6 +28,8 @@ pub mod envelope;
 pub mod error;
 pub mod feed;
 pub mod flow;
+#[doc(hidden)]
+pub mod hold;
 pub mod idempotency;
 pub mod identity;
 pub mod ids;
@@ -36,8 +38,12 @@ pub mod incident;
 pub mod json;
 #[doc(hidden)]
 pub mod kv;
+#[doc(hidden)]
+pub mod large_file;
 pub mod level;
 pub mod limits;
+#[doc(hidden)]
+pub mod map;
 pub mod messages;
 pub mod names;
 #[doc(hidden)]

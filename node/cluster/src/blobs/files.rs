@@ -400,6 +400,10 @@ impl Blobs {
         Ok(())
     }
 
+    pub(super) fn snapshots(&self) -> &Snapshots {
+        &self.0.snapshots
+    }
+
     pub(super) fn retention(&self) -> &RetentionGuard {
         &self.0.retention
     }

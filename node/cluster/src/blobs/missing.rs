@@ -14,7 +14,10 @@ use tokio::time::{Instant, timeout};
 use whisp_base::task::{self, boxed};
 
 use super::{Cluster, SharedBlobs, repair::Check};
-use crate::entities::{EntityError, references::Referenced};
+use crate::entities::{
+    EntityError,
+    references::{Referenced, unused_uploads},
+};
 
 const LOG_TARGET: &str = "node::cluster::blobs::missing";
 
@@ -109,9 +112,14 @@ impl Cluster {
     }
 }
 
-/// The current and earlier versions of actions that reference one of `blobs`.
+/// The current and earlier versions of actions, and the unused uploads, that reference one of `blobs`.
 pub(super) fn versions_using(meta: &MetaReader, blobs: &Hashes) -> Result<BTreeSet<String>, EntityError> {
     let mut versions = BTreeSet::new();
+    for (namespace, unused) in unused_uploads(meta)? {
+        if unused.0.keys().any(|hash| blobs.contains(&hash.0)) {
+            versions.insert(format!("an unused upload of {namespace}"));
+        }
+    }
     meta.visit_entities_and_versions(&mut |_, value| {
         // An unreadable entity has already failed the repair, when it listed the blobs.
         if let Ok(Entity::Action(action)) = codec::decode(&value) {

@@ -8,11 +8,13 @@
 //! - Unreferenced blobs are removed after ten minutes, or within a minute while the disk is low (`early.rs`).
 //! - A build's dependency layer is a blob like its code. So are the packages of downloaded toolchains, which can also
 //!   be fetched from their channel again (`packages.rs`).
+//! - A large file or layer is a list of chunks, each of which is a blob (`chunks.rs`).
 //!
 //! `serve.rs` handles requests from peers. Blobs are sent in 1 MiB parts, and the bytes of a large one are a
 //! [mapped](whisp_base::mapped) copy of its file (`snapshots.rs`).
 
 mod cache;
+mod chunks;
 #[doc(hidden)]
 pub mod early;
 mod fetch;
@@ -51,8 +53,6 @@ use whisp_base::{
 };
 use whisp_transport::peers::Peers;
 
-#[doc(hidden)]
-pub use self::missing::MissingCode;
 pub use self::{
     cache::{CodeCache, DEFAULT_CACHE},
     repair::{Incomplete, prepare},
@@ -63,6 +63,8 @@ use self::{
     packages::PackageState,
     repair::Check,
 };
+#[doc(hidden)]
+pub use self::{missing::MissingCode, upload::MAX_COPY_AGE};
 pub use crate::blob_error::{NotGiven, ShareError};
 use crate::{
     blobs::files::{BlobError, Blobs, NamedCode},

@@ -20,6 +20,8 @@ pub(super) struct Snapshots(Mutex<HashMap<[u8; 32], Weak<Snapshot>>>);
 struct Snapshot {
     copying: Mutex<()>,
     content: OnceLock<Bytes>,
+    /// Takes the place of both for a file of several chunks.
+    joined: tokio::sync::OnceCell<Bytes>,
 }
 
 /// Keeps a snapshot available to other readers.
@@ -42,6 +44,13 @@ impl Snapshots {
         let content = snapshot.content.get().cloned().map_or_else(copy, Ok)?;
         snapshot.content.get_or_init(|| content.clone());
         Ok(Bytes::from_owner(Reader { content, _snapshot: Arc::clone(&snapshot) }))
+    }
+
+    /// Like [`Self::get`], for the large file `id`.
+    pub async fn get_joined<E>(&self, id: [u8; 32], join: impl Future<Output = Result<Bytes, E>>) -> Result<Bytes, E> {
+        let snapshot = self.entry(id);
+        let content = snapshot.joined.get_or_try_init(|| join).await?.clone();
+        Ok(Bytes::from_owner(Reader { content, _snapshot: snapshot }))
     }
 
     fn entry(&self, sha256: [u8; 32]) -> Arc<Snapshot> {

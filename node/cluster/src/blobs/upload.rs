@@ -30,7 +30,7 @@ pub(super) const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// The output of a build can be larger than any request, so it gets a timeout once for each part of this size.
 const BYTES_PER_TIMEOUT: usize = 64 << 20;
 /// The most time between storing or renewing a copy and the end of a successful upload. [`super::early`] relies on it.
-pub(super) const MAX_COPY_AGE: Duration = Duration::from_secs(10);
+pub const MAX_COPY_AGE: Duration = Duration::from_secs(10);
 /// Once a majority has the blob, the other voters get the elapsed time again plus this. Limited because the next upload
 /// may be waiting for the memory.
 const STRAGGLER_GRACE: Duration = Duration::from_secs(2);

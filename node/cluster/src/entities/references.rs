@@ -1,11 +1,13 @@
-//! Which blobs stored versions need: their code, their dependency layers and the packages of their toolchains.
+//! Which blobs stored versions need: their code, large files and dependency layers, and the packages of their toolchains.
 
 use std::{collections::HashMap, ops::ControlFlow};
 
 use protocol::{
     built::{BuildRecord, DependencyLayer},
     codec,
+    document::Table,
     entity::{Action, CodeRef, Entity},
+    large_file::{UnusedUploads, chunks_of},
     toolchain::{CondaPackage, PinnedToolchain},
 };
 use raft_store::MetaReader;
@@ -15,11 +17,31 @@ use super::EntityError;
 /// The code files that actions reference, with their sizes in bytes.
 pub type NamedCode = HashMap<[u8; 32], u64>;
 
-/// The blobs of `action` that only the cluster has: its code, unless that is inline, and its dependency layer.
+/// The blobs of `action` that only the cluster has: its code, unless that is inline, its large files and its dependency layer.
 pub fn own_blobs(action: &Action) -> Vec<CodeRef> {
     let code = action.exec.code().filter(|code| !code.inline).cloned();
-    let layer = BuildRecord::of(action).and_then(|record| layer_blob(&record.layer?));
-    code.into_iter().chain(layer).collect()
+    let layer = BuildRecord::of(action).and_then(|record| record.layer).filter(|layer| layer.chunks.is_empty());
+    let chunks = chunks_of(action).into_iter().map(|(hash, size)| hash.blob(size));
+    code.into_iter().chain(layer.as_ref().and_then(layer_blob)).chain(chunks).collect()
+}
+
+/// The unused uploads of all namespaces, with the name of each.
+///
+/// # Errors
+/// If any are unreadable.
+pub fn unused_uploads(meta: &MetaReader) -> Result<Vec<(String, UnusedUploads)>, EntityError> {
+    let mut all = Vec::new();
+    meta.visit_documents(Table::UPLOADS, "", &mut |key, stored| {
+        all.push(decode_uploads(&stored.value).map(|unused| (key.trim_end_matches('/').to_owned(), unused)));
+        ControlFlow::Continue(())
+    })?;
+    all.into_iter().collect()
+}
+
+/// # Errors
+/// [`EntityError::Corrupted`].
+pub fn decode_uploads(value: &[u8]) -> Result<UnusedUploads, EntityError> {
+    codec::decode(value).map_err(|error| EntityError::Corrupted(format!("unused uploads: {error}")))
 }
 
 /// The toolchains of `action` that came from a channel.
@@ -58,12 +80,16 @@ pub struct Referenced {
 }
 
 impl Referenced {
-    /// Scans all entities and earlier versions.
+    /// Scans all unused uploads, entities and earlier versions.
     ///
     /// # Errors
     /// If any entity is unreadable: skipping it would make its blobs look unreferenced.
     pub fn scan(meta: &MetaReader) -> Result<Self, EntityError> {
         let mut referenced = Self::default();
+        // Uploads come first, so that a chunk that passes to a version meanwhile is seen at least once.
+        for (_, unused) in unused_uploads(meta)? {
+            referenced.own.extend(unused.0.iter().map(|(hash, chunk)| (hash.0, chunk.size)));
+        }
         let mut failed = Ok(());
         meta.visit_entities_and_versions(&mut |key, value| {
             match codec::decode(&value) {
