@@ -9,6 +9,8 @@ mod blobs;
 pub mod build;
 #[doc(hidden)]
 pub mod candidate;
+#[doc(hidden)]
+pub mod large_files;
 mod put;
 
 use bytes::Bytes;
@@ -34,6 +36,7 @@ use super::{
     reach::{Reached, reach},
     resolve::{entity_with_code, stored_action},
     rollouts::Delivery,
+    uploads::versions::split_layer,
     versions::HistoryEdit,
 };
 
@@ -146,6 +149,9 @@ impl Entities {
         {
             self.0.groups.require(Feature::Retries)?;
         }
+        if let (Some(annotations), Some(zip)) = (&mut put.content.annotations, &parts.layer) {
+            split_layer(self, annotations, zip.clone()).await;
+        }
         put.resolve_components(&name.path.namespace);
         if let Some(components) = put.components() {
             self.0.groups.require(Feature::Sequences)?;
@@ -190,15 +196,23 @@ impl Entities {
         let replaced_build =
             replaced.known.as_ref().and_then(|(_, action)| BuildRecord::of(action)).unwrap_or_default();
         let actor = current_actor();
+        let planned_delivery = delivery.clone();
         let plan = move |entities: &Self| {
-            entities.plan_put(name, PutWithOutput { put, output: parts.code }, replaced, &delivery, actor, &limits)
+            entities.plan_put(
+                name,
+                PutWithOutput { put, output: parts.code },
+                replaced,
+                &planned_delivery,
+                actor,
+                &limits,
+            )
         };
         let Planned { action, code, mut txn } = if is_brief { plan(self)? } else { self.reading(plan).await? };
         if action.annotations.get(SECRETS).is_some() {
             let action = action.clone();
             self.reading_twice(move |entities| entities.check_named_secrets(&action)).await?;
         }
-        let mut blobs = self.blobs_of_build(&action, replaced_build, parts.layer).await?;
+        let mut blobs = self.new_blobs(&action, &delivery, replaced_build, parts.layer).await?;
         let code = match code {
             PlannedCode::None => None,
             PlannedCode::Inline(code) => Some(code),

@@ -27,7 +27,7 @@ pub use self::{
     counts::CodeReferences,
     index::{KeptToolchains, ReferenceIndex},
 };
-use super::{DiskUse, Entities, EntityError};
+use super::{DiskUse, Entities, EntityError, uploads};
 
 const LOG_TARGET: &str = "node::entities::collect";
 
@@ -124,8 +124,8 @@ impl BlobCollector {
     }
 }
 
-/// Removes abandoned uploads and blobs that have been unreferenced for a day, at startup and then hourly. It needs no
-/// quorum, and its periods survive restarts. Never returns.
+/// Removes abandoned uploads and blobs that have been unreferenced for a day, at startup and then hourly. Only the
+/// expiry of unused chunks needs a quorum, and the periods survive restarts. Never returns.
 pub async fn run(entities: Entities) {
     let mut ticks = tokio::time::interval(PERIOD);
     loop {
@@ -140,6 +140,9 @@ pub async fn run(entities: Entities) {
                     "failed to remove unreferenced code blobs; retrying in an hour"
                 )
             }
+        }
+        if let Err(error) = uploads::expire(&entities, clock::unix_ms()).await {
+            tracing::warn!(target: LOG_TARGET, %error, "failed to discard expired uploads; retrying in an hour");
         }
     }
 }
@@ -229,6 +232,16 @@ pub(super) mod tests {
             kept_versions: 1.into(),
         };
         (Entities::open(setup), groups)
+    }
+
+    /// Removes all unreferenced blobs without a grace period, and counts them.
+    pub(crate) fn collect(entities: &Entities) -> u64 {
+        let (mut collector, named) = (EarlyCollector::default(), named_code(&entities.0.meta).unwrap());
+        let mut pass = || {
+            let expired = collector.expired(Duration::ZERO);
+            collector.collect(&entities.0.blobs, &named, &expired).unwrap()
+        };
+        pass() + pass()
     }
 
     pub(crate) async fn put(entities: &Entities, name: &str, code: &str) {

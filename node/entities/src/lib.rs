@@ -5,6 +5,7 @@
 //! - `actions`, `packages`, `triggers`, `rules`: operations on a collection. Each write is one conditional transaction
 //!   (`transactions`), to which a client can add a `precondition`.
 //! - `versions`: earlier versions of actions, rollback and canaries.
+//! - `holds`: the versions that maps retain.
 //! - `rollouts`: how a version of an app enters service.
 //! - `sequences`, `references`: validation of the names by which entities refer to each other.
 //! - `requirements`: what a node must have to run an action.
@@ -19,6 +20,7 @@
 //! - `incarnation`: what distinguishes an app from a deleted one of the same name.
 //! - `lists`: pagination.
 //! - `stored_kinds`: the kinds that actions may have, and do have.
+//! - `uploads`: the chunks of large files, and which namespace has them.
 //! - `collect`: garbage collection of code blobs.
 //! - `auth`: users, their keys and their limits.
 //! - `retry_policy`, `rule_ordering`: the annotations `retry` and `ordered`.
@@ -32,6 +34,8 @@ mod compat;
 #[doc(hidden)]
 pub mod credentials;
 pub mod encryption;
+#[doc(hidden)]
+pub mod holds;
 #[doc(hidden)]
 pub mod incarnation;
 mod ingress;
@@ -64,6 +68,8 @@ mod stored_kinds;
 mod transactions;
 mod triggers;
 #[doc(hidden)]
+pub mod uploads;
+#[doc(hidden)]
 pub mod versions;
 
 use std::sync::{
@@ -77,6 +83,7 @@ use protocol::{
     command::{MetaCommand, MetaKey, MetaReply, MetaTxn},
     document::Table,
     entity::Entity,
+    hold::HoldKey,
     limits::SystemLimits,
 };
 use raft_store::{MetaChange, MetaReader, Stored};
@@ -110,7 +117,7 @@ pub struct EntityCaches {
     limits: LimitsCache,
     rule_ordering: RuleOrderingCache,
     used_bytes: quotas::UsedBytesCache,
-    /// Incremented whenever an entity may have changed.
+    /// Incremented whenever an entity or an upload may have changed.
     entity_changes: AtomicU64,
 }
 
@@ -145,9 +152,16 @@ impl EntityCaches {
                         }
                         self.entity_changes.fetch_add(1, Ordering::SeqCst);
                     }
+                    MetaKey::Document(Table::VERSION_HOLDS, key) => {
+                        if let Some(hold) = HoldKey::parse(key) {
+                            self.pinned.0.invalidate(&(hold.action, None));
+                        }
+                        self.entity_changes.fetch_add(1, Ordering::SeqCst);
+                    }
                     MetaKey::Document(Table::SECRETS, key) => {
                         secrets::dependency(key).iter().for_each(|name| self.invalidate(name))
                     }
+                    MetaKey::Document(Table::UPLOADS, _) => _ = self.entity_changes.fetch_add(1, Ordering::SeqCst),
                     MetaKey::Document(..) => {}
                 },
                 MetaChange::Reset => {
@@ -184,6 +198,8 @@ struct Inner {
     kept_versions: LiveSetting<u8>,
     members: Members,
     quota_locks: quotas::WriteLocks,
+    /// Taken before the quota's lock.
+    upload_locks: quotas::WriteLocks,
     /// The last scan, with the value of `entity_changes` before it.
     stored_kinds: Mutex<Option<(u64, Arc<StoredKinds>)>>,
 }
@@ -214,6 +230,7 @@ impl Entities {
             meta: groups.store().meta(),
             stored_kinds: Mutex::default(),
             quota_locks: Default::default(),
+            upload_locks: Default::default(),
             groups,
             caches,
             kinds,
@@ -251,11 +268,11 @@ impl Entities {
         let is_small = || codec::encoded_len(&txn) <= MAX_REMOVAL_ON_FULL_DISK;
         match disk_use {
             DiskUse::Shrinks if !self.0.groups.store().space().is_full() || is_small() => {}
-            DiskUse::Shrinks | DiskUse::Grows => self.check_disk_space()?,
+            DiskUse::Shrinks | DiskUse::Grows | DiskUse::GrowsWithinQuota => self.check_disk_space()?,
         }
         let _guard = match disk_use {
             DiskUse::Grows => self.check_quota(&txn).await?,
-            DiskUse::Shrinks => None,
+            DiskUse::GrowsWithinQuota | DiskUse::Shrinks => None,
         };
         match self.0.groups.propose_meta(MetaCommand::Write(txn)).await? {
             MetaReply::Written { revision } => Ok(Ok(revision)),
@@ -305,6 +322,8 @@ impl Entities {
 #[derive(Debug, Clone, Copy)]
 enum DiskUse {
     Grows,
+    /// It prepares a transaction that has passed the quota.
+    GrowsWithinQuota,
     /// It removes data, so it is accepted on a short disk.
     Shrinks,
 }

@@ -9,7 +9,7 @@ mod tally;
 mod used_bytes;
 mod workers;
 
-use protocol::{EntityName, Revision, codec, document::Document, level::FeatureLevel, messages};
+use protocol::{EntityName, FullyQualifiedName, Revision, codec, document::Document, level::FeatureLevel, messages};
 use raft_store::StoreError;
 use whisp_admin_api::{Quota, Used, WorkerMemory};
 use whisp_base::task;
@@ -18,6 +18,7 @@ use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT};
 pub use self::workers::WorkerQuota;
 pub(crate) use self::{
     enforce::WriteLocks,
+    measure::version_keys,
     tally::{Footprint, Tally},
     used_bytes::UsedBytesCache,
 };
@@ -43,6 +44,13 @@ pub(crate) fn free_bytes(entities: &Entities, namespace: &EntityName) -> Result<
     let meta = &entities.0.meta;
     let Some(limit) = read(meta, namespace)?.and_then(|(_, quota)| quota.bytes) else { return Ok(None) };
     Ok(Some(limit.saturating_sub(entities.0.caches.used_bytes.get(meta, namespace)?)))
+}
+
+/// What the versions of `action` can share with the rest of its namespace. Blocks on the store.
+pub(crate) fn shared_with(entities: &Entities, action: &FullyQualifiedName) -> Result<Vec<Footprint>, EntityError> {
+    let mut sharing = entities.0.caches.used_bytes.sharing(&entities.0.meta, &action.path.namespace)?;
+    sharing.retain(|key, _| measure::entity_of(key).as_ref() != Some(action));
+    Ok(sharing.into_values().collect())
 }
 
 /// Sets the parts that `update` names and keeps the others. The namespace need not exist yet, and may use more already.

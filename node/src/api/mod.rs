@@ -45,8 +45,11 @@ mod invoke;
 mod keys;
 mod kv;
 mod large;
+mod large_code;
+mod large_results;
 mod listeners;
 mod logs;
+mod maps;
 mod metrics;
 mod namespaces;
 mod operations;
@@ -71,6 +74,7 @@ mod tasks;
 mod tls;
 mod traces;
 mod triggers;
+mod uploads;
 mod usage;
 mod versions;
 mod visible;
@@ -370,6 +374,7 @@ async fn resource(
         (&Method::GET, ["ordering-keys"]) => ordering_keys::list(call, namespace).await,
         (&Method::POST, ["activations", id, "cancel"]) => active::cancel(call, namespace, id).await,
         (&Method::POST, ["activations", id, "retry"]) => active::retry(call, namespace, id).await,
+        (_, ["maps", rest @ ..]) => Box::pin(maps::route(call, namespace, rest, body)).await,
         (_, ["dead-letters", rest @ ..]) => dead_letters::route(call, namespace, rest).await,
         (&Method::GET, ["activationstats"]) => activation_stats::get(call, namespace).await,
 
@@ -384,6 +389,7 @@ async fn resource(
         (&Method::GET | &Method::DELETE, ["incidents"]) => Box::pin(incidents::incidents(call, namespace)).await,
         (_, ["notifications"]) => Box::pin(incidents::notifications(call, namespace, body)).await,
         (_, ["secrets", rest @ ..]) => secrets::route(call, namespace, rest, body).await,
+        (_, ["uploads", rest @ ..]) => Box::pin(uploads::route(call, namespace, rest, body)).await,
         (_, ["hosts", rest @ ..]) => hosts::route(call, namespace, rest, body).await,
 
         (&Method::GET, ["apis"]) => gateway::reports::apis(call, namespace),

@@ -16,6 +16,9 @@ const AUTH_KEY: &str = "authKey";
 pub(super) fn needed(method: &Method, path: &[&str]) -> Role {
     let Some((collection, rest)) = path.split_first() else { return Role::Owner };
     match (method, *collection, rest) {
+        (&Method::DELETE, "maps", _) | (_, "maps", [_, "cancel"]) => Role::Deployer,
+        (&Method::GET, "maps", [] | [_]) => Role::Viewer,
+        (_, "maps", _) => Role::Invoker,
         (&Method::POST, "actions" | "triggers", _) | (&Method::GET, "activations", [_, "result"]) => Role::Invoker,
         (
             &Method::GET,
@@ -23,7 +26,7 @@ pub(super) fn needed(method: &Method, path: &[&str]) -> Role {
             | "canaries" | "builds" | "secrets" | "activations" | "active-activations" | "activationsearch"
             | "activationstats" | "livelogs" | "logsearch" | "apps" | "appstats" | "hosts" | "apis" | "apiusage"
             | "apilogs" | "apikeys" | "apisharing" | "sharedapis" | "scales" | "tasks" | "usage" | "limits"
-            | "rollouts" | "schedules" | "ingress" | "ordering-keys",
+            | "rollouts" | "schedules" | "ingress" | "ordering-keys" | "uploads",
             _,
         ) => Role::Viewer,
         // Dead letters show their payloads and builds may print variables, so reading them needs this role too.
@@ -31,7 +34,7 @@ pub(super) fn needed(method: &Method, path: &[&str]) -> Role {
             _,
             "actions" | "packages" | "triggers" | "rules" | "versions" | "canaries" | "secrets" | "activations"
             | "scales" | "tasks" | "checks" | "dead-letters" | "incidents" | "notifications" | "app-trials"
-            | "buildlogs" | "schedules" | "rollouts" | "hosts" | "apikeys" | "apisharing" | "ingress",
+            | "buildlogs" | "uploads" | "schedules" | "rollouts" | "hosts" | "apikeys" | "apisharing" | "ingress",
             _,
         ) => Role::Deployer,
         _ => Role::Owner,

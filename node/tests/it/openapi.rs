@@ -50,9 +50,11 @@ fn template(path: &str) -> String {
         ["triggers", "t"] => "triggers/{triggerName}".to_owned(),
         ["dead-letters", _] => "dead-letters/{activationId}".to_owned(),
         ["dead-letters", _, "redrive"] => "dead-letters/{activationId}/redrive".to_owned(),
+        ["maps", id, ..] if id.len() == 32 => path.replace(id, "{mapId}"),
         ["tasks", _] => "tasks/{activationId}".to_owned(),
         ["tasks", _, "output"] => "tasks/{activationId}/output".to_owned(),
         ["secrets", "S"] => "secrets/{secretName}".to_owned(),
+        ["uploads", _] => "uploads/{sha256}".to_owned(),
         ["hosts", "h"] => "hosts/{host}".to_owned(),
         ["apikeys", "k"] => "apikeys/{keyId}".to_owned(),
         ["keys", "k"] => "keys/{keyName}".to_owned(),
@@ -101,7 +103,7 @@ fn it_has_every_route_and_no_other() {
     let concrete = |path: &str| {
         let path = path.replace("{webNamespace}", "it-openapi").replace("{webPackage}", "default");
         let path = path.replace("{webAction}", "w").replace("{webPath}", "x").replace("{host}", "h");
-        let path = path.replace("{hookNamespace}", "it-openapi").replace("{hookToken}", id);
+        let path = path.replace("{hookNamespace}", "it-openapi").replace("{hookToken}", id).replace("{mapId}", id);
         let path = path.replace("{triggerName}", "t").replace("{ruleName}", "r").replace("{keyId}", "k");
         let path = path.replace("{namespace}", "_").replace("{activationId}", id).replace("{entityName}", "x");
         path.replace("{keyName}", "k").replace("{packageName}", "p").replace("{actionName}", "a")

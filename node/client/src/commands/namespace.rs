@@ -17,6 +17,17 @@ pub enum Command {
     List(Connection),
     /// List the packages, actions, triggers and rules of the namespace
     Get(Get),
+    /// Show the uploads of large files that no version uses yet
+    Uploads(Uploads),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Uploads {
+    /// Remove them, which also fails the deployments that are sending them
+    #[arg(long)]
+    discard: bool,
+    #[command(flatten)]
+    connection: Connection,
 }
 
 #[derive(Debug, clap::Args)]
@@ -35,6 +46,7 @@ pub fn run(command: Command) -> Result<(), Error> {
     match command {
         Command::List(connection) => list(&connection),
         Command::Get(get) => get.run(),
+        Command::Uploads(uploads) => uploads.run(),
     }
 }
 
@@ -48,6 +60,23 @@ fn list(connection: &Connection) -> Result<(), Error> {
     }
     output::line(&bold("namespaces"))?;
     names.iter().try_for_each(|name| output::line(&clean(name)))
+}
+
+impl Uploads {
+    fn run(self) -> Result<(), Error> {
+        let (client, route) = (self.connection.client()?, Route::new(["namespaces", DEFAULT_NAMESPACE, "uploads"]));
+        let unused: serde_json::Value =
+            client.get_as(&route).map_err(|error| error.context("Unable to get the uploads"))?;
+        if self.discard {
+            client.delete(&route).map_err(|error| error.context("Unable to discard the uploads"))?;
+        }
+        if self.connection.json {
+            return output::json(&unused);
+        }
+        let megabytes = unused["bytes"].as_f64().unwrap_or_default() / f64::from(1 << 20);
+        let summary = format!("{megabytes:.1} MB of unused uploads");
+        if self.discard { output::ok(format_args!("discarded {summary}")) } else { output::line(&summary) }
+    }
 }
 
 impl Get {

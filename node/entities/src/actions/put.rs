@@ -14,6 +14,7 @@ use protocol::{
         action::{ActionContent, ActionSettings, INLINE_CODE},
         exec::CodeBody,
     },
+    large_file,
     limits::{EffectiveLimits, SystemLimits, check_instances},
     messages,
 };
@@ -24,6 +25,7 @@ use crate::{
     Entities, EntityError, ingress, requirements,
     rollouts::{self, Delivery, Operation, Provenance},
     transactions::unchanged,
+    uploads::versions::plan_files,
     versions::{self, HistoryEdit},
 };
 
@@ -102,9 +104,9 @@ impl PutAction {
         let weight = |given: &Parameters| given.size() + given.0.len() as u64 * PER_PARAMETER;
         let parameters = [parameters, annotations].into_iter().flatten().map(weight).sum::<u64>();
         let size = exec.as_ref().map_or(0, ExecBody::size) + parameters;
-        // Planning an app reads the store.
-        let is_app = annotations.as_ref().is_some_and(|annotations| annotations.get(app::ANNOTATION).is_some());
-        size <= BRIEF && !is_app && self.settings.del_annotations.is_empty()
+        let sets = |key: &str| annotations.as_ref().is_some_and(|annotations| annotations.get(key).is_some());
+        let reads_store = sets(app::ANNOTATION) || sets(large_file::ANNOTATION);
+        size <= BRIEF && !reads_store && self.settings.del_annotations.is_empty()
     }
 
     /// The components, if the request defines a sequence.
@@ -160,7 +162,9 @@ impl Entities {
         }
         let operation = if matches!(delivery, Delivery::Rollout(_)) { Operation::Deploy } else { Operation::Update };
         let provenance = Provenance { operation, actor, source: stored.filter(|_| sent.is_none()) };
+        let files = put.content.annotations.as_ref().and_then(|given| given.get(large_file::ANNOTATION)).cloned();
         let mut action = merge(&name, put, new_exec, stored, &self.0.limits, now_ms)?;
+        plan_files(self, &mut action, files, stored.filter(|_| sent.is_none()))?;
         self.plan_app(&mut action, stored, &given_limits, limits)?;
         let restriction = ingress::take_restriction(&mut action, delivery)?;
         if !matches!(action.exec, Exec::Sequence { .. }) {

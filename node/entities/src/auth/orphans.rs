@@ -7,6 +7,7 @@ use protocol::{
     command::{Condition, MetaKey, MetaTxn},
     document::Document,
     identity::{Subject, UserDeletion},
+    large_file::UnusedUploads,
     level::FeatureLevel,
 };
 use raft_store::StoreError;
@@ -41,6 +42,9 @@ impl Users {
     pub(super) async fn release_namespace(&self, namespace: &EntityName, txn: &mut MetaTxn) -> Result<(), UserError> {
         if self.groups.has_level(FeatureLevel::OPERATIONS) {
             txn.ops.push(UserDeletion { deleted_ms: clock::unix_ms() }.put(&UserDeletion::last_user_key(namespace)));
+        }
+        if self.groups.has_level(crate::uploads::LEVEL) {
+            txn.ops.push(UnusedUploads::delete(&UnusedUploads::key(namespace)));
         }
         let release = whisp_gateway::release_namespace(&self.groups, namespace).await.map_err(|error| match error {
             GatewayError::Propose(error) => UserError::Propose(error),

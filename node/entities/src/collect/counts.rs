@@ -7,16 +7,19 @@ use std::{
     time::Instant,
 };
 
-use protocol::{built::BuildRecord, command::MetaKey, entity::Action, toolchain::PinnedToolchain};
+use protocol::{
+    built::BuildRecord, command::MetaKey, entity::Action, large_file::CodeFiles, toolchain::PinnedToolchain,
+};
 use whisp_cluster::{
     blobs::files::NamedCode,
     entities::references::{downloaded_toolchains, layer_blob, own_blobs, package_blob},
 };
 
-/// What the stored versions use. A version is current if it is the newest, or the stable one of a canary or rollout.
+/// What the stored versions use. A version is current if it is the newest, the stable one of a canary or rollout, or
+/// held by a map.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct CodeReferences {
-    /// The archives, executables and dependency layers of current versions. Other unpacked code is garbage.
+    /// The archives, executables, large files and dependency layers of current versions. Other unpacked code is garbage.
     pub current_code: HashSet<[u8; 32]>,
     /// The keys of the installations of current versions.
     pub installations: HashSet<String>,
@@ -27,7 +30,7 @@ pub struct CodeReferences {
 }
 
 impl CodeReferences {
-    pub(super) fn blobs(&self) -> NamedCode {
+    pub(crate) fn blobs(&self) -> NamedCode {
         let packages = self.toolchains.iter().flat_map(|pin| &pin.packages).filter_map(package_blob);
         packages.map(|blob| (blob.sha256, blob.size)).chain(self.own_blobs.iter().copied()).collect()
     }
@@ -76,6 +79,7 @@ impl ReferenceCounts {
             let archive = action.exec.code().filter(|code| code.binary).cloned();
             let unpacked = archive.into_iter().chain(layer.as_ref().and_then(layer_blob));
             references.extend(unpacked.map(|code| Reference::CurrentCode(code.sha256)));
+            references.extend(CodeFiles::of(action).files.iter().map(|file| Reference::CurrentCode(file.content.id())));
             references.extend(layer.map(|layer| Reference::Installation(layer.key)));
         } else {
             references.extend(layer.map(|layer| Reference::EarlierInstallation(layer.key)));

@@ -13,6 +13,7 @@ use protocol::{
     command::MetaKey,
     document::Table,
     entity::{Action, Entity},
+    hold::HoldKey,
     toolchain::PinnedToolchain,
 };
 use raft_store::MetaReader;
@@ -24,9 +25,9 @@ use whisp_base::{
     background::{self, Changes, WorkQueue, loops::REFERENCE_INDEX},
     task::boxed,
 };
-use whisp_cluster::raft::Groups;
+use whisp_cluster::{entities::references::decode_uploads, raft::Groups};
 
-use super::counts::{CodeReferences, ReferenceCounts};
+use super::counts::{CodeReferences, Reference, ReferenceCounts};
 use crate::{EntityError, versions::stable_version};
 
 const FULL_PASS_INTERVAL: Duration = Duration::from_secs(3600);
@@ -49,7 +50,8 @@ pub struct ReferenceIndex {
 impl ReferenceIndex {
     pub fn observe(groups: &Groups) -> Self {
         let changes = groups.changed_keys(|key| match key {
-            MetaKey::Entity(_) | MetaKey::Document(Table::ARCHIVED_ACTIONS | Table::ACTION_HISTORIES, _) => {
+            MetaKey::Entity(_)
+            | MetaKey::Document(Table::ARCHIVED_ACTIONS | Table::ACTION_HISTORIES | Table::UPLOADS, _) => {
                 Some(key.clone())
             }
             _ => None,
@@ -119,13 +121,22 @@ impl ReferenceIndex {
             ControlFlow::Continue(())
         };
         self.meta.visit_entities_and_versions(&mut visit)?;
-        let table = Table::ACTION_HISTORIES;
-        self.meta.visit_documents(table, "", &mut |key, stored| visit(MetaKey::Document(table, key), stored.value))?;
+        for table in [Table::ACTION_HISTORIES, Table::UPLOADS] {
+            self.meta
+                .visit_documents(table, "", &mut |key, stored| visit(MetaKey::Document(table, key), stored.value))?;
+        }
         Ok(counts)
     }
 
     fn count(&self, counts: &mut ReferenceCounts, key: MetaKey, value: &[u8]) {
-        let is_current = !matches!(key, MetaKey::Document(Table::ARCHIVED_ACTIONS, _));
+        if matches!(key, MetaKey::Document(Table::UPLOADS, _)) {
+            let chunks = decode_uploads(value).unwrap_or_default().0.into_iter();
+            return counts.replace(key, chunks.map(|(hash, chunk)| Reference::Blob(hash.0, chunk.size)).collect());
+        }
+        let is_current = match &key {
+            MetaKey::Document(Table::ARCHIVED_ACTIONS, key) => HoldKey::parse(key).is_some(),
+            _ => true,
+        };
         let read = || self.version(&key, value).map(|action| counts.references_of(&action, is_current));
         let found = REFERENCE_INDEX.isolate_sync(&format_args!("{key:?}"), read);
         match found {

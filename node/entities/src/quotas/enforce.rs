@@ -19,15 +19,15 @@ use protocol::{
 use tokio::sync::OwnedMutexGuard;
 use whisp_admin_api::Quota;
 
-use super::{measure, read, workers};
-use crate::{CachedSource, Entities, EntityError, Source, versions::default_history::ExpendableVersions};
+use super::{Footprint, Tally, measure, read, workers};
+use crate::{CachedSource, Entities, EntityError, Source, uploads, versions::default_history::ExpendableVersions};
 
 /// Queues the writes of each namespace on this node.
 #[derive(Default)]
 pub(crate) struct WriteLocks(Mutex<HashMap<EntityName, Weak<tokio::sync::Mutex<()>>>>);
 
 impl WriteLocks {
-    fn of(&self, namespace: &EntityName) -> Arc<tokio::sync::Mutex<()>> {
+    pub fn of(&self, namespace: &EntityName) -> Arc<tokio::sync::Mutex<()>> {
         let mut queues = self.0.lock();
         queues.get(namespace).and_then(Weak::upgrade).unwrap_or_else(|| {
             queues.retain(|_, queue| queue.strong_count() > 0);
@@ -41,13 +41,15 @@ impl WriteLocks {
 impl Entities {
     /// Refuses `txn` if it exceeds a quota. Other writes of the namespace wait until the result is dropped.
     pub(crate) async fn check_quota(&self, txn: &MetaTxn) -> Result<Option<OwnedMutexGuard<()>>, EntityError> {
-        let Some(name) = self.limited_entity(txn).await? else { return Ok(None) };
-        let guard = self.0.quota_locks.of(&name.path.namespace).lock_owned().await;
+        let Some(namespace) = self.limited_namespace(txn).await? else { return Ok(None) };
+        let guard = self.0.quota_locks.of(&namespace).lock_owned().await;
         let txn = Arc::new(txn.clone());
         let checked = self.reading_twice(move |entities| {
-            let (meta, namespace) = (&entities.0.meta, &name.path.namespace);
-            workers::check(meta, &name, &txn.ops)?;
-            read(meta, namespace)?.map_or(Ok(Vec::new()), |(_, quota)| make_room(entities, &name, quota, &txn))
+            let meta = &entities.0.meta;
+            if let Some(name) = written_entity(&txn) {
+                workers::check(meta, &name, &txn.ops)?;
+            }
+            read(meta, &namespace)?.map_or(Ok(Vec::new()), |(_, quota)| make_room(entities, &namespace, quota, &txn))
         });
         for MetaTxn { conditions, ops } in Box::pin(checked).await? {
             let written = Box::pin(self.0.groups.write_if(conditions, ops)).await?;
@@ -56,52 +58,68 @@ impl Entities {
         Ok(Some(guard))
     }
 
-    /// The entity that `txn` stores, or whose canary or workers it changes, if its namespace has a quota.
-    async fn limited_entity(&self, txn: &MetaTxn) -> Result<Option<FullyQualifiedName>, EntityError> {
-        let written = txn.ops.iter().find_map(|op| match op {
-            MetaOp::Put { key: MetaKey::Entity(name), .. } => Some(name.clone()),
-            MetaOp::Put { key: MetaKey::Document(Table::ACTION_HISTORIES | Table::APP_SCALES, name), .. } => {
-                FullyQualifiedName::parse(name).ok()
-            }
-            _ => None,
-        });
-        let Some(name) = written.filter(|_| self.0.groups.has_level(FeatureLevel::APPLICATIONS)) else {
+    /// The namespace that `txn` adds to, if it has a quota.
+    async fn limited_namespace(&self, txn: &MetaTxn) -> Result<Option<EntityName>, EntityError> {
+        let written = written_entity(txn).map(|name| name.path.namespace).or_else(|| uploader(txn));
+        let Some(namespace) = written.filter(|_| self.0.groups.has_level(FeatureLevel::APPLICATIONS)) else {
             return Ok(None);
         };
-        let is_limited = match has_quota(&CachedSource(&self.0.meta), &name.path.namespace) {
+        let is_limited = match has_quota(&CachedSource(&self.0.meta), &namespace) {
             Ok(is_limited) => is_limited,
             Err(_) => {
-                let namespace = name.path.namespace.clone();
+                let namespace = namespace.clone();
                 self.reading(move |entities| has_quota(&entities.0.meta, &namespace)).await?
             }
         };
-        Ok(is_limited.then_some(name))
+        Ok(is_limited.then_some(namespace))
     }
+}
+
+/// The entity that `txn` stores, or whose canary or workers it changes.
+fn written_entity(txn: &MetaTxn) -> Option<FullyQualifiedName> {
+    txn.ops.iter().find_map(|op| match op {
+        MetaOp::Put { key: MetaKey::Entity(name), .. } => Some(name.clone()),
+        MetaOp::Put { key: MetaKey::Document(Table::ACTION_HISTORIES | Table::APP_SCALES, name), .. } => {
+            FullyQualifiedName::parse(name).ok()
+        }
+        _ => None,
+    })
+}
+
+fn uploader(txn: &MetaTxn) -> Option<EntityName> {
+    txn.ops.iter().find_map(|op| match op {
+        MetaOp::Put { key: key @ MetaKey::Document(Table::UPLOADS, _), .. } => {
+            EntityName::new(measure::charged_to(key)?).ok()
+        }
+        _ => None,
+    })
 }
 
 fn has_quota(source: &impl Source, namespace: &EntityName) -> Result<bool, EntityError> {
     Ok(read(source, namespace)?.is_some() || workers::quota(source, namespace)?.is_some())
 }
 
-/// The deletions of default history after which `txn`, which writes `name`, fits into `quota`.
+/// The deletions of default history after which `txn` fits into `quota`.
 fn make_room(
     entities: &Entities,
-    name: &FullyQualifiedName,
+    namespace: &EntityName,
     quota: Quota,
     txn: &MetaTxn,
 ) -> Result<Vec<MetaTxn>, EntityError> {
-    let namespace = &name.path.namespace;
     let Err(refusal) = check(entities, namespace, quota, txn) else { return Ok(Vec::new()) };
     let is_enough = |mut ops: Vec<MetaOp>| {
         ops.extend_from_slice(&txn.ops);
         check(entities, namespace, quota, &MetaTxn { conditions: Vec::new(), ops }).is_ok()
     };
-    ExpendableVersions::read(entities, name)?.plan(is_enough).ok_or(refusal)
+    ExpendableVersions::read(entities, namespace, written_entity(txn).as_ref())?.plan(is_enough).ok_or(refusal)
 }
 
 fn check(entities: &Entities, namespace: &EntityName, quota: Quota, txn: &MetaTxn) -> Result<(), EntityError> {
     let meta = &entities.0.meta;
-    let growth = measure::growth(meta, &txn.ops)?;
+    let sharing =
+        quota.bytes.map(|_| entities.0.caches.used_bytes.sharing(meta, namespace)).transpose()?.unwrap_or_default();
+    let unused = sharing.get(&measure::uploads_key(namespace)).cloned();
+    let growth = measure::growth(meta, sharing, &txn.ops)?;
     let fits = |unit: &str, limit: u64, used: u64, added: u64, remedy: &str| {
         if used.saturating_add(added) <= limit {
             return Ok(());
@@ -118,7 +136,15 @@ fn check(entities: &Entities, namespace: &EntityName, quota: Quota, txn: &MetaTx
     }
     if let Some(limit) = quota.bytes.filter(|_| growth.bytes > 0) {
         let used = entities.0.caches.used_bytes.get(meta, namespace)?;
-        fits("bytes", limit, used, growth.bytes, "actions or their earlier versions")?;
+        fits("bytes", limit, used, growth.bytes, "actions or their earlier versions")
+            .map_err(|refusal| mention_uploads(refusal, unused))?;
     }
     Ok(())
+}
+
+/// No list of entities shows the `unused` uploads.
+fn mention_uploads(refusal: EntityError, unused: Option<Footprint>) -> EntityError {
+    let Some(unused) = unused else { return refusal };
+    let bytes = Tally::of([&unused]).bytes();
+    EntityError::refused(refusal.code(), format!("{refusal} Unused uploads take {bytes} bytes. {}", uploads::REMEDY))
 }

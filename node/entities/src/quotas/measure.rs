@@ -8,8 +8,9 @@ use std::{
 use protocol::{
     EntityName, FullyQualifiedName,
     command::{MetaKey, MetaOp},
-    document::Table,
+    document::{Document, Table},
     entity::{Collection, history::archive_prefix},
+    large_file::UnusedUploads,
 };
 use raft_store::{MetaReader, StoreError};
 use whisp_admin_api::Used;
@@ -33,8 +34,18 @@ pub(super) fn bytes(meta: &MetaReader, namespace: &EntityName) -> Result<u64, St
     Ok(tally.bytes())
 }
 
-/// The keys of the namespace's entities and earlier versions.
 pub(super) fn counted_keys(meta: &MetaReader, namespace: &EntityName) -> Result<BTreeSet<MetaKey>, StoreError> {
+    let mut keys = version_keys(meta, namespace)?;
+    keys.insert(uploads_key(namespace));
+    Ok(keys)
+}
+
+pub(super) fn uploads_key(namespace: &EntityName) -> MetaKey {
+    UnusedUploads::meta_key(&UnusedUploads::key(namespace))
+}
+
+/// The keys of the namespace's entities and earlier versions.
+pub(crate) fn version_keys(meta: &MetaReader, namespace: &EntityName) -> Result<BTreeSet<MetaKey>, StoreError> {
     let mut keys = BTreeSet::new();
     for collection in COLLECTIONS {
         meta.visit_names(namespace, collection, None, &mut |name| {
@@ -49,20 +60,24 @@ pub(super) fn counted_keys(meta: &MetaReader, namespace: &EntityName) -> Result<
     Ok(keys)
 }
 
-/// How much more is used after `ops`; 0 for what stays or shrinks.
-pub(super) fn growth(meta: &MetaReader, ops: &[MetaOp]) -> Result<Used, StoreError> {
+/// How much more is used after `ops`; 0 for what stays or shrinks. `sharing` is from [`super::UsedBytesCache::sharing`].
+pub(super) fn growth(
+    meta: &MetaReader,
+    sharing: HashMap<MetaKey, Footprint>,
+    ops: &[MetaOp],
+) -> Result<Used, StoreError> {
     let written = ops.iter().filter_map(|op| match op {
         MetaOp::Put { key, .. } | MetaOp::Delete(key) | MetaOp::Copy { to: key, .. } => entity_of(key),
         _ => None,
     });
-    let mut footprints = HashMap::new();
+    let mut footprints = sharing;
     for name in BTreeSet::from_iter(written) {
         footprints.extend(versions(meta, &name)?);
     }
     let before = used_by(&footprints);
     for op in ops {
         match op {
-            MetaOp::Put { key, value, .. } if counts(key) => _ = footprints.insert(key.clone(), Footprint::of(value)),
+            MetaOp::Put { key, value, .. } if counts(key) => _ = footprints.insert(key.clone(), footprint(key, value)),
             MetaOp::Delete(key) => _ = footprints.remove(key),
             MetaOp::Copy { from, to } if counts(to) => {
                 let copy = footprints.get(from).cloned();
@@ -82,7 +97,7 @@ pub(super) fn growth(meta: &MetaReader, ops: &[MetaOp]) -> Result<Used, StoreErr
 pub(super) fn charged_to(key: &MetaKey) -> Option<&str> {
     match key {
         MetaKey::Entity(name) => Some(name.path.namespace.as_str()),
-        MetaKey::Document(Table::ARCHIVED_ACTIONS, key) => key.split('/').next(),
+        MetaKey::Document(Table::ARCHIVED_ACTIONS | Table::UPLOADS, key) => key.split('/').next(),
         _ => None,
     }
 }
@@ -92,7 +107,7 @@ fn counts(key: &MetaKey) -> bool {
 }
 
 /// The entity of which `key` stores a version.
-fn entity_of(key: &MetaKey) -> Option<FullyQualifiedName> {
+pub(super) fn entity_of(key: &MetaKey) -> Option<FullyQualifiedName> {
     match key {
         MetaKey::Entity(name) => Some(name.clone()),
         MetaKey::Document(Table::ARCHIVED_ACTIONS, key) => FullyQualifiedName::parse(key.split_once('#')?.0).ok(),
@@ -118,5 +133,12 @@ fn used_by(footprints: &HashMap<MetaKey, Footprint>) -> Used {
 }
 
 pub(super) fn stored(meta: &MetaReader, key: &MetaKey) -> Result<Option<Footprint>, StoreError> {
-    Ok(meta.get(key)?.map(|stored| Footprint::of(&stored.value)))
+    Ok(meta.get(key)?.map(|stored| footprint(key, &stored.value)))
+}
+
+fn footprint(key: &MetaKey, value: &[u8]) -> Footprint {
+    match key {
+        MetaKey::Document(Table::UPLOADS, _) => Footprint::of_uploads(value),
+        _ => Footprint::of(value),
+    }
 }

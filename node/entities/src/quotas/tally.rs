@@ -1,21 +1,30 @@
 //! Adds up the bytes of stored entities. Code and dependencies that several versions of one action share count once, so a
-//! restart, a rollback or a changed variable needs no room for a second copy. Toolchains belong to no namespace.
+//! restart, a rollback or a changed variable needs no room for a second copy. A chunk of a large file counts once per
+//! namespace, and so does a set of system programs. Other toolchains belong to no namespace.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Arc};
 
-use protocol::{FullyQualifiedName, built::BuildRecord, codec, entity::Entity};
+use protocol::{
+    FullyQualifiedName,
+    built::BuildRecord,
+    codec,
+    entity::Entity,
+    large_file::{ChunkHash, UnusedUploads, chunks_of},
+    toolchain::PinnedToolchain,
+};
 
 /// What one version of an entity stores.
 #[derive(Debug, Clone)]
 pub(crate) struct Footprint {
     own_bytes: u64,
-    archives: Vec<Archive>,
+    archives: Arc<[Archive]>,
 }
 
-/// An action's code or dependency layer.
+/// An action's code or dependency layer, or a chunk.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Archive {
-    action: FullyQualifiedName,
+    /// `None` if the whole namespace shares it.
+    action: Option<FullyQualifiedName>,
     sha256: String,
     bytes: u64,
 }
@@ -25,12 +34,38 @@ impl Footprint {
     pub fn of(entity: &[u8]) -> Self {
         let mut archives = Vec::new();
         if let Ok(Entity::Action(action)) = codec::decode(entity) {
-            let archive = |sha256, bytes| Archive { action: action.fqn(), sha256, bytes };
-            let layer = BuildRecord::of(&action).and_then(|record| record.layer);
+            let archive = |sha256, bytes| Archive { action: Some(action.fqn()), sha256, bytes };
+            let layer =
+                BuildRecord::of(&action).and_then(|record| record.layer).filter(|layer| layer.chunks.is_empty());
             archives.extend(action.exec.code().map(|code| archive(hex::encode(code.sha256), code.size)));
             archives.extend(layer.map(|layer| archive(layer.sha256, layer.size)));
+            let toolchains = BuildRecord::of(&action).unwrap_or_default().toolchains;
+            archives.extend(toolchains.iter().filter(|pin| !pin.programs.is_empty()).map(Archive::programs));
+            archives.extend(chunks_of(&action).into_iter().map(Archive::chunk));
         }
-        Self { own_bytes: entity.len() as u64, archives }
+        Self { own_bytes: entity.len() as u64, archives: archives.into() }
+    }
+
+    pub fn of_uploads(document: &[u8]) -> Self {
+        let unused: UnusedUploads = codec::decode(document).unwrap_or_default();
+        Self { own_bytes: 0, archives: unused.sized_chunks().into_iter().map(Archive::chunk).collect() }
+    }
+
+    /// Whether its cost depends on what the rest of the namespace stores.
+    pub fn is_sharing(&self) -> bool {
+        self.archives.iter().any(|archive| archive.action.is_none())
+    }
+}
+
+impl Archive {
+    /// Two sets count in full even if they share packages, because nodes unpack each.
+    fn programs(pin: &PinnedToolchain) -> Self {
+        let hashes: String = pin.packages.iter().map(|package| package.sha256.as_str()).collect();
+        Self::chunk((ChunkHash::of(hashes.as_bytes()), pin.packages.iter().map(|package| package.size).sum()))
+    }
+
+    fn chunk((hash, bytes): (ChunkHash, u64)) -> Self {
+        Self { action: None, sha256: hash.to_string(), bytes }
     }
 }
 
@@ -53,7 +88,7 @@ impl Tally {
 
     pub fn add(&mut self, footprint: &Footprint) {
         self.bytes += footprint.own_bytes;
-        for archive in &footprint.archives {
+        for archive in footprint.archives.iter() {
             let references = self.references.entry(archive.clone()).or_default();
             if *references == 0 {
                 self.bytes += archive.bytes;
@@ -65,7 +100,7 @@ impl Tally {
     /// `footprint` must have been added.
     pub fn remove(&mut self, footprint: &Footprint) {
         self.bytes -= footprint.own_bytes;
-        for archive in &footprint.archives {
+        for archive in footprint.archives.iter() {
             match self.references.get_mut(archive) {
                 Some(references) if *references > 1 => *references -= 1,
                 _ => {
@@ -84,8 +119,8 @@ mod tests {
     #[test]
     fn shared_code_counts_until_the_last_version_of_its_action_goes() {
         let [a, b] = ["guest/a", "guest/b"].map(|name| {
-            let action = FullyQualifiedName::parse(name).unwrap();
-            Footprint { own_bytes: 1, archives: vec![Archive { action, sha256: "same".to_owned(), bytes: 100 }] }
+            let action = FullyQualifiedName::parse(name).ok();
+            Footprint { own_bytes: 1, archives: [Archive { action, sha256: "same".to_owned(), bytes: 100 }].into() }
         });
         let mut tally = Tally::of([&a, &a, &b]);
         for (before, removed) in [(203, &a), (202, &a), (101, &b)] {

@@ -1,4 +1,4 @@
-//! The bytes of the namespaces that write under a quota. After a full pass, a write reads only what has changed.
+//! The bytes of the namespaces that write under a quota or use large files. After a full pass, only changes are read.
 
 use std::{collections::HashMap, sync::Arc, time::Instant};
 
@@ -23,6 +23,7 @@ struct Namespace {
 #[derive(Debug, Default)]
 struct Sizes {
     by_key: HashMap<MetaKey, Footprint>,
+    sharing: HashMap<MetaKey, Footprint>,
     total: Tally,
 }
 
@@ -42,6 +43,15 @@ impl UsedBytesCache {
 
     /// The same as [`measure::bytes`]. Blocks on the store.
     pub fn get(&self, meta: &MetaReader, name: &EntityName) -> Result<u64, StoreError> {
+        self.read(meta, name, |sizes| sizes.total.bytes())
+    }
+
+    /// The footprints that [share](Footprint::is_sharing) with the whole namespace. Blocks on the store.
+    pub fn sharing(&self, meta: &MetaReader, name: &EntityName) -> Result<HashMap<MetaKey, Footprint>, StoreError> {
+        self.read(meta, name, |sizes| sizes.sharing.clone())
+    }
+
+    fn read<T>(&self, meta: &MetaReader, name: &EntityName, part: fn(&Sizes) -> T) -> Result<T, StoreError> {
         let namespace = self.follow(name);
         let mut stored = namespace.sizes.lock();
         let (mut sizes, keys) = match (stored.take(), namespace.changes.take()) {
@@ -51,13 +61,15 @@ impl UsedBytesCache {
         for key in keys {
             if let Some(old) = sizes.by_key.remove(&key) {
                 sizes.total.remove(&old);
+                sizes.sharing.remove(&key);
             }
             if let Some(new) = measure::stored(meta, &key)? {
                 sizes.total.add(&new);
+                sizes.sharing.extend(new.is_sharing().then(|| (key.clone(), new.clone())));
                 sizes.by_key.insert(key, new);
             }
         }
-        Ok(stored.insert(sizes).total.bytes())
+        Ok(part(stored.insert(sizes)))
     }
 
     /// Also forgets old entries, which frees those of idle namespaces and gives the others a full pass.

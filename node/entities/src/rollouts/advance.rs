@@ -17,7 +17,7 @@ use super::{
     or_default_if_deleted,
 };
 use crate::{
-    DiskUse, Entities, EntityError, Source,
+    DiskUse, Entities, EntityError, Source, uploads,
     versions::{Versions, archived},
 };
 
@@ -75,7 +75,10 @@ impl Entities {
         stored.state = next;
         let rollout = stored.clone();
         let txn = match rollout.state.effect() {
-            Effect::Promote => plan_promotion(versions, &rollout),
+            Effect::Promote => {
+                let promoted = versions.current.clone();
+                uploads::versions::with_promotion(self, &promoted, plan_promotion(versions, &rollout))?
+            }
             Effect::Undo => self.plan_undo(versions, rollout.state.clone())?,
             Effect::RunRelease { .. } | Effect::StopRelease { .. } | Effect::StartAndProbe => versions.into_txn(),
         };

@@ -10,6 +10,7 @@ use protocol::{
         Action,
         history::{VersionId, archive_keys},
     },
+    large_file::chunks_of,
 };
 use serde_json::{Map, Value};
 
@@ -41,7 +42,7 @@ pub(super) fn inherit(restored: &mut Action, current: &Action) {
     }
 }
 
-/// The earlier versions of a namespace's functions that yield to its quota.
+/// The earlier versions of a namespace's actions that yield to its quota.
 #[derive(Default)]
 pub(crate) struct ExpendableVersions {
     functions: Vec<Versions>,
@@ -50,17 +51,28 @@ pub(crate) struct ExpendableVersions {
 }
 
 impl ExpendableVersions {
-    /// Leaves out the entity that is being `written`, whose own transaction edits its history. Blocks on the store.
-    pub fn read(entities: &Entities, written: &FullyQualifiedName) -> Result<Self, EntityError> {
+    /// Leaves out the entity that is being `written`, whose own transaction edits its history. An upload writes none.
+    /// Blocks on the store.
+    pub fn read(
+        entities: &Entities,
+        namespace: &EntityName,
+        written: Option<&FullyQualifiedName>,
+    ) -> Result<Self, EntityError> {
         let mut expendable = Self::default();
-        for name in actions_with_history(entities, &written.path.namespace)?.iter().filter(|name| *name != written) {
+        for name in actions_with_history(entities, namespace)?.iter().filter(|name| Some(*name) != written) {
             let function = match entities.with_versions(name, Ok) {
                 // The action has been deleted meanwhile.
                 Err(EntityError::Refused(..)) => continue,
                 read => read?,
             };
             let action = &function.current;
-            if is_app(action) || !is_marked(action) || entities.requested_versions(action).is_some() {
+            let yields = if is_app(action) {
+                // An upload precedes the update that would trim its app's history, and names no app.
+                written.is_none() && !chunks_of(action).is_empty() && function.edit.check_no_rollout().is_ok()
+            } else {
+                is_marked(action)
+            };
+            if !yields || entities.requested_versions(action).is_some() {
                 continue;
             }
             let (history, index) = (&function.edit.history, expendable.functions.len());

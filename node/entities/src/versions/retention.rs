@@ -55,6 +55,7 @@ impl Entities {
             tally.add(&earlier);
             footprints.insert(id.revision, earlier);
         }
+        quotas::shared_with(self, &new.fqn())?.iter().for_each(|shared| tally.add(shared));
         let allowed = tally.bytes().saturating_add(free);
         tally.add(&footprint(new));
         if !edit.history.versions.contains(&replaced) {

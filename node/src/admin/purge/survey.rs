@@ -36,12 +36,13 @@ pub(super) const COLLECTIONS: [(Collection, &str); 4] = [
 ];
 
 /// Tables whose keys begin with `{namespace}/`, and whose documents nothing else refers to.
-pub(super) const PLAIN_TABLES: [(Table, &str); 6] = [
+pub(super) const PLAIN_TABLES: [(Table, &str); 7] = [
     (Table::NOTIFICATION_TARGETS, "notification_targets"),
     (Table::ROLE_KEYS, "role_keys"),
     (Table::KEY_USES, "key_use_records"),
     (Table::SECRETS, "secrets"),
     (Table::APP_ROLLOUTS, "rollout_logs"),
+    (Table::UPLOADS, "unused_uploads"),
     (Table::AUDIT, "audit_records"),
 ];
 
@@ -157,6 +158,9 @@ impl Survey {
         if groups.require(Feature::Cancellation).is_ok() {
             let unfinished = activations.unfinished(all_active(&namespace)).await?;
             self.removable("unfinished_activations", unfinished.len() as u64);
+        }
+        if groups.has_level(FeatureLevel::INCARNATIONS) {
+            self.removable("maps", groups.map_usage(&namespace).await?.maps.into());
         }
         self.removable("dead_letters", invoker.dead_letters().size(&namespace).await?.count);
 
