@@ -16,6 +16,7 @@ mod app_schedules;
 #[cfg_attr(test, deprecated = "use the complete private type")]
 mod compat;
 pub mod config;
+mod hold_release;
 mod incidents;
 pub mod metrics;
 pub mod node;

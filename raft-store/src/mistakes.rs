@@ -69,6 +69,8 @@ pub enum Regression {
     DropsArgumentsEqualToDefaults,
     /// A task runs in whichever app has the name of its own.
     IgnoresIncarnations,
+    /// A map loses its version when an update replaces it.
+    IgnoresHolds,
 }
 
 /// Whether `mistake` is injected into this process.

@@ -12,6 +12,7 @@ use protocol::{
     cluster::{ClusterSettings, NodeTable, ShardMap},
     codec,
     command::{MetaKey, ShardOp},
+    document::Table,
     peer::token::Rotation,
 };
 
@@ -78,9 +79,14 @@ impl Restoring {
         machine.rewrite(|state| match group {
             GroupId::Meta => {
                 self.meta_index = Revision(index);
+                forget_uploads(state)?;
                 self.begin_anew(state)
             }
-            GroupId::Shard(_) => self.take_back(state),
+            GroupId::Shard(_) => {
+                let mut batch = activations::Batch::default();
+                activations::maps::end_held_after(state, self.taken_ms, self.meta_index, &mut batch)?;
+                self.take_back(state)
+            }
         })
     }
 
@@ -135,6 +141,19 @@ impl Restoring {
         state.delete_range(vec![FeedRemovals::NUMBER], vec![FeedRemovals::NUMBER + 1]);
         Ok(())
     }
+}
+
+/// A backup lacks the chunks of unused uploads.
+fn forget_uploads(state: &mut impl State) -> Result<(), StoreError> {
+    let mut keys = Vec::new();
+    scan_prefix(state, &Values::key(&MetaKey::Document(Table::UPLOADS, String::new())), &mut |key, _| {
+        keys.push(apply::key::<Values>(key)?);
+        Ok(ControlFlow::Continue(()))
+    })?;
+    for key in &keys {
+        apply::delete::<Values>(state, key);
+    }
+    Ok(())
 }
 
 impl StateMachine {

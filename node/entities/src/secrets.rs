@@ -12,7 +12,7 @@ use protocol::{
     EntityName, ErrorCode, FullyQualifiedName, Revision, codec,
     command::MetaTxn,
     document::{Document, Table},
-    entity::Collection,
+    entity::{Action, Collection},
     level::FeatureLevel,
 };
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ pub use self::{
     proposed::ProposedVariables,
     sensitive::{sensitive_arguments, sensitive_values},
 };
-use crate::{DiskUse, Entities, EntityError, Source, resolve::locate, versions::read_live};
+use crate::{DiskUse, Entities, EntityError, Source, holds, resolve::locate, versions::read_live};
 
 const MAX_NAME: usize = 128;
 pub const MAX_VALUE_BYTES: usize = 16 << 10;
@@ -162,13 +162,14 @@ impl Entities {
         .await
     }
 
-    /// The first few actions whose current or stable version names `secret`, and feeds and bindings that do.
+    /// The first few actions whose current or stable version names `secret`, and maps, feeds and bindings that do.
     fn users_of(&self, namespace: &EntityName, secret: &SecretName) -> Result<Vec<String>, EntityError> {
         let (meta, mut actions, mut users) = (&self.0.meta, Vec::new(), Vec::new());
         meta.visit_names(namespace, Collection::Actions, None, &mut |name| {
             actions.push(name);
             ControlFlow::Continue(())
         })?;
+        let uses_secret = |version: &Action| binding::named_by(version).is_ok_and(|names| names.contains(secret));
         for name in actions {
             let action = match locate(meta, namespace, &name).and_then(|location| read_live(meta, &location)) {
                 // It was deleted meanwhile.
@@ -176,11 +177,16 @@ impl Entities {
                 action => action?,
             };
             let mut versions = [Some(&action), action.stable_version().map(|stable| &**stable)].into_iter().flatten();
-            if versions.any(|version| binding::named_by(&version.action).is_ok_and(|names| names.contains(secret))) {
+            if versions.any(|version| uses_secret(&version.action)) {
                 users.push(action.recorded.filter_name.to_string());
             }
             if users.len() == MAX_NAMED_USERS {
                 break;
+            }
+        }
+        for hold in holds::list(meta, &format!("{namespace}/"))? {
+            if holds::read(meta, &hold)?.is_some_and(|(version, _)| uses_secret(&version)) {
+                users.push(format!("the map {}", hold.map));
             }
         }
         let feeds = whisp_feeds::users_of_secret(&self.0.groups, self.secrets_key()?, namespace, &secret.0);

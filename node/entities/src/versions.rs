@@ -41,7 +41,7 @@ pub use self::{
 };
 pub(super) use self::{
     canary::{stable_version, visit_stable_versions},
-    index::{HistoryEdit, archived},
+    index::{HistoryEdit, archived, read_copy},
     lookup::{PinnedCache, Role, read_live},
     retention::kept_by_annotation,
 };

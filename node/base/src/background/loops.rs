@@ -36,6 +36,7 @@ loops! {
     LOW_DISK_RELEASE: Node "low-disk-release";
     RECORD_OUTBOX: Node "record-outbox";
     RETENTION: Node "retention";
+    VERSION_HOLDS: MetaLeader "version-holds";
     ORDERING_GAUGES: Node "ordering-gauges";
     USAGE: Node "usage";
     THROTTLE: Node "throttle";
@@ -78,6 +79,7 @@ loops! {
     NOTIFICATIONS: Node "notifications";
     CATALOG: Node "catalog";
     STATE_EXPIRY: Node "state-expiry";
+    MAPS: Node "maps";
     KEY_USES: Node "key-uses";
     GATEWAY_USAGE: Node "gateway-usage";
     BACKUPS: Node "backups";

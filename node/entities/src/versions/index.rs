@@ -1,5 +1,7 @@
 //! Reads an action's history, and turns changes to it into the conditions and ops of a transaction.
 
+use std::fmt::Display;
+
 use bytes::Bytes;
 use protocol::{
     FullyQualifiedName, Revision, codec,
@@ -163,8 +165,17 @@ pub(crate) fn archived(
     name: &FullyQualifiedName,
     id: VersionId,
 ) -> Result<(Action, Option<Bytes>), EntityError> {
-    let corrupted = |what: &str| EntityError::Corrupted(format!("version {} of {name}: {what}", id.version));
-    let [action_key, code_key] = archive_keys(name, id.revision);
+    read_copy(source, name, id.version, archive_keys(name, id.revision))
+}
+
+/// The entity and the inline code under a pair of the archive's keys. Errors name it as `version`.
+pub(crate) fn read_copy(
+    source: &impl Source,
+    name: &FullyQualifiedName,
+    version: impl Display,
+    [action_key, code_key]: [MetaKey; 2],
+) -> Result<(Action, Option<Bytes>), EntityError> {
+    let corrupted = |what: &str| EntityError::Corrupted(format!("version {version} of {name}: {what}"));
     let stored = source.stored(&action_key)?.ok_or_else(|| corrupted("missing"))?;
     let Entity::Action(action) = decode(name, &stored.value)? else { return Err(corrupted("not an action")) };
     let Some(expected) = action.exec.code().filter(|code| code.inline).map(|code| code.sha256) else {

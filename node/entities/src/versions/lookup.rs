@@ -4,7 +4,7 @@
 //!
 //! | The work's revision | What runs |
 //! | --- | --- |
-//! | Is [pinned](protocol::Revision::pinned) | That version, or nothing if it has been deleted |
+//! | Is [pinned](protocol::Revision::pinned) | That version, or nothing if it has been deleted and no map holds it |
 //! | Is that of the current version | The current version, unless it is a candidate with weight 0 |
 //! | Any other, during a canary | The stable version |
 //! | Any other | The current version, as in OpenWhisk |
@@ -29,6 +29,7 @@ use super::{
 use crate::{
     Entities, EntityError, Source,
     cache::ReadCache,
+    holds,
     resolve::{Location, locate, stored_action},
     resolved::ResolvedAction,
     rollouts::{RolloutLog, is_app},
@@ -172,9 +173,32 @@ impl Entities {
     /// The version that `work` runs now; `None` if it or the action was deleted, or the caller has lost access.
     #[doc(hidden)]
     pub async fn action_for(&self, work: &AcceptedWork) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
-        let pin = work.revision.is_pinned().then(|| Selector::Revision(work.revision.unpinned()));
-        let action = self.action_at(&work.namespace, &work.action, work.binding.as_ref(), pin).await?;
+        let (caller, binding) = (&work.namespace, work.binding.as_ref());
+        if work.revision.is_pinned() {
+            return Box::pin(self.pinned_action(caller, &work.action, binding, work.revision.unpinned())).await;
+        }
+        let action = self.action_at(caller, &work.action, binding, None).await?;
         Ok(action.map(|action| action.or_stable(|action| action.revision == work.revision)))
+    }
+
+    /// Exactly `revision` of the action `provider`. Another namespace gets it only while it is in service.
+    pub(crate) async fn pinned_action(
+        &self,
+        caller: &EntityName,
+        provider: &FullyQualifiedName,
+        binding: Option<&FullyQualifiedName>,
+        revision: Revision,
+    ) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
+        if binding.into_iter().chain([provider]).all(|name| name.path.namespace == *caller) {
+            return self.action_at(caller, provider, binding, Some(Selector::Revision(revision))).await;
+        }
+        let Some(newest) = self.action_at(caller, provider, binding, None).await? else { return Ok(None) };
+        let action = newest.or_stable(|newest| newest.revision == revision);
+        if action.revision != revision {
+            return Ok(None);
+        }
+        // The pin must reach a peer that runs the work.
+        Ok(Some(Arc::new(ResolvedAction { revision: revision.pinned(), ..Arc::unwrap_or_clone(action) })))
     }
 
     /// The conductor `name` for the next step of the composition with this `record`. A conductor's state suits only
@@ -258,6 +282,11 @@ fn read_log(source: &impl Source, app: &FullyQualifiedName) -> Result<RolloutLog
 
 fn read_pinned(entities: &Entities, location: &Location, selector: Selector) -> Result<ResolvedAction, EntityError> {
     let source = &entities.0.meta;
+    if let Selector::Revision(revision) = selector
+        && let Some((action, code)) = holds::find(source, &location.home, revision)?
+    {
+        return Ok(location.resolved(action, revision.pinned(), code, Role::Pinned));
+    }
     consistently(source, &location.home, |edit| {
         let (revision, action, code) = stored_action(source, &location.home)?;
         let current = VersionId { revision, version: action.version };

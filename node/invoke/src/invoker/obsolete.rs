@@ -1,13 +1,14 @@
-//! Finds the idle containers that no ordinary call will use again. They hold old code, secrets and tokens.
+//! Finds the idle containers that no ordinary call and no map will use again. They hold old code, secrets and tokens.
 
 use std::time::Duration;
 
-use protocol::{FullyQualifiedName, command::AcceptedWork};
+use protocol::{FullyQualifiedName, command::AcceptedWork, hold::HoldKey};
 use whisp_base::{
     background::{Controller, PassError, loops::OBSOLETE_CONTAINERS},
     task::boxed,
 };
 use whisp_containers::PoolKey;
+use whisp_entities::{holds::VersionHolds, versions::Selector};
 
 use super::Invoker;
 use crate::job::pool_key;
@@ -28,7 +29,7 @@ impl Controller for ObsoleteContainers {
 
     const MAX_IN_FLIGHT: usize = 4;
 
-    /// Also covers changed secrets, and containers that were busy during an update.
+    /// Also covers changed secrets, ended maps, and containers that were busy during an update.
     async fn full_pass(&self) -> Result<Vec<FullyQualifiedName>, PassError> {
         let pools = &self.invoker.0.context.pools;
         for key in pools.unused_for(self.full_pass_interval()) {
@@ -68,10 +69,15 @@ impl ObsoleteContainers {
     /// False for the containers of a binding with its own init parameters, because `key` does not name the binding.
     async fn is_current(&self, key: &PoolKey) -> bool {
         let context = &self.invoker.0.context;
-        let Ok(Some(action)) = context.entities.action(&key.action, None).await else { return false };
+        let holds = VersionHolds::new(context.entities.clone());
+        let is_held = holds.list(HoldKey::prefix(&key.action, key.revision)).await.is_ok_and(|all| !all.is_empty());
+        let pin = is_held.then_some(Selector::Revision(key.revision));
+        let owner = &key.action.path.namespace;
+        let Ok(action) = context.entities.resolve_version(owner, &key.action, pin).await else { return false };
         let Some(work) = self.invoker.warm_up_work(&action) else { return false };
         // The revision selects a side of a canary, and the namespace must still exist and have access.
-        let work = AcceptedWork { revision: key.revision, namespace: key.namespace.clone(), ..work };
+        let revision = if is_held { key.revision.pinned() } else { key.revision };
+        let work = AcceptedWork { revision, namespace: key.namespace.clone(), ..work };
         context.keys.owner(&key.namespace).is_ok_and(|owner| owner.is_some())
             && context
                 .entities

@@ -8,8 +8,9 @@ use protocol::{
     document::{Document, Table},
     entity::{
         Collection,
-        history::{ARCHIVE_TABLES, History, archive_keys, archive_prefix},
+        history::{History, archive_keys, archive_prefix},
     },
+    hold::HOLD_TABLES,
     names::FullyQualifiedName,
 };
 
@@ -145,24 +146,20 @@ fn delete(state: &mut impl State, key: &MetaKey, changes: &mut Vec<MetaChange>) 
     Ok(())
 }
 
-/// No history exists below feature level 2, so replicas that lack this step reach the same state.
+/// Also deletes holds. Neither exists below its feature level, so replicas that lack this step reach the same state.
 fn delete_history(
     state: &mut impl State,
     name: &FullyQualifiedName,
     changes: &mut Vec<MetaChange>,
 ) -> Result<(), StoreError> {
-    let index = History::meta_key(&name.to_string());
-    if apply::get::<Values>(state, &index)?.is_none() {
-        return Ok(());
-    }
-    delete(state, &index, changes)?;
-    let prefixes = ARCHIVE_TABLES.map(|table| Values::key(&MetaKey::Document(table, archive_prefix(name))));
+    delete(state, &History::meta_key(&name.to_string()), changes)?;
+    let prefixes = HOLD_TABLES.map(|table| Values::key(&MetaKey::Document(table, archive_prefix(name))));
     delete_prefixes(state, prefixes, changes)
 }
 
 fn delete_prefixes(
     state: &mut impl State,
-    prefixes: [Vec<u8>; 2],
+    prefixes: impl IntoIterator<Item = Vec<u8>>,
     changes: &mut Vec<MetaChange>,
 ) -> Result<(), StoreError> {
     let mut keys = Vec::new();
