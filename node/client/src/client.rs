@@ -2,6 +2,7 @@
 
 pub(crate) mod hosts;
 mod invocation;
+pub(crate) mod large_code;
 mod reply;
 mod route;
 pub(crate) mod transport;
@@ -198,6 +199,7 @@ impl Client {
     /// Like [`Self::put`], but returns when the response begins, whatever its status.
     pub(crate) fn start_put(&self, route: &Route, body: &impl Serialize) -> Result<OpenResponse, Error> {
         let json = to_json(body)?;
+        large_code::LargeCode(self).upload_for(&json)?;
         let mut progress = None;
         if json.len() >= LARGE_UPLOAD {
             // A host that rejects the key closes the connection in mid-upload, which would hide the reason.

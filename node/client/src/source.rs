@@ -8,11 +8,15 @@ mod git_index;
 pub mod native;
 mod script;
 
-use std::path::{Path, PathBuf};
+use std::{
+    fs::File,
+    path::{Path, PathBuf},
+};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 
 pub use self::archive::{Archive, IGNORE_FILE, IgnoreRule, is_executable};
+pub(crate) use self::archive::{read_chunks, temporary_file};
 use crate::{Error, text};
 
 /// The limit of `exec.code`. Base64 makes an archive a third larger, so archives can have 36 MB.
@@ -79,6 +83,11 @@ pub fn load(path: &Path) -> Result<Code, Error> {
         archive.add(path, "")?;
         return archive.finish();
     }
+    if path.metadata().is_ok_and(|metadata| metadata.len() > MAX_ARCHIVE_BYTES)
+        && let Some(code) = load_large(path)?
+    {
+        return Ok(code);
+    }
     let bytes = text::read_bytes(path, MAX_CODE_BYTES)?;
     let (kind, name) = (kind_of(path), path.display());
     if bytes.starts_with(native::ELF) {
@@ -91,7 +100,9 @@ pub fn load(path: &Path) -> Result<Code, Error> {
         || matches!(bytes.as_slice(), [b'P', b'K', 3, 4, ..] | [0x1f, 0x8b, ..]);
     if is_archive && bytes.len() as u64 > MAX_ARCHIVE_BYTES {
         let limit = MAX_ARCHIVE_BYTES >> 20;
-        return Err(Error::Usage(format!("File '{name}' exceeds the limit of {limit} MB for an archive")));
+        return Err(Error::Usage(format!(
+            "File '{name}' exceeds the limit of {limit} MB for an archive that is not a zip; name its folder instead"
+        )));
     }
     if is_archive {
         return Ok(Code::archive(&bytes, kind));
@@ -103,6 +114,21 @@ pub fn load(path: &Path) -> Result<Code, Error> {
         text = text.replace("\r\n", "\n");
     }
     Ok(Code { text, binary: false, kind, outside: Vec::new() })
+}
+
+/// `None` unless the file is a Linux executable or a zip.
+fn load_large(path: &Path) -> Result<Option<Code>, Error> {
+    let head = File::open(path).and_then(|mut file| native::head(&mut file));
+    let head = head.map_err(|error| Error::unreadable(path, &error))?;
+    if head.starts_with(native::ELF) {
+        let mut archive = Archive::default();
+        archive.add(path, "exec")?;
+        archive.finish().map(Some)
+    } else if head.starts_with(b"PK") {
+        Ok(Some(Code::archive(&Archive::of_zip(path)?.divided()?, kind_of(path))))
+    } else {
+        Ok(None)
+    }
 }
 
 /// Whether `path` is a folder or a zip file.

@@ -209,7 +209,7 @@ impl Host {
     }
 
     pub fn get(&self, route: &Route) -> Result<Lookup, Error> {
-        let error = match self.client.get_as(route) {
+        let error = match whisp_client::LargeCode(&self.client).get(route).and_then(|reply| reply.json()) {
             Ok(stored) => return Ok(Lookup::Found(stored)),
             Err(error) => error,
         };

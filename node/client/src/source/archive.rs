@@ -1,7 +1,9 @@
 //! Deterministic zips: the same names, contents and executable bits give the same bytes on every system.
 
+mod large;
 #[cfg(test)]
 mod tests;
+mod zipped;
 
 use std::{
     collections::BTreeMap,
@@ -17,6 +19,8 @@ use ignore::{
 use whisp_plan::paths::{self, IGNORES_CASE};
 use zip::{System, ZipWriter, write::SimpleFileOptions};
 
+pub(crate) use self::large::read_chunks;
+use self::zipped::ZippedFile;
 use super::{
     Code, ENTRY_POINTS, MAX_ARCHIVE_BYTES,
     git_index::{self, GitMode, GitModes},
@@ -31,9 +35,10 @@ const IGNORED: [&str; 10] =
     [IGNORE_FILE, ".git", ".hg", ".svn", ".DS_Store", "Thumbs.db", "__pycache__", ".wskprops", ".env", ".env.*"];
 const MAX_IGNORE_BYTES: u64 = 1 << 20;
 const MAX_LINK_BYTES: u64 = 4096;
-// These three are the limits of a node's unpacker.
+// These two are the limits of a node's unpacker.
 const MAX_ENTRIES: usize = 100_000;
 const MAX_DEPTH: usize = 100;
+/// Of code that is sent in one request. Hosts without large files unpack no more.
 const MAX_UNPACKED_BYTES: u64 = 1 << 30;
 
 /// The files of a zip. Their contents are read by [`Self::finish`].
@@ -47,6 +52,7 @@ pub struct Archive {
 #[derive(Debug, Clone)]
 enum Entry {
     File(SourceFile),
+    Zipped(ZippedFile),
     Text(String),
     Directory,
     /// A symbolic link with a relative target.
@@ -64,6 +70,15 @@ struct SourceFile {
 impl Entry {
     fn file(path: PathBuf, mode: Option<GitMode>) -> Self {
         Self::File(SourceFile { path, is_executable_in_git: mode == Some(GitMode::Executable), is_verbatim: false })
+    }
+
+    fn size(&self) -> Result<u64, Error> {
+        Ok(match self {
+            Self::File(file) => file.path.metadata().map_err(|error| Error::unreadable(&file.path, &error))?.len(),
+            Self::Zipped(file) => file.size,
+            Self::Text(text) | Self::Link(text) => text.len() as u64,
+            Self::Directory => 0,
+        })
     }
 
     /// Both paths are relative to the top of the folder.
@@ -147,7 +162,7 @@ impl Archive {
     pub fn retain(&mut self, mut keep: impl FnMut(&str, Option<&Path>) -> bool) {
         self.entries.retain(|name, entry| match entry {
             Entry::File(file) => keep(name, Some(&file.path)),
-            Entry::Directory | Entry::Link(_) | Entry::Text(_) => keep(name, None),
+            Entry::Directory | Entry::Link(_) | Entry::Text(_) | Entry::Zipped(_) => keep(name, None),
         });
     }
 
@@ -169,28 +184,49 @@ impl Archive {
 
     /// Reads and compresses the files. Scripts become executable, and get LF line endings if they were saved on Windows.
     ///
+    /// If the zip would exceed 36 MB, it only lists the large files, which [`crate::Client::put`] then uploads.
+    ///
     /// # Errors
     /// If there is no file, one is unreadable, or the archive is too large for an action.
     pub fn finish(self) -> Result<Code, Error> {
         if !self.entries.values().any(|entry| matches!(entry, Entry::File(_))) {
             return Err(Error::Usage(format!("The folder has no files; check the path and its {IGNORE_FILE}")));
         }
-        let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
-        let mut unpacked = 0;
-        for (name, entry) in &self.entries {
-            match entry {
-                Entry::Directory => zip.add_directory(name.as_str(), options(0o755)).map_err(zip_failed)?,
-                Entry::Link(target) => zip.add_symlink(name, target, options(0o777)).map_err(zip_failed)?,
-                Entry::File(file) => add_file(&mut zip, name, file, &mut unpacked)?,
-                Entry::Text(text) => {
-                    zip.start_file(name, options(0o644)).map_err(zip_failed)?;
-                    zip.write_all(text.as_bytes()).map_err(zip_failed)?;
-                }
-            }
-        }
+        let zip = self.undivided()?.map_or_else(|| self.divided(), Ok)?;
         let kind = ENTRY_POINTS.iter().find(|(file, _)| self.entries.contains_key(*file)).map(|(_, kind)| *kind);
         let outside = self.outside.iter().map(|path| platform::simplified(path).to_owned()).collect();
-        Ok(Code { outside, ..close(zip, kind)? })
+        Ok(Code { outside, ..Code::archive(&zip, kind) })
+    }
+
+    /// The zip of all files, if it fits into one request.
+    #[doc(hidden)]
+    pub fn undivided(&self) -> Result<Option<Vec<u8>>, Error> {
+        let size = self.entries.values().try_fold(0, |sum, entry| entry.size().map(|size| size.saturating_add(sum)))?;
+        if size > MAX_UNPACKED_BYTES {
+            Ok(None)
+        } else if size > MAX_ARCHIVE_BYTES {
+            // It probably does not fit, and finding that out must not fill the memory.
+            self.zip_in(temporary_file()?, |file| file.metadata().map_or(0, |metadata| metadata.len()))
+        } else {
+            self.zip_in(Cursor::new(Vec::new()), |cursor| cursor.get_ref().len() as u64)
+        }
+    }
+
+    pub(super) fn divided(&self) -> Result<Vec<u8>, Error> {
+        large::divided(&self.entries)
+    }
+
+    fn zip_in<W: Read + Write + Seek>(&self, buffer: W, size: fn(&W) -> u64) -> Result<Option<Vec<u8>>, Error> {
+        let fits = |buffer: &W| size(buffer) <= MAX_ARCHIVE_BYTES;
+        let mut zip = ZipWriter::new(buffer);
+        write_entries(&mut zip, &self.entries, &fits)?;
+        let mut buffer = zip.finish().map_err(zip_failed)?;
+        if !fits(&buffer) {
+            return Ok(None);
+        }
+        let mut bytes = Vec::new();
+        buffer.rewind().and_then(|()| buffer.read_to_end(&mut bytes)).map_err(zip_failed)?;
+        Ok(Some(bytes))
     }
 
     /// `relative` is the directory's path below the folder, with a trailing slash unless it is empty.
@@ -288,17 +324,41 @@ pub(super) fn executable(program: &[u8]) -> Result<Code, Error> {
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
     zip.start_file("exec", options(0o755)).map_err(zip_failed)?;
     zip.write_all(program).map_err(zip_failed)?;
-    close(zip, None)
+    Ok(Code::archive(zip.finish().map_err(zip_failed)?.get_ref(), None))
 }
 
-type Zip = ZipWriter<Cursor<Vec<u8>>>;
+/// Stops once the output no longer `fits`.
+fn write_entries<'a, W: Write + Seek>(
+    zip: &mut ZipWriter<W>,
+    entries: impl IntoIterator<Item = (&'a String, &'a Entry)>,
+    fits: &dyn Fn(&W) -> bool,
+) -> Result<(), Error> {
+    for (name, entry) in entries {
+        match entry {
+            _ if !zip.get_ref().is_none_or(fits) => break,
+            Entry::Directory => zip.add_directory(name.as_str(), options(0o755)).map_err(zip_failed)?,
+            Entry::Link(target) => zip.add_symlink(name, target, options(0o777)).map_err(zip_failed)?,
+            Entry::File(file) => add_file(zip, name, file, fits)?,
+            Entry::Zipped(file) => file.copy_to(zip, name)?,
+            Entry::Text(text) => {
+                zip.start_file(name, options(0o644)).map_err(zip_failed)?;
+                zip.write_all(text.as_bytes()).map_err(zip_failed)?;
+            }
+        }
+    }
+    Ok(())
+}
 
-fn add_file(zip: &mut Zip, name: &str, source: &SourceFile, unpacked: &mut u64) -> Result<(), Error> {
+fn add_file<W: Write + Seek>(
+    zip: &mut ZipWriter<W>,
+    name: &str,
+    source: &SourceFile,
+    fits: &dyn Fn(&W) -> bool,
+) -> Result<(), Error> {
     let unreadable = |error: io::Error| Error::unreadable(&source.path, &error);
     let mut file = File::open(&source.path).map_err(unreadable)?;
     let metadata = file.metadata().map_err(unreadable)?;
-    let mut head = Vec::new();
-    (&file).take(native::HEAD_BYTES).read_to_end(&mut head).map_err(unreadable)?;
+    let head = native::head(&mut file).map_err(unreadable)?;
 
     let is_executable =
         source.is_executable_in_git || platform::has_executable_bit(&metadata) || is_program(name, &head);
@@ -306,39 +366,34 @@ fn add_file(zip: &mut Zip, name: &str, source: &SourceFile, unpacked: &mut u64) 
     if script::is_script(name, &head) && !source.is_verbatim && metadata.len() <= script::MAX_BYTES {
         let saved = text::read_bytes(&source.path, script::MAX_BYTES)?;
         let converted = script::for_linux(&saved).unwrap_or(saved);
-        return copy(zip, &mut converted.as_slice(), &source.path, unpacked);
+        return copy(zip, &mut converted.as_slice(), &source.path, fits);
     }
     file.rewind().map_err(unreadable)?;
-    copy(zip, &mut file, &source.path, unpacked)
+    copy(zip, &mut file, &source.path, fits)
 }
 
-fn copy(zip: &mut Zip, contents: &mut dyn Read, path: &Path, unpacked: &mut u64) -> Result<(), Error> {
-    let unreadable = |error: io::Error| Error::unreadable(path, &error);
-    // Copies a megabyte at a time, so that an oversized file is refused before it fills the memory.
-    loop {
-        let copied = io::copy(&mut Read::take(&mut *contents, 1 << 20), zip).map_err(unreadable)?;
-        if copied == 0 {
-            return Ok(());
+fn copy<W: Write + Seek>(
+    zip: &mut ZipWriter<W>,
+    contents: &mut dyn Read,
+    path: &Path,
+    fits: &dyn Fn(&W) -> bool,
+) -> Result<(), Error> {
+    let failed = |error: io::Error| match error.kind() {
+        io::ErrorKind::StorageFull => zip_failed(format!("{} is full", std::env::temp_dir().display())),
+        _ => Error::unreadable(path, &error),
+    };
+    while zip.get_ref().is_none_or(fits) {
+        if io::copy(&mut Read::take(&mut *contents, 1 << 20), zip).map_err(failed)? == 0 {
+            break;
         }
-        *unpacked += copied;
-        if *unpacked > MAX_UNPACKED_BYTES {
-            return Err(too_large(&format!("{} MB unpacked", MAX_UNPACKED_BYTES >> 20)));
-        }
-        check_size(zip.get_ref().map_or(0, |cursor| cursor.get_ref().len()))?;
-    }
-}
-
-fn close(zip: Zip, kind: Option<&'static str>) -> Result<Code, Error> {
-    let bytes = zip.finish().map_err(zip_failed)?.into_inner();
-    check_size(bytes.len())?;
-    Ok(Code::archive(&bytes, kind))
-}
-
-fn check_size(bytes: usize) -> Result<(), Error> {
-    if bytes as u64 > MAX_ARCHIVE_BYTES {
-        return Err(too_large(&format!("{} MB zipped", MAX_ARCHIVE_BYTES >> 20)));
     }
     Ok(())
+}
+
+pub(crate) fn temporary_file() -> Result<File, Error> {
+    tempfile::tempfile().map_err(|error| {
+        Error::Failed(format!("Unable to create a temporary file in {}: {error}", std::env::temp_dir().display()))
+    })
 }
 
 /// `DEFAULT` compresses with Deflate and dates every entry 1980-01-01. Unpackers ignore the mode of an entry from Windows.

@@ -1,6 +1,6 @@
 //! Recognizes machine code that was built for the user's computer instead of a node.
 
-use std::io::{Cursor, Read};
+use std::io::{self, Cursor, Read};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use whisp_plan::paths::{file_name, has_extension};
@@ -11,6 +11,12 @@ use super::{Code, IGNORE_FILE};
 pub(super) const ELF: &[u8] = b"\x7fELF";
 /// How much of a file tells what it is.
 pub const HEAD_BYTES: u64 = 32;
+
+pub(super) fn head(content: &mut dyn Read) -> io::Result<Vec<u8>> {
+    let mut head = Vec::new();
+    content.take(HEAD_BYTES).read_to_end(&mut head)?;
+    Ok(head)
+}
 
 /// The operating system of a Mach-O or PE file that starts with `head`.
 pub fn foreign_system(head: &[u8]) -> Option<&'static str> {

@@ -11,7 +11,10 @@ use std::{
 use zip::ZipArchive;
 
 use super::{MAX_ENTRIES, spelling::Spellings};
-use crate::paths::{IGNORES_CASE, resolve};
+use crate::{
+    large_code::{BULK_FILE, FileList, LIST_ENTRY},
+    paths::{IGNORES_CASE, resolve},
+};
 
 pub(super) enum Storage {
     Folder {
@@ -39,6 +42,7 @@ pub(super) enum EntryKind {
 
 impl Storage {
     pub fn zip(bytes: Arc<[u8]>) -> io::Result<Self> {
+        let list = FileList::read(&bytes)?.unwrap_or_default();
         let archive = ZipArchive::new(Cursor::new(bytes))?;
         if archive.len() > MAX_ENTRIES {
             return Err(io::Error::other(format!("it has more than {MAX_ENTRIES} entries")));
@@ -48,7 +52,12 @@ impl Storage {
             let path = resolve(".", &name).filter(|path| path != "." && !name.ends_with('/'))?;
             Some((path, Content::Zipped(archive.clone(), index)))
         });
-        Ok(Self::Listed(files.collect()))
+        let large_files = list.files.iter().filter_map(|file| {
+            let head = list.heads.get(&file.path).cloned().unwrap_or_default();
+            Some((resolve(".", &file.path)?, Content::Bytes(head)))
+        });
+        let all = large_files.chain(files);
+        Ok(Self::Listed(all.filter(|(path, _)| ![LIST_ENTRY, BULK_FILE].contains(&path.as_str())).collect()))
     }
 
     pub fn kind(&self, path: &str) -> Option<EntryKind> {

@@ -159,19 +159,33 @@ impl Upload {
         self.archive.add_text(name, text).map_err(|error| error.to_string())
     }
 
-    /// The zip in base64. If it is too large, it lacks the large dot directories, which few builds read.
+    /// The zip in base64. It lacks large dot directories, which few builds read, if only they exceed one request.
     pub fn zip(&mut self) -> Result<String, String> {
-        let error = match self.archive.clone().finish() {
-            Ok(code) => return Ok(code.text),
-            Err(error) => error.to_string(),
+        for (hidden, size) in self.dispensable() {
+            self.remove(|name| is_within(name, &hidden));
+            self.warnings.push(format!(
+                "the app lacks {hidden}, because its {} MB would make the upload exceed 36 MB; if the app needs it, give it \
+                 a name without the dot",
+                size >> 20
+            ));
+        }
+        self.archive.clone().finish().map(|code| code.text).map_err(|error| error.to_string())
+    }
+
+    /// The fewest large dot entries without which the zip fits into one request.
+    fn dispensable(&self) -> Vec<(String, u64)> {
+        let mut hidden = self.large_entries();
+        hidden.retain(|(name, _)| is_hidden(name));
+        let fits_without = |count: &usize| {
+            let mut archive = self.archive.clone();
+            archive.retain(|name, _| !hidden[..*count].iter().any(|(hidden, _)| is_within(name, hidden)));
+            matches!(archive.undivided(), Ok(Some(_)))
         };
-        let large = self.large_entries();
-        let sizes: Vec<String> = large.iter().take(3).map(|(name, size)| format!("{name} {} MB", size >> 20)).collect();
-        let error = if sizes.is_empty() { error } else { format!("{error} (largest: {})", sizes.join(", ")) };
-        let Some((hidden, _)) = large.into_iter().find(|(name, _)| is_hidden(name)) else { return Err(error) };
-        self.remove(|name| is_within(name, &hidden));
-        self.warnings.push(format!("the app lacks {hidden}, because the upload failed with it: {error}"));
-        self.zip().map_err(|_| error)
+        if !hidden.is_empty() {
+            let count = (0..=hidden.len()).find(fits_without);
+            hidden.truncate(count.unwrap_or(0));
+        }
+        hidden
     }
 
     fn remove(&mut self, matches: impl Fn(&str) -> bool) {

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use whisp_client::platform;
+use whisp_client::{Client, LargeCode, platform};
 
 use crate::{Error, problem::one_line};
 
@@ -49,12 +49,23 @@ impl Folder {
     }
 
     pub fn write(&mut self, relative: &str, contents: &[u8]) -> Result<(), Error> {
+        let written = self.create_file(relative)?.write_all(contents);
+        written.map_err(|error| Error::io("write", self.root.join(relative), error))
+    }
+
+    /// Writes an action's `code` together with its large files.
+    pub fn write_code(&mut self, relative: &str, code: &[u8], client: &Client) -> Result<(), Error> {
+        let saved = LargeCode(client).save(code, self.create_file(relative)?);
+        Ok(saved.map_err(|error| error.context(relative))?)
+    }
+
+    fn create_file(&mut self, relative: &str) -> Result<fs::File, Error> {
         let path = self.root.join(relative);
         self.create_directory(path.parent().unwrap_or(&path))?;
         let file = platform::private_file().create_new(true).open(&path);
-        let mut file = file.map_err(|error| Error::io("create", &path, error))?;
-        self.created.push(path.clone());
-        file.write_all(contents).map_err(|error| Error::io("write", &path, error))
+        let file = file.map_err(|error| Error::io("create", &path, error))?;
+        self.created.push(path);
+        Ok(file)
     }
 
     /// Removes what was written, so that a failed export cannot be mistaken for a complete one.

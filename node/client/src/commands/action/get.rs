@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    io::{ErrorKind, Write},
+    io::ErrorKind,
     path::{self, PathBuf},
 };
 
@@ -10,7 +10,7 @@ use protocol::annotations::WEB_EXPORT;
 use serde_json::json;
 
 use crate::{
-    Collection, Connection, Error, Method, Name, Reply, Route,
+    Collection, Connection, Error, LargeCode, Name, Reply, Route,
     build::BUILT_ANNOTATION,
     commands::{
         entity::{Entity, Target},
@@ -52,8 +52,7 @@ impl Get {
         let route = target.name.route(Collection::Actions);
         let route = self.version.iter().fold(route, |route, version| route.query("version", version));
         let get = |code: bool| {
-            let reply = target.client.send(Method::GET, &route.clone().query("code", code), None);
-            reply.and_then(Reply::success).map_err(target.unable("get"))
+            LargeCode(&target.client).get(&route.clone().query("code", code)).map_err(target.unable("get"))
         };
         if self.url {
             print_url(&target)
@@ -113,10 +112,10 @@ fn save(target: &Target, action: &Reply, path: Option<PathBuf>) -> Result<(), Er
             _ => format!("Cannot create file '{}': {error}", path.display()),
         })
     };
-    if let Err(error) = File::create_new(&path).map_err(failed)?.write_all(&bytes) {
+    if let Err(error) = LargeCode(&target.client).save(&bytes, File::create_new(&path).map_err(failed)?) {
         // A partial file would pass for the action's code.
         let _ = fs::remove_file(&path);
-        return Err(failed(error));
+        return Err(error);
     }
     let path = path::absolute(&path).map_err(failed)?.display().to_string();
     if target.json {

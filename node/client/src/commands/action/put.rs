@@ -225,9 +225,9 @@ fn sequence(components: &str) -> Result<Exec, Error> {
 /// Takes the code of `original`, and those of its parameters and annotations that no flag sets.
 fn copy(target: &Target, original: &str, definition: &mut Definition, annotations: &mut Values) -> Result<(), Error> {
     let name = Name::parse(original)?;
-    let original: Entity = target
-        .client
-        .get_as(&name.route(Collection::Actions))
+    let original: Entity = crate::LargeCode(&target.client)
+        .get(&name.route(Collection::Actions))
+        .and_then(|reply| reply.json())
         .map_err(|error| error.context(format!("Unable to get action '{}'", name.relative())))?;
     definition.exec = Some(original.exec);
     let mut parameters = original.parameters;

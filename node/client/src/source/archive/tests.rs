@@ -154,11 +154,17 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_folder_over_the_limit_is_refused() {
+    fn only_a_folder_that_exceeds_one_request_is_divided() {
         let folder = folder(&[]);
+        let list = || {
+            let (zip, _) = unpack("", &load(folder.path()).unwrap().text, true).unwrap();
+            whisp_plan::large_code::FileList::read(&zip).unwrap()
+        };
         let mut noise = vec![0; 37 << 20];
+        fs::write(folder.path().join("noise"), &noise).unwrap();
+        assert!(list().is_none());
         StdRng::seed_from_u64(1).fill_bytes(&mut noise);
         fs::write(folder.path().join("noise"), noise).unwrap();
-        assert!(load(folder.path()).unwrap_err().to_string().contains("limit of 36 MB zipped"));
+        assert_eq!(list().unwrap().files[0].content.size, 37 << 20);
     }
 }
