@@ -1,5 +1,6 @@
-//! What the containers of a built version get besides its code: the dependency layer, toolchains and variables.
+//! What the containers of a version get besides its code: large files, the dependency layer, toolchains and variables.
 
+mod files;
 mod merge;
 
 use std::sync::Arc;
@@ -11,7 +12,11 @@ use protocol::{
     toolchain::{PinnedToolchain, Tool},
 };
 
-pub use self::merge::merge_archives;
+pub(crate) use self::files::HAS_LARGE_FILES;
+pub use self::{
+    files::{FileOffer, LARGE_FILES_PREFIX, ReadLargeFile, is_linkable},
+    merge::{CodePart, merge_archives},
+};
 use crate::backend::CreateError;
 
 /// Precedes the action's kind in the [`Need`](crate::Need) of a version that [`has_own_runtime`], so that no prewarmed
@@ -20,7 +25,9 @@ pub const PINNED_PREFIX: &str = "pinned/";
 
 /// Offered to a new container before the code.
 pub struct BuildOffer {
+    /// Empty if the version was not built.
     pub record: Arc<BuildRecord>,
+    pub files: FileOffer,
     /// The action's.
     pub kind: String,
     /// Reads the record's layer. It is not polled if the node has the layer unpacked.
@@ -32,8 +39,10 @@ pub struct BuildOffer {
 pub struct PreparedBuild {
     /// Variables for `/init`, which the action's own replace.
     pub env: Vec<(String, String)>,
-    /// Whether the layer will be mounted with the code. Otherwise `/init` must carry both.
+    /// Whether the layer and the large files will be mounted with the code. Otherwise `/init` must carry everything.
     pub mounts_layer: bool,
+    /// The container's directory with each file that [`is_linkable`], if it has one.
+    pub link_target: Option<String>,
 }
 
 impl BuildOffer {
@@ -41,7 +50,9 @@ impl BuildOffer {
     pub(crate) fn without_mounts(self) -> Result<PreparedBuild, CreateError> {
         let is_in_image = |pin: &PinnedToolchain| is_host_interpreter(pin, &self.kind);
         match self.record.toolchains.iter().find(|pin| pin.at_runtime && !is_in_image(pin)) {
-            None => Ok(PreparedBuild { env: self.record.env.clone().into_iter().collect(), mounts_layer: false }),
+            None => {
+                Ok(PreparedBuild { env: self.record.env.clone().into_iter().collect(), ..PreparedBuild::default() })
+            }
             Some(pin) => Err(CreateError::Developer(format!(
                 "The action was built for {} {}, which this node cannot add to an image. It needs the process backend.",
                 pin.tool.as_str(),
@@ -78,7 +89,8 @@ mod tests {
 
     fn record(tool: Tool, packages: usize) -> BuildRecord {
         let packages = vec![CondaPackage { path: String::new(), sha256: String::new(), size: 0 }; packages];
-        let pin = PinnedToolchain { tool, version: "24.1".to_owned(), at_runtime: true, packages };
+        let pin =
+            PinnedToolchain { tool, version: "24.1".to_owned(), at_runtime: true, packages, programs: Vec::new() };
         BuildRecord { toolchains: vec![pin], ..BuildRecord::default() }
     }
 
@@ -96,6 +108,7 @@ mod tests {
         let offer = |packages| BuildOffer {
             record: Arc::new(record(Tool::NodeJs, packages)),
             kind: "nodejs:20".to_owned(),
+            files: FileOffer { files: Vec::new(), read: Arc::new(|_, _| future::pending().boxed()) },
             read_layer: future::pending().boxed(),
         };
         assert!(!offer(0).without_mounts().unwrap().mounts_layer);

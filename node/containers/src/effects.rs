@@ -280,9 +280,12 @@ impl Pools {
             // OpenWhisk's images refuse a second activation without it.
             env.push((ALLOW_CONCURRENT.to_owned(), "true".to_owned()));
         }
+        if need.kind.starts_with(crate::built::LARGE_FILES_PREFIX) {
+            env.push((crate::built::HAS_LARGE_FILES.to_owned(), "true".to_owned()));
+        }
         ContainerSpec {
             name: need.container_name(self.inner.config.node.0, id.0),
-            kind: need.kind.clone(),
+            kind: need.runtime_kind().to_owned(),
             image: need.image.clone(),
             memory: need.memory,
             env,

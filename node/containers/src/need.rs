@@ -109,6 +109,11 @@ impl Need {
         }
     }
 
+    /// The kind as backends and operators know it.
+    pub(crate) fn runtime_kind(&self) -> &str {
+        self.kind.trim_start_matches(crate::built::LARGE_FILES_PREFIX)
+    }
+
     /// Whether the container is only a task of the node, which costs no container memory and starts at once.
     pub(crate) fn is_unpooled(&self) -> bool {
         self.memory == ByteSize(0) && self.kind == crate::kinds::BUILTIN

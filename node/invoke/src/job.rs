@@ -188,7 +188,7 @@ pub(crate) fn server_need(pools: &Pools, work: &AcceptedWork, action: &ResolvedA
     let kind = if is_pinned { format!("{}{kind}", whisp_containers::built::PINNED_PREFIX) } else { kind.to_owned() };
     let (kind, slots) = match action.app {
         Some(_) => (format!("{}{kind}", whisp_containers::app::KIND_PREFIX), limits.concurrency.max(1) as usize),
-        None => (kind.clone(), pools.slots(&kind, limits.concurrency)),
+        None => (crate::built::needed_kind(&action.action, &kind), pools.slots(&kind, limits.concurrency)),
     };
     Need { key: server_key(work, action), kind, image, memory: protocol::ByteSize::mib(limits.memory_mb.into()), slots }
 }

@@ -11,6 +11,7 @@
 //!
 //! No request reaches the file system by name: a path is only ever a key in a map.
 
+mod archive;
 mod asset_index;
 mod cache;
 mod content;
@@ -22,18 +23,19 @@ mod unpack;
 
 use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use protocol::{
     ByteSize, FullyQualifiedName,
     app::{Form, StaticFiles},
 };
 use whisp_entities::{
     Entities,
-    resolved::ResolvedAction,
     versions::{AssetSource, Selector},
 };
 
-use self::cache::{Cache, Cached, Key};
+use self::{
+    archive::ArchiveReader,
+    cache::{Cache, Cached, Key},
+};
 pub use self::{
     asset_index::{AssetIndex, AssetPath},
     content::{ContentReader, SMALL},
@@ -47,6 +49,7 @@ use crate::apps::{Failure, FailureKind, Target};
 pub struct Sites {
     sites: Arc<Cache<Site>>,
     asset_indexes: Arc<Cache<AssetIndex>>,
+    directory: PathBuf,
 }
 
 /// Where unpacked files are kept.
@@ -91,7 +94,11 @@ impl Sites {
             directory: PathBuf::new(),
             is_disk_short: Box::new(|| false),
         };
-        Self { sites: Arc::new(Cache::new(storage)), asset_indexes: Arc::new(Cache::new(in_memory)) }
+        Self {
+            directory: storage.directory.clone(),
+            sites: Arc::new(Cache::new(storage)),
+            asset_indexes: Arc::new(Cache::new(in_memory)),
+        }
     }
 
     pub fn disk_bytes(&self) -> u64 {
@@ -117,7 +124,7 @@ impl Sites {
         files: &StaticFiles,
     ) -> Result<Arc<Site>, FilesError> {
         let code = target.action.action.exec.code().ok_or_else(no_archive)?;
-        let read = || read_archive(entities.clone(), Arc::clone(&target.action));
+        let read = || self.reader(entities, Some(&files.dir)).read(Arc::clone(&target.action));
         self.sites.get(Key { archive: code.sha256, dir: files.dir.clone() }, read).await
     }
 
@@ -129,7 +136,7 @@ impl Sites {
         source: &AssetSource,
         dir: &str,
     ) -> Option<Arc<Site>> {
-        load(&self.sites, entities, app, source, dir).await
+        load(&self.sites, self.reader(entities, Some(dir)), app, source).await
     }
 
     /// The hashed assets of a version of `app`.
@@ -139,35 +146,35 @@ impl Sites {
         app: &FullyQualifiedName,
         source: &AssetSource,
     ) -> Option<Arc<AssetIndex>> {
-        load(&self.asset_indexes, entities, app, source, "").await
+        load(&self.asset_indexes, self.reader(entities, None), app, source).await
+    }
+
+    fn reader(&self, entities: &Entities, served: Option<&str>) -> ArchiveReader {
+        ArchiveReader {
+            entities: entities.clone(),
+            directory: self.directory.clone(),
+            served: served.map(str::to_owned),
+        }
     }
 }
 
 /// The cache logs why a load fails.
 async fn load<T: Cached>(
     cache: &Arc<Cache<T>>,
-    entities: &Entities,
+    reader: ArchiveReader,
     app: &FullyQualifiedName,
     source: &AssetSource,
-    dir: &str,
 ) -> Option<Arc<T>> {
+    let key = Key { archive: source.sha256, dir: reader.served.clone().unwrap_or_default() };
     let read = || {
-        let (entities, name) = (entities.clone(), app.clone());
-        let pin = Some(Selector::Revision(source.revision));
+        let (name, pin) = (app.clone(), Some(Selector::Revision(source.revision)));
         async move {
-            let version = entities.resolve_version(&name.path.namespace, &name, pin).await;
+            let version = reader.entities.resolve_version(&name.path.namespace, &name, pin).await;
             let version = version.map_err(|error| FilesError::Unavailable(error.text().to_owned()))?;
-            read_archive(entities, version).await
+            reader.read(version).await
         }
     };
-    cache.get(Key { archive: source.sha256, dir: dir.to_owned() }, read).await.ok()
-}
-
-async fn read_archive(entities: Entities, version: Arc<ResolvedAction>) -> Result<Bytes, FilesError> {
-    match entities.code(&version).await {
-        Ok(archive) => archive.ok_or_else(no_archive),
-        Err(error) => Err(FilesError::Unavailable(format!("the archive cannot be read ({})", error.text()))),
-    }
+    cache.get(key, read).await.ok()
 }
 
 fn no_archive() -> FilesError {

@@ -57,6 +57,26 @@ impl Default for Limits {
     }
 }
 
+/// Gives a job the node's setting `containers.max_code_size`, in bytes.
+#[doc(hidden)]
+pub const MAX_BYTES_VARIABLE: &str = "WHISP_MAX_UNPACKED";
+
+impl Limits {
+    /// Those that the node has given this process. A launcher, or a node of an earlier release, gives none.
+    pub(crate) fn of_job() -> Self {
+        configured_bytes().map_or_else(Self::default, |bytes| Self { bytes, ..Self::default() })
+    }
+}
+
+fn configured_bytes() -> Option<u64> {
+    std::env::var(MAX_BYTES_VARIABLE).ok()?.parse().ok()
+}
+
+/// The end of a message about a limit of `bytes`, which names its setting if it has one.
+pub(crate) fn setting_of(bytes: u64) -> &'static str {
+    if configured_bytes() == Some(bytes) { " (containers.max_code_size)" } else { "" }
+}
+
 /// Formats that OpenWhisk's runtimes accept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
@@ -105,7 +125,7 @@ pub fn main(arguments: &[String]) -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    match extract_stdin(format, Path::new(folder), Limits::default()) {
+    match extract_stdin(format, Path::new(folder), Limits::of_job()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("{failure}");

@@ -51,6 +51,11 @@ impl Entry {
         Some(Self { path, kind, size: metadata.len(), times })
     }
 
+    /// Ignores the status change time, which moves whenever the node links a large file for another container.
+    pub fn is_unmodified_since(&self, earlier: &Self) -> bool {
+        self.size == earlier.size && self.times[..2] == earlier.times[..2] && self.path == earlier.path
+    }
+
     pub fn is_directory(&self) -> bool {
         self.kind == EntryKind::Directory
     }
@@ -129,12 +134,13 @@ pub(crate) fn write(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
 
 /// Replaces the files below `root` with copies if they are another user's, as on a kernel without ID-mapped mounts.
 /// Package managers change the modes of installed files, which only the owner may do.
-pub(crate) fn take_ownership(root: &Path) -> io::Result<()> {
+pub(crate) fn take_ownership(root: &Path, except: &[PathBuf]) -> io::Result<()> {
     let Some(first) = root.read_dir()?.next() else { return Ok(()) };
     if first?.metadata()?.uid() == rustix::process::geteuid().as_raw() {
         return Ok(());
     }
-    for entry in walk(root)?.iter().filter(|entry| matches!(entry.kind, EntryKind::File | EntryKind::Executable)) {
+    let entries = walk_where(root, |path| except.iter().all(|other| other != path))?;
+    for entry in entries.iter().filter(|entry| matches!(entry.kind, EntryKind::File | EntryKind::Executable)) {
         let path = root.join(&entry.path);
         let mut original = File::open(&path)?;
         let modified = original.metadata()?.modified()?;

@@ -54,13 +54,13 @@ impl<'a> Inputs<'a> {
         Ok(hex::encode(digest.finalize()))
     }
 
-    pub fn remove_others(&self) -> io::Result<()> {
-        files::keep_only(self.root, &self.paths)
+    pub fn remove_others(&self, kept: &[PathBuf]) -> io::Result<()> {
+        files::keep_only(self.root, &[&self.paths[..], kept].concat())
     }
 
     /// Removes the inputs themselves, which every build gets from its source.
-    pub fn remove(self) -> io::Result<()> {
-        for entry in self.entries.iter().rev() {
+    pub fn remove(self, kept: &[PathBuf]) -> io::Result<()> {
+        for entry in self.entries.iter().rev().filter(|entry| !kept.contains(&entry.path)) {
             let remove = if entry.is_directory() { files::remove_if_empty } else { files::remove };
             remove(&self.root.join(&entry.path))?;
         }

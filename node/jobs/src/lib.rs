@@ -8,6 +8,7 @@
 //! | `environment.rs`, `registries.rs` | the variables and configuration files that steps get |
 //! | `inputs.rs` | the files that an installation sees, and their digest |
 //! | `split.rs` | divides a built project into its dependency layer and its code |
+//! | `large_output.rs` | takes the large files out of the code |
 //! | `files.rs`, `output.rs` | walks and prunes the project, and packs it |
 //! | `launch_exec.rs` | `whisp launch-exec`, the runtime of an action that is an executable |
 //! | `legacy.rs` | `whisp run-build`, for a running node of release 0.3.0 |
@@ -16,6 +17,7 @@ pub mod archive;
 mod environment;
 mod files;
 mod inputs;
+mod large_output;
 pub mod launch_exec;
 #[doc(hidden)]
 pub mod legacy;
@@ -29,6 +31,7 @@ mod steps;
 #[doc(hidden)]
 pub use self::{
     environment::{StepEnvironment, system_ca_bundle},
+    large_output::{LargeFileWork, OutputFile},
     output::{SOURCE_ENTRY, exceeds_max_output, source_in},
     registries::Registries,
     request::{COMMAND, EXIT_FAILED, EXIT_READER_GONE, JobRequest, PlannedSource, SourceForm, Work},

@@ -6,6 +6,7 @@
 use std::{
     fs::File,
     io::{self, Cursor, Read, Seek, Write},
+    os::unix::fs::OpenOptionsExt,
     panic::resume_unwind,
     path::Path,
     thread,
@@ -14,10 +15,11 @@ use std::{
 use flate2::{Compression, write::GzEncoder};
 use protocol::ByteSize;
 use tar::{EntryType, Header};
+use whisp_plan::large_code::needs_zip64;
 use zip::{CompressionMethod, ZipArchive, ZipWriter, write::SimpleFileOptions};
 
 use crate::{
-    archive::Limits,
+    archive::{Limits, setting_of},
     files::{Entry, EntryKind},
 };
 
@@ -65,9 +67,7 @@ pub(crate) struct ZipContents<'a> {
 impl ZipContents<'_> {
     /// Refuses what a node could not unpack within `limits`.
     pub fn write(&self, output: impl Write + Seek, max_output: ByteSize, limits: Limits) -> io::Result<()> {
-        if let Some(limit) = self.exceeded(limits) {
-            return Err(io::Error::other(exceeds(&limit)));
-        }
+        self.check(limits)?;
         let mut zip = ZipWriter::new(io::BufWriter::with_capacity(BUFFER_SIZE, output));
         let options = SimpleFileOptions::DEFAULT;
         if let Some(source) = self.source {
@@ -92,6 +92,18 @@ impl ZipContents<'_> {
         let mut output = zip.finish()?;
         output.flush()?;
         if output.stream_position()? > max_output.bytes() { Err(too_large()) } else { Ok(()) }
+    }
+
+    pub fn check(&self, limits: Limits) -> io::Result<()> {
+        self.exceeded(limits).map_or(Ok(()), |limit| Err(io::Error::other(exceeds(&limit))))
+    }
+
+    /// Writing a zip needs seeks, which a pipe lacks. The file is positioned at its start.
+    pub fn to_temporary_file(&self, max_output: ByteSize) -> io::Result<File> {
+        let mut zip = File::options().read(true).write(true).custom_flags(libc::O_TMPFILE).open(std::env::temp_dir())?;
+        self.write(&mut zip, max_output, Limits::of_job())?;
+        zip.rewind()?;
+        Ok(zip)
     }
 
     /// The entries in runs of about [`BATCH_BYTES`].
@@ -127,6 +139,7 @@ impl ZipContents<'_> {
                 EntryKind::Directory => zip.add_directory(name, options)?,
                 EntryKind::Link => zip.add_symlink(name, text(&path.read_link()?)?, options)?,
                 EntryKind::File | EntryKind::Executable => {
+                    let options = options.large_file(needs_zip64(entry.size));
                     zip.start_file(name, options.compression_level(Some(COMPRESSION_LEVEL)))?;
                     let copied = File::open(&path).and_then(|mut file| io::copy(&mut file, &mut zip));
                     copied.map_err(|error| cannot_pack(entry, &error))?;
@@ -146,7 +159,7 @@ impl ZipContents<'_> {
         if sizes().count() as u64 > limits.entries {
             Some(format!("{} files", limits.entries))
         } else if sizes().fold(0, u64::saturating_add) > limits.bytes {
-            Some(format!("{} MB unpacked", limits.bytes >> 20))
+            Some(format!("{} MB unpacked{}", limits.bytes >> 20, setting_of(limits.bytes)))
         } else if self.packed().any(|entry| entry.path.iter().count() > limits.depth) {
             Some(format!("{} levels of directories", limits.depth))
         } else {
@@ -189,11 +202,11 @@ fn append(tar: &mut tar::Builder<impl Write>, root: &Path, entry: &Entry) -> io:
     }
 }
 
-fn cannot_pack(entry: &Entry, error: &io::Error) -> io::Error {
+pub(crate) fn cannot_pack(entry: &Entry, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot pack {}: {error}", entry.path.display()))
 }
 
-fn text(path: &Path) -> io::Result<&str> {
+pub(crate) fn text(path: &Path) -> io::Result<&str> {
     path.to_str().ok_or_else(|| io::Error::other(format!("the name {} is not UTF-8", path.display())))
 }
 

@@ -8,7 +8,7 @@ use protocol::ByteSize;
 use serde::{Deserialize, Serialize};
 use whisp_plan::{BuildPlan, PlanSettings};
 
-use crate::{LayerSelection, StepEnvironment};
+use crate::{LargeFileWork, LayerSelection, StepEnvironment};
 
 pub const COMMAND: &str = "build-job";
 
@@ -42,6 +42,9 @@ pub struct Work {
     pub source: SourceForm,
     pub plan: BuildPlan,
     pub environment: StepEnvironment,
+    /// If set, the result of a build begins with its large files.
+    #[serde(default)]
+    pub large_files: Option<LargeFileWork>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

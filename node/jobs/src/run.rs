@@ -3,21 +3,25 @@
 use std::{
     collections::HashSet,
     fs::{self, File},
-    io::{self, Cursor, Read, Seek, Write},
-    os::{fd::FromRawFd, unix::fs::OpenOptionsExt},
+    io::{self, Cursor, Read, Write},
+    os::fd::FromRawFd,
     path::{Path, PathBuf},
     process::ExitCode,
 };
 
 use protocol::ByteSize;
 use rustix::io::{FdFlags, fcntl_setfd};
-use whisp_plan::{BuildPlan, FileTree, PlanSettings};
+use whisp_plan::{
+    BuildPlan, FileTree, PlanSettings,
+    large_code::{BULK_FILE, FileList, LIST_ENTRY},
+};
 
 use crate::{
     CACHE_DIR, EXIT_FAILED, EXIT_READER_GONE, JobRequest, PlannedSource, SourceForm, StepEnvironment, Work,
     archive::{self, EXIT_IO_ERROR, Format, Limits},
     files::{self, Entry},
     inputs::Inputs,
+    large_output::LargeOutput,
     output::{ZipContents, write_tar},
     split::{LayerSelection, split},
     steps::Executor,
@@ -80,7 +84,7 @@ impl Workspace {
         match request {
             JobRequest::Plan { source: form, settings } => self.plan(&form, source, &settings, result),
             JobRequest::Install(work) => {
-                self.install(&work, source)?;
+                self.install(&work, source, &[])?;
                 write_tar(&self.project, &files::walk(&self.project)?, result)
             }
             JobRequest::UnpackInstallation { max_size } => {
@@ -89,11 +93,7 @@ impl Workspace {
             }
             JobRequest::Build { work, max_output } => self.build_above_installation(&work, source, result, max_output),
             JobRequest::InstallAndBuild { work, max_output } => {
-                if !work.plan.install.steps.is_empty() {
-                    self.install(&work, source)?;
-                }
-                self.build(&work, source)?;
-                self.zip(&self.storable()?, Some(source), result, max_output)
+                self.install_and_build(&work, source, result, max_output)
             }
             JobRequest::PackLayer { selection, max_output } => {
                 self.zip(&selection.apply(self.storable()?), None, result, max_output)
@@ -130,31 +130,48 @@ impl Workspace {
         result.write_all(&serde_json::to_vec(&planned)?)
     }
 
-    /// Leaves only what the steps have added.
-    fn install(&self, work: &Work, source: &[u8]) -> io::Result<()> {
+    /// Leaves only what the steps have added, and the files that are `kept`.
+    fn install(&self, work: &Work, source: &[u8], kept: &[PathBuf]) -> io::Result<()> {
         self.unpack(&work.source, source)?;
         let inputs = Inputs::find(&self.project, &work.plan.install.inputs)?;
-        inputs.remove_others()?;
+        inputs.remove_others(kept)?;
         Executor::new(self, &work.plan, &work.environment)?.run(&work.plan.install.steps)?;
-        inputs.remove()?;
+        inputs.remove(kept)?;
         files::remove_if_empty(&self.project.join(CACHE_DIR))
     }
 
     fn build(&self, work: &Work, source: &[u8]) -> io::Result<()> {
         self.unpack(&work.source, source)?;
+        files::remove(&self.project.join(BULK_FILE))?;
         Executor::new(self, &work.plan, &work.environment)?.run(&work.plan.build)?;
         // Downloads take memory that packing needs.
         files::remove(&self.home)
     }
 
+    fn install_and_build(&self, work: &Work, source: &[u8], result: &mut File, max: ByteSize) -> io::Result<()> {
+        let mut large = LargeOutput::watch(&self.project, work)?;
+        if !work.plan.install.steps.is_empty() {
+            // Unpacking the source again would not bring the large files back.
+            self.install(work, source, work.mounted())?;
+        }
+        self.build(work, source)?;
+        let built = large.take_unmodified(self.storable()?);
+        let code = large.write(built, result, max)?;
+        self.zip(&code, Some(source), result, max)
+    }
+
     fn build_above_installation(&self, work: &Work, source: &[u8], result: &mut File, max: ByteSize) -> io::Result<()> {
         let has_cache = self.project.join(CACHE_DIR).exists();
         if !work.plan.build.is_empty() {
-            files::take_ownership(&self.project)?;
+            files::take_ownership(&self.project, work.mounted())?;
         }
-        let installed = self.storable()?;
+        let mut large = LargeOutput::watch(&self.project, work)?;
+        let mut installed = self.storable()?;
+        installed.retain(|entry| work.is_installed(entry));
         self.build(work, source)?;
-        let (code, omitted) = split(&installed, self.storable()?, work.plan.app.as_ref());
+        let built = large.take_unmodified(self.storable()?);
+        let (code, omitted) = split(&installed, built, work.plan.app.as_ref());
+        let code = large.write(code, result, max)?;
         self.zip(&code, Some(source), result, max)?;
         LayerSelection::append(omitted.map(|omitted| LayerSelection { omitted, has_cache }), result)
     }
@@ -174,7 +191,12 @@ impl Workspace {
             return files::write(&files::inside(&self.project, name)?, source, 0o644);
         }
         let format = Format::of(source).ok_or_else(|| io::Error::other("the code is neither a zip nor a tar.gz"))?;
-        archive::extract(format, Cursor::new(source), &self.project, Limits::default()).map_err(io::Error::other)
+        let (bulk, limits) = (self.project.join(BULK_FILE), Limits::of_job());
+        if FileList::begins(source) && bulk.exists() {
+            archive::extract(Format::Zip, File::open(bulk)?, &self.project, limits).map_err(io::Error::other)?;
+        }
+        archive::extract(format, Cursor::new(source), &self.project, limits).map_err(io::Error::other)?;
+        files::remove(&self.project.join(LIST_ENTRY))
     }
 
     /// The project without `$WHISP_CACHE`.
@@ -190,13 +212,6 @@ impl Workspace {
         max: ByteSize,
     ) -> io::Result<()> {
         let contents = ZipContents { root: &self.project, entries, source };
-        if into.metadata()?.is_file() {
-            return contents.write(into, max, Limits::default());
-        }
-        // Writing a zip needs seeks, which a pipe lacks.
-        let mut zip = File::options().read(true).write(true).custom_flags(libc::O_TMPFILE).open(std::env::temp_dir())?;
-        contents.write(&mut zip, max, Limits::default())?;
-        zip.rewind()?;
-        io::copy(&mut zip, into).map(drop)
+        io::copy(&mut contents.to_temporary_file(max)?, into).map(drop)
     }
 }

@@ -56,14 +56,18 @@ impl LayerSelection {
     }
 }
 
+/// Recognizes the static files of `app`, which nodes serve from the zip of the code.
+pub(crate) fn is_served_by(app: Option<&App>) -> impl Fn(&Entry) -> bool {
+    let served = app.and_then(|app| files::normalize(Path::new(&app.files.as_ref()?.dir)));
+    move |entry| served.as_ref().is_some_and(|dir| entry.path.starts_with(dir))
+}
+
 /// Returns the entries of the code and, if there is a layer, the positions of the `installed` entries that it lacks.
 pub(crate) fn split(installed: &[Entry], built: Vec<Entry>, app: Option<&App>) -> (Vec<Entry>, Option<Vec<u32>>) {
     if app.is_some_and(|app| app.form == Form::Static) {
         return (built, None);
     }
-    // Nodes serve static files from the zip of the code.
-    let served = app.and_then(|app| files::normalize(Path::new(&app.files.as_ref()?.dir)));
-    let is_served = |entry: &Entry| served.as_ref().is_some_and(|dir| entry.path.starts_with(dir));
+    let is_served = is_served_by(app);
     let mut code = Vec::new();
     let mut in_layer = vec![false; installed.len()];
     // Both walks have the same order.

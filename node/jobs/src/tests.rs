@@ -35,7 +35,7 @@ fn work(install: &str, build: &str) -> Box<Work> {
     let install =
         InstallPhase { inputs: vec!["./deps/list".into(), "absent".into()], steps: vec![BuildStep::run(install, "")] };
     let plan = BuildPlan { install, build: vec![BuildStep::run(build, "")], ..BuildPlan::default() };
-    Box::new(Work { source: SourceForm::Archive, plan, environment: StepEnvironment::default() })
+    Box::new(Work { source: SourceForm::Archive, plan, environment: StepEnvironment::default(), large_files: None })
 }
 
 /// Runs `request` in a new workspace, which has the files of `installation`.

@@ -15,7 +15,7 @@ use protocol::{
 use whisp_containers::kinds::BUILTIN;
 use whisp_entities::{
     Entities,
-    actions::{ActionWithCode, ActionsHome, PutAction, build::as_text},
+    actions::{ActionWithCode, ActionsHome, PutAction, build::as_text, large_files},
 };
 
 use super::{
@@ -24,6 +24,7 @@ use super::{
     error::ApiError,
     extract::{Call, Paging},
     large,
+    large_code::{self, without_partial_code},
     respond::{self, json_error},
     versions, visible,
 };
@@ -67,7 +68,8 @@ fn summary(entity: &Entity) -> serde_json::Result<Option<String>> {
     serde_json::to_string(&ActionSummary::from(as_text(action).as_ref().unwrap_or(action))).map(Some)
 }
 
-/// `GET …/actions/[{package}/]{name}?code=&version=&inherited=&digests=`: 200 · 403 · 404 · 409 something else by that name.
+/// `GET …/actions/[{package}/]{name}?code=&version=&inherited=&digests=&largeFiles=`: 200 · 403 · 404 · 409 something else by
+/// that name · 413 the code is too large to return.
 pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     let with_code = call.query.boolean("code", true);
     let entities = &call.state.entities;
@@ -101,6 +103,9 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
         {
             return Err(ApiError::unavailable("The action's installed dependencies cannot be read. Deploy it again."));
         }
+        if with_code && large_files::are_lost(entities, &resolved.action).await {
+            return Err(ApiError::unavailable("The action's large files cannot be read. Deploy it again."));
+        }
         found.merged.iter_mut().for_each(|parameters| visible::digest_encrypted(entities.keyring(), parameters));
     }
     found.merged.iter_mut().for_each(|parameters| visible::hide_values(call.access.role, parameters));
@@ -112,6 +117,7 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
             found.action.annotations.set(ACCESS_ANNOTATION, RawJson::string(access.as_str()));
         }
     }
+    large_code::check_readable(call, &found)?;
     shown(found, !with_code, permit).await
 }
 
@@ -138,7 +144,7 @@ pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Resu
     }
     let written = entities.put_version(name, put, delivery, if_match).await?;
     call.state.prefetch(&written.action).await;
-    shown(written, false, permit).await
+    shown(without_partial_code(written), false, permit).await
 }
 
 /// `DELETE …/actions/[{package}/]{name}`: 200 what it was · 400 in a binding · 403 · 404 · 409.
@@ -149,12 +155,13 @@ pub async fn delete(call: &Call, name: FullyQualifiedName) -> Result<HttpRespons
     let size = entities.code_size(&name).await?;
     let permit = call.bodies.reserve(&call.caller.namespace, size).await?;
     let _reading = builds::admit_read(size).await;
-    shown(entities.delete_action(name).await?, false, permit).await
+    shown(without_partial_code(entities.delete_action(name).await?), false, permit).await
 }
 
 #[derive(Clone, Copy)]
 struct Sizes {
     exec: ByteSize,
+    large_files: ByteSize,
     parameters: ByteSize,
     annotations: ByteSize,
 }
@@ -168,6 +175,7 @@ pub(super) async fn decoder(
     let sizes = Sizes {
         parameters: entities.limits(&call.caller.namespace).await?.sizes.parameters,
         exec: entities.system_limits().exec,
+        large_files: builds::max_code_size(call),
         annotations: entities.system_limits().parameters,
     };
     Ok(move |body: &ReadBody| decode(body, &entities, sizes, overwrite))
@@ -181,7 +189,7 @@ fn decode(
     overwrite: Result<bool, ApiError>,
 ) -> Result<PutAction, ApiError> {
     let members = Members::parse(body.text()?)?;
-    let content = ActionContent::from_json(&members, &*entities.cluster_kinds())
+    let mut content = ActionContent::from_json(&members, &*entities.cluster_kinds())
         .map_err(|error| if is_builtin(&members) { Malformed::new(BUILTIN_COPY) } else { error })?;
     let measured = [
         ("exec", content.exec.as_ref().map(|exec| exec.size()), sizes.exec),
@@ -194,6 +202,7 @@ fn decode(
             return Err(ApiError::too_large(what, size, allowed));
         }
     }
+    large_code::adopt_list(&mut content, sizes.large_files)?;
     let overwrite = overwrite?;
     Ok(PutAction { overwrite, content, settings: ActionSettings::from_json(&members)? })
 }

@@ -31,10 +31,11 @@ impl Raw {
         let mut options = BuildOptions::default();
         options.concurrency = self.concurrency.unwrap_or(options.concurrency);
         options.memory = self.memory.map_or_else(|| Machine::detect().build_memory(), ByteSize::from);
-        options.scratch = self.scratch.map_or(defaults::build_scratch(options.memory), ByteSize::from);
+        let disk = defaults::disk_size(data_dir);
+        options.scratch = self.scratch.map_or(defaults::build_scratch(options.memory, disk), ByteSize::from);
         options.timeout = self.timeout.map_or(options.timeout, Duration::from);
         options.max_output = self.max_output.map_or(options.max_output, ByteSize::from);
-        options.cache = self.cache.map_or_else(|| defaults::build_cache(defaults::disk_size(data_dir)), ByteSize::from);
+        options.cache = self.cache.map_or(defaults::build_cache(disk), ByteSize::from);
         let is_scratch_valid = options.scratch == ByteSize(0) || (256..=65_536).contains(&options.scratch.as_mib());
         let ranges = [
             ("builds.cache", options.cache >= ByteSize::mib(1), "must be at least 1 MB"),
@@ -43,8 +44,7 @@ impl Raw {
             ("builds.scratch", is_scratch_valid, "must be from 256 MB to 64 GB, or 0MB"),
             // Clients wait for two such periods.
             ("builds.timeout", (1..=3600).contains(&options.timeout.as_secs()), "must be from 1 s to 1 h"),
-            // A container that cannot mount the output gets it in one request.
-            ("builds.max_output", (1..=512).contains(&options.max_output.as_mib()), "must be from 1 MB to 512 MB"),
+            ("builds.max_output", (1..=32 << 10).contains(&options.max_output.as_mib()), "must be from 1 MB to 32 GB"),
         ];
         match ranges.into_iter().find(|(_, is_valid, _)| !is_valid) {
             Some((key, _, reason)) => Err(ConfigError::invalid(key, reason)),
@@ -65,7 +65,8 @@ mod tests {
             "builds.scratch = '1KB'",
             "builds.scratch = '1GB'\ncontainers.scratch = '0MB'",
             "builds.timeout = '2h'",
-            "builds.max_output = '1GB'",
+            "builds.max_output = '33GB'",
+            "containers.max_code_size = '0MB'",
             "builds.cache = '0MB'",
             "containers.go_proxy_url = 'direct'",
             "containers.maven_repository_url = 'http://a b'",

@@ -59,6 +59,7 @@ pub(crate) struct Raw {
     dns: Vec<String>,
     pub api_host: ApiHost,
     code_cache: Option<HumanSize>,
+    max_code_size: Option<HumanSize>,
     pip_index_url: Option<String>,
     npm_registry_url: Option<String>,
     go_proxy_url: Option<String>,
@@ -153,6 +154,16 @@ impl Raw {
 
     pub fn cargo_index_url(&self) -> Result<Option<String>, ConfigError> {
         registry_url("containers.cargo_index_url", self.cargo_index_url.as_deref(), "https://index.crates.io")
+    }
+
+    pub fn max_code_size(&self, default: ByteSize) -> Result<ByteSize, ConfigError> {
+        let size = self.max_code_size.map_or(default, ByteSize::from);
+        let is_valid = (1..=32 << 10).contains(&size.as_mib());
+        if is_valid {
+            Ok(size)
+        } else {
+            Err(ConfigError::invalid("containers.max_code_size", "must be from 1 MB to 32 GB"))
+        }
     }
 
     pub fn code_cache(&self) -> Result<Option<ByteSize>, ConfigError> {

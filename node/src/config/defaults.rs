@@ -31,14 +31,16 @@ impl Machine {
     }
 }
 
-/// `builds.scratch` for builds with `memory`. Where half of that is as much, files stay in memory, which is faster.
-pub(crate) fn build_scratch(memory: ByteSize) -> ByteSize {
-    ByteSize::mib(if memory.as_mib() < MAX_BUILD_MEMORY_MIB { MAX_BUILD_MEMORY_MIB / 2 } else { 0 })
+/// `builds.scratch` for builds with `memory` on a `disk` of that size. Where half of the memory is as much, files stay
+/// there, which is faster.
+pub(crate) fn build_scratch(memory: ByteSize, disk: ByteSize) -> ByteSize {
+    let on_disk = (disk.as_mib() / 5).clamp(2048, 8192);
+    ByteSize::mib(if memory.as_mib() / 2 < on_disk { on_disk } else { 0 })
 }
 
 /// `builds.cache` on a `disk` of that size.
 pub(super) fn build_cache(disk: ByteSize) -> ByteSize {
-    ByteSize::mib((disk.as_mib() / 8).clamp(1024, 4096))
+    ByteSize::mib((disk.as_mib() / 8).clamp(1024, 8192))
 }
 
 /// The size of the file system that has or will have `data_dir`. One that does not tell counts as unlimited.
@@ -56,13 +58,15 @@ mod tests {
         for (memory_mib, disk_gib, expected) in [
             (512, 5, [256, 2048, 1024, 64, 64]),
             (1024, 10, [640, 2048, 1280, 64, 64]),
-            (2048, 25, [1664, 2048, 3200, 128, 102]),
-            (8192, 160, [4096, 0, 4096, 256, 160]),
+            (2048, 25, [1664, 5120, 3200, 128, 102]),
+            (8192, 10, [4096, 0, 1280, 256, 160]),
+            (8192, 160, [4096, 8192, 8192, 256, 160]),
         ] {
             let memory = ByteSize::mib(memory_mib);
             let machine = Machine { cores: 1, memory, is_cgroup_limited: false, open_files: u64::MAX };
-            let (build, cache) = (machine.build_memory(), build_cache(ByteSize::mib(disk_gib << 10)));
-            let sizes = [build, build_scratch(build), cache, machine.static_memory(), machine.large_bodies()];
+            let (build, disk) = (machine.build_memory(), ByteSize::mib(disk_gib << 10));
+            let sizes =
+                [build, build_scratch(build, disk), build_cache(disk), machine.static_memory(), machine.large_bodies()];
             assert_eq!(sizes.map(ByteSize::as_mib), expected, "{machine:?}");
         }
     }

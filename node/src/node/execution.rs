@@ -57,7 +57,9 @@ pub(super) async fn start(
 ) -> Result<Execution, NodeError> {
     let builder = if shared.config.labels.role.runs_code() { backend.builder() } else { Err(DATA_NODE) };
     let is_simulated = backend.name() == "simulated";
-    let builds = Builds { builder, is_simulated, key: shared.cluster.key.clone(), checked: Default::default() };
+    let max_code_size = shared.config.process.builds.max_code_size;
+    let builds =
+        Builds { builder, max_code_size, is_simulated, key: shared.cluster.key.clone(), checked: Default::default() };
     let (catalog, backend) = catalog::wrap(backend, shared.egress, shared.config, shared.public_url);
     let kinds = find_kinds(manifest, &*backend);
     let usable_kinds = kinds.usable(backend.kinds());

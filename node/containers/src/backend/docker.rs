@@ -11,6 +11,7 @@
 //! | `docker/network.rs` | the container network |
 //! | `docker/firewall.rs` | blocking of metadata services and denied networks |
 //! | `docker/container.rs` | one container |
+//! | `docker/large_files.rs` | the mount of a function's large files |
 //! | `docker/attach.rs` | the output of tasks and workers |
 //! | `docker/logs.rs` | activation log collection |
 //! | `docker/log_queue.rs` | log collection that overlaps with later activations |
@@ -28,6 +29,7 @@ mod engine;
 mod extra;
 mod firewall;
 pub(super) mod images;
+mod large_files;
 mod log_file;
 mod log_queue;
 mod logs;
@@ -74,7 +76,14 @@ pub use self::{
     images::{ImageConfig, ManagedImage},
     metrics::DockerMetrics,
 };
-use super::{Backend, Container, ContainerSpec, CreateError};
+use super::{
+    Backend, Container, ContainerSpec, CreateError,
+    process::{
+        disk_stores::DiskStores,
+        large_files::{LargeFiles, LinkDirectory},
+    },
+};
+use crate::disk_space::DiskLevels;
 
 const LOG_TARGET: &str = "node::containers::backend::docker";
 
@@ -154,6 +163,11 @@ pub struct DockerOptions {
     /// Default: that of the host's route to the internet, at most 1500.
     #[doc(hidden)]
     pub mtu: Option<u32>,
+    /// Disk space for large files.
+    #[doc(hidden)]
+    pub code_cache: Option<ByteSize>,
+    #[doc(hidden)]
+    pub min_free_disk: Option<ByteSize>,
 }
 
 /// Why the back end does not start.
@@ -186,6 +200,7 @@ struct Shared {
     firewall: Firewall,
     removal: Removal,
     common: Common,
+    large_files: LargeFiles,
     log_capacity: ByteSize,
     /// Container name prefix, unique across nodes and restarts.
     instance: String,
@@ -206,8 +221,8 @@ impl DockerBackend {
     /// As [`DockerBackend::start`].
     #[boxed]
     pub async fn start_with(config: DockerConfig, options: DockerOptions) -> Result<Self, StartError> {
-        let ownership =
-            Ownership::of(&config.data_dir).map_err(|source| StartError::DataDir { path: config.data_dir, source })?;
+        let inaccessible = |source| StartError::DataDir { path: config.data_dir.clone(), source };
+        let ownership = Ownership::of(&config.data_dir).map_err(inaccessible)?;
         let extra = Extra::new(&config.extra_args)?;
         let credentials = match config.credentials {
             None => None,
@@ -228,6 +243,9 @@ impl DockerBackend {
             return Err(engine.unsupported("it is rootless, so the node cannot reach its containers").into());
         }
         let (removal, sweeper) = Removal::start(engine.clone(), ownership.clone()).await;
+        let reserve = ByteSize(DiskLevels::new(options.min_free_disk.map_or(0, ByteSize::bytes)).writes);
+        let state_dir = config.data_dir.join("containers");
+        let large_files = LargeFiles::open(&state_dir, options.code_cache, reserve).map_err(inaccessible)?;
         let network = Network::start(engine.clone(), config.network, ownership.clone(), options.mtu).await?;
         let firewall = match Firewall::start(&network, options, &config.dns).await {
             Ok(firewall) => firewall,
@@ -254,6 +272,7 @@ impl DockerBackend {
             firewall,
             removal,
             common,
+            large_files,
             log_capacity: config.log_capacity,
             instance: hex::encode(rand::random::<[u8; 4]>()),
         };
@@ -270,8 +289,11 @@ impl Shared {
         entrypoint: Option<Vec<String>>,
         output: Option<Arc<AttachedOutput>>,
     ) -> Result<DockerContainer, CreateError> {
-        let created =
-            self.engine.runtime().clone().spawn(async move { self.create(spec, entrypoint, output.as_deref()).await });
+        let created = self
+            .engine
+            .runtime()
+            .clone()
+            .spawn(async move { self.create_with_files(spec, entrypoint, output.as_deref()).await });
         created.await.unwrap_or_else(|aborted| Err(CreateError::Platform(aborted.to_string())))
     }
 
@@ -280,6 +302,7 @@ impl Shared {
         spec: ContainerSpec,
         entrypoint: Option<Vec<String>>,
         output: Option<&AttachedOutput>,
+        links: Option<&LinkDirectory>,
     ) -> Result<DockerContainer, CreateError> {
         let image = self.images.of(&spec)?;
         let pulled = if image.always_pulled { self.pulls.pull(&image.name).await } else { Ok(()) };
@@ -295,6 +318,9 @@ impl Shared {
         let claim = self.removal.claim(name);
         let mut body = arguments(&self.common, &spec, &image.name);
         body.entrypoint = entrypoint;
+        if let Some(links) = links {
+            large_files::mount(links, &mut body);
+        }
         let (claim, error) = match self.create_and_start(&body, &image, claim.name(), output).await {
             Ok(()) => match DockerContainer::new(self.parts(claim, &image)).await {
                 Ok(container) => return Ok(cpu::with_meter(container, &body)),
@@ -396,6 +422,10 @@ impl Backend for DockerBackend {
         cpu::cores(&self.shared.common)
     }
 
+    fn disk_stores(&self) -> DiskStores {
+        DiskStores::of_large_files(&self.shared.large_files)
+    }
+
     fn can_shrink(&self) -> bool {
         true
     }
@@ -426,6 +456,7 @@ impl Backend for DockerBackend {
     }
 
     async fn shutdown(&self) {
+        self.shared.large_files.stop().await;
         self.shared.removal.end().await;
         match self.shared.network.remove().await {
             Ok(()) => self.shared.firewall.stop().await,

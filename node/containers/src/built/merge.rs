@@ -1,49 +1,35 @@
-//! Joins a version's code and its dependency layer, for a container that gets one archive in `/init`.
+//! Joins a version's code, large files and dependency layer, for a reader that takes one archive.
 
-use std::{
-    collections::HashSet,
-    io::{self, Cursor, Read},
-};
+use std::io::{self, Cursor, Seek, Write};
 
+use bytes::Bytes;
 use memchr::memmem;
-use zip::{ZipArchive, ZipWriter, write::SimpleFileOptions};
+use protocol::large_file::CodeFile;
+use whisp_plan::large_code::ZipJoiner;
+use zip::ZipArchive;
 
 use crate::runtime::archive::Limits;
 
-/// Longest link target that Linux accepts, in bytes.
-const MAX_LINK: u64 = 4095;
+pub enum CodePart {
+    Zip(Bytes),
+    File(CodeFile, Bytes),
+    Link { path: String, target: String },
+}
 
-/// A zip with the entries of `code`, and those of `layer` that `code` lacks. Files are not decompressed. Blocks.
+/// Writes a zip in which earlier `parts` hide the entries of later ones. Blocks.
 ///
 /// # Errors
 /// If one of the zips is corrupt or has too many entries.
-pub fn merge_archives(code: &[u8], layer: &[u8]) -> io::Result<Vec<u8>> {
-    let mut merged = ZipWriter::new(Cursor::new(Vec::with_capacity(code.len() + layer.len())));
-    let mut names = HashSet::new();
-    for bytes in [code, layer] {
-        let mut archive = open(bytes)?;
-        let mut unclaimed = bytes.len() as u64;
-        for index in 0..archive.len() {
-            let entry = archive.by_index_raw(index)?;
-            let name = entry.name()?.into_owned();
-            if !names.insert(name.trim_end_matches('/').to_owned()) {
-                continue;
-            }
-            let left = unclaimed.checked_sub(entry.compressed_size());
-            unclaimed = left.ok_or_else(|| io::Error::other("the archive has overlapping entries"))?;
-            // A raw copy keeps the permissions, but makes every entry a regular file.
-            if entry.is_dir() {
-                merged.add_directory(name, SimpleFileOptions::DEFAULT.unix_permissions(0o755))?;
-            } else if entry.is_symlink() {
-                // Builds store link targets uncompressed.
-                let target = io::read_to_string(entry.take(MAX_LINK))?;
-                merged.add_symlink(name, target, SimpleFileOptions::DEFAULT.unix_permissions(0o777))?;
-            } else {
-                merged.raw_copy_file(entry)?;
-            }
+pub fn merge_archives<W: Write + Seek>(parts: Vec<CodePart>, output: W) -> io::Result<W> {
+    let mut merged = ZipJoiner::new(output);
+    for part in parts {
+        match part {
+            CodePart::Zip(bytes) => merged.add_archive(open(&bytes)?, bytes.len() as u64)?,
+            CodePart::File(file, bytes) => merged.start_file(&file)?.map_or(Ok(()), |entry| entry.write_all(&bytes))?,
+            CodePart::Link { path, target } => merged.add_link(&path, &target)?,
         }
     }
-    Ok(merged.finish()?.into_inner())
+    merged.finish()
 }
 
 /// The `zip` crate loads the whole index, and no sandbox limits its memory here. The margin allows for the entries of the
@@ -58,10 +44,17 @@ fn open(bytes: &[u8]) -> io::Result<ZipArchive<Cursor<&[u8]>>> {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, io::Write, os::unix::fs::PermissionsExt, path::Path};
+    use std::{fs, os::unix::fs::PermissionsExt, path::Path};
+
+    use zip::{ZipWriter, write::SimpleFileOptions};
 
     use super::*;
     use crate::runtime::archive::{Format, unpack};
+
+    fn merge(code: &[u8], layer: &[u8]) -> io::Result<Vec<u8>> {
+        let parts = [code, layer].map(|zip| CodePart::Zip(Bytes::copy_from_slice(zip)));
+        merge_archives(parts.into(), Cursor::new(Vec::new())).map(Cursor::into_inner)
+    }
 
     fn zip(own: &str, mode: u32) -> Vec<u8> {
         let (mut zip, options) = (ZipWriter::new(Cursor::new(Vec::new())), SimpleFileOptions::DEFAULT);
@@ -76,13 +69,13 @@ mod tests {
 
     #[test]
     fn the_code_wins_and_links_and_modes_survive() {
-        let merged = merge_archives(&zip("code", 0o644), &zip("layer", 0o755)).unwrap();
+        let merged = merge(&zip("code", 0o644), &zip("layer", 0o755)).unwrap();
         let into = tempfile::tempdir().unwrap();
         unpack(Format::Zip, Cursor::new(merged), into.path(), Limits::default()).unwrap();
         let files = ["lib/code", "lib/layer", "lib/both"].map(|name| into.path().join(name));
         assert_eq!(files.each_ref().map(|path| fs::read_to_string(path).unwrap()), ["code", "layer", "code"]);
         assert_eq!(files.map(|path| path.metadata().unwrap().permissions().mode() & 0o777), [0o644, 0o755, 0o644]);
         assert_eq!(into.path().join("layer-link").read_link().unwrap(), Path::new("lib/both"));
-        assert!(merge_archives(&zip("code", 0o644), b"no zip").is_err());
+        assert!(merge(&zip("code", 0o644), b"no zip").is_err());
     }
 }

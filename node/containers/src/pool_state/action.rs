@@ -311,7 +311,7 @@ impl<C, W> Action<C, W> {
             namespace: self.need.key.namespace.to_string(),
             action: self.need.key.action.to_string(),
             revision: self.need.key.revision.0,
-            kind: self.need.kind.clone(),
+            kind: self.need.runtime_kind().to_owned(),
             memory_mb: self.need.memory.as_mib(),
             idle: self.idle.len(),
             paused: self.paused.len() + self.pausing,

@@ -203,5 +203,6 @@ fn is_slow_to_unpack(action: &Action) -> bool {
         record.layer.is_some() || record.toolchains.iter().any(|pin| pin.at_runtime && !pin.packages.is_empty())
     };
     action.exec.code().is_some_and(|code| code.binary && code.size >= MIN_ARCHIVE.bytes())
+        || built::has_large_files(action)
         || BuildRecord::of(action).is_some_and(has_more_than_code)
 }

@@ -124,7 +124,7 @@ impl Counted {
     async fn get(&self, id: u8, archive: Result<&[u8], FilesError>) -> Result<Arc<Site>, FilesError> {
         let read = || {
             self.1.fetch_add(1, Ordering::Relaxed);
-            std::future::ready(archive.map(Bytes::copy_from_slice))
+            std::future::ready(archive.map(bytes::Bytes::copy_from_slice))
         };
         self.0.get(Key { archive: [id; 32], dir: ".".to_owned() }, read).await
     }

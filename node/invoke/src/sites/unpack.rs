@@ -101,12 +101,7 @@ fn is_hidden(path: &str) -> bool {
 
 /// Checks the sizes that the archive claims, to which decoding is then held. Returns the memory for the index.
 fn check_limits(files: &[&ListedFile<'_>], dir: &str, storage: &Storage) -> Result<u64, FilesError> {
-    if files.iter().fold(0, |sum, file| file.size.saturating_add(sum)) > MAX_SIZE.bytes() {
-        return Err(FilesError::Invalid(format!(
-            "the directory `{dir}` exceeds the limit of {} MB",
-            MAX_SIZE.as_mib()
-        )));
-    }
+    check_size(files.iter().fold(0, |sum, file| file.size.saturating_add(sum)), dir)?;
     let index_bytes = files.iter().map(|file| Site::index_bytes(&file.path)).sum();
     if index_bytes > storage.max_index.bytes() {
         let (count, limit) = (files.len(), storage.memory.as_mib());
@@ -115,6 +110,14 @@ fn check_limits(files: &[&ListedFile<'_>], dir: &str, storage: &Storage) -> Resu
         )));
     }
     Ok(index_bytes)
+}
+
+pub(super) fn check_size(bytes: u64, dir: &str) -> Result<(), FilesError> {
+    if bytes > MAX_SIZE.bytes() {
+        let limit = MAX_SIZE.as_mib();
+        return Err(FilesError::Invalid(format!("the directory `{dir}` exceeds the limit of {limit} MB")));
+    }
+    Ok(())
 }
 
 struct Packer<'a> {

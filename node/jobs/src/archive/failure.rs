@@ -88,7 +88,7 @@ impl From<Failure> for UnpackError {
 impl fmt::Display for Limit {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Self::Bytes(bytes) => write!(formatter, "{} when unpacked", size(bytes)),
+            Self::Bytes(bytes) => write!(formatter, "{} when unpacked{}", size(bytes), super::setting_of(bytes)),
             Self::Entries(entries) => write!(formatter, "{} entries (files, links and directories)", grouped(entries)),
             Self::Depth(depth) => write!(formatter, "{depth} directory levels"),
             Self::Headers(bytes) => write!(formatter, "{} of tar headers per entry", size(bytes)),

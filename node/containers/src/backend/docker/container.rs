@@ -26,7 +26,11 @@ use super::{
     removal::Claim,
 };
 use crate::{
-    backend::{CONNECT_RETRY, CollectedLogs, Connection, Container, Footprint, LogRequest, Loss},
+    backend::{
+        CONNECT_RETRY, CollectedLogs, Connection, Container, CreateError, Footprint, LogRequest, Loss,
+        process::large_files::LinkDirectory,
+    },
+    built::{BuildOffer, PreparedBuild},
     cpu_meter::CpuMeter,
     logs::{LogMask, LogWatcher, PendingLogs},
     runtime::Endpoint,
@@ -65,6 +69,8 @@ pub(super) struct DockerContainer {
     /// Its first process, if the node can see it.
     pub root_pid: Option<i32>,
     pub cpu_meter: Option<Arc<CpuMeter>>,
+    /// Its large files.
+    pub links: Option<LinkDirectory>,
     /// `None` if the container had exited before its first inspection.
     incarnation: Option<Incarnation>,
     logs: LogQueue,
@@ -120,6 +126,7 @@ impl DockerContainer {
             port: PORT,
             root_pid: None,
             cpu_meter: None,
+            links: None,
             incarnation: None,
             logs: LogQueue::new(logs),
             sentinelled,
@@ -251,6 +258,10 @@ impl Container for DockerContainer {
 
     fn source_address(&self) -> Option<IpAddr> {
         self.address().map(|address| address.ip())
+    }
+
+    async fn prepare_build(&mut self, offer: BuildOffer) -> Result<PreparedBuild, CreateError> {
+        super::large_files::prepare(self.links.as_mut(), offer).await
     }
 
     /// Connects to this container. Seeing the same incarnation before and after connecting proves that the address was

@@ -6,10 +6,12 @@
 //! | `builds/prepare.rs` | plans, and resolves the toolchains |
 //! | `builds/execute.rs` | installs, builds and packs |
 //! | `builds/installations.rs` | caches the results of install phases |
+//! | `builds/large_files.rs` | mounts the source's large files, and receives those of the output |
 //! | `builds/log.rs` | masks, limits and streams the output |
 
 mod execute;
 mod installations;
+mod large_files;
 mod log;
 mod prepare;
 mod queue;
@@ -30,6 +32,7 @@ use whisp_sandbox::Sandbox;
 pub use self::{
     execute::{BuildOutput, Layering},
     installations::StoredLayer,
+    large_files::WrittenFile,
     log::{BuildEvent, BuildLog, Tail},
     prepare::{BuildRequest, PreparedBuild},
     queue::{BuildPermit, QueuedBuild},
@@ -56,6 +59,8 @@ pub struct BuildOptions {
     pub max_output: ByteSize,
     /// Disk space for the installations that later builds reuse.
     pub cache: ByteSize,
+    /// `containers.max_code_size`, which every job that packs or unpacks code applies.
+    pub max_code_size: ByteSize,
 }
 
 impl Default for BuildOptions {
@@ -64,8 +69,9 @@ impl Default for BuildOptions {
             concurrency: 1,
             memory: ByteSize::mib(4096),
             scratch: ByteSize(0),
-            timeout: Duration::from_secs(600),
-            max_output: ByteSize::mib(256),
+            timeout: Duration::from_secs(1800),
+            max_output: ByteSize::mib(8192),
+            max_code_size: ByteSize::mib(8192),
             cache: ByteSize::mib(4096),
         }
     }
@@ -168,7 +174,8 @@ impl Builder {
                  containers.memory or use a larger machine"
             ),
             JobError::DiskFull => "; free space on it, or lower the node's setting min_free_disk".to_owned(),
-            JobError::Failed(_) | JobError::TimedOut(_) => String::new(),
+            JobError::TimedOut(_) => " (builds.timeout)".to_owned(),
+            JobError::Failed(_) => String::new(),
         };
         let cause = log.mask(&error.to_string());
         let mut output = log.last_lines();
@@ -193,10 +200,12 @@ impl Builder {
         // With a file instead of a pipe, the job could fill the store's disk.
         let (reader, writer) = io::pipe().map_err(JobError::platform)?;
         let spool = self.jobs.spool.clone();
+        let is_plan = matches!(request, JobRequest::Plan { .. });
         let receive = async {
             match task::blocking(move || spool.receive(reader.take(limit + 1))).await.map_err(JobError::platform)? {
                 Ok(result) if result.len() as u64 <= limit => Ok(result),
-                Ok(_) => Err(JobError::Failed(format!("its plan or its output exceeds {} MB", limit >> 20))),
+                Ok(_) if is_plan => Err(JobError::Failed(format!("its plan exceeds {} MB", limit >> 20))),
+                Ok(_) => Err(JobError::Failed(whisp_jobs::exceeds_max_output(self.options.max_output))),
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => Err(JobError::DiskFull),
                 Err(error) => Err(JobError::platform(error)),
             }

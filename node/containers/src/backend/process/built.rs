@@ -1,11 +1,17 @@
-//! Gets the toolchains and the dependency layer of a built version for one container.
+//! Gets the toolchains, the large files and the dependency layer of a version for one container.
 
 use std::{path::Path, sync::Arc};
 
 use protocol::{built::BuildRecord, toolchain::Tool};
 use whisp_sandbox::CODE_DIR;
 
-use super::{cache::Layer, code::CodeCache};
+use super::{
+    cache::Layer,
+    code::CodeCache,
+    host_folders::HostFolders,
+    large_files::{LargeFiles, LinkDirectory},
+    platform,
+};
 use crate::{
     backend::{
         CreateError,
@@ -21,8 +27,10 @@ pub(super) const VIRTUAL_ENV: &str = "VIRTUAL_ENV";
 #[derive(Clone)]
 pub(super) struct Stores {
     pub toolchains: Arc<Toolchains>,
+    pub host_folders: Arc<HostFolders>,
     /// `None` without a sandbox.
     pub code: Option<Arc<CodeCache>>,
+    pub large_files: LargeFiles,
 }
 
 /// A container holds this while it lives, which protects the toolchains and the layer from eviction.
@@ -32,25 +40,28 @@ pub(super) struct LoadedBuild {
     toolchains: ToolchainSet,
     /// Replaces the kind's.
     pub interpreter: Option<Interpreter>,
-    /// Also `None` if the cache cannot provide it.
-    pub layer: Option<Arc<Layer>>,
+    /// Those below the code. `None` if the cache cannot provide them.
+    pub layers: Option<Vec<Arc<Layer>>>,
+    /// The large files of a function without a sandbox.
+    pub links: Option<LinkDirectory>,
 }
 
 impl Stores {
     /// Installs and unpacks what this node lacks.
     pub async fn load(&self, offer: BuildOffer) -> Result<LoadedBuild, CreateError> {
-        let BuildOffer { record, kind, read_layer } = offer;
-        let unpack = async {
-            match (&self.code, &record.layer) {
-                (Some(cache), Some(layer)) => cache.dependency_layer(layer, read_layer).await,
-                _ => Ok(None),
-            }
+        let BuildOffer { record, kind, files, read_layer } = offer;
+        let load_toolchains = self.load_toolchains(Arc::clone(&record), &kind);
+        let Some(cache) = &self.code else {
+            let mut links = self.large_files.new_directory().map_err(platform)?;
+            let (build, has_room) = tokio::try_join!(load_toolchains, links.fill(&files, &kind))?;
+            return Ok(LoadedBuild { links: has_room.then_some(links), ..build });
         };
-        let (build, layer) = tokio::try_join!(self.load_toolchains(Arc::clone(&record), &kind), unpack)?;
-        Ok(LoadedBuild { layer, ..build })
+        let unpack = cache.lower_layers(&files, record.layer.as_ref(), read_layer);
+        let (build, layers) = tokio::try_join!(load_toolchains, unpack)?;
+        Ok(LoadedBuild { layers, ..build })
     }
 
-    /// Like [`Self::load`], without the layer.
+    /// Like [`Self::load`], without the layers.
     pub async fn load_toolchains(&self, record: Arc<BuildRecord>, kind: &str) -> Result<LoadedBuild, CreateError> {
         let pins: Vec<_> = record.toolchains.iter().filter(|pin| pin.at_runtime).cloned().collect();
         let toolchains = self.toolchains.hold(&pins, kind).await.map_err(|error| match error {
@@ -58,15 +69,11 @@ impl Stores {
             ToolchainError::Unavailable(cause) => CreateError::Platform(cause),
         })?;
         let interpreter = interpreter_of(kind).and_then(|tool| toolchains.get(tool)?.interpreter());
-        Ok(LoadedBuild { record, toolchains, interpreter, layer: None })
+        Ok(LoadedBuild { record, toolchains, interpreter, layers: None, links: None })
     }
 }
 
 impl LoadedBuild {
-    pub fn lacks_layer(&self) -> bool {
-        self.record.layer.is_some() && self.layer.is_none()
-    }
-
     pub fn has_tool(&self, tool: Tool) -> bool {
         self.toolchains.get(tool).is_some()
     }

@@ -23,8 +23,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use whisp_base::background::loops;
 
 use self::disk::Stored;
-pub(super) use self::disk::{Disk, Durability};
-use super::disk_stores::CacheSize;
+pub(super) use self::disk::{Disk, Durability, remove as remove_now};
+use super::{disk_stores::CacheSize, large_files::LinkDirectory};
 use crate::disk_space::{CACHE_MARGIN, SpaceRequester};
 
 const LOG_TARGET: &str = "node::containers::backend::process::code";
@@ -60,9 +60,16 @@ pub(super) struct Usage {
 pub(super) struct Layer {
     stored: Stored,
     world_writable: OnceCell<()>,
+    /// Set if the directory belongs to one container instead.
+    _links: Option<LinkDirectory>,
 }
 
 impl Layer {
+    pub(super) fn of_links(links: LinkDirectory) -> Arc<Self> {
+        let stored = Stored { key: String::new(), path: links.path().to_owned(), bytes: 0 };
+        Arc::new(Self { stored, world_writable: OnceCell::new(), _links: Some(links) })
+    }
+
     pub(super) fn path(&self) -> &Path {
         &self.stored.path
     }
@@ -115,7 +122,7 @@ enum Slot {
 
 impl Slot {
     fn ready(stored: Stored) -> (Arc<Layer>, Self) {
-        let layer = Arc::new(Layer { stored, world_writable: OnceCell::new() });
+        let layer = Arc::new(Layer { stored, world_writable: OnceCell::new(), _links: None });
         (Arc::clone(&layer), Self::Ready { layer, used: Some(Instant::now()) })
     }
 
@@ -187,6 +194,15 @@ impl Cache {
         {
             requester.make_room(self.disk.reserve.saturating_add(bytes)).await;
         }
+    }
+
+    pub fn capacity(&self) -> u64 {
+        self.policy.capacity
+    }
+
+    /// An empty directory beside the layers. The next start removes it if the caller has not.
+    pub fn temporary_directory(&self) -> io::Result<PathBuf> {
+        self.disk.create()
     }
 
     pub fn size(&self) -> CacheSize {

@@ -23,7 +23,8 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use protocol::{ByteSize, built::DependencyLayer};
+use protocol::{ByteSize, built::DependencyLayer, large_file::LargeFile};
+use whisp_plan::large_code::BULK_FILE;
 use whisp_sandbox::{CODE_DIR, CodeMount, Mounted, Sandbox};
 
 pub use self::memory_guard::ReclaimMemory;
@@ -32,12 +33,16 @@ pub(super) use self::{
     jobs::{JobError, Jobs},
     spool::Spool,
 };
-use super::cache::{Cache, Disk, Durability, FillError, Layer, Pending, Policy};
+use super::{
+    cache::{Cache, Disk, Durability, FillError, Layer, Pending, Policy},
+    large_files::bulk_key,
+};
 use crate::{
     backend::{
         BinaryCode, CreateError, PreparedCode,
         interpreters::{Interpreter, Language},
     },
+    built::FileOffer,
     runtime::archive::Format,
 };
 
@@ -46,7 +51,10 @@ const LOG_TARGET: &str = "node::containers::backend::process::code";
 /// Code that no container has used for this long is removed. The node removes obsolete code sooner.
 const IDLE_EXPIRY: Duration = Duration::from_secs(24 * 3600);
 
-const FILL_TIMEOUT: Duration = Duration::from_secs(600);
+const FILL_TIMEOUT: Duration = Duration::from_secs(1800);
+const DEFAULT_CAPACITY: ByteSize = ByteSize::mib(16 << 10);
+/// In the back end's state directory.
+const DIRECTORY: &str = "code";
 
 /// Which launcher a container runs.
 #[derive(Debug, Clone)]
@@ -96,24 +104,38 @@ pub(super) struct CodeCache {
     unsupported: OnceLock<String>,
 }
 
-impl CodeCache {
-    /// Opens the cache in `directory`. It stays below `capacity` and leaves `reserve` free on the disk.
-    pub fn open(directory: &Path, capacity: ByteSize, reserve: ByteSize, jobs: Arc<Jobs>) -> io::Result<Self> {
-        let policy = Policy {
-            content: "code",
-            capacity: capacity.bytes(),
-            idle_expiry: IDLE_EXPIRY,
-            fill_timeout: FILL_TIMEOUT,
-            full_warning: "the code cache is full, so some archives are unpacked into their containers' memory: raise \
-                           containers.code_cache or free disk space",
-        };
-        let cache = Cache::start(Disk::open(directory, reserve.bytes(), Durability::UntilReboot)?, policy)?;
-        let limits = CacheLimits { directory: directory.to_owned(), capacity, reserve };
-        Ok(Self { cache, limits, jobs, unsupported: OnceLock::new() })
-    }
+/// The cache stays below `capacity` and leaves `reserve` free on the disk.
+pub(super) fn open_cache(state_dir: &Path, capacity: Option<ByteSize>, reserve: ByteSize) -> io::Result<Arc<Cache>> {
+    let policy = Policy {
+        content: "code",
+        capacity: capacity.unwrap_or(DEFAULT_CAPACITY).bytes(),
+        idle_expiry: IDLE_EXPIRY,
+        fill_timeout: FILL_TIMEOUT,
+        full_warning: "the code cache is full, so some archives are unpacked into their containers' memory: raise \
+                       containers.code_cache or free disk space",
+    };
+    Cache::start(Disk::open(&state_dir.join(DIRECTORY), reserve.bytes(), Durability::UntilReboot)?, policy)
+}
 
-    pub fn cache(&self) -> &Arc<Cache> {
-        &self.cache
+/// `None` if the cache has no room.
+pub(super) fn unless_full<T>(filled: Result<T, FillError>) -> Result<Option<T>, CreateError> {
+    match filled {
+        Ok(filled) => Ok(Some(filled)),
+        Err(FillError::NoSpace) => Ok(None),
+        Err(FillError::Refused(reason)) => {
+            Err(CreateError::Developer(format!("The files or installed dependencies cannot be unpacked: {reason}")))
+        }
+        Err(FillError::Failed(reason) | FillError::Unavailable(reason)) => Err(CreateError::Platform(reason)),
+    }
+}
+
+impl CodeCache {
+    /// Shares the cache of the large files, which was opened with `state_dir` and `reserve`.
+    pub fn new(state_dir: &Path, reserve: ByteSize, jobs: Arc<Jobs>) -> Self {
+        let cache = Arc::clone(&jobs.large_files.cache);
+        let limits =
+            CacheLimits { directory: state_dir.join(DIRECTORY), capacity: ByteSize(cache.capacity()), reserve };
+        Self { cache, limits, jobs, unsupported: OnceLock::new() }
     }
 
     pub fn warnings(&self) -> Vec<String> {
@@ -127,41 +149,58 @@ impl CodeCache {
         unsupported.into_iter().chain(self.cache.warning()).collect()
     }
 
-    pub async fn stop(&self) {
-        self.cache.stop().await;
-    }
-
-    /// Unpacks `layer` once for all containers. `None` if it cannot be mounted here.
-    pub async fn dependency_layer(
+    /// What a container mounts below its code, topmost first: the large files, the bulk and the `dependencies`, which
+    /// are all cached once for all containers. `None` if they cannot be mounted here.
+    pub async fn lower_layers(
         &self,
-        layer: &DependencyLayer,
-        read: BoxFuture<'static, Result<Bytes, String>>,
-    ) -> Result<Option<Arc<Layer>>, CreateError> {
+        files: &FileOffer,
+        dependencies: Option<&DependencyLayer>,
+        read_dependencies: BoxFuture<'static, Result<Bytes, String>>,
+    ) -> Result<Option<Vec<Arc<Layer>>>, CreateError> {
         if self.unsupported.get().is_some() {
             return Ok(None);
         }
-        let (jobs, cache) = (Arc::clone(&self.jobs), Arc::clone(&self.cache));
-        let unpack = move |into| async move {
-            let zip = read.await.map_err(FillError::Unavailable)?;
-            unpack_archive(&jobs, &cache, Format::Zip, zip, into).await
-        };
-        match self.cache.fill(&layer.sha256, unpack).await {
-            Ok(layer) => Ok(Some(layer)),
-            Err(FillError::NoSpace) => Ok(None),
-            Err(FillError::Refused(reason)) => {
-                Err(CreateError::Developer(format!("The installed dependencies cannot be unpacked: {reason}")))
+        let fill = async {
+            let linked = files.only(|file| file.path != BULK_FILE);
+            let mut layers = Vec::from_iter(self.jobs.large_files.layer(&linked).await?);
+            if let Some(bulk) = files.bulk() {
+                layers.push(self.fill_from_chunks(&bulk_key(bulk), bulk.clone(), files).await?);
             }
-            Err(FillError::Failed(reason) | FillError::Unavailable(reason)) => Err(CreateError::Platform(reason)),
-        }
+            if let Some(layer) = dependencies {
+                let filling = match layer.chunked() {
+                    Some(zip) => self.fill_from_chunks(&layer.sha256, zip, files),
+                    None => self.fill_from_blob(&layer.sha256, read_dependencies),
+                };
+                layers.push(filling.await?);
+            }
+            Ok(layers)
+        };
+        unless_full(fill.await)
     }
 
-    /// Mounts `code` above its `dependency_layer` in `sandbox`, which must not have run any of it yet.
+    fn fill_from_chunks(&self, key: &str, zip: LargeFile, offer: &FileOffer) -> Pending {
+        let (jobs, cache, read) = (Arc::clone(&self.jobs), Arc::clone(&self.cache), Arc::clone(&offer.read));
+        self.cache.fill(key, move |into| async move {
+            cache.request_space(2 * zip.size).await;
+            jobs.unpack_large(zip, read, into).await
+        })
+    }
+
+    fn fill_from_blob(&self, key: &str, read: BoxFuture<'static, Result<Bytes, String>>) -> Pending {
+        let (jobs, cache) = (Arc::clone(&self.jobs), Arc::clone(&self.cache));
+        self.cache.fill(key, move |into| async move {
+            let zip = read.await.map_err(FillError::Unavailable)?;
+            unpack_archive(&jobs, &cache, Format::Zip, zip, into).await
+        })
+    }
+
+    /// Mounts `code` above its `lower_layers` in `sandbox`, which must not have run any of it yet.
     pub async fn provide(
         &self,
         sandbox: &mut Sandbox,
         launcher: &Launcher,
         code: BinaryCode<'_>,
-        dependency_layer: Option<Arc<Layer>>,
+        lower_layers: Vec<Arc<Layer>>,
     ) -> Result<Provided, CodeError> {
         if self.unsupported.get().is_some() {
             return Ok(PreparedCode::Inline.into());
@@ -203,7 +242,7 @@ impl CodeCache {
             }
             Err(error) => provided.note = Some(format!("requirements.txt was not installed: {error}")),
         }
-        provided.layers.extend(dependency_layer);
+        provided.layers.extend(lower_layers);
         self.mount(sandbox, provided).await
     }
 

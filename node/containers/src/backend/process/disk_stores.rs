@@ -8,7 +8,7 @@ use whisp_sandbox::ScratchDisks;
 use super::{ProcessBackend, cache::Cache};
 use crate::{backend::toolchains::Toolchains, disk_space::SpaceRequester};
 
-/// A key of the code cache begins with the hash of an archive or a layer.
+/// A key of the code cache begins with the hash of an archive, a layer or a large file.
 const HASH_DIGITS: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,12 +39,17 @@ pub struct DiskStores {
 impl DiskStores {
     pub(super) fn of(backend: &ProcessBackend) -> Self {
         Self {
-            code: backend.code.as_ref().map(|code| Arc::clone(code.cache())),
+            code: Some(Arc::clone(&backend.large_files.cache)),
             installations: backend.builder.as_ref().map(|builder| Arc::clone(builder.cache())),
             images: backend.images.as_ref().map(|images| Arc::clone(images.cache())),
             toolchains: Some(Arc::clone(&backend.toolchains)),
             scratch: backend.host.scratch_disks(),
         }
+    }
+
+    /// For a back end that caches only large files.
+    pub(crate) fn of_large_files(files: &super::large_files::LargeFiles) -> Self {
+        Self { code: Some(Arc::clone(&files.cache)), ..Self::default() }
     }
 
     /// Makes each store ask `requester` before it refuses work for lack of disk space.

@@ -7,6 +7,7 @@ use protocol::{
     FullyQualifiedName,
     built::{self, BuildRecord, DependencyLayer},
     entity::{ExecBody, exec::CodeBody},
+    large_file::{self, CodeFiles},
     toolchain::Tool,
 };
 use serde_json::json;
@@ -18,13 +19,17 @@ use whisp_containers::backend::process::builds::{
     QueuedBuild, StoredLayer,
 };
 
-use super::pending::{BuildDigests, PendingBuild, code_of};
+use super::{
+    java_release::JavaRelease,
+    pending::{BuildDigests, PendingBuild, code_of},
+};
 use crate::{
     Entities, EntityError,
-    actions::{ActionWithCode, BuildParts, PutAction},
+    actions::{ActionWithCode, BuildParts, PutAction, large_files},
     precondition::IfMatch,
     resolved::ResolvedAction,
     rollouts::Delivery,
+    uploads::Uploads,
 };
 
 const LOG_TARGET: &str = "node::entities::actions";
@@ -52,7 +57,24 @@ pub struct FinishedBuild {
     _permit: BuildPermit,
 }
 
+/// The result of building with one choice of toolchains.
+struct Attempt {
+    prepared: PreparedBuild,
+    digest: String,
+    output: BuildOutput,
+    reuses_check: bool,
+}
+
 impl PendingBuild {
+    /// The replaced version, if the build may reuse its results.
+    fn reusable(&self, cache_use: CacheUse) -> Option<&(ResolvedAction, BuildRecord)> {
+        self.replaced.as_ref().filter(|_| cache_use == CacheUse::Reuse)
+    }
+
+    fn reusable_of_same_kind(&self, cache_use: CacheUse) -> Option<&ResolvedAction> {
+        self.reusable(cache_use).map(|(action, _)| action).filter(|it| it.action.exec.kind() == self.request.kind)
+    }
+
     /// The log for [`Entities::build`], which masks this build's secrets.
     pub fn log(&self, listener: Option<mpsc::Sender<BuildEvent>>) -> BuildLog {
         BuildLog::new(self.secrets.clone(), listener)
@@ -68,6 +90,10 @@ impl FinishedBuild {
     pub(in crate::actions) fn to_put(&self) -> (PutAction, BuildParts) {
         let (mut put, output) = (self.put.clone(), &self.output);
         put.content.annotations.get_or_insert_default().set(built::ANNOTATION, self.record.to_annotation());
+        if !output.files.is_empty() {
+            let files = CodeFiles { files: output.files.clone() };
+            put.content.annotations.get_or_insert_default().set(large_file::ANNOTATION, files.to_annotation());
+        }
         if let Some(code) = code_of(&mut put) {
             *code = CodeBody { sent: output.code.len() as u64, bytes: Vec::new(), binary: self.binary };
         }
@@ -104,22 +130,50 @@ impl Entities {
         cache_use: CacheUse,
         log: &mut BuildLog,
     ) -> Result<FinishedBuild, BuildError> {
-        let PendingBuild { name, put, mut request, source_sha256, replaced, digests, checked, .. } = pending;
+        let mut pending = pending;
         if queued.must_wait() {
             log.progress("Waiting for other builds on this node");
         }
         let permit = queued.wait().await?;
-        let started = Instant::now();
+        let previous = pending.reusable(cache_use).map(|(_, record)| record.toolchains.clone());
+        pending.request.previous_toolchains = previous.unwrap_or_default();
 
-        let reusable = replaced.as_ref().filter(|_| cache_use == CacheUse::Reuse);
-        request.previous_toolchains = reusable.map(|(_, record)| record.toolchains.clone()).unwrap_or_default();
-        let same_kind = reusable.map(|(action, _)| action).filter(|it| it.action.exec.kind() == request.kind);
+        let keeps_kind = pending.reusable_of_same_kind(cache_use).is_some();
+        let mut java = JavaRelease::choose(&mut pending.request, keeps_kind);
+        let Attempt { prepared, digest, output, reuses_check } = loop {
+            match self.attempt_build(&pending, builder, &permit, cache_use, &mut java, log).await {
+                Ok(attempt) => break attempt,
+                Err(error) => java.retry(error, &mut pending.request, log)?,
+            }
+        };
+        log.warn(Vec::from_iter(java.warning(&prepared))).await;
+
+        let PendingBuild { name, put, request, digests, .. } = pending;
+        let architecture = self.0.groups.has_level(Roster::LEVEL).then(|| std::env::consts::ARCH.to_owned());
+        let record = BuildRecord { architecture, ..record_of(digest, &request, &prepared, &output) };
+        let binary = request.form.is_some();
+        Ok(FinishedBuild { reuses_check, name, put, output, binary, record, digests, prepared, _permit: permit })
+    }
+
+    async fn attempt_build(
+        &self,
+        pending: &PendingBuild,
+        builder: &Builder,
+        permit: &BuildPermit,
+        cache_use: CacheUse,
+        java: &mut JavaRelease,
+        log: &mut BuildLog,
+    ) -> Result<Attempt, BuildError> {
+        let PendingBuild { name, request, source_sha256, replaced, digests, checked, .. } = pending;
+        let started = Instant::now();
+        let (reusable, same_kind) = (pending.reusable(cache_use), pending.reusable_of_same_kind(cache_use));
         let previous_source = Box::pin(async move { self.source(same_kind?).await.ok()? });
-        let prepared = builder.prepare(&permit, &request, previous_source, log).await?;
+        let prepared = builder.prepare(permit, request, previous_source, log).await?;
+        java.begin(&prepared)?;
         let for_old_nodes = request.settings.for_old_nodes;
         let digest = digests.of(&json!([hex::encode(source_sha256), for_old_nodes, prepared.build_inputs()]));
 
-        let checked = checked.and_then(|checked| checked_output(&checked, &digest));
+        let checked = checked.as_ref().and_then(|checked| checked_output(checked, &digest));
         let reuses_check = checked.is_some();
         let output = if let Some(output) = checked {
             log.progress("Reusing the build that was checked");
@@ -129,29 +183,20 @@ impl Entities {
             output
         } else {
             let key = digests.of(&prepared.install_inputs());
-            let stored = self.stored_layer(replaced.and_then(|(_, record)| record.layer), &key).await;
+            let stored = self.stored_layer(replaced.as_ref().and_then(|(_, record)| record.layer.clone()), &key).await;
             let layering =
                 (!for_old_nodes).then_some(Layering { key, stored, reinstall: cache_use == CacheUse::Replace });
-            let built = builder.execute(&permit, &prepared, layering, log).await;
-            let output = built.map_err(|error| with_diagnostic(error, &request.kind))?;
+            let built = builder.execute(permit, &prepared, layering, log).await;
+            let mut output = built.map_err(|error| with_diagnostic(error, &request.kind))?;
+            if let Some(source) = &request.files {
+                large_files::store(Uploads::new(self, &name.path.namespace), &mut output, &source.files, log).await?;
+            }
             let bytes = output.code.len() + output.layer_zip.as_ref().map_or(0, |zip| zip.len());
             let elapsed_ms = started.elapsed().as_millis() as u64;
             tracing::info!(target: LOG_TARGET, action = %name, bytes, elapsed_ms, "built action");
             output
         };
-        let architecture = self.0.groups.has_level(Roster::LEVEL).then(|| std::env::consts::ARCH.to_owned());
-        let record = BuildRecord { architecture, ..record_of(digest, &request, &prepared, &output) };
-        Ok(FinishedBuild {
-            reuses_check,
-            name,
-            put,
-            output,
-            binary: request.form.is_some(),
-            record,
-            digests,
-            prepared,
-            _permit: permit,
-        })
+        Ok(Attempt { prepared, digest, output, reuses_check })
     }
 
     /// # Errors
@@ -179,8 +224,12 @@ impl Entities {
         {
             return None;
         }
+        if large_files::are_lost(self, &action.action).await {
+            return None;
+        }
         let code = self.code(action).await.ok()??;
-        Some(BuildOutput { code, layer: record.layer.clone(), layer_zip: None })
+        let files = CodeFiles::of(&action.action).files;
+        Some(BuildOutput { code, layer: record.layer.clone(), files, ..BuildOutput::default() })
     }
 
     /// `None` also if the cluster has lost the layer, so that a deployment repairs it.
@@ -197,7 +246,13 @@ impl Entities {
 
 fn checked_output(checked: &ResolvedAction, digest: &str) -> Option<BuildOutput> {
     let layer = checked.build.as_ref().filter(|record| record.digest == digest)?.layer.clone();
-    Some(BuildOutput { code: checked.inline_code.clone()?, layer, layer_zip: checked.unstored_layer.clone() })
+    Some(BuildOutput {
+        code: checked.inline_code.clone()?,
+        layer,
+        layer_zip: checked.unstored_layer.clone(),
+        files: CodeFiles::of(&checked.action).files,
+        written_files: Vec::new(),
+    })
 }
 
 fn record_of(digest: String, request: &BuildRequest, prepared: &PreparedBuild, output: &BuildOutput) -> BuildRecord {

@@ -19,7 +19,7 @@ use whisp_base::clock;
 use whisp_jobs::{JobRequest, Work, archive::Format};
 use whisp_sandbox::Sandbox;
 
-use super::{BuildLog, BuildOptions, JobError, Jobs, Layering};
+use super::{BuildLog, BuildOptions, JobError, Jobs, Layering, large_files::Source};
 use crate::backend::process::cache::{Cache, Disk, Durability, FillError, Layer, Policy};
 
 const LOG_TARGET: &str = "node::containers::backend::process::builds";
@@ -36,7 +36,7 @@ pub struct StoredLayer {
 
 /// It is not evicted while this is held.
 pub(super) struct Installation {
-    files: Arc<Layer>,
+    pub files: Arc<Layer>,
     pub installed_ms: u64,
 }
 
@@ -91,7 +91,7 @@ impl Installations {
         &self,
         layering: Layering,
         work: &Work,
-        source: &Bytes,
+        source: &Source,
         log: &mut BuildLog,
     ) -> Result<Installation, InstallError> {
         if let Some(cause) = self.unsupported.get() {
@@ -118,8 +118,8 @@ impl Installations {
         Ok(Installation { files: installed?, installed_ms })
     }
 
-    pub async fn sandbox_above(&self, installation: &Installation, job: &str) -> Result<Sandbox, InstallError> {
-        self.jobs.sandbox_above(&installation.files, job).await.map_err(|error| match error {
+    pub async fn sandbox_above(&self, layers: &[Arc<Layer>], job: &str) -> Result<Sandbox, InstallError> {
+        self.jobs.sandbox_above(layers, job).await.map_err(|error| match error {
             FillError::Unavailable(cause) => InstallError::NotCached(self.unsupported.get_or_init(|| cause).clone()),
             error => JobError::platform(error).into(),
         })
@@ -155,10 +155,10 @@ impl Installations {
         &self,
         name: &str,
         work: &Work,
-        source: &Bytes,
+        source: &Source,
         log: &mut BuildLog,
     ) -> Result<Arc<Layer>, InstallError> {
-        let sandbox = self.jobs.sandbox("install").await.map_err(JobError::platform)?;
+        let sandbox = source.sandbox(&self.jobs, "install").await?;
         let (reader, writer) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(JobError::platform)?;
         let (confirm, confirmed) = oneshot::channel::<()>();
         let jobs = Arc::clone(&self.jobs);
@@ -168,7 +168,7 @@ impl Installations {
             confirmed.await.map_err(|_| FillError::Unavailable("the installation did not finish".to_owned()))
         });
         let request = JobRequest::Install(Box::new(work.clone()));
-        match self.jobs.run(sandbox, &request, source.clone(), writer, log).await {
+        match self.jobs.run(sandbox, &request, source.code.clone(), writer, log).await {
             // If the unpacker is gone, `cached` has the cause.
             Ok(()) => confirm.send(()).unwrap_or_default(),
             Err(JobError::ReaderGone) => drop(confirm),

@@ -124,7 +124,7 @@ impl Disk {
 }
 
 /// Removes a tree without following links.
-pub(super) fn remove(path: &Path) {
+pub(in super::super) fn remove(path: &Path) {
     let mut removed = fs::remove_dir_all(path);
     if removed.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::DirectoryNotEmpty) {
         // An unpacker that was just killed may have created one last file.

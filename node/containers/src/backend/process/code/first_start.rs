@@ -62,7 +62,7 @@ async fn install(jobs: &Jobs, code: &Arc<Layer>, kind: &str, plan: BuildPlan, in
     let _permit = jobs.install_permits.acquire().await.map_err(FillError::failed)?;
     let environment = host_environment(jobs, kind, &plan).await?;
     let request = JobRequest::InstallMissing { plan: Box::new(plan), environment: Box::new(environment) };
-    let sandbox = jobs.sandbox_above(code, "install").await?;
+    let sandbox = jobs.sandbox_above(std::slice::from_ref(code), "install").await?;
     let (reader, writer) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(FillError::failed)?;
     let mut log = BuildLog::default();
     let installing = tokio::time::timeout(INSTALL_TIMEOUT, jobs.run(sandbox, &request, Bytes::new(), writer, &mut log));

@@ -15,7 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use protocol::ByteSize;
+use protocol::{ByteSize, large_file::LargeFile};
 use rustix::pipe::PipeFlags;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -26,7 +26,7 @@ use tokio::{
 use whisp_base::task::boxed;
 use whisp_jobs::{
     EXIT_FAILED, EXIT_READER_GONE, JobRequest, Registries, StepEnvironment,
-    archive::{EXIT_IO_ERROR, Format},
+    archive::{EXIT_IO_ERROR, Format, MAX_BYTES_VARIABLE},
 };
 use whisp_sandbox::{CODE_DIR, CodeMount, Payload, Sandbox, SandboxHost, SandboxSpec};
 
@@ -35,18 +35,22 @@ use super::{
     memory_guard::{MemoryGuard, prefer_as_oom_victim},
     mount_layers,
 };
-use crate::backend::{
-    process::{
-        builds::{BuildLog, BuildOptions},
-        cache::{FillError, Layer},
-        job::{Exit, Job, null},
+use crate::{
+    backend::{
+        process::{
+            builds::{BuildLog, BuildOptions},
+            cache::{FillError, Layer},
+            job::{Exit, Job, null},
+            large_files::LargeFiles,
+        },
+        toolchains::{ToolchainSet, Toolchains},
     },
-    toolchains::{ToolchainSet, Toolchains},
+    built::ReadLargeFile,
 };
 
 /// Limits of one unpacker.
 const UNPACK_MEMORY: ByteSize = ByteSize::mib(512);
-const UNPACK_TIMEOUT: Duration = Duration::from_secs(300);
+const UNPACK_TIMEOUT: Duration = Duration::from_secs(900);
 
 const CONCURRENT_UNPACKS: usize = 2;
 const CONCURRENT_INSTALLS: usize = 1;
@@ -89,9 +93,12 @@ pub(in super::super) struct Jobs {
     registries: Registries,
     pub toolchains: Arc<Toolchains>,
     pub spool: Spool,
+    pub large_files: LargeFiles,
     pub guard: MemoryGuard,
     limits: BuildOptions,
     unpack_permits: Semaphore,
+    /// Separate, so that no small archive waits for gigabytes.
+    large_unpack_permits: Semaphore,
     /// For installations at the first start.
     pub(super) install_permits: Semaphore,
     next_id: AtomicU64,
@@ -104,6 +111,7 @@ impl Jobs {
         registries: Registries,
         toolchains: Arc<Toolchains>,
         spool: Spool,
+        large_files: LargeFiles,
         limits: BuildOptions,
     ) -> Self {
         Self {
@@ -112,9 +120,11 @@ impl Jobs {
             registries,
             toolchains,
             spool,
+            large_files,
             guard: MemoryGuard::default(),
             limits,
             unpack_permits: Semaphore::new(CONCURRENT_UNPACKS),
+            large_unpack_permits: Semaphore::new(CONCURRENT_UNPACKS),
             install_permits: Semaphore::new(CONCURRENT_INSTALLS),
             next_id: AtomicU64::new(0),
         }
@@ -123,11 +133,15 @@ impl Jobs {
     pub async fn unpack(&self, format: Format, archive: Bytes, into: PathBuf) -> Result<(), FillError> {
         let _permit = self.unpack_permits.acquire().await.map_err(FillError::failed)?;
         let spool = self.spool.clone();
-        match spawn_blocking(move || spool.copy_of(&archive)).await.map_err(FillError::failed)? {
-            Ok(file) => self.unpack_from(format, file.into(), into).await,
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => Err(FillError::NoSpace),
-            Err(error) => Err(FillError::failed(error)),
-        }
+        let copy = spawn_blocking(move || spool.copy_of(&archive)).await.map_err(FillError::failed)?;
+        self.unpack_from(format, copy.map_err(spool_error)?.into(), into).await
+    }
+
+    pub async fn unpack_large(&self, zip: LargeFile, read: ReadLargeFile, into: PathBuf) -> Result<(), FillError> {
+        let _permit = self.large_unpack_permits.acquire().await.map_err(FillError::failed)?;
+        let copy = self.spool.file_for(zip.size).map_err(spool_error)?;
+        read(zip, copy.try_clone().map_err(FillError::failed)?).await.map_err(FillError::Unavailable)?;
+        self.unpack_from(Format::Zip, copy.into(), into).await
     }
 
     /// Unpacks the result of [`JobRequest::Install`] while it is written to `archive`.
@@ -168,7 +182,7 @@ impl Jobs {
         let (mut output, stdout) = output_pipe().map_err(JobError::platform)?;
         let (errors, stderr) = output_pipe().map_err(JobError::platform)?;
         let argv = vec![self.whisp.clone(), whisp_jobs::COMMAND.to_owned()];
-        let payload = Payload { argv, env: Vec::new(), stdin, stdout, stderr, connection: result };
+        let payload = Payload { argv, env: self.variables(), stdin, stdout, stderr, connection: result };
         sandbox.spawn(payload).await.map_err(JobError::platform)?;
         // The job starts no process before it has its input.
         prefer_as_oom_victim(&sandbox);
@@ -242,10 +256,13 @@ impl Jobs {
         Ok(sandbox)
     }
 
-    /// A sandbox that sees `layer`, and cannot change it. [`FillError::Unavailable`] if the host has no overlay mounts.
-    pub async fn sandbox_above(&self, layer: &Arc<Layer>, job: &str) -> Result<Sandbox, FillError> {
+    /// A sandbox that sees `layers`, and cannot change them. [`FillError::Unavailable`] if the host has no overlay mounts.
+    pub async fn sandbox_above(&self, layers: &[Arc<Layer>], job: &str) -> Result<Sandbox, FillError> {
         let mut sandbox = self.sandbox(job).await?;
-        match mount_layers(&mut sandbox, std::slice::from_ref(layer)).await.map_err(FillError::failed)? {
+        if layers.is_empty() {
+            return Ok(sandbox);
+        }
+        match mount_layers(&mut sandbox, layers).await.map_err(FillError::failed)? {
             Some(reason) => Err(FillError::Unavailable(format!("overlay mounts are unavailable: {reason}"))),
             None => Ok(sandbox),
         }
@@ -255,7 +272,8 @@ impl Jobs {
         let sandbox = self.unpacker(into).await?;
         let format = if format == Format::Zip { "zip" } else { "tar.gz" };
         let argv = [self.whisp.as_str(), "unpack", format, CODE_DIR].map(str::to_owned);
-        let job = Job { argv: argv.into(), env: Vec::new(), stdin: archive, result: null()?, timeout: UNPACK_TIMEOUT };
+        let job =
+            Job { argv: argv.into(), env: self.variables(), stdin: archive, result: null()?, timeout: UNPACK_TIMEOUT };
         match job.run(sandbox).await? {
             Exit { code: Some(0), .. } => Ok(()),
             Exit { code: Some(code), output } if code == i32::from(EXIT_IO_ERROR) => Err(FillError::Failed(output)),
@@ -273,6 +291,10 @@ impl Jobs {
         created.map_err(FillError::failed)
     }
 
+    fn variables(&self) -> Vec<(String, String)> {
+        vec![(MAX_BYTES_VARIABLE.to_owned(), self.limits.max_code_size.bytes().to_string())]
+    }
+
     fn spec(&self, job: &str, memory: ByteSize) -> SandboxSpec {
         let name = format!("{job}_{}", self.next_id.fetch_add(1, Ordering::Relaxed));
         SandboxSpec { name, memory, cpu_shares: None }
@@ -285,6 +307,10 @@ pub(super) async fn write_executable(bytes: Bytes, into: PathBuf) -> Result<(), 
     let write =
         move || fs::write(&path, bytes).and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o755)));
     spawn_blocking(write).await.map_err(FillError::failed)?.map_err(FillError::failed)
+}
+
+fn spool_error(error: io::Error) -> FillError {
+    if error.kind() == io::ErrorKind::StorageFull { FillError::NoSpace } else { FillError::failed(error) }
 }
 
 fn output_pipe() -> io::Result<(pipe::Receiver, OwnedFd)> {

@@ -3,15 +3,21 @@
 
 use std::path::PathBuf;
 
-use protocol::{ByteSize, entity::CodeRef};
+use protocol::{ByteSize, entity::CodeRef, large_file::CodeFile};
+use whisp_plan::large_code::BULK_FILE;
 
 use super::{CodeCache, executable_key};
 use crate::{
     backend::{
         CreateError, PrefetchOutcome, PrefetchRequest,
-        process::{built::Stores, cache::FillError, platform},
+        process::{
+            built::Stores,
+            cache::FillError,
+            large_files::{bulk_key, file_key},
+            platform,
+        },
     },
-    built::{BuildOffer, interpreter_of},
+    built::{BuildOffer, FileOffer, interpreter_of},
     disk_space::DiskLevels,
 };
 
@@ -34,14 +40,15 @@ impl Stores {
         let PrefetchRequest { kind, code, read_code, build, .. } = request;
         let archive_bytes = cache.missing_bytes(&code, build.as_ref());
         let toolchain_bytes = build.as_ref().map_or(0, |build| self.missing_toolchain_bytes(build));
-        if archive_bytes + toolchain_bytes == 0 {
+        let file_bytes = build.as_ref().map_or(0, |build| cache.missing_file_bytes(&build.files));
+        if archive_bytes + toolchain_bytes + file_bytes == 0 {
             return Ok(PrefetchOutcome::Unneeded);
         }
-        if !cache.has_room(archive_bytes * EXPANSION, toolchain_bytes * EXPANSION)? {
+        if !cache.has_room(archive_bytes * EXPANSION + file_bytes, toolchain_bytes * EXPANSION)? {
             return Ok(PrefetchOutcome::NoSpace);
         }
         if let Some(build) = build
-            && self.load(build).await?.lacks_layer()
+            && self.load(build).await?.layers.is_none()
         {
             return Ok(PrefetchOutcome::NoSpace);
         }
@@ -79,6 +86,11 @@ impl CodeCache {
         let layer = build.and_then(|build| build.record.layer.as_ref());
         let layer_bytes = layer.filter(|layer| self.cache.ready(&layer.sha256).is_none()).map_or(0, |layer| layer.size);
         layer_bytes + if self.lacks(code) { code.size } else { 0 }
+    }
+
+    fn missing_file_bytes(&self, offer: &FileOffer) -> u64 {
+        let key = |file: &CodeFile| if file.path == BULK_FILE { bulk_key(&file.content) } else { file_key(file) };
+        offer.files.iter().filter(|file| self.cache.ready(&key(file)).is_none()).map(|file| file.content.size).sum()
     }
 
     /// Whether `cache_bytes` fit beside the layers in use, and on the disk together with `other_bytes`.

@@ -30,12 +30,17 @@ impl Spool {
         let mut file = if archive.len() as u64 <= MAX_IN_MEMORY {
             File::from(rustix::fs::memfd_create("archive", MemfdFlags::CLOEXEC)?)
         } else {
-            self.check_room(archive.len() as u64, self.start_reserve)?;
-            self.create()?
+            self.file_for(archive.len() as u64)?
         };
         file.write_all(archive)?;
         file.rewind()?;
         Ok(file)
+    }
+
+    /// An empty file for the copy of an archive of `size` bytes.
+    pub fn file_for(&self, size: u64) -> io::Result<File> {
+        self.check_room(size, self.start_reserve)?;
+        self.create()
     }
 
     /// Reads a job's `result` to its end, and leaves room for the blob that it will become.

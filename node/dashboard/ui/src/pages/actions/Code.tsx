@@ -40,7 +40,7 @@ function Source(props: CodeProps) {
   const queryKey = ['source', name];
   const query = useQuery({
     queryKey,
-    queryFn: ({ signal }) => request<Action>('GET', path, { signal }),
+    queryFn: ({ signal }) => request<Action>('GET', path, { query: { largeFiles: true }, signal }),
     staleTime: 'static',
     gcTime: 0,
   });

@@ -1,0 +1,65 @@
+//! Mounts a function's large files into its container. The archive in `/init` has symbolic links to them.
+
+use bollard::models::{ContainerCreateBody, Mount, MountType};
+
+use super::{LOG_TARGET, Shared, attach::AttachedOutput, container::DockerContainer};
+use crate::{
+    backend::{ContainerSpec, CreateError, process::large_files::LinkDirectory},
+    built::{BuildOffer, HAS_LARGE_FILES, PreparedBuild},
+};
+
+const MOUNT_POINT: &str = "/whisp-files";
+/// How the engine refuses the directory of a node that runs in a container itself, under other paths than the host's.
+const UNKNOWN_SOURCE: &str = "bind source path does not exist";
+
+impl Shared {
+    /// Creates a container, with an empty directory for large files if `spec` asks for one.
+    pub(super) async fn create_with_files(
+        &self,
+        spec: ContainerSpec,
+        entrypoint: Option<Vec<String>>,
+        output: Option<&AttachedOutput>,
+    ) -> Result<DockerContainer, CreateError> {
+        if spec.env.iter().any(|(name, _)| name == HAS_LARGE_FILES) {
+            let links = self.large_files.new_directory().map_err(|error| CreateError::Platform(error.to_string()))?;
+            match self.create(spec.clone(), entrypoint.clone(), output, Some(&links)).await {
+                Ok(mut container) => {
+                    container.links = Some(links);
+                    return Ok(container);
+                }
+                Err(CreateError::Platform(cause)) if cause.contains(UNKNOWN_SOURCE) => tracing::warn!(
+                    target: LOG_TARGET,
+                    "the Docker engine cannot see the data directory, so large files are copied into each container; \
+                     give it the same path on the host"
+                ),
+                Err(error) => return Err(error),
+            }
+        }
+        self.create(spec, entrypoint, output, None).await
+    }
+}
+
+pub(super) fn mount(links: &LinkDirectory, body: &mut ContainerCreateBody) {
+    body.host_config.get_or_insert_default().mounts.get_or_insert_default().push(Mount {
+        typ: Some(MountType::BIND),
+        source: Some(links.path().display().to_string()),
+        target: Some(MOUNT_POINT.to_owned()),
+        read_only: Some(true),
+        ..Mount::default()
+    });
+}
+
+/// Fills the directory that a container has mounted.
+pub(super) async fn prepare(
+    links: Option<&mut LinkDirectory>,
+    offer: BuildOffer,
+) -> Result<PreparedBuild, CreateError> {
+    let (files, kind) = (offer.files.clone(), offer.kind.clone());
+    let mut prepared = offer.without_mounts()?;
+    if let Some(links) = links
+        && links.fill(&files, &kind).await?
+    {
+        prepared.link_target = Some(MOUNT_POINT.to_owned());
+    }
+    Ok(prepared)
+}
