@@ -41,6 +41,8 @@ pub mod gate;
 pub mod https;
 mod layout;
 pub mod machine;
+#[doc(hidden)]
+pub mod maps;
 pub mod network;
 pub mod node;
 #[doc(hidden)]

@@ -7,6 +7,7 @@
 //! | [`invocations`] | blocking calls and accepted work |
 //! | [`flows`] | trigger fires and sequences, and their checker |
 //! | [`retries`] | retryable work with repeated idempotency keys, and its checker |
+//! | [`maps`] | maps whose action is replaced, and their checker |
 //! | [`apps`] | requests to an app while it is deployed again, and their checker |
 //! | [`processes`] | rollouts, tasks and workers, and their checker |
 //! | [`notifications`] | failing jobs, and the notices that must arrive |
@@ -37,6 +38,7 @@ mod findings;
 mod flows;
 pub mod invocations;
 pub mod latency;
+mod maps;
 mod notifications;
 #[doc(hidden)]
 pub mod operator;
@@ -77,6 +79,7 @@ use faults::{Done, Fault};
 pub use findings::Findings;
 use flows::Flows;
 use invocations::{Counts, Invocations};
+use maps::Maps;
 use notifications::FailingJobs;
 use processes::Processes;
 use registers::Registers;
@@ -108,7 +111,7 @@ pub enum Mix {
     /// Plain actions only, which every feature level has.
     Actions,
     /// Trigger fires and sequences take the place of some of those invocations, and an app gets requests. Random
-    /// faults also get retryable work, operations on state, rollouts, tasks, workers and notifications.
+    /// faults also get retryable work, maps, operations on state, rollouts, tasks, workers and notifications.
     WithFlows,
 }
 
@@ -276,6 +279,7 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     let app = (mix == Mix::WithFlows).then(|| apps::App::create(&clients.apis[0]));
     let processes = (mix == Mix::WithFlows).then(|| Processes::create(&cluster.nodes, HURRY));
     let jobs = (mix == Mix::WithFlows).then(|| FailingJobs::create(&cluster.nodes, HURRY));
+    let maps = (mix == Mix::WithFlows).then(|| Maps::create(&cluster.nodes, HURRY));
     let mut effects = Effects::default();
     let mut rng = StdRng::seed_from_u64(plan.seed);
     let done = thread::scope(|scope| {
@@ -308,6 +312,9 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
         if let Some(jobs) = &jobs {
             scope.spawn(move || jobs.send(clients, StdRng::seed_from_u64(plan.seed.rotate_left(40))));
         }
+        if let Some(maps) = &maps {
+            scope.spawn(move || maps.send(clients, StdRng::seed_from_u64(plan.seed.rotate_left(8))));
+        }
         if let Some(state) = &state {
             for client in 1..=3 {
                 scope.spawn(move || state.use_as_state(clients, StdRng::seed_from_u64(plan.seed ^ (client << 48))));
@@ -324,6 +331,7 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
             lacking.extend(retries.iter().flat_map(Retries::lacking));
             lacking.extend(app.iter().flat_map(apps::App::lacking));
             lacking.extend(processes.iter().flat_map(Processes::lacking));
+            lacking.extend(maps.as_ref().and_then(Maps::lacking));
             if lacking.is_empty() { Ok(()) } else { Err(lacking.join(", ")) }
         });
         done
@@ -355,6 +363,9 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     }
     if let Some(app) = app {
         wrong.extend(app.check(plan.stale));
+    }
+    if let Some(maps) = maps {
+        wrong.extend(maps.check());
     }
     if let Some(jobs) = jobs {
         wrong.extend(jobs.check());

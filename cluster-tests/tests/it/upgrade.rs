@@ -8,6 +8,7 @@ mod level_2;
 pub(crate) mod level_3;
 mod level_4;
 mod load;
+mod maps;
 mod processes;
 mod shop;
 mod slow;

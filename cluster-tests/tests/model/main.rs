@@ -13,6 +13,7 @@
 //! | [`observation`] | Reads the node's state |
 //! | [`checks`] | Compares that with the model |
 //! | [`apps`] | The same for an app's rollouts, tasks and workers |
+//! | [`maps`] | The same for maps and their versions |
 
 mod apps;
 mod checks;
@@ -20,6 +21,7 @@ mod driver;
 mod entities;
 mod execution;
 mod generator;
+mod maps;
 mod model;
 mod observation;
 mod operation;
