@@ -272,7 +272,7 @@ impl Node {
         };
         if tokio::time::timeout(self.config.drain_timeout, ended).await.is_err() {
             self.serving.drain();
-            tracing::warn!(running = self.invoker.running(), "drain timed out; running activations are lost");
+            tracing::warn!(running = self.invoker.running(), "drain timed out; interrupting running activations");
             self.invoker.interrupt().await;
         }
         let groups = self.groups.clone();

@@ -287,7 +287,10 @@ fn nodejs_functions_end_in_the_records_of_the_reference() {
         Case::new("reject", "const main = async () => { throw new Error('refused') }").refuses(Rejection("refused")),
         Case::new("large", "const main = () => ({ text: 'x'.repeat(1 << 20) })").refuses(ErrorBegins(
             "The action produced a response that exceeded the allowed length: 1048587 > 1048576 bytes. The truncated response was: {\"text\":\"xxx",
-        )),
+        ))
+        .logs(Logs::Are(&[
+            "stderr: The result is too large. The limit is set by limits.payload_size, or by the namespace's maxPayloadSize.",
+        ])),
         Case::new("throw", "function main () { throw new Error('broken') }")
             .logs(Logs::Between("stderr: Error: broken", WARNING))
             .breaks(Error("An error has occurred: Error: broken")),

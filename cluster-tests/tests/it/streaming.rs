@@ -258,6 +258,8 @@ fn a_stream_that_outlasts_the_drain_has_a_record() {
     node.start_again();
     let record = node.api().record(&id, TIMEOUT);
     assert_eq!([&record["response"]["status"], &stream(&record)["ended"]], ["whisk internal error", "failed"]);
+    let error = "The activation was interrupted: the node 'node-under-test' shut down after its drain_timeout.";
+    assert_eq!(record["response"]["result"]["error"], error);
 }
 
 #[test]

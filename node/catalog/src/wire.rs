@@ -9,8 +9,8 @@ use whisp_egress::Framing;
 
 use crate::call::Failure;
 
-/// The limit fits the largest result and the logs, with space for escapes.
-pub(crate) const FRAMING: Framing = Framing::new(32 << 20);
+/// The limit fits the largest arguments, or the largest result and the logs, with space for escapes.
+pub(crate) const FRAMING: Framing = Framing::new(64 << 20);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Request<'a> {

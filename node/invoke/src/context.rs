@@ -44,6 +44,7 @@ use crate::{
     config::{InvokeConfig, StoreLevel},
     grants::Grants,
     job::{failure, need},
+    large_payloads::is_large,
     logs::{AppLogs, RunningLogs},
     tasks::LocalTasks,
     telemetry::{in_this_transaction, tracer::Tracer},
@@ -56,6 +57,8 @@ const LOG_TARGET: &str = "node::invoke";
 
 /// Memory budget for the arguments of waiting and running calls. Request bodies have a separate budget.
 pub(crate) const ARGUMENT_BYTES: usize = 128 << 20;
+/// The part of that budget that large arguments leave to others. A few long calls could otherwise hold all of it.
+const SMALL_ARGUMENT_BYTES: usize = 32 << 20;
 /// Arguments up to this size bypass the budget; the connection limit bounds their total.
 pub(crate) const UNCOUNTED: usize = 16 << 10;
 
@@ -164,7 +167,9 @@ impl Context {
         if bytes <= UNCOUNTED {
             return Ok(None);
         }
-        // Merged arguments are at most a few megabytes.
+        if is_large(bytes) && self.arguments.available_permits() < bytes + SMALL_ARGUMENT_BYTES {
+            return Err(InvocationError::Overloaded);
+        }
         let permit = Arc::clone(&self.arguments).try_acquire_many_owned(bytes.min(ARGUMENT_BYTES) as u32);
         permit.map(Some).map_err(|_| InvocationError::Overloaded)
     }
@@ -252,8 +257,19 @@ impl Context {
 
     /// The response of an activation that `node` did not finish.
     pub fn lost_with(&self, node: NodeId) -> Response {
-        let table = self.groups.node_table().map(|table| table.value.0).unwrap_or_default();
-        let name = table.iter().find(|entry| entry.node == node).map_or("", |entry| &entry.name);
+        let name = self.name_of(node);
         failure(ActivationStatus::WhiskError, &format!("The node '{name}' was lost while it ran this activation."))
+    }
+
+    /// The response of an activation that this node's shutdown has stopped.
+    pub fn interrupted(&self) -> Response {
+        let name = self.name_of(self.groups.node());
+        let text = format!("The activation was interrupted: the node '{name}' shut down after its drain_timeout.");
+        failure(ActivationStatus::WhiskError, &text)
+    }
+
+    fn name_of(&self, node: NodeId) -> String {
+        let table = self.groups.node_table().map(|table| table.value.0).unwrap_or_default();
+        table.into_iter().find(|entry| entry.node == node).map(|entry| entry.name).unwrap_or_default()
     }
 }

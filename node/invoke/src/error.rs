@@ -20,7 +20,11 @@ pub enum InvocationError {
     #[error("Too many accepted activations wait in the namespace (count: {count}, allowed: {allowed}).")]
     BacklogFull { count: u32, allowed: u32 },
     /// Nothing ran: arguments and stored parameters together are more than an entry of the log.
-    #[error("{}", messages::default_text(protocol::ErrorCode::TooLarge))]
+    #[error(
+        "{} A fire, and a call that is non-blocking, has a key or outlasts its wait in the queue, is stored first. It \
+         can have 2 MB of arguments and parameters, even if limits.payload_size is higher.",
+        messages::default_text(protocol::ErrorCode::TooLarge)
+    )]
     TooLarge,
     /// Nothing ran.
     #[error("{}", messages::DISK_FULL)]

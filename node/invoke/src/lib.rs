@@ -33,7 +33,11 @@ pub mod grants;
 mod invoker;
 mod job;
 #[doc(hidden)]
+pub mod large_payloads;
+#[doc(hidden)]
 pub mod logs;
+#[doc(hidden)]
+pub mod maps;
 #[doc(hidden)]
 pub mod media_type;
 mod run;

@@ -173,7 +173,7 @@ fn nowhere(work: &AcceptedWork, response: Option<Response>) -> Ran {
 
 /// The response of the cancelled activation `active`.
 fn stopped(context: &Context, active: &ActiveGuard) -> Response {
-    if active.is_interrupted() { context.lost_with(context.groups.node()) } else { Response::cancelled() }
+    if active.is_interrupted() { context.interrupted() } else { Response::cancelled() }
 }
 
 /// Only destroying its container stops an action. A shared container is destroyed once its other activations end.

@@ -33,6 +33,7 @@ use crate::{
     InvocationError, Invoked,
     context::{ActiveGuard, Context},
     job::{Job, need, never_ran},
+    large_payloads::{KeyedBudget, MAX_ARGUMENTS},
     start,
 };
 
@@ -52,6 +53,9 @@ pub(crate) struct Scheduler {
     cores: u16,
     /// Wakes one local waiter to check for capacity on other nodes.
     pub load_changed: Notify,
+    /// The large arguments in flight to each peer. A peer stops reading a connection whose unanswered calls have 64 MB,
+    /// which would delay all other calls.
+    forwarded: KeyedBudget<NodeId>,
 }
 
 /// Accepted work that this node owns.
@@ -111,7 +115,7 @@ pub(crate) trait Placeable<Outcome: Send>: Sync {
 impl Scheduler {
     pub fn new(context: Arc<Context>) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u16);
-        Self { context, cores, load_changed: Notify::new() }
+        Self { context, cores, load_changed: Notify::new(), forwarded: KeyedBudget::new(MAX_ARGUMENTS) }
     }
 
     /// Whether `job` still resolves to `action` on this node.

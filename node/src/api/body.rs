@@ -27,6 +27,7 @@ use tokio::{
 use super::{
     encoding::{self, ContentEncoding},
     error::ApiError,
+    large_results::ResultBudget,
 };
 
 /// Maximum body size: 48 MiB of code plus the other fields.
@@ -54,6 +55,8 @@ pub struct BodyBudget {
     share: ByteSize,
     /// Read limits: one for entities, then one per shard group.
     reads: [Semaphore; 1 + SHARD_GROUPS],
+    /// A separate budget, four times as large because nothing can wait for it.
+    pub(super) results: ResultBudget,
     /// Timeout for acquiring memory, and for receiving a body.
     wait_timeout: Duration,
 }
@@ -80,6 +83,7 @@ impl BodyBudget {
         let all = Arc::new(Semaphore::new(permits(total.max(MAX_BODY)) as usize));
         Self {
             all,
+            results: ResultBudget::new(ByteSize(4 * total.max(MAX_BODY).bytes())),
             shares: Mutex::default(),
             share,
             reads: std::array::from_fn(|_| Semaphore::new(CONCURRENT_READS)),

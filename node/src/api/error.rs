@@ -78,7 +78,15 @@ impl ApiError {
     }
 
     pub fn too_large(what: &str, size: u64, allowed: protocol::ByteSize) -> Self {
-        Self::new(ErrorCode::TooLarge, messages::larger_than_allowed(what, size, allowed))
+        let error = Self::new(ErrorCode::TooLarge, messages::larger_than_allowed(what, size, allowed));
+        match what {
+            "parameters" => {
+                error.followed_by("The limit is set by limits.parameter_size, or by the namespace's maxParameterSize.")
+            }
+            "annotations" => error.followed_by("The limit is set by limits.parameter_size."),
+            "exec" => error.followed_by("The limit is set by limits.code_size."),
+            _ => error,
+        }
     }
 
     pub fn precondition_failed(text: String) -> Self {
@@ -100,6 +108,11 @@ impl ApiError {
     /// An error with the default message of `code`.
     pub fn default_of(code: ErrorCode) -> Self {
         Self::new(code, messages::default_text(code))
+    }
+
+    /// Names the setting if the body of a call or fire was too large.
+    pub(super) fn of_payload(self) -> Self {
+        if self.code == ErrorCode::TooLarge { self.followed_by(protocol::limits::PAYLOAD_HINT) } else { self }
     }
 
     pub fn followed_by(self, sentence: &str) -> Self {

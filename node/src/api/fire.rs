@@ -27,7 +27,7 @@ pub async fn fire(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Res
     invoker.throttle().admit_fire(call.account()).await?;
     call.must_own(&name.path.namespace, &name)?;
     let limits = entities.limits(&call.caller.namespace).await?;
-    let body = body.json(&call.caller.namespace, limits.sizes.payload).await?;
+    let body = body.json(&call.caller.namespace, limits.sizes.payload).await.map_err(ApiError::of_payload)?;
     let payload = match body.text()?.trim() {
         "" => RawJson::empty_object(),
         text => Members::parse(text)?.to_json(text),

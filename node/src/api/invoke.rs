@@ -44,9 +44,9 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
     }
     // Size and body errors take precedence over a missing action.
     let limits = entities.limits(&call.caller.namespace).await?;
-    body.check_declared(limits.sizes.payload)?;
+    body.check_declared(limits.sizes.payload).map_err(ApiError::of_payload)?;
     let wanted = Wanted::of(call)?;
-    let body = body.json(&call.caller.namespace, limits.sizes.payload).await?;
+    let body = body.json(&call.caller.namespace, limits.sizes.payload).await.map_err(ApiError::of_payload)?;
     let payload = match body.text()? {
         "" => "{}",
         text => text,
@@ -95,7 +95,10 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
         extra_logging: call.extra_logging,
     };
     let bound = match (ordering_key, &keyed) {
-        (None, None) => return Ok(wanted.render(call, invoker.invoke_admitted(invocation, permit).await?)),
+        (None, None) => {
+            let response = wanted.render(call, invoker.invoke_admitted(invocation, permit).await?);
+            return call.bodies.results.admit(&call.caller.namespace, response);
+        }
         (None, Some(keyed)) => keyed.accepted(Box::pin(invoker.accept_keyed(invocation, keyed.claim())).await)?,
         (Some(key), keyed) => Box::pin(ordered_calls::accept(call, invocation, key, keyed.as_ref())).await?,
     };
@@ -112,7 +115,7 @@ fn merge(call: &Call, action: &ResolvedAction, payload: &str) -> Result<Argument
 }
 
 /// Rejects an action of a deprecated kind, and a sequence whose components the caller may not invoke.
-async fn check_runnable(call: &Call, action: &ResolvedAction) -> Result<(), ApiError> {
+pub(super) async fn check_runnable(call: &Call, action: &ResolvedAction) -> Result<(), ApiError> {
     let (entities, kind) = (&call.state.entities, action.action.exec.kind());
     if action.app.is_some() {
         return Err(ApiError::bad_request(whisp_invoke::apps::NOT_INVOCABLE));

@@ -14,6 +14,7 @@ mod doctor;
 mod encodings;
 mod http;
 mod invoke;
+mod large_payloads;
 mod limits;
 mod log_targets;
 mod metrics;

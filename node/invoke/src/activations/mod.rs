@@ -3,6 +3,7 @@
 #[doc(hidden)]
 pub mod dead_letters;
 pub(crate) mod error_secrets;
+pub(crate) mod large_result;
 pub mod metrics;
 #[doc(hidden)]
 pub mod ordering_metrics;

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use protocol::{
     Activation, ActivationId, EntityName, SessionId, ShardId,
-    command::{Finish, INLINE_LOGS, ShardOp, ShardReply},
+    command::{Finish, INLINE_LOGS, LONGEST_RESULT, ShardOp, ShardReply},
 };
 use raft_store::{Space, StoreError};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -168,6 +168,7 @@ impl Records {
         place: RecordPlace,
         until: impl Send + 'static,
     ) {
+        super::large_result::truncate(&mut record);
         if !store && !record.logs.is_empty() {
             // The logs will not be stored, and long ones would not fit into the Raft entry.
             Arc::make_mut(&mut record).logs = Vec::new();
@@ -481,7 +482,7 @@ fn lost(id: &ActivationId, error: &ProposeError) {
 }
 
 fn permits(record: &Activation) -> u32 {
-    let bytes = result_len(record) + lines_len(&record.logs);
+    let bytes = result_len(record).min(LONGEST_RESULT) + lines_len(&record.logs);
     bytes.clamp(LEAST_BYTES, WAITING_BYTES) as u32
 }
 

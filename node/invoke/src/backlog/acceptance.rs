@@ -37,6 +37,10 @@ use crate::{
 
 const LOG_TARGET: &str = "node::invoke::accepted::acceptance";
 
+/// Work that starts with its acceptance is stored without its arguments. Larger ones are always stored, so that a warm
+/// container does not decide whether they fit in a Raft entry.
+const MAX_UNSTORED_ARGUMENTS: usize = 1 << 20;
+
 /// New work that this process has claimed and is about to propose.
 pub(crate) struct Candidate {
     pub job: Job,
@@ -191,6 +195,7 @@ impl Backlog {
         let work = &job.work;
         let may_start = |action: &&ResolvedAction| {
             (job.flow.is_some() || action.action_type == ActionType::Primitive)
+                && work.arguments.len() <= MAX_UNSTORED_ARGUMENTS
                 && job.task.is_none()
                 && job.ordering.is_none()
         };

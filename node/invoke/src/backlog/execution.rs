@@ -9,11 +9,12 @@ use whisp_entities::resolved::{ActionType, ResolvedAction};
 use super::{
     Backlog, Session,
     in_flight::ClaimGuard,
+    items,
     reservation::{ReservedContainer, Turn},
     successor::OrderedSuccessor,
 };
 use crate::{
-    activations::{error_secrets, record},
+    activations::{error_secrets, large_result, record},
     call_chain::CallChain,
     job::{Job, queue_key, transaction},
     run::{self, Ending, Ran, Used},
@@ -55,10 +56,15 @@ impl Backlog {
             let (mut record, used) = match &job.task {
                 Some(task) => (tasks::run(&self.context, &job, task, &action, lease).await, Used::NOTHING),
                 None => {
-                    let Ran { response, times, used } = run::run(&self.context, &job, &action, lease).await;
+                    let Ran { response, times, used } = tokio::select! {
+                        biased;
+                        ran = run::run(&self.context, &job, &action, lease) => ran,
+                        never = items::cancel_when_stopped(&self.context, &job) => match never {},
+                    };
                     (record::record(&job.work, &action, response, &times), used)
                 }
             };
+            large_result::fail_if_unstorable(&mut record);
             if record.response.status != ActivationStatus::Success || action.action_type == ActionType::Conductor {
                 error_secrets::mark(&mut record, &job.work.arguments, &action, self.context.entities.keyring()).await;
             }
@@ -135,6 +141,9 @@ impl Backlog {
     ) {
         claim.begins();
         let Rejection { mut record, visibility } = *rejection;
+        if items::is_item(&job) {
+            items::mark_if_fatal(&mut record, visibility);
+        }
         // The shard recognizes a task by its record, even if its app is gone.
         if let Some(annotation) = job.task.as_ref().map(|task| task.annotation()) {
             record.annotations.set(annotation.key, annotation.value);
@@ -158,8 +167,11 @@ impl Backlog {
         session: &Session,
     ) {
         let (context, record) = (&*self.context, Arc::new(record));
-        let store =
-            visibility == Visibility::Normal && context.stores(context.config.store_accepted, &job.work, &record);
+        let store = match visibility {
+            Visibility::Hidden => false,
+            Visibility::Normal if items::is_item_or_step(job) => items::stores(context, &job.work, &record),
+            Visibility::Normal => context.stores(context.config.store_accepted, &job.work, &record),
+        };
         match job.flow.take() {
             None => run::end(context, used, record, Ending { accepted: true, store }, free, claim).await,
             Some(flow) => {

@@ -20,7 +20,7 @@ use whisp_entities::resolved::ResolvedAction;
 use super::Invoker;
 use crate::{
     InvocationError, Invoked,
-    activations::record,
+    activations::{large_result, record},
     context::{ActiveGuard, DetachOnDrop},
     flow::retries::{Unconfirmed, mark_unconfirmed},
     job::{Job, failure, need, never_ran, no_container, pool_key},
@@ -168,6 +168,9 @@ impl Invoker {
 
         let (Ran { response, times, used }, acceptance) = self.run_until(&job, &action, lease, deadline, early).await;
         let mut record = record::record(&job.work, &action, response, &times);
+        if !matches!(acceptance, Acceptance::None) {
+            large_result::fail_if_unstorable(&mut record);
+        }
         // Only web calls with the extension `.http` accept a stream. One that became accepted work got 202 or a stream.
         if job.stream.is_some() && matches!(acceptance, Acceptance::None) {
             web::explain(&mut record, &action, context.check_web_result);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use protocol::{Activation, ActivationStatus};
+use protocol::{Activation, ActivationStatus, limits::PAYLOAD_HINT};
 use whisp_containers::{
     Lease,
     backend::{CollectedLogs, LogRequest, PendingLogs},
@@ -88,6 +88,7 @@ async fn collect_logs<F: FnOnce(Option<Lease>)>(
     }
     let cpu_time = used.lease.as_ref().and_then(Lease::end_call);
     let cpu_until_timeout = cpu_time.filter(|_| used.has_timed_out && used.log_limit.bytes() > 0);
+    let explains_size = used.log_limit.bytes() > 0 && has_oversized_result(context, &record);
     let reusable = used.lease.as_mut().filter(|_| used.reusable);
     let (mut logs, held) = if let Some(mut pending) = reusable.and_then(|lease| lease.container.detach_logs(request)) {
         release(used, free);
@@ -108,12 +109,22 @@ async fn collect_logs<F: FnOnce(Option<Lease>)>(
         // OpenWhisk's warning about incomplete logs stays last.
         logs.lines.insert(logs.lines.len().saturating_sub(1), node_line(&text));
     }
+    if explains_size {
+        // OpenWhisk's error ends with the truncated result, so it cannot name the setting.
+        logs.lines.push(node_line(&format!("The result is too large. {PAYLOAD_HINT}")));
+    }
     if !logs.lines.is_empty() {
         // The node's own lines stay last.
         Arc::make_mut(&mut record).logs.splice(..0, logs.lines);
     }
     context.metrics.ended(&record);
     (record, held)
+}
+
+fn has_oversized_result(context: &Context, record: &Activation) -> bool {
+    let limit = || context.entities.limits_in_effect(&record.namespace).sizes.payload.bytes();
+    record.response.status == ActivationStatus::ApplicationError
+        && record.response.size.is_some_and(|size| size > limit())
 }
 
 fn release(used: Used, free: impl FnOnce(Option<Lease>)) {

@@ -28,6 +28,7 @@ use super::{Owned, Scheduler, Source};
 use crate::{
     FULL_PAUSE, InvocationError, Invoked,
     job::{Job, never_ran, pool_key},
+    large_payloads::is_large,
 };
 
 const LOG_TARGET: &str = "node::invoke::remote";
@@ -136,6 +137,12 @@ impl Scheduler {
         while unable.len() < MOST_UNABLE {
             let node =
                 first.take().or_else(|| self.better_place(&self.own_load(work, action), action, &wish, &unable))?;
+            let bytes = work.arguments.len();
+            let reservation = is_large(bytes).then(|| self.forwarded.try_reserve(node, bytes));
+            if matches!(reservation, Some(None)) {
+                unable.push(node);
+                continue;
+            }
             let wait = deadline.saturating_duration_since(Instant::now());
             // A revision is readable shortly before its index counts as applied.
             let applied = groups.store().meta().applied().max(action.revision.unpinned().0);

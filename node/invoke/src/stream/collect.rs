@@ -4,6 +4,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use protocol::{
     ByteSize,
     json::{Members, ObjectWriter},
+    limits::PAYLOAD_HINT,
 };
 use serde_json::Value;
 
@@ -20,7 +21,7 @@ pub(super) struct Collector {
 pub(super) enum CollectError {
     #[error(
         "The streamed body exceeds the result limit of {0} bytes. Only a web action that is called with the extension \
-         .http, or with none, can send more."
+         .http, or with none, can send more. {PAYLOAD_HINT}"
     )]
     TooLarge(u64),
     #[error("The streamed body is not UTF-8 text. Name a binary Content-Type in the result's headers.")]

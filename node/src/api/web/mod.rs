@@ -43,6 +43,7 @@ use whisp_entities::{
 };
 use whisp_invoke::{
     Invocation, InvocationError, Invoked,
+    large_payloads::MAX_ARGUMENTS,
     stream::{Answered, Opened},
     throttle::Permit,
     web::Rules,
@@ -148,7 +149,7 @@ impl WebCall<'_> {
         permit: &mut Option<Permit>,
     ) -> Result<HttpResponse, ApiError> {
         let limit = self.state.entities.limits(&target.owner.namespace).await?.sizes.payload;
-        body.check_declared(limit)?;
+        body.check_declared(limit).map_err(ApiError::of_payload)?;
 
         let is_options = self.method() == Method::OPTIONS.as_str();
         if is_options && !target.has_custom_options {
@@ -169,7 +170,7 @@ impl WebCall<'_> {
             Err(error) if matches!(error.code(), ErrorCode::BadRequest | ErrorCode::UnsupportedMediaType) => {
                 return Ok(self.with_cors(target, error.respond(self.transaction)));
             }
-            Err(error) => return Err(error),
+            Err(error) => return Err(error.of_payload()),
         };
         let input = Input {
             request: self.request,
@@ -186,7 +187,11 @@ impl WebCall<'_> {
         drop(received);
         let response = match arguments {
             Ok(arguments) => match self.invoke(target, arguments, url.extension, permit).await {
-                Ok(Answered::Whole(Invoked::Done(record))) => self.result(&record, url.extension, target.rules)?,
+                Ok(Answered::Whole(Invoked::Done(record))) => {
+                    let response = self.result(&record, url.extension, target.rules)?;
+                    let admitted = body.budget().results.admit(&target.owner.namespace, response);
+                    admitted.unwrap_or_else(|error| self.refusal(&error))
+                }
                 Ok(Answered::Stream(opened)) => self.streamed(opened, target.rules)?,
                 Ok(Answered::Whole(Invoked::Accepted(id))) => {
                     let mut response = indented(self.error_shaped(StatusCode::ACCEPTED, NOT_READY));
@@ -248,6 +253,11 @@ impl WebCall<'_> {
         let kind = target.action.action.exec.kind();
         if self.state.entities.kinds().is_deprecated(kind) {
             return Err(ApiError::bad_request(messages::runtime_deprecated(kind)));
+        }
+        // Escaping can make a text body six times as long.
+        let bytes = arguments.run.as_str().len();
+        if bytes > MAX_ARGUMENTS {
+            return Err(ApiError::too_large("Request as JSON", bytes as u64, ByteSize(MAX_ARGUMENTS as u64)));
         }
         let transaction_id = super::ordered_calls::with_call_chain(
             &self.state.invoker,
