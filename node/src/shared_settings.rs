@@ -10,7 +10,7 @@ use whisp_cluster::{
     roster::{NodeProfile, Roster, SettingValues},
 };
 
-use crate::config::{NodeConfig, shared};
+use crate::config::{NodeConfig, maximums, shared};
 
 type Listener = Box<dyn Fn(&NodeConfig) + Send>;
 
@@ -88,8 +88,7 @@ impl SharedSettings {
             // Only placement needs the applied write, and it follows the roster anyway.
             let _ = groups.up_to_date(PROPOSE_TIMEOUT).await;
         }
-        self.adopt(groups);
-        Ok(())
+        self.adopt(groups)
     }
 
     /// Runs until the groups stop.
@@ -103,7 +102,7 @@ impl SharedSettings {
                 if now != seen {
                     seen = now;
                     let pass = || async {
-                        self.adopt(&groups);
+                        self.adopt(&groups)?;
                         Ok(profile::publish(&groups, &self.profile()).await?)
                     };
                     loops::CLUSTER_SETTINGS.retry(pass).await;
@@ -117,17 +116,23 @@ impl SharedSettings {
         self.0.state.lock().listeners.clear();
     }
 
-    fn adopt(&self, groups: &Groups) {
+    fn adopt(&self, groups: &Groups) -> Result<(), ProfileError> {
         // The stored roster lacks this node before the upgrade is finalized, and after it has left.
         let mut roster = Roster::clone(&groups.roster());
         roster.set_profile(groups.node(), self.profile());
-        let current = Arc::new(shared::effective(&self.0.own, &roster, groups.node()));
+        let mut current = shared::effective(&self.0.own, &roster, groups.node());
+        // This changes only together with the roster.
+        if let Some(largest_mb) = groups.largest_memory_mb()? {
+            maximums::raise_implied(&mut current, largest_mb);
+        }
+        let current = Arc::new(current);
         let is_running = self.0.started.set(Arc::clone(&current)).is_err();
         let in_effect = shared::in_effect(&self.started(), &current, &roster);
         let mut state = self.0.state.lock();
         log_changes(if is_running { &state.in_effect } else { &self.0.declared }, &in_effect);
         state.listeners.iter().for_each(|listener| listener(&current));
         (state.current, state.in_effect) = (current, in_effect);
+        Ok(())
     }
 }
 

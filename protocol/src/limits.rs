@@ -175,13 +175,13 @@ impl EffectiveLimits {
     /// The message for the first limit that is out of bounds; the API prefixes it with `requirement failed: `.
     pub fn check_body(&self, limits: &LimitsBody) -> Result<(), String> {
         let memory = (self.min_action_memory_mb, self.max_action_memory_mb);
-        check(limits.memory_mb, memory, |mb| format!("memory size {mb} MB"), " MB")?;
+        MEMORY.check(limits.memory_mb, memory)?;
         let timeout = (self.min_action_timeout_ms, self.max_action_timeout_ms);
-        check(limits.timeout_ms, timeout, |ms| format!("duration {ms} milliseconds"), " milliseconds")?;
+        TIMEOUT.check(limits.timeout_ms, timeout)?;
         let logs = (self.min_action_logs_mb, self.max_action_logs_mb);
-        check(limits.logs_mb, logs, |mb| format!("log size {mb} MB"), " MB")?;
+        LOGS.check(limits.logs_mb, logs)?;
         let concurrency = (self.min_action_concurrency, self.max_action_concurrency);
-        check(limits.concurrency, concurrency, |n| format!("concurrency {n}"), "")
+        CONCURRENCY.check(limits.concurrency, concurrency)
     }
 
     /// Checks stored limits against the bounds, which may have changed since they were stored.
@@ -198,11 +198,50 @@ impl EffectiveLimits {
     }
 }
 
-fn check(value: Option<i64>, (min, max): (u32, u32), what: impl Fn(i64) -> String, unit: &str) -> Result<(), String> {
-    match value {
-        Some(n) if n > max.into() => Err(format!("{} exceeds allowed threshold of {max}{unit}", what(n))),
-        Some(n) if n < min.into() => Err(format!("{} below allowed threshold of {min}{unit}", what(n))),
-        _ => Ok(()),
+/// The names of one action limit.
+#[derive(Debug, Clone, Copy)]
+#[doc(hidden)]
+pub struct LimitNames {
+    /// In OpenWhisk's messages.
+    noun: &'static str,
+    /// With its leading space.
+    pub unit: &'static str,
+    /// The configuration key, without `.min` or `.max`.
+    pub setting: &'static str,
+    /// The namespace's limit, without `min` or `max`.
+    pub of_namespace: &'static str,
+}
+
+#[doc(hidden)]
+pub const MEMORY: LimitNames =
+    LimitNames { noun: "memory size", unit: " MB", setting: "limits.memory", of_namespace: "ActionMemory" };
+#[doc(hidden)]
+pub const TIMEOUT: LimitNames =
+    LimitNames { noun: "duration", unit: " milliseconds", setting: "limits.timeout", of_namespace: "ActionTimeout" };
+#[doc(hidden)]
+pub const LOGS: LimitNames =
+    LimitNames { noun: "log size", unit: " MB", setting: "limits.logs", of_namespace: "ActionLogs" };
+#[doc(hidden)]
+pub const CONCURRENCY: LimitNames =
+    LimitNames { noun: "concurrency", unit: "", setting: "limits.concurrency", of_namespace: "ActionConcurrency" };
+
+/// Follows the refusal of a payload or result.
+#[doc(hidden)]
+pub const PAYLOAD_HINT: &str = "The limit is set by limits.payload_size, or by the namespace's maxPayloadSize.";
+
+impl LimitNames {
+    /// The error is OpenWhisk's message, followed by the settings that decide.
+    fn check(&self, value: Option<i64>, (min, max): (u32, u32)) -> Result<(), String> {
+        let (value, relation, side, bound) = match value {
+            Some(value) if value > max.into() => (value, "exceeds", "max", max),
+            Some(value) if value < min.into() => (value, "below", "min", min),
+            _ => return Ok(()),
+        };
+        let Self { noun, unit, setting, of_namespace } = self;
+        Err(format!(
+            "{noun} {value}{unit} {relation} allowed threshold of {bound}{unit} \
+             (set by {setting}.{side}, or by the namespace's {side}{of_namespace})"
+        ))
     }
 }
 

@@ -4,6 +4,7 @@ mod clocks;
 mod fixture;
 mod kinds;
 mod leases;
+mod limits;
 mod members;
 mod quiescence;
 mod roles;

@@ -44,7 +44,7 @@ pub use self::{
     domains::{Domain, GrantDomain, Host, ReleaseHost, RevokeDomain},
     images::WhichImage,
     leftovers::{Kept, Leftovers},
-    limits::{Enforce, THROTTLING_PATH, Throttling},
+    limits::{Enforce, LimitsStored, THROTTLING_PATH, Throttling},
     memory::{Audience, MemoryHolder, MemoryUsage},
     nodes::{ListedNode, NodeLabels, NodeRole, RemovalAccepted, RunningTask},
     notifications::{NewNotificationTarget, NotificationTarget, WhichNotificationTarget},

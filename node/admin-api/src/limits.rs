@@ -27,6 +27,14 @@ pub struct SetLimits {
     pub limits: LimitsUpdate,
 }
 
+/// The response to [`SetLimits`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LimitsStored {
+    /// One for each limit that the system's limits override.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
 /// Limits of a namespace under the names that OpenWhisk gives them. In a change: `None` leaves a limit as it is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]

@@ -19,6 +19,9 @@ pub struct FullStatus {
     /// The cluster's settings that some node sets, with the values that apply on this node.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub cluster_settings: BTreeMap<String, String>,
+    /// The value of `limits.timeout.max` in effect. `None` from a node whose binary does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_action_timeout_ms: Option<u32>,
     /// The node that leads each shard once the cluster has settled, by the group's name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub preferred_leaders: BTreeMap<String, u64>,

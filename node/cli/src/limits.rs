@@ -4,7 +4,7 @@ mod quota;
 
 use clap::{Subcommand, ValueEnum};
 use serde_json::json;
-use whisp_admin_api::{Done, Enforce, LimitsUpdate, OfNamespace, SetLimits, THROTTLING_PATH, Throttling};
+use whisp_admin_api::{Done, Enforce, LimitsStored, LimitsUpdate, OfNamespace, SetLimits, THROTTLING_PATH, Throttling};
 
 use super::{CliError, Target, client, print};
 
@@ -133,7 +133,10 @@ pub fn run(command: Command) -> Result<(), CliError> {
             }
             let unavailable = if limits.names_a_rate() { why_unenforced(target)? } else { None };
             let request = SetLimits { namespace: set.namespace.clone(), limits };
-            let _: Done = client::post(target, "/limits/set", &request)?;
+            let LimitsStored { warnings } = client::post(target, "/limits/set", &request)?;
+            for warning in warnings {
+                eprintln!("whisp: warning: {warning}");
+            }
             if let Some(reason) = unavailable {
                 eprintln!("whisp: warning: the rate is stored but not enforced. {reason} Then set the rate again.");
             }

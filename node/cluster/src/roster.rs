@@ -13,6 +13,10 @@ use protocol::{
 use serde::{Deserialize, Serialize};
 pub use whisp_admin_api::{NodeLabels, NodeRole};
 
+/// The setting with the most memory, in MB, that any member has had for containers. Unlike the roster it never shrinks and
+/// survives a restore, so that stored actions stay valid. A cluster that was founded below feature level 5 lacks it.
+pub(crate) const LARGEST_MEMORY_SETTING: &str = "largest_memory";
+
 /// Values in a normalized spelling, by configuration key.
 pub type SettingValues = BTreeMap<String, String>;
 

@@ -266,6 +266,14 @@ impl LimitKind {
         }
     }
 
+    /// Names the operator's settings that bound it. `side` is `min` or `max`.
+    pub fn settings(&self, side: &str) -> String {
+        match self.member {
+            "instances" => "set by limits.concurrent_invocations, or by its concurrentInvocations".to_owned(),
+            member => format!("set by limits.{member}.{side}, or by its {side}{}", self.bound),
+        }
+    }
+
     /// What a manifest may give as its value.
     pub fn expected(&self) -> &'static str {
         match self.unit {

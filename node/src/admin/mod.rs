@@ -22,7 +22,7 @@
 //! | `POST /cluster/verify` [`CompareReplicas`] | list of [`Compared`] |
 //! | `GET /cluster/finalize`, `POST /cluster/finalize` | what finalizing would change; `{}` after doing it |
 //! | `POST /limits/get` [`OfNamespace`] | [`LimitsUpdate`] |
-//! | `POST /limits/set` [`SetLimits`], `POST /limits/delete` [`OfNamespace`] | `{}` |
+//! | `POST /limits/set` [`SetLimits`], `POST /limits/delete` [`OfNamespace`] | `{}`, plus `warnings` if a limit cannot apply |
 //! | `GET /audit` | see `trail.rs` |
 //! | `/notifications` | see `notifications.rs` |
 //! | `/quotas` | see `quotas.rs` |
@@ -39,6 +39,7 @@ pub(crate) mod disk_metric;
 mod domains;
 mod error;
 mod images;
+mod limits;
 mod nodes;
 mod notifications;
 mod overview;
@@ -165,7 +166,7 @@ fn app(
         .route("/cluster/verify", post().to(verify))
         .route("/backup", post().to(take_backup))
         .route("/limits/get", post().to(limits))
-        .route("/limits/set", post().to(set_limits))
+        .route("/limits/set", post().to(limits::set))
         .route("/limits/delete", post().to(delete_limits))
         .configure(cluster_token::routes)
         .configure(notifications::routes)
@@ -255,6 +256,7 @@ async fn status(admin: Data<AdminState>) -> Answer<FullStatus> {
         problems: Some(problems),
         tolerance,
         cluster_settings: admin.diagnosis.settings.in_effect(),
+        max_action_timeout_ms: Some(admin.diagnosis.settings.current().limits.timeout_ms.max),
         preferred_leaders: admin.status.preferred_leaders().map_err(NodesError::from)?,
         upgrade: Some(upgrade?),
         timers,
@@ -298,11 +300,6 @@ async fn list(admin: Data<AdminState>, query: Json<ListUsers>) -> Answer<Vec<Ide
 
 async fn limits(admin: Data<AdminState>, query: Json<OfNamespace>) -> Answer<LimitsUpdate> {
     Ok(Json(admin.users.limits(&query.namespace).await?))
-}
-
-async fn set_limits(admin: Data<AdminState>, query: Json<SetLimits>) -> Answer<Done> {
-    admin.users.set_limits(&query.namespace, &query.limits).await?;
-    Ok(Json(Done {}))
 }
 
 async fn delete_limits(admin: Data<AdminState>, query: Json<OfNamespace>) -> Answer<Done> {

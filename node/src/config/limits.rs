@@ -1,5 +1,5 @@
 //! `[limits]`: system limits, which no namespace can exceed. The defaults are those of [`SystemLimits`], except
-//! that actions may opt in to concurrency.
+//! that actions may opt in to concurrency, and that a new cluster raises two [maximums](super::maximums).
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use protocol::{
 };
 use serde::Deserialize;
 
-use super::{ConfigError, HumanDuration, HumanSize};
+use super::{ConfigError, HumanDuration, HumanSize, maximums::ImpliedMaximums};
 
 /// The unvalidated section. Keys follow [`SystemLimits`]; durations and sizes carry a unit.
 #[derive(Debug, Default, Deserialize)]
@@ -45,13 +45,15 @@ impl<T> Default for RawBounds<T> {
 
 /// No body is larger than this, whatever is configured: the API reads bodies into memory.
 const LARGEST: ByteSize = ByteSize::mib(48);
-/// Arguments, results and stored parameters must fit in a Raft log entry.
+/// In base64, a payload must still fit in a peer message.
+const LARGEST_PAYLOAD: ByteSize = ByteSize::mib(32);
+/// Stored parameters and truncated results must fit in a Raft log entry.
 const LARGEST_VALUE: ByteSize = ByteSize::mib(1);
 /// Each activation needs a connection, and a container is limited to about 1,000 open files.
 const MAX_CONCURRENCY: u32 = 500;
 
 impl Raw {
-    pub fn checked(self) -> Result<SystemLimits, ConfigError> {
+    pub fn checked(self) -> Result<(SystemLimits, ImpliedMaximums), ConfigError> {
         let default = SystemLimits::default();
         let concurrency = Bounds { max: MAX_CONCURRENCY, ..default.concurrency };
         let size = |key, written: Option<HumanSize>, default: ByteSize, largest: ByteSize| {
@@ -61,7 +63,9 @@ impl Raw {
             }
             Ok(size)
         };
-        Ok(SystemLimits {
+        let lacks_max_timeout = self.timeout.max.is_none();
+        let lacks_max_memory = self.memory.max.is_none();
+        let limits = SystemLimits {
             allowed_kinds: self.allowed_kinds,
             timeout_ms: self.timeout.checked("limits.timeout", default.timeout_ms, whole_ms)?,
             memory_mb: self.memory.checked("limits.memory", default.memory_mb, whole_mb)?,
@@ -69,13 +73,18 @@ impl Raw {
             concurrency: self.concurrency.checked("limits.concurrency", concurrency, valid_concurrency)?,
             exec: size("limits.code_size", self.code_size, default.exec, LARGEST)?,
             parameters: size("limits.parameter_size", self.parameter_size, default.parameters, LARGEST_VALUE)?,
-            payload: size("limits.payload_size", self.payload_size, default.payload, LARGEST_VALUE)?,
+            payload: size("limits.payload_size", self.payload_size, default.payload, LARGEST_PAYLOAD)?,
             truncation: size("limits.truncation_size", self.truncation_size, default.truncation, LARGEST_VALUE)?,
             invocations_per_minute: self.invocations_per_minute.unwrap_or(default.invocations_per_minute),
             fires_per_minute: self.fires_per_minute.unwrap_or(default.fires_per_minute),
             concurrent_invocations: self.concurrent_invocations.unwrap_or(default.concurrent_invocations),
             ..default
-        })
+        };
+        let implied = ImpliedMaximums {
+            timeout_ms: lacks_max_timeout.then_some(limits.timeout_ms.max),
+            memory_mb: lacks_max_memory.then_some(limits.memory_mb.max),
+        };
+        Ok((limits, implied))
     }
 }
 
@@ -92,11 +101,9 @@ impl<T> RawBounds<T> {
                 ConfigError::invalid(key, "must be whole milliseconds or megabytes (concurrency: 1 to 500)")
             }),
         };
-        let bounds = Bounds {
-            min: read(self.min, default.min)?,
-            standard: read(self.standard, default.standard)?,
-            max: read(self.max, default.max)?,
-        };
+        let min = read(self.min, default.min)?;
+        let standard = read(self.standard, default.standard)?;
+        let bounds = Bounds { min, standard, max: read(self.max, default.max.max(standard))? };
         if bounds.min > bounds.standard || bounds.standard > bounds.max {
             return Err(ConfigError::invalid(key, "min <= standard <= max must hold"));
         }

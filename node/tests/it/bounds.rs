@@ -26,7 +26,21 @@ struct Bound<'a> {
 }
 
 fn larger(what: &str, limit: usize) -> String {
-    format!("{what} larger than allowed: {} > {limit} bytes.", limit + 1)
+    too_large(what, limit + 1, limit)
+}
+
+/// The refusal of `size` bytes, with the setting behind `limit`.
+pub fn too_large(what: &str, size: usize, limit: usize) -> String {
+    let hint = match what {
+        "Request" if limit < 50 * MIB => {
+            " The limit is set by limits.payload_size, or by the namespace's maxPayloadSize."
+        }
+        "parameters" => " The limit is set by limits.parameter_size, or by the namespace's maxParameterSize.",
+        "annotations" => " The limit is set by limits.parameter_size.",
+        "exec" => " The limit is set by limits.code_size.",
+        _ => "",
+    };
+    format!("{what} larger than allowed: {size} > {limit} bytes.{hint}")
 }
 
 /// `{"k":"xx…"}` of this many bytes.
@@ -80,8 +94,10 @@ fn every_limit_holds_exactly() {
     let deeper = || "The request content was malformed:\nJSON is nested deeper than 512 levels".to_owned();
     let too_long = "The request URI is longer than the server is willing to interpret.";
     let head_too_large = "The server is unwilling to process the request because either an individual header field, or all the header fields collectively, are too large.";
-    let above = |what: &str, unit: &str, limit: usize| {
-        format!("requirement failed: {what} {}{unit} exceeds allowed threshold of {limit}{unit}", limit + 1)
+    let above = |what: &str, unit: &str, limit: usize, name: &str| {
+        let settings = format!("set by limits.{}.max, or by the namespace's maxAction{name}", name.to_lowercase());
+        let value = limit + 1;
+        format!("requirement failed: {what} {value}{unit} exceeds allowed threshold of {limit}{unit} ({settings})")
     };
     let bound = |what, limit, status, text: String, request: Box<dyn Fn(usize) -> Answer>| Bound {
         what,
@@ -219,10 +235,10 @@ fn every_limit_holds_exactly() {
                 user.put_text("packages/deep-package?overwrite=true", &body)
             }),
         },
-        bound("timeout", 300_000, 400, above("duration", " milliseconds", 300_000), Box::new(limited("timeout"))),
-        bound("memory", 512, 400, above("memory size", " MB", 512), Box::new(limited("memory"))),
-        bound("logs", 10, 400, above("log size", " MB", 10), Box::new(limited("logs"))),
-        bound("concurrency", 500, 400, above("concurrency", "", 500), Box::new(limited("concurrency"))),
+        bound("timeout", 3_600_000, 400, above("duration", " milliseconds", 3_600_000, "Timeout"), Box::new(limited("timeout"))),
+        bound("memory", 2048, 400, above("memory size", " MB", 2048, "Memory"), Box::new(limited("memory"))),
+        bound("logs", 10, 400, above("log size", " MB", 10, "Logs"), Box::new(limited("logs"))),
+        bound("concurrency", 500, 400, above("concurrency", "", 500, "Concurrency"), Box::new(limited("concurrency"))),
         bound(
             "instances",
             30,
@@ -265,9 +281,24 @@ fn every_limit_holds_exactly() {
     }
     // Lower bounds.
     for (name, limit, text) in [
-        ("timeout", 100, "requirement failed: duration 99 milliseconds below allowed threshold of 100 milliseconds"),
-        ("memory", 128, "requirement failed: memory size 127 MB below allowed threshold of 128 MB"),
-        ("concurrency", 1, "requirement failed: concurrency 0 below allowed threshold of 1"),
+        (
+            "timeout",
+            100,
+            "requirement failed: duration 99 milliseconds below allowed threshold of 100 milliseconds \
+             (set by limits.timeout.min, or by the namespace's minActionTimeout)",
+        ),
+        (
+            "memory",
+            128,
+            "requirement failed: memory size 127 MB below allowed threshold of 128 MB \
+             (set by limits.memory.min, or by the namespace's minActionMemory)",
+        ),
+        (
+            "concurrency",
+            1,
+            "requirement failed: concurrency 0 below allowed threshold of 1 \
+             (set by limits.concurrency.min, or by the namespace's minActionConcurrency)",
+        ),
     ] {
         limited(name)(limit).ok();
         limited(name)(limit - 1).refused(400, text);

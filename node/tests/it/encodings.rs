@@ -108,7 +108,8 @@ fn the_routes_limit_applies_to_the_inflated_body() {
     let too_large = |limit: usize| format!("Request larger than allowed: more than {limit} bytes after decompression.");
     for path in [ECHO, "/api/v1/web/it-inflated/default/echo.json"] {
         assert_eq!(send(&user, "POST", path, "gzip", &gzip(&padded(MIB))).ok()["n"], 1);
-        send(&user, "POST", path, "gzip", &gzip(&padded(MIB + 1))).refused(413, &too_large(MIB));
+        let text = format!("{} {}", too_large(MIB), protocol::limits::PAYLOAD_HINT);
+        send(&user, "POST", path, "gzip", &gzip(&padded(MIB + 1))).refused(413, &text);
     }
     let mebibyte = gzip(&vec![b' '; MIB]);
     send(&user, "PUT", "packages/p", "gzip", &[mebibyte.repeat(2), gzip(b"{}")].concat()).ok();

@@ -67,6 +67,16 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("GET", "canaries/p/a", true),
     ("PUT", "canaries/p/a", true),
     ("POST", "canaries/p/a", true),
+    ("GET", "maps", true),
+    ("POST", "maps", true),
+    ("GET", "maps/limits", true),
+    ("GET", "maps/0123456789abcdef0123456789abcdef", true),
+    ("DELETE", "maps/0123456789abcdef0123456789abcdef", true),
+    ("GET", "maps/0123456789abcdef0123456789abcdef/results", true),
+    ("POST", "maps/0123456789abcdef0123456789abcdef/inputs", true),
+    ("POST", "maps/0123456789abcdef0123456789abcdef/start", true),
+    ("POST", "maps/0123456789abcdef0123456789abcdef/cancel", true),
+    ("POST", "maps/0123456789abcdef0123456789abcdef/rerun", true),
     ("GET", "dead-letters", true),
     ("DELETE", "dead-letters", true),
     ("GET", "dead-letters/0123456789abcdef0123456789abcdef", true),
@@ -114,6 +124,11 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("POST", "app-trials", true),
     ("PUT", "secrets/S", true),
     ("DELETE", "secrets/S", true),
+    ("GET", "uploads", true),
+    ("POST", "uploads", true),
+    ("DELETE", "uploads", true),
+    ("PUT", "uploads/h", true),
+    ("GET", "uploads/h", true),
     ("GET", "keys", true),
     ("POST", "keys", true),
     ("DELETE", "keys/k", true),
@@ -152,9 +167,10 @@ fn every_route_wants_its_owner() {
             let named = named.trim_end_matches("/retry");
             // A list names the namespace, a package's actions the package, if they are only to be read.
             let resource = match (*method, named) {
-                (_, "/actions" | "/triggers" | "/rules" | "/activations" | "/limits" | "/apikeys/k") => {
+                (_, "/actions" | "/triggers" | "/rules" | "/activations" | "/limits" | "/apikeys/k" | "/uploads/h") => {
                     "it-owner".to_owned()
                 }
+                (_, named) if named.starts_with("/maps") => "it-owner".to_owned(),
                 ("GET" | "POST", "/actions/p" | "/actions/p/a") => "it-owner/p".to_owned(),
                 (_, named) if named.starts_with("/dead-letters") || named.starts_with("/tasks") => {
                     "it-owner".to_owned()
@@ -346,7 +362,7 @@ fn requests_that_are_too_large() {
     declared("PUT", "actions/a", (50 << 20) + 1)
         .refused(413, "Request larger than allowed: 52428801 > 52428800 bytes.");
     user.action("a", &json!({"exec": {"kind": "nodejs:20", "code": ""}}));
-    declared("POST", "actions/a", (1 << 20) + 1).refused(413, "Request larger than allowed: 1048577 > 1048576 bytes.");
+    declared("POST", "actions/a", (1 << 20) + 1).refused(413, &crate::bounds::too_large("Request", 1048577, 1048576));
     // Without a declared length it is refused as soon as it is too long, whoever goes on sending.
     let mut chunked =
         user.head("POST", "actions/a", &[("Content-Type", "application/json"), ("Transfer-Encoding", "chunked")]);
@@ -359,11 +375,11 @@ fn requests_that_are_too_large() {
     let entries = |bytes: usize| json!([{"key": "k", "value": "x".repeat(bytes)}]);
     // Key and quotes count too.
     user.put("actions/b", &json!({"exec": {"kind": "nodejs:20", "code": ""}, "parameters": entries((1 << 20) - 2)}))
-        .refused(413, "parameters larger than allowed: 1048577 > 1048576 bytes.");
+        .refused(413, &crate::bounds::too_large("parameters", 1048577, 1048576));
     user.put("actions/b", &json!({"exec": {"kind": "nodejs:20", "code": ""}, "annotations": entries(1 << 20)}))
-        .refused(413, "annotations larger than allowed: 1048579 > 1048576 bytes.");
+        .refused(413, &crate::bounds::too_large("annotations", 1048579, 1048576));
     user.put("packages/p", &json!({"parameters": entries(1 << 20)}))
-        .refused(413, "parameters larger than allowed: 1048579 > 1048576 bytes.");
+        .refused(413, &crate::bounds::too_large("parameters", 1048579, 1048576));
     // Both at their limit, with code beside them, is more than one entry of the log holds inline.
     let code = "// ".to_owned() + &"c".repeat(60_000);
     let both = json!({"exec": {"kind": "nodejs:20", "code": code}, "parameters": entries((1 << 20) - 3), "annotations": entries((1 << 20) - 3)});
@@ -386,7 +402,7 @@ fn of_several_mistakes_the_first_is_told() {
     let unsupported = "The request's Content-Type [text/plain] is not supported. Expected:\napplication/json";
     let limit = "The query parameter 'limit' was malformed:\nThe value 'x' is not an integer for actions.";
     let large = "x".repeat((1 << 20) + 1);
-    let too_large = "Request larger than allowed: 1048577 > 1048576 bytes.";
+    let too_large: &str = &crate::bounds::too_large("Request", 1048577, 1048576);
     let foreign = |path: &str| format!("/api/v1/namespaces/it-order-other/{path}");
     let (json_type, text_type) = (("Content-Type", "application/json"), ("Content-Type", "text/plain"));
     for (method, path, content_type, body, status, text) in [

@@ -25,14 +25,17 @@ fn limits_of_a_namespace() {
         let body = json!({"exec": {"kind": kind, "code": ""}, "limits": limits, "parameters": parameters});
         user.put("actions/a", &body)
     };
-    action("python:3.11", json!({"memory": 257}), json!([]))
-        .refused(400, "requirement failed: memory size 257 MB exceeds allowed threshold of 256 MB");
+    action("python:3.11", json!({"memory": 257}), json!([])).refused(
+        400,
+        "requirement failed: memory size 257 MB exceeds allowed threshold of 256 MB \
+             (set by limits.memory.max, or by the namespace's maxActionMemory)",
+    );
     action("nodejs:20", json!({}), json!([]))
         .refused(403, "The supplied authentication is not authorized to access actions of kind 'nodejs:20'.");
     action("python:3.11", json!({"instances": 3}), json!([]))
         .refused(400, "Max action instance concurrency must not exceed your namespace concurrency of 2.");
     action("python:3.11", json!({}), json!([{"key": "k", "value": "x".repeat(1022)}]))
-        .refused(413, "parameters larger than allowed: 1025 > 1024 bytes.");
+        .refused(413, &crate::bounds::too_large("parameters", 1025, 1024));
     let created = action("python:3.11", json!({"memory": 256, "instances": 2}), json!([])).ok();
     assert_eq!(
         created["limits"],
@@ -44,18 +47,36 @@ fn limits_of_a_namespace() {
 fn bounds_of_an_actions_limits() {
     let user = user("it-bounds");
     for (limits, text) in [
-        (json!({"memory": 513}), "requirement failed: memory size 513 MB exceeds allowed threshold of 512 MB"),
-        (json!({"memory": 127}), "requirement failed: memory size 127 MB below allowed threshold of 128 MB"),
         (
-            json!({"timeout": 300001}),
-            "requirement failed: duration 300001 milliseconds exceeds allowed threshold of 300000 milliseconds",
+            json!({"memory": 2049}),
+            "requirement failed: memory size 2049 MB exceeds allowed threshold of 2048 MB \
+             (set by limits.memory.max, or by the namespace's maxActionMemory)",
+        ),
+        (
+            json!({"memory": 127}),
+            "requirement failed: memory size 127 MB below allowed threshold of 128 MB \
+             (set by limits.memory.min, or by the namespace's minActionMemory)",
+        ),
+        (
+            json!({"timeout": 3600001}),
+            "requirement failed: duration 3600001 milliseconds exceeds allowed threshold of 3600000 milliseconds \
+             (set by limits.timeout.max, or by the namespace's maxActionTimeout)",
         ),
         (
             json!({"timeout": 99}),
-            "requirement failed: duration 99 milliseconds below allowed threshold of 100 milliseconds",
+            "requirement failed: duration 99 milliseconds below allowed threshold of 100 milliseconds \
+             (set by limits.timeout.min, or by the namespace's minActionTimeout)",
         ),
-        (json!({"logs": 11}), "requirement failed: log size 11 MB exceeds allowed threshold of 10 MB"),
-        (json!({"concurrency": 501}), "requirement failed: concurrency 501 exceeds allowed threshold of 500"),
+        (
+            json!({"logs": 11}),
+            "requirement failed: log size 11 MB exceeds allowed threshold of 10 MB \
+             (set by limits.logs.max, or by the namespace's maxActionLogs)",
+        ),
+        (
+            json!({"concurrency": 501}),
+            "requirement failed: concurrency 501 exceeds allowed threshold of 500 \
+             (set by limits.concurrency.max, or by the namespace's maxActionConcurrency)",
+        ),
         (
             json!({"timeout": 1.5}),
             "The request content was malformed:\nrequirement failed: time limit must be whole number",
@@ -103,7 +124,7 @@ fn payloads_and_results_of_a_namespace_have_its_own_limits() {
         };
         assert_eq!(run("fits", &fits).ok(), fits);
         if too_long {
-            run("fits", &exceeds).refused(413, "Request larger than allowed: 1025 > 1024 bytes.");
+            run("fits", &exceeds).refused(413, &crate::bounds::too_large("Request", 1025, 1024));
             let answer = run("exceeds", &json!({}));
             assert_eq!(answer.status, 502);
             let text = "The action produced a response that exceeded the allowed length: 1025 > 1024 bytes. \
@@ -129,7 +150,8 @@ fn stored_limits_beyond_those_of_the_namespace_keep_an_action_from_running() {
     for (limits, text) in [
         (
             LimitsUpdate { max_action_memory: Some(256), ..LimitsUpdate::default() },
-            "memory size 512 MB exceeds allowed threshold of 256 MB",
+            "memory size 512 MB exceeds allowed threshold of 256 MB \
+             (set by limits.memory.max, or by the namespace's maxActionMemory)",
         ),
         (
             LimitsUpdate {
@@ -138,11 +160,13 @@ fn stored_limits_beyond_those_of_the_namespace_keep_an_action_from_running() {
                 min_action_logs: Some(1),
                 ..LimitsUpdate::default()
             },
-            "duration 120000 milliseconds exceeds allowed threshold of 60000 milliseconds",
+            "duration 120000 milliseconds exceeds allowed threshold of 60000 milliseconds \
+             (set by limits.timeout.max, or by the namespace's maxActionTimeout)",
         ),
         (
             LimitsUpdate { max_action_timeout: Some(300000), ..LimitsUpdate::default() },
-            "log size 0 MB below allowed threshold of 1 MB",
+            "log size 0 MB below allowed threshold of 1 MB \
+             (set by limits.logs.min, or by the namespace's minActionLogs)",
         ),
     ] {
         set_limits("it-shrunk", &limits);
@@ -175,8 +199,7 @@ fn what_fits_into_no_log_entry_is_refused_and_what_must_be_recorded_fits() {
     answering(&user, "p/a", &json!({}), &json!({}));
     user.action("p/a", &json!({ "parameters": entries("b") }));
     let payload = json!({"c": "x".repeat(900_000)});
-    user.post("actions/p/a", &payload)
-        .refused(413, "The request content is larger than the server is willing or able to process.");
+    user.post("actions/p/a", &payload).refused(413, crate::large_payloads::UNSTORABLE);
     // Who waits for the result needs no entry.
     user.post("actions/p/a?blocking=true", &payload).ok();
 

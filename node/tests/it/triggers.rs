@@ -72,7 +72,7 @@ fn invalid_requests_store_nothing() {
     }
     let large = json!([{"key": "k", "value": "x".repeat(1 << 20)}]);
     user.put("triggers/new", &json!({"parameters": large}))
-        .refused(413, "parameters larger than allowed: 1048579 > 1048576 bytes.");
+        .refused(413, &crate::bounds::too_large("parameters", 1048579, 1048576));
     let foreign = "The supplied authentication is not authorized to access 'other/t'.";
     for (body, status, text) in [
         (json!({"trigger": "/_/t"}), 400, "rule requires a valid trigger and a valid action"),
@@ -215,10 +215,9 @@ fn invalid_fires_record_nothing() {
     user.post("triggers/missing", &json!({})).refused(404, MISSING);
     user.post("triggers/t", &json!([1])).refused(400, "The request content was malformed:\nJSON object expected");
     user.post("triggers/t", &json!({"a": "x".repeat(1 << 20)}))
-        .refused(413, "Request larger than allowed: 1048584 > 1048576 bytes.");
+        .refused(413, &crate::bounds::too_large("Request", 1048584, 1048576));
     // Parameters, payload and activations together exceed one log entry.
-    user.post("triggers/t", &json!({"a": "x".repeat((1 << 20) - 10)}))
-        .refused(413, "The request content is larger than the server is willing or able to process.");
+    user.post("triggers/t", &json!({"a": "x".repeat((1 << 20) - 10)})).refused(413, crate::large_payloads::UNSTORABLE);
     assert_eq!(user.get("activations").ok(), json!([]));
 }
 

@@ -45,15 +45,51 @@ fn malformed_limits_have_their_openwhisk_messages() {
 fn limits_out_of_bounds_have_their_openwhisk_messages() {
     let effective = EffectiveLimits::of(&SystemLimits::default(), None);
     for (json, text) in [
-        (r#"{"memory":513}"#, "memory size 513 MB exceeds allowed threshold of 512 MB"),
-        (r#"{"memory":127}"#, "memory size 127 MB below allowed threshold of 128 MB"),
-        (r#"{"timeout":300001}"#, "duration 300001 milliseconds exceeds allowed threshold of 300000 milliseconds"),
-        (r#"{"timeout":99}"#, "duration 99 milliseconds below allowed threshold of 100 milliseconds"),
-        (r#"{"timeout":-1}"#, "duration -1 milliseconds below allowed threshold of 100 milliseconds"),
-        (r#"{"logs":11}"#, "log size 11 MB exceeds allowed threshold of 10 MB"),
-        (r#"{"concurrency":2}"#, "concurrency 2 exceeds allowed threshold of 1"),
-        (r#"{"concurrency":0}"#, "concurrency 0 below allowed threshold of 1"),
-        (r#"{"logs":11,"timeout":1,"memory":1}"#, "memory size 1 MB below allowed threshold of 128 MB"),
+        (
+            r#"{"memory":513}"#,
+            "memory size 513 MB exceeds allowed threshold of 512 MB \
+             (set by limits.memory.max, or by the namespace's maxActionMemory)",
+        ),
+        (
+            r#"{"memory":127}"#,
+            "memory size 127 MB below allowed threshold of 128 MB \
+             (set by limits.memory.min, or by the namespace's minActionMemory)",
+        ),
+        (
+            r#"{"timeout":300001}"#,
+            "duration 300001 milliseconds exceeds allowed threshold of 300000 milliseconds \
+             (set by limits.timeout.max, or by the namespace's maxActionTimeout)",
+        ),
+        (
+            r#"{"timeout":99}"#,
+            "duration 99 milliseconds below allowed threshold of 100 milliseconds \
+             (set by limits.timeout.min, or by the namespace's minActionTimeout)",
+        ),
+        (
+            r#"{"timeout":-1}"#,
+            "duration -1 milliseconds below allowed threshold of 100 milliseconds \
+             (set by limits.timeout.min, or by the namespace's minActionTimeout)",
+        ),
+        (
+            r#"{"logs":11}"#,
+            "log size 11 MB exceeds allowed threshold of 10 MB \
+             (set by limits.logs.max, or by the namespace's maxActionLogs)",
+        ),
+        (
+            r#"{"concurrency":2}"#,
+            "concurrency 2 exceeds allowed threshold of 1 \
+             (set by limits.concurrency.max, or by the namespace's maxActionConcurrency)",
+        ),
+        (
+            r#"{"concurrency":0}"#,
+            "concurrency 0 below allowed threshold of 1 \
+             (set by limits.concurrency.min, or by the namespace's minActionConcurrency)",
+        ),
+        (
+            r#"{"logs":11,"timeout":1,"memory":1}"#,
+            "memory size 1 MB below allowed threshold of 128 MB \
+             (set by limits.memory.min, or by the namespace's minActionMemory)",
+        ),
     ] {
         assert_eq!(effective.check_body(&body(json).unwrap()), Err(text.to_owned()), "{json}");
     }
@@ -73,10 +109,14 @@ fn limits_out_of_bounds_have_their_openwhisk_messages() {
     assert_eq!(
         told,
         [
-            "duration 1 milliseconds below allowed threshold of 100 milliseconds",
-            "memory size 1 MB below allowed threshold of 128 MB",
-            "concurrency 2 exceeds allowed threshold of 1",
-            "log size 11 MB exceeds allowed threshold of 10 MB",
+            "duration 1 milliseconds below allowed threshold of 100 milliseconds \
+             (set by limits.timeout.min, or by the namespace's minActionTimeout)",
+            "memory size 1 MB below allowed threshold of 128 MB \
+             (set by limits.memory.min, or by the namespace's minActionMemory)",
+            "concurrency 2 exceeds allowed threshold of 1 \
+             (set by limits.concurrency.max, or by the namespace's maxActionConcurrency)",
+            "log size 11 MB exceeds allowed threshold of 10 MB \
+             (set by limits.logs.max, or by the namespace's maxActionLogs)",
         ]
     );
     for json in [r#"{"memory":512,"timeout":100,"logs":0,"concurrency":1}"#, r#"{"memory":128,"timeout":300000}"#] {

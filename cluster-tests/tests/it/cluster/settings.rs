@@ -31,7 +31,7 @@ fn pair(file: &str) -> Cluster {
 #[test]
 fn nodes_adopt_settings_keep_them_during_a_difference_and_follow_a_rolling_change() {
     let old = "limits.memory.max = '1GB'\nactivations.retention = '30d'\nhttp.apps_domain = 'old.test'";
-    let new = "limits.memory.max = '2GB'\nactivations.retention = '90d'";
+    let new = "limits.memory.max = '3GB'\nactivations.retention = '90d'";
     let mut cluster = pair(old);
     let [first, second] = &mut cluster.nodes[..] else { unreachable!() };
     let allows = |node: &TestNode, memory: u32| {
@@ -45,10 +45,10 @@ fn nodes_adopt_settings_keep_them_during_a_difference_and_follow_a_rolling_chang
     reconfigure(second, new);
     await_problem(first, "settings_differ", "the setting activations.retention differs: 30d on n1; 90d on n2");
     assert_eq!(first.status()["cluster_settings"]["activations.retention"], "90d");
-    assert!(allows(second, 1024) && !allows(second, 2048));
+    assert!(allows(second, 1024) && !allows(second, 1025));
 
     reconfigure(first, "");
-    wait::until(TIMEOUT, "the new limit and the default domain", || allows(second, 2048) && as_visitor(second) == 200);
+    wait::until(TIMEOUT, "the new limit and the default domain", || allows(second, 3072) && as_visitor(second) == 200);
     await_problem(second, "settings_differ", "");
 }
 

@@ -169,14 +169,24 @@ fn assert_bot_works(fixture: &Fixture, node: &TestNode) {
 #[test]
 fn a_data_directory_opens_whole() {
     let fixture = Fixture::of_level(LEVEL).opened_with(options());
-    assert_is_whole(&fixture, &fixture.start_on_data_dir());
+    let node = fixture.start_on_data_dir();
+    assert_is_whole(&fixture, &node);
+    assert_keeps_its_limits(&node);
 }
 
 #[test]
 fn a_backup_opens_whole() {
     let fixture = Fixture::of_level(LEVEL).opened_with(options());
     assert_eq!(backup_version(&fixture.backup()), LEVEL);
-    assert_is_whole(&fixture, &fixture.start_on_backup());
+    let node = fixture.start_on_backup();
+    assert_is_whole(&fixture, &node);
+    assert_keeps_its_limits(&node);
+}
+
+fn assert_keeps_its_limits(node: &TestNode) {
+    node.command(&words("cluster finalize --yes"));
+    let limits = node.api().get("/limits").expect(200);
+    assert_eq!([&limits["maxActionMemory"], &limits["maxActionTimeout"]], [512, 300_000]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use whisp_admin_api::{NodeInfo, NodeState, RunningTask, Status};
+use whisp_admin_api::{FullStatus, NodeInfo, NodeState, RunningTask, Status};
 use whisp_base::clock;
 use whisp_client::progress::Progress;
 
@@ -14,7 +14,10 @@ use super::One;
 use crate::{CliError, Target, client};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(330);
+/// The least time that activations get, which is the default maximum of releases that report none.
+const MIN_ACTIVATION_MS: u32 = 300_000;
+/// For a cold start and the record.
+const MARGIN: Duration = Duration::from_secs(30);
 
 #[derive(Debug, clap::Args)]
 pub struct Drain {
@@ -24,7 +27,7 @@ pub struct Drain {
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     wait: Option<bool>,
     /// Stop waiting after this time, such as 10m; a bare number is in seconds. With --wait, the exit code is then 1
-    /// [default: 330s, plus the time that its tasks have left]
+    /// [default: enough for the longest timeout that an action can have, and for the node's tasks]
     #[arg(long, value_name = "DURATION", value_parser = whisp_client::units::seconds)]
     timeout: Option<u64>,
 }
@@ -37,8 +40,13 @@ impl Drain {
             eprintln!("whisp: cannot list the node's tasks: {error}");
             Duration::ZERO
         });
-        let timeout = self.timeout.map_or(DEFAULT_TIMEOUT + task_time, Duration::from_secs);
-        let wait = || wait_until_idle(target, node.as_deref(), timeout);
+        let wait = || {
+            let timeout = match self.timeout {
+                Some(seconds) => Duration::from_secs(seconds),
+                None => activation_time(target)? + task_time,
+            };
+            wait_until_idle(target, node.as_deref(), timeout)
+        };
         match self.wait {
             Some(true) => wait(),
             // Without the flag, the exit code says only whether the drain began.
@@ -49,6 +57,13 @@ impl Drain {
             _ => Ok(()),
         }
     }
+}
+
+/// How long a running activation may still take.
+fn activation_time(target: &Target) -> Result<Duration, CliError> {
+    let status: FullStatus = client::get(target, "/status")?;
+    let longest_ms = status.max_action_timeout_ms.unwrap_or(0).max(MIN_ACTIVATION_MS);
+    Ok(Duration::from_millis(longest_ms.into()) + MARGIN)
 }
 
 /// Prints the tasks that run on the node, and returns how long they may still take.

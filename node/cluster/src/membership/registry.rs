@@ -20,7 +20,7 @@ use whisp_transport::{liveness::Members, peers::PeerError};
 use super::{TableError, shard_placement};
 use crate::{
     raft::{Groups, PROPOSE_TIMEOUT, ProposeError, group::put_setting},
-    roster::{NodeRegistry, Roster},
+    roster::{LARGEST_MEMORY_SETTING, NodeRegistry, Roster},
 };
 
 /// How long a registry update is retried after transient errors.
@@ -76,8 +76,21 @@ impl Groups {
         let conditions = vec![Condition::At(MetaKey::Setting(NodeTable::SETTING.to_owned()), registry.revision)];
         let mut ops = vec![put_setting(NodeTable::SETTING, &registry.table)];
         ops.extend(self.has_level(Roster::LEVEL).then(|| put_setting(Roster::SETTING, &registry.roster)));
+        // Only this transaction changes the setting, so its condition covers the read.
+        let stored_mb = self.largest_memory_mb().map_err(|error| ProposeError::Fatal(error.to_string()))?;
+        let largest_mb = registry.roster.profiles.values().map(|profile| profile.memory_mb).max().unwrap_or(0);
+        if stored_mb.is_some_and(|stored_mb| stored_mb < largest_mb) {
+            ops.push(put_setting(LARGEST_MEMORY_SETTING, &largest_mb));
+        }
         let reply = self.propose_meta(MetaCommand::Write(MetaTxn { conditions, ops })).await?;
         Ok(matches!(reply, MetaReply::Written { .. }))
+    }
+
+    /// The most memory that any member has had for containers. `None` if an earlier release founded the cluster.
+    #[doc(hidden)]
+    pub fn largest_memory_mb(&self) -> Result<Option<u64>, TableError> {
+        let stored = self.setting(LARGEST_MEMORY_SETTING).map_err(|error| TableError::Unreadable(error.to_string()))?;
+        Ok(stored.map(|stored| stored.value))
     }
 
     /// Registers this node's name and address. Waits as long as there is no leader.

@@ -23,7 +23,7 @@ use super::{
     Setting, StartError, acknowledgements::Acknowledgements, elections, leader, level::raise_data_version,
     network::Network, notifications::Notifications, quiescence::Quiescence, server::Hosted, timers::NodeTimers,
 };
-use crate::roster::Roster;
+use crate::roster::{LARGEST_MEMORY_SETTING, Roster};
 
 /// Timeout for a group to recover its state at startup.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -151,12 +151,13 @@ pub(crate) async fn found(meta: &Raft, host: &Host, wanted: &ClusterSettings) ->
         ticket: String::new(),
         removed: false,
     };
-    // Only a new cluster lacks the settings. A restored one, or one founded by an older binary, keeps its level and timers.
+    // Only a new cluster lacks the settings. A restored one, or one founded by an older binary, keeps what it has.
     if setting::<ClusterSettings>(&host.store, ClusterSettings::SETTING)?.is_none() {
         raise_data_version(&host.store, FeatureLevel::NEWEST).await?;
         let level = put_setting(FeatureLevel::SETTING, &FeatureLevel::NEWEST);
         let timers = put_setting(ClusterTimers::SETTING, &ClusterTimers::from(host.timers.groups()));
-        write_once(meta, ClusterSettings::SETTING, wanted, vec![level, timers]).await?;
+        let largest_memory = put_setting(LARGEST_MEMORY_SETTING, &0_u64);
+        write_once(meta, ClusterSettings::SETTING, wanted, vec![level, timers, largest_memory]).await?;
     }
     let settings: ClusterSettings = written(&host.store, ClusterSettings::SETTING)?;
     // A backup has the roster of the old cluster's nodes.

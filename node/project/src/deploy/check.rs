@@ -141,7 +141,9 @@ impl<'a> Planner<'a> {
             let (min, max) = (bound("min").unwrap_or(0), bound("max").unwrap_or(u64::MAX));
             if !(min..=max).contains(&limit.value) {
                 let (key, value, unit) = (limit.kind.key, limit.value, limit.kind.unit);
-                let message = format!("`{key}` is {value}{unit}, and the namespace allows {min} to {max}{unit}");
+                let settings = limit.kind.settings(if value > max { "max" } else { "min" });
+                let message =
+                    format!("`{key}` is {value}{unit}, and the namespace allows {min} to {max}{unit} ({settings})");
                 self.problems.push(limit.at.problem(message));
             }
         }
@@ -155,7 +157,10 @@ impl<'a> Planner<'a> {
         let annotations: u64 = entity.annotations.iter().map(|(key, value)| size(key, value)).sum();
         for (what, bytes) in [("inputs", inputs), ("annotations", annotations)] {
             if bytes > max {
-                let message = format!("the {what} have {bytes} bytes, and the namespace allows {max}");
+                let message = format!(
+                    "the {what} have {bytes} bytes, and the namespace allows {max} \
+                     (set by limits.parameter_size, or by its maxParameterSize)"
+                );
                 self.problems.push(entity.at.problem(message));
             }
         }

@@ -3,7 +3,7 @@
 use protocol::ByteSize;
 
 use super::text::SettingText;
-use crate::config::{BackendChoice, NodeConfig};
+use crate::config::{BackendChoice, NodeConfig, maximums};
 
 pub(crate) const RETENTION: &str = "activations.retention";
 pub(super) const CURRENT_KEY: &str = "parameter_storage.current";
@@ -32,6 +32,26 @@ macro_rules! field {
     };
 }
 
+/// Follows bounds whose maximum the cluster may [raise](maximums).
+const MAX_UNSET: &str = ", max unset";
+
+macro_rules! bounds {
+    ($name:expr, $field:ident) => {
+        AdoptableKey {
+            name: $name,
+            get: |config| {
+                let is_implied = maximums::is_implied(config.limits.$field, config.implied_maximums.$field);
+                config.limits.$field.show() + if is_implied { MAX_UNSET } else { "" }
+            },
+            set: |config, text| {
+                config.limits.$field = SettingText::read(text)?;
+                config.implied_maximums.$field = text.ends_with(MAX_UNSET).then_some(config.limits.$field.max);
+                Some(())
+            },
+        }
+    };
+}
+
 /// The code that uses one of these must get it from `SharedSettings::follow`.
 pub(super) const LIVE: &[AdoptableKey] = &[
     field!(RETENTION, activations.retention),
@@ -48,8 +68,8 @@ pub(super) const LIVE: &[AdoptableKey] = &[
     field!("idempotency.ttl", idempotency.ttl),
     field!("idempotency.max_keys", idempotency.max_keys),
     field!("limits.allowed_kinds", limits.allowed_kinds),
-    field!("limits.timeout", limits.timeout_ms),
-    field!("limits.memory", limits.memory_mb),
+    bounds!("limits.timeout", timeout_ms),
+    bounds!("limits.memory", memory_mb),
     field!("limits.code_size", limits.exec),
     field!("limits.parameter_size", limits.parameters),
     field!("limits.payload_size", limits.payload),
@@ -57,6 +77,8 @@ pub(super) const LIVE: &[AdoptableKey] = &[
     field!("limits.invocations_per_minute", limits.invocations_per_minute),
     field!("limits.fires_per_minute", limits.fires_per_minute),
     field!("limits.concurrent_invocations", limits.concurrent_invocations),
+    field!("maps.max_size", maps.max_size),
+    field!("maps.retention", maps.retention),
     field!("state.max_size", max_state_size),
     field!("usage.price_per_gb_second", prices.per_gb_second),
     field!("usage.price_per_million_activations", prices.per_million_activations),

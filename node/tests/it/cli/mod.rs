@@ -177,6 +177,16 @@ fn limits_are_set_shown_and_deleted() {
     assert_eq!(get(&address, "/api/v1/namespaces/_/limits", GUEST).1["invocationsPerMinute"], 7);
     assert_eq!(lines(&["limits", "set", "guest"]).0, 2, "nothing to set");
     assert_eq!(lines(&["limits", "set", "guest", "--maxPayloadSize", "big"]).0, 1);
+    for (flag, value, effect, setting) in [
+        ("--maxActionTimeout", "7200000", "has no effect", "limits.timeout.max is 3600000 milliseconds"),
+        ("--minActionMemory", "64", "has no effect", "limits.memory.min is 128 MB"),
+        ("--minActionLogs", "11", "allows no action", "limits.logs.max is 10 MB"),
+        ("--maxPayloadSize", "8 MB", "has no effect", "limits.payload_size is 1048576 bytes"),
+    ] {
+        let (code, _, warning) = lines(&["limits", "set", "guest", flag, value]);
+        let expected = format!("whisp: warning: {} {value} {effect} while the cluster's setting {setting}", &flag[2..]);
+        assert_eq!((code, warning), (0, expected));
+    }
     assert_eq!(lines(&["limits", "delete", "guest"]), done("Limits deleted"));
     assert_eq!(get(&address, "/api/v1/namespaces/_/limits", GUEST).1["invocationsPerMinute"], 60);
 }

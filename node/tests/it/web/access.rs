@@ -211,7 +211,7 @@ fn the_owners_payload_limit_applies_before_authentication() {
     set_limits("web-size", &LimitsUpdate { max_payload_size: Some("1 KB".into()), ..LimitsUpdate::default() });
     // The limit applies to results too, so this one must not echo the body.
     site.post("default/echo.json", JSON_TYPE.1, format!("{:1024}", returns(json!({}))).as_bytes()).ok();
-    let too_large = "Request larger than allowed: 1025 > 1024 bytes.";
+    let too_large = &crate::bounds::too_large("Request", 1025, 1024);
     refused_without_cors(&site.post("default/keyed.json", "text/plain", &[b'x'; 1025]), 413, too_large);
     let head = site.visitor.head("POST", &site.url("default/echo.json"), &[("Transfer-Encoding", "chunked")]);
     let chunked = format!("{head}\r\n401\r\n{}\r\n0\r\n\r\n", "x".repeat(1025));

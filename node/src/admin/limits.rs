@@ -1,0 +1,59 @@
+//! `POST /limits/set`. A limit outside the system's range is stored with a warning, because that range can change.
+
+use actix_web::web::{Data, Json};
+use protocol::{
+    ByteSize,
+    limits::{Bounds, CONCURRENCY, LOGS, LimitNames, MEMORY, SystemLimits, TIMEOUT},
+    size::SizeText,
+};
+use whisp_admin_api::{LimitsStored, LimitsUpdate, SetLimits};
+
+use super::{AdminState, Answer};
+
+pub(super) async fn set(admin: Data<AdminState>, request: Json<SetLimits>) -> Answer<LimitsStored> {
+    admin.users.set_limits(&request.namespace, &request.limits).await?;
+    let config = admin.diagnosis.settings.current();
+    Ok(Json(LimitsStored { warnings: warnings(&request.limits, &config.limits) }))
+}
+
+fn warnings(update: &LimitsUpdate, system: &SystemLimits) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (names, min, max, bounds) in [
+        (MEMORY, update.min_action_memory, update.max_action_memory, system.memory_mb),
+        (TIMEOUT, update.min_action_timeout, update.max_action_timeout, system.timeout_ms),
+        (LOGS, update.min_action_logs, update.max_action_logs, system.logs_mb),
+        (CONCURRENCY, update.min_action_concurrency, update.max_action_concurrency, system.concurrency),
+    ] {
+        warnings.extend(min.and_then(|min| out_of_bounds(names, "min", min, bounds)));
+        warnings.extend(max.and_then(|max| out_of_bounds(names, "max", max, bounds)));
+    }
+    for (name, size, setting, allowed) in [
+        ("maxParameterSize", &update.max_parameter_size, "limits.parameter_size", system.parameters),
+        ("maxPayloadSize", &update.max_payload_size, "limits.payload_size", system.payload),
+        ("truncationSize", &update.truncation_size, "limits.truncation_size", system.truncation),
+    ] {
+        warnings.extend(size.as_deref().and_then(|size| oversized(name, size, setting, allowed)));
+    }
+    warnings
+}
+
+/// `side` is `min` or `max`.
+fn out_of_bounds(names: LimitNames, side: &str, value: u32, bounds: Bounds) -> Option<String> {
+    let bound = value.clamp(bounds.min, bounds.max);
+    if bound == value {
+        return None;
+    }
+    let LimitNames { unit, setting, of_namespace, .. } = names;
+    let crossed = if value > bound { "max" } else { "min" };
+    let effect = if crossed == side { "has no effect" } else { "allows no action" };
+    Some(format!(
+        "{side}{of_namespace} {value} {effect} while the cluster's setting {setting}.{crossed} is {bound}{unit}"
+    ))
+}
+
+fn oversized(name: &str, size: &str, setting: &str, allowed: ByteSize) -> Option<String> {
+    let is_oversized = size.parse::<SizeText>().is_ok_and(|size| size.size() > allowed);
+    is_oversized.then(|| {
+        format!("{name} {size} has no effect while the cluster's setting {setting} is {} bytes", allowed.bytes())
+    })
+}
