@@ -7,6 +7,7 @@ mod client_only;
 mod connection;
 mod events;
 mod host_lists;
+mod maps;
 mod other_hosts;
 mod packages;
 mod shell;

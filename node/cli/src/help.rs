@@ -40,6 +40,7 @@ const CLIENT_GROUPS: [(&str, &[&str]); 2] = [
         &[
             "action",
             "activation",
+            "map",
             "logs",
             "package",
             "trigger",

@@ -103,6 +103,9 @@ enum Command {
     /// Read and write the namespace's key-value store
     #[command(subcommand)]
     State(Box<whisp_client::commands::state::Command>),
+    /// Follow, cancel and rerun the maps that `whisp action map` starts
+    #[command(subcommand)]
+    Map(Box<whisp_client::commands::map::Command>),
     /// Give people and programs their own keys, with a role and a lifetime
     #[command(subcommand)]
     Key(Box<whisp_client::commands::key::Command>),
@@ -283,6 +286,7 @@ fn parse_and_run(arguments: Vec<OsString>) -> ExitCode {
         Command::Secret(command) => return exit_as_client(command.run()),
         Command::Key(command) => return exit_as_client(whisp_client::commands::key::run(*command)),
         Command::State(command) => return exit_as_client(whisp_client::commands::state::run(*command)),
+        Command::Map(command) => return exit_as_client(whisp_client::commands::map::run(*command)),
         Command::Login(command) => return exit_as_client(command.run()),
         Command::Logout(connection) => return exit_as_client(whisp_client::commands::login::logout(&connection)),
         Command::Context(command) => return exit_as_client(whisp_client::commands::context::run(*command)),

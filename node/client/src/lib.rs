@@ -16,6 +16,7 @@
 //! | [`text`] | reading the files that users write |
 //! | `yaml`, `problem`, `swagger` | YAML with locations, and API documents; shared with the project commands |
 //! | [`output`], [`progress`] | the terminal |
+//! | `signals` | Ctrl-C and SIGTERM |
 //! | `platform` | what differs between Linux, macOS and Windows |
 //! | `error` | [`Error`]: one line and an exit code |
 //!
@@ -45,6 +46,8 @@ pub mod progress;
 mod properties;
 #[doc(hidden)]
 pub mod secrets;
+#[doc(hidden)]
+pub mod signals;
 pub mod source;
 #[doc(hidden)]
 pub mod swagger;
@@ -55,7 +58,7 @@ pub mod units;
 pub mod yaml;
 
 #[doc(hidden)]
-pub use self::client::hosts::HostList;
+pub use self::client::{hosts::HostList, large_code::LargeCode};
 pub use self::{
     client::{Client, Collection, Invocation, Lifecycle, Method, Outcome, Reply, Route},
     commands::Command,

@@ -16,6 +16,7 @@ use serde::Serialize;
 
 #[doc(hidden)]
 pub use self::colour::{log_text, wants_colour};
+pub(crate) use self::json::escape_controls;
 pub use self::json::{Layout, pretty, pretty_with};
 use crate::{Error, contexts::hints};
 

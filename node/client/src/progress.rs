@@ -54,6 +54,11 @@ impl Progress {
         self.0.set_position(done);
     }
 
+    /// Hides the bar while `print` writes to the terminal.
+    pub(crate) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
+        self.0.suspend(print)
+    }
+
     /// Wraps `reader`, such as a request body, so that reading advances the bar.
     pub fn wrap_read<R: Read>(&self, reader: R) -> impl Read + use<R> {
         self.0.wrap_read(reader)

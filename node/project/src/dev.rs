@@ -7,7 +7,6 @@
 //! | `local`, `local_node` | The throwaway node, and what it needs from the server's program |
 //! | `remote` | `--remote` |
 //! | `watch` | Changes to the project's files |
-//! | `signals` | Ctrl-C and SIGTERM |
 
 mod arguments;
 #[cfg(target_os = "linux")]
@@ -15,10 +14,10 @@ mod local;
 mod local_node;
 mod remote;
 mod session;
-pub(crate) mod signals;
 mod watch;
 
 use whisp_client::Error::{OutputClosed, Usage};
+pub(crate) use whisp_client::signals;
 
 pub use self::{
     arguments::Arguments,

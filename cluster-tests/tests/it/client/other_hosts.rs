@@ -11,7 +11,7 @@ use cluster_tests::client_command::{ClientCommand, Finished};
 use super::{program, words};
 
 /// Runs `line` against a host that answers with each status and body in turn. Returns the request lines too.
-fn run(line: &str, responses: &[(&'static str, &'static str)]) -> (Finished, Vec<String>) {
+pub(super) fn run(line: &str, responses: &[(&'static str, &'static str)]) -> (Finished, Vec<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let (sender, requests) = std::sync::mpsc::channel();

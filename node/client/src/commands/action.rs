@@ -39,6 +39,14 @@ pub enum Command {
     #[command(after_help = "Example:\n  whisp action invoke hello --param name you --result")]
     #[command(disable_version_flag = true)]
     Invoke(invoke::Invoke),
+    /// Run an action on each of many inputs, and print the results in their order
+    #[command(after_help = "Examples:
+  whisp action map resize images.jsonl --param width 200 > results.jsonl
+  whisp action map embed reviews.csv --batch 32 --retries 2
+  whisp action map count pages.json --then total --detach
+
+The map continues if this command ends. `whisp map` shows, cancels and reruns it.")]
+    Map(super::map::Start),
     /// Call a web action and print its response as it arrives
     #[command(after_help = "Example:\n  whisp action stream countdown --param from 10")]
     Stream(stream::Stream),
@@ -72,6 +80,7 @@ pub fn run(command: Command) -> Result<(), Error> {
         Command::Rollback(rollback) => rollback.run(),
         Command::Canary(command) => canary::run(command),
         Command::Invoke(invoke) => invoke.run(),
+        Command::Map(map) => map.run(),
         Command::Stream(stream) => stream.run(),
         Command::Get(get) => get.run(),
         Command::Delete { name, connection } => Target::new(&connection, Collection::Actions, &name)?.delete(),

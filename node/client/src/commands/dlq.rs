@@ -196,7 +196,7 @@ fn unable_to_list(error: Error) -> Error {
 }
 
 /// Also keeps `.` from turning the path of one letter into that of all.
-fn parse_id(text: &str) -> Result<String, &'static str> {
+pub(super) fn parse_id(text: &str) -> Result<String, &'static str> {
     let is_id = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_id.then(|| text.to_ascii_lowercase()).ok_or("expected an activation ID of 32 hexadecimal digits")
 }

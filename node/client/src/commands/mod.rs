@@ -16,6 +16,8 @@ mod listing;
 #[doc(hidden)]
 pub mod login;
 pub mod logs;
+#[doc(hidden)]
+pub mod map;
 mod namespace;
 mod package;
 mod property;

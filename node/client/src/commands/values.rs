@@ -183,7 +183,7 @@ pub struct IdempotencyKey {
     pub key: Option<String>,
 }
 
-fn parse_idempotency_key(text: &str) -> Result<String, &'static str> {
+pub(super) fn parse_idempotency_key(text: &str) -> Result<String, &'static str> {
     let key = text.trim();
     let is_valid = (1..=255).contains(&key.len()) && key.bytes().all(|byte| (b' '..=b'~').contains(&byte));
     is_valid.then(|| key.to_owned()).ok_or("expected 1 to 255 printable ASCII characters")

@@ -35,7 +35,7 @@ pub fn pretty_with(json: &str, layout: Layout) -> String {
 }
 
 /// Escapes what JSON allows in strings but terminals interpret, and the line separators that `wsk` escapes.
-fn escape_controls(json: &str) -> String {
+pub(crate) fn escape_controls(json: &str) -> String {
     let mut escaped = String::with_capacity(json.len());
     for c in json.chars() {
         match c {

@@ -1,0 +1,119 @@
+//! `whisp action map` and `whisp map`.
+
+use std::{fs::File, process::Stdio};
+
+use cluster_tests::background::Background;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use super::{other_hosts, start, words};
+
+const ID: &str = "0123456789abcdef0123456789abcdef";
+
+fn lines(output: &str) -> Vec<Value> {
+    output.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+#[test]
+fn a_file_is_checked_mapped_rerun_and_deleted() {
+    let (mut node, user) = start();
+    user.ok(&words("action create echo echo.js -p error broken"));
+    user.write("rows.csv", "n,name\n1,Ada\n2\n");
+    assert!(user.fails(2, &words("action map echo rows.csv")).contains("rows.csv, line 3: "));
+    assert_eq!(user.json(&words("map list")), json!([]));
+
+    user.write("rows.csv", "n,name\n1,Ada\n2,Bo\n");
+    let failed = user.run(&words("action map echo rows.csv -p shared 7"));
+    assert_eq!((failed.code, lines(&failed.stdout)), (246, vec![json!({"error": "broken"}); 2]), "{failed:?}");
+    assert!(failed.stderr.contains("at index 0: broken"), "{failed:?}");
+    let id = words(&failed.stderr)[2];
+    assert_eq!(lines(&user.run(&["map", "results", id, "--failed"]).stdout)[1]["index"], 1);
+
+    user.ok(&words("action update echo -p shared 0"));
+    let results = [json!({"n": "1", "name": "Ada", "shared": 7}), json!({"n": "2", "name": "Bo", "shared": 7})];
+    assert_eq!(lines(&user.ok(&["map", "rerun", id])), results);
+    assert_eq!(lines(&user.ok(&["map", "results", id, "--from", "1"])), results[1..]);
+    assert!(user.ok(&["map", "status", id]).contains("2 of 2 succeeded"));
+
+    let (_, closed_pipe) = std::io::pipe().unwrap();
+    for stdout in [Stdio::from(closed_pipe), File::create("/dev/full").unwrap().into()] {
+        let output = user.command(&["map", "results", id]).stdout(stdout).output().unwrap();
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+    }
+
+    user.ok(&["map", "delete", id]);
+    user.fails(148, &["map", "status", id]);
+    node.stop();
+}
+
+#[test]
+fn the_last_attempt_of_the_reducer_decides_the_exit_code() {
+    let (mut node, user) = start();
+    user.write("inputs.json", "[1]");
+    user.ok(&words("action create echo echo.js"));
+    user.ok(&words(r#"action create sum echo.js -p error broken -a retry {"max":1,"backoff":"200ms"}"#));
+    let failed = user.run(&words("action map echo inputs.json --then sum"));
+    assert_eq!((failed.code, lines(&failed.stdout)), (246, vec![json!({"value": 1})]), "{failed:?}");
+    let letters = user.json(&words("dlq list"));
+    assert!(failed.stderr.contains(letters[0]["lastAttempt"].as_str().unwrap()), "{failed:?}");
+
+    let succeeded = user.run(&words("action map echo inputs.json --then echo"));
+    assert!(succeeded.code == 0 && succeeded.stderr.contains("echo returned {\"map\":"), "{succeeded:?}");
+    node.stop();
+}
+
+#[test]
+fn a_host_without_maps_is_named_as_the_cause() {
+    for (line, status) in [("action map a -", "404 Not Found"), ("map list", "403 Forbidden")] {
+        let (finished, _) = other_hosts::run(line, &[(status, "{}"), (status, "{}")]);
+        assert!(finished.code == 1 && finished.stderr.contains("needs Whisp 0.5"), "{finished:?}");
+    }
+}
+
+#[test]
+fn an_outage_repeats_no_result_and_a_rerun_is_not_mixed_in() {
+    let status = |run: u32| {
+        json!({
+            "id": ID, "state": "running", "run": run,
+            "total": 3, "succeeded": 2, "failed": 0, "skipped": 0, "pending": 1,
+        })
+    };
+    let ok = |body: Value| ("200 OK", &*body.to_string().leak());
+    let page = |run: u32, index: u64| {
+        let entry = json!({"index": index, "success": true, "status": "success", "result": {"n": index}});
+        ok(json!({"map": status(run), "results": [entry], "next": index + 1}))
+    };
+    let responses = [ok(status(1)), page(1, 0), ("503 Service Unavailable", "{}"), page(1, 1), page(2, 2)];
+    let (finished, requests) = other_hosts::run(&format!("map results {ID} --follow"), &responses);
+    assert_eq!((finished.code, finished.stdout.as_str()), (1, "{\"n\":0}\n{\"n\":1}\n"), "{finished:?}");
+    assert!(finished.stderr.contains("a rerun has outdated"), "{finished:?}");
+    assert!(requests[2].contains("from=1&") && requests[2] == requests[3], "{requests:?}");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_map_outlasts_ctrl_c_and_its_follower_outlasts_a_restart() {
+        let (mut node, user) = start();
+        user.ok(&words("action create echo echo.js --timeout 5m"));
+        user.write("inputs.json", json!([{"n": 1}, {"simulate": {"after_ms": 300_000}}]).to_string());
+        let mut first = Background::start(&mut user.command(&words("action map echo inputs.json --parallel 1")));
+        let started = first.wait_for("{\"n\":1}");
+        let id = words(&started)[2];
+        assert_eq!(first.end_with(Signal::INT).code(), Some(130));
+        assert!(first.output().contains(&format!("`whisp map results {id} --follow`")), "{}", first.output());
+        let partial = user.run(&["map", "results", id]);
+        assert_eq!((partial.code, partial.stdout.as_str()), (202, "{\"n\":1}\n"));
+
+        let mut second = Background::start(&mut user.command(&["map", "results", id, "--follow"]));
+        second.wait_for("{\"n\":1}");
+        node.kill();
+        second.wait_for("trying again");
+        node.start_again();
+        user.ok(&["map", "cancel", id]);
+        assert_eq!(second.wait().code(), Some(246), "{}", second.output());
+        assert_eq!(second.output().lines().filter(|line| line.starts_with('{')).count(), 2);
+        node.stop();
+    }
+}

@@ -1,0 +1,184 @@
+//! `whisp action map` and `whisp map rerun`: the commands that start a run, and then follow it.
+
+use serde::Serialize;
+
+use super::{
+    Selected,
+    api::{Limits, Maps},
+    inputs::{InputFile, Spool},
+    interrupt::Interrupt,
+    plural,
+    results::{self, Line, Selection},
+    status::Status,
+    unable,
+};
+use crate::{
+    Collection, Connection, Error, Name,
+    commands::{
+        entity::Target,
+        values::{Assignments, Parameters, Values, parse_idempotency_key},
+    },
+    output,
+    progress::Progress,
+};
+
+#[derive(Debug, clap::Args)]
+pub struct Start {
+    /// The action, as [/NAMESPACE/][PACKAGE/]NAME
+    name: String,
+    #[command(flatten)]
+    file: InputFile,
+    #[command(flatten)]
+    parameters: Assignments<Parameters>,
+    #[command(flatten)]
+    options: RunOptions,
+    /// Give each call up to N inputs as {"items": [...]}; it returns as many in {"results": [...]}
+    #[arg(long, value_name = "N", value_parser = parse_positive)]
+    batch: Option<u32>,
+    /// Invoke this action once at the end, unless more inputs have failed than --max-failures allows
+    #[arg(long, value_name = "ACTION")]
+    then: Option<String>,
+    /// If a map was already created with this key, continue with it instead of starting another
+    #[arg(long, value_name = "KEY", value_parser = parse_idempotency_key)]
+    idempotency_key: Option<String>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Rerun {
+    #[command(flatten)]
+    options: RunOptions,
+    #[command(flatten)]
+    map: Selected,
+}
+
+/// The flags that each run can set anew.
+#[derive(Debug, clap::Args, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct RunOptions {
+    /// Run at most N calls at once
+    #[arg(long, value_name = "N", value_parser = parse_positive)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    parallel: Option<u32>,
+    /// Repeat a failed call up to N times
+    #[arg(long, value_name = "N")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retries: Option<u32>,
+    /// Stop the map when more than N inputs have failed
+    #[arg(long, value_name = "N")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_failures: Option<u32>,
+    /// Print the map's ID instead of waiting for its results
+    #[arg(long)]
+    #[serde(skip)]
+    detach: bool,
+}
+
+/// The body of a creation.
+#[derive(Serialize)]
+struct Definition<'a> {
+    action: String,
+    parameters: Values,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    batch: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    then: Option<String>,
+    #[serde(flatten)]
+    options: &'a RunOptions,
+}
+
+/// The body of a rerun. The run's number makes the request repeatable.
+#[derive(Serialize)]
+struct NextRun<'a> {
+    run: u32,
+    #[serde(flatten)]
+    options: &'a RunOptions,
+}
+
+impl Start {
+    pub fn run(self) -> Result<(), Error> {
+        let target = Target::new(&self.connection, Collection::Actions, &self.name)?;
+        let definition = self.definition(&target.name)?;
+        let maps = Maps::with_idempotency_key(target.client.clone(), self.idempotency_key.clone());
+        let limits = maps.limits().map_err(target.unable("map"))?;
+        let interrupt = Interrupt::listen()?;
+        let inputs = self.file.check(limits_beside(&definition.parameters, limits)?)?;
+        let total = inputs.count();
+
+        let id = maps.create(&definition).map_err(target.unable("map"))?.id;
+        interrupt.advise(&format!("the upload is incomplete; `whisp map delete {id}` discards it"));
+        if let Err(error) = upload(&maps, &id, inputs) {
+            // With the user's key, the map may be that of an earlier command.
+            if self.idempotency_key.is_none() && maps.delete(&id).is_err() {
+                output::warning(format_args!("the upload is incomplete; `whisp map delete {id}` discards it"));
+            }
+            return Err(error.context("Unable to upload the inputs"));
+        }
+
+        interrupt.advise(&may_have_started(&id));
+        let status = maps.start(&id, total).map_err(unable("start", &id))?;
+        if self.options.detach {
+            return print_detached(&status, &self.connection);
+        }
+        output::stderr_line(&output::advice(format_args!("started map {id} with {}", plural(total, "input"))));
+        results::write(&maps, &id, Selection::ALL, Line::of(&self.connection), &interrupt)
+    }
+
+    fn definition(&self, action: &Name) -> Result<Definition<'_>, Error> {
+        Ok(Definition {
+            action: action.to_string(),
+            parameters: self.parameters.read()?,
+            batch: self.batch,
+            then: self.then.as_deref().map(Name::parse).transpose()?.map(|name| name.to_string()),
+            options: &self.options,
+        })
+    }
+}
+
+impl Rerun {
+    pub(super) fn run(self) -> Result<(), Error> {
+        let Selected { id, connection } = &self.map;
+        let maps = Maps::new(connection.client()?);
+        let previous = maps.status(id).map_err(unable("rerun", id))?;
+        let interrupt = Interrupt::listen()?;
+        interrupt.advise(&may_have_started(id));
+        let next = NextRun { run: previous.run.saturating_add(1), options: &self.options };
+        let status = maps.rerun(id, &next).map_err(unable("rerun", id))?;
+        if self.options.detach {
+            return print_detached(&status, connection);
+        }
+        let inputs = plural(previous.total.saturating_sub(previous.succeeded), "input");
+        output::stderr_line(&format!("rerunning {inputs} of map {id}"));
+        results::write(&maps, id, Selection::ALL, Line::of(connection), &interrupt)
+    }
+}
+
+/// The limits for inputs that share their calls with `parameters`.
+fn limits_beside(parameters: &Values, limits: Limits) -> Result<Limits, Error> {
+    let shared = serde_json::to_string(parameters).map_err(|error| Error::Failed(error.to_string()))?.len();
+    let max = limits.max_input_bytes;
+    let too_large = || Error::Usage(format!("The parameters have {shared} bytes, and a call can have {max}"));
+    Ok(Limits { max_input_bytes: max.checked_sub(shared).ok_or_else(too_large)?, ..limits })
+}
+
+fn upload(maps: &Maps, id: &str, inputs: Spool) -> Result<(), Error> {
+    let progress = Progress::items("uploading the inputs", inputs.count(), true);
+    inputs.for_each_chunk(|from, chunk| {
+        progress.set_position(from);
+        maps.upload(id, from, chunk)
+    })
+}
+
+fn may_have_started(id: &str) -> String {
+    format!("the map may be running; see `whisp map status {id}`")
+}
+
+fn print_detached(status: &Status, connection: &Connection) -> Result<(), Error> {
+    let printed = if connection.json { output::json(status) } else { output::line(&output::clean(&status.id)) };
+    printed.map_err(|error| Error::Failed(format!("Map {} has started: {error}", status.id)))
+}
+
+fn parse_positive(text: &str) -> Result<u32, &'static str> {
+    text.parse().ok().filter(|count| *count > 0).ok_or("expected a whole number of at least 1")
+}
