@@ -9,6 +9,7 @@ mod dead_letters;
 mod events;
 mod http2;
 mod images;
+mod maps;
 mod sso;
 mod state;
 mod team;

@@ -11,6 +11,7 @@ import { BuildsSection } from '../pages/builds';
 import { DeadLettersSection } from '../pages/dead-letters';
 import { KeysSection } from '../pages/keys';
 import { LogsSection } from '../pages/logs';
+import { MapsSection } from '../pages/maps';
 import { OverviewSection } from '../pages/overview';
 import { PackagesSection } from '../pages/packages';
 import { SchedulesSection } from '../pages/schedules';
@@ -34,6 +35,7 @@ export const SECTIONS: Section[] = [
   { paths: ['actions', 'new-action'], label: 'Actions', icon: 'action', needs: 'key', component: ActionsSection },
   { paths: ['schedules'], label: 'Schedules', icon: 'schedule', needs: 'key', component: SchedulesSection },
   { paths: ['activations'], label: 'Activations', icon: 'activation', needs: 'key', component: ActivationsSection },
+  { paths: ['maps'], label: 'Maps', icon: 'map', needs: 'key', component: MapsSection },
   { paths: ['logs'], label: 'Logs', icon: 'logs', needs: 'key', component: LogsSection },
   { paths: ['builds'], label: 'Builds', icon: 'build', needs: 'key', component: BuildsSection },
   { paths: ['dead-letters'], label: 'Dead letters', icon: 'alert', needs: 'key', component: DeadLettersSection },

@@ -1,0 +1,63 @@
+/** Cancels, reruns or deletes a map. */
+import { useState } from 'react';
+
+import { apiPath, request } from '../../api/http';
+import { Button, ConfirmDialog, FormDialog, toast } from '../../components';
+import { plural } from '../../format';
+import { links } from '../../links';
+import { navigate } from '../../router';
+import { hasEnded, type MapStatus } from './map';
+
+export function MapButtons({ map }: { map: MapStatus }) {
+  const [dialog, setDialog] = useState<'cancel' | 'rerun' | 'delete'>();
+  const path = apiPath('maps', map.id);
+  const unsuccessful = map.failed + map.skipped;
+  const close = () => setDialog(undefined);
+  const cancel = () => request('POST', `${path}/cancel`);
+  const rerun = () => request('POST', `${path}/rerun`, { body: { run: map.run + 1 } });
+
+  async function remove() {
+    await request('DELETE', path);
+    toast('Deleted the map');
+    navigate(links.maps());
+  }
+
+  return (
+    <>
+      {map.state === 'running' ? (
+        <Button icon="close" needs="deployer" onPress={() => setDialog('cancel')}>
+          Cancel map
+        </Button>
+      ) : (
+        <Button icon="trash" needs="deployer" onPress={() => setDialog('delete')}>
+          Delete
+        </Button>
+      )}
+      {hasEnded(map) && unsuccessful > 0 && (
+        <Button variant="primary" icon="refresh" needs="invoker" onPress={() => setDialog('rerun')}>
+          Rerun
+        </Button>
+      )}
+      {dialog === 'cancel' && (
+        <ConfirmDialog title="Stop this map?" submitLabel="Stop map" onSubmit={cancel} onClose={close}>
+          <p>The map keeps its results and skips the remaining inputs. A rerun continues with those.</p>
+        </ConfirmDialog>
+      )}
+      {dialog === 'rerun' && (
+        <FormDialog
+          title={`Rerun ${plural(unsuccessful, 'input')}?`}
+          submitLabel="Rerun"
+          onSubmit={rerun}
+          onClose={close}
+        >
+          <p>The failed and skipped inputs run on the current version of the action. The other results stay.</p>
+        </FormDialog>
+      )}
+      {dialog === 'delete' && (
+        <ConfirmDialog title="Delete this map?" submitLabel="Delete" onSubmit={remove} onClose={close}>
+          <p>Its inputs and results are deleted.</p>
+        </ConfirmDialog>
+      )}
+    </>
+  );
+}
