@@ -69,6 +69,11 @@ pub struct Launch {
 /// The backend's part of an app's container. Dropping it kills the container.
 #[async_trait]
 pub(crate) trait AppProcess: Send + Sync + 'static {
+    /// As [`Container::mount_folders`].
+    async fn mount_folders(&self, _namespace: &str) -> Result<(), CreateError> {
+        Ok(())
+    }
+
     /// As [`Container::prepare_build`]. An app that is an image runs no built code.
     async fn prepare_build(&self, _offer: BuildOffer) -> Result<(), CreateError> {
         Ok(())
@@ -161,6 +166,15 @@ pub struct AppServer {
 }
 
 impl AppServer {
+    /// As [`Container::mount_folders`].
+    ///
+    /// # Errors
+    /// The container must not be used.
+    #[doc(hidden)]
+    pub async fn mount_folders(&self, namespace: &str) -> Result<(), CreateError> {
+        self.process.mount_folders(namespace).await
+    }
+
     /// Offers what the app's build has left besides the archive. Call it first.
     ///
     /// # Errors

@@ -44,6 +44,7 @@ pub(crate) struct Common {
 
 /// A request to the owner task.
 enum Command {
+    MountFolders(String, oneshot::Sender<Result<(), CreateError>>),
     PrepareBuild(BuildOffer, oneshot::Sender<Result<PreparedBuild, CreateError>>),
     PrepareCode {
         sha256: [u8; 32],
@@ -124,6 +125,9 @@ async fn own(mut container: Box<dyn Container>, mut commands: mpsc::Receiver<Com
                     () = reply.closed() => {}
                 }
             }
+            Some(Command::MountFolders(namespace, reply)) => {
+                drop(reply.send(container.mount_folders(&namespace).await))
+            }
             Some(Command::Connect(reply)) => drop(reply.send(container.connect_beside().await)),
             Some(Command::WhyLost(during, reply)) => drop(reply.send(container.why_lost(during).await)),
             Some(Command::HadMemoryKill(status, reply)) => drop(reply.send(container.had_memory_kill(status).await)),
@@ -163,6 +167,11 @@ impl Container for Part {
 
     fn app(&self) -> Option<&Arc<AppServer>> {
         self.0.app.as_ref()
+    }
+
+    async fn mount_folders(&mut self, namespace: &str) -> Result<(), CreateError> {
+        let mounted = self.0.ask(|reply| Command::MountFolders(namespace.to_owned(), reply)).await;
+        mounted.unwrap_or_else(|| Err(CreateError::Platform(gone().to_string())))
     }
 
     async fn prepare_build(&mut self, offer: BuildOffer) -> Result<PreparedBuild, CreateError> {

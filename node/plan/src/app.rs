@@ -5,7 +5,7 @@ use protocol::app::{App, Form, StaticFiles};
 use crate::{
     BuildPlan, BuildStep, FileTree, PlanRefusal, PlanSettings, StepOperation, other_platforms,
     paths::{join, normalized},
-    processes, procfile,
+    processes, procfile, programs,
     providers::{self, java},
     selection,
     settings::NATIVE,
@@ -34,6 +34,9 @@ pub fn plan_image(image: &str, settings: &PlanSettings) -> Result<BuildPlan, Pla
     }
     if !settings.allows(Form::Server) || settings.kind.is_some() || settings.build.is_some() {
         refuse!("an image is a finished server, so it takes no --kind, --build or other --form");
+    }
+    if !settings.programs.is_empty() {
+        refuse!("an image brings its own programs; remove `programs`");
     }
     let mut plan = apply(settings, BuildPlan::new(App::new(Form::Server), NATIVE, "an image is given"))?;
     plan.needed.extend(plan.static_files().map(|files| files.dir.clone()));
@@ -163,6 +166,7 @@ fn complete(tree: &FileTree, settings: &PlanSettings, mut plan: BuildPlan) -> Re
         }
         plan.add_build_command(command, "--build is given");
     }
+    programs::add(tree, settings, &mut plan)?;
     plan.app_mut().check()?;
     if plan.build_command.is_none() {
         add_needed_files(tree, &mut plan, has_front_end);

@@ -28,7 +28,7 @@ use crate::{
     host::Shared,
     image::{ImageProcess, ImageSetup, ImageStartError},
     listeners::listeners_of,
-    mounts::{self, CodeMount, Mounted},
+    mounts::{self, CodeMount, Content, FolderMount, Mounted},
     plain::Plain,
     prepared::{JoinFds, PreparedSandbox},
     seccomp,
@@ -142,14 +142,30 @@ impl Sandbox {
     /// # Errors
     /// Without a sandbox, on a second call, or if mounting fails. The sandbox remains usable without the mount.
     pub async fn mount_code(&mut self, mount: CodeMount) -> Result<Mounted, SandboxError> {
-        let failed = || SandboxError::step("mount the action's code");
+        self.mount(Content::Code(mount), "mount the action's code").await
+    }
+
+    /// Mounts `folders` in [`FOLDERS_DIR`](crate::FOLDERS_DIR). Call it once, before [`Sandbox::mount_code`].
+    ///
+    /// # Errors
+    /// Without a sandbox, or if mounting fails.
+    #[doc(hidden)]
+    pub async fn mount_folders(&mut self, folders: Vec<FolderMount>) -> Result<(), SandboxError> {
+        self.mount(Content::Folders(folders), "mount the host's folders").await.map(drop)
+    }
+
+    async fn mount(&mut self, content: Content, step: &'static str) -> Result<Mounted, SandboxError> {
+        let failed = || SandboxError::step(step);
         let Some(Kind::Prepared(sandbox)) = &mut self.kind else {
             return Err(failed()(io::ErrorKind::Unsupported.into()));
         };
         let namespace = sandbox.inside().mounts.take().ok_or(SandboxError::InUse)?;
+        if matches!(content, Content::Folders(_)) {
+            sandbox.inside().mounts = Some(namespace.try_clone().map_err(failed())?);
+        }
         let user = self.shared.privileges.switches_user().then_some(sandbox.user());
         let program = self.shared.config.init_program.clone();
-        let request = mounts::Request { mount, user, user_namespace: !self.shared.as_root };
+        let request = mounts::Request { content, user, user_namespace: !self.shared.as_root };
         let mounted = spawn_blocking(move || mounts::mount_into(&program, namespace.as_fd(), &request)).await;
         mounted.map_err(io::Error::other).flatten().map_err(failed())
     }

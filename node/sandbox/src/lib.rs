@@ -98,7 +98,11 @@ pub use init::init_main;
 pub use listeners::listeners_of;
 pub use mounts::{CODE_DIR, CodeMount, Mounted, mount_main};
 #[doc(hidden)]
+pub use mounts::{FOLDERS_DIR, FolderMount};
+#[doc(hidden)]
 pub use network::mtu::{ETHERNET_MTU, uplink_mtu};
+#[doc(hidden)]
+pub use root::system_paths;
 #[doc(hidden)]
 pub use spawn_options::{DirectCommand, SpawnOptions};
 #[doc(hidden)]

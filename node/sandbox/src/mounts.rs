@@ -1,4 +1,4 @@
-//! Mounts code into a running sandbox.
+//! Mounts code and host folders into a running sandbox.
 //!
 //! Init cannot see the host's files, and may have dropped its privileges. So a short-lived thread of the node carries
 //! detached mounts into the sandbox's mount namespace. A thread cannot enter a user namespace, so a node without root
@@ -33,6 +33,9 @@ use crate::{
 /// a later mount covers.
 pub const CODE_DIR: &str = "/action/1";
 
+/// Where host folders appear, each under its name. The directory must exist in the sandbox.
+pub const FOLDERS_DIR: &str = "/whisp/folders";
+
 const HELPER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Top-level entries of the code that are also linked from [`WORK_DIR`], which is `$HOME`.
@@ -54,6 +57,21 @@ pub enum CodeMount {
     Image(PathBuf),
 }
 
+/// A directory of the host that one sandbox may read. Mounts below it stay hidden.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct FolderMount {
+    pub name: String,
+    pub path: PathBuf,
+    /// The device and inode that the caller has checked. If `path` leads elsewhere by now, the mount fails.
+    pub identity: (u64, u64),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Content {
+    Code(CodeMount),
+    Folders(Vec<FolderMount>),
+}
+
 /// The outcome of a mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -68,7 +86,7 @@ pub enum Mounted {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Request {
-    pub mount: CodeMount,
+    pub content: Content,
     /// The payload's host user, if it is not the node's.
     pub user: Option<User>,
     pub user_namespace: bool,
@@ -126,7 +144,34 @@ fn serve(request: &Request, namespace: BorrowedFd<'_>) -> io::Result<Mounted> {
         sys::enter(sys::owner_of(namespace)?.as_fd())?;
         sys::unshare_mounts()?;
     }
-    match &request.mount {
+    match &request.content {
+        Content::Code(code) => mount_code(code, request, namespace),
+        Content::Folders(folders) => mount_folders(folders, namespace).map(|()| Mounted::Foreign),
+    }
+}
+
+fn mount_folders(folders: &[FolderMount], namespace: BorrowedFd<'_>) -> io::Result<()> {
+    let mut trees = Vec::new();
+    for folder in folders {
+        let about = |cause: String| io::Error::other(format!("{}: {cause}", folder.path.display()));
+        let tree = fs::File::from(read_only(&folder.path, None).map_err(|error| about(error.to_string()))?);
+        let found = tree.metadata()?;
+        if (found.dev(), found.ino()) != folder.identity {
+            return Err(about("it was replaced after its check".to_owned()));
+        }
+        trees.push(OwnedFd::from(tree));
+    }
+    sys::enter(namespace)?;
+    // The mount points are private, so that no sandbox learns the names of another's folders.
+    mount("tmpfs", FOLDERS_DIR, "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, Some(c"mode=0755,size=4k"))?;
+    for (folder, tree) in folders.iter().zip(&trees) {
+        attach(tree, &Path::new(FOLDERS_DIR).join(&folder.name))?;
+    }
+    sys::make_read_only(Path::new(FOLDERS_DIR), false)
+}
+
+fn mount_code(code: &CodeMount, request: &Request, namespace: BorrowedFd<'_>) -> io::Result<Mounted> {
+    match code {
         CodeMount::Overlay(layers) => {
             let mut names = Vec::new();
             for layer in layers {

@@ -32,7 +32,8 @@ use crate::{
 const SYSTEM: [&str; 8] = ["/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32", "/nix/store"];
 
 /// Host configuration that programs need: the dynamic linker, time zones, name services, and the CA stores of Debian,
-/// Red Hat, SUSE and Alpine. None of it is secret.
+/// Red Hat, SUSE and Alpine, and what Debian's Chromium and R read at their start. None of it is secret, which is why
+/// R's `*.site` files are absent.
 const ETC: &[&str] = &[
     "/etc/ld.so.cache",
     "/etc/ld.so.conf",
@@ -60,6 +61,11 @@ const ETC: &[&str] = &[
     "/var/lib/ca-certificates",
     "/etc/crypto-policies",
     "/etc/fonts",
+    "/etc/chromium.d",
+    "/etc/R/Renviron",
+    "/etc/R/ldpaths",
+    "/etc/R/Makeconf",
+    "/etc/R/repositories",
 ];
 
 /// `tty` opens only a pseudo-terminal of the container, because payloads start in a new session.
@@ -144,6 +150,11 @@ pub(crate) fn enter(setup: &Setup) -> Result<Root, Step> {
     }
     sys::make_read_only(Path::new("/"), false).map_err(|error| ("make the root read-only", error))?;
     Ok(Root { processes, hosts })
+}
+
+/// The host's paths that every sandbox sees, whatever its configuration.
+pub fn system_paths() -> impl Iterator<Item = &'static Path> {
+    SYSTEM.into_iter().chain(ETC.iter().copied()).map(Path::new)
 }
 
 /// Sets the host name and makes it resolve.

@@ -46,12 +46,12 @@ impl Files {
             }
             replace(&path, 0o644, |new| fs::write(new, content)).map_err(failed(&path))?;
         }
-        // Containers get the whole directory read-only, so it needs the mount points of the program and the libraries.
+        // Containers get the whole directory read-only, so it needs its mount points.
         let (placeholder, libraries) = (directory.join("whisp"), directory.join("libraries"));
         if !placeholder.exists() {
             fs::write(&placeholder, "").map_err(failed(&placeholder))?;
         }
-        for path in [&directory, &libraries] {
+        for path in [&directory, &libraries, &directory.join("folders")] {
             create_readable(path).map_err(failed(path))?;
         }
         let mut program = program.canonicalize().map_err(failed(program))?;
