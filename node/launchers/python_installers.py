@@ -26,6 +26,8 @@ UV_VARIABLES = {
     "PIP_TRUSTED_HOST": "UV_INSECURE_HOST",
     "PIP_CERT": "SSL_CERT_FILE",
 }
+# The interpreter came with the project's conda packages. They count as installed, which only pip can take into account.
+HAS_CONDA_PACKAGES = os.environ.get("CONDA_PREFIX") == sys.base_prefix
 
 
 def install(arguments: list[str]) -> bool:
@@ -33,7 +35,7 @@ def install(arguments: list[str]) -> bool:
     # pip takes each of its options from a variable too. Others, such as PIP_TOKEN, only cost the speed.
     known = {"PIP_INDEX_URL", *UV_VARIABLES}
     has_pip_settings = any(name.startswith("PIP_") and name not in known for name in os.environ)
-    if uv_on_path() and not has_pip_settings:
+    if uv_on_path() and not has_pip_settings and not HAS_CONDA_PACKAGES:
         if uv(["pip", "install", "--no-config", "--no-sources", "--index-strategy=unsafe-best-match", *arguments]):
             return True
         print("uv could not install this; trying pip, which accepts more", flush=True)
@@ -74,7 +76,7 @@ def pip(arguments: list[str], **options: Any) -> bool:
     index = urlsplit(os.environ.get("PIP_INDEX_URL", ""))
     trusted = [f"--trusted-host={index.netloc.rpartition('@')[2]}"] if index.scheme == "http" else []
     command = [str(venv.PYTHON), str(find_pip()), "install", *PIP_OPTIONS, "--no-compile", *trusted, *arguments]
-    venv.configure(sees_host_packages=False)
+    venv.configure(sees_host_packages=HAS_CONDA_PACKAGES)
     try:
         return subprocess.run(command, check=False, **options).returncode == 0
     finally:

@@ -1,5 +1,6 @@
 //! Toolchains on one node, from a local channel. `toolchains/slow.rs` uses conda-forge.
 
+mod programs;
 mod slow;
 
 use std::{fs, process::Command, time::Duration};

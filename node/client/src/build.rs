@@ -11,9 +11,9 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 pub use protocol::built::ANNOTATION as BUILT_ANNOTATION;
 use serde::{Deserialize, Serialize};
 pub use whisp_plan::settings::{ANNOTATION as PLAN_ANNOTATION, BUILD_ANNOTATION};
-use whisp_plan::{BuildNeed, FileTree, PlanSettings};
+use whisp_plan::{BuildNeed, FileTree, PlanSettings, programs::Programs};
 
-pub use self::flags::{BuildFlags, NOTHING_TO_BUILD, secrets_in};
+pub use self::flags::{BuildFlags, NOTHING_TO_BUILD, programs_in, secrets_in};
 use crate::{Client, Error, Method, Reply, Route, output};
 
 /// How a host builds. OpenWhisk does not, and release 0.3 reports only `obstacle`.
@@ -27,10 +27,15 @@ pub struct BuildSupport {
     pub plans: bool,
     /// Whether the cluster's feature level has layers and downloaded toolchains.
     pub toolchains: bool,
+    /// Whether its builds install system programs.
+    pub programs: bool,
     /// The node's processor, such as `x86_64`.
     pub architecture: Option<String>,
     /// Whether it can initialize a function without storing it.
     pub checks: bool,
+    /// The limit of a version's large files, if it takes any.
+    #[serde(rename = "maxCodeBytes")]
+    pub max_code_bytes: Option<u64>,
     /// The kinds that it lists but has no compiler for, each with the reason.
     pub unbuildable: BTreeMap<String, String>,
 }
@@ -47,6 +52,18 @@ impl BuildSupport {
         reply.success()?.json()
     }
 
+    /// The warning, if the host would not install `programs`.
+    ///
+    /// # Errors
+    /// If the deployment cannot do without them.
+    pub fn check_programs(&self, programs: &Programs) -> Result<Option<String>, String> {
+        match &self.obstacle {
+            Some(reason) => programs.do_without(&output::clean(reason)),
+            None if self.programs => Ok(None),
+            None => programs.do_without("Programs need Whisp 0.5 or later on the host."),
+        }
+    }
+
     /// Why the host would ignore a part of `request`, as a sentence.
     pub fn refusal(&self, request: &BuildRequest) -> Option<String> {
         match &self.obstacle {
@@ -54,7 +71,7 @@ impl BuildSupport {
             None if !self.plans && (request.has_secrets || request.no_cache) => {
                 Some("Build secrets and --no-cache need Whisp 0.4 or later on the host.".to_owned())
             }
-            _ => None,
+            _ => self.check_programs(&request.programs).err(),
         }
     }
 }
@@ -67,13 +84,24 @@ pub struct BuildRequest {
     pub host_decides: bool,
     pub no_cache: bool,
     pub has_secrets: bool,
+    pub programs: Programs,
+    /// About the code's files. They are shown even if no build reads those.
+    pub file_warnings: Vec<String>,
     /// The warnings that the user has seen, which the host's plan repeats.
     pub shown_warnings: Vec<String>,
 }
 
 impl BuildRequest {
     pub fn new(need: BuildNeed) -> Self {
-        Self { need, host_decides: false, no_cache: false, has_secrets: false, shown_warnings: Vec::new() }
+        Self {
+            need,
+            host_decides: false,
+            no_cache: false,
+            has_secrets: false,
+            programs: Programs::default(),
+            file_warnings: Vec::new(),
+            shown_warnings: Vec::new(),
+        }
     }
 
     /// `code` is the value of `exec.code`, and `path` is where it was read from.
@@ -88,7 +116,13 @@ impl BuildRequest {
         let name = path.and_then(Path::file_name).map_or("code".to_owned(), |it| it.to_string_lossy().to_lowercase());
         let tree = archive.unwrap_or_else(|| FileTree::memory([(name, code)]));
         let need = whisp_plan::action_need(&tree, &settings);
-        Self { host_decides: whisp_plan::builds_executable(kind), ..Self::new(need) }
+        let mut file_warnings = Vec::new();
+        let mut programs = Programs::read(&tree, &settings, &mut file_warnings);
+        if need == BuildNeed::Nothing {
+            let unused = std::mem::take(&mut programs).do_without("The host does not build this kind of code.");
+            file_warnings.extend(unused.ok().flatten());
+        }
+        Self { host_decides: whisp_plan::builds_executable(kind), programs, file_warnings, ..Self::new(need) }
     }
 
     pub fn builds(&self) -> bool {
@@ -130,11 +164,13 @@ impl BuildRequest {
         // A node also builds unasked, as for a kind whose interpreter it must download.
         let mut building = route.clone().query("stream", true);
         let mut is_asked = self.builds() && !self.host_decides;
-        if is_asked || self.has_secrets || self.no_cache {
+        let mut new_warnings = self.file_warnings.clone();
+        if is_asked || self.has_secrets || self.no_cache || !self.programs.is_empty() {
             let support = BuildSupport::of(client)?;
             if let Some(reason) = support.refusal(self) {
                 return Err(Error::Failed(reason));
             }
+            new_warnings.extend(support.check_programs(&self.programs).map_err(Error::Failed)?);
             is_asked &= support.obstacle.is_none();
         }
         for (option, is_set) in [("build", is_asked), ("noCache", self.no_cache)] {
@@ -142,7 +178,9 @@ impl BuildRequest {
                 building = building.query(option, true);
             }
         }
-        let (reply, mut new_warnings) = stream::receive(client, client.start_put(&building, body)?, echo)?;
+        let (reply, of_host) = stream::receive(client, client.start_put(&building, body)?, echo)?;
+        new_warnings.retain(|warning| !of_host.contains(warning));
+        new_warnings.extend(of_host);
         new_warnings.retain(|warning| !self.shown_warnings.contains(warning) && !warnings.contains(warning));
         if reply.is_success() {
             warnings.extend(new_warnings);
@@ -150,7 +188,9 @@ impl BuildRequest {
             // They may explain the failure.
             new_warnings.iter().for_each(output::warning);
         }
-        let has_failed_installation = is_asked && !self.is_required() && matches!(reply.status, 400 | 429 | 503);
+        // A container's first start installs no programs.
+        let is_optional = !self.is_required() && self.programs.is_empty();
+        let has_failed_installation = is_asked && is_optional && matches!(reply.status, 400 | 429 | 503);
         Ok(Sent { reply, has_failed_installation })
     }
 }

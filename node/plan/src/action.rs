@@ -3,8 +3,11 @@
 use protocol::toolchain::Tool;
 
 use crate::{
-    BuildPlan, FileTree, IfUnmet, PlanRefusal, PlanSettings, ToolchainNeed, VersionRange, provider::ActionProvider,
-    providers, settings::NATIVE,
+    BuildPlan, FileTree, IfUnmet, PlanRefusal, PlanSettings, ToolchainNeed, VersionRange,
+    programs::{self, EnvironmentFile, Programs},
+    provider::ActionProvider,
+    providers,
+    settings::NATIVE,
 };
 
 /// What a build would do for an action.
@@ -23,17 +26,22 @@ pub fn plan_action(tree: &FileTree, settings: &PlanSettings) -> Result<BuildPlan
     settings.check()?;
     let kind = settings.kind.as_deref().unwrap_or_default();
     let Some(provider) = provider(kind) else { refuse!("an action of the kind `{kind}` cannot be built") };
-    provider.plan(tree, settings)
+    let mut plan = provider.plan(tree, settings)?;
+    programs::add(tree, settings, &mut plan)?;
+    Ok(plan)
 }
 
 impl BuildPlan {
-    /// The plan of a JavaScript or Python file that runs as it is, and needs only the interpreter of its kind.
+    /// The plan of a JavaScript or Python file that runs as it is, and needs only its interpreter and programs.
     pub fn for_script(settings: &PlanSettings) -> Self {
         let tool = if settings.family() == Some(Tool::Python.as_str()) { Tool::Python } else { Tool::NodeJs };
-        let range = settings.kind_version().and_then(VersionRange::prefix).unwrap_or_default();
+        let programs = Programs::read(&FileTree::empty(), settings, &mut Vec::new());
+        // With programs, the host may well have an interpreter for the kind, and of another version.
+        let version = settings.kind_version().filter(|_| programs.is_empty());
+        let range = version.and_then(VersionRange::prefix).unwrap_or_default();
         let reason = format!("the kind is {}", settings.kind.as_deref().unwrap_or_default());
         let need = ToolchainNeed { tool, range, at_runtime: true, if_unmet: IfUnmet::Refuse, reason };
-        Self { language: tool.as_str().to_owned(), toolchains: vec![need], ..Self::default() }
+        Self { language: tool.as_str().to_owned(), toolchains: vec![need], programs, ..Self::default() }
     }
 }
 
@@ -41,9 +49,18 @@ impl BuildPlan {
 pub fn action_need(tree: &FileTree, settings: &PlanSettings) -> BuildNeed {
     match settings.family().and_then(provider) {
         Some(_) if settings.build.is_some() => BuildNeed::Compilation,
-        Some(provider) => provider.need(tree, settings),
+        Some(provider) => match provider.need(tree, settings) {
+            BuildNeed::Nothing if lists_programs(tree, provider) => BuildNeed::Dependencies,
+            need => need,
+        },
         None => BuildNeed::Nothing,
     }
+}
+
+/// A finished executable is never built.
+fn lists_programs(tree: &FileTree, provider: &dyn ActionProvider) -> bool {
+    let is_interpreted = [Tool::NodeJs, Tool::Python].iter().any(|tool| tool.as_str() == provider.family());
+    is_interpreted && !EnvironmentFile::read(tree).packages.is_empty()
 }
 
 /// The installation that an archive needs before its first start. The archive must not be the output of a build.

@@ -24,6 +24,8 @@ macro_rules! refuse {
 mod action;
 mod app;
 mod frameworks;
+#[doc(hidden)]
+pub mod large_code;
 pub mod model;
 mod other_languages;
 mod other_platforms;
@@ -31,6 +33,7 @@ pub mod paths;
 mod ports;
 mod processes;
 mod procfile;
+pub mod programs;
 mod provider;
 mod providers;
 mod selection;

@@ -8,7 +8,7 @@ use protocol::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{PlanSettings, paths::normalized, version::VersionRange};
+use crate::{PlanSettings, paths::normalized, programs::Programs, version::VersionRange};
 
 /// How a project is installed, built and started.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +21,8 @@ pub struct BuildPlan {
     /// Why the app has this form. Each continues "because ...".
     pub reasons: Vec<String>,
     pub toolchains: Vec<ToolchainNeed>,
+    #[serde(skip_serializing_if = "Programs::is_empty")]
+    pub programs: Programs,
     /// The files and directories without which the project cannot run.
     pub needed: Vec<String>,
     pub install: InstallPhase,
@@ -211,7 +213,8 @@ impl BuildPlan {
         let comes_with_kind =
             |need: &ToolchainNeed| matches!(need.tool, Tool::NodeJs | Tool::Python) && need.range == VersionRange::Any;
         let has_steps = !self.install.steps.is_empty() || !self.build.is_empty();
-        has_steps || !self.toolchains.iter().all(comes_with_kind) || !self.run_env.is_empty() || !self.path.is_empty()
+        let has_tools = !self.toolchains.iter().all(comes_with_kind) || !self.programs.is_empty();
+        has_steps || has_tools || !self.run_env.is_empty() || !self.path.is_empty()
     }
 }
 

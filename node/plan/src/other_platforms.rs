@@ -8,7 +8,7 @@ const USE_FLAGS: &str = "if the app needs its commands or variables, give them w
 const USE_IMAGE: &str = "if the app needs system packages that the nodes lack, deploy an image with --image";
 
 /// Each with what replaces it.
-const FILES: [(&str, &str); 9] = [
+const FILES: [(&str, &str); 8] = [
     ("railpack.json", USE_FLAGS),
     ("railway.json", USE_FLAGS),
     ("railway.toml", USE_FLAGS),
@@ -16,7 +16,6 @@ const FILES: [(&str, &str); 9] = [
     ("heroku.yml", USE_FLAGS),
     ("render.yaml", USE_FLAGS),
     ("fly.toml", USE_FLAGS),
-    ("Aptfile", USE_IMAGE),
     (".buildpacks", USE_IMAGE),
 ];
 

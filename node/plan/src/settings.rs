@@ -67,6 +67,9 @@ pub struct PlanSettings {
     /// The Procfile's workers that are left out.
     #[serde(skip_serializing_if = "is_default")]
     pub no_workers: BTreeSet<String>,
+    /// Packages of conda-forge.
+    #[serde(skip_serializing_if = "is_default")]
+    pub programs: Vec<String>,
     /// The names of the secrets that the build may read.
     #[serde(skip_serializing_if = "is_default")]
     pub build_secrets: Vec<String>,
@@ -93,6 +96,12 @@ pub struct PlanSettings {
     /// `run_env` nor `path`.
     #[serde(skip_serializing_if = "is_default")]
     pub for_old_nodes: bool,
+    /// Whether a Java action gets exactly the release of its kind, which is otherwise a minimum.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_kind_exact: bool,
+    /// Whether the cluster may have nodes that do not know programs.
+    #[serde(skip)]
+    pub predates_programs: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -100,7 +109,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl PlanSettings {
-    /// The settings of `action`, whose code is still its source. The caller sets `for_old_nodes`.
+    /// The settings of `action`, whose code is still its source. The caller sets what depends on the feature level.
     ///
     /// # Errors
     /// A sentence that names the annotation that is not valid.
@@ -131,6 +140,7 @@ impl PlanSettings {
             is_single_file: action.exec.code().is_some_and(|code| !code.binary),
             source_file: protocol::annotations::source_file(&action.annotations),
             for_old_nodes: false,
+            is_kind_exact: false,
             ..settings
         })
     }
@@ -159,7 +169,7 @@ impl PlanSettings {
             _ if self.build_secrets.len() > MAX_BUILD_SECRETS => {
                 refuse!("a build takes at most {MAX_BUILD_SECRETS} secrets")
             }
-            _ => Ok(()),
+            _ => crate::programs::check(&self.programs),
         }
     }
 

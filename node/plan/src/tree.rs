@@ -148,6 +148,17 @@ impl FileTree {
         })
     }
 
+    /// A [`Self::configuration`] in YAML, or null if there is none.
+    pub(crate) fn yaml(&self, path: &str) -> Result<Value, PlanRefusal> {
+        let Some(text) = self.configuration(path)? else { return Ok(Value::Null) };
+        serde_saphyr::from_str(&text).map_err(|error| {
+            // The other lines quote the file, which may hold a token.
+            let cause = error.to_string();
+            let cause = cause.lines().next().unwrap_or_default().trim_start_matches("error: ");
+            PlanRefusal(format!("{path} is not valid YAML: {cause}"))
+        })
+    }
+
     fn text(&self, path: &str, limit: u64) -> Result<Option<String>, PlanRefusal> {
         let Some(located) = self.locate(path, EntryKind::File) else { return Ok(None) };
         let bytes = self.storage.read(&located, limit + 1).map_err(|error| format!("cannot read {path}: {error}"))?;

@@ -7,12 +7,14 @@ mod stream;
 use std::{future::pending, sync::Arc, time::Duration};
 
 use actix_web::{HttpResponse, web::Data};
-use protocol::{EntityName, FullyQualifiedName, TransactionId, app::server_files::is_server_file, level::FeatureLevel};
+use protocol::{
+    ByteSize, EntityName, FullyQualifiedName, TransactionId, app::server_files::is_server_file, level::FeatureLevel,
+};
 use serde_json::json;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use whisp_cluster::{audit::acting, data_key::DataKey};
 use whisp_containers::{
-    backend::process::builds::{BuildError, BuildEvent, Builder, QueuedBuild},
+    backend::process::builds::{BuildError, BuildEvent, BuildOptions, Builder, QueuedBuild},
     runtime::archive::listing::{self, ListedFile},
 };
 use whisp_entities::{
@@ -46,6 +48,8 @@ pub(crate) struct Builds {
     pub builder: Result<Arc<Builder>, &'static str>,
     /// Such a backend runs no code, so its checks would say nothing.
     pub is_simulated: bool,
+    /// `containers.max_code_size`, which also applies without a builder.
+    pub max_code_size: ByteSize,
     pub key: DataKey,
     pub checked: CheckedBuilds,
 }
@@ -65,9 +69,11 @@ pub fn get(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError
         Err(error) => json!({ "available": false, "reason": error.into_text() }),
     };
     document["architecture"] = std::env::consts::ARCH.into();
+    document["maxCodeBytes"] = max_code_size(call).bytes().into();
     document["streams"] = true.into();
     document["versionedSchedules"] = call.state.groups.has_level(FeatureLevel::INCARNATIONS).into();
     document["plans"] = true.into();
+    document["programs"] = true.into();
     document["toolchains"] = call.state.groups.has_level(FeatureLevel::OPERATIONS).into();
     document["checks"] = call.state.services().is_ok_and(|services| !services.builds.is_simulated).into();
     if let Ok(builder) = builder(call) {
@@ -77,6 +83,10 @@ pub fn get(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError
         document["unbuildable"] = built.filter_map(|kind| Some((kind, builder.obstacle(kind)?))).collect();
     }
     Ok(respond::ok(&document))
+}
+
+pub(super) fn max_code_size(call: &Call) -> ByteSize {
+    call.state.services().map_or(BuildOptions::default().max_code_size, |services| services.builds.max_code_size)
 }
 
 pub(super) fn can_build(call: &Call, kind: &str) -> bool {
@@ -230,7 +240,7 @@ impl Deployment {
         let mut written = self.state.entities.store_build(built, self.delivery.clone(), self.if_match).await?;
         written.code = written.code.filter(|_| shows_code);
         self.state.prefetch(&written.action).await;
-        actions::shown(written, false, body).await
+        actions::shown(super::large_code::without_partial_code(written), false, body).await
     }
 }
 

@@ -22,6 +22,7 @@ mod egress;
 mod feeds;
 mod file;
 mod gateway;
+mod host_folders;
 mod http;
 pub(crate) mod idempotency;
 mod images;
@@ -30,6 +31,8 @@ mod labels;
 mod limits;
 mod logs;
 pub(crate) mod machine;
+mod maps;
+pub(crate) mod maximums;
 mod parameter_storage;
 mod raft;
 pub(crate) mod resources;
@@ -102,6 +105,7 @@ pub(crate) struct NodeConfig {
     /// `None` unless `images.enabled` is set.
     pub images: Option<ImageSettings>,
     pub limits: SystemLimits,
+    pub implied_maximums: maximums::ImpliedMaximums,
     pub activations: Activations,
     pub logs: whisp_invoke::logs::StoreLimits,
     pub idempotency: idempotency::KeyLimits,
@@ -115,6 +119,7 @@ pub(crate) struct NodeConfig {
     pub apps: apps::Apps,
     pub versions: versions::Versions,
     pub dead_letters: DeadLetterSize,
+    pub maps: whisp_invoke::maps::MapSettings,
     /// `state.max_size`.
     pub max_state_size: ByteSize,
     pub backups: Option<backups::Backups>,
@@ -175,6 +180,7 @@ pub(crate) struct Raw {
     development: development::Raw,
     builds: builds::Raw,
     pub toolchains: toolchains::Raw,
+    host_folders: host_folders::Raw,
     egress: egress::Raw,
     images: images::Raw,
     feeds: feeds::Raw,
@@ -183,6 +189,7 @@ pub(crate) struct Raw {
     apps: apps::Raw,
     versions: versions::Versions,
     dead_letters: dead_letters::Raw,
+    maps: maps::Raw,
     state: state::Raw,
     backups: backups::Raw,
     usage: usage::Raw,
@@ -222,7 +229,9 @@ impl Raw {
         process.maven_repository_url = self.containers.maven_repository_url()?;
         process.cargo_index_url = self.containers.cargo_index_url()?;
         process.builds = self.builds.checked(&data_dir, self.containers.scratch()?)?;
+        process.host_folders.folders = self.host_folders;
         process.toolchains = self.toolchains.checked()?;
+        process.builds.max_code_size = self.containers.max_code_size(process.builds.max_code_size)?;
         process.code_cache = self.containers.code_cache()?;
         process.scratch = self.containers.scratch()?;
         process.runtimes = self.runtimes.checked(&data_dir)?;
@@ -234,6 +243,7 @@ impl Raw {
             callback_url.certify(tls);
         }
         let activations = self.activations.checked()?;
+        let (limits, implied_maximums) = self.limits.checked()?;
         let mut config = NodeConfig {
             data_dir,
             min_free_disk: self.min_free_disk.map_or(ByteSize::mib(256), ByteSize::from),
@@ -254,7 +264,8 @@ impl Raw {
             timers: self.raft.timer_settings()?,
             raft: self.raft.checked()?,
             resources: resources::Resources::checked(&self.threads, &self.storage)?,
-            limits: self.limits.checked()?,
+            limits,
+            implied_maximums,
             api_host: self.containers.api_host,
             containers: self.containers.checked()?,
             process,
@@ -272,12 +283,14 @@ impl Raw {
             apps: self.apps.checked()?,
             versions: self.versions.checked()?,
             dead_letters: self.dead_letters.checked()?,
+            maps: self.maps.checked()?,
             max_state_size: self.state.max_size(),
             backups: self.backups.checked()?,
             prices: self.usage.checked()?,
             metrics: self.metrics.checked()?,
             tracing: self.tracing.checked()?,
         };
+        host_folders::check(&config)?;
         if config.node_name.is_empty() || config.node_name.len() > 64 || config.node_name.contains(char::is_control) {
             return Err(ConfigError::invalid("node_name", "must have 1 to 64 bytes and no control characters"));
         }

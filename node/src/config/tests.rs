@@ -34,8 +34,8 @@ fn the_example_names_every_key() {
     parse(&valid.to_string().replace("accept_terms = false", "accept_terms = true")).unwrap();
     // serde names all fields of a struct when it refuses an unknown one.
     fn check(table: &toml::Table, prefix: &str) {
-        if ["containers.docker.extra_args", "runtimes.interpreters"].contains(&prefix) {
-            return; // their keys are flags of another program, and kinds
+        if ["containers.docker.extra_args", "runtimes.interpreters", "host_folders"].contains(&prefix) {
+            return; // their keys are flags of another program, kinds and names
         }
         let unknown = toml::from_str::<Raw>(&if prefix.is_empty() {
             "nonsense = 1".to_owned()
@@ -86,7 +86,7 @@ fn nonsense_is_refused_by_name() {
         ("[limits]\nconcurrency = { min = 0 }", "limits.concurrency"),
         ("[limits]\nconcurrency = { max = 501 }", "limits.concurrency"),
         ("[limits]\ncode_size = \"1GB\"", "limits.code_size"),
-        ("[limits]\npayload_size = \"2MB\"", "limits.payload_size: must be at most 1 MB"),
+        ("[limits]\npayload_size = \"33MB\"", "limits.payload_size: must be at most 32 MB"),
         ("[limits]\ntruncation_size = \"2MB\"", "limits.truncation_size: must be at most 1 MB"),
         ("[activations]\nretention = \"1h\"", "activations.retention"),
         ("[activations]\nbacklog = 0", "activations.backlog"),

@@ -19,6 +19,7 @@ pub(crate) struct Raw {
     max_size: Option<HumanSize>,
     keep_unused: Option<HumanDuration>,
     timeout: Option<HumanDuration>,
+    allowed_programs: Option<Vec<String>>,
 }
 
 impl Raw {
@@ -36,7 +37,12 @@ impl Raw {
             max_size: self.max_size.map_or(defaults.max_size, ByteSize::from),
             keep_unused: self.keep_unused.map_or(defaults.keep_unused, Duration::from),
             timeout: self.timeout.map_or(defaults.timeout, Duration::from),
+            allowed_programs: self.allowed_programs.unwrap_or(defaults.allowed_programs),
         };
+        if let Some(wrong) = options.allowed_programs.iter().find(|pattern| !is_package_pattern(pattern)) {
+            let reason = format!("{wrong:?} must be a package's name in lower case, which may end with `*`");
+            return Err(ConfigError::invalid("toolchains.allowed_programs", reason));
+        }
         if options.max_size < ByteSize::mib(1) {
             let reason = "must be at least 1 MB; to turn downloads off, set toolchains.download = false";
             return Err(ConfigError::invalid("toolchains.max_size", reason));
@@ -46,6 +52,11 @@ impl Raw {
         }
         Ok(options)
     }
+}
+
+fn is_package_pattern(pattern: &str) -> bool {
+    let name = pattern.strip_suffix('*').unwrap_or(pattern);
+    !pattern.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'.' | b'-'))
 }
 
 #[cfg(test)]
@@ -63,6 +74,7 @@ mod tests {
             "toolchains.channel = 'https://mirror.test/?token=1'",
             "toolchains.max_size = '0MB'",
             "toolchains.timeout = '0s'",
+            "toolchains.allowed_programs = ['ffmpeg=7']",
         ] {
             let error = parse(wrong).unwrap_err();
             assert!(error.starts_with(wrong.split(' ').next().unwrap()), "{error}");

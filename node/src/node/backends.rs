@@ -19,7 +19,7 @@ use whisp_egress::Egress;
 use whisp_sandbox::SandboxConfig;
 
 use super::{NodeError, egress, threads::on};
-use crate::config::{BackendChoice, NodeConfig};
+use crate::config::{BackendChoice, NodeConfig, backups::Place};
 
 /// Also returns the node's workers, through which the backend pulls images.
 pub(crate) async fn start(
@@ -36,6 +36,8 @@ pub(crate) async fn start(
         options.api_port = Some(api_addr.port());
         options.denied_networks.clone_from(&config.containers.denied_networks);
         options.access.clone_from(&config.process.network.access);
+        options.code_cache = config.process.code_cache;
+        options.min_free_disk = Some(config.min_free_disk);
         options.mtu = config.process.network.mtu;
         let config = docker_config(config, manifest);
         let metrics = config.metrics.clone();
@@ -46,6 +48,7 @@ pub(crate) async fn start(
     let backend: Arc<dyn Backend> = match config.containers.backend {
         BackendChoice::Simulated => Arc::new(SimulatedBackend::new(SimulatedConfig::default())),
         BackendChoice::Process => process().await?,
+        BackendChoice::Auto if !config.process.host_folders.folders.is_empty() => process().await?,
         BackendChoice::Docker => Arc::new(docker().await?),
         BackendChoice::Auto => match docker().await {
             Ok(backend) => Arc::new(backend),
@@ -70,6 +73,15 @@ pub(crate) fn toolchains_dir(config: &NodeConfig) -> PathBuf {
     config.data_dir.join("toolchains")
 }
 
+/// Where the node keeps the data of all namespaces.
+fn private_directories(config: &NodeConfig) -> Vec<PathBuf> {
+    let mut directories = vec![config.data_dir.clone()];
+    if let Some(Place::Directory(backups)) = config.backups.as_ref().map(|backups| &backups.destination) {
+        directories.push(backups.clone());
+    }
+    directories
+}
+
 async fn process_backend(
     config: &NodeConfig,
     images: Option<ImageOptions>,
@@ -87,6 +99,7 @@ async fn process_backend(
     options.min_free_disk = Some(config.min_free_disk);
     options.memory = Some(config.containers.memory);
     options.toolchains.dir = Some(toolchains_dir(config));
+    options.host_folders.private = private_directories(config);
     let no_images = NodeError::io("cannot enable [images]");
     if images.is_some() && config.containers.unsafe_no_sandbox {
         return Err(no_images(io::Error::other("images need the sandbox, which --unsafe-no-sandbox disables")));

@@ -83,6 +83,18 @@ impl Channel {
         self.add(SUBDIR, ["nodejs", version, "conda"], &["host-node >=1", "__glibc >=2.17"], archive);
     }
 
+    /// Publishes a program that prints its name and version. Its package has 100 kB.
+    pub fn publish_program(&self, name: &str, version: &str) {
+        let script = format!("#!/bin/sh\necho {name} {version}\n#{}", "-".repeat(100_000));
+        let mut zip = zip::ZipWriter::new(Cursor::new(Vec::new()));
+        let options = zip::write::SimpleFileOptions::default().compression_method(zip::CompressionMethod::Stored);
+        for (part, tar) in [("pkg", tar(&[(&format!("bin/{name}"), &script)])), ("info", tar(&[]))] {
+            zip.start_file(format!("{part}-{name}-{version}-0.tar.zst"), options).expect("a member");
+            zip.write_all(&zstd(&tar)).expect("its content");
+        }
+        self.add(SUBDIR, [name, version, "conda"], &[], zip.finish().expect("a zip").into_inner());
+    }
+
     /// Changes a byte of the package of Node.js `version`, but not its record. A second call restores it.
     pub fn corrupt_node(&self, version: &str) {
         self.state().files.get_mut(&format!("/{SUBDIR}/nodejs-{version}-0.conda")).expect("it is published")[10] ^= 1;

@@ -7,13 +7,13 @@ use std::{
     borrow::Cow,
     collections::{BTreeSet, HashMap, HashSet},
     fmt,
-    fs::{self, File},
-    io,
+    fs::File,
+    io::{self, BufWriter, Write},
     os::fd::AsRawFd,
     path::Path,
 };
 
-use protocol::toolchain::worker::SUBDIR;
+use protocol::toolchain::{matches_package, worker::SUBDIR};
 use serde::{
     Deserialize, Deserializer, Serialize,
     de::{MapAccess, Visitor},
@@ -39,7 +39,7 @@ pub(crate) struct IndexEntry<'a> {
     pub record: &'a RawValue,
 }
 
-/// Writes the records of `packages` and of their dependencies to `into`, for [`Index::parse`].
+/// Writes the records of `packages` and of their dependencies to `into`, for [`Index::open`].
 pub(crate) fn fetch(channel: &Channel, packages: &[String], into: &Path, reserve: u64) -> io::Result<()> {
     let directory = into.parent().unwrap_or(into);
     let mut budget = DiskBudget::new(directory, MAX_BYTES, reserve)?;
@@ -50,16 +50,20 @@ pub(crate) fn fetch(channel: &Channel, packages: &[String], into: &Path, reserve
         let added = copied.and_then(|()| index.add_repodata(subdir, map_until_exit(file)?));
         added.map_err(about(format!("cannot read the channel's index of {subdir}")))?;
     }
-    fs::write(into, serde_json::to_vec(&index.closure(packages, &|_| true))?)
+    let is_listed = |name: &&String| packages.iter().any(|pattern| matches_package(pattern, name));
+    let names: Vec<String> = index.0.keys().filter(is_listed).cloned().collect();
+    let mut extract = BufWriter::new(File::create(into)?);
+    serde_json::to_writer(&mut extract, &index.closure(&names, &|_| true))?;
+    extract.flush()
 }
 
-/// Maps an unnamed file, so that the kernel can reclaim its pages on a small host.
+/// Maps a file, so that the kernel can reclaim its pages on a small host.
 fn map_until_exit(file: File) -> io::Result<&'static [u8]> {
     let length = file.metadata()?.len() as usize;
     if length == 0 {
         return Ok(&[]);
     }
-    // SAFETY: the mapping is never removed, and nothing can change the file once its only descriptor is closed.
+    // SAFETY: the mapping is never removed, and the file never changes. The node replaces an index by renaming.
     unsafe {
         let start = libc::mmap(std::ptr::null_mut(), length, libc::PROT_READ, libc::MAP_PRIVATE, file.as_raw_fd(), 0);
         if start == libc::MAP_FAILED {
@@ -70,7 +74,8 @@ fn map_until_exit(file: File) -> io::Result<&'static [u8]> {
 }
 
 impl<'a> Index<'a> {
-    pub fn parse(text: &'a str) -> io::Result<Self> {
+    pub fn open(path: &Path) -> io::Result<Self> {
+        let text = std::str::from_utf8(map_until_exit(File::open(path)?)?).map_err(io::Error::other)?;
         let mut index = Self::default();
         for entry in serde_json::from_str::<Vec<IndexEntry<'a>>>(text)? {
             index.add(entry);

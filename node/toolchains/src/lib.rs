@@ -58,13 +58,13 @@ fn serve(request: WorkerRequest) -> io::Result<Value> {
         WorkerRequest::FetchIndex { channel, packages, into, reserve } => {
             index::fetch(&Channel::new(&channel)?, &packages, &into, reserve).map(|()| Value::Null)
         }
-        WorkerRequest::ListVersions { index, package } => {
-            let text = fs::read_to_string(index)?;
-            Ok(to_value(Index::parse(&text)?.versions(&package))?)
-        }
+        WorkerRequest::ListVersions { index, package } => Ok(to_value(Index::open(&index)?.versions(&package))?),
         WorkerRequest::Solve(request) => {
-            let text = fs::read_to_string(&request.index)?;
-            Ok(to_value(solve::solve(&Index::parse(&text)?, &request, &solve::host_packages()))?)
+            Ok(to_value(solve::solve(&Index::open(&request.index)?, &request, &solve::host_packages()))?)
+        }
+        WorkerRequest::SolvePrograms { index, specs, python } => {
+            let index = Index::open(&index)?;
+            Ok(to_value(solve::solve_programs(&index, &specs, python.as_deref(), &solve::host_packages()))?)
         }
         WorkerRequest::Download { channel, packages, into } => {
             Channel::new(&channel)?.download_all(&packages, &into).map(|()| Value::Null)

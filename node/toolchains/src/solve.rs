@@ -32,10 +32,31 @@ pub(crate) fn solve(
             Err(reason) => reasons.push(reason),
         }
     }
-    let words = reasons.iter().take(1).flat_map(|reason| reason.split_whitespace());
-    // The explanation is drawn as a tree.
-    let words: Vec<_> = words.filter(|word| word.is_ascii()).collect();
-    Err(words.join(" ").chars().take(MAX_REASON_CHARS).collect())
+    Err(reasons.into_iter().next().unwrap_or_default())
+}
+
+/// `python` is the series of the interpreter, if the `specs` need one.
+pub(crate) fn solve_programs(
+    index: &Index<'_>,
+    specs: &[String],
+    python: Option<&str>,
+    host: &[GenericVirtualPackage],
+) -> Result<Vec<CondaPackage>, String> {
+    let mut names: Vec<String> = specs.iter().map(|spec| name_in_spec(spec).to_owned()).collect();
+    if let Some(unknown) = names.iter().find(|name| index.versions(name).is_empty()) {
+        return Err(format!("the channel has no package {unknown}"));
+    }
+    names.push("pip".to_owned());
+    names.sort();
+    names.dedup();
+    let series = python.map(|series| format!("{series}.")).unwrap_or_default();
+    let is_wanted = |entry: &IndexEntry<'_>| entry.name() != "python" || entry.version().starts_with(&series);
+    let records: Vec<_> = index.closure(&names, &is_wanted).into_iter().filter_map(parse).collect();
+    let packages = choose(&records, specs, host)?;
+    if python.is_none() || packages.iter().all(|package| package.version_of("python").is_none()) {
+        return Ok(packages);
+    }
+    choose(&records, &[specs, &["pip".to_owned()]].concat(), host)
 }
 
 fn solve_version(
@@ -54,17 +75,31 @@ fn solve_version(
     for record in &mut records {
         record.package_record.depends.retain(|spec| !is_provided(name_in_spec(spec)));
     }
-    let specs = names.iter().map(|name| MatchSpec::from_str(name, ParseStrictness::Lenient));
+    choose(&records, &names, host)
+}
+
+fn choose(
+    records: &[RepoDataRecord],
+    specs: &[String],
+    host: &[GenericVirtualPackage],
+) -> Result<Vec<CondaPackage>, String> {
+    let specs = specs.iter().map(|spec| MatchSpec::from_str(spec, ParseStrictness::Lenient));
     let task = SolverTask {
         specs: specs.collect::<Result<_, _>>().map_err(|error| error.to_string())?,
         virtual_packages: host.to_vec(),
         timeout: Some(SOLVE_TIMEOUT),
-        ..SolverTask::from_iter([&records])
+        ..SolverTask::from_iter([records])
     };
-    let solved = Solver.solve(task).map_err(|error| error.to_string())?;
+    let solved = Solver.solve(task).map_err(|error| on_one_line(&error.to_string()))?;
     let mut packages: Vec<_> = solved.records.iter().filter_map(pin).collect();
     packages.sort_by(|a, b| a.path.cmp(&b.path));
     Ok(packages)
+}
+
+/// The solver draws its explanation as a tree.
+fn on_one_line(explanation: &str) -> String {
+    let words: Vec<_> = explanation.split_whitespace().filter(|word| word.is_ascii()).collect();
+    words.join(" ").chars().take(MAX_REASON_CHARS).collect()
 }
 
 /// `None` for a record that must not be chosen: a malformed one, one without a hash, or an unusual Python.
@@ -128,7 +163,8 @@ mod tests {
 
     use super::*;
 
-    const RECORDS: [(&str, &[&str]); 8] = [
+    const RECORDS: [(&str, &[&str]); 9] = [
+        ("torch-2.0-0", &["python"]),
         ("python-3.14.0-0_cp314", &["__glibc >=2.40"]),
         ("python-3.13.1-0_cp313", &["lib-z>=1,<2", "__glibc >=2.17"]),
         ("python-3.13.2-0_cp313t", &[]),
@@ -139,7 +175,7 @@ mod tests {
         ("openjdk-25-0", &["lib-z"]),
     ];
 
-    fn solved(package: &str, versions: &[&str], with: &[&str], without: &[&str]) -> Result<String, String> {
+    fn index() -> Index<'static> {
         let mut repodata = json!({ "packages": { "lib-z-1.4-0.tar.bz2": { "depends": 7 } } });
         for (file, depends) in RECORDS {
             let parts: Vec<_> = file.rsplitn(3, '-').collect();
@@ -148,13 +184,30 @@ mod tests {
                 "depends": depends, "sha256": "ab".repeat(32), "size": 1,
             });
         }
-        let text = repodata.to_string();
+        let text: &'static str = repodata.to_string().leak();
         let mut index = Index::default();
         index.add_repodata("noarch", text.as_bytes()).unwrap();
+        index
+    }
+
+    #[test]
+    fn programs_get_python_and_pip_only_if_they_need_them() {
+        let host = [virtual_package("__glibc", "2.40", "0").unwrap()];
+        let solved = |spec: &str| {
+            let packages = solve_programs(&index(), &[spec.to_owned()], Some("3.13"), &host)?;
+            Ok::<_, String>(packages.into_iter().map(|package| package.path).collect::<Vec<_>>().join(" "))
+        };
+        assert_eq!(solved("lib-z=1").unwrap(), "noarch/lib-z-1.3-0.conda");
+        assert!(solved("torch").unwrap().contains("pip-25.0-0.conda noarch/python-3.13.1-"));
+        assert!(solved("lib-z>2").unwrap_err().contains("lib-z >2"));
+        assert_eq!(solved("absent").unwrap_err(), "the channel has no package absent");
+    }
+
+    fn solved(package: &str, versions: &[&str], with: &[&str], without: &[&str]) -> Result<String, String> {
         let [versions, with, without] =
             [versions, with, without].map(|list| list.iter().map(ToString::to_string).collect());
         let request = SolveRequest { index: "".into(), package: package.to_owned(), versions, with, without };
-        let solution = solve(&index, &request, &[virtual_package("__glibc", "2.36", "0").unwrap()])?;
+        let solution = solve(&index(), &request, &[virtual_package("__glibc", "2.36", "0").unwrap()])?;
         Ok(solution.packages.into_iter().map(|package| package.path).collect::<Vec<_>>().join(" "))
     }
 

@@ -18,12 +18,16 @@ pub const SUBDIR: &str = if cfg!(target_arch = "aarch64") { "linux-aarch64" } el
 pub enum WorkerRequest {
     /// Checks that the channel has an index, without downloading it.
     Check { channel: String },
-    /// Writes the channel's records of the `packages` and of their dependencies to the file `into`.
+    /// Writes the channel's records of the `packages` and of their dependencies to the file `into`. A name may end
+    /// with `*`.
     FetchIndex { channel: String, packages: Vec<String>, into: PathBuf, reserve: u64 },
     /// Replies with the versions of `package`.
     ListVersions { index: PathBuf, package: String },
     /// Replies with a `Result<Solution, String>`, whose error says why no version fits this host.
     Solve(SolveRequest),
+    /// Replies with a `Result<Vec<CondaPackage>, String>`, whose error says why the `specs` have no solution. If they
+    /// need Python, it has the series `python` and comes with pip.
+    SolvePrograms { index: PathBuf, specs: Vec<String>, python: Option<String> },
     /// Saves each package in the directory `into`, named by its expected hash. The node verifies it.
     Download { channel: String, packages: Vec<CondaPackage>, into: PathBuf },
     /// Replies with the bytes written.

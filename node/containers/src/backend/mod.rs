@@ -194,6 +194,15 @@ pub trait Container: Send + Sync {
         None
     }
 
+    /// Provides the host folders of the `namespace` that owns the code. Call it once, before the code is offered.
+    ///
+    /// # Errors
+    /// The container must not be used.
+    #[doc(hidden)]
+    async fn mount_folders(&mut self, _namespace: &str) -> Result<(), CreateError> {
+        Ok(())
+    }
+
     /// Provides the toolchains and the dependency layer of a built version. Call it once, before
     /// [`Container::prepare_code`].
     ///

@@ -7,8 +7,10 @@
 //! | `process/cache.rs`, `process/job.rs` | a bounded disk cache, and the sandboxed programs that fill it |
 //! | `process/disk_stores.rs` | the caches, toolchains and scratch disks, for the node's reclaimer |
 //! | `process/code.rs` | unpacked archives, and dependencies that are installed at the first start |
+//! | `process/large_files.rs` | the cached large files, which the Docker back end uses too |
 //! | `process/builds.rs` | installing and compiling at deployment |
 //! | `process/built.rs` | the toolchains and the dependency layer of a built version's container |
+//! | `process/host_folders.rs` | the host's directories that namespaces may read |
 //! | `process/images.rs` | OCI images, which replace the launchers and the host's interpreters |
 //! | `process/action.rs`, `process/container.rs` | creating an action's container, and using it |
 //! | `process/app.rs` | the container of an app |
@@ -30,8 +32,11 @@ mod container;
 #[doc(hidden)]
 pub mod disk_stores;
 mod files;
+#[doc(hidden)]
+pub mod host_folders;
 pub mod images;
 mod job;
+pub(super) mod large_files;
 mod launch;
 mod launcher_command;
 mod launcher_socket;
@@ -58,7 +63,9 @@ use self::{
     built::Stores,
     code::{CodeCache, Jobs, Launcher, Spool},
     files::Files,
+    host_folders::{HostFolderOptions, HostFolders},
     images::{ImageOptions, Images},
+    large_files::LargeFiles,
     launcher_socket::SocketDir,
     zygotes::Zygotes,
 };
@@ -75,8 +82,6 @@ use crate::{
 
 const LOG_TARGET: &str = "node::containers::backend::process";
 
-const DEFAULT_CODE_CACHE: ByteSize = ByteSize::mib(4096);
-
 const DEFAULT_SCRATCH: ByteSize = ByteSize::mib(512);
 
 /// Settings of the process back end beyond those in [`ProcessConfig`].
@@ -85,7 +90,7 @@ const DEFAULT_SCRATCH: ByteSize = ByteSize::mib(512);
 pub struct ProcessOptions {
     pub network: NetworkOptions,
     pub runtimes: RuntimeOptions,
-    /// Disk space for unpacked archives and installed requirements. Default 4 GB.
+    /// Disk space for unpacked archives and installed requirements. Default 16 GB.
     pub code_cache: Option<ByteSize>,
     /// Disk space for each container's files. Zero keeps them in memory. Default 512 MB, or less on a small disk.
     #[doc(hidden)]
@@ -107,6 +112,8 @@ pub struct ProcessOptions {
     pub builds: BuildOptions,
     #[doc(hidden)]
     pub toolchains: ToolchainOptions,
+    #[doc(hidden)]
+    pub host_folders: HostFolderOptions,
     /// Free disk space below which the node refuses writes.
     pub min_free_disk: Option<ByteSize>,
     /// Lets Node.js actions open an inspector on loopback, as `launchers/inspect.js` describes. For development only.
@@ -168,10 +175,12 @@ pub struct ProcessBackend {
     host: Arc<SandboxHost>,
     runtimes: Runtimes,
     toolchains: Arc<Toolchains>,
+    host_folders: Arc<HostFolders>,
     /// `None` without a sandbox.
     code: Option<Arc<CodeCache>>,
     /// `None` without a sandbox.
     builder: Option<Arc<Builder>>,
+    large_files: LargeFiles,
     images: Option<Images>,
     /// Free disk space that the caches leave to the store.
     reserve: ByteSize,
@@ -192,8 +201,10 @@ struct Launchers {
     program: PathBuf,
 }
 
-/// Kinds of OpenWhisk's manifest whose actions can be executables.
-const COMPILED_KINDS: [&str; 4] = ["go:1.20", "rust:1.34", "swift:5.3", "swift:5.7"];
+/// The kinds whose actions can be executables.
+fn compiled_kinds() -> impl Iterator<Item = &'static str> {
+    crate::kinds::buildable::GO_KINDS.into_iter().chain(["rust:1.34", "swift:5.3", "swift:5.7"])
+}
 
 /// What upstream's manifest has as the default.
 const UPSTREAM_PYTHON: &str = "python:3.10";
@@ -233,6 +244,9 @@ impl ProcessBackend {
         let (reserve, start_reserve) = (ByteSize(levels.caches), ByteSize(levels.writes));
         let toolchains = Toolchains::open(options.toolchains, &config, &runtimes, reserve).map_err(failed)?;
         config.sandbox.read_only.extend(toolchains.read_only());
+        let host_folders = HostFolders::open(options.host_folders, &config.sandbox.read_only)
+            .map_err(|source| SandboxError::Step { step: "check the host's folders".to_owned(), source })?;
+        let large_files = LargeFiles::open(&config.state_dir, options.code_cache, start_reserve).map_err(failed)?;
         let size = Some(options.scratch.unwrap_or(DEFAULT_SCRATCH)).filter(|size| size.bytes() > 0);
         let disks = size.map(|size| DiskOptions {
             size,
@@ -264,12 +278,12 @@ impl ProcessBackend {
             registries,
             Arc::clone(&toolchains),
             spool,
+            large_files.clone(),
             options.builds,
         );
         let jobs = Arc::new(jobs);
         let open_caches = || -> io::Result<_> {
-            let capacity = options.code_cache.unwrap_or(DEFAULT_CODE_CACHE);
-            let code = CodeCache::open(&config.state_dir.join("code"), capacity, start_reserve, Arc::clone(&jobs))?;
+            let code = CodeCache::new(&config.state_dir, start_reserve, Arc::clone(&jobs));
             let installations = config.state_dir.join("installations");
             let builder = Builder::open(&installations, reserve, jobs, options.builds)?;
             Ok((Arc::new(code), Arc::new(builder)))
@@ -290,8 +304,10 @@ impl ProcessBackend {
             host,
             runtimes,
             toolchains,
+            host_folders,
             code,
             builder,
+            large_files,
             images: None,
             reserve: start_reserve,
             launchers,
@@ -335,7 +351,12 @@ impl ProcessBackend {
     }
 
     fn stores(&self) -> Stores {
-        Stores { toolchains: Arc::clone(&self.toolchains), code: self.code.clone() }
+        Stores {
+            host_folders: Arc::clone(&self.host_folders),
+            toolchains: Arc::clone(&self.toolchains),
+            code: self.code.clone(),
+            large_files: self.large_files.clone(),
+        }
     }
 }
 
@@ -359,14 +380,14 @@ impl Backend for ProcessBackend {
     }
 
     fn kinds(&self) -> Vec<String> {
-        let on_host = self.runtimes.available_kinds().into_iter().chain(COMPILED_KINDS.map(str::to_owned));
+        let on_host = self.runtimes.available_kinds().into_iter().chain(compiled_kinds().map(str::to_owned));
         let in_images = self.images.iter().flat_map(|images| images.kinds()).map(str::to_owned);
         let on_host = on_host.filter(|kind| self.images_for(kind, None).is_none());
         on_host.chain(in_images).chain(["blackbox".to_owned()]).collect()
     }
 
     fn executables_only(&self) -> Vec<String> {
-        COMPILED_KINDS.into_iter().filter(|kind| self.images_for(kind, None).is_none()).map(str::to_owned).collect()
+        compiled_kinds().filter(|kind| self.images_for(kind, None).is_none()).map(str::to_owned).collect()
     }
 
     fn images(&self) -> Option<&Images> {
@@ -415,7 +436,8 @@ impl Backend for ProcessBackend {
         let code = self.code.iter().flat_map(|code| code.warnings());
         let code = code.chain(self.builder.iter().filter_map(|builder| builder.warning()));
         let images = self.images.iter().flat_map(Images::warnings);
-        let own = [self.host.warnings(), self.runtimes.warnings(), self.toolchains.warnings()];
+        let own =
+            [self.host.warnings(), self.runtimes.warnings(), self.toolchains.warnings(), self.host_folders.warnings()];
         own.into_iter().flatten().chain(code).chain(images).collect()
     }
 
@@ -449,9 +471,7 @@ impl Backend for ProcessBackend {
         if let Some(builder) = &self.builder {
             builder.stop().await;
         }
-        if let Some(code) = &self.code {
-            code.stop().await;
-        }
+        self.large_files.stop().await;
         if let Some(images) = &self.images {
             images.stop().await;
         }

@@ -2,16 +2,17 @@
 //!
 //! | file in `toolchains/` | contents |
 //! | --- | --- |
-//! | `resolve.rs` | choosing the toolchains of a build |
+//! | `resolve.rs`, `programs.rs` | choosing the toolchains of a build, and the packages of its system programs |
 //! | `tools.rs`, `versions.rs` | what is known about each tool, and which of its versions are preferred |
 //! | `host.rs`, `host/discovery.rs` | the host's toolchains |
 //! | `channel.rs`, `worker.rs` | requests to the channel, and the child process that makes them |
 //! | `installer.rs` | getting and unpacking a toolchain's packages |
 //! | `store.rs`, `packages.rs` | installations and package files on disk, and their collection |
 //! | `trust.rs` | the system's CAs in downloaded toolchains |
-//! | `held.rs` | toolchains as a sandbox sees them |
+//! | `held.rs`, `activation.rs` | toolchains as a sandbox sees them |
 //! | `operator.rs`, `metrics.rs` | what operators can see and do |
 
+mod activation;
 mod channel;
 mod held;
 mod host;
@@ -19,6 +20,7 @@ mod installer;
 mod metrics;
 mod operator;
 mod packages;
+mod programs;
 mod resolve;
 mod store;
 mod tools;
@@ -41,7 +43,15 @@ use protocol::{
 use whisp_base::task::{self, boxed};
 use whisp_sandbox::ReadOnlyPath;
 
-use self::{channel::Channel, host::HostToolchains, installer::Installer, store::Store, tools::facts, worker::Worker};
+pub(crate) use self::programs::ProgramsRequest;
+use self::{
+    channel::Channel,
+    host::HostToolchains,
+    installer::Installer,
+    store::Store,
+    tools::{facts, title_of},
+    worker::Worker,
+};
 pub use self::{
     held::{HeldToolchain, ToolchainSet},
     packages::PackageStore,
@@ -67,12 +77,15 @@ pub struct ToolchainOptions {
     pub keep_unused: Duration,
     /// For each run of the worker.
     pub timeout: Duration,
+    /// The packages that projects may list. A name may end with `*`.
+    pub allowed_programs: Vec<String>,
 }
 
 impl Default for ToolchainOptions {
     fn default() -> Self {
         let (keep_unused, timeout) = (Duration::from_secs(24 * 3600), Duration::from_secs(600));
-        Self { dir: None, channel: None, max_size: ByteSize::mib(10 * 1024), keep_unused, timeout }
+        let allowed_programs = programs::DEFAULT_ALLOWED.split(' ').map(str::to_owned).collect();
+        Self { dir: None, channel: None, max_size: ByteSize::mib(10 * 1024), keep_unused, timeout, allowed_programs }
     }
 }
 
@@ -109,6 +122,7 @@ pub struct Toolchains {
     channel: Option<Arc<Channel>>,
     installer: Arc<Installer>,
     sandboxed: bool,
+    allowed_programs: Vec<String>,
 }
 
 impl Toolchains {
@@ -130,9 +144,10 @@ impl Toolchains {
         }
         let worker = Worker::new(config.sandbox.init_program.clone(), options.timeout);
         let url = options.channel.filter(|_| sandboxed);
-        let channel = url.map(|url| Arc::new(Channel::new(url, worker.clone(), Arc::clone(&store))));
+        let allowed_programs = options.allowed_programs;
+        let channel = url.map(|url| Arc::new(Channel::new(url, &allowed_programs, worker.clone(), Arc::clone(&store))));
         let installer = Arc::new(Installer::new(Arc::clone(&store), channel.clone(), worker));
-        Ok(Arc::new(Self { host, store, channel, installer, sandboxed }))
+        Ok(Arc::new(Self { host, store, channel, installer, sandboxed, allowed_programs }))
     }
 
     /// Mounts for every sandbox. Later installations appear in sandboxes that already exist.
@@ -170,7 +185,7 @@ impl Toolchains {
     }
 
     async fn install(&self, pin: &PinnedToolchain) -> Result<HeldToolchain, ToolchainError> {
-        let failure = |reason: &str| format!("Cannot install {} {}: {reason}.", facts(pin.tool).title, pin.version);
+        let failure = |reason: &str| format!("Cannot install {}: {reason}.", title_of(pin));
         if !self.sandboxed {
             return Err(ToolchainError::Unmet(failure("it needs the sandbox, which --unsafe-no-sandbox disables")));
         }

@@ -71,7 +71,13 @@ mod tests {
             ("nodejs:20", Tool::Bun, 1, Some("built/nodejs/20")),
         ] {
             let packages = vec![CondaPackage { path: String::new(), sha256: String::new(), size: 0 }; packages];
-            let pin = PinnedToolchain { tool, version: "1".to_owned(), at_runtime: tool != Tool::Go, packages };
+            let pin = PinnedToolchain {
+                tool,
+                version: "1".to_owned(),
+                at_runtime: tool != Tool::Go,
+                packages,
+                programs: Vec::new(),
+            };
             let record = BuildRecord { toolchains: vec![pin], ..BuildRecord::default() };
             assert_eq!(label(&record, kind).as_deref(), expected, "{kind} {tool:?}");
         }

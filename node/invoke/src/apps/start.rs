@@ -143,6 +143,7 @@ async fn prepare(
         return Err(CreateError::Developer(NOT_AN_APP.to_owned()));
     };
     server.set_stop_grace(action.processes.stop_grace());
+    server.mount_folders(action.action.path.namespace.as_str()).await?;
     prepare_code(context, action, &server).await?;
     let mut env = environment(context, work, action)?;
     env.push(("WHISP_PROCESS".to_owned(), process.to_owned()));

@@ -171,11 +171,13 @@ async fn code(
         }
     };
     let Some(stored) = action.action.exec.code() else { return Ok(Code::None) };
-    let mut may_mount = stored.binary;
+    lease.container.mount_folders(action.action.path.namespace.as_str()).await.map_err(unprepared)?;
+    let (mut may_mount, mut link_target) = (stored.binary, None);
     if let Some(offer) = built::offer(&context.entities, action) {
-        let has_layer = offer.record.layer.is_some();
+        let has_layer = offer.record.layer.is_some() || !offer.files.files.is_empty();
         let mut build = lease.container.prepare_build(offer).await.map_err(unprepared)?;
         may_mount &= build.mounts_layer || !has_layer;
+        link_target = build.link_target;
         build.env.retain(|(name, _)| env.iter().all(|(own, _)| own != name));
         env.append(&mut build.env);
     }
@@ -196,7 +198,9 @@ async fn code(
     match prepared {
         PreparedCode::Directory(directory) => Ok(Code::Prepared(directory)),
         _ if stored.binary => {
-            built::with_layer(&context.entities, action, bytes).await.map(Code::Binary).map_err(unreadable)
+            let archive = built::InlineArchive::plan(action, bytes, link_target.as_deref());
+            let archive = archive.map_err(|text| failure(ActivationStatus::WhiskError, &text))?;
+            archive.read(&context.entities).await.map(Code::Binary).map_err(unreadable)
         }
         _ => String::from_utf8(bytes.into()).map(Code::Text).map_err(|error| unreadable(error.to_string())),
     }

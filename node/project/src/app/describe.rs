@@ -52,8 +52,9 @@ pub(super) fn plan(bundle: &Bundle) -> Vec<String> {
         bundle.processes.task_memory_mb.map(|memory_mb| format!("each task gets {memory_mb} MB")),
         bundle.processes.worker_memory_mb.map(|memory_mb| format!("each worker gets {memory_mb} MB")),
     ];
-    let sections: [(&str, Vec<String>); 8] = [
+    let sections: [(&str, Vec<String>); 9] = [
         ("Toolchains", plan.toolchains.iter().flat_map(toolchain).collect()),
+        ("Programs", [&plan.programs.required[..], &plan.programs.optional].concat()),
         ("On this machine", here),
         (&install, plan.install.steps.iter().flat_map(step).collect()),
         ("Build", plan.build.iter().flat_map(step).collect()),

@@ -25,7 +25,8 @@ impl Bundle {
     /// The cause and the next step.
     pub fn fit(self: Arc<Self>, support: &BuildSupport) -> Result<Arc<Self>, String> {
         let mut bundle = self.fit_build(support)?;
-        if let Some(warning) = bundle.architecture_warning(support) {
+        let of_programs = support.check_programs(&bundle.plan.programs)?;
+        for warning in of_programs.into_iter().chain(bundle.architecture_warning(support)) {
             Arc::make_mut(&mut bundle).warnings.push(warning);
         }
         // Processes came with the same feature level as toolchains.
@@ -102,7 +103,8 @@ impl Bundle {
             return Err("that takes a folder, and neither --build nor --build-secret".to_owned());
         }
         let scratch = TempDir::new().map_err(|error| format!("cannot create a temporary directory: {error}"))?;
-        let bundle = self.source_for_old_nodes().bundle_with(&|plan, upload| {
+        let of_programs = self.plan.programs.do_without("The host does not build this app.")?;
+        let mut bundle = self.source_for_old_nodes().bundle_with(&|plan, upload| {
             let target = plan.local_build.as_ref().ok_or("the folder has no Go program")?;
             for (index, (path, package)) in target.packages.iter().enumerate() {
                 let executable = scratch.path().join(index.to_string());
@@ -111,6 +113,7 @@ impl Bundle {
             }
             Ok(())
         })?;
+        bundle.warnings.extend(of_programs);
         Ok(Self { needs_build: false, build: None, sent_settings: None, ..bundle })
     }
 

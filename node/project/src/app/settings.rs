@@ -62,6 +62,9 @@ pub(crate) struct Settings {
     /// Do not run the project's own build, such as the `build` script of package.json
     #[arg(long, help_heading = HEADING)]
     pub no_build: bool,
+    /// Only a manifest lists them.
+    #[arg(skip)]
+    pub programs: Vec<String>,
     #[command(flatten)]
     pub processes: ProcessFlags,
 }
@@ -84,6 +87,7 @@ impl Settings {
             no_spa,
             build,
             no_build,
+            programs,
             processes,
         } = self.clone();
         let [entry, files, spa] = [entry, files, spa].map(|path| path.map(|path| platform::slashed(Path::new(&path))));
@@ -106,6 +110,7 @@ impl Settings {
             no_release: processes.no_release,
             workers: processes.workers.into_iter().collect(),
             no_workers: processes.no_workers.into_iter().collect(),
+            programs,
             build_secrets,
             ..PlanSettings::default()
         }

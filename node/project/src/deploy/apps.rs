@@ -165,7 +165,11 @@ fn adopt_equivalent_settings(stored: &mut Stored, entity: &Entity) {
             Some(&settings) == declared.as_object()
         }
         Some(_) => false,
-        None => annotations.contains_key(BUILT_ANNOTATION) && build::secrets_in(Some(declared)).next().is_none(),
+        None => {
+            annotations.contains_key(BUILT_ANNOTATION)
+                && build::secrets_in(Some(declared)).next().is_none()
+                && build::programs_in(Some(declared)).is_empty()
+        }
     };
     if is_equivalent {
         let (key, value) = (PLAN_ANNOTATION.to_owned(), RawJson::checked(&declared.to_string()));

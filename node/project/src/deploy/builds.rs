@@ -29,7 +29,7 @@ impl Planner<'_> {
         self.force = force;
         let Some(mut step) = step else { return Ok(None) };
         step.change.details.extend(is_rebuilt.then(|| "build".to_owned()));
-        if build.builds() || build.is_required() {
+        if build.builds() || build.is_required() || !build.programs.is_empty() {
             let support = BuildSupport::of(&self.host.client)?;
             self.check_build(entity, &build, &support);
             self.check_compiler(entity, &support);
@@ -68,7 +68,10 @@ impl Planner<'_> {
         if has_secrets && !builds {
             self.problems.push(entity.at.problem(with_keys(NOTHING_TO_BUILD)));
         }
-        Some(BuildRequest { has_secrets, no_cache: self.no_cache && builds, ..request? })
+        let mut request = request?;
+        request.programs.required = build::programs_in(entity.annotations.get(PLAN_ANNOTATION));
+        let no_cache = self.no_cache && (builds || !request.programs.is_empty());
+        Some(BuildRequest { has_secrets, no_cache, ..request })
     }
 }
 

@@ -12,7 +12,7 @@ use whisp_client::{
     source,
 };
 
-use super::{Exporter, values::set_build_secrets};
+use super::{Exporter, values::set_build_inputs};
 use crate::{
     EntityKind, Error,
     app::is_app,
@@ -124,7 +124,7 @@ impl Exporter<'_> {
             });
         }
         abbreviate(&mut action, &mut stored);
-        set_build_secrets(&mut action, &stored);
+        set_build_inputs(&mut action, &stored);
         let mut limits = Mapping::default();
         for limit in &LIMITS {
             // wskdeploy lacks `concurrency`, so it is written only where it matters.
@@ -162,7 +162,7 @@ impl Exporter<'_> {
         }
         let segments: Vec<&str> = ["actions"].into_iter().chain(name.split('/')).collect();
         let file = self.folder.unique_path(&segments, &extension);
-        self.folder.write(&file, &bytes)?;
+        self.folder.write_code(&file, &bytes, &self.host.client)?;
         action.set("function", file);
         Ok(())
     }

@@ -18,7 +18,7 @@ use whisp_plan::{
     settings::{NATIVE, NO_BUILD},
 };
 
-use super::{Exporter, values::set_build_secrets};
+use super::{Exporter, values::set_build_inputs};
 use crate::{
     EntityKind, Error,
     app::{hosts::Hosts, ingress, processes, scale, settings::check_variable, tags},
@@ -40,7 +40,7 @@ impl Exporter<'_> {
         if let Some(code) = exec["code"].as_str() {
             let segments: Vec<&str> = ["apps"].into_iter().chain(name.split('/')).collect();
             let file = self.folder.unique_path(&segments, ".zip");
-            self.folder.write(&file, &source::unpack(kind, code, true)?.0)?;
+            self.folder.write_code(&file, &source::unpack(kind, code, true)?.0, &self.host.client)?;
             entry.set("source", file);
         }
         if let Some(image) = exec["image"].as_str().filter(|image| *image != NATIVE_IMAGE) {
@@ -56,7 +56,7 @@ impl Exporter<'_> {
         override_processes(&mut settings, exec, &processes);
         write_settings(&mut entry, settings);
         write_lifecycle(&mut entry, &processes);
-        set_build_secrets(&mut entry, &stored);
+        set_build_inputs(&mut entry, &stored);
         if !processes.workers.is_empty()
             && let Some(command) = scale::command_for_copy(self.host, name)?
         {

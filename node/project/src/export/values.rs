@@ -41,7 +41,15 @@ impl Exporter<'_> {
         let is_automatic = |key: &str| match key {
             EXEC => !stored.exec.is_null(),
             BINDING => stored.provider().is_some(),
-            _ => [MARKER, WSKDEPLOY_MARKER, BUILT_ANNOTATION, PLAN_ANNOTATION, SOURCE_FILE].contains(&key),
+            _ => [
+                protocol::large_file::ANNOTATION,
+                MARKER,
+                WSKDEPLOY_MARKER,
+                BUILT_ANNOTATION,
+                PLAN_ANNOTATION,
+                SOURCE_FILE,
+            ]
+            .contains(&key),
         };
         let mut annotations = Mapping::default();
         for annotation in stored.annotations.iter().filter(|annotation| !is_automatic(&annotation.key)) {
@@ -84,10 +92,14 @@ impl Exporter<'_> {
     }
 }
 
-pub(super) fn set_build_secrets(entity: &mut Mapping, stored: &Stored) {
+pub(super) fn set_build_inputs(entity: &mut Mapping, stored: &Stored) {
     let names: Vec<Value> = build::secrets_in(stored.annotation_map().get(PLAN_ANNOTATION)).map(Value::from).collect();
     if !names.is_empty() {
         entity.set("build-secrets", names);
+    }
+    let programs = build::programs_in(stored.annotation_map().get(PLAN_ANNOTATION));
+    if !programs.is_empty() {
+        entity.set("programs", escaped(programs.into()));
     }
 }
 

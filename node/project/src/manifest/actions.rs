@@ -4,7 +4,7 @@ use protocol::annotations::{CONDUCTOR, FINAL, RAW_HTTP, RETRY, SECRETS, WEB_EXPO
 use protocol::retry::RetryPolicy;
 use serde_json::{Map, Value, json};
 use whisp_client::build::PLAN_ANNOTATION;
-use whisp_plan::PlanSettings;
+use whisp_plan::{PlanSettings, programs};
 
 use super::{Reader, as_text, fields::Fields, overrides::Target};
 use crate::{
@@ -28,6 +28,7 @@ pub(super) const ACTION_KEYS: &[&str] = &[
     "retries",
     "secrets",
     "build-secrets",
+    "programs",
     "annotations",
     "limits",
     "web",
@@ -79,8 +80,9 @@ impl Reader<'_> {
         self.secrets(fields.get("secrets"), &mut annotations);
         self.retries(fields.get("retries"), &mut annotations);
         let build_secrets = self.build_secrets(fields.get("build-secrets"));
-        if !build_secrets.is_empty() {
-            let settings = PlanSettings { build_secrets, ..PlanSettings::default() };
+        let programs = self.programs(fields.get("programs"));
+        if !build_secrets.is_empty() || !programs.is_empty() {
+            let settings = PlanSettings { programs, build_secrets, ..PlanSettings::default() };
             annotations.insert(PLAN_ANNOTATION.to_owned(), json!(settings));
         }
         self.web(fields.get("web").or(fields.get("web-export")), &mut annotations);
@@ -177,6 +179,19 @@ impl Reader<'_> {
         names.sort();
         names.dedup();
         names
+    }
+
+    /// Sorted, like the build secrets.
+    pub(super) fn programs(&mut self, node: Option<&Node>) -> Vec<String> {
+        let items = Self::items(node).iter();
+        let mut specs: Vec<String> =
+            items.filter_map(|item| self.parsed(Some(item), programs::EXPECTED, programs::parse_spec)).collect();
+        specs.sort();
+        specs.dedup();
+        if let Some((node, refusal)) = node.zip(programs::check(&specs).err()) {
+            self.error(&node.at, refusal.0);
+        }
+        specs
     }
 
     fn secret_names(&mut self, node: Option<&Node>) -> Vec<String> {

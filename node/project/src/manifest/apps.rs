@@ -55,6 +55,7 @@ pub(super) const APP_KEYS: &[&str] = &[
     "env",
     "secrets",
     "build-secrets",
+    "programs",
     "hosts",
     "access",
     "https-redirect",
@@ -201,6 +202,7 @@ impl Reader<'_> {
             spa: spa.and_then(|spa| spa.map_or_else(|is_on| is_on.then(|| INDEX.to_owned()), Some)),
             no_build: build == Some(Err(false)),
             build: build.and_then(Result::ok),
+            programs: self.programs(fields.get("programs")),
             processes: self.processes(fields),
         }
     }

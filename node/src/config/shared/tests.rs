@@ -5,7 +5,7 @@ use crate::config::tests::{every_key, parse};
 
 /// The keys that belong to one node, by section. `raft` has its own agreement, and `cluster.token` its own check.
 const LOCAL: &str = "
-    : data_dir min_free_disk node_name node_role zone tags dev log_format drain_timeout
+    : data_dir min_free_disk node_name node_role zone tags dev log_format drain_timeout host_folders
     activations: log_unstored
     apps: compress max_streams idle_timeout drain_grace static_memory static_disk
     auth: failed_logins_per_minute
@@ -13,7 +13,7 @@ const LOCAL: &str = "
     catalog: restore
     cluster: addr advertise_addr join bootstrap_expect token leave_on_stop isolated_serving
     containers: backend unsafe_no_sandbox memory run_buffer creations pause_grace idle_timeout runtimes_manifest
-    containers: prewarm_interval mtu scratch network dns api_host code_cache prewarm docker
+    containers: prewarm_interval mtu scratch network dns api_host code_cache max_code_size prewarm docker
     containers: pip_index_url npm_registry_url go_proxy_url maven_repository_url cargo_index_url
     dashboard: addr tls
     development: host_network inspect
@@ -29,7 +29,7 @@ const LOCAL: &str = "
     storage: block_cache background_jobs
     threads: work raft actors
     tls: addr http2 certificates names acme.certificates_per_week acme.email acme.ca_file
-    toolchains: download channel max_size keep_unused timeout
+    toolchains: download channel max_size keep_unused timeout allowed_programs
     tracing: otlp_endpoint sample_ratio follow_caller";
 
 fn shared_names() -> impl Iterator<Item = &'static str> {
@@ -84,6 +84,7 @@ fn a_node_without_a_file_gets_every_adoptable_value() {
         gateway.max_apis = 5
         http = { apps_domain = 'apps.test', public_url = 'https://fn.test' }
         idempotency = { ttl = '6m', max_keys = 7 }
+        maps = { max_size = '20MB', retention = '21h' }
         state.max_size = '0'
         usage = { price_per_gb_second = 0.000017, price_per_million_activations = 0.2, currency = 'EUR' }
         versions.keep = 8
@@ -125,4 +126,20 @@ fn access_to_the_host_and_keys_are_compared_but_never_adopted() {
     let networks: Vec<_> = roster.declarations("containers.allowed_networks").map(|(_, it)| it == UNSET).collect();
     assert_eq!(networks, [false, true, true, true]);
     assert!(!format!("{roster:?}").contains("BBBB"));
+}
+
+#[test]
+fn a_new_cluster_raises_only_the_maximums_that_no_node_sets() {
+    for (file, largest_mb, expected) in [
+        ("", 4096, (4096, 3_600_000)),
+        ("", 256, (512, 3_600_000)),
+        ("limits = { memory.max = '512MB', timeout.max = '5m' }", 4096, (512, 300_000)),
+        ("limits = { memory.standard = '128MB', timeout.standard = '10m' }", 4096, (4096, 3_600_000)),
+        ("limits = { memory.max = '8GB', timeout.standard = '2h' }", 4096, (8192, 7_200_000)),
+    ] {
+        for mut config in cluster([file, ""]).1 {
+            crate::config::maximums::raise_implied(&mut config, largest_mb);
+            assert_eq!((config.limits.memory_mb.max, config.limits.timeout_ms.max), expected, "{file}");
+        }
+    }
 }

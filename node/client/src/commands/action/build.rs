@@ -7,7 +7,7 @@ use whisp_plan::{BuildNeed, PlanSettings};
 
 use crate::{
     Error,
-    build::{BUILD_ANNOTATION, BUILT_ANNOTATION, BuildFlags, BuildRequest, PLAN_ANNOTATION, has_output},
+    build::{BUILD_ANNOTATION, BUILT_ANNOTATION, BuildFlags, BuildRequest, PLAN_ANNOTATION, has_output, programs_in},
     commands::{
         entity::{Definition, Entity, Exec},
         values::{Values, raw},
@@ -32,11 +32,12 @@ pub(super) fn apply_flags(
     request: &mut BuildRequest,
     annotations: &mut Values,
 ) -> Result<(), Error> {
-    if !request.builds() && stored.annotation::<Value>(BUILD_ANNOTATION).is_none() {
-        return flags.check_without_build().map_err(Error::Usage);
-    }
     let given: Option<Value> = annotations.get(PLAN_ANNOTATION).and_then(|it| serde_json::from_str(it.get()).ok());
     let earlier = given.or_else(|| stored.annotation(PLAN_ANNOTATION));
+    request.programs.required = programs_in(earlier.as_ref());
+    if !request.builds() && request.programs.is_empty() && stored.annotation::<Value>(BUILD_ANNOTATION).is_none() {
+        return flags.check_without_build().map_err(Error::Usage);
+    }
     let build_secrets = flags.secrets(earlier.as_ref());
     request.has_secrets = !build_secrets.is_empty();
     request.no_cache = flags.no_cache;

@@ -32,7 +32,13 @@ fn toolchain(rig: &Rig) -> ([PinnedToolchain; 1], CodeRef, TempDir) {
     rig.node(1).blobs.share_packages(Box::new(Directory(channel.path().to_owned())));
     let package = CondaPackage { path: "go.conda".into(), sha256: hex::encode(sha256(&content)), size: LARGE as u64 };
     let blob = package_blob(&package).unwrap();
-    let pin = PinnedToolchain { tool: Tool::Go, version: "1.2".into(), at_runtime: true, packages: vec![package] };
+    let pin = PinnedToolchain {
+        tool: Tool::Go,
+        version: "1.2".into(),
+        at_runtime: true,
+        packages: vec![package],
+        programs: Vec::new(),
+    };
     rig.meta.toolchains.lock().push(pin.clone());
     ([pin], blob, channel)
 }

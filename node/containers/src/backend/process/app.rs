@@ -33,7 +33,7 @@ use super::{
     ProcessBackend,
     built::{LoadedBuild, Stores, VIRTUAL_ENV},
     cache::Layer,
-    code::{CodeError, Launcher},
+    code::{CodeError, Launcher, unless_full},
     container::{footprint, killed_for_memory},
     images::MountedImage,
     platform, sandbox_spec, text,
@@ -139,9 +139,16 @@ async fn load_without_sandbox(stores: &Stores, offer: BuildOffer, code: PathBuf)
     let mut record = Arc::unwrap_or_clone(offer.record);
     record.env.remove(VIRTUAL_ENV);
     record.path.retain(|directory| !directory.starts_with('/'));
-    let build = stores.load_toolchains(Arc::new(record), &offer.kind).await?;
-    if build.lacks_layer() {
-        unpack(offer.read_layer.await.map_err(platform)?, code).await?;
+    let has_layer = record.layer.is_some();
+    let mut build = stores.load_toolchains(Arc::new(record), &offer.kind).await?;
+    build.layers = unless_full(stores.large_files.link_into(&code, &offer.files).await)?;
+    if has_layer {
+        unpack(offer.read_layer.await.map_err(platform)?, code.clone()).await?;
+    }
+    if offer.files.bulk().is_some() && build.layers.is_some() {
+        let bulk = File::open(code.join(whisp_plan::large_code::BULK_FILE)).map_err(platform)?;
+        let unpack = move || archive::unpack(Format::Zip, bulk, &code, archive::Limits::default());
+        task::blocking(unpack).await.map_err(platform)?.map_err(bad_archive)?;
     }
     Ok(build)
 }
@@ -181,13 +188,20 @@ async fn socket_in(sandbox: &Sandbox, address: SocketAddr) -> io::Result<OwnedFd
 
 #[async_trait]
 impl AppProcess for SandboxedApp {
+    async fn mount_folders(&self, namespace: &str) -> Result<(), CreateError> {
+        let Root::Host { stores, .. } = &self.root else { return Ok(()) };
+        let mut sandbox = self.sandbox.write().await;
+        let sandbox = sandbox.as_mut().ok_or_else(removed).map_err(platform)?;
+        stores.host_folders.mount(sandbox, namespace).await
+    }
+
     async fn prepare_build(&self, offer: BuildOffer) -> Result<(), CreateError> {
         let Root::Host { host, stores, .. } = &self.root else { return Ok(()) };
         let build = match stores.code {
             Some(_) => stores.load(offer).await?,
             None => load_without_sandbox(stores, offer, host.code.clone().into()).await?,
         };
-        if stores.code.is_some() && build.lacks_layer() {
+        if build.layers.is_none() {
             return Err(platform(NEEDS_CACHE));
         }
         self.code.lock().build = build;
@@ -206,8 +220,8 @@ impl AppProcess for SandboxedApp {
         }
         let mut sandbox = self.sandbox.write().await;
         let sandbox = sandbox.as_mut().ok_or_else(removed).map_err(platform)?;
-        let dependency_layer = self.code.lock().build.layer.clone();
-        match cache.provide(sandbox, launcher, code, dependency_layer).await {
+        let lower_layers = self.code.lock().build.layers.clone().unwrap_or_default();
+        match cache.provide(sandbox, launcher, code, lower_layers).await {
             Ok(provided) if provided.code == PreparedCode::Inline => Err(platform(NEEDS_CACHE)),
             Ok(provided) => {
                 let mut held = self.code.lock();

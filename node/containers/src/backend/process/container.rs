@@ -141,6 +141,10 @@ impl Container for ProcessContainer {
         self.sandbox.source_address()
     }
 
+    async fn mount_folders(&mut self, namespace: &str) -> Result<(), CreateError> {
+        self.stores.host_folders.mount(&mut self.sandbox, namespace).await
+    }
+
     async fn prepare_build(&mut self, offer: BuildOffer) -> Result<PreparedBuild, CreateError> {
         self.build = self.stores.load(offer).await?;
         if let Some((command, payload)) = self.deferred.take() {
@@ -151,12 +155,16 @@ impl Container for ProcessContainer {
             self.cpu_meter.set_roots(self.sandbox.root_processes());
         }
         let env = self.build.environment(CODE_DIR, &self.env);
-        Ok(PreparedBuild { env, mounts_layer: self.build.layer.is_some() })
+        let link_target = self.build.links.as_ref().map(|links| links.path().display().to_string());
+        Ok(PreparedBuild { env, mounts_layer: self.build.layers.is_some(), link_target })
     }
 
     async fn prepare_code(&mut self, code: BinaryCode<'_>) -> Result<PreparedCode, CreateError> {
         let Some(cache) = &self.stores.code else { return Ok(PreparedCode::Inline) };
-        match cache.provide(&mut self.sandbox, &self.launcher, code, self.build.layer.clone()).await {
+        match cache
+            .provide(&mut self.sandbox, &self.launcher, code, self.build.layers.clone().unwrap_or_default())
+            .await
+        {
             Ok(provided) => {
                 self.layers = provided.layers;
                 self.log(provided.note.as_deref().unwrap_or_default());

@@ -39,6 +39,12 @@ impl ToolchainSet {
         Self(held)
     }
 
+    /// Adds `toolchain` in place of any other of its tool.
+    pub(super) fn replace(&mut self, toolchain: HeldToolchain) {
+        let others = self.0.iter().filter(|other| other.pin.tool != toolchain.pin.tool);
+        *self = Self::new(others.chain([&toolchain]).cloned().collect());
+    }
+
     pub fn pins(&self) -> Vec<PinnedToolchain> {
         self.0.iter().map(|toolchain| toolchain.pin.clone()).collect()
     }
@@ -64,7 +70,7 @@ impl HeldToolchain {
     pub(super) fn downloaded(pin: PinnedToolchain, installation: Arc<Installation>) -> Self {
         let prefix = Path::new(TOOLCHAINS_DIR).join(&installation.id);
         let bin = prefix.join("bin");
-        let program = bin.join(facts(pin.tool).programs[0]);
+        let program = bin.join(facts(pin.tool).programs.first().unwrap_or(&""));
         Self { pin, program, prefix, host_kind: None, bin, shared_bin: None, installation: Some(installation) }
     }
 
@@ -87,6 +93,9 @@ impl HeldToolchain {
         let set = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let is_downloaded = self.installation.is_some();
         match self.pin.tool {
+            _ if !self.pin.programs.is_empty() => {
+                self.installation.iter().flat_map(|it| it.variables.clone()).collect()
+            }
             // Without this, node-gyp downloads the headers.
             Tool::NodeJs if is_downloaded || self.prefix.join("include/node/node.h").exists() => {
                 // npm 11 warns about the older name. It comes with Node.js 24, and a host may have it with any.

@@ -13,7 +13,7 @@ use protocol::toolchain::{
     CondaPackage, PinnedToolchain, TOOLCHAINS_DIR, Tool,
     worker::{InstallRequest, WorkerRequest},
 };
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use whisp_base::task;
 
 use super::{
@@ -35,6 +35,9 @@ const MAX_INSTALLED_BYTES: u64 = 4 << 30;
 /// Packages and their unpacked files take at most about this many times the download.
 const EXPANSION: u64 = 7;
 
+/// Installations of programs that run at once.
+const CONCURRENT_PROGRAMS: usize = 4;
+
 type Installed = Result<Arc<Installation>, String>;
 
 pub(super) struct Installer {
@@ -44,22 +47,24 @@ pub(super) struct Installer {
     worker: Worker,
     /// Installations that run or wait, by ID.
     pending: Mutex<BTreeMap<String, Shared<oneshot::Receiver<Installed>>>>,
-    /// Held while the store grows or shrinks, so that its size limit holds and no file vanishes in use.
-    changing: Arc<tokio::sync::Mutex<()>>,
+    /// Interpreters and compilers have their own queue, so that they never wait for a tenant's programs.
+    tool_permits: Semaphore,
+    program_permits: Semaphore,
     pub metrics: InstallMetrics,
     pub requester: OnceLock<SpaceRequester>,
 }
 
 impl Installer {
     pub fn new(store: Arc<Store>, channel: Option<Arc<Channel>>, worker: Worker) -> Self {
-        let (peers, pending, changing) = Default::default();
+        let (peers, pending) = Default::default();
         Self {
             store,
             channel,
             peers,
             worker,
             pending,
-            changing,
+            tool_permits: Semaphore::new(1),
+            program_permits: Semaphore::new(CONCURRENT_PROGRAMS),
             metrics: InstallMetrics::new(),
             requester: OnceLock::new(),
         }
@@ -106,9 +111,13 @@ impl Installer {
     }
 
     async fn install(&self, id: &str, pin: PinnedToolchain) -> Installed {
-        self.request_space(total_size(&pin.packages).saturating_mul(EXPANSION)).await;
-        let _changing = self.changing.lock().await;
-        self.fetch_missing(&pin.packages).await?;
+        let permits = if pin.programs.is_empty() { &self.tool_permits } else { &self.program_permits };
+        let _permit = permits.acquire().await;
+        let _claim = self.claim(&pin.packages).await?;
+        let expected_bytes = total_size(&pin.packages).saturating_mul(EXPANSION);
+        self.make_room(expected_bytes, self.store.room_for(&pin)).await;
+        self.fetch_missing(&pin.packages, self.store.room_for(&pin)).await?;
+        let room = self.store.room_for(&pin);
         let staging = self.store.staging()?;
         let request = InstallRequest {
             packages: pin.packages.clone(),
@@ -116,14 +125,15 @@ impl Installer {
             into: staging.path.clone(),
             prefix: format!("{TOOLCHAINS_DIR}/{id}"),
             links: trust::links(),
-            max_bytes: self.store.room().min(MAX_INSTALLED_BYTES),
+            max_bytes: room.min(MAX_INSTALLED_BYTES),
             reserve: self.store.reserve,
         };
         let unpacked = self.worker.run(WorkerRequest::Install(request)).await;
         let bytes = unpacked
-            .map_err(|reason| format!("{reason} ({} MB of toolchains.max_size are free)", self.store.room() >> 20))?;
-        let program = facts(pin.tool).programs[0];
-        if !staging.path.join("bin").join(program).is_file() {
+            .map_err(|reason| format!("{reason} ({} MB of toolchains.max_size are free for it)", room >> 20))?;
+        if let Some(program) = facts(pin.tool).programs.first()
+            && !staging.path.join("bin").join(program).is_file()
+        {
             return Err(format!("its packages do not contain bin/{program}"));
         }
         let store = Arc::clone(&self.store);
@@ -136,23 +146,33 @@ impl Installer {
         .await
     }
 
-    /// Call it before locking `changing`, which the reclaimer needs to remove toolchains.
-    async fn request_space(&self, bytes: u64) {
-        let is_short = self.store.room_on_disk().is_ok_and(|room| room < bytes);
-        if is_short && let Some(requester) = self.requester.get() {
+    async fn claim(&self, packages: &[CondaPackage]) -> Result<Arc<[CondaPackage]>, String> {
+        let (store, packages) = (Arc::clone(&self.store), packages.to_vec());
+        on_disk(move || Ok(store.claim(packages))).await
+    }
+
+    /// Frees space if `bytes` exceed the disk's, or the `room` in the store.
+    async fn make_room(&self, bytes: u64, room: u64) {
+        let is_disk_short = || self.store.room_on_disk().is_ok_and(|free| free < bytes);
+        if is_disk_short()
+            && let Some(requester) = self.requester.get()
+        {
             requester.make_room(self.store.reserve.saturating_add(bytes)).await;
+        }
+        if bytes > room || is_disk_short() {
+            self.collect(Duration::ZERO).await;
         }
     }
 
     pub async fn fetch(&self, packages: &[CondaPackage]) -> Result<(), String> {
-        self.request_space(total_size(packages)).await;
-        let _changing = self.changing.lock().await;
-        self.fetch_missing(packages).await
+        let _claim = self.claim(packages).await?;
+        self.make_room(total_size(packages), self.store.room()).await;
+        self.fetch_missing(packages, self.store.room()).await
     }
 
-    async fn fetch_missing(&self, packages: &[CondaPackage]) -> Result<(), String> {
+    async fn fetch_missing(&self, packages: &[CondaPackage], room: u64) -> Result<(), String> {
         let (store, wanted) = (Arc::clone(&self.store), packages.to_vec());
-        let missing = on_disk(move || make_room(&store, &wanted)).await?;
+        let missing = on_disk(move || find_missing(&store, &wanted, room)).await?;
         let missing = self.fetch_from_cluster(missing).await?;
         if missing.is_empty() {
             return Ok(());
@@ -199,47 +219,36 @@ impl Installer {
         on_disk(move || files.adopt(&package, &file)).await
     }
 
-    /// Does nothing while an installation runs.
     pub async fn collect(&self, grace: Duration) {
-        let Ok(changing) = Arc::clone(&self.changing).try_lock_owned() else { return };
         let store = Arc::clone(&self.store);
-        let collected = on_disk(move || {
-            let _changing = changing;
-            store.collect(grace, &[])
-        });
-        if let Err(error) = collected.await {
+        if let Err(error) = on_disk(move || store.collect(grace)).await {
             tracing::warn!(target: LOG_TARGET, error, "failed to remove unused toolchains");
         }
     }
 
     /// Stops keeping the installation `id`. Returns whether it was unused, and is therefore gone.
     pub async fn remove(&self, id: String) -> Result<bool, String> {
-        let changing = Arc::clone(&self.changing).lock_owned().await;
         let store = Arc::clone(&self.store);
         on_disk(move || {
-            let _changing = changing;
             store.release(&id);
             let is_gone = store.remove_if_unused(&id, Duration::ZERO)?;
-            store.collect_packages(Duration::ZERO, &[]);
+            store.collect_packages(Duration::ZERO);
             Ok(is_gone)
         })
         .await
     }
 }
 
-/// Evicts unused toolchains if `packages` may not fit. Returns those that must be fetched.
-fn make_room(store: &Store, packages: &[CondaPackage]) -> io::Result<Vec<CondaPackage>> {
+/// Those of `packages` that must be fetched. Fails if they exceed the `room` in the store, or the disk's.
+fn find_missing(store: &Store, packages: &[CondaPackage], room: u64) -> io::Result<Vec<CondaPackage>> {
     let mut missing = Vec::new();
     for package in packages {
         if !missing.contains(package) && !store.packages.verify(package)? {
             missing.push(package.clone());
         }
     }
-    if total_size(packages) * EXPANSION > store.room().min(store.room_on_disk()?) {
-        store.collect(Duration::ZERO, packages)?;
-    }
-    if total_size(&missing) > store.room() {
-        return Err(io::Error::other(format!("it does not fit in {} MB (toolchains.max_size)", store.capacity >> 20)));
+    if total_size(&missing) > room {
+        return Err(io::Error::other(format!("only {} MB of toolchains.max_size are free for it", room >> 20)));
     }
     if total_size(&missing) > store.room_on_disk()? {
         return Err(io::Error::other("the node's disk is nearly full"));

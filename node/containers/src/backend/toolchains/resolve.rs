@@ -13,7 +13,7 @@ use super::{
     host::HostToolchain,
     installer::total_size,
     store::{check_pin, id_of},
-    tools::facts,
+    tools::{facts, title_of},
     versions::{self, dotted, series},
 };
 
@@ -73,6 +73,24 @@ impl Toolchains {
         Ok(ResolvedToolchains { set: ToolchainSet::new(held), warnings })
     }
 
+    pub(super) async fn install_with_progress(
+        &self,
+        pin: &PinnedToolchain,
+        progress: Progress<'_>,
+    ) -> Result<HeldToolchain, ToolchainError> {
+        let name = title_of(pin);
+        if !self.is_installed(pin) {
+            progress(&format!("Installing {name} ({} MB)", total_size(&pin.packages).div_ceil(1 << 20)));
+        }
+        let mut installing = pin!(self.install(pin));
+        loop {
+            match tokio::time::timeout(PROGRESS_INTERVAL, &mut installing).await {
+                Ok(outcome) => return outcome,
+                Err(_) => progress(&format!("Still installing {name}")),
+            }
+        }
+    }
+
     pub(super) fn channel_for(&self, tool: Tool) -> Result<&Channel, ToolchainError> {
         match &self.channel {
             _ if facts(tool).package.is_none() => Err(Unmet("It cannot be downloaded.".to_owned())),
@@ -122,7 +140,7 @@ impl Search<'_> {
             None => self.choose_in_channel(range, &known).await,
         };
         let outcome = match &chosen {
-            Ok(pin) => self.install(pin).await,
+            Ok(pin) => self.toolchains.install_with_progress(pin, self.progress).await,
             Err(error) => Err(error.clone()),
         };
         let Err(error) = outcome else { return outcome };
@@ -136,7 +154,7 @@ impl Search<'_> {
         if matches!(error, Unavailable(_)) {
             (self.progress)(&error.to_string());
         }
-        self.install(&other).await
+        self.toolchains.install_with_progress(&other, self.progress).await
     }
 
     /// The same series if possible. Otherwise the kind's interpreter, on which the project may have run before.
@@ -152,7 +170,7 @@ impl Search<'_> {
     }
 
     fn fits(&self, range: &VersionRange, pin: &PinnedToolchain) -> bool {
-        pin.tool == self.need.tool && range.matches(&pin.version) && check_pin(pin).is_ok()
+        pin.tool == self.need.tool && pin.programs.is_empty() && range.matches(&pin.version) && check_pin(pin).is_ok()
     }
 
     /// The fitting toolchains that this node or its cluster has, the preferred one first.
@@ -193,20 +211,6 @@ impl Search<'_> {
         }
     }
 
-    async fn install(&self, pin: &PinnedToolchain) -> Result<HeldToolchain, ToolchainError> {
-        let name = format!("{} {}", facts(pin.tool).title, pin.version);
-        if !self.toolchains.is_installed(pin) {
-            (self.progress)(&format!("Installing {name} ({} MB)", total_size(&pin.packages).div_ceil(1 << 20)));
-        }
-        let mut installing = pin!(self.toolchains.install(pin));
-        loop {
-            match tokio::time::timeout(PROGRESS_INTERVAL, &mut installing).await {
-                Ok(outcome) => return outcome,
-                Err(_) => (self.progress)(&format!("Still installing {name}")),
-            }
-        }
-    }
-
     fn describe_need(&self) -> String {
         let ToolchainNeed { tool, range, reason, .. } = self.need;
         let range = if *range == VersionRange::Any { String::new() } else { format!(" {range}") };
@@ -238,7 +242,13 @@ fn narrow_to_kind(need: &ToolchainNeed, kind: &str, on_host: &[&HostToolchain]) 
 
 fn hold(found: &HostToolchain) -> HeldToolchain {
     let version = found.version().to_owned();
-    found.hold(PinnedToolchain { tool: found.tool, version, at_runtime: false, packages: Vec::new() })
+    found.hold(PinnedToolchain {
+        tool: found.tool,
+        version,
+        at_runtime: false,
+        packages: Vec::new(),
+        programs: Vec::new(),
+    })
 }
 
 /// At least one version in `range`, the preferred one first. Tries an index of each of `max_ages` in turn.

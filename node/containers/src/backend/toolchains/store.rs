@@ -3,7 +3,7 @@
 //! | path | contents |
 //! | --- | --- |
 //! | `installed/ID/` | a complete installation; sandboxes mount `installed` |
-//! | `packages/`, `index/` | package files, and the extract of the channel's index |
+//! | `packages/`, `index/` | package files, and the extracts of the channel's index |
 //! | `kept/ID` | marks what the operator installed |
 //! | `tmp/` | unfinished and discarded work |
 
@@ -13,21 +13,21 @@ use std::{
     io,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
 use protocol::{
     ByteSize,
-    toolchain::{CondaPackage, PinnedToolchain, Tool, worker::SUBDIR},
+    toolchain::{CondaPackage, PinnedToolchain, TOOLCHAINS_DIR, Tool, worker::SUBDIR},
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 
 use super::{
-    ToolchainOptions,
+    ToolchainOptions, activation,
     packages::{self, PackageStore},
 };
 
@@ -36,7 +36,7 @@ const LOG_TARGET: &str = "node::containers::backend::toolchains";
 /// The entry of `installed` that describes the host, and is rewritten at every start.
 pub(super) const HOST_DIR: &str = "host";
 const RECEIPT: &str = ".whisp-toolchain.json";
-const MAX_PACKAGES: usize = 256;
+const MAX_PACKAGES: usize = 512;
 
 pub(super) struct Store {
     root: PathBuf,
@@ -49,6 +49,10 @@ pub(super) struct Store {
     installed: Mutex<BTreeMap<String, Arc<Installation>>>,
     /// The downloaded toolchains of the cluster's versions, by ID. `None` until they are known.
     in_use: Mutex<Option<BTreeMap<String, PinnedToolchain>>>,
+    /// The packages of the installations and downloads that are running.
+    claims: Mutex<Vec<Weak<[CondaPackage]>>>,
+    /// Held from the check of an installation's size until it counts.
+    committing: Mutex<()>,
     pub runtime: Handle,
 }
 
@@ -60,6 +64,9 @@ pub(super) struct Installation {
     pub bytes: u64,
     #[serde(skip)]
     pub directory: PathBuf,
+    /// Of the containers that use its programs.
+    #[serde(skip)]
+    pub variables: BTreeMap<String, String>,
     /// When a collection first found it unused.
     #[serde(skip)]
     unused_since: Mutex<Option<Instant>>,
@@ -114,6 +121,8 @@ impl Store {
             keep_unused: options.keep_unused,
             installed: Mutex::default(),
             in_use: Mutex::default(),
+            claims: Mutex::default(),
+            committing: Mutex::default(),
             runtime: Handle::current(),
         };
         for entry in fs::read_dir(store.mounted())? {
@@ -134,7 +143,9 @@ impl Store {
         Ok(())
     }
 
-    fn insert(&self, installation: Installation) -> Arc<Installation> {
+    fn insert(&self, mut installation: Installation) -> Arc<Installation> {
+        let prefix = format!("{TOOLCHAINS_DIR}/{}", installation.id);
+        installation.variables = activation::variables(&installation.directory, &prefix);
         let installation = Arc::new(installation);
         self.installed.lock().insert(installation.id.clone(), Arc::clone(&installation));
         installation
@@ -144,11 +155,13 @@ impl Store {
         self.root.join("installed")
     }
 
-    /// The path for the index called `name`. Those of other channels are deleted.
-    pub fn index_file(&self, name: &str) -> PathBuf {
+    /// The path, without an extension, for the indexes called `name`. Those of other channels are deleted.
+    pub fn index_stem(&self, name: &str) -> PathBuf {
         let directory = self.root.join("index");
         let entries = directory.read_dir().into_iter().flatten().flatten();
-        entries.filter(|entry| entry.file_name() != name).for_each(|entry| remove_tree(&entry.path()));
+        entries
+            .filter(|entry| !entry.path().with_extension("").ends_with(name))
+            .for_each(|entry| remove_tree(&entry.path()));
         directory.join(name)
     }
 
@@ -172,6 +185,18 @@ impl Store {
         self.capacity.saturating_sub(self.used_bytes())
     }
 
+    /// The part of [`Self::room`] that `pin` may take. Programs leave the last quarter to interpreters and compilers.
+    pub fn room_for(&self, pin: &PinnedToolchain) -> u64 {
+        self.room().saturating_sub(if pin.programs.is_empty() { 0 } else { self.capacity / 4 })
+    }
+
+    /// Protects the files of `packages` from collection until the result is dropped.
+    pub fn claim(&self, packages: Vec<CondaPackage>) -> Arc<[CondaPackage]> {
+        let claim: Arc<[CondaPackage]> = packages.into();
+        self.claims.lock().push(Arc::downgrade(&claim));
+        claim
+    }
+
     /// The bytes that the disk has free above the reserve.
     pub fn room_on_disk(&self) -> io::Result<u64> {
         let disk = rustix::fs::statvfs(&self.root)?;
@@ -192,12 +217,17 @@ impl Store {
     pub fn commit(&self, staging: &Staging, pin: PinnedToolchain, bytes: u64) -> io::Result<Arc<Installation>> {
         let id = id_of(&pin);
         let directory = self.mounted().join(&id);
-        let installation = Installation { id, pin, bytes, directory, unused_since: Mutex::default() };
+        let installation =
+            Installation { id, pin, bytes, directory, variables: BTreeMap::new(), unused_since: Mutex::default() };
         // `create_new` does not follow a link that a package has put there.
         let mut receipt = File::create_new(staging.path.join(RECEIPT))?;
         io::Write::write_all(&mut receipt, &serde_json::to_vec(&installation)?)?;
         // Without this, a power loss could leave a valid receipt beside empty files.
         rustix::fs::syncfs(receipt)?;
+        let _committing = self.committing.lock();
+        if bytes > self.room_for(&installation.pin) {
+            return Err(io::Error::other("other installations have taken its room (toolchains.max_size)"));
+        }
         fs::rename(&staging.path, &installation.directory)?;
         Ok(self.insert(installation))
     }
@@ -228,13 +258,13 @@ impl Store {
         self.in_use.lock().as_ref().is_none_or(|in_use| in_use.contains_key(id))
     }
 
-    /// Removes what has been unused for `grace`, except the package files `spared`.
-    pub fn collect(&self, grace: Duration, spared: &[CondaPackage]) -> io::Result<()> {
+    /// Removes what has been unused for `grace`.
+    pub fn collect(&self, grace: Duration) -> io::Result<()> {
         let ids: Vec<_> = self.installed.lock().keys().cloned().collect();
         for id in ids {
             self.remove_if_unused(&id, grace)?;
         }
-        self.collect_packages(grace, spared);
+        self.collect_packages(grace);
         Ok(())
     }
 
@@ -263,7 +293,12 @@ impl Store {
         Ok(true)
     }
 
-    pub fn collect_packages(&self, grace: Duration, spared: &[CondaPackage]) {
+    pub fn collect_packages(&self, grace: Duration) {
+        // Read first, because a claim ends only after its installation is listed. The lock delays new claims.
+        let mut claims = self.claims.lock();
+        claims.retain(|claim| claim.strong_count() > 0);
+        let claimed: Vec<_> = claims.iter().filter_map(Weak::upgrade).collect();
+        let spared = claimed.iter().flat_map(|packages| packages.iter());
         let (installations, in_use) = (self.installations(), self.in_use());
         let pins = installations.iter().map(|installation| &installation.pin).chain(&in_use);
         let needed: BTreeSet<_> = pins.flat_map(|pin| &pin.packages).chain(spared).map(|it| &it.sha256).collect();
@@ -308,7 +343,13 @@ mod tests {
 
     fn pin(version: &str, path: &str) -> PinnedToolchain {
         let packages = vec![CondaPackage { path: path.to_owned(), sha256: "a".repeat(64), size: 1 }];
-        PinnedToolchain { tool: Tool::Go, version: version.to_owned(), at_runtime: false, packages }
+        PinnedToolchain {
+            tool: Tool::Go,
+            version: version.to_owned(),
+            at_runtime: false,
+            packages,
+            programs: Vec::new(),
+        }
     }
 
     #[test]
@@ -338,12 +379,12 @@ mod tests {
         store.keep(&add("2").id).unwrap();
         let used = add("3").pin.clone();
         add("4");
-        store.collect(Duration::ZERO, &[]).unwrap();
+        store.collect(Duration::ZERO).unwrap();
         assert_eq!(versions(&store), "1234", "the versions in use are not known yet");
         store.set_in_use(&[used]);
-        store.collect(Duration::from_secs(3600), &[]).unwrap();
+        store.collect(Duration::from_secs(3600)).unwrap();
         assert_eq!(versions(&store), "1234");
-        store.collect(Duration::ZERO, &[]).unwrap();
+        store.collect(Duration::ZERO).unwrap();
         assert_eq!([versions(&store), versions(&open())], ["123", "123"]);
     }
 }

@@ -1,8 +1,8 @@
-//! What the node knows about each tool. Only this table names packages; a project names a tool and its versions.
+//! What the node knows about each tool.
 
 use std::path::Path;
 
-use protocol::toolchain::Tool;
+use protocol::toolchain::{PinnedToolchain, Tool};
 
 use crate::backend::runtimes::SEARCH_PATH;
 
@@ -36,8 +36,14 @@ pub(super) fn facts(tool: Tool) -> ToolFacts {
         ),
         Tool::Php => ("PHP", &["php"], None, "apt install php-cli"),
         Tool::Ruby => ("Ruby", &["ruby", "gem", "bundle"], None, "apt install ruby"),
+        Tool::Programs => ("programs", &[], None, ""),
     };
     ToolFacts { title, programs, package, install }
+}
+
+/// Such as `Node.js 24.9.0` or `ffmpeg, sox`.
+pub(super) fn title_of(pin: &PinnedToolchain) -> String {
+    if pin.programs.is_empty() { format!("{} {}", facts(pin.tool).title, pin.version) } else { pin.programs.join(", ") }
 }
 
 /// Packages that are installed with the tool's own.

@@ -17,7 +17,7 @@ use crate::{Entities, EntityError, actions::PutAction};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BuildScope {
     Project,
-    /// The code is a script that runs as it is, and its kind needs a downloaded interpreter.
+    /// The code is a script that runs as it is, and needs programs or a downloaded interpreter.
     InterpreterOnly,
 }
 
@@ -26,22 +26,29 @@ pub enum BuildScope {
 struct BuildSettings {
     command: Option<String>,
     secrets: Vec<String>,
+    programs: Vec<String>,
 }
 
 impl BuildSettings {
     fn of(annotations: &Parameters) -> Result<Self, EntityError> {
         let command = build_command(annotations).map_err(|refusal| EntityError::bad_request(refusal.0))?;
         let sent = PlanSettings::sent(annotations).map_err(|refusal| EntityError::bad_request(refusal.0))?;
-        Ok(Self { command, secrets: sent.unwrap_or_default().build_secrets })
+        let PlanSettings { build_secrets, programs, .. } = sent.unwrap_or_default();
+        Ok(Self { command, secrets: build_secrets, programs })
+    }
+
+    fn needs_steps(&self) -> bool {
+        self.command.is_some() || !self.secrets.is_empty()
     }
 
     fn is_empty(&self) -> bool {
-        self.command.is_none() && self.secrets.is_empty()
+        !self.needs_steps() && self.programs.is_empty()
     }
 
     fn would_change(&self, stored: &Self) -> bool {
         self.command.is_some() && self.command != stored.command
             || !self.secrets.is_empty() && self.secrets != stored.secrets
+            || !self.programs.is_empty() && self.programs != stored.programs
     }
 }
 
@@ -59,9 +66,11 @@ impl Entities {
         put: &mut PutAction,
         asked: bool,
     ) -> Result<Option<BuildScope>, EntityError> {
+        let asked = super::lithops::replace_image(self, &name.path.namespace, put).await? || asked;
         let is_copy = put.content.annotations.as_mut().is_some_and(remove_record);
         let given = put.content.annotations.as_ref().map(BuildSettings::of).transpose()?.unwrap_or_default();
-        let is_wanted = asked || is_copy || !given.is_empty();
+        let is_wanted = asked || is_copy || given.needs_steps();
+        let has_programs = !given.programs.is_empty() || self.keeps_programs(name, put).await?;
         let scope = match &put.content.exec {
             None if asked || !given.is_empty() && given.would_change(&self.stored_settings(name).await?) => {
                 return Err(EntityError::bad_request(
@@ -75,14 +84,22 @@ impl Entities {
             Some(ExecBody::Managed { kind, code, .. }) => {
                 let is_built = can_build(kind, code.binary)
                     && (is_wanted || code.binary && self.keeps_settings(name, put).await?);
-                self.interpreted_scope(kind, code, is_built).await?
+                let needs_download = self.kind_needs_build(kind, code).await? || has_programs && can_build(kind, true);
+                interpreted_scope(code, is_built, needs_download)
             }
-            Some(ExecBody::Blackbox { image, code: Some(code), .. }) if is_wanted && image == NATIVE_IMAGE => {
+            Some(ExecBody::Blackbox { image, code: Some(code), .. })
+                if (is_wanted || has_programs) && image == NATIVE_IMAGE =>
+            {
                 (can_build(NATIVE, code.binary) && self.is_app(name, put).await?).then_some(BuildScope::Project)
             }
             Some(_) => None,
         };
-        if scope != Some(BuildScope::Project) && !given.is_empty() {
+        if scope.is_none() && !given.programs.is_empty() {
+            return Err(EntityError::bad_request(
+                "Programs need a Node.js or Python kind, source that the node compiles, or an app that is no image.",
+            ));
+        }
+        if scope != Some(BuildScope::Project) && given.needs_steps() {
             let setting = match given.command {
                 Some(_) => format!("The annotation '{BUILD_ANNOTATION}'"),
                 None => "A build secret".to_owned(),
@@ -99,19 +116,6 @@ impl Entities {
     #[doc(hidden)]
     pub fn check_build_level(&self) -> Result<(), EntityError> {
         Ok(self.0.groups.require_level(FeatureLevel::APPLICATIONS, "Builds need")?)
-    }
-
-    async fn interpreted_scope(
-        &self,
-        kind: &str,
-        code: &CodeBody,
-        is_built: bool,
-    ) -> Result<Option<BuildScope>, EntityError> {
-        let needs_download = self.kind_needs_build(kind, code).await?;
-        if is_built || needs_download && code.binary {
-            return Ok(Some(BuildScope::Project));
-        }
-        Ok(needs_download.then_some(BuildScope::InterpreterOnly))
     }
 
     async fn stored_annotations(&self, name: &FullyQualifiedName) -> Result<Parameters, EntityError> {
@@ -134,12 +138,27 @@ impl Entities {
         Ok(keeps_secrets || stored.command.is_some() && keeps(put, BUILD_ANNOTATION))
     }
 
+    /// Whether `put` has new code for a function whose programs it leaves in place.
+    async fn keeps_programs(&self, name: &FullyQualifiedName, put: &PutAction) -> Result<bool, EntityError> {
+        if !put.overwrite || put.content.exec.is_none() || !keeps(put, settings::ANNOTATION) {
+            return Ok(false);
+        }
+        Ok(!self.stored_settings(name).await?.programs.is_empty() && !self.is_app(name, put).await?)
+    }
+
     async fn is_app(&self, name: &FullyQualifiedName, put: &PutAction) -> Result<bool, EntityError> {
         if !keeps(put, app::ANNOTATION) {
             return Ok(sets(put, app::ANNOTATION));
         }
         Ok(self.stored_annotations(name).await?.get(app::ANNOTATION).is_some())
     }
+}
+
+fn interpreted_scope(code: &CodeBody, is_built: bool, needs_download: bool) -> Option<BuildScope> {
+    if is_built || needs_download && code.binary {
+        return Some(BuildScope::Project);
+    }
+    needs_download.then_some(BuildScope::InterpreterOnly)
 }
 
 /// Returns whether the annotations were those of an action whose code a build had changed.

@@ -21,7 +21,7 @@ use whisp_plan::PlanSettings;
 use super::BuildScope;
 use crate::{
     Entities, EntityError,
-    actions::{PutAction, candidate::Candidate, put},
+    actions::{PutAction, candidate::Candidate, large_files, put},
     resolved::ResolvedAction,
     rollouts::Delivery,
 };
@@ -112,6 +112,7 @@ impl Entities {
     fn build_request(&self, action: &Action, source: Bytes, scope: BuildScope) -> Result<BuildRequest, EntityError> {
         let mut settings = PlanSettings::of(action).map_err(|refusal| EntityError::bad_request(refusal.0))?;
         settings.for_old_nodes = !self.0.groups.has_level(FeatureLevel::OPERATIONS);
+        settings.predates_programs = !self.0.groups.has_level(FeatureLevel::INCARNATIONS);
         let kind = action.exec.kind().to_owned();
         let form = match (scope, whisp_plan::source_file_name(&kind)) {
             (BuildScope::InterpreterOnly, _) => None,
@@ -121,6 +122,7 @@ impl Entities {
         Ok(BuildRequest {
             kind,
             source,
+            files: self.0.groups.has_level(FeatureLevel::INCARNATIONS).then(|| large_files::offer(self, action)),
             form,
             settings,
             variables: Default::default(),

@@ -11,7 +11,7 @@ use super::{
     lockfile::{LockState, Lockfile},
     manager::{InstallScope, ManagerKind, YARN_SETTINGS},
     node_version,
-    project::{PNPM_WORKSPACE, Package, Project, npmrc_enables, pairs, yaml},
+    project::{PNPM_WORKSPACE, Package, Project, npmrc_enables, pairs},
     scripts::{self, ProgramCall},
     steps::{self, RegistryTool, launcher, owned},
 };
@@ -268,7 +268,7 @@ impl<'a> Installation<'a> {
 
     fn inputs(&self) -> Result<Vec<String>, PlanRefusal> {
         let Project { manager, tree, root, pnpm_workspace, .. } = self.project;
-        let yarn = yaml(tree, YARN_SETTINGS)?;
+        let yarn = tree.yaml(YARN_SETTINGS)?;
         let mut named = Vec::from(SETTINGS);
         named.extend(manager.lockfile.as_ref().map(|lockfile| lockfile.file));
         named.extend(yarn["yarnPath"].as_str());
@@ -366,7 +366,7 @@ pub(super) fn add_managers(
             plan.build_env.insert("npm_config_engine_strict".to_owned(), "false".to_owned());
         }
         if manager.kind == ManagerKind::YarnBerry
-            && yaml(tree, YARN_SETTINGS)?["yarnPath"].as_str().is_some_and(|file| !tree.has(file))
+            && tree.yaml(YARN_SETTINGS)?["yarnPath"].as_str().is_some_and(|file| !tree.has(file))
         {
             plan.build_env.insert("YARN_IGNORE_PATH".to_owned(), "1".to_owned());
         }

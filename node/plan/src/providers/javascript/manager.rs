@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::{
     lockfile::{LockState, Lockfile},
-    project::{MANIFESTS, PNPM_WORKSPACE, Package, yaml},
+    project::{MANIFESTS, PNPM_WORKSPACE, Package},
     steps::RegistryTool,
 };
 use crate::{FileTree, PlanRefusal, VersionRange, version::components};
@@ -269,7 +269,7 @@ fn yarn_version(tree: &FileTree, lockfile: Option<&Lockfile>) -> Result<&'static
         Some(Some(8)) => "4.12",
         Some(Some(9)) => "4.14",
         Some(Some(_)) => "4",
-        None if !yaml(tree, YARN_SETTINGS)?.is_null() => "4",
+        None if !tree.yaml(YARN_SETTINGS)?.is_null() => "4",
         _ => "1",
     })
 }

@@ -47,7 +47,7 @@ pub(super) struct LocalDependency {
 impl Project {
     pub fn read(tree: &FileTree) -> Result<Self, PlanRefusal> {
         let root = Package::read(tree, ".")?;
-        let pnpm_workspace = yaml(tree, PNPM_WORKSPACE)?;
+        let pnpm_workspace = tree.yaml(PNPM_WORKSPACE)?;
         let workspaces = &root.manifest["workspaces"];
         let patterns: Vec<&str> =
             [&pnpm_workspace["packages"], workspaces, &workspaces["packages"]].into_iter().flat_map(strings).collect();
@@ -194,19 +194,6 @@ pub(super) fn jsonc(tree: &FileTree, file: &str) -> Result<Value, PlanRefusal> {
     let Some(text) = tree.configuration(file)? else { return Ok(Value::Null) };
     jsonc_parser::parse_to_serde_value(&text, &Default::default())
         .map_err(|error| PlanRefusal(format!("{file} is not valid JSON: {error}")))
-}
-
-/// A file in YAML, or null if there is none.
-pub(super) fn yaml(tree: &FileTree, file: &str) -> Result<Value, PlanRefusal> {
-    let Some(text) = tree.configuration(file)? else { return Ok(Value::Null) };
-    serde_saphyr::from_str(&text).map_err(|error| {
-        // The other lines quote the file, which may hold a token.
-        let cause = error.to_string();
-        PlanRefusal(format!(
-            "{file} is not valid YAML: {}",
-            cause.lines().next().unwrap_or_default().trim_start_matches("error: ")
-        ))
-    })
 }
 
 /// Whether `.npmrc` turns `setting` on.

@@ -12,7 +12,7 @@ use super::{
     steps::{installer, or_else, or_warn, write_list},
     uv,
 };
-use crate::{BuildStep, PlanRefusal, paths::resolve};
+use crate::{BuildStep, PlanRefusal, paths::resolve, programs::EnvironmentFile};
 
 /// In order of precedence.
 const MANIFESTS: [(&str, Manifest); 18] = [
@@ -97,7 +97,11 @@ impl Manifest {
 
 impl Dependencies {
     pub fn read(project: &Project<'_>) -> Result<Self, PlanRefusal> {
+        let conda = EnvironmentFile::read(project.tree);
         let Some((name, manifest)) = Manifest::find(project).filter(|_| !project.brings_environment()) else {
+            if !conda.pip.is_empty() && !project.brings_environment() {
+                return Ok(pip::of_environment_file(project, &conda));
+            }
             let generated = django::generator_version(project).map(|version| ("django".to_owned(), Some(version)));
             return Ok(Self { versions: generated.into_iter().collect(), ..Self::default() });
         };
@@ -116,6 +120,11 @@ impl Dependencies {
         let unused =
             MANIFESTS.iter().filter(|(other, _)| other.ends_with(".lock") && *other != name && project.has(other));
         found.warnings.extend(unused.map(|(other, _)| format!("{other} is not used, because {name} takes precedence")));
+        if conda.pip.iter().any(|line| !line.ends_with(name)) {
+            found
+                .warnings
+                .push(format!("the `pip` list of {} is not used, because {name} takes precedence", conda.path));
+        }
         found.file = Some(file);
         Ok(found)
     }

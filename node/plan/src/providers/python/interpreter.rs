@@ -8,7 +8,9 @@ use super::{
     pipenv, poetry,
     project::{PYPROJECT, Project},
 };
-use crate::{IfUnmet, PlanSettings, ToolchainNeed, VersionRange, version::components, version_files};
+use crate::{
+    IfUnmet, PlanSettings, ToolchainNeed, VersionRange, programs::EnvironmentFile, version::components, version_files,
+};
 
 /// The launchers need Python 3.8.
 const OLDEST_MINOR: u64 = 8;
@@ -106,6 +108,8 @@ fn pinned(project: &Project<'_>, warnings: &mut Vec<String>) -> Option<Declarati
     declared
         .extend(version_files::declared(project.tree, Tool::Python).map(|found| (found.text, found.file.to_owned())));
     declared.extend(pipenv::python_version(project));
+    let EnvironmentFile { python, path, .. } = EnvironmentFile::read(project.tree);
+    declared.extend(python.map(|text| (text, path)));
 
     for (text, file) in declared {
         let number = pattern!(r"(?i)^(?:c?python[-@= ]*)?([0-9][0-9.x*]*)(?:$|[\s/])").captures(&text);

@@ -9,6 +9,7 @@ use super::{
 use crate::{
     BuildStep, PlanRefusal,
     paths::{has_extension, parent, resolve},
+    programs::EnvironmentFile,
     shell, text,
 };
 
@@ -81,6 +82,23 @@ pub(super) fn read(project: &Project<'_>, name: &str) -> Result<Dependencies, Pl
         ));
     }
     Ok(found)
+}
+
+/// The `pip` list of an environment.yml. What is wrong with it becomes a warning.
+pub(super) fn of_environment_file(project: &Project<'_>, file: &EnvironmentFile) -> Dependencies {
+    let mut reader = Reader::new(project);
+    let lines = logical_lines(&file.pip.join("\n"));
+    let cause = match lines.iter().try_for_each(|line| reader.add_line(&file.path, Role::Requirements, line)) {
+        Err(refusal) => refusal.0,
+        Ok(()) if reader.has_unknown_path => format!("it has paths that only a {REQUIREMENTS} can have"),
+        Ok(()) => {
+            let mut found = reader.list.into_dependencies(project, &file.path);
+            found.inputs.extend(reader.archives);
+            return found;
+        }
+    };
+    let warning = format!("the `pip` list of {} is not installed, because {cause}", file.path);
+    Dependencies { warnings: vec![warning], ..Dependencies::default() }
 }
 
 /// Installs a requirements.txt that is not empty, without looking into it.

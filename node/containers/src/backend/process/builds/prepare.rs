@@ -10,10 +10,10 @@ use whisp_base::task::boxed;
 use whisp_jobs::{JobRequest, PlannedSource, SourceForm, StepEnvironment};
 use whisp_plan::{BuildPlan, PlanRefusal, PlanSettings, VersionRange};
 
-use super::{BuildError, BuildLog, BuildPermit, Builder, JobError};
+use super::{BuildError, BuildLog, BuildPermit, Builder, JobError, large_files::Source};
 use crate::{
-    backend::toolchains::{ToolchainRequest, ToolchainSet},
-    built::interpreter_of,
+    backend::toolchains::{ProgramsRequest, ToolchainRequest, ToolchainSet},
+    built::{FileOffer, interpreter_of},
 };
 
 const MAX_PLAN: ByteSize = ByteSize::mib(16);
@@ -22,6 +22,8 @@ const MAX_PLAN: ByteSize = ByteSize::mib(16);
 pub struct BuildRequest {
     pub kind: String,
     pub source: Bytes,
+    /// Those of the source. `None` below the feature level of large files.
+    pub files: Option<FileOffer>,
     /// `None` if the source runs as it is, and needs only the toolchain of its kind.
     pub form: Option<SourceForm>,
     pub settings: PlanSettings,
@@ -36,6 +38,7 @@ pub struct PreparedBuild {
     /// They stay installed while this is held.
     pub toolchains: ToolchainSet,
     pub(super) source: Bytes,
+    pub(super) files: Option<FileOffer>,
     pub(super) form: Option<SourceForm>,
     pub(super) environment: StepEnvironment,
     inputs_digest: String,
@@ -98,8 +101,18 @@ impl Builder {
             host_only: request.settings.for_old_nodes,
         };
         let progress = |line: &str| log.progress(line);
+        let programs = ProgramsRequest {
+            programs: &plan.programs,
+            previous: &request.previous_toolchains,
+            at_runtime: plan.form() != Some(protocol::app::Form::Static),
+            predates_programs: request.settings.predates_programs,
+        };
+        let resolving = async {
+            let mut resolved = self.jobs.toolchains.resolve(wanted, &progress).await?;
+            self.jobs.toolchains.add_programs(programs, &mut resolved, &progress).await.map(|()| resolved)
+        };
         let resolved = tokio::select! {
-            resolved = self.in_time(permit, self.jobs.toolchains.resolve(wanted, &progress)) => resolved,
+            resolved = self.in_time(permit, resolving) => resolved,
             never = self.jobs.guard.keep_room() => match never {},
         };
         let resolved = resolved.map_err(|error| self.failure(&error, log))?.map_err(BuildError::Toolchain)?;
@@ -108,7 +121,15 @@ impl Builder {
         let (source, form) = (request.source.clone(), request.form.clone());
         let environment =
             StepEnvironment { user_variables: request.variables.clone(), ..self.jobs.environment(&resolved.set) };
-        Ok(PreparedBuild { plan, toolchains: resolved.set, source, form, environment, inputs_digest })
+        Ok(PreparedBuild {
+            files: request.files.clone(),
+            plan,
+            toolchains: resolved.set,
+            source,
+            form,
+            environment,
+            inputs_digest,
+        })
     }
 
     /// Keeps the kind's interpreter if the replaced version ran on it despite the same declaration of an older one.
@@ -144,9 +165,10 @@ impl Builder {
         let Some(form) = request.form.clone() else {
             return Ok(PlannedSource { plan: BuildPlan::for_script(&request.settings), inputs_digest: String::new() });
         };
-        let sandbox = self.jobs.sandbox("plan").await.map_err(JobError::platform)?;
+        let source = Source::load(&self.jobs, source, request.files.as_ref()).await?;
+        let sandbox = source.sandbox(&self.jobs, "plan").await?;
         let job = JobRequest::Plan { source: form, settings: Box::new(request.settings.clone()) };
-        let result = self.result_of(sandbox, job, source, MAX_PLAN.bytes(), log).await?;
+        let result = self.result_of(sandbox, job, source.code.clone(), MAX_PLAN.bytes(), log).await?;
         let planned: Result<PlannedSource, PlanRefusal> =
             serde_json::from_slice(&result).map_err(JobError::platform)?;
         planned.map_err(|refusal| JobError::Failed(refusal.0))
