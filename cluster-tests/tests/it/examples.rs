@@ -99,12 +99,36 @@ mod slow {
     use super::*;
 
     #[test]
+    fn the_embeddings_example_prints_what_its_readme_shows() {
+        let readme = fs::read_to_string(examples().join("embeddings/README.md")).unwrap();
+        let download = readme.lines().find(|line| line.starts_with("hf download")).expect("the README gets the model");
+        let script = format!("python3 -m venv v && v/bin/pip install huggingface_hub==2.9.0 && v/bin/{download}");
+        let downloaded = match cluster_tests::packages::generated("minilm", &script) {
+            Ok(folder) => folder.join("embed"),
+            Err(why) => return whisp_testkit::skip(why),
+        };
+        // The model must not be written into the sources.
+        let copy = tempfile::tempdir().unwrap();
+        let parts = [examples().join("embeddings/."), downloaded];
+        for part in parts {
+            assert!(std::process::Command::new("cp").arg("-r").arg(part).arg(copy.path()).status().unwrap().success());
+        }
+        check(copy.path().to_str().unwrap());
+    }
+
+    #[test]
     fn the_django_example_prints_what_its_readme_shows() {
         let (Some(postgres), Some(redis)) = (Postgres::start(), Redis::start()) else { return };
         let allowed = [postgres.address(), redis.address()].map(|address| address.to_string());
         let options = Options { config: format!("containers.allowed_networks = {allowed:?}\n"), ..Options::default() };
         let database = format!("postgres://{USER}:{PASSWORD}@{}/{DATABASE}", postgres.address());
         check_with("django-celery", options, &[("DATABASE_URL", &database), ("REDIS_URL", &redis.url())]);
+    }
+
+    #[test]
+    fn the_video_thumbnails_example_prints_what_its_readme_shows() {
+        let config = "[toolchains]\ndownload = true\n".to_owned();
+        check_with("video-thumbnails", Options { config, ..Options::default() }, &[]);
     }
 
     #[test]
