@@ -1,6 +1,7 @@
 //! Unmodified OpenWhisk clients against a node with the process backend. The npm client's tests are in `npm_client.rs`.
 
 mod composer;
+mod lithops;
 mod serverless;
 
 use std::{
