@@ -6,6 +6,7 @@ use cluster_tests::{
     client::annotation,
     node::{Options, program},
     packages,
+    servers::redis::Redis,
 };
 use serde_json::{Value, json};
 use whisp_testkit::skip;
@@ -21,9 +22,9 @@ struct Composer {
 
 impl Composer {
     /// Generated conductors require the `openwhisk` package, which is a stock library.
-    fn start() -> Result<Self, String> {
+    fn start(config: &str) -> Result<Self, String> {
         let commands = packages::composer()?.join("node_modules/.bin");
-        let config = packages::stock_libraries(&program(), &["nodejs"], "")?;
+        let config = packages::stock_libraries(&program(), &["nodejs"], "")? + config;
         Ok(Self { user: User::with_options(Options { config, ..Options::default() }), commands })
     }
 
@@ -116,12 +117,35 @@ mod slow {
 
     #[test]
     fn compositions_branch_loop_nest_and_handle_errors() {
-        let composer = match Composer::start() {
+        let composer = match Composer::start("") {
             Ok(composer) => composer,
             Err(why) => return skip(&why),
         };
         branches_and_loops(&composer);
         errors(&composer);
         nesting_and_async(&composer);
+    }
+
+    #[test]
+    fn parallel_and_map_join_their_branches_in_redis() {
+        let Some(redis) = Redis::start() else { return };
+        let composer = match Composer::start(&format!("[containers]\nallowed_networks = ['{}']", redis.address())) {
+            Ok(composer) => composer,
+            Err(why) => return skip(&why),
+        };
+        let input =
+            |uri: String| json!({ "value": [{ "n": 4 }, { "n": 0 }], "$composer": { "redis": { "uri": uri } } });
+        let composition = "composer.map(composer.parallel(
+            composer.action('invert', { action: ({ n }) => n ? { n: 1 / n } : { error: 'division by zero' } }),
+            () => ({ isStockClient: 'lPush' in require('redis').createClient() })))";
+        composer.deploy("fork", composition);
+        let branches = [json!({ "n": 0.25 }), json!({ "error": "division by zero" })];
+        let expected = branches.map(|first| json!({ "value": [first, { "isStockClient": true }] }));
+        assert_eq!(composer.result("fork", &input(redis.url())), json!({ "value": expected }));
+
+        // A warm conductor keeps its first URL.
+        composer.deploy("refused", composition);
+        let refused = composer.invoke("refused", &input(format!("redis://:wrong@{}", redis.address())), 502);
+        assert!(refused["response"]["result"].to_string().contains("WRONGPASS"), "{refused}");
     }
 }
