@@ -4,6 +4,8 @@
 //! `build/need.rs` decides whether a request is built, `build/pending.rs` validates it and collects its inputs, and
 //! `build/run.rs` builds it, with what the replaced version has to reuse.
 
+mod java_release;
+mod lithops;
 mod need;
 mod pending;
 mod run;

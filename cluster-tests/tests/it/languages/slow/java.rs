@@ -55,3 +55,51 @@ fn a_maven_project_and_its_jar() {
     let refused = user.run(&update("Hello"));
     assert!(refused.code != 0 && refused.stderr.contains("include its package"), "{refused:?}");
 }
+
+/// An action that runs `statement`, and returns whether it is on Java 8.
+fn reporting_release(statement: &str) -> String {
+    format!(
+        r#"import com.google.gson.*;
+        public class A {{
+            public static JsonArray main(JsonObject args) {{
+                {statement};
+                JsonArray result = new JsonArray();
+                result.add(System.getProperty("java.version").startsWith("1.8"));
+                return result;
+            }}
+        }}"#
+    )
+}
+
+fn with_downloads() -> Option<Developer> {
+    servers::program("mvn").map(|_| Developer::start("[toolchains]\ndownload = true\n"))
+}
+
+#[test]
+fn source_gets_java_8_unless_it_or_the_replaced_version_has_a_newer_one() {
+    let Some(developer) = with_downloads() else { return };
+    let (old, new) = ("javax.xml.bind.DatatypeConverter.printInt(1)", "var list = java.util.List.of()");
+    let reflection = "new Gson().toJson(java.time.Duration.ZERO)";
+    for (statement, is_on_8) in [(reflection, true), (new, false), ("", false), (old, true)] {
+        assert_eq!(developer.result(KIND, None, &reporting_release(statement)), json!([is_on_8]), "{statement}");
+    }
+    developer.assert_refused(KIND, None, &reporting_release(&format!("{old}; {new}")), "with Java 8: A.java:4: error");
+
+    let project = zip(&[("pom.xml", POM), ("src/main/java/A.java", &reporting_release(old))]);
+    assert_eq!(developer.result(KIND, None, &project), json!([true]));
+}
+
+#[test]
+fn a_jar_keeps_the_newer_java_that_its_classes_need() {
+    let Some(developer) = with_downloads() else { return };
+    let user = ClientCommand::new(&developer.node);
+    user.write("p/A.java", reporting_release("try { Class.forName(\"B\"); } catch (Exception e) { return null; }"));
+    for (target, expression, is_on_8) in [("8", "1", true), ("8", "java.util.List.of()", false), ("11", "1", false)] {
+        user.write("B.java", format!("class B {{ static Object value = {expression}; }}"));
+        let script = format!("javac -source {target} -target {target} B.java && jar cf p/b.jar B.class");
+        assert!(Command::new("sh").args(["-c", &script]).current_dir(user.home()).status().unwrap().success());
+        user.ok(&["action", "create", "a", "p", "--kind", "java:8"]);
+        assert_eq!(developer.call()["response"]["result"], json!([is_on_8]), "{target} {expression}");
+        user.ok(&["action", "delete", "a"]);
+    }
+}

@@ -4,7 +4,7 @@ use protocol::toolchain::Tool;
 
 use super::{ActionBuild, ActionLanguage, LAUNCHER_DIR, without_comments_and_strings};
 use crate::{
-    BuildStep, PlanRefusal, StepOperation,
+    BuildStep, PlanRefusal, StepOperation, VersionRange,
     paths::{file_name, has_extension},
     shell::quote,
 };
@@ -34,7 +34,7 @@ pub(crate) const JAVA: ActionLanguage = ActionLanguage {
 fn add_steps(build: &mut ActionBuild<'_>) -> Result<(), PlanRefusal> {
     let (class, method) = entry_point(build)?;
     let class_file = format!("{}.class", class.replace('.', "/"));
-    require_java(build, &class_file);
+    require_java(build, &class_file)?;
 
     let mut classpath = vec![format!("{LAUNCHER_DIR}/classes"), format!("{LAUNCHER_DIR}/*")];
     let mut sources = format!("{LAUNCHER_DIR}/WhispLauncher.java");
@@ -64,6 +64,9 @@ fn add_steps(build: &mut ActionBuild<'_>) -> Result<(), PlanRefusal> {
     let compile =
         format!("mkdir -p {LAUNCHER_DIR}/classes && {JAVAC} -cp {classpath} -d {LAUNCHER_DIR}/classes {sources}");
     build.run(compile, "the action is written in Java");
+    if build.settings.is_kind_exact {
+        check_links(build, &classpath);
+    }
     let launcher = format!("-cp {classpath} WhispLauncher {} {}", quote(&class), quote(&method));
     build.run(format!("java {launcher} --check"), "a wrong --main should fail the update");
     build.write_start_script(&format!("exec java {JVM_OPTIONS} {launcher}"));
@@ -108,16 +111,35 @@ fn qualified_class(code: &str) -> Option<String> {
     Some(package.unwrap_or_default() + top_class(code)?)
 }
 
-fn require_java(build: &mut ActionBuild<'_>, class_file: &str) {
+fn require_java(build: &mut ActionBuild<'_>, class_file: &str) -> Result<(), PlanRefusal> {
     /// The major version of a class file, minus its Java release.
     const VERSION_OFFSET: u8 = 44;
     let of_kind = build.settings.kind_version().and_then(|version| version.parse().ok()).unwrap_or(8);
     let compiled_for = build.tree.head(class_file, 8).and_then(|head| head.get(7)?.checked_sub(VERSION_OFFSET));
-    let (release, reason) = match compiled_for.filter(|release| *release > of_kind) {
-        Some(release) => (release, format!("{class_file} was compiled for Java {release}")),
-        None => (of_kind, "the action is written in Java".to_owned()),
-    };
-    build.require_tool(Tool::Java, &release.to_string(), reason);
+    match compiled_for.filter(|release| *release > of_kind) {
+        Some(release) if !build.settings.is_kind_exact => {
+            build.require_tool(
+                Tool::Java,
+                &release.to_string(),
+                format!("{class_file} was compiled for Java {release}"),
+            );
+        }
+        Some(release) => refuse!("{class_file} was compiled for Java {release}"),
+        None if build.settings.is_kind_exact => {
+            build.require_range(Tool::Java, VersionRange::Prefix(of_kind.to_string()), "the kind names it");
+        }
+        None => build.require_tool(Tool::Java, &of_kind.to_string(), "the action is written in Java"),
+    }
+    Ok(())
+}
+
+/// `classpath` is quoted.
+fn check_links(build: &mut ActionBuild<'_>, classpath: &str) {
+    let reason = "compiled classes may need a newer Java than the kind's";
+    let source = format!("{LAUNCHER_DIR}/WhispLinkCheck.java");
+    build.write(&source, include_str!("../../../../launchers/actions/WhispLinkCheck.java"), reason);
+    build.run(format!(r#"mkdir "$HOME/check" && {JAVAC} -d "$HOME/check" {source} && rm {source}"#), reason);
+    build.run(format!(r#"java -XX:+UseSerialGC -cp "$HOME/check":{classpath} WhispLinkCheck"#), reason);
 }
 
 /// Returns the argument that gives the action's source files to `javac`.

@@ -84,7 +84,7 @@ impl BuildLog {
         self.transcript.lock().clone()
     }
 
-    pub(super) async fn warn(&self, warnings: Vec<String>) {
+    pub async fn warn(&self, warnings: Vec<String>) {
         for warning in &warnings {
             self.transcript.lock().push(format!("{WARNING_PREFIX}{}", self.mask(warning)));
         }
@@ -128,6 +128,11 @@ impl BuildLog {
             lines.insert(0, format!("({} lines were left out)", withheld - lines.len()));
         }
         self.send(BuildEvent::Output(lines)).await;
+    }
+
+    /// Keeps the output so far out of the error of a further attempt.
+    pub fn forget_last_lines(&mut self) {
+        self.tail = Tail::default();
     }
 
     pub(crate) fn last_lines(&self) -> Vec<String> {
