@@ -3,6 +3,6 @@
 # Only root can install them. Other users' runs report which tests were skipped.
 install_action_languages() {
   ((EUID == 0)) && have apt-get || return 0
-  require_packages default-jdk-headless maven ruby
+  require_packages composer default-jdk-headless maven ruby
   install_server swift-root
 }

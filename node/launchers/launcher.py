@@ -26,13 +26,14 @@ from importlib.util import module_from_spec, spec_from_file_location
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, HERE)
 import whisp_async as coroutines
+import whisp_context as contexts
 import whisp_layout as layout
 import whisp_process as process
 import whisp_stream as streams
 
 sys.path[:] = [path for path in sys.path if path != HERE]
 del sys.modules["whisp_async"], sys.modules["whisp_layout"], sys.modules["whisp_process"], sys.modules["whisp_stream"]
-del sys.path_importer_cache[HERE]
+del sys.modules["whisp_context"], sys.path_importer_cache[HERE]
 
 NO_BINARY = "The action failed to generate or locate a binary. See logs for details."
 CANNOT_START = "Cannot start action. Check logs for details."
@@ -64,6 +65,7 @@ class Launcher:
         self.script = script
         self.buffer = b""
         self.main = None
+        self.argument_count = 1
         # The action's directory, from the time that its code is read.
         self.folder = None
         # What `/run` set last in the environment; most of it stays the same, and setting costs more than comparing.
@@ -168,6 +170,7 @@ class Launcher:
         """The part of /init that follows a restart of the interpreter, if there is one."""
         compiled = self.attempt(NO_BINARY, lambda: self.prepare(root))
         self.main = self.attempt(CANNOT_START, lambda: self.load(compiled, main))
+        self.argument_count = contexts.argument_count(self.main)
         return b'{"ok":true}\n'
 
     def attempt(self, text, step):
@@ -298,7 +301,12 @@ class Launcher:
                 os.environ["__OW_" + key.upper()] = value
                 self.context[key] = value
         try:
-            result = self.main(payload)
+            if self.argument_count == 1:
+                result = self.main(payload)
+            elif self.argument_count == 2:
+                result = self.main(payload, contexts.Context(request))
+            else:
+                result = self.main()
             return coroutines.complete(result) if hasattr(type(result), "__await__") else result
         except Exception as error:
             return {"error": str(error) + self.log_error(error, end="\n")}

@@ -1,5 +1,6 @@
 //! Actions in Go, Java, PHP, Ruby and Swift on the process backend, with the real compilers and interpreters.
 
+mod signatures;
 mod slow;
 
 use std::time::Duration;

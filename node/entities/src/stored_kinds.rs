@@ -19,7 +19,7 @@ use whisp_containers::{
 };
 use whisp_plan::{BuildNeed, FileTree, PlanSettings};
 
-use super::{Entities, EntityError, versions::visit_stable_versions};
+use super::{Entities, EntityError, holds, versions::visit_stable_versions};
 
 /// The stored actions that have a version of one kind in service.
 #[derive(Debug)]
@@ -98,7 +98,8 @@ fn is_source(kind: String, code: CodeBody) -> bool {
     tree.is_some_and(|tree| whisp_plan::action_need(&tree, &settings) == BuildNeed::Compilation)
 }
 
-/// Counts the kinds of current versions and of the stable versions of canaries, each once per action.
+/// Counts the kinds of current versions and of the stable versions of canaries, each once per action. A held version
+/// adds its kind if nothing else has it.
 fn scan(meta: &MetaReader) -> Result<StoredKinds, EntityError> {
     let mut stable_kinds = HashMap::new();
     visit_stable_versions(meta, |name, stable| stable_kinds.extend(managed_kind(stable).map(|kind| (name, kind))))?;
@@ -116,6 +117,14 @@ fn scan(meta: &MetaReader) -> Result<StoredKinds, EntityError> {
         }
         ControlFlow::Continue(())
     })?;
+    for hold in holds::list(meta, "")? {
+        if let Ok(Some((version, _))) = holds::read(meta, &hold)
+            && let Some(kind) = managed_kind(version)
+        {
+            let example = format!("{} (in the version of the map {})", hold.action, hold.map);
+            kinds.entry(kind).or_insert(KindUsage { actions: 1, example });
+        }
+    }
     Ok(kinds)
 }
 

@@ -6,19 +6,57 @@ package main
 
 import (
 	whispBufio "bufio"
+	whispContext "context"
 	whispJSON "encoding/json"
 	whispFmt "fmt"
 	whispOS "os"
 	whispReflect "reflect"
 	whispDebug "runtime/debug"
+	whispStrconv "strconv"
 	whispStrings "strings"
+	whispTime "time"
 )
+
+// The keys of a context in DigitalOcean Functions, and the variables that have their values.
+var whispContextKeys = map[string]string{
+	"activation_id":    "__OW_ACTIVATION_ID",
+	"api_host":         "__OW_API_HOST",
+	"api_key":          "__OW_API_KEY",
+	"function_name":    "__OW_ACTION_NAME",
+	"function_version": "__OW_ACTION_VERSION",
+	"namespace":        "__OW_NAMESPACE",
+	"request_id":       "__OW_TRANSACTION_ID",
+}
+
+// A `func(context.Context, Event) (Result, error)`, of which each part is optional.
+type whispFunction struct {
+	whispReflect.Value
+	hasContext, hasEvent, hasResult, hasError bool
+}
+
+func whispInspect(action interface{}) (function whispFunction, isValid bool) {
+	function.Value = whispReflect.ValueOf(action)
+	signature := function.Type()
+	events, results := signature.NumIn(), signature.NumOut()
+	if events > 0 && signature.In(0) == whispReflect.TypeOf((*whispContext.Context)(nil)).Elem() {
+		function.hasContext = true
+		events--
+	}
+	// The package may have its own declaration of `error`.
+	if results > 0 && signature.Out(results-1).String() == "error" {
+		function.hasError = true
+		results--
+	}
+	function.hasEvent, function.hasResult = events > 0, results > 0
+	return function, events <= 1 && results <= 1
+}
 
 func whispServe(action interface{}) {
 	responses := whispOS.NewFile(3, "responses")
-	function := whispReflect.ValueOf(action)
-	if signature := function.Type(); signature.NumIn() != 1 || signature.NumOut() != 1 {
-		whispFmt.Fprintln(responses, whispFailure("The action must have one parameter and one result", signature))
+	function, isValid := whispInspect(action)
+	if !isValid {
+		problem := "The action must be a func(context.Context, Event) (Result, error), or omit some of these"
+		whispFmt.Fprintln(responses, whispFailure(problem, function.Type()))
 		return
 	}
 	whispFmt.Fprintln(responses, `{"ok":true}`)
@@ -32,7 +70,7 @@ func whispServe(action interface{}) {
 	}
 }
 
-func whispActivate(function whispReflect.Value, line []byte) (response string) {
+func whispActivate(function whispFunction, line []byte) (response string) {
 	defer func() {
 		if cause := recover(); cause != nil {
 			whispFmt.Fprintf(whispOS.Stderr, "panic: %v\n%s", cause, whispDebug.Stack())
@@ -49,16 +87,49 @@ func whispActivate(function whispReflect.Value, line []byte) (response string) {
 			whispOS.Setenv("__OW_"+whispStrings.ToUpper(key), text)
 		}
 	}
-	argument := whispReflect.New(function.Type().In(0))
-	if err := whispJSON.Unmarshal(request["value"], argument.Interface()); err != nil {
-		return whispFailure("The arguments do not fit the action's parameter", err)
+	var arguments []whispReflect.Value
+	if function.hasContext {
+		context, cancel := whispNewContext()
+		defer cancel()
+		arguments = append(arguments, whispReflect.ValueOf(context))
 	}
-	results := function.Call([]whispReflect.Value{argument.Elem()})
-	encoded, err := whispJSON.Marshal(results[0].Interface())
+	if function.hasEvent {
+		event := whispReflect.New(function.Type().In(len(arguments)))
+		if err := whispJSON.Unmarshal(request["value"], event.Interface()); err != nil {
+			return whispFailure("The arguments do not fit the action's parameter", err)
+		}
+		arguments = append(arguments, event.Elem())
+	}
+	encoded, err := whispJSON.Marshal(whispResult(function, function.Call(arguments)))
 	if err != nil {
 		return whispFailure("The result cannot be encoded", err)
 	}
 	return string(encoded)
+}
+
+func whispNewContext() (whispContext.Context, whispContext.CancelFunc) {
+	context := whispContext.Background()
+	for key, variable := range whispContextKeys {
+		context = whispContext.WithValue(context, key, whispOS.Getenv(variable))
+	}
+	// The node always sends a number.
+	deadline, _ := whispStrconv.ParseInt(whispOS.Getenv("__OW_DEADLINE"), 10, 64)
+	return whispContext.WithDeadline(context, whispTime.UnixMilli(deadline))
+}
+
+func whispResult(function whispFunction, returned []whispReflect.Value) interface{} {
+	if last := len(returned) - 1; function.hasError && !returned[last].IsNil() {
+		return map[string]string{"error": whispFmt.Sprint(returned[last].Interface())}
+	}
+	if !function.hasResult {
+		return struct{}{}
+	}
+	result := returned[0]
+	isNillable := result.Kind() == whispReflect.Ptr || result.Kind() == whispReflect.Map || result.Kind() == whispReflect.Interface
+	if function.hasError && isNillable && result.IsNil() {
+		return struct{}{}
+	}
+	return result.Interface()
 }
 
 func whispFailure(message string, cause interface{}) string {

@@ -5,6 +5,36 @@ namespace Whisp\Launcher;
 
 const JSON_FLAGS = JSON_UNESCAPED_UNICODE | JSON_UNESCAPED_SLASHES | JSON_THROW_ON_ERROR;
 
+/** The second parameter of DigitalOcean Functions. */
+final class Context
+{
+    public string $activationId;
+    public string $apiHost;
+    public string $apiKey;
+    public int $deadline;
+    public string $functionName;
+    public string $functionVersion;
+    public string $namespace;
+    public string $requestId;
+
+    public function __construct(array $request)
+    {
+        $this->activationId = $request['activation_id'];
+        $this->apiHost = (string) getenv('__OW_API_HOST');
+        $this->apiKey = $request['api_key'] ?? '';
+        $this->deadline = (int) $request['deadline'];
+        $this->functionName = $request['action_name'];
+        $this->functionVersion = $request['action_version'];
+        $this->namespace = $request['namespace'];
+        $this->requestId = $request['transaction_id'];
+    }
+
+    public function getRemainingTimeInMillis(): int
+    {
+        return max(0, $this->deadline - (int) (microtime(true) * 1000));
+    }
+}
+
 function respond(string $line): void
 {
     static $responses;
@@ -32,7 +62,7 @@ function encode($result): string
     return json_encode(is_array($result) || $result === null ? (object) $result : $result, JSON_FLAGS);
 }
 
-function activate(callable $main, string $line): string
+function activate(callable $main, bool $needsContext, string $line): string
 {
     $request = json_decode($line, true, 512, JSON_THROW_ON_ERROR);
     foreach ($request as $key => $value) {
@@ -42,7 +72,8 @@ function activate(callable $main, string $line): string
             putenv("$name=$value");
         }
     }
-    return encode($main($request['value'] ?? []));
+    $context = $needsContext ? [new Context($request)] : [];
+    return encode($main($request['value'] ?? [], ...$context));
 }
 
 function serve(string $main): void
@@ -51,10 +82,11 @@ function serve(string $main): void
         fail("The action has no function '$main'. Define it, or name another with --main.");
         return;
     }
+    $needsContext = (new \ReflectionFunction(\Closure::fromCallable($main)))->getNumberOfRequiredParameters() === 2;
     respond('{"ok":true}');
     while (($line = fgets(STDIN)) !== false) {
         try {
-            respond(activate($main, $line));
+            respond(activate($main, $needsContext, $line));
         } catch (\Throwable $error) {
             report($error);
         }

@@ -61,6 +61,43 @@ fn go_files_modules_and_whole_programs() {
 }
 
 #[test]
+fn go_collects_garbage_within_the_memory_limit() {
+    let Some(developer) = Developer::with("go") else { return };
+    let source = r#"package main
+        import "bytes"
+        var live [][]byte
+        var garbage []byte
+        func Main(any) []int {
+            for len(live) < 150 { live = append(live, bytes.Repeat([]byte{1}, 1<<20)) }
+            for n := 0; n < 1000; n++ { garbage = bytes.Repeat([]byte{2}, 1<<20) }
+            return []int{len(live)}
+        }"#;
+    assert_eq!(developer.result("go:default", None, source), json!([150]));
+
+    let precompiled = "#!/bin/sh\nwhile read -r line; do echo \"[\\\"$GOMEMLIMIT\\\"]\" >&3; done";
+    assert_eq!(developer.result("go:1.24", None, precompiled), json!(["217MiB"]));
+    let own = json!({ "parameters": [{ "key": "GOMEMLIMIT", "value": "off", "init": true }] });
+    developer.api.put("/actions/a?overwrite=true", &own).expect(200);
+    assert_eq!(developer.call()["response"]["result"], json!(["off"]));
+}
+
+#[test]
+fn composer_installs_php_packages() {
+    let Some(developer) = Developer::with("composer") else { return };
+    let project = |required: &str| {
+        let repositories = json!([{ "type": "path", "url": "tiny" }, { "packagist.org": false }]);
+        zip(&[
+            ("composer.json", &json!({ "require": { required: "1.0" }, "repositories": repositories }).to_string()),
+            ("index.php", "<?php function main() { return ['n' => TINY]; }"),
+            ("tiny/composer.json", r#"{"name": "test/tiny", "version": "1.0", "autoload": {"files": ["a.php"]}}"#),
+            ("tiny/a.php", "<?php const TINY = 5;"),
+        ])
+    };
+    assert_eq!(developer.result("php:8.2", None, &project("test/tiny")), json!({ "n": 5 }));
+    developer.assert_refused("php:8.2", None, &project("test/absent"), "composer install");
+}
+
+#[test]
 fn php_archives_results_and_start_failures() {
     let Some(developer) = Developer::with("php") else { return };
     let kind = "php:8.1";

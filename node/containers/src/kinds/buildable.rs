@@ -6,8 +6,14 @@ use super::{Kind, Kinds, version};
 use crate::{backend::Backend, built::interpreter_of};
 
 /// They are accepted even without their toolchain, so that the build can say what to install.
-const COMPILED: [&str; 10] =
-    ["go:1.20", "java:8", "java:11", "java:17", "java:21", "java:25", "php:8.1", "ruby:2.5", "swift:5.3", "swift:5.7"];
+const COMPILED: [&[&str]; 5] = [
+    &GO_KINDS,
+    &["java:8", "java:11", "java:17", "java:21", "java:25"],
+    &["php:8.1", "php:8.2", "php:8.3", "php:8.4"],
+    &["ruby:2.5", "ruby:2.6", "ruby:2.7", "ruby:3.0", "ruby:3.1", "ruby:3.2", "ruby:3.3", "ruby:3.4"],
+    &["swift:5.3", "swift:5.7"],
+];
+pub(crate) const GO_KINDS: [&str; 7] = ["go:1.20", "go:1.21", "go:1.22", "go:1.23", "go:1.24", "go:1.25", "go:1.26"];
 /// The first of a family is its default in a cluster without any interpreter for it.
 const DOWNLOADED: [(Tool, &[&str]); 2] = [
     (Tool::NodeJs, &["nodejs:24", "nodejs:18", "nodejs:20", "nodejs:22", "nodejs:26"]),
@@ -27,7 +33,7 @@ impl Kinds {
 
     fn with_buildable(mut self, can_download: impl Fn(Tool) -> bool) -> Self {
         let downloaded = DOWNLOADED.into_iter().filter(|(tool, _)| can_download(*tool)).flat_map(|(_, kinds)| kinds);
-        self.buildable = COMPILED.iter().chain(downloaded).copied().collect();
+        self.buildable = COMPILED.into_iter().flatten().chain(downloaded).copied().collect();
         self.without_peers = Some(Box::new(self.plus_buildable()));
         self
     }
@@ -37,6 +43,12 @@ impl Kinds {
     pub fn is_built(&self, kind: &str) -> bool {
         let has = |kinds: &[String]| kinds.iter().any(|other| other == kind);
         self.buildable.contains(&kind) && (!has(&self.offered) || has(&self.executables_only))
+    }
+
+    /// Whether this node builds code, but runs no images.
+    #[doc(hidden)]
+    pub fn builds_without_images(&self) -> bool {
+        !self.buildable.is_empty() && !self.pulls_images
     }
 
     /// These kinds and the buildable ones. A family keeps its default.

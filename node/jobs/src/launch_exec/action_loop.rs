@@ -64,7 +64,7 @@ struct Acknowledgement {
 }
 
 impl ActionLoop {
-    /// Starts `program` with `variables` and those of this process that begin with `__OW_`; nothing else, not even a
+    /// Starts `program` with `variables`, `GOMEMLIMIT` and this process's `__OW_` variables; nothing else, not even a
     /// `PATH`, as OpenWhisk's proxy does it. A built program gets all variables, because it needs its toolchain.
     pub fn start(program: &str, variables: impl Iterator<Item = (String, String)>) -> Result<Self, StartFailure> {
         let failed = |error: io::Error| format!("cannot start action: {error}");
@@ -74,7 +74,8 @@ impl ActionLoop {
 
         let mut command = Command::new(format!("./{program}"));
         command.env_clear().stdin(Stdio::piped());
-        command.envs(std::env::vars().filter(|(name, _)| is_built || name.starts_with("__OW_")));
+        command
+            .envs(std::env::vars().filter(|(name, _)| is_built || name.starts_with("__OW_") || name == "GOMEMLIMIT"));
         if wait_for_ack {
             command.env("__OW_WAIT_FOR_ACK", "1");
         }

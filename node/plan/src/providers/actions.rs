@@ -33,7 +33,7 @@ pub fn builds_executable(kind: &str) -> bool {
 pub fn first_error(lines: &[String]) -> Option<&str> {
     let located = pattern!(
         r"(?x) \.swift:\d+:\d+:\ error:\ | \.java:\d+:\ error:\ | ^\[ERROR\]\ .*\.java:\[ | ^\S+\.go:\d+:\d+:\ | ^go\.mod:\d+:
-        | ^PHP\ (Parse|Fatal)\ error: | \.rb:\d+:\ .*(syntax\ error|SyntaxError|unterminated) | ^error:\ --main\x20"
+        | ^PHP\ (Parse|Fatal)\ error: | \.rb:\d+:\ .*(syntax\ error|SyntaxError|unterminated) | ^error:\ (--main|composer\.json)\x20"
     );
     lines.iter().map(|line| line.trim()).find(|line| located.is_match(line))
 }
@@ -129,9 +129,13 @@ impl ActionBuild<'_> {
     }
 
     fn require_tool(&mut self, tool: Tool, oldest: &str, reason: impl Into<String>) {
+        self.require_range(tool, VersionRange::at_least(oldest).unwrap_or_default(), reason);
+    }
+
+    fn require_range(&mut self, tool: Tool, range: VersionRange, reason: impl Into<String>) {
         self.plan.toolchains.push(ToolchainNeed {
             tool,
-            range: VersionRange::at_least(oldest).unwrap_or_default(),
+            range,
             at_runtime: !matches!(tool, Tool::Go | Tool::Maven),
             if_unmet: IfUnmet::Refuse,
             reason: reason.into(),

@@ -6,7 +6,7 @@ use protocol::toolchain::Tool;
 use whisp_sandbox::{Payload, Sandbox};
 
 use super::{
-    COMPILED_KINDS, ProcessBackend, SKELETON_IMAGE, container::ProcessContainer, is_skeleton, launch,
+    ProcessBackend, SKELETON_IMAGE, compiled_kinds, container::ProcessContainer, is_skeleton, launch,
     launcher_command::LauncherCommand, launcher_socket::LauncherSocket, output::Output, platform, sandbox_spec,
     zygotes,
 };
@@ -56,7 +56,7 @@ impl ProcessBackend {
                  them, only '{SKELETON_IMAGE}' can run."
             ))),
             kind if self.runtimes.interpreters().contains_key(kind) => self.runtimes.check(kind),
-            kind if COMPILED_KINDS.contains(&kind) || kind.starts_with(PINNED_PREFIX) => Ok(()),
+            kind if compiled_kinds().any(|compiled| compiled == kind) || kind.starts_with(PINNED_PREFIX) => Ok(()),
             kind => Err(CreateError::Developer(format!("The kind '{kind}' cannot run on this node."))),
         }
     }
@@ -90,6 +90,8 @@ impl ProcessBackend {
         let may_inspect = self.inspect && self.runs_on_node(&spec.kind);
         let mut env = [self.runtimes.environment(&spec.kind), spec.env.clone()].concat();
         env.extend(may_inspect.then(|| (launch::MAY_INSPECT.to_owned(), "true".to_owned())));
+        let is_executable = interpreter_of(spec.kind.trim_start_matches(PINNED_PREFIX)).is_none();
+        env.extend(is_executable.then(|| ("GOMEMLIMIT".to_owned(), launch::go_memory_limit(spec.memory))));
         // A JVM cannot see the sandbox's limit.
         env.extend(is_pinned.then(|| ("__WHISP_MEMORY_MB".to_owned(), spec.memory.as_mib().to_string())));
         let (stdout, stderr) = (writers.stdout, writers.stderr);

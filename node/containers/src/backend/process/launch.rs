@@ -6,6 +6,8 @@ use protocol::ByteSize;
 pub(super) const FILES: &[(&str, &str)] = &[
     ("launcher.js", include_str!("../../../../launchers/launcher.js")),
     ("concurrent.js", include_str!("../../../../launchers/concurrent.js")),
+    ("composer.js", include_str!("../../../../launchers/composer.js")),
+    ("context.js", include_str!("../../../../launchers/context.js")),
     ("es-modules.js", include_str!("../../../../launchers/es-modules.js")),
     ("init-errors.js", include_str!("../../../../launchers/init-errors.js")),
     ("inspect.js", include_str!("../../../../launchers/inspect.js")),
@@ -13,6 +15,7 @@ pub(super) const FILES: &[(&str, &str)] = &[
     ("streams.js", include_str!("../../../../launchers/streams.js")),
     ("v8-flags.js", include_str!("../../../../launchers/v8-flags.js")),
     ("whisp_async.py", include_str!("../../../../launchers/whisp_async.py")),
+    ("whisp_context.py", include_str!("../../../../launchers/whisp_context.py")),
     ("whisp_stream.py", include_str!("../../../../launchers/whisp_stream.py")),
     ("launcher.py", include_str!("../../../../launchers/launcher.py")),
     ("whisp_layout.py", include_str!("../../../../launchers/whisp_layout.py")),
@@ -61,6 +64,13 @@ pub(super) fn node_options(memory: ByteSize) -> Vec<String> {
         format!("--max-old-space-size={old_space_mib}"),
         format!("--max-semi-space-size={semi_space_mib}"),
     ]
+}
+
+/// The value of `GOMEMLIMIT`. Go cannot see a sandbox's limit, and would let its heap grow to twice the live data.
+///
+/// The limit is soft, so it leaves room for an overshoot, and for the launcher and the program's code.
+pub(super) fn go_memory_limit(memory: ByteSize) -> String {
+    format!("{}MiB", memory.as_mib() * 85 / 100)
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Go: a function of the package `main`, or a whole program that speaks the ActionLoop protocol itself.
 
+mod signature;
+
 use protocol::toolchain::Tool;
 
 use super::{ActionBuild, ActionLanguage, EXECUTABLE};
@@ -27,7 +29,7 @@ fn add_steps(build: &mut ActionBuild<'_>) -> Result<(), PlanRefusal> {
     let function = find_function(build)?;
     require_go(build)?;
     build.plan.build_env.extend(BUILD_ENV.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    let precompile = "go build -trimpath bufio encoding/json runtime/debug";
+    let precompile = "go build -trimpath bufio context encoding/json runtime/debug";
     build.plan.install.steps.push(BuildStep::run(precompile, "later builds reuse the compiled standard library"));
     if let Some(function) = function {
         let launcher = include_str!("../../../../launchers/actions/launcher.go");
@@ -60,11 +62,9 @@ fn find_function(build: &ActionBuild<'_>) -> Result<Option<String>, PlanRefusal>
     if paths.is_empty() {
         refuse!("the archive has neither .go files nor an executable named `{EXECUTABLE}` at its top");
     }
-    let mut declared = Vec::new();
-    for text in paths.iter().filter_map(|path| build.tree.read(path)).filter(|text| !is_excluded(text)) {
-        let code = super::without_comments_and_strings(&text);
-        declared.extend(pattern!(r"\bfunc\s+(\w+)\s*\(").captures_iter(&code).map(|found| found[1].to_owned()));
-    }
+    let sources = paths.iter().filter_map(|path| build.tree.read(path)).filter(|text| !is_excluded(text));
+    let code = sources.map(|text| super::without_comments_and_strings(&text)).collect::<Vec<_>>().join("\n");
+    let declared: Vec<String> = signature::declarations(&code).map(|(name, _)| name.to_owned()).collect();
     if declared.iter().any(|name| name == "main") {
         if main != "main" {
             refuse!("--main has no effect on a program with its own `func main()`; remove one of them");
@@ -76,5 +76,7 @@ fn find_function(build: &ActionBuild<'_>) -> Result<Option<String>, PlanRefusal>
     // OpenWhisk turns `sayHello` into `Sayhello`.
     let candidates = [first.to_uppercase() + &rest.to_lowercase(), exported.clone(), main];
     // If there is none, the compiler says so.
-    Ok(Some(candidates.into_iter().find(|name| declared.contains(name)).unwrap_or(exported)))
+    let function = candidates.into_iter().find(|name| declared.contains(name)).unwrap_or(exported);
+    signature::check(&code, &function)?;
+    Ok(Some(function))
 }

@@ -1,4 +1,4 @@
-//! PHP: a function in `index.php`, with Composer's `vendor` directory if the archive has one.
+//! PHP: a function in `index.php`, with the packages of its `vendor` directory or its composer.json.
 
 use protocol::toolchain::Tool;
 use serde_json::Value;
@@ -23,7 +23,7 @@ fn add_steps(build: &mut ActionBuild<'_>) -> Result<(), PlanRefusal> {
     let main = build.main(pattern!(r"^[\w\\]+(::\w+)?$"))?;
     build.require_file(ENTRY)?;
     if build.settings.build.is_none() && !build.tree.is_dir("vendor") && requires_packages(build)? {
-        refuse!("composer.json requires packages; run `composer install`, and include `vendor` in the archive");
+        install_packages(build);
     }
     build.require_tool(Tool::Php, build.settings.kind_version().unwrap_or("8.1"), "the action is written in PHP");
     build
@@ -32,6 +32,17 @@ fn add_steps(build: &mut ActionBuild<'_>) -> Result<(), PlanRefusal> {
     build.write_launcher(&launcher, include_str!("../../../../launchers/actions/launcher.php"));
     build.write_start_script(&format!("exec php {OPTIONS} {launcher} {}", quote(&main)));
     Ok(())
+}
+
+fn install_packages(build: &mut ActionBuild<'_>) {
+    let reason = "composer.json requires packages, and the archive has no `vendor`";
+    let refusal = quote(
+        "error: composer.json requires packages, but the node has no Composer; install it (apt install composer), or \
+         run `composer install` and include `vendor`",
+    );
+    // The output shows only a command's first line.
+    build.run(format!("command -v composer ||\n{{ echo {refusal}; exit 1; }}"), reason);
+    build.run("composer install --no-dev --no-interaction --no-progress --optimize-autoloader", reason);
 }
 
 /// A name without a vendor, such as `php` or `ext-json`, is a part of the platform.

@@ -32,9 +32,35 @@ fn refusals_name_what_is_missing() {
         assert!(plan(kind, None, &[("README", "")]).unwrap_err().contains(text), "{kind}");
         assert!(plan(kind, Some("say hello'"), &[]).unwrap_err().contains("not the name of a function"), "{kind}");
     }
-    let composer = |text| plan("php", None, &[("index.php", ""), ("composer.json", text)]);
-    assert!(composer(r#"{"require": {"a/b": "1"}}"#).unwrap_err().contains("composer install"));
-    assert!(composer(r#"{"require": {"php": ">=8"}}"#).is_ok());
+}
+
+#[test]
+fn composer_installs_only_packages_that_the_archive_lacks() {
+    let installs = |text, other| {
+        steps("php", None, &[("index.php", ""), ("composer.json", text), (other, "")]).contains("composer install")
+    };
+    assert!(installs(r#"{"require": {"a/b": "1"}}"#, "README"));
+    assert!(!installs(r#"{"require": {"a/b": "1"}}"#, "vendor/autoload.php"));
+    assert!(!installs(r#"{"require": {"php": ">=8"}}"#, "README"));
+}
+
+#[test]
+fn a_go_function_that_cannot_be_called_is_refused() {
+    for (signature, is_accepted) in [
+        ("()", true),
+        ("(a struct{ X, Y int }) Pair[A, B]", true),
+        ("(\r\n ctx context.Context, // a, b\r\n event E,\r\n) (result *R, err error)", true),
+        ("(context.Context) error", true),
+        ("(a A, b B", true),
+        ("(a, b int) R", false),
+        ("(event E, ctx context.Context) R", false),
+        ("(ctx context.Context, a A, b B)", false),
+        ("(event E) (error, R)", false),
+        ("(event E) (A, B, error)", false),
+    ] {
+        let source = format!("package main\nfunc other(a, b, c int) {{}}\nfunc Main{signature} {{}}");
+        assert_eq!(plan("go", None, &[("a.go", &source)]).is_ok(), is_accepted, "{signature}");
+    }
 }
 
 #[test]

@@ -11,7 +11,11 @@ use crate::{
     backend::{
         CreateError,
         interpreters::{Interpreter, Language},
-        process::{built::LoadedBuild, launch::node_options, modules, text},
+        process::{
+            built::LoadedBuild,
+            launch::{go_memory_limit, node_options},
+            modules, text,
+        },
     },
 };
 
@@ -118,7 +122,7 @@ impl Host {
         let joined =
             |own: String, name: &str| [Some(own), inherited(name)].into_iter().flatten().collect::<Vec<_>>().join(":");
         match self.interpreter(build) {
-            None => {}
+            None => set("GOMEMLIMIT", go_memory_limit(self.memory)),
             Some(node) if node.language == Language::Node => {
                 let own = node.program.parent().unwrap_or(&node.program).display();
                 set("PATH", joined(format!("{code}/node_modules/.bin:{own}"), "PATH"));
