@@ -119,6 +119,16 @@ fn api_table() -> Vec<Row> {
         ("GET", "~/logsearch", none(), OWNER),
         ("GET", "~/buildlogs", none(), OWNER),
         ("GET", "~/activationstats", none(), OWNER),
+        ("GET", "~/maps", none(), OWNER),
+        ("POST", "~/maps", json!({ "action": "absent" }), owner(404)),
+        ("GET", "~/maps/limits", none(), OWNER),
+        ("GET DELETE", "~/maps/{mapId}", none(), owner(404)),
+        ("GET", "~/maps/{mapId}/results", none(), owner(404)),
+        ("POST", "~/maps/{mapId}/inputs", json!({ "from": 0, "inputs": [] }), owner(404)),
+        ("POST", "~/maps/{mapId}/start", json!({ "total": 0 }), owner(404)),
+        ("POST", "~/maps/{mapId}/cancel", json!({}), owner(404)),
+        ("POST", "~/maps/{mapId}/rerun", json!({}), owner(404)),
+        ("GET", "/api/v1/state/containers/{namespace}/maps/{mapId}/results", none(), [401, 404, 401, 401]),
         ("GET DELETE", "~/dead-letters", none(), OWNER),
         ("GET DELETE", "~/dead-letters/{activationId}", none(), owner(404)),
         ("POST", "~/dead-letters/{activationId}/redrive", none(), owner(404)),
@@ -159,6 +169,10 @@ fn api_table() -> Vec<Row> {
         ("GET", "~/notifications", none(), OWNER),
         ("PUT", "~/notifications", json!({ "url": "none" }), owner(400)),
         ("POST DELETE", "~/notifications?name=absent", json!({}), owner(404)),
+        ("PUT", "~/uploads/{sha256}", json!(1), owner(204)),
+        ("GET", "~/uploads/{sha256}", none(), OWNER),
+        ("GET POST", "~/uploads", json!({ "chunks": [] }), OWNER),
+        ("DELETE", "~/uploads", none(), owner(204)),
         ("GET", "~/secrets", none(), OWNER),
         ("PUT DELETE", "~/secrets/{secretName}", json!({ "value": "a" }), OWNER),
         ("POST GET", "~/keys", json!({ "name": "k", "role": "viewer" }), OWNER),
@@ -340,7 +354,8 @@ fn lowest_role(method: &str, path: &str) -> (&'static str, u16) {
         _ if under(&["~/dead-letters", "~/buildlogs", "/api/v1/web/whisk.system/apimgmt/"]) => ("deployer", 403),
         _ if under(&["/api/v1/web/"]) && method != "OPTIONS" => ("invoker", 401),
         "POST" if under(&["~/actions/", "~/triggers/"]) => ("invoker", 403),
-        "GET" if path.ends_with("/result") => ("invoker", 403),
+        "POST" if under(&["~/maps"]) && !path.ends_with("/cancel") => ("invoker", 403),
+        "GET" if path.ends_with("/result") || path.ends_with("/results") => ("invoker", 403),
         _ if method == "GET" || !under(&["~"]) => ("viewer", 403),
         _ => ("deployer", 403),
     }
@@ -376,11 +391,13 @@ fn prepare(node: &TestNode, other: &str) -> Vec<(&'static str, String)> {
         ("{ruleName}", "r"),
         ("{host}", "h"),
         ("{keyName}", "k"),
+        // Of the text `1`.
+        ("{sha256}", "6b86b273ff34fce19d6b804eff5a3f5747ada4eaa22f1d49c01e52ddb7875b4b"),
         ("{secretName}", "S"),
         ("{entityName}", "a"),
     ];
     let fixed = fixed.into_iter().map(|(name, value)| (name, value.to_owned()));
-    fixed.chain([("{activationId}", activation), ("{keyId}", key)]).collect()
+    fixed.chain([("{mapId}", "0".repeat(32)), ("{activationId}", activation), ("{keyId}", key)]).collect()
 }
 
 #[test]
