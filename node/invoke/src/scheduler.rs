@@ -50,7 +50,7 @@ const LIMITS_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) struct Scheduler {
     context: Arc<Context>,
     /// This node's CPU core count.
-    cores: u16,
+    pub cores: u16,
     /// Wakes one local waiter to check for capacity on other nodes.
     pub load_changed: Notify,
     /// The large arguments in flight to each peer. A peer stops reading a connection whose unanswered calls have 64 MB,
