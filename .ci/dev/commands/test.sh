@@ -25,7 +25,7 @@ main() {
   if [[ $profile == full || ${arguments[*]} =~ slow|systemd ]]; then build_vm_image; fi
   if [[ $profile == full || ${arguments[*]} =~ slow|packages|compose|helm|pods ]]; then install_dist_test_tools; fi
   if [[ $profile == full || ${arguments[*]} =~ slow|languages|swift ]]; then install_action_languages; fi
-  if [[ $profile == full || ${arguments[*]} =~ slow|apps|clients|composer|examples|guides|job_queues ]]; then install_without_service redis-server; fi
+  if [[ $profile == full || ${arguments[*]} =~ slow|apps|clients|composer|examples|guides|job_queues|lithops ]]; then install_without_service redis-server; fi
   if [[ $profile == full || ${arguments[*]} =~ slow|tls|http2 ]]; then require_packages default-jdk-headless nghttp2-client; fi
   if [[ $profile == full || ${arguments[*]} =~ slow|balancer|keepalived ]]; then install_keepalived; fi
   record_phase setup "$SECONDS" ok

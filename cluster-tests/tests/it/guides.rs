@@ -1,5 +1,6 @@
 //! Runs the commands of the manual's guides. The files in `cluster-tests/guides` say what each page takes for granted.
 
+mod lithops;
 mod machines;
 mod node;
 mod suite;
@@ -12,7 +13,7 @@ use self::suite::Suite;
 use crate::packages::repository;
 
 /// Each has a test in [`slow`].
-const SUITES: [&str; 4] = ["apps", "functions", "server", "cluster"];
+const SUITES: [&str; 5] = ["apps", "functions", "lithops", "server", "cluster"];
 /// The folders of `docs` that hold no guides.
 const OTHER_FOLDERS: [&str; 2] = ["internals", "reference"];
 
@@ -36,7 +37,7 @@ fn every_guide_with_commands_is_run_or_has_a_reason() {
 }
 
 mod slow {
-    use super::{Suite, machines, node};
+    use super::{Suite, lithops, machines, node};
 
     #[test]
     fn the_app_guides_work() {
@@ -46,6 +47,11 @@ mod slow {
     #[test]
     fn the_function_and_event_guides_work() {
         Suite::load("functions").run(node::follow);
+    }
+
+    #[test]
+    fn the_lithops_guide_works() {
+        lithops::run();
     }
 
     #[test]

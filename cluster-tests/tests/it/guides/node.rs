@@ -36,8 +36,12 @@ pub enum Server {
 }
 
 pub fn follow(guide: &Guide) {
+    follow_with(guide, Vec::new());
+}
+
+/// Code may connect to `databases`, and to those that the guide names.
+pub fn follow_with(guide: &Guide, mut databases: Vec<SocketAddr>) {
     let Some(mut reader) = reader() else { return };
-    let mut databases = Vec::new();
     let servers: Option<Vec<_>> =
         guide.servers.iter().map(|server| server.start(&mut reader, &mut databases)).collect();
     let Some(_servers) = servers else { return };
