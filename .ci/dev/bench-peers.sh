@@ -30,3 +30,11 @@ use_caddy() {
   install_once "$directory" bin/caddy tool-prebuilt caddy || say "continuing without Caddy"
   prepend_path "$directory/bin"
 }
+
+# Its Python stays off the path, where the node would find it.
+use_dask() {
+  local directory
+  directory=$cache/tools/dask-$(digest <.ci/tools/dask.txt)
+  install_once "$directory" bin/dask venv "$root/.ci/tools/dask.txt"
+  export DASK_PYTHON=$directory/bin/python
+}

@@ -6,7 +6,7 @@ source .ci/dev/docker.sh
 source .ci/dev/servers.sh
 
 main() {
-  local extra_arguments=()
+  local extra_arguments=() isolation=()
   require_toolchain
   if [[ ${1:-} == plot || " $* " =~ \ (-h|--help)\  ]]; then
     : # These need neither a node nor peers.
@@ -23,6 +23,7 @@ main() {
       build_binary release
     fi
     prepare_peers "$@"
+    if [[ " $* " == *" map "* ]]; then isolation=(unshare --net sh -c 'ip link set lo up && exec "$@"' sh); fi
   fi
   lock_shared_target
   if [[ " $* " == *" --all "* ]]; then run_cargo bench --locked -p benches --bench peers 9>&-; fi
@@ -30,7 +31,7 @@ main() {
   local program
   program=$(realpath "${CARGO_TARGET_DIR:-target}/release/load")
   cd "$caller_directory" || exit # Paths in ARGS are relative to it.
-  "$program" "$@" "${extra_arguments[@]}" 9>&-
+  "${isolation[@]}" "$program" "$@" "${extra_arguments[@]}" 9>&-
 }
 
 prepare_peers() { # ARGS...
@@ -49,6 +50,7 @@ prepare_peers() { # ARGS...
     use_caddy
     require_packages wrk nghttp2-client
   fi
+  if [[ " $* " == *" map "* ]]; then use_dask; fi
   if [[ " $* " == *" --profile "* ]]; then require_packages linux-perf; fi
 }
 

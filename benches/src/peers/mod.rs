@@ -2,6 +2,7 @@
 //! installed.
 
 pub(crate) mod caddy;
+pub(crate) mod dask;
 pub mod etcd;
 mod grpc;
 pub mod nginx;

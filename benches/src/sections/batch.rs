@@ -47,7 +47,7 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
     let user = BatchUser::create(&node, &python)?;
 
     for jobs in [64, 640].into_iter().take(bench.rounds(2, 1) as usize) {
-        let floor = process_pool(bench, &python, cores, jobs)?;
+        let floor = process_pool(bench, &python, CODE, cores, jobs)?;
         let name = format!("batch{jobs}");
         let elapsed = user.run_batch(&name, jobs).await?;
         section.add_fact(format!("{jobs} jobs in a process pool"), floor.as_secs_f64(), "s");
@@ -79,9 +79,15 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
     Ok(section)
 }
 
-fn process_pool(bench: &Bench, python: &Interpreter, cores: u32, jobs: u64) -> anyhow::Result<Duration> {
+pub(super) fn process_pool(
+    bench: &Bench,
+    python: &Interpreter,
+    code: &str,
+    cores: u32,
+    jobs: u64,
+) -> anyhow::Result<Duration> {
     let script = format!(
-        "{CODE}import multiprocessing\nmultiprocessing.get_context('fork').Pool({cores}).map(main, range({jobs}), 1)"
+        "{code}import multiprocessing\nmultiprocessing.get_context('fork').Pool({cores}).map(main, range({jobs}), 1)"
     );
     let began = Instant::now();
     ensure!(

@@ -24,6 +24,7 @@ mod history;
 mod idle;
 mod image;
 mod kafka;
+mod map;
 mod memory;
 mod model;
 pub(crate) mod nodes;
@@ -142,6 +143,8 @@ pub enum Question {
     Batch,
     /// One namespace's backlog on three nodes with nine compute nodes, against the three alone
     Compute,
+    /// Maps against Dask and a process pool, a million items, and an upload of 1 GB; runs only if named, as root
+    Map,
 }
 
 impl Question {
@@ -256,6 +259,7 @@ impl Question {
             Question::WakeFrameworks => apps::wake::frameworks::measure(bench).await,
             Question::Batch => batch::measure(bench).await,
             Question::Compute => compute::measure(bench).await,
+            Question::Map => map::measure(bench).await,
             Question::Retries => retries::measure(bench).await,
             Question::AfterWrite => after_write::measure(bench).await,
             Question::Soak => soak::measure(bench, options).await,
