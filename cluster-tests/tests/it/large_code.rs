@@ -148,16 +148,21 @@ mod slow {
             let model = noise(MODEL_BYTES);
             let command = "tail -c 9000000 m/kept > made && rm m/removed && printf x >> m/changed && \
                            python -c \"import tiny\"";
-            let action = json!({ "function": "f", "annotations": { "whisp-build": { "command": command } } });
+            let action = json!({ "function": "f.zip", "runtime": "python:default", "annotations": { "whisp-build": { "command": command } } });
             user.write("manifest.yaml", json!({ "packages": { "p": { "actions": { "f": action } } } }).to_string());
-            for (name, size) in [("kept", MODEL_BYTES), ("removed", 9 << 20), ("changed", 10 << 20), ("small", 5 << 20)]
-            {
-                user.write(&format!("f/m/{name}"), &model[..size]);
-            }
-            user.write("f/wheels/tiny-1-py3-none-any.whl", crate::code_cache::wheel());
-            user.write("f/requirements.txt", "--no-index\n--find-links wheels\ntiny\n");
             let deploy = |edit: &str| {
-                user.write("f/__main__.py", format!("import tiny\n{MAIN}# {edit}"));
+                write_zip(
+                    &user,
+                    &[
+                        ("__main__.py", format!("import tiny\n{MAIN}# {edit}").as_bytes()),
+                        ("requirements.txt", b"--no-index\n--find-links wheels\ntiny\n"),
+                        ("wheels/tiny-1-py3-none-any.whl", &crate::code_cache::wheel()),
+                        ("m/kept", &model),
+                        ("m/removed", &model[..9 << 20]),
+                        ("m/changed", &model[..10 << 20]),
+                        ("m/small", &model[..5 << 20]),
+                    ],
+                );
                 let sent = chunks_sent(&user, "deploy");
                 let stored = node.api().get("/actions/p/f?code=false").expect(200);
                 assert!(annotation(&stored, "whisp-built").unwrap()["size"].as_u64().unwrap() < 4 << 20);
@@ -176,6 +181,24 @@ mod slow {
             let zip = fs::File::open(user.home().join("exported/actions/p/f.zip")).unwrap();
             assert_eq!(zip::ZipArchive::new(zip).unwrap().by_name("m/removed").unwrap().size(), 9 << 20);
         }
+    }
+
+    #[test]
+    fn a_failed_deployment_restores_the_model() {
+        let (_node, user) = start(Options::default());
+        let model = noise(MODEL_BYTES);
+        let feed = json!({ "code": "function main() { return { error: 1 } }", "runtime": "nodejs:default" });
+        let actions = json!({ "f": { "function": "f.zip", "runtime": "python:default" }, "feed": feed });
+        let deploy = |model: &[u8], triggers: Value| {
+            write_zip(&user, &[("__main__.py", MAIN.as_bytes()), ("a.bin", model)]);
+            let manifest = json!({ "packages": { "p": { "actions": actions, "triggers": triggers } } });
+            user.write("manifest.yaml", manifest.to_string());
+            user.run(&["deploy"])
+        };
+        assert_eq!(deploy(&model, json!({})).code, 0);
+        let failed = deploy(&model[..MODEL_BYTES - 1], json!({ "t": { "feed": "p/feed" } }));
+        assert!(failed.code != 0 && failed.stdout.contains("updated action p/f"), "{failed:#?}");
+        assert_eq!(hash_in(&user, "p/f", "a.bin"), hash(&model));
     }
 
     #[test]

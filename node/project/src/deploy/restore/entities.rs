@@ -1,7 +1,7 @@
 //! Reads an entity so that it can be written back, and restores those that need no more than that.
 
 use serde_json::{Value, json};
-use whisp_client::{Error, Route};
+use whisp_client::{Error, LargeCode, Route};
 
 use super::Undone;
 use crate::{
@@ -12,7 +12,8 @@ use crate::{
 /// With its code, and without the parameters that it inherits.
 pub(super) fn read(host: &Host, collection: &str, name: &str) -> Result<Stored, Error> {
     let name = host.own(name);
-    let read = host.client.get_as(&host::route(collection, &name).query("inherited", false));
+    let route = host::route(collection, &name).query("inherited", false);
+    let read = LargeCode(&host.client).get(&route).and_then(|reply| reply.json());
     let mut stored: Stored = read.map_err(|error| error.context("it could not be read before the change"))?;
     let parent = name.package.map(|package| host.own(&package)).or_else(|| stored.provider());
     if let Some(parent) = parent.filter(|_| !host.shows_own_parameters) {
