@@ -78,8 +78,9 @@ pub fn finish(
     let id = finish.record.activation_id;
     let unfinished = if batch.new.contains(&id) { None } else { apply::get::<UnfinishedSpace>(state, &id)? };
     let Some(unfinished) = unfinished else { return records::finish(state, finish, batch) };
+    let record = &finish.record;
     let mut finish = finish.clone();
-    maps::limit_record(state, map_of(&finish.record), &mut finish)?;
+    maps::limit_record(state, record, &mut finish)?;
     if let Outcome::Final(enclosing) = end_attempt(state, now_ms, &unfinished, &mut finish.record, batch)? {
         let outcome = FinalOutcome { record: &finish.record, enclosing: &enclosing, is_stored: finish.store };
         outcome.report(state, now_ms, unfinished.holder(), batch)?;

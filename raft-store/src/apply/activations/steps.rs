@@ -7,7 +7,6 @@ use protocol::{
     Activation, SessionId,
     command::ShardReply,
     incident::error_text,
-    map::map_of,
     retry::RetryReply,
     work::{AcceptStep, Advance, Step},
 };
@@ -64,9 +63,10 @@ pub fn advance(
     }
     let ends_accepted_flow = current.is_some() && advance.next.is_none();
     let mut finished = advance.finished.clone();
-    let map = current.as_ref().and(outermost_flow(advance)).and_then(map_of);
-    for finish in &mut finished {
-        maps::limit_record(state, map, finish)?;
+    if let Some(outermost) = current.as_ref().and(outermost_flow(advance)) {
+        for finish in &mut finished {
+            maps::limit_record(state, outermost, finish)?;
+        }
     }
     match (current, finished.first_mut().filter(|step| step.record.activation_id == advance.current)) {
         (Some(unfinished), Some(step)) => {

@@ -80,22 +80,23 @@ pub fn track_step(state: &mut impl State, enclosing: &[Activation], step: Activa
     Ok(())
 }
 
-/// Counts the record of `finish` against those of `map`, or reduces it to its usage if the run has enough.
-pub fn limit_record(state: &mut impl State, map: Option<ActivationId>, finish: &mut Finish) -> Result<(), StoreError> {
-    let Some(id) = map.filter(|_| finish.store) else { return Ok(()) };
-    let key = (finish.record.namespace.clone(), id);
-    match apply::get::<Maps>(state, &key)? {
-        Some(mut map) if map.progress.records < MAX_RECORDS => {
+/// If `outermost` is the record of an item, counts that of `finish` against its map's, or reduces it to its usage if the run
+/// has enough. Attempts with retries left get only half of them, so that final failures have logs too.
+pub fn limit_record(state: &mut impl State, outermost: &Activation, finish: &mut Finish) -> Result<(), StoreError> {
+    let Some(id) = map_of(outermost).filter(|_| finish.store) else { return Ok(()) };
+    let key = (outermost.namespace.clone(), id);
+    let retries = apply::get::<MapItems>(state, &(id, outermost.activation_id))?.map_or(0, |item| item.retries);
+    if let Some(mut map) = apply::get::<Maps>(state, &key)? {
+        let allowed = if retries < map.options.retry.max { MAX_RECORDS / 2 } else { MAX_RECORDS };
+        if map.progress.records < allowed {
             map.progress.records += 1;
             apply::put::<Maps>(state, &key, &map);
-            Ok(())
-        }
-        _ => {
-            finish.store = false;
-            let level = level(state)?;
-            usage::count(state, level, &finish.record)
+            return Ok(());
         }
     }
+    finish.store = false;
+    let level = level(state)?;
+    usage::count(state, level, &finish.record)
 }
 
 impl<S: State> MapEditor<'_, S> {

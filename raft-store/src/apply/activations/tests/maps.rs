@@ -109,8 +109,11 @@ fn only_the_failed_inputs_of_a_batch_are_retried_after_their_backoff() {
 #[test]
 fn many_failures_leave_few_records_one_incident_and_no_dead_letter() {
     let total = MAX_RECORDS + 10;
-    let mut map = TestMap::start(total, |plan| plan.options.retry.max = 1);
-    (0..total).flat_map(|index| [index; 2]).for_each(|index| map.fail(index));
+    let mut map = TestMap::start(total, |plan| (plan.options.retry.max, plan.options.parallel) = (1, total));
+    (0..MAX_RECORDS).for_each(|index| map.fail(index));
+    let last_attempt = map.item(0);
+    (0..total).chain(MAX_RECORDS..total).for_each(|index| map.fail(index));
+    assert!(map.shard.record(last_attempt).is_some(), "earlier attempts have used up the records");
     let state = &map.shard.state;
     assert_eq!(state.0.keys().filter_map(|key| Records::parse(key)).count(), MAX_RECORDS as usize);
     assert!(matches!(&list_incidents(state, None).unwrap()[..], [(_, incident)] if incident.count == 1));
