@@ -12,6 +12,7 @@ use protocol::{
     messages,
 };
 use whisp_cluster::sessions::lifecycle::Waiting;
+use whisp_entities::resolved::ResolvedAction;
 
 use super::{Backlog, Session};
 use crate::{
@@ -25,6 +26,9 @@ pub(crate) const ACTION_GONE: &str = "The action was deleted, or the version tha
 const USER_GONE: &str = "The user who started the map was blocked or deleted.";
 /// How often a running item checks that its map has not stopped.
 const STOP_INTERVAL: Duration = Duration::from_secs(1);
+/// An action that takes less time mostly computes, or waits for this node.
+const BRIEF_CALL: Duration = Duration::from_millis(2);
+const BRIEF_CONTAINERS_PER_CORE: usize = 2;
 
 pub(super) fn is_item(job: &Job) -> bool {
     job.work.cause.is_some_and(is_map)
@@ -42,6 +46,13 @@ pub(super) fn local_grant(backlog: &Backlog, waiting: Waiting) -> Option<Session
     let session = backlog.session().filter(|_| waiting.attempt == 0)?;
     let assignment = backlog.context.groups.local_assignment(waiting.shard, waiting.id)?;
     (assignment == (session.id, waiting.attempt)).then_some(session)
+}
+
+/// The number of containers beyond which items like `waiting` would run no faster, if it is known. A map keeps its queue
+/// full, so the length of the wait would otherwise request containers until no memory is left.
+pub(super) fn useful_containers(backlog: &Backlog, waiting: Waiting, action: &ResolvedAction) -> Option<usize> {
+    let never_idles = action.pace.is_below(BRIEF_CALL) && local_grant(backlog, waiting).is_some();
+    never_idles.then(|| BRIEF_CONTAINERS_PER_CORE * usize::from(backlog.scheduler.cores))
 }
 
 /// Cancels the running `job` once its shard has ended it, if it belongs to a map.

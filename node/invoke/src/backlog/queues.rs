@@ -91,6 +91,8 @@ struct Items<W> {
     /// The items of maps. They take turns with new work, so that a call does not wait behind a whole window.
     mapped: VecDeque<(W, Instant)>,
     is_turn_of_maps: bool,
+    /// How many containers the newest item of a map can use, if that is known.
+    useful_for_maps: Option<usize>,
 }
 
 impl<W> Items<W> {
@@ -109,6 +111,12 @@ impl<W> Items<W> {
             .filter_map(VecDeque::front)
             .map(|(_, since)| *since)
             .min()
+    }
+
+    /// The limit for maps lapses when other work waits, or when no item has arrived lately: they may have become slower.
+    fn useful_containers(&self, now: Instant) -> usize {
+        let is_flowing = self.mapped.back().is_some_and(|(_, since)| now < *since + STALE);
+        self.useful_for_maps.filter(|_| is_flowing && self.mapped.len() == self.len()).unwrap_or(usize::MAX)
     }
 
     fn pop(&mut self) -> Option<W> {
@@ -132,6 +140,7 @@ impl<W> State<W> {
                 new: VecDeque::new(),
                 mapped: VecDeque::new(),
                 is_turn_of_maps: false,
+                useful_for_maps: None,
             },
             asking: 0,
             serving: 0,
@@ -187,8 +196,12 @@ impl<W> Queues<W> {
         self.insert(key, |items| items.recovered.push_back((waiting, now)))
     }
 
-    pub fn push_mapped(&self, key: &QueueKey, waiting: W, now: Instant) -> Pushed {
-        self.insert(key, |items| items.mapped.push_back((waiting, now)))
+    /// Enqueues the item of a map, which has no use for more than `useful` containers.
+    pub fn push_mapped(&self, key: &QueueKey, waiting: W, useful: Option<usize>, now: Instant) -> Pushed {
+        self.insert(key, |items| {
+            items.mapped.push_back((waiting, now));
+            items.useful_for_maps = useful;
+        })
     }
 
     fn insert(&self, key: &QueueKey, insert: impl FnOnce(&mut Items<W>)) -> Pushed {
@@ -216,7 +229,8 @@ impl<W> Queues<W> {
         }
         let together = if queue.is_unattended() { ASKING_FIRST } else { ASKING_TOGETHER };
         let capacity = ASKING.saturating_sub(queue.asking).min(asking.capacity(&key.0, queue.shard, together));
-        let more = queue.serving.max(1).min(capacity);
+        let useful = queue.waiting.useful_containers(now).saturating_sub(queue.serving + queue.asking);
+        let more = queue.serving.max(1).min(capacity).min(useful);
         queue.asking += more;
         asking.add(&key.0, queue.shard, more);
         Look::Ask(more, now + STALE)
@@ -332,11 +346,22 @@ mod tests {
     }
 
     #[test]
+    fn brief_items_get_no_further_container_while_they_flow() {
+        let (queues, start) = (Queues::new(1), Instant::now());
+        let key = crate::job::queue_key(&crate::job::fixtures::work());
+        queues.serves(&key);
+        queues.push_mapped(&key, "old", Some(1), start);
+        queues.push_mapped(&key, "new", Some(1), start + STALE);
+        assert!(matches!(queues.look(&key, start + STALE), Look::Ask(0, _)));
+        assert!(matches!(queues.look(&key, start + 2 * STALE), Look::Ask(1, _)));
+    }
+
+    #[test]
     fn calls_take_turns_with_the_items_of_maps() {
         let queues = Queues::new(1);
         let key = crate::job::queue_key(&crate::job::fixtures::work());
         for item in ["item 1", "item 2", "item 3"] {
-            queues.push_mapped(&key, item, Instant::now());
+            queues.push_mapped(&key, item, None, Instant::now());
         }
         for call in ["call 1", "call 2"] {
             queues.push(&key, call, Instant::now());

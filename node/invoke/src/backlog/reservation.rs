@@ -15,7 +15,7 @@ use whisp_containers::{Lease, PoolKey};
 use whisp_entities::resolved::ResolvedAction;
 
 use super::{
-    Backlog, OwnedActivation,
+    Backlog, OwnedActivation, items,
     queues::{Look, Pushed, Queues},
 };
 use crate::job::{QueueKey, pool_key, queue_key};
@@ -76,8 +76,9 @@ impl Backlog {
         self.serve_queue(key, pushed);
     }
 
-    fn enqueue_item(self: &Arc<Self>, key: QueueKey, owned: OwnedActivation) {
-        let pushed = self.queues.push_mapped(&key, owned, Instant::now());
+    fn enqueue_item(self: &Arc<Self>, key: QueueKey, owned: OwnedActivation, action: Option<&ResolvedAction>) {
+        let useful = action.and_then(|action| items::useful_containers(self, owned.waiting, action));
+        let pushed = self.queues.push_mapped(&key, owned, useful, Instant::now());
         self.serve_queue(key, pushed);
     }
 
@@ -86,9 +87,9 @@ impl Backlog {
     pub(super) async fn start_or_enqueue(self: &Arc<Self>, work: &AcceptedWork, owned: OwnedActivation) {
         // The dispatcher resolves the action again, and reports any error.
         let action = self.context.entities.action_for(work).await.ok().flatten();
-        match action.and_then(|action| self.take_warm(work, &action)) {
+        match action.as_deref().and_then(|action| self.take_warm(work, action)) {
             Some(held) => self.spawn_dispatch(owned, held),
-            None if work.cause.is_some_and(is_map) => self.enqueue_item(queue_key(work), owned),
+            None if work.cause.is_some_and(is_map) => self.enqueue_item(queue_key(work), owned, action.as_deref()),
             None => self.enqueue(queue_key(work), owned),
         }
     }
