@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_tests::{
     client::{ActionOptions, Api},
-    cluster::{Cluster, with_config},
+    cluster::{Cluster, RELAXED, with_config},
     maps,
     node::{Options, TestNode, program},
     wait,
@@ -146,7 +146,7 @@ mod slow {
 
     #[test]
     fn a_node_that_joins_takes_items() {
-        let mut cluster = Cluster::start_like(program(), 1, Options { memory: "256MB", ..with_config("") });
+        let mut cluster = Cluster::start_like(program(), 1, Options { memory: "256MB", ..with_config(RELAXED) });
         let api = cluster.nodes[0].api();
         maps::deploy(&api, "echo", 1);
         let directory = tempfile::tempdir().unwrap();
