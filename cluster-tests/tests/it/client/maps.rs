@@ -26,6 +26,7 @@ fn a_file_is_checked_mapped_rerun_and_deleted() {
     let failed = user.run(&words("action map echo rows.csv -p shared 7"));
     assert_eq!((failed.code, lines(&failed.stdout)), (246, vec![json!({"error": "broken"}); 2]), "{failed:?}");
     assert!(failed.stderr.contains("at index 0: broken"), "{failed:?}");
+    assert!(failed.stderr.contains("`whisp activation logs ") && failed.stderr.contains(" --failed`"), "{failed:?}");
     let id = words(&failed.stderr)[2];
     assert_eq!(lines(&user.run(&["map", "results", id, "--failed"]).stdout)[1]["index"], 1);
 
@@ -54,6 +55,7 @@ fn the_last_attempt_of_the_reducer_decides_the_exit_code() {
     user.ok(&words(r#"action create sum echo.js -p error broken -a retry {"max":1,"backoff":"200ms"}"#));
     let failed = user.run(&words("action map echo inputs.json --then sum"));
     assert_eq!((failed.code, lines(&failed.stdout)), (246, vec![json!({"value": 1})]), "{failed:?}");
+    assert!(user.ok(&["map", "status", words(&failed.stderr)[2]]).contains("application error"));
     let letters = user.json(&words("dlq list"));
     assert!(failed.stderr.contains(letters[0]["lastAttempt"].as_str().unwrap()), "{failed:?}");
 

@@ -6,11 +6,13 @@
 //! | `start` | Uploads the inputs and starts the map, or reruns one |
 //! | `results` | Writes the results in input order |
 //! | `reducer` | Waits for the action of `--then` |
+//! | `failure` | The first failed input in the summary |
 //! | `status` | A map's status as text |
 //! | `api` | The requests, which are repeated while the host is unavailable |
 //! | `interrupt` | What Ctrl-C prints |
 
 mod api;
+mod failure;
 mod inputs;
 mod interrupt;
 mod reducer;
@@ -101,8 +103,14 @@ fn list(connection: &Connection, limit: usize) -> Result<(), Error> {
 }
 
 fn show(Selected { id, connection }: &Selected) -> Result<(), Error> {
-    let status = Maps::new(connection.client()?).status(id).map_err(unable("get", id))?;
-    if connection.json { output::json(&status) } else { output::line(&status.details()) }
+    let maps = Maps::new(connection.client()?);
+    let status = maps.status(id).map_err(unable("get", id))?;
+    if connection.json {
+        return output::json(&status);
+    }
+    let invoked = status.reducer().zip(status.reducer_activation());
+    let outcome = invoked.map(|(name, first)| reducer::describe(&maps, &name, &first)).transpose();
+    output::line(&status.details(outcome.map_err(unable("get the reducer of", id))?))
 }
 
 fn cancel(Selected { id, connection }: &Selected) -> Result<(), Error> {

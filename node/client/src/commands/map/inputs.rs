@@ -62,6 +62,13 @@ impl InputFile {
     /// Reads and checks all inputs.
     pub fn check(&self, limits: Limits) -> Result<Spool, Error> {
         let is_stdin = self.path == Path::new("-");
+        if !is_stdin && self.path.is_dir() {
+            return Err(Error::Usage(format!(
+                "'{}' is a folder, and a map uploads no files; put them where the action can read them, such as S3, \
+                 and pass a list of their URLs with --format text",
+                self.path.display()
+            )));
+        }
         let source: Box<dyn Read> = if is_stdin {
             Box::new(io::stdin().lock())
         } else {
@@ -92,6 +99,11 @@ impl InputFile {
             Format::Json => json::read_array(&mut cursor, &mut spool)?,
             Format::Csv => warnings = csv::read(&mut cursor, self.known_delimiter(), &mut spool)?,
             Format::Text => read_text(&mut cursor, &mut spool)?,
+        }
+        if let Some(line) = spool.first_error_line {
+            warnings.push(format!(
+                "line {line} has only an 'error', like a failed result of another map; such lines run as inputs too"
+            ));
         }
         if spool.count() == 0 {
             warnings.push("there are no inputs".to_owned());

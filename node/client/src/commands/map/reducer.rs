@@ -10,15 +10,44 @@ use super::{FAILED, api::Maps};
 use crate::{Error, Name, commands::activation::record::Activation, output};
 
 const MAX_RESULT_CHARS: usize = 1000;
+const UNKNOWN: &str = "unknown: its record has expired or was not stored";
+
+enum Outcome {
+    Pending,
+    /// By its last attempt.
+    Recorded(Box<Activation>),
+    Unrecorded,
+}
 
 /// `first` is the activation ID of the first attempt.
 pub(super) fn follow(maps: &Maps, name: &str, first: &str) -> Result<(), Error> {
     output::stderr_line(&format!("waiting for {name} with id {first}"));
-    let record = last_attempt(maps, &Name::parse(name)?, first);
-    let Some(record) = record.map_err(|error| error.context(format!("Unable to get the outcome of {name}")))? else {
-        output::warning(format_args!("the outcome of {name} is unknown: its record has expired or was not stored"));
-        return Ok(());
-    };
+    let mut poll = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+    loop {
+        match outcome(maps, name, first).map_err(|error| error.context(format!("Unable to wait for {name}")))? {
+            Outcome::Pending => thread::sleep(poll.next_delay()),
+            Outcome::Recorded(record) => return report(name, &record),
+            Outcome::Unrecorded => {
+                output::warning(format_args!("the outcome of {name} is {UNKNOWN}"));
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// The current outcome in a few words.
+pub(super) fn describe(maps: &Maps, name: &str, first: &str) -> Result<String, Error> {
+    Ok(match outcome(maps, name, first)? {
+        Outcome::Pending => "pending".to_owned(),
+        Outcome::Recorded(record) => {
+            let (status, id) = (record.short_status(), &record.activation_id);
+            output::advice(format_args!("{status}; see `whisp activation result {id}`"))
+        }
+        Outcome::Unrecorded => UNKNOWN.to_owned(),
+    })
+}
+
+fn report(name: &str, record: &Activation) -> Result<(), Error> {
     let (id, result) = (&record.activation_id, protocol::json::compact(record.result_json()));
     let mut shown: String = output::clean(&result).chars().take(MAX_RESULT_CHARS).collect();
     if shown.len() < result.len() {
@@ -32,20 +61,17 @@ pub(super) fn follow(maps: &Maps, name: &str, first: &str) -> Result<(), Error> 
     Ok(())
 }
 
-/// `None` if an attempt has ended and has no record.
-fn last_attempt(maps: &Maps, action: &Name, first: &str) -> Result<Option<Activation>, Error> {
+fn outcome(maps: &Maps, name: &str, first: &str) -> Result<Outcome, Error> {
+    // Asked first, because one commit ends an attempt and stores its record.
+    if maps.is_active(&Name::parse(name)?, first)? {
+        return Ok(Outcome::Pending);
+    }
     let mut id = first.to_owned();
-    let mut poll = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
-    loop {
-        // In this order, because one commit ends an attempt and stores its record.
-        let is_active = maps.is_active(action, first)?;
-        match maps.record(&id)? {
-            Some(record) => match record.annotation(NEXT_ATTEMPT).and_then(Value::as_str) {
-                Some(next) => id = next.to_owned(),
-                None => return Ok(Some(record)),
-            },
-            None if is_active => thread::sleep(poll.next_delay()),
-            None => return Ok(None),
+    while let Some(record) = maps.record(&id)? {
+        match record.annotation(NEXT_ATTEMPT).and_then(Value::as_str) {
+            Some(next) => id = next.to_owned(),
+            None => return Ok(Outcome::Recorded(Box::new(record))),
         }
     }
+    Ok(Outcome::Unrecorded)
 }

@@ -3,11 +3,12 @@
 use std::{thread, time::Duration};
 
 use serde::Deserialize;
-use serde_json::{Value, value::RawValue};
+use serde_json::value::RawValue;
 
 use super::{
     FAILED, UNFINISHED,
     api::Maps,
+    failure::Failure,
     interrupt::Interrupt,
     reducer,
     status::{State, Status},
@@ -20,7 +21,6 @@ const LONG_POLL: Duration = Duration::from_secs(1);
 /// Lets results gather after a short page. A request for each would take the CPU from the map.
 const PAUSE: Duration = Duration::from_millis(100);
 const SHORT_PAGE_BYTES: usize = 256 << 10;
-const MAX_ERROR_CHARS: usize = 300;
 
 /// Which results are written.
 #[derive(Debug, Clone, Copy, clap::Args)]
@@ -64,7 +64,6 @@ struct Page {
 
 #[derive(Deserialize)]
 struct Entry<'a> {
-    index: u64,
     success: bool,
     status: &'a str,
     #[serde(borrow)]
@@ -102,8 +101,7 @@ struct Writer<'a> {
     id: &'a str,
     selection: Selection,
     line: Line,
-    /// The index and the error of the first failed input that was written.
-    first_failure: Option<(u64, String)>,
+    first_failure: Option<Failure>,
 }
 
 impl Writer<'_> {
@@ -149,7 +147,7 @@ impl Writer<'_> {
             let entry: Entry<'_> = serde_json::from_str(raw.get())
                 .map_err(|error| Error::Failed(format!("the host sent an invalid result: {error}")))?;
             if !entry.success && entry.status != "skipped" && self.first_failure.is_none() {
-                self.first_failure = Some((entry.index, error_of(entry.result)));
+                self.first_failure = serde_json::from_str(raw.get()).ok();
             }
             let json = match self.line {
                 Line::Result => entry.result.get(),
@@ -181,11 +179,14 @@ impl Writer<'_> {
                 let verb = if status.state == State::Failed { "failed" } else { "was cancelled" };
                 output::error(format_args!("the map {verb}: {counts}"));
                 status.error().into_iter().for_each(note);
-                if let Some((index, error)) = &self.first_failure {
-                    output::stderr_line(&format!("  first failure, at index {index}: {error}"));
+                for line in self.first_failure.iter().flat_map(Failure::lines) {
+                    output::stderr_line(&format!("  {line}"));
+                }
+                if status.failed > 0 && !self.selection.failed {
+                    note(format!("all failures: `whisp map results {id} --failed`"));
                 }
                 if status.succeeded < status.total {
-                    note(format!("to run those that did not succeed: `whisp map rerun {id}`"));
+                    note(format!("to run the rest, once any cause is corrected: `whisp map rerun {id}`"));
                 }
                 Err(Error::Reported(FAILED))
             }
@@ -212,11 +213,4 @@ impl Page {
 
 fn note(text: String) {
     output::stderr_line(&format!("  {}", output::advice(text)));
-}
-
-/// The start of a failed result's message, for a terminal. A JavaScript exception is an object.
-fn error_of(result: &RawValue) -> String {
-    let value: Value = serde_json::from_str(result.get()).unwrap_or_default();
-    let message = value["error"]["message"].as_str().or(value["error"].as_str()).unwrap_or(result.get());
-    output::clean(message).chars().take(MAX_ERROR_CHARS).collect()
 }

@@ -63,7 +63,7 @@ impl Status {
     }
 
     /// One labelled line for each fact that applies.
-    pub fn details(&self) -> String {
+    pub fn details(&self, reducer_outcome: Option<String>) -> String {
         let count = |name: &str| self.number(name).map(|count| count.to_string());
         let facts = [
             ("Action", self.action()),
@@ -81,6 +81,7 @@ impl Status {
             ("Max failures", count("maxFailures")),
             ("Then", self.reducer()),
             ("Activation", self.reducer_activation()),
+            ("Outcome", reducer_outcome),
             ("Size", self.number("bytes").map(|bytes| indicatif::HumanBytes(bytes).to_string())),
             ("Expires", self.number("expires").map(time::local)),
         ];

@@ -51,6 +51,10 @@ fn read_value(cursor: &mut Cursor, spool: &mut Spool) -> Result<(), InputError> 
         return Err(invalid(line, "expected a JSON value"));
     }
     match Members::parse(text) {
+        Ok(members) if members.len() == 1 && members.get("error").is_some() => {
+            spool.first_error_line = spool.first_error_line.or(Some(line));
+            spool.push(line, &compact(text))
+        }
         Ok(_) | Err(ObjectError::NotAnObject) => spool.push(line, &compact(text)),
         Err(ObjectError::Syntax(error)) => Err(syntax_error(line, &error)),
         Err(error @ ObjectError::TooDeep) => Err(invalid(line, error.to_string())),

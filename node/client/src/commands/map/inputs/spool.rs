@@ -25,12 +25,23 @@ pub(in crate::commands::map) struct Spool {
     count: u64,
     /// What the inputs count against the quota.
     bytes: u64,
+    /// Where the first input begins whose only member is `error`.
+    pub(super) first_error_line: Option<u64>,
 }
 
 impl Spool {
     pub(super) fn new(limits: Limits) -> io::Result<Self> {
         let file = tempfile::tempfile()?;
-        Ok(Self { limits, file, starts: Vec::new(), chunk: String::new(), chunk_start: 0, count: 0, bytes: 0 })
+        Ok(Self {
+            limits,
+            file,
+            starts: Vec::new(),
+            chunk: String::new(),
+            chunk_start: 0,
+            count: 0,
+            bytes: 0,
+            first_error_line: None,
+        })
     }
 
     pub fn count(&self) -> u64 {

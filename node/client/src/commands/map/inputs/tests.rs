@@ -116,6 +116,14 @@ fn the_limits_of_the_host_split_or_refuse_the_inputs() {
 }
 
 #[test]
+fn a_folder_is_refused_and_a_failed_result_gets_a_warning() {
+    assert!(file(".").check(LIMITS).is_err_and(|error| error.to_string().contains("is a folder")));
+    let results = io::Cursor::new("{\"error\":1,\"n\":1}\n{\"error\":2}\n{\"error\":3}\n");
+    let (_, warnings) = file("-").read(Box::new(results), LIMITS).unwrap();
+    assert!(warnings.len() == 1 && warnings[0].starts_with("line 2 has only an 'error'"), "{warnings:?}");
+}
+
+#[test]
 fn an_endless_input_is_refused() {
     for (name, byte) in [("a.json", b'['), ("a.jsonl", b'1'), ("a.csv", b'a'), ("a.csv", b','), ("a.csv", b'"')] {
         let read = file(name).read(Box::new(io::repeat(byte)), LIMITS);

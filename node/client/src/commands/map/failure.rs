@@ -1,0 +1,59 @@
+//! What the summary of a map says about its first failed input.
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::output;
+
+const MAX_ERROR_CHARS: usize = 300;
+/// In the host's message for a result that is too large, which has no status of its own.
+const TOO_LARGE: &str = "exceeded the allowed length";
+
+/// The API's entry for a failed input.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Failure {
+    index: u64,
+    result: Value,
+    /// Only the first failed calls of a run have a record.
+    activation_id: Option<String>,
+}
+
+impl Failure {
+    /// The error, and the next steps. The lines are safe for a terminal.
+    pub fn lines(&self) -> Vec<String> {
+        // A JavaScript exception is an object.
+        let error = &self.result["error"];
+        let message = error["message"].as_str().or(error.as_str()).map_or_else(|| error.to_string(), str::to_owned);
+        let shown: String = output::clean(&message).chars().take(MAX_ERROR_CHARS).collect();
+        let mut lines = vec![format!("first failure, at index {}: {shown}", self.index)];
+        if message.contains(TOO_LARGE) {
+            lines.push(
+                "store large output elsewhere and return its URL, or start a map with a lower --batch".to_owned(),
+            );
+        }
+        if let Some(id) = &self.activation_id {
+            lines.push(output::advice(format_args!("its logs and stack trace: `whisp activation logs {id}`")));
+        }
+        lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_failure_leads_to_its_logs_or_its_remedy() {
+        let lines = |entry: Value| serde_json::from_value::<Failure>(entry).unwrap().lines();
+        let thrown = lines(json!({"index": 3, "result": {"error": {"message": "a\nb"}}, "activationId": "abc"}));
+        assert_eq!(
+            thrown,
+            ["first failure, at index 3: a\\nb", "its logs and stack trace: `whisp activation logs abc`"]
+        );
+        let error = "The action produced a response that exceeded the allowed length: 9 > 8 bytes.";
+        assert!(lines(json!({"index": 0, "result": {"error": error}}))[1].starts_with("store large output"));
+    }
+}
