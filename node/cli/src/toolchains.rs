@@ -37,7 +37,7 @@ pub enum Command {
 pub fn run(command: Command) -> Result<(), CliError> {
     match command {
         Command::List(target) => {
-            let report: ToolchainReport = client::get(&target, "/toolchains")?;
+            let report: ToolchainReport = client::get(&target, "/toolchains?programs=true")?;
             print(&target, &render(&report), &report)
         }
         Command::Install { toolchain, target } => {

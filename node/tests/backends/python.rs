@@ -127,6 +127,8 @@ async fn results_of_every_form() {
     assert!(logs.contains("stderr: Traceback (most recent call last):"), "{logs}");
     assert!(logs.contains("stderr: Exception: planned"), "{logs}");
     assert!(logs.contains("main__.py\", line 1, in main"), "{logs}");
+    let (_, _, logs) = once(&subject, text("def main(args): return [float('nan')]"), "main", json!({})).await;
+    assert!(logs.contains("stderr: The result has a NaN"), "{logs}");
     fixture.stop().await;
 }
 

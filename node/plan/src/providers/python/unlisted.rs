@@ -9,7 +9,7 @@ use super::{
     modules::Module,
     project::Project,
 };
-use crate::{BuildPlan, PlanSettings, paths::file_name, shell};
+use crate::{BuildPlan, PlanSettings, paths::file_name, programs::EnvironmentFile, shell};
 
 /// Programs that start apps, with their packages.
 const PROGRAMS: [(&str, &str); 11] = [
@@ -119,10 +119,12 @@ fn from_source(project: &Project<'_>, listed: &Dependencies, plan: &mut BuildPla
     packages.extend(IMPORTS.into_iter().filter(|(name, _)| is_used(name)).map(|(_, package)| package.to_owned()));
     packages
         .extend(project.modules.iter().any(|module| module.text.contains("ImageField(")).then(|| "pillow".to_owned()));
-    plan.warnings.push(format!(
-        "there is no requirements.txt, so only `{}` is installed; `pip freeze` writes one",
-        packages.join(" ")
-    ));
+    if EnvironmentFile::read(project.tree).pip.is_empty() {
+        plan.warnings.push(format!(
+            "there is no requirements.txt, so only `{}` is installed; `pip freeze` writes one",
+            packages.join(" ")
+        ));
+    }
     plan.old_node_requirements = Some(packages.join("\n") + "\n");
     packages
 }
