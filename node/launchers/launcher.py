@@ -263,6 +263,7 @@ class Launcher:
             try:
                 json.dumps(result, allow_nan=False)
             except ValueError:
+                self.log("The result has a NaN or an infinity, which JSON cannot hold. Return None in its place.")
                 raise Refusal(502, NO_DICTIONARY)
         return answer
 
