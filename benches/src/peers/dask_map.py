@@ -1,4 +1,4 @@
-"""Prints Dask's version, and the seconds that a warm local cluster needs for a map of no-ops. Arguments: workers, items."""
+"""Prints Dask's version, and the seconds of a map of no-ops on a warm cluster. Arguments: workers, items."""
 
 import sys
 import time
