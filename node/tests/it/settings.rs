@@ -218,6 +218,8 @@ fn an_embedded_node_uses_its_config_and_shares_its_admin_state() {
     let mut config = load("http.api_addr = '127.0.0.1:0'\ncontainers.backend = 'simulated'").unwrap();
     config.data_dir = data.path().to_owned();
     config.node_name = "embedded".to_owned();
+    config.limits.memory_mb.max = 384;
+    config.limits.timeout_ms.max = 120_000;
     let system = actix_web::rt::System::new();
     let store = system.block_on(async {
         let node = node::node::Node::start(config.clone()).await.unwrap();

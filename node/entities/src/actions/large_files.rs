@@ -19,6 +19,8 @@ use crate::{
     uploads::{self, Uploads},
 };
 
+const LOG_TARGET: &str = "node::entities::actions";
+
 /// The large files that the code of `action` sees.
 pub fn visible(action: &Action) -> Vec<CodeFile> {
     let mut files = CodeFiles::of(action).files;
@@ -67,7 +69,7 @@ pub(super) async fn store(
 
 fn not_stored(error: EntityError) -> BuildError {
     if matches!(error.code(), ErrorCode::Internal | ErrorCode::Unavailable) {
-        tracing::warn!(target: super::LOG_TARGET, %error, "failed to store a build's large file");
+        tracing::warn!(target: LOG_TARGET, %error, "failed to store a build's large file");
     }
     BuildError::Failed { cause: format!("its large files cannot be stored. {}", error.text()), output: Vec::new() }
 }

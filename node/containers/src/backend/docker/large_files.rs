@@ -2,11 +2,13 @@
 
 use bollard::models::{ContainerCreateBody, Mount, MountType};
 
-use super::{LOG_TARGET, Shared, attach::AttachedOutput, container::DockerContainer};
+use super::{Shared, attach::AttachedOutput, container::DockerContainer};
 use crate::{
     backend::{ContainerSpec, CreateError, process::large_files::LinkDirectory},
     built::{BuildOffer, HAS_LARGE_FILES, PreparedBuild},
 };
+
+const LOG_TARGET: &str = "node::containers::backend::docker";
 
 const MOUNT_POINT: &str = "/whisp-files";
 /// How the engine refuses the directory of a node that runs in a container itself, under other paths than the host's.

@@ -15,8 +15,10 @@ use serde::Deserialize;
 use whisp_base::task;
 use whisp_sandbox::{FolderMount, ReadOnlyPath, Sandbox};
 
-use super::{LOG_TARGET, platform};
+use super::platform;
 use crate::backend::CreateError;
+
+const LOG_TARGET: &str = "node::containers::backend::process";
 
 /// Stands for all namespaces.
 pub const EVERYONE: &str = "*";
