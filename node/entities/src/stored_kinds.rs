@@ -47,6 +47,9 @@ impl Entities {
         if !self.0.kinds.is_built(kind) || !self.cluster_kinds().is_built(kind) {
             return Ok(false);
         }
+        if Kinds::is_built_since_level_5(kind) {
+            self.0.groups.require_level(FeatureLevel::INCARNATIONS, &format!("The kind {kind} needs"))?;
+        }
         // Containers of such a kind take executables.
         if self.0.kinds.resolve(kind).is_some() {
             let (kind, code) = (kind.to_owned(), code.clone());

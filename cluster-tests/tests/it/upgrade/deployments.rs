@@ -74,6 +74,20 @@ func main() {
     }
 
     #[test]
+    fn no_node_of_a_mixed_cluster_stores_source_that_the_previous_release_would_not_build() {
+        let Some(previous) = previous() else { return };
+        let mut cluster = level_3::start_cluster(previous, 2, Options::default());
+        cluster.nodes[1].stop();
+        cluster.nodes[1].set_program(current());
+        cluster.nodes[1].start_again();
+        cluster.settle();
+        let action = json!({ "exec": { "kind": "go:1.22", "code": "package main" } });
+        let refusal = cluster.nodes[1].api().put("/actions/newer", &action).expect(400);
+        assert!(refusal.to_string().contains("The kind go:1.22 needs"), "{refusal}");
+        cluster.nodes[0].api().put("/actions/newer", &action).expect(400);
+    }
+
+    #[test]
     fn access_is_refused_until_every_node_enforces_it_and_outlasts_the_previous_client() {
         let Some(previous) = previous() else { return };
         let mut cluster = level_3::start_cluster(previous.clone(), 1, Options::default());

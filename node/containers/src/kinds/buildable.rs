@@ -9,11 +9,14 @@ use crate::{backend::Backend, built::interpreter_of};
 const COMPILED: [&[&str]; 5] = [
     &GO_KINDS,
     &["java:8", "java:11", "java:17", "java:21", "java:25"],
-    &["php:8.1", "php:8.2", "php:8.3", "php:8.4"],
-    &["ruby:2.5", "ruby:2.6", "ruby:2.7", "ruby:3.0", "ruby:3.1", "ruby:3.2", "ruby:3.3", "ruby:3.4"],
+    &PHP_KINDS,
+    &RUBY_KINDS,
     &["swift:5.3", "swift:5.7"],
 ];
 pub(crate) const GO_KINDS: [&str; 7] = ["go:1.20", "go:1.21", "go:1.22", "go:1.23", "go:1.24", "go:1.25", "go:1.26"];
+const PHP_KINDS: [&str; 4] = ["php:8.1", "php:8.2", "php:8.3", "php:8.4"];
+const RUBY_KINDS: [&str; 8] =
+    ["ruby:2.5", "ruby:2.6", "ruby:2.7", "ruby:3.0", "ruby:3.1", "ruby:3.2", "ruby:3.3", "ruby:3.4"];
 /// The first of a family is its default in a cluster without any interpreter for it.
 const DOWNLOADED: [(Tool, &[&str]); 2] = [
     (Tool::NodeJs, &["nodejs:24", "nodejs:18", "nodejs:20", "nodejs:22", "nodejs:26"]),
@@ -43,6 +46,12 @@ impl Kinds {
     pub fn is_built(&self, kind: &str) -> bool {
         let has = |kinds: &[String]| kinds.iter().any(|other| other == kind);
         self.buildable.contains(&kind) && (!has(&self.offered) || has(&self.executables_only))
+    }
+
+    /// Whether nodes below feature level 5 do not know that `kind` is built. They take a peer's offer of it for an image.
+    #[doc(hidden)]
+    pub fn is_built_since_level_5(kind: &str) -> bool {
+        [&GO_KINDS[1..], &PHP_KINDS[1..], &RUBY_KINDS[1..]].iter().any(|kinds| kinds.contains(&kind))
     }
 
     /// Whether this node builds code, but runs no images.

@@ -2,8 +2,13 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use protocol::level::FeatureLevel;
 use whisp_base::background::{self, loops};
-use whisp_containers::{backend::Backend, kinds::labels};
+use whisp_cluster::raft::Groups;
+use whisp_containers::{
+    backend::Backend,
+    kinds::{Kinds, labels},
+};
 use whisp_transport::liveness::Members;
 
 use super::Invoker;
@@ -19,8 +24,9 @@ impl Invoker {
     pub fn publish_kinds(&self, backend: Arc<dyn Backend>) -> impl Future<Output = ()> + use<> {
         let members = self.members().clone();
         members.set_container_memory(self.0.context.pools.memory_limit().as_mib());
-        members.publish_kinds(&labels::of_backend(&*backend));
-        loops::KINDS.supervise(move || follow_kinds(members.clone(), Arc::clone(&backend)))
+        let groups = self.0.context.groups.clone();
+        members.publish_kinds(&offered_labels(&groups, &*backend));
+        loops::KINDS.supervise(move || follow_kinds(members.clone(), groups.clone(), Arc::clone(&backend)))
     }
 
     /// Logs [`Self::kind_warnings`] once the peers' kinds are known.
@@ -67,12 +73,22 @@ impl Invoker {
     }
 }
 
-async fn follow_kinds(members: Members, backend: Arc<dyn Backend>) {
-    let mut before = labels::of_backend(&*backend);
+/// The labels of `backend` that every node of the cluster understands. May block briefly.
+fn offered_labels(groups: &Groups, backend: &dyn Backend) -> Vec<String> {
+    let mut offered = labels::of_backend(backend);
+    if !groups.has_level(FeatureLevel::INCARNATIONS) {
+        let without_image = backend.executables_only();
+        offered.retain(|kind| !(Kinds::is_built_since_level_5(kind) && without_image.contains(kind)));
+    }
+    offered
+}
+
+async fn follow_kinds(members: Members, groups: Groups, backend: Arc<dyn Backend>) {
+    let mut before = offered_labels(&groups, &*backend);
     loop {
         tokio::time::sleep(REFRESH_INTERVAL).await;
-        let backend = Arc::clone(&backend);
-        let kinds = background::blocking(move || labels::of_backend(&*backend)).await;
+        let (groups, backend) = (groups.clone(), Arc::clone(&backend));
+        let kinds = background::blocking(move || offered_labels(&groups, &*backend)).await;
         for kind in before.iter().filter(|kind| !kinds.contains(kind) && labels::requirement(kind).is_none()) {
             tracing::warn!(
                 target: LOG_TARGET,
