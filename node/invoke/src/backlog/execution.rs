@@ -65,7 +65,10 @@ impl Backlog {
                 }
             };
             large_result::fail_if_unstorable(&mut record);
-            if record.response.status != ActivationStatus::Success || action.action_type == ActionType::Conductor {
+            let may_fail =
+                record.response.status != ActivationStatus::Success || action.action_type == ActionType::Conductor;
+            // An item makes no incident.
+            if may_fail && !items::is_item_or_step(&job) {
                 error_secrets::mark(&mut record, &job.work.arguments, &action, self.context.entities.keyring()).await;
             }
             let ended = Ended { record, visibility: Visibility::Normal, used };
