@@ -9,7 +9,6 @@ install_test_servers() {
   install_mosquitto
   install_pebble
   install_registry
-  install_tinyproxy
   install_without_service postgresql
   install_postgres_versions
   install_couchdb
@@ -59,13 +58,8 @@ install_registry() {
   install_without_service docker-registry
 }
 
-install_tinyproxy() {
-  try_packages tinyproxy-bin || return 0
-}
-
 install_pebble() {
-  try_packages pebble golang-go || return 0
-  install_server pebble
+  try_packages pebble || return 0
 }
 
 install_observability_tools() {

@@ -33,8 +33,7 @@ x-node: &node
     - no-new-privileges:true
     # Docker's defaults forbid the user namespaces and /proc mounts that sandboxes consist of.
     - seccomp=unconfined
-    # Ubuntu 24.04 and later need the profile `whisp`; see docs/operate/run-in-docker.md.
-    - apparmor=${WHISP_APPARMOR_PROFILE:-unconfined}
+    - apparmor=unconfined
     - systempaths=unconfined
   # For the sandboxes' network.
   devices: [/dev/net/tun]

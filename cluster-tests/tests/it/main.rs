@@ -55,7 +55,6 @@ mod notifications;
 mod npm_client;
 mod operator_mistakes;
 mod ordering;
-mod outbound_proxy;
 mod overlap;
 mod overload;
 mod packages;

@@ -7,7 +7,6 @@ mod hosts;
 mod lifecycle;
 mod misbehaving;
 mod pulls;
-mod uploads;
 
 use std::{
     collections::BTreeMap,

@@ -15,4 +15,3 @@ mod simulated;
 mod suite;
 mod support;
 mod unprivileged;
-mod uploads;

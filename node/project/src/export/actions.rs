@@ -9,7 +9,6 @@ use protocol::{
 use whisp_client::{
     Name,
     build::{self, BUILT_ANNOTATION},
-    image::is_uploaded,
     source,
 };
 
@@ -108,9 +107,6 @@ impl Exporter<'_> {
             }
         }
         match image {
-            Some(image) if is_uploaded(image) => {
-                action.set("image-archive", self.folder.write_image(name, &stored, &self.host.client)?);
-            }
             Some(image) => action.set("docker", escape(image)),
             None => action.set("runtime", escape(kind)),
         }

@@ -2,7 +2,7 @@
 
 use regex::{Captures, Regex};
 
-use super::{listeners, modules::Modules};
+use super::modules::Modules;
 use crate::{
     FileTree, PlanRefusal,
     paths::{file_name, join, normalized, parent, resolve},
@@ -52,20 +52,14 @@ impl Programs {
     }
 
     /// The directory of the program to run if nothing names one.
-    fn default(&self, tree: &FileTree) -> Result<&str, PlanRefusal> {
+    fn default(&self) -> Result<&str, PlanRefusal> {
         let all: Vec<&str> = self.0.iter().map(|(dir, _)| dir.as_str()).collect();
-        let only = |wanted: &dyn Fn(&str) -> bool| {
+        let only = |wanted: fn(&str) -> bool| {
             let mut matching = all.iter().copied().filter(|dir| wanted(dir));
             matching.next().filter(|_| matching.next().is_none())
         };
-        let preferences: [&dyn Fn(&str) -> bool; 6] = [
-            &|_| true,
-            &|dir| dir == ".",
-            &|dir| dir.starts_with("cmd"),
-            &|dir| SERVER_NAMES.contains(&file_name(dir)),
-            &|dir| dir.rsplit(['/', '-', '_']).next().is_some_and(|word| SERVER_NAMES.contains(&word)),
-            &|dir| listeners::is_server(tree, dir),
-        ];
+        let preferences: [fn(&str) -> bool; 4] =
+            [|_| true, |dir| dir == ".", |dir| dir.starts_with("cmd"), |dir| SERVER_NAMES.contains(&file_name(dir))];
         match preferences.into_iter().find_map(only) {
             Some(dir) => Ok(dir),
             None if all.is_empty() => {
@@ -95,7 +89,7 @@ impl Programs {
         for program in shell::programs(command).into_iter().rev() {
             let dir = match self.named(tree, program) {
                 Some(dir) => dir,
-                None if program == shell::run_file(EXECUTABLE) => entry.map_or_else(|| self.default(tree), Ok)?,
+                None if program == shell::run_file(EXECUTABLE) => entry.map_or_else(|| self.default(), Ok)?,
                 None => continue,
             };
             let directory = if program.contains('/') { "" } else { "bin/" };
@@ -117,7 +111,7 @@ impl Programs {
                 }
                 program => return Err(unknown_program(program)),
             };
-            targets.push(Target::new(tree, entry.map_or_else(|| self.default(tree), Ok)?, executable)?);
+            targets.push(Target::new(tree, entry.map_or_else(|| self.default(), Ok)?, executable)?);
         }
         Ok((targets, rewritten))
     }
