@@ -70,7 +70,7 @@ fn typescript_runs_with_its_own_line_numbers_and_survives_an_export() {
     let single = "interface Result {\n  stack?: string;\n}\nfunction main(): Result {\n  return { stack: new Error().stack };\n}\n";
     user.write("single.ts", single);
     user.ok(&["action", "create", "single", "single.ts"]);
-    assert!(result(&api, "single")["stack"].as_str().unwrap().contains("/index.ts:5:"));
+    assert!(result(&api, "single")["stack"].as_str().unwrap().contains("/single.ts:5:"));
     let exec = &api.get("/actions/single").expect(200)["exec"];
     assert_eq!((&exec["code"], &exec["binary"]), (&json!(single), &json!(false)));
 
@@ -88,7 +88,7 @@ fn typescript_runs_with_its_own_line_numbers_and_survives_an_export() {
 
     user.write("wrong.ts", "const a: = 1");
     let failed = user.run(&["action", "update", "single", "wrong.ts"]);
-    assert!(failed.code != 0 && failed.stderr.contains("index.ts:1:9"), "{failed:#?}");
+    assert!(failed.code != 0 && failed.stderr.contains("wrong.ts:1:9"), "{failed:#?}");
 
     user.ok(&["export", "exported"]);
     user.ok(&["action", "delete", "single"]);
