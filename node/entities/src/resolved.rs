@@ -134,15 +134,10 @@ impl Pace {
         self.0.store(now, Ordering::Relaxed);
     }
 
-    #[doc(hidden)]
-    pub fn estimate(&self) -> Option<Duration> {
-        let known = self.0.load(Ordering::Relaxed);
-        (known > 0).then(|| Duration::from_micros(known.into()))
-    }
-
     /// Is it known to run for less than `time`?
     pub fn is_below(&self, time: Duration) -> bool {
-        self.estimate().is_some_and(|known| known < time)
+        let known = self.0.load(Ordering::Relaxed);
+        known > 0 && u128::from(known) < time.as_micros()
     }
 }
 

@@ -26,9 +26,9 @@ pub(crate) const ACTION_GONE: &str = "The action was deleted, or the version tha
 const USER_GONE: &str = "The user who started the map was blocked or deleted.";
 /// How often a running item checks that its map has not stopped.
 const STOP_INTERVAL: Duration = Duration::from_secs(1);
-/// A little more than the CPU time of an item that does nothing, in the node and its container together.
-const ITEM_OVERHEAD: Duration = Duration::from_millis(1);
-const MIN_CONTAINERS_PER_CORE: usize = 2;
+/// An action that takes less time mostly computes, or waits for this node.
+const BRIEF_CALL: Duration = Duration::from_millis(2);
+const BRIEF_CONTAINERS_PER_CORE: usize = 2;
 
 pub(super) fn is_item(job: &Job) -> bool {
     job.work.cause.is_some_and(is_map)
@@ -51,16 +51,8 @@ pub(super) fn local_grant(backlog: &Backlog, waiting: Waiting) -> Option<Session
 /// The number of containers beyond which items like `waiting` would run no faster, if it is known. A map keeps its queue
 /// full, so the length of the wait would otherwise request containers until no memory is left.
 pub(super) fn useful_containers(backlog: &Backlog, waiting: Waiting, action: &ResolvedAction) -> Option<usize> {
-    let run_time = action.pace.estimate()?;
-    // With a committed start, a container also waits for the disk.
-    local_grant(backlog, waiting)?;
-    Some(containers_per_core(run_time) * usize::from(backlog.scheduler.cores))
-}
-
-/// By Little's law, the overhead of this many containers' items saturates a core. The run time includes the wait for a
-/// core, so with a fixed threshold, each excess container would justify more of them.
-fn containers_per_core(run_time: Duration) -> usize {
-    ((run_time.as_micros() / ITEM_OVERHEAD.as_micros()) as usize).max(MIN_CONTAINERS_PER_CORE)
+    let never_idles = action.pace.is_below(BRIEF_CALL) && local_grant(backlog, waiting).is_some();
+    never_idles.then(|| BRIEF_CONTAINERS_PER_CORE * usize::from(backlog.scheduler.cores))
 }
 
 /// Cancels the running `job` once its shard has ended it, if it belongs to a map.
@@ -100,19 +92,4 @@ pub(super) fn stores(context: &Context, work: &AcceptedWork, record: &Activation
         context.meter.add(record);
     }
     stores
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn excess_containers_of_brief_items_are_not_useful_although_they_slow_each_other() {
-        for containers in 3..100 {
-            let run_time = Duration::from_micros(700) * containers;
-            assert!(containers_per_core(run_time) < containers as usize);
-        }
-        assert_eq!(containers_per_core(Duration::from_micros(100)), 2);
-        assert_eq!(containers_per_core(Duration::from_millis(100)), 100, "items that wait need many");
-    }
 }

@@ -16,8 +16,6 @@ use crate::job::QueueKey;
 
 /// The queueing delay after which more containers are requested.
 const STALE: Duration = Duration::from_millis(50);
-/// A map whose last item arrived this long ago has become slower. A slow disk causes shorter gaps.
-const MAP_STALL: Duration = Duration::from_millis(500);
 /// Maximum concurrent container requests per action. More would only wait in the pool's queue.
 const ASKING: usize = 16;
 /// Limit on concurrent requests across actions when asking for additional containers. Blocking calls share the pool's
@@ -117,7 +115,7 @@ impl<W> Items<W> {
 
     /// The limit for maps lapses when other work waits, or when no item has arrived lately: they may have become slower.
     fn useful_containers(&self, now: Instant) -> usize {
-        let is_flowing = self.mapped.back().is_some_and(|(_, since)| now < *since + MAP_STALL);
+        let is_flowing = self.mapped.back().is_some_and(|(_, since)| now < *since + STALE);
         self.useful_for_maps.filter(|_| is_flowing && self.mapped.len() == self.len()).unwrap_or(usize::MAX)
     }
 
@@ -354,8 +352,8 @@ mod tests {
         queues.serves(&key);
         queues.push_mapped(&key, "old", Some(1), start);
         queues.push_mapped(&key, "new", Some(1), start + STALE);
-        assert!(matches!(queues.look(&key, start + MAP_STALL), Look::Ask(0, _)));
-        assert!(matches!(queues.look(&key, start + STALE + MAP_STALL), Look::Ask(1, _)));
+        assert!(matches!(queues.look(&key, start + STALE), Look::Ask(0, _)));
+        assert!(matches!(queues.look(&key, start + 2 * STALE), Look::Ask(1, _)));
     }
 
     #[test]
