@@ -6,6 +6,8 @@ install_dist_test_tools() {
   ((EUID == 0)) && conda_supports_host && have apt-get || return 0
   require_packages binutils dpkg-dev lintian systemd-container docker.io
   install_server debian-root /etc/os-release
+  install_server debian-upgrade
+  install_server framework-mirror "$root/.ci/dev/static_mirror.py"
   install_server compose "$pins"
   install_server kubernetes "$pins" "$root/.ci/dev/install/etcd.sh"
 }

@@ -9,6 +9,7 @@ install_test_servers() {
   install_mosquitto
   install_pebble
   install_registry
+  install_tinyproxy
   install_without_service postgresql
   install_postgres_versions
   install_couchdb
@@ -58,8 +59,13 @@ install_registry() {
   install_without_service docker-registry
 }
 
+install_tinyproxy() {
+  try_packages tinyproxy-bin || return 0
+}
+
 install_pebble() {
-  try_packages pebble || return 0
+  try_packages pebble golang-go || return 0
+  install_server pebble
 }
 
 install_observability_tools() {

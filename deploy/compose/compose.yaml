@@ -33,7 +33,8 @@ x-node: &node
     - no-new-privileges:true
     # Docker's defaults forbid the user namespaces and /proc mounts that sandboxes consist of.
     - seccomp=unconfined
-    - apparmor=unconfined
+    # Ubuntu 24.04 and later need the profile `whisp`; see docs/operate/run-in-docker.md.
+    - apparmor=${WHISP_APPARMOR_PROFILE:-unconfined}
     - systempaths=unconfined
   # For the sandboxes' network.
   devices: [/dev/net/tun]

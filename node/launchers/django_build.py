@@ -32,7 +32,10 @@ def collect_static(settings: Any, manage: Path, public: Path | None) -> None:
     if not isinstance(storage, import_module("django.core.files.storage").FileSystemStorage):
         print("warning: the static files are stored remotely; to upload them, run collectstatic with --build")
         return
-    import_module("django.core.management").call_command("collectstatic", interactive=False)
+    if os.environ.get("DISABLE_COLLECTSTATIC", "").lower() in ("", "0", "false"):
+        collect_into(storage)
+    else:
+        print("collectstatic is skipped, because DISABLE_COLLECTSTATIC is set.")
 
     collected, url = Path(storage.location), str(settings.STATIC_URL)
     if public is None or "//" in url or not collected.is_dir():
@@ -41,6 +44,16 @@ def collect_static(settings: Any, manage: Path, public: Path | None) -> None:
         print("warning: the static files are not served, because STATICFILES_DIRS or STATIC_ROOT has the source code")
         return
     shutil.copytree(collected, public / url.strip("/"), dirs_exist_ok=True)
+
+
+def collect_into(storage: Any) -> None:
+    """Keeps the entries of a committed manifest, because their sources may be the output of a build elsewhere."""
+    committed = dict(storage.hashed_files) if hasattr(storage, "save_manifest") else {}
+    import_module("django.core.management").call_command("collectstatic", interactive=False)
+    present = {name: hashed for name, hashed in committed.items() if storage.exists(hashed)}
+    if present:
+        storage.hashed_files = {**present, **storage.hashed_files}
+        storage.save_manifest()
 
 
 def migrate_sqlite(settings: Any) -> None:

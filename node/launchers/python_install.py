@@ -86,7 +86,7 @@ def main(operation: str, arguments: list[str]) -> None:
         venv.create()
         venv.configure(sees_host_packages=True)
     if not OPERATIONS[operation](arguments):
-        sys.exit(f"The installation failed on {venv.VERSIONED_NAME}. If that is the wrong version, set --kind.")
+        sys.exit(installers.describe_failure())
     venv.publish_scripts()
     venv.compile_new_modules()
 

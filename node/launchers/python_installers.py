@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import importlib.util
 import os
+import re
 import shutil
 import subprocess
 import sys
 import sysconfig
 import tempfile
+from collections import deque
 from pathlib import Path
-from typing import Any
 from urllib.parse import urlsplit
 
 import python_venv as venv
@@ -28,6 +29,8 @@ UV_VARIABLES = {
 }
 # The interpreter came with the project's conda packages. They count as installed, which only pip can take into account.
 HAS_CONDA_PACKAGES = os.environ.get("CONDA_PREFIX") == sys.base_prefix
+# The last lines that the installers have written to stderr since one last succeeded.
+ERRORS: deque[str] = deque(maxlen=2000)
 
 
 def install(arguments: list[str]) -> bool:
@@ -48,7 +51,35 @@ def uv(arguments: list[str]) -> bool:
     environment.update({ours: os.environ[pips] for pips, ours in UV_VARIABLES.items() if os.environ.get(pips)})
     for name, value in os.environ.items():
         environment.setdefault(name.replace("POETRY_HTTP_BASIC_", "UV_INDEX_"), value)
-    return subprocess.run([find_uv(), *arguments], env=environment, check=False).returncode == 0
+    return run([find_uv(), *arguments], environment)
+
+
+def run(command: list[str], environment: dict[str, str] | None) -> bool:
+    with subprocess.Popen(command, env=environment, stderr=subprocess.PIPE) as installer:
+        for line in installer.stderr or ():
+            sys.stderr.buffer.write(line)
+            sys.stderr.buffer.flush()
+            ERRORS.append(line.decode(errors="replace"))
+    if installer.returncode == 0:
+        ERRORS.clear()
+    return installer.returncode == 0
+
+
+def describe_failure() -> str:
+    """Names the cause that the installers gave. It suggests another Python only where that may help."""
+    output = "".join(ERRORS)
+    failed = f"The installation failed on {venv.VERSIONED_NAME}"
+    package = re.search(r"Failed (?:to (?:download and )?build\s+[`']|building wheel for )([^\s`']+)", output)
+    if package or "subprocess-exited-with-error" in output:
+        exceptions = re.findall(r"(?m)^\s*(\w+Error: [^\n(]{1,200})", output)
+        cause = f" ({exceptions[-1].strip()})" if exceptions else ""
+        advice = "Use a release of it that has a wheel for this Python"
+        if not re.search(r"setuptools|pkg_resources", cause):
+            advice += ", or choose another Python with --kind"
+        return f"{failed}, because {package[1] if package else 'a package'} does not build{cause}. {advice}."
+    if re.search(r"(?i)requires a different python|current python version|python (?:abi|version) tag", output):
+        return f"{failed}, which a package does not support. Choose another version with --kind."
+    return f"{failed}. The installer's output above has the cause."
 
 
 def uv_on_path() -> str | None:
@@ -68,17 +99,19 @@ def find_uv() -> str:
 
 def is_satisfied_by(directory: Path, arguments: list[str]) -> bool:
     environment = {**os.environ, "PYTHONPATH": str(directory)}
-    return pip(["--no-index", "--dry-run", *arguments], env=environment, capture_output=True)
+    return pip(["--no-index", "--dry-run", *arguments], environment, is_silent=True)
 
 
-def pip(arguments: list[str], **options: Any) -> bool:
+def pip(arguments: list[str], environment: dict[str, str] | None = None, *, is_silent: bool = False) -> bool:
     # pip ignores an index without TLS unless its host is trusted.
     index = urlsplit(os.environ.get("PIP_INDEX_URL", ""))
     trusted = [f"--trusted-host={index.netloc.rpartition('@')[2]}"] if index.scheme == "http" else []
     command = [str(venv.PYTHON), str(find_pip()), "install", *PIP_OPTIONS, "--no-compile", *trusted, *arguments]
     venv.configure(sees_host_packages=HAS_CONDA_PACKAGES)
     try:
-        return subprocess.run(command, check=False, **options).returncode == 0
+        if is_silent:
+            return subprocess.run(command, env=environment, capture_output=True, check=False).returncode == 0
+        return run(command, environment)
     finally:
         venv.configure(sees_host_packages=True)
 

@@ -21,4 +21,10 @@ function findSetter() {
 const setFlags = findSetter();
 setFlags('--max-old-space-size=0 --max-semi-space-size=0');
 
+// Child processes get the host's CAs from a variable, because they may lack the flag; see `host_cas.rs`.
+if (process.execArgv[0] === '--use-openssl-ca' && process.env.SSL_CERT_FILE) {
+    process.execArgv.shift();
+    process.env.NODE_EXTRA_CA_CERTS ||= process.env.SSL_CERT_FILE;
+}
+
 module.exports = { setFlags };

@@ -28,6 +28,7 @@ main() {
   if [[ $profile == full || ${arguments[*]} =~ slow|apps|clients|composer|examples|guides|job_queues|lithops ]]; then install_without_service redis-server; fi
   if [[ $profile == full || ${arguments[*]} =~ slow|tls|http2 ]]; then require_packages default-jdk-headless nghttp2-client; fi
   if [[ $profile == full || ${arguments[*]} =~ slow|balancer|keepalived ]]; then install_keepalived; fi
+  if [[ $profile == full || ${arguments[*]} =~ slow|docker ]]; then require_packages mmdebstrap debian-archive-keyring; fi
   record_phase setup "$SECONDS" ok
 
   if [[ $selection == filtered ]]; then

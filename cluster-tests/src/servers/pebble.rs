@@ -1,10 +1,17 @@
 //! Pebble, Let's Encrypt's ACME server for tests, with a DNS server that resolves every name to 127.0.0.1.
 
-use std::{net::SocketAddr, path::PathBuf, process::Command, time::Duration};
+use std::{
+    io::{Read, Write},
+    net::SocketAddr,
+    path::PathBuf,
+    process::Command,
+    time::Duration,
+};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::json;
 
-use super::{ServerProcess, Signal, TestCa, free_address, program};
+use super::{ServerProcess, Signal, TestCa, free_address, installed, program};
 use crate::https;
 
 pub struct Pebble {
@@ -16,9 +23,14 @@ pub struct Pebble {
     management: SocketAddr,
     /// Signs the certificate of Pebble's own HTTPS servers.
     server_ca: String,
+    requires_external_account: bool,
 }
 
 impl Pebble {
+    /// The HMAC key of the external account `ops`.
+    #[doc(hidden)]
+    pub const HMAC_KEY: &str = "test-key_test-key_test-key_test-key_test-key";
+
     /// Prepares Pebble without starting it, because it needs the port of a node whose configuration names it.
     pub fn new() -> Option<Self> {
         let (pebble, dns_program) = (program("pebble")?, program("pebble-challtestsrv")?);
@@ -34,7 +46,22 @@ impl Pebble {
         server.write("ca.pem", ca.pem());
         server.write("cert.pem", identity.certificate);
         server.write("key.pem", identity.key);
-        Some(Self { program: pebble, server, _dns: dns, dns_address, address, management, server_ca: ca.pem() })
+        Some(Self {
+            program: pebble,
+            server,
+            _dns: dns,
+            dns_address,
+            address,
+            management,
+            server_ca: ca.pem(),
+            requires_external_account: false,
+        })
+    }
+
+    /// A release with renewal information, which Debian's lacks. It requires an external account.
+    #[doc(hidden)]
+    pub fn recent() -> Option<Self> {
+        Some(Self { program: installed("pebble")?.join("pebble"), requires_external_account: true, ..Self::new()? })
     }
 
     /// A node's `[tls.acme]` table for this CA.
@@ -56,6 +83,8 @@ impl Pebble {
             "httpPort": http_port,
             "tlsPort": http_port,
             "certificateValidityPeriod": validity.as_secs(),
+            "externalAccountBindingRequired": self.requires_external_account,
+            "externalAccountMACKeys": { "ops": Self::HMAC_KEY },
         }});
         let config = self.server.write("config.json", config.to_string());
         let mut command = Command::new(&self.program);
@@ -78,6 +107,42 @@ impl Pebble {
     pub fn root(&self) -> String {
         let response = https::client(&self.server_ca).get(format!("https://{}/roots/0", self.management)).send();
         response.and_then(|response| response.error_for_status()?.text()).expect("Pebble's root")
+    }
+
+    /// Moves the renewal window of `certificate`, in DER, into the past.
+    ///
+    /// # Panics
+    /// If Pebble does not know the certificate.
+    #[doc(hidden)]
+    pub fn ask_for_renewal(&self, certificate: &[u8]) {
+        let encoded = BASE64_STANDARD.encode(certificate);
+        let pem = format!("-----BEGIN CERTIFICATE-----\n{encoded}\n-----END CERTIFICATE-----\n");
+        let info = json!({ "suggestedWindow": { "start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z" } });
+        let request = https::client(&self.server_ca).post(format!("https://{}/set-renewal-info/", self.management));
+        let response = request.json(&json!({ "Certificate": pem, "ARIResponse": info.to_string() })).send();
+        response.and_then(|response| response.error_for_status()).expect("Pebble's management API");
+    }
+
+    /// A function that passes an HTTP request to Pebble, and returns its response.
+    ///
+    /// # Panics
+    /// The function panics if Pebble is not running.
+    #[doc(hidden)]
+    pub fn relay(&self) -> impl Fn(&str) -> String + use<> {
+        let (address, ca) = (self.address, self.server_ca.clone());
+        move |request: &str| {
+            let mut stream = https::connect(address, "127.0.0.1", &ca).expect("Pebble listens");
+            let request = request.replacen("\r\n", "\r\nConnection: close\r\n", 1);
+            stream.write_all(request.as_bytes()).expect("Pebble reads");
+            let mut response = String::new();
+            stream.read_to_string(&mut response).expect("Pebble answers");
+            response
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn log(&self) -> String {
+        self.server.log()
     }
 
     /// The number of certificates issued since the last start.

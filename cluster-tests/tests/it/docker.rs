@@ -2,6 +2,7 @@
 //! their own see, and what is left of a node's containers.
 
 mod apps;
+mod dockerfiles;
 mod logs;
 
 use std::{net::Ipv4Addr, os::unix::fs::MetadataExt, path::Path, time::Duration};

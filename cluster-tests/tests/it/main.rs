@@ -55,6 +55,7 @@ mod notifications;
 mod npm_client;
 mod operator_mistakes;
 mod ordering;
+mod outbound_proxy;
 mod overlap;
 mod overload;
 mod packages;

@@ -1,6 +1,7 @@
 //! Toolchains on one node, from a local channel. `toolchains/slow.rs` uses conda-forge.
 
 mod programs;
+mod replacements;
 mod slow;
 
 use std::{fs, process::Command, time::Duration};
@@ -31,11 +32,15 @@ fn start(config: String) -> TestNode {
 }
 
 /// Deploys an app that declares Node.js `range`.
-fn deploy(node: &TestNode, name: &str, range: &str) -> Finished {
+fn try_deploy(node: &TestNode, name: &str, range: &str) -> Finished {
     let client = ClientCommand::new(node);
     client.write("app/package.json", json!({ "engines": { "node": range } }).to_string());
     client.write("app/server.js", format!("{SERVER}// {}", rand::random::<u64>()));
-    let finished = client.run(&["app", "deploy", name, "app"]);
+    client.run(&["app", "deploy", name, "app"])
+}
+
+fn deploy(node: &TestNode, name: &str, range: &str) -> Finished {
+    let finished = try_deploy(node, name, range);
     assert_eq!(finished.code, 0, "{finished:#?}");
     finished
 }
@@ -85,13 +90,29 @@ fn a_build_takes_the_hosts_toolchain_or_downloads_one_and_stays_on_it() {
 }
 
 #[test]
+fn neither_an_outage_nor_a_host_that_fits_too_downgrades_an_app() {
+    let channel = Channel::start();
+    channel.publish_node("99.1.0");
+    let node = start(channel.config());
+    deploy(&node, "shop", "98");
+    channel.set_online(false);
+
+    let failed = try_deploy(&node, "shop", "99");
+    assert!(failed.code != 0 && failed.stderr.contains("the channel answered 503"), "{failed:#?}");
+    assert_runs_on(&node, "shop", "98.2.0");
+    deploy(&node, "shop", ">=18");
+    assert_runs_on(&node, "shop", "98.2.0");
+}
+
+#[test]
 fn an_app_that_has_outgrown_its_declaration_is_not_downgraded_until_that_changes() {
     let channel = Channel::start();
     channel.publish_node("17.1.0");
-    let node = start(channel.config());
-    channel.set_online(false);
+    let mut node = start(format!("{}download = false", channel.config()));
     deploy(&node, "shop", "17");
-    channel.set_online(true);
+    node.stop();
+    node.configure(&channel.config());
+    node.start_again();
 
     let Finished { stderr, .. } = deploy(&node, "shop", "17");
     assert_runs_on(&node, "shop", "host");

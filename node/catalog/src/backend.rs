@@ -12,6 +12,7 @@ use whisp_containers::{
     backend::{
         Backend, CollectedLogs, Connection, Container, ContainerSpec, CreateError, LogRequest, Loss, PrefetchOutcome,
         PrefetchRequest,
+        uploaded::{ImageSource, UploadedImage},
     },
     kinds::BUILTIN,
     logs::{LogBuffer, LogMask},
@@ -87,6 +88,14 @@ impl Backend for Catalog {
 
     fn images(&self) -> Option<&whisp_containers::backend::process::images::Images> {
         self.inner.images()
+    }
+
+    fn image_source(&self) -> Option<&ImageSource> {
+        self.inner.image_source()
+    }
+
+    async fn prefetch_image(&self, image: UploadedImage) -> Result<PrefetchOutcome, CreateError> {
+        self.inner.prefetch_image(image).await
     }
 
     fn builder(&self) -> Result<Arc<whisp_containers::backend::process::builds::Builder>, &'static str> {

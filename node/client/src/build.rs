@@ -36,6 +36,9 @@ pub struct BuildSupport {
     /// The limit of a version's large files, if it takes any.
     #[serde(rename = "maxCodeBytes")]
     pub max_code_bytes: Option<u64>,
+    /// `None` before release 0.5.
+    #[serde(rename = "uploadedImages")]
+    pub uploaded_images: Option<crate::image::ImageSupport>,
     /// The kinds that it lists but has no compiler for, each with the reason.
     pub unbuildable: BTreeMap<String, String>,
 }

@@ -10,6 +10,7 @@
 //! | `name` | [`Name`] and [`Scope`]: qualified names |
 //! | [`source`] | a file, archive or folder becomes the code of an action |
 //! | `build` | asking the host to install and compile that code |
+//! | `image` | a Dockerfile or a saved image becomes an uploaded image |
 //! | `annotations` | warnings about annotations that have no effect |
 //! | `secrets` | the flags that name secrets |
 //! | `units` | durations and sizes whose unit is optional |
@@ -36,6 +37,8 @@ pub mod contexts;
 #[doc(hidden)]
 pub mod destination;
 mod error;
+#[doc(hidden)]
+pub mod image;
 mod name;
 pub mod output;
 #[doc(hidden)]

@@ -24,6 +24,12 @@ impl Flags {
         self.secret.is_empty() && self.unset_secret.is_empty()
     }
 
+    /// The names after `--secret`.
+    #[doc(hidden)]
+    pub fn added(&self) -> &[String] {
+        &self.secret
+    }
+
     /// The names that replace the `stored` ones.
     ///
     /// # Errors

@@ -9,6 +9,7 @@ mod exit;
 mod gunicorn;
 mod idle;
 mod lifecycle;
+mod needs_root;
 mod output;
 mod pacing;
 mod port_poller;
@@ -84,6 +85,11 @@ pub(crate) trait AppProcess: Send + Sync + 'static {
 
     /// Spawns the shell `command`, or else the app's server. Returns the port on which a server is expected to listen.
     async fn spawn(&self, launch: &Launch, command: Option<&str>) -> Result<u16, CreateError>;
+
+    /// Whether the process is an image's that may expect to be root, but has the sandbox's user.
+    fn emulates_users(&self) -> bool {
+        false
+    }
 
     /// Passes on the output until the process has exited.
     async fn run(&self, output: &mut OutputSink) -> ProcessExit;

@@ -24,7 +24,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use whisp_sandbox::{NetworkOptions, Payload, ReadOnlyPath, SandboxConfig, SandboxError, SandboxHost, SandboxSpec};
 
-use crate::worker::Worker;
+use crate::{proxy::RELAY_VARIABLE, worker::Worker};
 
 /// Where sandboxes see the `whisp` binary.
 const PROGRAM: &str = "/whisp/whisp";
@@ -139,9 +139,10 @@ impl Inner {
         connection.set_nonblocking(true)?;
         let (output, stdout) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(io::Error::from)?;
         let output = pipe::Receiver::from_owned_fd(output)?;
+        let relay = sandbox.proxy_relay().await?;
         let payload = Payload {
             argv: vec![program, spec.command.to_owned()],
-            env: Vec::new(),
+            env: relay.iter().map(|relay| (RELAY_VARIABLE.to_owned(), relay.url().to_owned())).collect(),
             stdin: File::open("/dev/null")?.into(),
             stderr: stdout.try_clone()?,
             stdout,
@@ -151,7 +152,7 @@ impl Inner {
         let (worker, supervisor) = Worker::supervise(sandbox, output, self.stopping.child_token());
         self.supervisors.spawn(async move {
             supervisor.await;
-            drop(permit);
+            drop((relay, permit));
         });
         Ok((worker, connection))
     }

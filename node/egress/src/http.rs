@@ -11,18 +11,25 @@ use reqwest::{
     redirect::Policy,
 };
 
+use crate::ProcessProxy;
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REDIRECTS: usize = 5;
 
-/// A client that trusts the system's certificate authorities. Callers set the timeout for whole requests.
+/// A client that trusts the system's certificate authorities and follows the node's proxy. Callers set
+/// the timeout for whole requests.
 pub fn http_client() -> ClientBuilder {
     install_crypto_provider();
-    ClientBuilder::new()
+    let builder = ClientBuilder::new()
         .user_agent(concat!("whisp/", env!("CARGO_PKG_VERSION")))
         .connect_timeout(CONNECT_TIMEOUT)
         .redirect(Policy::limited(MAX_REDIRECTS))
         .referer(false)
-        .no_proxy()
+        .no_proxy();
+    match ProcessProxy::for_client() {
+        Some(proxy) => builder.proxy(proxy),
+        None => builder,
+    }
 }
 
 /// Makes ring the process's default provider for rustls. Idempotent.
@@ -48,7 +55,8 @@ pub fn describe(error: &dyn Error) -> String {
             text = format!("{text}: {cause}");
         }
     }
-    text
+    // The HTTP client discards the text with which a relay refuses a tunnel.
+    text.replace("tunnel error: unsuccessful", "the node's proxy relay could not connect, and the node's log says why")
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ mod http;
 #[doc(hidden)]
 pub mod parameters;
 mod post;
+mod proxy;
 mod runtime;
 mod worker;
 
@@ -31,5 +32,7 @@ pub use http::retry_after;
 pub use http::{describe, http_client, install_crypto_provider};
 #[doc(hidden)]
 pub use post::{POST_COMMAND, post_main};
+#[doc(hidden)]
+pub use proxy::ProcessProxy;
 pub use runtime::run_worker;
 pub use worker::Worker;

@@ -8,6 +8,8 @@ use std::{
 
 use tokio::net::UnixStream;
 
+use crate::proxy::{ProcessProxy, RELAY_VARIABLE};
+
 /// The descriptor of [`whisp_sandbox::Payload::connection`].
 const CONNECTION: RawFd = 3;
 
@@ -34,6 +36,7 @@ fn run(main: impl AsyncFnOnce(UnixStream) -> io::Result<()>) -> io::Result<()> {
     let connection = unsafe { std::os::unix::net::UnixStream::from_raw_fd(CONNECTION) };
     connection.set_nonblocking(true)?;
     crate::install_crypto_provider();
+    std::env::var(RELAY_VARIABLE).map_or(ProcessProxy::Unset, ProcessProxy::Worker).install();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .max_blocking_threads(MAX_BLOCKING_THREADS)

@@ -11,6 +11,7 @@ use protocol::{
 };
 use whisp_cluster::roster::Roster;
 use whisp_containers::kinds::BUILTIN;
+use whisp_plan::uploaded_image::UploadedImage;
 
 const TAGS: &str = "invoker-resources";
 const STRICT_POLICY: &str = "invoker-resources-strict-policy";
@@ -80,6 +81,8 @@ impl NodeRequirements {
             strict.append(&mut preferred);
         }
         strict.extend(BuildRecord::of(action).and_then(|build| build.architecture).map(NodeRequirement::Architecture));
+        let image = UploadedImage::of(action);
+        strict.extend(image.map(|image| NodeRequirement::Architecture(image.node_architecture().to_owned())));
         let keys: BTreeSet<&String> = parameters.0.iter().filter_map(|it| it.encryption.as_ref()).collect();
         strict.extend(keys.into_iter().cloned().map(NodeRequirement::ParameterKey));
         Self { strict, preferred }

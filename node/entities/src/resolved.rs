@@ -19,6 +19,7 @@ use protocol::{
     task::Task,
 };
 use serde_json::json;
+use whisp_plan::uploaded_image::UploadedImage;
 
 use super::{
     requirements::NodeRequirements,
@@ -81,6 +82,9 @@ pub struct ResolvedAction {
     /// The zip of the build's dependency layer, for a version that is checked before it is stored.
     #[doc(hidden)]
     pub unstored_layer: Option<Bytes>,
+    /// Set if the action has an uploaded image.
+    #[doc(hidden)]
+    pub image_descriptor: Option<String>,
     /// The placement label, if it differs from the kind.
     #[doc(hidden)]
     pub built_label: Option<String>,
@@ -174,6 +178,7 @@ impl ResolvedAction {
             processes: app.as_ref().and_then(|app| AppProcesses::of(&action, app).ok()).unwrap_or_default(),
             app,
             build: BuildRecord::of(&action).map(Arc::new),
+            image_descriptor: UploadedImage::of(&action).map(|image| image.descriptor()),
             built_label: whisp_containers::kinds::labels::built_label(&action),
             requirements: NodeRequirements::of(&action, &parameters),
             ignores_port_variable: Default::default(),

@@ -3,6 +3,7 @@
 //! A namespace has a chunk while its unused uploads or one of its versions lists it (`ownership`). The only way into the
 //! former is to send the bytes. The transaction that puts a version into service takes its chunks out again (`versions`).
 
+pub mod images;
 mod ownership;
 #[cfg(test)]
 mod tests;

@@ -2,9 +2,11 @@
 //!
 //! Source: opencontainers/image-spec `config.md`, `conversion.md`.
 
-use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
-use crate::manifest::Platform;
+use serde::{Deserialize, Serialize, de::IgnoredAny};
+
+use crate::{manifest::Platform, port::ExposedPort};
 
 /// All settings travel to a sandbox in one message.
 const MAX_SETTINGS_BYTES: usize = 64 << 10;
@@ -21,6 +23,8 @@ pub struct RunConfig {
     /// Absolute.
     pub work_dir: String,
     pub user: String,
+    #[doc(hidden)]
+    pub port: Option<ExposedPort>,
 }
 
 #[derive(Deserialize)]
@@ -38,14 +42,18 @@ struct Fields {
     env: Option<Vec<String>>,
     working_dir: Option<String>,
     user: Option<String>,
+    exposed_ports: Option<BTreeMap<String, IgnoredAny>>,
 }
 
 impl RunConfig {
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
+    #[doc(hidden)]
+    pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         let invalid = |error: serde_json::Error| format!("the image's configuration is invalid: {error}");
         let document: Document = serde_json::from_slice(bytes).map_err(invalid)?;
         document.platform.check()?;
-        let Fields { entrypoint, cmd, env, working_dir, user } = document.config.unwrap_or_default();
+        let Fields { entrypoint, cmd, env, working_dir, user, exposed_ports } = document.config.unwrap_or_default();
+        let exposed: Vec<String> = exposed_ports.unwrap_or_default().into_keys().collect();
+        let port = ExposedPort::only(&exposed, env.as_deref().unwrap_or_default());
         // `ENTRYPOINT [""]` clears the entry point of a base image.
         let entrypoint = entrypoint.filter(|words| words != &[""]);
         let env = env.iter().flatten().filter_map(|variable| variable.split_once('='));
@@ -54,6 +62,7 @@ impl RunConfig {
             env: env.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             work_dir: format!("/{}", working_dir.unwrap_or_default().trim_start_matches('/')),
             user: user.unwrap_or_default(),
+            port,
         };
         if config.argv.is_empty() {
             return Err("the image has neither an Entrypoint nor a Cmd".to_owned());
@@ -97,6 +106,14 @@ mod tests {
         assert_eq!(argv(json!({"Entrypoint": ["a"], "Cmd": null, "Env": null})), ["a"]);
         assert_eq!(argv(json!({"Entrypoint": [""], "Cmd": ["c"]})), ["c"]);
         assert_eq!(parse(json!({"Cmd": ["c"], "WorkingDir": ""})).unwrap().work_dir, "/");
+    }
+
+    #[test]
+    fn the_port_is_read_and_older_cache_records_have_none() {
+        let config = parse(json!({"Cmd": ["c"], "ExposedPorts": {"80/tcp": {}}})).unwrap();
+        assert_eq!(config.port.unwrap().number, 80);
+        let record = json!({"argv": ["c"], "env": [], "work_dir": "/", "user": ""});
+        assert_eq!(serde_json::from_value::<RunConfig>(record).unwrap().port, None);
     }
 
     #[test]

@@ -7,16 +7,23 @@
 //! | --- | --- |
 //! | `reference.rs` | image names |
 //! | `manifest.rs`, `config.rs` | the JSON documents of an image |
+//! | `port.rs` | the exposed port that gets an app's requests |
 //! | `registry.rs`, `registry/wire.rs`, `registry/worker.rs` | the node's side of a pull, the protocol, the worker |
 //! | `unpack.rs`, `unpack/compression.rs`, `unpack/tree.rs` | the unpacker |
+//! | `uploaded.rs`, `uploaded/docker_archive.rs` | checks of an uploaded image; its form for a Docker engine |
 
 mod config;
 mod manifest;
+mod port;
 mod reference;
 mod registry;
 pub mod unpack;
+#[doc(hidden)]
+pub mod uploaded;
 
 pub use config::RunConfig;
 pub use manifest::Manifest;
+#[doc(hidden)]
+pub use port::ExposedPort;
 pub use reference::{Reference, ReferenceError, check_registry};
 pub use registry::{Access, Auth, PULL_COMMAND, PullError, Session, pull_main};

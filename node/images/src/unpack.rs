@@ -1,9 +1,9 @@
-//! `whisp unpack-image DIRECTORY MAX_BYTES`: applies the layers on standard input to an empty directory.
+//! `whisp unpack-image DIRECTORY MAX_BYTES [DIGEST…]`: applies the layers on standard input to an empty directory.
 //!
 //! Each layer is its length as eight big-endian bytes, then a tar archive that may be compressed. The program runs in a
-//! sandbox in which it can write only to that directory.
+//! sandbox in which it can write only to that directory. Each `DIGEST` is that of a decompressed layer.
 
-mod compression;
+pub(crate) mod compression;
 mod tree;
 
 use std::{
@@ -13,6 +13,7 @@ use std::{
 };
 
 use self::tree::{Limits, Tree};
+use crate::uploaded::HashedLayer;
 
 /// The hidden subcommand for which `main` calls [`main`].
 pub const COMMAND: &str = "unpack-image";
@@ -30,7 +31,8 @@ pub fn main(arguments: &[String]) -> ExitCode {
         return ExitCode::FAILURE;
     };
     let input = BufReader::with_capacity(INPUT_BUFFER_BYTES, io::stdin().lock());
-    let Err(error) = unpack(input, Path::new(directory), Limits { max_bytes, max_entries: MAX_ENTRIES }) else {
+    let limits = Limits { max_bytes, max_entries: MAX_ENTRIES };
+    let Err(error) = unpack(input, Path::new(directory), limits, &arguments[2..]) else {
         return ExitCode::SUCCESS;
     };
     eprintln!("{error}");
@@ -42,7 +44,9 @@ pub fn main(arguments: &[String]) -> ExitCode {
     }
 }
 
-fn unpack(mut input: impl BufRead, directory: &Path, limits: Limits) -> io::Result<()> {
+fn unpack(mut input: impl BufRead, directory: &Path, limits: Limits, digests: &[String]) -> io::Result<()> {
+    let max_bytes = limits.max_bytes;
+    let mut digests = digests.iter();
     let mut tree = Tree::new(directory, limits);
     for number in 1.. {
         if input.fill_buf()?.is_empty() {
@@ -51,7 +55,12 @@ fn unpack(mut input: impl BufRead, directory: &Path, limits: Limits) -> io::Resu
         let mut length = [0; 8];
         input.read_exact(&mut length)?;
         let mut layer = input.by_ref().take(u64::from_be_bytes(length));
-        let applied = compression::decode(&mut layer).and_then(|archive| tree.apply(archive));
+        let applied = compression::decode(&mut layer).and_then(|archive| {
+            let Some(digest) = digests.next() else { return tree.apply(archive) };
+            let mut archive = HashedLayer::new(archive, max_bytes);
+            tree.apply(&mut archive)?;
+            archive.verify(digest)
+        });
         applied.map_err(|error| io::Error::new(error.kind(), format!("layer {number}: {error}")))?;
         // Skip the padding and trailers after the archive's end marker.
         io::copy(&mut layer, &mut io::sink())?;

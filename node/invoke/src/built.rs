@@ -24,7 +24,8 @@ pub(crate) fn has_large_files(action: &Action) -> bool {
 
 /// `kind` as the need of the function `action` has it.
 pub(crate) fn needed_kind(action: &Action, kind: &str) -> String {
-    if has_large_files(action) { format!("{LARGE_FILES_PREFIX}{kind}") } else { kind.to_owned() }
+    let is_in_code = has_large_files(action) && action.exec.code().is_some();
+    if is_in_code { format!("{LARGE_FILES_PREFIX}{kind}") } else { kind.to_owned() }
 }
 
 /// `None` if `action` has nothing but its code.

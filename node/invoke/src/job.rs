@@ -180,7 +180,9 @@ pub(crate) fn need(pools: &Pools, work: &AcceptedWork, action: &ResolvedAction) 
 /// The request for a container that serves calls or HTTP requests.
 pub(crate) fn server_need(pools: &Pools, work: &AcceptedWork, action: &ResolvedAction) -> Need {
     let image = match &action.action.exec {
-        protocol::entity::Exec::Blackbox { image, .. } => Some(image.clone()),
+        protocol::entity::Exec::Blackbox { image, .. } => {
+            Some(action.image_descriptor.as_ref().unwrap_or(image).clone())
+        }
         _ => None,
     };
     let (kind, limits) = (action.action.exec.kind(), &action.action.limits);

@@ -17,8 +17,9 @@ pub(crate) type Variables = BTreeMap<String, String>;
 const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Where Debian, Red Hat, SUSE and Alpine keep the system's CA store, which a private registry needs.
-const CA_STORES: [&str; 4] = [
+const CA_STORES: [&str; 5] = [
     "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
     "/etc/ssl/cert.pem",
@@ -70,6 +71,7 @@ impl StepEnvironment {
         variables.extend(expand(&plan.build_env, workspace));
         variables.extend(self.user_variables.clone());
         self.size_heap(&mut variables);
+        crate::proxy::apply(&mut variables);
         variables.extend(directories(workspace).map(|(name, path)| (name.to_owned(), text(&path))));
         let path = self.path(workspace, plan, variables.get("PATH").map_or(SYSTEM_PATH, String::as_str));
         variables.insert("PATH".to_owned(), path);

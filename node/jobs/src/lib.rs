@@ -22,6 +22,7 @@ pub mod launch_exec;
 #[doc(hidden)]
 pub mod legacy;
 mod output;
+mod proxy;
 mod registries;
 mod request;
 mod run;
@@ -33,6 +34,7 @@ pub use self::{
     environment::{StepEnvironment, system_ca_bundle},
     large_output::{LargeFileWork, OutputFile},
     output::{SOURCE_ENTRY, exceeds_max_output, source_in},
+    proxy::RELAY_VARIABLE,
     registries::Registries,
     request::{COMMAND, EXIT_FAILED, EXIT_READER_GONE, JobRequest, PlannedSource, SourceForm, Work},
     run::{Workspace, main},

@@ -6,7 +6,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use whisp_plan::{BuildPlan, BuildStep, StepOperation};
+use whisp_plan::{BuildPlan, BuildStep, StepOperation, shell::WARNING_PREFIX};
 
 use crate::{
     CACHE_DIR, StepEnvironment, Workspace,
@@ -75,9 +75,21 @@ impl<'a> Executor<'a> {
     }
 }
 
-/// The start of the first line.
+/// The start of the first line. It ends before a warning that the command may print, which the node would report.
 fn abbreviate(command: &str) -> String {
     let command = command.trim();
-    let start: String = command.chars().take_while(|character| *character != '\n').take(MAX_SHOWN).collect();
+    let shown = command.split_once(WARNING_PREFIX).map_or(command, |(start, _)| start.trim_end_matches(" || echo '"));
+    let start: String = shown.chars().take_while(|character| *character != '\n').take(MAX_SHOWN).collect();
     if start.len() < command.len() { format!("{start} ...") } else { start }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shown_command_lacks_the_warning_of_its_failure() {
+        assert_eq!(abbreviate("make || echo 'whisp: warning: it failed'"), "make ...");
+        assert_eq!(abbreviate("make || echo 'no'"), "make || echo 'no'");
+    }
 }

@@ -17,6 +17,10 @@ use crate::{
 /// # Errors
 /// What was looked for, is ambiguous or cannot work, and the next step.
 pub fn plan_app(tree: &FileTree, settings: &PlanSettings) -> Result<BuildPlan, PlanRefusal> {
+    crate::recipe::settle(tree, settings, plan_without_recipe)
+}
+
+fn plan_without_recipe(tree: &FileTree, settings: &PlanSettings) -> Result<BuildPlan, PlanRefusal> {
     let mut plan = selection::choose(tree, settings)?;
     procfile::name_unused_lines(tree, &mut plan);
     other_platforms::name_unread_files(tree, &mut plan);
@@ -158,7 +162,7 @@ fn complete(tree: &FileTree, settings: &PlanSettings, mut plan: BuildPlan) -> Re
             processes::name_missing_tools(&mut plan);
         }
         if plan.form() != Some(Form::Static) {
-            plan.warnings.extend(provider.sqlite_sign(tree).as_deref().map(sqlite_warning));
+            plan.warnings.extend(provider.sqlite_sign(tree).as_deref().map(crate::sqlite::warning));
         }
     } else if let Some(command) = &settings.build {
         if settings.for_old_nodes {
@@ -177,13 +181,6 @@ fn complete(tree: &FileTree, settings: &PlanSettings, mut plan: BuildPlan) -> Re
     plan.needed.sort();
     plan.needed.dedup();
     Ok(plan)
-}
-
-fn sqlite_warning(sign: &str) -> String {
-    format!(
-        "{sign}, but an app's files are temporary: each container has its own SQLite database, and loses it when it \
-         stops; keep data in a database server such as PostgreSQL, or in Whisp's state store"
-    )
 }
 
 /// Without a build command, what the app names must be in the upload.

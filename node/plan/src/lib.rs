@@ -36,15 +36,18 @@ mod procfile;
 pub mod programs;
 mod provider;
 mod providers;
+pub mod recipe;
 mod selection;
 mod server_signs;
 pub mod settings;
 pub mod shell;
 mod site;
+pub mod sqlite;
 #[cfg(test)]
 mod tests;
 pub mod text;
 mod tree;
+pub mod uploaded_image;
 pub mod version;
 mod version_files;
 mod without_web;

@@ -15,9 +15,11 @@ struct OtherLanguage {
     way: &'static str,
 }
 
-const IMAGE: &str = "build an image of it, and deploy that with --image";
-const EXECUTABLE: &str = "compile it for Linux and deploy the executable, or deploy an image with --image";
-const JAR: &str = "build a jar that includes its dependencies and deploy that file, or deploy an image with --image";
+const IMAGE: &str = "deploy it from a Dockerfile with --dockerfile, or from a registry with --image";
+const EXECUTABLE: &str =
+    "deploy it from a Dockerfile with --dockerfile, or compile it for Linux and deploy the executable";
+const JAR: &str =
+    "deploy it from a Dockerfile with --dockerfile, or build a jar that includes its dependencies and deploy that file";
 const SITE: &str = "build the site here, and name its output directory with --static";
 
 const LANGUAGES: &[OtherLanguage] = &[

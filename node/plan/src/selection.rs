@@ -3,15 +3,17 @@
 //! Settings come first, then the Procfile, the providers' servers and handlers, a static site, an executable, and last
 //! the providers that are fallbacks.
 
+mod subfolders;
+
 use protocol::app::{App, Form};
 
 use crate::{
     BuildPlan, FileTree, PlanRefusal, PlanSettings, other_languages,
-    paths::{file_name, normalized},
+    paths::{INDEX, file_name, has_extension, normalized},
     procfile,
     provider::{Detection, Provider},
     providers::{self, APPS},
-    server_signs,
+    recipe, server_signs,
     settings::NATIVE,
     shell, site, without_web,
 };
@@ -156,9 +158,21 @@ pub(crate) fn language_of(tree: &FileTree, command: &str) -> Result<&'static str
         (_, Some(provider)) => Ok(provider.name()),
         ([], None) => Ok(NATIVE),
         ([one, other, ..], None) => {
-            refuse!("the language of `{program}` is unclear; choose with --kind {one} or --kind {other}")
+            match shell::programs(&scripts_of(tree, command)).into_iter().rev().find_map(runner) {
+                Some(provider) => Ok(provider.name()),
+                None => refuse!("the language of `{program}` is unclear; choose with --kind {one} or --kind {other}"),
+            }
         }
     }
+}
+
+/// The lines of the project's shell scripts that `command` names, without comments.
+fn scripts_of(tree: &FileTree, command: &str) -> String {
+    let read = |path: &String| {
+        tree.read(path).filter(|text| has_extension(path, &["sh"]) || pattern!(r"^#!.*sh\b").is_match(text))
+    };
+    let scripts: Vec<String> = shell::words(command).iter().filter_map(read).collect();
+    pattern!(r"(?m)(?:^|[ \t])#.*|\\\r?\n").replace_all(&scripts.join("\n"), " ").into_owned()
 }
 
 fn detect(tree: &FileTree, settings: &PlanSettings, language: Option<&str>) -> Result<BuildPlan, PlanRefusal> {
@@ -182,13 +196,16 @@ fn detect(tree: &FileTree, settings: &PlanSettings, language: Option<&str>) -> R
     if tree.has(procfile::FILE) && settings.allows(Form::Server) {
         refuse!("the Procfile has no line `web: COMMAND`; add one, or give --command, --form or --no-web");
     }
-    match (finished, other_languages::advice(tree)) {
-        (Ok(Some(plan)), _) => Ok(plan),
-        (Ok(None), Some(advice)) if language.is_none() => refuse!("{advice}"),
-        (Ok(None), _) => Err(not_found(tree, settings, language)),
-        (Err(refusal), Some(advice)) => refuse!("{advice}. Apart from that, {refusal}"),
-        (Err(refusal), None) => Err(refusal),
-    }
+    let refusal = match (finished, other_languages::advice(tree)) {
+        (Ok(Some(plan)), _) => return Ok(plan),
+        (Ok(None), Some(advice)) if language.is_none() => PlanRefusal(advice),
+        (Ok(None), _) => {
+            return Err(subfolders::name_projects(tree, &["Dockerfile", INDEX], not_found(tree, settings, language)));
+        }
+        (Err(refusal), Some(advice)) => PlanRefusal(format!("{advice}. Apart from that, {refusal}")),
+        (Err(refusal), None) => refusal,
+    };
+    Err(subfolders::name_projects(tree, &[], refusal))
 }
 
 fn only_app(tree: &FileTree, settings: &PlanSettings, providers: &[&dyn Provider]) -> Detection {
@@ -256,9 +273,14 @@ fn not_found(tree: &FileTree, settings: &PlanSettings, language: Option<&str>) -
     if sought.is_empty() {
         return PlanRefusal("no app has both that --form and that --kind; leave one out".to_owned());
     }
-    let next_step = match tree.has("Dockerfile") {
-        true => "push the Dockerfile's image to a registry and name it with --image, or give --command",
-        false => "name a server with --command, a handler with --entry, or a site with --static",
+    let next_step = match recipe::find_dockerfile(tree) {
+        Some(file) => format!("build {file} with --dockerfile, name an image with --image, or give --command"),
+        None => "name a server with --command, a handler with --entry, or a site with --static".to_owned(),
     };
+    if tree.has("vercel.json") && tree.is_dir("api") {
+        return PlanRefusal(format!(
+            "found no app, but Vercel functions in `api`, which need a server that routes requests to them; {next_step}"
+        ));
+    }
     PlanRefusal(format!("found no app, after looking for {}; {next_step}", sought.join(", ")))
 }

@@ -1,6 +1,7 @@
 //! Helpers for this crate's tests. A project is a list of paths and texts, and its settings are JSON.
 
 mod compiled;
+mod mixed;
 mod selection;
 mod snapshots;
 mod trees;

@@ -6,6 +6,8 @@
 //! | `upload` | Which files go into the archive |
 //! | `bundle` | Plans with `whisp-plan` and zips, without a host |
 //! | `fit`, `local_go` | Adapt a bundle to a host that cannot execute its plan |
+//! | `own_image` | Apps from a Dockerfile or an image archive |
+//! | `recipe` | What a deployment of the source lacks of the Dockerfile |
 //! | `describe` | Prints a plan |
 //! | `hosts` | The namespace's host names, and `whisp app host` |
 //! | `certificates` | Waits for their certificates |
@@ -28,7 +30,9 @@ pub(crate) mod hosts;
 pub(crate) mod ingress;
 mod local_go;
 mod manage;
+mod own_image;
 pub(crate) mod processes;
+mod recipe;
 pub(crate) mod release;
 pub(crate) mod rollout;
 pub(crate) mod scale;
@@ -60,6 +64,7 @@ pub enum AppCommand {
   whisp app deploy shop
   whisp app deploy api ./api --command 'gunicorn -b :$PORT app:app' --env-file .env
   whisp app deploy docs ./site --static dist --build 'npm run docs'
+  whisp app deploy blog --dockerfile
   whisp app deploy whoami --image traefik/whoami --port 8080")]
     Deploy(Box<deploy::Arguments>),
     /// List the apps of the namespace with their health and URLs

@@ -7,6 +7,7 @@
 //! | `plan`, `compare`, `triggers`, `apis`, `apps`, `schedules` | Compare each entity with the stored one and produce steps |
 //! | `app_variables` | Keeps the variables that an app has besides those of the manifest |
 //! | `builds` | Plans plain actions with their builds |
+//! | `images` | Builds and uploads images |
 //! | `removal` | Plans deletions |
 //! | `apply` | Executes a plan, after `load_checks` has initialized its functions |
 //! | `restore`, `interruption` | Undo a deployment that has failed or was interrupted |
@@ -20,6 +21,7 @@ mod builds;
 mod check;
 pub(crate) mod command;
 mod compare;
+mod images;
 mod ingress;
 mod interruption;
 mod load_checks;
@@ -45,7 +47,7 @@ use crate::{
     Error, Problem, Project,
     app::hosts::Hosts,
     host::Host,
-    project::{Id, Spec},
+    project::{Entity, Id, Spec},
     swagger,
 };
 
@@ -90,8 +92,10 @@ impl Deployer {
         project: &Project,
         on_change: &mut dyn FnMut(&Change, Vec<ChangeLine>),
     ) -> Result<Report, Error> {
+        // The files that an image is made from are not part of its entity.
+        let serialized = |entity: &Entity| serde_json::to_vec(entity).ok().filter(|_| entity.own_image().is_none());
         let current: BTreeMap<Id, Option<Vec<u8>>> =
-            project.entities.iter().map(|entity| (entity.id(), serde_json::to_vec(entity).ok())).collect();
+            project.entities.iter().map(|entity| (entity.id(), serialized(entity))).collect();
         let is_unchanged = |id: &&Id| current[*id].is_some() && self.deployed.get(*id) == current.get(*id);
         let unchanged: BTreeSet<Id> = current.keys().filter(is_unchanged).cloned().collect();
         let dropped: BTreeSet<Id> = self.deployed.keys().filter(|id| !current.contains_key(*id)).cloned().collect();
@@ -105,6 +109,7 @@ impl Deployer {
                 force: false,
                 no_cache: false,
                 strict: false,
+                is_applied: true,
                 safety: self.safety,
                 unchanged: &unchanged,
             },
@@ -127,6 +132,8 @@ struct Options<'a> {
     no_cache: bool,
     /// Refuse an old runtime instead of replacing it.
     strict: bool,
+    /// False if the plan is only shown or validated.
+    is_applied: bool,
     safety: Safety,
     /// Entities that are known to be as the project declares them.
     unchanged: &'a BTreeSet<Id>,
@@ -150,6 +157,7 @@ impl Plan {
         let mut removal = removal.unwrap_or_default();
         schedules::add_removals(host, project, &mut removal)?;
         let mut planner = Planner::new(host, project, options.force);
+        planner.is_applied = options.is_applied;
         planner.no_cache = options.no_cache;
         planner.keeps_history = options.safety == Safety::Checked;
         planner.check(&removal.steps.iter().map(Step::id).collect(), options.strict)?;

@@ -7,6 +7,7 @@
 //! | `actions`, `code`, `folder` | Actions and sequences, and their files |
 //! | `stages` | The stages, and the cluster of the chosen one |
 //! | `apps` | Apps |
+//! | `images` | Dockerfiles and image archives, of apps and actions |
 //! | `triggers` | Triggers, feeds and rules |
 //! | `apis` | Routes and Swagger files |
 //! | `formats`, `protection` | Other platforms' files, and annotations that ask for protection |
@@ -22,6 +23,7 @@ mod code;
 mod fields;
 mod folder;
 mod formats;
+mod images;
 mod inputs;
 mod overrides;
 mod processes;

@@ -10,6 +10,7 @@ use std::{
 use protocol::{EntityName, annotations::WEB_EXPORT, app::ingress::IngressChange};
 use serde::Serialize;
 use serde_json::{Map, Value};
+use whisp_client::image::ImageSource;
 use whisp_cron::AppSchedule;
 
 use crate::{
@@ -175,6 +176,13 @@ impl Entity {
         }
     }
 
+    pub fn own_image(&self) -> Option<&ImageSource> {
+        match &self.spec {
+            Spec::Action(action) => action.own_image.as_ref(),
+            _ => None,
+        }
+    }
+
     /// Gives an app the code and the annotations of `bundle`.
     pub fn set_bundle(&mut self, bundle: Arc<Bundle>) {
         let Spec::Action(Action { kind, code, image, app: Some(app), .. }) = &mut self.spec else { return };
@@ -218,6 +226,9 @@ pub(crate) struct Action {
     /// Source text or base64.
     pub code: Option<String>,
     pub image: Option<String>,
+    /// Where `image` comes from, unless a registry has it.
+    #[serde(skip)]
+    pub own_image: Option<ImageSource>,
     pub main: Option<String>,
     pub limits: Vec<Limit>,
     #[serde(skip)]

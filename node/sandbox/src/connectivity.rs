@@ -23,6 +23,7 @@ use crate::{
     loopback::LoopbackRelay,
     network::{Network, missing},
     pasta::{Pasta, PastaLink},
+    proxy::{OutboundProxy, SandboxRelays},
     spec::{Ipv4Subnet, SandboxConfig, SandboxError},
 };
 
@@ -46,6 +47,8 @@ pub struct NetworkOptions {
     pub mtu: Option<u32>,
     #[doc(hidden)]
     pub access: Access,
+    #[doc(hidden)]
+    pub proxy: Option<Arc<OutboundProxy>>,
 }
 
 impl NetworkOptions {
@@ -70,6 +73,7 @@ pub(crate) struct Connectivity {
     mtu: Option<u32>,
     resolver: Arc<Resolver>,
     loopback: LoopbackRelay,
+    pub(crate) proxy_relays: Option<Arc<SandboxRelays>>,
 }
 
 #[derive(Debug)]
@@ -103,6 +107,9 @@ impl Connectivity {
         let config = &SandboxConfig { network: options.subnet.or(config.network), ..config.clone() };
         let (denied, allowed) = (config.denied_networks.clone(), options.allowed.clone());
         let policy = Policy { denied, allowed, access: options.access.clone() };
+        let resolver = Arc::new(Resolver::new(&options.dns));
+        let proxy_relays =
+            options.proxy.clone().map(|proxy| SandboxRelays::new(proxy, policy.clone(), Arc::clone(&resolver)));
         let connection = if config.unsafe_no_sandbox {
             Connection::None
         } else if options.host_network {
@@ -120,7 +127,8 @@ impl Connectivity {
             api_port: config.api_port,
             sandboxed: !config.unsafe_no_sandbox,
             mtu: options.mtu,
-            resolver: Arc::new(Resolver::new(&options.dns)),
+            resolver,
+            proxy_relays: proxy_relays.map(Arc::new),
             loopback: LoopbackRelay::new(options.access.loopback_ports.clone()),
         })
     }

@@ -77,7 +77,7 @@ pub(crate) enum Order {
     AwaitJoin,
     /// Stop (`true`) or resume all processes. Valid after `Exec` or `AwaitJoin`.
     Stop(bool),
-    /// Answer with a new TCP socket of the sandbox's network namespace. Valid after `Exec` or `AwaitJoin`.
+    /// Answer with a new TCP socket of the sandbox's network namespace.
     Socket,
     /// As `Socket`, for IPv6.
     SocketV6,

@@ -9,7 +9,7 @@ pub(crate) mod resolv_conf;
 
 use std::{
     io,
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4},
     os::fd::OwnedFd,
     sync::Arc,
     time::Duration,
@@ -88,6 +88,22 @@ impl Resolver {
             *self.servers.lock() = resolv_conf::servers(&host);
         }
         resolv_conf::for_sandbox(&host)
+    }
+
+    pub(crate) fn is_configured(&self) -> bool {
+        self.is_configured
+    }
+
+    /// The IPv4 addresses of `name`, or else of its first completion by the host's search list that has any.
+    pub(crate) async fn addresses(&self, name: &str) -> Option<Vec<IpAddr>> {
+        for candidate in resolv_conf::candidates(&resolv_conf::read(resolv_conf::HOST_FILE), name) {
+            let query = message::address_query(rand::random(), &candidate);
+            let response = self.answer(&query, Transport::Udp).await?;
+            if let Some(found) = message::addresses(&response).filter(|found| !found.is_empty()) {
+                return Some(found);
+            }
+        }
+        None
     }
 
     pub(crate) fn warning(&self) -> Option<String> {

@@ -31,6 +31,7 @@ use crate::{
     mounts::{self, CodeMount, Content, FolderMount, Mounted},
     plain::Plain,
     prepared::{JoinFds, PreparedSandbox},
+    proxy::{Client, ProxyRelay},
     seccomp,
     spawn_options::SpawnOptions,
     spec::{Join, JoinSteps, PIDS_LIMIT, Payload, SandboxError, SandboxSpec, WORK_DIR, open_file_limit},
@@ -235,6 +236,18 @@ impl Sandbox {
     #[doc(hidden)]
     pub async fn tcp_socket_v6(&self) -> Result<OwnedFd, SandboxError> {
         self.socket(Order::SocketV6).await
+    }
+
+    /// Starts a relay to the operator's proxy on the sandbox's loopback interface. `None` if there is no proxy.
+    #[doc(hidden)]
+    #[whisp_base::task::boxed]
+    pub async fn proxy_relay(&self) -> Result<Option<ProxyRelay>, SandboxError> {
+        let Some(relays) = self.shared.network.proxy_relays.clone() else { return Ok(None) };
+        let client = match &self.kind {
+            Some(Kind::Prepared(sandbox)) if self.has_own_network() => Client::confined(relays, sandbox.channel()),
+            _ => Client::unconfined(Arc::clone(&relays.proxy)),
+        };
+        ProxyRelay::for_sandbox(client).await.map(Some).map_err(SandboxError::step("start the relay to the proxy"))
     }
 
     /// Where the payload listens. Empty if the sandbox shares the host's network.

@@ -22,7 +22,7 @@ use crate::{
     image::{self, ImageSetup},
     init_network, landlock, privileges,
     program::Program,
-    reaper, root,
+    reaper, root, seccomp,
     spawn_options::SpawnOptions,
     spec::{User, WORK_DIR},
     sys,
@@ -142,9 +142,10 @@ fn run_init(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
         else {
             return Ok(EXIT_INIT_FAILURE);
         };
+        let socket;
         let mut reply = None;
         let done = match order {
-            Order::Network(_) | Order::Stop(_) | Order::Socket | Order::SocketV6 | Order::AwaitAll => {
+            Order::Network(_) | Order::Stop(_) | Order::SocketV6 | Order::AwaitAll => {
                 Err(failed(Layer::Network, "handle an out-of-order control command")(io::Error::from(
                     io::ErrorKind::InvalidInput,
                 )))
@@ -176,6 +177,11 @@ fn run_init(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
                     payload = Some(pid);
                     true
                 })
+            }
+            Order::Socket => {
+                socket = tcp_socket(AddressFamily::INET)?;
+                reply = Some(socket.as_fd());
+                Ok(false)
             }
             Order::AwaitJoin => Ok(true),
         };
@@ -308,6 +314,9 @@ fn execute(
         confine::limit(exec.nofile, exec.nproc)?;
         // Only the container's user may enter the working directory, so switch user first.
         confine::drop_privileges(user, has_ruleset.then(|| ruleset.as_fd()))?;
+        if exec.image.is_some() {
+            seccomp::emulate_users().map_err(|error| (Layer::Seccomp, "install the image's seccomp filter", error))?;
+        }
         exec.options.create_links().map_err(|error| (layer, "create links", error))?;
         std::env::set_current_dir(work_dir).map_err(|error| (layer, "enter the working directory", error))
     })();

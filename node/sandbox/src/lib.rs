@@ -29,7 +29,7 @@
 //! | memory, processes, freezing | `cgroup.rs`, else `watch.rs` |
 //! | root or user namespaces | `privileges.rs` |
 //! | network as root; as another user | `network.rs`, `firewall.rs`; `pasta.rs` |
-//! | relays to DNS servers and to the host's loopback | `dns.rs`, `loopback.rs` |
+//! | relays to DNS servers, the host's loopback and a proxy | `dns.rs`, `loopback.rs`, `proxy.rs` |
 //! | scratch space on disk | `disk.rs` |
 //! | prepared sandboxes, containers, host | `prepared.rs`, `handle.rs`, `host.rs` |
 //! | names on the host, cleanup after a crash | `identity.rs`, `reaper.rs` |
@@ -69,6 +69,7 @@ mod plain;
 mod prepared;
 mod privileges;
 mod program;
+mod proxy;
 mod reaper;
 mod root;
 mod seccomp;
@@ -101,6 +102,8 @@ pub use mounts::{CODE_DIR, CodeMount, Mounted, mount_main};
 pub use mounts::{FOLDERS_DIR, FolderMount};
 #[doc(hidden)]
 pub use network::mtu::{ETHERNET_MTU, uplink_mtu};
+#[doc(hidden)]
+pub use proxy::{HostPattern, OutboundProxy, ProxyRelay};
 #[doc(hidden)]
 pub use root::system_paths;
 #[doc(hidden)]

@@ -29,27 +29,38 @@ pub(crate) struct LoopbackRelay {
 impl LoopbackRelay {
     /// Relays run on the current runtime.
     pub(crate) fn new(ports: Vec<u16>) -> Self {
-        // At most an eighth of the descriptors, because the store cannot do without its share.
-        let limit = (getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 16).min(MAX_PER_NODE);
-        Self { ports, permits: Arc::new(Semaphore::new(limit as usize)), runtime: Handle::current() }
+        Self { ports, permits: connection_permits(), runtime: Handle::current() }
     }
 
     /// Serves one sandbox's `listeners`, one per port, until the result is dropped.
     pub(crate) fn serve(&self, listeners: Vec<OwnedFd>) -> io::Result<JoinSet<()>> {
         let _runtime = self.runtime.enter();
         let mut tasks = JoinSet::new();
-        for (listener, port) in listeners.into_iter().map(std::net::TcpListener::from).zip(&self.ports) {
+        for (listener, &port) in listeners.into_iter().map(std::net::TcpListener::from).zip(&self.ports) {
             listener.set_nonblocking(true)?;
-            tasks.spawn(accept(TcpListener::from_std(listener)?, *port, Arc::clone(&self.permits)));
+            let (listener, permits) = (TcpListener::from_std(listener)?, Arc::clone(&self.permits));
+            tasks.spawn(accept(listener, MAX_PER_SANDBOX_AND_PORT, permits, move |client| relay(client, port)));
         }
         Ok(tasks)
     }
 }
 
-async fn accept(listener: TcpListener, port: u16, permits: Arc<Semaphore>) {
+/// Gives one kind of relay at most an eighth of the descriptors, because the store cannot do without its share.
+pub(crate) fn connection_permits() -> Arc<Semaphore> {
+    let limit = (getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 16).min(MAX_PER_NODE);
+    Arc::new(Semaphore::new(limit as usize))
+}
+
+/// Serves up to `limit` connections at a time, each with one of `permits`. Dropping the future closes them.
+pub(crate) async fn accept<F: Future<Output = io::Result<()>> + Send + 'static>(
+    listener: TcpListener,
+    limit: usize,
+    permits: Arc<Semaphore>,
+    serve: impl Fn(TcpStream) -> F,
+) {
     let mut connections = JoinSet::new();
     loop {
-        if connections.len() == MAX_PER_SANDBOX_AND_PORT {
+        if connections.len() == limit {
             connections.join_next().await;
         }
         let Ok((client, _)) = listener.accept().await else {
@@ -57,9 +68,10 @@ async fn accept(listener: TcpListener, port: u16, permits: Arc<Semaphore>) {
             continue;
         };
         let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
+        let serving = serve(client);
         connections.spawn(async move {
-            // The action sees a failure as a closed connection.
-            let _ = relay(client, port).await;
+            // The client sees a failure as a closed connection.
+            let _ = serving.await;
             drop(permit);
         });
     }

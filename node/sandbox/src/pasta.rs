@@ -222,7 +222,7 @@ fn default_route() -> io::Result<Option<Route>> {
     Ok(routes.into_iter().find(|route| route.to.prefix_length() == 0 && route.table == u32::from(libc::RT_TABLE_MAIN)))
 }
 
-fn host_addresses() -> io::Result<Vec<Ipv4Subnet>> {
+pub(crate) fn host_addresses() -> io::Result<Vec<Ipv4Subnet>> {
     Ok(Routing::open()?.local_routes()?.into_iter().map(|route| route.to).collect())
 }
 

@@ -43,6 +43,10 @@ const CONTAINER_REMEDY: &str = "let the container create user namespaces and mou
     with --privileged";
 const APPARMOR_REMEDY: &str = "AppArmor restricts user namespaces on this host, so install the profile \
     deploy/apparmor/whisp (see docs/operate/hosts.md), run as root";
+const CONTAINER_APPARMOR_REMEDY: &str = "AppArmor restricts user namespaces on this host, even in a container with \
+    apparmor=unconfined, so install the profile deploy/apparmor/whisp on the host and let the container create user \
+    namespaces and mount /proc (Docker: --security-opt seccomp=unconfined --security-opt apparmor=whisp --security-opt \
+    systempaths=unconfined; LXC: nesting; see docs/operate/run-in-docker.md), run it as root with --privileged";
 
 #[derive(Debug)]
 pub(crate) struct Privileges {
@@ -127,14 +131,19 @@ impl Privileges {
         let is_denied = [libc::EPERM, libc::EACCES].iter().any(|code| why.ends_with(&format!("(os error {code})")));
         let is_restricted = fs::read_to_string("/proc/sys/kernel/apparmor_restrict_unprivileged_userns")
             .is_ok_and(|value| value.trim() == "1");
-        let remedy = if is_denied && (in_container() || self.is_root && !self.is_privileged()) {
-            CONTAINER_REMEDY
-        } else if is_denied && is_restricted && !self.is_privileged() {
-            APPARMOR_REMEDY
-        } else {
-            remedy
-        };
-        SandboxError::Missing { layer, why, remedy }
+        let specific = self.remedy(in_container(), is_restricted).filter(|_| is_denied);
+        SandboxError::Missing { layer, why, remedy: specific.unwrap_or(remedy) }
+    }
+
+    fn remedy(&self, in_container: bool, has_apparmor_restriction: bool) -> Option<&'static str> {
+        let is_contained = in_container || self.is_root && !self.is_privileged();
+        let is_restricted = has_apparmor_restriction && !self.is_privileged();
+        match (is_contained, is_restricted) {
+            (true, true) => Some(CONTAINER_APPARMOR_REMEDY),
+            (true, false) => Some(CONTAINER_REMEDY),
+            (false, true) => Some(APPARMOR_REMEDY),
+            (false, false) => None,
+        }
     }
 }
 
@@ -223,6 +232,16 @@ mod tests {
     const ALL_IDS: &str = "         0          0 4294967295\n";
     const LXC_IDS: &str = "0 100000 65536\n";
     const ROOTLESS_IDS: &str = "0 1000 1\n1 100000 65536\n";
+
+    #[test]
+    fn apparmors_restriction_is_named_in_a_container_too() {
+        let user = Privileges { mode: Mode::OwnUser, is_root: false, first_uid: FIRST_UID };
+        assert_eq!(user.remedy(true, true), Some(CONTAINER_APPARMOR_REMEDY));
+        assert_eq!(user.remedy(true, false), Some(CONTAINER_REMEDY));
+        assert_eq!(user.remedy(false, true), Some(APPARMOR_REMEDY));
+        let root = Privileges { mode: Mode::Privileged, is_root: true, ..user };
+        assert_eq!(root.remedy(false, true), None);
+    }
 
     #[test]
     fn root_gets_the_mode_that_its_capabilities_and_ids_allow() {

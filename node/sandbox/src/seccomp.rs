@@ -91,6 +91,24 @@ const DENIED: &[c_long] = &[
     libc::SYS__sysctl,
 ];
 
+/// In an image, these succeed without effect.
+const EMULATED: &[c_long] = &[
+    #[cfg(target_arch = "x86_64")]
+    libc::SYS_chown,
+    #[cfg(target_arch = "x86_64")]
+    libc::SYS_lchown,
+    libc::SYS_fchown,
+    libc::SYS_fchownat,
+    libc::SYS_setgroups,
+    libc::SYS_setgid,
+    libc::SYS_setregid,
+    libc::SYS_setresgid,
+];
+
+/// So do these, unless they ask for root. Each is listed with the number of its arguments.
+const EMULATED_UNLESS_ROOT: &[(c_long, u32)] =
+    &[(libc::SYS_setuid, 1), (libc::SYS_setreuid, 2), (libc::SYS_setresuid, 3)];
+
 // The same numbers on all architectures; not in every version of libc.
 const STATMOUNT: c_long = 457;
 const LISTMOUNT: c_long = 458;
@@ -206,6 +224,30 @@ pub(crate) fn program() -> Vec<sock_filter> {
     code.0
 }
 
+/// A second filter for images, whose entry points often run `chown` and then switch to another user. The sandbox's user
+/// already owns every file and has no privileges, so the kernel can skip those calls.
+///
+/// The kernel applies the strictest result of all filters, so this one cannot allow what [`program`] denies.
+fn user_emulation() -> Vec<sock_filter> {
+    let mut code = Program(Vec::new());
+    code.load(NUMBER);
+    for number in EMULATED {
+        code.if_equal_return(*number as u32, errno(0));
+    }
+    for (number, arguments) in EMULATED_UNLESS_ROOT {
+        code.for_call(*number, |code| {
+            // Careful programs check that they cannot become root again.
+            for index in 0..*arguments {
+                code.load(argument(index));
+                code.if_equal_return(0, errno(libc::EPERM));
+            }
+            code.ret(errno(0));
+        });
+    }
+    code.ret(ALLOW);
+    code.0
+}
+
 /// The program as bytes in the machine's order, for those who install it without this crate.
 pub(crate) fn program_bytes() -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -219,7 +261,15 @@ pub(crate) fn program_bytes() -> Vec<u8> {
 
 /// Installs the program for this thread and its descendants. Needs `no_new_privs`.
 pub(crate) fn install() -> io::Result<()> {
-    let mut code = program();
+    add_filter(program())
+}
+
+/// Adds [`user_emulation`]. Must follow [`install`] and the real switch of users, which it would skip.
+pub(crate) fn emulate_users() -> io::Result<()> {
+    add_filter(user_emulation())
+}
+
+fn add_filter(mut code: Vec<sock_filter>) -> io::Result<()> {
     let program = libc::sock_fprog { len: code.len() as u16, filter: code.as_mut_ptr() };
     // SAFETY: `program` points to `code`, which lives until the end of the call; the kernel copies it.
     let result = unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const program) };
@@ -279,8 +329,12 @@ impl Program {
 mod tests {
     use super::*;
 
-    /// What the program answers; interprets the few instructions that it uses.
     fn run(number: i64, arguments: [u64; 3]) -> u32 {
+        interpret(&program(), number, arguments)
+    }
+
+    /// What `code` answers; interprets the few instructions that it uses.
+    fn interpret(code: &[sock_filter], number: i64, arguments: [u64; 3]) -> u32 {
         let mut data = Vec::new();
         data.extend_from_slice(&(number as u32).to_ne_bytes());
         data.extend_from_slice(&ARCHITECTURE.to_ne_bytes());
@@ -288,7 +342,7 @@ mod tests {
         for argument in arguments {
             data.extend_from_slice(&argument.to_ne_bytes());
         }
-        let (code, mut at, mut register) = (program(), 0, 0_u32);
+        let (mut at, mut register) = (0, 0_u32);
         loop {
             let step = code[at];
             at += 1;
@@ -304,6 +358,23 @@ mod tests {
                 c if c == BPF_RET | BPF_K => return step.k,
                 other => panic!("instruction {other:#x}"),
             }
+        }
+    }
+
+    #[test]
+    fn an_image_can_switch_to_any_user_but_root() {
+        let unchanged = u64::from(u32::MAX);
+        for (number, arguments, expected) in [
+            (libc::SYS_fchown, [3, 0, 0], errno(0)),
+            (libc::SYS_setgid, [0, 0, 0], errno(0)),
+            (libc::SYS_setuid, [33, 0, 0], errno(0)),
+            (libc::SYS_setuid, [0, 33, 33], errno(libc::EPERM)),
+            (libc::SYS_setresuid, [unchanged, 33, unchanged], errno(0)),
+            (libc::SYS_setresuid, [unchanged, 0, unchanged], errno(libc::EPERM)),
+            (libc::SYS_getuid, [0, 0, 0], ALLOW),
+        ] {
+            assert_eq!(interpret(&user_emulation(), number, arguments), expected, "{number} {arguments:?}");
+            assert_eq!(run(number, arguments), ALLOW, "{number} outside an image");
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     os::fd::{AsFd, BorrowedFd, OwnedFd},
     path::{Path, PathBuf},
     str::FromStr,
@@ -174,6 +174,10 @@ impl Ipv4Subnet {
             1..=32 => Some(u32::MAX << (32 - prefix)),
             _ => None,
         }
+    }
+
+    pub(crate) fn contains(&self, address: IpAddr) -> bool {
+        matches!(address, IpAddr::V4(address) if self.overlaps(&Self { address, prefix: 32 }))
     }
 
     pub fn overlaps(&self, other: &Self) -> bool {

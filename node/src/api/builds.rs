@@ -48,6 +48,8 @@ pub(crate) struct Builds {
     pub builder: Result<Arc<Builder>, &'static str>,
     /// Such a backend runs no code, so its checks would say nothing.
     pub is_simulated: bool,
+    /// False if this node would fail to start an uploaded image.
+    pub takes_images: bool,
     /// `containers.max_code_size`, which also applies without a builder.
     pub max_code_size: ByteSize,
     pub key: DataKey,
@@ -70,6 +72,7 @@ pub fn get(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError
     };
     document["architecture"] = std::env::consts::ARCH.into();
     document["maxCodeBytes"] = max_code_size(call).bytes().into();
+    document["uploadedImages"] = super::large_code::image_support(call);
     document["streams"] = true.into();
     document["versionedSchedules"] = call.state.groups.has_level(FeatureLevel::INCARNATIONS).into();
     document["plans"] = true.into();

@@ -3,23 +3,27 @@
 use protocol::{
     ByteSize, ErrorCode,
     entity::{ExecBody, action::ActionContent},
-    large_file::{ANNOTATION, CodeFiles},
+    large_file::{ANNOTATION, CodeFile, CodeFiles},
 };
-use whisp_entities::actions::{ActionWithCode, large_files::FileList};
+use serde_json::{Value, json};
+use whisp_containers::backend::uploaded::NEEDS_SANDBOX;
+use whisp_entities::{
+    actions::{ActionWithCode, large_files::FileList},
+    uploads::images,
+};
 
 use super::{error::ApiError, extract::Call};
 
-/// Gives `content` the large files that its code lists, in place of any that its annotations name.
+/// Gives `content` the large files of its uploaded image and those that its code lists, and no others.
 pub fn adopt_list(content: &mut ActionContent, max_size: ByteSize) -> Result<(), ApiError> {
+    let mut files = CodeFiles { files: image_files(content)? };
     if let Some(annotations) = &mut content.annotations {
         annotations.remove(ANNOTATION);
     }
-    let (Some(ExecBody::Managed { code, .. }) | Some(ExecBody::Blackbox { code: Some(code), .. })) = &content.exec
-    else {
-        return Ok(());
-    };
-    let list = FileList::read(&code.bytes).map_err(ApiError::malformed)?;
-    let files = CodeFiles { files: list.unwrap_or_default().files };
+    if let Some(ExecBody::Managed { code, .. } | ExecBody::Blackbox { code: Some(code), .. }) = &content.exec {
+        let list = FileList::read(&code.bytes).map_err(ApiError::malformed)?;
+        files.files.extend(list.unwrap_or_default().files);
+    }
     if files.files.is_empty() {
         return Ok(());
     }
@@ -32,6 +36,30 @@ pub fn adopt_list(content: &mut ActionContent, max_size: ByteSize) -> Result<(),
     }
     content.annotations.get_or_insert_default().set(ANNOTATION, files.to_annotation());
     Ok(())
+}
+
+/// An image needs no code, so the request's annotation lists its files.
+fn image_files(content: &ActionContent) -> Result<Vec<CodeFile>, ApiError> {
+    let is_uploaded = matches!(&content.exec, Some(ExecBody::Blackbox { image, .. }) if images::is_uploaded(image));
+    let given = content.annotations.as_ref().and_then(|annotations| annotations.get(ANNOTATION));
+    let Some(given) = given.filter(|_| is_uploaded) else { return Ok(Vec::new()) };
+    let listed = given.read::<CodeFiles>().map_err(|error| {
+        let cause = error.to_string();
+        ApiError::new(ErrorCode::BadRequest, format!("The annotation '{ANNOTATION}' is invalid: {cause:.200}."))
+    })?;
+    Ok(listed.files.into_iter().filter(|file| file.path.starts_with(images::FILE_PREFIX)).collect())
+}
+
+/// Tells a client, before it builds an image, whether the cluster takes it and for which architectures.
+pub fn image_support(call: &Call) -> Value {
+    let entities = &call.state.entities;
+    if let Err(error) = images::check_level(entities) {
+        return json!({ "available": false, "reason": error.text() });
+    }
+    if call.state.services().is_ok_and(|services| !services.builds.takes_images) {
+        return json!({ "available": false, "reason": NEEDS_SANDBOX });
+    }
+    json!({ "available": true, "architectures": images::architectures(entities) })
 }
 
 /// Refuses to return a part of the code to a client that would take it for the whole.

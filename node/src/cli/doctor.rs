@@ -11,12 +11,14 @@
 //! | `doctor/backend.rs`, `doctor/actions.rs` | a temporary back end; the trial actions that it runs |
 //! | `doctor/runtimes.rs` | interpreters and stock libraries |
 //! | `doctor/builds.rs` | toolchains and their channel |
+//! | `doctor/proxy.rs` | the outbound proxy |
 
 mod actions;
 mod addresses;
 mod backend;
 mod builds;
 mod machine;
+mod proxy;
 mod report;
 mod running;
 mod runtimes;

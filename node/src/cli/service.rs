@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use crate::config::DEFAULT_DATA_DIR;
+use crate::config::{DEFAULT_DATA_DIR, outbound_proxy::ProxyVariables};
 
 pub(super) const CONFIG_FILE: &str = "/etc/whisp.toml";
 pub(super) const VARIABLES_FILE: &str = "/etc/default/whisp";
@@ -32,7 +32,7 @@ pub(super) fn is_selected(config: Option<&Path>, data_dir: Option<&Path>) -> io:
     }
 }
 
-/// The `WHISP_*` variables that systemd sets for the service.
+/// The `WHISP_*` and proxy variables that systemd sets for the service.
 pub(super) fn variables() -> Result<BTreeMap<String, String>, String> {
     if fs::metadata(VARIABLES_FILE).is_ok_and(|file| file.len() > MAX_VARIABLES_BYTES) {
         return Err(format!("{VARIABLES_FILE} is larger than {} MB", MAX_VARIABLES_BYTES >> 20));
@@ -49,7 +49,7 @@ fn parse_variables(text: &str) -> Result<BTreeMap<String, String>, String> {
     let mut variables = BTreeMap::new();
     for (name, value) in text.split(['\n', '\r']).filter_map(|line| line.split_once('=')) {
         let name = name.trim();
-        if !name.starts_with("WHISP_") {
+        if !name.starts_with("WHISP_") && !ProxyVariables::names().any(|known| known == name) {
             continue;
         }
         let Some(value) = unquote(value.trim()) else {

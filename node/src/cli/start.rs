@@ -9,7 +9,10 @@ use whisp_invoke::telemetry;
 
 use super::{CliError, auto_address, service};
 use crate::{
-    config::{Address, BackendChoice, ConfigError, HumanSize, LogFormat, NodeConfig, Raw, parse_role, put},
+    config::{
+        Address, BackendChoice, ConfigError, HumanSize, LogFormat, NodeConfig, Raw, outbound_proxy::ProxyVariables,
+        parse_role, put,
+    },
     node::{Node, NodeError},
 };
 
@@ -90,6 +93,9 @@ pub struct Arguments {
     /// Cluster secret, identical on all nodes; `whisp token` prints it
     #[arg(long, value_name = "TOKEN", env = "WHISP_TOKEN", hide_env_values = true)]
     token: Option<String>,
+    /// Replaces the variables of this process, when doctor checks the service.
+    #[arg(skip)]
+    pub(super) proxy_variables: Option<ProxyVariables>,
 }
 
 impl Arguments {
@@ -128,6 +134,7 @@ impl Arguments {
         put(&mut raw.cluster.join, self.join);
         put(&mut raw.cluster.bootstrap_expect, self.bootstrap_expect);
         put(&mut raw.cluster.token, self.token);
+        raw.egress.variables = self.proxy_variables.unwrap_or_else(ProxyVariables::of_process);
         raw.checked().map_err(invalid)
     }
 }

@@ -28,6 +28,10 @@ pub(super) struct Raw {
 impl Raw {
     /// `None` unless images are enabled.
     pub fn checked(&self) -> Result<Option<ImageSettings>, ConfigError> {
+        Ok(self.enabled.then_some(self.settings()?))
+    }
+
+    pub fn settings(&self) -> Result<ImageSettings, ConfigError> {
         let mut settings = ImageSettings::default();
         settings.kinds.clone_from(&self.kinds);
         settings.cache = self.cache.map_or(settings.cache, ByteSize::from);
@@ -51,7 +55,7 @@ impl Raw {
             let invalid = |cause| ConfigError::invalid("images.ca_file", format!("{}: {cause}", path.display()));
             settings.authorities = certificates(path).map_err(invalid)?;
         }
-        Ok(self.enabled.then_some(settings))
+        Ok(settings)
     }
 }
 

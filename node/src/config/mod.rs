@@ -33,6 +33,7 @@ mod logs;
 pub(crate) mod machine;
 mod maps;
 pub(crate) mod maximums;
+pub(crate) mod outbound_proxy;
 mod parameter_storage;
 mod raft;
 pub(crate) mod resources;
@@ -181,7 +182,7 @@ pub(crate) struct Raw {
     builds: builds::Raw,
     pub toolchains: toolchains::Raw,
     host_folders: host_folders::Raw,
-    egress: egress::Raw,
+    pub egress: egress::Raw,
     images: images::Raw,
     feeds: feeds::Raw,
     catalog: catalog::Catalog,
@@ -232,6 +233,7 @@ impl Raw {
         process.host_folders.folders = self.host_folders;
         process.toolchains = self.toolchains.checked()?;
         process.builds.max_code_size = self.containers.max_code_size(process.builds.max_code_size)?;
+        process.image_settings = self.images.settings()?;
         process.code_cache = self.containers.code_cache()?;
         process.scratch = self.containers.scratch()?;
         process.runtimes = self.runtimes.checked(&data_dir)?;
@@ -325,6 +327,7 @@ impl Raw {
             ));
         }
         containers::complete(&mut config)?;
+        outbound_proxy::complete(&mut config, &self.egress)?;
         let needed = ByteSize::mib(config.limits.memory_mb.standard.into());
         if config.labels.role == NodeRole::Data {
             // Built-in actions count against the budget, although they need no container.

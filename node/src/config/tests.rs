@@ -30,6 +30,7 @@ fn the_example_names_every_key() {
     let table = every_key();
     let mut valid = table.clone();
     valid.remove("backups"); // Its keys exclude each other, and name files.
+    valid["tls"]["acme"].as_table_mut().unwrap().remove("eab_hmac_key_file"); // It excludes `eab_hmac_key`.
     valid.remove("sso"); // Its callback needs a provider.
     parse(&valid.to_string().replace("accept_terms = false", "accept_terms = true")).unwrap();
     // serde names all fields of a struct when it refuses an unknown one.

@@ -5,14 +5,16 @@ use std::{
     path::PathBuf,
 };
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use serde::Deserialize;
-use whisp_tls::{AcmeConfig, CertificateFiles, TlsConfig, TlsOptions, host_name};
+use whisp_tls::{AcmeConfig, CertificateFiles, ExternalAccount, TlsConfig, TlsOptions, host_name};
 
-use super::{Address, ConfigError};
+use super::{Address, ConfigError, file::read_text};
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 /// Maximum length of each list.
 const MAX_ENTRIES: usize = 100;
+const MAX_KEY_ID: usize = 256;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Tls {
@@ -23,6 +25,7 @@ pub(crate) struct Tls {
     pub certificates: TlsConfig,
     /// The ACME CA's limit for one registered domain.
     pub certificates_per_week: u32,
+    pub external_account: Option<ExternalAccount>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -52,6 +55,9 @@ struct RawAcme {
     directory: Option<String>,
     ca_file: Option<PathBuf>,
     certificates_per_week: Option<u32>,
+    eab_key_id: Option<String>,
+    eab_hmac_key: Option<String>,
+    eab_hmac_key_file: Option<PathBuf>,
 }
 
 impl Raw {
@@ -71,6 +77,7 @@ impl Raw {
         if certificates_per_week == 0 {
             return Err(ConfigError::invalid("tls.acme.certificates_per_week", "must be at least 1"));
         }
+        let external_account = self.acme.external_account()?;
         let files = |RawFiles { cert, key }| CertificateFiles { key: key.unwrap_or_else(|| cert.clone()), chain: cert };
         let certificates = TlsConfig {
             files: self.certificates.into_iter().map(files).collect(),
@@ -89,7 +96,7 @@ impl Raw {
             let reason = format!("requires a loopback address because the guest key is public, but tls.addr is {addr}");
             return Err(ConfigError::invalid("dev", reason));
         }
-        Ok(Some(Tls { addr, http2, certificates, certificates_per_week }))
+        Ok(Some(Tls { addr, http2, certificates, certificates_per_week, external_account }))
     }
 }
 
@@ -99,12 +106,33 @@ fn name_or_address(text: &str) -> Result<String, ConfigError> {
 }
 
 impl RawAcme {
+    fn external_account(&self) -> Result<Option<ExternalAccount>, ConfigError> {
+        const KEY: &str = "tls.acme.eab_hmac_key";
+        const KEY_FILE: &str = "tls.acme.eab_hmac_key_file";
+        let (setting, text) = match (&self.eab_hmac_key, &self.eab_hmac_key_file) {
+            (None, None) if self.eab_key_id.is_none() => return Ok(None),
+            (Some(text), None) => (KEY, text.clone()),
+            (None, Some(path)) => (KEY_FILE, read_text(path).map_err(|cause| ConfigError::invalid(KEY_FILE, cause))?),
+            _ => return Err(ConfigError::invalid(KEY, "eab_key_id needs either this or eab_hmac_key_file")),
+        };
+        let key_id = self.eab_key_id.as_deref().unwrap_or_default().trim().to_owned();
+        if !(1..=MAX_KEY_ID).contains(&key_id.len()) {
+            let reason = format!("must be the ID that the CA issued with the HMAC key, of at most {MAX_KEY_ID} bytes");
+            return Err(ConfigError::invalid("tls.acme.eab_key_id", reason));
+        }
+        // CAs use either alphabet, with or without padding.
+        let text = text.split_whitespace().collect::<String>().replace('+', "-").replace('/', "_");
+        let hmac_key = BASE64_URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok().filter(|key| !key.is_empty());
+        let hmac_key = hmac_key.ok_or_else(|| ConfigError::invalid(setting, "must hold the CA's key in Base64"))?;
+        Ok(Some(ExternalAccount { key_id, hmac_key }))
+    }
+
     fn checked(self) -> Result<Option<AcmeConfig>, ConfigError> {
         let directory = url::Url::parse(self.directory.as_deref().unwrap_or(LETS_ENCRYPT).trim()).ok();
         let directory = directory.filter(|url| url.scheme() == "https" && url.username().is_empty());
         let directory = directory.ok_or_else(|| ConfigError::invalid("tls.acme.directory", "must be an https URL"))?;
         if !self.accept_terms {
-            if self.domains.is_empty() && self.email.is_none() {
+            if self.domains.is_empty() && self.email.is_none() && self.eab_key_id.is_none() {
                 return Ok(None);
             }
             let reason = format!("must be true to order certificates; read the terms of service linked in {directory}");
@@ -157,9 +185,20 @@ mod tests {
                 addr: "0.0.0.0:443".parse().unwrap(),
                 http2: true,
                 certificates,
-                certificates_per_week: 50
+                certificates_per_week: 50,
+                external_account: None,
             }))
         );
+    }
+
+    #[test]
+    fn an_hmac_key_may_be_in_either_alphabet_and_is_not_printed() {
+        for key in ["-_8", " +/8= "] {
+            let text = format!("addr = ':443'\n[acme]\naccept_terms = true\neab_key_id = 'a'\neab_hmac_key = '{key}'");
+            let account = checked(&text, true).unwrap().unwrap().external_account.unwrap();
+            assert_eq!(account.hmac_key, [251, 255]);
+            assert!(!format!("{account:?}").contains("251"));
+        }
     }
 
     #[test]
@@ -174,6 +213,11 @@ mod tests {
             ("acme = { accept_terms = true, domains = ['10.0.0.1'] }", "tls.acme.domains:"),
             ("acme = { accept_terms = true, email = 'mailto:a@a.test' }", "tls.acme.email:"),
             ("acme.certificates_per_week = 0", "tls.acme.certificates_per_week:"),
+            ("acme.eab_key_id = 'a'", "tls.acme.eab_hmac_key:"),
+            ("acme.eab_hmac_key = 'AAAA'", "tls.acme.eab_key_id:"),
+            ("acme = { eab_key_id = 'a', eab_hmac_key = '?' }", "tls.acme.eab_hmac_key:"),
+            ("acme = { eab_key_id = 'a', eab_hmac_key_file = '/dev/null' }", "tls.acme.eab_hmac_key_file:"),
+            ("acme = { eab_key_id = 'a', eab_hmac_key = 'AAAA' }", "tls.acme.accept_terms:"),
             ("acme.directory = 'http://ca.test/dir'", "tls.acme.directory:"),
         ] {
             let error = checked(text, true).unwrap_err();

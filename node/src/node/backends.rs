@@ -5,6 +5,7 @@ use std::{io, net::SocketAddr, path::PathBuf, sync::Arc};
 use prometheus_client::registry::Registry;
 use protocol::ByteSize;
 use tokio::runtime::Runtime;
+use whisp_cluster::blobs::SharedBlobs;
 use whisp_containers::{
     backend::{
         Backend, docker,
@@ -38,6 +39,7 @@ pub(crate) async fn start(
         options.access.clone_from(&config.process.network.access);
         options.code_cache = config.process.code_cache;
         options.min_free_disk = Some(config.min_free_disk);
+        options.max_image_size = Some(config.process.image_settings.max_size);
         options.mtu = config.process.network.mtu;
         let config = docker_config(config, manifest);
         let metrics = config.metrics.clone();
@@ -67,6 +69,18 @@ pub(crate) async fn start(
         toolchains.register_metrics(registry);
     }
     Ok((backend, egress))
+}
+
+/// Lets `backend` read uploaded images.
+pub(super) fn connect_store(backend: &dyn Backend, blobs: SharedBlobs) {
+    let Some(source) = backend.image_source() else { return };
+    source.connect(Arc::new(move |chunk| {
+        let blobs = blobs.clone();
+        Box::pin(async move {
+            let read = blobs.copy_large(&chunk, Vec::<u8>::new()).await;
+            read.map(bytes::Bytes::from).map_err(|error| error.to_string())
+        })
+    }));
 }
 
 pub(crate) fn toolchains_dir(config: &NodeConfig) -> PathBuf {
@@ -118,11 +132,15 @@ async fn process_backend(
 }
 
 fn image_options(config: &NodeConfig, manifest: &Manifest, egress: &Egress) -> Option<ImageOptions> {
-    let images = config.images.clone()?;
+    let uses_registries = config.images.is_some();
+    if !uses_registries && config.containers.unsafe_no_sandbox {
+        return None;
+    }
     let DockerConfig { images: names, credentials, .. } = docker_config(config, manifest);
     let mut options = ImageOptions::new(config.data_dir.join("images"), names, egress.clone());
-    options.settings = images;
-    options.credentials = credentials;
+    options.settings = config.images.as_ref().unwrap_or(&config.process.image_settings).clone();
+    options.uses_registries = uses_registries;
+    options.credentials = credentials.filter(|_| uses_registries);
     Some(options)
 }
 

@@ -1,15 +1,18 @@
-//! Configures the sandboxes of connectors and catalog actions.
+//! Configures the sandboxes of connectors and catalog actions, and the proxy of the node's own requests.
 
 use std::net::SocketAddr;
 
 use tokio::runtime::Runtime;
-use whisp_egress::{Egress, EgressConfig};
-use whisp_sandbox::{Access, SandboxConfig};
+use whisp_egress::{Egress, EgressConfig, ProcessProxy};
+use whisp_sandbox::{Access, ProxyRelay, SandboxConfig};
 
 use super::NodeError;
 use crate::config::NodeConfig;
 
+const LOG_TARGET: &str = "node::proxy";
+
 pub(super) fn start(config: &NodeConfig, api_addr: SocketAddr, work: &Runtime) -> Result<Egress, NodeError> {
+    install_proxy(config, work)?;
     let mut sandbox = SandboxConfig::new(config.data_dir.join("egress"), api_addr.port());
     sandbox.unsafe_no_sandbox = config.containers.unsafe_no_sandbox;
     sandbox.denied_networks.clone_from(&config.containers.denied_networks);
@@ -23,4 +26,22 @@ pub(super) fn start(config: &NodeConfig, api_addr: SocketAddr, work: &Runtime) -
     let program = std::env::current_exe().map_err(NodeError::io("cannot find the path of the whisp executable"))?;
     let config = EgressConfig { sandbox, network, program, max_workers: config.egress.max_workers };
     Ok(Egress::new(config, work.handle().clone()))
+}
+
+fn install_proxy(config: &NodeConfig, work: &Runtime) -> Result<(), NodeError> {
+    for warning in &config.egress.proxy_warnings {
+        tracing::warn!(target: LOG_TARGET, "{warning}");
+    }
+    let proxy = match config.process.network.proxy.clone() {
+        Some(proxy) => {
+            tracing::info!(target: LOG_TARGET, %proxy, "outbound HTTP uses a proxy");
+            let _runtime = work.enter();
+            let relay = ProxyRelay::for_node(proxy).map_err(NodeError::io("cannot start the relay to the proxy"))?;
+            ProcessProxy::Node(relay)
+        }
+        None if config.egress.overrides_proxy_variables => ProcessProxy::Off,
+        None => ProcessProxy::Unset,
+    };
+    proxy.install();
+    Ok(())
 }

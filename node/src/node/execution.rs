@@ -57,13 +57,21 @@ pub(super) async fn start(
 ) -> Result<Execution, NodeError> {
     let builder = if shared.config.labels.role.runs_code() { backend.builder() } else { Err(DATA_NODE) };
     let is_simulated = backend.name() == "simulated";
+    let takes_images = backend.image_source().is_some() || is_simulated || !shared.config.labels.role.runs_code();
     let max_code_size = shared.config.process.builds.max_code_size;
-    let builds =
-        Builds { builder, max_code_size, is_simulated, key: shared.cluster.key.clone(), checked: Default::default() };
+    let builds = Builds {
+        builder,
+        max_code_size,
+        is_simulated,
+        takes_images,
+        key: shared.cluster.key.clone(),
+        checked: Default::default(),
+    };
     let (catalog, backend) = catalog::wrap(backend, shared.egress, shared.config, shared.public_url);
     let kinds = find_kinds(manifest, &*backend);
     let usable_kinds = kinds.usable(backend.kinds());
     let blobs = start_blobs(shared, registry)?;
+    backends::connect_store(&*backend, blobs.clone());
     let entities = open_entities(shared, kinds, &blobs);
     let references = ReferenceIndex::observe(&shared.cluster.groups);
     loops::REFERENCE_INDEX.spawn(shared.work, references.clone(), ReferenceIndex::run);

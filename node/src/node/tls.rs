@@ -57,6 +57,7 @@ impl Bound {
         let options = TlsOptions {
             apps_domain: Some(node.apps_domain.clone()),
             certificates_per_week: tls.certificates_per_week,
+            external_account: tls.external_account.clone(),
         };
         let config = TlsConfig { names: own_names(&node, tls), ..tls.certificates.clone() };
         let certificates = Certificates::start_with(config, options, groups.clone(), key.clone(), work.handle()).await;
@@ -190,6 +191,7 @@ mod tests {
                 http2: true,
                 certificates,
                 certificates_per_week: 50,
+                external_account: None,
             },
         );
         for name in ["lb.test", "fn.test", "fd00::7", "localhost", "127.0.0.1", "10.0.0.1"] {

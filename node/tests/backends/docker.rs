@@ -7,6 +7,7 @@ mod hosts;
 mod lifecycle;
 mod misbehaving;
 mod pulls;
+mod uploads;
 
 use std::{
     collections::BTreeMap,

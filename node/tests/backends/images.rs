@@ -149,6 +149,20 @@ async fn the_contract_holds_for_a_python_image() {
     contract(&Image::python(&[]), python::code).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn without_registries_only_uploaded_images_run() {
+    let Some(registry) = Registry::start() else { return };
+    let fixture = Fixture::with(&registry, |options| options.uses_registries = false).await;
+    let backend = &fixture.process.backend;
+    crate::uploads::an_image_needs_its_own_layers_and_stays_while_it_is_used(backend, |image| spec(Some(image))).await;
+    for kind in ["blackbox", "app/blackbox"] {
+        let pulled = ContainerSpec { kind: kind.to_owned(), ..spec(Some("pulled:1")) };
+        let error = backend.create(pulled).await.err().expect("a refusal").to_string();
+        assert!(error.contains("needs Docker or the [images] setting"), "{error}");
+    }
+    fixture.stop().await;
+}
+
 mod slow {
     use super::*;
 

@@ -15,3 +15,4 @@ mod simulated;
 mod suite;
 mod support;
 mod unprivileged;
+mod uploads;

@@ -11,7 +11,7 @@ use raft_store::{MetaChange, StoreError};
 use tokio::sync::watch;
 use whisp_cluster::{data_key::DataKey, documents::Versioned, raft::Groups};
 
-use crate::{TlsConfig, TlsError, served::Served};
+use crate::{ExternalAccount, TlsConfig, TlsError, TlsOptions, served::Served};
 
 /// Timers stop while a machine is suspended, so the wall clock is read again at least this often.
 pub(crate) const MAX_SLEEP: Duration = Duration::from_secs(3600);
@@ -22,6 +22,7 @@ pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(5);
 pub(crate) struct Cluster {
     pub config: Arc<TlsConfig>,
     pub certificates_per_week: u32,
+    pub external_account: Option<ExternalAccount>,
     pub groups: Groups,
     pub key: DataKey,
     pub served: Arc<Served>,
@@ -29,20 +30,15 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(
-        config: TlsConfig,
-        certificates_per_week: u32,
-        groups: Groups,
-        key: DataKey,
-        served: Arc<Served>,
-    ) -> Self {
+    pub fn new(config: TlsConfig, options: TlsOptions, groups: Groups, key: DataKey, served: Arc<Served>) -> Self {
         let (changes, observer) = (served.changed.subscribe(), Arc::clone(&served));
         groups.observe_meta(move |applied| {
             if applied.iter().any(|change| affects_certificates(change, &observer)) {
                 observer.changed.send_replace(());
             }
         });
-        Self { config: Arc::new(config), certificates_per_week, groups, key, served, changes }
+        let TlsOptions { certificates_per_week, external_account, .. } = options;
+        Self { config: Arc::new(config), certificates_per_week, external_account, groups, key, served, changes }
     }
 
     /// Waits for `delay`, or for a change since the previous call.

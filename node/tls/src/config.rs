@@ -1,6 +1,6 @@
 //! Where a node's certificates come from.
 
-use std::{net::IpAddr, path::PathBuf};
+use std::{fmt, net::IpAddr, path::PathBuf};
 
 use rustls::pki_types::DnsName;
 
@@ -21,11 +21,27 @@ pub struct TlsOptions {
     pub apps_domain: Option<String>,
     /// How many new certificates the ACME CA issues for one registered domain. Not zero.
     pub certificates_per_week: u32,
+    pub external_account: Option<ExternalAccount>,
+}
+
+/// The operator's account at a CA, to which the cluster's ACME account is bound (RFC 8555, 7.3.4).
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq)]
+pub struct ExternalAccount {
+    pub key_id: String,
+    pub hmac_key: Vec<u8>,
+}
+
+/// Leaves the key out.
+impl fmt::Debug for ExternalAccount {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("ExternalAccount").field("key_id", &self.key_id).finish_non_exhaustive()
+    }
 }
 
 impl Default for TlsOptions {
     fn default() -> Self {
-        Self { apps_domain: None, certificates_per_week: 50 }
+        Self { apps_domain: None, certificates_per_week: 50, external_account: None }
     }
 }
 

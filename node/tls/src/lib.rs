@@ -40,7 +40,7 @@ use whisp_cluster::{data_key::DataKey, raft::Groups};
 pub use self::{
     acme::challenge_response,
     authority::authority_certificate,
-    config::{AcmeConfig, CertificateFiles, TlsConfig, TlsOptions, host_name},
+    config::{AcmeConfig, CertificateFiles, ExternalAccount, TlsConfig, TlsOptions, host_name},
     error::TlsError,
 };
 use self::{cluster::Cluster, files::Files, managed::Managed, served::Served};
@@ -99,9 +99,8 @@ impl Certificates {
     ) -> Result<Self, TlsError> {
         // instant-acme uses the process's default provider.
         whisp_egress::install_crypto_provider();
-        let TlsOptions { apps_domain, certificates_per_week } = options;
         let served = Arc::new(Served { has_acme: config.acme.is_some(), ..Served::default() });
-        served.set_apps_domain(apps_domain, config.acme.as_ref());
+        served.set_apps_domain(options.apps_domain.clone(), config.acme.as_ref());
         let files = Files::load(&config.files, Arc::clone(&served))?;
         if let Some(problem) = served.apps_problem() {
             tracing::warn!(target: LOG_TARGET, "{problem}");
@@ -113,7 +112,7 @@ impl Certificates {
         // Tickets let clients resume sessions without state on the server.
         server_config.ticketer = Ticketer::new()?;
 
-        let cluster = Cluster::new(config, certificates_per_week, groups, key, served);
+        let cluster = Cluster::new(config, options, groups, key, served);
         let stopped = cluster.groups.stopped();
         let mut managed = Managed::new(cluster.clone());
         managed.refresh().await;

@@ -15,7 +15,11 @@ use reqwest::{
     blocking::{Client, Response},
 };
 
-use crate::{about, archive::Zstd};
+use crate::{
+    about,
+    archive::Zstd,
+    retry::{Body, Failure, retry},
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// For the start of a response, and for each read.
@@ -41,21 +45,24 @@ impl Channel {
     }
 
     pub fn check(&self) -> io::Result<()> {
-        self.request_index(&Method::HEAD, SUBDIR).map(drop)
+        self.request_index(&Method::HEAD, SUBDIR).map(drop).map_err(Failure::into_error)
     }
 
-    /// The `repodata.json` of `subdir`.
-    pub fn index(&self, subdir: &str) -> io::Result<Box<dyn Read>> {
-        self.request_index(&Method::GET, subdir)
+    /// Passes the `repodata.json` of `subdir` to `save`, once per attempt.
+    pub fn index<T>(&self, subdir: &str, save: impl Fn(&mut dyn Read) -> io::Result<T>) -> io::Result<T> {
+        retry(|| {
+            let (response, is_compressed) = self.request_index(&Method::GET, subdir)?;
+            Body::consume(response, |body| if is_compressed { save(&mut Zstd::new(body)) } else { save(body) })
+        })
     }
 
-    fn request_index(&self, method: &Method, subdir: &str) -> io::Result<Box<dyn Read>> {
+    /// The response, and whether it is compressed.
+    fn request_index(&self, method: &Method, subdir: &str) -> Result<(Response, bool), Failure> {
         match self.request(method, &format!("{subdir}/repodata.json.zst")) {
-            Ok(response) => Ok(Box::new(Zstd::new(response))),
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                Ok(Box::new(self.request(method, &format!("{subdir}/repodata.json"))?))
+            Err(Failure::Permanent(error)) if error.kind() == ErrorKind::NotFound => {
+                Ok((self.request(method, &format!("{subdir}/repodata.json"))?, false))
             }
-            Err(error) => Err(error),
+            response => Ok((response?, true)),
         }
     }
 
@@ -65,7 +72,7 @@ impl Channel {
         let work = || {
             let mut outcome = Ok(());
             while let Some(package) = packages.get(next.fetch_add(1, Ordering::Relaxed)) {
-                match self.download(package, into) {
+                match retry(|| self.download(package, into)) {
                     Err(error) if error.kind() == ErrorKind::NotFound => outcome = Err(error),
                     other => other?,
                 }
@@ -78,22 +85,39 @@ impl Channel {
         })
     }
 
-    fn download(&self, package: &CondaPackage, into: &Path) -> io::Result<()> {
-        let mut body = self.request(&Method::GET, &package.path)?.take(package.size);
-        let mut file = File::create(into.join(&package.sha256))?;
-        io::copy(&mut body, &mut file).map(drop).map_err(about(&package.path))
+    fn download(&self, package: &CondaPackage, into: &Path) -> Result<(), Failure> {
+        let response = self.request(&Method::GET, &package.path)?;
+        Body::consume(response.take(package.size), |body| {
+            let mut file = File::create(into.join(&package.sha256))?;
+            let size = io::copy(body, &mut file).map_err(about(&package.path))?;
+            if size < package.size {
+                return Err(io::Error::new(ErrorKind::UnexpectedEof, format!("{} is incomplete", package.path)));
+            }
+            Ok(())
+        })
     }
 
-    fn request(&self, method: &Method, path: &str) -> io::Result<Response> {
+    fn request(&self, method: &Method, path: &str) -> Result<Response, Failure> {
         let response = self.client.request(method.clone(), format!("{}/{path}", self.url)).send();
-        let response = response.map_err(root_cause).map_err(about("the channel is unreachable"))?;
-        let kind = match response.status() {
-            StatusCode::OK => return Ok(response),
-            // Object stores answer 403 for a missing file.
-            StatusCode::NOT_FOUND | StatusCode::FORBIDDEN => ErrorKind::NotFound,
-            _ => ErrorKind::Other,
-        };
-        Err(io::Error::new(kind, format!("the channel answered {} for {path}", response.status())))
+        let response =
+            response.map_err(root_cause).map_err(about("the channel is unreachable")).map_err(Failure::transient)?;
+        if response.status() == StatusCode::OK { Ok(response) } else { Err(refusal(&response, path)) }
+    }
+}
+
+fn refusal(response: &Response, path: &str) -> Failure {
+    let error = |kind| io::Error::new(kind, format!("the channel answered {} for {path}", response.status()));
+    match response.status().as_u16() {
+        // Object stores answer 403 for a missing file.
+        403 | 404 => Failure::Permanent(error(ErrorKind::NotFound)),
+        408 | 429 | 500.. => {
+            let seconds = response.headers().get("retry-after").and_then(|value| value.to_str().ok()?.parse().ok());
+            Failure::Transient {
+                error: error(ErrorKind::Other),
+                retry_after: Duration::from_secs(seconds.unwrap_or(0)),
+            }
+        }
+        _ => Failure::Permanent(error(ErrorKind::Other)),
     }
 }
 

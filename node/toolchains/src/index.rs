@@ -42,13 +42,16 @@ pub(crate) struct IndexEntry<'a> {
 /// Writes the records of `packages` and of their dependencies to `into`, for [`Index::open`].
 pub(crate) fn fetch(channel: &Channel, packages: &[String], into: &Path, reserve: u64) -> io::Result<()> {
     let directory = into.parent().unwrap_or(into);
-    let mut budget = DiskBudget::new(directory, MAX_BYTES, reserve)?;
+    let mut room = MAX_BYTES;
     let mut index = Index::default();
     for subdir in [SUBDIR, "noarch"] {
-        let mut file = tempfile::tempfile_in(directory)?;
-        let copied = budget.copy(&mut channel.index(subdir)?, &mut file);
-        let added = copied.and_then(|()| index.add_repodata(subdir, map_until_exit(file)?));
-        added.map_err(about(format!("cannot read the channel's index of {subdir}")))?;
+        let saved = channel.index(subdir, |body| {
+            let mut file = tempfile::tempfile_in(directory)?;
+            DiskBudget::new(directory, room, reserve)?.copy(body, &mut file)?;
+            map_until_exit(file)
+        });
+        let added = saved.and_then(|json| index.add_repodata(subdir, json).map(|()| json.len() as u64));
+        room -= added.map_err(about(format!("cannot read the channel's index of {subdir}")))?;
     }
     let is_listed = |name: &&String| packages.iter().any(|pattern| matches_package(pattern, name));
     let names: Vec<String> = index.0.keys().filter(is_listed).cloned().collect();

@@ -3,7 +3,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `channel.rs` | HTTP requests |
+//! | `channel.rs`, `retry.rs` | HTTP requests, and their repetition |
 //! | `index.rs`, `solve.rs` | the channel's records, and the choice among them |
 //! | `install.rs`, `archive.rs` | what a package adds to an installation, and its two formats |
 //! | `prefix.rs`, `budget.rs` | writing files, within one directory and a size limit |
@@ -16,6 +16,7 @@ mod index;
 mod install;
 mod prefix;
 mod relocate;
+mod retry;
 mod solve;
 
 use std::{

@@ -1,6 +1,7 @@
 //! `whisp app`, and apps in `whisp deploy`, `export` and `dev`. Detection has unit tests.
 
 mod operating;
+mod recipe;
 mod tags;
 
 use std::fs;
@@ -247,6 +248,17 @@ mod slow {
         assert!(
             refusal(&user, &["app", "deploy", "shop", "shop", "--probe", "/"]).contains("The probe / answered 500")
         );
+
+        for (location, warning) in
+            [("/signin", Some("answered 500")), ("/", Some("redirect loop")), ("//other.localhost/signin", None)]
+        {
+            let handler = format!("(q, r) => r.writeHead(q.url == '/' ? 302 : 500, {{location: '{location}'}}).end()");
+            let server = format!("require('http').createServer({handler}).listen(process.env.PORT);");
+            user.write("shop/server.js", server.as_str());
+            let finished = user.run(&["app", "deploy", "shop", "shop"]);
+            assert_eq!(finished.code, 0, "{finished:#?}");
+            assert_eq!(finished.stderr.contains(warning.unwrap_or("GET /")), warning.is_some(), "{finished:#?}");
+        }
     }
 
     #[test]

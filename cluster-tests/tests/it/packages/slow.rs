@@ -1,5 +1,7 @@
 //! The commands of docs/start/install.md, run as a user with sudo would.
 
+mod system_upgrade;
+
 use std::process::Command;
 
 use cluster_tests::servers;

@@ -1,9 +1,10 @@
 //! Certificates from ACME, against Pebble.
 
+mod issuers;
 mod labels;
 
 use std::{
-    io::{BufRead, BufReader, Write},
+    io::{BufRead, BufReader, Read, Write},
     net::TcpListener,
     sync::Arc,
     time::Duration,
@@ -75,9 +76,23 @@ fn failures_are_explained_and_configured_and_granted_domains_get_certificates() 
     assert_eq!(https::certificate(address, "fn.test", &root).unwrap(), first);
 }
 
-/// Starts a CA that sends `response` on each connection and keeps it open. Returns its `[tls.acme]` table, and the file
-/// that the table names.
+/// A CA that always sends `response`.
 fn stand_in(response: String) -> (String, tempfile::NamedTempFile) {
+    serve(move |_| response.clone())
+}
+
+fn read_request(stream: impl Read) -> String {
+    let mut reader = BufReader::new(stream);
+    let head: Vec<_> = reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    let mut request = head.join("\r\n") + "\r\n\r\n";
+    reader.take(length.unwrap_or(0)).read_to_string(&mut request).unwrap();
+    request
+}
+
+/// Starts a CA that answers one request on each connection and keeps it open. Returns its `[tls.acme]` table, and the
+/// file that the table names.
+fn serve(mut answer: impl FnMut(&str) -> String + Send + 'static) -> (String, tempfile::NamedTempFile) {
     let (ca, listener) = (TestCa::generate(), TcpListener::bind("127.0.0.1:0").unwrap());
     let (identity, address) = (ca.issue(&["127.0.0.1"]), listener.local_addr().unwrap());
     let ca_file = tempfile::NamedTempFile::new().unwrap();
@@ -90,7 +105,7 @@ fn stand_in(response: String) -> (String, tempfile::NamedTempFile) {
         let mut open = Vec::new();
         for connection in listener.incoming().flatten() {
             let mut stream = StreamOwned::new(ServerConnection::new(Arc::clone(&tls)).unwrap(), connection);
-            BufReader::new(&mut stream).lines().map_while(Result::ok).find(String::is_empty);
+            let response = answer(&read_request(&mut stream));
             stream.write_all(response.as_bytes()).unwrap();
             open.push(stream);
         }

@@ -76,15 +76,23 @@ impl LargeCode<'_> {
     pub(super) fn upload_for(&self, body: &[u8]) -> Result<(), Error> {
         let Some(FileList { files, .. }) = list_in(body) else { return Ok(()) };
         self.check_size(&files)?;
-        let chunks = ChunkList { chunks: files.iter().flat_map(|file| file.content.chunks.clone()).collect() };
-        let MissingChunks { missing } = self.0.post(&uploads(), &chunks)?.json()?;
-        let mut missing: HashSet<ChunkHash> = missing.into_iter().collect();
+        let mut missing = self.missing(&files)?;
         for file in &files {
             if file.content.chunks.iter().any(|hash| missing.contains(hash)) {
                 self.upload(file, &mut missing).map_err(|it| it.context(format!("cannot upload {}", label(file))))?;
             }
         }
         Ok(())
+    }
+
+    /// The chunks of `files` that the namespace lacks.
+    pub(crate) fn missing<'f>(
+        &self,
+        files: impl IntoIterator<Item = &'f CodeFile>,
+    ) -> Result<HashSet<ChunkHash>, Error> {
+        let chunks = ChunkList { chunks: files.into_iter().flat_map(|file| file.content.chunks.clone()).collect() };
+        let MissingChunks { missing } = self.0.post(&uploads(), &chunks)?.json()?;
+        Ok(missing.into_iter().collect())
     }
 
     fn check_size(&self, files: &[CodeFile]) -> Result<(), Error> {
@@ -112,7 +120,7 @@ impl LargeCode<'_> {
                 if ChunkHash::of(chunk) != *hash {
                     return Err(changed());
                 }
-                with_retries(|| self.put_chunk(hash, chunk))?;
+                self.send_chunk(hash, chunk)?;
             }
             done += chunk.len() as u64;
             progress.set_position(done);
@@ -120,6 +128,10 @@ impl LargeCode<'_> {
         });
         read.ok_or_else(not_owned)??;
         if done == file.content.size { Ok(()) } else { Err(changed()) }
+    }
+
+    pub(crate) fn send_chunk(&self, hash: &ChunkHash, chunk: &[u8]) -> Result<(), Error> {
+        with_retries(|| self.put_chunk(hash, chunk))
     }
 
     fn put_chunk(&self, hash: &ChunkHash, chunk: &[u8]) -> Result<(), Error> {
@@ -138,7 +150,7 @@ impl LargeCode<'_> {
         client.reply(raw).success().map(drop)
     }
 
-    fn download(&self, file: &CodeFile, to: &mut dyn Write) -> Result<(), Error> {
+    pub(crate) fn download(&self, file: &CodeFile, to: &mut dyn Write) -> Result<(), Error> {
         let (progress, mut done) = (self.progress("downloading", file), 0);
         for hash in &file.content.chunks {
             let chunk = with_retries(|| self.get_chunk(hash));
@@ -161,7 +173,11 @@ impl LargeCode<'_> {
     }
 
     fn progress(&self, verb: &str, file: &CodeFile) -> Progress {
-        Progress::bytes(&format!("{verb} {}", label(file)), Some(file.content.size), self.0.options.progress)
+        self.progress_of(&format!("{verb} {}", label(file)), Some(file.content.size))
+    }
+
+    pub(crate) fn progress_of(&self, label: &str, total: Option<u64>) -> Progress {
+        Progress::bytes(label, total, self.0.options.progress)
     }
 }
 

@@ -53,7 +53,10 @@ impl AppServer {
             exit = self.exited() => {
                 return Err(CreateError::Developer(format!("The app {exit} before it listened on port {port}.")));
             }
-            () = time::sleep(timeout) => return Err(CreateError::Developer(open.timeout_message(port, timeout))),
+            () = time::sleep(timeout) => {
+                self.note_if_root_is_needed();
+                return Err(CreateError::Developer(open.timeout_message(port, timeout)));
+            }
         };
         *self.address.lock() = Some(address);
         let other = address.port();

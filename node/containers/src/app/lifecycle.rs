@@ -28,6 +28,9 @@ impl AppServer {
             () = self.stop_when_asked() => ProcessExit::Lost("did not exit after SIGKILL"),
             () = self.removed.cancelled() => ProcessExit::REMOVED,
         };
+        if matches!(exit, ProcessExit::Code(1..)) && !self.is_stopping() {
+            self.note_if_root_is_needed();
+        }
         let predicate = exit.to_string();
         let last_line = match &exit {
             _ if !self.is_stopping() => Some(format!("whisp: the {subject} {predicate}")),

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `docker/engine.rs` | engine client: timeouts, version negotiation, outages |
 //! | `docker/images.rs` | image resolution and pull policy |
+//! | `docker/loads.rs` | uploaded images |
 //! | `docker/credentials.rs` | registry credentials |
 //! | `docker/arguments.rs` | container creation arguments |
 //! | `docker/extra.rs` | the operator's extra arguments |
@@ -30,6 +31,7 @@ mod extra;
 mod firewall;
 pub(super) mod images;
 mod large_files;
+pub(super) mod loads;
 mod log_file;
 mod log_queue;
 mod logs;
@@ -65,6 +67,7 @@ use self::{
     extra::Extra,
     firewall::Firewall,
     images::{Image, Pulls},
+    loads::Loads,
     logs::Logs,
     network::Network,
     removal::{Claim, Removal},
@@ -77,11 +80,12 @@ pub use self::{
     metrics::DockerMetrics,
 };
 use super::{
-    Backend, Container, ContainerSpec, CreateError,
+    Backend, Container, ContainerSpec, CreateError, PrefetchOutcome,
     process::{
         disk_stores::DiskStores,
         large_files::{LargeFiles, LinkDirectory},
     },
+    uploaded::{ImageSource, UploadedImage},
 };
 use crate::disk_space::DiskLevels;
 
@@ -168,6 +172,9 @@ pub struct DockerOptions {
     pub code_cache: Option<ByteSize>,
     #[doc(hidden)]
     pub min_free_disk: Option<ByteSize>,
+    /// Of an uploaded image, unpacked.
+    #[doc(hidden)]
+    pub max_image_size: Option<ByteSize>,
 }
 
 /// Why the back end does not start.
@@ -196,6 +203,7 @@ struct Shared {
     engine: Engine,
     images: ImageConfig,
     pulls: Pulls,
+    loads: Arc<Loads>,
     network: Network,
     firewall: Firewall,
     removal: Removal,
@@ -246,6 +254,7 @@ impl DockerBackend {
         let reserve = ByteSize(DiskLevels::new(options.min_free_disk.map_or(0, ByteSize::bytes)).writes);
         let state_dir = config.data_dir.join("containers");
         let large_files = LargeFiles::open(&state_dir, options.code_cache, reserve).map_err(inaccessible)?;
+        let loads = Loads::start(engine.clone(), ownership.identity.clone(), options.max_image_size).await;
         let network = Network::start(engine.clone(), config.network, ownership.clone(), options.mtu).await?;
         let firewall = match Firewall::start(&network, options, &config.dns).await {
             Ok(firewall) => firewall,
@@ -266,6 +275,7 @@ impl DockerBackend {
         };
         let shared = Shared {
             pulls: Pulls::new(engine.clone(), credentials),
+            loads,
             engine,
             images: config.images,
             network,
@@ -299,12 +309,12 @@ impl Shared {
 
     async fn create(
         &self,
-        spec: ContainerSpec,
+        mut spec: ContainerSpec,
         entrypoint: Option<Vec<String>>,
         output: Option<&AttachedOutput>,
         links: Option<&LinkDirectory>,
     ) -> Result<DockerContainer, CreateError> {
-        let image = self.images.of(&spec)?;
+        let (image, _held) = self.image_of(&spec).await?;
         let pulled = if image.always_pulled { self.pulls.pull(&image.name).await } else { Ok(()) };
         match &pulled {
             Err(error) if !error.is_refusal() => return Err(CreateError::Platform(error.to_string())),
@@ -312,8 +322,13 @@ impl Shared {
                 tracing::info!(target: LOG_TARGET, image = image.name, %error, "failed to pull image");
                 return Err(CreateError::Developer(messages::image_pull_error(&image.name)));
             }
-            _ => {}
+            Err(error) => {
+                tracing::info!(target: LOG_TARGET, image = image.name, %error, "failed to pull image; trying a local copy");
+                self.loads.check_local_copy(&image.name).await?;
+            }
+            Ok(()) => {}
         }
+        let port = self.choose_port(&mut spec, &image).await?;
         let name = format!("wsk{}_{}", self.instance, spec.name.strip_prefix("wsk").unwrap_or(&spec.name));
         let claim = self.removal.claim(name);
         let mut body = arguments(&self.common, &spec, &image.name);
@@ -323,7 +338,10 @@ impl Shared {
         }
         let (claim, error) = match self.create_and_start(&body, &image, claim.name(), output).await {
             Ok(()) => match DockerContainer::new(self.parts(claim, &image)).await {
-                Ok(container) => return Ok(cpu::with_meter(container, &body)),
+                Ok(mut container) => {
+                    container.port = port.unwrap_or(container.port);
+                    return Ok(cpu::with_meter(container, &body));
+                }
                 Err(failed) => failed,
             },
             Err(error) => (claim, error),
@@ -423,7 +441,15 @@ impl Backend for DockerBackend {
     }
 
     fn disk_stores(&self) -> DiskStores {
-        DiskStores::of_large_files(&self.shared.large_files)
+        DiskStores::of_docker(&self.shared.large_files, &self.shared.loads)
+    }
+
+    fn image_source(&self) -> Option<&ImageSource> {
+        Some(self.shared.loads.source())
+    }
+
+    async fn prefetch_image(&self, image: UploadedImage) -> Result<PrefetchOutcome, CreateError> {
+        self.shared.loads.load(image).await.map(|_| PrefetchOutcome::Done)
     }
 
     fn can_shrink(&self) -> bool {
@@ -450,6 +476,10 @@ impl Backend for DockerBackend {
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
         let shared = Arc::clone(&self.shared);
         if spec.kind.starts_with(crate::app::KIND_PREFIX) {
+            // A load must not count against the app's time to start.
+            if let Some(image) = spec.uploaded_image() {
+                shared.loads.load(image).await?;
+            }
             return app::create(shared, spec);
         }
         Ok(Box::new(shared.create_detached(spec, None, None).await?))
@@ -458,6 +488,7 @@ impl Backend for DockerBackend {
     async fn shutdown(&self) {
         self.shared.large_files.stop().await;
         self.shared.removal.end().await;
+        self.shared.loads.stop().await;
         match self.shared.network.remove().await {
             Ok(()) => self.shared.firewall.stop().await,
             // Containers may still be running, so their firewall rules stay.

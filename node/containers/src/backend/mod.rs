@@ -1,6 +1,7 @@
 //! The traits that every container backend implements. `node/tests/backends/suite.rs` is their conformance suite.
 
 pub mod docker;
+mod host_cas;
 pub mod interpreters;
 mod prefetch;
 pub mod process;
@@ -8,6 +9,8 @@ pub mod runtimes;
 pub mod simulated;
 #[doc(hidden)]
 pub mod toolchains;
+#[doc(hidden)]
+pub mod uploaded;
 
 use std::{sync::Arc, time::Duration};
 
@@ -49,6 +52,18 @@ pub trait Backend: Send + Sync + 'static {
     /// The images that the backend pulls and caches by itself, if it does.
     fn images(&self) -> Option<&process::images::Images> {
         None
+    }
+
+    /// Where the backend reads uploaded images, if it runs any.
+    #[doc(hidden)]
+    fn image_source(&self) -> Option<&uploaded::ImageSource> {
+        None
+    }
+
+    /// Loads an image before its first container needs it.
+    #[doc(hidden)]
+    async fn prefetch_image(&self, _image: uploaded::UploadedImage) -> Result<PrefetchOutcome, CreateError> {
+        Ok(PrefetchOutcome::Unneeded)
     }
 
     /// What builds actions when they are deployed, or a clause that says why nothing does.
@@ -141,7 +156,7 @@ pub struct ContainerSpec {
     pub name: String,
     /// Resolved kind, or `blackbox`.
     pub kind: String,
-    /// The image, for `blackbox`.
+    /// For `blackbox`, the image's name, or the descriptor of an uploaded one.
     pub image: Option<String>,
     /// Limit of the whole process tree.
     pub memory: ByteSize,

@@ -13,6 +13,7 @@
 //! | `process/host_folders.rs` | the host's directories that namespaces may read |
 //! | `process/images.rs` | OCI images, which replace the launchers and the host's interpreters |
 //! | `process/action.rs`, `process/container.rs` | creating an action's container, and using it |
+//! | `process/kind_runtime.rs` | the interpreter and the variables of a kind |
 //! | `process/app.rs` | the container of an app |
 //! | `process/files.rs`, `process/launch.rs`, `process/launcher_command.rs` | the launchers and how they are started |
 //! | `process/launcher_socket.rs` | the socket to its launcher |
@@ -36,6 +37,7 @@ mod files;
 pub mod host_folders;
 pub mod images;
 mod job;
+mod kind_runtime;
 pub(super) mod large_files;
 mod launch;
 mod launcher_command;
@@ -61,7 +63,7 @@ use whisp_sandbox::{DiskOptions, NetworkOptions, SandboxConfig, SandboxError, Sa
 use self::{
     builds::{BuildOptions, Builder},
     built::Stores,
-    code::{CodeCache, Jobs, Launcher, Spool},
+    code::{CodeCache, Jobs, Spool},
     files::Files,
     host_folders::{HostFolderOptions, HostFolders},
     images::{ImageOptions, Images},
@@ -74,6 +76,7 @@ use super::{
     interpreters::{Interpreter, Language},
     runtimes::{RuntimeOptions, Runtimes},
     toolchains::{ToolchainOptions, Toolchains},
+    uploaded,
 };
 use crate::{
     built::{PINNED_PREFIX, has_own_runtime},
@@ -88,6 +91,9 @@ const DEFAULT_SCRATCH: ByteSize = ByteSize::mib(512);
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct ProcessOptions {
+    /// `[images]`, whose limits apply to uploaded images even if it is not enabled.
+    #[doc(hidden)]
+    pub image_settings: images::ImageSettings,
     pub network: NetworkOptions,
     pub runtimes: RuntimeOptions,
     /// Disk space for unpacked archives and installed requirements. Default 16 GB.
@@ -345,11 +351,6 @@ impl ProcessBackend {
         &self.host
     }
 
-    fn launcher(&self, kind: &str) -> Launcher {
-        let interpreter = self.runtimes.interpreters().get(kind);
-        interpreter.map_or(Launcher::Executable, Launcher::of)
-    }
-
     fn stores(&self) -> Stores {
         Stores {
             host_folders: Arc::clone(&self.host_folders),
@@ -391,7 +392,16 @@ impl Backend for ProcessBackend {
     }
 
     fn images(&self) -> Option<&Images> {
-        self.images.as_ref()
+        self.images.as_ref().filter(|images| images.uses_registries())
+    }
+
+    fn image_source(&self) -> Option<&uploaded::ImageSource> {
+        self.images.as_ref().map(Images::source)
+    }
+
+    async fn prefetch_image(&self, image: uploaded::UploadedImage) -> Result<PrefetchOutcome, CreateError> {
+        let Some(images) = &self.images else { return Ok(PrefetchOutcome::Unneeded) };
+        images.prefetch(image).await.map(|()| PrefetchOutcome::Done)
     }
 
     fn builder(&self) -> Result<Arc<Builder>, &'static str> {
@@ -436,8 +446,12 @@ impl Backend for ProcessBackend {
         let code = self.code.iter().flat_map(|code| code.warnings());
         let code = code.chain(self.builder.iter().filter_map(|builder| builder.warning()));
         let images = self.images.iter().flat_map(Images::warnings);
-        let own =
-            [self.host.warnings(), self.runtimes.warnings(), self.toolchains.warnings(), self.host_folders.warnings()];
+        let own = [
+            self.host.warnings(),
+            self.runtimes.warnings(&self.toolchains.replacements.kinds()),
+            self.toolchains.warnings(),
+            self.host_folders.warnings(),
+        ];
         own.into_iter().flatten().chain(code).chain(images).collect()
     }
 
@@ -457,6 +471,9 @@ impl Backend for ProcessBackend {
     }
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
+        if self.images.is_none() && spec.uploaded_image().is_some() {
+            return Err(CreateError::Developer(uploaded::NEEDS_SANDBOX.to_owned()));
+        }
         if let Some(kind) = spec.kind.strip_prefix(crate::app::KIND_PREFIX) {
             return self.create_app(kind, &spec).await;
         }

@@ -115,8 +115,6 @@ pub(crate) struct Runtimes {
     found: Vec<Found>,
     /// `runtimes.search_path`.
     search_first: Vec<PathBuf>,
-    /// By kind.
-    sets: BTreeMap<String, Set>,
     /// The runtimes directory on the host and in containers.
     libraries: Option<ReadOnlyPath>,
     /// Problems that were found at start.
@@ -155,10 +153,9 @@ impl Runtimes {
             let inside = if sandboxed { LIBRARIES.into() } else { host.clone() };
             libraries = Some(ReadOnlyPath { host, inside });
         }
-        let sets = found.iter().map(|(kind, found)| (kind.clone(), Set::of(found))).collect();
         let interpreters = found.iter().map(|(kind, found)| (kind.clone(), found.interpreter.clone())).collect();
         let (found, search_first) = (found.into_values().collect(), options.search_path.clone());
-        Ok(Self { interpreters, found, search_first, sets, libraries, problems })
+        Ok(Self { interpreters, found, search_first, libraries, problems })
     }
 
     pub(super) fn found(&self) -> &[Found] {
@@ -191,15 +188,17 @@ impl Runtimes {
         )))
     }
 
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        let removed = self.interpreters.values().filter(|found| !exists(found)).map(|found| {
-            format!(
-                "{} cannot run on this node because {} was removed: reinstall it, or map the kind to another \
+    /// The `replaced` kinds run on downloaded interpreters.
+    pub(crate) fn warnings(&self, replaced: &[String]) -> Vec<String> {
+        let removed =
+            self.interpreters.values().filter(|found| !exists(found) && !replaced.contains(&found.kind)).map(|found| {
+                format!(
+                    "{} cannot run on this node because {} was removed: reinstall it, or map the kind to another \
                  interpreter in [runtimes.interpreters], and restart the node",
-                found.kind,
-                found.program.display()
-            )
-        });
+                    found.kind,
+                    found.program.display()
+                )
+            });
         self.problems.iter().cloned().chain(removed).collect()
     }
 
@@ -216,17 +215,18 @@ impl Runtimes {
         self.libraries.as_ref().map(|root| libraries::node_packages(&root.host)).unwrap_or_default()
     }
 
-    /// Environment variables of a container of `kind`.
-    pub(crate) fn environment(&self, kind: &str) -> Vec<(String, String)> {
-        let interpreter = self.interpreters.get(kind);
+    /// Environment variables of a container with the interpreter `found`.
+    pub(super) fn environment(&self, found: Option<&Found>) -> Vec<(String, String)> {
+        let interpreter = found.map(|found| &found.interpreter);
         let own = interpreter.and_then(|found| found.program.parent()?.to_str());
         let path = match own {
             Some(own) if !SEARCH_PATH.split(':').any(|directory| directory == own) => format!("{own}:{SEARCH_PATH}"),
             _ => SEARCH_PATH.to_owned(),
         };
         let mut env = vec![("PATH", path), ("LANG", "C.UTF-8".to_owned())];
+        env.extend(super::host_cas::HOST_CAS.variables());
         let mut module_path = Vec::new();
-        if let (Some(set), Some(libraries)) = (self.sets.get(kind), &self.libraries) {
+        if let (Some(set), Some(libraries)) = (found.map(Set::of), &self.libraries) {
             let directory = set.import_path(&libraries.inside).display().to_string();
             env.extend([("__WHISP_LIBRARIES", directory.clone()), ("__WHISP_STOCK", set.import_names())]);
             module_path.push(directory);
@@ -317,7 +317,7 @@ mod tests {
         let root = tempfile::tempdir_in("/tmp").unwrap();
         let runtimes = Runtimes::discover("".as_ref(), None, &install_python(root.path(), &[]), true).unwrap();
         assert_eq!((runtimes.available_kinds(), runtimes.read_only()), (vec![], vec![]));
-        assert!(runtimes.warnings()[0].ends_with("move it out of /tmp"), "{:?}", runtimes.warnings());
+        assert!(runtimes.warnings(&[])[0].ends_with("move it out of /tmp"), "{:?}", runtimes.warnings(&[]));
     }
 
     #[test]
@@ -325,12 +325,12 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let options = install_python(root.path(), &["bin/python3.13"]);
         let runtimes = Runtimes::discover("".as_ref(), None, &options, false).unwrap();
-        assert!(runtimes.check("python:3.12").is_ok() && runtimes.warnings().is_empty());
+        assert!(runtimes.check("python:3.12").is_ok() && runtimes.warnings(&[]).is_empty());
 
         fs::remove_file(root.path().join("bin/python3.12")).unwrap();
         assert_eq!(runtimes.available_kinds(), ["python:3.13"]);
         assert!(runtimes.check("python:3.12").unwrap_err().to_string().contains("its interpreter was removed"));
         assert!(runtimes.check("python:3.13").is_ok());
-        assert!(runtimes.warnings()[0].contains("bin/python3.12 was removed: reinstall it"));
+        assert!(runtimes.warnings(&[])[0].contains("bin/python3.12 was removed: reinstall it"));
     }
 }

@@ -5,6 +5,7 @@
 //! | `resolve.rs`, `programs.rs` | choosing the toolchains of a build, and the packages of its system programs |
 //! | `tools.rs`, `versions.rs` | what is known about each tool, and which of its versions are preferred |
 //! | `host.rs`, `host/discovery.rs` | the host's toolchains |
+//! | `replacements.rs` | downloads in place of interpreters that the host has lost |
 //! | `channel.rs`, `worker.rs` | requests to the channel, and the child process that makes them |
 //! | `installer.rs` | getting and unpacking a toolchain's packages |
 //! | `store.rs`, `packages.rs` | installations and package files on disk, and their collection |
@@ -21,6 +22,7 @@ mod metrics;
 mod operator;
 mod packages;
 mod programs;
+mod replacements;
 mod resolve;
 mod store;
 mod tools;
@@ -48,6 +50,7 @@ use self::{
     channel::Channel,
     host::HostToolchains,
     installer::Installer,
+    replacements::Replacements,
     store::Store,
     tools::{facts, title_of},
     worker::Worker,
@@ -121,6 +124,7 @@ pub struct Toolchains {
     store: Arc<Store>,
     channel: Option<Arc<Channel>>,
     installer: Arc<Installer>,
+    pub(crate) replacements: Arc<Replacements>,
     sandboxed: bool,
     allowed_programs: Vec<String>,
 }
@@ -147,7 +151,10 @@ impl Toolchains {
         let allowed_programs = options.allowed_programs;
         let channel = url.map(|url| Arc::new(Channel::new(url, &allowed_programs, worker.clone(), Arc::clone(&store))));
         let installer = Arc::new(Installer::new(Arc::clone(&store), channel.clone(), worker));
-        Ok(Arc::new(Self { host, store, channel, installer, sandboxed, allowed_programs }))
+        let toolchains =
+            Self { host, store, channel, installer, replacements: Arc::default(), sandboxed, allowed_programs };
+        toolchains.restore_replacements()?;
+        Ok(Arc::new(toolchains))
     }
 
     /// Mounts for every sandbox. Later installations appear in sandboxes that already exist.
@@ -176,12 +183,15 @@ impl Toolchains {
         if let Some(found) = self.host.compatible(pin, kind).await {
             return Ok(found.hold(pin.clone()));
         }
-        Err(ToolchainError::Unmet(format!(
-            "This version was built with the host's {} {}, which this node lacks. Deploy it again with --no-cache, or \
-             ask the operator to install that on every node.",
-            facts(pin.tool).title,
-            pin.version
-        )))
+        self.replace_pin(pin).await.map_err(|error| match error {
+            ToolchainError::Unavailable(_) => error,
+            ToolchainError::Unmet(_) => ToolchainError::Unmet(format!(
+                "This version was built with the host's {} {}, which this node lacks. Deploy it again with --no-cache, \
+                 or ask the operator to install that on every node.",
+                facts(pin.tool).title,
+                pin.version
+            )),
+        })
     }
 
     async fn install(&self, pin: &PinnedToolchain) -> Result<HeldToolchain, ToolchainError> {
@@ -270,7 +280,7 @@ impl Toolchains {
     }
 
     pub fn warnings(&self) -> Vec<String> {
-        self.host.problems.clone()
+        [self.host.problems.clone(), self.replacements.failures()].concat()
     }
 
     /// Ends the running workers.

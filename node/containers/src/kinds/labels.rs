@@ -33,8 +33,13 @@ fn label(record: &BuildRecord, kind: &str) -> Option<String> {
 
 /// The labels of a node. May block briefly.
 pub fn of_backend(backend: &dyn Backend) -> Vec<String> {
-    let kinds = backend.kinds();
+    let mut kinds = backend.kinds();
     let Some(toolchains) = backend.toolchains().filter(|_| backend.builder().is_ok()) else { return kinds };
+    for replaced in toolchains.replacements.kinds() {
+        if !kinds.contains(&replaced) {
+            kinds.push(replaced);
+        }
+    }
     let tools = HOST_TOOLS.into_iter().filter(|tool| toolchains.on_host(*tool)).map(|tool| with_host(tool.as_str()));
     let interpreters = kinds.iter().filter(|kind| interpreter_of(kind).is_some()).map(|kind| with_host(kind));
     kinds.iter().cloned().chain([BUILT.to_owned()]).chain(tools).chain(interpreters).collect()
@@ -47,6 +52,12 @@ pub fn requirement(label: &str) -> Option<String> {
     }
     let needed = label.strip_prefix(BUILT)?.strip_prefix('/')?;
     Some(format!("the process backend and an installation of {}", needed.replace('/', " ")))
+}
+
+/// The kind of Node.js or Python whose interpreter a node needs for `label`.
+pub fn interpreted_kind(label: &str) -> Option<String> {
+    let needed = label.strip_prefix(BUILT).and_then(|rest| rest.strip_prefix('/')).unwrap_or(label);
+    Some(needed.replace('/', ":")).filter(|kind| interpreter_of(kind).is_some())
 }
 
 fn with_host(tool_or_kind: &str) -> String {

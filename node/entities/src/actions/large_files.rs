@@ -12,7 +12,7 @@ use whisp_containers::{
     built::{FileOffer, ReadLargeFile},
 };
 pub use whisp_plan::large_code::FileList;
-use whisp_plan::large_code::SOURCE_ONLY_PREFIX;
+use whisp_plan::{large_code::SOURCE_ONLY_PREFIX, uploaded_image};
 
 use crate::{
     Entities, EntityError,
@@ -25,6 +25,9 @@ const LOG_TARGET: &str = "node::entities::actions";
 pub fn visible(action: &Action) -> Vec<CodeFile> {
     let mut files = CodeFiles::of(action).files;
     files.retain(|file| !file.path.starts_with(SOURCE_ONLY_PREFIX));
+    if uploaded_image::name_in(&action.exec).is_some() {
+        files.retain(|file| !file.path.starts_with(uploaded_image::FILE_PREFIX));
+    }
     files
 }
 

@@ -5,6 +5,7 @@ use protocol::{
 };
 use serde_json::{Value, json};
 use whisp_admin_api::Quota;
+use whisp_plan::uploaded_image::UploadedImage;
 
 use super::{versions::VersionChunks, *};
 use crate::{
@@ -14,6 +15,7 @@ use crate::{
         tests::{collect, entities},
     },
     quotas,
+    requirements::{NodeRequirement, NodeRequirements},
     rollouts::{Delivery, RolloutRequest},
 };
 
@@ -39,6 +41,15 @@ impl Rig {
     async fn put(&self, name: &str, has_code: bool, annotations: Value) -> Result<Action, EntityError> {
         let code = CodeBody { bytes: b"code".to_vec(), binary: true, sent: 4 };
         let exec = has_code.then(|| ExecBody::Managed { kind: "nodejs:20".into(), main: None, code });
+        self.put_exec(name, exec, annotations).await
+    }
+
+    async fn put_image(&self, name: &str, image: &UploadedImage) -> Result<Action, EntityError> {
+        let exec = ExecBody::Blackbox { image: image.name(), main: None, code: None };
+        self.put_exec(name, Some(exec), json!({ ANNOTATION: { "files": image.files() } })).await
+    }
+
+    async fn put_exec(&self, name: &str, exec: Option<ExecBody>, annotations: Value) -> Result<Action, EntityError> {
         let members = annotations.as_object().unwrap().clone().into_iter();
         let annotations: Parameters = members.map(|(key, value)| Parameter::new(key, value)).collect();
         let content = ActionContent { exec, annotations: Some(annotations), parameters: None };
@@ -177,5 +188,29 @@ async fn the_number_of_unused_chunks_is_limited() {
     rig.upload(1).await.unwrap();
     assert!(rig.upload(2).await.unwrap_err().text().contains("at most 8192 chunks"));
     rig.upload(1).await.unwrap();
+    rig.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_image_belongs_to_its_namespace_and_architecture_until_its_action_is_deleted() {
+    let rig = Rig::start().await;
+    let (config, layer) = (rig.upload(1).await.unwrap(), rig.upload(2).await.unwrap());
+    let mut image = UploadedImage { architecture: "s390x".to_owned(), config, layers: vec![layer] };
+    assert!(rig.put_image("guest/a", &image).await.unwrap_err().text().contains("linux/s390x, which no node runs"));
+    image.architecture = images::architectures(&rig.entities).remove(0);
+    rig.put_image("guest/a", &image).await.unwrap();
+
+    assert!(rig.put_image("other/a", &image).await.unwrap_err().text().contains("has not been uploaded"));
+    let by_name = ExecBody::Blackbox { image: image.name(), main: None, code: None };
+    assert!(rig.put_exec("other/a", Some(by_name), json!({})).await.unwrap_err().text().contains("by its name"));
+
+    let updated = rig.put("guest/a", false, json!({})).await.unwrap();
+    assert_eq!(UploadedImage::of(&updated), Some(image));
+    assert!(crate::actions::large_files::visible(&updated).is_empty(), "a static site would serve the layers");
+    let needed = NodeRequirement::Architecture(std::env::consts::ARCH.to_owned());
+    assert!(NodeRequirements::of(&updated, &updated.parameters).strict.contains(&needed));
+    assert_eq!(collect(&rig.entities), 0);
+    rig.delete("guest/a").await;
+    assert_eq!(collect(&rig.entities), 2);
     rig.stop().await;
 }

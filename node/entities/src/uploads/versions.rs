@@ -9,8 +9,9 @@ use protocol::{
     large_file::{ANNOTATION, CHUNK_SIZE, ChunkHash, CodeFiles, LargeFile, chunks_of},
 };
 use whisp_base::{background, task::boxed};
+use whisp_plan::uploaded_image;
 
-use super::{Edit, LEVEL, Uploads};
+use super::{Edit, LEVEL, Uploads, images};
 use crate::{DiskUse, Entities, EntityError, rollouts::Delivery};
 
 /// A larger dependency layer is stored as chunks.
@@ -25,6 +26,9 @@ pub(crate) fn plan_files(
     same_code: Option<&Action>,
 ) -> Result<(), EntityError> {
     let requested = requested.as_ref().map(parse).transpose()?;
+    if let Some(name) = uploaded_image::name_in(&action.exec).filter(|_| same_code.is_none()) {
+        images::check(entities, name, requested.as_ref())?;
+    }
     let files = match (requested, same_code.map(CodeFiles::of)) {
         (Some(requested), Some(kept)) if requested != kept => return Err(invalid("it can change only with the code")),
         (_, Some(kept)) => kept,
@@ -52,7 +56,7 @@ fn parse(annotation: &RawJson) -> Result<CodeFiles, EntityError> {
 fn check_new(entities: &Entities, action: &Action, files: &CodeFiles) -> Result<(), EntityError> {
     let uploads = Uploads::new(entities, &action.path.namespace);
     uploads.check_level()?;
-    if !action.exec.code().is_some_and(|code| code.binary) {
+    if uploaded_image::name_in(&action.exec).is_none() && !action.exec.code().is_some_and(|code| code.binary) {
         return Err(invalid("the code must be an archive"));
     }
     let wanted = files.files.iter().flat_map(|file| &file.content.chunks).copied().collect();

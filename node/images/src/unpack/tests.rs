@@ -62,7 +62,7 @@ impl Fixture {
     /// Returns the files and links as `PATH=CONTENT` and `PATH->TARGET`, and empty directories as `PATH/`.
     fn unpack(&self, layers: &[Vec<u8>]) -> Result<Vec<String>, String> {
         let framed = |layer: &Vec<u8>| [&(layer.len() as u64).to_be_bytes()[..], layer].concat();
-        let outcome = unpack(layers.iter().flat_map(framed).collect::<Vec<_>>().as_slice(), &self.root(), LIMITS);
+        let outcome = unpack(layers.iter().flat_map(framed).collect::<Vec<_>>().as_slice(), &self.root(), LIMITS, &[]);
         assert_eq!(fs::read_dir(self.0.path()).unwrap().count(), 2);
         assert_eq!(fs::read_to_string(self.outside()).unwrap(), "untouched");
         assert_eq!(fs::metadata(self.outside()).unwrap().nlink(), 1);

@@ -1,5 +1,7 @@
 //! Asks a server whether it is ready: every new container if the app has a probe, and one container in a rollout.
 
+mod redirects;
+
 use std::{
     future::poll_fn,
     net::Ipv4Addr,
@@ -14,12 +16,13 @@ use tokio::{
 use url::{Position, Url};
 use whisp_base::{
     backoff::Backoff,
-    http1::{MAX_HEAD, parse_head},
+    http1::{MAX_HEAD, parse_head_with},
     task::boxed,
 };
 use whisp_containers::{app::AppServer, backend::CreateError};
 use whisp_entities::{resolved::ResolvedAction, secrets::ProposedVariables, versions::Selector};
 
+use self::redirects::{MAX_REDIRECTS, Visit};
 use super::{Apps, Failure, FailureKind, ForwardedHeaders, Reuse, Target, poll_chunk, start_timeout};
 use crate::{context::Context, sites::Sites};
 
@@ -30,6 +33,7 @@ const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How much of a body is read, and for how long. Many servers log an error if a client leaves earlier.
 const MAX_BODY: u64 = 1 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_millis(100);
+const PEER_LOST: &str = "The node that started the app was lost.";
 
 /// Returns the URLs at which visitors may reach an app, the likeliest first.
 #[doc(hidden)]
@@ -40,12 +44,21 @@ pub type AppOrigins = Box<dyn Fn(&FullyQualifiedName) -> Vec<Url> + Send + Sync>
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Probed {
     pub start_time: Duration,
-    /// `None` for an app without a server.
+    /// `None` for an app without a server. Without a configured probe, it is the status after the app's own redirects.
     pub status: Option<u16>,
 }
 
+/// What a probe reads of a response.
+#[derive(Default)]
+struct Response {
+    status: u16,
+    location: Option<String>,
+    /// The values of `Set-Cookie`.
+    cookies: Vec<String>,
+}
+
 /// Why an attempt got no status. The text is a predicate of the request.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoStatus {
     #[error("found the port closed")]
     Refused,
@@ -142,13 +155,19 @@ impl Apps {
         // The container may be an old one, or on a peer of release 0.3.0, so it need not have passed the gate just now.
         let deadline = Instant::now() + start_timeout(&target.action);
         loop {
-            let outcome = attempt(deadline, exchange(&mut upstream, &probe.request())).await;
-            let exit = match outcome {
-                Ok(400) if !is_configured && probe.has_untried_origin() => None,
-                Ok(status) if status < 400 || !is_configured => return Ok(Probed { start_time, status: Some(status) }),
+            let response = attempt(deadline, exchange(&mut upstream, &probe.request())).await;
+            let outcome = response.as_ref().map(|response| response.status).map_err(|error| *error);
+            let exit = match response {
+                Ok(Response { status: 400, .. }) if !is_configured && probe.has_untried_origin() => None,
+                Ok(response) if !is_configured => {
+                    drop(upstream);
+                    let status = self.follow_redirects(target, &probe, response, deadline).await?;
+                    return Ok(Probed { start_time, status: Some(status) });
+                }
+                Ok(Response { status: status @ ..400, .. }) => return Ok(Probed { start_time, status: Some(status) }),
                 Ok(_) => None,
                 Err(_) if upstream.is_peer_lost().await => {
-                    return Err(Failure::unavailable("The node that started the app was lost."));
+                    return Err(Failure::unavailable(PEER_LOST));
                 }
                 Err(_) => upstream.exit().await,
             };
@@ -163,6 +182,32 @@ impl Apps {
             probe.prepare_retry(&outcome).await;
             upstream = self.connect(target, Reuse::Never).await?;
         }
+    }
+
+    /// The status with which a visitor ends up after `response`. It is the gateway's 502 or 504 for a page that does not
+    /// answer, and 508 for endless redirects.
+    async fn follow_redirects(
+        &self,
+        target: &Target,
+        probe: &Probe<'_>,
+        mut response: Response,
+        deadline: Instant,
+    ) -> Result<u16, Failure> {
+        let (scheme, authority) = probe.origin();
+        let Ok(url) = Url::parse(&format!("{scheme}://{authority}/")) else { return Ok(response.status) };
+        let mut visit = Visit::new(url, &probe.origins);
+        for _ in 0..MAX_REDIRECTS {
+            let Some(request) = visit.follow(&response) else { return Ok(response.status) };
+            let mut upstream = self.connect(target, Reuse::Never).await?;
+            let outcome = attempt(deadline, exchange(&mut upstream, &request)).await;
+            response = match outcome {
+                Ok(response) => response,
+                Err(_) if upstream.is_peer_lost().await => return Err(Failure::unavailable(PEER_LOST)),
+                Err(NoStatus::TimedOut) => return Ok(504),
+                Err(_) => return Ok(502),
+            };
+        }
+        Ok(if visit.follow(&response).is_some() { 508 } else { response.status })
     }
 }
 
@@ -184,7 +229,7 @@ impl<'a> Probe<'a> {
 
     pub async fn connect_and_send(&self, server: &AppServer) -> Result<u16, NoStatus> {
         let mut stream = server.connect().await.map_err(|_| NoStatus::Refused)?;
-        exchange(&mut stream, &self.request()).await
+        exchange(&mut stream, &self.request()).await.map(|response| response.status)
     }
 
     /// Like [`Self::connect_and_send`], but moves on from the host names that the app redirects or refuses.
@@ -210,18 +255,7 @@ impl<'a> Probe<'a> {
     }
 
     fn request(&self) -> String {
-        let (scheme, authority) = self.origin();
-        let request_id = format!("{:032x}", rand::random::<u128>());
-        let headers = ForwardedHeaders {
-            authority,
-            original_authority: authority,
-            scheme,
-            client: Ipv4Addr::LOCALHOST.into(),
-            request_id: &request_id,
-        };
-        let mut head = format!("GET {} HTTP/1.1\r\n", self.path);
-        headers.for_each(|name, parts| head.extend([name, ": ", &parts.concat(), "\r\n"]));
-        head + "user-agent: whisp-probe\r\naccept: */*\r\nconnection: close\r\n\r\n"
+        request(self.origin(), self.path, &[])
     }
 
     /// An app may accept only some of its host names, so the next attempt uses another. But a server that is still
@@ -247,13 +281,30 @@ impl<'a> Probe<'a> {
     }
 }
 
-async fn attempt(deadline: Instant, exchange: impl Future<Output = Result<u16, NoStatus>>) -> Result<u16, NoStatus> {
+fn request((scheme, authority): (&str, &str), path: &str, cookies: &[String]) -> String {
+    let request_id = format!("{:032x}", rand::random::<u128>());
+    let headers = ForwardedHeaders {
+        authority,
+        original_authority: authority,
+        scheme,
+        client: Ipv4Addr::LOCALHOST.into(),
+        request_id: &request_id,
+    };
+    let mut head = format!("GET {path} HTTP/1.1\r\n");
+    headers.for_each(|name, parts| head.extend([name, ": ", &parts.concat(), "\r\n"]));
+    if !cookies.is_empty() {
+        head.extend(["cookie: ", &cookies.join("; "), "\r\n"]);
+    }
+    head + "user-agent: whisp-probe\r\naccept: */*\r\nconnection: close\r\n\r\n"
+}
+
+async fn attempt<T>(deadline: Instant, exchange: impl Future<Output = Result<T, NoStatus>>) -> Result<T, NoStatus> {
     let limit = deadline.saturating_duration_since(Instant::now()).max(MIN_ATTEMPT_TIMEOUT);
     timeout(limit, exchange).await.unwrap_or(Err(NoStatus::TimedOut))
 }
 
-/// Sends `request`, and returns the status of the final response.
-async fn exchange(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), request: &str) -> Result<u16, NoStatus> {
+/// Sends `request`, and returns the final response.
+async fn exchange(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), request: &str) -> Result<Response, NoStatus> {
     stream.write_all(request.as_bytes()).await.map_err(|_| NoStatus::Closed)?;
     let mut received = Vec::new();
     while received.len() < MAX_HEAD {
@@ -263,23 +314,33 @@ async fn exchange(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), request: &
         }
         received.extend_from_slice(&chunk);
         if chunk.contains(&b'\n')
-            && let Some(status) = final_status(&received)?
+            && let Some(response) = final_response(&received)?
         {
             // The status decides, whatever becomes of the body.
             let _ = timeout(BODY_TIMEOUT, tokio::io::copy(&mut stream.take(MAX_BODY), &mut tokio::io::sink())).await;
-            return Ok(status);
+            return Ok(response);
         }
     }
     Err(NoStatus::Invalid)
 }
 
 /// Skips interim responses. `None` while the final head is incomplete.
-fn final_status(mut bytes: &[u8]) -> Result<Option<u16>, NoStatus> {
+fn final_response(mut bytes: &[u8]) -> Result<Option<Response>, NoStatus> {
     loop {
-        match parse_head(bytes).map_err(|_| NoStatus::Invalid)? {
+        let mut response = Response::default();
+        let head = parse_head_with(bytes, |name, value| {
+            let text = || String::from_utf8_lossy(value).into_owned();
+            if name.eq_ignore_ascii_case("location") {
+                response.location = Some(text());
+            } else if name.eq_ignore_ascii_case("set-cookie") {
+                response.cookies.push(text());
+            }
+            Ok(())
+        });
+        match head.map_err(|_| NoStatus::Invalid)? {
             Some(head) if head.is_interim() => bytes = &bytes[head.size..],
             Some(head) if head.status == 101 => return Err(NoStatus::Invalid),
-            head => return Ok(head.map(|head| head.status)),
+            head => return Ok(head.map(|head| Response { status: head.status, ..response })),
         }
     }
 }
@@ -300,7 +361,7 @@ mod tests {
             (endless.as_str(), Err(NoStatus::Invalid)),
         ] {
             let mut stream = tokio::io::join(response.as_bytes(), tokio::io::sink());
-            assert_eq!(exchange(&mut stream, "").await, expected, "{response:.40}");
+            assert_eq!(exchange(&mut stream, "").await.map(|it| it.status), expected, "{response:.40}");
         }
     }
 

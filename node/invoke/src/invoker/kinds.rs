@@ -1,7 +1,10 @@
 //! Tells peers and the operator which kinds run where.
 
+mod lost;
+
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use futures_util::future::{FutureExt, OptionFuture, join};
 use protocol::level::FeatureLevel;
 use whisp_base::background::{self, loops};
 use whisp_cluster::raft::Groups;
@@ -26,7 +29,13 @@ impl Invoker {
         members.set_container_memory(self.0.context.pools.memory_limit().as_mib());
         let groups = self.0.context.groups.clone();
         members.publish_kinds(&offered_labels(&groups, &*backend));
-        loops::KINDS.supervise(move || follow_kinds(members.clone(), groups.clone(), Arc::clone(&backend)))
+        let invoker = self.clone();
+        loops::KINDS.supervise(move || {
+            let toolchains = backend.toolchains().filter(|_| backend.builder().is_ok()).cloned();
+            let replacing = toolchains.map(|toolchains| lost::replace_interpreters(invoker.clone(), toolchains));
+            let publishing = follow_kinds(members.clone(), groups.clone(), Arc::clone(&backend));
+            join(publishing, OptionFuture::from(replacing)).map(drop)
+        })
     }
 
     /// Logs [`Self::kind_warnings`] once the peers' kinds are known.

@@ -162,6 +162,12 @@ impl Prefetcher {
         let entities = self.context().entities.clone();
         let newest = entities.action(name, None).await.map_err(|error| error.to_string())?;
         let Some(action) = newest.filter(|it| self.is_useful(&it.action)) else { return Ok(PrefetchOutcome::Unneeded) };
+        if let Some(image) = whisp_plan::uploaded_image::UploadedImage::of(&action.action) {
+            if image.node_architecture() != std::env::consts::ARCH {
+                return Ok(PrefetchOutcome::Unneeded);
+            }
+            return backend.prefetch_image(image).await.map_err(|error| error.to_string());
+        }
         let Some(code) = action.action.exec.code().cloned() else { return Ok(PrefetchOutcome::Unneeded) };
         let image = match &action.action.exec {
             Exec::Blackbox { image, .. } => Some(image.clone()),

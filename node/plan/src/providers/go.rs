@@ -1,5 +1,6 @@
 //! Go: a node compiles the main package for its own processor.
 
+mod listeners;
 pub(super) mod modules;
 pub(super) mod programs;
 
@@ -18,7 +19,6 @@ use crate::{
     BuildPlan, BuildStep, FileTree, IfUnmet, LocalBuild, PlanRefusal, PlanSettings, StepOperation, ToolchainNeed,
     VersionRange,
     paths::{parent, resolve},
-    ports::only_port,
     provider::{Detection, Provider},
     shell,
     version::components,
@@ -95,7 +95,9 @@ impl Provider for Go {
         let cgo = imports.iter().find(|import| CGO_PACKAGES.iter().any(|package| is_within(import, package)));
         if plan.form() == Some(Form::Server) {
             plan.app_mut().command.get_or_insert_with(|| shell::run_file(EXECUTABLE));
-            find_port(tree, plan);
+            if let Some(port) = listeners::fixed_port(tree) {
+                plan.listen_on(port);
+            }
         }
         let obstacle = match &modules.outside {
             _ if settings.for_old_nodes => Some("the cluster is not at feature level 4".to_owned()),
@@ -223,17 +225,6 @@ fn add_compilation(settings: &PlanSettings, targets: &[Target], plan: &mut Build
             format!("--build did not write ./{EXECUTABLE}; end it with `go build -o {EXECUTABLE}`, or give --command");
         plan.build
             .push(BuildStep::new(StepOperation::Expect { path: EXECUTABLE.to_owned(), message }, "the app runs it"));
-    }
-}
-
-fn find_port(tree: &FileTree, plan: &mut BuildPlan) {
-    let sources = tree.sources(&["go"]);
-    let address =
-        pattern!(r#"(?:\b(?:ListenAndServe|Run|Start|Listen)\((?:"tcp",\s*)?|\bAddr:\s*)"[\w.]*:([0-9]{4,5})""#);
-    if !sources.iter().any(|(_, text)| text.contains(r#""PORT""#))
-        && let Some(port) = only_port(&sources, &[address])
-    {
-        plan.listen_on(port);
     }
 }
 

@@ -9,17 +9,18 @@ use protocol::app::{
 use serde_json::{Map, Value, json};
 use whisp_client::{
     build::{self, BUILD_ANNOTATION, BuildRequest, PLAN_ANNOTATION},
+    image::{CHOICE_ANNOTATION, FILES_ANNOTATION, ImageSource},
     source::{self, native},
 };
 use whisp_plan::{
     BuildNeed, BuildPlan, FileTree, LocalBuild, PlanSettings,
     paths::{INDEX, has_extension, join, normalized},
     settings::NO_BUILD,
-    shell,
+    shell, sqlite,
 };
 
 use super::{
-    describe,
+    describe, own_image,
     processes::{self, ProcessFlags},
     settings::Settings,
     site_rules,
@@ -33,6 +34,8 @@ pub(crate) struct AppSource {
     /// An image needs it only for static files.
     pub path: PathBuf,
     pub image: Option<String>,
+    /// Where `image` comes from, unless a registry has it.
+    pub own_image: Option<ImageSource>,
     pub settings: PlanSettings,
     pub process_flags: ProcessFlags,
     /// Of the version that is replaced, if its settings are kept.
@@ -53,6 +56,8 @@ pub(crate) struct Bundle {
     /// May be `family:default`.
     pub kind: String,
     pub image: Option<String>,
+    /// The large files of `image`, once it is uploaded.
+    pub image_files: Option<Value>,
     /// A zip in base64.
     pub code: Option<String>,
     pub needs_build: bool,
@@ -77,6 +82,7 @@ impl AppSource {
         Self {
             path: path.to_owned(),
             image: settings.image.clone(),
+            own_image: None,
             settings: settings.for_plan(build_secrets),
             process_flags: settings.processes.clone(),
             previous_processes: AppProcesses::default(),
@@ -119,6 +125,7 @@ impl AppSource {
         bundle.files = upload.files.into_keys().collect();
         bundle.ignored = upload::some(upload.ignored);
         bundle.warnings.extend(upload.warnings);
+        bundle.warnings.extend(bundle.lost_volumes());
         let regular_files = folder.only_files(bundle.files.iter().filter(|name| !self.path.join(name).is_symlink()));
         bundle.warnings.extend(site_rules::warnings(&folder, &regular_files, &bundle.plan));
         if let Some(command) = bundle.plan.command().filter(|_| self.image.is_none()) {
@@ -136,6 +143,9 @@ impl AppSource {
 
     /// The plan of the whole folder. It names the ignored files that the app needs, such as a site that was built here.
     fn draft(&self) -> Result<BuildPlan, String> {
+        if let Some(image) = &self.own_image {
+            return own_image::plan(image, &self.settings);
+        }
         if let Some(image) = &self.image {
             return Ok(whisp_plan::plan_image(image, &self.settings)?);
         }
@@ -253,6 +263,7 @@ impl Bundle {
             processes: source.process_flags.resolve(&plan, &source.previous_processes),
             kind,
             image,
+            image_files: None,
             code: None,
             needs_build,
             build: plan.build_command.clone().or_else(|| has_script.then(|| NO_BUILD.to_owned())),
@@ -279,6 +290,12 @@ impl Bundle {
     /// Whether it is a static site although the user has not said so. It must then have no sign of a server.
     pub fn is_detected_site(&self) -> bool {
         self.plan.is_detected_site(&self.source.settings)
+    }
+
+    /// Removes the warnings that the app's `variables` make untrue.
+    pub fn with_variables(mut self, variables: &sqlite::Variables) -> Self {
+        sqlite::remove_false_warning(&FileTree::folder(&self.source.path), variables, &mut self.warnings);
+        self
     }
 
     /// Whether it answers requests.
@@ -326,7 +343,8 @@ impl Bundle {
         BuildRequest {
             no_cache,
             has_secrets: !self.source.settings.build_secrets.is_empty(),
-            shown_warnings: self.warnings.clone(),
+            // The node repeats those of the plan, including any that were removed as untrue.
+            shown_warnings: [self.warnings.as_slice(), &self.plan.warnings].concat(),
             ..BuildRequest::new(BuildNeed::Compilation)
         }
     }
@@ -335,11 +353,14 @@ impl Bundle {
         let build = self.build.as_ref().filter(|_| self.image.is_none()).map(|command| json!({ "command": command }));
         let settings = self.sent_settings.as_ref().map(|settings| json!(settings));
         let processes = (self.processes != AppProcesses::default()).then(|| json!(self.processes));
+        let dockerfile = self.source.own_image.as_ref().and_then(ImageSource::build);
         let all = [
             (ANNOTATION, Some(json!(self.app))),
             (BUILD_ANNOTATION, build),
             (PLAN_ANNOTATION, settings),
             (PROCESSES_ANNOTATION, processes),
+            (CHOICE_ANNOTATION, dockerfile.map(|build| json!(build.choice))),
+            (FILES_ANNOTATION, self.image_files.clone()),
         ];
         all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
     }
@@ -347,7 +368,7 @@ impl Bundle {
     /// The annotations that this version must not inherit from an earlier one.
     pub fn absent_annotations(&self) -> Vec<&'static str> {
         let present = self.annotations();
-        [BUILD_ANNOTATION, PLAN_ANNOTATION, PROCESSES_ANNOTATION]
+        [BUILD_ANNOTATION, PLAN_ANNOTATION, PROCESSES_ANNOTATION, CHOICE_ANNOTATION]
             .into_iter()
             .filter(|key| !present.contains_key(*key))
             .collect()

@@ -10,7 +10,7 @@ use protocol::{
     app::{
         ANNOTATION, App, Form,
         ingress::{AppAccess, IngressChange},
-        processes::{AppProcesses, RELEASE},
+        processes::RELEASE,
     },
 };
 use serde_json::{Map, Value, json};
@@ -18,6 +18,7 @@ use whisp_client::{
     Connection,
     build::{BuildFlags, BuildSupport, PLAN_ANNOTATION},
     commands::table::cell,
+    image::FILES_ANNOTATION,
     output::{self, bold},
     secrets,
 };
@@ -28,7 +29,9 @@ use super::{
     environment::{self, Changes},
     hosts::{self, Hosts},
     ingress::{self, RedirectFlags},
-    is_app, own_name, processes,
+    is_app,
+    own_image::OwnImageFlags,
+    own_name, processes,
     release::Release,
     rollout,
     settings::Settings,
@@ -64,6 +67,8 @@ pub struct Arguments {
     dry_run: bool,
     #[command(flatten)]
     settings: Settings,
+    #[command(flatten)]
+    own_image: OwnImageFlags,
     #[command(flatten)]
     environment: environment::Flags,
     #[command(flatten)]
@@ -114,10 +119,12 @@ impl Arguments {
     pub(super) fn run(self) -> Result<(), Error> {
         let variables = self.environment.read().map_err(failed)?;
         if self.dry_run {
-            let bundle =
-                self.bundle(self.build.build_secret.clone(), variables.values().collect(), AppProcesses::default())?;
+            let bundle = self.bundle(self.build.build_secret.clone(), variables.values().collect(), None)?;
+            let all_variables = variables.resulting(&[], self.secrets.added());
+            let bundle = bundle.with_variables(&all_variables);
             self.announce(&bundle, &variables)?;
-            return self.describe(&bundle);
+            let notes = bundle.print_recipe_notes(&|name| all_variables.contains_key(name));
+            return self.describe(&bundle, &notes);
         }
         let host = Host::open(&self.connection)?;
         let name = own_name(&host, &self.name)?;
@@ -136,19 +143,23 @@ impl Arguments {
             stored.as_ref().and_then(|stored| serde_json::from_value(json!(stored.annotation_map().get(SECRETS))).ok());
         let secrets = self.secrets.apply(&host.client, named.unwrap_or_default())?;
         secrets.iter().filter(|name| variables.sets(name)).for_each(|name| secrets::warn_of_replaced_variable(name));
+        let stored_variables = stored.as_ref().map_or(&inherited, |stored| &stored.parameters);
+        let all_variables = variables.resulting(stored_variables, &secrets);
         let secrets = (!self.secrets.is_empty()).then_some(secrets);
 
         let annotations = stored.as_ref().map(Stored::annotation_map).unwrap_or_default();
         let kept_values = stored.iter().flat_map(|stored| &stored.parameters).map(|it| it.value.as_str().to_owned());
         let build_secrets = self.build.secrets(annotations.get(PLAN_ANNOTATION));
-        let previous = processes::of(&annotations);
-        let bundle = self.bundle(build_secrets, variables.values().chain(kept_values).collect(), previous)?;
+        let bundle = self.bundle(build_secrets, variables.values().chain(kept_values).collect(), stored.as_ref())?;
+        let bundle = bundle.with_variables(&all_variables);
         stored.iter().try_for_each(|stored| bundle.check_keeps_web(stored)).map_err(failed)?;
         let wanted = [self.host.as_slice(), &self.domain].concat();
         let wanted = (self.no_host || !wanted.is_empty()).then_some(wanted.as_slice());
         let claims = hosts.missing(&host, &name, wanted, stored.is_some() || !bundle.has_web())?.map_err(failed)?;
         let bundle = Arc::new(bundle).fit(&BuildSupport::of(&host.client)?).map_err(failed)?;
         self.announce(&bundle, &variables)?;
+        let notes = bundle.print_recipe_notes(&|name| all_variables.contains_key(name));
+        let bundle = self.upload_image(&host, bundle, annotations.get(FILES_ANNOTATION))?;
 
         let mut body = self.body(&bundle, secrets);
         if let Some(kind) = stored.as_ref().and_then(|stored| self.kept_kind(&host, stored, &bundle)) {
@@ -197,6 +208,7 @@ impl Arguments {
             document["warnings"] = bundle.warnings.iter().cloned().chain(warnings).collect();
             (document["namespace"], document["canary"]) = (json!(host.namespace), json!(self.canary));
             (document["version"], document["startMs"]) = (json!(started.version), json!(started.start_ms));
+            document["notes"] = json!(notes);
             document["access"] = json!(ingress.settings.access);
             (document["url"], document["urls"]) = (json!(urls.first()), json!(urls));
             return Ok(output::json(&document)?);
@@ -212,6 +224,7 @@ impl Arguments {
             note(&format!("The app has no host name; `whisp app host add {name} LABEL` gives it one."));
         }
         hosts.local_note(&name).into_iter().for_each(note);
+        bundle.repeat_volume_warning();
         Ok(())
     }
 
@@ -227,14 +240,28 @@ impl Arguments {
         &self,
         build_secrets: Vec<String>,
         values: Vec<String>,
-        previous_processes: AppProcesses,
+        stored: Option<&Stored>,
     ) -> Result<Bundle, Error> {
-        if self.settings.image.is_some() && self.source.is_some() && self.settings.files.is_none() {
+        let is_from_registry = self.settings.image.is_some();
+        let own_image = self.own_image.source(self.source.as_deref(), stored.filter(|_| !is_from_registry))?;
+        if is_from_registry && own_image.is_some() {
+            return Err(failed("--image names an image in a registry; leave it out to upload your own".to_owned()));
+        }
+        let source = AppSource::new(self.path(), &self.settings, build_secrets, values).with_own_image(own_image);
+        if !source.is_from_path() && self.source.is_some() && self.settings.files.is_none() {
             return Err(failed("an image brings its own files; leave out DIR, or add --static".to_owned()));
         }
-        let source = AppSource::new(self.path(), &self.settings, build_secrets, values);
+        let previous_processes = stored.map(|stored| processes::of(&stored.annotation_map())).unwrap_or_default();
         let used_files = self.environment.env_file.iter().map(|path| (path.clone(), FileUse::Configuration)).collect();
         AppSource { previous_processes, used_files, ..source }.bundle().map_err(failed)
+    }
+
+    /// Builds and uploads the app's own image, if it has one. `previous` lists the files of the replaced version.
+    fn upload_image(&self, host: &Host, bundle: Arc<Bundle>, previous: Option<&Value>) -> Result<Arc<Bundle>, Error> {
+        let Some(source) = &bundle.source.own_image else { return Ok(bundle) };
+        let complete = bundle.with_image(source.upload(&host.client, previous, self.build.no_cache)?);
+        complete.warnings_beyond(&bundle).iter().for_each(output::warning);
+        Ok(Arc::new(complete))
     }
 
     /// Says what was chosen, and refuses the flags that would have no effect on it.
@@ -259,16 +286,19 @@ impl Arguments {
             let flags = "--host, --domain, --canary, --instances, --concurrency or --min-warm";
             return Err(failed(format!("an app without a web process takes no {flags}")));
         }
-        if !bundle.needs_build {
+        if let Some(image) = &bundle.source.own_image {
+            image.check_flags(&self.build)?;
+        } else if !bundle.needs_build {
             self.build.check_without_build().map_err(failed)?;
         }
         bundle.check_use(has_limits, variables.sets_any()).map_err(failed)?.iter().for_each(output::warning);
         Ok(())
     }
 
-    fn describe(&self, bundle: &Bundle) -> Result<(), Error> {
+    fn describe(&self, bundle: &Bundle, notes: &[String]) -> Result<(), Error> {
         if self.connection.json {
             let mut document = summary(&self.name, bundle);
+            document["notes"] = json!(notes);
             document["files"] = json!(bundle.files);
             document["plan"] = json!(bundle.plan);
             return Ok(output::json(&document)?);

@@ -20,7 +20,7 @@ pub(super) fn app(bundle: &Bundle) -> String {
         Form::Static => "a static site",
     };
     let details = [
-        bundle.source.image.clone(),
+        bundle.source.own_image.as_ref().map(ToString::to_string).or_else(|| bundle.source.image.clone()),
         app.command.as_ref().or(app.entry.as_ref()).map(|text| format!("`{text}`")),
         app.files.as_ref().map(|files| format!("files in `{}`", files.dir)),
         app.files.as_ref().and_then(|files| files.fallback.as_ref()).map(|_| "single-page".to_owned()),
@@ -43,6 +43,7 @@ pub(super) fn plan(bundle: &Bundle) -> Vec<String> {
     if let Some(LocalBuild { packages, required_because: Some(reason), .. }) = &plan.local_build {
         here.extend(packages.values().flat_map(|package| with_reason(&format!("$ go build {package}"), reason)));
     }
+    here.extend(bundle.source.own_image.iter().filter_map(|image| Some(format!("build {}", image.build()?))));
     let mut processes = with_reason(&format!("web: {}", app(bundle)), &bundle.reason());
     processes.extend(plan.processes.iter().map(|process| format!("{}: {}", process.name, process.command)));
     let lifecycle = [

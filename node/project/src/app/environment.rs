@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, env, path::PathBuf};
 use protocol::annotations::SECRETS;
 use serde_json::{Map, Value, json};
 use whisp_client::output;
+use whisp_plan::sqlite::Variables;
 
 use super::settings::check_variable;
 use crate::{dotenv, host::Parameter};
@@ -70,6 +71,14 @@ impl Changes {
 
     pub fn sets(&self, name: &str) -> bool {
         self.0.get(name).is_some_and(Option::is_some)
+    }
+
+    /// What the app has after these changes to its `stored` parameters, with its `secrets`.
+    pub fn resulting(&self, stored: &[Parameter], secrets: &[String]) -> Variables {
+        let text = |it: &Parameter| it.json().as_str().filter(|_| it.encryption.is_none()).map(str::to_owned);
+        let kept = stored.iter().filter(|it| !self.0.contains_key(&it.key)).map(|it| (it.key.clone(), text(it)));
+        let set = self.0.clone().into_iter().filter(|(_, value)| value.is_some());
+        kept.chain(set).chain(secrets.iter().map(|name| (name.clone(), None))).collect()
     }
 
     /// The parameters that replace the `stored` ones, or `None` if those stay.

@@ -78,7 +78,7 @@ impl Release {
 
     fn with_rollout(&self, route: Route) -> Route {
         let source = &self.bundle.source;
-        let folder = source.image.is_none().then_some(source.path.as_path());
+        let folder = source.is_from_path().then_some(source.path.as_path());
         let options = [
             ("weight", self.weight.map(|weight| weight.to_string())),
             ("restrict", self.restriction.map(|access| access.to_string())),

@@ -258,10 +258,11 @@ impl Rollout {
         let status = self.probe_status?;
         let advice = match status {
             400 => "if it checks host names, as Django does with ALLOWED_HOSTS, allow the one in its URL".to_owned(),
+            508 => return Some("the app is deployed, but GET / leads to a redirect loop".to_owned()),
             500.. => format!("see `whisp app logs {app}`, and name a probe to keep such a version out of service"),
             _ => return None,
         };
-        Some(format!("the app is deployed, but answered {status} to GET /; {advice}"))
+        Some(format!("the app is deployed, but answered {status} to GET / or the page it redirects to; {advice}"))
     }
 }
 

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use whisp_client::{
     Error,
     build::{self, BUILT_ANNOTATION, BuildSupport, PLAN_ANNOTATION},
+    image::Image,
 };
 
 use super::{
@@ -51,7 +52,9 @@ impl Planner<'_> {
         }
 
         let support = BuildSupport::of(&host.client)?;
-        let Some(bundle) = self.fitted(entity, &support, stored.as_ref().map(|(action, _)| action)) else {
+        let previous = stored.as_ref().map(|(action, _)| action);
+        let image = self.image(entity, previous)?;
+        let Some(bundle) = self.fitted(entity, &support, previous, image) else {
             return Ok(None);
         };
         let mut entity = entity.clone();
@@ -120,7 +123,13 @@ impl Planner<'_> {
     }
 
     /// The app's bundle for this host. `None` if a problem has been reported.
-    fn fitted(&mut self, entity: &Entity, support: &BuildSupport, stored: Option<&Stored>) -> Option<Arc<Bundle>> {
+    fn fitted(
+        &mut self,
+        entity: &Entity,
+        support: &BuildSupport,
+        stored: Option<&Stored>,
+        image: Option<Image>,
+    ) -> Option<Arc<Bundle>> {
         let declared = entity.app()?.bundle.as_ref()?;
         let checked = stored.map_or(Ok(()), |stored| declared.check_keeps_web(stored));
         let fitted = checked.and_then(|()| Arc::clone(declared).fit(support));
@@ -133,6 +142,9 @@ impl Planner<'_> {
             && local.code.as_deref() == stored.exec["code"].as_str()
         {
             bundle = Arc::new(local);
+        }
+        if let Some(image) = image {
+            bundle = Arc::new(bundle.with_image(image));
         }
         let warnings = bundle.warnings_beyond(declared);
         self.warnings.extend(warnings.iter().map(|warning| entity.at.problem(with_keys(warning)).to_string()));

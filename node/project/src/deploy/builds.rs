@@ -18,6 +18,8 @@ use crate::{
 impl Planner<'_> {
     pub(super) fn action(&mut self, entity: &Entity) -> Result<Option<Step>, Error> {
         let stored = self.stored_action(entity)?;
+        let entity = self.with_image(entity, stored.as_ref().map(|(action, _)| action))?;
+        let entity: &Entity = &entity;
         let Some(build) = self.build_request(entity) else { return Ok(self.action_step(entity, stored.as_ref())) };
         // Another client may have stored the same source without building it.
         let is_rebuilt = stored.as_ref().is_some_and(|(stored, _)| {

@@ -74,8 +74,8 @@ pub(crate) fn deploy(
     // An invalid manifest has gaps, which would look like entities to prune.
     let removal = name.filter(|_| prune && problems.is_empty()).map(Selection::Abandoned);
     let safety = Safety::of_command(no_check);
-    let options = Options { removal, force, no_cache, strict, safety, unchanged: &BTreeSet::new() };
     let is_applied = !common.dry_run && problems.is_empty();
+    let options = Options { removal, force, no_cache, strict, is_applied, safety, unchanged: &BTreeSet::new() };
     let apps: Vec<&Entity> = project.entities.iter().filter(|entity| is_applied && entity.app().is_some()).collect();
     let mut has_rollouts = false;
     let (host, plan) = common.prepare(&project, problems, |host| {

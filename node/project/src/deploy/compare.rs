@@ -76,7 +76,9 @@ pub(super) fn annotations(
     stored: &Map<String, Value>,
     removed: &[String],
 ) -> Vec<String> {
-    let changed = declared.iter().filter(|(key, value)| stored.get(*key).is_none_or(|stored| !is_same(value, stored)));
+    // An image's name already identifies its files.
+    let compared = declared.iter().filter(|(key, _)| *key != protocol::large_file::ANNOTATION);
+    let changed = compared.filter(|(key, value)| stored.get(*key).is_none_or(|stored| !is_same(value, stored)));
     changed.map(|(key, _)| key).chain(removed).map(|key| format!("annotation {key}")).collect()
 }
 

@@ -21,13 +21,15 @@ use crate::{
     project::{Action, DEFAULT_PACKAGE, Entity, Id, Inputs, Reference, Spec, split_package},
 };
 
-/// Reads from the host, and never writes to it.
+/// Reads from the host, and changes no entity. It uploads the layers of images, which expire unless a version uses them.
 pub(super) struct Planner<'a> {
     pub host: &'a Host,
     pub project: &'a Project,
     pub declared: HashMap<Id, &'a Entity>,
     pub force: bool,
     pub no_cache: bool,
+    /// Whether the plan is to be executed.
+    pub is_applied: bool,
     /// Whether the functions that are written get the default history.
     pub keeps_history: bool,
     pub runtimes: Runtimes,
@@ -51,6 +53,7 @@ impl<'a> Planner<'a> {
             declared,
             force,
             no_cache: false,
+            is_applied: false,
             keeps_history: false,
             runtimes,
             apis: None,
@@ -178,6 +181,8 @@ impl<'a> Planner<'a> {
 
     fn action_marker(&self, entity: &Entity) -> Marker {
         let mut marker = Marker { annotations: entity.annotations.keys().cloned().collect(), ..self.marker(entity) };
+        // The host replaces this one together with the code.
+        marker.annotations.retain(|key| key != protocol::large_file::ANNOTATION);
         if let Some(app) = self.declared.get(&entity.id()).filter(|declared| declared.app().is_some()) {
             marker.annotations.retain(|key| match key.as_str() {
                 // `Self::app` removes these, whoever wrote them. Release 0.3 would remove them if they were listed.

@@ -9,6 +9,7 @@ use protocol::{
 use whisp_client::{
     Name,
     build::{self, BUILT_ANNOTATION},
+    image::is_uploaded,
     source,
 };
 
@@ -107,6 +108,9 @@ impl Exporter<'_> {
             }
         }
         match image {
+            Some(image) if is_uploaded(image) => {
+                action.set("image-archive", self.folder.write_image(name, &stored, &self.host.client)?);
+            }
             Some(image) => action.set("docker", escape(image)),
             None => action.set("runtime", escape(kind)),
         }

@@ -11,6 +11,7 @@ use protocol::{
 use serde_json::Value;
 use whisp_client::{
     build::{self, BUILD_ANNOTATION, PLAN_ANNOTATION},
+    image::is_uploaded,
     source,
 };
 use whisp_plan::{
@@ -43,7 +44,9 @@ impl Exporter<'_> {
             self.folder.write_code(&file, &source::unpack(kind, code, true)?.0, &self.host.client)?;
             entry.set("source", file);
         }
-        if let Some(image) = exec["image"].as_str().filter(|image| *image != NATIVE_IMAGE) {
+        if exec["image"].as_str().is_some_and(is_uploaded) {
+            entry.set("image-archive", self.folder.write_image(name, &stored, &self.host.client)?);
+        } else if let Some(image) = exec["image"].as_str().filter(|image| *image != NATIVE_IMAGE) {
             entry.set("image", escape(image));
         }
         let has_web = !app.no_web;

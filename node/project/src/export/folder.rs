@@ -7,9 +7,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use whisp_client::{Client, LargeCode, platform};
+use whisp_client::{Client, LargeCode, image, platform};
 
-use crate::{Error, problem::one_line};
+use crate::{Error, host::Stored, problem::one_line};
 
 /// Entity names can be longer than file names.
 const MAX_SEGMENT: usize = 100;
@@ -57,6 +57,15 @@ impl Folder {
     pub fn write_code(&mut self, relative: &str, code: &[u8], client: &Client) -> Result<(), Error> {
         let saved = LargeCode(client).save(code, self.create_file(relative)?);
         Ok(saved.map_err(|error| error.context(relative))?)
+    }
+
+    /// Writes the uploaded image of the action `name` as an archive, and returns its path.
+    pub fn write_image(&mut self, name: &str, stored: &Stored, client: &Client) -> Result<String, Error> {
+        let segments: Vec<&str> = ["images"].into_iter().chain(name.split('/')).collect();
+        let relative = self.unique_path(&segments, ".tar");
+        let files = stored.annotation_map().remove(image::FILES_ANNOTATION).unwrap_or_default();
+        image::download(client, &files, self.create_file(&relative)?).map_err(|error| error.context(&relative))?;
+        Ok(relative)
     }
 
     fn create_file(&mut self, relative: &str) -> Result<fs::File, Error> {

@@ -43,6 +43,7 @@ impl Exporter<'_> {
             BINDING => stored.provider().is_some(),
             _ => [
                 protocol::large_file::ANNOTATION,
+                whisp_client::image::CHOICE_ANNOTATION,
                 MARKER,
                 WSKDEPLOY_MARKER,
                 BUILT_ANNOTATION,

@@ -22,6 +22,7 @@ use super::{FileUse, Purpose, Reader, fields::Fields, overrides::Target, variabl
 use crate::{
     app::{
         bundle::{AppSource, Bundle},
+        environment::secrets_in,
         hosts,
         settings::{self, Settings},
         tags,
@@ -33,6 +34,10 @@ use crate::{
 pub(super) const APP_KEYS: &[&str] = &[
     "source",
     "image",
+    "dockerfile",
+    "build-args",
+    "target",
+    "image-archive",
     "form",
     "command",
     "entry",
@@ -112,6 +117,7 @@ impl Reader<'_> {
             kind_at: fields.get("kind").map_or(&entry.at, |node| &node.at).clone(),
             code: None,
             image: None,
+            own_image: None,
             main: None,
             limits: self.limits(fields.get("limits")),
             source: None,
@@ -119,6 +125,7 @@ impl Reader<'_> {
         };
         let before_settings = self.reading.problems.len();
         let settings = self.settings(&fields);
+        action.own_image = self.own_image(&fields, fields.get("source"));
         let source = self.app_source(&fields, &settings);
         if let Some(source) = &source {
             self.record_use(source, FileUse::App);
@@ -133,8 +140,12 @@ impl Reader<'_> {
             let has_limits = !action.limits.is_empty() || annotations.contains_key(MIN_WARM);
             let values = parameters.values().map(|input| as_text(input.value.clone())).collect();
             let used_files = self.context.used_files.clone();
-            let prepared =
-                AppSource { used_files, ..AppSource::new(&source, &settings, build_secrets, values) }.bundle();
+            let given = AppSource { used_files, ..AppSource::new(&source, &settings, build_secrets, values) };
+            let prepared = given.with_own_image(action.own_image.clone()).bundle();
+            let known = parameters.iter().map(|(name, input)| (name.clone(), Some(as_text(input.value.clone()))));
+            let variables: BTreeMap<_, _> =
+                known.chain(secrets_in(&annotations).map(|name| (name.to_owned(), None))).collect();
+            let prepared = prepared.map(|bundle| bundle.with_variables(&variables));
             let checked = prepared.and_then(|mut bundle| {
                 if let Some(warning) = bundle.check_use(has_limits, !parameters.is_empty())? {
                     bundle.warnings.push(warning);
@@ -155,6 +166,12 @@ impl Reader<'_> {
         let mut entity = Entity { parameters, annotations, ..Entity::new(name, &entry.at, spec) };
         if let Some(bundle) = bundle {
             self.report_bundle(entry, &bundle);
+            let secrets: Vec<&str> = secrets_in(&entity.annotations).collect();
+            for note in bundle.recipe_notes(&|name| entity.parameters.contains_key(name) || secrets.contains(&name)) {
+                // The quoted commands keep their own flags.
+                let (quotation, advice) = note.split_at(note.rfind("; ").unwrap_or(0));
+                self.warn(&entry.at, format!("{quotation}{}", with_keys(&advice.replace("--release", "`release`"))));
+            }
             entity.set_bundle(Arc::new(bundle));
         }
         self.add(entity);
@@ -215,7 +232,7 @@ impl Reader<'_> {
 
     /// The app's folder or file. An image needs one only for its static files.
     fn app_source(&mut self, fields: &Fields<'_>, settings: &Settings) -> Option<PathBuf> {
-        let is_used = settings.image.is_none() || settings.files.is_some();
+        let is_used = settings.image.is_none() && fields.get("image-archive").is_none() || settings.files.is_some();
         match fields.get("source") {
             Some(node) if is_used => self.source_path(node),
             Some(node) => {
@@ -281,6 +298,10 @@ impl Reader<'_> {
 pub(crate) fn with_keys(message: &str) -> String {
     let flags = [
         ("--env or --env-file", "`env`"),
+        ("--dockerfile PATH", "`dockerfile: PATH`"),
+        ("`--dockerfile`", "`dockerfile: true`"),
+        ("--dockerfile", "`dockerfile: true`"),
+        ("--image-archive", "`image-archive`"),
         ("--no-web", "`web: false`"),
         ("--no-build", "`build: false`"),
         ("--build-secret", "`build-secrets`"),
@@ -291,6 +312,6 @@ pub(crate) fn with_keys(message: &str) -> String {
     ];
     let message = flags.into_iter().fold(message.to_owned(), |message, (flag, key)| message.replace(flag, key));
     // A message may quote a command such as `cargo build --release` or `gunicorn --workers 2`.
-    let keys = APP_KEYS.iter().filter(|key| !["web", "release", "workers", "access", "tags"].contains(key));
+    let keys = APP_KEYS.iter().filter(|key| !["web", "release", "workers", "access", "tags", "target"].contains(key));
     keys.fold(message, |message, key| message.replace(&format!(" --{key}"), &format!(" `{key}`")))
 }

@@ -2,7 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use whisp_client::source::{self, Code, NATIVE_IMAGE};
+use whisp_client::{
+    image::{ImageSource, UNBUILT_IMAGE},
+    source::{self, Code, NATIVE_IMAGE},
+};
 
 use super::{FileUse, Purpose, Reader, fields::Fields};
 use crate::{
@@ -22,11 +25,17 @@ impl Reader<'_> {
             kind_at: runtime.or(function).map_or(&entry.at, |node| &node.at).clone(),
             code: self.literal(fields.get("code")).map(str::to_owned),
             image: self.image(fields),
+            own_image: self.own_image(fields, function),
             main: self.string(fields.get("main")).filter(|main| !main.is_empty()),
             limits: Vec::new(),
             source: None,
             app: None,
         };
+        if fields.dockerfile().is_some() {
+            let folder = action.own_image.as_ref().and_then(ImageSource::build).map(|build| build.folder.clone());
+            folder.iter().for_each(|folder| self.record_use(folder, FileUse::Function));
+            return Action { kind: "blackbox".to_owned(), source: folder, ..action };
+        }
         if let (Some(_), Some(code)) = (function, fields.get("code")) {
             self.error(&code.at, "an action has either `function` or `code`; remove one");
         }
@@ -69,6 +78,9 @@ impl Reader<'_> {
     }
 
     fn image(&mut self, fields: &Fields<'_>) -> Option<String> {
+        if fields.has_own_image() {
+            return Some(UNBUILT_IMAGE.to_owned());
+        }
         let is_valid = |text: &str| !text.is_empty() && !text.contains(char::is_whitespace) && !text.contains("://");
         let image = self.parsed(fields.get("docker"), "an image, as `[REGISTRY/]NAME[:TAG]`", |text| {
             is_valid(text).then(|| text.to_owned())

@@ -2,7 +2,11 @@
 //!
 //! Source: RFC 1035, section 4.1.
 
+use std::net::IpAddr;
+
 const HEADER: usize = 12;
+/// The type A and the class IN.
+const ADDRESS_RECORD: [u8; 4] = [0, 1, 0, 1];
 
 // Bits in the third and fourth byte of the header.
 const IS_RESPONSE: u8 = 0x80;
@@ -46,6 +50,45 @@ pub(super) fn response_code(query: &[u8], response: &[u8]) -> Option<u8> {
     (query.starts_with(&header[..2]) && header[2] & IS_RESPONSE != 0).then_some(header[3] & RESPONSE_CODE)
 }
 
+/// A query for the IPv4 addresses of `name`.
+pub(super) fn address_query(id: [u8; 2], name: &str) -> Vec<u8> {
+    let mut query = vec![id[0], id[1], RECURSION_DESIRED, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+    for label in name.split('.').filter(|label| !label.is_empty()).chain([""]) {
+        query.push(label.len() as u8);
+        query.extend(label.bytes());
+    }
+    query.extend(ADDRESS_RECORD);
+    query
+}
+
+/// The addresses in the response to an [`address_query`], or `None` if it is malformed.
+pub(super) fn addresses(response: &[u8]) -> Option<Vec<IpAddr>> {
+    let (header, question) = response.split_first_chunk::<HEADER>()?;
+    let mut records = after_name(question)?.get(ADDRESS_RECORD.len()..)?;
+    let mut found = Vec::new();
+    for _ in 0..u16::from_be_bytes([header[6], header[7]]) {
+        // The type, class, time to live and length.
+        let (fields, rest) = after_name(records)?.split_first_chunk::<10>()?;
+        let (data, rest) = rest.split_at_checked(u16::from_be_bytes([fields[8], fields[9]]).into())?;
+        if fields.starts_with(&ADDRESS_RECORD) {
+            found.push(IpAddr::from(<[u8; 4]>::try_from(data).ok()?));
+        }
+        records = rest;
+    }
+    Some(found)
+}
+
+/// Skips a name, which ends with an empty label or a pointer.
+fn after_name(mut bytes: &[u8]) -> Option<&[u8]> {
+    loop {
+        match *bytes.first()? {
+            0 => return bytes.get(1..),
+            length @ 1..64 => bytes = bytes.get(1 + usize::from(length)..)?,
+            _ => return bytes.get(2..),
+        }
+    }
+}
+
 /// A response without records, or `None` if `query` is too short to be answered.
 pub(super) fn error_response(query: &[u8], code: u8) -> Option<Vec<u8>> {
     let header = query.first_chunk::<HEADER>()?;
@@ -58,6 +101,17 @@ pub(super) fn error_response(query: &[u8], code: u8) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn addresses_are_found_behind_an_alias() {
+        let mut response = address_query([1, 2], "a.test");
+        assert!(is_lookup(&response));
+        response[7] = 2;
+        response.extend(b"\xc0\x0c\0\x05\0\x01\0\0\0\0\0\x04\x01b\xc0\x0e");
+        response.extend(b"\x01b\xc0\x0e\0\x01\0\x01\0\0\0\0\0\x04\x7f\0\0\x02");
+        assert_eq!(addresses(&response), Some(vec![IpAddr::from([127, 0, 0, 2])]));
+        assert!((0..response.len()).all(|length| addresses(&response[..length]).is_none()));
+    }
 
     const QUERY: &[u8] = b"\x12\x34\x01\0\0\x01\0\0\0\0\0\0\x01a\x03org\0\0\x01\0\x01";
 

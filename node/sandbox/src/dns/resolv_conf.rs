@@ -48,6 +48,13 @@ pub(crate) fn external_servers() -> Vec<Ipv4Addr> {
     .collect()
 }
 
+/// `name`, and then `name` in each domain of the search list.
+pub(super) fn candidates(text: &str, name: &str) -> Vec<String> {
+    let list = text.lines().rev().find_map(|line| line.strip_prefix("search").or_else(|| line.strip_prefix("domain")));
+    let domains = list.and_then(|list| list.split(['#', ';']).next()).unwrap_or_default().split_whitespace();
+    [name.to_owned()].into_iter().chain(domains.map(|domain| format!("{name}.{domain}"))).collect()
+}
+
 /// A sandbox's file: the relay as the only server, with the host's search list and options.
 pub(super) fn for_sandbox(host: &str) -> String {
     let mut text = format!("nameserver {}\n", RELAY.ip());

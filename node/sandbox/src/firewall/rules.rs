@@ -1,6 +1,6 @@
 //! What containers may reach, as rules that can be loaded into both nftables and iptables. No I/O.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use crate::{access::Access, destination::Destination, network::COMMON_PREFIX, spec::Ipv4Subnet};
 
@@ -130,6 +130,16 @@ impl Policy {
         rules.extend(host.iter().filter_map(|host| Some(rule([host.clone()], host_verdict?))));
         rules.extend(self.denied.iter().copied().map(reject));
         rules
+    }
+
+    /// Whether the rules pass a TCP connection to an `address` of another machine. Sandboxes have no IPv6.
+    pub(crate) fn permits_remote(&self, address: IpAddr, port: u16) -> bool {
+        let holds = |condition: &Match| match condition {
+            Match::To(network) => network.contains(address),
+            other => *other == Match::TcpPort(port),
+        };
+        let deciding = self.rules(&[], None).into_iter().find(|rule| rule.matches.iter().all(holds));
+        address.is_ipv4() && deciding.is_none_or(|rule| rule.verdict == Verdict::Accept)
     }
 
     /// The rules inside a sandbox that pasta connects through `eth0`, on a host with the addresses `host`.

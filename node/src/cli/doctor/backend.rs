@@ -73,6 +73,7 @@ impl Trial<'_> {
         let kinds = Kinds::new(self.manifest, &backend.kinds());
         let with_builds = Kinds::new(self.manifest, &backend.kinds()).with_builds(&*backend);
         runtimes::check(self.config, self.manifest, &with_builds.including([]), backend.name(), report);
+        interrupted.run_until_cancelled(super::proxy::check(self.config, report)).await;
         interrupted.run_until_cancelled(self.run_actions(&*backend, &kinds, api_addr, report)).await;
         interrupted.run_until_cancelled(runtimes::check_images(self.config, &*backend, report)).await;
         interrupted.run_until_cancelled(builds::check(self.config, &*backend, report)).await;

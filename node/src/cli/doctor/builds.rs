@@ -46,7 +46,7 @@ pub(super) async fn check(config: &NodeConfig, backend: &dyn Backend, report: &m
         Some(Err(reason)) => report.warning(
             CHECK,
             format!("{reason}\n{consequence}"),
-            "set toolchains.channel to a mirror, set HTTPS_PROXY, or set toolchains.download = false",
+            "set toolchains.channel to a mirror, set egress.proxy, or set toolchains.download = false",
         ),
         None if missing.is_empty() => report.ok(CHECK, format!("downloads are off, so {consequence}")),
         None => report.warning(

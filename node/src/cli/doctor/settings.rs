@@ -6,9 +6,12 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use whisp_cli::lenient;
 
 use super::report::Report;
-use crate::cli::{
-    service::{self, CONFIG_FILE, VARIABLES_FILE},
-    start::Arguments,
+use crate::{
+    cli::{
+        service::{self, CONFIG_FILE, VARIABLES_FILE},
+        start::Arguments,
+    },
+    config::outbound_proxy::ProxyVariables,
 };
 
 const CHECK: &str = "configuration";
@@ -53,6 +56,10 @@ fn merge(file: &Path, variables: &BTreeMap<String, String>, flags: &ArgMatches) 
     words.push(format!("--config={}", file.display()));
     let mut arguments: Arguments = lenient::parse(command, words)?;
     arguments.update_from_arg_matches(flags)?;
+    // In a container, the node has this process's variables instead.
+    if ProxyVariables::names().any(|name| variables.contains_key(name)) {
+        arguments.proxy_variables = Some(ProxyVariables(variables.clone()));
+    }
     Ok(arguments)
 }
 

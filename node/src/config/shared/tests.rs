@@ -17,7 +17,7 @@ const LOCAL: &str = "
     containers: pip_index_url npm_registry_url go_proxy_url maven_repository_url cargo_index_url
     dashboard: addr tls
     development: host_network inspect
-    egress: network max_workers
+    egress: network max_workers proxy no_proxy proxy_hosts
     feeds: connector_memory
     http: api_addr workers connections_per_worker keep_alive head_timeout body_timeout trusted_proxies trusted_headers
     http: shutdown_delay
@@ -29,6 +29,7 @@ const LOCAL: &str = "
     storage: block_cache background_jobs
     threads: work raft actors
     tls: addr http2 certificates names acme.certificates_per_week acme.email acme.ca_file
+    tls: acme.eab_key_id acme.eab_hmac_key acme.eab_hmac_key_file
     toolchains: download channel max_size keep_unused timeout allowed_programs
     tracing: otlp_endpoint sample_ratio follow_caller";
 

@@ -8,7 +8,7 @@ use whisp_base::backoff::Backoff;
 use whisp_cluster::{data_key::DataKey, documents::Versioned, raft::Groups};
 
 use crate::{
-    AcmeConfig, Source, TlsError,
+    AcmeConfig, ExternalAccount, Source, TlsError,
     certificate::{Certificate, format_time},
     cluster::read,
 };
@@ -57,7 +57,7 @@ pub(crate) struct DomainState {
 #[cfg_attr(test, derive(Default))]
 pub(crate) struct Issued {
     /// PEM.
-    chain: String,
+    pub chain: String,
     sealed_key: Vec<u8>,
     not_after: i64,
 }
@@ -74,9 +74,10 @@ impl Document for DomainState {
     const TABLE: Table = Table::ACME_CERTIFICATES;
 }
 
-/// Another contact address gets another account.
-pub(super) fn account_key(acme: &AcmeConfig) -> String {
-    format!("{} {}", acme.directory, acme.email.as_deref().unwrap_or_default())
+/// Another contact address or external account gets another account.
+pub(super) fn account_key(acme: &AcmeConfig, external: Option<&ExternalAccount>) -> String {
+    let binding = external.map(|external| format!(" {}", external.key_id)).unwrap_or_default();
+    format!("{} {}{binding}", acme.directory, acme.email.as_deref().unwrap_or_default())
 }
 
 /// The key includes the CA, so that changing it orders new certificates and nodes that disagree on it do not compete.

@@ -2,11 +2,15 @@
 //!
 //! Every node runs [`run`]. When a domain is due, the node whose conditional write takes its lease places the
 //! [`order`]; if that node dies, the lease expires. All state is in [`documents`], so any node answers the challenge
-//! and serves the certificate. [`schedule`] chooses the next domain, within the CA's [`limits`].
+//! and serves the certificate. [`schedule`] chooses the next domain, within the CA's [`limits`], and
+//! [`renewal_info`] lets the CA bring a renewal forward.
 
+mod account;
 pub(crate) mod documents;
 mod limits;
 mod order;
+mod renewal_info;
+mod retries;
 pub(crate) mod schedule;
 mod transport;
 
@@ -19,7 +23,7 @@ use self::{
     documents::{Challenge, DomainState, LEASE, key_at_ca},
     limits::{Limit, OrderOutcome},
     schedule::{NextStep, Schedule},
-    transport::RetryAfter,
+    transport::LastFault,
 };
 use crate::{
     AcmeConfig, TlsError,
@@ -54,9 +58,13 @@ fn is_token(text: &str) -> bool {
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 
-pub(crate) async fn run(mut cluster: Cluster, acme: AcmeConfig) {
+pub(crate) async fn run(cluster: Cluster, acme: AcmeConfig) {
+    tokio::join!(place_orders(cluster.clone(), &acme), renewal_info::follow(&cluster, &acme));
+}
+
+async fn place_orders(mut cluster: Cluster, acme: &AcmeConfig) {
     loop {
-        let delay = match order_next(&cluster, &acme).await {
+        let delay = match order_next(&cluster, acme).await {
             Ok(delay) => delay,
             // Finalizing wakes this task.
             Err(TlsError::NotFinalized(_)) => MAX_SLEEP,
@@ -98,8 +106,9 @@ async fn order_under_lease(
         return Ok(RETRY_DELAY);
     };
     tracing::info!(target: LOG_TARGET, %domain, directory = %acme.directory, "ordering a certificate");
-    let (retry_after, mut may_be_issued) = (RetryAfter::default(), false);
-    let ordering = order::order(cluster, acme, domain, retry_after.clone(), &mut may_be_issued);
+    let (last_fault, mut may_be_issued) = (LastFault::default(), false);
+    let replaces = state.issued.as_ref().and_then(|issued| renewal_info::identifier(&issued.chain));
+    let ordering = Box::pin(order::order(cluster, acme, domain, replaces, &last_fault, &mut may_be_issued));
     let ordered = tokio::time::timeout(ORDER_TIMEOUT, ordering).await;
     let limits = schedule.limits(domain);
     match ordered.unwrap_or_else(|_| Err(TlsError::Order(format!("the CA did not finish within {ORDER_TIMEOUT:?}")))) {
@@ -109,7 +118,7 @@ async fn order_under_lease(
             settle(cluster, acme, &limits, OrderOutcome::Issued { renew_at: issued.next_order }).await?;
         }
         Err(error) => {
-            let (error, retry_after) = (error.to_string(), *retry_after.lock());
+            let (error, retry_after) = (error.to_string(), last_fault.lock().retry_after);
             let state = state.failed(&error, retry_after, now());
             tracing::error!(target: LOG_TARGET, "{}", state.problem(domain, state.next_order).unwrap_or_default());
             // A failure must not overwrite the outcome of a later order.

@@ -1,26 +1,25 @@
-//! One order, from the account to the certificate (RFC 8555).
+//! One order, from the account to the certificate (RFC 8555). Each step can be repeated after a lost response.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use instant_acme::{
-    Account, AuthorizationStatus, ChallengeType, Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+    AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Identifier, NewOrder, Order,
+    OrderStatus, RetryPolicy,
 };
 use protocol::document::Document;
+use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 
 use super::{
     ORDER_TIMEOUT,
-    documents::{Challenge, DomainState, LEASE, StoredAccount, account_key},
+    account::ClusterAccount,
+    documents::{Challenge, DomainState, LEASE},
     is_token,
-    transport::{RetryAfter, Transport},
+    retries::Retries,
+    transport::{LastFault, Transport, problem_type},
 };
-use crate::{
-    AcmeConfig, TlsError,
-    certificate::now,
-    cluster::{Cluster, document, insert},
-};
+use crate::{AcmeConfig, TlsError, certificate::now, cluster::Cluster};
 
-const SEALED_AS: &str = "ACME account";
-const UNKNOWN_ACCOUNT: &str = "urn:ietf:params:acme:error:accountDoesNotExist";
+const LOG_TARGET: &str = "node::tls::acme";
 const POLLING: RetryPolicy =
     RetryPolicy::new().initial_delay(Duration::from_millis(250)).backoff(1.5).timeout(ORDER_TIMEOUT);
 
@@ -29,42 +28,98 @@ pub(super) async fn order(
     cluster: &Cluster,
     acme: &AcmeConfig,
     domain: &str,
-    retry_after: RetryAfter,
+    replaces: Option<CertificateIdentifier<'static>>,
+    last_fault: &LastFault,
     may_be_issued: &mut bool,
 ) -> Result<DomainState, TlsError> {
-    let transport = Transport::new(acme, retry_after)?;
-    let identifiers = [Identifier::Dns(domain.to_owned())];
-    let request = NewOrder::new(&identifiers);
-    let mut order = match account(cluster, acme, &transport).await?.new_order(&request).await {
-        Err(instant_acme::Error::Api(problem)) if problem.r#type.as_deref() == Some(UNKNOWN_ACCOUNT) => {
-            // Test CAs lose their accounts from time to time.
-            cluster.groups.write_if(Vec::new(), vec![StoredAccount::delete(&account_key(acme))]).await?;
-            cluster.groups.up_to_date(whisp_cluster::raft::PROPOSE_TIMEOUT).await?;
-            account(cluster, acme, &transport).await?.new_order(&request).await?
+    let account = ClusterAccount { cluster, acme, transport: Transport::new(acme, last_fault.clone())? };
+    let mut retries = Retries::new(last_fault.clone());
+    let mut order = place(&account, domain, replaces, &retries).await?;
+    retries.is_placed = true;
+    validate(cluster, &mut order, &mut retries).await?;
+    let (request, key) = signing_request(domain)?;
+    while let Err(error) = finalize(&mut order, &request, may_be_issued).await {
+        retries.after(error).await?;
+    }
+    loop {
+        match order.poll_certificate(&POLLING).await {
+            Ok(chain) => return DomainState::issued(domain, chain, &key, &cluster.key, now()),
+            Err(error) => retries.after(error.into()).await?,
         }
-        placed => placed?,
+    }
+}
+
+/// Names the certificate that the order `replaces`, if the CA accepts that (RFC 9773).
+async fn place(
+    account: &ClusterAccount<'_>,
+    domain: &str,
+    replaces: Option<CertificateIdentifier<'static>>,
+    retries: &Retries,
+) -> Result<Order, TlsError> {
+    let identifiers = [Identifier::Dns(domain.to_owned())];
+    if let Some(previous) = replaces {
+        match submit(account, &NewOrder::new(&identifiers).replaces(previous), retries.clone()).await {
+            // CAs refuse in many ways, such as for a certificate of another account.
+            Err(error) if !retries.is_paused() => {
+                tracing::debug!(target: LOG_TARGET, %domain, %error, "ordering without naming the previous certificate");
+            }
+            placed => return placed,
+        }
+    }
+    let request = NewOrder::new(&identifiers);
+    match submit(account, &request, retries.clone()).await {
+        // Test CAs lose their accounts from time to time.
+        Err(error) if problem_type(&error) == Some("accountDoesNotExist") => account.forget().await?,
+        placed => return placed,
+    }
+    submit(account, &request, retries.clone()).await
+}
+
+async fn submit(account: &ClusterAccount<'_>, request: &NewOrder<'_>, mut retries: Retries) -> Result<Order, TlsError> {
+    let account = loop {
+        match account.open().await {
+            Ok(account) => break account,
+            Err(error) => retries.after(error).await?,
+        }
     };
-    let mut published = Vec::new();
-    let validated = validate(cluster, &mut order, &mut published).await;
+    loop {
+        match account.new_order(request).await {
+            Ok(order) => return Ok(order),
+            Err(error) => retries.after(error.into()).await?,
+        }
+    }
+}
+
+/// Proves control of the order's domain.
+async fn validate(cluster: &Cluster, order: &mut Order, retries: &mut Retries) -> Result<(), TlsError> {
+    let mut published = BTreeSet::new();
+    let validated = loop {
+        let Err(error) = answer_challenges(cluster, order, &mut published).await else { break Ok(()) };
+        if let Err(error) = retries.after(error).await {
+            break Err(error);
+        }
+    };
     if !published.is_empty() {
         // A challenge that stays behind expires.
         let deletions = published.iter().map(|token| Challenge::delete(token)).collect();
         let _ = cluster.groups.write_if(Vec::new(), deletions).await;
     }
-    validated?;
-    *may_be_issued = true;
-    let finalized = order.finalize().await;
-    *may_be_issued = !matches!(finalized, Err(instant_acme::Error::Api(_)));
-    let key = finalized?;
-    let chain = order.poll_certificate(&POLLING).await?;
-    DomainState::issued(domain, chain, &key, &cluster.key, now())
+    validated
 }
 
-/// Proves control of the order's domain. Adds the token of each challenge that it stores to `published`.
-async fn validate(cluster: &Cluster, order: &mut Order, published: &mut Vec<String>) -> Result<(), TlsError> {
+/// Waits for the CA's verdict. Adds the token of each challenge that it stores to `published`.
+async fn answer_challenges(
+    cluster: &Cluster,
+    order: &mut Order,
+    published: &mut BTreeSet<String>,
+) -> Result<(), TlsError> {
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;
+        if !published.is_empty() {
+            // An earlier attempt may have started the validation.
+            authorization.refresh().await?;
+        }
         // CAs remember a validation for some time.
         if authorization.status == AuthorizationStatus::Valid {
             continue;
@@ -73,9 +128,11 @@ async fn validate(cluster: &Cluster, order: &mut Order, published: &mut Vec<Stri
         let mut challenge =
             challenge.ok_or_else(|| TlsError::Order("the CA offers no HTTP-01 challenge".to_owned()))?;
         let stored = Challenge { response: challenge.key_authorization().as_str().to_owned(), expires: now() + LEASE };
-        published.push(challenge.token.clone());
+        published.insert(challenge.token.clone());
         cluster.groups.write_if(Vec::new(), vec![stored.put(&challenge.token)]).await?;
-        challenge.set_ready().await?;
+        if challenge.status == ChallengeStatus::Pending {
+            challenge.set_ready().await?;
+        }
     }
     if order.poll_ready(&POLLING).await? == OrderStatus::Ready {
         return Ok(());
@@ -91,25 +148,22 @@ async fn validate(cluster: &Cluster, order: &mut Order, published: &mut Vec<Stri
     Err(TlsError::Order("the CA rejected the order without a reason".to_owned()))
 }
 
-/// The cluster's account, which is registered on first use.
-async fn account(cluster: &Cluster, acme: &AcmeConfig, transport: &Transport) -> Result<Account, TlsError> {
-    let key = account_key(acme);
-    let stored = match document::<StoredAccount>(&cluster.groups, &key).await? {
-        Some(stored) => stored.value,
-        None => insert(&cluster.groups, &key, register(cluster, acme, transport).await?).await?,
-    };
-    let credentials = cluster.key.unseal(SEALED_AS, &stored.sealed_credentials);
-    let credentials =
-        credentials.and_then(|json| serde_json::from_str(&json).ok()).ok_or(TlsError::Sealed(SEALED_AS))?;
-    Ok(transport.account().from_credentials(credentials).await?)
+/// Submits the signing request, unless an earlier attempt has reached the CA.
+async fn finalize(order: &mut Order, request: &[u8], may_be_issued: &mut bool) -> Result<(), TlsError> {
+    let status = order.refresh().await?.status;
+    *may_be_issued = true;
+    if matches!(status, OrderStatus::Pending | OrderStatus::Ready) {
+        let finalized = order.finalize_csr(request).await;
+        *may_be_issued = !matches!(finalized, Err(instant_acme::Error::Api(_)));
+        finalized?;
+    }
+    Ok(())
 }
 
-async fn register(cluster: &Cluster, acme: &AcmeConfig, transport: &Transport) -> Result<StoredAccount, TlsError> {
-    let contact = acme.email.as_ref().map(|email| format!("mailto:{email}"));
-    let contact = Vec::from_iter(contact.as_deref());
-    // An `AcmeConfig` exists only if the operator has accepted the terms.
-    let account = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-    let (_, credentials) = transport.account().create(&account, acme.directory.clone(), None).await?;
-    let credentials = serde_json::to_string(&credentials).map_err(instant_acme::Error::from)?;
-    Ok(StoredAccount { sealed_credentials: cluster.key.seal(SEALED_AS, &credentials) })
+/// A signing request in DER, and its new key in PEM. All attempts send the same, since any may be the one that counts.
+fn signing_request(domain: &str) -> Result<(Vec<u8>, String), TlsError> {
+    let mut parameters = CertificateParams::new([domain.to_owned()])?;
+    parameters.distinguished_name = DistinguishedName::new();
+    let key = KeyPair::generate()?;
+    Ok((parameters.serialize_request(&key)?.der().to_vec(), key.serialize_pem()))
 }

@@ -13,7 +13,7 @@ use protocol::{
 use whisp_cluster::documents::Versioned;
 
 use super::{
-    documents::{DomainState, at_ca, key_at_ca},
+    documents::{DomainState, Issued, at_ca, key_at_ca},
     limits::{Bucket, Limit, OrderOutcome},
 };
 use crate::{
@@ -94,6 +94,13 @@ impl<'a> Schedule<'a> {
         self.state(name).is_some_and(|state| state.is_leased && state.next_order > now)
     }
 
+    /// The names whose next order is a renewal after `now`, each with its certificate and the time of that order.
+    pub(super) fn planned_renewals(&self, now: i64) -> Vec<(&str, &Issued, i64)> {
+        let states = self.names.keys().filter_map(|name| Some((name.as_str(), self.state(name)?)));
+        let planned = states.filter(|(_, state)| !state.is_leased && state.failures == 0 && state.next_order > now);
+        planned.filter_map(|(name, state)| Some((name, state.issued.as_ref()?, state.next_order))).collect()
+    }
+
     /// The write that begins an order, and the state that it stores.
     pub(super) fn lease(&self, name: &str, now: i64) -> (MetaTxn, DomainState) {
         let state = self.state(name).cloned().unwrap_or_default().leased(now);
@@ -120,9 +127,9 @@ impl<'a> Schedule<'a> {
         txn
     }
 
-    /// The write that makes `name` due.
-    pub(super) fn make_due(&self, name: &str, now: i64) -> MetaTxn {
-        let state = DomainState { next_order: now, ..self.state(name).cloned().unwrap_or_default() };
+    /// The write that makes `name` due at `time`.
+    pub(super) fn make_due(&self, name: &str, time: i64) -> MetaTxn {
+        let state = DomainState { next_order: time, ..self.state(name).cloned().unwrap_or_default() };
         let mut txn = MetaTxn::default();
         self.replace(&mut txn, &self.states, name, Some(&state));
         txn

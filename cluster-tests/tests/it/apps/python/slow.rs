@@ -158,6 +158,20 @@ fn django_gets_its_tables_and_its_static_files_but_never_publishes_its_source() 
     let said = site.deploy("shop", &[("shop/shop/settings.py", &settings.replace(" / 'styles'", ""))]);
     assert!(said.contains("the static files are not served"), "{said}");
     assert_eq!(Visitor::new(site.node.address(), "shop").get("/assets/shop/settings.py").status(), 404);
+
+    // The project commits a collected file, but not its source.
+    let settings = format!(
+        "{settings}STATIC_ROOT = TOP / 'collected'\n\
+         STORAGES = dict(staticfiles=dict(BACKEND='django.contrib.staticfiles.storage.ManifestStaticFilesStorage'))"
+    );
+    let committed = [
+        ("shop/shop/settings.py", settings.as_str()),
+        ("shop/collected/a.0123.css", ""),
+        ("shop/collected/staticfiles.json", r#"{"version": "1.1", "paths": {"a.css": "a.0123.css"}}"#),
+    ];
+    site.deploy("shop", &committed);
+    let manifest = site.page("shop", "/assets/staticfiles.json");
+    assert!(manifest.contains("a.0123.css") && manifest.contains("site.css"), "{manifest}");
 }
 
 #[test]

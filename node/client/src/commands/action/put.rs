@@ -13,6 +13,7 @@ use crate::{
         entity::{Definition, Entity, Exec, Target, Write},
         values::{Annotations, Assignments, Pair, Parameters, Values, pairs, raw},
     },
+    image::{FILES_ANNOTATION, ImageFlags, ImageSource, UNBUILT_IMAGE},
     output, secrets,
     source::{self, NATIVE_IMAGE},
 };
@@ -81,6 +82,8 @@ pub struct Put {
     #[arg(long, value_name = "N")]
     instances: Option<u32>,
     #[command(flatten)]
+    image: ImageFlags,
+    #[command(flatten)]
     connection: Connection,
 }
 
@@ -102,6 +105,7 @@ impl Put {
         if self.kind.is_some() && self.docker.is_some() {
             return Err(Error::Conflict("Cannot specify both --kind and --docker at the same time.".to_owned()));
         }
+        let own_image = self.take_own_image()?;
         let target = Target::new(&self.connection, Collection::Actions, &self.name)?;
         let mut annotations = self.annotations.read_for(Annotated::Action)?;
         let asks_for_final = annotations.get(FINAL).is_some_and(|value| value.get() == "true");
@@ -136,14 +140,14 @@ impl Put {
             annotations.entry(protocol::annotations::SOURCE_FILE.to_owned()).or_insert_with(|| raw(name));
         }
         let mut request = build::request(&definition, &annotations, path);
-        if request.is_none() && !self.build.is_empty() {
+        if request.is_none() && own_image.is_none() && !self.build.is_empty() {
             return Err(Error::Usage(
                 "Build secrets and --no-cache apply to a build; add the action's source".to_owned(),
             ));
         }
         let may_build = request.as_ref().is_some_and(BuildRequest::builds) || path.is_some_and(source::is_project);
         let stored = match write {
-            Write::Update if may_build || !self.build.is_empty() => target.find()?,
+            Write::Update if may_build || own_image.is_some() || !self.build.is_empty() => target.find()?,
             Write::Update if self.web_secure.is_some() || !self.secrets.is_empty() => target.find()?,
             // Only a warning depends on it, and the update itself reports what is wrong with the host.
             Write::Update if !definition.parameters.is_empty() => target.find().unwrap_or_default(),
@@ -166,6 +170,12 @@ impl Put {
         if let Some(request) = &mut request {
             build::apply_flags(&self.build, &stored, request, &mut annotations)?;
         }
+        if let Some((source, exec)) = own_image.zip(definition.exec.as_mut()) {
+            let previous = stored.annotation(FILES_ANNOTATION);
+            let image = source.upload(&target.client, previous.as_ref(), self.build.no_cache)?;
+            exec.image = Some(image.name);
+            annotations.insert(FILES_ANNOTATION.to_owned(), raw(image.files));
+        }
         let removal = parameters::removal_warning(&target, &stored, &definition.parameters);
         definition.annotations = pairs(annotations);
         let mut route = target.name.route(Collection::Actions).query("overwrite", write == Write::Update);
@@ -179,6 +189,21 @@ impl Put {
         warnings.extend(removal.filter(|_| stored.is_ok()));
         warnings.iter().for_each(output::warning);
         target.done(write.verb(), &stored.map_err(target.unable(write.verb()))?)
+    }
+
+    /// The image to upload, which from here on counts as `--docker`. A Dockerfile takes SOURCE as its context.
+    fn take_own_image(&mut self) -> Result<Option<ImageSource>, Error> {
+        let has_other_runtime =
+            self.kind.is_some() || self.docker.is_some() || self.native || self.sequence || self.copy;
+        if self.image.names_image() && has_other_runtime {
+            let others = "--kind, --docker, --native, --sequence or --copy";
+            return Err(Error::Conflict(format!("Cannot combine --dockerfile or --image-archive with {others}")));
+        }
+        let Some(image) = self.image.source(self.source.as_deref().map(Path::new), None)? else { return Ok(None) };
+        image.check_flags(&self.build)?;
+        self.source.take_if(|_| image.build().is_some());
+        self.docker = Some(UNBUILT_IMAGE.to_owned());
+        Ok(Some(image))
     }
 
     fn limits(&self) -> Values {

@@ -12,10 +12,18 @@ use bollard::query_parameters::KillContainerOptionsBuilder;
 use protocol::app::{DEFAULT_PORT, NATIVE_IMAGE};
 use tokio::{net::TcpStream, sync::Mutex};
 use whisp_base::task;
+use whisp_images::ExposedPort;
 
-use super::{Shared, attach::AttachedOutput, container::DockerContainer, engine::Call, logs};
+use super::{
+    Shared,
+    attach::AttachedOutput,
+    container::DockerContainer,
+    engine::{Call, EngineError},
+    images::Image,
+    logs,
+};
 use crate::{
-    app::{AppContainer, AppProcess, Launch, OutputSink, ProcessExit, distinct, without_shell},
+    app::{AppContainer, AppProcess, KIND_PREFIX, Launch, OutputSink, ProcessExit, distinct, without_shell},
     backend::{BinaryCode, Connection, Container, ContainerSpec, CreateError, Footprint, Loss, PreparedCode},
     runtime::Endpoint,
 };
@@ -24,6 +32,8 @@ const LOG_TARGET: &str = "node::containers::backend::docker::app";
 
 /// The engine's DNS server listens here in each container.
 const EMBEDDED_DNS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+
+const PORT: &str = "PORT";
 
 pub(super) const PROGRAM_NOT_FOUND: &str = "The command's program is not in the app's image.";
 
@@ -38,6 +48,37 @@ pub(super) fn create(shared: Arc<Shared>, spec: ContainerSpec) -> Result<Box<dyn
     let name = spec.name.clone();
     let app = DockerApp { shared, spec, container: Mutex::default(), name: OnceLock::new(), attached: Arc::default() };
     Ok(AppContainer::boxed(name, app))
+}
+
+impl Shared {
+    /// If `spec` is that of an app without a port, takes the port from `image` and sets `$PORT`.
+    pub(super) async fn choose_port(
+        &self,
+        spec: &mut ContainerSpec,
+        image: &Image,
+    ) -> Result<Option<u16>, CreateError> {
+        if !spec.kind.starts_with(KIND_PREFIX) || spec.env.iter().any(|(name, _)| name == PORT) {
+            return Ok(None);
+        }
+        let failed = |error: EngineError| CreateError::Platform(error.to_string());
+        let exposed = match self.exposed_port(image).await {
+            Err(error) if error.is_not_found() && !image.always_pulled => {
+                self.pulls.pull(&image.name).await.map_err(failed)?;
+                self.exposed_port(image).await.map_err(failed)?
+            }
+            inspected => inspected.map_err(failed)?,
+        };
+        let port = exposed.unwrap_or_else(|| DEFAULT_PORT.into());
+        spec.env.push((PORT.to_owned(), port.variable));
+        Ok(Some(port.number))
+    }
+
+    async fn exposed_port(&self, image: &Image) -> Result<Option<ExposedPort>, EngineError> {
+        let name = image.name.clone();
+        let inspected = self.engine.call(Call::Inspect, |docker| async move { docker.inspect_image(&name).await });
+        let config = inspected.await?.config.unwrap_or_default();
+        Ok(ExposedPort::only(&config.exposed_ports.unwrap_or_default(), &config.env.unwrap_or_default()))
+    }
 }
 
 /// The entry point of a container that runs the shell `command`.
@@ -77,8 +118,10 @@ impl AppProcess for DockerApp {
     }
 
     async fn spawn(&self, launch: &Launch, command: Option<&str>) -> Result<u16, CreateError> {
-        let port = launch.app.port.unwrap_or(DEFAULT_PORT);
-        let env = distinct([&self.spec.env[..], &launch.env, &[("PORT".to_owned(), port.to_string())]].concat());
+        let mut env = distinct([&self.spec.env[..], &launch.env].concat());
+        env.retain(|(name, _)| name != PORT);
+        // Otherwise `Shared::choose_port` sets it, once the engine has the image.
+        env.extend(launch.app.port.map(|port| (PORT.to_owned(), port.to_string())));
         let spec = ContainerSpec { env, ..self.spec.clone() };
         let output = command.map(|_| Arc::clone(&self.attached));
         let command = command.or(launch.app.command.as_deref());
@@ -90,6 +133,7 @@ impl AppProcess for DockerApp {
             }
             (created, _) => created?,
         };
+        let port = launch.app.port.unwrap_or(container.port);
         self.name.get_or_init(|| container.name().to_owned());
         *self.container.lock().await = Some(container);
         Ok(port)
@@ -116,7 +160,11 @@ impl AppProcess for DockerApp {
     }
 
     async fn listeners(&self) -> Vec<SocketAddr> {
-        let Some(pid) = self.root_pid().await else { return Vec::new() };
+        let Some(pid) = self.root_pid().await else {
+            // The node cannot list the sockets. It can still find a server whose image exposes the wrong port.
+            let usual = SocketAddr::from((Ipv4Addr::UNSPECIFIED, DEFAULT_PORT));
+            return if self.connect(usual).await.is_ok() { vec![usual] } else { Vec::new() };
+        };
         let mut listeners = task::blocking(move || whisp_sandbox::listeners_of(pid)).await.unwrap_or_default();
         listeners.retain(|listener| listener.ip() != EMBEDDED_DNS);
         listeners

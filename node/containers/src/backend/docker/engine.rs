@@ -32,6 +32,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) enum Call {
     Version,
     Pull,
+    Load,
+    Unload,
     Create,
     Start,
     Inspect,
@@ -53,6 +55,8 @@ impl Call {
         match self {
             Self::Version => "version",
             Self::Pull => "pull",
+            Self::Load => "load",
+            Self::Unload => "unload",
             Self::Create => "create",
             Self::Start => "start",
             Self::Inspect => "inspect",
@@ -72,6 +76,8 @@ impl Call {
         match self {
             Self::Version => "report its version",
             Self::Pull => "pull the image",
+            Self::Load => "load the image",
+            Self::Unload => "remove an image",
             Self::Create => "create a container",
             Self::Start => "start a container",
             Self::Inspect => "inspect a container",
@@ -93,7 +99,7 @@ impl Call {
     /// Source: apache/openwhisk `application.conf`, `docker.client.timeouts`.
     fn limit(self) -> Duration {
         match self {
-            Self::Pull => PULL_TIMEOUT,
+            Self::Pull | Self::Load => PULL_TIMEOUT,
             Self::Version => PROBE_TIMEOUT,
             Self::Pause | Self::Unpause | Self::Stats | Self::Update => Duration::from_secs(10),
             _ => Duration::from_secs(60),

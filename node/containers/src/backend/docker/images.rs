@@ -81,6 +81,9 @@ impl ImageConfig {
     /// The image of `spec`.
     pub(in crate::backend) fn of(&self, spec: &ContainerSpec) -> Result<Image, CreateError> {
         let missing = || CreateError::Developer(format!("The kind '{}' cannot run on this node.", spec.kind));
+        if let Some(uploaded) = spec.uploaded_image() {
+            return Ok(Image { name: uploaded.name(), sentinelled: false, is_user_image: true, always_pulled: false });
+        }
         match &spec.image {
             Some(image) => Ok(self.of_blackbox(image)),
             None => self.of_kind(&spec.kind).ok_or_else(missing),

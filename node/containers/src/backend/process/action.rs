@@ -6,15 +6,12 @@ use protocol::toolchain::Tool;
 use whisp_sandbox::{Payload, Sandbox};
 
 use super::{
-    ProcessBackend, SKELETON_IMAGE, compiled_kinds, container::ProcessContainer, is_skeleton, launch,
-    launcher_command::LauncherCommand, launcher_socket::LauncherSocket, output::Output, platform, sandbox_spec,
-    zygotes,
+    ProcessBackend, SKELETON_IMAGE, compiled_kinds, container::ProcessContainer, is_skeleton,
+    kind_runtime::KindRuntime, launch, launcher_command::LauncherCommand, launcher_socket::LauncherSocket,
+    output::Output, platform, sandbox_spec, zygotes,
 };
 use crate::{
-    backend::{
-        ALLOW_CONCURRENT, Backend, Container, ContainerSpec, CreateError,
-        interpreters::{Interpreter, Language},
-    },
+    backend::{ALLOW_CONCURRENT, Backend, Container, ContainerSpec, CreateError, interpreters::Language},
     built::{PINNED_PREFIX, interpreter_of},
 };
 
@@ -35,10 +32,11 @@ impl From<CreateError> for Failure {
 
 impl ProcessBackend {
     pub(super) async fn create_action(&self, spec: &ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
-        self.check_runnable(spec)?;
-        let created = match self.try_create(spec).await {
+        let runtime = KindRuntime::of(self, &spec.kind)?;
+        Self::check_runnable(spec, &runtime)?;
+        let created = match self.try_create(spec, &runtime).await {
             // The broken zygote is gone; the next attempt starts another or does without.
-            Err(Failure::ZygoteBroke(_)) => self.try_create(spec).await,
+            Err(Failure::ZygoteBroke(_)) => self.try_create(spec, &runtime).await,
             other => other,
         };
         created.map_err(|failure| match failure {
@@ -47,7 +45,7 @@ impl ProcessBackend {
         })
     }
 
-    fn check_runnable(&self, spec: &ContainerSpec) -> Result<(), CreateError> {
+    fn check_runnable(spec: &ContainerSpec, runtime: &KindRuntime) -> Result<(), CreateError> {
         let image = spec.image.as_deref().unwrap_or_default();
         match spec.kind.as_str() {
             "blackbox" if is_skeleton(image) => Ok(()),
@@ -55,7 +53,7 @@ impl ProcessBackend {
                 "The image '{image}' needs Docker or the [images] setting, and this node uses neither. Without \
                  them, only '{SKELETON_IMAGE}' can run."
             ))),
-            kind if self.runtimes.interpreters().contains_key(kind) => self.runtimes.check(kind),
+            _ if runtime.interpreter.is_some() => Ok(()),
             kind if compiled_kinds().any(|compiled| compiled == kind) || kind.starts_with(PINNED_PREFIX) => Ok(()),
             kind => Err(CreateError::Developer(format!("The kind '{kind}' cannot run on this node."))),
         }
@@ -63,10 +61,10 @@ impl ProcessBackend {
 
     /// Whether the containers of `kind` run the launcher for Node.js.
     pub(super) fn runs_on_node(&self, kind: &str) -> bool {
-        match kind.strip_prefix(PINNED_PREFIX) {
-            Some(kind) => interpreter_of(kind) == Some(Tool::NodeJs),
-            None => self.runtimes.interpreters().get(kind).is_some_and(|found| found.language == Language::Node),
-        }
+        let has_launcher = kind.starts_with(PINNED_PREFIX)
+            || self.runtimes.interpreters().contains_key(kind)
+            || self.toolchains.replacements.interpreter(kind).is_some();
+        has_launcher && interpreter_of(kind.trim_start_matches(PINNED_PREFIX)) == Some(Tool::NodeJs)
     }
 
     /// Whether the container for `spec` gets a listening socket and tags its output. Others keep the faster socket pair.
@@ -74,7 +72,7 @@ impl ProcessBackend {
         spec.env.iter().any(|(name, value)| name == ALLOW_CONCURRENT && value == "true") && self.overlaps(&spec.kind)
     }
 
-    async fn try_create(&self, spec: &ContainerSpec) -> Result<Box<dyn Container>, Failure> {
+    async fn try_create(&self, spec: &ContainerSpec, runtime: &KindRuntime) -> Result<Box<dyn Container>, Failure> {
         let is_concurrent = self.is_concurrent(spec);
         let is_pinned = spec.kind.starts_with(PINNED_PREFIX);
         let mut sandbox = self.host.create(sandbox_spec(spec)).await.map_err(platform)?;
@@ -88,7 +86,7 @@ impl ProcessBackend {
         let stdin: OwnedFd = File::open("/dev/null").map_err(platform)?.into();
 
         let may_inspect = self.inspect && self.runs_on_node(&spec.kind);
-        let mut env = [self.runtimes.environment(&spec.kind), spec.env.clone()].concat();
+        let mut env = [&runtime.env[..], &spec.env].concat();
         env.extend(may_inspect.then(|| (launch::MAY_INSPECT.to_owned(), "true".to_owned())));
         let is_executable = interpreter_of(spec.kind.trim_start_matches(PINNED_PREFIX)).is_none();
         env.extend(is_executable.then(|| ("GOMEMLIMIT".to_owned(), launch::go_memory_limit(spec.memory))));
@@ -103,15 +101,14 @@ impl ProcessBackend {
             is_skeleton: spec.image.is_some(),
         };
 
-        let interpreter = self.runtimes.interpreters().get(&spec.kind);
         let mut deferred = None;
         if is_pinned {
             deferred = Some((command, payload));
-        } else if let Err(failure) = self.start_launcher(&mut sandbox, interpreter, &command, payload).await {
+        } else if let Err(failure) = self.start_launcher(&mut sandbox, runtime, &command, payload).await {
             sandbox.destroy().await;
             return Err(failure);
         }
-        let launcher = self.launcher(&spec.kind);
+        let launcher = runtime.launcher();
         let mut container =
             ProcessContainer::new(spec.name.clone(), sandbox, socket, output, launcher, self.stores(), env);
         container.deferred = deferred;
@@ -122,11 +119,12 @@ impl ProcessBackend {
     async fn start_launcher(
         &self,
         sandbox: &mut Sandbox,
-        interpreter: Option<&Interpreter>,
+        runtime: &KindRuntime,
         command: &LauncherCommand,
         payload: Payload,
     ) -> Result<(), Failure> {
-        if let Some(python) = interpreter.filter(|found| found.language == Language::Python) {
+        let interpreter = runtime.interpreter.as_ref();
+        if let Some(python) = interpreter.filter(|found| runtime.is_on_host && found.language == Language::Python) {
             match self.zygotes.get(python).await {
                 Ok(zygote) => return zygotes::fork(zygote, sandbox, payload).await,
                 // The zygote is only an optimization, so fall back to spawning.

@@ -26,6 +26,7 @@ use tokio::{
     sync::RwLock,
 };
 use whisp_base::task;
+use whisp_images::ExposedPort;
 use whisp_sandbox::{CODE_DIR, DirectCommand, ImageProcess, ImageStartError, Payload, Sandbox};
 
 use self::command::{Host, SpawnPlan};
@@ -36,16 +37,20 @@ use super::{
     code::{CodeError, Launcher, unless_full},
     container::{footprint, killed_for_memory},
     images::MountedImage,
+    kind_runtime::KindRuntime,
     platform, sandbox_spec, text,
 };
 use crate::{
     app::{AppContainer, AppProcess, KILLED, Launch, OutputSink, ProcessExit, without_shell},
-    backend::{BinaryCode, Container, ContainerSpec, CreateError, Footprint, PreparedCode},
+    backend::{BinaryCode, Container, ContainerSpec, CreateError, Footprint, PreparedCode, host_cas::HOST_CAS},
     built::{BuildOffer, PINNED_PREFIX},
     disk_space::NEEDS_CACHE,
     logs::{Stream, pipes::Pipes},
     runtime::archive::{self, Format},
 };
+
+/// A sandbox on the host's network cannot listen on lower ports.
+const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 
 impl ProcessBackend {
     /// `kind` is the action's, perhaps after [`PINNED_PREFIX`].
@@ -57,7 +62,8 @@ impl ProcessBackend {
                         "The image '{image}' needs Docker or the [images] setting, and this node uses neither."
                     ))
                 };
-                let (sandbox, image) = self.images.as_ref().ok_or_else(needs_images)?.mount(spec).await?;
+                let (sandbox, image) =
+                    self.images.as_ref().filter(|it| it.accepts(image)).ok_or_else(needs_images)?.mount(spec).await?;
                 (sandbox, Root::Image(image))
             }
             None => self.on_host(kind, spec).await?,
@@ -75,17 +81,16 @@ impl ProcessBackend {
     }
 
     async fn on_host(&self, kind: &str, spec: &ContainerSpec) -> Result<(Sandbox, Root), CreateError> {
-        let interpreter = self.runtimes.interpreters().get(kind);
+        let runtime = KindRuntime::of(self, kind)?;
+        let launcher = runtime.launcher();
+        let KindRuntime { interpreter, env, .. } = runtime;
         if interpreter.is_none() && spec.image.is_none() && !kind.starts_with(PINNED_PREFIX) {
             return Err(CreateError::Developer(format!("This node has no interpreter for apps of the kind '{kind}'.")));
         }
-        self.runtimes.check(kind)?;
-        let env = self.runtimes.environment(kind);
-        let launcher = self.launcher(kind);
         let sandbox = self.host.create(sandbox_spec(spec)).await.map_err(platform)?;
         let code = if self.code.is_some() { PathBuf::from(CODE_DIR) } else { sandbox.work_dir().join("app") };
         let launchers = self.launchers.node.with_file_name("");
-        let host = Host { interpreter: interpreter.cloned(), code: text(&code)?, launchers, memory: spec.memory, env };
+        let host = Host { interpreter, code: text(&code)?, launchers, memory: spec.memory, env };
         Ok((sandbox, Root::Host { host: Box::new(host), launcher, stores: self.stores() }))
     }
 }
@@ -173,6 +178,23 @@ fn free_port(wanted: Option<u16>) -> Result<u16, CreateError> {
 }
 
 impl SandboxedApp {
+    fn port(&self, sandbox: &Sandbox, launch: &Launch, command: Option<&str>) -> Result<ExposedPort, CreateError> {
+        let exposed = match &self.root {
+            Root::Image(image) if launch.app.port.is_none() => image.config().port.clone(),
+            _ => None,
+        };
+        if sandbox.has_own_network() {
+            return Ok(exposed.unwrap_or_else(|| launch.app.port.unwrap_or(DEFAULT_PORT).into()));
+        }
+        if command.is_some() {
+            return free_port(None).map(ExposedPort::from);
+        }
+        match exposed {
+            Some(port) if port.number >= FIRST_UNPRIVILEGED_PORT && free_port(Some(port.number)).is_ok() => Ok(port),
+            _ => free_port(launch.app.port).map(ExposedPort::from),
+        }
+    }
+
     async fn without_npm(&self, plan: &SpawnPlan) -> Option<DirectCommand> {
         let npm = plan.options.direct.as_ref().filter(|direct| npm_script::name(direct).is_some())?;
         let layers: Vec<PathBuf> = self.code.lock().layers.iter().map(|layer| layer.path().to_owned()).collect();
@@ -238,11 +260,8 @@ impl AppProcess for SandboxedApp {
         let mut sandbox = self.sandbox.write().await;
         let sandbox = sandbox.as_mut().ok_or_else(removed).map_err(platform)?;
         sandbox.seal_mounts();
-        let port = match sandbox.has_own_network() {
-            true => launch.app.port.unwrap_or(DEFAULT_PORT),
-            false => free_port(launch.app.port.filter(|_| command.is_none()))?,
-        };
-        let own = [&self.env[..], &launch.env, &[("PORT".to_owned(), port.to_string())]].concat();
+        let port = self.port(sandbox, launch, command)?;
+        let own = [&self.env[..], &launch.env, &[("PORT".to_owned(), port.variable)]].concat();
         let (pipes, writers) = Pipes::new().map_err(platform)?;
         self.pipes.get_or_init(|| pipes);
         let null = || File::open("/dev/null").map(OwnedFd::from).map_err(platform);
@@ -256,6 +275,9 @@ impl AppProcess for SandboxedApp {
                     && let Some(script) = self.without_npm(&plan).await
                 {
                     plan.options.direct = Some(script);
+                }
+                if let Some(direct) = &mut plan.options.direct {
+                    HOST_CAS.defer_loading(direct, &plan.env);
                 }
                 sandbox.spawn_with(payload(plan.argv, plan.env), plan.options).await.map_err(platform)?;
             }
@@ -277,7 +299,11 @@ impl AppProcess for SandboxedApp {
                 })?;
             }
         }
-        Ok(port)
+        Ok(port.number)
+    }
+
+    fn emulates_users(&self) -> bool {
+        matches!(self.root, Root::Image(_))
     }
 
     async fn run(&self, output: &mut OutputSink) -> ProcessExit {

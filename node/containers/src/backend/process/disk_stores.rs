@@ -6,7 +6,10 @@ use whisp_base::task::boxed;
 use whisp_sandbox::ScratchDisks;
 
 use super::{ProcessBackend, cache::Cache};
-use crate::{backend::toolchains::Toolchains, disk_space::SpaceRequester};
+use crate::{
+    backend::{docker::loads::Loads, toolchains::Toolchains, uploaded},
+    disk_space::SpaceRequester,
+};
 
 /// A key of the code cache begins with the hash of an archive, a layer or a large file.
 const HASH_DIGITS: usize = 64;
@@ -32,6 +35,7 @@ pub struct DiskStores {
     code: Option<Arc<Cache>>,
     installations: Option<Arc<Cache>>,
     images: Option<Arc<Cache>>,
+    docker_images: Option<Arc<Loads>>,
     pub toolchains: Option<Arc<Toolchains>>,
     pub scratch: Option<Arc<ScratchDisks>>,
 }
@@ -42,14 +46,14 @@ impl DiskStores {
             code: Some(Arc::clone(&backend.large_files.cache)),
             installations: backend.builder.as_ref().map(|builder| Arc::clone(builder.cache())),
             images: backend.images.as_ref().map(|images| Arc::clone(images.cache())),
+            docker_images: None,
             toolchains: Some(Arc::clone(&backend.toolchains)),
             scratch: backend.host.scratch_disks(),
         }
     }
 
-    /// For a back end that caches only large files.
-    pub(crate) fn of_large_files(files: &super::large_files::LargeFiles) -> Self {
-        Self { code: Some(Arc::clone(&files.cache)), ..Self::default() }
+    pub(crate) fn of_docker(files: &super::large_files::LargeFiles, images: &Arc<Loads>) -> Self {
+        Self { code: Some(Arc::clone(&files.cache)), docker_images: Some(Arc::clone(images)), ..Self::default() }
     }
 
     /// Makes each store ask `requester` before it refuses work for lack of disk space.
@@ -81,12 +85,19 @@ impl DiskStores {
         }
     }
 
-    /// Removes the code that has been unused for `idle`, unless its hash is one of `current`.
+    /// Removes the code and uploaded images that have been unused for `idle`, unless their hash is one of `current`.
     #[boxed]
     pub async fn remove_obsolete_code(&self, current: &HashSet<[u8; 32]>, idle: Duration) {
         let Some(cache) = &self.code else { return };
         let hash_of = |key: &str| -> Option<[u8; 32]> { hex::FromHex::from_hex(key.get(..HASH_DIGITS)?).ok() };
-        cache.remove_unused(idle, &|key| hash_of(key).is_some_and(|hash| !current.contains(&hash))).await;
+        let is_obsolete = |key: &str| hash_of(key).is_some_and(|hash| !current.contains(&hash));
+        cache.remove_unused(idle, &is_obsolete).await;
+        if let Some(images) = &self.images {
+            images.remove_unused(idle, &|key| uploaded::is_cache_key(key) && is_obsolete(key)).await;
+        }
+        if let Some(images) = &self.docker_images {
+            images.remove_unused(idle, &is_obsolete).await;
+        }
     }
 
     /// Removes the installations with one of `keys` that have been unused for `idle`.

@@ -21,6 +21,7 @@ use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use protocol::{ByteSize, messages};
+use tokio::sync::OnceCell;
 pub use whisp_admin_api::{CachedImage, ImageReport};
 use whisp_base::task::boxed;
 use whisp_images::{PullError, Reference};
@@ -37,6 +38,7 @@ use super::{cache::Cache, is_skeleton};
 use crate::backend::{
     Container, ContainerSpec, CreateError,
     docker::{ImageConfig, images::Image},
+    uploaded::{self, ImageSource, UploadedImage},
 };
 
 /// The images of one node.
@@ -45,6 +47,10 @@ pub struct Images {
     selection: Selection,
     store: Arc<Store>,
     starter: Starter,
+    uses_registries: bool,
+    probe_directory: PathBuf,
+    /// Set once this host has shown that it can run images.
+    probed: OnceCell<()>,
     /// Why the last pull for a kind failed. Users see only an internal error, so the operator gets a warning.
     failures: Mutex<BTreeMap<String, PullError>>,
 }
@@ -101,15 +107,41 @@ pub enum ImageError {
 }
 
 impl Images {
-    /// Opens the cache, and checks that this host can run images. Contacts no registry.
+    /// Opens the cache, and contacts no registry. A node that uses none starts even if its host cannot run images.
     pub(super) async fn open(options: ImageOptions, parts: Parts) -> io::Result<Self> {
         let Parts { host, program, interpreted, reserve, log_capacity } = parts;
         let selection = Selection::new(&options, &interpreted).map_err(io::Error::other)?;
         let starter = Starter { host: Arc::clone(&host), log_capacity };
-        starter.probe(&options.directory.join("probe")).await?;
+        let (uses_registries, probe_directory) = (options.uses_registries, options.directory.join("probe"));
+        let probed = OnceCell::new();
+        if uses_registries {
+            probed.get_or_try_init(|| starter.probe(&probe_directory)).await?;
+        }
         let puller = Puller::new(&options, host, &program).await?;
         let store = Store::open(&options, reserve, puller).await?;
-        Ok(Self { names: options.names, selection, store, starter, failures: Mutex::default() })
+        Ok(Self {
+            names: options.names,
+            selection,
+            store,
+            starter,
+            uses_registries,
+            probe_directory,
+            probed,
+            failures: Mutex::default(),
+        })
+    }
+
+    pub(super) fn uses_registries(&self) -> bool {
+        self.uses_registries
+    }
+
+    pub(super) fn source(&self) -> &ImageSource {
+        &self.store.puller().source
+    }
+
+    /// Whether the node may obtain the `image` of a [`ContainerSpec`].
+    pub(super) fn accepts(&self, image: &str) -> bool {
+        self.uses_registries || UploadedImage::from_descriptor(image).is_some()
     }
 
     /// The kinds of the manifest that run in their images.
@@ -120,7 +152,7 @@ impl Images {
     /// Whether containers of `kind` run in an image. `image` is that of a blackbox action.
     pub fn runs(&self, kind: &str, image: Option<&str>) -> bool {
         match image {
-            Some(image) => self.selection.skeleton || !is_skeleton(image),
+            Some(image) => self.accepts(image) && (self.selection.skeleton || !is_skeleton(image)),
             None => self.selection.kinds.contains(kind),
         }
     }
@@ -143,6 +175,9 @@ impl Images {
 
     async fn image_of(&self, spec: &ContainerSpec) -> Result<(Image, Cached), CreateError> {
         let image = self.names.of(spec)?;
+        if let Some(uploaded) = spec.uploaded_image() {
+            return Ok((image, self.load(uploaded).await?));
+        }
         let cached = self.obtain(&image).await;
         if !image.is_user_image {
             self.note_outcome(&spec.kind, cached.as_ref().err());
@@ -154,6 +189,17 @@ impl Images {
             error => CreateError::Platform(format!("cannot pull {}: {error}", image.name)),
         })?;
         Ok((image, cached))
+    }
+
+    pub(super) async fn prefetch(&self, image: UploadedImage) -> Result<(), CreateError> {
+        self.load(image).await.map(drop)
+    }
+
+    #[boxed]
+    async fn load(&self, image: UploadedImage) -> Result<Cached, CreateError> {
+        let probed = self.probed.get_or_try_init(|| self.starter.probe(&self.probe_directory)).await;
+        probed.map_err(|error| CreateError::Platform(format!("this host cannot run images: {error}")))?;
+        self.store.load(image).await.map_err(uploaded::not_loaded)
     }
 
     /// Applies the pull policy.
@@ -252,5 +298,6 @@ impl Images {
 
     pub(super) async fn stop(&self) {
         self.store.stop().await;
+        self.source().disconnect();
     }
 }

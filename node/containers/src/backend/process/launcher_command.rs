@@ -6,6 +6,7 @@ use super::{Launchers, launch::node_options, text};
 use crate::{
     backend::{
         CreateError,
+        host_cas::HOST_CAS,
         interpreters::{Interpreter, Language},
     },
     runtime::zygote::PYTHON_OPTIONS,
@@ -31,6 +32,7 @@ impl LauncherCommand {
         let mut argv = vec![text(&interpreter.program)?];
         match interpreter.language {
             Language::Node => {
+                argv.extend(HOST_CAS.node_flag());
                 argv.extend(node_options(self.memory));
                 argv.extend([text(&self.launchers.node)?, whisp]);
                 argv.extend(self.is_concurrent.then(|| "listen".to_owned()));

@@ -9,9 +9,12 @@ use std::{
     collections::BTreeSet,
     ffi::OsStr,
     fs, io,
-    os::unix::fs::symlink,
+    os::unix::fs::{MetadataExt, symlink},
     path::{Path, PathBuf},
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
+    },
 };
 
 use protocol::toolchain::{PinnedToolchain, TOOLCHAINS_DIR, Tool};
@@ -48,6 +51,10 @@ pub(super) struct HostToolchain {
     links: PathBuf,
     /// Read at the first use, because some programs take a second to tell it.
     version: OnceLock<String>,
+    /// The `ctime` of the program when its series was last checked.
+    checked_ctime: AtomicI64,
+    /// Set if the program has become one of another series, as `/usr/bin/node` does in a system upgrade.
+    is_superseded: AtomicBool,
 }
 
 impl HostToolchains {
@@ -74,8 +81,7 @@ impl HostToolchains {
         create_readable(&mounted.join(HOST_DIR))?;
         let inside = if sandboxed { Path::new(TOOLCHAINS_DIR) } else { mounted };
         for (index, toolchain) in host.all.iter_mut().enumerate() {
-            // A virtual environment records its interpreter's link, so that name is the same on every node.
-            let of_kind = toolchain.kind().map(|kind| kind.replace(':', "-"));
+            let of_kind = toolchain.kind().map(links_name);
             let name = of_kind.unwrap_or_else(|| format!("{}.{index}", toolchain.tool.as_str()));
             toolchain.write_links(&mounted.join(HOST_DIR).join(&name))?;
             toolchain.links = inside.join(HOST_DIR).join(name);
@@ -91,6 +97,17 @@ impl HostToolchains {
         self.all.iter().filter(move |toolchain| toolchain.tool == tool)
     }
 
+    /// The kinds that had an interpreter when the node started.
+    pub fn initial_kinds(&self) -> impl Iterator<Item = &str> {
+        self.all.iter().filter_map(HostToolchain::kind)
+    }
+
+    /// Those of them that still have it. Blocks.
+    pub fn present_kinds(&self) -> Vec<&str> {
+        self.of(Tool::NodeJs).filter(|it| !it.is_mapped()).for_each(HostToolchain::check_series);
+        self.all.iter().filter_map(|it| it.kind().filter(|_| it.is_present())).collect()
+    }
+
     /// The working toolchains of `tool`, the preferred one for an action of `kind` first.
     pub async fn candidates(self: &Arc<Self>, tool: Tool, kind: &str) -> Vec<&HostToolchain> {
         if self.of(tool).any(|toolchain| toolchain.version().is_empty()) {
@@ -98,7 +115,7 @@ impl HostToolchains {
             // A toolchain whose version stays unknown is left out below.
             let _ = task::blocking(move || host.of(tool).for_each(HostToolchain::read_version)).await;
         }
-        let mut found: Vec<_> = self.of(tool).filter(|it| !it.version().is_empty() && it.program.is_file()).collect();
+        let mut found: Vec<_> = self.of(tool).filter(|it| !it.version().is_empty() && it.is_present()).collect();
         found.sort_by_key(|it| it.kind().map(|own| (own != kind, versions::rank(tool, it.version()))));
         found
     }
@@ -109,7 +126,8 @@ impl HostToolchains {
         if matches!(pin.tool, Tool::NodeJs | Tool::Python) {
             // Native modules fit only one series, which is known without starting the interpreter.
             let fits = |it: &&HostToolchain| it.interpreter.iter().any(|it| series(pin.tool, &it.version) == wanted);
-            let same_series = self.of(pin.tool).filter(fits).min_by_key(|it| it.kind() != Some(kind));
+            let same_series =
+                self.of(pin.tool).filter(fits).filter(|it| it.is_present()).min_by_key(|it| it.kind() != Some(kind));
             return same_series.or_else(|| self.of(pin.tool).find(|it| it.kind() == Some(kind) && it.is_mapped()));
         }
         let candidates = self.candidates(pin.tool, kind).await.into_iter();
@@ -128,7 +146,27 @@ impl HostToolchain {
             Tool::Rust if !has_system_program("cc") => Some("cc"),
             _ => None,
         };
-        Self { tool, program, prefix, interpreter, lacks, links: PathBuf::new(), version: OnceLock::new() }
+        let checked_ctime = AtomicI64::new(program.metadata().map_or(0, |file| file.ctime()));
+        let (links, version, is_superseded) = Default::default();
+        Self { tool, program, prefix, interpreter, lacks, links, version, checked_ctime, is_superseded }
+    }
+
+    fn is_present(&self) -> bool {
+        !self.is_superseded.load(Relaxed) && self.program.is_file()
+    }
+
+    /// Asks an interpreter for its version if its file has changed. Blocks.
+    fn check_series(&self) {
+        let (Some(found), Ok(file)) = (&self.interpreter, self.program.metadata()) else { return };
+        if file.ctime() == self.checked_ctime.load(Relaxed) {
+            return;
+        }
+        // In the middle of an upgrade, it may lack its libraries. The next check then asks again.
+        let Some(version) = probe(&self.program, &["--version"]).as_deref().and_then(versions::in_output) else {
+            return;
+        };
+        self.is_superseded.store(series(self.tool, &version) != series(self.tool, &found.version), Relaxed);
+        self.checked_ctime.store(file.ctime(), Relaxed);
     }
 
     pub fn kind(&self) -> Option<&str> {
@@ -193,4 +231,9 @@ impl HostToolchain {
             self.version.get_or_init(|| version);
         }
     }
+}
+
+/// A virtual environment records its interpreter's link, so the directory has the same name on every node.
+pub(super) fn links_name(kind: &str) -> String {
+    kind.replace(':', "-")
 }

@@ -34,7 +34,7 @@ impl Toolchains {
 
     fn entry(&self, pin: &PinnedToolchain, bytes: u64) -> ToolchainEntry {
         let id = id_of(pin);
-        let (kept, in_use) = (self.store.is_kept(&id), self.store.is_in_use(&id));
+        let (kept, in_use) = (self.store.is_kept(&id), self.store.is_in_use(&id) || self.replacements.uses(&id));
         let origin = ToolchainOrigin::Downloaded { id, bytes, kept, in_use };
         ToolchainEntry { tool: pin.tool, version: pin.version.clone(), origin }
     }

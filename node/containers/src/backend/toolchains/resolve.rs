@@ -22,6 +22,8 @@ const INDEX_MAX_AGES: [Duration; 2] = [Duration::from_secs(24 * 3600), Duration:
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 /// Series that a refusal lists.
 const LISTED_SERIES: usize = 8;
+const OUTAGE_ADVICE: &str = "Try again later. If the node cannot reach the channel at all, the operator can set \
+                             toolchains.channel to a mirror, or toolchains.download = false.";
 
 #[derive(Debug, Clone, Copy)]
 pub struct ToolchainRequest<'a> {
@@ -73,6 +75,23 @@ impl Toolchains {
         Ok(ResolvedToolchains { set: ToolchainSet::new(held), warnings })
     }
 
+    /// Installs a version in `range`, whatever the host has. One that the node or its cluster has needs no channel.
+    pub(super) async fn obtain(&self, tool: Tool, range: VersionRange) -> Result<HeldToolchain, ToolchainError> {
+        let need = ToolchainNeed { tool, range, at_runtime: true, if_unmet: IfUnmet::Refuse, reason: String::new() };
+        let previous = self.known(tool, &need.range);
+        let request = ToolchainRequest { needs: &[], kind: "", previous: &previous, host_only: false };
+        let search = Search { toolchains: self, request, need: &need, on_host: Vec::new(), progress: &|_| {} };
+        search.find(&need.range).await
+    }
+
+    /// The fitting toolchains that this node or its cluster has, the preferred one first.
+    pub(super) fn known(&self, tool: Tool, range: &VersionRange) -> Vec<PinnedToolchain> {
+        let installed = self.store.installations().into_iter().map(|installation| installation.pin.clone());
+        let mut known: Vec<_> = installed.chain(self.store.in_use()).filter(|pin| fits(tool, range, pin)).collect();
+        known.sort_by_cached_key(|pin| versions::rank(pin.tool, &pin.version));
+        known
+    }
+
     pub(super) async fn install_with_progress(
         &self,
         pin: &PinnedToolchain,
@@ -118,8 +137,10 @@ impl Search<'_> {
             (self.progress)(&format!("The host's {title} has no `{lacks}`. {error} {advice}"));
             return Ok(Some(hold(partial)));
         }
+        // After an outage the version may well exist, and another one must not go live in its place.
         if *if_unmet == IfUnmet::Warn
-            && let Some(closest) = self.find_closest().await
+            && matches!(error, Unmet(_))
+            && let Some(closest) = self.find_closest().await.map_err(|outage| self.refusal(&outage))?
         {
             warnings.push(format!("{}, but it gets {}. {error}", self.describe_need(), closest.pin.version));
             return Ok(Some(closest));
@@ -128,13 +149,18 @@ impl Search<'_> {
     }
 
     async fn find(&self, range: &VersionRange) -> Result<HeldToolchain, ToolchainError> {
-        if let Some(found) = self.on_host.iter().find(|found| found.lacks.is_none() && range.matches(found.version())) {
+        let is_suitable = |version: &str| range.matches(version) && !self.is_downgrade(range, version);
+        if let Some(found) = self.on_host.iter().find(|found| found.lacks.is_none() && is_suitable(found.version())) {
             return Ok(hold(found));
+        }
+        let replacement = self.toolchains.replacements.get(self.request.kind).filter(|_| self.request.host_only);
+        if let Some(replacement) = replacement.filter(|held| self.fits(range, &held.pin)) {
+            return Ok(replacement);
         }
         if self.request.host_only && facts(self.need.tool).package.is_some() {
             return Err(Unmet("Downloads need feature level 4: run `whisp cluster finalize`.".to_owned()));
         }
-        let known = self.known(range);
+        let known = self.toolchains.known(self.need.tool, range);
         let chosen = match self.established(range, &known) {
             Some(pin) => Ok(pin),
             None => self.choose_in_channel(range, &known).await,
@@ -146,7 +172,7 @@ impl Search<'_> {
         let Err(error) = outcome else { return outcome };
         // The channel may be unreachable, or the packages of an earlier choice may be lost.
         let failed = chosen.as_ref().ok().map(id_of);
-        let mut other = known.into_iter().find(|pin| Some(id_of(pin)) != failed);
+        let mut other = known.into_iter().find(|pin| Some(id_of(pin)) != failed && is_suitable(&pin.version));
         if other.is_none() && failed.is_some() {
             other = self.choose_in_channel(range, &[]).await.ok().filter(|pin| Some(id_of(pin)) != failed);
         }
@@ -157,29 +183,28 @@ impl Search<'_> {
         self.toolchains.install_with_progress(&other, self.progress).await
     }
 
+    /// Whether `version` has an older series than the previous version's downloaded runtime, which is still in `range`.
+    /// A project that asks for nothing follows its kind instead.
+    fn is_downgrade(&self, range: &VersionRange, version: &str) -> bool {
+        let mut previous = self.request.previous.iter().filter(|pin| pin.at_runtime && self.fits(range, pin));
+        self.need.range != VersionRange::Any
+            && previous.any(|pin| series(pin.tool, version) < series(pin.tool, &pin.version))
+    }
+
     /// The same series if possible. Otherwise the kind's interpreter, on which the project may have run before.
-    async fn find_closest(&self) -> Option<HeldToolchain> {
+    async fn find_closest(&self) -> Result<Option<HeldToolchain>, ToolchainError> {
         for range in [versions::widen(self.need.tool, &self.need.range), Some(VersionRange::Any)] {
-            if let Some(range) = range.filter(|range| *range != self.need.range)
-                && let Ok(found) = self.find(&range).await
-            {
-                return Some(found);
+            let Some(range) = range.filter(|range| *range != self.need.range) else { continue };
+            match self.find(&range).await {
+                Err(Unmet(_)) => {}
+                outcome => return outcome.map(Some),
             }
         }
-        self.on_host.first().copied().map(hold)
+        Ok(self.on_host.first().copied().map(hold))
     }
 
     fn fits(&self, range: &VersionRange, pin: &PinnedToolchain) -> bool {
-        pin.tool == self.need.tool && pin.programs.is_empty() && range.matches(&pin.version) && check_pin(pin).is_ok()
-    }
-
-    /// The fitting toolchains that this node or its cluster has, the preferred one first.
-    fn known(&self, range: &VersionRange) -> Vec<PinnedToolchain> {
-        let store = &self.toolchains.store;
-        let installed = store.installations().into_iter().map(|installation| installation.pin.clone());
-        let mut known: Vec<_> = installed.chain(store.in_use()).filter(|pin| self.fits(range, pin)).collect();
-        known.sort_by_cached_key(|pin| versions::rank(pin.tool, &pin.version));
-        known
+        fits(self.need.tool, range, pin)
     }
 
     /// The previous version's toolchain, unless the operator installed an update of it; else one of the operator's.
@@ -220,9 +245,11 @@ impl Search<'_> {
     fn refusal(&self, cause: &ToolchainError) -> ToolchainError {
         let versions: Vec<_> = self.on_host.iter().map(|found| found.version()).collect();
         let present = if versions.is_empty() { "none".to_owned() } else { versions.join(", ") };
-        let advice = self.toolchains.advice(self.need.tool);
-        let message = format!("{}, and this node has {present}. {cause} {advice}", self.describe_need());
-        if matches!(cause, Unmet(_)) { Unmet(message) } else { Unavailable(message) }
+        let message = format!("{}, and this node has {present}. {cause}", self.describe_need());
+        match cause {
+            Unmet(_) => Unmet(format!("{message} {}", self.toolchains.advice(self.need.tool))),
+            Unavailable(_) => Unavailable(format!("{message} {OUTAGE_ADVICE}")),
+        }
     }
 }
 
@@ -238,6 +265,10 @@ fn narrow_to_kind(need: &ToolchainNeed, kind: &str, on_host: &[&HostToolchain]) 
         }
         _ => need.clone(),
     }
+}
+
+fn fits(tool: Tool, range: &VersionRange, pin: &PinnedToolchain) -> bool {
+    pin.tool == tool && pin.programs.is_empty() && range.matches(&pin.version) && check_pin(pin).is_ok()
 }
 
 fn hold(found: &HostToolchain) -> HeldToolchain {

@@ -5,6 +5,7 @@
 //! | `installed/ID/` | a complete installation; sandboxes mount `installed` |
 //! | `packages/`, `index/` | package files, and the extracts of the channel's index |
 //! | `kept/ID` | marks what the operator installed |
+//! | `kinds/KIND` | marks a kind whose interpreter this node has had |
 //! | `tmp/` | unfinished and discarded work |
 
 use std::{
@@ -109,7 +110,7 @@ fn read_receipt(directory: &Path) -> Option<Installation> {
 
 impl Store {
     pub fn open(root: &Path, options: &ToolchainOptions, reserve: ByteSize) -> io::Result<Self> {
-        for name in ["installed", "packages", "index", "kept", "tmp"] {
+        for name in ["installed", "packages", "index", "kept", "kinds", "tmp"] {
             create_readable(&root.join(name))?;
         }
         let root = root.canonicalize()?;
@@ -242,6 +243,15 @@ impl Store {
 
     pub fn release(&self, id: &str) {
         remove_tree(&self.root.join("kept").join(id));
+    }
+
+    pub fn remember_kind(&self, kind: &str) -> io::Result<()> {
+        File::create(self.root.join("kinds").join(kind)).map(drop)
+    }
+
+    pub fn remembered_kinds(&self) -> io::Result<BTreeSet<String>> {
+        let entries = fs::read_dir(self.root.join("kinds"))?;
+        entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
     }
 
     pub fn set_in_use(&self, pins: &[PinnedToolchain]) {

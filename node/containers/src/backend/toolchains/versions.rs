@@ -27,7 +27,8 @@ fn default_series(tool: Tool) -> Option<&'static [u64]> {
 pub(super) fn rank(tool: Tool, version: &str) -> impl Ord + use<> {
     let series = series(tool, version);
     let is_short_term = match (tool, series.as_slice()) {
-        (Tool::NodeJs, &[major]) => major % 2 == 1,
+        // From 27 on, every release gets long-term support.
+        (Tool::NodeJs, &[major]) => major < 27 && major % 2 == 1,
         (Tool::Java, &[major]) => !(major == 8 || major == 11 || major >= 17 && major % 4 == 1),
         _ => false,
     };
@@ -71,7 +72,7 @@ mod tests {
     #[test]
     fn established_long_term_releases_come_first() {
         for (tool, expected) in [
-            (Tool::NodeJs, &["24.10.0", "24.9.0", "22.1.0", "26.1.0", "23.0.0", "25.0.0"][..]),
+            (Tool::NodeJs, &["24.10.0", "24.9.0", "22.1.0", "26.1.0", "27.0.0", "28.0.0", "23.0.0", "25.0.0"][..]),
             (Tool::Python, &["3.13.2", "3.9.1", "3.14.3", "3.14.1", "3.15.0"]),
             (Tool::Java, &["21.0.1", "17.0.9", "8.0.412", "25.0.2", "22.0.1"]),
             (Tool::Go, &["1.26.3", "1.9"]),

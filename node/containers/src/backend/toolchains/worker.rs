@@ -36,6 +36,7 @@ impl Worker {
         let line = serde_json::to_string(&request)? + "\n";
         let mut command = Command::new(&self.program);
         command.arg0("whisp").arg(COMMAND).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+        command.envs(whisp_egress::ProcessProxy::child_variables());
         // Ctrl-C must not end an installation while the node drains.
         let mut child = command.process_group(0).spawn()?;
         // The worker exits if this closes.

@@ -2,7 +2,7 @@
 
 use regex::{Captures, Regex};
 
-use super::modules::Modules;
+use super::{listeners, modules::Modules};
 use crate::{
     FileTree, PlanRefusal,
     paths::{file_name, join, normalized, parent, resolve},
@@ -52,14 +52,20 @@ impl Programs {
     }
 
     /// The directory of the program to run if nothing names one.
-    fn default(&self) -> Result<&str, PlanRefusal> {
+    fn default(&self, tree: &FileTree) -> Result<&str, PlanRefusal> {
         let all: Vec<&str> = self.0.iter().map(|(dir, _)| dir.as_str()).collect();
-        let only = |wanted: fn(&str) -> bool| {
+        let only = |wanted: &dyn Fn(&str) -> bool| {
             let mut matching = all.iter().copied().filter(|dir| wanted(dir));
             matching.next().filter(|_| matching.next().is_none())
         };
-        let preferences: [fn(&str) -> bool; 4] =
-            [|_| true, |dir| dir == ".", |dir| dir.starts_with("cmd"), |dir| SERVER_NAMES.contains(&file_name(dir))];
+        let preferences: [&dyn Fn(&str) -> bool; 6] = [
+            &|_| true,
+            &|dir| dir == ".",
+            &|dir| dir.starts_with("cmd"),
+            &|dir| SERVER_NAMES.contains(&file_name(dir)),
+            &|dir| dir.rsplit(['/', '-', '_']).next().is_some_and(|word| SERVER_NAMES.contains(&word)),
+            &|dir| listeners::is_server(tree, dir),
+        ];
         match preferences.into_iter().find_map(only) {
             Some(dir) => Ok(dir),
             None if all.is_empty() => {
@@ -89,7 +95,7 @@ impl Programs {
         for program in shell::programs(command).into_iter().rev() {
             let dir = match self.named(tree, program) {
                 Some(dir) => dir,
-                None if program == shell::run_file(EXECUTABLE) => entry.map_or_else(|| self.default(), Ok)?,
+                None if program == shell::run_file(EXECUTABLE) => entry.map_or_else(|| self.default(tree), Ok)?,
                 None => continue,
             };
             let directory = if program.contains('/') { "" } else { "bin/" };
@@ -111,7 +117,7 @@ impl Programs {
                 }
                 program => return Err(unknown_program(program)),
             };
-            targets.push(Target::new(tree, entry.map_or_else(|| self.default(), Ok)?, executable)?);
+            targets.push(Target::new(tree, entry.map_or_else(|| self.default(tree), Ok)?, executable)?);
         }
         Ok((targets, rewritten))
     }

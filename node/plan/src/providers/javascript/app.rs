@@ -210,9 +210,20 @@ impl AppPlanner<'_> {
             let builds_pages = framework::recognize(project, package).is_some_and(|found| found.is_site());
             return chain([script.filter(|_| builds_pages), Some(typescript::server_command(package, file))]);
         }
-        let of_member = || detect::member_build(project, package).filter(|_| package.dir != ".");
-        let main = script.or_else(|| candidate.default_build.clone()).or_else(of_member);
+        let main = script.or_else(|| candidate.default_build.clone()).or_else(|| self.build_of_members());
         chain([main, candidate.further_build.clone()])
+    }
+
+    /// The command that builds the app's package, after the other members of the workspace that the server starts.
+    fn build_of_members(&self) -> Option<String> {
+        let Self { project, package, start, .. } = self;
+        let is_started = |member: &&Package| start.iter().any(|call| call.dir == member.dir);
+        let others = project.members.iter().filter(is_started).filter(|member| member.dir != package.dir);
+        let commands: Vec<String> = others
+            .chain((package.dir != ".").then_some(package))
+            .filter_map(|member| detect::member_build(project, member))
+            .collect();
+        (!commands.is_empty()).then(|| commands.join(" && "))
     }
 
     fn heroku_hook(&self, name: &str) -> Option<BuildStep> {

@@ -1,28 +1,72 @@
 //! Chooses the versions of Node.js and Bun.
 
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
 use nodejs_semver::Range;
 use protocol::{app::Form, toolchain::Tool};
 
-use super::{EXTENSIONS, LANGUAGE, manager::ManagerKind, project::Project};
+use super::{
+    EXTENSIONS, LANGUAGE,
+    manager::ManagerKind,
+    project::{Package, Project},
+};
 use crate::{BuildPlan, IfUnmet, PlanRefusal, PlanSettings, ToolchainNeed, VersionRange, frameworks, version_files};
 
 /// The names of the releases with long-term support, from version 4 in steps of two.
-const LTS_NAMES: [&str; 11] =
-    ["argon", "boron", "carbon", "dubnium", "erbium", "fermium", "gallium", "hydrogen", "iron", "jod", "krypton"];
-const NEWEST_LTS: usize = 2 + 2 * LTS_NAMES.len();
+const LTS_NAMES: [&str; 12] = [
+    "argon", "boron", "carbon", "dubnium", "erbium", "fermium", "gallium", "hydrogen", "iron", "jod", "krypton",
+    "lithium",
+];
+/// From this version on, one release gets long-term support each October.
+const FIRST_YEARLY_LTS: u64 = 26;
+/// 1 November 2026, since the Unix epoch.
+const FIRST_YEARLY_LTS_DATE: Duration = Duration::from_secs(1_793_491_200);
+const YEAR: Duration = Duration::from_secs(31_557_600);
 /// The oldest versions that run the build's helpers, and the launchers of handlers.
 const OLDEST_FOR_SERVERS: u64 = 16;
 const OLDEST_FOR_HANDLERS: u64 = 18;
-/// The last version of the default kind.
-const USUAL_VERSION: &str = "20.999.0";
-/// Packages that fail on Node.js 20 from a major version on, for lockfiles that do not say so.
-const NEED_NODE_22: [(&str, u64); 4] =
-    [("astro", 6), ("better-sqlite3", 13), ("@angular/core", 22), ("@react-router/dev", 8)];
+/// A package whose range ends below this version has usually just not updated it.
+const OLDEST_UPPER_BOUND: u64 = 24;
+/// What packages need from a major version on, the newest first, for projects whose lockfile does not say so.
+const KNOWN_ENGINES: [(&str, u64, &str); 15] = [
+    ("@angular/core", 22, ">=22.12"),
+    ("@angular/core", 20, "^20.19 || >=22.12"),
+    ("@nestjs/core", 11, ">=20"),
+    ("@react-router/dev", 8, ">=22.12"),
+    ("@react-router/dev", 7, ">=20"),
+    ("astro", 6, ">=22.12"),
+    ("astro", 5, "^18.20.8 || ^20.3 || >=22"),
+    ("better-sqlite3", 13, ">=22.12"),
+    ("better-sqlite3", 12, ">=20"),
+    ("fastify", 5, ">=20"),
+    ("next", 16, ">=20.9"),
+    ("nuxt", 3, "^20.19 || >=22.12"),
+    ("prisma", 7, "^20.19 || >=22.12"),
+    ("tailwindcss", 4, ">=20"),
+    ("vite", 7, "^20.19 || >=22.12"),
+];
 
 struct Requirement {
     range: VersionRange,
     /// Such as ".nvmrc asks for 22".
     reason: String,
+}
+
+impl Requirement {
+    /// What both allow. `self` stays as it is if `other` excludes none or all of its versions.
+    fn and(self, other: Self) -> Self {
+        match intersection(&self.range, &other.range) {
+            Some(_) if self.range == VersionRange::Any => other,
+            Some(range) if !self.implies(&other) => {
+                Self { range, reason: format!("{}, and {}", self.reason, other.reason) }
+            }
+            _ => self,
+        }
+    }
+
+    fn implies(&self, other: &Self) -> bool {
+        intersection(&self.range, &other.range) == intersection(&self.range, &self.range)
+    }
 }
 
 pub(super) fn add_node(project: &Project, settings: &PlanSettings, plan: &mut BuildPlan) -> Result<(), PlanRefusal> {
@@ -50,9 +94,8 @@ pub(super) fn add_node(project: &Project, settings: &PlanSettings, plan: &mut Bu
             None => plan
                 .warnings
                 .push(format!("{}, but Node.js {} is used, because {}", other.reason, chosen.range, chosen.reason)),
-            Some(_) if is_fixed || index < declared_count || !chosen.range.matches(USUAL_VERSION) => {}
-            Some(_) if chosen.range == VersionRange::Any => chosen = other,
-            Some(range) => chosen = Requirement { range, reason: format!("{}, and {}", chosen.reason, other.reason) },
+            Some(_) if index < declared_count || is_fixed && chosen.range == VersionRange::Any => {}
+            Some(_) => chosen = chosen.and(other),
         }
     }
     let Requirement { range, reason } = chosen;
@@ -115,49 +158,85 @@ fn parse(tool: Tool, text: &str) -> Option<VersionRange> {
     let named = LTS_NAMES.iter().position(|name| *name == text.trim_start_matches("lts/"));
     match (text.as_str(), named) {
         (_, Some(index)) => Some(VersionRange::Prefix((4 + 2 * index).to_string())),
-        ("lts" | "lts/*", _) => Some(VersionRange::Prefix(NEWEST_LTS.to_string())),
+        ("lts" | "lts/*", _) => Some(VersionRange::Prefix(current_lts().to_string())),
         ("node" | "latest" | "stable" | "current", _) if tool == Tool::NodeJs => {
-            Some(VersionRange::Npm(format!(">={NEWEST_LTS}")))
+            Some(VersionRange::Npm(format!(">={}", current_lts())))
         }
         ("latest" | "system", _) => Some(VersionRange::Any),
         (text, _) => VersionRange::prefix(text).or_else(|| VersionRange::npm(text)),
     }
 }
 
-/// What the project needs without declaring it, if the default kind is too old for that.
+#[allow(clippy::disallowed_methods, reason = "the meaning of `lts/*` depends on the date")]
+fn current_lts() -> u64 {
+    lts_at(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
+fn lts_at(since_epoch: Duration) -> u64 {
+    FIRST_YEARLY_LTS + since_epoch.saturating_sub(FIRST_YEARLY_LTS_DATE).as_secs() / YEAR.as_secs()
+}
+
+/// What the project needs without declaring it. The node compares that with the versions that it has.
 fn implied(project: &Project, plan: &BuildPlan) -> Option<Requirement> {
-    let needs = |what: &str, range: &str| {
-        Some(Requirement { range: VersionRange::npm(range)?, reason: format!("{what} needs Node.js {range}") })
-    };
-    let manager = &project.manager;
-    if manager.kind == ManagerKind::Pnpm && manager.major() >= Some(11) {
-        return needs("pnpm", ">=22.13");
-    }
+    let needs = of_packages(project).into_iter().chain(of_features(project, plan));
+    let requirements = needs.filter_map(|(what, text)| {
+        let range = VersionRange::npm(text).filter(is_relevant)?;
+        Some(Requirement { range, reason: format!("{what} needs Node.js {text}") })
+    });
+    requirements.reduce(|all, next| if next.implies(&all) { next } else { all.and(next) })
+}
+
+/// Whether a package's `range` excludes the oldest supported version, and allows a recent one.
+fn is_relevant(range: &VersionRange) -> bool {
+    let mut recent = OLDEST_UPPER_BOUND..=current_lts() + 1;
+    !range.matches(&OLDEST_FOR_SERVERS.to_string()) && recent.any(|major| range.matches(&format!("{major}.999")))
+}
+
+/// The packages that the build or the app cannot do without, each with its range of Node.js.
+fn of_packages(project: &Project) -> Vec<(&str, &str)> {
     let is_essential = |name: &str| {
         let is_framework = name == "@angular/cli" || frameworks::of(LANGUAGE).any(|row| row.package == name);
         project.packages().any(|package| package.needs(name) || is_framework && package.uses(name))
     };
-    let engines = manager.lockfile.iter().flat_map(|lockfile| &lockfile.engines).filter(|(name, _)| is_essential(name));
-    let mut locked = engines.filter_map(|(name, range)| needs(name, range));
-    if let Some(found) =
-        locked.find(|found| !found.range.matches(USUAL_VERSION) && found.range.matches(&format!("{NEWEST_LTS}.999.0")))
-    {
-        return Some(found);
+    let locked = project.manager.lockfile.iter().flat_map(|lockfile| &lockfile.engines);
+    let mut found: Vec<(&str, &str)> = locked.map(|(name, range)| (name.as_str(), range.as_str())).collect();
+    found.retain(|(name, _)| is_essential(name));
+    for (name, major, range) in KNOWN_ENGINES {
+        let has_it = |package: &Package| {
+            package.major_of(name) >= Some(major) || package.dependencies().any(|listed| listed == (name, "latest"))
+        };
+        if found.iter().all(|(other, _)| *other != name) && project.packages().any(has_it) {
+            found.push((name, range));
+        }
     }
-    if let Some((name, _)) = NEED_NODE_22
-        .iter()
-        .find(|(name, major)| project.packages().any(|package| package.major_of(name) >= Some(*major)))
-    {
-        return needs(name, ">=22.12");
+    found
+}
+
+fn of_features<'a>(project: &'a Project, plan: &BuildPlan) -> Option<(&'a str, &'a str)> {
+    let typescript = pattern!(r"(?:^|\s)node (?:--\S*(?:types|env-file|warning)\S* )*\S+\.[cm]?ts$");
+    if plan.command().is_some_and(|command| typescript.is_match(command)) {
+        return Some(("running TypeScript", ">=22.18"));
     }
-    if pattern!(r"(?:^|\s)node (?:--\S*(?:types|env-file|warning)\S* )*\S+\.[cm]?ts$").is_match(plan.command()?) {
-        return needs("running TypeScript", ">=22.18");
+    if project.manager.kind == ManagerKind::Pnpm && project.manager.major() >= Some(11) {
+        return Some(("pnpm", ">=22.13"));
     }
-    needs("node:sqlite", ">=22.13")
-        .filter(|_| project.tree.sources(EXTENSIONS).iter().any(|(_, text)| text.contains("node:sqlite")))
+    let uses_sqlite = || project.tree.sources(EXTENSIONS).iter().any(|(_, text)| text.contains("node:sqlite"));
+    (plan.command().is_some() && uses_sqlite()).then_some(("node:sqlite", ">=22.13"))
 }
 
 pub(super) fn intersection(one: &VersionRange, other: &VersionRange) -> Option<VersionRange> {
     let [one, other] = [one, other].map(|range| Range::parse(range.to_string()).ok());
-    Some(VersionRange::Npm(one?.intersect(&other?)?.to_string()))
+    VersionRange::npm(&one?.intersect(&other?)?.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_long_term_release_changes_each_autumn() {
+        // 1970, 1 October 2027, 2 November 2027 and 1 January 2030.
+        let dates = [0, 1_822_348_800, 1_825_113_600, 1_893_456_000];
+        assert_eq!(dates.map(Duration::from_secs).map(lts_at), [26, 26, 27, 29]);
+    }
 }

@@ -181,6 +181,28 @@ fn a_declared_version_is_used_or_named() {
 }
 
 #[test]
+fn what_dependencies_need_of_node_reaches_the_plan() {
+    for (engine, a, b, inside, outside) in [
+        ("*", ">=20.9.0", ">= 0.10", "20.9.0", "18.20.4"),
+        ("*", ">=18", "^20.19.0 || >=22.12.0", "20.19.2", "22.11.0"),
+        ("*", "^18 || ^20 || >=22", ">=20.9", "20.9.0", "21.0.0"),
+        ("22.x", ">=22.12", "*", "22.12.0", "22.11.0"),
+        (">=18", "^18", ">=20", "24.0.0", "18.20.4"),
+    ] {
+        let locked = |range: &str| json!({ "version": "1.0.0", "engines": { "node": range } });
+        let lockfile = json!({ "packages": { "node_modules/a": locked(a), "node_modules/b": locked(b) } }).to_string();
+        let manifest = json!({ "engines": { "node": engine }, "dependencies": { "a": "1", "b": "1" } });
+        let plan = server_plan(manifest, &[("package-lock.json", &lockfile)]);
+        let range = &plan.toolchains[0].range;
+        assert!(range.matches(inside) && !range.matches(outside) && plan.warnings.is_empty(), "{plan:?}");
+    }
+    for (version, runs_on_18) in [("^4", true), ("^5", false), ("latest", false)] {
+        let plan = server_plan(json!({ "dependencies": { "fastify": version } }), &[]);
+        assert_eq!(plan.toolchains[0].range.matches("18.20.4"), runs_on_18, "{version}");
+    }
+}
+
+#[test]
 fn npm_ci_runs_only_with_a_lockfile_that_it_accepts() {
     for (locked, command, is_named) in [
         (json!({ "version": "1.2.0" }), "npm ci", false),

@@ -125,6 +125,13 @@ pub(super) fn is_sensitive(name: &str) -> bool {
     has_secret_word(name) || ["pem", "log", "bak", "sql", "tfstate"].contains(&extension(name).as_str())
 }
 
+/// Whether a data file that Git both tracks and ignores was probably committed by mistake, such as `secrets.json`.
+pub(super) fn is_named_like_secret(name: &str) -> bool {
+    let extension = extension(name);
+    let is_data = ["", "cfg", "conf", "ini", "json", "properties", "toml", "txt", "yaml", "yml"].contains(&&*extension);
+    extension == "tfstate" || is_data && has_secret_word(name) && !is_example(name)
+}
+
 fn has_secret_word(name: &str) -> bool {
     let base = file_name(name).to_lowercase();
     !SOURCE_EXTENSIONS.contains(&extension(name).as_str())

@@ -83,6 +83,24 @@ fn in_a_repository_the_index_decides_about_dotfiles() {
 }
 
 #[test]
+fn tracked_files_are_uploaded_despite_ignore_rules_unless_they_are_secret() {
+    let kept = ["lib/deep/token.go", "schema.sql", "version.py"];
+    let private = ["lib/prod.env", "lib/id_rsa", "lib/secrets.json", "lib/draft", "public/dump.sql"];
+    let mut files: Vec<_> = kept.into_iter().chain(private).map(|name| (name, "")).collect();
+    files.extend([(".gitignore", "lib\n*.sql\nversion.py"), (IGNORE_FILE, "draft")]);
+    let folder = folder(&files);
+    symlink("../..", folder.path().join("lib/outside")).unwrap();
+    for arguments in [&["init", "-q"][..], &["add", "-f", "."]] {
+        assert!(Command::new("git").current_dir(folder.path()).args(arguments).status().unwrap().success());
+    }
+    fs::write(folder.path().join("lib/deep/local.go"), "").unwrap();
+    let upload = select(folder.path(), &UploadScope { served: Some("public"), ..UploadScope::default() }).unwrap();
+    assert_eq!(names(&upload), kept);
+    assert_eq!(some(upload.ignored), "lib/deep/local.go, public/dump.sql");
+    assert!(upload.warnings[1].contains("lacks lib/id_rsa, lib/secrets.json;"), "{:?}", upload.warnings);
+}
+
+#[test]
 fn a_key_is_uploaded_only_for_code_that_names_it_and_never_published() {
     let mut files = ["jwt.pem", "deploy", "by-variable.key", "public/jwt.pem"].map(|name| (name, KEY)).to_vec();
     files.extend([("a.js", "read('jwt.pem'); deploy()"), ("public-key.pem", "-----BEGIN PUBLIC KEY-----")]);

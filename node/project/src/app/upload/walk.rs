@@ -31,7 +31,7 @@ pub(super) struct Walk<'a> {
     pub ignored: Vec<String>,
     pub secrets: Vec<String>,
     pub untracked: Vec<String>,
-    /// Dotfiles that are special files, lead out of the folder or configure another web server.
+    /// Dotfiles and ignored files that are special files, lead out of the folder or configure another web server.
     pub unusable: Vec<String>,
 }
 
@@ -112,14 +112,14 @@ impl<'a> Walk<'a> {
         if is_local && !is_needed {
             return Verdict::Skip;
         }
-        let is_committed_dotfile = || is_hidden(name) && self.tracked().contains(name);
-        if !is_needed && self.is_ignored(name, path) && !is_committed_dotfile() {
+        let is_ignored = !is_needed && self.is_ignored(name, path);
+        if is_ignored && (!self.tracked().contains(name) || self.is_at_risk(name)) {
             return Verdict::Ignored;
         }
-        if is_secret() {
+        if is_secret() || is_ignored && path.is_file() && private::is_named_like_secret(name) {
             return Verdict::Secret;
         }
-        if is_hidden(name) && (leads_out(path, &self.root) || !(path.is_file() || path.is_dir())) {
+        if (is_hidden(name) || is_ignored) && (leads_out(path, &self.root) || !(path.is_file() || path.is_dir())) {
             return Verdict::Unusable;
         }
         if is_dotfile && !is_needed && self.is_untracked(name) && !is_declaration(name) {
@@ -162,11 +162,16 @@ impl<'a> Walk<'a> {
 
     fn is_ignored(&self, name: &str, path: &Path) -> bool {
         let directory = &self.directories[parent(name)];
-        let is_at_risk = self.scope.serves(name) && private::is_sensitive(name);
+        let is_at_risk = self.is_at_risk(name);
         // A tracked file is uploaded as it would be from Linux, where a pattern in another case does not match it.
         let ignores =
             |rules: &GitRules| rules.ignores(path) || rules.ignores_in_any_case(path) && !self.tracked().contains(name);
         directory.is_only_tracked || ignores(&directory.rules) || is_at_risk && ignores(&directory.all_rules)
+    }
+
+    /// Whether visitors would get a file that looks private.
+    fn is_at_risk(&self, name: &str) -> bool {
+        self.scope.serves(name) && private::is_sensitive(name)
     }
 
     /// Whether Git tracks other files of the entry's directory, but not the entry.

@@ -7,7 +7,6 @@ use protocol::{
 };
 
 use super::*;
-use crate::acme::documents::Issued;
 
 const START: i64 = 1_000_000_000;
 const HOUR: i64 = 3600;
@@ -106,6 +105,18 @@ fn one_name_is_ordered_five_times_whatever_the_outcome() {
             assert_eq!(schedule.order_all(START, outcome).len(), expected, "{outcome:?}");
         }
         assert_eq!(schedule.next_step(START), NextStep::WaitUntil(START + refill));
+    }
+}
+
+#[test]
+fn renewal_information_cannot_shorten_a_lease_or_a_backoff() {
+    for (outcome, planned) in [(ISSUED, 1), (FAILED, 0), (OrderOutcome::Unknown, 0)] {
+        let mut schedule = Schedule::empty();
+        schedule.claim("a", 1, "example.com");
+        schedule.order_all(START, ISSUED);
+        schedule.apply(schedule.make_due("a0.example.com", START));
+        schedule.order_all(START, outcome);
+        assert_eq!(schedule.planned_renewals(START).len(), planned, "{outcome:?}");
     }
 }
 

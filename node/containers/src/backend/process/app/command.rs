@@ -10,6 +10,7 @@ use crate::{
     app::{Launch, distinct},
     backend::{
         CreateError,
+        host_cas::HOST_CAS,
         interpreters::{Interpreter, Language},
         process::{
             built::LoadedBuild,
@@ -117,6 +118,7 @@ impl Host {
     /// The defaults, which the app's own variables replace. A later entry replaces an earlier one.
     fn environment(&self, launch: &Launch, build: &LoadedBuild) -> Vec<(String, String)> {
         let (code, mut env) = (&self.code, self.env.clone());
+        env.extend(HOST_CAS.node_variable());
         let inherited = |name: &str| self.env.iter().find(|(other, _)| other == name).map(|(_, value)| value.clone());
         let mut set = |name: &str, value: String| env.push((name.to_owned(), value));
         let joined =

@@ -182,7 +182,10 @@ impl Jobs {
         let (mut output, stdout) = output_pipe().map_err(JobError::platform)?;
         let (errors, stderr) = output_pipe().map_err(JobError::platform)?;
         let argv = vec![self.whisp.clone(), whisp_jobs::COMMAND.to_owned()];
-        let payload = Payload { argv, env: self.variables(), stdin, stdout, stderr, connection: result };
+        let relay = sandbox.proxy_relay().await.map_err(JobError::platform)?;
+        let mut env = self.variables();
+        env.extend(relay.iter().map(|relay| (whisp_jobs::RELAY_VARIABLE.to_owned(), relay.url().to_owned())));
+        let payload = Payload { argv, env, stdin, stdout, stderr, connection: result };
         sandbox.spawn(payload).await.map_err(JobError::platform)?;
         // The job starts no process before it has its input.
         prefer_as_oom_victim(&sandbox);
@@ -212,7 +215,10 @@ impl Jobs {
         let outcome = ended.and_then(|cause| self.outcome(cause, log, &sandbox));
         // The job's memory must be free before the next one starts.
         sandbox.destroy().await;
-        outcome
+        match (outcome, relay.and_then(|relay| relay.take_failure())) {
+            (Err(JobError::Failed(cause)), Some(failure)) => Err(JobError::Failed(format!("{cause}; {failure}"))),
+            (outcome, _) => outcome,
+        }
     }
 
     /// The outcome of a job that has exited after writing `cause` to its standard error.

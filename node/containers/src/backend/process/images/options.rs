@@ -53,12 +53,15 @@ pub struct ImageOptions {
     /// A `config.json` from `docker login`.
     pub credentials: Option<PathBuf>,
     pub egress: Egress,
+    /// Otherwise only uploaded images run.
+    #[doc(hidden)]
+    pub uses_registries: bool,
 }
 
 impl ImageOptions {
     /// With default settings and no credentials.
     pub fn new(directory: PathBuf, names: ImageConfig, egress: Egress) -> Self {
-        Self { settings: ImageSettings::default(), directory, names, credentials: None, egress }
+        Self { settings: ImageSettings::default(), directory, names, credentials: None, egress, uses_registries: true }
     }
 }
 
@@ -72,6 +75,9 @@ pub(super) struct Selection {
 impl Selection {
     /// `interpreted` are the kinds for which the host has an interpreter.
     pub fn new(options: &ImageOptions, interpreted: &[String]) -> Result<Self, String> {
+        if !options.uses_registries {
+            return Ok(Self { kinds: BTreeSet::new(), skeleton: false });
+        }
         Self::of(options.settings.kinds.as_deref(), &options.names, interpreted)
     }
 

@@ -13,7 +13,7 @@ use std::{
 use bollard::auth::DockerCredentials;
 use protocol::ByteSize;
 use rustix::pipe::PipeFlags;
-use tokio::{net::unix::pipe, sync::Semaphore, time::timeout};
+use tokio::{io::AsyncWriteExt, net::unix::pipe, sync::Semaphore, time::timeout};
 use whisp_egress::Egress;
 use whisp_images::{Access, Auth, Manifest, PullError, Reference, RunConfig, Session, unpack};
 use whisp_sandbox::{CODE_DIR, CodeMount, SandboxHost, SandboxSpec};
@@ -25,6 +25,7 @@ use crate::backend::{
         cache::FillError,
         job::{Exit, Job, null},
     },
+    uploaded::{self, ImageSource, UploadedImage},
 };
 
 /// Lookups have their own permits, so that downloads do not delay the start of a cached image.
@@ -36,6 +37,14 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 const UNPACK_MEMORY: ByteSize = ByteSize::mib(512);
 
+/// Where an image's layers come from.
+#[derive(Clone, Copy)]
+pub(super) enum Layers<'a> {
+    Registry(&'a Reference, &'a Manifest),
+    /// With the digests that the unpacker verifies.
+    Uploaded(&'a UploadedImage, &'a [String]),
+}
+
 pub(super) struct Puller {
     settings: ImageSettings,
     credentials: Option<Credentials>,
@@ -46,6 +55,7 @@ pub(super) struct Puller {
     lookup_permits: Semaphore,
     download_permits: Semaphore,
     next_id: AtomicU64,
+    pub source: ImageSource,
     pub metrics: PullMetrics,
 }
 
@@ -64,6 +74,7 @@ impl Puller {
             lookup_permits: Semaphore::new(CONCURRENT_LOOKUPS),
             download_permits: Semaphore::new(CONCURRENT_DOWNLOADS),
             next_id: AtomicU64::new(0),
+            source: ImageSource::default(),
             metrics: PullMetrics::new(),
         })
     }
@@ -90,11 +101,11 @@ impl Puller {
     }
 
     /// Fills the empty directory `into` with the image's files.
-    pub async fn download(&self, reference: &Reference, manifest: &Manifest, into: PathBuf) -> Result<(), FillError> {
+    pub async fn download(&self, layers: Layers<'_>, into: PathBuf) -> Result<(), FillError> {
         let download = async {
             let _permit = self.download_permits.acquire().await.map_err(FillError::failed)?;
             let began = Instant::now();
-            self.unpack(reference, manifest, into).await?;
+            self.unpack(layers, into).await?;
             self.metrics.download_seconds.observe(began.elapsed().as_secs_f64());
             Ok(())
         };
@@ -105,21 +116,20 @@ impl Puller {
         })
     }
 
-    async fn unpack(&self, reference: &Reference, manifest: &Manifest, into: PathBuf) -> Result<(), FillError> {
-        let mut session = self.session(reference).await?;
+    async fn unpack(&self, layers: Layers<'_>, into: PathBuf) -> Result<(), FillError> {
         let name = format!("unpack_image_{}", self.next_id.fetch_add(1, Ordering::Relaxed));
         let spec = SandboxSpec { name, memory: UNPACK_MEMORY, cpu_shares: None };
         let mut sandbox = self.host.create(spec).await.map_err(FillError::failed)?;
         sandbox.mount_code(CodeMount::Writable(into)).await.map_err(FillError::failed)?;
-        let (stdin, layers) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(FillError::failed)?;
-        let layers = pipe::Sender::from_owned_fd(layers).map_err(FillError::failed)?;
+        let (stdin, unpacker) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(FillError::failed)?;
+        let unpacker = pipe::Sender::from_owned_fd(unpacker).map_err(FillError::failed)?;
         let max_bytes = self.settings.max_size.bytes().to_string();
-        let argv = [self.program.as_str(), unpack::COMMAND, CODE_DIR, &max_bytes].map(str::to_owned).into();
+        let mut argv = [self.program.as_str(), unpack::COMMAND, CODE_DIR, &max_bytes].map(str::to_owned).to_vec();
+        if let Layers::Uploaded(_, digests) = layers {
+            argv.extend_from_slice(digests);
+        }
         let job = Job { argv, env: Vec::new(), stdin, result: null()?, timeout: self.settings.pull_timeout };
-        let count = |bytes: usize| {
-            self.metrics.downloaded_bytes.inc_by(bytes as u64);
-        };
-        let (sent, exit) = tokio::join!(session.send_layers(manifest, layers, count), job.run(sandbox));
+        let (sent, exit) = tokio::join!(self.send(layers, unpacker), job.run(sandbox));
         match (sent?, exit?) {
             (true, Exit { code: Some(0), .. }) => Ok(()),
             (_, Exit { code: Some(code), output }) if code == i32::from(unpack::EXIT_DISK_ERROR) => {
@@ -127,6 +137,34 @@ impl Puller {
             }
             (_, Exit { output, .. }) => Err(FillError::Refused(output)),
         }
+    }
+
+    /// Returns whether the `unpacker` has taken everything.
+    async fn send(&self, layers: Layers<'_>, unpacker: pipe::Sender) -> Result<bool, PullError> {
+        match layers {
+            Layers::Registry(reference, manifest) => {
+                let count = |bytes: usize| {
+                    self.metrics.downloaded_bytes.inc_by(bytes as u64);
+                };
+                self.session(reference).await?.send_layers(manifest, unpacker, count).await
+            }
+            Layers::Uploaded(image, _) => self.send_uploaded(image, unpacker).await,
+        }
+    }
+
+    async fn send_uploaded(&self, image: &UploadedImage, mut unpacker: pipe::Sender) -> Result<bool, PullError> {
+        for layer in &image.layers {
+            if unpacker.write_u64(layer.size).await.is_err() {
+                return Ok(false);
+            }
+            for chunk in uploaded::chunks(layer) {
+                let bytes = self.source.read(chunk).await?;
+                if unpacker.write_all(&bytes).await.is_err() {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
     }
 
     async fn look_up<T>(&self, lookup: impl Future<Output = Result<T, PullError>>) -> Result<T, PullError> {

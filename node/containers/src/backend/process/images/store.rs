@@ -14,15 +14,15 @@ use whisp_images::{PullError, Reference};
 use super::{
     CachedImage, ImageOptions, ImageReport,
     metrics::Outcome,
-    puller::Puller,
+    puller::{Layers, Puller},
     records::{Record, Records},
 };
-use crate::backend::process::cache::{Cache, Disk, Durability, FillError, Layer, Policy};
+use crate::backend::{
+    process::cache::{Cache, Disk, Durability, FillError, Layer, Policy},
+    uploaded::{self, UploadedImage, printable},
+};
 
 const LOG_TARGET: &str = "node::containers::backend::process::images";
-
-/// A cause may quote a registry or an archive, and ends up in logs and activation records.
-const MAX_CAUSE_CHARS: usize = 500;
 
 /// An image that can be started. Holding it protects its files from eviction.
 #[derive(Debug, Clone)]
@@ -71,7 +71,7 @@ impl Store {
             stopping: CancellationToken::new(),
         });
         // A crash may have left files without a record.
-        for key in store.cache.usage().into_keys() {
+        for key in store.cache.usage().into_keys().filter(|key| !uploaded::is_cache_key(key)) {
             store.release_if_unnamed(&key).await;
         }
         Ok(store)
@@ -126,12 +126,9 @@ impl Store {
         // With the repository in the key, a registry that copies a manifest cannot stall or fail another's download.
         let key = hex::encode(Sha256::digest(format!("{}/{}@{digest}", reference.registry(), reference.repository())));
         let (store, source) = (Arc::clone(self), reference.clone());
-        let download = move |into| async move { store.puller.download(&source, &manifest, into).await };
-        let files = self.cache.fill(&key, download).await.map_err(|error| match error {
-            FillError::Refused(cause) | FillError::Unavailable(cause) => PullError::Image(cause),
-            FillError::NoSpace => PullError::Node("the image cache has no space (images.cache)".to_owned()),
-            FillError::Failed(cause) => PullError::Node(cause),
-        })?;
+        let download =
+            move |into| async move { store.puller.download(Layers::Registry(&source, &manifest), into).await };
+        let files = self.cache.fill(&key, download).await.map_err(not_cached)?;
         let reference = reference.to_string();
         let record = Arc::new(Record { reference, digest, key, config, pulled_ms: clock::unix_ms() });
         let new = Arc::clone(&record);
@@ -139,6 +136,22 @@ impl Store {
         stored.map_err(|error| PullError::Node(format!("cannot record the image: {error}")))?;
         tracing::info!(target: LOG_TARGET, image = record.reference, digest = record.digest, "image pulled");
         Ok((Cached { record, files }, Outcome::Downloaded))
+    }
+
+    /// Unpacks `image` unless it is cached. Its record is not stored, so no reference leads to it.
+    pub async fn load(self: &Arc<Self>, image: UploadedImage) -> Result<Cached, PullError> {
+        let config = self.puller.source.config(&image).await?;
+        let (store, digests) = (Arc::clone(self), config.digests().to_vec());
+        let record = Arc::new(Record {
+            reference: image.name(),
+            digest: format!("sha256:{}", image.id()),
+            key: uploaded::cache_key(&image),
+            config: config.run,
+            pulled_ms: clock::unix_ms(),
+        });
+        let unpack = move |into| async move { store.puller.download(Layers::Uploaded(&image, &digests), into).await };
+        let files = self.cache.fill(&record.key, unpack).await.map_err(not_cached)?;
+        Ok(Cached { record, files })
     }
 
     /// Forgets `reference`, and returns what it stood for.
@@ -213,11 +226,10 @@ impl Store {
     }
 }
 
-fn printable(error: PullError) -> PullError {
-    let clean =
-        |text: String| text.chars().take(MAX_CAUSE_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect();
+fn not_cached(error: FillError) -> PullError {
     match error {
-        PullError::Image(cause) => PullError::Image(clean(cause)),
-        PullError::Node(cause) => PullError::Node(clean(cause)),
+        FillError::Refused(cause) | FillError::Unavailable(cause) => PullError::Image(cause),
+        FillError::NoSpace => PullError::Node("the image cache has no space (images.cache)".to_owned()),
+        FillError::Failed(cause) => PullError::Node(cause),
     }
 }

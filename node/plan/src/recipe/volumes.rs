@@ -1,0 +1,87 @@
+//! Warns that the files in a project's volumes will be lost.
+
+use std::collections::BTreeMap;
+
+use super::{
+    Location,
+    compose::{self, Mount, Service},
+    dockerfile, locate,
+    location::has_word,
+};
+use crate::{FileTree, paths::has_extension};
+
+/// Begins the warning.
+pub const DATA_LOSS: &str = "DATA WILL BE LOST";
+const MAX_NAMED: usize = 5;
+const SOURCE_EXTENSIONS: [&str; 13] =
+    ["js", "mjs", "jsx", "ts", "tsx", "vue", "css", "py", "go", "rs", "java", "php", "rb"];
+
+/// The warning of the volumes in `image_volumes`, the Dockerfile `file` or else the project's, Compose and fly.toml.
+pub fn volume_warning(tree: &FileTree, file: Option<&str>, image_volumes: &[String]) -> Option<String> {
+    let given = file.map(|file| Location { file: file.to_owned(), ..Location::default() });
+    let recipe = given.or_else(|| locate(tree)).and_then(|it| dockerfile::read(tree, it).ok()).unwrap_or_default();
+    let mut volumes = BTreeMap::new();
+    let mut add = |path: &str, origin: &str| {
+        if !is_disposable(path) {
+            volumes.entry(path.trim_end_matches('/').to_owned()).or_insert_with(|| origin.to_owned());
+        }
+    };
+    recipe.volumes.iter().for_each(|path| add(path, &recipe.location.file));
+    image_volumes.iter().for_each(|path| add(path, "the image"));
+    for service in own_services(tree, &recipe.location.file) {
+        let origin = format!("`{}` in {}", service.name, service.file);
+        service.mounts.iter().filter(|mount| !is_source(tree, mount)).for_each(|mount| add(&mount.target, &origin));
+    }
+    let fly = tree.toml("fly.toml").ok().flatten().unwrap_or_default();
+    let mounts = fly["mounts"].as_array().into_iter().flatten().chain([&fly["mounts"]]);
+    mounts.filter_map(|mount| mount["destination"].as_str()).for_each(|path| add(path, "fly.toml"));
+    if volumes.is_empty() {
+        return unread_volumes(tree);
+    }
+    let mut named: Vec<String> =
+        volumes.iter().take(MAX_NAMED).map(|(path, origin)| format!("{path} ({origin})")).collect();
+    named.extend((volumes.len() > MAX_NAMED).then(|| format!("and {} more", volumes.len() - MAX_NAMED)));
+    Some(format!(
+        "{DATA_LOSS}: the app expects a volume at {}, but Whisp has no volumes. Each container has its own files, and \
+         loses them when it is idle, restarted or redeployed; keep data in a database server or an object store",
+        named.join(", ")
+    ))
+}
+
+fn unread_volumes(tree: &FileTree) -> Option<String> {
+    let has_volumes = |file: &String| tree.read(file).is_none_or(|text| text.contains("volumes"));
+    let cause = compose::files(tree).into_iter().filter(has_volumes).find_map(|file| tree.yaml(&file).err())?;
+    Some(format!("{cause}; if it gives the app a volume, those files will be lost, because Whisp has no volumes"))
+}
+
+/// The services that run this project. A file that builds none of them runs the project's published image.
+fn own_services(tree: &FileTree, dockerfile: &str) -> Vec<Service> {
+    let is_built = |it: &Service| it.build.as_ref().is_some_and(|it| it.context == "." || it.file == dockerfile);
+    let mut services = compose::services(tree);
+    services.retain(|it| {
+        let repository = it.image.split(':').next().filter(|_| !is_built(it)).unwrap_or_default();
+        !has_word(&it.name, &["db", "database"]) && !compose::is_backing_service(&format!("{} {repository}", it.name))
+    });
+    let building: Vec<String> = services.iter().filter(|it| is_built(it)).map(|it| it.file.clone()).collect();
+    services.retain(|it| is_built(it) || !building.contains(&it.file));
+    services
+}
+
+/// Whether the volume holds what a build, the system or a cache provides again.
+fn is_disposable(path: &str) -> bool {
+    let disposable = pattern!(
+        r"(?x)^/(?:tmp|run|dev|sys|proc|go|var/(?:run|tmp|cache)|etc/(?:localtime|timezone|ssl))(?:/|$)
+        |/(?:node_modules|vendor|bundle|target|dist|static|staticfiles|tmp|\.?venv|\.?cache|\.next|\.nuxt|\.m2)/?$"
+    );
+    disposable.is_match(path)
+}
+
+/// Whether the mount only brings the project's code or configuration into the container.
+fn is_source(tree: &FileTree, mount: &Mount) -> bool {
+    let Some(path) = mount.source.as_deref() else { return false };
+    if has_word(path, &["data", "uploads", "media", "storage", "sqlite", "sqlite3"]) || path.ends_with(".db") {
+        return false;
+    }
+    let is_file = tree.has(path) || has_extension(path, &["env", "yml", "yaml", "toml", "conf", "ini"]);
+    is_file || !tree.subtree(path).find(3, &[], |file| has_extension(file, &SOURCE_EXTENSIONS)).is_empty()
+}
