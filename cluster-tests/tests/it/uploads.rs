@@ -147,6 +147,9 @@ mod cluster {
                 cluster.settle();
                 assert_eq!(send(&cluster.nodes[index], b"model"), 400);
                 assert!(deploy(&cluster.nodes[index].api(), "a", &file).expect(400).to_string().contains("finalize"));
+                let exec = json!({ "kind": "blackbox", "image": format!("uploaded.invalid/amd64:{}", "0".repeat(64)) });
+                let refusal = cluster.nodes[index].api().put("/actions/image", &json!({ "exec": exec })).expect(400);
+                assert!(refusal.to_string().contains("finalize"), "{refusal}");
             }
             cluster.nodes[0].command(&["cluster", "finalize", "--yes"]);
             assert_eq!(send(&cluster.nodes[0], b"model"), 204);

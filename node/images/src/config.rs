@@ -25,6 +25,10 @@ pub struct RunConfig {
     pub user: String,
     #[doc(hidden)]
     pub port: Option<ExposedPort>,
+    /// Absolute. They are ordinary directories, which the node creates.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub volumes: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -43,6 +47,7 @@ struct Fields {
     working_dir: Option<String>,
     user: Option<String>,
     exposed_ports: Option<BTreeMap<String, IgnoredAny>>,
+    volumes: Option<BTreeMap<String, IgnoredAny>>,
 }
 
 impl RunConfig {
@@ -51,18 +56,21 @@ impl RunConfig {
         let invalid = |error: serde_json::Error| format!("the image's configuration is invalid: {error}");
         let document: Document = serde_json::from_slice(bytes).map_err(invalid)?;
         document.platform.check()?;
-        let Fields { entrypoint, cmd, env, working_dir, user, exposed_ports } = document.config.unwrap_or_default();
+        let Fields { entrypoint, cmd, env, working_dir, user, exposed_ports, volumes } =
+            document.config.unwrap_or_default();
         let exposed: Vec<String> = exposed_ports.unwrap_or_default().into_keys().collect();
         let port = ExposedPort::only(&exposed, env.as_deref().unwrap_or_default());
         // `ENTRYPOINT [""]` clears the entry point of a base image.
         let entrypoint = entrypoint.filter(|words| words != &[""]);
         let env = env.iter().flatten().filter_map(|variable| variable.split_once('='));
+        let absolute = |path: String| format!("/{}", path.trim_start_matches('/'));
         let config = Self {
             argv: entrypoint.into_iter().chain(cmd).flatten().collect(),
             env: env.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
-            work_dir: format!("/{}", working_dir.unwrap_or_default().trim_start_matches('/')),
+            work_dir: absolute(working_dir.unwrap_or_default()),
             user: user.unwrap_or_default(),
             port,
+            volumes: volumes.unwrap_or_default().into_keys().map(absolute).collect(),
         };
         if config.argv.is_empty() {
             return Err("the image has neither an Entrypoint nor a Cmd".to_owned());
@@ -71,7 +79,8 @@ impl RunConfig {
             return Err(format!("the image's command and environment exceed {MAX_SETTINGS_BYTES} bytes"));
         }
         let variables = config.env.iter().flat_map(|(name, value)| [name, value]);
-        if config.argv.iter().chain(variables).chain([&config.work_dir]).any(|text| text.contains('\0')) {
+        let paths = config.volumes.iter().chain([&config.work_dir]);
+        if config.argv.iter().chain(variables).chain(paths).any(|text| text.contains('\0')) {
             return Err("the image's command or environment contains a NUL character".to_owned());
         }
         Ok(config)

@@ -7,12 +7,15 @@
 //! | --- | --- |
 //! | `reference.rs` | image names |
 //! | `manifest.rs`, `config.rs` | the JSON documents of an image |
+//! | `layers.rs` | the layers that the node adds or rewrites |
 //! | `port.rs` | the exposed port that gets an app's requests |
 //! | `registry.rs`, `registry/wire.rs`, `registry/worker.rs` | the node's side of a pull, the protocol, the worker |
 //! | `unpack.rs`, `unpack/compression.rs`, `unpack/tree.rs` | the unpacker |
 //! | `uploaded.rs`, `uploaded/docker_archive.rs` | checks of an uploaded image; its form for a Docker engine |
 
 mod config;
+#[doc(hidden)]
+pub mod layers;
 mod manifest;
 mod port;
 mod reference;

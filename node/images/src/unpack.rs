@@ -1,4 +1,4 @@
-//! `whisp unpack-image DIRECTORY MAX_BYTES [DIGEST…]`: applies the layers on standard input to an empty directory.
+//! `whisp unpack-image DIRECTORY MAX_BYTES [DIGEST…] [/VOLUME…]`: applies the layers on standard input to an empty directory.
 //!
 //! Each layer is its length as eight big-endian bytes, then a tar archive that may be compressed. The program runs in a
 //! sandbox in which it can write only to that directory. Each `DIGEST` is that of a decompressed layer.
@@ -44,7 +44,8 @@ pub fn main(arguments: &[String]) -> ExitCode {
     }
 }
 
-fn unpack(mut input: impl BufRead, directory: &Path, limits: Limits, digests: &[String]) -> io::Result<()> {
+fn unpack(mut input: impl BufRead, directory: &Path, limits: Limits, arguments: &[String]) -> io::Result<()> {
+    let (digests, volumes) = arguments.split_at(arguments.partition_point(|argument| !argument.starts_with('/')));
     let max_bytes = limits.max_bytes;
     let mut digests = digests.iter();
     let mut tree = Tree::new(directory, limits);
@@ -65,7 +66,7 @@ fn unpack(mut input: impl BufRead, directory: &Path, limits: Limits, digests: &[
         // Skip the padding and trailers after the archive's end marker.
         io::copy(&mut layer, &mut io::sink())?;
     }
-    Ok(())
+    volumes.iter().try_for_each(|volume| tree.add_directory(Path::new(volume)))
 }
 
 #[cfg(test)]

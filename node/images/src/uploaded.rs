@@ -68,14 +68,10 @@ impl<R: Read> HashedLayer<R> {
     /// Reads the rest of the layer, and compares all of it with `digest`.
     pub fn verify(&mut self, digest: &str) -> io::Result<()> {
         io::copy(self, &mut io::sink())?;
-        if self.digest_with(&[]) != digest {
+        if format!("sha256:{}", hex::encode(self.hash.finalize_reset())) != digest {
             return Err(io::Error::other("its content does not match its digest in the image's configuration"));
         }
         Ok(())
-    }
-
-    fn digest_with(&self, trailer: &[u8]) -> String {
-        format!("sha256:{}", hex::encode(self.hash.clone().chain_update(trailer).finalize()))
     }
 }
 

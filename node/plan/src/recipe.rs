@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use self::settlement::settle;
 pub use self::{
+    compose::{ComposeService, own_services},
     location::{Location, find_dockerfile, locate},
     script::{commands, invocation},
     start::StartCommand,

@@ -13,6 +13,8 @@ pub struct Access {
     pub loopback_ports: Vec<u16>,
     /// TCP and UDP ports that stay closed on all addresses of the host.
     pub node_ports: Vec<u16>,
+    /// The addresses of an outbound proxy that would take sandboxes past the rules. Only `destinations` open them.
+    pub open_proxy: Vec<SocketAddrV4>,
 }
 
 impl Access {

@@ -35,9 +35,6 @@ const HOST_FILES: [&str; 2] = ["/etc/hosts", "/etc/resolv.conf"];
 
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
-/// How much of `/etc/passwd` and `/etc/group` is kept.
-const MAX_ACCOUNTS_BYTES: u64 = 1 << 20;
-
 /// The settings of an image that apply to its first process.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ImageProcess {
@@ -84,9 +81,29 @@ pub(crate) struct ImageSetup {
 
 /// An entry of `/etc/passwd`.
 #[derive(Debug, PartialEq, Eq)]
-struct Account {
+pub struct ImageAccount {
     name: String,
     home: String,
+}
+
+impl ImageAccount {
+    /// How much of `/etc/passwd` and `/etc/group` is kept.
+    pub const MAX_FILE_BYTES: u64 = 1 << 20;
+
+    /// `wanted` is an image's `User`.
+    pub fn find(passwd: &[u8], wanted: &str) -> Option<Self> {
+        find_account(&String::from_utf8_lossy(passwd), wanted)
+    }
+
+    /// The paths of `/etc/passwd` and `/etc/group`, each with a line that gives `user` this account. Lookups return the
+    /// first match, so the line belongs at the top.
+    pub fn entries(&self, User { uid, gid }: User) -> [(&'static str, String); 2] {
+        let Self { name, home } = self;
+        [
+            ("/etc/passwd", format!("{name}:x:{uid}:{gid}::{home}:/bin/sh\n")),
+            ("/etc/group", format!("{name}:x:{gid}:\n")),
+        ]
+    }
 }
 
 /// Pivots into the image that is mounted at [`CODE_DIR`]. Returns the home directory of its user.
@@ -138,39 +155,35 @@ fn create_directories(work_dir: &str, user: User) -> Result<(), Failure> {
 }
 
 /// Gives the sandbox's uid the name and home directory of the image's user, because many runtimes look them up.
-fn add_account(wanted: &str, User { uid, gid }: User) -> Result<String, Failure> {
+fn add_account(wanted: &str, user: User) -> Result<String, Failure> {
     let passwd = read_accounts("/etc/passwd").map_err(failed(Layer::Image, "read /etc/passwd"))?;
     let group = read_accounts("/etc/group").map_err(failed(Layer::Image, "read /etc/group"))?;
-    let Some(Account { name, home }) = find_account(&String::from_utf8_lossy(&passwd), wanted) else {
+    let Some(account) = ImageAccount::find(&passwd, wanted) else {
         let error = io::Error::other("/etc/passwd has no such entry");
         return Err(failed(Layer::Image, &format!("find the user `{wanted}`"))(error));
     };
-    // Lookups return the first match.
-    for (path, entry, rest) in [
-        ("/etc/passwd", format!("{name}:x:{uid}:{gid}::{home}:/bin/sh\n"), passwd),
-        ("/etc/group", format!("{name}:x:{gid}:\n"), group),
-    ] {
+    for ((path, entry), rest) in account.entries(user).into_iter().zip([passwd, group]) {
         fs::write(path, [entry.as_bytes(), &rest].concat()).map_err(failed(Layer::Image, &format!("write {path}")))?;
     }
-    Ok(home)
+    Ok(account.home)
 }
 
 fn read_accounts(path: &str) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     match File::open(path) {
-        Ok(file) => file.take(MAX_ACCOUNTS_BYTES).read_to_end(&mut bytes).map(|_| bytes),
+        Ok(file) => file.take(ImageAccount::MAX_FILE_BYTES).read_to_end(&mut bytes).map(|_| bytes),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(bytes),
         Err(error) => Err(error),
     }
 }
 
 /// As in Docker, a uid needs no entry, but a name does.
-fn find_account(passwd: &str, wanted: &str) -> Option<Account> {
+fn find_account(passwd: &str, wanted: &str) -> Option<ImageAccount> {
     let wanted = match wanted.split_once(':').map_or(wanted, |(user, _group)| user) {
         "" => "0",
         user => user,
     };
-    let account = |name: &str, home: &str| Account { name: name.to_owned(), home: home.to_owned() };
+    let account = |name: &str, home: &str| ImageAccount { name: name.to_owned(), home: home.to_owned() };
     let listed = passwd.lines().find_map(|line| match line.split(':').collect::<Vec<_>>()[..] {
         [name, _, uid, _, _, home, ..] if name == wanted || uid == wanted => Some(account(name, home)),
         _ => None,
@@ -236,7 +249,7 @@ mod tests {
             ("", "", Some(("root", "/"))),
             ("", "app", None),
         ] {
-            let expected = expected.map(|(name, home)| Account { name: name.to_owned(), home: home.to_owned() });
+            let expected = expected.map(|(name, home)| ImageAccount { name: name.to_owned(), home: home.to_owned() });
             assert_eq!(find_account(passwd, wanted), expected, "{wanted}");
         }
     }

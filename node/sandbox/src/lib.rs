@@ -93,6 +93,8 @@ pub use handle::Usage;
 pub use host::{SandboxHost, remove_cgroups};
 #[doc(hidden)]
 pub use identity::stored_token;
+#[doc(hidden)]
+pub use image::ImageAccount;
 pub use image::{ImageProcess, ImageStartError};
 pub use init::init_main;
 #[doc(hidden)]
@@ -106,6 +108,8 @@ pub use network::mtu::{ETHERNET_MTU, uplink_mtu};
 pub use proxy::{HostPattern, OutboundProxy, ProxyRelay};
 #[doc(hidden)]
 pub use root::system_paths;
+#[doc(hidden)]
+pub use seccomp::docker_profile::docker_seccomp_profile;
 #[doc(hidden)]
 pub use spawn_options::{DirectCommand, SpawnOptions};
 #[doc(hidden)]

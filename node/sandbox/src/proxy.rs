@@ -16,13 +16,17 @@ mod message;
 mod relay;
 mod route;
 
-use std::{fmt, io, str::FromStr};
+use std::{
+    fmt, io,
+    net::{SocketAddr, SocketAddrV4},
+    str::FromStr,
+};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use percent_encoding::percent_decode_str;
 use tokio::{
     io::{AsyncWriteExt, BufReader},
-    net::TcpStream,
+    net::{TcpStream, lookup_host},
 };
 use url::Url;
 
@@ -69,6 +73,19 @@ impl OutboundProxy {
     /// Fails unless the proxy accepts a connection.
     pub async fn check(&self) -> io::Result<()> {
         self.connect().await.map(drop)
+    }
+
+    /// Where a sandbox could use the proxy without a relay. There is no such address if the proxy needs a password.
+    pub async fn open_addresses(&self) -> io::Result<Vec<SocketAddrV4>> {
+        if !self.authorization.is_empty() {
+            return Ok(Vec::new());
+        }
+        let addresses = client::in_time(lookup_host(self.server.to_string())).await?;
+        let ipv4 = addresses.filter_map(|address| match address {
+            SocketAddr::V4(address) => Some(address),
+            SocketAddr::V6(_) => None,
+        });
+        Ok(ipv4.collect())
     }
 
     async fn connect(&self) -> io::Result<TcpStream> {

@@ -4,6 +4,8 @@
 //! A denylist alone would allow calls added by newer kernels and the x32 ABI. So calls above the newest reviewed
 //! one fail with `ENOSYS`, and calls for a foreign architecture kill the process.
 
+pub(crate) mod docker_profile;
+
 use std::io;
 
 use libc::{

@@ -21,11 +21,28 @@ pub(super) fn start(config: &NodeConfig, api_addr: SocketAddr, work: &Runtime) -
     let mut network = config.process.network.clone();
     network.subnet = config.egress.network;
     network.allowed.clone_from(&config.egress.allowed_networks);
-    network.access = Access::default();
+    network.access = Access { open_proxy: network.access.open_proxy, ..Access::default() };
     network.host_network = config.dev;
     let program = std::env::current_exe().map_err(NodeError::io("cannot find the path of the whisp executable"))?;
     let config = EgressConfig { sandbox, network, program, max_workers: config.egress.max_workers };
     Ok(Egress::new(config, work.handle().clone()))
+}
+
+/// Adds the firewall rule that keeps tenants from going around their relays to a proxy without a password.
+pub(super) async fn with_proxy_closed(config: &NodeConfig) -> NodeConfig {
+    let mut config = config.clone();
+    let network = &mut config.process.network;
+    let Some(proxy) = &network.proxy else { return config };
+    match proxy.open_addresses().await {
+        Ok(addresses) => network.access.open_proxy = addresses,
+        Err(error) => tracing::warn!(
+            target: LOG_TARGET,
+            %proxy,
+            %error,
+            "cannot resolve the proxy, so containers are not kept from it; add it to containers.denied_networks"
+        ),
+    }
+    config
 }
 
 fn install_proxy(config: &NodeConfig, work: &Runtime) -> Result<(), NodeError> {

@@ -155,6 +155,7 @@ async fn without_registries_only_uploaded_images_run() {
     let fixture = Fixture::with(&registry, |options| options.uses_registries = false).await;
     let backend = &fixture.process.backend;
     crate::uploads::an_image_needs_its_own_layers_and_stays_while_it_is_used(backend, |image| spec(Some(image))).await;
+    crate::uploads::an_image_for_root_runs_without_privileges(backend, |image| spec(Some(image))).await;
     for kind in ["blackbox", "app/blackbox"] {
         let pulled = ContainerSpec { kind: kind.to_owned(), ..spec(Some("pulled:1")) };
         let error = backend.create(pulled).await.err().expect("a refusal").to_string();

@@ -84,3 +84,43 @@ pub async fn an_image_needs_its_own_layers_and_stays_while_it_is_used(
     chunks.upload(&with("mine"));
     create(&image).await.expect("the store's failure is not remembered").destroy().await;
 }
+
+/// Does what an entry point for root does, and reports the privileges that it had.
+const ENTRY_POINT: &str = "
+import os, pwd
+
+def is_refused(call, *arguments):
+    try:
+        call(*arguments)
+    except PermissionError:
+        return True
+
+def main(args):
+    status = dict(line.split(':', 1) for line in open('/proc/self/status'))
+    os.mkdir('/data')
+    for path in ['/data/a', '/var/volume/a', '/tmp/a', '/locked']:
+        open(path, 'w').close()
+        os.chown(path, 33, 33)
+    os.setgroups([33])
+    os.setgid(33)
+    os.setuid(33)
+    return {
+        'root': status['Uid'].split()[0] == '0',
+        'capabilities': int(status['CapPrm'], 16),
+        'no_new_privileges': int(status['NoNewPrivs']),
+        'home': pwd.getpwuid(os.getuid()).pw_dir,
+        'refused': [is_refused(os.setuid, 0), is_refused(os.chroot, '/')],
+    }
+";
+
+pub async fn an_image_for_root_runs_without_privileges(backend: &dyn Backend, spec: fn(&str) -> ContainerSpec) {
+    let files = Layer::default().file("etc/passwd", "root:x:0:0::/admin:/bin/sh\n").file_with_mode("locked", "", 0o400);
+    let image = Image::python(&[]).with_layer(files).with("Volumes", json!({ "/var/volume": {} }));
+    let image = Chunks::of(backend).upload(&image);
+    let mut running = Running::connect(backend.create(spec(&image.descriptor())).await.expect("a container")).await;
+    running.init(&support::text(ENTRY_POINT), Duration::from_secs(60)).await;
+    let expected =
+        json!({ "root": false, "capabilities": 0, "no_new_privileges": 1, "home": "/admin", "refused": [true, true] });
+    assert_eq!(running.run(json!({})).await.result(), expected);
+    running.destroy().await;
+}

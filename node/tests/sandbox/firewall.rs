@@ -135,6 +135,25 @@ fn allowed_networks_open_neither_the_nodes_ports_nor_metadata() {
 }
 
 #[test]
+fn a_proxy_without_a_password_is_closed_unless_it_is_allowed() {
+    isolated(|| async {
+        let _lan = Lan::make();
+        let other = format!("{DENIED}:80");
+        let mut network = NetworkOptions::default();
+        let proxy: whisp_sandbox::OutboundProxy = INTERNET.parse().unwrap();
+        network.access.open_proxy = proxy.open_addresses().await.unwrap();
+        for (open, closed) in [(other.as_str(), &[INTERNET][..]), (INTERNET, &[])] {
+            let world = World::start_with(|_| {}, network.clone()).await;
+            let mut action = Prober::start(&world, "action").await;
+            action.assert_reaches_only(&[open], closed).await;
+            action.end().await;
+            world.end().await;
+            network.access.add(INTERNET).unwrap();
+        }
+    });
+}
+
+#[test]
 fn containers_have_the_mtu_of_the_uplink_or_the_configured_one() {
     const DOWNLOAD: &str = "
 import fcntl, socket, struct

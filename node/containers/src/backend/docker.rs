@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | `docker/engine.rs` | engine client: timeouts, version negotiation, outages |
 //! | `docker/images.rs` | image resolution and pull policy |
-//! | `docker/loads.rs` | uploaded images |
+//! | `docker/loads.rs`, `docker/unprivileged.rs` | uploaded images, and the user that runs them |
 //! | `docker/credentials.rs` | registry credentials |
 //! | `docker/arguments.rs` | container creation arguments |
 //! | `docker/extra.rs` | the operator's extra arguments |
@@ -39,6 +39,7 @@ mod memory;
 mod metrics;
 mod network;
 mod removal;
+mod unprivileged;
 
 use std::{
     collections::HashMap,
@@ -333,6 +334,9 @@ impl Shared {
         let claim = self.removal.claim(name);
         let mut body = arguments(&self.common, &spec, &image.name);
         body.entrypoint = entrypoint;
+        if image.is_uploaded() {
+            unprivileged::confine(&mut body);
+        }
         if let Some(links) = links {
             large_files::mount(links, &mut body);
         }
@@ -391,6 +395,9 @@ impl Shared {
                 self.create_container(body.clone(), name).await?;
             }
             created => created?,
+        }
+        if image.is_uploaded() {
+            unprivileged::chown_root(&self.engine, body, name).await?;
         }
         match self.start_container(name, output).await {
             Err(error) if error.is_not_found() => {

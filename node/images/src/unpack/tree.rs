@@ -20,6 +20,8 @@ use std::{
 
 use tar::{Archive, Entry, EntryType};
 
+use crate::layers::owner_mode;
+
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
 /// After the prefix, the name of the marker that hides everything that lower layers have in its directory.
 const OPAQUE: &[u8] = b".wh..opq";
@@ -68,6 +70,12 @@ impl Tree {
         Ok(())
     }
 
+    /// Creates a directory at `path`, unless the image has something there.
+    pub fn add_directory(&mut self, path: &Path) -> io::Result<()> {
+        let path = self.resolve(path)?;
+        if metadata(&path)?.is_some() { Ok(()) } else { self.create_directories(&path) }
+    }
+
     fn apply_entry(&mut self, name: &Path, entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
         let kind = entry.header().entry_type();
         let (Some(parent), Some(file_name)) = (name.parent(), name.file_name()) else {
@@ -88,18 +96,17 @@ impl Tree {
             // Never write into an existing file, which may be a link.
             remove(&path)?;
         }
-        // The container's user owns every file, and must be able to do with it what root could.
-        let mode = || entry.header().mode().map(|mode| mode & 0o1777);
+        let mode = || entry.header().mode().map(|mode| owner_mode(kind, mode));
         match kind {
             EntryType::Directory => {
                 if !keeps_directory {
                     fs::create_dir(&path)?;
                 }
-                fs::set_permissions(&path, Permissions::from_mode(mode()? | 0o700))?;
+                fs::set_permissions(&path, Permissions::from_mode(mode()?))?;
             }
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 let mode = mode()?;
-                write_file(&path, mode | if mode & 0o111 == 0 { 0o600 } else { 0o700 }, entry)?;
+                write_file(&path, mode, entry)?;
             }
             EntryType::Symlink => symlink(link_name(entry)?, &path)?,
             EntryType::Link => self.hard_link(&link_name(entry)?, &path)?,

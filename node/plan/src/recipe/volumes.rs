@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{
     Location,
-    compose::{self, Mount, Service},
+    compose::{self, Mount, own_services},
     dockerfile, locate,
     location::has_word,
 };
@@ -52,19 +52,6 @@ fn unread_volumes(tree: &FileTree) -> Option<String> {
     let has_volumes = |file: &String| tree.read(file).is_none_or(|text| text.contains("volumes"));
     let cause = compose::files(tree).into_iter().filter(has_volumes).find_map(|file| tree.yaml(&file).err())?;
     Some(format!("{cause}; if it gives the app a volume, those files will be lost, because Whisp has no volumes"))
-}
-
-/// The services that run this project. A file that builds none of them runs the project's published image.
-fn own_services(tree: &FileTree, dockerfile: &str) -> Vec<Service> {
-    let is_built = |it: &Service| it.build.as_ref().is_some_and(|it| it.context == "." || it.file == dockerfile);
-    let mut services = compose::services(tree);
-    services.retain(|it| {
-        let repository = it.image.split(':').next().filter(|_| !is_built(it)).unwrap_or_default();
-        !has_word(&it.name, &["db", "database"]) && !compose::is_backing_service(&format!("{} {repository}", it.name))
-    });
-    let building: Vec<String> = services.iter().filter(|it| is_built(it)).map(|it| it.file.clone()).collect();
-    services.retain(|it| is_built(it) || !building.contains(&it.file));
-    services
 }
 
 /// Whether the volume holds what a build, the system or a cache provides again.

@@ -3,6 +3,7 @@
 mod commands;
 mod files;
 mod packages;
+mod services;
 mod start;
 mod steps;
 #[cfg(test)]
@@ -38,9 +39,15 @@ struct Comparison<'a> {
 }
 
 impl Bundle {
-    /// The differences from the Dockerfile's image, and then the offer to build that. `is_set` knows the app's variables.
+    /// The differences from the Compose file and the Dockerfile, and then the offer to build that. `is_set` knows the
+    /// app's variables.
     pub fn recipe_notes(&self, is_set: &dyn Fn(&str) -> bool) -> Vec<String> {
-        self.source_tree().map(|tree| notes(&tree, &self.plan, &self.files, is_set)).unwrap_or_default()
+        let mut all = Vec::new();
+        if self.source.is_from_path() && self.app.form != Form::Static {
+            all = services::notes(&FileTree::folder(&self.source.path), &self.plan, is_set);
+        }
+        all.extend(self.source_tree().into_iter().flat_map(|tree| notes(&tree, &self.plan, &self.files, is_set)));
+        all
     }
 
     /// Prints and returns the [`Self::recipe_notes`].

@@ -127,6 +127,12 @@ impl Policy {
         rules.extend(within_forbidden.into_iter().map(accept));
         rules.extend(forbidden().map(reject));
         rules.extend(others.into_iter().map(accept));
+        for proxy in &self.access.open_proxy {
+            // A proxy on loopback may listen on the host's other addresses too.
+            let aliases = host.iter().filter(|_| proxy.ip().is_loopback()).cloned();
+            let addresses = aliases.chain(Ipv4Subnet::containing(*proxy.ip(), 32).map(Match::To));
+            rules.extend(addresses.map(|address| rule([address, Match::TcpPort(proxy.port())], Verdict::Reject)));
+        }
         rules.extend(host.iter().filter_map(|host| Some(rule([host.clone()], host_verdict?))));
         rules.extend(self.denied.iter().copied().map(reject));
         rules

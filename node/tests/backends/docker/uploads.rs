@@ -45,3 +45,11 @@ async fn no_name_leads_to_an_image_and_it_leaves_with_its_node() {
     fixture.stop().await;
     assert_eq!(status(), 404);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_image_for_root_runs_without_privileges() {
+    let Some(engine) = Engine::find() else { return };
+    let fixture = Fixture::start(engine, &[]).await;
+    uploads::an_image_for_root_runs_without_privileges(&fixture.backend, |image| spec("blackbox", Some(image))).await;
+    fixture.stop().await;
+}

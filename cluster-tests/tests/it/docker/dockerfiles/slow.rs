@@ -63,12 +63,8 @@ fn check_entry_points_and_commands(backend: &'static str) {
     }
 
     let with_su = deploy(&["--command", "/entrypoint.sh su"]);
-    if backend == "docker" {
-        assert_php_serves(&node, "cli-server");
-    } else {
-        assert!(with_su.code != 0 && with_su.stderr.contains("replace su, runuser or sudo with"), "{with_su:#?}");
-        assert_php_serves(&node, "fpm-fcgi");
-    }
+    assert!(with_su.code != 0 && with_su.stderr.contains("replace su, runuser or sudo with"), "{with_su:#?}");
+    assert_php_serves(&node, "fpm-fcgi");
     node.stop();
 }
 

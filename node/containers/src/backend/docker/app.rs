@@ -139,6 +139,10 @@ impl AppProcess for DockerApp {
         Ok(port)
     }
 
+    fn emulates_users(&self) -> bool {
+        self.spec.uploaded_image().is_some()
+    }
+
     async fn run(&self, output: &mut OutputSink) -> ProcessExit {
         if !self.attached.forward(output).await {
             let mut entries = logs::follow(&self.shared.engine, self.name.get().cloned().unwrap_or_default());

@@ -62,6 +62,12 @@ impl Shared {
     }
 }
 
+impl Image {
+    pub(super) fn is_uploaded(&self) -> bool {
+        self.name.starts_with(NAME_PREFIX)
+    }
+}
+
 impl Loads {
     /// Adopts the images that a crash has left. No user may learn the node's `identity`.
     pub(super) async fn start(engine: Engine, identity: String, max_size: Option<ByteSize>) -> Arc<Self> {

@@ -28,11 +28,11 @@ const OLDEST_FOR_HANDLERS: u64 = 18;
 /// A package whose range ends below this version has usually just not updated it.
 const OLDEST_UPPER_BOUND: u64 = 24;
 /// What packages need from a major version on, the newest first, for projects whose lockfile does not say so.
-const KNOWN_ENGINES: [(&str, u64, &str); 15] = [
-    ("@angular/core", 22, ">=22.12"),
+const KNOWN_ENGINES: [(&str, u64, &str); 16] = [
+    ("@angular/core", 22, "^22.22.3 || ^24.15 || >=26"),
     ("@angular/core", 20, "^20.19 || >=22.12"),
     ("@nestjs/core", 11, ">=20"),
-    ("@react-router/dev", 8, ">=22.12"),
+    ("@react-router/dev", 8, ">=22.22"),
     ("@react-router/dev", 7, ">=20"),
     ("astro", 6, ">=22.12"),
     ("astro", 5, "^18.20.8 || ^20.3 || >=22"),
@@ -40,6 +40,7 @@ const KNOWN_ENGINES: [(&str, u64, &str); 15] = [
     ("better-sqlite3", 12, ">=20"),
     ("fastify", 5, ">=20"),
     ("next", 16, ">=20.9"),
+    ("nuxt", 4, "^22.22.3 || ^24.15 || >=26"),
     ("nuxt", 3, "^20.19 || >=22.12"),
     ("prisma", 7, "^20.19 || >=22.12"),
     ("tailwindcss", 4, ">=20"),

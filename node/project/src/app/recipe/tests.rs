@@ -72,3 +72,18 @@ fn ignored_settings_follow_dockers_rules() {
     }
     check_node(&with(""), "RUN rm -f /app/settings/dev.js", &["Dockerfile keeps settings/dev.js out"]);
 }
+
+#[test]
+fn a_compose_file_names_its_variables_and_workers() {
+    let compose = "services:
+  web: { build: ., command: npm start, environment: [GIVEN=1, TOKEN=hidden, PORT=80, 'EMPTY=${EMPTY:-}'] }
+  mail: { build: ., command: [node, mail.js], environment: { RETRIES: 3 } }
+  db: { image: postgres, command: postgres -d 1, environment: [POSTGRES_DB=a] }";
+    let tree = FileTree::memory(NODE.into_iter().chain([("compose.yaml", compose)]));
+    let plan = whisp_plan::plan_app(&tree, &PlanSettings::default()).unwrap();
+    let notes = super::services::notes(&tree, &plan, &|name| name == "GIVEN");
+    let mut names: Vec<_> = notes[0].split('`').skip(1).step_by(2).collect();
+    names.sort_unstable();
+    assert_eq!((names, notes.len()), (vec!["RETRIES", "TOKEN"], 2), "{notes:#?}");
+    assert!(notes[1].contains("runs `node mail.js` as `mail`"), "{notes:#?}");
+}

@@ -8,7 +8,7 @@ use whisp_plan::{paths::has_extension, recipe::invocation, shell};
 use super::{Comparison, is_among, quoted};
 
 /// Variables of the image, of package managers and compilers, and those that Whisp decides.
-const ROUTINE: &str = "PATH HOME USER SHELL TERM LANG LANGUAGE LC_* DEBIAN_* DEBCONF_* CI PUID PGID UID GID *_UID *_GID \
+pub(super) const ROUTINE: &str = "PATH HOME USER SHELL TERM LANG LANGUAGE LC_* DEBIAN_* DEBCONF_* CI PUID PGID UID GID *_UID *_GID \
     PORT HOST HOSTNAME NODE_ENV NPM_* npm_* YARN_* PNPM_* COREPACK_* HUSKY *TELEMETRY* PYTHONUNBUFFERED \
     PYTHONDONTWRITEBYTECODE PYTHONFAULTHANDLER PYTHONHASHSEED PYTHONIOENCODING PIP_* PIPENV_* POETRY_* UV_* PDM_* \
     VIRTUAL_ENV UWSGI_* GUNICORN_* FLASK_APP FLASK_RUN_* CGO_* GOOS GOARCH GOARM GOPATH GOPROXY GO111MODULE CARGO_* \

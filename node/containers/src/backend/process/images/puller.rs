@@ -101,11 +101,11 @@ impl Puller {
     }
 
     /// Fills the empty directory `into` with the image's files.
-    pub async fn download(&self, layers: Layers<'_>, into: PathBuf) -> Result<(), FillError> {
+    pub async fn download(&self, layers: Layers<'_>, volumes: Vec<String>, into: PathBuf) -> Result<(), FillError> {
         let download = async {
             let _permit = self.download_permits.acquire().await.map_err(FillError::failed)?;
             let began = Instant::now();
-            self.unpack(layers, into).await?;
+            self.unpack(layers, volumes, into).await?;
             self.metrics.download_seconds.observe(began.elapsed().as_secs_f64());
             Ok(())
         };
@@ -116,7 +116,7 @@ impl Puller {
         })
     }
 
-    async fn unpack(&self, layers: Layers<'_>, into: PathBuf) -> Result<(), FillError> {
+    async fn unpack(&self, layers: Layers<'_>, volumes: Vec<String>, into: PathBuf) -> Result<(), FillError> {
         let name = format!("unpack_image_{}", self.next_id.fetch_add(1, Ordering::Relaxed));
         let spec = SandboxSpec { name, memory: UNPACK_MEMORY, cpu_shares: None };
         let mut sandbox = self.host.create(spec).await.map_err(FillError::failed)?;
@@ -128,6 +128,7 @@ impl Puller {
         if let Layers::Uploaded(_, digests) = layers {
             argv.extend_from_slice(digests);
         }
+        argv.extend(volumes);
         let job = Job { argv, env: Vec::new(), stdin, result: null()?, timeout: self.settings.pull_timeout };
         let (sent, exit) = tokio::join!(self.send(layers, unpacker), job.run(sandbox));
         match (sent?, exit?) {

@@ -126,8 +126,9 @@ impl Store {
         // With the repository in the key, a registry that copies a manifest cannot stall or fail another's download.
         let key = hex::encode(Sha256::digest(format!("{}/{}@{digest}", reference.registry(), reference.repository())));
         let (store, source) = (Arc::clone(self), reference.clone());
+        let volumes = config.volumes.clone();
         let download =
-            move |into| async move { store.puller.download(Layers::Registry(&source, &manifest), into).await };
+            move |into| async move { store.puller.download(Layers::Registry(&source, &manifest), volumes, into).await };
         let files = self.cache.fill(&key, download).await.map_err(not_cached)?;
         let reference = reference.to_string();
         let record = Arc::new(Record { reference, digest, key, config, pulled_ms: clock::unix_ms() });
@@ -149,7 +150,9 @@ impl Store {
             config: config.run,
             pulled_ms: clock::unix_ms(),
         });
-        let unpack = move |into| async move { store.puller.download(Layers::Uploaded(&image, &digests), into).await };
+        let volumes = record.config.volumes.clone();
+        let unpack =
+            move |into| async move { store.puller.download(Layers::Uploaded(&image, &digests), volumes, into).await };
         let files = self.cache.fill(&record.key, unpack).await.map_err(not_cached)?;
         Ok(Cached { record, files })
     }
