@@ -119,6 +119,7 @@ impl Pebble {
         let pem = format!("-----BEGIN CERTIFICATE-----\n{encoded}\n-----END CERTIFICATE-----\n");
         let info = json!({ "suggestedWindow": { "start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z" } });
         let request = https::client(&self.server_ca).post(format!("https://{}/set-renewal-info/", self.management));
+        let request = request.header("user-agent", "whisp-tests");
         let response = request.json(&json!({ "Certificate": pem, "ARIResponse": info.to_string() })).send();
         response.and_then(|response| response.error_for_status()).expect("Pebble's management API");
     }

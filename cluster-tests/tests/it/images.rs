@@ -60,7 +60,7 @@ fn a_node_contacts_no_registry_unless_images_are_enabled() {
     assert!(record["response"]["result"]["error"].as_str().unwrap().contains("[images]"), "{record}");
     node.api().put("/actions/net", &json!({ "exec": { "kind": "dotnet:6.0", "code": "", "main": "m" } })).expect(400);
     assert!(failure(&node, &["pull", &format!("{address}/app:1")]).contains("this node does not pull images"));
-    assert!(!node.data_dir().join("images").exists());
+    assert_eq!(node.data_dir().join("images/references").read_dir().unwrap().count(), 0);
     assert_unvisited(&registry);
 }
 

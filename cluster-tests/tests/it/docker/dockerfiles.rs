@@ -64,6 +64,8 @@ fn an_app_serves_on_its_exposed_port_and_a_change_sends_and_stores_one_layer() {
     let (sent, stored) = deploy("hello", &["--dockerfile"]);
     assert!(sent > 2 && stored > 1 << 20, "{sent} chunks, {stored} bytes");
 
+    assert!(node.api().get("/actions/shop").expect(200).to_string().contains(r#""sticky":true"#));
+
     let (sent, stored_with_change) = deploy("welcome", &[]);
     assert_eq!(sent, 2, "the configuration and the last layer");
     assert!(stored_with_change < stored + (100 << 10), "from {stored} to {stored_with_change} bytes");

@@ -1,10 +1,10 @@
-//! A node whose host has lost an interpreter. `packages/slow/system_upgrade.rs` upgrades a real system.
+//! A node whose host has lost an interpreter. `packages/slow/system_upgrade.rs` upgrades a real system, with apps.
 
 use cluster_tests::{client::ActionOptions, client_command::ClientCommand, node::TestNode, wait};
 use serde_json::{Value, json};
 use whisp_testkit::channel::Channel;
 
-use super::{SERVER, TIMEOUT, assert_runs_on, downloaded, start};
+use super::{TIMEOUT, downloaded, start};
 use crate::libraries::default_runtime;
 
 const FUNCTION: &str = "function main() { return { version: process.env.TOOLCHAIN_VERSION ?? 'host' } }";
@@ -29,9 +29,6 @@ fn a_lost_interpreter_is_downloaded_and_stays_while_actions_need_it() {
     let upgraded = format!("{}keep_unused = '0s'\n", channel.config());
     let mut node = start(format!("{upgraded}[runtimes.interpreters]\n'nodejs:98' = {}", runtime["program"]));
     node.api().put_action("version", "nodejs:98", FUNCTION, ActionOptions::default());
-    let client = ClientCommand::new(&node);
-    client.write("app/server.js", SERVER);
-    client.ok(&["app", "deploy", "shop", "app", "--kind", "nodejs:98", "--no-build"]);
     assert_eq!((function_version(&node), channel.downloads()), (json!("host"), 0));
 
     channel.set_online(false);
@@ -40,7 +37,6 @@ fn a_lost_interpreter_is_downloaded_and_stays_while_actions_need_it() {
     channel.set_online(true);
     wait::until(TIMEOUT, "the replacement", || !warnings(&node).contains("nodejs:98"));
     assert_eq!(function_version(&node), "98.2.0");
-    assert_runs_on(&node, "shop", "98.2.0");
 
     // From now on, the node has it at its start.
     channel.set_online(false);
@@ -49,7 +45,6 @@ fn a_lost_interpreter_is_downloaded_and_stays_while_actions_need_it() {
 
     let client = ClientCommand::new(&node);
     client.ok(&["action", "delete", "version"]);
-    client.ok(&["app", "delete", "shop"]);
     restart(&mut node, &upgraded);
     wait::until(TIMEOUT, "its removal", || downloaded(&node).is_empty());
 }

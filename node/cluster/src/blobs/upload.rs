@@ -21,7 +21,7 @@ use super::{Cluster, ShareError, blocking, store_in};
 
 const LOG_TARGET: &str = "node::cluster::blobs::upload";
 
-/// Timeout for asking whether a voter has the blob. A write without a majority must be refused within two seconds.
+/// Timeout for asking whether a voter has a small blob. A write without a majority must be refused within two seconds.
 const RENEW_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Timeout for one part. The last part includes an fsync of the whole file.
 const PART_TIMEOUT: Duration = Duration::from_secs(5);
@@ -71,9 +71,10 @@ fn upload_timeout(size: usize) -> Duration {
     scaled(UPLOAD_TIMEOUT, size)
 }
 
-/// A voter hashes its copy before it answers. A finished build is worth a longer wait for that than a request is.
+/// A voter hashes its copy before it answers, which takes a busy machine seconds for a large blob.
 fn renew_timeout(size: usize) -> Duration {
-    if size > BYTES_PER_TIMEOUT { scaled(PART_TIMEOUT, size) } else { RENEW_TIMEOUT }
+    const QUICKLY_HASHED: usize = 8 << 20;
+    if size > QUICKLY_HASHED { scaled(2 * PART_TIMEOUT, size) } else { RENEW_TIMEOUT }
 }
 
 impl Cluster {
@@ -258,9 +259,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_timeout_grows_only_for_blobs_that_no_request_can_carry() {
+    fn timeouts_grow_only_for_large_blobs() {
         let seconds = [0, 48 << 20, 64 << 20, (64 << 20) + 1, 256 << 20].map(|size| upload_timeout(size).as_secs());
         assert_eq!(seconds, [60, 60, 60, 120, 240]);
-        assert_eq!([48 << 20, 100 << 20].map(|size| renew_timeout(size).as_millis()), [1500, 10_000]);
+        assert_eq!([8, 45, 100].map(|mib| renew_timeout(mib << 20).as_millis()), [1500, 10_000, 20_000]);
     }
 }

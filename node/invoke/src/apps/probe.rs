@@ -21,6 +21,7 @@ use whisp_base::{
 };
 use whisp_containers::{app::AppServer, backend::CreateError};
 use whisp_entities::{resolved::ResolvedAction, secrets::ProposedVariables, versions::Selector};
+use whisp_plan::uploaded_image::UploadedImage;
 
 use self::redirects::{MAX_REDIRECTS, Visit};
 use super::{Apps, Failure, FailureKind, ForwardedHeaders, Reuse, Target, poll_chunk, start_timeout};
@@ -33,6 +34,8 @@ const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How much of a body is read, and for how long. Many servers log an error if a client leaves earlier.
 const MAX_BODY: u64 = 1 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_millis(100);
+/// After this long, a 502 is taken for the app's own answer.
+const BACKEND_TIMEOUT: Duration = Duration::from_secs(20);
 const PEER_LOST: &str = "The node that started the app was lost.";
 
 /// Returns the URLs at which visitors may reach an app, the likeliest first.
@@ -77,7 +80,10 @@ pub(super) async fn gate(
     server: &AppServer,
     deadline: Instant,
 ) -> Result<(), CreateError> {
-    let Some(path) = action.app.as_ref().and_then(|app| app.probe.as_deref()) else { return Ok(()) };
+    let Some(path) = action.app.as_ref().and_then(|app| app.probe.as_deref()) else {
+        Box::pin(await_backend(context, action, server)).await;
+        return Ok(());
+    };
     let mut probe = Probe::new(context, action, path);
     loop {
         let outcome = attempt(deadline, probe.connect_and_send(server)).await;
@@ -91,6 +97,18 @@ pub(super) async fn gate(
             return Err(CreateError::Developer(probe.describe(&outcome)));
         }
         probe.prepare_retry(&outcome).await;
+    }
+}
+
+/// Many images start nginx together with its backend, and answer 502 until that listens too.
+async fn await_backend(context: &Context, action: &ResolvedAction, server: &AppServer) {
+    if UploadedImage::of(&action.action).is_none() {
+        return;
+    }
+    let deadline = Instant::now() + BACKEND_TIMEOUT;
+    let mut probe = Probe::new(context, action, "/");
+    while Instant::now() < deadline && attempt(deadline, probe.connect_and_send(server)).await == Ok(502) {
+        probe.backoff.sleep().await;
     }
 }
 

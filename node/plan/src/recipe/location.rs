@@ -40,7 +40,7 @@ pub fn locate(tree: &FileTree) -> Option<Location> {
     let mut built: Vec<Location> = compose::services(tree).into_iter().filter_map(|service| service.build).collect();
     built.retain(|location| location.context == "." && tree.has(&location.file));
     let found = deployment_files(tree, is_dockerfile).into_iter().chain(built.iter().map(|it| it.file.clone()));
-    let file = found.filter(|path| !has_other_purpose(path)).min_by_key(|path| rank(path))?;
+    let file = found.filter(|path| !has_other_purpose(path)).min_by_key(|path| rank(tree, path))?;
     let targets = built.into_iter().filter(|it| it.file == file).filter_map(|it| it.target);
     // A Compose file usually describes development, so only an evident production stage counts.
     let target = targets.filter(|target| !has_other_purpose(target)).find(|target| has_word(target, &PRODUCTION));
@@ -73,11 +73,16 @@ fn is_dockerfile(path: &str) -> bool {
     name.is_match(file_name(path)) && !has_extension(path, &others)
 }
 
-fn rank(path: &str) -> (bool, bool, bool, bool, usize, bool) {
+/// The best candidate has the lowest rank.
+fn rank(tree: &FileTree, path: &str) -> ([bool; 5], usize, bool) {
     let is_plain = ["dockerfile", "containerfile"].contains(&file_name(path).to_lowercase().as_str());
     let depth = path.matches('/').count();
     let is_main = is_plain && depth <= 1;
-    (depth > 0, !has_word(path, &PRODUCTION), !is_main, !has_word(path, &USUAL), depth, path != "Dockerfile")
+    // A variant without a port may only build a package.
+    let location = Location { file: path.to_owned(), ..Location::default() };
+    let is_server = dockerfile::read(tree, location).is_ok_and(|recipe| recipe.exposes_port);
+    let merits = [depth == 0, has_word(path, &PRODUCTION), is_main, is_server, has_word(path, &USUAL)];
+    (merits.map(|has_merit| !has_merit), depth, path != "Dockerfile")
 }
 
 fn has_other_purpose(name: &str) -> bool {

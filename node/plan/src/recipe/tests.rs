@@ -30,6 +30,9 @@ fn the_production_dockerfile_is_found() {
     let compose = ("compose.yaml", "services: {a: {build: {dockerfile: x/image, target: prod}}}");
     let location = locate(&tree(&[compose, ("x/image", "")])).unwrap();
     assert_eq!((location.file.as_str(), location.target.as_deref()), ("x/image", Some("prod")));
+    let server = "packaging/docker/alpine/Dockerfile";
+    let variants = tree(&[("packaging/debian/Dockerfile", "FROM base"), (server, "FROM base\nEXPOSE 80")]);
+    assert_eq!(find_dockerfile(&variants).as_deref(), Some(server));
     let beside = tree(&[("docker/Dockerfile", "FROM base\nCOPY run.sh /"), ("docker/run.sh", "")]);
     assert_eq!(locate(&beside).unwrap().context, "docker");
 }

@@ -43,6 +43,10 @@ fn remembered_choice(stored: &Stored) -> Result<DockerfileChoice, Error> {
 
 pub(super) fn plan(image: &ImageSource, settings: &PlanSettings) -> Result<BuildPlan, String> {
     let mut plan = whisp_plan::plan_image(UNBUILT_IMAGE, settings)?;
+    // Most images are written for one container, and keep sessions or a generated key in it.
+    if let Some(app) = plan.app.as_mut().filter(|app| !app.no_web) {
+        app.sticky = !settings.no_sticky;
+    }
     let Some(build) = image.build() else { return Ok(plan) };
     plan.reasons = vec!["a Dockerfile is chosen".to_owned()];
     plan.warnings.extend(volume_warning(image, &[]));

@@ -14,7 +14,7 @@ use protocol::app::{Form, NATIVE_IMAGE};
 use whisp_client::output;
 use whisp_plan::{
     BuildPlan, FileTree,
-    recipe::{DATA_LOSS, Recipe, volume_warning},
+    recipe::{DATA_LOSS, Recipe, find_dockerfile, volume_warning},
 };
 
 use self::commands::PlannedCommands;
@@ -62,6 +62,15 @@ impl Bundle {
         if self.needs_build || self.source.own_image.is_some() {
             self.warnings.iter().filter(|warning| warning.starts_with(DATA_LOSS)).for_each(output::warning);
         }
+    }
+
+    /// A project with a Dockerfile usually runs as one container, and may rely on that.
+    pub(super) fn session_advice(&self) -> Option<&'static str> {
+        let is_decided = self.app.sticky || self.source.settings.no_sticky;
+        let is_spread = self.has_web() && self.app.form != Form::Static && !is_decided;
+        let advice = "Requests can reach several containers. If the app keeps sessions or a generated key in its \
+                      memory or files, add --sticky, or its users will be signed out.";
+        find_dockerfile(&self.source_tree().filter(|_| is_spread)?).map(|_| advice)
     }
 
     /// The warning of the volumes that a source folder declares.

@@ -122,7 +122,7 @@ fn release_0_3_gets_what_its_own_client_sent() {
     assert_eq!(archive.read("requirements.txt").as_deref(), Some("flask\n"));
     assert_eq!(
         (flask.needs_build, flask.absent_annotations()),
-        (true, vec![BUILD_ANNOTATION, PLAN_ANNOTATION, protocol::app::processes::ANNOTATION])
+        (true, vec![BUILD_ANNOTATION, PLAN_ANNOTATION, protocol::app::processes::ANNOTATION, "whisp-dockerfile"])
     );
 
     let package = ("package.json", r#"{"scripts": {"build": "wrangler deploy --dry-run"}}"#);

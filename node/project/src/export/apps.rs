@@ -145,6 +145,7 @@ fn explicit_settings(exec: &Value, app: App, build: Option<&str>, sent: Option<P
         port,
         probe,
         sticky,
+        no_sticky: sent.no_sticky || !sticky && !no_web && exec["image"].as_str().is_some_and(is_uploaded),
         files,
         spa: fallback.flatten(),
         build: build.filter(|command| *command != NO_BUILD).map(str::to_owned).or(sent.build),

@@ -87,7 +87,12 @@ pub(super) fn infer(project: &Project, package: &Package, settings: &PlanSetting
     if let Some((file, _)) = files.iter().find(|(_, text)| listens(text) && imports_server(text)) {
         return Some(server(project, package, file));
     }
-    let (file, _) = files.iter().find(|(file, text)| exports_server(text) && pattern!(r"^[\w./-]+$").is_match(file))?;
+    let (file, text) =
+        files.iter().find(|(file, text)| exports_server(text) && pattern!(r"^[\w./-]+$").is_match(file))?;
+    // The export may be a factory, which the package's own program calls.
+    if pattern!(r"(?:module\.exports\s*=|export\s+default)\s*(?:async\s+)?function\b").is_match(text) {
+        return listening_program(project, package).map(|file| server(project, package, &file));
+    }
     let compiled = has_extension(file, COMPILED_EXTENSIONS).then(|| file.clone());
     let module = compiled.as_ref().map_or_else(|| file.clone(), |file| typescript::server_output(package, file));
     let command = format!(
@@ -98,6 +103,14 @@ pub(super) fn infer(project: &Project, package: &Package, settings: &PlanSetting
         ..BuildPlan::server(LANGUAGE, &command, format!("{file} exports a server"))
     };
     Some(Candidate { compiled_server: compiled, ..Candidate::new(&package.dir, plan) })
+}
+
+/// The file in the package's `bin` that starts a server.
+fn listening_program(project: &Project, package: &Package) -> Option<String> {
+    let bin = &package.manifest["bin"];
+    let programs = bin.as_object().into_iter().flat_map(|named| named.values()).chain([bin]);
+    let mut files = programs.filter_map(|path| Some(package.path(path.as_str()?.trim_start_matches("./"))));
+    files.find(|file| project.tree.read(file).is_some_and(|text| listens(&text)))
 }
 
 /// The app that runs `file`.

@@ -312,3 +312,14 @@ fn stock_and_bundled_packages_need_no_registry() {
         assert!(needs_registry(other, "index.js") && !needs_registry(other, "node_modules/a.js"), "{other}");
     }
 }
+
+#[test]
+fn an_exported_factory_is_started_by_the_packages_program() {
+    let tree = crate::FileTree::memory([
+        ("package.json", r#"{"main": "lib/app.js", "bin": {"tool": "./bin/tool.js"}}"#),
+        ("lib/app.js", "module.exports = function () { return express(); };"),
+        ("bin/tool.js", "require('../lib/app')().listen(8081);"),
+    ]);
+    let plan = crate::plan_app(&tree, &crate::PlanSettings::default()).unwrap();
+    assert_eq!(plan.command(), Some("node bin/tool.js"));
+}

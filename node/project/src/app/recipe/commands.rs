@@ -88,6 +88,12 @@ pub(super) fn task(command: &str) -> Vec<String> {
     words.take(3).collect()
 }
 
+/// Such as `.[postgres]`.
+fn selects_extra(argument: &str) -> bool {
+    let is_path_with_extra = argument.starts_with(['.', '/']) && argument.ends_with(']');
+    is_path_with_extra || is_among(argument, "--extra --extra=* --extras* --all-extras")
+}
+
 impl Comparison<'_> {
     /// Whether the app may need `command`, and the plan lacks it.
     pub(super) fn lacks(&self, command: &str) -> bool {
@@ -99,6 +105,10 @@ impl Comparison<'_> {
         let is_foreign_script = script.is_some_and(|name| self.recipe.project_file(self.tree, &name).is_none());
         let matters = match file_name(path) {
             _ if is_foreign_script || has_argument("--version") => false,
+            // The plan installs none of a Python project's optional dependencies.
+            _ if has_argument("install sync") && arguments.iter().any(|word| selects_extra(word)) => {
+                return !["pip install", "uv sync", "poetry install"].iter().any(|it| self.is_built_with(it));
+            }
             program if is_among(program, HOUSEKEEPING) => false,
             program if is_among(program, FILE_TOOLS) => return self.lacks_file_change(program, arguments),
             "go" if has_argument("-tags* --tags*") && !has_argument("*netgo*") => {
@@ -117,6 +127,10 @@ impl Comparison<'_> {
             _ => true,
         };
         matters && !self.planned.include(command)
+    }
+
+    fn is_built_with(&self, text: &str) -> bool {
+        self.plan.build_command.as_ref().is_some_and(|command| command.contains(text))
     }
 
     fn lacks_file_change(&self, program: &str, arguments: &[String]) -> bool {

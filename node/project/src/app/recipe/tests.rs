@@ -87,3 +87,12 @@ fn a_compose_file_names_its_variables_and_workers() {
     assert_eq!((names, notes.len()), (vec!["RETRIES", "TOKEN"], 2), "{notes:#?}");
     assert!(notes[1].contains("runs `node mail.js` as `mail`"), "{notes:#?}");
 }
+
+#[test]
+fn python_extras_are_named() {
+    let files = [("app.py", "from flask import Flask\napp = Flask(__name__)\n")];
+    for command in ["pip install -e /app[database]", "uv sync --extra database"] {
+        check(&files, &format!("RUN {command}"), &PlanSettings::default(), &["database"]);
+    }
+    check(&files, "RUN pip install --extra-index-url x .", &PlanSettings::default(), &[]);
+}
