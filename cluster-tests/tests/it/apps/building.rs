@@ -41,7 +41,10 @@ fn a_dry_run_prints_the_plan_without_a_host_or_a_compiler() {
     }
     let document = user.json(&dry_run);
     let keys: Vec<&String> = document.as_object().unwrap().keys().collect();
-    assert_eq!(keys, ["build", "files", "form", "kind", "name", "plan", "processes", "reason", "settings", "warnings"]);
+    assert_eq!(
+        keys,
+        ["build", "files", "form", "kind", "name", "notes", "plan", "processes", "reason", "settings", "warnings"]
+    );
 }
 
 #[test]

@@ -94,5 +94,5 @@ fn python_extras_are_named() {
     for command in ["pip install -e /app[database]", "uv sync --extra database"] {
         check(&files, &format!("RUN {command}"), &PlanSettings::default(), &["database"]);
     }
-    check(&files, "RUN pip install --extra-index-url x .", &PlanSettings::default(), &[]);
+    check(&files, "RUN pip install --extra-index-url https://a.test .", &PlanSettings::default(), &[]);
 }
