@@ -12,6 +12,9 @@ expect() { # TEXT COMMAND...
 
 page() { curl --silent --show-error "http://$1.localhost:3233${2:-/}"; }
 
+# systemctl returns before the node listens.
+wait_until_ready() { curl --silent --fail --retry 60 --retry-delay 1 --retry-connrefused http://127.0.0.1:3233/ready; }
+
 speed_up_dpkg() {
   printf '%s\n' force-unsafe-io 'path-exclude=/usr/share/'{doc,man,locale}'/*' | sudo tee /etc/dpkg/dpkg.cfg.d/fast
 }
@@ -24,6 +27,7 @@ use_mirror() {
 }
 
 deploy() {
+  wait_until_ready
   expect v18. node --version
   cp -r /srv/projects/* .
   mkdir plain built
@@ -39,6 +43,7 @@ deploy() {
 }
 
 check() {
+  wait_until_ready
   expect /assets/index- page vite
   expect 'Hello World!' page next
   expect /en/5.2/ page django5
