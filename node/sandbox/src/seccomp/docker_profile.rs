@@ -40,8 +40,11 @@ fn rules_of(number: c_long, name: &str) -> Vec<Value> {
         libc::SYS_personality => [0, u32::MAX].map(|persona| allow(&[argument(0, EQUAL, persona)])).into(),
         libc::SYS_socket | libc::SYS_socketpair => {
             let family = |family: i32| argument(0, EQUAL, family as u32);
-            let routing = allow(&[family(libc::AF_NETLINK), argument(2, EQUAL, libc::NETLINK_ROUTE as u32)]);
-            FAMILIES.iter().map(|allowed| allow(&[family(*allowed)])).chain([routing]).collect()
+            let netlink = |protocol: i32| [family(libc::AF_NETLINK), argument(2, EQUAL, protocol as u32)];
+            let routing = allow(&netlink(libc::NETLINK_ROUTE));
+            // `usermod` and PAM abort unless this error says that the kernel has no auditing.
+            let audit = skip(libc::EAFNOSUPPORT, &netlink(libc::NETLINK_AUDIT));
+            FAMILIES.iter().map(|allowed| allow(&[family(*allowed)])).chain([routing, audit]).collect()
         }
         _ => vec![allow(&[])],
     }

@@ -57,7 +57,10 @@ check() {
 upgrade() {
   echo 'deb [trusted=yes] file:/srv/trixie ./' | sudo tee /etc/apt/sources.list
   sudo apt-get -qq update
-  sudo DEBIAN_FRONTEND=noninteractive apt-get -qq -o Dpkg::Options::=--force-confold --autoremove full-upgrade >/dev/null
+  # Replacing the running systemd breaks its services in this container. Without this directory, the packages skip that.
+  sudo mv /run/systemd/system{,.hidden}
+  sudo DEBIAN_FRONTEND=noninteractive apt-get -qq -o Dpkg::Options::=--force-confold --autoremove full-upgrade | tail -n 100
+  sudo mv -T /run/systemd/system{.hidden,}
   # Debian's release notes end with the removal of obsolete packages.
   sudo apt-get -qq purge '?obsolete ?name(python3.11)' >/dev/null
   expect trixie cat /etc/os-release
