@@ -57,7 +57,9 @@ check() {
 upgrade() {
   echo 'deb [trusted=yes] file:/srv/trixie ./' | sudo tee /etc/apt/sources.list
   sudo apt-get -qq update
-  # Replacing the running systemd breaks its services in this container. Without this directory, the packages skip that.
+  # systemd-nspawn mounts the host's time zone over a file that tzdata replaces.
+  if mountpoint --quiet /etc/localtime; then sudo umount /etc/localtime; fi
+  # Without this directory, the packages restart neither systemd nor the journal, whose lines a failed test prints.
   sudo mv /run/systemd/system{,.hidden}
   sudo DEBIAN_FRONTEND=noninteractive apt-get -qq -o Dpkg::Options::=--force-confold --autoremove full-upgrade | tail -n 100
   sudo mv -T /run/systemd/system{.hidden,}
