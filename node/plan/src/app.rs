@@ -7,7 +7,7 @@ use crate::{
     paths::{join, normalized},
     processes, procfile, programs,
     providers::{self, java},
-    selection,
+    selection, sessions,
     settings::NATIVE,
     shell, site, version_files, without_web,
 };
@@ -25,7 +25,9 @@ fn plan_without_recipe(tree: &FileTree, settings: &PlanSettings) -> Result<Build
     procfile::name_unused_lines(tree, &mut plan);
     other_platforms::name_unread_files(tree, &mut plan);
     site::apply_staticfile(tree, &mut plan);
-    complete(tree, settings, apply(settings, plan)?)
+    let mut plan = complete(tree, settings, apply(settings, plan)?)?;
+    sessions::add_stickiness(tree, settings, &mut plan);
+    Ok(plan)
 }
 
 /// A server in an image.

@@ -39,6 +39,7 @@ mod providers;
 pub mod recipe;
 mod selection;
 mod server_signs;
+mod sessions;
 pub mod settings;
 pub mod shell;
 mod site;

@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::{BuildPlan, FileTree};
 
 const USE_FLAGS: &str = "if the app needs its commands or variables, give them with --build, --command and --env";
-const USE_IMAGE: &str = "if the app needs system packages that the nodes lack, deploy an image with --image";
+const USE_IMAGE: &str = "if the app needs system packages that the nodes lack, deploy it with --dockerfile";
 
 /// Each with what replaces it.
 const FILES: [(&str, &str); 8] = [

@@ -136,3 +136,22 @@ fn the_files_of_other_platforms_are_named() {
         assert!(matches!(&warnings[..], [only] if only.starts_with(&format!("{file} is not read"))), "{warnings:?}");
     }
 }
+
+#[test]
+fn an_app_with_local_sessions_is_sticky() {
+    let express = ("server.js", "const session = require('express-session'); app.listen(process.env.PORT)");
+    let flask = ("app.py", "from flask import Flask\napp = Flask(__name__)");
+    for ((file, start), line, is_sticky) in [
+        (express, "app.use(session({ secret }))", true),
+        (express, "app.use(session({ secret, store: new RedisStore() }))", false),
+        (express, "app.use(session({ secret, store: require('session-file-store')(session) }))", true),
+        (flask, "app.config['SESSION_TYPE'] = 'filesystem'", true),
+        (flask, "app.secret_key = os.urandom(24)", true),
+        (flask, "app.secret_key = os.environ['KEY']", false),
+    ] {
+        let text = format!("{start}\n{line}");
+        let sticky = |settings| planned(&[(file, &text)], settings).app.unwrap().sticky;
+        assert_eq!(sticky(json!({})), is_sticky, "{line}");
+        assert!(!sticky(json!({ "noSticky": true })), "{line}");
+    }
+}
