@@ -59,10 +59,7 @@ upgrade() {
   sudo apt-get -qq update
   # systemd-nspawn mounts the host's time zone over a file that tzdata replaces.
   if mountpoint --quiet /etc/localtime; then sudo umount /etc/localtime; fi
-  # Without this directory, the packages restart neither systemd nor the journal, whose lines a failed test prints.
-  sudo mv /run/systemd/system{,.hidden}
   sudo DEBIAN_FRONTEND=noninteractive apt-get -qq -o Dpkg::Options::=--force-confold --autoremove full-upgrade | tail -n 100
-  sudo mv -T /run/systemd/system{.hidden,}
   # Debian's release notes end with the removal of obsolete packages.
   sudo apt-get -qq purge '?obsolete ?name(python3.11)' >/dev/null
   expect trixie cat /etc/os-release
