@@ -5,6 +5,7 @@
 
 mod compose;
 mod dockerfile;
+mod implied_volumes;
 mod location;
 mod script;
 mod settlement;

@@ -1,20 +1,34 @@
-//! Makes an app sticky if its sessions are valid in only one container.
+//! Makes an app sticky if its sessions are valid in only one container, or its clients must meet in one.
 
 use protocol::app::Form;
 
 use crate::{BuildPlan, FileTree, PlanSettings};
 
-const EXTENSIONS: [&str; 5] = ["py", "js", "mjs", "cjs", "ts"];
+const EXTENSIONS: [&str; 8] = ["py", "js", "mjs", "cjs", "ts", "go", "rs", "java"];
 
 pub(crate) fn add_stickiness(tree: &FileTree, settings: &PlanSettings, plan: &mut BuildPlan) {
-    if settings.no_sticky || plan.is_without_web() || plan.form() == Some(Form::Static) {
+    let is_decided = settings.no_sticky || plan.app_mut().sticky;
+    if is_decided || plan.is_without_web() || plan.form() == Some(Form::Static) {
         return;
     }
     let sources = tree.sources(&EXTENSIONS);
-    if let Some((path, _)) = sources.iter().find(|(_, text)| has_local_sessions(text)) {
+    let sign = |is_sign: fn(&str) -> bool, meaning: &str| {
+        sources.iter().find(|(_, text)| is_sign(text)).map(|(path, _)| format!("{path} {meaning}"))
+    };
+    let sessions = sign(has_local_sessions, "keeps sessions in the container");
+    if let Some(reason) = sessions.or_else(|| sign(serves_websockets, "serves WebSockets")) {
         plan.app_mut().sticky = true;
-        plan.reasons.push(format!("{path} keeps sessions in the container"));
+        plan.reasons.push(reason);
     }
+}
+
+fn serves_websockets(source: &str) -> bool {
+    let server = pattern!(
+        r#"(?x)\bWebSocket\.?Server\b | \bws["')]*\.Server\b | ["'](?:express-ws|@fastify/websocket|sockjs)["']
+        | @\w+\.websocket\( | \bWebSocketHandler\b | \bWebSocketResponse\( | \bflask_sock\b | \bInMemoryChannelLayer\b
+        | \bwebsocket\.(?:Upgrader|Accept|Handler)\b | \bWebSocketUpgrade\b"#
+    );
+    server.is_match(source)
 }
 
 fn has_local_sessions(source: &str) -> bool {

@@ -209,7 +209,8 @@ impl FileTree {
 
     /// The paths and texts of the app's own files with one of the `extensions`, from the top three levels.
     pub fn sources(&self, extensions: &[&str]) -> Vec<(String, String)> {
-        let paths = self.find(SOURCE_DEPTH, &NOT_SEARCHED, |path| has_extension(path, extensions));
+        let is_test = |path: &str| pattern!(r"_test\.go$|\.(?:test|spec)\.\w+$").is_match(path);
+        let paths = self.find(SOURCE_DEPTH, &NOT_SEARCHED, |path| has_extension(path, extensions) && !is_test(path));
         paths.into_iter().filter_map(|path| Some((path.clone(), self.read(&path)?))).collect()
     }
 }

@@ -17,7 +17,7 @@ const BACKING_SERVICES: &str = "adminer azurite caddy cassandra certbot clickhou
     elasticsearch etcd grafana influxdb jaeger kafka keycloak kibana localstack loki maildev mailhog mailpit mariadb \
     meilisearch memcached minio mongo mongodb mosquitto mssql mysql nats neo4j nginx ollama opensearch pgadmin4 \
     pgvector phpmyadmin postgis postgres postgresql prometheus qdrant rabbitmq redis redpanda solr timescaledb traefik \
-    letsencrypt proxy typesense valkey watchtower weaviate zookeeper";
+    coturn letsencrypt proxy typesense valkey watchtower weaviate zookeeper";
 
 pub struct ComposeService {
     pub file: String,
@@ -118,7 +118,7 @@ fn build(directory: &str, build: &Value) -> Option<Location> {
     Some(Location { file, context, target: text(&build["target"]) })
 }
 
-fn mount(directory: &str, volume: &Value) -> Option<Mount> {
+pub(super) fn mount(directory: &str, volume: &Value) -> Option<Mount> {
     let (source, target) = match text(volume) {
         Some(short) => {
             let parts = pattern!(r"^(?:(.+):)?([/$][^:]*)(?::([\w,]+))?$").captures(short.trim())?;

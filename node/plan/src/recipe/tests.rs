@@ -119,3 +119,14 @@ fn only_volumes_with_the_apps_data_are_warned_of() {
     let warning = volume_warning(&files, None, &["/a/".to_owned(), "/b".to_owned()]).unwrap();
     assert!(warning.contains("at /a (Dockerfile), /b (the image), but"), "{warning}");
 }
+
+#[test]
+fn the_readme_and_the_source_imply_volumes() {
+    let warning = |file, text| volume_warning(&tree(&[(file, text)]), None, &[]);
+    let documented = warning("README.md", "docker run -d \\\r\n  -v \"$(pwd)/data:/app/data\" me/shop").unwrap();
+    assert!(documented.contains("at /app/data (the README), but"), "{documented}");
+    assert_eq!(warning("README.md", "docker run -v pg:/pg postgres:16\ndocker run -v ./a.yml:/a.yml me/shop"), None);
+    assert!(warning("a/models.py", "photo = models.ImageField()").unwrap().starts_with("a/models.py stores uploads"));
+    assert_eq!(warning("a.js", "multer({ storage: multer.memoryStorage() })"), None);
+    assert_eq!(warning("a_test.go", "bolt.Open(path)"), None);
+}

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{
     Location,
     compose::{self, Mount, own_services},
-    dockerfile, locate,
+    dockerfile, implied_volumes, locate,
     location::has_word,
 };
 use crate::{FileTree, paths::has_extension};
@@ -16,7 +16,8 @@ const MAX_NAMED: usize = 5;
 const SOURCE_EXTENSIONS: [&str; 13] =
     ["js", "mjs", "jsx", "ts", "tsx", "vue", "css", "py", "go", "rs", "java", "php", "rb"];
 
-/// The warning of the volumes in `image_volumes`, the Dockerfile `file` or else the project's, Compose and fly.toml.
+/// The warning of the volumes in `image_volumes`, the Dockerfile `file` or else the project's, Compose, fly.toml and
+/// the README.
 pub fn volume_warning(tree: &FileTree, file: Option<&str>, image_volumes: &[String]) -> Option<String> {
     let given = file.map(|file| Location { file: file.to_owned(), ..Location::default() });
     let recipe = given.or_else(|| locate(tree)).and_then(|it| dockerfile::read(tree, it).ok()).unwrap_or_default();
@@ -35,8 +36,10 @@ pub fn volume_warning(tree: &FileTree, file: Option<&str>, image_volumes: &[Stri
     let fly = tree.toml("fly.toml").ok().flatten().unwrap_or_default();
     let mounts = fly["mounts"].as_array().into_iter().flatten().chain([&fly["mounts"]]);
     mounts.filter_map(|mount| mount["destination"].as_str()).for_each(|path| add(path, "fly.toml"));
+    let documented = implied_volumes::readme_mounts(tree);
+    documented.iter().filter(|mount| !is_source(tree, mount)).for_each(|mount| add(&mount.target, "the README"));
     if volumes.is_empty() {
-        return unread_volumes(tree);
+        return unread_volumes(tree).or_else(|| implied_volumes::source_warning(tree));
     }
     let mut named: Vec<String> =
         volumes.iter().take(MAX_NAMED).map(|(path, origin)| format!("{path} ({origin})")).collect();
@@ -70,5 +73,7 @@ fn is_source(tree: &FileTree, mount: &Mount) -> bool {
         return false;
     }
     let is_file = tree.has(path) || has_extension(path, &["env", "yml", "yaml", "toml", "conf", "ini"]);
-    is_file || !tree.subtree(path).find(3, &[], |file| has_extension(file, &SOURCE_EXTENSIONS)).is_empty()
+    is_file
+        || path.ends_with("config.json")
+        || !tree.subtree(path).find(3, &[], |file| has_extension(file, &SOURCE_EXTENSIONS)).is_empty()
 }

@@ -145,6 +145,8 @@ fn an_app_with_local_sessions_is_sticky() {
         (express, "app.use(session({ secret }))", true),
         (express, "app.use(session({ secret, store: new RedisStore() }))", false),
         (express, "app.use(session({ secret, store: require('session-file-store')(session) }))", true),
+        (express, "new WebSocketServer({ server })", true),
+        (express, "new WebSocket(url)", false),
         (flask, "app.config['SESSION_TYPE'] = 'filesystem'", true),
         (flask, "app.secret_key = os.urandom(24)", true),
         (flask, "app.secret_key = os.environ['KEY']", false),

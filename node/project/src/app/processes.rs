@@ -46,7 +46,7 @@ pub(crate) struct ProcessFlags {
     /// Time limit of the release command and other tasks [default for a new app: 1h]
     #[arg(long = "task-timeout", value_name = "DURATION", value_parser = parse_duration, help_heading = LIFECYCLE)]
     pub task_timeout_ms: Option<u64>,
-    /// Memory of the release command and other tasks, such as 1GB; a bare number is such as 1GB; a bare number is in megabytes (0: as --memory)
+    /// Memory of the release command and other tasks, such as 1GB; a bare number is in megabytes (0: as --memory)
     #[arg(long = "task-memory", value_name = "SIZE", value_parser = whisp_client::units::megabytes, help_heading = LIFECYCLE)]
     pub task_memory_mb: Option<u32>,
     /// Memory of each worker, in megabytes (0: as --memory)

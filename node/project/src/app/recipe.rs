@@ -68,8 +68,8 @@ impl Bundle {
     pub(super) fn session_advice(&self) -> Option<&'static str> {
         let is_decided = self.app.sticky || self.source.settings.no_sticky;
         let is_spread = self.has_web() && self.app.form != Form::Static && !is_decided;
-        let advice = "Requests can reach several containers. If the app keeps sessions or a generated key in its \
-                      memory or files, add --sticky, or its users will be signed out.";
+        let advice = "Requests can reach several containers. If the app keeps sessions, rooms or other data in its \
+                      memory or files, add --sticky to each deployment, so that all users reach the same one.";
         find_dockerfile(&self.source_tree().filter(|_| is_spread)?).map(|_| advice)
     }
 

@@ -1,0 +1,35 @@
+//! Finds the files that a project means to keep, although no recipe declares a volume.
+
+use super::compose::{self, Mount};
+use crate::FileTree;
+
+const EXTENSIONS: [&str; 7] = ["py", "js", "mjs", "cjs", "ts", "go", "php"];
+
+/// The mounts of the README's `docker run` commands.
+pub(super) fn readme_mounts(tree: &FileTree) -> Vec<Mount> {
+    let readme = ["README.md", "readme.md", "README.rst"].into_iter().find_map(|file| tree.read(file));
+    let readme = readme.unwrap_or_default().replace(['"', '\'', '\r'], "").replace("\\\n", " ");
+    let readme = pattern!(r"\$\(pwd\)|`pwd`").replace_all(&readme, ".");
+    let commands = pattern!(r"(?:docker|podman) run [^`\n]*").find_iter(&readme).map(|command| command.as_str());
+    let starts_other_server =
+        |command: &str| command.split_whitespace().last().is_some_and(compose::is_backing_service);
+    commands
+        .filter(|command| !starts_other_server(command))
+        .flat_map(|command| pattern!(r"\s(?:-v|--volume)[ =]+(\S+)").captures_iter(command))
+        .filter_map(|option| compose::mount(".", &option[1].into()))
+        .collect()
+}
+
+/// The warning of a source file that stores uploads, or opens a database other than SQLite, on the disk.
+pub(super) fn source_warning(tree: &FileTree) -> Option<String> {
+    let stores_files = pattern!(
+        r#"(?x)\bmodels\.(?:File|Image)Field\( | \bUPLOAD_FOLDER\b | \bdiskStorage\( | \bmulter\(\{\s*dest\b
+        | \bSaveUploadedFile\( | \bmove_uploaded_file\(
+        | (?:require\(|from\x20)["'](?:nedb|lowdb|level|lokijs)["'/] | \bTinyDB\( | \b(?:b?bolt|badger|leveldb)\.Open"#
+    );
+    let (path, _) = tree.sources(&EXTENSIONS).into_iter().find(|(_, text)| stores_files.is_match(text))?;
+    Some(format!(
+        "{path} stores uploads or data in files. Unless the app is configured for an object store or a database \
+         server, they will be lost: each container has its own files, and loses them when it stops"
+    ))
+}
