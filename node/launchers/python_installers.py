@@ -69,6 +69,8 @@ def describe_failure() -> str:
     """Names the cause that the installers gave. It suggests another Python only where that may help."""
     output = "".join(ERRORS)
     failed = f"The installation failed on {venv.VERSIONED_NAME}"
+    if host := re.search(r"Could not resolve host: ([\w.-]{1,253})", output):
+        return f"{failed}, because the build cannot reach {host[1]}."
     package = re.search(r"Failed (?:to (?:download and )?build\s+[`']|building wheel for )([^\s`']+)", output)
     if package or "subprocess-exited-with-error" in output:
         exceptions = re.findall(r"(?m)^\s*(\w+Error: [^\n(]{1,200})", output)

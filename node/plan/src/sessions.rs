@@ -1,8 +1,11 @@
-//! Makes an app sticky if its sessions are valid in only one container, or its clients must meet in one.
+//! Makes an app sticky if its sessions or files exist in only one container, or its clients must meet in one.
 
 use protocol::app::Form;
 
-use crate::{BuildPlan, FileTree, PlanSettings};
+use crate::{
+    BuildPlan, FileTree, PlanSettings,
+    recipe::{DATA_LOSS, volume_warning},
+};
 
 const EXTENSIONS: [&str; 8] = ["py", "js", "mjs", "cjs", "ts", "go", "rs", "java"];
 
@@ -16,7 +19,9 @@ pub(crate) fn add_stickiness(tree: &FileTree, settings: &PlanSettings, plan: &mu
         sources.iter().find(|(_, text)| is_sign(text)).map(|(path, _)| format!("{path} {meaning}"))
     };
     let sessions = sign(has_local_sessions, "keeps sessions in the container");
-    if let Some(reason) = sessions.or_else(|| sign(serves_websockets, "serves WebSockets")) {
+    let has_volume = volume_warning(tree, None, &[]).is_some_and(|warning| warning.starts_with(DATA_LOSS));
+    let volume = has_volume.then(|| "it keeps data in files".to_owned());
+    if let Some(reason) = sessions.or_else(|| sign(serves_websockets, "serves WebSockets")).or(volume) {
         plan.app_mut().sticky = true;
         plan.reasons.push(reason);
     }

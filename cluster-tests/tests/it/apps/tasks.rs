@@ -69,6 +69,7 @@ fn a_command_runs_in_its_app_beside_a_long_task_that_is_then_cancelled() {
     assert_eq!(annotation(&record, "exitCode"), Some(&json!(7)));
     assert!(logs(&record).iter().any(|line| line.ends_with("stderr: one *** 8")), "{record}");
     assert_eq!(api.get("/audit").expect(200)[0]["changes"], json!([format!("run task {id} in tester/shop: sh")]));
+    assert!(run(&user, &["--", "forum"]).stderr.contains("needs its path"));
 
     user.ok(&["app", "cancel", "shop", &long]);
     assert_eq!(wait_for_state(&api, &long, "cancelled")["nextAttempt"], Value::Null);

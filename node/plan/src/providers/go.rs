@@ -95,7 +95,9 @@ impl Provider for Go {
         let cgo = imports.iter().find(|import| CGO_PACKAGES.iter().any(|package| is_within(import, package)));
         if plan.form() == Some(Form::Server) {
             plan.app_mut().command.get_or_insert_with(|| shell::run_file(EXECUTABLE));
-            if let Some(port) = listeners::fixed_port(tree) {
+            let has_flags = plan.command().is_some_and(|command| command.contains(' '));
+            let default_port = || listeners::flag_port(tree).filter(|_| !has_flags);
+            if let Some(port) = listeners::fixed_port(tree).or_else(default_port) {
                 plan.listen_on(port);
             }
         }

@@ -157,3 +157,13 @@ fn an_app_with_local_sessions_is_sticky() {
         assert!(!sticky(json!({ "noSticky": true })), "{line}");
     }
 }
+
+#[test]
+fn a_volume_makes_an_app_sticky_and_a_flag_gives_its_port() {
+    let main = "package main\nvar port = flag.String(\"port\", \"9123\", \"\")";
+    let files = [("go.mod", ""), ("main.go", main), ("README.md", "docker run -v data:/data me/forum")];
+    let app = planned(&files, json!({})).app.unwrap();
+    assert_eq!((app.sticky, app.port), (true, Some(9123)));
+    let app = planned(&files[..2], json!({ "command": "./whisp-app -port 8000" })).app.unwrap();
+    assert_eq!((app.sticky, app.port), (false, None));
+}

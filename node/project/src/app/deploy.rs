@@ -224,7 +224,7 @@ impl Arguments {
             note(&format!("The app has no host name; `whisp app host add {name} LABEL` gives it one."));
         }
         hosts.local_note(&name).into_iter().for_each(note);
-        bundle.session_advice().filter(|_| !is_update).into_iter().for_each(note);
+        bundle.state_advice().filter(|_| !is_update).for_each(note);
         bundle.repeat_volume_warning();
         Ok(())
     }

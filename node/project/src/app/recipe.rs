@@ -14,7 +14,7 @@ use protocol::app::{Form, NATIVE_IMAGE};
 use whisp_client::output;
 use whisp_plan::{
     BuildPlan, FileTree,
-    recipe::{DATA_LOSS, Recipe, find_dockerfile, volume_warning},
+    recipe::{DATA_LOSS, Recipe, volume_warning},
 };
 
 use self::commands::PlannedCommands;
@@ -64,13 +64,14 @@ impl Bundle {
         }
     }
 
-    /// A project with a Dockerfile usually runs as one container, and may rely on that.
-    pub(super) fn session_advice(&self) -> Option<&'static str> {
-        let is_decided = self.app.sticky || self.source.settings.no_sticky;
-        let is_spread = self.has_web() && self.app.form != Form::Static && !is_decided;
-        let advice = "Requests can reach several containers. If the app keeps sessions, rooms or other data in its \
-                      memory or files, add --sticky to each deployment, so that all users reach the same one.";
-        find_dockerfile(&self.source_tree().filter(|_| is_spread)?).map(|_| advice)
+    /// What a new app may wrongly rely on, although its files show no sign of it.
+    pub(super) fn state_advice(&self) -> impl Iterator<Item = &'static str> {
+        let is_server = self.has_web() && self.app.form != Form::Static;
+        let is_spread = is_server && !self.app.sticky && !self.source.settings.no_sticky;
+        let files = "Files that the app writes are lost when its container stops; keep data in a database server.";
+        let memory = "Requests can reach several containers. If the app keeps sessions or rooms in one, add --sticky \
+                      to each deployment.";
+        is_server.then_some(files).into_iter().chain(is_spread.then_some(memory))
     }
 
     /// The warning of the volumes that a source folder declares.

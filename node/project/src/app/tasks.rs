@@ -28,6 +28,8 @@ use crate::{
 
 /// The exit codes of `timeout`: the time limit was reached, or the command has no code of its own to report.
 const TIMED_OUT: u8 = 124;
+/// The exit code of a shell.
+const COMMAND_NOT_FOUND: u8 = 127;
 const NO_RESULT: u8 = 125;
 
 #[derive(clap::Args)]
@@ -217,6 +219,9 @@ fn exit_like(task: &Summary, has_gap: bool) -> Result<(), Error> {
         _ => own_code.unwrap_or(NO_RESULT),
     };
     terminal::error(format_args!("task {}: {}", task.id, task.error));
+    if code == COMMAND_NOT_FOUND {
+        terminal::stderr_line("A compiled program needs its path, such as ./whisp-app; `whisp app get` shows it.");
+    }
     Err(whisp_client::Error::Reported(code).into())
 }
 

@@ -17,6 +17,13 @@ pub(super) fn fixed_port(tree: &FileTree) -> Option<(u16, String)> {
     only_port(if has_other_listener { &main } else { &all }, &[address])
 }
 
+/// The default of the flag `-port`, if a node would take that port for an exporter's.
+pub(super) fn flag_port(tree: &FileTree) -> Option<(u16, String)> {
+    let sources = tree.sources(&["go"]);
+    let flag = pattern!(r#"flag\.\w+\((?:&[\w.]+, )?"(?:port|addr|listen)", "?(?:[\w.]*:)?(9[0-9]{3})\b"#);
+    only_port(&sources, &[flag]).filter(|_| sources.iter().all(|(_, text)| !text.contains(r#"PORT""#)))
+}
+
 /// Whether the package in `dir` evidently serves HTTP. A worker may listen only to export metrics.
 pub(super) fn is_server(tree: &FileTree, dir: &str) -> bool {
     let mut texts = tree.children(dir).into_iter().filter(|path| is_source(path)).filter_map(|file| tree.read(&file));
