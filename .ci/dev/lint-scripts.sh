@@ -2,7 +2,7 @@
 
 python_pattern='\.pyi?$'
 javascript_pattern='\.([cm]?[jt]s|[jt]sx)$'
-dashboard_ui=node/dashboard/ui
+dashboard_ui=node/edge/dashboard/ui
 # Test code is linted but not type-checked.
 test_pattern='(^|/)(tests?|cluster-tests|testkit)/|(^|/)(test_[^/]*|[^/]*_test|conftest)\.py$|\.(test|spec)\.[a-z]+$'
 

@@ -1,7 +1,7 @@
 //! A capacity model for clusters that cannot be measured on one machine.
 //!
 //! Costs per call come from a saved report. How often calls are forwarded comes from the placement simulation
-//! (`node/containers/examples/placement/`). The model multiplies them, and labels each figure with its source.
+//! (`node/runtime/containers/examples/placement/`). The model multiplies them, and labels each figure with its source.
 
 use anyhow::{Context, ensure};
 use serde::Deserialize;

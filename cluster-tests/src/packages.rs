@@ -87,7 +87,7 @@ pub fn postgres_client() -> Result<PathBuf, String> {
 pub fn stock_libraries(program: &Path, kinds: &[&str], settings: &str) -> Result<String, String> {
     // Whisp itself skips the sets that are current. The key keeps clones with other pins from replacing them.
     let pins = ["nodejs/package-lock.json", "python/requirements.txt", "python/optional.txt"];
-    let pins = pins.map(|file| format!("../../node/libraries/{file}"));
+    let pins = pins.map(|file| format!("../../node/runtime/libraries/{file}"));
     let folder = install("stock-libraries", &pins.each_ref().map(String::as_str), |_| Ok(()))?;
     let table = format!("[runtimes]\ndir = {folder:?}\n{settings}\n");
     let config = tempfile::NamedTempFile::new().and_then(|file| fs::write(&file, &table).map(|()| file));

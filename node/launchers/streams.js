@@ -1,7 +1,7 @@
 // Sends a result whose `body` is an iterable or a stream, chunk by chunk. `launcher.js` requires this file only for those,
 // and `fetch.js` reads bodies with it.
 //
-// The protocol is described in `node/containers/src/runtime/proxy_client/stream.rs`.
+// The protocol is described in `node/runtime/containers/src/runtime/proxy_client/stream.rs`.
 const { AsyncResource } = require('async_hooks');
 const { finished } = require('stream');
 const { clearImmediate, setImmediate } = require('timers');

@@ -1,6 +1,6 @@
 """Sends a result whose `body` is a generator or another iterator, chunk by chunk.
 
-The protocol is described in `node/containers/src/runtime/proxy_client/stream.rs`.
+The protocol is described in `node/runtime/containers/src/runtime/proxy_client/stream.rs`.
 
 Imported by `launcher.py`. Must run on Python 3.8.
 """

@@ -2,7 +2,7 @@
 
 Usage: python zygote.py WHISP           WHISP: the program whose `unpack` extracts archives, as the forked see it
 
-The other side is `node/containers/src/runtime/zygote.rs`; the steps into a sandbox are described in `node/sandbox`.
+The other side is `node/runtime/containers/src/runtime/zygote.rs`; the steps into a sandbox are described in `node/runtime/sandbox`.
 """
 
 import os

@@ -31,7 +31,7 @@ const FULL_PASSES: &str = "whisp_loop_full_passes_total";
 /// These run only in other configurations, which the module `slow` has.
 const OPTIONAL: [&str; 4] = ["catalog", "docker-removal", "memory-watch", "prewarm"];
 
-/// The directory that `node/base/src/background/planted.rs` reads.
+/// The directory that `node/common/base/src/background/planted.rs` reads.
 struct Panics(TempDir);
 
 impl Panics {

@@ -5,16 +5,20 @@ use std::{
     path::{Path, PathBuf},
 };
 
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path())
+}
+
 fn rust_files(directory: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(directory).expect("a source directory").map(|entry| entry.expect("an entry").path());
-    let files = entries.flat_map(|path| if path.is_dir() { rust_files(&path) } else { vec![path] });
+    let files = entries(directory).flat_map(|path| if path.is_dir() { rust_files(&path) } else { vec![path] });
     files.filter(|path| path.extension().is_some_and(|extension| extension == "rs")).collect()
 }
 
 #[test]
 fn nested_crates_log_under_the_node_target() {
-    let crates = fs::read_dir(env!("CARGO_MANIFEST_DIR")).expect("the package directory");
-    let sources = crates.map(|entry| entry.expect("an entry").path().join("src")).filter(|path| path.is_dir());
+    let crates =
+        entries(Path::new(env!("CARGO_MANIFEST_DIR"))).filter(|path| path.is_dir()).flat_map(|it| entries(&it));
+    let sources = crates.map(|path| path.join("src")).filter(|path| path.is_dir());
     let mut checked = 0;
     for file in sources.flat_map(|directory| rust_files(&directory)) {
         let text = fs::read_to_string(&file).expect("a source file");

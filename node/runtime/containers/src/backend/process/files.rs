@@ -13,13 +13,13 @@ use super::{StartError, launch, modules};
 
 /// The scripts that the steps of plans run.
 const JOB_SCRIPTS: &[(&str, &str)] = &[
-    ("build-hide-hooks.js", include_str!("../../../../launchers/build-hide-hooks.js")),
-    ("build-prune.js", include_str!("../../../../launchers/build-prune.js")),
-    ("build-typescript.js", include_str!("../../../../launchers/build-typescript.js")),
-    ("django_build.py", include_str!("../../../../launchers/django_build.py")),
-    ("python_install.py", include_str!("../../../../launchers/python_install.py")),
-    ("python_installers.py", include_str!("../../../../launchers/python_installers.py")),
-    ("python_venv.py", include_str!("../../../../launchers/python_venv.py")),
+    ("build-hide-hooks.js", include_str!("../../../../../launchers/build-hide-hooks.js")),
+    ("build-prune.js", include_str!("../../../../../launchers/build-prune.js")),
+    ("build-typescript.js", include_str!("../../../../../launchers/build-typescript.js")),
+    ("django_build.py", include_str!("../../../../../launchers/django_build.py")),
+    ("python_install.py", include_str!("../../../../../launchers/python_install.py")),
+    ("python_installers.py", include_str!("../../../../../launchers/python_installers.py")),
+    ("python_venv.py", include_str!("../../../../../launchers/python_venv.py")),
 ];
 
 /// Host paths of the launchers and of the `whisp` binary.

@@ -32,7 +32,7 @@ fn add_steps(build: &mut ActionBuild<'_>) -> Result<(), PlanRefusal> {
     let precompile = "go build -trimpath bufio context encoding/json runtime/debug";
     build.plan.install.steps.push(BuildStep::run(precompile, "later builds reuse the compiled standard library"));
     if let Some(function) = function {
-        let launcher = include_str!("../../../../launchers/actions/launcher.go");
+        let launcher = include_str!("../../../../../launchers/actions/launcher.go");
         build.write_launcher("whisp_launcher.go", format!("{launcher}\nfunc main() {{ whispServe({function}) }}\n"));
         build.mark_launcher(&function);
     }

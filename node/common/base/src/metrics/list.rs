@@ -305,7 +305,7 @@ impl Metric {
 mod tests {
     use super::*;
 
-    const DOCUMENT: &str = include_str!("../../../../docs/reference/metrics.md");
+    const DOCUMENT: &str = include_str!("../../../../../docs/reference/metrics.md");
 
     #[test]
     fn names_follow_their_kind() {

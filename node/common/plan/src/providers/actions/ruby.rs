@@ -35,7 +35,7 @@ fn add_steps(build: &mut ActionBuild<'_>) -> Result<(), PlanRefusal> {
         }
     }
     let launcher = format!("{LAUNCHER_DIR}/launcher.rb");
-    build.write_launcher(&launcher, include_str!("../../../../launchers/actions/launcher.rb"));
+    build.write_launcher(&launcher, include_str!("../../../../../launchers/actions/launcher.rb"));
     build.write_start_script(&format!("exec ruby -E UTF-8 {launcher} {}", quote(&main)));
     Ok(())
 }

@@ -12,10 +12,10 @@ pub(super) const PYTHON_PATH: &str = "python";
 
 /// Paths among the launchers, and contents.
 pub(super) const FILES: [(&str, &str); 4] = [
-    ("node_modules/@whisp/state/index.js", include_str!("../../../../launchers/state/whisp-state.cjs")),
+    ("node_modules/@whisp/state/index.js", include_str!("../../../../../launchers/state/whisp-state.cjs")),
     ("node_modules/@whisp/state/package.json", r#"{"name": "@whisp/state", "type": "commonjs", "main": "index.js"}"#),
-    ("python/whisp_state.py", include_str!("../../../../launchers/state_loader.py")),
-    ("python-client/whisp_state.py", include_str!("../../../../launchers/state/whisp_state.py")),
+    ("python/whisp_state.py", include_str!("../../../../../launchers/state_loader.py")),
+    ("python-client/whisp_state.py", include_str!("../../../../../launchers/state/whisp_state.py")),
 ];
 
 /// Links the stock `packages` beside the state client.

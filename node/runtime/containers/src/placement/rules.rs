@@ -4,7 +4,7 @@
 //! a peer is better. Ties are broken randomly, so that senders do not all pick the same node.
 //!
 //! Peer load is stale, and other senders may have taken the same free cores. The receiver therefore decides again and
-//! sends the activation back if it knows a better node. `node/containers/examples/placement/` compares the result with
+//! sends the activation back if it knows a better node. `node/runtime/containers/examples/placement/` compares the result with
 //! an omniscient scheduler.
 
 use std::time::{Duration, Instant};

@@ -38,7 +38,7 @@ fn add_steps(build: &mut ActionBuild<'_>) -> Result<(), PlanRefusal> {
 
     let mut classpath = vec![format!("{LAUNCHER_DIR}/classes"), format!("{LAUNCHER_DIR}/*")];
     let mut sources = format!("{LAUNCHER_DIR}/WhispLauncher.java");
-    build.write_launcher(&sources, include_str!("../../../../launchers/actions/WhispLauncher.java"));
+    build.write_launcher(&sources, include_str!("../../../../../launchers/actions/WhispLauncher.java"));
     let is_compiled = build.tree.has(&class_file) || build.tree.has("META-INF/MANIFEST.MF");
     if build.tree.has(POM) && !is_compiled {
         build.require_tool(Tool::Maven, "3", "the action has a pom.xml");
@@ -137,7 +137,7 @@ fn require_java(build: &mut ActionBuild<'_>, class_file: &str) -> Result<(), Pla
 fn check_links(build: &mut ActionBuild<'_>, classpath: &str) {
     let reason = "compiled classes may need a newer Java than the kind's";
     let source = format!("{LAUNCHER_DIR}/WhispLinkCheck.java");
-    build.write(&source, include_str!("../../../../launchers/actions/WhispLinkCheck.java"), reason);
+    build.write(&source, include_str!("../../../../../launchers/actions/WhispLinkCheck.java"), reason);
     build.run(format!(r#"mkdir "$HOME/check" && {JAVAC} -d "$HOME/check" {source} && rm {source}"#), reason);
     build.run(format!(r#"java -XX:+UseSerialGC -cp "$HOME/check":{classpath} WhispLinkCheck"#), reason);
 }
@@ -169,7 +169,7 @@ fn provide_gson(build: &mut ActionBuild<'_>) {
     let reason = "Maven downloads Gson, which the action does not include";
     build.require_tool(Tool::Maven, "3", reason);
     let dir = crate::paths::join(&build.dir, LAUNCHER_DIR);
-    let text = include_str!("../../../../launchers/actions/gson.xml").to_owned();
+    let text = include_str!("../../../../../launchers/actions/gson.xml").to_owned();
     let download = format!(
         r#"mvn -B -q -Dmaven.repo.local="$HOME/repository" validate &&
 cp "$HOME/repository/{GSON}" gson.jar &&

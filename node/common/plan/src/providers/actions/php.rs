@@ -29,7 +29,7 @@ fn add_steps(build: &mut ActionBuild<'_>) -> Result<(), PlanRefusal> {
     build
         .run(format!("php -n -d display_errors=0 -d log_errors=1 -l {ENTRY}"), "a syntax error should fail the update");
     let launcher = format!("{LAUNCHER_DIR}/launcher.php");
-    build.write_launcher(&launcher, include_str!("../../../../launchers/actions/launcher.php"));
+    build.write_launcher(&launcher, include_str!("../../../../../launchers/actions/launcher.php"));
     build.write_start_script(&format!("exec php {OPTIONS} {launcher} {}", quote(&main)));
     Ok(())
 }

@@ -19,7 +19,7 @@ use crate::{
     version::components,
 };
 
-const STOCK_LIBRARIES: &str = include_str!("../../../../libraries/nodejs/package.json");
+const STOCK_LIBRARIES: &str = include_str!("../../../../../runtime/libraries/nodejs/package.json");
 const TOP_FILES: [&str; 7] =
     ["package.json", "index.js", "index.mjs", "index.cjs", "index.ts", "index.mts", "index.cts"];
 

@@ -37,11 +37,11 @@ fn add_steps(build: &mut ActionBuild<'_>) -> Result<(), PlanRefusal> {
     }
     build.require_tool(Tool::Swift, OLDEST, "the action is written in Swift");
 
-    let mut added = vec![("WhispLauncher.swift", include_str!("../../../../launchers/actions/WhispLauncher.swift"))];
+    let mut added = vec![("WhispLauncher.swift", include_str!("../../../../../launchers/actions/WhispLauncher.swift"))];
     // The client links libcurl, which slows every start.
     let uses_client = pattern!(r"\bWhisk\s*\.(invoke|trigger|create|decode|baseUrl|apiKey)|\bURLSession\b");
     if sources.iter().filter_map(|path| build.tree.read(path)).any(|text| uses_client.is_match(&text)) {
-        added.push(("WhispClient.swift", include_str!("../../../../launchers/actions/WhispClient.swift")));
+        added.push(("WhispClient.swift", include_str!("../../../../../launchers/actions/WhispClient.swift")));
     }
     for (name, text) in added {
         let path = join(&dir, name);
