@@ -1,6 +1,7 @@
 # The files that the tarball and the Debian package share, laid out as below /usr/local.
 
 source .ci/dev/lint-scripts.sh
+source .ci/dev/manual.sh
 
 stage_files() { # BINARY PREFIX
   local whisp=$2/bin/whisp share=$2/share
@@ -18,9 +19,12 @@ stage_files() { # BINARY PREFIX
   install -D -m 644 -t "$2/lib/udev/rules.d" deploy/udev/59-whisp.rules
   install -D -m 644 -t "$share/whisp" deploy/systemd/{whisp.toml,unprivileged.conf} node/whisp.example.toml
   install -D -m 644 -t "$share/whisp/apparmor" deploy/apparmor/whisp
+  install -D -m 644 -t "$share/whisp/schemas" docs/schemas/*.json
+  install -D -m 644 -t "$share/whisp/monitoring" deploy/monitoring/{alerts.yml,grafana.json,prometheus.yml}
   # Not in share/doc, which minimal Debian and Ubuntu images leave out.
   copy_tracked_files examples "$share/whisp"
   copy_tracked_files docs "$share/doc/whisp"
+  build_manual "$share/doc/whisp/html"
   install -m 644 -t "$share/doc/whisp" README.md LICENSE
   third_party_licenses "Whisp contains these crates. The dashboard lists its libraries at /dashboard/licenses.txt." \
     | gzip -9n >"$share/doc/whisp/third-party-licenses.txt.gz"

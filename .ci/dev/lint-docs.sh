@@ -1,5 +1,13 @@
 # The link check. It makes no network request, so it does not check links to other sites.
 
+source .ci/dev/manual.sh
+
+check_manual() {
+  use_tool lychee
+  build_manual "$root/target/manual"
+  lychee --offline --include-fragments --no-progress 'target/manual/**/*.html'
+}
+
 check_links() {
   local status=0
   use_tool lychee

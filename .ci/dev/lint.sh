@@ -14,6 +14,7 @@ lint_phases() {
   phase tsc-dashboard typecheck_dashboard
   phase actionlint lint_workflows
   phase links check_links
+  phase manual check_manual
   phase cargo-deny check_dependencies
   phase clippy lint_rust
 }

@@ -1,6 +1,6 @@
 # Recipe: a tool whose conda-forge package is unavailable. Argument: NAME
 
-if [[ $1 == cargo-* || $1 == lychee ]]; then
+if [[ $1 == cargo-* || $1 == lychee || $1 == mdbook ]]; then
   say "compiling $1 instead, which takes several minutes"
   cargo install --quiet --locked "$1" --version "$(conda_version "$1")" --root "$staging" --target-dir "$scratch/target"
 elif [[ $1 == actionlint ]]; then

@@ -151,6 +151,8 @@ fn assert_has_its_files(debian: &Debian, prefix: &str) {
         zgrep -q '^==== librocksdb-sys' doc/whisp/third-party-licenses.txt.gz
         test -s whisp/examples/sequence/manifest.yaml -a -s whisp/whisp.example.toml
         test -s doc/whisp/docs/start/install.md
+        grep -q rollback doc/whisp/html/searchindex*.js
+        test -s whisp/schemas/manifest.json
         curl --fail --silent --show-error 127.0.0.1:3280/dashboard/ | grep -qi '<html'"
     ));
 }

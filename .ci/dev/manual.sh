@@ -1,0 +1,16 @@
+# The manual as HTML with search.
+
+# Replaces DIRECTORY, an absolute path.
+build_manual() ( # DIRECTORY
+  require_packages python3
+  use_tool mdbook
+  book=$(mktemp -d)
+  trap 'rm -rf "$book"' EXIT
+  cp docs/book.toml "$book"
+  python3 .ci/dev/stage_manual.py "$book/src"
+  # mdBook only warns of text that it takes for an HTML tag, and leaves it out.
+  warnings=$(MDBOOK_LOG=warn mdbook build --dest-dir "$1" "$book" 2>&1) || fail "$warnings"
+  [[ -z $warnings ]] || fail "$warnings"
+  rm "$1"/{.nojekyll,404.html}
+  chmod -R u=rwX,go=rX "$1"
+)
