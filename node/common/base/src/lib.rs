@@ -6,6 +6,8 @@ pub mod background;
 #[doc(hidden)]
 pub mod backoff;
 pub mod clock;
+#[doc(hidden)]
+pub mod eviction;
 pub mod http1;
 #[doc(hidden)]
 pub mod live;

@@ -6,6 +6,7 @@ use std::{path::PathBuf, time::SystemTime};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::ByteSize;
+use whisp_base::eviction::{self, EvictionCandidate};
 
 use crate::blobs::files::{BlobError, Blobs, NamedCode};
 
@@ -99,16 +100,20 @@ impl CodeCache {
         if *bytes <= self.limit {
             return Ok(());
         }
-        let mut files = self.files.list()?;
-        files.sort_unstable();
+        let files = self.files.list()?;
         *bytes = files.iter().map(|file| file.size).sum();
         if *bytes <= self.limit {
             return Ok(());
         }
-        for file in files {
-            if *bytes <= self.limit - self.limit / 8 {
-                break;
-            }
+        let excess = *bytes - (self.limit - self.limit / 8);
+        // Files are ordered by their modification time.
+        let candidates = files.iter().map(|file| EvictionCandidate {
+            key: file,
+            last_use: file,
+            bytes: [file.size],
+            is_expired: false,
+        });
+        for file in eviction::victims(candidates, [excess]) {
             match self.files.remove(&file.sha256) {
                 Err(error) if !error.is_missing() => return Err(error),
                 _ => *bytes -= file.size,

@@ -16,7 +16,10 @@ use tokio::{
     sync::{Semaphore, oneshot},
     time::Instant,
 };
-use whisp_base::task;
+use whisp_base::{
+    eviction::{self, EvictionCandidate},
+    task,
+};
 
 use super::{FilesError, Storage, content::Pack, site::Site, unpack::unpack};
 
@@ -159,24 +162,18 @@ impl<T: Cached> State<T> {
             return Vec::new();
         }
         let new = Entry { outcome: outcome.clone(), used: Instant::now() };
-        let mut memory: u64 = self.loaded.values().chain([&new]).map(Entry::memory).sum();
-        let mut disk: u64 = self.loaded.values().chain([&new]).map(Entry::disk).sum();
-        // Evicting a site ends its downloads, so those sites go last.
-        let mut order: Vec<_> =
-            self.loaded.iter().map(|(key, entry)| (entry.has_downloads(), entry.used, key.clone())).collect();
-        order.sort_unstable_by_key(|(has_downloads, used, _)| (*has_downloads, *used));
-        let mut evicted = Vec::new();
-        for (has_downloads, used, key) in order {
-            let is_idle = !has_downloads && new.used - used > MAX_IDLE;
-            let frees_disk = disk > storage.disk.bytes() && self.loaded[&key].disk() > 0;
-            if (is_idle || frees_disk || memory > storage.memory.bytes())
-                && let Some(entry) = self.loaded.remove(&key)
-            {
-                memory -= entry.memory();
-                disk -= entry.disk();
-                evicted.push(entry);
-            }
-        }
+        let memory: u64 = self.loaded.values().chain([&new]).map(Entry::memory).sum();
+        let disk: u64 = self.loaded.values().chain([&new]).map(Entry::disk).sum();
+        let excess = [memory.saturating_sub(storage.memory.bytes()), disk.saturating_sub(storage.disk.bytes())];
+        let candidates = self.loaded.iter().map(|(key, entry)| EvictionCandidate {
+            key: key.clone(),
+            // Evicting a site ends its downloads, so those sites go last.
+            last_use: (entry.has_downloads(), entry.used),
+            bytes: [entry.memory(), entry.disk()],
+            is_expired: !entry.has_downloads() && new.used - entry.used > MAX_IDLE,
+        });
+        let victims = eviction::victims(candidates, excess);
+        let evicted = victims.iter().filter_map(|key| self.loaded.remove(key)).collect();
         self.loaded.insert(key, new);
         evicted
     }

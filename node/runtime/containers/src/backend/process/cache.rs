@@ -20,7 +20,10 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use whisp_base::background::loops;
+use whisp_base::{
+    background::loops,
+    eviction::{self, EvictionCandidate},
+};
 
 use self::disk::Stored;
 pub(super) use self::disk::{Disk, Durability, remove as remove_now};
@@ -396,17 +399,14 @@ impl Cache {
                 Slot::Ready { .. } | Slot::Filling(_) => true,
             });
             let total: u64 = layers(&slots).map(|(layer, _)| layer.stored.bytes).sum();
-            let mut excess = total.saturating_sub(self.policy.capacity).max(bytes);
-            let mut unused: Vec<_> = layers(&slots).filter(|(layer, _)| !is_held(layer)).collect();
-            unused.sort_by_key(|(_, used)| *used);
-            let mut victims = Vec::new();
-            for (layer, used) in unused {
-                if excess == 0 && used.is_some_and(|used| now - used < self.policy.idle_expiry) {
-                    break;
-                }
-                excess = excess.saturating_sub(layer.stored.bytes);
-                victims.push(Arc::clone(layer));
-            }
+            let excess = total.saturating_sub(self.policy.capacity).max(bytes);
+            let unused = layers(&slots).filter(|(layer, _)| !is_held(layer)).map(|(layer, used)| EvictionCandidate {
+                key: Arc::clone(layer),
+                last_use: used,
+                bytes: [layer.stored.bytes],
+                is_expired: used.is_none_or(|used| now - used >= self.policy.idle_expiry),
+            });
+            let victims = eviction::victims(unused, [excess]);
             // Rename under the lock, so that a new fill of the same key cannot collide with the old directory.
             let discard = |layer: &Arc<Layer>| slots.remove(&layer.stored.key).and_then(|_| self.discard(layer.path()));
             victims.iter().filter_map(discard).collect::<Vec<_>>()
