@@ -23,7 +23,7 @@ use whisp_entities::{
     EntityError,
     auth::{Access, Caller, Refusal},
 };
-use whisp_invoke::{call_chain, telemetry::current_trace};
+use whisp_invoke::{lineage::Lineage, telemetry::current_trace};
 
 use super::{
     ApiState, body::BodyBudget, error::ApiError, proxies::client_address, respond::REQUEST_ID, traces::TRACEPARENT,
@@ -219,7 +219,8 @@ pub fn percent_decoded(text: &str, plus_is_space: bool) -> Option<Cow<'_, str>> 
 
 /// The caller's id for the request, or 32 random letters and digits. Ids that begin with `sid_` are the system's.
 pub fn transaction_id(request: &HttpRequest) -> TransactionId {
-    let given = request.headers().get(REQUEST_ID).and_then(|value| value.to_str().ok()).map(call_chain::plain_id);
+    let given =
+        request.headers().get(REQUEST_ID).and_then(|value| value.to_str().ok()).map(|text| Lineage::decode(text).id);
     match given.filter(|id| (1..=MAX_TRANSACTION_ID).contains(&id.len()) && !id.starts_with("sid_")) {
         Some(id) => TransactionId(id.into()),
         None => new_transaction_id(),

@@ -16,11 +16,12 @@ use actix_web::{
 };
 use protocol::{
     ByteSize, ErrorCode, TransactionId,
-    kv::{Applied, Change, Condition, Effect, MAX_VALUE_BYTES, NEVER_MS, watch},
+    kv::{Applied, Change, Condition, Effect, MAX_VALUE_BYTES, NEVER_MS},
     level::FeatureLevel,
 };
 use serde_json::json;
 use whisp_entities::auth::Role;
+use whisp_invoke::lineage::Lineage;
 use whisp_state::{Kv, KvError};
 
 use super::{
@@ -60,7 +61,7 @@ pub(super) async fn answer(
     if let ["from", id, rest @ ..] = path {
         (container, path) = (container.or(call.state.services()?.grants.find(id)), rest);
     }
-    let depth = container.map_or(0, |container| container.depth()).max(watch::depth_of(&transaction.0));
+    let depth = container.map_or(0, |container| container.depth()).max(Lineage::decode(&transaction.0).watch_depth());
     match path {
         ["containers", namespace, rest @ ..] if !namespace.is_empty() => {
             route(&call, namespace, rest, depth, body).await

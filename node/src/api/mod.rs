@@ -93,7 +93,10 @@ use whisp_cluster::{
     audit::acting,
     raft::{Freshness, PROPOSE_TIMEOUT},
 };
-use whisp_invoke::telemetry::{Transaction, in_transaction};
+use whisp_invoke::{
+    lineage::Lineage,
+    telemetry::{Transaction, in_transaction},
+};
 
 pub(crate) use self::tls::{Handshakes, TlsListener};
 pub(crate) use self::web::unsendable;
@@ -146,7 +149,7 @@ async fn answer(
     let span = counting.invoker.tracer().and_then(|tracer| traces::begin(tracer, &request, &transaction));
     let answered = answer_as(transaction.clone(), request, &mut request_body, state, bodies);
     let id = match &span {
-        Some(span) => TransactionId(span.context.appended_to(&transaction.0).into()),
+        Some(span) => TransactionId(Lineage::decode(&transaction.0).with_trace(span.context).encode().into()),
         None => transaction,
     };
     let mut response = in_transaction(Transaction { id, extra_logging }, answered).await;

@@ -14,7 +14,7 @@ use protocol::{
     level::FeatureLevel,
     ordering::{self, MAX_KEY_BYTES},
 };
-use whisp_invoke::{Invocation, InvocationError, Invoker, call_chain::CallChain};
+use whisp_invoke::{Invocation, InvocationError, Invoker, lineage::Lineage};
 
 use super::{
     error::ApiError,
@@ -72,7 +72,7 @@ pub(super) async fn accept(
     }
 }
 
-/// The transaction ID `id` of a call, with the [`CallChain`] of the action that sent `request`, if any.
+/// The transaction ID `id` of a call, with the call chain of the action that sent `request`, if any.
 pub(super) fn with_call_chain(
     invoker: &Invoker,
     request: &HttpRequest,
@@ -80,9 +80,9 @@ pub(super) fn with_call_chain(
     received_ms: u64,
     wait: Option<Duration>,
 ) -> TransactionId {
-    let from_header = || Some(CallChain::carried_by(request.headers().get(REQUEST_ID)?.to_str().ok()?));
+    let from_header = || Some(Lineage::decode(request.headers().get(REQUEST_ID)?.to_str().ok()?).chain);
     let chain = invoker.chain_of_request(peer_address(request), from_header, received_ms, wait);
-    if chain.is_empty() { id.clone() } else { TransactionId(chain.appended_to(&id.0).into()) }
+    if chain.is_empty() { id.clone() } else { TransactionId(Lineage::decode(&id.0).with_chain(chain).encode().into()) }
 }
 
 /// Refuses a key on the routes that start work, other than invocations. `path` follows the namespace.

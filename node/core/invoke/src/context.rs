@@ -34,7 +34,6 @@ pub(crate) use self::{
     detach::DetachOnDrop,
     hosts::managed_kind,
     placing::{PlacingGuard, PlacingTable},
-    traces::child_transaction,
 };
 use crate::{
     FULL_PAUSE, InvocationError, Invoked,
@@ -45,6 +44,7 @@ use crate::{
     grants::Grants,
     job::{failure, need},
     large_payloads::is_large,
+    lineage::Lineage,
     logs::{AppLogs, RunningLogs},
     tasks::LocalTasks,
     telemetry::{in_this_transaction, tracer::Tracer},
@@ -208,7 +208,7 @@ impl Context {
     /// span, so call it once for each activation.
     pub fn stores(&self, level: StoreLevel, work: &AcceptedWork, record: &Activation) -> bool {
         if let Some(tracer) = &self.tracer {
-            tracer.activation(&work.transaction_id, record);
+            tracer.activation(&Lineage::of(work), record);
         }
         let response = &record.response;
         // A rollout or a client waits for the outcome of a task.

@@ -8,14 +8,12 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
-use protocol::{
-    EntityName, FullyQualifiedName,
-    command::AcceptedWork,
-    kv::watch::{MAX_DEPTH, depth_of},
-};
+use protocol::{EntityName, FullyQualifiedName, command::AcceptedWork, kv::watch::MAX_DEPTH};
 use subtle::ConstantTimeEq;
 use whisp_containers::Lease;
 use whisp_entities::resolved::ResolvedAction;
+
+use crate::lineage::Lineage;
 
 const URL: &str = "__OW_STATE_URL";
 pub(crate) const TOKEN: &str = "__OW_STATE_TOKEN";
@@ -98,7 +96,7 @@ impl Grants {
             id,
             token,
             apps,
-            depths: Mutex::new(Depths { last: depth_of(&work.transaction_id), ..Depths::default() }),
+            depths: Mutex::new(Depths { last: Lineage::of(work).watch_depth(), ..Depths::default() }),
             table: Arc::clone(&self.table),
         });
         self.table.write().insert(id, Arc::downgrade(&grant));
@@ -143,7 +141,7 @@ impl Running {
     /// `None` if the container has no grant.
     pub fn begin(lease: &Lease, work: &AcceptedWork) -> Option<Self> {
         let grant: Arc<Grant> = lease.attachment.clone()?.downcast().ok()?;
-        let depth = depth_of(&work.transaction_id);
+        let depth = Lineage::of(work).watch_depth();
         let mut depths = grant.depths.lock();
         depths.running[usize::from(depth)] += 1;
         depths.last = depth;

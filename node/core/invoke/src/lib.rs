@@ -35,6 +35,8 @@ mod job;
 #[doc(hidden)]
 pub mod large_payloads;
 #[doc(hidden)]
+pub mod lineage;
+#[doc(hidden)]
 pub mod logs;
 #[doc(hidden)]
 pub mod maps;

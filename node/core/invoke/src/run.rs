@@ -8,10 +8,7 @@ mod init;
 use std::{panic::AssertUnwindSafe, time::Duration};
 
 use futures_util::FutureExt;
-use protocol::{
-    ActivationStatus, ByteSize, action_proxy::Run, activation::Response, command::AcceptedWork, messages,
-    trace::transaction_id,
-};
+use protocol::{ActivationStatus, ByteSize, action_proxy::Run, activation::Response, command::AcceptedWork, messages};
 use whisp_base::clock;
 use whisp_containers::{
     Lease, StartKind,
@@ -34,6 +31,7 @@ use crate::{
     context::{ActiveGuard, Context},
     grants::Running,
     job::{Job, failure, no_container},
+    lineage::Lineage,
     stream::{Relay, Summary},
 };
 
@@ -148,7 +146,7 @@ async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mu
 /// Stops the code of `work` before its record releases its ordering key, if it has one. Destroying the container is
 /// not enough, because that happens in the background. A shared container must keep running for its other activations.
 async fn halt_key_holder(work: &AcceptedWork, lease: &mut Lease) {
-    if lease.is_shared() || !CallChain::carried_by(&work.transaction_id).holds_key {
+    if lease.is_shared() || !Lineage::of(work).chain.holds_key {
         return;
     }
     if let Err(error) = lease.container.halt().await {
@@ -247,8 +245,9 @@ async fn attempt(
         "activation started"
     );
     let deadline_ms = run_began_ms + u64::from(limits.timeout_ms);
+    let lineage = Lineage::of(work).inside(work.activation_id, deadline_ms);
     // Concurrent activations share their address and their environment, so their requests cannot be told apart.
-    let chain = if lease.is_shared() { CallChain::default() } else { CallChain::inside(work, deadline_ms) };
+    let lineage = if lease.is_shared() { lineage.with_chain(CallChain::default()) } else { lineage };
     // The arguments may be large, so they are sent in place instead of being copied into the body.
     let mut envelope = Run {
         value: "",
@@ -256,13 +255,13 @@ async fn attempt(
         action_name: &action.full_name,
         action_version: &action.version,
         activation_id: &work.activation_id.to_string(),
-        transaction_id: &chain.appended_to(transaction_id(&work.transaction_id)),
+        transaction_id: &lineage.encode(),
         // The container reads the system clock.
         deadline_ms: clock::system_ms() + u64::from(limits.timeout_ms),
         api_key: api_key.as_deref(),
     }
     .body();
-    let _caller = context.callers.register(lease.container.source_address(), chain);
+    let _caller = context.callers.register(lease.container.source_address(), lineage.chain);
     context.add_traceparent(&mut envelope, work);
     let (before, after) = envelope.as_bytes().split_at(ARGUMENTS_OFFSET);
     let body = [before, arguments.as_bytes(), after];

@@ -6,13 +6,11 @@
 //! | `run` | runs the command, stops it if necessary, and makes the record |
 //! | `output` | buffers the command's output for followers and for the record |
 //! | `local` | the tasks of this node |
-//! | `scheduled_time` | tells the run of a schedule its planned time |
 //! | `summary` | a task as the API shows it |
 
 mod local;
 pub(crate) mod output;
 mod run;
-pub(crate) mod scheduled_time;
 mod summary;
 
 use std::time::Duration;

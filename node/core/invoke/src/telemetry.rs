@@ -35,7 +35,7 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
-use crate::{call_chain::plain_id, config::LogFormat};
+use crate::{config::LogFormat, lineage::Lineage};
 
 const LOG_TARGET: &str = "node::telemetry";
 
@@ -113,7 +113,7 @@ pub fn in_this_transaction<F: Future>(future: F) -> TaskLocalFuture<Option<Trans
 /// The trace context of the current transaction.
 #[doc(hidden)]
 pub fn current_trace() -> Option<TraceContext> {
-    TRANSACTION.try_with(|this| TraceContext::carried_by(&this.as_ref()?.id.0)).ok().flatten()
+    TRANSACTION.try_with(|this| Lineage::decode(&this.as_ref()?.id.0).trace).ok().flatten()
 }
 
 fn this_transaction() -> Option<Transaction> {
@@ -224,7 +224,7 @@ where
         };
         let mut line = String::new();
         self.one.format_event(context, Writer::new(&mut line), event)?;
-        writeln!(writer, "{}", (self.name)(line.trim_end_matches('\n'), plain_id(&transaction.id.0)))
+        writeln!(writer, "{}", (self.name)(line.trim_end_matches('\n'), Lineage::decode(&transaction.id.0).id))
     }
 }
 

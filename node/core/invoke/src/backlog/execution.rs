@@ -15,8 +15,8 @@ use super::{
 };
 use crate::{
     activations::{error_secrets, large_result, record},
-    call_chain::CallChain,
     job::{Job, queue_key, transaction},
+    lineage::Lineage,
     run::{self, Ending, Ran, Used},
     start::{Rejection, Visibility},
     tasks,
@@ -123,7 +123,7 @@ impl Backlog {
 
     /// Whether `job` has an ordering key, and no queued work goes before the next work with that key.
     fn is_successor_next(&self, job: &Job) -> bool {
-        CallChain::carried_by(&job.work.transaction_id).holds_key && !self.queues.has_waiting(&queue_key(&job.work))
+        Lineage::of(&job.work).chain.holds_key && !self.queues.has_waiting(&queue_key(&job.work))
     }
 
     /// The next work with the ordering key of `job` waits for its record, so that must not linger. If work is queued, its

@@ -33,8 +33,9 @@ use super::Backlog;
 use crate::{
     FULL_PAUSE,
     activations::record::{self, Times},
-    call_chain, flow,
+    flow,
     job::{Job, failure, members_with_headers},
+    lineage::Lineage,
     start::{Origin, Rejection, Unmerged},
 };
 
@@ -162,7 +163,7 @@ impl Backlog {
         job.unmerged = origin.map(Unmerged::new);
         become_attempt(&mut job, waiting.id);
         if ordering.is_some() {
-            call_chain::mark_ordered(&mut job.work);
+            Lineage::update(&mut job.work, |lineage| lineage.chain.holds_key = true);
         }
         let Some(input) = input else {
             tracing::error!(
@@ -268,7 +269,7 @@ fn become_attempt(job: &mut Job, id: ActivationId) {
     }
     if job.flow.is_none() {
         // A caller waits for a whole flow, but only for the first attempt of an action.
-        call_chain::detach(&mut job.work);
+        Lineage::update(&mut job.work, |lineage| lineage.chain.detach());
     }
     // `waitTime` counts from the end of the backoff, which a user may have brought forward.
     (job.work.activation_id, job.work.received_ms) = (id, id.unix_ms().min(whisp_base::clock::unix_ms()));

@@ -11,7 +11,7 @@ use whisp_entities::{requirements::NodeRequirement, resolved::ResolvedAction};
 use whisp_transport::liveness::Member;
 
 use super::Context;
-use crate::call_chain::CallChain;
+use crate::lineage::Lineage;
 
 /// The nodes for one action, as far as gossip knows.
 pub(crate) struct ActionHosts<'a> {
@@ -104,7 +104,7 @@ impl ActionHosts<'_> {
             // Work whose start is committed must run here even if the share has moved.
             max_containers: self.own_share().map(|share| share.max(1)),
             may_call: action.provides_api_key && action.app.is_none() && action.action.exec.kind() != BUILTIN,
-            depth: CallChain::carried_by(&work.transaction_id).depth,
+            depth: Lineage::of(work).chain.depth,
             server_memory: action.server_memory_mb.map(|memory_mb| ByteSize::mib(memory_mb.into())),
         }
     }

@@ -1,15 +1,18 @@
 //! Connects invocations to the tracer: which trace new work belongs to, and what its action is told.
 
-use protocol::{ActivationId, TransactionId, command::AcceptedWork, level::FeatureLevel, trace::TraceContext};
+use protocol::{TransactionId, command::AcceptedWork, level::FeatureLevel};
 
 use super::Context;
-use crate::telemetry::current_trace;
+use crate::{lineage::Lineage, telemetry::current_trace};
 
 impl Context {
     /// The `transaction_id` of new work: `id` with the trace of the current request, or else with a new trace.
     pub fn with_trace(&self, id: &TransactionId) -> String {
         match self.tracer.as_ref().filter(|_| self.groups.has_level(FeatureLevel::PROGRAMMING_MODEL)) {
-            Some(tracer) => current_trace().unwrap_or_else(|| tracer.new_trace()).appended_to(&id.0),
+            Some(tracer) => {
+                let trace = current_trace().unwrap_or_else(|| tracer.new_trace());
+                Lineage::decode(&id.0).with_trace(trace).encode().into_owned()
+            }
             None => id.to_string(),
         }
     }
@@ -20,15 +23,9 @@ impl Context {
             return;
         }
         // Work without a trace gets an empty value, or a warm container would keep the previous activation's.
-        let context = TraceContext::carried_by(&work.transaction_id);
+        let context = Lineage::of(work).trace;
         let value = context.map(|context| context.inside(work.activation_id).to_string()).unwrap_or_default();
         body.pop();
         body.extend([r#","traceparent":""#, &value, r#""}"#]);
     }
-}
-
-/// The `transaction_id` of work whose span is a child of the activation `parent`, which has the ID `carrier`.
-pub(crate) fn child_transaction(carrier: &str, parent: ActivationId) -> String {
-    let context = TraceContext::carried_by(carrier);
-    context.map_or_else(|| carrier.to_owned(), |context| context.inside(parent).appended_to(carrier))
 }

@@ -23,8 +23,9 @@ use super::{Invoker, RuleOutcome, rules::Invoke};
 use crate::{
     InvocationError,
     backlog::{Candidate, Doubt, Proposed, may_still_commit, record_if_lost, with_key},
-    context::{DetachOnDrop, child_transaction},
+    context::DetachOnDrop,
     job::{Job, by_same_caller},
+    lineage::Lineage,
 };
 
 const LOG_TARGET: &str = "node::invoke::accepted::fire";
@@ -155,7 +156,7 @@ impl Invoker {
             let activation_id = ActivationId::new(clock::unix_ms());
             logs.push(log_line(link, outcome, activation_id));
             let RuleOutcome::Invoke(Invoke { action, may_retry_steps, .. }) = outcome else { continue };
-            let transaction_id = child_transaction(&fire.transaction_id, id);
+            let transaction_id = Lineage::of(&fire).below(id).encode().into_owned();
             let work = AcceptedWork { activation_id, transaction_id, ..by_same_caller(&fire, action) };
             let if_lost = record_if_lost(&work, Some(action), clock::unix_ms());
             let terms = self.0.backlog.retry_terms(Some(action), None, *may_retry_steps);

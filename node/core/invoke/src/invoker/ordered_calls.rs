@@ -11,7 +11,10 @@ use whisp_cluster::raft::ProposeError;
 use whisp_entities::EntityError;
 
 use super::Invoker;
-use crate::{Invocation, InvocationError, call_chain::CallChain, config::StoreLevel, context::DetachOnDrop, job::Job};
+use crate::{
+    Invocation, InvocationError, call_chain::CallChain, config::StoreLevel, context::DetachOnDrop, job::Job,
+    lineage::Lineage,
+};
 
 impl Invoker {
     /// The terms on which `invocation` is ordered by `key`.
@@ -56,7 +59,7 @@ impl Invoker {
         invocation: &Invocation,
         key: &str,
     ) -> Result<Option<ActivationId>, ProposeError> {
-        let chain = CallChain::carried_by(&invocation.transaction_id.0);
+        let chain = Lineage::decode(&invocation.transaction_id.0).chain;
         if !chain.has_holders() {
             return Ok(None);
         }

@@ -29,7 +29,8 @@ use super::{
     feed_commit::{FeedDraft, ordered_ids},
 };
 use crate::{
-    tasks::{TaskSpec, retry_policy, scheduled_time},
+    lineage,
+    tasks::{TaskSpec, retry_policy},
     throttle::Permit,
 };
 
@@ -136,7 +137,7 @@ impl TickBatch {
         let mut draft = FeedDraft::default();
         for (&id, tick) in ids.iter().zip(&self.ticks) {
             let transaction_id = match tick {
-                Tick::Run { scheduled_time: Some(time) } => scheduled_time::transaction_id(id, time),
+                Tick::Run { scheduled_time: Some(time) } => lineage::scheduled_id(id, time),
                 _ => id.to_string(),
             };
             let (work, mut stored) =

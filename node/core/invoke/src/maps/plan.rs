@@ -28,6 +28,7 @@ use crate::{
     backlog::{Backlog, record_if_lost},
     call_chain::CallChain,
     context::Context,
+    lineage::Lineage,
     start::check_limits,
 };
 
@@ -58,7 +59,7 @@ pub(super) struct Planner {
 impl Requester {
     /// The number of maps that the request comes from within.
     pub fn map_depth(&self) -> u8 {
-        CallChain::carried_by(&self.transaction_id.0).map_depth
+        Lineage::decode(&self.transaction_id.0).chain.map_depth
     }
 
     /// A call of `action` from within `depth` maps. It has the id of its `map`, to which the sealed parameters are bound.
@@ -71,7 +72,10 @@ impl Requester {
             subject: self.identity.subject.clone(),
             namespace: self.identity.namespace.clone(),
             key_uuid: self.identity.uuid.clone(),
-            transaction_id: CallChain::in_maps(depth).appended_to(&self.transaction_id.0).into_owned(),
+            transaction_id: Lineage::decode(&self.transaction_id.0)
+                .with_chain(CallChain::in_maps(depth))
+                .encode()
+                .into_owned(),
             arguments: String::new(),
             init_env: Vec::new(),
             cause: None,

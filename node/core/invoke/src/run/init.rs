@@ -23,8 +23,7 @@ use whisp_entities::resolved::ResolvedAction;
 
 use super::{Attempt, api_key, call::call, loss, not_started, out_of_memory, refused, unreadable};
 use crate::{
-    activations::record::Times, built, call_chain::plain_id, context::Context, job::failure, logs::mask::mask_output,
-    web,
+    activations::record::Times, built, context::Context, job::failure, lineage::Lineage, logs::mask::mask_output, web,
 };
 
 const LOG_TARGET: &str = "node::invoke::run::init";
@@ -213,7 +212,7 @@ fn body(work: &AcceptedWork, action: &ResolvedAction, code: Code, mut env: Vec<(
     context("__OW_ACTION_NAME", action.full_name.clone());
     context("__OW_ACTION_VERSION", action.version.clone());
     context("__OW_ACTIVATION_ID", work.activation_id.to_string());
-    context("__OW_TRANSACTION_ID", plain_id(&work.transaction_id).to_owned());
+    context("__OW_TRANSACTION_ID", Lineage::of(work).id.to_owned());
     context("__OW_DEADLINE", (clock::system_ms() + u64::from(stored.limits.timeout_ms)).to_string());
     if web::Rules::of(stored) == web::Rules::Strict {
         context(web::STRICT_VARIABLE, "true".to_owned());

@@ -32,6 +32,7 @@ use crate::{
     },
     context::{ActiveGuard, Context},
     job::Job,
+    lineage::Lineage,
 };
 
 /// How often a running task checks that its app and its user still exist.
@@ -125,7 +126,8 @@ impl TaskRun<'_> {
         let owner = keys.owner(&self.job.work.namespace).ok().flatten();
         let owner = owner.ok_or_else(|| Failure::new(FailureKind::DidNotStart, messages::NAMESPACE_BLACKLISTED))?;
         let mut init_env = api_key::variables(keys, &owner, self.app);
-        init_env.extend(super::scheduled_time::variable(&self.job.work.transaction_id));
+        let scheduled_time = Lineage::of(&self.job.work).scheduled_time();
+        init_env.extend(scheduled_time.map(|time| ("WHISP_SCHEDULED_TIME".to_owned(), time.to_owned())));
         let work = AcceptedWork { init_env, ..self.job.work.clone() };
         let output = self.output.clone();
         let tee: OutputSink = Box::new(move |stream, bytes| output.write(stream, bytes));

@@ -16,7 +16,7 @@ use protocol::{Activation, ActivationStatus, trace::TraceContext};
 use whisp_base::clock;
 
 use super::export::{Exporter, SpanCounts};
-use crate::{call_chain::plain_id, config::Tracing};
+use crate::{config::Tracing, lineage::Lineage};
 
 /// Clients choose transaction IDs, so spans hold only the beginning of a long one.
 const MAX_TRANSACTION_ID_CHARS: usize = 128;
@@ -76,9 +76,9 @@ impl Tracer {
         RequestSpan { tracer: self, context, data }
     }
 
-    /// Records the span of an activation that has just ended. `carrier` is the transaction ID of its work.
-    pub fn activation(&self, carrier: &str, record: &Activation) {
-        let Some(context) = TraceContext::carried_by(carrier).filter(|context| context.sampled) else { return };
+    /// Records the span of an activation that has just ended.
+    pub fn activation(&self, lineage: &Lineage<'_>, record: &Activation) {
+        let Some(context) = lineage.trace.filter(|context| context.sampled) else { return };
         let parent = record.cause.map_or(context, |cause| context.inside(cause));
         let text = |name| record.annotations.get(name).and_then(|value| value.read::<String>().ok());
         let number = |name| record.annotations.get(name).and_then(|value| value.read::<u64>().ok());
@@ -100,7 +100,7 @@ impl Tracer {
             // Only a trigger's record has no kind.
             KeyValue::new("whisp.kind", kind.unwrap_or_else(|| "trigger".to_owned())),
             KeyValue::new("whisp.status", status.as_str()),
-            transaction_attribute(carrier),
+            transaction_attribute(lineage.id),
         ];
         let times = [("whisp.wait_ms", wait_ms), ("whisp.init_ms", init_ms), ("whisp.duration_ms", record.duration_ms)];
         data.attributes.extend(times.into_iter().filter_map(|(name, ms)| Some(KeyValue::new(name, ms? as i64))));
@@ -147,6 +147,6 @@ pub(super) fn span(context: TraceContext, parent: u64, kind: SpanKind, name: Str
     }
 }
 
-fn transaction_attribute(carrier: &str) -> KeyValue {
-    KeyValue::new("whisp.transaction_id", format!("{:.MAX_TRANSACTION_ID_CHARS$}", plain_id(carrier)))
+fn transaction_attribute(id: &str) -> KeyValue {
+    KeyValue::new("whisp.transaction_id", format!("{id:.MAX_TRANSACTION_ID_CHARS$}"))
 }

@@ -1,0 +1,114 @@
+//! What work inherits from its cause, as a typed value.
+//!
+//! `AcceptedWork` is frozen, so its `transaction_id` holds all of it, as `ID[~whisp~CHAIN][\nTRACEPARENT]`. Steps,
+//! retries, redrives and the nodes of every release pass that text on.
+
+use std::borrow::Cow;
+
+use protocol::{
+    ActivationId,
+    command::AcceptedWork,
+    kv::watch,
+    trace::{self, TraceContext},
+};
+
+use crate::call_chain::CallChain;
+
+const CHAIN_SEPARATOR: &str = "~whisp~";
+const TIME_SEPARATOR: char = '@';
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Lineage<'a> {
+    /// The transaction ID that users and logs see.
+    pub id: &'a str,
+    pub chain: CallChain,
+    pub trace: Option<TraceContext>,
+}
+
+impl<'a> Lineage<'a> {
+    pub fn of(work: &'a AcceptedWork) -> Self {
+        Self::decode(&work.transaction_id)
+    }
+
+    /// Skips the malformed parts of `text`, which a client may have written.
+    pub fn decode(text: &'a str) -> Self {
+        let (id, trace) = (trace::transaction_id(text), TraceContext::carried_by(text));
+        match id.split_once(CHAIN_SEPARATOR) {
+            Some((id, chain)) => Self { id, chain: CallChain::decode(chain), trace },
+            None => Self { id, chain: CallChain::default(), trace },
+        }
+    }
+
+    pub fn encode(&self) -> Cow<'a, str> {
+        let mut text = Cow::Borrowed(self.id);
+        if !self.chain.is_empty() {
+            text.to_mut().extend([CHAIN_SEPARATOR, &self.chain.encode()]);
+        }
+        match self.trace {
+            Some(trace) => trace.appended_to(&text).into(),
+            None => text,
+        }
+    }
+
+    pub(crate) fn update(work: &mut AcceptedWork, change: impl FnOnce(&mut Lineage<'_>)) {
+        let mut lineage = Lineage::of(work);
+        change(&mut lineage);
+        work.transaction_id = lineage.encode().into_owned();
+    }
+
+    pub fn with_chain(self, chain: CallChain) -> Self {
+        Self { chain, ..self }
+    }
+
+    pub fn with_trace(self, trace: TraceContext) -> Self {
+        Self { trace: Some(trace), ..self }
+    }
+
+    /// The lineage of work whose span is a child of the activation `parent`.
+    pub(crate) fn below(self, parent: ActivationId) -> Self {
+        Self { trace: self.trace.map(|trace| trace.inside(parent)), ..self }
+    }
+
+    /// The lineage of the requests that the work sends while it runs, as `activation`, until `deadline_ms` at most.
+    /// The action gets its trace separately.
+    pub(crate) fn inside(self, activation: ActivationId, deadline_ms: u64) -> Self {
+        Self { id: self.id, chain: self.chain.inside(activation, deadline_ms), trace: None }
+    }
+
+    /// The number of watched state changes that have led to the work.
+    pub fn watch_depth(&self) -> u8 {
+        watch::depth_of(self.id)
+    }
+
+    /// The time for which a task was planned, if it has a [`scheduled_id`].
+    pub(crate) fn scheduled_time(&self) -> Option<&'a str> {
+        Some(self.id.split_once(TIME_SEPARATOR)?.1)
+    }
+}
+
+/// The transaction ID of a schedule's run.
+pub(crate) fn scheduled_id(task: ActivationId, time: &str) -> String {
+    format!("{task}{TIME_SEPARATOR}{time}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CHAIN: &str = "~whisp~0123456789abcdef0123456789abcdef-7.ordered.depth2.maps1";
+    const TRACE: &str = "\n00-00000000000000000000000000000005-0000000000000006-01";
+
+    #[test]
+    fn the_encoding_is_frozen() {
+        for (chain, trace) in [("", ""), (CHAIN, ""), ("", TRACE), (CHAIN, TRACE)] {
+            let text = ["id", chain, trace].concat();
+            let lineage = Lineage::decode(&text);
+            assert_eq!((lineage.id, lineage.encode().as_ref()), ("id", text.as_str()));
+        }
+        let text = ["state_depth_3_a@noon", CHAIN, TRACE].concat();
+        let lineage = Lineage::decode(&text);
+        assert_eq!((lineage.watch_depth(), lineage.scheduled_time()), (3, Some("noon")));
+        assert_eq!((lineage.chain.holds_key, lineage.chain.depth, lineage.chain.map_depth), (true, 2, 1));
+        assert_eq!(lineage.trace, Some(TraceContext { trace: 5, span: 6, sampled: true }));
+    }
+}
