@@ -33,6 +33,14 @@ pub fn find_program(program: impl AsRef<OsStr>) -> Option<PathBuf> {
     std::env::split_paths(&path).map(|folder| folder.join(program.as_ref())).find(|file| file.is_file())
 }
 
+/// Makes the kernel send `signal` to the child when the thread that starts it ends.
+pub(crate) fn signal_on_death(command: &mut Command, signal: Signal) {
+    // SAFETY: between fork and exec only this one system call is made; it neither allocates nor locks.
+    unsafe {
+        command.pre_exec(move || Ok(rustix::process::set_parent_process_death_signal(Some(signal))?));
+    }
+}
+
 /// A child that is killed when this value goes, and asked to end when this program dies.
 pub struct Owned {
     child: Child,
@@ -45,10 +53,7 @@ impl Owned {
     /// # Errors
     /// If it cannot be started.
     pub fn spawn(command: &mut Command, on_death: Signal) -> io::Result<Owned> {
-        // SAFETY: between fork and exec only this one system call is made; it neither allocates nor locks.
-        unsafe {
-            command.pre_exec(move || Ok(rustix::process::set_parent_process_death_signal(Some(on_death))?));
-        }
+        signal_on_death(command, on_death);
         Ok(Owned { child: command.spawn()? })
     }
 

@@ -1,12 +1,11 @@
 //! Nodes under test: real processes of the release binary, each with a data folder and ports of its own.
 
 use std::{
-    fs::File,
     io,
     net::SocketAddr,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Command,
     time::{Duration, Instant},
 };
 
@@ -14,19 +13,18 @@ use anyhow::{Context, bail, ensure};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use whisp_testkit::node_process::{self, NodeProcess};
 
 use crate::{
     endpoint::Target,
     floor::Runtime,
     http::{self, Address, Client},
-    process::Owned,
+    process::signal_on_death,
 };
 
 /// The key that `whisp start --dev` accepts.
 const GUEST: &str =
     "23bc46b1-71f6-4ed5-8c54-816aa4f8c502:123zO3xZCLrMN6v2BKK1dXYFpXlPkccOFqm12CdAsMgRU4VrNZ9lyGVCGuMDGIwP";
-const START_LIMIT: Duration = Duration::from_secs(60);
-const STOP_LIMIT: Duration = Duration::from_secs(30);
 /// So that the largest load finds a container for each client: the accounting, not use.
 const MEMORY: &str = "64GB";
 
@@ -96,7 +94,7 @@ impl Setup {
 
 /// A running node. Dropping it stops it too, so that a failed section leaves no containers; only its data remains.
 pub struct Whisp {
-    process: Owned,
+    process: NodeProcess,
     command: Command,
     address: SocketAddr,
     folder: PathBuf,
@@ -139,7 +137,6 @@ impl Whisp {
         let config = folder.join("whisp.toml");
         std::fs::write(&config, toml)?;
         let address = whisp_testkit::free_address();
-        let log = File::create(folder.join("log"))?;
         let mut command = Command::new(binary);
         // These would override the configuration file.
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"WHISP_")) {
@@ -149,13 +146,14 @@ impl Whisp {
         command.arg("start").arg("--dev").arg("--config").arg(&config);
         command.arg("--data-dir").arg(folder.join("data"));
         command.args(["--node-name", name, "--api-addr", &address.to_string()]);
-        command.args(arguments).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        command.args(arguments);
         // SIGTERM, because a killed node cannot remove its containers and their network.
-        let process = Owned::spawn(&mut command, Signal::TERM)
+        signal_on_death(&mut command, Signal::TERM);
+        let process = NodeProcess::spawn(&mut command, &folder.join("log"))
             .with_context(|| format!("cannot start {}; `./dev build` makes it", binary.display()))?;
         let authorization = format!("Basic {}", STANDARD.encode(GUEST));
         let mut node = Whisp { process, command, address, folder, authorization };
-        node.wait_until_ready().await.with_context(|| format!("the node {name} did not start\n{}", node.log_end()))?;
+        node.wait_until_ready().await.with_context(|| format!("the node {name} did not start"))?;
         Ok(node)
     }
 
@@ -166,26 +164,23 @@ impl Whisp {
     pub async fn kill_and_restart(&mut self) -> anyhow::Result<Duration> {
         self.process.kill();
         let start = Instant::now();
-        self.process = Owned::spawn(&mut self.command, Signal::TERM)?;
-        self.wait_until_ready().await.with_context(|| format!("a killed node did not start\n{}", self.log_end()))?;
+        self.process = NodeProcess::spawn(&mut self.command, &self.folder.join("log"))?;
+        self.wait_until_ready().await.context("a killed node did not start")?;
         Ok(start.elapsed())
     }
 
     async fn wait_until_ready(&mut self) -> anyhow::Result<()> {
-        let until = Instant::now() + START_LIMIT;
+        let since = Instant::now();
         let ready = http::request("GET", "/ready", None, b"");
-        while Instant::now() < until {
-            if let Some(status) = self.process.ended()? {
-                bail!("it ended with {status}");
-            }
+        loop {
+            self.process.check_starting(since)?;
             if let Ok(mut client) = Client::open(&self.address()).await
                 && client.call(&ready).await.is_ok_and(|answer| answer.status == 200)
             {
                 return Ok(());
             }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(node_process::POLL_INTERVAL).await;
         }
-        bail!("it was not ready within {START_LIMIT:?}")
     }
 
     /// Stops the node as an operator would, and removes its data.
@@ -193,9 +188,7 @@ impl Whisp {
     /// # Errors
     /// If it had to be killed, or its data cannot be removed.
     pub fn stop(mut self) -> anyhow::Result<()> {
-        if !self.process.end(STOP_LIMIT) {
-            bail!("a node did not stop within {STOP_LIMIT:?} and was killed\n{}", self.log_end());
-        }
+        self.process.terminate()?;
         std::fs::remove_dir_all(&self.folder).context("a node's data cannot be removed")
     }
 
@@ -262,13 +255,6 @@ impl Whisp {
 
     pub(crate) fn log(&self) -> String {
         std::fs::read_to_string(self.folder.join("log")).unwrap_or_default()
-    }
-
-    /// The last lines of the node's log.
-    fn log_end(&self) -> String {
-        let log = self.log();
-        let lines: Vec<&str> = log.lines().collect();
-        lines[lines.len().saturating_sub(20)..].join("\n")
     }
 
     /// The bytes of an authenticated request to `path` below the default namespace, such as `/actions/noop`.
@@ -368,9 +354,8 @@ impl Whisp {
 
 impl Drop for Whisp {
     fn drop(&mut self) {
-        if matches!(self.process.ended(), Ok(None)) {
-            self.process.end(STOP_LIMIT);
-        }
+        // A node that does not stop is killed.
+        let _ = self.process.terminate();
     }
 }
 

@@ -1,11 +1,11 @@
 //! A node as a process of its own.
 
 use std::{
-    fs::{self, File},
+    fs,
     net::SocketAddr,
     os::unix::process::{CommandExt, ExitStatusExt},
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Output, Stdio},
+    process::{Command, ExitStatus, Output},
     time::{Duration, Instant},
 };
 
@@ -13,6 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 pub use whisp_testkit::free_address;
+use whisp_testkit::node_process::{self, NodeProcess, tail};
 
 use crate::{
     client::Api,
@@ -21,12 +22,8 @@ use crate::{
     wait,
 };
 
-/// How long a node may take until it serves, in a debug build on a busy machine.
-const READY: Duration = Duration::from_secs(60);
 /// The port of a node that has a host of its own.
 const API_PORT: u16 = 3233;
-/// How long a node may take to stop while nothing runs on it.
-const STOP: Duration = Duration::from_secs(60);
 /// How long a node may take to stop without a drain, before it is killed.
 const IMMEDIATE_STOP: Duration = Duration::from_secs(10);
 
@@ -108,7 +105,7 @@ pub struct TestNode {
     options: Options,
     folder: TempDir,
     address: SocketAddr,
-    child: Option<Child>,
+    child: Option<NodeProcess>,
     /// `uuid:key` of the user that tests act as.
     key: String,
     /// Processes that a killed node left; they must end by themselves or be ended by the next start.
@@ -233,7 +230,6 @@ impl TestNode {
     /// If it runs already, or cannot be started.
     pub fn launch(&mut self) {
         assert!(self.child.is_none(), "the node runs already");
-        let log = File::options().create(true).append(true).open(self.log_file()).expect("a log file can be made");
         let mut command = match (self.options.soft_descriptors, &self.options.host) {
             (None, None) => Command::new(&self.program),
             (None, Some(host)) => host.command(&self.program),
@@ -266,18 +262,15 @@ impl TestNode {
             .envs(self.download_default())
             .envs(std::env::var_os("WHISP_LOG").map(|filter| ("WHISP_LOG", filter)))
             .envs(self.options.environment.iter().map(|(name, value)| (name, value)))
-            .current_dir(self.folder.path())
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a descriptor can be copied"))
-            .stderr(log);
+            .current_dir(self.folder.path());
         if self.options.user.is_none_or(|user| user == 0) {
             command.env("HOME", std::env::var_os("HOME").unwrap_or_else(|| "/".into()));
         }
         if let Some(user) = self.options.user {
             command.uid(user).gid(user).env("HOME", self.folder.path());
         }
-        // The node stays in the process group of the test, which nextest signals on a timeout or Ctrl-C.
-        self.child = Some(command.spawn().unwrap_or_else(|error| panic!("{}: {error}", self.program.display())));
+        let process = NodeProcess::spawn(&mut command, &self.log_file());
+        self.child = Some(process.unwrap_or_else(|error| panic!("{}: {error}", self.program.display())));
     }
 
     /// Turns downloads off, unless the test names a channel or asks for conda-forge.
@@ -293,15 +286,10 @@ impl TestNode {
     /// If it ends, or takes too long; its log is shown.
     pub fn wait_ready(&mut self) {
         let anyone = Api::new(self.address, "");
-        let deadline = Instant::now() + READY;
-        while anyone.request("GET", "//ready", None).map_or(0, |reply| reply.status) != 200 {
-            let ended = self.child.as_mut().and_then(|child| child.try_wait().ok().flatten());
-            if let Some(status) = ended {
-                self.child = None;
-                panic!("the node ended at its start with {status}:\n{}", self.log());
-            }
-            assert!(Instant::now() < deadline, "not ready within {READY:?}:\n{}", self.log());
-            std::thread::sleep(Duration::from_millis(20));
+        let is_ready = || anyone.request("GET", "//ready", None).is_ok_and(|reply| reply.status == 200);
+        if let Err(error) = self.child.as_mut().expect("the node runs").wait_until_ready(is_ready) {
+            self.child.take_if(|child| child.exit_status().is_some());
+            panic!("{error}");
         }
     }
 
@@ -436,9 +424,7 @@ impl TestNode {
     /// If it does not run.
     pub fn kill(&mut self) {
         self.orphans.extend(proc::descendants(self.pid()));
-        let mut child = self.child.take().expect("the node runs");
-        child.kill().expect("a child can be killed");
-        child.wait().expect("a child can be waited for");
+        self.child.take().expect("the node runs").kill();
     }
 
     /// Asks the node to stop, as Ctrl-C and SIGTERM do.
@@ -446,8 +432,7 @@ impl TestNode {
     /// # Panics
     /// If it does not run.
     pub fn signal(&self, signal: Signal) {
-        let pid = Pid::from_raw(self.pid()).expect("a child's number is not 0");
-        kill_process(pid, signal).expect("a child can be signalled");
+        self.child.as_ref().expect("the node runs").signal(signal).expect("a child can be signalled");
     }
 
     /// Waits for the end of the process.
@@ -455,13 +440,8 @@ impl TestNode {
     /// # Panics
     /// If it has not ended `within` that time.
     pub fn ended(&mut self, within: Duration) -> ExitStatus {
-        let log = self.log_file();
         let child = self.child.as_mut().expect("the node runs");
-        let status = wait::eventually(within, "the node's end", || match child.try_wait() {
-            Ok(Some(status)) => Ok(status),
-            Ok(None) => Err(format!("it runs:\n{}", tail(&fs::read_to_string(&log).unwrap_or_default()))),
-            Err(error) => Err(error.to_string()),
-        });
+        let status = child.wait_for_exit(within).unwrap_or_else(|error| panic!("{error}"));
         self.child = None;
         status
     }
@@ -474,7 +454,7 @@ impl TestNode {
         let started = proc::descendants(self.pid());
         let label = proc::cgroup_label(self.pid());
         self.signal(Signal::TERM);
-        let status = self.ended(STOP);
+        let status = self.ended(node_process::TIMEOUT);
         assert!(
             status.success(),
             "the node ended with {status} (signal {:?}):\n{}",
@@ -507,15 +487,11 @@ pub(crate) fn stop_immediately(nodes: &mut [TestNode]) {
     while !running.is_empty() && Instant::now() < deadline {
         // A second SIGTERM ends the drain. It is repeated because the kernel merges pending signals.
         for child in &running {
-            let _ = kill_process(Pid::from_child(child), Signal::TERM);
-            let _ = kill_process(Pid::from_child(child), Signal::CONT);
+            let _ = child.signal(Signal::TERM);
+            let _ = child.signal(Signal::CONT);
         }
         std::thread::sleep(Duration::from_millis(20));
-        running.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
-    }
-    for mut child in running {
-        let _ = child.kill();
-        let _ = child.wait();
+        running.retain_mut(|child| child.exit_status().is_none());
     }
 }
 
@@ -531,12 +507,6 @@ impl Drop for TestNode {
             }
         }
     }
-}
-
-/// The last lines of a log.
-fn tail(log: &str) -> String {
-    let lines: Vec<&str> = log.lines().collect();
-    lines[lines.len().saturating_sub(60)..].join("\n")
 }
 
 /// Processes whose parents die become children of the test, so that none escapes its looks.

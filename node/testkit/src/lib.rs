@@ -12,6 +12,8 @@
 //! | [`cache`] | fixtures built once per machine |
 //! | [`channel`] | a local conda channel with a tiny toolchain |
 //! | [`frozen`] | samples of released formats |
+//! | [`generated`] | keeps the generated references up to date |
+//! | [`node_process`] | starts, awaits and stops a node |
 //! | [`images`] | Docker images built from local files, and a minimal engine client |
 //! | [`oci`], [`registry`] | the same images in OCI format, and a local registry |
 
@@ -20,9 +22,13 @@ pub mod cache;
 pub mod channel;
 #[doc(hidden)]
 pub mod frozen;
+#[doc(hidden)]
+pub mod generated;
 pub mod images;
 pub mod isolation;
 mod modules;
+#[doc(hidden)]
+pub mod node_process;
 pub mod oci;
 mod ports;
 pub mod registry;

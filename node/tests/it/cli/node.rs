@@ -1,21 +1,19 @@
 //! A node as a process of its own.
 
 use std::{
-    fs::File,
-    process::{Child, Command, Output, Stdio},
+    path::Path,
+    process::{Command, Output},
     rc::Rc,
-    time::{Duration, Instant},
 };
 
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use whisp_testkit::node_process::NodeProcess;
 
 pub const WHISP: &str = env!("CARGO_BIN_EXE_whisp");
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running node, by default with the simulated back end; killed when dropped.
 pub struct Node {
-    child: Child,
+    process: NodeProcess,
     data: Rc<tempfile::TempDir>,
     log: tempfile::NamedTempFile,
 }
@@ -35,34 +33,21 @@ impl Node {
     /// Runs `command`, a `whisp start`, on `data` without waiting for it.
     pub fn spawn(data: Rc<tempfile::TempDir>, command: &mut Command) -> Self {
         let log = tempfile::NamedTempFile::new().unwrap();
-        let child = command
-            .arg("--data-dir")
-            .arg(data.path())
-            .env_remove("WHISP_LOG")
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(File::create(log.path()).unwrap())
-            .spawn()
-            .expect("the program starts");
-        Self { child, data, log }
+        command.arg("--data-dir").arg(data.path()).env_remove("WHISP_LOG");
+        let process = NodeProcess::spawn(command, log.path()).expect("the program starts");
+        Self { process, data, log }
     }
 
     /// Waits until the node answers.
     pub fn ready(mut self) -> Self {
-        let deadline = Instant::now() + TIMEOUT;
-        while !self.ask(&["status"]).status.success() {
-            if let Some(status) = self.child.try_wait().unwrap() {
-                panic!("the node ended with {status}:\n{}", self.log());
-            }
-            assert!(Instant::now() < deadline, "the node does not answer:\n{}", self.log());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let is_ready = || ask(self.data.path(), &["status"]).status.success();
+        self.process.wait_until_ready(is_ready).unwrap_or_else(|error| panic!("{error}"));
         self
     }
 
     /// Runs a command against this node.
     pub fn ask(&self, arguments: &[&str]) -> Output {
-        Command::new(WHISP).args(arguments).arg("--data-dir").arg(self.data.path()).output().expect("the program runs")
+        ask(self.data.path(), arguments)
     }
 
     pub fn status(&self) -> Value {
@@ -76,34 +61,16 @@ impl Node {
 
     /// Stops the node as an operator would. Returns its exit code (`None`: it was killed) and its log.
     pub fn terminate(mut self) -> (Option<i32>, String) {
-        kill_process(self.pid(), Signal::TERM).unwrap();
-        let deadline = Instant::now() + TIMEOUT;
-        while self.child.try_wait().unwrap().is_none() {
-            assert!(Instant::now() < deadline, "the node does not stop:\n{}", self.log());
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        (self.child.wait().unwrap().code(), self.log())
+        let status = self.process.terminate().unwrap_or_else(|error| panic!("{error}"));
+        (status.code(), std::fs::read_to_string(self.log.path()).unwrap())
     }
 
     /// As a crash would: nothing is tidied up.
     pub fn kill(mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
-    }
-
-    fn pid(&self) -> Pid {
-        Pid::from_child(&self.child)
-    }
-
-    fn log(&self) -> String {
-        std::fs::read_to_string(self.log.path()).unwrap()
+        self.process.kill();
     }
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+fn ask(data: &Path, arguments: &[&str]) -> Output {
+    Command::new(WHISP).args(arguments).arg("--data-dir").arg(data).output().expect("the program runs")
 }
