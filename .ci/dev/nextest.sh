@@ -11,12 +11,18 @@ run_nextest() ( # PROFILE [NEXTEST_ARGUMENT...]
   # These variables take precedence over .config/nextest.toml, including its per-test overrides.
   export WHISP_SKIP_LOG NEXTEST_RETRIES=0 NEXTEST_NO_TESTS=fail
   run_cargo nextest run --locked --profile "$@" || status=$?
-  if [[ -v UPDATE_GOLDEN ]]; then copy_back node/tests/it/golden; fi
+  if [[ -v UPDATE_GOLDEN ]]; then copy_back_generated; fi
   if [[ -v UPDATE_FIXTURES ]]; then copy_back cluster-tests/fixtures; fi
   report_slowest "$junit"
   report_skips "$WHISP_SKIP_LOG"
   exit "$status"
 )
+
+copy_back_generated() {
+  copy_back node/tests/it/golden
+  copy_back docs/reference
+  copy_back docs/schemas
+}
 
 report_slowest() { # JUNIT_REPORT
   [[ -s $1 ]] || return 0 # The build failed, or no test matched.

@@ -9,6 +9,7 @@ mod export;
 mod init;
 mod restore;
 mod schedules;
+mod schemas;
 mod stages;
 mod traces;
 

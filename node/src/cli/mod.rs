@@ -8,6 +8,8 @@ mod backup;
 mod dev_state;
 mod doctor;
 mod offline_report;
+#[cfg(test)]
+mod reference;
 mod runtimes;
 mod service;
 mod socket;

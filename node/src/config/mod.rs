@@ -371,4 +371,6 @@ pub(crate) fn host_name() -> String {
 }
 
 #[cfg(test)]
+mod reference;
+#[cfg(test)]
 pub(crate) mod tests;

@@ -22,6 +22,7 @@ mod openapi;
 mod packages;
 mod proxies;
 mod public_paths;
+mod reference;
 mod sequences;
 mod settings;
 mod store_levels;

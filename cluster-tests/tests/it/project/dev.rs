@@ -25,7 +25,7 @@ fn every_kind_of_save_is_deployed_and_mistakes_can_be_fixed() {
 
     println!("a manifest that is broken from the start");
     let report = dev.process.wait_for("Waiting for a fix");
-    assert!(report.contains("manifest.yaml:11:") && report.contains("wbe"), "{report}");
+    assert!(report.contains("manifest.yaml:12:") && report.contains("wbe"), "{report}");
     developer.save("manifest.yaml", &manifest);
     let printed = dev.deployed();
     assert!(printed.contains(&format!("http://{}/api/v1/web/guest/hello/greet", dev.address)), "{printed}");

@@ -78,6 +78,7 @@ fn it_writes_a_project_and_never_overwrites() {
         "existing/actions/greet.js",
         "existing/tests/greet.test.js",
         "existing/tests/whisp-state.cjs",
+        "existing/.manifest.schema.json",
     ];
     assert_eq!(user.json(&["init", "existing"]), json!({ "name": "existing", "files": files }));
     assert_eq!(fs::read_to_string(readme).unwrap(), "mine");

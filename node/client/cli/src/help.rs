@@ -63,7 +63,7 @@ const SERVER_GROUPS: [(&str, &[&str]); 2] = [
     ("Run a node", &["start", "setup", "status", "doctor", "runtimes", "toolchain", "image"]),
     ("Administer a cluster", &["user", "limits", "usage", "domain", "node", "token", "cluster", "admin-token", "tls"]),
 ];
-const SHELL_GROUP: (&str, &[&str]) = ("Set up your shell", &["completions", "man"]);
+const SHELL_GROUP: (&str, &[&str]) = ("Set up your shell and editor", &["completions", "man", "schema"]);
 
 /// The first commands for a new user of this program.
 pub(super) fn get_started() -> &'static str {

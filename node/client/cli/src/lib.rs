@@ -26,6 +26,7 @@ mod limits;
 mod name_completion;
 mod nodes;
 mod notify;
+mod schema;
 pub mod server;
 mod setup;
 mod shell;
@@ -61,7 +62,7 @@ struct Cli {
 }
 
 /// The whole grammar, for a program called `name`.
-fn grammar(name: &'static str) -> clap::Command {
+pub fn grammar(name: &'static str) -> clap::Command {
     let root = help::apply(wskdeploy::add_flags(context_flag::add(Cli::command().name(name))));
     let root = if name == "wsk" { root } else { examples::add(verbs::add_synonyms(root)) };
     if server::installed().is_some() { root } else { client_only::add_notes(root) }
@@ -170,6 +171,8 @@ enum Command {
     Completions(shell::Completions),
     /// Write the manual pages to a directory
     Man(shell::Manual),
+    /// Print the JSON Schema of a manifest or of a node's configuration
+    Schema(schema::Arguments),
 }
 
 /// Why a command failed.
@@ -311,6 +314,7 @@ fn parse_and_run(arguments: Vec<OsString>) -> ExitCode {
         Command::Doctor(arguments) => ServerCommand::Doctor(arguments).run(),
         Command::Completions(command) => command.run(grammar(name)),
         Command::Man(command) => command.run(grammar(name)),
+        Command::Schema(arguments) => schema::run(&arguments),
     };
     done.map_or_else(|error| error.report(), |()| 0).into()
 }

@@ -10,6 +10,10 @@ use whisp_client::{output, platform};
 
 use crate::{Error, project::DEFAULT_PACKAGE};
 
+/// The JSON Schema of a manifest, for editors.
+pub static MANIFEST_SCHEMA: &str = include_str!("../../../../docs/schemas/manifest.json");
+/// The project's copy of the schema, which the first line of each template's manifest names.
+pub(crate) const SCHEMA_FILE: &str = ".manifest.schema.json";
 /// `whisp deploy` also reads a manifest by this name, which the new one would hide.
 const OTHER_MANIFEST: &str = "manifest.yml";
 /// What stands for the project's name in a template.
@@ -103,7 +107,8 @@ impl Template {
 pub fn run(Arguments { directory, template, json }: Arguments) -> Result<(), Error> {
     let is_here = directory == Path::new(".");
     let path_of = |file: &str| if is_here { PathBuf::from(file) } else { directory.join(file) };
-    let files: Vec<(PathBuf, &str)> = template.files().iter().map(|(file, text)| (path_of(file), *text)).collect();
+    let mut files: Vec<(PathBuf, &str)> = template.files().iter().map(|(file, text)| (path_of(file), *text)).collect();
+    files.push((path_of(SCHEMA_FILE), MANIFEST_SCHEMA));
     let mut reserved = files.iter().map(|(path, _)| path.clone()).chain([path_of(OTHER_MANIFEST)]);
     if let Some(taken) = reserved.find(|path| path.symlink_metadata().is_ok()) {
         let taken = output::clean(&taken.display().to_string()).into_owned();

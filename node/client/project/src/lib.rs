@@ -41,6 +41,7 @@ mod yaml;
 pub use self::{
     app::AppCommand,
     dev::{LocalNode, ReadState, SavedKey, signals::on_stop},
+    init::MANIFEST_SCHEMA,
     schedule::ScheduleCommand,
     secret::SecretCommand,
 };

@@ -14,6 +14,8 @@
 //! | `used_files` | Only the paths, before any app is bundled |
 //! | `references` | Relates the entities to each other, and orders them |
 //!
+//! `keys` lists the allowed keys, from which `reference` generates the manual's tables and the JSON Schema.
+//!
 //! Source: apache/openwhisk-wskdeploy `parsers/`, `deployers/deploymentreader.go`.
 
 mod actions;
@@ -25,9 +27,12 @@ mod folder;
 mod formats;
 mod images;
 mod inputs;
+mod keys;
 mod overrides;
 mod processes;
 mod protection;
+#[cfg(test)]
+mod reference;
 mod references;
 mod schedules;
 mod stages;
@@ -44,7 +49,6 @@ use std::{
 
 use serde_json::Value;
 
-use self::overrides::{Overrides, Target};
 pub(crate) use self::{
     apps::with_keys,
     formats::{FORMATS, is_project_file},
@@ -54,32 +58,15 @@ pub(crate) use self::{
     used_files::{FileUse, UsedFiles, files_used_by},
     variables::{as_text, escape},
 };
+use self::{
+    keys::{DEPENDENCY_KEYS, PACKAGE_KEYS, PROJECT_KEYS, TOP_KEYS},
+    overrides::{Overrides, Target},
+};
 use crate::{
     problem::{Location, Problem},
     project::{DEFAULT_PACKAGE, Entity, Project, Reference, Spec},
     yaml::{Entry, Node},
 };
-
-const PROJECT_KEYS: &[&str] = &["name", "namespace", "version", "inputs", "packages", "apps", "config", "stages"];
-const PACKAGE_KEYS: &[&str] = &[
-    "actions",
-    "apps",
-    "sequences",
-    "triggers",
-    "rules",
-    "apis",
-    "dependencies",
-    "inputs",
-    "annotations",
-    "public",
-    "version",
-    "namespace",
-    "name",
-    "license",
-    "description",
-    "repositories",
-];
-const DEPENDENCY_KEYS: &[&str] = &["location", "inputs", "annotations", "version"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
@@ -143,7 +130,7 @@ impl<'a> Reader<'a> {
     }
 
     fn manifest(&mut self, manifest: &Node, deployment: Option<&Node>) {
-        let top = self.fields(Some(manifest), "the manifest", &["project", "packages", "apps", "stages"]);
+        let top = self.fields(Some(manifest), "the manifest", TOP_KEYS);
         let project = self.fields(top.get("project"), "`project`", PROJECT_KEYS);
         self.reading.project.declared_name = self.string(project.get("name")).filter(|name| !name.is_empty());
         let stage = self.stages(&top, &project, deployment);

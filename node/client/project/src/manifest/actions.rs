@@ -6,45 +6,17 @@ use serde_json::{Map, Value, json};
 use whisp_client::build::PLAN_ANNOTATION;
 use whisp_plan::{PlanSettings, programs};
 
-use super::{Reader, as_text, fields::Fields, overrides::Target};
+use super::{
+    Reader, as_text,
+    fields::Fields,
+    keys::{ACTION_KEYS, LIMIT_KEYS, SEQUENCE_KEYS},
+    overrides::Target,
+};
 use crate::{
     app::settings::check_variable,
     project::{Action, Entity, Input, Inputs, LIMITS, Limit, Reference, Spec, in_package},
     yaml::{Content, Entry, Node, plain_value},
 };
-
-pub(super) const ACTION_KEYS: &[&str] = &[
-    "function",
-    "code",
-    "runtime",
-    "main",
-    "docker",
-    "dockerfile",
-    "build-args",
-    "target",
-    "image-archive",
-    "native",
-    "include",
-    "exclude",
-    "inputs",
-    "env",
-    "schedule",
-    "retries",
-    "secrets",
-    "build-secrets",
-    "programs",
-    "annotations",
-    "limits",
-    "web",
-    "web-export",
-    "conductor",
-    "version",
-    "namespace",
-    "location",
-    "name",
-    "description",
-    "outputs",
-];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Web {
@@ -135,8 +107,7 @@ impl Reader<'_> {
     }
 
     pub(super) fn sequence(&mut self, package: &str, entry: &Entry) {
-        let keys = ["actions", "annotations", "web", "description"];
-        let fields = self.fields(Some(&entry.value), "a sequence", &keys);
+        let fields = self.fields(Some(&entry.value), "a sequence", SEQUENCE_KEYS);
         let name = in_package(package, &self.name(entry));
         let target = Target::Action(name.clone());
         let mut annotations = self.annotations(fields.get("annotations"), &target);
@@ -204,7 +175,7 @@ impl Reader<'_> {
     }
 
     pub(super) fn limits(&mut self, node: Option<&Node>) -> Vec<Limit> {
-        let fields = self.fields(node, "`limits`", &LIMITS.each_ref().map(|kind| kind.key));
+        let fields = self.fields(node, "`limits`", LIMIT_KEYS);
         let limits = LIMITS.iter().filter_map(|kind| {
             let node = fields.get(kind.key)?;
             let parse = |text: &str| plain_value(text).as_u64().or_else(|| kind.parse_with_unit(text));

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::{FileUse, Purpose, Reader};
+use super::{FileUse, Purpose, Reader, keys::ROUTE_KEYS};
 use crate::{
     files::read_api,
     problem::Location,
@@ -13,7 +13,7 @@ use crate::{
     yaml::{Entry, Node},
 };
 
-const RESPONSES: [&str; 5] = ["http", "json", "html", "svg", "text"];
+pub(super) const RESPONSES: [&str; 5] = ["http", "json", "html", "svg", "text"];
 
 impl Reader<'_> {
     /// An API is nested as name, base path, path, action.
@@ -32,7 +32,7 @@ impl Reader<'_> {
     }
 
     fn route(&mut self, package: &str, entry: &Entry, [api_name, base_path, path]: [&str; 3]) {
-        let fields = self.fields(Some(&entry.value), "a route", &["method", "response"]);
+        let fields = self.fields(Some(&entry.value), "a route", ROUTE_KEYS);
         let action = self.expanded(&entry.key, &entry.at).and_then(|name| self.reference_in(&name, package, &entry.at));
         let method = self.required(&fields, "method", entry);
         let (method, response) = (self.choice(method, &METHODS), self.choice(fields.get("response"), &RESPONSES));

@@ -18,7 +18,7 @@ use serde_json::{Map, Value};
 use whisp_client::build::{BUILD_ANNOTATION, NOTHING_TO_BUILD, PLAN_ANNOTATION};
 use whisp_plan::paths::INDEX;
 
-use super::{FileUse, Purpose, Reader, fields::Fields, overrides::Target, variables::as_text};
+use super::{FileUse, Purpose, Reader, fields::Fields, keys::APP_KEYS, overrides::Target, variables::as_text};
 use crate::{
     app::{
         bundle::{AppSource, Bundle},
@@ -30,46 +30,6 @@ use crate::{
     project::{Action, App, Entity, Input, Inputs, Spec, in_package},
     yaml::{Entry, Node, plain_value},
 };
-
-pub(super) const APP_KEYS: &[&str] = &[
-    "source",
-    "image",
-    "dockerfile",
-    "build-args",
-    "target",
-    "image-archive",
-    "form",
-    "command",
-    "entry",
-    "kind",
-    "port",
-    "probe",
-    "sticky",
-    "static",
-    "spa",
-    "build",
-    "web",
-    "release",
-    "workers",
-    "always-on",
-    "close-streams",
-    "stop-grace",
-    "task-timeout",
-    "task-memory",
-    "worker-memory",
-    "env",
-    "secrets",
-    "build-secrets",
-    "programs",
-    "hosts",
-    "access",
-    "https-redirect",
-    "schedules",
-    "tags",
-    "limits",
-    "annotations",
-    "description",
-];
 
 impl Reader<'_> {
     pub(super) fn apps(&mut self, package: &str, node: Option<&Node>) {

@@ -1,6 +1,6 @@
 //! Recognizes project files: our own, and those of other platforms that are built on OpenWhisk.
 
-use super::apps::APP_KEYS;
+use super::keys::APP_KEYS;
 use crate::yaml::{Content, Entry, Node};
 
 pub(crate) struct Format {

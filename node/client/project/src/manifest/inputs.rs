@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use super::{
     Purpose, Reader,
+    keys::INPUT_KEYS,
     overrides::Target,
     protection::is_secret,
     variables::{ExpandError, as_text},
@@ -18,8 +19,6 @@ use crate::{
     yaml::{Content, Entry, Node, plain_value},
 };
 
-/// The keys of the long form. wskdeploy has all but `init`.
-const KEYS: &[&str] = &["type", "value", "default", "required", "description", "status", "schema", "init"];
 const TYPES: [(&str, Type); 5] = [
     ("string", Type::String),
     ("integer", Type::Integer),
@@ -135,7 +134,7 @@ impl Reader<'_> {
                 Declaration { kind: Type::named(text), ..Declaration::default() }
             }
             Content::Map(entries) if is_long_form(entries) => {
-                let fields = self.fields(Some(node), "an input (to pass an object, put it under `value`)", KEYS);
+                let fields = self.fields(Some(node), "an input (to pass an object, put it under `value`)", INPUT_KEYS);
                 let expected = "string, integer, float, boolean or json; to pass an object, put it under `value`";
                 Declaration {
                     kind: self.parsed(fields.get("type"), expected, Type::named),
@@ -287,16 +286,16 @@ impl Reader<'_> {
     }
 }
 
-/// wskdeploy takes a mapping with only [`KEYS`] as a declaration and any other as an object. A declaration with a
+/// wskdeploy takes a mapping with only [`INPUT_KEYS`] as a declaration and any other as an object. A declaration with a
 /// misspelled key counts too, so that it is reported instead of being passed to the action.
 fn is_long_form(entries: &[Entry]) -> bool {
-    let is_known = |entry: &Entry| KEYS.contains(&entry.key.as_str());
+    let is_known = |entry: &Entry| INPUT_KEYS.contains(&entry.key.as_str());
     if entries.iter().all(is_known) {
         return entries.iter().any(|entry| entry.key != "init");
     }
     let is_typed = |entry: &Entry| entry.key == "type" && entry.value.text().and_then(Type::named).is_some();
     entries.iter().any(|entry| entry.key == "value" || is_typed(entry))
-        && entries.iter().all(|entry| closest(&entry.key, KEYS.iter().copied()).is_some())
+        && entries.iter().all(|entry| closest(&entry.key, INPUT_KEYS.iter().copied()).is_some())
 }
 
 /// YAML 1.1 reads the country `no` as false and the postal code `01234` as an octal number.

@@ -10,8 +10,12 @@ use serde_json::Value;
 use whisp_client::annotations::Annotated;
 
 use super::{
-    DEPENDENCY_KEYS, PACKAGE_KEYS, PROJECT_KEYS, Purpose, Reader, actions::ACTION_KEYS, apps::APP_KEYS, fields::Fields,
-    triggers::TRIGGER_KEYS,
+    Purpose, Reader,
+    fields::Fields,
+    keys::{
+        ACTION_KEYS, ACTION_SETTINGS, APP_KEYS, APP_OVERRIDES, APP_SETTINGS, DEPENDENCY_KEYS, ENTITY_OVERRIDES,
+        PACKAGE_KEYS, PACKAGE_OVERRIDES, PROJECT_KEYS, TRIGGER_KEYS,
+    },
 };
 use crate::{
     problem::{Location, suggestion},
@@ -19,9 +23,6 @@ use crate::{
     yaml::{Content, Entry, Node},
 };
 
-/// The keys that a stage may set and a deployment file may not.
-const ACTION_SETTINGS: &[&str] = &["limits", "env", "secrets", "schedule", "retries"];
-const APP_SETTINGS: &[&str] = &["limits", "hosts", "access", "secrets", "schedules"];
 /// Of these settings, a stage replaces only the entries that it names.
 const MERGED_SETTINGS: [&str; 2] = ["limits", "env"];
 
@@ -198,9 +199,8 @@ impl Reader<'_> {
 
     pub(super) fn deployment_entities(&mut self, entities: &Entities<'_>) {
         entities.apps.into_iter().for_each(|apps| self.app_sections(DEFAULT_PACKAGE, apps));
-        let keys = ["inputs", "annotations", "actions", "apps", "triggers", "dependencies", "namespace"];
         for package in self.entries(entities.packages, "`packages`") {
-            let fields = self.section_fields(package, "package", &keys, &[], PACKAGE_KEYS);
+            let fields = self.section_fields(package, "package", PACKAGE_OVERRIDES, &[], PACKAGE_KEYS);
             let name = self.name(package);
             self.add_section(Target::Package(name.clone()), &package.at, &fields);
             self.add_sections(fields.get("actions"), "action", ACTION_KEYS, |action| {
@@ -214,8 +214,7 @@ impl Reader<'_> {
 
     fn app_sections(&mut self, package: &str, node: Option<&Node>) {
         for entry in self.entries(node, "`apps`") {
-            let keys = ["env", "annotations"];
-            let fields = self.section_fields(entry, "app", &keys, APP_SETTINGS, APP_KEYS);
+            let fields = self.section_fields(entry, "app", APP_OVERRIDES, APP_SETTINGS, APP_KEYS);
             let target = Target::App(in_package(package, &self.name(entry)));
             self.add_section(target, &entry.at, &fields);
         }
@@ -229,9 +228,8 @@ impl Reader<'_> {
         target: impl Fn(String) -> Target,
     ) {
         for entry in self.entries(node, "this section") {
-            let keys = ["inputs", "annotations", "namespace"];
             let target = target(self.name(entry));
-            let fields = self.section_fields(entry, noun, &keys, target.settings(), manifest_keys);
+            let fields = self.section_fields(entry, noun, ENTITY_OVERRIDES, target.settings(), manifest_keys);
             self.add_section(target, &entry.at, &fields);
         }
     }

@@ -4,13 +4,14 @@ use protocol::EntityName;
 use whisp_client::commands::activation::time::parse_duration;
 use whisp_cron::{AppSchedule, MAX_SCHEDULES_PER_APP, ScheduleSettings, check_cron};
 
-use super::Reader;
+use super::{
+    Reader,
+    keys::{FUNCTION_SCHEDULE_KEYS, SCHEDULE_KEYS},
+};
 use crate::{
     function_schedule::{FunctionSchedule, rule_name},
     yaml::{Content, Entry, Node, plain_value},
 };
-
-const SCHEDULE_KEYS: &[&str] = &["cron", "command", "timezone", "timeout", "retries"];
 
 impl Reader<'_> {
     /// Adds the trigger and the rule for the `schedule` of `function`.
@@ -30,7 +31,7 @@ impl Reader<'_> {
     /// A pattern, a mapping, or `false`, with which a stage or a variable turns the schedule off.
     fn function_schedule(&mut self, entry: &Entry) -> Option<FunctionSchedule> {
         if matches!(entry.value.content, Content::Map(_)) {
-            let fields = self.fields(Some(&entry.value), "a function's schedule", &["cron", "timezone"]);
+            let fields = self.fields(Some(&entry.value), "a function's schedule", FUNCTION_SCHEDULE_KEYS);
             let cron = self.required(&fields, "cron", entry);
             return Some(FunctionSchedule { timezone: self.string(fields.get("timezone")), cron: self.string(cron)? });
         }

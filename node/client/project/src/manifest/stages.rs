@@ -5,14 +5,12 @@ use whisp_client::{
     destination::ApiHosts,
 };
 
-use super::{Reader, fields::Fields, overrides::Entities};
+use super::{Reader, fields::Fields, keys::STAGE_KEYS, overrides::Entities};
 use crate::{
     problem::{Location, suggestion},
     stage::{Stage, StageChoice},
     yaml::{Entry, Node},
 };
-
-const STAGE_KEYS: &[&str] = &["apihost", "namespace", "context", "inputs", "packages", "apps"];
 
 type Declared<'n> = (&'n Entry, Fields<'n>);
 

@@ -3,15 +3,15 @@
 use protocol::{annotations::ORDERED, ordering::rule::KeyPointer};
 use serde_json::{Map, Value};
 
-use super::{Reader, overrides::Target};
+use super::{
+    Reader,
+    keys::{RULE_KEYS, TRIGGER_KEYS},
+    overrides::Target,
+};
 use crate::{
     project::{DEFAULT_PACKAGE, Entity, Feed, Spec, arguments},
     yaml::{Entry, Node, plain_value},
 };
-
-pub(super) const TRIGGER_KEYS: &[&str] =
-    &["feed", "inputs", "annotations", "parameters", "source", "namespace", "name", "description"];
-const RULE_KEYS: &[&str] = &["trigger", "action", "status", "ordered", "annotations", "name", "rule", "description"];
 
 impl Reader<'_> {
     pub(super) fn trigger(&mut self, entry: &Entry) {

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=./.manifest.schema.json
 # `whisp dev` runs this project locally and redeploys it on every save. `whisp deploy` deploys it to your host.
 project:
   name: PROJECT_NAME

@@ -5,6 +5,7 @@ use std::path::Path;
 use whisp_client::text;
 
 use super::file_name;
+use crate::init::SCHEMA_FILE;
 
 const CREDENTIALS: &[&str] = &[
     ".aws",
@@ -37,6 +38,7 @@ const CREDENTIALS: &[&str] = &[
 const SECRET_WORDS: [&str; 7] = ["secret", "secrets", "credentials", "token", "password", "apikey", "key"];
 const SOURCE_EXTENSIONS: [&str; 11] = ["js", "mjs", "cjs", "jsx", "ts", "mts", "tsx", "vue", "css", "html", "svg"];
 const TOOL_STATE: &[&str] = &[
+    SCHEMA_FILE,
     ".angular",
     ".astro",
     ".build",
