@@ -16,6 +16,7 @@ adapt_to_debian() {
   # Debian 12's tools look for units in /lib; later releases link it to /usr/lib.
   mv "$tree/usr/lib" "$tree/lib"
   sed -i 's|/usr/local/bin/whisp|/usr/bin/whisp|' "$tree/lib/systemd/system/whisp.service" "$share/whisp/apparmor/whisp"
+  sed -i 's|^#:schema /usr/local/|#:schema /usr/|' "$share"/whisp/*.toml
   mv "$share"/zsh/{site-functions,vendor-completions}
   install -D -m 600 deploy/systemd/whisp.toml "$tree/etc/whisp.toml"
   install -D -m 644 deploy/debian/lintian-overrides "$share/lintian/overrides/whisp"

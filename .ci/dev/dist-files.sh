@@ -20,6 +20,7 @@ stage_files() { # BINARY PREFIX
   install -D -m 644 -t "$share/whisp" deploy/systemd/{whisp.toml,unprivileged.conf} node/whisp.example.toml
   install -D -m 644 -t "$share/whisp/apparmor" deploy/apparmor/whisp
   install -D -m 644 -t "$share/whisp/schemas" docs/schemas/*.json
+  sed -i 's|^#:schema /usr/|&local/|' "$share"/whisp/*.toml
   install -D -m 644 -t "$share/whisp/monitoring" deploy/monitoring/{alerts.yml,grafana.json,prometheus.yml}
   # Not in share/doc, which minimal Debian and Ubuntu images leave out.
   copy_tracked_files examples "$share/whisp"
