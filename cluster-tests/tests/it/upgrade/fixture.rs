@@ -30,7 +30,7 @@ raft.shards = 2
 "#;
 
 /// These describe the machine or expire, and a node creates them again.
-const LOCAL_DIRECTORIES: [&str; 5] = ["containers", "logs", "runtimes", "sandbox", "toolchains"];
+const LOCAL_DIRECTORIES: [&str; 7] = ["containers", "egress", "images", "logs", "runtimes", "sandbox", "toolchains"];
 
 /// A node with memory for one container of the action `work`.
 pub fn options() -> Options {

@@ -1,0 +1,136 @@
+//! Opens `fixtures/level-5.zip`, which version 0.5.0 wrote with [`write`]. Each module writes and checks one feature.
+//!
+//! Regenerate it only to add content: `UPDATE_FIXTURES=1 ./dev test upgrade::level_5::slow::what_this_build_writes`.
+//! It has no ended map or unused upload, because those expire. Frozen samples cover their bytes. An incident expires
+//! too, so the one test that reads it sets the node's clock to the time of writing.
+
+mod app;
+mod feeds;
+mod large_files;
+mod map;
+mod notifications;
+
+use std::env::consts::ARCH;
+
+use cluster_tests::{clock::FakeClock, node::Options};
+use whisp_testkit::channel::Channel;
+
+use super::*;
+
+const LEVEL: u32 = 5;
+const READS: [&str; 7] = [
+    "/actions/bot?code=false",
+    "/actions/image?code=false",
+    "/actions/model?code=false",
+    "/actions/math/scale?code=true",
+    "/versions/bot",
+    "/schedules",
+    "/dead-letters",
+];
+const STARTS: [fn(&Fixture) -> TestNode; 2] = [Fixture::start_on_data_dir, Fixture::start_on_backup];
+
+/// The roster stores the zone, the tag and the shared settings of [`fixture::CONFIG`].
+fn options() -> Options {
+    Options { config: format!("zone = 'a'\ntags = ['ssd']\n{}", fixture::CONFIG), ..Options::default() }
+}
+
+/// Fills a new node with what level 5 adds.
+fn write(start: impl FnOnce(Options) -> TestNode) -> Fixture {
+    let channel = Channel::start();
+    let config = [&options().config, notifications::CONFIG, &channel.config()].concat();
+    let node = start(Options { config, ..options() });
+    let api = node.api();
+    large_files::write(&node);
+    let orphan = app::write(&node, &channel);
+    let webhook = feeds::write(&node);
+    let notifications = notifications::write(&node);
+    let map = map::write(&api);
+
+    let reads: Value = READS.into_iter().map(|path| (path, api.get(path).expect(200))).collect();
+    let expected = json!({
+        "key": node.key(),
+        "reads": reads,
+        "architecture": ARCH,
+        "written": jiff::Timestamp::now().as_second(),
+        "orphan": orphan,
+        "webhook": webhook,
+        "notifications": notifications,
+        "map": map,
+    });
+    Fixture::capture_with(node, expected, &["--toolchains"]).opened_with(options())
+}
+
+fn assert_is_whole(fixture: &Fixture, node: &TestNode) {
+    let api = node.api();
+    fixture.assert_reads(&api);
+    assert_keeps_its_limits(&api);
+    large_files::assert_readable(&api);
+    feeds::assert_schedule_resumes(node);
+    feeds::assert_webhook_takes_both_secrets(node, fixture.text("webhook"));
+    notifications::assert_notices_continue(node, &fixture.expected["notifications"]);
+    map::assert_continues(&api, fixture.text("map"));
+    app::assert_refuses_orphan(&api, fixture.text("orphan"));
+    // A build runs only on its own architecture.
+    if fixture.text("architecture") == ARCH {
+        app::assert_runs_and_rolls_back(node);
+    }
+}
+
+/// A cluster that began at level 5 allows the memory of the roster's largest node, and an hour.
+fn assert_keeps_its_limits(api: &Api) {
+    let limits = api.get("/limits").expect(200);
+    assert_eq!([&limits["maxActionMemory"], &limits["maxActionTimeout"]], [2048, 3_600_000]);
+}
+
+/// The committed fixture, for nodes whose clock shows `age_seconds` after it was written.
+fn at_age(age_seconds: i64) -> (Fixture, FakeClock) {
+    let fixture = Fixture::of_level(LEVEL);
+    let written = fixture.expected["written"].as_i64().expect("a time");
+    let clock = FakeClock::new(written + age_seconds - jiff::Timestamp::now().as_second());
+    (fixture.opened_with(Options { environment: clock.variables(), ..options() }), clock)
+}
+
+#[test]
+fn a_data_directory_opens_whole() {
+    let fixture = Fixture::of_level(LEVEL).opened_with(options());
+    assert_is_whole(&fixture, &fixture.start_on_data_dir());
+}
+
+#[test]
+fn a_backup_opens_whole() {
+    let fixture = Fixture::of_level(LEVEL).opened_with(options());
+    assert_eq!(backup_version(&fixture.backup()), LEVEL);
+    assert_is_whole(&fixture, &fixture.start_on_backup());
+}
+
+#[test]
+fn an_incident_stays_open() {
+    let (fixture, _clock) = at_age(60);
+    for start in STARTS {
+        notifications::assert_incident_is_open(&start(&fixture), &fixture.expected["notifications"]);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn what_this_build_writes_opens_whole() {
+        let fixture = write(|options| TestNode::start(current(), options));
+        if std::env::var_os("UPDATE_FIXTURES").is_some() {
+            assert_eq!(backup_version(&fixture.backup()), LEVEL, "only a build of this level writes its fixture");
+            fixture.commit_as_level(LEVEL);
+        }
+        for start in STARTS {
+            assert_is_whole(&fixture, &start(&fixture));
+        }
+    }
+
+    #[test]
+    fn the_fixture_opens_whole_after_ten_years() {
+        let (fixture, _clock) = at_age(10 * 365 * 24 * 3600);
+        for start in STARTS {
+            assert_is_whole(&fixture, &start(&fixture));
+        }
+    }
+}
