@@ -1,6 +1,8 @@
 //! Tests that run the binary of the previous release, which `./dev test --full` builds.
 
 mod built_apps;
+mod jobs;
+mod ordered_calls;
 
 use cluster_tests::{client::annotation, cluster::RELAXED, node::Options};
 use protocol::{codec, command::MetaKey};

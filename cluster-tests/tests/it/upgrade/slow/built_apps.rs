@@ -1,4 +1,5 @@
 //! A rolling upgrade with real containers, while visitors use built apps and the clients of both releases deploy.
+//! Workers, a schedule and ordered calls run throughout.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::SeqCst},
@@ -10,8 +11,9 @@ use cluster_tests::{
     client_command::ClientCommand,
     feeds::{HANDLER, TestFeed},
 };
+use whisp_testkit::channel::Channel;
 
-use super::*;
+use super::{ordered_calls::OrderedCalls, *};
 
 const SECRET: &str = "correct-horse";
 /// The previous release builds both. Only `shop` is deployed again.
@@ -31,19 +33,23 @@ packages:
 ";
 
 #[test]
-fn builds_secrets_state_and_feeds_survive_an_upgrade_a_rollback_and_finalize() {
+fn apps_and_background_work_survive_an_upgrade_a_rollback_and_finalize() {
     let Some(previous) = previous() else { return };
-    let options = Options { config: format!("containers.prewarm = []\n{RELAXED}"), ..Options::default() };
+    let channel = Channel::start();
+    let config = format!("containers.prewarm = []\n{RELAXED}{}", channel.config());
+    let options = Options { config, ..Options::default() };
     let mut cluster = Cluster::start_like(previous.clone(), 3, options);
     let first = &cluster.nodes[0];
     let clients =
         [("old", previous.clone()), ("new", current())].map(|(name, program)| Client::new(name, program, first));
     let old = &clients[0].user;
     old.ok(&words("secret import secrets.env"));
-    shop::write(old, "original", "*");
+    shop::write(old, "original", "98.1");
     for app in APPS {
         old.ok(&["app", "deploy", app, "shop", "--secret", "TOKEN"]);
     }
+    jobs::deploy(old);
+    let mut ordered = OrderedCalls::deploy(&first.api());
     let feed =
         TestFeed::create(first, "visited", "state/changes", &json!({ "prefix": "visits", "includeValue": true }));
 
@@ -51,15 +57,23 @@ fn builds_secrets_state_and_feeds_survive_an_upgrade_a_rollback_and_finalize() {
     let visits = AtomicU64::new(0);
     thread::scope(|scope| {
         let operator = scope.spawn(|| upgrade(&mut cluster, &previous, &clients, &visits));
-        while !operator.is_finished() {
-            visit_ready_nodes(&apis, &visits);
-        }
+        thread::scope(|load| {
+            load.spawn(|| {
+                while !operator.is_finished() {
+                    ordered.send_round(&apis);
+                }
+            });
+            while !operator.is_finished() {
+                visit_ready_nodes(&apis, &visits);
+            }
+        });
     });
 
     let visits = visits.into_inner();
     println!("{visits} visits, none failed");
     assert_each_visit_fired_once(&feed, &apis[0], visits);
-    assert_eq!(visit(&apis[0], "untouched", "//")["mark"], "original");
+    ordered.assert_each_ran_once_in_order(&apis[0]);
+    jobs::finish(old, &apis[0]);
     assert_equal_replicas(&cluster.nodes[0]);
 }
 
@@ -72,12 +86,15 @@ fn upgrade(cluster: &mut Cluster, previous: &Path, clients: &[Client], visits: &
             client.assert_finds(&marks);
             client.develop(&mark);
             client.administer(&mark);
-            cluster.nodes.iter().for_each(|node| assert_eq!(visit(&node.api(), "shop", "//")["mark"], mark));
+            jobs::operate(&client.user, &cluster.nodes[0].api());
+            assert_serves(cluster, "shop", &mark, "98.2.0");
+            assert_serves(cluster, "untouched", "original", "98.1.0");
             marks.push(mark);
         }
     };
-    let wait_for_visits = || {
+    let wait_for_progress = |node: &TestNode| {
         let target = visits.load(SeqCst) + VISITS_PER_PHASE;
+        jobs::wait_for_progress(&node.api());
         wait::until(TIMEOUT, "more visits", || visits.load(SeqCst) >= target);
     };
 
@@ -85,7 +102,7 @@ fn upgrade(cluster: &mut Cluster, previous: &Path, clients: &[Client], visits: &
     for (stage, program) in [("upgraded", current()), ("rolled-back", previous.to_owned()), ("forward", current())] {
         for number in 0..3 {
             restart_as(&mut cluster.nodes[number], &program);
-            wait_for_visits();
+            wait_for_progress(&cluster.nodes[number]);
             if number == 0 && stage != "forward" {
                 use_cluster(cluster, &format!("partly-{stage}"));
             }
@@ -97,11 +114,19 @@ fn upgrade(cluster: &mut Cluster, previous: &Path, clients: &[Client], visits: &
     let (old, new) = (&clients[0].user, &clients[1].user);
     new.ok(&words("cluster finalize --yes"));
     wait_for_stage(&cluster.nodes[0], NEWEST, "none");
-    wait_for_visits();
+    wait_for_progress(&cluster.nodes[0]);
     use_cluster(cluster, "finalized");
     new.ok(&words("cluster backup after"));
     let refused = old.run(&words("cluster backup after"));
     assert!(refused.code == 1 && refused.stderr.contains("use a newer whisp"), "{refused:#?}");
+}
+
+#[track_caller]
+fn assert_serves(cluster: &Cluster, app: &str, mark: &str, toolchain: &str) {
+    for node in &cluster.nodes {
+        let page = visit(&node.api(), app, "//");
+        assert_eq!([&page["mark"], &page["toolchain"]], [mark, toolchain]);
+    }
 }
 
 #[track_caller]
@@ -177,9 +202,11 @@ impl Client {
         self.user.write("greet.js", greet);
         self.run("deploy");
         assert_eq!(self.user.json(&words("action invoke tools/greet --result"))["length"], SECRET.len());
+        let ordered = self.user.json(&words("action invoke tools/greet --result --ordering-key k"));
+        assert_eq!(ordered["length"], SECRET.len());
         self.wait_for_output("logs tools/greet", &format!("greeted {mark}"));
 
-        shop::write(&self.user, mark, "*");
+        shop::write(&self.user, mark, "98.2");
         self.run("app deploy shop shop");
         self.wait_for_output("app logs shop --search started", &format!("started {mark}"));
         assert!(self.run("app list").contains("untouched"));
@@ -191,6 +218,7 @@ impl Client {
         self.run(&format!("limits quota {mark} --entities 777"));
         self.run(&format!("user block {mark}"));
         assert!(self.run("node list").contains("n3"));
+        assert!(self.run("toolchain list").contains("98.2.0"));
         for command in ["status", "usage", "audit", "admin-token list", "domain list"] {
             self.run(command);
         }
