@@ -282,3 +282,11 @@ fn check_name(name: String) -> Result<String, EntityError> {
     }
     Err(EntityError::bad_request(format!("A target's name has 1 to {MAX_NAME_BYTES} letters, digits, '-' and '_'.")))
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_stored_form_is_frozen() {
+        whisp_testkit::frozen::assert_sample::<Vec<super::StoredTarget>>("notification-targets");
+    }
+}

@@ -9,6 +9,7 @@ use protocol::{
     command::{Command, CommandBody, ListEntry, MetaCommand, MetaKey, MetaOp, MetaTxn, Origin, ShardOp},
     entity::Collection,
     ids::NodeId,
+    incident::{IncidentKey, IncidentKind},
     ordering::{OrderingKeys, OrderingTerms},
 };
 
@@ -18,10 +19,11 @@ use crate::{
         encode_entry,
     },
     key_spaces::{
-        ByName, ByStart, CountKey, Counts, DeadLetterOrdering, Fences, Holders, KeySpace, List, ListKey, LogParts,
-        OrderEntries, OrderEntry, OrderLinks, OrderList, OrderLists, PackageList, RecordValue, Records, Replies,
-        SessionRecord, Sessions, StoredValue, UnfinishedSpace, UnfinishedTasks, UnfinishedValue, Values,
-        current_generation_key, generation_prefix, log_key,
+        ByName, ByStart, CountKey, Counts, DeadLetterOrdering, Fences, Holders, IncidentSummaries, IncidentSummary,
+        Incidents, KeySpace, List, ListKey, LogParts, MapExpiries, MapFailures, MapInputs, MapItem, MapItems,
+        MapOutcomes, MapTemplates, MapUsages, Maps, Notices, OrderEntries, OrderEntry, OrderLinks, OrderList,
+        OrderLists, PackageList, RecordValue, Records, Replies, SessionRecord, Sessions, StoredValue, UnfinishedSpace,
+        UnfinishedTasks, UnfinishedValue, Values, current_generation_key, generation_prefix, log_key,
     },
     types::{Entry, GroupId, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote},
 };
@@ -233,9 +235,35 @@ fn keys() {
     key::<OrderLists>((name("ns"), fqn().to_string(), "k".to_owned()), "5000026e7300066e732f702f616b");
     key::<OrderEntries>(id(), "5130313233343536373839616263646566");
     key::<DeadLetterOrdering>(id(), "5230313233343536373839616263646566");
+    let incident = IncidentKey::parse(IncidentKind::Worker, "ns/a#p").unwrap();
+    key::<Incidents>(incident, "5800026e7304000161000170");
+    key::<Notices>((name("ns"), 7), "5900026e730000000000000007");
+    key::<IncidentSummaries>(name("ns"), "5a6e73");
+    key::<Maps>((name("ns"), id()), "6000026e73cfcecdcccbcac9c8c7c69e9d9c9b9a99");
+    key::<MapUsages>(name("ns"), "616e73");
+    key::<MapTemplates>(id(), "6230313233343536373839616263646566");
+    key::<MapInputs>((id(), 7), "633031323334353637383961626364656600000007");
+    key::<MapOutcomes>((id(), 7), "643031323334353637383961626364656600000007");
+    key::<MapFailures>((id(), 7), "653031323334353637383961626364656600000007");
+    key::<MapItems>(
+        (id(), ActivationId::from_bytes([7; 16])),
+        "663031323334353637383961626364656607070707070707070707070707070707",
+    );
+    key::<MapExpiries>((7, id()), "67000000000000000730313233343536373839616263646566");
     key::<Fences>(NodeId(2), "250000000000000002");
     key::<Holders>((session(), id()), "260000000000000002000000000000000530313233343536373839616263646566");
     assert_eq!(hex::encode(log_key(GroupId::Shard(protocol::ShardId(1)), 0x0102)), "00000002040000000000000102");
     assert_eq!(hex::encode(generation_prefix(GroupId::Meta, 3)), "0000000000000003");
     assert_eq!(hex::encode(current_generation_key(GroupId::Meta)), "000000000000000000");
+}
+
+#[test]
+fn map_items_and_incident_summaries_have_their_frozen_bytes() {
+    let item = MapItem { inputs: vec![1], retries: 2, losses: 3, step: Some(id()) };
+    assert_eq!(
+        hex::encode(codec::encode(&item)),
+        "0101000000000000000100000002000000030000000130313233343536373839616263646566"
+    );
+    let summary = IncidentSummary { incidents: 1, newest_notice: 2 };
+    assert_eq!(hex::encode(codec::encode(&summary)), "01010000000200000000000000");
 }

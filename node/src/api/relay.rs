@@ -158,3 +158,12 @@ fn end_to_end(headers: &HeaderMap) -> Headers {
     let kept = headers.iter().filter(|(name, _)| !LOCAL_HEADERS.iter().any(|local| name.as_str().starts_with(local)));
     kept.map(|(name, value)| (name.to_string(), value.as_bytes().to_vec())).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<super::RelayedRequest>();
+        whisp_testkit::frozen::assert_call::<super::ReadChunk>();
+    }
+}

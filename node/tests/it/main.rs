@@ -12,6 +12,7 @@ mod cluster;
 mod compositions;
 mod doctor;
 mod encodings;
+mod frozen;
 mod http;
 mod invoke;
 mod large_payloads;

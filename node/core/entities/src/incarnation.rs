@@ -69,3 +69,11 @@ pub(crate) fn begin(groups: &Groups, action: &Action, replaced: Option<&Action>)
     let is_new = is_app(action) && !replaced.is_some_and(is_app);
     (is_new && groups.has_level(FeatureLevel::INCARNATIONS)).then(|| Creation.put(&action.fqn().to_string()))
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_stored_form_is_frozen() {
+        whisp_testkit::frozen::assert_sample::<super::Creation>("app-creation");
+    }
+}

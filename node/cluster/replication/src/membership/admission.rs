@@ -141,3 +141,11 @@ pub(super) fn too_old(required: FeatureLevel, highest: FeatureLevel) -> String {
          upgrade it to the version that the cluster runs"
     )
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<super::ProfiledJoin>();
+    }
+}

@@ -137,3 +137,12 @@ impl Trials {
 fn unanswered() -> Failure {
     Failure::unavailable("A node that should try the app did not answer.")
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<super::Trial>();
+        whisp_testkit::frozen::assert_sample::<Vec<super::Process>>("trial-processes");
+    }
+}

@@ -210,3 +210,11 @@ impl Trials {
 fn has_crashed(outcome: &Result<(), Failure>) -> bool {
     matches!(outcome, Err(Failure { kind: FailureKind::Crashed, .. }))
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<super::GetCapacity>();
+    }
+}
