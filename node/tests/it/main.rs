@@ -26,6 +26,7 @@ mod public_paths;
 mod reference;
 mod sequences;
 mod settings;
+mod subsystems;
 mod store_levels;
 mod throttling;
 mod triggers;
