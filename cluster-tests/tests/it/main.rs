@@ -72,6 +72,7 @@ mod roles;
 mod secrets;
 mod sizing;
 mod sso;
+mod startup;
 mod state;
 mod state_imports;
 mod streaming;

@@ -34,14 +34,9 @@ pub(super) fn bind(config: &NodeConfig) -> Result<(OwnedFd, SocketAddr), NodeErr
     Ok((bound, api_addr))
 }
 
-pub(super) fn listen(
-    shared: &Shared<'_>,
-    bound: OwnedFd,
-    tls: Option<Tls>,
-    dashboard: Option<dashboard::Bound>,
-    tls_source: Option<&TlsSource>,
-) -> Result<OpenSockets, NodeError> {
-    let Shared { api_addr, api_host, public_url, .. } = *shared;
+/// Opens the sockets without TLS, which containers use.
+pub(super) fn listen_plain(shared: &Shared<'_>, bound: OwnedFd) -> Result<Vec<TcpListener>, NodeError> {
+    let Shared { api_addr, api_host, .. } = *shared;
     let mut plain = vec![sockets::open(bound, api_addr)?];
     if api_host.ip() != api_addr.ip() && !api_addr.ip().is_unspecified() {
         // The only address on this host that containers can reach.
@@ -57,8 +52,18 @@ pub(super) fn listen(
             Err(error) => return Err(error),
         }
     }
+    Ok(plain)
+}
+
+pub(super) fn listen(
+    shared: &Shared<'_>,
+    plain: Vec<TcpListener>,
+    tls: Option<Tls>,
+    dashboard: Option<dashboard::Bound>,
+    tls_source: Option<&TlsSource>,
+) -> Result<OpenSockets, NodeError> {
     let tls = tls.map(Tls::listen).transpose()?;
-    let dashboard = dashboard.map(|bound| bound.listen(public_url, tls_source)).transpose()?;
+    let dashboard = dashboard.map(|bound| bound.listen(shared.public_url, tls_source)).transpose()?;
     Ok(OpenSockets { plain, tls, dashboard })
 }
 

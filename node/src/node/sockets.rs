@@ -1,4 +1,4 @@
-//! Listening sockets, which are bound early in startup and opened at its end.
+//! Listening sockets, which are bound early in startup and opened once the node has joined its cluster.
 
 use std::{
     net::{SocketAddr, TcpListener},

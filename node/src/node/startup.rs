@@ -4,9 +4,10 @@ use std::{
     net::SocketAddr,
     path::Path,
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
-use whisp_base::{clock, task};
+use whisp_base::{clock, task, test_hooks};
 use whisp_containers::manifest::Manifest;
 
 use super::{
@@ -59,7 +60,10 @@ impl Node {
             raft: raft.handle(),
             work: work.handle(),
         };
+        // Recovered work may call the API at once. Its connections wait in the accept queue until the API is served.
+        let plain_sockets = public_api::listen_plain(&shared, api_socket)?;
         let execution = execution::start(&shared, &manifest, backend, &mut registry).await?;
+        delay_for_test().await;
         let (features, keep_workers) = features::start(&shared, &execution, tls.as_ref(), &mut registry).await?;
         let feeds = features.feeds.clone();
         let gateway = features.gateway.clone();
@@ -68,7 +72,7 @@ impl Node {
         let (admin, admin_server) =
             administration::start(&shared, &execution, &features, tls.as_ref(), dashboard.as_ref(), registry)?;
         drop(reporter);
-        let sockets = public_api::listen(&shared, api_socket, tls, dashboard, admin.tls.as_ref())?;
+        let sockets = public_api::listen(&shared, plain_sockets, tls, dashboard, admin.tls.as_ref())?;
         let rollout_driver = apps::start_rollouts(&shared, &execution, &features.apps);
         apps::start_schedules(&shared, &execution, &feeds, &rollout_driver);
         let release_holds =
@@ -111,6 +115,12 @@ impl Node {
             raft,
             work,
         })
+    }
+}
+
+async fn delay_for_test() {
+    if let Some(seconds) = test_hooks::value("STARTUP_DELAY_SECONDS").and_then(|text| text.parse().ok()) {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
     }
 }
 
