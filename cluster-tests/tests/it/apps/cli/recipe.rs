@@ -12,7 +12,8 @@ fn the_dockerfile_chooses_the_server_and_the_rest_is_named() {
     let said = user.run(&["app", "deploy", "shop", "shop"]).stderr;
     assert!(said.contains("warning: DATA WILL BE LOST: the app expects a volume at /saved"), "{said}");
     assert!(said.contains("note: docker/Dockerfile sets `A=1`"), "{said}");
-    assert!(said.contains("add --sticky"), "{said}");
+    assert!(said.contains("(`node shop.js`, sticky)"), "{said}");
+    assert!(said.contains("Files that the app writes are lost"), "{said}");
     assert_eq!(said.matches("--dockerfile").count(), 1, "{said}");
     assert_eq!(answer(&url_of(&node, "shop"))["mark"], "named");
 
