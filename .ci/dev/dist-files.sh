@@ -24,7 +24,7 @@ stage_files() { # BINARY PREFIX
   install -D -m 644 -t "$share/whisp/monitoring" deploy/monitoring/{alerts.yml,alerts.test.yml,grafana.json,prometheus.yml}
   # Not in share/doc, which minimal Debian and Ubuntu images leave out.
   copy_tracked_files examples "$share/whisp"
-  python3 .ci/dev/stage_manual.py "$share/doc/whisp/docs"
+  stage_manual "$share/doc/whisp/docs"
   chmod -R u=rwX,go=rX "$share/doc/whisp/docs"
   build_manual "$share/doc/whisp/html"
   install -m 644 -t "$share/doc/whisp" README.md LICENSE

@@ -1,5 +1,13 @@
 # The manual as HTML with search.
 
+source .ci/dev/lint-scripts.sh
+
+# Copies the manual's Markdown and images, without the files that Git ignores.
+stage_manual() { # DESTINATION
+  select_files '^docs/' '/\.|/book\.toml$'
+  python3 .ci/dev/stage_manual.py "$1" "${files[@]}"
+}
+
 # Replaces DIRECTORY, an absolute path.
 build_manual() ( # DIRECTORY
   require_packages python3
@@ -7,7 +15,7 @@ build_manual() ( # DIRECTORY
   book=$(mktemp -d)
   trap 'rm -rf "$book"' EXIT
   cp docs/book.toml "$book"
-  python3 .ci/dev/stage_manual.py "$book/src"
+  stage_manual "$book/src"
   # mdBook only warns of text that it takes for an HTML tag, and leaves it out.
   warnings=$(MDBOOK_LOG=warn mdbook build --dest-dir "$1" "$book" 2>&1) || fail "$warnings"
   [[ -z $warnings ]] || fail "$warnings"

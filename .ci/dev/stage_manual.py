@@ -1,4 +1,4 @@
-"""stage_manual.py DESTINATION: copies docs/ with the repository's files that its pages link to."""
+"""stage_manual.py DESTINATION FILE...: copies these files of docs/, and those outside it that its pages link to."""
 
 import os
 import re
@@ -24,11 +24,14 @@ def include_target(destination: Path, page: Path, link: re.Match[str]) -> str:
     return f"]({os.path.relpath(copy, page.parent)})"
 
 
-def main(destination: Path) -> None:
-    shutil.copytree(DOCS, destination, ignore=shutil.ignore_patterns(".*", "book.toml"))
+def main(destination: Path, files: list[Path]) -> None:
     summary = (DOCS / "SUMMARY.md").read_text("utf-8")
-    for path in DOCS.rglob("*.md"):
+    for path in files:
         page = path.relative_to(DOCS)
+        (destination / page).parent.mkdir(parents=True, exist_ok=True)
+        if page.suffix != ".md":
+            shutil.copyfile(path, destination / page)
+            continue
         if page.name != "SUMMARY.md" and f"]({page})" not in summary:
             sys.exit(f"add {page} to docs/SUMMARY.md")
         text = UPWARD_LINK.sub(partial(include_target, destination, page), path.read_text("utf-8"))
@@ -36,4 +39,4 @@ def main(destination: Path) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    main(Path(sys.argv[1]), [Path(name) for name in sys.argv[2:]])
