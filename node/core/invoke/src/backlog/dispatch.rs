@@ -164,8 +164,8 @@ impl Dispatcher {
                     Event::Failed(never_ran(&self.job.work, &action, kinds::unplaceable(reason)).into())
                 }
                 Effect::Acquire(action) => {
-                    // No other node may run the work, so this continues during shutdown.
-                    let acquired = self.backlog.context.container_and_disk_space(&self.job.work, &action).await;
+                    // No other node may run the work, so this continues during shutdown and on low disk space.
+                    let acquired = self.backlog.context.container(&self.job.work, &action).await;
                     self.hold(&action, acquired).await
                 }
                 Effect::Grant => self.ask_to_start().await,

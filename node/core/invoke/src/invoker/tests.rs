@@ -439,6 +439,38 @@ async fn what_runs_as_soon_as_it_is_accepted_is_started_by_the_same_command() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn work_whose_start_is_committed_gets_a_container_on_low_disk_space() {
+    // A node that is short of space refuses a `PUT`, so the action is copied from another one.
+    let source = Rig::start(1).await;
+    let name = source.action("any", 0).await.action.fqn();
+    let copy = |key: MetaKey| {
+        let stored = source.context().groups.store().meta().get(&key).unwrap().unwrap();
+        MetaOp::Put { key, value: stored.value, list: None }
+    };
+    let ops = [MetaKey::Entity(name.clone()), MetaKey::Code(name.clone())].map(copy).into();
+    let rig = Rig::with(Options { min_free: 1 << 60, ..Options::default() }, 1).await;
+    let (groups, backlog) = (&rig.context().groups, &rig.invoker.0.backlog);
+    groups.propose_meta(MetaCommand::Write(MetaTxn { ops, ..MetaTxn::default() })).await.unwrap();
+    assert!(rig.context().space().was_short());
+
+    // The work has no container, as after an update of its action during the commit.
+    let action = rig.context().entities.resolve(&guest(), &name).await.unwrap();
+    let (work, action) = rig.invoker.new_work(rig.invocation(&action, None));
+    let if_lost = record_if_lost(&work, Some(&action), work.received_ms);
+    let mut candidate = backlog.candidate(Job::new(work, None), Some(action));
+    candidate.started = true;
+    let owner = groups.session().unwrap();
+    let accept = Accept { owner, work: Vec::new(), if_lost, started: true, backlog_limit: 1 };
+    groups.propose_shard(groups.shard_of(&guest()), ShardOp::Accept(Arc::new(accept))).await.unwrap();
+    backlog.launch(candidate, backlog.session());
+
+    rig.until("its record", async |rig| rig.records().await.len() == 1).await;
+    assert_eq!(rig.records().await[0].response.status, ActivationStatus::Success);
+    rig.stop().await;
+    source.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_a_stopping_node_cuts_off_is_not_the_actions_fault() {
     let rig = Rig::start(1).await;
     let action = rig.action("any", 0).await;
