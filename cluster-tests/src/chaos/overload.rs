@@ -68,7 +68,7 @@ pub fn run(program: PathBuf, backend: &'static str) -> Findings {
     let limits = ActionOptions { memory_mb: Some(512 / CONTAINERS), ..ActionOptions::default() };
     api.put_action("steady", "nodejs:default", &code, limits);
     warm_up(&api);
-    let usual = calls(&api);
+    let usual = calls(&api).expect("an idle node refuses no call");
     let most = most(&node, &api);
     let memory = proc::resident(node.pid());
 
@@ -108,11 +108,12 @@ pub fn run(program: PathBuf, backend: &'static str) -> Findings {
     callers.into_iter().for_each(|caller| caller.join().expect("every request is answered"));
     let answers = Arc::into_inner(answers).expect("all callers ended").into_inner().expect("nobody panicked");
     println!(
-        "  {backend}: {served_under_load} served in {:?}, {} refused with 503 and {} with 429; {usual:?} before, {after:?} \
+        "  {backend}: {served_under_load} served in {:?}, {} refused with 503 and {} with 429; {usual:?} before, {} \
          after, with {waiting} waiting; {} MiB at most, {} before",
         over - began,
         refused(&answers, 503),
         refused(&answers, 429),
+        after.map_or("refused".to_owned(), |after| format!("{after:?}")),
         peak >> 20,
         memory >> 20
     );
@@ -130,8 +131,12 @@ pub fn run(program: PathBuf, backend: &'static str) -> Findings {
     if waiting <= RUN_BUFFER / 4 {
         wrong.timing.push(format!("only {waiting} callers were queued when latency was measured"));
     }
-    if after >= usual * 3 + Duration::from_millis(250) {
-        wrong.timing.push(format!("latency was {usual:?} before the overload and {after:?} after it"));
+    match after {
+        None => wrong.timing.push(format!("the queue was still full {RECOVERY:?} after the overload")),
+        Some(after) if after >= usual * 3 + Duration::from_millis(250) => {
+            wrong.timing.push(format!("latency was {usual:?} before the overload and {after:?} after it"));
+        }
+        Some(_) => {}
     }
 
     // All that was accepted has one record, and nothing else waits.
@@ -174,18 +179,20 @@ fn most(node: &TestNode, api: &Api) -> f64 {
     })
 }
 
-/// The median time of five calls at once.
-fn calls(api: &Api) -> Duration {
+/// The median time of five calls at once. `None` if the node refuses one as overloaded.
+fn calls(api: &Api) -> Option<Duration> {
     let call = || {
         let began = Instant::now();
-        api.invoke("steady", &json!({})).expect(200);
-        began.elapsed()
+        let answer = Answered { blocking: true, reply: api.invoke("steady", &json!({})) };
+        answer.check();
+        (answer.reply.status == 200).then(|| began.elapsed())
     };
     thread::scope(|scope| {
         let calls: Vec<_> = (0..5).map(|_| scope.spawn(call)).collect();
-        let mut times: Vec<_> = calls.into_iter().map(|call| call.join().expect("it is answered")).collect();
+        let times = calls.into_iter().map(|call| call.join().expect("it is answered"));
+        let mut times: Vec<_> = times.collect::<Option<_>>()?;
         times.sort_unstable();
-        times[times.len() / 2]
+        Some(times[times.len() / 2])
     })
 }
 
