@@ -16,8 +16,8 @@ pub(super) async fn set(admin: Data<AdminState>, request: Json<SetLimits>) -> An
     let config = admin.diagnosis.settings.current();
     let review = LimitReview { users: &admin.users, namespace: &request.namespace };
     let mut warnings = warnings(&request.limits, &config.limits);
-    warnings.extend(review.missing_user().await?);
-    warnings.extend(review.excluded_actions(config.limits.clone()).await?);
+    warnings.extend(review.missing_user().await);
+    warnings.extend(review.excluded_actions(config.limits.clone()).await);
     Ok(Json(LimitsStored { warnings }))
 }
 

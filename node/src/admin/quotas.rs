@@ -37,7 +37,7 @@ async fn set(admin: Data<AdminState>, request: Json<SetQuota>) -> Answer<QuotaRe
     }
     let review = LimitReview { users: &admin.users, namespace: &request.namespace };
     let mut report = report(&admin, namespace).await?;
-    report.warnings.extend(review.missing_user().await?);
+    report.warnings.extend(review.missing_user().await);
     Ok(report)
 }
 

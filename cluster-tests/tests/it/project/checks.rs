@@ -136,7 +136,9 @@ fn functions_get_defaults_that_the_namespace_allows_and_a_lower_limit_names_them
     for name in ["a", "b"] {
         assert!(warnings.contains(&format!("/tester/p/{name} cannot run with its own limits: {cause}")), "{warnings}");
     }
-    expect(&user, "action update p/a a.js --check", 1, cause);
+    expect(&user, "action update p/a a.js --check", 144, cause);
+    user.write("a.js", "function main() { return { value: 2 }; }");
+    expect(&user, "deploy", 144, cause);
     user.ok(&["action", "update", "p/a", "--memory", "128"]);
     assert_eq!(value(&api, "p/a"), 1);
 }

@@ -98,12 +98,12 @@ use whisp_cluster::{
 use whisp_containers::kinds::Kinds;
 use whisp_transport::liveness::Members;
 
-#[doc(hidden)]
-pub use self::sequences::component_missing;
 use self::{
     encryption::Keyring, limits::LimitsCache, resolve::ActionCache, rule_ordering::RuleOrderingCache,
     stored_kinds::StoredKinds, versions::PinnedCache,
 };
+#[doc(hidden)]
+pub use self::{limits::check_action_limits, sequences::component_missing};
 
 /// Bytes that one removal may write below half of `min_free_disk`. Deleting a rule rewrites its trigger, so deleting
 /// the rules of a large trigger could use up the reserve.

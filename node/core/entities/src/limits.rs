@@ -5,11 +5,13 @@ use std::sync::Arc;
 use protocol::{
     EntityName, codec,
     command::MetaKey,
+    entity::Action,
     identity::NamespaceLimits,
     limits::EffectiveLimits,
     throttle::{self, EnforcedRates, Rates},
 };
 use serde::de::DeserializeOwned;
+use whisp_containers::kinds::BUILTIN;
 
 use super::{Entities, EntityError, cache::ReadCache};
 
@@ -25,6 +27,13 @@ impl Default for LimitsCache {
     fn default() -> Self {
         Self(ReadCache::new(NAMESPACES))
     }
+}
+
+/// Checks that the stored limits of `action` are within the `limits` of the invoking namespace.
+#[doc(hidden)]
+pub fn check_action_limits(action: &Action, limits: &EffectiveLimits) -> Result<(), String> {
+    // Namespaces cannot choose the limits of built-in actions.
+    if action.exec.kind() == BUILTIN { Ok(()) } else { limits.check_stored(&action.limits) }
 }
 
 impl Entities {

@@ -15,7 +15,6 @@ use protocol::{
 };
 use raft_store::mistakes::{self, Regression};
 use whisp_base::clock;
-use whisp_containers::kinds::BUILTIN;
 use whisp_entities::{
     EntityError,
     arguments::ArgumentsError,
@@ -183,8 +182,7 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
 
 /// Checks that the stored limits of `action` are within the `limits` of the invoking namespace.
 pub(crate) fn check_limits(action: &ResolvedAction, limits: &EffectiveLimits) -> Result<(), String> {
-    // Namespaces cannot choose the limits of built-in actions.
-    if action.action.exec.kind() == BUILTIN { Ok(()) } else { limits.check_stored(&action.action.limits) }
+    whisp_entities::check_action_limits(&action.action, limits)
 }
 
 /// Whether work that was prepared for `decided` may start as it is, now that it resolves to `current`.

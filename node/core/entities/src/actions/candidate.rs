@@ -8,7 +8,7 @@ use super::{
     build::FinishedBuild,
     put::{self, Planned, PutWithOutput},
 };
-use crate::{Entities, EntityError, reach::reach, resolved::ResolvedAction, rollouts::Delivery};
+use crate::{Entities, EntityError, check_action_limits, reach::reach, resolved::ResolvedAction, rollouts::Delivery};
 
 /// Where a version that is not stored will be.
 #[derive(Clone)]
@@ -22,7 +22,7 @@ impl Candidate {
     /// The action after `put`, with its code, inherited parameters and secrets.
     ///
     /// # Errors
-    /// Most of those of [`Entities::put_version`].
+    /// Most of those of [`Entities::put_version`]. Also if the action keeps a limit that its namespace no longer allows.
     #[boxed]
     pub async fn resolve(&self, entities: &Entities, put: &PutAction) -> Result<ResolvedAction, EntityError> {
         self.clone().resolve_parts(entities, put.clone(), BuildParts::default()).await
@@ -53,6 +53,9 @@ impl Candidate {
             let put = PutWithOutput { put, output: parts.code };
             let Planned { action, code, .. } =
                 entities.plan_put(self.name, put, replaced, &Delivery::Direct, None, &limits)?;
+            check_action_limits(&action, &limits).map_err(|cause| {
+                EntityError::bad_request(format!("The action cannot run with its own limits: {cause}"))
+            })?;
             entities.check_named_secrets(&action)?;
             let code = match code {
                 PlannedCode::Inline(code) | PlannedCode::New(_, code) => Some(code),

@@ -10,15 +10,16 @@ use protocol::{
     limits::{EffectiveLimits, SystemLimits},
 };
 use raft_store::MetaReader;
-use whisp_containers::kinds::BUILTIN;
 
 use super::{
     UserError,
     users::{Users, namespace_name, read},
 };
+use crate::check_action_limits;
 
 const MAX_NAMED_ACTIONS: usize = 10;
 
+/// The change is already stored, so a failed review is a warning too.
 #[doc(hidden)]
 pub struct LimitReview<'a> {
     pub users: &'a Users,
@@ -27,20 +28,23 @@ pub struct LimitReview<'a> {
 
 impl LimitReview<'_> {
     /// A warning if nobody can use the namespace, whose name may then be misspelled.
-    pub async fn missing_user(&self) -> Result<Option<String>, UserError> {
+    pub async fn missing_user(&self) -> Option<String> {
         match self.users.list(self.namespace, Some(1)).await {
-            Ok(_) => Ok(None),
+            Ok(_) => None,
             Err(UserError::NoIdentities(name)) => {
-                Ok(Some(format!("the namespace \"{name}\" has no active user; this applies once it has one")))
+                Some(format!("the namespace \"{name}\" has no active user; this applies once it has one"))
             }
-            Err(error) => Err(error),
+            Err(error) => Some(format!("the change is stored, but the namespace's users could not be read: {error}")),
         }
     }
 
     /// Warnings for the stored actions that the namespace's limits keep from running.
-    pub async fn excluded_actions(&self, system: SystemLimits) -> Result<Vec<String>, UserError> {
-        let namespace = namespace_name(self.namespace)?;
-        self.users.blocking(move |reader| excluded_actions(&reader, &namespace, &system)).await
+    pub async fn excluded_actions(&self, system: SystemLimits) -> Vec<String> {
+        let namespace = self.namespace.to_owned();
+        let review = move |reader: MetaReader| excluded_actions(&reader, &namespace_name(&namespace)?, &system);
+        self.users.blocking(review).await.unwrap_or_else(|error| {
+            vec![format!("the change is stored, but the namespace's actions could not be read: {error}")]
+        })
     }
 }
 
@@ -79,6 +83,6 @@ fn exclusion(
 ) -> Result<Option<String>, UserError> {
     let Some(stored) = reader.get(&MetaKey::Entity(name.clone()))? else { return Ok(None) };
     let Entity::Action(action) = read("action", &stored.value)? else { return Ok(None) };
-    let is_limited = !matches!(action.exec, Exec::Sequence { .. }) && action.exec.kind() != BUILTIN;
-    Ok(limits.check_stored(&action.limits).err().filter(|_| is_limited))
+    let is_limited = !matches!(action.exec, Exec::Sequence { .. });
+    Ok(check_action_limits(&action, limits).err().filter(|_| is_limited))
 }

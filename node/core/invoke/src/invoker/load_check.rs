@@ -17,7 +17,6 @@ use super::Invoker;
 use crate::{
     job::server_need,
     run::{self, InitFailure},
-    start,
 };
 
 const LOG_TARGET: &str = "node::invoke::load_check";
@@ -92,10 +91,6 @@ impl LoadCheck<'_> {
             return LoadOutcome::skipped(
                 hosts.obstacle().unwrap_or("No node that runs it could take the check.".to_owned()),
             );
-        }
-        let limits = context.entities.limits_in_effect(&self.action.action.path.namespace);
-        if let Err(reason) = start::check_limits(self.action, &limits) {
-            return LoadOutcome::Failed { reason, output: Vec::new() };
         }
         let Some(work) = self.invoker.warm_up_work(self.action) else {
             return LoadOutcome::skipped("The namespace has no active user.");
