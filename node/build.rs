@@ -4,17 +4,18 @@
 use std::{
     env,
     error::Error,
+    path::Path,
     time::{SystemTime, UNIX_EPOCH},
 };
 
 /// A change in these recompiles the crate anyway, so renewing the date costs no extra build. Commits do not count.
 const SOURCES: [&str; 8] = [
     "src",
-    "base/src",
-    "cluster/src",
-    "containers/src",
-    "sandbox/src",
-    "transport/src",
+    "common/base/src",
+    "cluster/replication/src",
+    "cluster/transport/src",
+    "runtime/containers/src",
+    "runtime/sandbox/src",
     "../protocol/src",
     "../raft-store/src",
 ];
@@ -26,6 +27,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         return Ok(());
     }
     for directory in SOURCES {
+        // Cargo takes a missing path for a changed one, and would recompile the crate in every build.
+        if !Path::new(directory).is_dir() {
+            return Err(format!("SOURCES lists `{directory}`, which does not exist").into());
+        }
         println!("cargo::rerun-if-changed={directory}");
     }
     let date = variable("WHISP_BUILD_DATE").unwrap_or_default();
