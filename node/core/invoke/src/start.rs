@@ -19,6 +19,7 @@ use whisp_entities::{
     EntityError,
     arguments::ArgumentsError,
     auth::{FeedAccess, Standing},
+    check_action_limits,
     resolved::{ActionType, ResolvedAction},
 };
 
@@ -133,7 +134,7 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
 
     if let Some(app) = &action.app {
         let checked = match job.task {
-            Some(_) => tasks::check_form(app).and_then(|()| check_limits(&action, &limits)),
+            Some(_) => tasks::check_form(app).and_then(|()| check_action_limits(&action.action, &limits)),
             None => Err(crate::apps::NOT_INVOCABLE.to_owned()),
         };
         let Err(text) = checked else { return Verdict::Run(action) };
@@ -174,15 +175,10 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
     if expands {
         return Verdict::Expand(action);
     }
-    match check_limits(&action, &limits) {
+    match check_action_limits(&action.action, &limits) {
         Ok(()) => Verdict::Run(action),
         Err(text) => reject(&job.work, version, failure(ActivationStatus::ApplicationError, &text), Visibility::Normal),
     }
-}
-
-/// Checks that the stored limits of `action` are within the `limits` of the invoking namespace.
-pub(crate) fn check_limits(action: &ResolvedAction, limits: &EffectiveLimits) -> Result<(), String> {
-    whisp_entities::check_action_limits(&action.action, limits)
 }
 
 /// Whether work that was prepared for `decided` may start as it is, now that it resolves to `current`.

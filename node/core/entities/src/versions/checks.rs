@@ -10,7 +10,7 @@ use protocol::{
 };
 use whisp_containers::kinds::BUILTIN;
 
-use crate::{Entities, EntityError, actions::check_kind_allowed, sequences::Missing};
+use crate::{Entities, EntityError, actions::check_kind_allowed, check_action_limits, sequences::Missing};
 
 impl Entities {
     /// Repeats the checks of an update, because limits, kinds, keys and components may have changed since `action`
@@ -32,7 +32,7 @@ impl Entities {
             }
             Exec::Managed { .. } | Exec::Blackbox { .. } => {}
         }
-        limits.check_stored(&action.limits).map_err(|cause| refuse(&cause))?;
+        check_action_limits(action, &limits).map_err(|cause| refuse(&cause))?;
         for parameter in &action.parameters.0 {
             self.0.keyring.unlock(parameter).map_err(|error| refuse(&error.to_string()))?;
         }

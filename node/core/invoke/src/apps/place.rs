@@ -22,6 +22,7 @@ use whisp_containers::{
         rules::{self, Wish},
     },
 };
+use whisp_entities::check_action_limits;
 
 use super::{
     Apps, Failure, FailureKind, Target, Upstream, api_key,
@@ -35,7 +36,6 @@ use crate::{
     context::Context,
     job::need,
     scheduler::{Placeable, Scheduled, Source, is_over, kinds::Attempts},
-    start::check_limits,
 };
 
 /// Containers that a request tries if their servers refuse the connection.
@@ -102,7 +102,7 @@ impl Apps {
     /// [`Failure`]; no server has received anything.
     pub async fn connect(&self, target: &Target, reuse: Reuse) -> Result<Upstream, Failure> {
         let context = &self.0.context;
-        check_limits(&target.action, &context.entities.limits_in_effect(&target.owner.namespace))
+        check_action_limits(&target.action.action, &context.entities.limits_in_effect(&target.owner.namespace))
             .map_err(|cause| Failure::new(FailureKind::DidNotStart, cause))?;
         let permits = self.permits()?;
         let mut warm = None;

@@ -24,10 +24,10 @@ use whisp_containers::{
     action_actor::Initializer,
     min_warm::{self, Demand},
 };
-use whisp_entities::resolved::ResolvedAction;
+use whisp_entities::{check_action_limits, resolved::ResolvedAction};
 
 use super::{Inner, Invoker};
-use crate::{apps::api_key, job::need, run, start};
+use crate::{apps::api_key, job::need, run};
 
 const LOG_TARGET: &str = "node::invoke::min_warm";
 
@@ -89,7 +89,8 @@ impl Invoker {
             received_ms: now_ms,
             extra_logging: false,
         };
-        start::check_limits(action, &self.0.context.entities.limits_in_effect(&work.namespace)).ok().map(|()| work)
+        let limits = self.0.context.entities.limits_in_effect(&work.namespace);
+        check_action_limits(&action.action, &limits).ok().map(|()| work)
     }
 }
 

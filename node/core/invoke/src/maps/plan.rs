@@ -13,7 +13,7 @@ use protocol::{
 };
 use whisp_base::{clock, live::LiveSetting};
 use whisp_entities::{
-    EntityError,
+    EntityError, check_action_limits,
     holds::VersionHolds,
     resolve::invoked_name,
     resolved::{ActionType, ResolvedAction},
@@ -29,7 +29,6 @@ use crate::{
     call_chain::CallChain,
     context::Context,
     lineage::Lineage,
-    start::check_limits,
 };
 
 /// How many maps may be nested, each started by an item of the one before.
@@ -144,7 +143,8 @@ impl Planner {
         let (entities, namespace) = (&self.context.entities, &requester.identity.namespace);
         let (held, action) = VersionHolds::new(entities.clone()).take(namespace, name, id).await?;
         if action.action_type != ActionType::Sequence {
-            check_limits(&action, &entities.limits_in_effect(namespace)).map_err(EntityError::bad_request)?;
+            check_action_limits(&action.action, &entities.limits_in_effect(namespace))
+                .map_err(EntityError::bad_request)?;
         }
         Ok((held, action))
     }

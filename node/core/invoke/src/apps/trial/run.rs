@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use whisp_admin_api::Audience;
 use whisp_base::{task::boxed, test_hooks};
 use whisp_containers::{AcquireError, Lease, Need, app::ProcessExit};
-use whisp_entities::{EntityError, resolved::ResolvedAction};
+use whisp_entities::{EntityError, check_action_limits, resolved::ResolvedAction};
 
 use super::{Process, Trial, Trials};
 use crate::{
@@ -18,7 +18,6 @@ use crate::{
         start_timeout,
     },
     context::Context,
-    start::check_limits,
 };
 
 /// A worker has started if it runs for this long.
@@ -52,7 +51,7 @@ impl Trials {
         if !context.hosts(&action).include_this_node() {
             return Err(self.no_node(&action));
         }
-        check_limits(&action, &context.entities.limits_in_effect(&target.owner.namespace))
+        check_action_limits(&action.action, &context.entities.limits_in_effect(&target.owner.namespace))
             .map_err(|cause| Failure::new(FailureKind::DidNotStart, cause))?;
         let mut action = variables.bind(&context.entities, action).await.map_err(|error| match error {
             EntityError::Refused(_, cause) => Failure::new(FailureKind::DidNotStart, cause),
