@@ -49,7 +49,7 @@ struct Answered {
 /// Overloads a node whose `backend` is `process` or `simulated`.
 ///
 /// # Panics
-/// If a refusal is unexplained, memory grows beyond its bound, or accepted work is lost.
+/// If a refusal is unexplained or outlasts the queue, memory grows beyond its bound, or accepted work is lost.
 pub fn run(program: PathBuf, backend: &'static str) -> Findings {
     let code = match backend {
         "simulated" => json!({ "run": { "after_ms": TAKES_MS } }).to_string(),
@@ -146,6 +146,7 @@ pub fn run(program: PathBuf, backend: &'static str) -> Findings {
         assert_eq!(record["response"]["success"], true, "{record}");
     }
     wait::until(Duration::from_secs(30), "nobody to wait", || node.status()["containers"]["run_buffer"] == 0);
+    assert!(calls(&api).is_some(), "the node refuses calls although its queue is empty");
     node.stop();
     wrong
 }

@@ -333,6 +333,17 @@ async fn a_voter_needs_room_only_for_what_it_misses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_low_disk_space_reads_missing_code_without_storing_it() {
+    let rig = Rig::start(3, 3).await;
+    let code = rig.store_everywhere(1, 1, SMALL).await;
+    let voter = rig.node(3);
+    rig.meta.short.lock().push(NodeId(3));
+    voter.blobs.local.remove(&code.sha256).unwrap();
+    assert_eq!(voter.blobs.read(&code).await.unwrap(), bytes(1, SMALL));
+    assert!(!voter.has(&code));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_leaves_the_copies_of_a_learner_alone() {
     let rig = Rig::start(3, 4).await;
     let mut codes = Vec::new();
