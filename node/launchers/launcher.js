@@ -559,6 +559,17 @@ function converse() {
     socket.on('error', () => process.exit(1));
     // The node is gone, and with it all who could ask.
     socket.on('close', () => process.exit(0));
+    // A debugger could not tell the warm-up's script from the action's, which has the same name.
+    if (!MAY_INSPECT) warmUp(() => sendDirectly(socket, SOCKET, '', 0));
+}
+
+// V8 compiles a function when it is first called. A prewarmed container does that here, before a call waits for it.
+// The request has no route and the function is not kept, so that the launcher's state stays as it is.
+function warmUp(sendNothing) {
+    withContext(loadText('function main() {}', 'main'));
+    const request = Buffer.from('POST / HTTP/1.1\r\nContent-Length: 0\r\n\r\n');
+    const receive = attach({ on() {} }, sendNothing);
+    receive(request, request.length);
 }
 
 // A connection for each run that is under way.
