@@ -52,6 +52,10 @@ impl Live {
     pub async fn create(backend: Arc<dyn Backend>, spec: ContainerSpec) -> Result<Self, CreateError> {
         let began = Instant::now();
         let container = backend.create(spec).await?;
+        if let Some(meter) = container.cpu_meter() {
+            // The sample finds the runtime's processes, while they boot or before any call waits for them.
+            meter.sample();
+        }
         let (start_took, runtime) = (began.elapsed(), Handle::current());
         Ok(Self {
             container,

@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use parking_lot::Mutex;
 
-use crate::pool_state::CpuSample;
+use crate::pool_state::{CpuSample, SAMPLE_INTERVAL};
 
 /// A sample reads at most this many threads, which bounds what a container can make the node do.
 const MAX_THREADS: usize = 256;
@@ -22,7 +22,7 @@ pub struct CpuMeter {
 struct Readings {
     /// The processes from which all others descend.
     roots: Vec<i32>,
-    /// As of the last sample.
+    /// As of the last sample. If it is empty, the next lap reads it.
     tree: ProcessTree,
     /// The CPU time when the current call began.
     lap_start: Duration,
@@ -42,7 +42,9 @@ impl CpuMeter {
     }
 
     pub(crate) fn set_roots(&self, roots: Vec<i32>) {
-        self.state.lock().roots = roots;
+        let mut state = self.state.lock();
+        state.roots = roots;
+        state.tree = ProcessTree::default();
     }
 
     /// Reads two small files per thread.
@@ -54,6 +56,20 @@ impl CpuMeter {
         let mut state = self.state.lock();
         state.tree = tree;
         CpuSample { runnable_threads, used: total.saturating_sub(state.lap_start) }
+    }
+
+    /// The first lap, which ends with an initialization that has taken `elapsed`.
+    ///
+    /// The initialization may have started processes. After a short one, the search for them is left to the next lap, so that
+    /// it does not delay the first call. They have used little CPU time until then.
+    pub(crate) fn initialization_lap(&self, elapsed: Duration) -> Duration {
+        if elapsed >= SAMPLE_INTERVAL {
+            self.sample();
+            return self.lap();
+        }
+        let used = self.lap();
+        self.state.lock().tree = ProcessTree::default();
+        used
     }
 
     /// The CPU time since the previous lap. It takes one system call per process, unless one has exited.
@@ -120,7 +136,7 @@ fn process_time(pid: i32) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use std::{
-        io::{BufRead, BufReader},
+        io::{BufRead, BufReader, Write},
         process::{Command, Stdio},
     };
 
@@ -147,5 +163,23 @@ mod tests {
         assert!(meter.lap() > Duration::from_millis(500));
         assert!(meter.lap() < Duration::from_millis(500));
         shell.wait().unwrap();
+    }
+
+    #[test]
+    fn a_process_that_the_initialization_has_started_is_counted() {
+        // The subshell stays alive after its child has used a second of CPU time.
+        let script = "read line; ( (ulimit -t 1; while :; do :; done); echo; read line); exit";
+        for (elapsed, counts_as_start) in [(Duration::ZERO, false), (SAMPLE_INTERVAL, true)] {
+            let mut command = Command::new("sh");
+            command.args(["-c", script]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+            let mut shell = command.spawn().unwrap();
+            let meter = CpuMeter::new(vec![shell.id() as i32], None);
+            meter.sample();
+            writeln!(shell.stdin.as_ref().unwrap()).unwrap();
+            BufReader::new(shell.stdout.take().unwrap()).lines().next();
+            let laps = [meter.initialization_lap(elapsed), meter.lap()];
+            assert_eq!(laps.map(|used| used > Duration::from_millis(500)), [counts_as_start, !counts_as_start]);
+            shell.wait().unwrap();
+        }
     }
 }

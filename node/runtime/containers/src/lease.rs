@@ -87,9 +87,8 @@ impl Slot {
             self.pools.inner.addresses.insert(address, &self.pool, self.id);
         }
         if let Some(meter) = live.container.cpu_meter() {
-            // The sample finds the processes that the initialization has started.
-            meter.sample();
-            self.pool.initialized(self.id, meter.lap(), Instant::now());
+            let used = meter.initialization_lap(self.since.0.elapsed());
+            self.pool.initialized(self.id, used, Instant::now());
         }
     }
 }
