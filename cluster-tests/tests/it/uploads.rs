@@ -137,7 +137,7 @@ mod cluster {
             let Some(previous) = std::env::var_os("WHISP_PREVIOUS_BIN").filter(|path| fs::exists(path).unwrap()) else {
                 return whisp_testkit::skip("the previous release is not built; run `./dev build --previous`");
             };
-            let mut cluster = Cluster::start_like(previous.into(), 3, with_config(RELAXED));
+            let mut cluster = crate::upgrade::level_3::start_cluster(previous.into(), 3, with_config(RELAXED));
             let mut file = LargeFile::default();
             file.push(b"model");
             for index in 0..3 {

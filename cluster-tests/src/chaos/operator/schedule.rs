@@ -67,7 +67,7 @@ impl Step {
         Self::value_variants()
     }
 
-    /// Whether the step uses a feature that the previous level lacks.
+    /// Whether the step uses roles, zones or shared settings, which a cluster below level 5 lacks.
     pub(super) fn needs_finalize(self) -> bool {
         use Step::{ChangeRole, DifferSettings, KillCompute, LoseZone, RejoinCompute, StopCompute};
         matches!(self, LoseZone | KillCompute | StopCompute | RejoinCompute | ChangeRole | DifferSettings)

@@ -1,6 +1,6 @@
 //! Opens `fixtures/level-4.zip`, which version 0.4.0 wrote with [`write`].
 //!
-//! Regenerate it only to add content: `UPDATE_FIXTURES=1 ./dev test upgrade::slow::fresh_data`.
+//! To add content, run `UPDATE_FIXTURES=1 ./dev test upgrade::slow::fresh_data` in a checkout of version 0.5.0.
 //! Nothing in it may expire, so it has no writer's receipt, unfinished rollout or ACME rate limit. Unit tests freeze
 //! their bytes.
 

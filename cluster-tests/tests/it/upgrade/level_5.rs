@@ -1,6 +1,6 @@
 //! Opens `fixtures/level-5.zip`, which version 0.5.0 wrote with [`write`]. Each module writes and checks one feature.
 //!
-//! Regenerate it only to add content: `UPDATE_FIXTURES=1 ./dev test upgrade::level_5::slow::what_this_build_writes`.
+//! Regenerate it only to add content: `UPDATE_FIXTURES=1 ./dev test upgrade::slow::fresh_data`.
 //! It has no ended map or unused upload, because those expire. Frozen samples cover their bytes. An incident expires
 //! too, so the one test that reads it sets the node's clock to the time of writing.
 
@@ -35,7 +35,7 @@ fn options() -> Options {
 }
 
 /// Fills a new node with what level 5 adds.
-fn write(start: impl FnOnce(Options) -> TestNode) -> Fixture {
+pub fn write(start: impl FnOnce(Options) -> TestNode) -> Fixture {
     let channel = Channel::start();
     let config = [&options().config, notifications::CONFIG, &channel.config()].concat();
     let node = start(Options { config, ..options() });
@@ -60,7 +60,7 @@ fn write(start: impl FnOnce(Options) -> TestNode) -> Fixture {
     Fixture::capture_with(node, expected, &["--toolchains"]).opened_with(options())
 }
 
-fn assert_is_whole(fixture: &Fixture, node: &TestNode) {
+pub fn assert_is_whole(fixture: &Fixture, node: &TestNode) {
     let api = node.api();
     fixture.assert_reads(&api);
     assert_keeps_its_limits(&api);
@@ -117,10 +117,6 @@ mod slow {
     #[test]
     fn what_this_build_writes_opens_whole() {
         let fixture = write(|options| TestNode::start(current(), options));
-        if std::env::var_os("UPDATE_FIXTURES").is_some() {
-            assert_eq!(backup_version(&fixture.backup()), LEVEL, "only a build of this level writes its fixture");
-            fixture.commit_as_level(LEVEL);
-        }
         for start in STARTS {
             assert_is_whole(&fixture, &start(&fixture));
         }

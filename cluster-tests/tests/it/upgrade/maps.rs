@@ -32,18 +32,20 @@ fn maps_begin_with_finalize() {
 }
 
 mod slow {
+    use cluster_tests::cluster::RELAXED;
+
     use super::*;
     use crate::upgrade::slow::{previous, restart_as};
 
     #[test]
     fn a_mixed_cluster_refuses_maps_and_stores_equal_bytes() {
         let Some(previous) = previous() else { return };
-        let mut cluster = Cluster::start(previous, 3);
+        let mut cluster = level_3::start_cluster(previous, 3, with_config(RELAXED));
         maps::deploy(&cluster.nodes[0].api(), "mapped", 1);
         restart_as(&mut cluster.nodes[0], &current());
         let api = cluster.nodes[0].api();
         assert_maps_are_refused(&api);
-        // Only this build looks for holds when it applies a deletion.
+        // A deletion looks for holds, also below level 5.
         for name in ["with-history", "with-history", "without"] {
             put_annotated(&api, name, "keep-versions", json!(1));
         }

@@ -49,14 +49,12 @@ mod slow {
         assert_a_dead_letter_keeps_its_arguments(&cluster.nodes[0].api());
         let jobs = Jobs::deploy_broken(cluster.nodes[0].api());
         let letters = jobs.fail_twice_and_hold_a_run();
-        jobs.try_redrive(&letters[0]).expect(429);
-        let through_old_node = redrive(&cluster.nodes[1].api(), &letters[0]);
+        let redrives = [0, 1].map(|index| redrive(&cluster.nodes[index].api(), &letters[index]));
         assert_equal_replicas();
 
         jobs.open_gate();
-        jobs.assert_succeeds(&through_old_node);
+        redrives.iter().for_each(|id| jobs.assert_succeeds(id));
         wait::until(TIMEOUT, "all runs to end", || jobs.api.get("/tasks").expect(200) == json!([]));
-        jobs.assert_succeeds(&redrive(&jobs.api, &letters[1]));
         jobs.recreate();
         assert_equal_replicas();
     }
