@@ -1,5 +1,10 @@
 # The programs that only the benchmarks compare Whisp with. Each is optional: the report names those that are missing.
 
+use_nginx() {
+  install_nginx || say "continuing without nginx"
+  PATH=$PATH:$nginx_directory/usr/sbin
+}
+
 use_current_etcd() {
   local directory
   directory=$cache/tools/etcd-current-$(digest <.ci/tools/etcd/go.sum)

@@ -6,8 +6,7 @@ like_tests=(--workspace --locked --example contract-server)
 
 # Leaves an optimized build at target/PROFILE/whisp, whatever CARGO_TARGET_DIR is.
 build_binary() { # PROFILE [CARGO_ARGUMENT...]
-  require_toolchain
-  use_rocksdb
+  prepare_build
   say "building the $1 binary"
   ( # The subshell releases the lock before any node starts.
     lock_shared_target
@@ -23,8 +22,7 @@ names_binary() { # ARGS...
 
 # Leaves the binary of the tests at target/debug/whisp.
 build_development_binary() {
-  require_toolchain
-  use_rocksdb
+  prepare_build
   say "building the development binary"
   (
     use_shared_target

@@ -1,13 +1,23 @@
 # What the slow tests of the package, the compose file and the Helm chart need, in $test_servers.
 
-# Only root can build and boot a Debian root. Other users' runs report that these tests were skipped.
-install_dist_test_tools() {
-  local pins=$root/.ci/tools/conda-packages.txt
-  ((EUID == 0)) && conda_supports_host && have apt-get || return 0
-  require_packages binutils dpkg-dev lintian systemd-container docker.io
+conda_pins=$root/.ci/tools/conda-packages.txt
+
+install_debian_root() {
   install_server debian-root /etc/os-release
+}
+
+install_debian_upgrade() {
+  conda_supports_host || return 0
   install_server debian-upgrade
   install_server framework-mirror "$root/.ci/dev/static_mirror.py"
-  install_server compose "$pins"
-  install_server kubernetes "$pins" "$root/.ci/dev/install/etcd.sh"
+}
+
+install_compose() {
+  conda_supports_host || return 0
+  install_server compose "$conda_pins"
+}
+
+install_kubernetes() {
+  conda_supports_host && have apt-get || return 0
+  install_server kubernetes "$conda_pins" "$root/.ci/dev/install/etcd.sh"
 }

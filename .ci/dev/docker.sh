@@ -1,12 +1,13 @@
 # The Docker engine for the Docker backend's tests.
 
 docker_is_running() {
-  curl -sf -o /dev/null --max-time 5 --unix-socket /var/run/docker.sock http://docker/_ping 2>/dev/null
+  curl -sf --noproxy '*' -o /dev/null --max-time 5 --unix-socket /var/run/docker.sock http://docker/_ping 2>/dev/null
 }
 
-# Needs root. The engine outlives ./dev. A failure is not fatal here, because the tests that need the engine report it.
+# Needs root. The engine outlives ./dev. A failure is not fatal here, because the tests that need the engine report a skip.
 start_docker() {
   local log=$cache/dockerd.log deadline=$((SECONDS + 60)) engine=''
+  if docker_is_running; then return 0; fi
   if [[ -d /run/systemd/system ]]; then
     systemctl start docker || return 0
   else

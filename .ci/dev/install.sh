@@ -6,6 +6,7 @@ set -euo pipefail
 shopt -s inherit_errexit
 
 source "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+source "$root/.ci/dev/docker.sh"
 source "$root/.ci/dev/packages.sh"
 source "$root/.ci/dev/conda.sh"
 source "$root/.ci/dev/rocksdb.sh"

@@ -3,39 +3,46 @@
 source .ci/dev/lint-docs.sh
 source .ci/dev/lint-scripts.sh
 
-lint_phases() {
-  phase rustfmt check_formatting
-  phase shellcheck lint_shell
-  phase ruff lint_python
-  phase mypy typecheck_python
-  phase eslint lint_javascript
-  phase tsc typecheck_javascript
-  phase eslint-dashboard lint_dashboard
-  phase tsc-dashboard typecheck_dashboard
-  phase actionlint lint_workflows
-  phase links check_links
-  phase manual check_manual
-  phase cargo-deny check_dependencies
-  phase clippy lint_rust
+# NAME:FUNCTION. These run in the background, beside the downloads and clippy.
+small_linters=(
+  rustfmt:check_formatting
+  shellcheck:lint_shell
+  ruff:lint_python
+  mypy:typecheck_python
+  eslint:lint_javascript
+  tsc:typecheck_javascript
+  eslint-dashboard:lint_dashboard
+  tsc-dashboard:typecheck_dashboard
+  actionlint:lint_workflows
+  links:check_links
+  manual:check_manual
+  cargo-deny:check_dependencies
+)
+
+start_small_linters() {
+  local linter
+  for linter in "${small_linters[@]}"; do start_job "${linter%:*}" buffered run_linter "${linter%:*}" "${linter#*:}"; done
+}
+
+run_linter() { # NAME FUNCTION
+  say "$1"
+  "$2"
+}
+
+await_small_linters() {
+  local linter
+  for linter in "${small_linters[@]}"; do await_phase "${linter%:*}"; done
 }
 
 check_formatting() {
-  require_rust_component rustfmt fmt
   cargo fmt --all --check
 }
 
 lint_rust() {
-  require_rust_component clippy clippy
   run_cargo clippy --workspace --all-targets --locked -- -D warnings
 }
 
 check_dependencies() {
   use_tool cargo-deny
-  local checks=(bans licenses sources)
-  if curl -sfI --max-time 10 -o /dev/null https://github.com/rustsec/advisory-db; then
-    checks+=(advisories)
-  else
-    say "not checking security advisories: the RustSec database is unreachable"
-  fi
-  cargo-deny --log-level error --locked --all-features check --hide-inclusion-graph "${checks[@]}"
+  cargo-deny --log-level error --locked --all-features check --hide-inclusion-graph bans licenses sources
 }

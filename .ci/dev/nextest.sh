@@ -4,12 +4,13 @@ slowest_count=20
 
 run_nextest() ( # PROFILE [NEXTEST_ARGUMENT...]
   status=0
-  junit=target/nextest/$1/junit.xml
+  junit=$(junit_report "$1")
   rm -f "$junit"
   WHISP_SKIP_LOG=$(mktemp)
   trap 'rm -f "$WHISP_SKIP_LOG"' EXIT
   # These variables take precedence over .config/nextest.toml, including its per-test overrides.
   export WHISP_SKIP_LOG NEXTEST_RETRIES=0 NEXTEST_NO_TESTS=fail
+  bypass_proxy_for_loopback
   run_cargo nextest run --locked --profile "$@" || status=$?
   if [[ -v UPDATE_GOLDEN ]]; then copy_back_generated; fi
   if [[ -v UPDATE_FIXTURES ]]; then copy_back cluster-tests/fixtures; fi
@@ -17,6 +18,16 @@ run_nextest() ( # PROFILE [NEXTEST_ARGUMENT...]
   report_skips "$WHISP_SKIP_LOG"
   exit "$status"
 )
+
+junit_report() { echo "target/nextest/$1/junit.xml"; } # PROFILE
+
+# The tests' own servers are on loopback. Their downloads of packages still need the proxy.
+bypass_proxy_for_loopback() {
+  local direct=${no_proxy:-${NO_PROXY:-}}
+  [[ -n ${http_proxy:-}${HTTP_PROXY:-}${https_proxy:-}${HTTPS_PROXY:-}${all_proxy:-}${ALL_PROXY:-} && $direct != '*' ]] || return 0
+  direct+=${direct:+,}localhost,.localhost,127.0.0.1,127.0.0.0/8,::1
+  export no_proxy=$direct NO_PROXY=$direct
+}
 
 copy_back_generated() {
   copy_back node/tests/it/golden
@@ -36,5 +47,5 @@ report_skips() { # LOG
   [[ -s $1 ]] || return 0
   say "these tests could not run on this machine:"
   sort -u "$1" | sed 's/^/skipped: /' >&2
-  ((EUID != 0)) || fail "no test may be skipped when running as root"
+  [[ ${WHISP_TEST_SKIPS:-} != fail ]] || fail "no test may be skipped with WHISP_TEST_SKIPS=fail"
 }

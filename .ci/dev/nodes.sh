@@ -8,9 +8,24 @@ build_note="This build compiles quickly, but its calls are slower. For the fast 
 node_pids=()
 install_pids=()
 
-# Another server at the address would pass the readiness check in place of the new node.
+# Reports to host.sh. Another server at the address would pass the readiness check in place of the new node.
+check_free_address() { # ADDRESS ADVICE
+  local host=${1%:*}
+  host=${host//[][]/}
+  # shellcheck disable=SC2016 # The inner shell expands them.
+  if timeout 5 "$BASH" -c ': <"/dev/tcp/$0/$1"' "${host:-127.0.0.1}" "${1##*:}" 2>/dev/null; then
+    add_problem "$1 is already in use: $2."
+  fi
+}
+
 require_free_address() { # ADDRESS ADVICE
-  ! curl -s -o /dev/null --max-time 5 "http://$1/ping" || fail "$1 is already in use: $2"
+  check_free_address "$@"
+  stop_if_host_problems
+}
+
+# A configuration file may choose another backend, so the node then checks the host itself.
+needs_sandbox() { # BACKEND CONFIG_FILE [ARGUMENT...]
+  [[ ${1,,} == process && -z $2 && " ${*:3}" != *' --unsafe-no-sandbox'* && -z ${WHISP_UNSAFE_NO_SANDBOX:-} ]]
 }
 
 # The dashboard's port is 47 above the API's: 3280 for 3233, 3281 for 3234.
@@ -72,7 +87,7 @@ is_running() { kill -0 "$1" 2>/dev/null; }
 # Fails if the node exits or is not ready within 60 s.
 await_ready() { # PID ADDRESS
   local deadline=$((SECONDS + 60))
-  until curl -sf -o /dev/null --max-time 5 "http://$2/ping"; do
+  until curl -sf --noproxy '*' -o /dev/null --max-time 5 "http://$2/ping"; do
     is_running "$1" && ((SECONDS < deadline)) || return 1
     sleep 0.2
   done
@@ -103,7 +118,7 @@ invoke_sample_action() { # ADDRESS NAME
 
 call_api() { # METHOD URL JSON
   local body
-  body=$(curl -sS --fail-with-body -u "$sample_key" -X "$1" "$2" -H 'Content-Type: application/json' -d "$3") \
+  body=$(curl -sS --noproxy '*' --fail-with-body -u "$sample_key" -X "$1" "$2" -H 'Content-Type: application/json' -d "$3") \
     || fail "$1 $2 failed: $body"
   echo "$body"
 }

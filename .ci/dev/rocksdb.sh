@@ -38,6 +38,7 @@ fall_back_to_source() { # REASON
 }
 
 use_source_rocksdb() {
+  await_build_downloads
   ROCKSDB_LIB_DIR=$(source_rocksdb_directory)
   install_once "$ROCKSDB_LIB_DIR" librocksdb.a rocksdb-source
 }

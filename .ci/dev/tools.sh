@@ -29,9 +29,10 @@ use_etcd() {
   PATH=$PATH:$cache/tools/etcd/usr/bin
 }
 
-# Optional: benchmarks compare Whisp with nginx, and a test runs the manual's configuration.
-use_nginx() {
-  ! have nginx || return 0
-  install_once "$cache/tools/nginx" usr/sbin/nginx nginx || say "continuing without nginx"
-  PATH=$PATH:$cache/tools/nginx/usr/sbin
+# Benchmarks compare Whisp with nginx, and a test runs the manual's configuration.
+nginx_directory=$cache/tools/nginx
+
+install_nginx() {
+  if have nginx || ! have apt-get; then return 0; fi
+  with_package_lock install_once "$nginx_directory" usr/sbin/nginx nginx
 }

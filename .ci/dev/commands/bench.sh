@@ -2,7 +2,6 @@
 
 source .ci/dev/bench-peers.sh
 source .ci/dev/binary.sh
-source .ci/dev/docker.sh
 source .ci/dev/servers.sh
 
 main() {
@@ -39,13 +38,13 @@ prepare_peers() { # ARGS...
   use_current_etcd
   use_nginx
   use_workerd
-  install_registry
-  if ((EUID == 0)) && ! docker_is_running; then
-    require_packages docker.io
-    docker_is_running || start_docker
-  fi
+  try_packages docker-registry docker.io
+  if ((EUID == 0)) && has_package docker.io; then start_docker; fi
   if [[ " $* " =~ \ (durable|ordering|--all)\  ]]; then use_restate; fi
-  if [[ " $* " =~ \ (kafka|--all)\  ]]; then install_kafka; fi
+  if [[ " $* " =~ \ (kafka|--all)\  ]]; then
+    try_packages default-jre-headless kcat maven
+    if has_packages default-jre-headless kcat maven; then install_kafka; fi
+  fi
   if [[ " $* " =~ \ (ingress|--all)\  ]]; then
     use_caddy
     require_packages wrk nghttp2-client

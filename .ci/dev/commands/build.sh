@@ -7,8 +7,7 @@ main() {
     '') build_binary release ;;
     --dist) WHISP_ROCKSDB=source build_binary dist ;;
     --previous)
-      require_toolchain git
-      use_rocksdb
+      prepare_build git
       use_shared_target
       build_previous_release
       say "built $previous_binary"

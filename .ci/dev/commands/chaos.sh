@@ -10,8 +10,7 @@ main() {
   [[ $EUID == 0 || " $* " =~ \ (-h|--help)\  ]] || fail "chaos needs root to create network namespaces"
   local binary=()
   if names_binary "$@"; then
-    require_toolchain
-    use_rocksdb
+    prepare_build
   else
     build_binary release
     binary=(--whisp "$root/target/release/whisp")

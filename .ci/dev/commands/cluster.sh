@@ -2,6 +2,7 @@
 
 source .ci/dev/binary.sh
 source .ci/dev/nodes.sh
+source .ci/dev/sandbox.sh
 
 api_address() { echo "127.0.0.1:$((3232 + $1))"; }
 cluster_address() { echo "127.0.0.1:$((7232 + $1))"; }
@@ -11,13 +12,26 @@ memory_per_node() { # NODES
   awk -v nodes="$1" '/^MemTotal:/ { mb = int($2 / 1024 * 3 / 4 / nodes); print (mb < 512 ? 512 : mb) "MB" }' /proc/meminfo
 }
 
+# The build reports these problems together with its own.
+check_host() { # NODES
+  local n address
+  for n in $(seq "$1"); do
+    for address in "$(api_address "$n")" "$(dashboard_address "$(api_address "$n")")" "$(cluster_address "$n")"; do
+      check_free_address "$address" "stop that server first"
+    done
+  done
+  check_writable whisp-cluster
+  if needs_sandbox "${WHISP_BACKEND:-process}" "${WHISP_CONFIG:-}"; then check_sandbox "$root/$whisp"; fi
+}
+
 main() {
   local size=${*:-3} seeds='' n
   [[ $size =~ ^[1-9]$ ]] || fail "a local cluster has 1 to 9 nodes, not '$size'"
 
+  check_host "$size"
   build_development_binary
   for n in $(seq "$size"); do
-    require_free_address "$(api_address "$n")" "stop that server first"
+    require_free_address "$(api_address "$n")" "stop that server first" # The build may have taken minutes.
     seeds+=${seeds:+,}$(cluster_address "$n")
   done
   for n in $(seq "$size"); do

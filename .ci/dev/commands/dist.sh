@@ -10,7 +10,7 @@ main() {
   parse_arguments "$@"
   umask 022
   scratch=$(mktemp -d)
-  trap 'rm -rf "$scratch"' EXIT
+  trap 'stop_jobs; rm -rf "$scratch"' EXIT
   mkdir "$scratch/out"
   SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
   export SOURCE_DATE_EPOCH

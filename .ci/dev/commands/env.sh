@@ -5,8 +5,7 @@ source .ci/dev/servers.sh
 
 main() {
   (($# == 0)) || fail "env takes no arguments, but got '$*'"
-  require_toolchain
-  use_rocksdb
+  prepare_build
   use_tool cargo-nextest
   printf 'export %s=%q\n' ROCKSDB_LIB_DIR "$ROCKSDB_LIB_DIR" ROCKSDB_STATIC 1 \
     PATH "$PATH" WHISP_PREVIOUS_BIN "$previous_binary" \

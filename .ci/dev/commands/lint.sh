@@ -6,9 +6,23 @@ source .ci/dev/platforms.sh
 
 main() {
   [[ $* =~ ^(--platforms)?$ ]] || fail "lint accepts only --platforms, not '$*'"
-  require_toolchain git npm python3-venv
-  use_rocksdb
-  use_shared_target
-  if [[ -n $* ]]; then platform_phases; else lint_phases; fi
+  if [[ -n $* ]]; then lint_platforms; else lint_sources; fi
   report_and_exit
+}
+
+lint_sources() {
+  start_build_setup git npm python3-venv
+  require_rust_component rustfmt fmt
+  require_rust_component clippy clippy
+  start_small_linters
+  finish_build_setup
+  use_shared_target
+  phase clippy lint_rust
+  await_small_linters
+}
+
+lint_platforms() {
+  prepare_build
+  use_shared_target
+  platform_phases
 }

@@ -2,17 +2,22 @@
 
 source .ci/dev/binary.sh
 source .ci/dev/nodes.sh
+source .ci/dev/sandbox.sh
+
+address_advice='stop that server (an earlier ./dev run?), or add --api-addr 127.0.0.1:3234 --data-dir whisp-data-2'
 
 main() {
   local address=${WHISP_API_ADDR:-127.0.0.1:3233} argument previous='' location=()
   local backend=${WHISP_BACKEND:-process} dashboard=${WHISP_DASHBOARD_ADDR:-} link='see the log above'
+  local data=${WHISP_DATA_DIR:-whisp-data} config=${WHISP_CONFIG:-}
   for argument; do
     [[ $previous != --* || $previous == *=* || $argument == --* ]] || argument=$previous=$argument
     case $argument in
       --api-addr=*) address=${argument#*=} ;;
       --dashboard-addr=*) dashboard=${argument#*=} ;;
       --backend=*) backend=${argument#*=} ;;
-      --config=* | --data-dir=*) location+=("$argument") ;;
+      --config=*) config=${argument#*=} location+=("$argument") ;;
+      --data-dir=*) data=${argument#*=} location+=("$argument") ;;
     esac
     previous=$argument
   done
@@ -22,9 +27,9 @@ main() {
     link=http://$dashboard/dashboard/
   fi
 
+  [[ " $* " =~ \ (-h|--help)\  ]] || check_host "$@"
   build_development_binary
-  require_free_address "$address" \
-    "stop that server (an earlier ./dev run?), or add --api-addr 127.0.0.1:3234 --data-dir whisp-data-2"
+  require_free_address "$address" "$address_advice" # The build may have taken minutes.
   WHISP_DASHBOARD_ADDR=$dashboard start_node "$@"
   if await_ready "${node_pids[0]}" "$address"; then
     create_sample_action "$address"
@@ -37,10 +42,18 @@ main() {
   await_exit
 }
 
+# Reads main's local variables. The build reports these problems together with its own.
+check_host() { # ARGS...
+  check_free_address "$address" "$address_advice"
+  check_free_address "$dashboard" "stop that server, or choose another --dashboard-addr"
+  [[ -n $config ]] || check_writable "$data"
+  if needs_sandbox "$backend" "$config" "$@"; then check_sandbox "$root/$whisp"; fi
+}
+
 print_examples() { # ADDRESS DASHBOARD_LINK
   cat >&2 <<HELP
 
-  curl -u $sample_key \\
+  curl --noproxy '*' -u $sample_key \\
     -H 'Content-Type: application/json' -d '{"name": "you"}' \\
     'http://$1$sample_path?blocking=true&result=true'
 

@@ -2,121 +2,118 @@
 
 source .ci/dev/binary.sh
 source .ci/dev/cgroup.sh
-source .ci/dev/dist-tests.sh
-source .ci/dev/docker.sh
 source .ci/dev/fuzz.sh
-source .ci/dev/interpreters.sh
-source .ci/dev/haproxy.sh
-source .ci/dev/languages.sh
-source .ci/dev/lint.sh
 source .ci/dev/nextest.sh
 source .ci/dev/phases.sh
-source .ci/dev/platforms.sh
-source .ci/dev/servers.sh
-source .ci/dev/vm.sh
+source .ci/dev/prerequisites.sh
+source .ci/dev/sandbox.sh
 
 main() {
-  local profile=default selection=all scope=(--workspace) arguments=()
+  local profile=default selection=all scope=(--workspace) arguments=() run_options=()
   parse_arguments "$@"
   use_delegated_cgroup "$root/dev" test "$@"
-  prepare_tests
-  if [[ $profile == full || ${arguments[*]} =~ slow|environment|pinned|interpreter|backends ]]; then install_interpreters; fi
-  if [[ $profile == full || ${arguments[*]} =~ slow|client|shell ]]; then require_packages fish man-db zsh; fi
-  if [[ $profile == full || ${arguments[*]} =~ slow|systemd ]]; then build_vm_image; fi
-  if [[ $profile == full || ${arguments[*]} =~ slow|packages|compose|helm|pods ]]; then install_dist_test_tools; fi
-  if [[ $profile == full || ${arguments[*]} =~ slow|languages|swift ]]; then install_action_languages; fi
-  if [[ $profile == full || ${arguments[*]} =~ slow|apps|clients|composer|examples|guides|job_queues|lithops ]]; then install_without_service redis-server; fi
-  if [[ $profile == full || ${arguments[*]} =~ slow|tls|http2 ]]; then require_packages default-jdk-headless nghttp2-client; fi
-  if [[ $profile == full || ${arguments[*]} =~ slow|balancer|keepalived ]]; then install_keepalived; fi
-  if [[ $profile == full || ${arguments[*]} =~ slow|docker ]]; then require_packages mmdebstrap debian-archive-keyring; fi
-  record_phase setup "$SECONDS" ok
-
-  if [[ $selection == filtered ]]; then
-    if [[ ! -s $previous_binary && ($profile == full || ${arguments[*]} =~ upgrade|slow) ]]; then
-      phase "test build" build_tests
-      stop_if_failed
-      phase "previous release" build_previous_release
-    fi
-    # cluster-tests starts the binary but does not depend on its package.
-    if ((${#scope[@]} == 0)) && [[ ${arguments[*]} == *cluster-tests* ]]; then
-      phase "whisp build" run_cargo build "${like_tests[@]}" --bin whisp --example whisp-client-only
-      stop_if_failed
-    fi
-    if [[ $profile == full || ${arguments[*]} =~ slow|windows ]]; then phase "Windows build" build_client_for_wine; fi
-    phase tests run_nextest full "${scope[@]}" "${arguments[@]}"
-  else
-    lint_phases
-    stop_if_failed
-    phase "test build" build_tests
-    stop_if_failed
-    if [[ $profile == full ]]; then
-      platform_phases
-      phase "Windows build" build_client_for_wine
-      phase "previous release" build_previous_release
-    fi
-    phase tests run_nextest "$profile" --workspace "${arguments[@]}"
-    if [[ $profile == full ]]; then fuzz_phases "$default_fuzz_seconds"; fi
-  fi
+  if [[ $selection == all ]]; then run_all_tests; else run_filtered_tests; fi
   report_and_exit
 }
 
-# Sets main's local variables.
+run_all_tests() {
+  select_prerequisites is_needed_by_profile "$profile"
+  check_prerequisites
+  check_sandbox "${CARGO_TARGET_DIR:-$shared_target}/debug/whisp"
+  prepare_tests
+  start_job servers install_prerequisites
+  phase "test build" run_cargo test --workspace --locked --no-run
+  stop_if_failed
+  run_tests "$profile"
+  if [[ $profile == full ]]; then fuzz_phases "$default_fuzz_seconds"; fi
+}
+
+# Only the compiled tests know which of them a filter selects.
+run_filtered_tests() {
+  prepare_tests
+  phase "test build" list_tests "$temporary_directory/tests"
+  stop_if_failed
+  select_prerequisites is_needed_by_tests "$temporary_directory/tests"
+  check_prerequisites
+  stop_if_host_problems
+  start_job servers install_prerequisites
+  # cluster-tests starts the binary but does not depend on its package.
+  if ((${#scope[@]} == 0)) && grep -q '^cluster-tests' "$temporary_directory/tests"; then
+    phase "whisp build" run_cargo build "${like_tests[@]}" --bin whisp --example whisp-client-only
+    stop_if_failed
+  fi
+  run_tests full
+}
+
+list_tests() { # OUTPUT_FILE
+  run_cargo nextest list --locked --profile full --message-format oneline "${scope[@]}" "${arguments[@]}" |
+    sed 's/\x1b\[[0-9;]*m//g' >"$1" # CARGO_TERM_COLOR=always colours the list too.
+}
+
+# A failed installation fails the run, but the tests still run: those that needed it report a skip.
+run_tests() { # PROFILE
+  build_prerequisites servers
+  await_phase servers
+  # Flush the linker's output now. Writeback during the tests would stall the nodes' fsync calls for seconds.
+  sync
+  phase tests run_nextest "$1" "${scope[@]}" "${run_options[@]}" "${arguments[@]}"
+  report_missing_prerequisites
+}
+
+# Sets main's local variables. $run_options gets the options that `cargo nextest list` lacks.
 parse_arguments() {
   while (($# > 0)); do
     case ${1%%=*} in
       --full)
         [[ $1 == --full ]] || fail "--full takes no value"
         profile=full
-        shift
-        continue
         ;;
       '') fail "a test filter must not be empty" ;;
       --retries) fail "--retries is not supported: a test that fails once has failed" ;;
       --no-tests) fail "--no-tests is not supported: a filter that matches no test is an error" ;;
       -P* | --profile) fail "$1 is not supported: use --full to include the slow tests" ;;
-      # The values of these options are not filters.
-      -j | --jobs | --*-jobs | --test-threads | --color | --max-fail | --*status-level | --*-output | --show-progress | --stress-*)
+      -j | --jobs | --test-threads | --color | --max-fail | --max-progress-running | --*status-level | --*-output | \
+        --show-progress | --stress-* | --message-format* | --flaky-result | --debugger | --tracer | -R | --rerun)
+        run_options+=("$1")
         if [[ $1 != *=* ]]; then
           (($# > 1)) || fail "$1 needs a value"
-          arguments+=("$1")
+          run_options+=("$2")
           shift
         fi
         ;;
-      -p* | --package) selection=filtered scope=() ;; # Cargo would ignore it next to --workspace.
-      -E* | --filterset | --lib | --bin | --bins | --test | [!-]*) selection=filtered ;;
+      -j* | --*fail-fast | --ff | --nff | --no-capture | --nocapture | --no-run | --no-input-handler | --no-output-indent | \
+        --hide-progress-bar)
+        run_options+=("$1")
+        ;;
+      --build-jobs) # Its value is not a filter.
+        arguments+=("$1")
+        if [[ $1 != *=* ]]; then
+          (($# > 1)) || fail "$1 needs a value"
+          arguments+=("$2")
+          shift
+        fi
+        ;;
+      -p* | --package) selection=filtered scope=() arguments+=("$1") ;; # Cargo would ignore it next to --workspace.
+      -E* | --filterset | --lib | --bin | --bins | --test | [!-]*) selection=filtered arguments+=("$1") ;;
+      *) arguments+=("$1") ;;
     esac
-    arguments+=("$1")
     shift
   done
 }
 
 prepare_tests() {
-  local packages=(git jq npm zip python3-venv golang-go nftables procps e2fsprogs libfaketime)
-  if ((EUID == 0)) && ! docker_is_running; then
-    require_toolchain "${packages[@]}" docker.io
-    docker_is_running || start_docker
-  else
-    require_toolchain "${packages[@]}"
-  fi
-  require_haproxy
-  use_nginx
-  install_test_servers
-  try_packages php-cli || true
+  start_build_setup git
   use_tool cargo-nextest
   # Reject a misspelled option before anything is compiled: nextest parses the arguments that precede --help.
-  [[ " ${arguments[*]} " == *' -- '* ]] || cargo-nextest nextest run "${arguments[@]}" --help >/dev/null
-  use_rocksdb
+  [[ " ${arguments[*]} " == *' -- '* ]] || cargo-nextest nextest run "${run_options[@]}" "${arguments[@]}" --help >/dev/null
+  finish_build_setup
   use_shared_target
+  PATH=$PATH:$nginx_directory/usr/sbin
   export WHISP_PREVIOUS_BIN=$previous_binary
   WHISP_WINDOWS_BIN=$(client_for_wine)
   export WHISP_WINDOWS_BIN
   export WHISP_VM_IMAGE=$vm_image
   export WHISP_TEST_SERVERS=$test_servers
   export WHISP_TEST_INTERPRETERS=$pinned_interpreters
-}
-
-build_tests() {
-  run_cargo test --workspace --locked --no-run
-  # Flush the linker's output now. Writeback during the tests would stall the nodes' fsync calls for seconds.
-  sync
+  record_phase setup "$SECONDS" ok
 }

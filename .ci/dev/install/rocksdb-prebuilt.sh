@@ -6,12 +6,13 @@ crate_directory() { # NAME
     || fail "cannot find the source of the $1 crate"
 }
 
-require_packages "${prebuilt_rocksdb_packages[@]}"
+# Root downloads first, because it may be installing these packages meanwhile.
+can_install_packages || require_packages "${prebuilt_rocksdb_packages[@]}"
 say "installing prebuilt RocksDB $(conda_version rocksdb)"
 conda_extract rocksdb "$scratch/rocksdb"
 conda_extract libstdcxx-devel_linux-64 "$scratch/libstdcxx"
 
-say "fetching the crates in Cargo.lock"
+require_packages "${prebuilt_rocksdb_packages[@]}"
 cargo metadata --locked --quiet --format-version 1 --filter-platform "$(rustc --print host-tuple)" >"$scratch/metadata.json"
 rocksdb_source=$(crate_directory librocksdb-sys)/rocksdb
 lz4_source=$(crate_directory lz4-sys)/liblz4/lib
