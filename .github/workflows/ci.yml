@@ -1,4 +1,5 @@
-# Runs the gate on every change. A tag such as v1.2.3 also runs full.yml, and then publishes the packages of `./dev dist`.
+# Runs both halves of .ci/run, side by side, on every change.
+# A tag such as v1.2.3 also runs full.yml, and then publishes the packages of `./dev dist`.
 name: CI
 
 on:
@@ -15,19 +16,51 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  gate:
+  # The only job that pins Rust, because a new release brings new lints.
+  lint:
     uses: ./.github/workflows/debian.yml
     with:
-      name: gate
-      command: .ci/run
-      cache: gate
+      name: lint
+      command: ./dev lint && ./dev lint --platforms
+      cache: lint
+      image: rust:1.95-bookworm
 
-  platforms:
+  tests:
     uses: ./.github/workflows/debian.yml
     with:
-      name: platforms
-      command: ./dev lint --platforms
-      cache: platforms
+      name: tests
+      command: ./dev test
+      cache: tests
+
+  advisories:
+    uses: ./.github/workflows/advisories.yml
+
+  # What a new user does: no container, no cache, no root, and only the commands that ./dev asks for.
+  first-run:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: rustup update stable && rustup default stable
+      - name: Follow the advice of the host check
+        run: |
+          # Exit status 1 comes with advice, and 124 means that the build has begun.
+          timeout 20 ./dev run 2>advice.log || [[ $? =~ ^(1|124)$ ]]
+          cat advice.log
+          sed -n '/^    sudo /p' advice.log >advice.sh
+          bash -ex advice.sh
+      - name: Call the sample action, and stop the node
+        run: |
+          touch run.log
+          ./dev run >>run.log 2>&1 &
+          dev=$!
+          tail --follow --lines +1 --pid "$dev" run.log &
+          while kill -0 "$dev" && ! grep -q 'Ctrl-C stops the node' run.log; do sleep 1; done
+          grep -F 'Hello, Whisp!' run.log
+          kill "$dev"
+          wait "$dev"
 
   full:
     if: github.ref_type == 'tag'
@@ -42,7 +75,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
     # The packages need the glibc of the system that builds them, or a newer one.
-    container: rust:1.95-bookworm
+    container: rust:bookworm
     steps:
       - uses: actions/checkout@v6
         with:
@@ -78,8 +111,8 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal --target "$TARGET"
-      - run: cargo +1.95 build --locked -p whisp --bin whisp --no-default-features --profile dist --target "$TARGET"
+      - run: rustup toolchain install stable --profile minimal --target "$TARGET"
+      - run: cargo +stable build --locked -p whisp --bin whisp --no-default-features --profile dist --target "$TARGET"
       - uses: actions/upload-artifact@v7
         with:
           name: program-${{ matrix.target }}
@@ -98,7 +131,7 @@ jobs:
           - x86_64-pc-windows-gnu
     runs-on: ${{ matrix.target == 'aarch64-unknown-linux-musl' && 'ubuntu-24.04-arm' || 'ubuntu-24.04' }}
     timeout-minutes: 45
-    container: rust:1.95-bookworm
+    container: rust:bookworm
     env:
       TARGET: ${{ matrix.target }}
     steps:
@@ -155,7 +188,7 @@ jobs:
         run: sudo journalctl --unit whisp --no-pager
 
   release:
-    needs: [gate, platforms, full, install]
+    needs: [lint, tests, advisories, first-run, full, install]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

@@ -19,6 +19,10 @@ on:
         description: The same name for commands that compile the same dependencies
         type: string
         required: true
+      image:
+        description: Debian 12 with Rust, by default the current stable release
+        type: string
+        default: rust:bookworm
       timeout-minutes:
         description: GitHub allows at most 360
         type: number
@@ -28,7 +32,7 @@ permissions:
   contents: read
 
 env:
-  IMAGE: rust:1.95-bookworm
+  IMAGE: ${{ inputs.image }}
 
 jobs:
   run:
@@ -48,9 +52,14 @@ jobs:
           # The container's Docker engine cannot load modules.
           sudo modprobe br_netfilter
           mkdir -p ~/cache/registry ~/cache/whisp
+      - id: rust
+        name: Find the version of Rust, which is part of the cache key
+        run: |
+          version=$(docker run --rm "$IMAGE" printenv RUST_VERSION)
+          echo "version=$version" >>"$GITHUB_OUTPUT"
       - uses: actions/cache@v5
         with:
-          key: ${{ inputs.cache }}-${{ hashFiles('Cargo.*', '.cargo/*', '.ci/tools/**', '.ci/dev/install/*', '.github/workflows/debian.yml') }}
+          key: ${{ inputs.cache }}-${{ steps.rust.outputs.version }}-${{ hashFiles('Cargo.*', '.cargo/*', '.ci/tools/**', '.ci/dev/install/*', '.github/workflows/debian.yml') }}
           # The servers and system images would not fit into a repository's 10 GB.
           path: |
             ~/cache/registry
@@ -65,7 +74,8 @@ jobs:
             --shm-size 2g --ulimit nofile=524288 --sysctl net.ipv6.conf.all.disable_ipv6=0 \
             --volume /var/lib/docker --volume /tmp --volume /var/tmp \
             --volume ~/cache/registry:/usr/local/cargo/registry --volume ~/cache/whisp:/root/.cache/whisp \
-            --volume "$PWD:/whisp" --workdir /whisp --env CARGO_INCREMENTAL=0 "$IMAGE" sleep infinity
+            --volume "$PWD:/whisp" --workdir /whisp --env CARGO_INCREMENTAL=0 --env WHISP_TEST_SKIPS=fail \
+            "$IMAGE" sleep infinity
           docker exec --interactive debian bash -e <<'END'
           git config --system safe.directory /whisp
           chmod 1777 /tmp /var/tmp

@@ -47,8 +47,9 @@ jobs:
     uses: ./.github/workflows/debian.yml
     with:
       name: tests-${{ matrix.part }}
-      # The kubelet's tests need cgroup v1, which the runners lack. With a filter, --full neither lints nor fuzzes.
+      # The kubelet's tests need cgroup v1, which the runners lack. With a filter, --full does not fuzz.
       command: >-
+        rustup target add x86_64-pc-windows-gnu &&
         ${{ needs.seed.outputs.variables }} ./dev test --full
         -E 'not test(/^helm::slow::pods::/)' --partition=hash:${{ matrix.part }}/4
       cache: full
