@@ -19,4 +19,6 @@ pub mod metrics;
 pub mod task;
 #[doc(hidden)]
 pub mod test_hooks;
+#[doc(hidden)]
+pub mod thread_safe;
 pub mod units;

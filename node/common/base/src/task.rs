@@ -5,13 +5,13 @@
 
 use std::{any::Any, pin::Pin, sync::OnceLock};
 
-/// Makes an `async fn` return a boxed `Send` future. Put it on large functions that other crates call. A generic
-/// function is still compiled by its callers, and an argument that the body does not use is dropped at once.
-pub use async_recursion::async_recursion as boxed;
 use tokio::{
     runtime::Handle,
     task::{JoinError, JoinHandle},
 };
+/// Makes an `async fn` return a boxed `Send` future. Put it on large functions that other crates call. The function can
+/// declare one lifetime, which all borrowed arguments share. An argument that the body does not use is dropped at once.
+pub use whisp_macros::boxed;
 
 type Erased = Box<dyn Any + Send>;
 
@@ -58,7 +58,40 @@ fn spawn_blocking_boxed(work: Box<dyn FnOnce() -> Erased + Send>) -> JoinHandle<
 
 #[cfg(test)]
 mod tests {
+    use std::borrow::Cow;
+
     use super::*;
+
+    struct Journal(Vec<String>);
+
+    impl Journal {
+        #[boxed]
+        async fn append(&mut self, first: Cow<'_, str>, rest: &mut Vec<&str>, keep: Box<dyn Fn(&str) -> bool + Send>) {
+            self.0.push(first.into_owned());
+            self.0.extend(rest.drain(..).filter(|line| keep(line)).map(str::to_owned));
+        }
+
+        #[boxed]
+        async fn find<'a>(&'a self, prefix: Option<&str>) -> Option<&'a String> {
+            let prefix = prefix?;
+            self.0.iter().find(|line| line.starts_with(prefix))
+        }
+
+        #[boxed]
+        async fn into_text(self) -> String {
+            self.0.concat()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_boxed_function_borrows_its_arguments_only_until_it_ends() {
+        let (mut journal, mut rest) = (Journal(Vec::new()), vec!["b", "", "c"]);
+        journal.append(Cow::Borrowed(&"A".to_lowercase()), &mut rest, Box::new(|line| !line.is_empty())).await;
+        assert!(rest.is_empty());
+        assert_eq!(journal.find(Some("b")).await.unwrap(), "b");
+        // Only a future that is `Send` and borrows nothing can be spawned.
+        assert_eq!(tokio::spawn(journal.into_text()).await.unwrap(), "abc");
+    }
 
     #[tokio::test]
     async fn the_hook_runs_on_the_thread_that_did_the_work() {

@@ -87,7 +87,7 @@ use protocol::{
     limits::SystemLimits,
 };
 use raft_store::{MetaChange, MetaReader, Stored};
-use whisp_base::{live::LiveSetting, task};
+use whisp_base::{live::LiveSetting, task, thread_safe::ThreadSafe};
 pub use whisp_cluster::entities::EntityError;
 use whisp_cluster::{
     blobs::SharedBlobs,
@@ -184,7 +184,7 @@ impl EntityCaches {
 
 /// The entities of the cluster. Cheap to clone.
 #[derive(Clone)]
-pub struct Entities(Arc<Inner>);
+pub struct Entities(Arc<ThreadSafe<Inner>>);
 
 struct Inner {
     groups: Groups,
@@ -226,7 +226,7 @@ impl Entities {
     #[doc(hidden)]
     pub fn open(setup: Setup) -> Self {
         let Setup { groups, caches, kinds, members, limits, blobs, keyring, data_key, kept_versions } = setup;
-        Self(Arc::new(Inner {
+        Self(Arc::new(ThreadSafe::new(Inner {
             meta: groups.store().meta(),
             stored_kinds: Mutex::default(),
             quota_locks: Default::default(),
@@ -240,7 +240,7 @@ impl Entities {
             data_key,
             kept_versions,
             members,
-        }))
+        })))
     }
 
     /// The kinds of this node.

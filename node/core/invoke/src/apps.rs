@@ -44,7 +44,7 @@ use protocol::{
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
-use whisp_base::clock;
+use whisp_base::{clock, thread_safe::ThreadSafe};
 use whisp_entities::{EntityError, resolved::ResolvedAction, versions::Selector};
 
 pub use self::{
@@ -81,7 +81,7 @@ pub struct AppLimits {
 
 /// The apps of a node. Cheap to clone.
 #[derive(Clone)]
-pub struct Apps(Arc<Inner>);
+pub struct Apps(Arc<ThreadSafe<Inner>>);
 
 struct Inner {
     context: Arc<Context>,
@@ -186,7 +186,7 @@ impl Apps {
         max_connections: usize,
         registry: &mut Registry,
     ) -> Self {
-        let apps = Self(Arc::new(Inner {
+        let apps = Self(Arc::new(ThreadSafe::new(Inner {
             context,
             scheduler,
             limits,
@@ -195,7 +195,7 @@ impl Apps {
             tunnels: Tunnels::default(),
             stats: Stats::default(),
             metrics: Metrics::register(registry),
-        }));
+        })));
         apps.stop_replaced_servers();
         apps.serve_tunnels();
         apps.serve_warm_ups();

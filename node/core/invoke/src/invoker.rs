@@ -55,7 +55,7 @@ use protocol::{ActivationId, EntityName, command::AcceptedWork, identity::Identi
 use raft_store::mistakes::{self, Regression};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use whisp_base::{background::loops, clock, live::LiveSetting};
+use whisp_base::{background::loops, clock, live::LiveSetting, thread_safe::ThreadSafe};
 use whisp_cluster::{raft::Groups, sessions::recovery::Inbox};
 use whisp_containers::Pools;
 use whisp_entities::{
@@ -100,7 +100,7 @@ const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs actions. Cheap to clone.
 #[derive(Clone)]
-pub struct Invoker(Arc<Inner>);
+pub struct Invoker(Arc<ThreadSafe<Inner>>);
 
 /// What an invocation needs of the node.
 pub struct Parts {
@@ -208,7 +208,7 @@ impl Invoker {
         });
         let scheduler = Arc::new(Scheduler::new(Arc::clone(&context)));
         let backlog = Arc::new(Backlog::new(Arc::clone(&context), Arc::clone(&scheduler)));
-        Self(Arc::new(Inner { context, scheduler, backlog, throttle }))
+        Self(Arc::new(ThreadSafe::new(Inner { context, scheduler, backlog, throttle })))
     }
 
     /// Runs or accepts an invocation, and holds the throttle's `permit` until its outcome. The work continues if this

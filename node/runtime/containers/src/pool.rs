@@ -22,7 +22,7 @@ use tokio::{
     runtime::Handle,
     sync::{Notify, Semaphore, oneshot},
 };
-use whisp_base::{background::loops, task::boxed};
+use whisp_base::{background::loops, task::boxed, thread_safe::ThreadSafe};
 
 use self::{apps::Destructions, monitor::SourceAddresses};
 use crate::{
@@ -116,7 +116,7 @@ pub(crate) type State = PoolState<Live, Responder, CreateError>;
 /// All container pools of a node; a cheap handle. [`Pools::shutdown`] ends them.
 #[derive(Clone)]
 pub struct Pools {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<ThreadSafe<Inner>>,
 }
 
 pub(crate) struct Inner {
@@ -199,7 +199,7 @@ impl Pools {
             runtime,
             metrics,
         };
-        let pools = Self { inner: Arc::new(inner) };
+        let pools = Self { inner: Arc::new(ThreadSafe::new(inner)) };
         pools.decide(State::open);
         loops::ADMISSION.spawn(&pools.inner.runtime, Arc::downgrade(&pools.inner), Self::monitor);
         if pools.inner.state.lock().cells_are_reactive() {

@@ -71,7 +71,7 @@ use protocol::{EntityName, NodeId, SessionId, ShardId, cluster::ClusterSettings,
 use raft_store::{GroupId, Raft, Store};
 use tokio_util::sync::CancellationToken;
 pub use whisp_admin_api::GroupReport;
-use whisp_base::task::boxed;
+use whisp_base::{task::boxed, thread_safe::ThreadSafe};
 use whisp_transport::{liveness::Members, peers::Peers};
 
 use self::{
@@ -103,7 +103,7 @@ pub enum Freshness {
 
 /// All groups of this node. Cheap to clone.
 #[derive(Clone)]
-pub struct Groups(Arc<Inner>);
+pub struct Groups(Arc<ThreadSafe<Inner>>);
 
 struct Inner {
     node: NodeId,
@@ -248,7 +248,7 @@ impl Groups {
     }
 
     pub(crate) fn host(&self) -> group::Host {
-        let Inner { node, store, peers, address, timers, hosted, quiescence, notifications, .. } = &*self.0;
+        let Inner { node, store, peers, address, timers, hosted, quiescence, notifications, .. } = &**self.0;
         group::Host {
             node: *node,
             store: store.clone(),

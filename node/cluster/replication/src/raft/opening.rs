@@ -20,6 +20,7 @@ use protocol::{
 };
 use raft_store::{GroupId, Observer, Store};
 use tokio_util::sync::CancellationToken;
+use whisp_base::thread_safe::ThreadSafe;
 use whisp_transport::peers::Peers;
 
 use super::{
@@ -132,7 +133,7 @@ impl Opening {
             notifications,
             ..
         } = host;
-        let groups = Groups(Arc::new(Inner {
+        let groups = Groups(Arc::new(ThreadSafe::new(Inner {
             leaders: (0..=settings.shards).map(|_| AtomicU64::new(0)).collect(),
             node,
             store,
@@ -157,7 +158,7 @@ impl Opening {
             counts: Counts::default(),
             auditor,
             stopping: CancellationToken::new(),
-        }));
+        })));
         let proposers = groups.shards().map(|shard| Proposer::start(&groups, shard)).collect();
         // Set nowhere else.
         let _ = groups.0.proposers.set(proposers);

@@ -18,7 +18,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use protocol::{ActivationId, FullyQualifiedName, command::AcceptedWork};
-use whisp_base::{background::loops::MIN_WARM, clock, metrics::list};
+use whisp_base::{background::loops::MIN_WARM, clock, metrics::list, thread_safe::ThreadSafe};
 use whisp_containers::{
     Lease, Need, PoolKey,
     action_actor::Initializer,
@@ -203,7 +203,7 @@ impl Reconciler {
 /// Initializes containers with one revision of an action.
 struct WarmUp {
     /// Weak, because the invoker's pools own the actor that holds this.
-    invoker: Weak<Inner>,
+    invoker: Weak<ThreadSafe<Inner>>,
     action: Arc<ResolvedAction>,
     /// An app's API key as of the choice of the pool.
     init_env: Vec<(String, String)>,

@@ -8,7 +8,7 @@ use std::{
 };
 
 use parking_lot::RwLock;
-use whisp_base::background;
+use whisp_base::{background, thread_safe::ThreadSafe};
 
 use super::{Inner, Pool, Pools};
 use crate::{
@@ -28,7 +28,7 @@ impl SourceAddresses {
 
 impl Pools {
     /// Reviews the queue until the pools close or are dropped. It sleeps while the node is idle.
-    pub(super) async fn monitor(weak: Weak<Inner>) {
+    pub(super) async fn monitor(weak: Weak<ThreadSafe<Inner>>) {
         while let Some(pools) = weak.upgrade().map(|inner| Self { inner }).filter(|pools| !pools.is_closed()) {
             let counters = Arc::clone(&pools.inner.counters);
             if !pools.review().await {
