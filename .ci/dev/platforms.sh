@@ -37,11 +37,11 @@ build_client_for_wine() {
 platform_phases() {
   phase "Windows client" lint_for_target "$windows_target" "${client_only[@]}"
   phase "macOS client" lint_for_target aarch64-apple-darwin "${client_only[@]}"
-  phase "arm64 server" lint_for_target aarch64-unknown-linux-gnu --locked -p whisp --bin whisp
+  phase "arm64 workspace" lint_for_target aarch64-unknown-linux-gnu --locked --workspace --all-targets
 }
 
 # Clippy links nothing, so it needs no C compiler for the target. The build scripts that only compile C are skipped, and
-# those of OpenSSL and RocksDB read this machine's headers.
+# those of OpenSSL, RocksDB and libFuzzer use this machine's compilers and headers.
 lint_for_target() { # TARGET CARGO_ARGUMENT...
   local library ring skipped=()
   require_rust_component clippy clippy
@@ -51,6 +51,7 @@ lint_for_target() { # TARGET CARGO_ARGUMENT...
   for library in bzip2 lz4 mimalloc rdkafka "ring_core_${ring//./_}_" z zstd; do
     skipped+=(--config "target.$1.$library.rustc-link-lib=[]")
   done
-  export "CC_${1//-/_}=gcc" "PKG_CONFIG_ALLOW_CROSS_${1//-/_}=1" "BINDGEN_EXTRA_CLANG_ARGS_${1//-/_}=-ffreestanding"
+  export "CC_${1//-/_}=gcc" "CXX_${1//-/_}=g++"
+  export "PKG_CONFIG_ALLOW_CROSS_${1//-/_}=1" "BINDGEN_EXTRA_CLANG_ARGS_${1//-/_}=-ffreestanding"
   run_cargo clippy "${@:2}" --target "$1" "${skipped[@]}" -- -D warnings
 }

@@ -252,7 +252,7 @@ fn open_tun() -> std::io::Result<File> {
     // SAFETY: zeroes are a valid `ifreq`: numbers and arrays of numbers.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
     for (to, from) in request.ifr_name.iter_mut().zip(DEVICE.bytes()) {
-        *to = from.cast_signed();
+        *to = libc::c_char::from_ne_bytes([from]);
     }
     request.ifr_ifru.ifru_flags = i16::try_from(libc::IFF_TUN | libc::IFF_NO_PI).expect("the flags are small");
     // SAFETY: the kernel reads and writes one `ifreq`, which outlives the call.

@@ -391,7 +391,7 @@ mod tests {
             libc::SYS_read,
             libc::SYS_execve,
             libc::SYS_futex,
-            libc::SYS_epoll_wait,
+            libc::SYS_epoll_pwait,
             libc::SYS_kill,
             libc::SYS_memfd_create,
         ] {
