@@ -1,0 +1,5 @@
+import { createServer } from 'node:http';
+
+const greeting = process.env.GREETING ?? 'Welcome to the shop!';
+
+createServer((_request, response) => response.end(`${greeting}\n`)).listen(process.env.PORT);
