@@ -3,7 +3,7 @@
 //! | Code block | Meaning |
 //! | --- | --- |
 //! | `console` | Each `$ ` line is run by bash, and must print the lines below it. It must succeed unless they report an error |
-//! | `sh` | Each command must succeed. [`Reader::follow`] leaves them out, because a README installs software with them |
+//! | `sh` | Each command must succeed. [`Reader::follow`] leaves them out, because a page may install software with them |
 //! | `LANGUAGE title="PATH"` | The reader saves this file |
 //! | `text title="whisp dev"` | The running server prints these lines next, possibly among others |
 //! | Any other | Ignored |
@@ -11,6 +11,8 @@
 //! `whisp dev` and `whisp start` replace the previous server and keep running, and the reader continues in a new
 //! terminal. `whisp logs -f` runs until it has printed the lines shown, in any order. A line `...` stands for any lines.
 //! Times, durations, IDs and ports may differ from the page's.
+//!
+//! A command that ends in `&` becomes a job, which later commands call `%1`, `%2` and so on.
 
 mod steps;
 
@@ -18,7 +20,7 @@ use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::{Command, ExitStatus, Stdio},
 };
 
 use rustix::process::Signal;
@@ -36,6 +38,8 @@ pub struct Reader {
     server: Option<Background>,
     /// How many lines of the server's output the page has passed.
     server_lines: usize,
+    /// The commands that were started with `&`, in order.
+    jobs: Vec<Background>,
     /// The variables of a new terminal, and those of the current one. `PWD` is the working directory.
     login: BTreeMap<String, String>,
     terminal: BTreeMap<String, String>,
@@ -64,6 +68,7 @@ impl Reader {
         Self {
             server: None,
             server_lines: 0,
+            jobs: Vec::new(),
             terminal: login.clone(),
             login,
             replacements,
@@ -84,6 +89,7 @@ impl Reader {
         Self {
             server: None,
             server_lines: 0,
+            jobs: Vec::new(),
             terminal: login.clone(),
             login,
             replacements: Vec::new(),
@@ -124,6 +130,9 @@ impl Reader {
     #[doc(hidden)]
     pub fn take(&mut self, step: &Step) {
         let text = self.substitute(&step.text);
+        if let Some(command) = text.strip_suffix(" &").filter(|_| step.is_command()) {
+            return self.start_job(command);
+        }
         match &step.kind {
             StepKind::Console { shown } => self.enter(&text, &self.substitute(shown)),
             StepKind::Shell => self.run_script(&text),
@@ -149,6 +158,23 @@ impl Reader {
     pub fn run_script(&mut self, script: &str) {
         println!("$ {script}");
         self.run(&format!("set -ae\n{script}"), ANY_LINES);
+    }
+
+    /// Waits until all jobs have exited, and returns their statuses in the order in which they were started.
+    ///
+    /// # Panics
+    /// If one keeps running.
+    #[doc(hidden)]
+    pub fn wait_for_jobs(&mut self) -> Vec<ExitStatus> {
+        self.jobs.iter_mut().map(Background::wait).collect()
+    }
+
+    /// Each command has a shell of its own, which knows no earlier job. The job's process ID therefore replaces `%N`.
+    fn start_job(&mut self, command: &str) {
+        println!("$ {command} &");
+        let job = Background::start(&mut self.bash(&format!("exec {command}")));
+        self.replace(&format!("%{}", self.jobs.len() + 1), job.pid());
+        self.jobs.push(job);
     }
 
     fn enter(&mut self, command: &str, shown: &str) {

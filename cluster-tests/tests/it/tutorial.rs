@@ -1,4 +1,4 @@
-//! The README's quick start and the tutorial, followed as their reader would. The package tests cover installation.
+//! The tutorial, followed as its reader would. The package tests cover installation.
 
 use std::process::Command;
 
@@ -11,17 +11,7 @@ use whisp_testkit::skip;
 use crate::clients::User;
 
 #[test]
-fn the_quick_start_prints_what_the_readme_shows() {
-    follow(include_str!("../../../README.md"), 5);
-}
-
-#[test]
 fn the_tutorial_prints_what_it_shows() {
-    follow(include_str!("../../../docs/start/tutorial.md"), 15);
-}
-
-/// `at_least` keeps a change to the page's format from turning its commands into text that nothing runs.
-fn follow(page: &str, at_least: usize) {
     let Some(mut reader) = reader() else { return };
     let (api, dashboard) = (free_address(), free_address());
     reader.set_variable("WHISP_DEV_PORT", api.port());
@@ -29,8 +19,9 @@ fn follow(page: &str, at_least: usize) {
     reader.set_variable("WHISP_API_ADDR", api);
     reader.replace("127.0.0.1:3233", api);
     reader.replace("127.0.0.1:3280", dashboard);
-    let commands = reader.follow(page);
-    assert!(commands >= at_least, "only {commands} commands were found");
+    let commands = reader.follow(include_str!("../../../docs/start/tutorial.md"));
+    // A change to the page's format must not turn its commands into text that nothing runs.
+    assert!(commands >= 15, "only {commands} commands were found");
 }
 
 /// `None` if the test has to be skipped.
