@@ -64,6 +64,7 @@ mod prometheus;
 mod public_url;
 mod purge;
 mod quotas;
+mod readme;
 mod real_functions;
 mod records;
 mod remote_admin;
