@@ -18,7 +18,7 @@ stage_files() { # BINARY PREFIX
   install -D -m 644 -t "$2/lib/systemd/system" deploy/systemd/whisp.service
   install -D -m 644 -t "$2/lib/udev/rules.d" deploy/udev/59-whisp.rules
   install -D -m 644 -t "$share/whisp" deploy/systemd/{whisp.toml,unprivileged.conf} node/whisp.example.toml
-  install -D -m 644 -t "$share/whisp/apparmor" deploy/apparmor/whisp
+  install -D -m 644 -t "$share/whisp/apparmor" deploy/apparmor/{whisp,whisp-signals}
   install -D -m 644 -t "$share/whisp/schemas" docs/schemas/*.json
   sed -i 's|^#:schema /usr/|&local/|' "$share"/whisp/*.toml
   install -D -m 644 -t "$share/whisp/monitoring" deploy/monitoring/{alerts.yml,alerts.test.yml,grafana.json,prometheus.yml}

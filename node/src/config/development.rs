@@ -24,6 +24,7 @@ impl Raw {
             return Err(ConfigError::invalid("development.inspect", reason));
         }
         process.network.host_network = self.host_network;
+        process.network.is_optional = dev;
         process.inspect = self.inspect;
         Ok(())
     }

@@ -114,10 +114,8 @@ mod offline {
             let mut sandbox = world.create("offline", ByteSize::mib(128)).await;
             let interfaces =
                 python(&mut sandbox, "import socket; print(socket.if_nameindex())", &[], &[]).await.output().await;
-            assert!(interfaces.contains("'lo'"), "{interfaces}");
-            // Newer versions of pasta make an interface even without a route.
-            let warns = world.host.warnings().iter().any(|warning| warning.contains("default route"));
-            assert_eq!(warns, !interfaces.contains("'eth0'"), "{interfaces}");
+            assert!(interfaces.contains("'lo'") && !interfaces.contains("'eth0'"), "{interfaces}");
+            assert!(world.host.warnings().iter().any(|warning| warning.contains("default route")));
             sandbox.destroy().await;
             world.end().await;
         });

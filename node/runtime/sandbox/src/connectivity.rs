@@ -16,7 +16,7 @@ use whisp_base::background;
 
 use crate::{
     access::Access,
-    control::{self, Address, Answer, Order},
+    control::{self, Answer, Order, Uplink},
     destination::Destination,
     dns::{self, Resolver, resolv_conf},
     firewall::rules::Policy,
@@ -24,6 +24,7 @@ use crate::{
     network::{Network, missing},
     pasta::{Pasta, PastaLink},
     proxy::{OutboundProxy, SandboxRelays},
+    reaper::Reaper,
     spec::{Ipv4Subnet, SandboxConfig, SandboxError},
 };
 
@@ -49,6 +50,9 @@ pub struct NetworkOptions {
     pub access: Access,
     #[doc(hidden)]
     pub proxy: Option<Arc<OutboundProxy>>,
+    /// If pasta does not work on this host, sandboxes start without a network and the node warns. For development.
+    #[doc(hidden)]
+    pub is_optional: bool,
 }
 
 impl NetworkOptions {
@@ -117,7 +121,7 @@ impl Connectivity {
         } else if as_root {
             Connection::Veth(Box::new(Network::start(name, seed, config, policy)?))
         } else {
-            Pasta::find(config, policy, options.mtu).map(Arc::new).map_or(Connection::None, Connection::Pasta)
+            Pasta::find(config, policy, options).map(Arc::new).map_or(Connection::None, Connection::Pasta)
         };
         if !options.access.is_empty() && !config.unsafe_no_sandbox {
             connection.check_access().map_err(SandboxError::step("apply containers.allowed_networks"))?;
@@ -228,33 +232,46 @@ impl Connectivity {
     }
 
     /// Connects the network namespace of init process `pid`, whose control socket is `control`. Blocks.
-    pub(crate) fn connect(&self, slot: u64, pid: i32, control: BorrowedFd<'_>) -> Result<NetworkGuard, SandboxError> {
-        let relay = |[udp, tcp]: [OwnedFd; 2], listeners, link, address| {
+    pub(crate) fn connect(
+        &self,
+        slot: u64,
+        pid: i32,
+        control: BorrowedFd<'_>,
+        reaper: &Reaper,
+    ) -> Result<NetworkGuard, SandboxError> {
+        let relay = |[udp, tcp]: [OwnedFd; 2], listeners, api_port, link, address| {
+            let loopback = self.loopback.serve(listeners, api_port);
             Ok(NetworkGuard {
                 address,
                 _relay: Some(self.resolver.relay(udp, tcp).map_err(SandboxError::step("start the DNS relay"))?),
-                _loopback: self.loopback.serve(listeners).map_err(SandboxError::step("start the loopback relay"))?,
+                _loopback: loopback.map_err(SandboxError::step("start the loopback relay"))?,
                 _pasta: link,
             })
         };
         match &self.connection {
             Connection::Veth(network) => {
                 let address = network.plug(slot, pid, self.mtu).map_err(SandboxError::step("connect the network"))?;
-                send_address(control, Some(address))?;
+                send_uplink(control, Uplink::Veth(address))?;
                 let (dns, listeners) = receive_sockets(control)?;
-                relay(dns, listeners, None, Some(address.own))
+                relay(dns, listeners, None, None, Some(address.own))
             }
             Connection::Pasta(pasta) => {
-                let process = pasta.connect(pid).map_err(SandboxError::step("connect the network through pasta"))?;
-                send_address(control, None)?;
+                let process = pasta.connect(pid, reaper)?;
+                // Without pasta, the node forwards the API's port itself.
+                let api_port =
+                    Some(self.api_port).filter(|port| process.is_none() && !self.loopback.ports.contains(port));
+                send_uplink(control, api_port.map_or(Uplink::Unmanaged, Uplink::ApiRelay))?;
                 let ([udp, tcp, firewall], listeners) = receive_sockets(control)?;
-                let link = process.map(|process| pasta.restrict(process, firewall)).transpose().map_err(|error| {
-                    let error = io::Error::other(format!("failed to load the firewall rules: {error}"));
-                    missing("load the kernel module nf_tables")(error)
-                })?;
-                relay([udp, tcp], listeners, link, None)
+                let link =
+                    process.map(|process| pasta.restrict(process, pid, firewall)).transpose().map_err(|error| {
+                        let error = io::Error::other(format!("failed to load the firewall rules: {error}"));
+                        missing("load the kernel module nf_tables")(error)
+                    })?;
+                relay([udp, tcp], listeners, api_port, link, None)
             }
-            Connection::Host | Connection::None => send_address(control, None).map(|()| NetworkGuard::default()),
+            Connection::Host | Connection::None => {
+                send_uplink(control, Uplink::Unmanaged).map(|()| NetworkGuard::default())
+            }
         }
     }
 
@@ -283,8 +300,8 @@ impl Connection {
     }
 }
 
-fn send_address(control: BorrowedFd<'_>, address: Option<Address>) -> Result<(), SandboxError> {
-    control::send(control, &Order::Network(address), &[]).map_err(SandboxError::step("send the network configuration"))
+fn send_uplink(control: BorrowedFd<'_>, uplink: Uplink) -> Result<(), SandboxError> {
+    control::send(control, &Order::Network(uplink), &[]).map_err(SandboxError::step("send the network configuration"))
 }
 
 /// Receives the answer of [`crate::init_network::connect`]: `N` sockets, and the listeners on loopback.

@@ -59,8 +59,8 @@ pub(crate) struct Setup {
 /// Commands that the node sends after [`Setup`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Order {
-    /// The network is connected from outside. `None`: there is only loopback.
-    Network(Option<Address>),
+    /// The network is connected from outside.
+    Network(Uplink),
     /// Assigns the sandbox to a container. If a scratch disk is attached, the answer carries a new Landlock ruleset.
     Adopt { host_name: String, scratch_bytes: u64 },
     /// Start the payload with the four attached descriptors, then drop privileges. With `image`, pivot into the
@@ -83,6 +83,16 @@ pub(crate) enum Order {
     SocketV6,
     /// Exit with the last process instead of with the payload. Valid after `Exec`.
     AwaitAll,
+}
+
+/// What init must set up besides the loopback interface.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Uplink {
+    /// Nothing: there is no other interface, or pasta has configured it.
+    Unmanaged,
+    Veth(Address),
+    /// A listener on this port of 127.0.0.1, which the node relays to its API.
+    ApiRelay(u16),
 }
 
 /// Addresses for the container's end of a veth pair.

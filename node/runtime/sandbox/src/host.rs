@@ -74,7 +74,7 @@ pub(crate) struct Shared {
     pub(crate) runtime: Handle,
     pub(crate) network: Arc<Connectivity>,
     pub(crate) privileges: Privileges,
-    reaper: Arc<Reaper>,
+    pub(crate) reaper: Arc<Reaper>,
     slots: Mutex<Slots>,
     ready: Mutex<Vec<PreparedSandbox>>,
     wanted: Notify,

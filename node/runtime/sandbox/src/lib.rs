@@ -27,7 +27,7 @@
 //! | uid, capabilities, limits, descriptors | `confine.rs` |
 //! | Landlock, seccomp | `landlock.rs`, `seccomp.rs` |
 //! | memory, processes, freezing | `cgroup.rs`, else `watch.rs` |
-//! | root or user namespaces | `privileges.rs` |
+//! | root or user namespaces | `privileges.rs`, `apparmor.rs` |
 //! | network as root; as another user | `network.rs`, `firewall.rs`; `pasta.rs` |
 //! | relays to DNS servers, the host's loopback and a proxy | `dns.rs`, `loopback.rs`, `proxy.rs` |
 //! | scratch space on disk | `disk.rs` |
@@ -44,6 +44,7 @@
 //! Without a sandbox the lists are empty, and the node must tell the child's process id to [`Sandbox::joined`].
 
 mod access;
+mod apparmor;
 mod cgroup;
 mod confine;
 mod connectivity;

@@ -32,11 +32,12 @@ impl LoopbackRelay {
         Self { ports, permits: connection_permits(), runtime: Handle::current() }
     }
 
-    /// Serves one sandbox's `listeners`, one per port, until the result is dropped.
-    pub(crate) fn serve(&self, listeners: Vec<OwnedFd>) -> io::Result<JoinSet<()>> {
+    /// Serves one sandbox's `listeners`, one per port and then one for `api_port`, until the result is dropped.
+    pub(crate) fn serve(&self, listeners: Vec<OwnedFd>, api_port: Option<u16>) -> io::Result<JoinSet<()>> {
         let _runtime = self.runtime.enter();
         let mut tasks = JoinSet::new();
-        for (listener, &port) in listeners.into_iter().map(std::net::TcpListener::from).zip(&self.ports) {
+        let ports = self.ports.iter().copied().chain(api_port);
+        for (listener, port) in listeners.into_iter().map(std::net::TcpListener::from).zip(ports) {
             listener.set_nonblocking(true)?;
             let (listener, permits) = (TcpListener::from_std(listener)?, Arc::clone(&self.permits));
             tasks.spawn(accept(listener, MAX_PER_SANDBOX_AND_PORT, permits, move |client| relay(client, port)));

@@ -4,46 +4,56 @@
 //! netlink socket that init passes to the node. The payload has no capabilities and cannot change them. The node's API
 //! port is forwarded from the container's loopback.
 
+mod process;
+
 use std::{
     io,
-    os::{fd::OwnedFd, unix::process::CommandExt},
-    process::{Child, Command, Stdio},
+    os::fd::OwnedFd,
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
-    time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
-use rustix::net::{RecvFlags, recv};
+use rustix::{
+    net::{RecvFlags, recv},
+    process::{Signal, pidfd_send_signal},
+};
 use tokio::{
     io::{Interest, unix::AsyncFd},
     task::spawn_blocking,
 };
 
+use self::process::{Launcher, Namespaces, PastaProcess, StartError};
 use crate::{
+    connectivity::NetworkOptions,
     firewall::{
         nftables::{CANNOT_REJECT, Table},
         rules::Policy,
     },
     netlink::route::{Route, Routing},
-    network::run,
-    spec::{Ipv4Subnet, SandboxConfig},
+    network::{missing, run},
+    prepared::pidfd_of,
+    reaper::Reaper,
+    spec::{Ipv4Subnet, SandboxConfig, SandboxError},
 };
 
 const LOG_TARGET: &str = "node::containers::backend::sandbox::pasta";
 
-/// How long `pasta` may take to make the interface.
-const START_TIMEOUT: Duration = Duration::from_secs(5);
+const REMEDY: &str = "update passt, allow what AppArmor or SELinux denies pasta (`sudo journalctl --grep denied` lists \
+    it; see docs/operate/hosts.md#apparmor), run as root";
+const OFFLINE: &str = "containers have no network: give this host an IPv4 default route, which pasta needs; containers \
+    that were prepared without one stay offline";
 
 /// Starts `pasta` for each sandbox and keeps the sandboxes' rules up to date.
 #[derive(Debug)]
 pub(crate) struct Pasta {
-    api_port: u16,
+    launcher: Launcher,
     policy: Policy,
-    /// Without one, the host's applies, because the host's sockets make the connections.
-    mtu: Option<u32>,
+    /// See [`NetworkOptions::is_optional`].
+    is_optional: bool,
+    state: Mutex<State>,
     cannot_reject: AtomicBool,
     /// Locked from reading the host's addresses until the rules are loaded, so that no sandbox misses a change.
     links: Mutex<Vec<Weak<Mutex<PastaLink>>>>,
@@ -51,14 +61,21 @@ pub(crate) struct Pasta {
     is_offline: AtomicBool,
 }
 
-/// One sandbox's `pasta`, killed when it is dropped.
-#[derive(Debug)]
-pub(crate) struct PastaProcess(Child);
+/// What the node knows about pasta on this host.
+#[derive(Debug, Clone)]
+enum State {
+    Untried,
+    Works(Namespaces),
+    /// Its first start failed with this message, and the network is optional.
+    Failed(String),
+}
 
 /// One sandbox's `pasta` and firewall.
 #[derive(Debug)]
 pub(crate) struct PastaLink {
     process: PastaProcess,
+    /// A pidfd of the sandbox's init process.
+    init: OwnedFd,
     table: Table,
     /// The host's addresses when the rules were loaded.
     host: Vec<Ipv4Subnet>,
@@ -66,16 +83,17 @@ pub(crate) struct PastaLink {
 
 impl Pasta {
     /// `None` if the program or the tun device is missing.
-    pub(crate) fn find(config: &SandboxConfig, policy: Policy, mtu: Option<u32>) -> Option<Self> {
+    pub(crate) fn find(config: &SandboxConfig, policy: Policy, options: &NetworkOptions) -> Option<Self> {
         let tun = std::fs::OpenOptions::new().read(true).write(true).open("/dev/net/tun");
         if let Err(error) = run("pasta", &["--version"], None).and(tun) {
             tracing::info!(target: LOG_TARGET, %error, "pasta is unavailable; containers will have no network");
             return None;
         }
         Some(Self {
-            api_port: config.api_port,
+            launcher: Launcher::new(config.api_port, options.mtu),
             policy,
-            mtu,
+            is_optional: options.is_optional,
+            state: Mutex::new(State::Untried),
             cannot_reject: AtomicBool::new(false),
             links: Mutex::default(),
             is_offline: AtomicBool::new(false),
@@ -83,25 +101,57 @@ impl Pasta {
     }
 
     /// Connects the network namespace of init process `pid`. No payload may start before [`Pasta::restrict`].
-    /// Returns `None` if the host is offline, which older versions of pasta treat as an error.
-    pub(crate) fn connect(&self, pid: i32) -> io::Result<Option<PastaProcess>> {
-        let process = match self.spawn(pid) {
-            Ok(process) => Some(process),
-            Err(error) if default_route()?.is_some() => return Err(error),
-            Err(_) => None,
+    /// Returns `None` if the sandbox stays without a network, for a reason that [`Pasta::warnings`] gives.
+    pub(crate) fn connect(&self, pid: i32, reaper: &Reaper) -> Result<Option<PastaProcess>, SandboxError> {
+        // Without a route, older versions of pasta fail, and newer ones keep running but may never add one.
+        let is_offline = default_route().map_err(SandboxError::step("read the host's routes"))?.is_none();
+        self.is_offline.store(is_offline, Ordering::Relaxed);
+        if is_offline {
+            return Ok(None);
+        }
+        let state = self.state.lock().clone();
+        let started = match state {
+            State::Untried => self.start_first(pid, reaper),
+            State::Works(namespaces) => self.launcher.start(pid, namespaces, reaper).map(Some),
+            State::Failed(_) => Ok(None),
         };
-        self.is_offline.store(process.is_none(), Ordering::Relaxed);
+        started.map_err(|error| match error {
+            StartError::Failed(message) => missing(REMEDY)(io::Error::other(message)),
+            StartError::Io(error) => SandboxError::step("connect the network through pasta")(error),
+        })
+    }
+
+    /// Starts pasta, and records whether and how it works on this host.
+    fn start_first(&self, pid: i32, reaper: &Reaper) -> Result<Option<PastaProcess>, StartError> {
+        let start = |namespaces| self.launcher.start(pid, namespaces, reaper).map(|process| (process, namespaces));
+        let started = match start(Namespaces::ByPath) {
+            Err(error) if error.is_denial() => start(Namespaces::ByDescriptor),
+            other => other,
+        };
+        let (process, state) = match started {
+            Ok((process, namespaces)) => (Some(process), State::Works(namespaces)),
+            Err(StartError::Failed(message)) if self.is_optional => (None, State::Failed(message)),
+            Err(error) => return Err(error),
+        };
+        *self.state.lock() = state;
         Ok(process)
     }
 
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let text = "containers have no network: give this host an IPv4 default route, which pasta needs; containers \
-                    that were prepared without one stay offline";
-        let all = [(&self.is_offline, text), (&self.cannot_reject, CANNOT_REJECT)];
-        all.into_iter()
-            .filter(|(applies, _)| applies.load(Ordering::Relaxed))
-            .map(|(_, text)| text.to_owned())
-            .collect()
+        let mut warnings = Vec::new();
+        if self.is_offline.load(Ordering::Relaxed) {
+            warnings.push(OFFLINE.to_owned());
+        }
+        if let State::Failed(message) = &*self.state.lock() {
+            warnings.push(format!(
+                "containers have no network: {message}; {REMEDY}, or use --backend docker, and restart the node"
+            ));
+        }
+        if self.cannot_reject.load(Ordering::Relaxed) {
+            warnings.push(CANNOT_REJECT.to_owned());
+        }
+        warnings.extend(self.launcher.warning());
+        warnings
     }
 
     /// An allowed address that sandboxes cannot reach, because pasta gives it to them as their own.
@@ -111,56 +161,14 @@ impl Pasta {
         Ok(own.map(|route| route.to).find(|own| self.policy.access.destinations.iter().any(|it| it.network == *own)))
     }
 
-    fn spawn(&self, pid: i32) -> io::Result<PastaProcess> {
-        let api = self.api_port.to_string();
-        let mut command = Command::new("pasta");
-        command
-            .args(["--foreground", "--quiet", "--config-net", "--ipv4-only", "--no-map-gw"])
-            .args(["-t", "none", "-u", "none", "-U", "none", "-T", &api, "--ns-ifname", "eth0"])
-            .args(["--userns", &format!("/proc/{pid}/ns/user"), "--netns", &format!("/proc/{pid}/ns/net")])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .process_group(0);
-        if let Some(mtu) = self.mtu {
-            command.args(["--mtu", &mtu.to_string()]);
-        }
-        if rustix::process::geteuid().is_root() {
-            // pasta would switch to `nobody`, who cannot enter the sandbox's user namespace.
-            command.args(["--runas", "0:0"]);
-        }
-        let mut process = PastaProcess(command.spawn()?);
-        let deadline = Instant::now() + START_TIMEOUT;
-        let ready = || -> io::Result<bool> {
-            let read = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/net/{file}"));
-            let routed = read("route")?.lines().any(|line| line.starts_with("eth0\t00000000"));
-            // The route appears before the forwarded port. State 0A is LISTEN; a dual-stack socket is listed in
-            // `tcp6`.
-            let listens = |table: &str| {
-                table.lines().any(|line| line.contains(&format!(":{:04X} ", self.api_port)) && line.contains(" 0A "))
-            };
-            Ok(routed && (listens(&read("tcp")?) || read("tcp6").is_ok_and(|table| listens(&table))))
-        };
-        loop {
-            if ready()? {
-                return Ok(process);
-            }
-            if let Some(status) = process.0.try_wait()? {
-                return Err(io::Error::other(format!("pasta exited: {status}")));
-            }
-            if Instant::now() > deadline {
-                return Err(io::Error::new(
-                    io::ErrorKind::TimedOut,
-                    "timed out waiting for pasta to set up the network",
-                ));
-            }
-            std::thread::sleep(Duration::from_millis(2));
-        }
-    }
-
-    /// Loads a sandbox's rules through `socket`, which was opened in its network namespace.
-    pub(crate) fn restrict(&self, process: PastaProcess, socket: OwnedFd) -> io::Result<Arc<Mutex<PastaLink>>> {
-        let mut link = PastaLink { process, table: Table::through(socket), host: Vec::new() };
+    /// Loads the rules of init process `pid`'s sandbox through `socket`, which was opened in its network namespace.
+    pub(crate) fn restrict(
+        &self,
+        process: PastaProcess,
+        pid: i32,
+        socket: OwnedFd,
+    ) -> io::Result<Arc<Mutex<PastaLink>>> {
+        let mut link = PastaLink { process, init: pidfd_of(pid)?, table: Table::through(socket), host: Vec::new() };
         let mut links = self.links.lock();
         self.load(&mut link, &host_addresses()?)?;
         let link = Arc::new(Mutex::new(link));
@@ -168,8 +176,9 @@ impl Pasta {
         Ok(link)
     }
 
-    /// Updates the rules of all sandboxes if the host's addresses have changed. Blocks.
+    /// Reports each pasta that has failed, and updates all rules if the host's addresses have changed. Blocks.
     pub(crate) fn check(&self) {
+        self.launcher.reap();
         let mut links = self.links.lock();
         links.retain(|link| link.strong_count() > 0);
         let host = match host_addresses() {
@@ -179,10 +188,14 @@ impl Pasta {
         links.retain(|link| {
             let Some(link) = link.upgrade() else { return false };
             let mut link = link.lock();
+            if let Some(error) = link.process.failure() {
+                tracing::error!(target: LOG_TARGET, error, "a container has lost its network");
+                return false;
+            }
             let loaded = if link.host == host { Ok(()) } else { self.load(&mut link, &host) };
             if let Err(error) = &loaded {
                 tracing::error!(target: LOG_TARGET, %error, "failed to update a container's firewall; disconnecting it");
-                let _ = link.process.0.kill();
+                link.disconnect();
             }
             loaded.is_ok()
         });
@@ -217,6 +230,17 @@ impl Pasta {
     }
 }
 
+impl PastaLink {
+    /// Stops pasta, or else the container, which must not stay connected under outdated rules.
+    fn disconnect(&mut self) {
+        if let Err(error) = self.process.stop() {
+            tracing::error!(target: LOG_TARGET, %error, "failed to disconnect a container; killing it");
+            // An error means that it has exited already.
+            let _ = pidfd_send_signal(&self.init, Signal::KILL);
+        }
+    }
+}
+
 fn default_route() -> io::Result<Option<Route>> {
     let routes = Routing::open()?.routes()?;
     Ok(routes.into_iter().find(|route| route.to.prefix_length() == 0 && route.table == u32::from(libc::RT_TABLE_MAIN)))
@@ -224,12 +248,4 @@ fn default_route() -> io::Result<Option<Route>> {
 
 pub(crate) fn host_addresses() -> io::Result<Vec<Ipv4Subnet>> {
     Ok(Routing::open()?.local_routes()?.into_iter().map(|route| route.to).collect())
-}
-
-impl Drop for PastaProcess {
-    fn drop(&mut self) {
-        // pasta exits with the namespace, but something may still hold a reference to that.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }

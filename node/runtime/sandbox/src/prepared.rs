@@ -132,7 +132,7 @@ impl PreparedSandbox {
         let guard = InitGuard { pidfd: Some(pidfd) };
         let cgroup = shared.cgroups.create(&format!("s{slot}")).map_err(SandboxError::step("create cgroups"))?;
         let rest = cgroup.add(pid).map_err(SandboxError::step("join cgroups")).and_then(|()| {
-            let plug = shared.network.connect(slot, pid, control.as_fd())?;
+            let plug = shared.network.connect(slot, pid, control.as_fd(), &shared.reaper)?;
             let (answer, fds) = expect(&control)?;
             Ok((plug, answer, fds))
         });

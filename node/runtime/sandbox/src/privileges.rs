@@ -6,6 +6,7 @@ use std::{
     fs,
     io::{self, Read, Write},
     os::unix::fs::MetadataExt,
+    sync::LazyLock,
 };
 
 use rustix::{
@@ -14,6 +15,7 @@ use rustix::{
 };
 
 use crate::{
+    apparmor,
     spec::{SandboxError, User},
     sys,
 };
@@ -41,12 +43,19 @@ const TO_ADMINISTER: CapabilitySet =
 const CONTAINER_REMEDY: &str = "let the container create user namespaces and mount /proc (Docker: --security-opt \
     seccomp=unconfined --security-opt apparmor=unconfined --security-opt systempaths=unconfined; LXC: nesting), run it \
     with --privileged";
-const APPARMOR_REMEDY: &str = "AppArmor restricts user namespaces on this host, so install the profile \
-    deploy/apparmor/whisp (see docs/operate/hosts.md), run as root";
 const CONTAINER_APPARMOR_REMEDY: &str = "AppArmor restricts user namespaces on this host, even in a container with \
     apparmor=unconfined, so install the profile deploy/apparmor/whisp on the host and let the container create user \
     namespaces and mount /proc (Docker: --security-opt seccomp=unconfined --security-opt apparmor=whisp --security-opt \
     systempaths=unconfined; LXC: nesting; see docs/operate/run-in-docker.md), run it as root with --privileged";
+static APPARMOR_REMEDY: LazyLock<String> = LazyLock::new(|| {
+    let advice = match std::env::current_exe() {
+        Ok(binary) => format!("allow them for this binary with `{}`", apparmor::allow_user_namespaces(&binary)),
+        Err(_) => "install the profile deploy/apparmor/whisp".to_owned(),
+    };
+    format!(
+        "AppArmor restricts user namespaces on this host, so {advice} (see docs/operate/hosts.md#apparmor), run as root"
+    )
+});
 
 #[derive(Debug)]
 pub(crate) struct Privileges {
@@ -129,9 +138,7 @@ impl Privileges {
             return error;
         };
         let is_denied = [libc::EPERM, libc::EACCES].iter().any(|code| why.ends_with(&format!("(os error {code})")));
-        let is_restricted = fs::read_to_string("/proc/sys/kernel/apparmor_restrict_unprivileged_userns")
-            .is_ok_and(|value| value.trim() == "1");
-        let specific = self.remedy(in_container(), is_restricted).filter(|_| is_denied);
+        let specific = self.remedy(in_container(), apparmor::restricts_user_namespaces()).filter(|_| is_denied);
         SandboxError::Missing { layer, why, remedy: specific.unwrap_or(remedy) }
     }
 
@@ -141,7 +148,7 @@ impl Privileges {
         match (is_contained, is_restricted) {
             (true, true) => Some(CONTAINER_APPARMOR_REMEDY),
             (true, false) => Some(CONTAINER_REMEDY),
-            (false, true) => Some(APPARMOR_REMEDY),
+            (false, true) => Some(APPARMOR_REMEDY.as_str()),
             (false, false) => None,
         }
     }
@@ -238,7 +245,8 @@ mod tests {
         let user = Privileges { mode: Mode::OwnUser, is_root: false, first_uid: FIRST_UID };
         assert_eq!(user.remedy(true, true), Some(CONTAINER_APPARMOR_REMEDY));
         assert_eq!(user.remedy(true, false), Some(CONTAINER_REMEDY));
-        assert_eq!(user.remedy(false, true), Some(APPARMOR_REMEDY));
+        let command = apparmor::allow_user_namespaces(&std::env::current_exe().unwrap());
+        assert!(user.remedy(false, true).unwrap().contains(&command));
         let root = Privileges { mode: Mode::Privileged, is_root: true, ..user };
         assert_eq!(root.remedy(false, true), None);
     }

@@ -1,5 +1,5 @@
 //! A process that outlives a killed node, to remove what the kernel does not: frozen containers, which cannot notice
-//! that their control socket has closed, cgroups, the gateway address, and firewall and routing rules.
+//! that their control socket has closed, pasta's processes, cgroups, the gateway address, and firewall and routing rules.
 //!
 //! It shares the lock of [`crate::identity`], so the node's next run starts only after it has finished.
 
@@ -15,6 +15,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use rustix::process::{Signal, getpid, kill_process_group};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -56,6 +57,11 @@ impl Reaper {
     pub(crate) fn start(program: &Path, footprint: Footprint, lock: File) -> io::Result<Self> {
         let running = Mutex::new(Some(Running::spawn(program, &footprint, lock)?));
         Ok(Self { program: program.to_owned(), footprint, running })
+    }
+
+    /// The process group whose members the reaper terminates. `None` after [`Reaper::dismiss`].
+    pub(crate) fn process_group(&self) -> Option<i32> {
+        self.running.lock().as_ref().map(|running| running.process.id().cast_signed())
     }
 
     /// Replaces the process if it has been killed. Blocks.
@@ -115,6 +121,8 @@ pub(crate) fn run(socket: BorrowedFd<'_>, footprint: &Footprint) {
     if !matches!(control::receive::<()>(socket), Ok(None)) {
         return;
     }
+    // The reaper leads the group and ignores the signal. Nobody is left to report a failure to.
+    let _ = kill_process_group(getpid(), Signal::TERM);
     cgroup::remove_parents(&footprint.cgroups);
     if footprint.subnet.is_some() {
         Network::remove_leftovers(&footprint.name, footprint.subnet);
