@@ -1,6 +1,5 @@
 # Recipe: Debian's kernel (vmlinuz) and a root file system with systemd (root.ext4).
 
-{ have mmdebstrap && have mke2fs; } || require_packages mmdebstrap e2fsprogs debian-archive-keyring
 say "building a Debian image for the systemd tests"
 
 # The guest runs a binary that was linked on this machine, so its libraries must be at least as new.

@@ -2,4 +2,3 @@
 
 mod guest;
 mod slow;
-mod vm;

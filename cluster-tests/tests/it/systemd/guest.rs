@@ -7,7 +7,7 @@ use cluster_tests::{
 };
 use serde_json::{Value, json};
 
-use super::vm::{TIMEOUT, Vm};
+use crate::vm::{TIMEOUT, Vm};
 
 pub const START: &str = "/usr/local/bin/whisp start --config /etc/whisp.toml";
 

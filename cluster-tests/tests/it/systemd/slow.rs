@@ -2,10 +2,8 @@
 
 use serde_json::json;
 
-use super::{
-    guest::{GuestNode, START},
-    vm::Vm,
-};
+use super::guest::{GuestNode, START};
+use crate::vm::Vm;
 
 const SERVICE: &str = "/sys/fs/cgroup/system.slice/whisp.service";
 const USER_SCOPES: &str = "/sys/fs/cgroup/user.slice/user-1000.slice/user@1000.service/app.slice";

@@ -1,4 +1,4 @@
-//! A Debian virtual machine with systemd and cgroup v2, emulated by QEMU. `.ci/dev/vm.sh` builds its image.
+//! A Debian virtual machine with cgroup v2, emulated by QEMU. `.ci/dev/vm.sh` builds the images.
 
 use std::{
     fs::{self, File},
@@ -36,9 +36,11 @@ TTYPath=/dev/ttyS1
 const UNPACK: &str = "mount -t devtmpfs none /dev; tar -xf /dev/nvme0n2 -C /";
 
 struct Machine {
+    /// A directory in `WHISP_VM_IMAGE`.
+    image: &'static str,
     memory_mb: u32,
     kernel_options: String,
-    /// A shell command that ends by executing systemd.
+    /// A shell command that ends by executing the init process.
     init: &'static str,
     /// Adds the files under test.
     add_files: fn(&mut Archive),
@@ -63,6 +65,7 @@ impl Vm {
     pub fn boot(kernel_options: &str) -> Option<Self> {
         // Only the agent and its dependencies start. The usual early services would double the boot time.
         Self::start(Machine {
+            image: "systemd",
             memory_mb: 1536,
             kernel_options: format!("systemd.unit=agent.service {kernel_options}"),
             init: "rm /lib/systemd/system/sysinit.target.wants/*; exec /lib/systemd/systemd",
@@ -73,6 +76,7 @@ impl Vm {
     /// Boots with 1 GB and all of Debian's services. `/test` has the Debian package and the files of `small_server`.
     pub fn boot_small_server() -> Option<Self> {
         Self::start(Machine {
+            image: "systemd",
             memory_mb: 1024,
             kernel_options: "systemd.wants=agent.service net.ifnames=0".to_owned(),
             init: "exec /lib/systemd/systemd",
@@ -80,10 +84,22 @@ impl Vm {
         })
     }
 
-    fn start(Machine { memory_mb, kernel_options, init, add_files }: Machine) -> Option<Self> {
-        let image = std::env::var_os("WHISP_VM_IMAGE").map(PathBuf::from);
+    /// Boots `image`, `debian-12` or `debian-13`, with AppArmor and without systemd. `/home/alice/whisp` has `dev`, its
+    /// scripts and `deploy`, and the binary as `./dev run` leaves it.
+    pub fn boot_host(image: &'static str) -> Option<Self> {
+        Self::start(Machine {
+            image,
+            memory_mb: 3072,
+            kernel_options: String::new(),
+            init: "exec /usr/local/bin/init",
+            add_files: add_clone,
+        })
+    }
+
+    fn start(Machine { image, memory_mb, kernel_options, init, add_files }: Machine) -> Option<Self> {
+        let image = std::env::var_os("WHISP_VM_IMAGE").map(|images| PathBuf::from(images).join(image));
         let Some(image) = image.filter(|image| image.join("root.ext4").exists()) else {
-            whisp_testkit::skip("there is no virtual machine image; `./dev test --full` builds it as root");
+            whisp_testkit::skip("there is no virtual machine image; `./dev test --full` builds it as root on x86-64");
             return None;
         };
         let folder = tempfile::tempdir().unwrap();
@@ -185,17 +201,14 @@ impl Drop for Vm {
 
 fn write_archive(path: &Path, add_files: fn(&mut Archive)) {
     let mut archive = Archive::new(File::create(path).unwrap());
-    add_file(&mut archive, "usr/local/bin/agent", 0o755, include_bytes!("agent.sh"));
+    add_file(&mut archive, "usr/local/bin/agent", 0o755, include_bytes!("vm/agent.sh"));
     add_file(&mut archive, "etc/systemd/system/agent.service", 0o644, AGENT_UNIT.as_bytes());
     add_files(&mut archive);
     archive.finish().unwrap();
 }
 
 fn add_binary_and_units(archive: &mut Archive) {
-    let folder = tempfile::tempdir().unwrap();
-    let binary = folder.path().join("whisp");
-    assert!(Command::new("strip").arg("-o").arg(&binary).arg(program()).status().unwrap().success());
-    add_file(archive, "usr/local/bin/whisp", 0o755, &fs::read(binary).unwrap());
+    add_binary(archive, "usr/local/bin/whisp");
     for name in ["whisp.service", "unprivileged.conf"] {
         let content = fs::read(repository("deploy/systemd").join(name)).unwrap();
         add_file(archive, &format!("deploy/{name}"), 0o644, &content);
@@ -208,6 +221,22 @@ fn add_package_and_steps(archive: &mut Archive) {
     let package = paths.find(|path| path.extension().is_some_and(|extension| extension == "deb")).unwrap();
     archive.append_dir_all("test", repository("cluster-tests/tests/it/systemd/small_server")).unwrap();
     archive.append_path_with_name(package, "test/whisp.deb").unwrap();
+}
+
+fn add_clone(archive: &mut Archive) {
+    add_file(archive, "usr/local/bin/init", 0o755, include_bytes!("vm/init.sh"));
+    add_binary(archive, "home/alice/whisp/target/debug/whisp");
+    archive.append_path_with_name(repository("dev"), "home/alice/whisp/dev").unwrap();
+    for directory in [".ci/dev", ".ci/tools", "deploy/apparmor"] {
+        archive.append_dir_all(format!("home/alice/whisp/{directory}"), repository(directory)).unwrap();
+    }
+}
+
+fn add_binary(archive: &mut Archive, path: &str) {
+    let folder = tempfile::tempdir().unwrap();
+    let binary = folder.path().join("whisp");
+    assert!(Command::new("strip").arg("-o").arg(&binary).arg(program()).status().unwrap().success());
+    add_file(archive, path, 0o755, &fs::read(binary).unwrap());
 }
 
 fn add_file(archive: &mut Archive, path: &str, mode: u32, content: &[u8]) {
