@@ -78,7 +78,7 @@ async function init(message) {
         const entry = withContext(loaded);
         handler = inspect ? inspect.wrap(entry, env.__WHISP_INSPECT_SECRET) : entry;
         status = 'ready';
-        return { OK: true };
+        return { OK: true, marksExceptions: true };
     } catch (error) {
         status = 'stopped';
         explainMissingLibrary(error);
@@ -310,8 +310,8 @@ async function run(message, connection) {
         else if (isStream(result?.body)) result = await stream(result, connection);
     } catch (error) {
         if (explainMissingLibrary(error)) report(error.message);
-        // A rejection is an answer of the application.
-        result = { error: error ? serializeError(error) : {} };
+        // A rejection is an answer of the application. The node masks it and removes the mark (`error_mask.rs`).
+        result = { __whisp_exception: true, error: error ? serializeError(error) : {} };
     }
     let answer = new Refusal(502, 'The action did not return a dictionary.');
     if (typeof result !== 'object') {

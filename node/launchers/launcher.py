@@ -171,7 +171,7 @@ class Launcher:
         compiled = self.attempt(NO_BINARY, lambda: self.prepare(root))
         self.main = self.attempt(CANNOT_START, lambda: self.load(compiled, main))
         self.argument_count = contexts.argument_count(self.main)
-        return b'{"ok":true}\n'
+        return b'{"ok":true,"marksExceptions":true}\n'
 
     def attempt(self, text, step):
         """Does one step of /init; its failure goes to the logs, and `text` with its location into the answer."""
@@ -284,7 +284,7 @@ class Launcher:
         try:
             streams.send(self.connection, chunks)
         except Exception as error:
-            outcome = {"error": str(error) + self.log_error(error, end="\n")}
+            outcome = self.result_of(error)
         except BaseException as error:
             if not isinstance(error, SystemExit):
                 self.log_error(error)
@@ -310,7 +310,11 @@ class Launcher:
                 result = self.main()
             return coroutines.complete(result) if hasattr(type(result), "__await__") else result
         except Exception as error:
-            return {"error": str(error) + self.log_error(error, end="\n")}
+            return self.result_of(error)
+
+    def result_of(self, error: Exception) -> dict:
+        """Logs the exception that is being handled. The node masks this result and removes the mark."""
+        return {"__whisp_exception": True, "error": str(error) + self.log_error(error, end="\n")}
 
     def exited(self):
         self.ending = True

@@ -23,9 +23,6 @@ BUILT_ENVIRONMENT = ".whisp-venv"
 # Packages that were installed without one. Beside one, this is a link to its packages.
 REQUIREMENTS = ".whisp-packages"
 
-# Of an error in the response to `/init`. The logs have all of it.
-MAX_SUMMARY_LENGTH = 1000
-
 
 class LayoutError(Exception):
     """The files do not form an action. The messages are those of OpenWhisk's runtime."""
@@ -72,7 +69,8 @@ def describe_error(error: BaseException, folder: str) -> str:
         places.append((error.filename, error.lineno))
     # The excerpt of a syntax error is indented.
     summary = next(text for text in traceback.format_exception_only(type(error), error) if not text.startswith(" "))
-    summary = summary.strip()[:MAX_SUMMARY_LENGTH].encode("utf-8", "backslashreplace").decode()
+    # It is not shortened, because the node recognizes only a whole secret.
+    summary = summary.strip().encode("utf-8", "backslashreplace").decode()
     for file, line in reversed(places):
         if file.startswith(folder + os.sep) and "-packages/" not in file:
             return f"\n{summary} ({os.path.relpath(file, folder)}, line {line})"

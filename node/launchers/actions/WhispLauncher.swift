@@ -53,7 +53,7 @@ enum WhispLauncher {
         // Otherwise a crash or a timeout would lose the logs.
         fflush(nil)
         setvbuf(stdout, nil, _IOLBF, 0)
-        respond(Data("{\"ok\":true}".utf8))
+        respond(Data("{\"ok\":true,\"marksExceptions\":true}".utf8))
         while let text = readLine() {
             let line = Data(text.utf8)
             do {
@@ -106,10 +106,13 @@ enum WhispLauncher {
         (error as? LocalizedError)?.errorDescription ?? "\(error)"
     }
 
-    /// An application error, as in OpenWhisk's image.
+    /// An application error, as in OpenWhisk's image. The node masks it and removes the mark, which must come first.
     private static func failure(_ message: String) -> Data {
         // A dictionary of strings always has an encoding.
-        try! JSONEncoder().encode(["error": message])
+        let object = try! JSONEncoder().encode(["error": message])
+        var marked = Data("{\"__whisp_exception\":true,".utf8)
+        marked.append(contentsOf: object.dropFirst())
+        return marked
     }
 
     private static func respond(_ json: Data) {

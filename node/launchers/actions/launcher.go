@@ -59,7 +59,7 @@ func whispServe(action interface{}) {
 		whispFmt.Fprintln(responses, whispFailure(problem, function.Type()))
 		return
 	}
-	whispFmt.Fprintln(responses, `{"ok":true}`)
+	whispFmt.Fprintln(responses, `{"ok":true,"marksExceptions":true}`)
 	requests := whispBufio.NewReader(whispOS.Stdin)
 	for {
 		line, err := requests.ReadBytes('\n')
@@ -119,7 +119,8 @@ func whispNewContext() (whispContext.Context, whispContext.CancelFunc) {
 
 func whispResult(function whispFunction, returned []whispReflect.Value) interface{} {
 	if last := len(returned) - 1; function.hasError && !returned[last].IsNil() {
-		return map[string]string{"error": whispFmt.Sprint(returned[last].Interface())}
+		// The node masks the error and removes the mark, which sorts first.
+		return map[string]interface{}{"__whisp_exception": true, "error": whispFmt.Sprint(returned[last].Interface())}
 	}
 	if !function.hasResult {
 		return struct{}{}

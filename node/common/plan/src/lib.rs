@@ -61,7 +61,7 @@ pub use self::{
         ToolchainNeed,
     },
     ports::may_use_port_variable,
-    providers::actions::{LAUNCHER_DIR, builds_executable, first_error},
+    providers::actions::{COMPILED_LAUNCHER, LAUNCHER_DIR, builds_executable, first_error},
     server_signs::check_detected_site,
     settings::PlanSettings,
     tree::FileTree,

@@ -278,6 +278,9 @@ async fn attempt(
         };
         called = Box::pin(relay.run(lease, called, stream.insert(Summary::default()))).await;
     }
+    if let Some(error_mask) = &lease.error_mask {
+        error_mask.apply(&mut called);
+    }
     // Init and run count, the gap between them does not.
     times.end_ms = run_began_ms + called.elapsed.as_millis() as u64;
     times.start_ms = run_began_ms.saturating_sub(times.init_ms.unwrap_or(0));

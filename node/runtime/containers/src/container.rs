@@ -13,7 +13,7 @@ use tokio_util::sync::DropGuard;
 use crate::{
     backend::{Backend, Container, ContainerSpec, CreateError},
     pool_state::{ActionId, ContainerId, Idle, Share},
-    runtime::proxy_client::ProxyConnection,
+    runtime::{error_mask::ErrorMask, proxy_client::ProxyConnection},
     shared::{Common, Part},
     shrink::Capacity,
 };
@@ -30,6 +30,9 @@ pub struct Live {
     /// Data of the container's user, which is dropped with the last handle to the container.
     #[doc(hidden)]
     pub attachment: Option<Arc<dyn Any + Send + Sync>>,
+    /// Set by a function's `/init`.
+    #[doc(hidden)]
+    pub error_mask: Option<Arc<ErrorMask>>,
     /// Held until `/init` has succeeded, because the runtime takes CPU time until then.
     pub(crate) boot_permit: Option<DropGuard>,
     /// The action's memory limit, while the container's may be lower.
@@ -63,6 +66,7 @@ impl Live {
             initialized: false,
             start_took,
             attachment: None,
+            error_mask: None,
             boot_permit: None,
             full_limit: None,
             common: None,
@@ -129,6 +133,7 @@ impl Share for Live {
             initialized,
             start_took,
             attachment,
+            error_mask,
             boot_permit,
             full_limit,
             common,
@@ -144,6 +149,7 @@ impl Share for Live {
             initialized,
             start_took,
             attachment: attachment.clone(),
+            error_mask: error_mask.clone(),
             boot_permit,
             full_limit,
             common: Some(common.clone()),
@@ -160,6 +166,7 @@ impl Share for Live {
         self.initialized |= other.initialized;
         self.start_took = self.start_took.max(other.start_took);
         self.attachment = self.attachment.or(other.attachment);
+        self.error_mask = self.error_mask.or(other.error_mask);
         if let (Some(common), Some(connection)) = (&self.common, other.connection) {
             common.leave_connection(connection);
         }

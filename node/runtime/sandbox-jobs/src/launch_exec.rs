@@ -146,19 +146,22 @@ impl Launcher {
         };
         let directory = executable::install(code).map_err(|reason| failed_init(&reason, NO_BINARY))?;
         let variables = value.env.into_iter().map(|(name, value)| (name, as_variable(value)));
-        match &mut self.protocol {
+        let marks_exceptions = match &mut self.protocol {
             Protocol::Loop(action) => {
                 let image = executable::execution_environment().map(|name| ("__OW_EXECUTION_ENV".to_owned(), name));
                 let started = ActionLoop::start(EXECUTABLE, image.into_iter().chain(variables));
-                *action = Some(started.map_err(failed_start)?);
+                action.insert(started.map_err(failed_start)?).marks_exceptions
             }
             Protocol::Skeleton(skeleton) => {
                 let directory = ("PWD".to_owned(), directory.to_string_lossy().into_owned());
                 skeleton.set_variables(std::iter::once(directory).chain(variables));
+                // No launcher stands between the program and its result.
+                true
             }
-        }
+        };
         self.initialized = true;
-        Ok((200, b"{\"ok\":true}\n".to_vec()))
+        let answer = serde_json::json!({ "ok": true, "marksExceptions": marks_exceptions });
+        Ok((200, format!("{answer}\n").into_bytes()))
     }
 
     fn run(&mut self, body: &[u8]) -> Answer {

@@ -21,6 +21,8 @@ use crate::{
 
 /// This directory beside `exec` says that the program has one of Whisp's launchers.
 pub const LAUNCHER_DIR: &str = ".whisp-action";
+/// This file in [`LAUNCHER_DIR`] says that the launcher is compiled into the program, as in Go and Swift.
+pub const COMPILED_LAUNCHER: &str = "main";
 const EXECUTABLE: &str = "exec";
 
 /// Whether a build turns actions of `kind` into an executable.
@@ -158,7 +160,8 @@ impl ActionBuild<'_> {
 
     /// Creates [`LAUNCHER_DIR`] for a launcher that is compiled into the program.
     fn mark_launcher(&mut self, main: &str) {
-        self.write(&format!("{LAUNCHER_DIR}/main"), format!("{main}\n"), "containers wait for the launcher's start");
+        let path = format!("{LAUNCHER_DIR}/{COMPILED_LAUNCHER}");
+        self.write(&path, format!("{main}\n"), "containers wait for the launcher's start");
     }
 
     fn write_start_script(&mut self, commands: &str) {

@@ -109,10 +109,10 @@ impl LoadCheck<'_> {
             match run::load(&self.invoker.0.context, work, self.action, &mut lease).await {
                 Ok(()) => return LoadOutcome::Loaded { output: last_output(lease).await },
                 Err(InitFailure::Response(response)) if response.status == ActivationStatus::WhiskError => {
-                    return LoadOutcome::skipped(self.reason(response));
+                    return LoadOutcome::skipped(error_of(response));
                 }
                 Err(InitFailure::Response(response)) => {
-                    return LoadOutcome::Failed { reason: self.reason(response), output: last_output(lease).await };
+                    return LoadOutcome::Failed { reason: error_of(response), output: last_output(lease).await };
                 }
                 Err(InitFailure::NotStarted(reason)) => {
                     tracing::info!(target: LOG_TARGET, action = %work.action, %reason, "container did not accept the check");
@@ -157,13 +157,12 @@ impl LoadCheck<'_> {
             }
         }
     }
+}
 
-    /// The error of `response`, without the action's secrets.
-    fn reason(&self, response: Response) -> String {
-        let result: Value = response.result.and_then(|result| result.read().ok()).unwrap_or_default();
-        let text = result["error"].as_str().map_or_else(|| result["error"].to_string(), str::to_owned);
-        shortened(&self.action.log_mask(&[]).apply(&text))
-    }
+fn error_of(response: Response) -> String {
+    let result: Value = response.result.and_then(|result| result.read().ok()).unwrap_or_default();
+    let text = result["error"].as_str().map_or_else(|| result["error"].to_string(), str::to_owned);
+    shortened(&text)
 }
 
 /// The lines have no time or stream.

@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 
-use whisp_containers::Lease;
+use whisp_containers::{Lease, logs::LogMask};
 use whisp_entities::resolved::ResolvedAction;
 
 use crate::grants;
 
-/// Masks the secrets of `action` and the credentials in `env`. Call it before the container gets `env`.
-pub(crate) async fn mask_output(lease: &mut Lease, action: &ResolvedAction, env: &[(String, String)]) {
+/// Masks the secrets of `action` and the credentials in `env`, and returns that mask. Call it before the container
+/// gets `env`.
+pub(crate) async fn mask_output(lease: &mut Lease, action: &ResolvedAction, env: &[(String, String)]) -> Arc<LogMask> {
     let tokens: Vec<&str> = env.iter().filter_map(|(name, value)| credential(name, value)).collect();
-    lease.container.mask_logs(&Arc::new(action.log_mask(&tokens))).await;
+    let mask = Arc::new(action.log_mask(&tokens));
+    lease.container.mask_logs(&mask).await;
+    mask
 }
 
 fn credential<'a>(name: &str, value: &'a str) -> Option<&'a str> {

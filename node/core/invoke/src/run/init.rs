@@ -1,6 +1,6 @@
 //! Initializes a new container: gets the action's code to it and sends `/init`.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use protocol::{
@@ -15,6 +15,7 @@ use whisp_containers::{
     Lease, StartKind,
     backend::{BinaryCode, CreateError, PreparedCode},
     runtime::{
+        error_mask::ErrorMask,
         outcome::{InitVerdict, classify_init},
         proxy_client::{AnswerLimits, Endpoint},
     },
@@ -47,7 +48,7 @@ pub(super) async fn initialize(
         grants.issue(lease, work, action, &mut env);
     }
     env.extend(api_key.map(|key| ("__OW_API_KEY".to_owned(), key.to_owned())));
-    mask_output(lease, action, &env).await;
+    let mask = mask_output(lease, action, &env).await;
     let code = match Box::pin(code(context, work, action, lease, &mut env)).await {
         Ok(code) => code,
         Err(response) => {
@@ -62,7 +63,10 @@ pub(super) async fn initialize(
     times.start_ms = clock::unix_ms();
     let system = context.entities.system_limits();
     let system = AnswerLimits { limit: system.payload, truncation: system.truncation };
-    let called = call(lease, Endpoint::Init, &[body.as_bytes()], timeout, system).await;
+    let mut called = call(lease, Endpoint::Init, &[body.as_bytes()], timeout, system).await;
+    let error_mask = ErrorMask::new(mask, &called);
+    error_mask.apply(&mut called);
+    lease.error_mask = Some(Arc::new(error_mask));
     let init_ms = called.elapsed.as_millis() as u64;
     times.init_ms = Some(init_ms);
     times.end_ms = times.start_ms + init_ms;

@@ -95,7 +95,7 @@ pub struct Step {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Then {
-    /// 200 with the arguments; `{"ok":true}` at init.
+    /// 200 with the arguments; an acknowledgement at init.
     #[default]
     Echo,
     Answer {
@@ -356,7 +356,7 @@ impl Process {
         let step = script.init.clone();
         let failing = matches!(&step.then, Then::Answer { status, .. } if *status != 200);
         (self.script, self.answer) = (Some(script), answer);
-        self.step(step, self.init, r#"{"ok":true}"#, failing).await
+        self.step(step, self.init, r#"{"ok":true,"marksExceptions":true}"#, failing).await
     }
 
     async fn run(&mut self, body: &[u8]) -> bool {

@@ -65,6 +65,14 @@ impl LogMask {
         String::from_utf8_lossy(&masked).into_owned()
     }
 
+    /// Masks the start of a longer text. It omits the end, where a secret may have been cut.
+    pub(crate) fn apply_to_prefix(&self, prefix: &[u8]) -> Vec<u8> {
+        let mut masked = Vec::new();
+        let end = prefix.len().saturating_sub(self.context());
+        self.write(prefix, 0..end, &mut |bytes| masked.extend_from_slice(bytes));
+        masked
+    }
+
     /// Emits `part` of `text`, masked. Returns where it stopped, which is later if a secret crosses the part's end.
     fn write(&self, text: &[u8], part: Range<usize>, emit: &mut dyn FnMut(&[u8])) -> usize {
         let mut position = part.start;

@@ -1,7 +1,8 @@
 //! The action-proxy protocol between the node and the runtime inside a container.
 //!
 //! [`proxy_client`] sends a request and reports how far it got, [`outcome`] maps that to an activation response, and
-//! [`whisp_base::http1`] parses HTTP framing. [`zygote`] controls the Python fork server.
+//! [`whisp_base::http1`] parses HTTP framing. In between, `error_mask` removes secrets from errors. [`zygote`] controls
+//! the Python fork server.
 //!
 //! [`whisp_jobs`] has the programs of the `whisp` binary that run *inside* sandboxes: see [`run_helper`].
 
@@ -9,6 +10,8 @@ use std::process::ExitCode;
 
 mod busy_poll;
 pub(crate) mod connection;
+#[doc(hidden)]
+pub mod error_mask;
 pub mod outcome;
 pub mod proxy_client;
 mod socket;

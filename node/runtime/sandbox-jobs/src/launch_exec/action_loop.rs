@@ -2,6 +2,8 @@
 //!
 //! The launchers that builds add (`launchers/actions/`) extend OpenWhisk's protocol. They always acknowledge their start
 //! with `{"ok":true}`. In place of that or of a result they may write `!{"error":"..."}`, which is a developer error.
+//! A launcher that makes application errors from exceptions marks them, and adds `"marksExceptions":true` to its
+//! acknowledgement (`error_mask.rs` in `whisp-containers`).
 
 use std::{
     io::{self, ErrorKind, Read, Write},
@@ -21,6 +23,7 @@ use rustix::{
     pipe::{PipeFlags, pipe_with},
 };
 use serde::Deserialize;
+use whisp_plan::{COMPILED_LAUNCHER, LAUNCHER_DIR};
 
 use super::{first_request, poll::wait};
 
@@ -37,6 +40,8 @@ pub(super) struct ActionLoop {
     read_ahead: Vec<u8>,
     /// The program has neither acknowledged its start nor read a request, so an acknowledgement may still come.
     starting: bool,
+    /// An application error without the mark is one that the action has returned.
+    pub marks_exceptions: bool,
 }
 
 /// Why a program did not start.
@@ -61,6 +66,8 @@ pub(super) fn reported_failure(line: &[u8]) -> Option<&[u8]> {
 #[derive(Deserialize)]
 struct Acknowledgement {
     ok: bool,
+    #[serde(default, rename = "marksExceptions")]
+    marks_exceptions: bool,
 }
 
 impl ActionLoop {
@@ -69,7 +76,7 @@ impl ActionLoop {
     pub fn start(program: &str, variables: impl Iterator<Item = (String, String)>) -> Result<Self, StartFailure> {
         let failed = |error: io::Error| format!("cannot start action: {error}");
         let (output, answers) = pipe_with(PipeFlags::CLOEXEC).map_err(|error| failed(error.into()))?;
-        let is_built = Path::new(whisp_plan::LAUNCHER_DIR).is_dir();
+        let is_built = Path::new(LAUNCHER_DIR).is_dir();
         let wait_for_ack = is_built || std::env::var("OW_WAIT_FOR_ACK").is_ok_and(|value| !value.is_empty());
 
         let mut command = Command::new(format!("./{program}"));
@@ -96,8 +103,10 @@ impl ActionLoop {
             .map_err(|error| failed(error.into()))?;
         let input = child.stdin.take().ok_or_else(|| "the action has no stdin".to_owned())?;
         set_nonblocking(&input).and_then(|()| set_nonblocking(&output)).map_err(failed)?;
-        let mut action =
-            Self { child, input, output: output.into(), exit, read_ahead: Vec::new(), starting: !wait_for_ack };
+        // The launchers of Java, PHP and Ruby report every exception as a developer error.
+        let marks_exceptions = is_built && !Path::new(LAUNCHER_DIR).join(COMPILED_LAUNCHER).exists();
+        let (output, starting) = (output.into(), !wait_for_ack);
+        let mut action = Self { child, input, output, exit, read_ahead: Vec::new(), starting, marks_exceptions };
         if wait_for_ack {
             let line = action.read_line().map_err(|_| messages::COMMAND_EXITED_INITIALIZING.to_owned())?;
             if let Some(body) = reported_failure(&line) {
@@ -107,6 +116,7 @@ impl ActionLoop {
             if !acknowledged.ok {
                 return Err("The action did not initialize properly.".to_owned().into());
             }
+            action.marks_exceptions |= acknowledged.marks_exceptions;
         } else if action.exits_within(START_WATCH) {
             return Err(messages::COMMAND_EXITED.to_owned().into());
         }
