@@ -184,6 +184,7 @@ async function loadDirectory(root, main) {
     env.PWD = folder;
     const manifest = readManifest();
     await installDependencies(manifest);
+    reportStandIns(manifest);
 
     const load = Module.createRequire(path.join(folder, 'index.js'));
     let file;
@@ -253,6 +254,17 @@ function explainMissingLibrary(error) {
     error.message = `${message}\n${remedy}`;
     error.stack = String(stack).replace(message, () => error.message);
     return true;
+}
+
+// Warns of each listed package for which imports get a stock library. `whisp` reads these lines after a failed build.
+function reportStandIns({ dependencies, optionalDependencies }) {
+    if (!LIBRARIES) return;
+    for (const name of Object.keys({ ...dependencies, ...optionalDependencies })) {
+        const stock = path.join(LIBRARIES, name, 'package.json');
+        if (!fs.existsSync(stock) || fs.existsSync(path.join('node_modules', name))) continue;
+        const { version } = parse(fs.readFileSync(stock, 'utf8'));
+        report(`warning: ${name} is not installed, so imports of it get the stock library, version ${version}`);
+    }
 }
 
 // Extraction is the node's own code, for all runtimes; it refuses what would leave the folder.

@@ -217,6 +217,8 @@ class Launcher:
         source = os.path.join(folder, layout.SOURCE)
         process.set_main(source)
         layout.set_search_path(root, folder, LOADED, os.path.dirname(self.script))
+        for warning in layout.stand_in_warnings(folder):
+            self.log(warning)
         self.folder = folder
         with open(source, "rb") as file:
             return source, compile(file.read(), layout.original_path(source), "exec", dont_inherit=True)

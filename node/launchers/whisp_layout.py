@@ -197,6 +197,35 @@ def unload_shadowed(directories: list[str], pinned: frozenset[str]) -> None:
                 del sys.modules[loaded]
 
 
+def stand_in_warnings(directory: str) -> list[str]:
+    """Names each requirement for which imports get a stock library. `whisp` reads these lines after a failed build."""
+    stock = os.environ.get("__WHISP_LIBRARIES", "")
+    requirements = os.path.join(directory, "requirements.txt")
+    if not os.path.isdir(stock) or not os.path.isfile(requirements):
+        return []
+    with open(requirements, encoding="utf-8-sig", errors="replace") as file:
+        # A marker may exclude the requirement.
+        listed = {normalize(re.split(r"[^\w.-]", line.strip())[0]) for line in file if ";" not in line}
+    earlier = sys.path[: sys.path.index(stock)]
+    own = distributions(earlier)
+    return [
+        f"warning: {name} is not installed, so imports of it get the stock library, version {version}"
+        for name, version in sorted(distributions([stock]).items())
+        if name in listed and name not in own and PathFinder.find_spec(name, earlier) is None
+    ]
+
+
+def distributions(directories: list[str]) -> dict[str, str]:
+    """Returns the versions of the packages in `directories`. Importing `importlib.metadata` would delay the start."""
+    entries = (entry for path in directories if os.path.isdir(path) for entry in os.listdir(path))
+    releases = (entry[: -len(".dist-info")].rpartition("-") for entry in entries if entry.endswith(".dist-info"))
+    return {normalize(name): version for name, _, version in releases}
+
+
+def normalize(name: str) -> str:
+    return name.lower().replace("-", "_").replace(".", "_")
+
+
 def missing_stock_library(error: BaseException | None) -> str | None:
     """Returns the remedy if `error`, or an error that led to it, is the import of an absent stock library."""
     stock = os.environ.get("__WHISP_STOCK", "").split(",")

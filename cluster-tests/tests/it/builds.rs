@@ -5,6 +5,7 @@ mod layers;
 mod registry;
 mod slow;
 mod small_machine;
+mod stock;
 mod streaming;
 
 use base64::{Engine, engine::general_purpose::STANDARD};

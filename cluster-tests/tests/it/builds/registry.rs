@@ -10,9 +10,11 @@ const SERVER: &str = "function main({ files, __ow_path }) {
     return type ? { headers: { 'content-type': type }, body } : { statusCode: 404 };
 }";
 const BINARY: &str = "application/octet-stream";
+const NPM_PACKAGES: [(&str, &[&str]); 4] =
+    [("tiny", &["1.0.0", "1.1.0"]), ("tool", &["1.0.0"]), ("stamped", &["1.0.0"]), ("uuid", &["8.4.0", "8.5.0"])];
 
-/// A node with the further `config`, whose registries have `tiny` and, for npm, `tool` and `stamped`. Deleting the
-/// action `registry` takes them away.
+/// A node with the further `config`, whose registries have `tiny` and, for npm, `tool`, `stamped` and `uuid`.
+/// Deleting the action `registry` takes them away.
 pub fn start(config: &str) -> TestNode {
     let mut node = TestNode::start(program(), Options::default());
     let source = "function main() { return { url: process.env.__OW_API_HOST, namespace: process.env.__OW_NAMESPACE } }";
@@ -26,7 +28,7 @@ pub fn start(config: &str) -> TestNode {
         "/pip/tiny": ["text/html", link],
         "/pip/tiny/tiny-1-py3-none-any.whl": [BINARY, STANDARD.encode(crate::code_cache::wheel())],
     });
-    for (name, versions) in [("tiny", &["1.0.0", "1.1.0"][..]), ("tool", &["1.0.0"]), ("stamped", &["1.0.0"])] {
+    for (name, versions) in NPM_PACKAGES {
         let mut document = json!({ "name": name, "dist-tags": { "latest": versions.last() } });
         for version in versions {
             let path = format!("/npm/{name}/-/{name}-{version}.tgz");

@@ -16,6 +16,9 @@ use whisp_plan::{BuildNeed, FileTree, PlanSettings, programs::Programs};
 pub use self::flags::{BuildFlags, NOTHING_TO_BUILD, programs_in, secrets_in};
 use crate::{Client, Error, Method, Reply, Route, output};
 
+const NOT_BUILT: &str =
+    "the dependencies are not installed now, so they may be missing, or stock libraries of other versions may stand in";
+
 /// How a host builds. OpenWhisk does not, and release 0.3 reports only `obstacle`.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
@@ -174,7 +177,10 @@ impl BuildRequest {
                 return Err(Error::Failed(reason));
             }
             new_warnings.extend(support.check_programs(&self.programs).map_err(Error::Failed)?);
-            is_asked &= support.obstacle.is_none();
+            if let Some(reason) = support.obstacle.as_deref().filter(|_| is_asked) {
+                new_warnings.push(format!("{NOT_BUILT}. {}", output::clean(reason)));
+                is_asked = false;
+            }
         }
         for (option, is_set) in [("build", is_asked), ("noCache", self.no_cache)] {
             if is_set {
@@ -216,7 +222,10 @@ fn put_unbuilt(
     let stored = client.put(route, body)?;
     let name = percent_encoding::percent_decode_str(route.path().rsplit('/').next().unwrap_or_default());
     let name = name.decode_utf8_lossy();
-    warnings.push(format!("{name} was stored without its dependencies, which each node will try to install. {cause}"));
+    warnings.push(format!(
+        "{name} was stored without its dependencies, which each node will try to install. Where that fails, stock \
+         libraries of other versions may stand in. {cause}"
+    ));
     Ok(stored)
 }
 

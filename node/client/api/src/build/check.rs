@@ -8,6 +8,8 @@ use crate::{Client, Error, Name, Reply, Route, output};
 
 /// How a node's log says that the installation at a container's first start has failed.
 const NOT_INSTALLED: &str = " not installed: ";
+/// What follows a package's name in a launcher's warning.
+const STOCK_STANDS_IN: &str = " is not installed, so imports of it get the stock library";
 const SHOWN_LINES: usize = 30;
 const NEEDS_PACKAGES: &str = "the code needs packages that cannot be installed";
 
@@ -92,6 +94,12 @@ fn is_runtime_frame(line: &str) -> bool {
     place.starts_with("node:") || place.starts_with("/whisp/")
 }
 
+/// Whether the `output` of an initialization says that imports of `package` get a stock library.
+fn has_stand_in(output: &[String], package: &str) -> bool {
+    let warning = format!("warning: {package}{STOCK_STANDS_IN}");
+    output.iter().any(|line| line.starts_with(&warning))
+}
+
 /// What a check means for the `PUT` that follows it.
 #[derive(Debug, Default)]
 pub enum Preparation {
@@ -165,7 +173,7 @@ impl<B: Serialize> FunctionUpdate<'_, B> {
             }
             // The initialization has not reached the imports inside functions.
             Outcome::Loaded { output } if output.iter().any(|line| line.contains(NOT_INSTALLED)) => {
-                imports.iter().find(|import| import.is_nested)
+                imports.iter().find(|import| import.is_nested && !has_stand_in(output, &import.package))
             }
             Outcome::Busy | Outcome::Skipped { .. } if failure.status == 400 => imports.first(),
             _ => None,

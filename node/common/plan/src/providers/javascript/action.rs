@@ -16,10 +16,8 @@ use super::{
 };
 use crate::{
     BuildNeed, BuildPlan, FileTree, PlanRefusal, PlanSettings, paths::has_extension, provider::ActionProvider,
-    version::components,
 };
 
-const STOCK_LIBRARIES: &str = include_str!("../../../../../runtime/libraries/nodejs/package.json");
 const TOP_FILES: [&str; 7] =
     ["package.json", "index.js", "index.mjs", "index.cjs", "index.ts", "index.mts", "index.cts"];
 
@@ -126,17 +124,8 @@ fn has_node_modules(tree: &FileTree) -> bool {
     tree.entries(".").iter().any(|name| name == "node_modules")
 }
 
-/// Whether the project brings no packages, and needs more than the stock libraries.
+/// Whether the project lists packages, and brings none.
 fn lacks_packages(tree: &FileTree, manifest: &Value) -> bool {
-    let stock: Value = serde_json::from_str(STOCK_LIBRARIES).unwrap_or_default();
-    let is_stock =
-        |(name, range): (&str, &str)| stock["dependencies"][name].as_str().is_some_and(|version| suits(version, range));
-    !has_node_modules(tree) && !pairs(&manifest["dependencies"]).all(is_stock)
-}
-
-/// Whether `range` names the major version of `version`, or none.
-fn suits(version: &str, range: &str) -> bool {
-    let [wanted, offered] =
-        [range, version].map(|text| components(text.trim_start_matches(['^', '~', '>', '='])).first().copied());
-    matches!(range, "" | "*" | "latest") || wanted == offered || range.starts_with('>') && wanted < offered
+    let lists = |field: &str| pairs(&manifest[field]).next().is_some();
+    (lists("dependencies") || lists("optionalDependencies")) && !has_node_modules(tree)
 }

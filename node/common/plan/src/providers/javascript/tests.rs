@@ -299,17 +299,20 @@ fn an_action_is_compiled_only_if_its_entry_is_typescript() {
 }
 
 #[test]
-fn stock_and_bundled_packages_need_no_registry() {
-    let needs_registry = |dependencies: &str, other: &str| {
-        let manifest = format!("{{\"dependencies\": {{{dependencies}}}}}");
-        missing_at_start(&tree(&[("package.json", &manifest), (other, "")]), &settings(json!({ "kind": "nodejs:20" })))
-            .is_some()
-    };
-    for stock in ["", r#""openwhisk": "^3.20.0", "uuid": "*""#, r#""express": ">= 3", "redis": "~4.0""#] {
-        assert!(!needs_registry(stock, "index.js"), "{stock}");
-    }
-    for other in [r#""ms": "2""#, r#""express": "^5.1.0""#, r#""uuid": ">=9""#, r#""uuid": "file:uuid""#] {
-        assert!(needs_registry(other, "index.js") && !needs_registry(other, "node_modules/a.js"), "{other}");
+fn listed_packages_are_installed_unless_the_action_brings_its_own() {
+    let settings = settings(json!({ "kind": "nodejs:20" }));
+    for (manifest, other, installs) in [
+        (r#"{"dependencies": {"ms": "2"}}"#, "index.js", true),
+        // Stock libraries, also at the stock version.
+        (r#"{"dependencies": {"redis": "^4.7.0", "uuid": "*"}}"#, "index.js", true),
+        (r#"{"dependencies": {"express": "4.20.0"}}"#, "index.js", true),
+        (r#"{"optionalDependencies": {"uuid": "9"}}"#, "index.js", true),
+        (r#"{"dependencies": {"ms": "2"}}"#, "node_modules/a.js", false),
+        (r#"{"dependencies": {}, "devDependencies": {"ms": "2"}}"#, "index.js", false),
+    ] {
+        let tree = tree(&[("package.json", manifest), (other, "")]);
+        let found = (action_need(&tree, &settings) == Dependencies, missing_at_start(&tree, &settings).is_some());
+        assert_eq!(found, (installs, installs), "{manifest} {other}");
     }
 }
 
