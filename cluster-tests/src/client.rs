@@ -77,6 +77,7 @@ impl Api {
     pub fn with_timeout(address: std::net::SocketAddr, key: &str, timeout: Duration) -> Self {
         let config = ureq::Agent::config_builder()
             .http_status_as_error(false)
+            .proxy(None)
             .timeout_global(Some(timeout))
             .max_idle_connections(256)
             .max_idle_connections_per_host(256)

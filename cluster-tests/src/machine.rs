@@ -16,6 +16,7 @@ use rustix::{
     mount::{MountFlags, MountPropagationFlags, mount, mount_change},
     thread::{UnshareFlags, unshare_unsafe},
 };
+use whisp_testkit::host;
 
 /// Another machine's address, on a network meant for documentation (RFC 5737).
 pub const OUTSIDE: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 2);
@@ -26,11 +27,14 @@ pub const METADATA: Ipv4Addr = Ipv4Addr::new(169, 254, 169, 254);
 
 /// Runs `test` in a thread with network, mount and IPC namespaces of its own, which all processes and threads
 /// started there share. It has loopback, with [`METADATA`] as one of its addresses, an empty `/run`, and a link to
-/// another machine, [`OUTSIDE`]. Needs root.
+/// another machine, [`OUTSIDE`]. Skips the test unless it [is privileged](host::is_privileged).
 ///
 /// # Panics
 /// If `test` does, or the namespaces cannot be made.
 pub fn own(test: impl FnOnce() + Send + 'static) {
+    if !host::require_privileges() {
+        return;
+    }
     let done = thread::spawn(|| {
         // SAFETY: the flags change what later calls of this thread refer to; no memory or descriptor table is split off.
         unsafe { unshare_unsafe(UnshareFlags::NEWNET | UnshareFlags::NEWNS | UnshareFlags::NEWIPC) }
@@ -46,6 +50,14 @@ pub fn own(test: impl FnOnce() + Send + 'static) {
     .join();
     if let Err(panic) = done {
         resume_unwind(panic);
+    }
+}
+
+/// Like [`own`], for a test that makes a [`Disk`]. Also skips it without loop devices.
+#[doc(hidden)]
+pub fn own_with_disks(test: impl FnOnce() + Send + 'static) {
+    if host::require_loop_devices() {
+        own(test);
     }
 }
 
@@ -76,7 +88,8 @@ pub fn outside() -> TcpListener {
     other.join().expect("the other machine could be made")
 }
 
-/// A disk of the test's own. Its power can be cut: then all is gone that was not synced. Call it from within [`own`].
+/// A disk of the test's own. Its power can be cut: then all is gone that was not synced. Call it from within
+/// [`own_with_disks`].
 pub struct Disk {
     folder: tempfile::TempDir,
 }

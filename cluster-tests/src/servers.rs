@@ -1,4 +1,4 @@
-//! Real servers for end-to-end tests, one module each, and what they share. `.ci/dev/servers.sh` installs them.
+//! Real servers for end-to-end tests, one module each, and what they share. `.ci/dev/prerequisites.txt` lists them.
 //!
 //! Every server can be stopped and started again on the same data and port. A constructor returns `None`, after
 //! reporting a skip, if its server is not installed.

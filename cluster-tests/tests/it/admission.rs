@@ -112,7 +112,7 @@ fn parents_leave_room_for_their_children_and_a_deadlock_is_named() {
     successes(&api, &[true, false, true, false].map(|blocking| api.fire("parent", &json!({ "blocking": blocking }))));
 
     // Only a container with its own address is recognized as a caller.
-    if cluster_tests::is_root() {
+    if whisp_testkit::host::require_privileges() {
         api.put_action("child", PYTHON, SLEEP, ActionOptions { memory_mb: Some(512), ..Default::default() });
         let parent = api.fire("parent", &json!({ "blocking": true }));
         wait_for_reason(&node, "child: The action is in a deadlock with its callers");

@@ -13,7 +13,7 @@ use cluster_tests::{
     },
     client::Api,
     cluster::{Cluster, UNHURRIED, USUAL, with_config},
-    is_root, machine,
+    machine,
     network::{Link, Network},
     node::{Options, program},
     wait,
@@ -21,17 +21,9 @@ use cluster_tests::{
 use raft_store::mistakes::{Mistake, Regression, VARIABLE};
 use rustix::process::Signal;
 use serde_json::json;
-use whisp_testkit::skip;
 
 /// Later records are printed as timing findings, which fail only `./dev chaos`.
 const RECORDED_WITHIN: Duration = Duration::from_secs(15);
-
-fn on_hosts(test: impl FnOnce() + Send + 'static) {
-    if !is_root() {
-        return skip("network namespaces require root");
-    }
-    machine::own(test);
-}
 
 fn plan(seconds: u64, faults: &'static [Fault], like: Options) -> Plan {
     let program = program();
@@ -49,7 +41,7 @@ fn plan(seconds: u64, faults: &'static [Fault], like: Options) -> Plan {
 }
 
 fn random_faults(seconds: u64) {
-    on_hosts(move || {
+    machine::own_with_disks(move || {
         let report = chaos::run_with(&plan(seconds, ALL, with_config(USUAL)), Mix::WithFlows);
         println!("{report}");
         report.wrong.assert_correct();
@@ -58,7 +50,7 @@ fn random_faults(seconds: u64) {
 
 /// A rolling restart under `requests` at `rate` a second, then `kills` of leaders, then `losses` of nodes with accepted work.
 fn restart_and_kill(rate: usize, requests: usize, kills: usize, losses: usize) {
-    on_hosts(move || {
+    machine::own(move || {
         let network = Network::new(3);
         let program = program();
         let mut cluster = Cluster::start_on(&network, program, 3, with_config(USUAL));
@@ -124,7 +116,7 @@ mod slow {
     /// Searches fault schedules for one in which the checkers report the injected bug. Not every schedule triggers it.
     fn is_found_out(mistake: impl std::fmt::Debug, mix: Mix, faults: &'static [Fault], finding: &'static str) {
         let mistake = format!("{mistake:?}");
-        on_hosts(move || {
+        machine::own_with_disks(move || {
             let environment = vec![(VARIABLE, mistake.clone())];
             let is_found = (whisp_testkit::seed()..).take(3).any(|seed| {
                 let like = Options { environment: environment.clone(), ..with_config(UNHURRIED) };
@@ -158,7 +150,7 @@ mod slow {
 
     #[test]
     fn a_new_node_that_is_stuck_in_the_middle_of_a_snapshot_joins_all_the_same() {
-        on_hosts(|| {
+        machine::own(|| {
             let network = Network::new(4);
             let program = program();
             let mut cluster = Cluster::start_on(&network, program, 3, with_config(UNHURRIED));
@@ -205,7 +197,7 @@ mod slow {
 
     #[test]
     fn a_removed_node_stays_until_another_has_its_only_copy_of_a_shard() {
-        on_hosts(|| {
+        machine::own(|| {
             let network = Network::new(2);
             let program = program();
             let mut cluster = Cluster::start_on(&network, program, 1, with_config(UNHURRIED));

@@ -10,13 +10,13 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use cluster_tests::{
     client::{ActionOptions, Api},
-    gate, is_root, machine,
+    gate, machine,
     node::{Options, TestNode, program},
     proc, wait,
 };
 use rustix::{net::sockopt::set_socket_linger, process::Signal};
 use serde_json::json;
-use whisp_testkit::skip;
+use whisp_testkit::{host, skip};
 
 const SLOW_NODE: &str =
     "const main = ({ ms }) => new Promise(go => setTimeout(() => { console.log('done'); go({ ms }) }, ms))";
@@ -97,7 +97,7 @@ fn network() -> Vec<String> {
 
 #[test]
 fn a_stopping_node_answers_what_runs_and_leaves_nothing() {
-    if is_root() {
+    if host::is_privileged() {
         machine::own(|| {
             let before = network();
             stop_by_signals();
@@ -131,7 +131,7 @@ fn stop_by_signals() {
             let accepted = api.fire("slow-python", &json!({ "ms": 100 }));
             let processes = proc::descendants(node.pid());
             let label = proc::cgroup_label(node.pid());
-            assert!(!is_root() || label.is_some(), "root's containers are in no control group");
+            assert!(!host::is_privileged() || label.is_some(), "root's containers are in no control group");
             let stopping = Instant::now();
             node.signal(signal);
             wait::until(Duration::from_secs(60), "the shutdown to begin", || {

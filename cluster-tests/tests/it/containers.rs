@@ -14,14 +14,6 @@ use cluster_tests::{
 };
 use serde_json::{Value, json};
 
-fn is_root() -> bool {
-    let is_root = rustix::process::geteuid().is_root();
-    if !is_root {
-        whisp_testkit::skip("disks, cgroups and firewall rules require root");
-    }
-    is_root
-}
-
 fn start(config: &str) -> TestNode {
     TestNode::start(program(), Options { config: config.to_owned(), ..Options::default() })
 }
@@ -42,10 +34,7 @@ fn calls_succeed_when_paused_and_prewarmed_containers_find_no_scratch_space() {
 pause_grace = '1ms'
 scratch = '256MB'
 prewarm = [{ kind = 'python:default', memory = '256MB', count = 4 }]";
-    if !is_root() {
-        return;
-    }
-    machine::own(|| {
+    machine::own_with_disks(|| {
         let disk = machine::Disk::new(3072);
         let options =
             Options { config: CONFIG.to_owned(), disk: Some(disk.path()), memory: "2GB", ..Options::default() };
@@ -75,10 +64,7 @@ def main(args):
     with open('/tmp/large', 'rb') as file:
         return {'length': sum(map(len, iter(lambda: file.read(1 << 20), b'')))}
 ";
-    if !is_root() {
-        return;
-    }
-    machine::own(|| {
+    machine::own_with_disks(|| {
         // The temporary directory may be in memory.
         let config = "[containers]\npause_grace = '1ms'".to_owned();
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("Cargo creates it");
@@ -111,7 +97,7 @@ def hog(check):
     subprocess.run([sys.executable, '-c', 'bytes([1]) * (400 << 20)'], check=check)
 ";
     const EXHAUSTED: &str = "The action exhausted its memory and was aborted.";
-    if !is_root() {
+    if !whisp_testkit::host::require_privileges() {
         return;
     }
     let node = start("");
@@ -143,9 +129,6 @@ def main(args):
     except OSError as error:
         return {'reply': type(error).__name__}
 ";
-    if !is_root() {
-        return;
-    }
     machine::own(|| {
         let _outside = machine::outside();
         let here = machine::HERE.to_string();
@@ -187,7 +170,7 @@ def main(args):
     calls += 1
     return {'calls': calls, 'length': len(b'x' * (args.get('mb', 0) << 20))}
 ";
-    if !is_root() {
+    if !whisp_testkit::host::require_privileges() {
         return;
     }
     let config = "[containers]\nprewarm = []".to_owned();

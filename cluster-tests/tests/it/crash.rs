@@ -15,13 +15,12 @@ use std::{
 use cluster_tests::{
     client::{ActionOptions, Api},
     collector::{self, Collector},
-    is_root, machine,
+    machine,
     node::{Options, TestNode, program},
     wait,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
-use whisp_testkit::skip;
 
 /// Containers that fit on the node.
 const SLOTS: usize = 12;
@@ -68,9 +67,6 @@ mod slow {
 }
 
 fn in_the_sandbox(moments: &'static [Moment], backlog: usize) {
-    if !is_root() {
-        return skip("network namespaces require root");
-    }
     machine::own(move || rounds(machine::outside(), false, moments, backlog));
 }
 

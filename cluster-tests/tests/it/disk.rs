@@ -14,14 +14,13 @@ use std::{
 use cluster_tests::{
     client::{ActionOptions, Api, Reply},
     cluster::{Cluster, RELAXED, with_config},
-    gate, is_root, machine,
+    gate, machine,
     network::Network,
     node::{Options, TestNode, program},
     wait,
 };
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
 use serde_json::{Value, json};
-use whisp_testkit::skip;
 
 use crate::flows::fixture::{LARGE, Steps, small_node};
 
@@ -37,9 +36,6 @@ fn a_full_disk_refuses_what_is_new_and_nothing_else_until_there_is_room() {
 
 /// Runs `test` with a stopped node whose data lies on a disk of 320 MB.
 fn on_a_small_disk(config: &'static str, memory: &'static str, test: fn(&mut TestNode)) {
-    if !is_root() {
-        return skip("only root may have a small disk of its own");
-    }
     machine::own(move || {
         let options = Options { config: config.to_owned(), memory, ..Options::default() };
         let mut node = TestNode::start(program(), options);
@@ -326,10 +322,7 @@ mod chaos {
 
     #[test]
     fn a_member_with_a_full_disk_passes_its_queued_work_to_peers() {
-        if !is_root() {
-            return skip("only root may have disks of its own");
-        }
-        machine::own(|| {
+        machine::own_with_disks(|| {
             let network = Network::new(3);
             let like = Options { config: format!("min_free_disk = \"64MB\"\n{}", small_node().config), ..small_node() };
             let program = program();
@@ -367,10 +360,7 @@ mod slow {
     /// What others write would fill the last of it.
     #[test]
     fn a_member_with_a_full_disk_lags_behind_and_lives() {
-        if !is_root() {
-            return skip("only root may have disks of its own");
-        }
-        machine::own(|| {
+        machine::own_with_disks(|| {
             let network = Network::new(3);
             let like = with_config(&format!("min_free_disk = \"64MB\"\n{RELAXED}"));
             let program = program();

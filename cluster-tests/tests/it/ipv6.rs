@@ -45,9 +45,6 @@ fn start(name: &'static str, api: &str, arguments: &str) -> ServerProcess {
 
 #[test]
 fn nodes_with_only_ipv6_addresses_form_a_cluster_and_run_actions() {
-    if !cluster_tests::is_root() {
-        return whisp_testkit::skip("a network namespace needs root");
-    }
     machine::own(|| {
         machine::run("ip", &["address", "flush", "dev", "lo", "scope", "global"]);
         for address in ["fd00::1", "fd00::2"] {

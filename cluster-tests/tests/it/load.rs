@@ -11,13 +11,13 @@ use std::{
 
 use cluster_tests::{
     client::ActionOptions,
-    is_root, machine,
+    machine,
     node::{Options, TestNode, program},
     proc, wait,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::json;
-use whisp_testkit::skip;
+use whisp_testkit::{host, skip};
 
 /// The size of a run.
 struct Load {
@@ -62,7 +62,7 @@ mod slow {
 }
 
 fn run(size: Load) {
-    if is_root() {
+    if host::is_privileged() {
         // The node's interfaces and firewall rules can be counted in a private network namespace.
         machine::own(|| load(size));
     } else {
@@ -174,7 +174,7 @@ fn settled(node: &TestNode) -> Footprint {
     });
     let descriptors = proc::descriptors(node.pid());
     let output = |program: &str, arguments: &[&str]| {
-        if is_root() { machine::run(program, arguments).lines().count() } else { 0 }
+        if host::is_privileged() { machine::run(program, arguments).lines().count() } else { 0 }
     };
     let kinds = ["net", "mnt", "pid", "ipc", "uts"];
     Footprint {

@@ -25,8 +25,7 @@ const POST_VARIABLES: &str = "const headers = { 'content-length': Buffer.byteLen
 /// Only this proxy knows the names below `outside.test`, which are all on loopback.
 fn start_proxy(address: SocketAddr) -> Option<ServerProcess> {
     let tinyproxy = servers::program("tinyproxy")?;
-    if !rustix::process::geteuid().is_root() {
-        whisp_testkit::skip("the proxy's own /etc/hosts requires root");
+    if !whisp_testkit::host::require_privileges() {
         return None;
     }
     let mut server = ServerProcess::new("tinyproxy");

@@ -38,8 +38,7 @@ pub fn dist() -> TempDir {
 
 /// The archive of a minimal Debian system with an offline package source. `None` if the test is skipped.
 pub fn debian_root() -> Option<PathBuf> {
-    if !cluster_tests::is_root() {
-        whisp_testkit::skip("booting a Debian root needs root");
+    if !whisp_testkit::host::require_privileges() {
         return None;
     }
     Some(servers::installed("debian-root")?.join("root.tar"))

@@ -231,9 +231,6 @@ fn assert_actions_are_refused(options: Options) -> String {
 #[test]
 fn an_action_cannot_use_a_token_without_tls_through_the_gateway_or_pasta() {
     const NOBODY: u32 = 65534;
-    if !cluster_tests::is_root() {
-        return whisp_testkit::skip("a network namespace and another user need root");
-    }
     machine::own(|| {
         assert!(!assert_actions_are_refused(Options::default()).contains("127.0.0.1"));
         // pasta needs a default route, here into a link that leads nowhere, and a tun device that its user can open.

@@ -13,10 +13,12 @@ use std::{
 
 use rustix::mount::{MountFlags, mount, mount_bind_recursive};
 
-use crate::skip;
+use crate::{host, skip};
 
 /// Set in the re-executed test process.
 const ISOLATED: &str = "WHISP_TEST_ISOLATED";
+/// Precedes the reason for a skip in the output of that process, which cannot reach the log of skips.
+pub(crate) const SKIPPED: &str = "skipped in isolation: ";
 /// Each is replaced by an empty tmpfs.
 const PRIVATE: [&str; 4] = ["/tmp", "/var/tmp", "/dev/shm", "/run"];
 const HOME: &str = "/run/home";
@@ -24,19 +26,17 @@ const HOME: &str = "/run/home";
 const INHERITED: [&str; 5] = ["PATH", "LD_LIBRARY_PATH", "RUST_BACKTRACE", "WHISP_BIN", "WHISP_LOG"];
 
 /// Runs `test` in new PID, network, mount, IPC and UTS namespaces, with only a loopback interface and empty temporary and
-/// home directories. No process outlives it. Skips the test unless the user is root.
+/// home directories. No process outlives it. Skips the test unless it [is privileged](host::is_privileged).
 ///
 /// The current test is executed again in a child process, so this call must be the whole body of the test.
 ///
 /// # Panics
 /// If `test` does, or the namespaces cannot be created.
 pub fn run(test: impl FnOnce()) {
-    if !rustix::process::geteuid().is_root() {
-        skip("creating namespaces requires root");
-    } else if is_active() {
+    if is_active() {
         prepare();
         test();
-    } else {
+    } else if host::require_privileges() {
         execute_again();
     }
 }
@@ -62,6 +62,9 @@ fn execute_again() {
         .expect("unshare runs");
     let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && stdout.contains(" 1 passed"), "{}: {stdout}", output.status);
+    for (_, reason) in stdout.lines().filter_map(|line| line.split_once(SKIPPED)) {
+        skip(reason);
+    }
 }
 
 fn prepare() {

@@ -5,6 +5,7 @@
 //! | item | purpose |
 //! | --- | --- |
 //! | [`skip`] | reports a test that cannot run on this machine |
+//! | [`host`] | whether this machine grants root's privileges and loop devices |
 //! | [`assert_in_module`] | checks that a test is named as its scheduling requires |
 //! | [`seed`] | the seed of randomized tests |
 //! | [`free_address`] | a loopback port that no other test gets |
@@ -24,6 +25,8 @@ pub mod channel;
 pub mod frozen;
 #[doc(hidden)]
 pub mod generated;
+#[doc(hidden)]
+pub mod host;
 pub mod images;
 pub mod isolation;
 mod modules;

@@ -21,6 +21,12 @@ mounts = {line.split()[1]: line.split()[2] for line in open('/proc/mounts')}
 print(*[mounts[path] for path in ('/action', '/tmp', '/dev/shm')], end='')
 ";
 
+fn with_loop_devices<F: Future<Output = ()>>(test: impl FnOnce() -> F) {
+    if whisp_testkit::host::require_loop_devices() {
+        isolated(test);
+    }
+}
+
 /// A data directory on a disk, because the test's `/tmp` is in memory.
 fn on_disk() -> tempfile::TempDir {
     fs::create_dir_all(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -111,7 +117,7 @@ try:
 except OSError as error:
     print(error.strerror, 158 <= total >> 20 <= 176, os.statvfs('/tmp').f_flag & (os.ST_NOSUID | os.ST_NODEV), end='')
 ";
-    isolated(|| async {
+    with_loop_devices(|| async {
         let world = start(on_disk(), ByteSize::mib(160), ByteSize(0)).await;
         assert_eq!(output(&world, 64, FILL).await, "No space left on device True 6");
         assert_eq!(output(&world, 64, "import os; print(os.listdir('/tmp'), os.listdir('/action'))").await, "[] []\n");
@@ -123,7 +129,7 @@ except OSError as error:
 
 #[test]
 fn a_deleted_file_returns_its_space_while_the_container_runs() {
-    isolated(|| async {
+    with_loop_devices(|| async {
         let world = start_on_small_disk().await;
         let disks = world.host.scratch_disks().unwrap();
         let mut container = Evaluator::start(&world, 128).await;
@@ -143,7 +149,7 @@ fn a_deleted_file_returns_its_space_while_the_container_runs() {
 
 #[test]
 fn only_running_containers_reserve_space() {
-    isolated(|| async {
+    with_loop_devices(|| async {
         let world = start_on_small_disk().await;
         let disks = world.host.scratch_disks().unwrap();
         let mut paused = Vec::new();
@@ -170,7 +176,7 @@ fn only_running_containers_reserve_space() {
 
 #[test]
 fn garbage_is_removed_before_a_start_or_a_resume_is_denied() {
-    isolated(|| async {
+    with_loop_devices(|| async {
         let world = start_on_small_disk().await;
         let disks = world.host.scratch_disks().unwrap();
         let garbage = world.data.path().join("garbage");
@@ -195,7 +201,7 @@ fn garbage_is_removed_before_a_start_or_a_resume_is_denied() {
 
 #[test]
 fn a_paused_container_is_not_charged_for_files_that_it_wrote_or_read() {
-    isolated(|| async {
+    with_loop_devices(|| async {
         let world = start(on_disk(), ByteSize::mib(128), ByteSize(0)).await;
         let mut container = Evaluator::start(&world, 256).await;
         container.write_file(100).await;
@@ -217,7 +223,7 @@ fn a_paused_container_is_not_charged_for_files_that_it_wrote_or_read() {
 
 #[test]
 fn a_job_has_its_own_size_and_keeps_it_while_frozen() {
-    isolated(|| async {
+    with_loop_devices(|| async {
         let world = start_on_small_disk().await;
         let spec = || SandboxSpec { name: "job".to_owned(), memory: ByteSize::mib(512), cpu_shares: None };
         let size = ByteSize::mib(72);
@@ -237,7 +243,7 @@ fn a_job_has_its_own_size_and_keeps_it_while_frozen() {
 /// udev opens every new device to probe it.
 #[test]
 fn a_device_that_another_program_holds_open_is_detached_afterwards() {
-    isolated(|| async {
+    with_loop_devices(|| async {
         let world = start(on_disk(), ByteSize::mib(64), ByteSize(0)).await;
         let sandbox = world.create("test", ByteSize::mib(64)).await;
         eventually("only the container has a device", || loop_devices(world.data.path()).len() == 1).await;
@@ -252,7 +258,7 @@ fn a_device_that_another_program_holds_open_is_detached_afterwards() {
 
 #[test]
 fn a_killed_node_leaves_no_disk() {
-    isolated(|| async {
+    with_loop_devices(|| async {
         let world = start(on_disk(), ByteSize::mib(64), ByteSize(0)).await;
         let mut sandbox = world.create("test", ByteSize::mib(64)).await;
         let program = "import time; open('/tmp/file', 'w').write('x'); print(flush=True); time.sleep(1000)";
@@ -269,7 +275,7 @@ fn a_killed_node_leaves_no_disk() {
 
 #[test]
 fn without_a_disk_or_room_on_it_files_stay_in_memory_with_a_warning() {
-    isolated(|| async {
+    with_loop_devices(|| async {
         let assert_falls_back = async |data, reserve, reason: &str| {
             let world = start(data, ByteSize::mib(64), reserve).await;
             assert_eq!(output(&world, 64, TYPES).await, "tmpfs tmpfs tmpfs");

@@ -6,7 +6,6 @@ use cluster_tests::{
     apps::{TIMEOUT, Visitor, definition, deploy, read_until, server},
     archive::Zip,
     client::ActionOptions,
-    is_root,
     node::{Options, TestNode, program},
     proc, wait,
 };
@@ -22,9 +21,10 @@ pub const SOURCE: &str = include_str!("../../../inputs/allocating-app.js");
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "stubborn"];
 const EVICTIONS: &str = "node_container_evictions_total";
 
-/// `None` without cgroups.
+/// `None`, after a skip, without cgroups.
 fn start(memory: &'static str) -> Option<TestNode> {
-    is_root().then(|| TestNode::start(program(), Options { memory, ..Options::default() }))
+    whisp_testkit::host::require_privileges()
+        .then(|| TestNode::start(program(), Options { memory, ..Options::default() }))
 }
 
 pub fn app(name: &str) -> Value {

@@ -124,7 +124,7 @@ mod slow {
 
     #[test]
     fn a_build_that_the_disk_cannot_hold_leaves_it_to_the_store() {
-        machine::own(|| {
+        machine::own_with_disks(|| {
             let disk = Disk::new(900);
             let config = "[builds]\nmemory = '2GB'".to_owned();
             let node = TestNode::start(program(), Options { disk: Some(disk.path()), config, ..Options::default() });

@@ -161,9 +161,6 @@ fn without_dev_loopback_is_unreachable() {
 
 /// Checks that a worker reaches another machine, but no listener on `host`, directly or through a redirect.
 fn assert_unreachable(host: Ipv4Addr) {
-    if !cluster_tests::is_root() {
-        return whisp_testkit::skip("network namespaces need root");
-    }
     machine::own(move || {
         let outside = stand_in::http(machine::outside(), |request| match request.line.strip_prefix("GET /to/") {
             Some(target) => format!("HTTP/1.1 302 \r\nLocation: http://{target}/\r\nConnection: close\r\n\r\n"),

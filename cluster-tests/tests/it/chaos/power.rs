@@ -9,14 +9,12 @@ use std::{
 
 use cluster_tests::{
     cluster::{Cluster, RELAXED, with_config},
-    is_root,
     machine::{self, Disk},
     node::{Options, TestNode, program},
     wait,
 };
 use raft_store::mistakes::{Mistake, VARIABLE};
 use serde_json::json;
-use whisp_testkit::skip;
 
 /// Acknowledged actions, and accepted activations, before the power is cut.
 const WRITES: usize = 50;
@@ -27,18 +25,12 @@ const DAMAGES: [&str; 2] = ["is damaged", "waiting for the leader to replicate t
 
 #[test]
 fn what_was_acknowledged_survives_a_power_cut_of_all_nodes() {
-    if !is_root() {
-        return skip("only root may have a disk of its own");
-    }
-    machine::own(|| cut_power_of_all(Vec::new()));
+    machine::own_with_disks(|| cut_power_of_all(Vec::new()));
 }
 
 #[test]
 fn nodes_that_do_not_sync_are_found() {
-    if !is_root() {
-        return skip("only root may have a disk of its own");
-    }
-    machine::own(|| {
+    machine::own_with_disks(|| {
         let mistake = vec![(VARIABLE, format!("{:?}", Mistake::NoSync))];
         let outcome = catch_unwind(AssertUnwindSafe(|| cut_power_of_all(mistake)));
         let failure = outcome.expect_err("nothing was lost without a sync: the power cut is none");

@@ -168,8 +168,8 @@ fn join(first: &TestNode, mut shell: Command) -> Value {
 
 #[test]
 fn the_join_command_adds_a_machine() {
-    if !cluster_tests::is_root() {
-        return whisp_testkit::skip("network namespaces need root");
+    if !whisp_testkit::host::require_privileges() {
+        return;
     }
     let network = Network::new(2);
     let (a, b) = (network.host(1), network.host(2));

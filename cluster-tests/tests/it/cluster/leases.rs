@@ -8,14 +8,13 @@ use std::{
 use cluster_tests::{
     client::Api,
     cluster::{Cluster, UNHURRIED, with_config},
-    is_root, machine,
+    machine,
     network::{Link, Network},
     node::{Options, program},
 };
 use raft_store::mistakes::{Mistake, VARIABLE};
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use whisp_testkit::skip;
 
 /// Leases of 9 s: whatever a slow machine does between two steps of a test, they run.
 const LONG_LEASES: &str = r#"
@@ -42,9 +41,6 @@ fn long_leases(mistake: Option<Mistake>) -> Options {
 
 /// Runs `test` with three nodes like `like`, on a network of four hosts.
 fn with_nodes(like: Options, test: impl FnOnce(&Network, &mut Cluster) + Send + 'static) {
-    if !is_root() {
-        return skip("network namespaces require root");
-    }
     machine::own(move || {
         let network = Network::new(4);
         let mut cluster = Cluster::start_on(&network, program(), 3, like);

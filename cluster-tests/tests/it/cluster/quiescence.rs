@@ -5,13 +5,12 @@ use std::time::Duration;
 use cluster_tests::{
     client::ActionOptions,
     cluster::{Cluster, RELAXED, with_config},
-    is_root, machine,
+    machine,
     network::{Link, Network},
     node::{TestNode, program},
     wait,
 };
 use serde_json::{Value, json};
-use whisp_testkit::skip;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const CUT: Link = Link { is_cut: true, loss: 0.0, delay: Duration::ZERO };
@@ -54,9 +53,6 @@ fn assert_accepts_work(node: &TestNode) {
 
 #[test]
 fn a_quiescent_leader_that_is_partitioned_or_killed_is_replaced_without_a_request() {
-    if !is_root() {
-        return skip("network namespaces require root");
-    }
     machine::own(|| {
         let network = Network::new(3);
         let mut cluster = Cluster::start_on(&network, program(), 3, with_config(RELAXED));

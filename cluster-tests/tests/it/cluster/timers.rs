@@ -5,13 +5,12 @@ use std::time::Duration;
 use cluster_tests::{
     chaos::latency::{self, Latency, Plan, Report},
     cluster::{Cluster, FAST, RELAXED, USUAL, with_config},
-    is_root, machine,
+    machine,
     node::{TestNode, program},
     slow_disks::SlowDisks,
     wait,
 };
 use serde_json::{Value, json};
-use whisp_testkit::skip;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -47,9 +46,6 @@ fn plan(config: &str, latency: Latency) -> Plan {
 }
 
 fn on_slow_hardware(plan: Plan, check: impl FnOnce(Report) + Send + 'static) {
-    if !is_root() {
-        return skip("network namespaces require root");
-    }
     machine::own(move || {
         let report = latency::run(&plan);
         println!("{report}");

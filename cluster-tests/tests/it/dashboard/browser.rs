@@ -17,12 +17,12 @@ mod team;
 use std::{env, path::PathBuf, process::Command};
 
 use cluster_tests::{
-    is_root, machine,
+    machine,
     node::{TestNode, inputs},
     packages,
 };
 use serde_json::Value;
-use whisp_testkit::skip;
+use whisp_testkit::{host, skip};
 
 /// Runs `test` in a network namespace of its own. Chromium aborts pending requests, even to loopback, whenever an address
 /// of its host changes, as it does when another test starts a container. Only root's tests change addresses.
@@ -33,7 +33,7 @@ pub fn test(test: impl FnOnce(Browser) + Send + 'static) {
     }
     // The namespace has no route to the registry.
     match packages::browser_driver() {
-        Ok(packages) if is_root() => machine::own(|| {
+        Ok(packages) if host::is_privileged() => machine::own(|| {
             disable_ipv6_on_new_links();
             test(Browser { packages });
         }),

@@ -6,13 +6,12 @@ use cluster_tests::{
     apps::{self, Visitor},
     archive::Zip,
     client::{ActionOptions, Api},
-    is_root, machine,
+    machine,
     node::{Options, TestNode, program},
     wait,
 };
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use serde_json::{Value, json};
-use whisp_testkit::skip;
 
 use super::{SOON, leave, resize};
 use crate::state;
@@ -51,9 +50,6 @@ fn unpacked(node: &TestNode) -> Vec<String> {
 
 #[test]
 fn garbage_and_then_paused_containers_go_before_state_is_refused() {
-    if !is_root() {
-        return skip("only root may have a small disk of its own");
-    }
     machine::own(|| {
         let mut node = TestNode::new(program(), options());
         let data = node.data_dir();
@@ -103,10 +99,7 @@ fn idle_containers_are_paused_when_another_needs_their_scratch_reservation() {
     const LARGE_QUOTAS: &str =
         "min_free_disk = '96MB'\n[containers]\nprewarm = []\npause_grace = '5m'\nscratch = '1GB'\n";
     const MOUNT_DISK: &str = "truncate -s 3300M image; mkfs.ext4 -q -m 0 image; mount -o loop image \"$PWD\"";
-    if !is_root() {
-        return skip("only root may have a small disk of its own");
-    }
-    machine::own(|| {
+    machine::own_with_disks(|| {
         let mut node = TestNode::new(program(), Options { config: LARGE_QUOTAS.to_owned(), ..options() });
         let data = node.data_dir();
         fs::create_dir_all(&data).unwrap();

@@ -19,8 +19,8 @@ for wheel in *.whl; do
 done"#;
 
 pub fn run() {
-    if !cluster_tests::is_root() {
-        return skip("a network namespace needs root");
+    if !whisp_testkit::host::require_privileges() {
+        return;
     }
     let Some(redis) = servers::program("redis-server") else { return };
     let wheels = match packages::generated("lithops-index", FILL_INDEX) {

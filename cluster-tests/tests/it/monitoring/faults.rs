@@ -5,13 +5,12 @@ use std::{fs, path::Path};
 use cluster_tests::{
     client::ActionOptions,
     cluster::{Cluster, RELAXED, with_config},
-    is_root, machine,
+    machine,
     network::{Link, Network},
     node::{Options, TestNode, program},
     servers, wait,
 };
 use serde_json::{Value, json};
-use whisp_testkit::skip;
 
 use super::{Prometheus, TIMEOUT, items, read, text, with_backups};
 
@@ -141,9 +140,6 @@ mod slow {
     #[test]
     fn a_leader_that_loses_packets_steps_down_and_expires_no_healthy_session() {
         let Some(directory) = servers::installed("prometheus") else { return };
-        if !is_root() {
-            return skip("network namespaces require root");
-        }
         machine::own(move || {
             let network = Network::new(3);
             // Long timers, so that the loss itself causes no election.

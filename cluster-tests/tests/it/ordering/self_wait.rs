@@ -89,8 +89,8 @@ fn a_caller_is_recognized_by_its_request_id() {
 
 #[test]
 fn a_plain_fetch_is_recognized_by_the_address_of_its_container() {
-    if !cluster_tests::is_root() {
-        return skip("only root can give containers their own addresses");
+    if !whisp_testkit::host::require_privileges() {
+        return;
     }
     assert_only_self_waits_are_refused(&TestNode::start(program(), Options::default()), "plain");
 }

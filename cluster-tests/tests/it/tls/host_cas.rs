@@ -37,7 +37,7 @@ fn start_trusting(ca: &TestCa, folder: &Path) -> TestNode {
 
 #[test]
 fn functions_apps_and_their_children_trust_the_hosts_cas() {
-    if !rustix::process::geteuid().is_root() || !Path::new(BUNDLE).exists() {
+    if !whisp_testkit::host::is_privileged() || !Path::new(BUNDLE).exists() {
         whisp_testkit::skip("replacing the CA bundle needs root and Debian's layout");
         return;
     }

@@ -24,9 +24,6 @@ const FLOATING: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 100);
 #[test]
 fn the_address_leaves_a_node_that_is_killed_or_cut_off() {
     let Some(keepalived) = servers::program("keepalived") else { return };
-    if !cluster_tests::is_root() {
-        return whisp_testkit::skip("network namespaces need root");
-    }
     machine::own(move || {
         let network = Network::new(3);
         shell("ip link add segment up address 02:00:00:00:00:01 type bridge; ip address add 10.0.0.50/24 dev segment");

@@ -121,8 +121,8 @@ fn a_stream_waits_for_throttles_and_the_backlog_and_survives_crashes() {
 
 #[test]
 fn a_connector_reaches_the_nodes_loopback_only_in_development_mode() {
-    if !cluster_tests::is_root() {
-        return skip("the sandbox's network needs root");
+    if !whisp_testkit::host::require_privileges() {
+        return;
     }
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();

@@ -4,7 +4,7 @@ use cluster_tests::{
     chaos::lost_with,
     client::ActionOptions,
     cluster::Cluster,
-    is_root, machine,
+    machine,
     network::{Link, Network},
     node::{Options, TestNode, program},
     servers::{Signal, run},
@@ -13,7 +13,6 @@ use cluster_tests::{
 use protocol::ordering::HEADER;
 use raft_store::mistakes::{Regression, VARIABLE};
 use serde_json::{Value, json};
-use whisp_testkit::skip;
 
 use super::fixture::{ACTION, CONTAINERS, Gate, KeyedCalls, deploy, options, running_node, start_cluster};
 use crate::{
@@ -84,9 +83,6 @@ fn a_lost_call_without_a_retry_policy_releases_its_key() {
 
 #[test]
 fn a_node_that_is_cut_off_neither_starts_a_successor_nor_releases_the_key() {
-    if !is_root() {
-        return skip("network namespaces require root");
-    }
     machine::own(|| {
         let network = Network::new(3);
         let cluster = Cluster::start_on(&network, program(), 3, options());

@@ -4,10 +4,9 @@ use std::time::{Duration, Instant};
 
 use cluster_tests::{
     cluster::Cluster,
-    is_root, machine,
+    machine,
     network::{Link, Network},
 };
-use whisp_testkit::skip;
 
 use super::*;
 
@@ -113,9 +112,6 @@ fn a_worker_that_waits_for_busy_memory_says_so_and_moves_when_a_peer_has_some() 
 
 /// Cuts the first node off, and calls `then` once the others have replaced its worker.
 fn partition(isolated_serving: &'static str, then: fn(&Network, &Cluster)) {
-    if !is_root() {
-        return skip("network namespaces require root");
-    }
     machine::own(move || {
         let network = Network::new(3);
         let like = with_config(&format!("{RELAXED}[cluster]\nisolated_serving = \"{isolated_serving}\"\n"));
