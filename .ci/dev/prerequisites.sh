@@ -6,9 +6,11 @@ source .ci/dev/platforms.sh
 source .ci/dev/servers.sh
 source .ci/dev/vm.sh
 
-prerequisites_table=.ci/dev/prerequisites.txt
 # The selected rows, as "NEED PACKAGES INSTALLER".
 prerequisites=()
+
+# Prints each row on one line.
+prerequisite_rows() { grep '^[^#]' .ci/dev/prerequisites.txt | sed -z 's/\n  */ /g'; }
 
 # Selects the rows for which `PREDICATE ARGUMENT RUN TEST_PATTERN...` succeeds.
 select_prerequisites() { # PREDICATE ARGUMENT
@@ -16,7 +18,7 @@ select_prerequisites() { # PREDICATE ARGUMENT
   while read -ra row; do
     [[ ${row[1]} != root || $EUID == 0 ]] || continue
     if "$@" "${row[0]}" "${row[@]:4}"; then prerequisites+=("${row[*]:1:3}"); fi
-  done < <(grep '^[^#]' "$prerequisites_table")
+  done < <(prerequisite_rows)
 }
 
 # A whole run knows its rows before it has compiled anything.
