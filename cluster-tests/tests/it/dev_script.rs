@@ -1,4 +1,9 @@
-//! The nodes of `./dev run` and `./dev cluster`, which run the binary of the tests.
+//! `./dev` and `.ci/run`, with stand-ins for the programs that compile and install.
+
+mod fake_host;
+mod gate;
+mod host_check;
+mod prerequisites;
 
 use std::process::Command;
 
