@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use protocol::EntityName;
 use serde_json::{Map, Value};
-use whisp_base::clock;
+use whisp_base::{clock, task::boxed};
 use whisp_catalog::{Catalog, CatalogConfig, Deleted, FeedLifecycle};
 use whisp_cluster::audit::{Actor, acting};
 use whisp_containers::backend::Backend;
@@ -57,7 +56,7 @@ impl Lifecycle {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl FeedLifecycle for Lifecycle {
     async fn handle(&self, action: &str, namespace: &EntityName, parameters: &Map<String, Value>) -> Value {
         let actor = self.actor(action, namespace, parameters);

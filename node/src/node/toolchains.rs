@@ -6,11 +6,10 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use protocol::toolchain::CondaPackage;
 use tokio::{runtime::Handle, sync::watch, time::timeout};
-use whisp_base::{background::loops, backoff::Backoff};
+use whisp_base::{background::loops, backoff::Backoff, task::boxed};
 use whisp_cluster::blobs::{
     SharedBlobs,
     packages::{PackageOrigin, PackageReader},
@@ -79,7 +78,7 @@ impl PackageOrigin for Downloads {
 
 struct ClusterPackages(PackageReader);
 
-#[async_trait]
+#[boxed]
 impl PackageSource for ClusterPackages {
     async fn fetch(&self, package: &CondaPackage, into: &Path) -> Result<(), String> {
         self.0.copy(package, into).await.map_err(|error| error.to_string())

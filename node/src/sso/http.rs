@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use reqwest::{Certificate, RequestBuilder, StatusCode, header::ACCEPT, redirect::Policy};
 use serde_json::Value;
 use tokio::sync::Semaphore;
+use whisp_base::task::boxed;
 use whisp_egress::{describe, http_client};
 use whisp_oidc::{Download, MAX_DOCUMENT_BYTES};
 
@@ -66,7 +66,7 @@ pub(super) fn is_refusal(status: StatusCode) -> bool {
     status.is_client_error() && ![StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status)
 }
 
-#[async_trait]
+#[boxed]
 impl Download for Http {
     async fn download(&self, url: &str) -> Result<Bytes, String> {
         let (status, body) = self.send(self.client.get(url)).await?;

@@ -10,7 +10,9 @@ use tokio::{
     task::{JoinError, JoinHandle},
 };
 /// Makes an `async fn` return a boxed `Send` future. Put it on large functions that other crates call. The function can
-/// declare one lifetime, which all borrowed arguments share. An argument that the body does not use is dropped at once.
+/// declare one lifetime, which all borrowed arguments share. An argument that has no name is dropped at once.
+///
+/// It also replaces `#[async_trait]` on the `impl` of a trait for a type of the same crate, and compiles much faster.
 pub use whisp_macros::boxed;
 
 type Erased = Box<dyn Any + Send>;
@@ -58,7 +60,7 @@ fn spawn_blocking_boxed(work: Box<dyn FnOnce() -> Erased + Send>) -> JoinHandle<
 
 #[cfg(test)]
 mod tests {
-    use std::borrow::Cow;
+    use std::{borrow::Cow, sync::Arc};
 
     use super::*;
 
@@ -81,6 +83,40 @@ mod tests {
         async fn into_text(self) -> String {
             self.0.concat()
         }
+    }
+
+    #[async_trait::async_trait]
+    trait Task {
+        async fn describe(&self, words: &[&str], count: usize) -> Box<dyn ToString>;
+        async fn finish(self: Box<Self>, permit: Arc<()>) -> u8;
+    }
+
+    struct Holder {
+        code: u8,
+        _permit: Arc<()>,
+    }
+
+    #[boxed]
+    impl Task for Holder {
+        async fn describe(&self, words: &[&str], _: usize) -> Box<dyn ToString> {
+            Box::new(words.join(" "))
+        }
+
+        async fn finish(mut self: Box<Self>, _permit: Arc<()>) -> u8 {
+            self.code += 1;
+            self.code
+        }
+    }
+
+    #[tokio::test]
+    async fn a_boxed_method_of_a_trait_holds_its_arguments_until_it_ends() {
+        let permit = Arc::new(());
+        let task: Box<dyn Task> = Box::new(Holder { code: 1, _permit: Arc::clone(&permit) });
+        assert_eq!(task.describe(&["a", "b"], 0).await.to_string(), "a b");
+        let finishing = task.finish(Arc::clone(&permit));
+        assert_eq!(Arc::strong_count(&permit), 3);
+        assert_eq!(finishing.await, 2);
+        assert_eq!(Arc::strong_count(&permit), 1);
     }
 
     #[tokio::test]

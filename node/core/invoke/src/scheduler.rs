@@ -16,7 +16,7 @@ use std::{
 use async_trait::async_trait;
 use protocol::{NodeId, activation::Response, command::AcceptedWork};
 use tokio::sync::Notify;
-use whisp_base::backoff::Backoff;
+use whisp_base::{backoff::Backoff, task::boxed};
 use whisp_cluster::sessions::lifecycle::Waiting;
 use whisp_containers::{
     AcquireError, Lease,
@@ -268,7 +268,7 @@ struct ActivationCall<'a> {
     active: Option<&'a ActiveGuard>,
 }
 
-#[async_trait]
+#[boxed]
 impl Placeable<Result<Invoked, InvocationError>> for ActivationCall<'_> {
     fn adjust(wish: Wish, local: &LocalState) -> Option<Wish> {
         rules::for_miss(wish, local)

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use protocol::{ByteSize, EntityName};
 use serde_json::{Map, Value};
 use tokio::{sync::watch, task::JoinHandle};
-use whisp_base::clock;
+use whisp_base::{clock, task::boxed};
 use whisp_containers::{
     backend::{
         Backend, CollectedLogs, Connection, Container, ContainerSpec, CreateError, LogRequest, Loss, PrefetchOutcome,
@@ -72,7 +72,7 @@ impl Catalog {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Backend for Catalog {
     fn name(&self) -> &'static str {
         self.inner.name()
@@ -169,7 +169,7 @@ impl Drop for BuiltinContainer {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Container for BuiltinContainer {
     fn name(&self) -> &str {
         &self.name

@@ -35,7 +35,7 @@ use parking_lot::Mutex;
 use protocol::app::{App, processes::AppProcesses};
 use tokio::{net::TcpStream, runtime::Handle, sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
-use whisp_base::task;
+use whisp_base::task::{self, boxed};
 
 pub(crate) use self::exit::KILLED;
 pub use self::{exit::ProcessExit, silence::Silence};
@@ -357,7 +357,7 @@ impl Drop for AppContainer {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Container for AppContainer {
     fn name(&self) -> &str {
         &self.name

@@ -7,7 +7,6 @@
 
 use std::{convert::Infallible, io, net::IpAddr, sync::Arc};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::{ActivationId, ActivationStatus};
@@ -15,6 +14,7 @@ use tokio::{
     runtime::Handle,
     sync::{mpsc, oneshot},
 };
+use whisp_base::task::boxed;
 
 use crate::{
     app::AppServer,
@@ -151,7 +151,7 @@ fn gone() -> io::Error {
     io::Error::new(io::ErrorKind::NotConnected, "the container is gone")
 }
 
-#[async_trait]
+#[boxed]
 impl Container for Part {
     fn name(&self) -> &str {
         &self.0.name

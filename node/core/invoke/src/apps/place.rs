@@ -10,11 +10,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use async_trait::async_trait;
 use parking_lot::Mutex;
 use protocol::{NodeId, app::Form, command::AcceptedWork, messages};
 use tokio_util::sync::CancellationToken;
 use whisp_admin_api::Audience;
+use whisp_base::task::boxed;
 use whisp_containers::{
     AcquireError, Lease, PoolKey,
     placement::{
@@ -378,7 +378,7 @@ struct AppCall<'a> {
     deadline: Instant,
 }
 
-#[async_trait]
+#[boxed]
 impl Placeable<Result<Tunnel, Failure>> for AppCall<'_> {
     fn adjust(wish: Wish, local: &LocalState) -> Option<Wish> {
         Some(rules::for_app_miss(wish, local))

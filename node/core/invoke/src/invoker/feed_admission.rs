@@ -3,7 +3,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use protocol::{
     ActivationId, EntityName, FullyQualifiedName, RawJson, Revision, TransactionId,
     entity::{RuleLink, RuleStatus, Trigger},
@@ -12,7 +11,7 @@ use protocol::{
     kv::watch,
     messages,
 };
-use whisp_base::clock;
+use whisp_base::{clock, task::boxed};
 use whisp_entities::auth::Role;
 use whisp_entities::{EntityError, arguments::rule_payload, secrets::SecretName};
 use whisp_feeds::{
@@ -46,7 +45,7 @@ const MAX_RATE_RETRY: Duration = Duration::from_secs(5);
 #[doc(hidden)]
 pub struct FeedHost(pub Invoker);
 
-#[async_trait]
+#[boxed]
 impl Host for FeedHost {
     fn default_subject(&self, namespace: &EntityName) -> Option<String> {
         Some(self.0.0.context.keys.owner(namespace).ok()??.subject.clone())

@@ -4,7 +4,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use protocol::{
     Activation, ActivationId, ActivationStatus, EntityName, SessionId,
     command::{AcceptedWork, Finish, ShardOp, ShardReply},
@@ -12,7 +11,7 @@ use protocol::{
     messages,
     work::Fire,
 };
-use whisp_base::clock;
+use whisp_base::{clock, task::boxed};
 use whisp_cluster::raft::ProposeError;
 use whisp_feeds::host::{Admitted, Committed, Counts, Refusal};
 
@@ -56,7 +55,7 @@ pub(super) struct FeedDraft {
 /// Drafts a commit for a session. It owns the batch, whose permits are thus held until the commit ends.
 pub(super) type Drafter = Box<dyn Fn(SessionId) -> FeedDraft + Send + Sync>;
 
-#[async_trait]
+#[boxed]
 impl Admitted for FeedBatch {
     fn counts(&self) -> Counts {
         self.counts

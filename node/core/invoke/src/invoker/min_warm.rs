@@ -11,14 +11,13 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use index::Index;
 use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},
     registry::Registry,
 };
 use protocol::{ActivationId, FullyQualifiedName, command::AcceptedWork};
-use whisp_base::{background::loops::MIN_WARM, clock, metrics::list, thread_safe::ThreadSafe};
+use whisp_base::{background::loops::MIN_WARM, clock, metrics::list, task::boxed, thread_safe::ThreadSafe};
 use whisp_containers::{
     Lease, Need, PoolKey,
     action_actor::Initializer,
@@ -209,7 +208,7 @@ struct WarmUp {
     init_env: Vec<(String, String)>,
 }
 
-#[async_trait]
+#[boxed]
 impl Initializer for WarmUp {
     async fn initialize(&self, lease: &mut Lease) -> Result<(), String> {
         let stopping = || "the node is shutting down".to_owned();

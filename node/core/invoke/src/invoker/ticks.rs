@@ -3,7 +3,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use protocol::{
     Activation, ActivationId, FullyQualifiedName, RawJson, SessionId,
     command::Finish,
@@ -13,7 +12,7 @@ use protocol::{
     messages, task,
     work::{Fire, NewWork},
 };
-use whisp_base::clock;
+use whisp_base::{clock, task::boxed};
 use whisp_entities::{incarnation::Incarnation, resolved::ResolvedAction};
 use whisp_feeds::{
     app_schedules::AppSchedule,
@@ -114,7 +113,7 @@ impl Invoker {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Admitted for TickBatch {
     fn counts(&self) -> Counts {
         self.counts

@@ -2,12 +2,12 @@
 
 use std::{collections::HashMap, io, panic::AssertUnwindSafe, process::ExitCode};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use protocol::codec;
 use tokio::{io::BufReader, net::UnixStream, sync::mpsc};
 use tokio_util::task::AbortOnDropHandle;
+use whisp_base::task::boxed;
 
 use super::{CallId, Capabilities, FRAMING, FromWorker, MAX_MESSAGE, Method, Output, ToWorker};
 use crate::{
@@ -106,7 +106,7 @@ impl Link {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Sink for Link {
     async fn deliver(&mut self, batch: Batch) -> Result<(), SourceError> {
         let batch = if self.node.keyed_fires { batch } else { batch.without_keys() };

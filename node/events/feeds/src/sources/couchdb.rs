@@ -16,9 +16,9 @@ mod changes;
 mod client;
 mod config;
 
-use async_trait::async_trait;
 use protocol::ordering::OrderingKeys;
 use serde_json::Value;
+use whisp_base::task::boxed;
 
 pub use self::{
     account::Account,
@@ -83,7 +83,7 @@ impl Source for CouchDb {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Connector for CouchDb {
     async fn prepare(&self, feed: &Feed) -> Result<Position, SourceError> {
         Changes::open(Config::stored(&feed.config)?).await?.start().await

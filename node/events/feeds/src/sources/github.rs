@@ -8,9 +8,9 @@ mod hooks;
 #[cfg(test)]
 mod tests;
 
-use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use whisp_base::task::boxed;
 
 use self::hooks::Hooks;
 use super::webhook::{Endpoint, Scheme, Signature, Webhook, http_url, is_word, missing, names, text, unreadable};
@@ -123,7 +123,7 @@ impl Source for GitHub {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Connector for GitHub {
     async fn prepare(&self, feed: &Feed) -> Result<Position, SourceError> {
         Hooks::of(feed)?.register().await?;

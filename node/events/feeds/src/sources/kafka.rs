@@ -25,13 +25,13 @@ mod producer;
 mod reader;
 mod split;
 
-use async_trait::async_trait;
 pub use config::Service;
 pub use producer::produce;
 use protocol::ordering::OrderingKeys;
 use rdkafka::Offset;
 use serde_json::{Value, json};
 pub(crate) use split::{split, split_by_partition};
+use whisp_base::task::boxed;
 
 use self::{config::Config, inspector::Inspector, position::Offsets};
 use super::broker::{blocking, stored};
@@ -82,7 +82,7 @@ impl Source for Kafka {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Connector for Kafka {
     async fn prepare(&self, feed: &Feed) -> Result<Position, SourceError> {
         let config: Config = stored(&feed.config)?;

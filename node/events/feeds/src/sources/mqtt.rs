@@ -18,10 +18,10 @@ mod publisher;
 mod queue;
 mod stream;
 
-use async_trait::async_trait;
 use protocol::ordering::OrderingKeys;
 pub use publisher::publish;
 use serde_json::{Value, json};
+use whisp_base::task::boxed;
 
 use self::{
     client::{Client, Session},
@@ -73,7 +73,7 @@ impl Source for Mqtt {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Connector for Mqtt {
     /// Creates the session, so that the broker keeps every message published after CREATE.
     async fn prepare(&self, feed: &Feed) -> Result<Position, SourceError> {

@@ -28,10 +28,10 @@ mod slot;
 mod stream;
 mod values;
 
-use async_trait::async_trait;
 use protocol::ordering::OrderingKeys;
 use serde_json::Value;
 use tokio_postgres::error::SqlState;
+use whisp_base::task::boxed;
 
 use self::{
     config::{Config, Publication},
@@ -103,7 +103,7 @@ impl Source for Postgres {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Connector for Postgres {
     async fn prepare(&self, feed: &Feed) -> Result<Position, SourceError> {
         let session = Session::open(feed).await?;

@@ -25,9 +25,9 @@ mod tests;
 
 use std::convert::Infallible;
 
-use async_trait::async_trait;
 use protocol::ordering::OrderingKeys;
 use serde_json::Value;
+use whisp_base::task::boxed;
 use whisp_s3::{CREDENTIALS, Client, ListRequest, MAX_KEYS, Page, RetrySchedule};
 
 use self::{
@@ -84,7 +84,7 @@ impl Source for S3 {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Connector for S3 {
     async fn prepare(&self, feed: &Feed) -> Result<Position, SourceError> {
         let watched = Watched::open(feed).await?;
@@ -131,7 +131,7 @@ impl Watched {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Pages for Watched {
     async fn page(&self, cursor: Option<&str>) -> Result<Page, SourceError> {
         let request = ListRequest { prefix: &self.config.prefix, delimiter: None, cursor, limit: MAX_KEYS };

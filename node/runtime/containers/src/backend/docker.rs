@@ -50,7 +50,6 @@ use std::{
     sync::Arc,
 };
 
-use async_trait::async_trait;
 use bollard::{models::ContainerCreateBody, query_parameters::CreateContainerOptionsBuilder};
 use protocol::{ByteSize, messages};
 use sha2::{Digest, Sha256};
@@ -437,7 +436,7 @@ impl Shared {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Backend for DockerBackend {
     fn name(&self) -> &'static str {
         "docker"

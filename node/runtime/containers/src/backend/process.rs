@@ -54,7 +54,6 @@ use std::{
     sync::Arc,
 };
 
-use async_trait::async_trait;
 use protocol::ByteSize;
 use whisp_base::task::{self, boxed};
 use whisp_jobs::Registries;
@@ -374,7 +373,7 @@ fn platform(error: impl std::fmt::Display) -> CreateError {
     CreateError::Platform(error.to_string())
 }
 
-#[async_trait]
+#[boxed]
 impl Backend for ProcessBackend {
     fn name(&self) -> &'static str {
         "process"

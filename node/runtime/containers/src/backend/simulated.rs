@@ -21,7 +21,6 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use parking_lot::Mutex;
 use protocol::ByteSize;
 use serde::{Deserialize, Serialize};
@@ -31,7 +30,7 @@ use tokio::{
     sync::watch,
     task::JoinHandle,
 };
-use whisp_base::{clock, http1::parse_request_head};
+use whisp_base::{clock, http1::parse_request_head, task::boxed};
 
 use super::{Backend, CollectedLogs, Connection, Container, ContainerSpec, CreateError, LogRequest, Loss};
 use crate::{
@@ -157,7 +156,7 @@ impl SimulatedBackend {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Backend for SimulatedBackend {
     fn name(&self) -> &'static str {
         "simulated"
@@ -235,7 +234,7 @@ impl Drop for SimulatedContainer {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Container for SimulatedContainer {
     fn name(&self) -> &str {
         &self.name

@@ -7,11 +7,10 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use async_trait::async_trait;
 use bollard::query_parameters::KillContainerOptionsBuilder;
 use protocol::app::{DEFAULT_PORT, NATIVE_IMAGE};
 use tokio::{net::TcpStream, sync::Mutex};
-use whisp_base::task;
+use whisp_base::task::{self, boxed};
 use whisp_images::ExposedPort;
 
 use super::{
@@ -111,7 +110,7 @@ impl DockerApp {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl AppProcess for DockerApp {
     async fn prepare_code(&self, _: BinaryCode<'_>) -> Result<PreparedCode, CreateError> {
         Ok(PreparedCode::Inline)

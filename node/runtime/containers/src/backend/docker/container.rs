@@ -9,14 +9,13 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use bollard::{models::ContainerInspectResponse, query_parameters::KillContainerOptions};
 use protocol::{ActivationId, ActivationStatus};
 use tokio::{
     net::TcpStream,
     time::{self, Instant},
 };
-use whisp_base::task;
+use whisp_base::task::{self, boxed};
 
 use super::{
     engine::{Call, Engine, EngineError},
@@ -246,7 +245,7 @@ impl State {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Container for DockerContainer {
     fn name(&self) -> &str {
         self.claim.name()

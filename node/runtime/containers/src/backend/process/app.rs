@@ -17,7 +17,6 @@ use std::{
     },
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::app::{DEFAULT_PORT, NATIVE_IMAGE};
@@ -25,7 +24,7 @@ use tokio::{
     net::{TcpSocket, TcpStream},
     sync::RwLock,
 };
-use whisp_base::task;
+use whisp_base::task::{self, boxed};
 use whisp_images::ExposedPort;
 use whisp_sandbox::{CODE_DIR, DirectCommand, ImageProcess, ImageStartError, Payload, Sandbox};
 
@@ -208,7 +207,7 @@ async fn socket_in(sandbox: &Sandbox, address: SocketAddr) -> io::Result<OwnedFd
     socket.map_err(io::Error::other)
 }
 
-#[async_trait]
+#[boxed]
 impl AppProcess for SandboxedApp {
     async fn mount_folders(&self, namespace: &str) -> Result<(), CreateError> {
         let Root::Host { stores, .. } = &self.root else { return Ok(()) };

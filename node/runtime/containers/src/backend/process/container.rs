@@ -2,9 +2,9 @@
 
 use std::{convert::Infallible, io, sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use protocol::{ActivationStatus, messages};
 use tokio::time::Instant;
+use whisp_base::task::boxed;
 use whisp_sandbox::{CODE_DIR, Payload, Sandbox};
 
 use super::{
@@ -127,7 +127,7 @@ pub(super) fn note_memory_kill(sandbox: &Sandbox, request: LogRequest, logs: &mu
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Container for ProcessContainer {
     fn name(&self) -> &str {
         &self.name

@@ -21,7 +21,6 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
@@ -30,6 +29,7 @@ use tokio::{
     time::sleep,
 };
 use tokio_util::sync::CancellationToken;
+use whisp_base::task::boxed;
 
 use super::note;
 use crate::{
@@ -124,7 +124,7 @@ async fn serve(stream: TcpStream, response: String) -> io::Result<()> {
     Ok(())
 }
 
-#[async_trait]
+#[boxed]
 impl AppProcess for SimulatedApp {
     async fn prepare_code(&self, _: BinaryCode<'_>) -> Result<PreparedCode, CreateError> {
         Ok(PreparedCode::Inline)

@@ -11,12 +11,12 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use protocol::{ActivationStatus, ByteSize};
 use tokio::{
     net::TcpSocket,
     time::{self, Instant},
 };
+use whisp_base::task::boxed;
 use whisp_sandbox::{
     CodeMount, ImageProcess, ImageStartError, Mounted, Payload, Sandbox, SandboxError, SandboxHost, SandboxSpec,
 };
@@ -165,7 +165,7 @@ async fn connect(sandbox: &Sandbox, deadline: Instant) -> io::Result<Option<TcpS
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Container for ImageContainer {
     fn name(&self) -> &str {
         &self.name
