@@ -12,8 +12,9 @@ use std::{
 use parking_lot::Mutex;
 use rustix::pipe::{PipeFlags, pipe_with};
 
-use super::LOG_TARGET;
 use crate::{apparmor, reaper::Reaper};
+
+const LOG_TARGET: &str = "node::containers::backend::sandbox::pasta";
 
 /// How long pasta may take to make the interface.
 const START_TIMEOUT: Duration = Duration::from_secs(5);

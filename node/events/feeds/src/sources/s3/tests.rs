@@ -23,7 +23,7 @@ struct Objects {
     latency: Duration,
 }
 
-#[async_trait]
+#[boxed]
 impl Pages for Objects {
     /// In descending order, on which nothing may depend.
     async fn page(&self, cursor: Option<&str>) -> Result<Page, SourceError> {
@@ -47,7 +47,7 @@ struct Committed {
     fails_at: Option<usize>,
 }
 
-#[async_trait]
+#[boxed]
 impl Sink for Committed {
     async fn deliver(&mut self, batch: Batch) -> Result<(), SourceError> {
         if self.fails_at.take_if(|at| *at == self.batches).is_some() {
