@@ -1,5 +1,5 @@
 //! Records the build date that `GET /api/v1` reports: `WHISP_BUILD_DATE` verbatim, else `SOURCE_DATE_EPOCH`, else the
-//! current time. `src/api/info.rs` formats it. Also links the binary of development builds so that it starts quickly.
+//! current time. `src/api/info.rs` formats it. Also links the binaries of development builds so that they start quickly.
 
 use std::{
     env,
@@ -45,10 +45,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     };
     println!("cargo::rustc-env=WHISP_BUILD_TEXT={date}");
     println!("cargo::rustc-env=WHISP_BUILD_SECONDS={seconds}");
-    // Every command and every container starts the binary, and an unoptimized one has 400,000 relocations to apply.
+    // Every command, container and test starts a binary, and an unoptimized one has 400,000 relocations to apply.
     // Release builds stay position-independent, for address space randomization.
     if env::var("PROFILE")? == "debug" && env::var("TARGET")?.ends_with("linux-gnu") {
-        println!("cargo::rustc-link-arg-bins=-no-pie");
+        println!("cargo::rustc-link-arg=-no-pie");
     }
     Ok(())
 }

@@ -74,7 +74,7 @@ jobs:
             --shm-size 2g --ulimit nofile=524288 --sysctl net.ipv6.conf.all.disable_ipv6=0 \
             --volume /var/lib/docker --volume /tmp --volume /var/tmp \
             --volume ~/cache/registry:/usr/local/cargo/registry --volume ~/cache/whisp:/root/.cache/whisp \
-            --volume "$PWD:/whisp" --workdir /whisp --env CARGO_INCREMENTAL=0 --env WHISP_TEST_SKIPS=fail \
+            --volume "$PWD:/whisp" --workdir /whisp --env WHISP_TEST_SKIPS=fail \
             "$IMAGE" sleep infinity
           docker exec --interactive debian bash -e <<'END'
           git config --system safe.directory /whisp
