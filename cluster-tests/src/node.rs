@@ -26,6 +26,8 @@ use crate::{
 const API_PORT: u16 = 3233;
 /// How long a node may take to stop without a drain, before it is killed.
 const IMMEDIATE_STOP: Duration = Duration::from_secs(10);
+/// Python's zygote and prewarmed container take a third of a start's CPU time, and most tests never call them.
+const PREWARM_NODE_ONLY: &str = "\n[[containers.prewarm]]\nkind = 'nodejs:default'\n";
 
 /// The variable that keeps a node, `whisp dev` and `whisp doctor` away from conda-forge.
 pub const NO_DOWNLOADS: (&str, &str) = ("WHISP_TOOLCHAINS_DOWNLOAD", "false");
@@ -164,7 +166,7 @@ impl TestNode {
     fn prepare_folder(&mut self) -> std::io::Result<()> {
         let data = self.data_dir();
         fs::create_dir(&data)?;
-        fs::write(self.config_file(), &self.options.config)?;
+        self.write_config(&self.options.config)?;
         if let Some(user) = self.options.user {
             // The program may lie in a folder that the user cannot enter.
             let program = self.folder.path().join("whisp");
@@ -185,7 +187,16 @@ impl TestNode {
     /// # Panics
     /// If that cannot be written.
     pub fn configure(&mut self, config: &str) {
-        fs::write(self.config_file(), config).expect("a configuration file can be written");
+        self.write_config(config).expect("a configuration file can be written");
+    }
+
+    /// A test that chooses neither the memory nor the prewarmed containers gets [`PREWARM_NODE_ONLY`].
+    fn write_config(&self, config: &str) -> std::io::Result<()> {
+        let defaults = Options::default();
+        let is_usual_node = self.options.backend == defaults.backend && self.options.memory == defaults.memory;
+        let chooses_prewarm = config.contains("prewarm") || config.contains("runtimes_manifest");
+        let prewarm = if is_usual_node && !chooses_prewarm { PREWARM_NODE_ONLY } else { "" };
+        fs::write(self.config_file(), format!("{config}{prewarm}"))
     }
 
     /// Uses another binary for its next start and for commands from now on.

@@ -110,6 +110,8 @@ async fn process_backend(
         .map_err(NodeError::io("cannot find the path of the whisp executable"))?;
     process.log_capacity = ByteSize::mib(config.limits.logs_mb.max.into());
     process.overlap = config.limits.concurrency.max > 1;
+    // If the operator's list includes Python, its container starts the zygote.
+    process.warm_zygote = config.containers.prewarm.is_none();
     let mut options = config.process.clone();
     options.min_free_disk = Some(config.min_free_disk);
     options.memory = Some(config.containers.memory);

@@ -49,7 +49,7 @@ impl Fixture {
     }
 
     async fn with(registry: &Registry, configure: impl FnOnce(&mut ImageOptions)) -> Self {
-        let mut process = support::Fixture::with(|config| config.warm_zygote = false).await;
+        let mut process = support::Fixture::start().await;
         let mut sandbox = SandboxConfig::new(process.folder().join("egress"), 3233);
         (sandbox.init_program, sandbox.ready) = (support::program(), 0);
         let mut network = NetworkOptions::default();

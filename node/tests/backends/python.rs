@@ -307,7 +307,7 @@ mod slow {
 
     #[tokio::test]
     async fn its_end_is_told_alike_without_a_zygote() {
-        let fixture = Fixture::with(|config| config.warm_zygote = false).await;
+        let fixture = Fixture::start().await;
         let zygote = fixture.folder().join("process/launchers/zygote.py");
         std::fs::write(zygote, "raise SystemExit").expect("the zygote is broken");
         let subject = subject(&fixture);

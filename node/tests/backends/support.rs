@@ -50,6 +50,8 @@ impl Fixture {
         sandbox.init_program = program.clone();
         let mut config = ProcessConfig::from_environment(sandbox, folder.path().join("process")).expect("a config");
         config.program = program;
+        // The first Python container starts it, so the other tests do not pay for it.
+        config.warm_zygote = false;
         configure(&mut config);
         let backend = ProcessBackend::start_with(config, options).await.expect("a back end");
         let kinds = backend.kinds();
