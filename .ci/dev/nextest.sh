@@ -1,6 +1,10 @@
 # Runs tests with cargo-nextest and reports the slowest ones, and the ones that could not run.
 
 slowest_count=20
+# .config/nextest.toml gives each test a number of shares.
+shares_per_core=12
+# All nodes share the host's firewall, loop devices and Docker engine, so further cores run no further tests.
+max_cores=8
 
 run_nextest() ( # PROFILE [NEXTEST_ARGUMENT...]
   status=0
@@ -10,6 +14,7 @@ run_nextest() ( # PROFILE [NEXTEST_ARGUMENT...]
   trap 'rm -f "$WHISP_SKIP_LOG"' EXIT
   # These variables take precedence over .config/nextest.toml, including its per-test overrides.
   export WHISP_SKIP_LOG NEXTEST_RETRIES=0 NEXTEST_NO_TESTS=fail
+  export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$(machine_shares)}
   bypass_proxy_for_loopback
   run_cargo nextest run --locked --profile "$@" || status=$?
   if [[ -v UPDATE_GOLDEN ]]; then copy_back_generated; fi
@@ -18,6 +23,12 @@ run_nextest() ( # PROFILE [NEXTEST_ARGUMENT...]
   report_skips "$WHISP_SKIP_LOG"
   exit "$status"
 )
+
+machine_shares() {
+  local cores
+  cores=$(nproc)
+  echo $((shares_per_core * (cores < max_cores ? cores : max_cores)))
+}
 
 junit_report() { echo "target/nextest/$1/junit.xml"; } # PROFILE
 
