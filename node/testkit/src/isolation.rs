@@ -92,7 +92,9 @@ fn required_directories() -> Vec<PathBuf> {
     let workspace = ancestor(Path::new(env!("CARGO_MANIFEST_DIR")), 2);
     let build = env::current_exe().ok().and_then(|tests| ancestor(&tests, 2));
     let program = env::var_os("WHISP_BIN").and_then(|program| ancestor(Path::new(&program), 1));
-    let mut directories: Vec<PathBuf> = [workspace, build, program].into_iter().flatten().collect();
+    // Cargo's `CARGO_TARGET_TMPDIR`, for tests whose files must be on a disk.
+    let on_disk = build.as_ref().map(|build| build.with_file_name("tmp"));
+    let mut directories: Vec<PathBuf> = [workspace, build, on_disk, program].into_iter().flatten().collect();
     for list in ["PATH", "LD_LIBRARY_PATH"].into_iter().filter_map(env::var_os) {
         directories.extend(env::split_paths(&list));
     }
