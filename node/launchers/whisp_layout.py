@@ -200,12 +200,10 @@ def unload_shadowed(directories: list[str], pinned: frozenset[str]) -> None:
 def stand_in_warnings(directory: str) -> list[str]:
     """Names each requirement for which imports get a stock library. `whisp` reads these lines after a failed build."""
     stock = os.environ.get("__WHISP_LIBRARIES", "")
-    requirements = os.path.join(directory, "requirements.txt")
-    if not os.path.isdir(stock) or not os.path.isfile(requirements):
+    # A marker may exclude the requirement.
+    listed = {normalize(re.split(r"[^\w.-]", line.strip())[0]) for line in requirements(directory) if ";" not in line}
+    if not listed or not os.path.isdir(stock):
         return []
-    with open(requirements, encoding="utf-8-sig", errors="replace") as file:
-        # A marker may exclude the requirement.
-        listed = {normalize(re.split(r"[^\w.-]", line.strip())[0]) for line in file if ";" not in line}
     earlier = sys.path[: sys.path.index(stock)]
     own = distributions(earlier)
     return [
@@ -213,6 +211,23 @@ def stand_in_warnings(directory: str) -> list[str]:
         for name, version in sorted(distributions([stock]).items())
         if name in listed and name not in own and PathFinder.find_spec(name, earlier) is None
     ]
+
+
+def requirements(directory: str) -> list[str]:
+    """Returns the lines of `requirements.txt` and the dependencies of `pyproject.toml`. Python 3.8 cannot parse TOML."""
+    lines = read_if_present(os.path.join(directory, "requirements.txt")).splitlines()
+    project = read_if_present(os.path.join(directory, "pyproject.toml"))
+    array = project and re.search(r"(?ms)^dependencies\s*=\s*\[(.*?)\]\s*(#[^\n]*)?$", project)
+    if array:
+        lines += [text for _, text in re.findall(r"""#.*|(["'])(.*?)\1""", array[1])]
+    return lines
+
+
+def read_if_present(path: str) -> str:
+    if not os.path.isfile(path):
+        return ""
+    with open(path, encoding="utf-8-sig", errors="replace") as file:
+        return file.read()
 
 
 def distributions(directories: list[str]) -> dict[str, str]:

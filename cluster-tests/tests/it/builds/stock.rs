@@ -97,5 +97,11 @@ mod slow {
         create_with_warning(&user, "absent", "f");
         let warning = "tiny is not installed, so imports of it get the stock library, version 0.5";
         assert_eq!(first_call(&api, "absent"), json!(["stock", [warning]]));
+
+        // As in OpenWhisk, code that is stored without a build installs only a `requirements.txt`.
+        let project = "[project]\ndependencies = [\n  'other[extra]', # it's unused\n  \"Tiny==1\",\n]\n";
+        let archive = zip(&[("__main__.py", source), ("pyproject.toml", project)]);
+        api.put("/actions/uploaded", &action("python", &archive)).expect(200);
+        assert_eq!(first_call(&api, "uploaded"), json!(["stock", [warning]]));
     }
 }
