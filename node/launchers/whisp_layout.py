@@ -214,7 +214,7 @@ def stand_in_warnings(directory: str) -> list[str]:
 
 
 def requirements(directory: str) -> list[str]:
-    """Returns the lines of `requirements.txt` and the dependencies of `pyproject.toml`. Python 3.8 cannot parse TOML."""
+    """Returns the entries of `requirements.txt` and `pyproject.toml`. Python 3.8 has no TOML parser."""
     lines = read_if_present(os.path.join(directory, "requirements.txt")).splitlines()
     project = read_if_present(os.path.join(directory, "pyproject.toml"))
     array = project and re.search(r"(?ms)^dependencies\s*=\s*\[(.*?)\]\s*(#[^\n]*)?$", project)
