@@ -5,6 +5,8 @@ slowest_count=20
 shares_per_core=12
 # All nodes share the host's firewall, loop devices and Docker engine, so further cores run no further tests.
 max_cores=8
+# "TESTS: REASON" for the tests that the caller leaves out because this machine cannot run them.
+known_skips=()
 
 run_nextest() ( # PROFILE [NEXTEST_ARGUMENT...]
   status=0
@@ -12,6 +14,7 @@ run_nextest() ( # PROFILE [NEXTEST_ARGUMENT...]
   rm -f "$junit"
   WHISP_SKIP_LOG=$(mktemp)
   trap 'rm -f "$WHISP_SKIP_LOG"' EXIT
+  for skip in "${known_skips[@]}"; do echo "$skip"; done >"$WHISP_SKIP_LOG"
   # These variables take precedence over .config/nextest.toml, including its per-test overrides.
   export WHISP_SKIP_LOG NEXTEST_RETRIES=0 NEXTEST_NO_TESTS=fail
   export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$(machine_shares)}

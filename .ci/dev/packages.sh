@@ -82,7 +82,7 @@ require_packages() { # NAME...
   mapfile -t missing < <(missing_packages "$@" | sort -u)
   ((${#missing[@]} > 0)) || return 0
   have apt-get || fail "install the equivalents of these Debian packages and try again: ${missing[*]}"
-  ((EUID == 0)) || fail "packages are missing; install them and try again: $(install_command "${missing[@]}")"
+  can_install_packages || fail "packages are missing; install them and try again: $(install_command "${missing[@]}")"
   with_package_lock install_packages all "${missing[@]}"
 }
 

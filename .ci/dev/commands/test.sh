@@ -8,6 +8,9 @@ source .ci/dev/phases.sh
 source .ci/dev/prerequisites.sh
 source .ci/dev/sandbox.sh
 
+# The test binaries that start functions.
+sandbox_tests='package(cluster-tests) | binary_id(whisp::backends) | binary_id(whisp::it)'
+
 main() {
   local profile=default selection=all scope=(--workspace) arguments=() run_options=()
   parse_arguments "$@"
@@ -17,9 +20,14 @@ main() {
 }
 
 run_all_tests() {
-  select_prerequisites is_needed_by_profile "$profile"
+  check_sandbox "${CARGO_TARGET_DIR:-$shared_target}/debug/whisp" add_note
+  if [[ -z $sandbox_lacks ]]; then
+    select_prerequisites is_needed_by_profile "$profile"
+  else
+    run_options+=(--filterset "not ($sandbox_tests)")
+    known_skips+=("$sandbox_tests: functions lack $sandbox_lacks here; the top of this output has the remedy")
+  fi
   check_prerequisites
-  check_sandbox "${CARGO_TARGET_DIR:-$shared_target}/debug/whisp"
   prepare_tests
   start_job servers install_prerequisites
   phase "test build" run_cargo test --workspace --locked --no-run

@@ -29,6 +29,7 @@ use_tool() { :; }
 use_rocksdb() { :; }
 use_delegated_cgroup() { :; }
 can_create_namespaces() { (($# > 0)); }
+can_open_tun() { :; }
 cargo-nextest() { :; }
 cargo() { record cargo "$@"; }
 sync() { :; }

@@ -160,6 +160,9 @@ mod cluster {
                 Err(error) => Ok(error),
             }
         });
+        if node.log().contains("some may be reset error=Operation not permitted") {
+            return whisp_testkit::skip("this kernel filters TCP sockets only with CAP_NET_ADMIN");
+        }
         assert!(matches!(&error, ureq::Error::Io(error) if error.kind() == ErrorKind::ConnectionRefused), "{error:?}");
 
         unfinished.write_all(b"{}").unwrap();

@@ -98,7 +98,12 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let mut queued = TcpStream::connect(address).unwrap();
-        drop_syn_packets(&listener).unwrap();
+        match drop_syn_packets(&listener) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                return whisp_testkit::skip("this kernel filters TCP sockets only with CAP_NET_ADMIN");
+            }
+            outcome => outcome.unwrap(),
+        }
         let held_back = TcpStream::connect_timeout(&address, Duration::from_millis(100));
         assert_eq!(held_back.unwrap_err().kind(), io::ErrorKind::TimedOut);
 

@@ -23,8 +23,11 @@ struct SmallMachine {
 }
 
 impl SmallMachine {
-    /// `None` on a host without cgroup v1.
+    /// `None` without root, and on a host without cgroup v1.
     fn new(megabytes: u64) -> Option<Self> {
+        if !whisp_testkit::host::require_privileges() {
+            return None;
+        }
         let memberships = fs::read_to_string("/proc/self/cgroup").unwrap();
         let Some((_, own)) = memberships.lines().find_map(|line| line.split_once(":memory:/")) else {
             eprintln!("skipped: this host has no memory cgroup of v1");

@@ -111,7 +111,9 @@ fn a_missing_kind_is_reported_while_the_stable_version_of_a_canary_has_it() {
         let annotations = json!([{ "key": "keep-versions", "value": 5 }]);
         json!({ "exec": { "kind": kind, "code": "def main(args): return args" }, "annotations": annotations })
     };
-    for (name, candidate) in [("a", "python:default"), ("b", RARE)] {
+    // On some hosts the rare kind, as the newest, is `python:default`.
+    let installed = default_runtime("/nonexistent".as_ref(), "python");
+    for (name, candidate) in [("a", text(&installed["kind"])), ("b", RARE)] {
         node.api().put(&format!("/actions/{name}"), &action(RARE)).expect(200);
         node.api().put(&format!("/actions/{name}?overwrite=true&canary=50"), &action(candidate)).expect(200);
     }

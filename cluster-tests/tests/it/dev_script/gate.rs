@@ -56,6 +56,30 @@ fn a_skip_is_reported_and_fails_the_run_only_on_request() {
 }
 
 #[test]
+fn a_machine_whose_sandbox_is_incomplete_runs_the_other_tests_and_reports_a_skip() {
+    let host = FakeHost::new();
+    for (setup, reason, remedy) in [
+        ("can_create_namespaces() { false; }", "functions lack namespaces", "Functions run in"),
+        ("ORDINARY_USER=1 MISSING=passt", "functions lack a network", "install -y passt"),
+        ("can_open_tun() { false; }", "functions lack a network", "chmod 666 /dev/net/tun"),
+    ] {
+        let outcome = host.run(setup, "test").exits_with(0).says("skipped: package(cluster-tests)").says(remedy);
+        assert!(outcome.calls_of("cargo nextest run")[0].contains("--filterset not (package(cluster-tests)"));
+        assert_eq!(outcome.calls_of("install"), [""; 0]);
+        host.run(&format!("{setup}; WHISP_TEST_SKIPS=fail"), "test").exits_with(1).says(reason);
+    }
+}
+
+#[test]
+fn the_number_of_concurrent_tests_follows_the_cores() {
+    let report = r#"during_cargo() { [[ $1 != nextest ]] || record shares "$NEXTEST_TEST_THREADS"; }"#;
+    for (cores, shares) in [(2, "shares 24"), (6, "shares 72"), (64, "shares 96")] {
+        let outcome = FakeHost::new().run(&format!("{report}; nproc() {{ echo {cores}; }}"), "test").exits_with(0);
+        assert_eq!(outcome.calls_of("shares"), [shares]);
+    }
+}
+
+#[test]
 fn tests_reach_loopback_without_the_proxy() {
     let setup = r#"export https_proxy=http://127.0.0.1:1 NO_PROXY=own.test
         during_cargo() { [[ $1 != nextest ]] || record proxy "$https_proxy $no_proxy"; }"#;
