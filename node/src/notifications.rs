@@ -165,7 +165,7 @@ impl Notifier {
         let url = self.url_of(target).ok_or("its URL cannot be decrypted; add it again")?;
         let (content_type, body) = message.encode(target.stored.format);
         self.egress.post(&url, content_type, &body).await.map_err(|error| {
-            let advice = if is_loopback(&url) && error.to_string().contains("connect") { LOOPBACK_ADVICE } else { "" };
+            let advice = if is_loopback(&url) && error.is_connect_failure() { LOOPBACK_ADVICE } else { "" };
             format!("{error}{advice}")
         })
     }

@@ -3,6 +3,9 @@
 //! Source: apache/openwhisk `common/scala/.../core/http/ErrorResponse.scala` (object `Messages`),
 //! `ActivationResult.scala`.
 
+#[doc(hidden)]
+pub mod phrases;
+
 use std::fmt::Display;
 
 use crate::{error::ErrorCode, size::ByteSize};
@@ -260,7 +263,7 @@ pub fn unknown_rule_state(state: &str) -> String {
 
 /// `what`: `trigger` or `action`.
 pub fn referenced_entity_missing(what: &str, name: impl Display) -> String {
-    format!("{what} /{name} does not exist")
+    format!("{what} /{name}{}", phrases::DOES_NOT_EXIST)
 }
 
 /// Not from OpenWhisk, which has no such limit.
@@ -318,8 +321,8 @@ pub fn invalid_run_response(body: &str) -> String {
 /// A body of `length` bytes exceeded `limit`; `prefix` is the part that was read.
 pub fn truncated_response(length: u64, limit: u64, prefix: &str) -> String {
     format!(
-        "The action produced a response that exceeded the allowed length: {length} > {limit} bytes. The truncated \
-         response was: {prefix}"
+        "The action produced a response that {}: {length} > {limit} bytes. The truncated response was: {prefix}",
+        phrases::RESULT_TOO_LARGE
     )
 }
 

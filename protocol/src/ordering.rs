@@ -7,7 +7,7 @@ pub mod status;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::FullyQualifiedName;
+use crate::{FullyQualifiedName, messages::phrases::ORDERING_KEY};
 
 /// The request header with the key of a direct call.
 pub const HEADER: &str = "x-whisp-ordering-key";
@@ -81,7 +81,7 @@ impl OrderingKeys {
 
 /// Why a shard refused an op with ordered work. The op had no effect, and can succeed later.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("The ordering key {key:?} of the action '{action}' {reason}.")]
+#[error("{ORDERING_KEY}{key:?} of the action '{action}' {reason}.")]
 pub struct OrderingRefusal {
     pub action: FullyQualifiedName,
     /// The key whose work must end first.

@@ -19,6 +19,7 @@
 //! | [`output`], [`progress`] | the terminal |
 //! | `signals` | Ctrl-C and SIGTERM |
 //! | `platform` | what differs between Linux, macOS and Windows |
+//! | `host_messages`, `launcher_output`, `tls_failure` | recognizing the error texts of other programs |
 //! | `error` | [`Error`]: one line and an exit code |
 //!
 //! The client works with any OpenWhisk host, so entities stay JSON instead of becoming the node's types.
@@ -38,7 +39,11 @@ pub mod contexts;
 pub mod destination;
 mod error;
 #[doc(hidden)]
+pub mod host_messages;
+#[doc(hidden)]
 pub mod image;
+#[doc(hidden)]
+pub mod launcher_output;
 mod name;
 pub mod output;
 #[doc(hidden)]
@@ -55,6 +60,8 @@ pub mod source;
 #[doc(hidden)]
 pub mod swagger;
 pub mod text;
+#[doc(hidden)]
+pub mod tls_failure;
 #[doc(hidden)]
 pub mod units;
 #[doc(hidden)]

@@ -16,6 +16,7 @@ use reqwest::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 use whisp_admin_api::{Problem, Refusal};
+use whisp_client::host_messages;
 
 use crate::{
     CliError, Target, client_only, error_chain,
@@ -120,7 +121,7 @@ fn send(target: &Target, path: &str, body: Option<Vec<u8>>, timeout: Duration) -
         return Ok(response);
     }
     Err(match serde_json::from_slice::<Refusal>(&read(target, response)?) {
-        Ok(Refusal { error }) if error.starts_with("Json deserialize error: unknown field") => {
+        Ok(Refusal { error }) if host_messages::is_unknown_field(&error) => {
             CliError::Refused(format!("an option of this command needs a newer release of Whisp on the node ({error})"))
         }
         Ok(refusal) if status != StatusCode::NOT_FOUND || target.remote.is_none() => CliError::Refused(refusal.error),

@@ -8,6 +8,7 @@ use std::{
 
 use serde_json::Value;
 use whisp_client::{platform, swagger, text};
+use whisp_plan::RefusalKind;
 
 use crate::{
     Error, Problem, Project,
@@ -77,10 +78,10 @@ impl ProjectFiles {
         }
         match bundle::recognize(&directory) {
             Ok(()) => Ok((Self { is_app: true, ..self.clone() }, directory)),
-            Err(cause) if cause.starts_with("found no app") => Err(missing),
-            Err(cause) => Err(Error::Failed(one_line(&format!(
+            Err(refusal) if refusal.kind == RefusalKind::NoApp => Err(missing),
+            Err(refusal) => Err(Error::Failed(one_line(&format!(
                 "{}, in a manifest.yaml with `apps`",
-                manifest::with_keys(&cause)
+                manifest::with_keys(&refusal.message)
             )))),
         }
     }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use protocol::{RawJson, annotations::FEED};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use whisp_client::{Client, Connection, Error, Name, Properties, Route};
+use whisp_client::{Client, Connection, Error, Name, Properties, Route, host_messages};
 
 use crate::project::{DEFAULT_PACKAGE, in_package, split_package};
 
@@ -214,7 +214,7 @@ impl Host {
             Err(error) => error,
         };
         match error.api() {
-            Some(api) if api.status == 403 && api.message.starts_with("GET not permitted") => Ok(Lookup::ExecuteOnly),
+            Some(api) if host_messages::is_execute_only(api) => Ok(Lookup::ExecuteOnly),
             Some(api) if matches!(api.status, 403 | 404) => Ok(Lookup::Missing),
             Some(api) if api.status == 409 => Ok(Lookup::OtherKind),
             _ => Err(error.context(format_args!("cannot read {}", route.path()))),

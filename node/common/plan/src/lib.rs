@@ -17,7 +17,7 @@ macro_rules! pattern {
 /// Returns a [`PlanRefusal`] with a formatted message.
 macro_rules! refuse {
     ($($message:tt)*) => {
-        return Err($crate::PlanRefusal(format!($($message)*)))
+        return Err($crate::PlanRefusal::from(format!($($message)*)))
     };
 }
 
@@ -57,9 +57,10 @@ pub use self::{
     action::{BuildNeed, action_need, can_build, missing_at_start, plan_action, source_file_name},
     app::{plan_app, plan_archive, plan_image, plan_single_file},
     model::{
-        BuildPlan, BuildStep, DeclaredProcess, IfUnmet, InstallPhase, LocalBuild, PlanRefusal, StepOperation,
-        ToolchainNeed,
+        BuildPlan, BuildStep, DeclaredProcess, IfUnmet, InstallPhase, LocalBuild, PlanRefusal, RefusalKind,
+        StepOperation, ToolchainNeed,
     },
+    other_languages::is_unbuilt_language_warning,
     ports::may_use_port_variable,
     providers::actions::{COMPILED_LAUNCHER, LAUNCHER_DIR, builds_executable, first_error},
     server_signs::check_detected_site,

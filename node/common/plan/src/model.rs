@@ -120,20 +120,35 @@ pub struct DeclaredProcess {
     pub command: String,
 }
 
-/// Why a project has no plan: the cause, and what works instead.
+/// Why a project has no plan. Only the message is serialized.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("{0}")]
-pub struct PlanRefusal(pub String);
+#[serde(from = "String", into = "String")]
+#[error("{message}")]
+pub struct PlanRefusal {
+    pub kind: RefusalKind,
+    /// The cause, and what works instead.
+    pub message: String,
+}
+
+/// The refusals that callers tell apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RefusalKind {
+    /// The project has no sign of an app. The message offers its Dockerfile, if it has one.
+    NoApp,
+    /// No provider builds the project's language. The message offers `--dockerfile`.
+    NeedsDockerfile,
+    Other,
+}
 
 impl From<String> for PlanRefusal {
     fn from(message: String) -> Self {
-        Self(message)
+        Self { kind: RefusalKind::Other, message }
     }
 }
 
 impl From<PlanRefusal> for String {
     fn from(refusal: PlanRefusal) -> Self {
-        refusal.0
+        refusal.message
     }
 }
 

@@ -1,7 +1,7 @@
 //! Names the languages that have no provider, with the way to deploy them.
 
 use crate::{
-    BuildPlan, FileTree, PlanRefusal, PlanSettings,
+    BuildPlan, FileTree, PlanRefusal, PlanSettings, RefusalKind,
     paths::{file_name, has_extension},
     settings::NATIVE,
     shell,
@@ -12,15 +12,31 @@ struct OtherLanguage {
     /// At the top of a project. `*.x` stands for an extension.
     files: &'static [&'static str],
     programs: &'static [&'static str],
-    way: &'static str,
+    way: Way,
 }
 
-const IMAGE: &str = "deploy it from a Dockerfile with --dockerfile, or from a registry with --image";
-const EXECUTABLE: &str =
-    "deploy it from a Dockerfile with --dockerfile, or compile it for Linux and deploy the executable";
-const JAR: &str =
-    "deploy it from a Dockerfile with --dockerfile, or build a jar that includes its dependencies and deploy that file";
-const SITE: &str = "build the site here, and name its output directory with --static";
+/// How to deploy a project in such a language.
+struct Way {
+    kind: RefusalKind,
+    step: &'static str,
+}
+
+const IMAGE: Way = Way {
+    kind: RefusalKind::NeedsDockerfile,
+    step: "deploy it from a Dockerfile with --dockerfile, or from a registry with --image",
+};
+const EXECUTABLE: Way = Way {
+    kind: RefusalKind::NeedsDockerfile,
+    step: "deploy it from a Dockerfile with --dockerfile, or compile it for Linux and deploy the executable",
+};
+const JAR: Way = Way {
+    kind: RefusalKind::NeedsDockerfile,
+    step: "deploy it from a Dockerfile with --dockerfile, or build a jar that includes its dependencies and deploy \
+           that file",
+};
+const SITE: Way =
+    Way { kind: RefusalKind::Other, step: "build the site here, and name its output directory with --static" };
+const WARNING_END: &str = "As it is, the app starts only on nodes that already have all that it needs";
 
 const LANGUAGES: &[OtherLanguage] = &[
     row("Hugo", &["hugo.toml", "hugo.yaml"], &["hugo"], SITE),
@@ -58,23 +74,20 @@ const LANGUAGES: &[OtherLanguage] = &[
     row("C or C++", &["CMakeLists.txt", "meson.build", "*.c", "*.cpp"], &[], EXECUTABLE),
 ];
 
-const fn row(
-    name: &'static str,
-    files: &'static [&str],
-    programs: &'static [&str],
-    way: &'static str,
-) -> OtherLanguage {
+const fn row(name: &'static str, files: &'static [&str], programs: &'static [&str], way: Way) -> OtherLanguage {
     OtherLanguage { name, files, programs, way }
 }
 
 impl OtherLanguage {
-    fn advice(&self, sign: &str) -> String {
-        format!("`{sign}` is a sign of {}, whose apps Whisp does not build; {}", self.name, self.way)
+    fn advice(&self, sign: &str) -> PlanRefusal {
+        let Way { kind, step } = self.way;
+        let message = format!("`{sign}` is a sign of {}, whose apps Whisp does not build; {step}", self.name);
+        PlanRefusal { kind, message }
     }
 }
 
 /// The language of the project's files, and what works for it.
-pub(crate) fn advice(tree: &FileTree) -> Option<String> {
+pub(crate) fn advice(tree: &FileTree) -> Option<PlanRefusal> {
     let top = tree.children(".");
     let find = |pattern: &&str| match pattern.strip_prefix("*.") {
         Some(extension) => top.iter().find(|name| has_extension(name, &[extension])).cloned(),
@@ -96,8 +109,13 @@ pub(crate) fn check_command(tree: &FileTree, settings: &PlanSettings, plan: &mut
     let is_own_file = is_native && pattern!(r"^[A-Za-z0-9_.-]+(/[A-Za-z0-9_.-]+)+$").is_match(program);
     if (is_own_file || file_name(program).starts_with("heroku-php-")) && !tree.has(program) && settings.build.is_none()
     {
-        refuse!("the folder has no `{program}`, and {advice}");
+        return Err(PlanRefusal { message: format!("the folder has no `{program}`, and {advice}"), ..advice });
     }
-    plan.warnings.push(format!("{advice}. As it is, the app starts only on nodes that already have all that it needs"));
+    plan.warnings.push(format!("{advice}. {WARNING_END}"));
     Ok(())
+}
+
+/// Whether a plan's `warning` says that its command is in such a language.
+pub fn is_unbuilt_language_warning(warning: &str) -> bool {
+    warning.ends_with(WARNING_END)
 }

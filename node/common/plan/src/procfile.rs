@@ -25,7 +25,7 @@ pub(crate) fn other_processes(tree: &FileTree) -> Vec<DeclaredProcess> {
 pub(crate) fn name_unused_lines(tree: &FileTree, plan: &mut BuildPlan) {
     let lines = match lines(tree) {
         Ok(lines) => lines,
-        Err(refusal) => return plan.warnings.push(refusal.0),
+        Err(refusal) => return plan.warnings.push(refusal.message),
     };
     let warning = |Line { number, process }| {
         let cause = match process {

@@ -22,7 +22,7 @@ pub use self::{
     location::{Location, find_dockerfile, locate},
     script::{commands, invocation},
     start::StartCommand,
-    volumes::{DATA_LOSS, volume_warning},
+    volumes::{is_data_loss, volume_warning},
 };
 use crate::{
     FileTree, PlanRefusal,

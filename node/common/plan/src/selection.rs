@@ -8,7 +8,7 @@ mod subfolders;
 use protocol::app::{App, Form};
 
 use crate::{
-    BuildPlan, FileTree, PlanRefusal, PlanSettings, other_languages,
+    BuildPlan, FileTree, PlanRefusal, PlanSettings, RefusalKind, other_languages,
     paths::{INDEX, file_name, has_extension, normalized},
     procfile,
     provider::{Detection, Provider},
@@ -198,11 +198,13 @@ fn detect(tree: &FileTree, settings: &PlanSettings, language: Option<&str>) -> R
     }
     let refusal = match (finished, other_languages::advice(tree)) {
         (Ok(Some(plan)), _) => return Ok(plan),
-        (Ok(None), Some(advice)) if language.is_none() => PlanRefusal(advice),
+        (Ok(None), Some(advice)) if language.is_none() => advice,
         (Ok(None), _) => {
             return Err(subfolders::name_projects(tree, &["Dockerfile", INDEX], not_found(tree, settings, language)));
         }
-        (Err(refusal), Some(advice)) => PlanRefusal(format!("{advice}. Apart from that, {refusal}")),
+        (Err(refusal), Some(advice)) => {
+            PlanRefusal { message: format!("{advice}. Apart from that, {refusal}"), ..advice }
+        }
         (Err(refusal), None) => refusal,
     };
     Err(subfolders::name_projects(tree, &[], refusal))
@@ -271,16 +273,16 @@ fn not_found(tree: &FileTree, settings: &PlanSettings, language: Option<&str>) -
         }
     }
     if sought.is_empty() {
-        return PlanRefusal("no app has both that --form and that --kind; leave one out".to_owned());
+        return PlanRefusal::from("no app has both that --form and that --kind; leave one out".to_owned());
     }
     let next_step = match recipe::find_dockerfile(tree) {
         Some(file) => format!("build {file} with --dockerfile, name an image with --image, or give --command"),
         None => "name a server with --command, a handler with --entry, or a site with --static".to_owned(),
     };
-    if tree.has("vercel.json") && tree.is_dir("api") {
-        return PlanRefusal(format!(
-            "found no app, but Vercel functions in `api`, which need a server that routes requests to them; {next_step}"
-        ));
-    }
-    PlanRefusal(format!("found no app, after looking for {}; {next_step}", sought.join(", ")))
+    let finding = if tree.has("vercel.json") && tree.is_dir("api") {
+        "but Vercel functions in `api`, which need a server that routes requests to them".to_owned()
+    } else {
+        format!("after looking for {}", sought.join(", "))
+    };
+    PlanRefusal { kind: RefusalKind::NoApp, message: format!("found no app, {finding}; {next_step}") }
 }

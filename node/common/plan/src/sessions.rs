@@ -4,7 +4,7 @@ use protocol::app::Form;
 
 use crate::{
     BuildPlan, FileTree, PlanSettings,
-    recipe::{DATA_LOSS, volume_warning},
+    recipe::{is_data_loss, volume_warning},
 };
 
 const EXTENSIONS: [&str; 8] = ["py", "js", "mjs", "cjs", "ts", "go", "rs", "java"];
@@ -19,7 +19,7 @@ pub(crate) fn add_stickiness(tree: &FileTree, settings: &PlanSettings, plan: &mu
         sources.iter().find(|(_, text)| is_sign(text)).map(|(path, _)| format!("{path} {meaning}"))
     };
     let sessions = sign(has_local_sessions, "keeps sessions in the container");
-    let has_volume = volume_warning(tree, None, &[]).is_some_and(|warning| warning.starts_with(DATA_LOSS));
+    let has_volume = volume_warning(tree, None, &[]).is_some_and(|warning| is_data_loss(&warning));
     let volume = has_volume.then(|| "it keeps data in files".to_owned());
     if let Some(reason) = sessions.or_else(|| sign(serves_websockets, "serves WebSockets")).or(volume) {
         plan.app_mut().sticky = true;

@@ -151,12 +151,13 @@ impl PlanSettings {
     /// A sentence that says what is not valid.
     pub fn sent(annotations: &Parameters) -> Result<Option<Self>, PlanRefusal> {
         let Some(value) = annotations.get(ANNOTATION) else { return Ok(None) };
-        let invalid = |cause: String| PlanRefusal(format!("The annotation '{ANNOTATION}' is not valid: {cause}."));
+        let invalid =
+            |cause: String| PlanRefusal::from(format!("The annotation '{ANNOTATION}' is not valid: {cause}."));
         if !value.as_str().starts_with('{') {
             return Err(invalid("it must be an object".to_owned()));
         }
         let settings: Self = value.read().map_err(|error| invalid(error.to_string()))?;
-        settings.check().map_err(|refusal| invalid(refusal.0))?;
+        settings.check().map_err(|refusal| invalid(refusal.message))?;
         Ok(Some(settings))
     }
 

@@ -62,6 +62,6 @@ pub(crate) fn detected(files: Files<'_>, json: Value) -> Value {
 
 #[track_caller]
 pub(crate) fn refused(files: Files<'_>, json: Value, parts: &[&str]) {
-    let refusal = try_plan(files, &settings(json)).expect_err("it is refused").0;
+    let refusal = try_plan(files, &settings(json)).expect_err("it is refused").message;
     assert!(parts.iter().all(|part| refusal.contains(part)), "{refusal}");
 }

@@ -144,7 +144,7 @@ impl FileTree {
         toml::from_str(&text).map(Some).map_err(|error| {
             let offset = error.span().map_or(0, |span| span.start);
             let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
-            PlanRefusal(format!("{path} is not valid TOML: {} at line {line}", error.message()))
+            PlanRefusal::from(format!("{path} is not valid TOML: {} at line {line}", error.message()))
         })
     }
 
@@ -155,7 +155,7 @@ impl FileTree {
             // The other lines quote the file, which may hold a token.
             let cause = error.to_string();
             let cause = cause.lines().next().unwrap_or_default().trim_start_matches("error: ");
-            PlanRefusal(format!("{path} is not valid YAML: {cause}"))
+            PlanRefusal::from(format!("{path} is not valid YAML: {cause}"))
         })
     }
 

@@ -10,7 +10,7 @@ use super::{Entities, EntityError, Source, references, resolved::ResolvedAction,
 
 /// OpenWhisk's message, which clients look for, followed by the component's name.
 pub fn component_missing(component: &FullyQualifiedName) -> String {
-    format!("{} There is no action '/{component}'.", messages::SEQUENCE_COMPONENT_MISSING)
+    format!("{} {}/{component}'.", messages::SEQUENCE_COMPONENT_MISSING, messages::phrases::NO_STEP)
 }
 
 impl Entities {

@@ -15,6 +15,7 @@ use protocol::{
     document::Document,
     entity::Entity,
     level::Feature,
+    messages::phrases::NO_FEED,
 };
 use serde_json::{Value, json};
 use subtle::ConstantTimeEq;
@@ -235,7 +236,7 @@ impl<'a> Call<'a> {
     }
 
     fn not_found(&self) -> Failure {
-        Failure::Refused(format!("could not find trigger /{} in the database", self.trigger))
+        Failure::Refused(format!("{NO_FEED} /{} in the database", self.trigger))
     }
 }
 

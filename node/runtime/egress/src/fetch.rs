@@ -36,6 +36,14 @@ pub enum FetchError {
     Failed(String),
 }
 
+impl FetchError {
+    /// Whether the worker could not connect to the server. It reports only the text of its HTTP client.
+    #[doc(hidden)]
+    pub fn is_connect_failure(&self) -> bool {
+        matches!(self, Self::Failed(text) if text.contains("connect"))
+    }
+}
+
 impl Egress {
     /// The body of a successful GET of `url`, within 10 s. Follows up to five redirects, but none from HTTPS to HTTP.
     ///

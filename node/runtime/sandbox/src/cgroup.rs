@@ -50,6 +50,16 @@ const DEFAULT_SHARES: u32 = 1024;
 /// one node thread and stall during compaction.
 const V1_SHARES_PER_CORE: u32 = 4096;
 
+/// How the warnings about the cgroup in which the node was started begin.
+const NO_MEMORY_GROUP: &str = "no writable memory cgroup";
+const NO_CPU_GROUP: &str = "no cpu or pids cgroup";
+const OUTSIDE: &str = "actions run outside the node's cgroup";
+
+/// Whether a sandbox host's `warning` depends on the cgroup of this process, so that it may not hold for another.
+pub fn is_about_own_cgroup(warning: &str) -> bool {
+    [NO_MEMORY_GROUP, NO_CPU_GROUP, OUTSIDE].iter().any(|beginning| warning.contains(beginning))
+}
+
 /// The node's parent cgroups, under which container cgroups are created.
 #[derive(Debug, Default)]
 pub(crate) struct Cgroups {
@@ -203,28 +213,25 @@ impl Cgroups {
     pub(crate) fn warnings(&self) -> Vec<String> {
         let Some(memory) = &self.memory else {
             let remedy = self.obstacle.remedy();
-            return vec![format!("no writable memory cgroup, so memory limits are enforced only by polling: {remedy}")];
+            return vec![format!("{NO_MEMORY_GROUP}, so memory limits are enforced only by polling: {remedy}")];
         };
         let mut warnings = Vec::new();
         let swap_limit = if memory.version == Version::V1 { "memory.memsw.limit_in_bytes" } else { "memory.swap.max" };
         let has_swap = || fs::read_to_string("/proc/swaps").is_ok_and(|table| table.lines().count() > 1);
         if memory.folder.exists() && !memory.folder.join(swap_limit).exists() && has_swap() {
-            warnings
-                .push("actions can exceed their memory limit by swapping: boot with swapaccount=1, or turn swap off");
+            let text = "actions can exceed their memory limit by swapping: boot with swapaccount=1, or turn swap off";
+            warnings.push(text.to_owned());
         }
         if memory.version == Version::V2 && (self.cpu.is_none() || self.pids.is_none()) {
-            warnings.push(
-                "no cpu or pids cgroup, so busy actions can starve the node: delegate both controllers (Delegate=yes, \
-                 for a user service also in user@.service)",
-            );
+            warnings.push(format!(
+                "{NO_CPU_GROUP}, so busy actions can starve the node: delegate both controllers (Delegate=yes, for a \
+                 user service also in user@.service)"
+            ));
         }
-        let outside = (self.placement == Placement::Outside).then(|| {
-            format!(
-                "actions run outside the node's cgroup, whose limits and accounting miss them: {}",
-                self.obstacle.remedy()
-            )
-        });
-        warnings.into_iter().map(str::to_owned).chain(outside).collect()
+        if self.placement == Placement::Outside {
+            warnings.push(format!("{OUTSIDE}, whose limits and accounting miss them: {}", self.obstacle.remedy()));
+        }
+        warnings
     }
 
     /// Makes the groups `name`, without a memory limit yet.

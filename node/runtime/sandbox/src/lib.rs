@@ -82,6 +82,8 @@ mod watch;
 
 #[doc(hidden)]
 pub use access::Access;
+#[doc(hidden)]
+pub use cgroup::is_about_own_cgroup;
 pub use connectivity::NetworkOptions;
 pub use destination::Destination;
 #[doc(hidden)]

@@ -80,7 +80,7 @@ impl Trial<'_> {
         // Read last, because some problems are discovered only by the first container.
         for warning in backend.warnings() {
             // These describe the shell that started doctor. A running node has reported on its own cgroup.
-            if warning.contains(" cgroup, ") && matches!(self.node, NodeState::Running(_)) {
+            if whisp_sandbox::is_about_own_cgroup(&warning) && matches!(self.node, NodeState::Running(_)) {
                 continue;
             }
             report.relay(CHECK, warning);

@@ -4,12 +4,12 @@ use serde::{Deserialize, Serialize};
 use whisp_plan::BuildNeed;
 
 use super::{BuildRequest, BuildSupport, imports, put_unbuilt, stream::Echo, zip_tree};
-use crate::{Client, Error, Name, Reply, Route, output};
+use crate::{
+    Client, Error, Name, Reply, Route, host_messages,
+    launcher_output::{has_stand_in, is_runtime_frame, is_source_error, without_error_prefix},
+    output,
+};
 
-/// How a node's log says that the installation at a container's first start has failed.
-const NOT_INSTALLED: &str = " not installed: ";
-/// What follows a package's name in a launcher's warning.
-const STOCK_STANDS_IN: &str = " is not installed, so imports of it get the stock library";
 const SHOWN_LINES: usize = 30;
 const NEEDS_PACKAGES: &str = "the code needs packages that cannot be installed";
 
@@ -51,7 +51,7 @@ pub struct LoadFailure {
 impl LoadFailure {
     /// The reason and the last output, indented and without control characters.
     pub fn lines(&self) -> Vec<String> {
-        let is_repeated = |line: &str| self.reason.contains(line.trim_start_matches("Error during initialization: "));
+        let is_repeated = |line: &str| self.reason.contains(without_error_prefix(line));
         let output: Vec<&str> = self
             .output
             .iter()
@@ -69,35 +69,8 @@ impl LoadFailure {
 
     /// Whether the code itself is known to be wrong, whatever its inputs and the services that it uses.
     pub fn is_in_source(&self) -> bool {
-        const SIGNS: &[&str] = &[
-            "ReferenceError",
-            "NameError",
-            "cannot import name",
-            "Action entrypoint",
-            "SyntaxError",
-            "IndentationError",
-            "TabError",
-            "No module named",
-            "Cannot find module",
-            "Cannot find package",
-        ];
-        // `JSON.parse` throws a SyntaxError too.
-        let mut lines = self.output.iter().chain([&self.reason]).filter(|line| !line.contains("JSON"));
-        lines.any(|line| SIGNS.iter().any(|sign| line.contains(sign)))
+        self.output.iter().chain([&self.reason]).any(|line| is_source_error(line))
     }
-}
-
-/// Whether `line` is a stack frame of Node.js or of the launcher.
-fn is_runtime_frame(line: &str) -> bool {
-    let Some(frame) = line.trim_start().strip_prefix("at ") else { return false };
-    let place = frame.rsplit([' ', '(']).next().unwrap_or(frame);
-    place.starts_with("node:") || place.starts_with("/whisp/")
-}
-
-/// Whether the `output` of an initialization says that imports of `package` get a stock library.
-fn has_stand_in(output: &[String], package: &str) -> bool {
-    let warning = format!("warning: {package}{STOCK_STANDS_IN}");
-    output.iter().any(|line| line.starts_with(&warning))
 }
 
 /// What a check means for the `PUT` that follows it.
@@ -172,7 +145,7 @@ impl<B: Serialize> FunctionUpdate<'_, B> {
                 return Err(failure.error().context(NEEDS_PACKAGES));
             }
             // The initialization has not reached the imports inside functions.
-            Outcome::Loaded { output } if output.iter().any(|line| line.contains(NOT_INSTALLED)) => {
+            Outcome::Loaded { output } if output.iter().any(|line| host_messages::is_failed_installation(line)) => {
                 imports.iter().find(|import| import.is_nested && !has_stand_in(output, &import.package))
             }
             Outcome::Busy | Outcome::Skipped { .. } if failure.status == 400 => imports.first(),

@@ -10,7 +10,7 @@ use std::{
 use reqwest::{Certificate, Identity, blocking, redirect::Policy};
 use url::{Host, Url};
 
-use crate::{Error, text};
+use crate::{Error, text, tls_failure::TlsFailure};
 
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_PEM_BYTES: u64 = 4 << 20;
@@ -124,6 +124,8 @@ pub(super) struct NoResponse {
     pub step: String,
     /// Whether the host may have received the request.
     pub may_be_sent: bool,
+    /// Whether `step` corrects the scheme or a TLS setting.
+    is_misconfigured: bool,
 }
 
 impl NoResponse {
@@ -134,26 +136,24 @@ impl NoResponse {
             return Self::interrupted(url, &cause);
         }
         let use_http = format!("if plain HTTP is intended, write {}", host.replacen("https", "http", 1));
-        let (cause, step) = if cause.contains("UnknownIssuer") {
-            ("its certificate is not trusted", "pass its CA with --ca-file (`whisp tls ca` prints a cluster's)")
-        } else if cause.contains("certificate") {
-            (cause.as_str(), "check the host name, --ca-file and --cert")
-        } else if cause.contains("InvalidContentType") {
-            ("it does not speak HTTPS", use_http.as_str())
-        } else if is_loopback(url) {
-            (cause.as_str(), START_NODE)
-        } else {
-            (cause.as_str(), CHECK_HOST)
+        let failure = TlsFailure::of(&cause).filter(|failure| *failure != TlsFailure::NotPlainHttp);
+        let (cause, step) = match failure {
+            Some(TlsFailure::UnknownIssuer) => {
+                ("its certificate is not trusted", "pass its CA with --ca-file (`whisp tls ca` prints a cluster's)")
+            }
+            Some(TlsFailure::BadCertificate) => (cause.as_str(), "check the host name, --ca-file and --cert"),
+            Some(TlsFailure::NotHttps) => ("it does not speak HTTPS", use_http.as_str()),
+            _ if is_loopback(url) => (cause.as_str(), START_NODE),
+            _ => (cause.as_str(), CHECK_HOST),
         };
-        Self::unsent(format!("cannot connect to {host}: {cause}"), step)
+        Self { is_misconfigured: failure.is_some(), ..Self::unsent(format!("cannot connect to {host}: {cause}"), step) }
     }
 
     /// A health check failed, so the request itself was not sent.
     pub fn of_check(url: &Url, error: reqwest::Error) -> Self {
         let failure = Self::of_request(url, error);
-        // The other steps correct a TLS setting, which applies to a list too.
-        let is_down = failure.may_be_sent || [START_NODE, CHECK_HOST].contains(&failure.step.as_str());
-        if is_down { Self::unsent(failure.cause, CHECK_NODES) } else { failure }
+        // A wrong setting is as wrong for the other hosts of a list.
+        if failure.is_misconfigured { failure } else { Self::unsent(failure.cause, CHECK_NODES) }
     }
 
     pub fn unavailable(url: &Url) -> Self {
@@ -163,19 +163,20 @@ impl NoResponse {
     /// The connection failed after it was established.
     pub fn interrupted(url: &Url, cause: &str) -> Self {
         let host = base(url);
-        if url.scheme() == "http" && cause.contains("invalid HTTP version") {
+        if url.scheme() == "http" && TlsFailure::of(cause) == Some(TlsFailure::NotPlainHttp) {
             let step = format!("try {}", host.replacen("http", "https", 1));
-            return Self::unsent(format!("{host} does not speak plain HTTP"), &step);
+            return Self { is_misconfigured: true, ..Self::unsent(format!("{host} does not speak plain HTTP"), &step) };
         }
         Self {
             cause: format!("no complete response from {host}: {cause}"),
             step: "check whether the request took effect before repeating it".to_owned(),
             may_be_sent: true,
+            is_misconfigured: false,
         }
     }
 
     fn unsent(cause: String, step: &str) -> Self {
-        Self { cause, step: step.to_owned(), may_be_sent: false }
+        Self { cause, step: step.to_owned(), may_be_sent: false, is_misconfigured: false }
     }
 }
 

@@ -9,7 +9,7 @@ use super::{
     entity::Entity,
     property::program,
 };
-use crate::{Client, Collection, DEFAULT_NAMESPACE, Error, Name, Route, output};
+use crate::{Client, Collection, DEFAULT_NAMESPACE, Error, Name, Route, host_messages, output};
 
 /// The namespace of the built-in packages.
 const SYSTEM: &str = "whisk.system";
@@ -40,7 +40,7 @@ pub fn question(meant: &str) -> String {
 /// [`add_to`] for a request about the entity `name`, or about another one that it refers to.
 pub(super) fn explain(error: Error, client: &Client, collection: Collection, name: Option<&Name>) -> Error {
     let own = name.filter(|_| error.status() != Some(400)).map(|name| (collection, name.clone()));
-    match error.api().and_then(|error| missing_reference(&error.message)).or(own) {
+    match error.api().and_then(host_messages::missing_reference).or(own) {
         Some((collection, name)) => add_to(error, || entity(client, collection, &name)),
         None => error,
     }
@@ -54,19 +54,6 @@ pub(super) fn explain_feed(error: Error, client: &Client, name: &Name) -> Error 
         format!("this namespace has access to no such feed; {advice}")
     };
     with_hint(error, || (!exists(client, Collection::Actions, name)).then(hint))
-}
-
-/// The part of a rule or the step of a sequence that the host's `message` says is missing.
-fn missing_reference(message: &str) -> Option<(Collection, Name)> {
-    let forms = [
-        (Collection::Actions, "There is no action '", "'"),
-        (Collection::Actions, "action ", " does not exist"),
-        (Collection::Triggers, "trigger ", " does not exist"),
-    ];
-    forms.into_iter().find_map(|(collection, before, after)| {
-        let (name, _) = message.split_once(before)?.1.split_once(after)?;
-        Some((collection, Name::parse(name).ok()?))
-    })
 }
 
 /// The entity that `name` was meant for, unless it exists.

@@ -9,7 +9,7 @@ use reqwest::{
 };
 use url::{Host, Url};
 use whisp_admin_api::{ADMIN_TOKEN_PREFIX, REMOTE_PREFIX};
-use whisp_client::HostList;
+use whisp_client::{HostList, tls_failure::TlsFailure};
 
 use crate::{CliError, target::RemoteNode};
 
@@ -97,12 +97,10 @@ fn read(path: &Path) -> Result<String, CliError> {
 
 pub(super) fn unreachable(node: &RemoteNode, error: &(dyn Error + 'static)) -> CliError {
     let cause = std::iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error).to_string();
-    let hint = if cause.contains("UnknownIssuer") {
-        "; pass the output of `whisp tls ca` with --ca-file"
-    } else if cause.contains("InvalidContentType") {
-        "; this port does not serve HTTPS"
-    } else {
-        ""
+    let hint = match TlsFailure::of(&cause) {
+        Some(TlsFailure::UnknownIssuer) => "; pass the output of `whisp tls ca` with --ca-file",
+        Some(TlsFailure::NotHttps) => "; this port does not serve HTTPS",
+        _ => "",
     };
     CliError::NoNode(format!("failed to connect to {}: {cause}{hint}", node.url))
 }

@@ -13,7 +13,7 @@ use whisp_client::{
     source::{self, native},
 };
 use whisp_plan::{
-    BuildNeed, BuildPlan, FileTree, LocalBuild, PlanSettings,
+    BuildNeed, BuildPlan, FileTree, LocalBuild, PlanRefusal, PlanSettings,
     paths::{INDEX, has_extension, join, normalized},
     settings::NO_BUILD,
     shell, sqlite,
@@ -73,7 +73,7 @@ pub(crate) struct Bundle {
 }
 
 /// Whether `directory` holds an app that needs no settings, or else why not.
-pub(crate) fn recognize(directory: &Path) -> Result<(), String> {
+pub(crate) fn recognize(directory: &Path) -> Result<(), PlanRefusal> {
     AppSource::new(directory, &Settings::default(), Vec::new(), Vec::new()).draft().map(drop)
 }
 
@@ -142,20 +142,20 @@ impl AppSource {
     }
 
     /// The plan of the whole folder. It names the ignored files that the app needs, such as a site that was built here.
-    fn draft(&self) -> Result<BuildPlan, String> {
+    fn draft(&self) -> Result<BuildPlan, PlanRefusal> {
         if let Some(image) = &self.own_image {
-            return own_image::plan(image, &self.settings);
+            return Ok(own_image::plan(image, &self.settings)?);
         }
         if let Some(image) = &self.image {
-            return Ok(whisp_plan::plan_image(image, &self.settings)?);
+            return whisp_plan::plan_image(image, &self.settings);
         }
         let folder = FileTree::folder(&self.path);
         whisp_plan::plan_app(&folder, &self.settings).or_else(|refusal| {
             // The cause may be a file that is not uploaded.
-            let Ok(upload) = upload::select(&self.path, &UploadScope::default()) else { return Err(refusal.0) };
+            let Ok(upload) = upload::select(&self.path, &UploadScope::default()) else { return Err(refusal) };
             let has_ignored_site = upload.ignored.iter().any(|name| folder.has(&join(name, INDEX)));
             let plan = whisp_plan::plan_app(&upload.tree(), &self.settings).ok();
-            plan.filter(|plan| !(has_ignored_site && is_finished_site(plan))).ok_or(refusal.0)
+            plan.filter(|plan| !(has_ignored_site && is_finished_site(plan))).ok_or(refusal)
         })
     }
 

@@ -13,8 +13,8 @@ mod variables;
 use protocol::app::{Form, NATIVE_IMAGE};
 use whisp_client::output;
 use whisp_plan::{
-    BuildPlan, FileTree,
-    recipe::{DATA_LOSS, Recipe, volume_warning},
+    BuildPlan, FileTree, is_unbuilt_language_warning,
+    recipe::{Recipe, is_data_loss, volume_warning},
 };
 
 use self::commands::PlannedCommands;
@@ -60,7 +60,7 @@ impl Bundle {
     /// A build's output has scrolled the first warning away.
     pub(super) fn repeat_volume_warning(&self) {
         if self.needs_build || self.source.own_image.is_some() {
-            self.warnings.iter().filter(|warning| warning.starts_with(DATA_LOSS)).for_each(output::warning);
+            self.warnings.iter().filter(|warning| is_data_loss(warning)).for_each(output::warning);
         }
     }
 
@@ -94,7 +94,7 @@ fn notes(tree: &FileTree, plan: &BuildPlan, uploaded: &[String], is_set: &dyn Fn
     let file = &recipe.location.file;
     let offer = format!("to build and run the app as {file} describes it, deploy with --dockerfile");
     // Whisp does not build the project's language, so the whole recipe would be listed.
-    if plan.warnings.iter().any(|warning| warning.contains("whose apps Whisp does not build")) {
+    if plan.warnings.iter().any(|warning| is_unbuilt_language_warning(warning)) {
         return vec![offer];
     }
     let comparison =

@@ -265,7 +265,7 @@ fn next_steps(name: &str, id: ActivationId) -> String {
 }
 
 fn request_error(host: &Host, error: whisp_client::Error, context: &str) -> whisp_client::Error {
-    if error.api().is_none_or(|error| error.message != protocol::messages::NO_SUCH_RESOURCE) {
+    if !error.api().is_some_and(whisp_client::host_messages::is_unknown_route) {
         return error.context(context);
     }
     whisp_client::Error::Failed(format!(

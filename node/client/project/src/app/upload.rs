@@ -38,7 +38,7 @@ use self::{site::Site, tokens::RegistryFile, walk::Walk};
 use crate::manifest::FileUse;
 
 /// Begins the warning that names files such as `.env`.
-pub(crate) const LACKS_VARIABLE_FILES: &str = "files with variables stay on this machine, so the app lacks";
+const LACKS_VARIABLE_FILES: &str = "files with variables stay on this machine, so the app lacks";
 /// A message names this many files, and counts the rest.
 const MAX_NAMED: usize = 5;
 /// As many as an archive can have.
@@ -267,6 +267,12 @@ impl Upload {
             self.warnings.push(format!("{cause} {}; {next_step}", some(names)));
         }
     }
+}
+
+/// Whether `warning` says that `file` is the only file with variables that an upload leaves out.
+#[cfg(target_os = "linux")]
+pub(crate) fn lacks_only_variable_file(warning: &str, file: &str) -> bool {
+    warning.contains(&format!("{LACKS_VARIABLE_FILES} {file};"))
 }
 
 impl UploadScope<'_> {

@@ -52,6 +52,11 @@ pub(super) fn inputs(declared: &Inputs, marker: &Marker, stored: &Stored, inheri
     details
 }
 
+/// Whether a change's `detail` comes from [`inputs`].
+pub(super) fn is_input(detail: &str) -> bool {
+    detail.starts_with("input")
+}
+
 /// Whether the `details` from [`inputs`] may include an input that is or was an environment variable.
 pub(super) fn has_variable(details: &[String], declared: &Inputs, stored: &Stored) -> bool {
     let declared = declared.iter().filter(|(_, input)| input.init).map(|(key, _)| key);

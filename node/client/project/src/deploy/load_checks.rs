@@ -11,12 +11,12 @@ use whisp_client::{
         BuildRequest, BuildSupport,
         check::{FunctionUpdate, LoadFailure, Outcome, Preparation},
     },
-    output,
+    launcher_output, output,
 };
 use whisp_plan::BuildNeed;
 
 use super::{
-    Operation,
+    Operation, compare,
     plan::parameters,
     step::{Request, Step},
 };
@@ -295,7 +295,7 @@ fn has_checks(host: &Host) -> Result<bool, whisp_client::Error> {
 }
 
 fn changes_package_inputs(step: &Step) -> bool {
-    step.change.entity == EntityKind::Package && step.change.details.iter().any(|detail| detail.starts_with("input"))
+    step.change.entity == EntityKind::Package && step.change.details.iter().any(|detail| compare::is_input(detail))
 }
 
 /// `consequence` says what has become of the deployment.
@@ -306,7 +306,7 @@ pub(super) fn refusal(failures: &[Failure], consequence: &str) -> Error {
         lines.extend((failures.len() > 1).then(|| format!("{}:", failure.name)));
         lines.extend_from_slice(&failure.lines);
     }
-    if lines.iter().any(|line| line.contains("Cannot find module '.")) {
+    if lines.iter().any(|line| launcher_output::lacks_own_module(line)) {
         lines.push("If `function` names a file, only that is uploaded. Name a folder to include others.".to_owned());
     }
     lines.push("--no-check skips this check.".to_owned());

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use protocol::annotations::{FEED, ORDERED};
 use serde_json::{Value, json};
-use whisp_client::{Error, Lifecycle, Name};
+use whisp_client::{Error, Lifecycle, Name, host_messages};
 
 use super::{
     Operation, compare,
@@ -23,8 +23,6 @@ use crate::{
     project::{Entity, Feed, Reference},
 };
 
-/// How a built-in feed action says that the trigger has no feed.
-const NO_FEED: &str = "could not find trigger";
 const MISSING_WARNING: &str =
     "it was missing and starts anew, so events may be lost, and a webhook without a `token` gets a new URL";
 
@@ -145,7 +143,9 @@ impl Planner<'_> {
             &step::replacing(&inputs),
         ) {
             Ok(read) => step::result(&read)["replace"].take(),
-            Err(error) if error.is_not_found() || error.to_string().contains(NO_FEED) => return Ok(Value::Null),
+            Err(error) if error.is_not_found() || error.api().is_some_and(host_messages::is_missing_feed) => {
+                return Ok(Value::Null);
+            }
             Err(error) => return Err(error.context(context)),
         };
         match preview["invalid"].as_str() {

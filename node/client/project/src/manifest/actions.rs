@@ -164,7 +164,7 @@ impl Reader<'_> {
         specs.sort();
         specs.dedup();
         if let Some((node, refusal)) = node.zip(programs::check(&specs).err()) {
-            self.error(&node.at, refusal.0);
+            self.error(&node.at, refusal.message);
         }
         specs
     }

@@ -15,7 +15,7 @@ use protocol::{
     peer::join::Greet,
 };
 use whisp_base::task::boxed;
-use whisp_transport::{liveness::Members, peers::PeerError};
+use whisp_transport::liveness::Members;
 
 use super::{TableError, shard_placement};
 use crate::{
@@ -220,13 +220,12 @@ impl Groups {
     async fn is_forgotten(&self) -> bool {
         let Ok(table) = self.node_table() else { return false };
         let greet = Greet { address: self.address().to_owned() };
-        let removed = TableError::Removed(self.node()).to_string();
+        let removed = TableError::Removed(self.node());
         let mut told = false;
         for entry in table.value.members().filter(|entry| entry.node != self.node()) {
             match self.peers().call(entry.node, &greet, GREET_TIMEOUT).await {
                 Ok(_) => return false,
-                Err(PeerError::Refused(cause)) => told |= cause.ends_with(&removed),
-                Err(_) => {}
+                Err(error) => told |= error.is_refusal_for(&removed),
             }
         }
         told

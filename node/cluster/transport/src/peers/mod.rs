@@ -108,7 +108,13 @@ impl PeerError {
     /// Whether the peer says that it does not accept this node's cluster token.
     #[doc(hidden)]
     pub fn is_other_token(&self) -> bool {
-        matches!(self, Self::Refused(why) if why.ends_with(&Failure::OtherToken.to_string()))
+        self.is_refusal_for(&Failure::OtherToken)
+    }
+
+    /// Whether the peer has refused with the error `cause`. The handshake carries only that error's text.
+    #[doc(hidden)]
+    pub fn is_refusal_for(&self, cause: &dyn std::error::Error) -> bool {
+        matches!(self, Self::Refused(why) if why.ends_with(&cause.to_string()))
     }
 }
 

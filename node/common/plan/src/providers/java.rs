@@ -193,8 +193,8 @@ fn complete_finished(
         if path.contains('*') { tree.is_dir(parent(path)) || parent(path).contains('*') } else { tree.has(path) };
     if !exists && is_alone {
         let advice =
-            other_languages::advice(tree).unwrap_or_else(|| "build it first, or correct the command".to_owned());
-        refuse!("the folder has no `{path}`: {advice}");
+            other_languages::advice(tree).unwrap_or_else(|| "build it first, or correct the command".to_owned().into());
+        return Err(PlanRefusal { message: format!("the folder has no `{path}`: {advice}"), ..advice });
     }
     if tree.has(POM) {
         plan.warnings.push(format!("{path} is deployed as it is; to build it from {POM} instead, add --kind {NAME}"));

@@ -7,7 +7,7 @@ use protocol::app::Form;
 
 use super::{Recipe, script};
 use crate::{
-    BuildPlan, FileTree, PlanRefusal, PlanSettings,
+    BuildPlan, FileTree, PlanRefusal, PlanSettings, RefusalKind,
     paths::{file_name, normalized},
     procfile, providers, shell,
 };
@@ -36,10 +36,15 @@ pub(crate) fn settle(tree: &FileTree, settings: &PlanSettings, planner: Planner)
         Ok(plan) => Ok(server.and_then(|server| server.correct(&plan)).unwrap_or(plan)),
         Err(refusal) => match server.and_then(|server| server.answer()) {
             Some(plan) => Ok(plan),
-            None if refusal.0.contains("--dockerfile") || *settings != PlanSettings::default() => Err(refusal),
+            None if offers_dockerfile(&refusal) || *settings != PlanSettings::default() => Err(refusal),
             None => refuse!("{refusal}. To build the project's {} instead, add --dockerfile", recipe.location.file),
         },
     }
+}
+
+/// Whether the `refusal` of a project with a Dockerfile already names `--dockerfile`.
+fn offers_dockerfile(refusal: &PlanRefusal) -> bool {
+    matches!(refusal.kind, RefusalKind::NoApp | RefusalKind::NeedsDockerfile)
 }
 
 impl<'a> Server<'a> {

@@ -11,7 +11,7 @@ use super::{
 use crate::{FileTree, paths::has_extension};
 
 /// Begins the warning.
-pub const DATA_LOSS: &str = "DATA WILL BE LOST";
+const DATA_LOSS: &str = "DATA WILL BE LOST";
 const MAX_NAMED: usize = 5;
 const SOURCE_EXTENSIONS: [&str; 13] =
     ["js", "mjs", "jsx", "ts", "tsx", "vue", "css", "py", "go", "rs", "java", "php", "rb"];
@@ -49,6 +49,11 @@ pub fn volume_warning(tree: &FileTree, file: Option<&str>, image_volumes: &[Stri
          loses them when it is idle, restarted or redeployed; keep data in a database server or an object store",
         named.join(", ")
     ))
+}
+
+/// Whether `warning` is a [`volume_warning`] of declared volumes, as opposed to suspected ones.
+pub fn is_data_loss(warning: &str) -> bool {
+    warning.starts_with(DATA_LOSS)
 }
 
 fn unread_volumes(tree: &FileTree) -> Option<String> {

@@ -39,5 +39,6 @@ pub(super) fn name_projects(tree: &FileTree, further_markers: &[&str], refusal: 
     };
     projects.truncate(MAX_NAMED);
     let found = projects.join(", ");
-    PlanRefusal(format!("{refusal}. Subfolders have {found}{rest}; to deploy such a project, name its folder"))
+    let message = format!("{refusal}. Subfolders have {found}{rest}; to deploy such a project, name its folder");
+    PlanRefusal { message, ..refusal }
 }

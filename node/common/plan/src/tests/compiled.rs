@@ -63,7 +63,7 @@ fn a_jar_names_its_framework_and_its_java() {
         assert_eq!(plan.command(), Some("java -Dserver.port=$PORT $JAVA_OPTS -jar a.jar"));
         assert_eq!(plan.toolchains[0].range.to_string(), ">=21");
     }
-    assert!(plan_single_file(&tree, "library.jar", &none).unwrap_err().0.contains("Main-Class"));
+    assert!(plan_single_file(&tree, "library.jar", &none).unwrap_err().message.contains("Main-Class"));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 use protocol::app::{App, Form};
 
 use super::*;
-use crate::{plan_archive, plan_image};
+use crate::{RefusalKind, plan_archive, plan_image};
 
 const ELF: &str = "\x7fELF";
 const FLASK: &str = "from flask import Flask\napp = Flask(__name__)\n";
@@ -65,6 +65,22 @@ fn a_folder_with_signs_of_a_server_is_a_site_only_on_request() {
 }
 
 #[test]
+fn a_refusal_keeps_its_kind_and_offers_the_dockerfile_once() {
+    let cases: [(Files<'_>, RefusalKind); 5] = [
+        (&[], RefusalKind::NoApp),
+        (&[("api/Gemfile", "")], RefusalKind::NoApp),
+        (&[("mix.exs", ""), ("api/Gemfile", "")], RefusalKind::NeedsDockerfile),
+        (&[("Procfile", "web: heroku-php-nginx")], RefusalKind::NeedsDockerfile),
+        (&[("hugo.toml", "")], RefusalKind::Other),
+    ];
+    for (files, kind) in cases {
+        let files = [files, &[("Dockerfile", "FROM a")]].concat();
+        let refusal = try_plan(&files, &PlanSettings::default()).unwrap_err();
+        assert_eq!((refusal.kind, refusal.message.matches("--dockerfile").count()), (kind, 1), "{refusal}");
+    }
+}
+
+#[test]
 fn doubt_names_the_flag_that_settles_it() {
     let cases: [(Files<'_>, &[&str]); 12] = [
         (&[("notes.txt", "")], &["found no app", "Procfile", "go.mod", "index.html", "--command"]),
@@ -98,7 +114,7 @@ fn a_flag_that_would_have_no_effect_is_refused() {
     refused(flask, json!({ "build": " " }), &["--no-build"]);
     refused(site, json!({ "sticky": true }), &["takes no `sticky`"]);
     refused(site, json!({ "command": "./a", "build": "make", "forOldNodes": true }), &["--kind nodejs"]);
-    assert!(plan_image("a", &settings(json!({ "form": "static" }))).unwrap_err().0.contains("finished server"));
+    assert!(plan_image("a", &settings(json!({ "form": "static" }))).unwrap_err().message.contains("finished server"));
 }
 
 #[test]

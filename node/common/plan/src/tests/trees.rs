@@ -45,7 +45,7 @@ fn an_unusable_configuration_is_named() {
     let files = [("large", vec![b' '; (1 << 20) + 1]), ("latin", vec![0xe9]), ("broken", b"a = 1\nb".to_vec())];
     let tree = FileTree::zip(zipped(&files)).unwrap();
     for (file, cause) in [("large", "limit of 1 MB"), ("latin", "not UTF-8"), ("broken", "at line 2")] {
-        let refusal = tree.toml(file).unwrap_err().0;
+        let refusal = tree.toml(file).unwrap_err().message;
         assert!(refusal.starts_with(file) && refusal.contains(cause), "{refusal}");
     }
 }

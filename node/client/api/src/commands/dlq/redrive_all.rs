@@ -4,14 +4,12 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use crate::Error;
+use crate::{Error, host_messages};
 
 /// How long the host may refuse all remaining letters. It outlasts a limit per minute.
 const MAX_THROTTLED_WAIT: Duration = Duration::from_secs(90);
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Begins the message of a 429 that concerns one key, whereas the others concern the namespace.
-const KEY_REFUSAL: &str = "The ordering key ";
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -77,7 +75,7 @@ fn pass(
     let mut refusal: Option<Error> = None;
     for letter in std::mem::take(pending) {
         let is_namespace_limited =
-            refusal.as_ref().and_then(Error::api).is_some_and(|it| !it.message.starts_with(KEY_REFUSAL));
+            refusal.as_ref().and_then(Error::api).is_some_and(|it| !host_messages::is_key_refusal(it));
         if is_namespace_limited || pending.iter().any(|earlier| letter.may_share_key_with(earlier)) {
             pending.push(letter);
             continue;
@@ -119,7 +117,10 @@ mod tests {
             letter("mail", "mail", None),
         ];
         for (message, expected) in [
-            (KEY_REFUSAL, "full row unordered mail full same table unknown"),
+            (
+                "The ordering key \"t/1\" of the action 'copy' is full.",
+                "full row unordered mail full same table unknown",
+            ),
             ("Too many requests.", "full full same row table unknown unordered mail"),
         ] {
             let mut sent = Vec::new();

@@ -3,11 +3,9 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::output;
+use crate::{host_messages, output};
 
 const MAX_ERROR_CHARS: usize = 300;
-/// In the host's message for a result that is too large, which has no status of its own.
-const TOO_LARGE: &str = "exceeded the allowed length";
 
 /// The API's entry for a failed input.
 #[derive(Deserialize)]
@@ -27,7 +25,7 @@ impl Failure {
         let message = error["message"].as_str().or(error.as_str()).map_or_else(|| error.to_string(), str::to_owned);
         let shown: String = output::clean(&message).chars().take(MAX_ERROR_CHARS).collect();
         let mut lines = vec![format!("first failure, at index {}: {shown}", self.index)];
-        if message.contains(TOO_LARGE) {
+        if host_messages::is_result_too_large(&message) {
             lines.push(
                 "store large output elsewhere and return its URL, or start a map with a lower --batch".to_owned(),
             );

@@ -10,7 +10,7 @@ use whisp_client::build::{self, PLAN_ANNOTATION};
 
 use crate::{
     Error, Project, ProjectFiles,
-    app::{environment, upload::LACKS_VARIABLE_FILES},
+    app::{environment, upload::lacks_only_variable_file},
     dev::session::LoadedProject,
     dotenv,
     project::{Entity, Input, Spec},
@@ -47,8 +47,7 @@ fn apply(mut project: Project, shared: &Variables, mut warnings: Vec<String>) ->
             add_variables(entity, variables, &mut warnings);
         }
     }
-    let obsolete = format!("{LACKS_VARIABLE_FILES} {FILE};");
-    project.warnings.retain(|warning| !warning.to_string().contains(&obsolete));
+    project.warnings.retain(|warning| !lacks_only_variable_file(&warning.to_string(), FILE));
     warnings.sort();
     warnings.dedup();
     LoadedProject { project, secrets, warnings }

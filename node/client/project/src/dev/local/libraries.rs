@@ -5,9 +5,6 @@ use std::{collections::BTreeSet, env, path::PathBuf};
 use super::node::whisp;
 use crate::{Error, Project};
 
-/// What a launcher's error says if an action imports a stock library that is missing.
-pub(super) const MISSING: &str = "`whisp runtimes install`";
-
 /// The directory of the libraries, if any have been installed.
 pub(super) fn installed() -> Option<PathBuf> {
     Some(cache()?.join("runtimes")).filter(|directory| directory.is_dir())

@@ -7,6 +7,7 @@ use std::{
 
 use whisp_client::{
     commands::logs::{Activation, LiveLogs},
+    launcher_output::lacks_stock_library,
     output,
 };
 
@@ -14,7 +15,6 @@ use super::{
     apps::{self, StartedWorkers},
     env_files,
     inspect::Inspector,
-    libraries,
     node::Node,
 };
 use crate::{
@@ -60,7 +60,7 @@ impl Target for LocalTarget<'_> {
             printed = lines.iter().try_for_each(|line| output::line(&output::clean(&line.to_string())));
         });
         printed?;
-        if report.as_ref().is_err_and(|error| error.to_string().contains(libraries::MISSING)) {
+        if report.as_ref().is_err_and(|error| lacks_stock_library(&error.to_string())) {
             output::warning(INSTALL_LIBRARIES);
         }
         if let Some(inspector) = &mut self.inspector
@@ -82,7 +82,7 @@ impl Target for LocalTarget<'_> {
         }
         live.print(activation)?;
         let mut texts = activation.logs.iter().map(String::as_str).chain([result]);
-        if !activation.response.success && texts.any(|text| text.contains(libraries::MISSING)) {
+        if !activation.response.success && texts.any(lacks_stock_library) {
             output::warning(INSTALL_LIBRARIES);
         }
         Ok(())

@@ -8,7 +8,7 @@ fn settings(kind: &str, main: Option<&str>) -> PlanSettings {
 }
 
 fn plan(kind: &str, main: Option<&str>, files: Files<'_>) -> Result<BuildPlan, String> {
-    plan_action(&FileTree::memory(files.iter().copied()), &settings(kind, main)).map_err(|refusal| refusal.0)
+    plan_action(&FileTree::memory(files.iter().copied()), &settings(kind, main)).map_err(|refusal| refusal.message)
 }
 
 fn steps(kind: &str, main: Option<&str>, files: Files<'_>) -> String {

@@ -188,7 +188,7 @@ fn check_without_go(command: &str) -> Result<(), PlanRefusal> {
 }
 
 fn unknown_program(program: &str) -> PlanRefusal {
-    PlanRefusal(format!(
+    PlanRefusal::from(format!(
         "the host has no `{program}`; the compiled program is ./{EXECUTABLE}, so use that in --command"
     ))
 }

@@ -193,7 +193,7 @@ fn strings(array: &Value) -> impl Iterator<Item = &str> {
 pub(super) fn jsonc(tree: &FileTree, file: &str) -> Result<Value, PlanRefusal> {
     let Some(text) = tree.configuration(file)? else { return Ok(Value::Null) };
     jsonc_parser::parse_to_serde_value(&text, &Default::default())
-        .map_err(|error| PlanRefusal(format!("{file} is not valid JSON: {error}")))
+        .map_err(|error| PlanRefusal::from(format!("{file} is not valid JSON: {error}")))
 }
 
 /// Whether `.npmrc` turns `setting` on.

@@ -89,7 +89,7 @@ pub(super) fn of_environment_file(project: &Project<'_>, file: &EnvironmentFile)
     let mut reader = Reader::new(project);
     let lines = logical_lines(&file.pip.join("\n"));
     let cause = match lines.iter().try_for_each(|line| reader.add_line(&file.path, Role::Requirements, line)) {
-        Err(refusal) => refusal.0,
+        Err(refusal) => refusal.message,
         Ok(()) if reader.has_unknown_path => format!("it has paths that only a {REQUIREMENTS} can have"),
         Ok(()) => {
             let mut found = reader.list.into_dependencies(project, &file.path);

@@ -82,5 +82,5 @@ fn lockfile(project: &Project<'_>) -> Result<Value, PlanRefusal> {
     let path = project.path(LOCKFILE);
     let Some(text) = project.tree.lockfile(&path)? else { return Ok(Value::Null) };
     serde_json::from_str(&text)
-        .map_err(|error| PlanRefusal(format!("{path} is not valid JSON: {error}; run `pipenv lock`")))
+        .map_err(|error| PlanRefusal::from(format!("{path} is not valid JSON: {error}; run `pipenv lock`")))
 }

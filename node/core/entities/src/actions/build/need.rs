@@ -31,8 +31,8 @@ struct BuildSettings {
 
 impl BuildSettings {
     fn of(annotations: &Parameters) -> Result<Self, EntityError> {
-        let command = build_command(annotations).map_err(|refusal| EntityError::bad_request(refusal.0))?;
-        let sent = PlanSettings::sent(annotations).map_err(|refusal| EntityError::bad_request(refusal.0))?;
+        let command = build_command(annotations).map_err(|refusal| EntityError::bad_request(refusal.message))?;
+        let sent = PlanSettings::sent(annotations).map_err(|refusal| EntityError::bad_request(refusal.message))?;
         let PlanSettings { build_secrets, programs, .. } = sent.unwrap_or_default();
         Ok(Self { command, secrets: build_secrets, programs })
     }

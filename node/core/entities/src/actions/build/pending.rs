@@ -110,7 +110,7 @@ impl Entities {
     }
 
     fn build_request(&self, action: &Action, source: Bytes, scope: BuildScope) -> Result<BuildRequest, EntityError> {
-        let mut settings = PlanSettings::of(action).map_err(|refusal| EntityError::bad_request(refusal.0))?;
+        let mut settings = PlanSettings::of(action).map_err(|refusal| EntityError::bad_request(refusal.message))?;
         settings.for_old_nodes = !self.0.groups.has_level(FeatureLevel::OPERATIONS);
         settings.predates_programs = !self.0.groups.has_level(FeatureLevel::INCARNATIONS);
         let kind = action.exec.kind().to_owned();

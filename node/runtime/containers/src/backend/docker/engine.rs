@@ -134,6 +134,11 @@ impl EngineError {
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Refused { .. })
     }
+
+    /// The engine changed its version after the negotiation.
+    fn is_version_mismatch(&self) -> bool {
+        matches!(self, Self::Refused { status: 400, message, .. } if message.contains("client version"))
+    }
 }
 
 /// A client of one engine. Cheap to clone.
@@ -274,9 +279,8 @@ impl Engine {
     fn track_availability<T>(&self, outcome: &Result<T, EngineError>) {
         let gone = match outcome {
             Err(EngineError::Silent { .. }) => true,
-            // The engine changed version after negotiation.
-            Err(EngineError::Refused { status: 400, message, .. }) if message.contains("client version") => true,
-            _ => false,
+            Err(error) => error.is_version_mismatch(),
+            Ok(_) => false,
         };
         if gone {
             *self.0.client.lock() = None;

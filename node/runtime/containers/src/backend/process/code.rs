@@ -6,7 +6,9 @@
 //! `code/jobs.rs` has the sandboxes that fill a layer, and `code/first_start.rs` installs what an archive lacks.
 //! `code/prefetch.rs` fills the cache before the first call.
 //! `code/memory_guard.rs` and `code/spool.rs` keep jobs from exhausting the machine's memory and disk.
+//! `code/exhaustion.rs` recognizes a limit in the output of a job's tools.
 
+mod exhaustion;
 mod first_start;
 mod jobs;
 mod memory_gauge;
@@ -23,13 +25,14 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use protocol::{ByteSize, built::DependencyLayer, large_file::LargeFile};
+use protocol::{ByteSize, built::DependencyLayer, large_file::LargeFile, messages::phrases::NOT_INSTALLED};
 use whisp_plan::large_code::BULK_FILE;
 use whisp_sandbox::{CODE_DIR, CodeMount, Mounted, Sandbox};
 
 pub use self::memory_guard::ReclaimMemory;
 use self::prefetch::CacheLimits;
 pub(super) use self::{
+    exhaustion::V8_OUT_OF_MEMORY,
     jobs::{JobError, Jobs},
     spool::Spool,
 };
@@ -238,9 +241,9 @@ impl CodeCache {
                 };
             }
             Err(error) if matches!(launcher, Launcher::Node(_)) => {
-                provided.note = Some(format!("the dependencies in package.json were not installed: {error}"));
+                provided.note = Some(format!("the dependencies in package.json were{NOT_INSTALLED}{error}"));
             }
-            Err(error) => provided.note = Some(format!("requirements.txt was not installed: {error}")),
+            Err(error) => provided.note = Some(format!("requirements.txt was{NOT_INSTALLED}{error}")),
         }
         provided.layers.extend(lower_layers);
         self.mount(sandbox, provided).await

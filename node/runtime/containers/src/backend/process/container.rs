@@ -10,7 +10,7 @@ use whisp_sandbox::{CODE_DIR, Payload, Sandbox};
 use super::{
     built::{LoadedBuild, Stores},
     cache::Layer,
-    code::{CodeError, Launcher},
+    code::{CodeError, Launcher, V8_OUT_OF_MEMORY},
     launch::NO_DEBUGGER,
     launcher_command::LauncherCommand,
     launcher_socket::LauncherSocket,
@@ -228,8 +228,7 @@ impl Container for ProcessContainer {
         if killed_for_memory(&self.sandbox).await {
             return Loss::OutOfMemory;
         }
-        // V8 aborts with this message if it reaches its heap limit before the container reaches its memory limit.
-        if matches!(self.launcher, Launcher::Node(_)) && self.output.recently_logged("JavaScript heap out of memory") {
+        if matches!(self.launcher, Launcher::Node(_)) && self.output.recently_logged(V8_OUT_OF_MEMORY) {
             return Loss::OutOfMemory;
         }
         // The Python launcher is both action and proxy, whereas OpenWhisk's runtime has a separate proxy process.

@@ -171,6 +171,6 @@ impl Builder {
         let result = self.result_of(sandbox, job, source.code.clone(), MAX_PLAN.bytes(), log).await?;
         let planned: Result<PlannedSource, PlanRefusal> =
             serde_json::from_slice(&result).map_err(JobError::platform)?;
-        planned.map_err(|refusal| JobError::Failed(refusal.0))
+        planned.map_err(|refusal| JobError::Failed(refusal.message))
     }
 }

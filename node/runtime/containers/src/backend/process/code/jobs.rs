@@ -32,6 +32,7 @@ use whisp_sandbox::{CODE_DIR, CodeMount, Payload, Sandbox, SandboxHost, SandboxS
 
 use super::{
     Spool,
+    exhaustion::Exhausted,
     memory_guard::{MemoryGuard, prefer_as_oom_victim},
     mount_layers,
 };
@@ -235,12 +236,12 @@ impl Jobs {
 
     /// Adds the limit to `cause`, if the job's tools have reported reaching one.
     fn with_limit(&self, cause: String, log: &BuildLog, sandbox: &Sandbox) -> String {
-        let output = format!("{} {cause}", log.last_lines().join(" ")).to_lowercase();
+        let exhausted = Exhausted::named_in(&format!("{} {cause}", log.last_lines().join(" ")));
         let (memory, scratch) = (self.limits.memory.as_mib(), self.limits.scratch);
-        if output.contains("heap out of memory") {
+        if exhausted == Some(Exhausted::Heap) {
             return format!("{cause}; Node.js ran out of memory, and the node's setting builds.memory is {memory} MB");
         }
-        if !output.contains("enospc") && !output.contains("no space left") {
+        if exhausted != Some(Exhausted::Disk) {
             return cause;
         }
         let limit = match sandbox.scratch_disk() {
