@@ -7,13 +7,14 @@ mod roots;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use node::containers::backend::{
-    Backend, ContainerSpec, CreateError,
+    Backend, ContainerRequest, ContainerSpec, CreateError,
     docker::{ImageConfig, ManagedImage},
     process::images::{ImageOptions, Images},
     sandbox::{NetworkOptions, SandboxConfig},
 };
 use protocol::ByteSize;
 use serde_json::{Value, json};
+use whisp_containers::workload::Workload;
 use whisp_egress::{Egress, EgressConfig};
 use whisp_testkit::{oci::Image, registry::Registry};
 
@@ -156,9 +157,9 @@ async fn without_registries_only_uploaded_images_run() {
     let backend = &fixture.process.backend;
     crate::uploads::an_image_needs_its_own_layers_and_stays_while_it_is_used(backend, |image| spec(Some(image))).await;
     crate::uploads::an_image_for_root_runs_without_privileges(backend, |image| spec(Some(image))).await;
-    for kind in ["blackbox", "app/blackbox"] {
-        let pulled = ContainerSpec { kind: kind.to_owned(), ..spec(Some("pulled:1")) };
-        let error = backend.create(pulled).await.err().expect("a refusal").to_string();
+    for workload in [Workload::Function, Workload::Server] {
+        let pulled = ContainerRequest { workload, ..ContainerRequest::function(spec(Some("pulled:1"))) };
+        let error = backend.start(pulled).await.err().expect("a refusal").to_string();
         assert!(error.contains("needs Docker or the [images] setting"), "{error}");
     }
     fixture.stop().await;

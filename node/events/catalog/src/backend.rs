@@ -10,8 +10,8 @@ use tokio::{sync::watch, task::JoinHandle};
 use whisp_base::{clock, task::boxed};
 use whisp_containers::{
     backend::{
-        Backend, CollectedLogs, Connection, Container, ContainerSpec, CreateError, LogRequest, Loss, PrefetchOutcome,
-        PrefetchRequest,
+        Backend, CollectedLogs, Connection, Container, ContainerRequest, ContainerSpec, CreateError, LogRequest, Loss,
+        PrefetchOutcome, PrefetchRequest,
         uploaded::{ImageSource, UploadedImage},
     },
     kinds::BUILTIN,
@@ -130,6 +130,10 @@ impl Backend for Catalog {
         kind != BUILTIN && self.inner.overlaps(kind)
     }
 
+    fn overlaps_with_own_runtime(&self, kind: &str) -> bool {
+        self.inner.overlaps_with_own_runtime(kind)
+    }
+
     fn warnings(&self) -> Vec<String> {
         self.inner.warnings()
     }
@@ -139,10 +143,15 @@ impl Backend for Catalog {
     }
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
-        if spec.kind != BUILTIN {
-            return self.inner.create(spec).await;
+        self.start(spec.into()).await
+    }
+
+    async fn start(&self, request: ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
+        let is_builtin = request.spec.kind == BUILTIN && !request.workload.is_app() && !request.has_own_runtime;
+        if !is_builtin {
+            return self.inner.start(request).await;
         }
-        match self.start_container(spec) {
+        match self.start_container(request.spec) {
             Ok(container) => Ok(Box::new(container)),
             Err(error) => Err(CreateError::Platform(format!("failed to create socket pair: {error}"))),
         }

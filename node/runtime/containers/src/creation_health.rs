@@ -15,9 +15,7 @@ use whisp_base::task::{self, boxed};
 
 use crate::{
     Pools,
-    app::KIND_PREFIX,
-    backend::{ContainerSpec, CreateError},
-    built::PINNED_PREFIX,
+    backend::{ContainerRequest, ContainerSpec, CreateError},
 };
 
 const LOG_TARGET: &str = "node::containers::creation_health";
@@ -46,10 +44,11 @@ pub(crate) struct CreationHealth {
     kinds: Mutex<[Option<String>; 2]>,
 }
 
-/// The kind of `spec`, if it can serve as a trial. An image is a user's, and the prefixed kinds start their process later.
-pub(crate) fn trial_kind(spec: &ContainerSpec) -> Option<String> {
-    let starts_later = [KIND_PREFIX, PINNED_PREFIX].iter().any(|prefix| spec.kind.starts_with(prefix));
-    (spec.image.is_none() && !starts_later).then(|| spec.kind.clone())
+/// The kind of `request`, if it can serve as a trial. An image is a user's, and a container of an app or with its own
+/// runtime starts its process later.
+pub(crate) fn trial_kind(request: &ContainerRequest) -> Option<String> {
+    let starts_later = request.workload.is_app() || request.has_own_runtime;
+    (request.spec.image.is_none() && !starts_later).then(|| request.spec.kind.clone())
 }
 
 impl CreationHealth {
@@ -152,7 +151,7 @@ impl Pools {
             let name = format!("wsk{}_0_trial_{number}_{index}", self.inner.config.node.0);
             let spec =
                 ContainerSpec { name, kind, image: None, memory: TRIAL_MEMORY, env: self.inner.config.env.clone() };
-            health = match timeout(TRIAL_TIMEOUT, self.inner.backend.create(spec)).await {
+            health = match timeout(TRIAL_TIMEOUT, self.inner.backend.start(ContainerRequest::function(spec))).await {
                 Ok(Ok(container)) => {
                     container.destroy().await;
                     return Health::Working;

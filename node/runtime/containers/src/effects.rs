@@ -131,7 +131,7 @@ impl Pools {
         let started = Instant::now();
         let pools = self.clone();
         let (created, kind) = match &task {
-            Task::Start { id, spec, .. } => (Some(*id), trial_kind(spec)),
+            Task::Start { id, spec, .. } => (Some(*id), trial_kind(&spec.clone().into())),
             Task::Pause { .. } | Task::Resume { .. } => (None, None),
         };
         let running = self
@@ -255,7 +255,7 @@ impl Pools {
                     return pools.decide(|state| state.cell_called_off(cell, id, bytes));
                 }
             }
-            let kind = trial_kind(&spec);
+            let kind = trial_kind(&spec.clone().into());
             let creation = pools.inner.runtime.spawn(Live::create_at_rest(pools.inner.backend.clone(), spec));
             let created = pools.clone().report_if_slow(Some(id), creation).await;
             if let Ok(result) = &created {

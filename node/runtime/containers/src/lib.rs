@@ -3,6 +3,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | [`pool`], [`need`] | the entry point, and the warm path |
+//! | `workload` | functions, servers, tasks and workers |
 //! | [`action_actor`], [`placement`] | one actor per action: answers misses and scales its pool |
 //! | [`pool_state`], [`memory`], [`prewarm`] | per-action state and node-wide admission, without a clock or I/O |
 //! | `effects`, [`container`], `shrink` | execution of their decisions |
@@ -18,6 +19,7 @@
 //! | [`runtime`], [`logs`] | the action-proxy protocol and activation logs |
 //! | [`config`], [`manifest`], [`kinds`] | settings and available runtimes |
 //! | [`metrics`], [`report`] | observability |
+//! | `compat` | adapters for released items |
 
 pub mod action_actor;
 #[doc(hidden)]
@@ -25,6 +27,7 @@ pub mod app;
 pub mod backend;
 #[doc(hidden)]
 pub mod built;
+mod compat;
 pub mod config;
 pub mod container;
 #[doc(hidden)]
@@ -50,6 +53,8 @@ pub mod runtime;
 mod shared;
 mod shrink;
 mod unpooled;
+#[doc(hidden)]
+pub mod workload;
 
 pub use lease::{Lease, StartKind};
 pub use need::{Need, PoolKey};

@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::time::Instant;
 use whisp_base::clock;
 use whisp_containers::{
-    backend::{Backend, CONNECT_RETRY, Container, ContainerSpec, LogRequest, Loss, has_ended},
+    backend::{Backend, CONNECT_RETRY, Container, ContainerRequest, ContainerSpec, LogRequest, Loss, has_ended},
     kinds::Kinds,
     runtime::{
         AnswerLimits, CallOutcome, Endpoint, InitVerdict, Observed, ProxyConnection, RunVerdict, classify_init,
@@ -133,7 +133,8 @@ impl Action {
             memory: ByteSize::mib(config.limits.memory_mb.standard.into()),
             env: Vec::new(),
         };
-        let mut container = backend.create(spec).await.map_err(|error| error.to_string())?;
+        let request = ContainerRequest::function(spec);
+        let mut container = backend.start(request).await.map_err(|error| error.to_string())?;
         let mut outcome = self.activate(&mut *container, api).await;
         if let Err(cause) = &mut outcome {
             let request = LogRequest { limit: ByteSize::kib(64), wait_for_sentinels: false, developer_error: true };

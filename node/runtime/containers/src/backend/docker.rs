@@ -80,7 +80,7 @@ pub use self::{
     metrics::DockerMetrics,
 };
 use super::{
-    Backend, Container, ContainerSpec, CreateError, PrefetchOutcome,
+    Backend, Container, ContainerRequest, ContainerSpec, CreateError, PrefetchOutcome,
     process::{
         disk_stores::DiskStores,
         large_files::{LargeFiles, LinkDirectory},
@@ -295,7 +295,7 @@ impl Shared {
     /// `entrypoint` replaces the image's own command.
     async fn create_detached(
         self: Arc<Self>,
-        spec: ContainerSpec,
+        request: ContainerRequest,
         entrypoint: Option<Vec<String>>,
         output: Option<Arc<AttachedOutput>>,
     ) -> Result<DockerContainer, CreateError> {
@@ -303,17 +303,18 @@ impl Shared {
             .engine
             .runtime()
             .clone()
-            .spawn(async move { self.create_with_files(spec, entrypoint, output.as_deref()).await });
+            .spawn(async move { self.create_with_files(request, entrypoint, output.as_deref()).await });
         created.await.unwrap_or_else(|aborted| Err(CreateError::Platform(aborted.to_string())))
     }
 
     async fn create(
         &self,
-        mut spec: ContainerSpec,
+        request: ContainerRequest,
         entrypoint: Option<Vec<String>>,
         output: Option<&AttachedOutput>,
         links: Option<&LinkDirectory>,
     ) -> Result<DockerContainer, CreateError> {
+        let ContainerRequest { mut spec, workload, .. } = request;
         let (image, _held) = self.image_of(&spec).await?;
         let pulled = if image.always_pulled { self.pulls.pull(&image.name).await } else { Ok(()) };
         match &pulled {
@@ -328,7 +329,7 @@ impl Shared {
             }
             Ok(()) => {}
         }
-        let port = self.choose_port(&mut spec, &image).await?;
+        let port = if workload.is_app() { self.choose_port(&mut spec, &image).await? } else { None };
         let name = format!("wsk{}_{}", self.instance, spec.name.strip_prefix("wsk").unwrap_or(&spec.name));
         let claim = self.removal.claim(name);
         let mut body = arguments(&self.common, &spec, &image.name);
@@ -467,6 +468,10 @@ impl Backend for DockerBackend {
         kind == "blackbox" || kind.starts_with("nodejs:")
     }
 
+    fn overlaps_with_own_runtime(&self, _kind: &str) -> bool {
+        false
+    }
+
     fn kinds(&self) -> Vec<String> {
         self.shared.images.managed.keys().cloned().chain(["blackbox".to_owned()]).collect()
     }
@@ -480,15 +485,23 @@ impl Backend for DockerBackend {
     }
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
+        self.start(spec.into()).await
+    }
+
+    async fn start(&self, request: ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
         let shared = Arc::clone(&self.shared);
-        if spec.kind.starts_with(crate::app::KIND_PREFIX) {
+        if request.workload.is_app() {
             // A load must not count against the app's time to start.
-            if let Some(image) = spec.uploaded_image() {
+            if let Some(image) = request.spec.uploaded_image() {
                 shared.loads.load(image).await?;
             }
-            return app::create(shared, spec);
+            return app::create(shared, request);
         }
-        Ok(Box::new(shared.create_detached(spec, None, None).await?))
+        // The kind's image has another runtime than the one that the version was built for.
+        if request.has_own_runtime && request.spec.image.is_none() {
+            return Err(images::unavailable_kind(&request.prefixed_kind()));
+        }
+        Ok(Box::new(shared.create_detached(request, None, None).await?))
     }
 
     async fn shutdown(&self) {

@@ -5,6 +5,7 @@ mod host_cas;
 pub mod interpreters;
 mod prefetch;
 pub mod process;
+mod request;
 pub mod runtimes;
 pub mod simulated;
 #[doc(hidden)]
@@ -21,11 +22,15 @@ use protocol::{ActivationId, ActivationStatus, ByteSize};
 pub use whisp_sandbox::ScratchDisks;
 
 #[doc(hidden)]
-pub use self::prefetch::{PrefetchOutcome, PrefetchRequest};
+pub use self::{
+    prefetch::{PrefetchOutcome, PrefetchRequest},
+    request::ContainerRequest,
+};
 #[doc(hidden)]
 pub use crate::shrink::Footprint;
 use crate::{
     built::{BuildOffer, PreparedBuild},
+    compat::kind_prefixes::{self, KindTraits},
     cpu_meter::CpuMeter,
     logs::{LogMask, LogWatcher},
     runtime::Endpoint,
@@ -95,6 +100,13 @@ pub trait Backend: Send + Sync + 'static {
         false
     }
 
+    /// Like [`Backend::overlaps`], for a container that [has its own runtime](ContainerRequest::has_own_runtime).
+    #[doc(hidden)]
+    fn overlaps_with_own_runtime(&self, kind: &str) -> bool {
+        let traits = KindTraits { has_own_runtime: true, ..KindTraits::default() };
+        self.overlaps(&kind_prefixes::encode(kind, traits))
+    }
+
     /// Where containers keep their files, as a sentence for `whisp doctor`, if the backend decides that.
     #[doc(hidden)]
     fn scratch_space(&self) -> Option<String> {
@@ -144,6 +156,16 @@ pub trait Backend: Send + Sync + 'static {
     /// # Errors
     /// [`CreateError`]; nothing is left behind.
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError>;
+
+    /// Starts a container, under the contract of [`Backend::create`]. The default encodes `request` in a spec, for
+    /// backends that implement only that method.
+    ///
+    /// # Errors
+    /// As [`Backend::create`].
+    #[doc(hidden)]
+    async fn start(&self, request: ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
+        self.create(request.into()).await
+    }
 
     /// Removes what is left of this node's containers and of the backend itself. Called once, when all are returned.
     async fn shutdown(&self);

@@ -71,16 +71,13 @@ use self::{
     zygotes::Zygotes,
 };
 use super::{
-    Backend, Container, ContainerSpec, CreateError, PrefetchOutcome, PrefetchRequest,
+    Backend, Container, ContainerRequest, ContainerSpec, CreateError, PrefetchOutcome, PrefetchRequest,
     interpreters::{Interpreter, Language},
     runtimes::{RuntimeOptions, Runtimes},
     toolchains::{ToolchainOptions, Toolchains},
     uploaded,
 };
-use crate::{
-    built::{PINNED_PREFIX, has_own_runtime},
-    disk_space::DiskLevels,
-};
+use crate::{built::has_own_runtime, compat::kind_prefixes, disk_space::DiskLevels};
 
 const LOG_TARGET: &str = "node::containers::backend::process";
 
@@ -342,7 +339,7 @@ impl ProcessBackend {
 
     /// The images, if they run the containers of `kind` and `image`.
     fn images_for(&self, kind: &str, image: Option<&str>) -> Option<&Images> {
-        self.images.as_ref().filter(|images| !kind.starts_with(PINNED_PREFIX) && images.runs(kind, image))
+        self.images.as_ref().filter(|images| images.runs(kind, image))
     }
 
     /// The sandboxes: where containers find the API, and where the node must listen for them.
@@ -425,8 +422,18 @@ impl Backend for ProcessBackend {
     }
 
     fn overlaps(&self, kind: &str) -> bool {
+        // A wrapper that delegates only the released methods asks with the prefix.
+        if let (kind, traits) = kind_prefixes::decode(kind)
+            && traits.has_own_runtime
+        {
+            return self.overlaps_with_own_runtime(kind);
+        }
         let in_image = self.images.as_ref().is_some_and(|images| images.overlaps(kind));
         self.socket_dir.is_some() && (in_image || self.runs_on_node(kind))
+    }
+
+    fn overlaps_with_own_runtime(&self, kind: &str) -> bool {
+        self.socket_dir.is_some() && action::is_nodejs(kind)
     }
 
     fn gateway(&self) -> Option<std::net::IpAddr> {
@@ -470,16 +477,23 @@ impl Backend for ProcessBackend {
     }
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
+        self.start(spec.into()).await
+    }
+
+    async fn start(&self, request: ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
+        let spec = &request.spec;
         if self.images.is_none() && spec.uploaded_image().is_some() {
             return Err(CreateError::Developer(uploaded::NEEDS_SANDBOX.to_owned()));
         }
-        if let Some(kind) = spec.kind.strip_prefix(crate::app::KIND_PREFIX) {
-            return self.create_app(kind, &spec).await;
+        if request.workload.is_app() {
+            return self.create_app(&request).await;
         }
-        if let Some(images) = self.images_for(&spec.kind, spec.image.as_deref()) {
-            return images.create(&spec).await;
+        if !request.has_own_runtime
+            && let Some(images) = self.images_for(&spec.kind, spec.image.as_deref())
+        {
+            return images.create(&request).await;
         }
-        self.create_action(&spec).await
+        self.create_action(&request).await
     }
 
     async fn shutdown(&self) {

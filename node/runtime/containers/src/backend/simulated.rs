@@ -32,7 +32,9 @@ use tokio::{
 };
 use whisp_base::{clock, http1::parse_request_head, task::boxed};
 
-use super::{Backend, CollectedLogs, Connection, Container, ContainerSpec, CreateError, LogRequest, Loss};
+use super::{
+    Backend, CollectedLogs, Connection, Container, ContainerRequest, ContainerSpec, CreateError, LogRequest, Loss,
+};
 use crate::{
     logs::{LogBuffer, LogMask, SENTINEL, SILENCE, Stream},
     runtime::Endpoint,
@@ -166,19 +168,27 @@ impl Backend for SimulatedBackend {
         self.config.kinds.clone()
     }
 
+    fn overlaps_with_own_runtime(&self, _kind: &str) -> bool {
+        false
+    }
+
     fn warnings(&self) -> Vec<String> {
         vec!["containers are simulated: action code is not executed".to_owned()]
     }
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
+        self.start(spec.into()).await
+    }
+
+    async fn start(&self, request: ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
         take(self.config.start).await;
         if let Some(error) = self.shared.failures.lock().pop_front() {
             return Err(error);
         }
-        if spec.kind.starts_with(crate::app::KIND_PREFIX) {
-            return Ok(crate::app::AppContainer::boxed(spec.name, app::SimulatedApp::default()));
+        if request.workload.is_app() {
+            return Ok(crate::app::AppContainer::boxed(request.spec.name, app::SimulatedApp::default()));
         }
-        let container = SimulatedContainer::start(spec.name, &self.config, self.shared.clone())
+        let container = SimulatedContainer::start(request.spec.name, &self.config, self.shared.clone())
             .map_err(|error| CreateError::Platform(format!("failed to create socket pair: {error}")))?;
         Ok(Box::new(container))
     }

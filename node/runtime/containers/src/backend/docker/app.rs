@@ -22,8 +22,10 @@ use super::{
     logs,
 };
 use crate::{
-    app::{AppContainer, AppProcess, KIND_PREFIX, Launch, OutputSink, ProcessExit, distinct, without_shell},
-    backend::{BinaryCode, Connection, Container, ContainerSpec, CreateError, Footprint, Loss, PreparedCode},
+    app::{AppContainer, AppProcess, Launch, OutputSink, ProcessExit, distinct, without_shell},
+    backend::{
+        BinaryCode, Connection, Container, ContainerRequest, ContainerSpec, CreateError, Footprint, Loss, PreparedCode,
+    },
     runtime::Endpoint,
 };
 
@@ -36,27 +38,28 @@ const PORT: &str = "PORT";
 
 pub(super) const PROGRAM_NOT_FOUND: &str = "The command's program is not in the app's image.";
 
-pub(super) fn create(shared: Arc<Shared>, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
-    if spec.image.as_deref().is_none_or(|image| image == NATIVE_IMAGE) {
+pub(super) fn create(shared: Arc<Shared>, request: ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
+    if request.spec.image.as_deref().is_none_or(|image| image == NATIVE_IMAGE) {
         return Err(CreateError::Developer(
             "This node's Docker backend runs only apps that are images, because OpenWhisk's runtime images cannot \
              start a server. Deploy the app with --image, or use the process backend."
                 .to_owned(),
         ));
     }
-    let name = spec.name.clone();
-    let app = DockerApp { shared, spec, container: Mutex::default(), name: OnceLock::new(), attached: Arc::default() };
+    let name = request.spec.name.clone();
+    let app =
+        DockerApp { shared, request, container: Mutex::default(), name: OnceLock::new(), attached: Arc::default() };
     Ok(AppContainer::boxed(name, app))
 }
 
 impl Shared {
-    /// If `spec` is that of an app without a port, takes the port from `image` and sets `$PORT`.
+    /// If the `spec` of an app has no port, takes the port from `image` and sets `$PORT`.
     pub(super) async fn choose_port(
         &self,
         spec: &mut ContainerSpec,
         image: &Image,
     ) -> Result<Option<u16>, CreateError> {
-        if !spec.kind.starts_with(KIND_PREFIX) || spec.env.iter().any(|(name, _)| name == PORT) {
+        if spec.env.iter().any(|(name, _)| name == PORT) {
             return Ok(None);
         }
         let failed = |error: EngineError| CreateError::Platform(error.to_string());
@@ -87,7 +90,7 @@ fn entrypoint(command: &str) -> Vec<String> {
 
 struct DockerApp {
     shared: Arc<Shared>,
-    spec: ContainerSpec,
+    request: ContainerRequest,
     container: Mutex<Option<DockerContainer>>,
     /// The container's name in the engine.
     name: OnceLock<String>,
@@ -117,14 +120,15 @@ impl AppProcess for DockerApp {
     }
 
     async fn spawn(&self, launch: &Launch, command: Option<&str>) -> Result<u16, CreateError> {
-        let mut env = distinct([&self.spec.env[..], &launch.env].concat());
+        let mut env = distinct([&self.request.spec.env[..], &launch.env].concat());
         env.retain(|(name, _)| name != PORT);
         // Otherwise `Shared::choose_port` sets it, once the engine has the image.
         env.extend(launch.app.port.map(|port| (PORT.to_owned(), port.to_string())));
-        let spec = ContainerSpec { env, ..self.spec.clone() };
+        let mut request = self.request.clone();
+        request.spec.env = env;
         let output = command.map(|_| Arc::clone(&self.attached));
         let command = command.or(launch.app.command.as_deref());
-        let create = |entrypoint| Arc::clone(&self.shared).create_detached(spec.clone(), entrypoint, output.clone());
+        let create = |entrypoint| Arc::clone(&self.shared).create_detached(request.clone(), entrypoint, output.clone());
         let container = match (create(command.map(entrypoint)).await, command) {
             // The missing program is the shell.
             (Err(CreateError::Developer(cause)), Some(command)) if cause == PROGRAM_NOT_FOUND => {
@@ -139,7 +143,7 @@ impl AppProcess for DockerApp {
     }
 
     fn emulates_users(&self) -> bool {
-        self.spec.uploaded_image().is_some()
+        self.request.spec.uploaded_image().is_some()
     }
 
     async fn run(&self, output: &mut OutputSink) -> ProcessExit {

@@ -67,6 +67,11 @@ impl Image {
     }
 }
 
+/// The error for a `kind` that has no image.
+pub(super) fn unavailable_kind(kind: &str) -> CreateError {
+    CreateError::Developer(format!("The kind '{kind}' cannot run on this node."))
+}
+
 impl ImageConfig {
     /// The images of `manifest`, with default settings.
     pub fn new(manifest: &Manifest) -> Self {
@@ -80,13 +85,12 @@ impl ImageConfig {
 
     /// The image of `spec`.
     pub(in crate::backend) fn of(&self, spec: &ContainerSpec) -> Result<Image, CreateError> {
-        let missing = || CreateError::Developer(format!("The kind '{}' cannot run on this node.", spec.kind));
         if let Some(uploaded) = spec.uploaded_image() {
             return Ok(Image { name: uploaded.name(), sentinelled: false, is_user_image: true, always_pulled: false });
         }
         match &spec.image {
             Some(image) => Ok(self.of_blackbox(image)),
-            None => self.of_kind(&spec.kind).ok_or_else(missing),
+            None => self.of_kind(&spec.kind).ok_or_else(|| unavailable_kind(&spec.kind)),
         }
     }
 

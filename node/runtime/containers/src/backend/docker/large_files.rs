@@ -4,8 +4,8 @@ use bollard::models::{ContainerCreateBody, Mount, MountType};
 
 use super::{Shared, attach::AttachedOutput, container::DockerContainer};
 use crate::{
-    backend::{ContainerSpec, CreateError, process::large_files::LinkDirectory},
-    built::{BuildOffer, HAS_LARGE_FILES, PreparedBuild},
+    backend::{ContainerRequest, CreateError, process::large_files::LinkDirectory},
+    built::{BuildOffer, PreparedBuild},
 };
 
 const LOG_TARGET: &str = "node::containers::backend::docker";
@@ -15,16 +15,16 @@ const MOUNT_POINT: &str = "/whisp-files";
 const UNKNOWN_SOURCE: &str = "bind source path does not exist";
 
 impl Shared {
-    /// Creates a container, with an empty directory for large files if `spec` asks for one.
+    /// Creates a container, with an empty directory for large files if `request` asks for one.
     pub(super) async fn create_with_files(
         &self,
-        spec: ContainerSpec,
+        request: ContainerRequest,
         entrypoint: Option<Vec<String>>,
         output: Option<&AttachedOutput>,
     ) -> Result<DockerContainer, CreateError> {
-        if spec.env.iter().any(|(name, _)| name == HAS_LARGE_FILES) {
+        if request.has_large_files {
             let links = self.large_files.new_directory().map_err(|error| CreateError::Platform(error.to_string()))?;
-            match self.create(spec.clone(), entrypoint.clone(), output, Some(&links)).await {
+            match self.create(request.clone(), entrypoint.clone(), output, Some(&links)).await {
                 Ok(mut container) => {
                     container.links = Some(links);
                     return Ok(container);
@@ -37,7 +37,7 @@ impl Shared {
                 Err(error) => return Err(error),
             }
         }
-        self.create(spec, entrypoint, output, None).await
+        self.create(request, entrypoint, output, None).await
     }
 }
 

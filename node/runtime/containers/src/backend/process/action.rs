@@ -11,8 +11,8 @@ use super::{
     output::Output, platform, sandbox_spec, zygotes,
 };
 use crate::{
-    backend::{ALLOW_CONCURRENT, Backend, Container, ContainerSpec, CreateError, interpreters::Language},
-    built::{PINNED_PREFIX, interpreter_of},
+    backend::{ALLOW_CONCURRENT, Backend, Container, ContainerRequest, CreateError, interpreters::Language},
+    built::interpreter_of,
 };
 
 const LOG_TARGET: &str = "node::containers::backend::process";
@@ -30,13 +30,17 @@ impl From<CreateError> for Failure {
     }
 }
 
+pub(super) fn is_nodejs(kind: &str) -> bool {
+    interpreter_of(kind) == Some(Tool::NodeJs)
+}
+
 impl ProcessBackend {
-    pub(super) async fn create_action(&self, spec: &ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
-        let runtime = KindRuntime::of(self, &spec.kind)?;
-        Self::check_runnable(spec, &runtime)?;
-        let created = match self.try_create(spec, &runtime).await {
+    pub(super) async fn create_action(&self, request: &ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
+        let runtime = KindRuntime::of(self, request)?;
+        Self::check_runnable(request, &runtime)?;
+        let created = match self.try_create(request, &runtime).await {
             // The broken zygote is gone; the next attempt starts another or does without.
-            Err(Failure::ZygoteBroke(_)) => self.try_create(spec, &runtime).await,
+            Err(Failure::ZygoteBroke(_)) => self.try_create(request, &runtime).await,
             other => other,
         };
         created.map_err(|failure| match failure {
@@ -45,36 +49,44 @@ impl ProcessBackend {
         })
     }
 
-    fn check_runnable(spec: &ContainerSpec, runtime: &KindRuntime) -> Result<(), CreateError> {
-        let image = spec.image.as_deref().unwrap_or_default();
-        match spec.kind.as_str() {
+    fn check_runnable(request: &ContainerRequest, runtime: &KindRuntime) -> Result<(), CreateError> {
+        let image = request.spec.image.as_deref().unwrap_or_default();
+        match request.spec.kind.as_str() {
+            _ if request.has_own_runtime => Ok(()),
             "blackbox" if is_skeleton(image) => Ok(()),
             "blackbox" => Err(CreateError::Developer(format!(
                 "The image '{image}' needs Docker or the [images] setting, and this node uses neither. Without \
                  them, only '{SKELETON_IMAGE}' can run."
             ))),
             _ if runtime.interpreter.is_some() => Ok(()),
-            kind if compiled_kinds().any(|compiled| compiled == kind) || kind.starts_with(PINNED_PREFIX) => Ok(()),
+            kind if compiled_kinds().any(|compiled| compiled == kind) => Ok(()),
             kind => Err(CreateError::Developer(format!("The kind '{kind}' cannot run on this node."))),
         }
     }
 
-    /// Whether the containers of `kind` run the launcher for Node.js.
+    /// Whether the containers of `kind` that have no runtime of their own run the launcher for Node.js.
     pub(super) fn runs_on_node(&self, kind: &str) -> bool {
-        let has_launcher = kind.starts_with(PINNED_PREFIX)
-            || self.runtimes.interpreters().contains_key(kind)
-            || self.toolchains.replacements.interpreter(kind).is_some();
-        has_launcher && interpreter_of(kind.trim_start_matches(PINNED_PREFIX)) == Some(Tool::NodeJs)
+        let has_launcher =
+            self.runtimes.interpreters().contains_key(kind) || self.toolchains.replacements.interpreter(kind).is_some();
+        has_launcher && is_nodejs(kind)
     }
 
-    /// Whether the container for `spec` gets a listening socket and tags its output. Others keep the faster socket pair.
-    fn is_concurrent(&self, spec: &ContainerSpec) -> bool {
-        spec.env.iter().any(|(name, value)| name == ALLOW_CONCURRENT && value == "true") && self.overlaps(&spec.kind)
+    /// Whether the container gets a listening socket and tags its output. Others keep the faster socket pair.
+    fn is_concurrent(&self, request: &ContainerRequest) -> bool {
+        let spec = &request.spec;
+        if !spec.env.iter().any(|(name, value)| name == ALLOW_CONCURRENT && value == "true") {
+            return false;
+        }
+        if request.has_own_runtime { self.overlaps_with_own_runtime(&spec.kind) } else { self.overlaps(&spec.kind) }
     }
 
-    async fn try_create(&self, spec: &ContainerSpec, runtime: &KindRuntime) -> Result<Box<dyn Container>, Failure> {
-        let is_concurrent = self.is_concurrent(spec);
-        let is_pinned = spec.kind.starts_with(PINNED_PREFIX);
+    async fn try_create(
+        &self,
+        request: &ContainerRequest,
+        runtime: &KindRuntime,
+    ) -> Result<Box<dyn Container>, Failure> {
+        let (spec, has_own_runtime) = (&request.spec, request.has_own_runtime);
+        let is_concurrent = self.is_concurrent(request);
         let mut sandbox = self.host.create(sandbox_spec(spec)).await.map_err(platform)?;
         let (socket, connection) = match &self.socket_dir {
             Some(socket_dir) if is_concurrent => socket_dir.listener(),
@@ -85,13 +97,14 @@ impl ProcessBackend {
         let (output, writers) = new_output(self.log_capacity).map_err(platform)?;
         let stdin: OwnedFd = File::open("/dev/null").map_err(platform)?.into();
 
-        let may_inspect = self.inspect && self.runs_on_node(&spec.kind);
+        let runs_on_node = if has_own_runtime { is_nodejs(&spec.kind) } else { self.runs_on_node(&spec.kind) };
+        let may_inspect = self.inspect && runs_on_node;
         let mut env = [&runtime.env[..], &spec.env].concat();
         env.extend(may_inspect.then(|| (launch::MAY_INSPECT.to_owned(), "true".to_owned())));
-        let is_executable = interpreter_of(spec.kind.trim_start_matches(PINNED_PREFIX)).is_none();
+        let is_executable = interpreter_of(&spec.kind).is_none();
         env.extend(is_executable.then(|| ("GOMEMLIMIT".to_owned(), launch::go_memory_limit(spec.memory))));
         // A JVM cannot see the sandbox's limit.
-        env.extend(is_pinned.then(|| ("__WHISP_MEMORY_MB".to_owned(), spec.memory.as_mib().to_string())));
+        env.extend(has_own_runtime.then(|| ("__WHISP_MEMORY_MB".to_owned(), spec.memory.as_mib().to_string())));
         let (stdout, stderr) = (writers.stdout, writers.stderr);
         let payload = Payload { argv: Vec::new(), env: env.clone(), stdin, stdout, stderr, connection };
         let command = LauncherCommand {
@@ -102,7 +115,7 @@ impl ProcessBackend {
         };
 
         let mut deferred = None;
-        if is_pinned {
+        if has_own_runtime {
             deferred = Some((command, payload));
         } else if let Err(failure) = self.start_launcher(&mut sandbox, runtime, &command, payload).await {
             sandbox.destroy().await;

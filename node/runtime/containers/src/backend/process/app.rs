@@ -41,8 +41,8 @@ use super::{
 };
 use crate::{
     app::{AppContainer, AppProcess, KILLED, Launch, OutputSink, ProcessExit, without_shell},
-    backend::{BinaryCode, Container, ContainerSpec, CreateError, Footprint, PreparedCode, host_cas::HOST_CAS},
-    built::{BuildOffer, PINNED_PREFIX},
+    backend::{BinaryCode, Container, ContainerRequest, CreateError, Footprint, PreparedCode, host_cas::HOST_CAS},
+    built::BuildOffer,
     disk_space::NEEDS_CACHE,
     logs::{Stream, pipes::Pipes},
     runtime::archive::{self, Format},
@@ -52,8 +52,8 @@ use crate::{
 const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 
 impl ProcessBackend {
-    /// `kind` is the action's, perhaps after [`PINNED_PREFIX`].
-    pub(super) async fn create_app(&self, kind: &str, spec: &ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
+    pub(super) async fn create_app(&self, request: &ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
+        let spec = &request.spec;
         let (sandbox, root) = match spec.image.as_deref().filter(|image| *image != NATIVE_IMAGE) {
             Some(image) => {
                 let needs_images = || {
@@ -61,11 +61,11 @@ impl ProcessBackend {
                         "The image '{image}' needs Docker or the [images] setting, and this node uses neither."
                     ))
                 };
-                let (sandbox, image) =
-                    self.images.as_ref().filter(|it| it.accepts(image)).ok_or_else(needs_images)?.mount(spec).await?;
+                let images = self.images.as_ref().filter(|it| it.accepts(image)).ok_or_else(needs_images)?;
+                let (sandbox, image) = images.mount(request).await?;
                 (sandbox, Root::Image(image))
             }
-            None => self.on_host(kind, spec).await?,
+            None => self.on_host(request).await?,
         };
         let process = SandboxedApp {
             sandbox: RwLock::new(Some(sandbox)),
@@ -79,11 +79,13 @@ impl ProcessBackend {
         Ok(AppContainer::boxed(spec.name.clone(), process))
     }
 
-    async fn on_host(&self, kind: &str, spec: &ContainerSpec) -> Result<(Sandbox, Root), CreateError> {
-        let runtime = KindRuntime::of(self, kind)?;
+    async fn on_host(&self, request: &ContainerRequest) -> Result<(Sandbox, Root), CreateError> {
+        let spec = &request.spec;
+        let runtime = KindRuntime::of(self, request)?;
         let launcher = runtime.launcher();
         let KindRuntime { interpreter, env, .. } = runtime;
-        if interpreter.is_none() && spec.image.is_none() && !kind.starts_with(PINNED_PREFIX) {
+        if interpreter.is_none() && spec.image.is_none() && !request.has_own_runtime {
+            let kind = &spec.kind;
             return Err(CreateError::Developer(format!("This node has no interpreter for apps of the kind '{kind}'.")));
         }
         let sandbox = self.host.create(sandbox_spec(spec)).await.map_err(platform)?;

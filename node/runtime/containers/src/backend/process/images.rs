@@ -36,7 +36,7 @@ use self::{
 };
 use super::{cache::Cache, is_skeleton};
 use crate::backend::{
-    Container, ContainerSpec, CreateError,
+    Container, ContainerRequest, CreateError,
     docker::{ImageConfig, images::Image},
     uploaded::{self, ImageSource, UploadedImage},
 };
@@ -139,7 +139,7 @@ impl Images {
         &self.store.puller().source
     }
 
-    /// Whether the node may obtain the `image` of a [`ContainerSpec`].
+    /// Whether the node may obtain the `image` of a [`ContainerRequest`].
     pub(super) fn accepts(&self, image: &str) -> bool {
         self.uses_registries || UploadedImage::from_descriptor(image).is_some()
     }
@@ -162,25 +162,26 @@ impl Images {
         if kind == "blackbox" { self.selection.skeleton } else { kind.starts_with("nodejs:") && self.runs(kind, None) }
     }
 
-    pub(super) async fn create(&self, spec: &ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
-        let (image, cached) = self.image_of(spec).await?;
-        Ok(Box::new(self.starter.start(spec, &image, cached).await?))
+    pub(super) async fn create(&self, request: &ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
+        let (image, cached) = self.image_of(request).await?;
+        Ok(Box::new(self.starter.start(&request.spec, &image, cached).await?))
     }
 
-    /// A sandbox with the image of `spec` mounted, in which nothing runs yet.
-    pub(super) async fn mount(&self, spec: &ContainerSpec) -> Result<(Sandbox, MountedImage), CreateError> {
-        let (_, cached) = self.image_of(spec).await?;
-        Ok((self.starter.sandbox(spec, &cached).await?, MountedImage(cached)))
+    /// A sandbox with the image of `request` mounted, in which nothing runs yet.
+    pub(super) async fn mount(&self, request: &ContainerRequest) -> Result<(Sandbox, MountedImage), CreateError> {
+        let (_, cached) = self.image_of(request).await?;
+        Ok((self.starter.sandbox(&request.spec, &cached).await?, MountedImage(cached)))
     }
 
-    async fn image_of(&self, spec: &ContainerSpec) -> Result<(Image, Cached), CreateError> {
+    async fn image_of(&self, request: &ContainerRequest) -> Result<(Image, Cached), CreateError> {
+        let spec = &request.spec;
         let image = self.names.of(spec)?;
         if let Some(uploaded) = spec.uploaded_image() {
             return Ok((image, self.load(uploaded).await?));
         }
         let cached = self.obtain(&image).await;
         if !image.is_user_image {
-            self.note_outcome(&spec.kind, cached.as_ref().err());
+            self.note_outcome(&request.prefixed_kind(), cached.as_ref().err());
         }
         let cached = cached.map_err(|error| match error {
             PullError::Image(cause) if image.is_user_image => {

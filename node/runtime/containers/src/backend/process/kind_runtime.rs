@@ -1,7 +1,7 @@
 //! What the containers of a kind run on: the host's interpreter, or the download that replaces it.
 
 use super::{ProcessBackend, code::Launcher};
-use crate::backend::{CreateError, interpreters::Interpreter};
+use crate::backend::{ContainerRequest, CreateError, interpreters::Interpreter};
 
 pub(super) struct KindRuntime {
     /// `None` for executables, and if a build pins the interpreter.
@@ -12,9 +12,13 @@ pub(super) struct KindRuntime {
 }
 
 impl KindRuntime {
-    /// Fails if the interpreter of `kind` was removed, and has no replacement.
-    pub fn of(backend: &ProcessBackend, kind: &str) -> Result<Self, CreateError> {
+    /// Fails if `request` needs the interpreter of its kind, which was removed and has no replacement.
+    pub fn of(backend: &ProcessBackend, request: &ContainerRequest) -> Result<Self, CreateError> {
         let ProcessBackend { runtimes, toolchains, .. } = backend;
+        if request.has_own_runtime {
+            return Ok(Self { interpreter: None, is_on_host: true, env: runtimes.environment(None) });
+        }
+        let kind = request.spec.kind.as_str();
         let replacement = toolchains.replacements.interpreter(kind);
         let is_on_host = replacement.is_none();
         if is_on_host {
