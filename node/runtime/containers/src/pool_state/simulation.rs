@@ -1,62 +1,86 @@
-//! Drives the real admission policy with seeded mixes of work, on a simulated clock and simulated cores.
+//! Drives the real admission policy and placement rules with seeded mixes of work, on a simulated clock and cores.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `workload` | programs, how they are submitted, and the mixes and scenarios |
+//! | `cluster`, `network` | the clock, clients and maps; gossip and messages |
+//! | `backlog_model` | a model of the queue for accepted work and of forwarding, which are in `whisp-invoke` |
+//! | `node` | one [`PoolState`](super::PoolState), and its containers on shared cores |
+//! | `statistics`, `order` | waits, shares and broken rules; who overtakes whom |
+//! | `report` | a table for comparing schedulers |
+//!
+//! `WHISP_SIMULATION_SEEDS` sets the number of seeds for each kind of mix.
 
+mod backlog_model;
+mod cluster;
+mod network;
 mod node;
+mod order;
+mod report;
+mod statistics;
 mod workload;
 
 use std::collections::BTreeSet;
 
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
-
 use self::{
-    node::{Fault, Rules, SimulatedNode},
-    workload::{Program, Step::*},
+    cluster::{Cluster, simulate},
+    node::Rules,
+    statistics::Fault,
+    workload::{Demand, Program, Step::*, Workload, scenarios},
 };
 use super::WaitCause;
 
-const SEEDS: u64 = 40;
+const ADMISSION_SEEDS: u64 = 40;
+/// These mixes have more jobs and nodes, so each takes longer.
+const QUEUE_SEEDS: u64 = 10;
 
-/// Each kind of work takes part in half of the mixes.
-fn run_mix(seed: u64, rules: Rules) -> SimulatedNode {
-    let random = &mut StdRng::seed_from_u64(seed);
-    let memory_mb = *[256, 576, 1024, 2048, 8192].choose(random).unwrap();
-    let mut node = SimulatedNode::new(memory_mb, *[1, 2, 4].choose(random).unwrap(), rules);
-    let request = Program::request("a/shop", [Compute(5)]);
-    (0..50).for_each(|n| node.submit(n * 200, 1, &request));
-
-    let leaf = Program::function("b/leaf", 256, [Compute(20)]);
-    let child = if memory_mb >= 1024 { Program::parent("b/middle", 100, leaf) } else { leaf };
-    let kinds = [
-        (40, Program::function("b/crunch", 128, [Compute(400)]).with_timeout(5000)),
-        (20, Program::function("c/fetch", 128, [Sleep(300)])),
-        (12, Program::function("c/capped", 128, [Sleep(200)]).with_cap(2)),
-        (1, Program::function("c/large", memory_mb.min(512), [Compute(50)])),
-        (1, Program::request("a/shop", [Sleep(8000)])),
-        (1, Program::request("d/chat", [Sleep(6000)])),
-        (1, request.next_version()),
-        (5, Program::task("a/shop", 2000)),
-        (usize::from(memory_mb >= 576), Program::worker("a/shop", 15_000)),
-        (if memory_mb >= 576 { 8 } else { 0 }, Program::parent("b/parent", 1000, child)),
-    ];
-    for (count, program) in kinds {
-        if random.random_bool(0.5) {
-            node.submit(random.random_range(500..5000), count, &program);
-        }
-    }
-    // These never end, so other work must not depend on a quiet moment.
-    for (count, program) in [(3, Program::function("e/steady", 256, [Sleep(150)])), (2, Program::task("a/shop", 900))] {
-        if random.random_bool(0.5) {
-            node.submit(1000, count, &program.repeating());
-        }
-    }
-    node.run()
+fn seeds(default_count: u64) -> impl Iterator<Item = u64> {
+    let count = std::env::var("WHISP_SIMULATION_SEEDS")
+        .map_or(default_count, |count| count.parse().expect("WHISP_SIMULATION_SEEDS is a number"));
+    let first = whisp_testkit::seed();
+    (0..count).map(move |offset| first.wrapping_add(offset))
 }
 
 #[test]
 fn no_mix_of_work_breaks_a_rule_or_starves() {
-    let first = whisp_testkit::seed();
-    for seed in (0..SEEDS).map(|offset| first.wrapping_add(offset)) {
-        let node = run_mix(seed, Rules::Current);
-        assert!(node.faults.is_empty(), "seed {seed}: {:?}", node.faults);
+    for seed in seeds(ADMISSION_SEEDS) {
+        let faults = simulate(&scenarios::admission_mix(seed)).faults;
+        assert!(faults.is_empty(), "seed {seed}: {faults:?}");
+    }
+}
+
+#[test]
+fn no_mix_of_queued_work_breaks_a_rule_other_than_its_order() {
+    for seed in seeds(QUEUE_SEEDS) {
+        let mut faults = simulate(&scenarios::queue_mix(seed)).faults;
+        faults.retain(|fault, _| !matches!(fault, Fault::CallerPassedOver | Fault::LanePassedOver | Fault::LeftBehind));
+        assert!(faults.is_empty(), "seed {seed}: {faults:?}");
+    }
+}
+
+#[test]
+fn a_map_with_a_slow_start_starves_its_callers_and_its_first_inputs() {
+    for nodes in [scenarios::SMALL_NODE, scenarios::UNEQUAL_NODES] {
+        let faults = simulate(&scenarios::callers_beside_map(nodes)).faults;
+        assert!(faults.contains_key(&Fault::CallerPassedOver), "{nodes:?}: {faults:?}");
+        assert!(faults.contains_key(&Fault::LeftBehind), "{nodes:?}: {faults:?}");
+    }
+}
+
+#[test]
+fn a_second_map_waits_behind_the_window_of_the_first() {
+    let faults = simulate(&scenarios::second_map(scenarios::SMALL_NODE)).faults;
+    assert!(faults.contains_key(&Fault::LanePassedOver), "{faults:?}");
+}
+
+#[test]
+fn a_node_without_memory_forwards_its_calls_and_its_accepted_work() {
+    for demand in [Demand::Calls(4), Demand::Accepted(4)] {
+        let mut work = Workload::new(scenarios::UNEQUAL_NODES);
+        work.add(1000, 0, demand, &Program::function("b/job", 512, [Sleep(5000)]));
+        let statistics = simulate(&work);
+        assert!(statistics.forwards >= 3, "{} forwards", statistics.forwards);
+        assert!(statistics.totals["job"].longest_wait_ms <= 1000);
     }
 }
 
@@ -69,8 +93,8 @@ fn admission_by_memory_alone_breaks_every_rule() {
         Fault::CapExceeded,
         Fault::Starvation,
     ]);
-    let has_seen_all = (0..SEEDS).any(|seed| {
-        let faults = run_mix(seed, Rules::MemoryOnly).faults;
+    let has_seen_all = (0..ADMISSION_SEEDS).any(|seed| {
+        let faults = Cluster::new(&scenarios::admission_mix(seed), Rules::MemoryOnly).run().faults;
         unseen.retain(|fault| !faults.contains_key(fault));
         unseen.is_empty()
     });
@@ -80,12 +104,12 @@ fn admission_by_memory_alone_breaks_every_rule() {
 #[test]
 fn a_first_batch_fills_the_cores_and_a_short_call_overtakes_it() {
     for cores in [1, 2, 8] {
-        let mut node = SimulatedNode::new(8192, cores, Rules::Current);
-        node.submit(0, 64, &Program::function("a/crunch", 128, [Compute(400)]));
-        node.submit(1000, 1, &Program::function("a/short", 128, [Compute(30)]));
-        let node = node.run();
+        let mut work = Workload::on_one_node(8192, cores);
+        work.call(0, 64, &Program::function("a/crunch", 128, [Compute(400)]));
+        work.call(1000, 1, &Program::function("a/short", 128, [Compute(30)]));
+        let node = simulate(&work);
         assert_eq!(node.totals["crunch"].peak, cores);
-        assert!(node.now_ms <= 64 * 440 / cores as u64, "{} ms on {cores} cores", node.now_ms);
+        assert!(node.end_ms <= 64 * 440 / cores as u64, "{} ms on {cores} cores", node.end_ms);
         assert!(node.totals["short"].longest_wait_ms <= 10);
     }
 }
@@ -95,12 +119,12 @@ fn a_batch_of_long_calls_leaves_its_namespace_a_site_and_turns_for_other_work() 
     const JOB_MS: u64 = 3000;
     // The site has traffic before the batch, or gets its first visitor during it.
     for (first_visit_ms, allowed_ms) in [(0, 50), (5000, JOB_MS)] {
-        let mut node = SimulatedNode::new(576, 1, Rules::Current);
-        node.submit(1000, 16, &Program::function("a/batch", 256, [Sleep(JOB_MS)]).repeating());
-        (0..40).for_each(|n| node.submit(first_visit_ms + n * 500, 1, &Program::request("a/shop", [Compute(5)])));
-        node.submit(30_000, 1, &Program::task("a/cron", 100));
-        node.submit(70_000, 1, &Program::function("a/other", 256, [Compute(5)]));
-        let totals = node.run().totals;
+        let mut work = Workload::on_one_node(576, 1);
+        work.call(1000, 16, &Program::function("a/batch", 256, [Sleep(JOB_MS)]).repeating());
+        (0..40).for_each(|n| work.call(first_visit_ms + n * 500, 1, &Program::request("a/shop", [Compute(5)])));
+        work.call(30_000, 1, &Program::task("a/cron", 100));
+        work.call(70_000, 1, &Program::function("a/other", 256, [Compute(5)]));
+        let totals = simulate(&work).totals;
         let waits = ["shop", "cron", "other"].map(|name| totals[name].longest_wait_ms);
         assert!(waits[0] <= allowed_ms && waits.iter().all(|wait| *wait <= 2 * JOB_MS), "{waits:?}");
     }
@@ -110,10 +134,11 @@ fn a_batch_of_long_calls_leaves_its_namespace_a_site_and_turns_for_other_work() 
 fn a_worker_stops_for_the_tasks_of_its_namespace_and_for_no_others() {
     for (app, stops) in [("a/shop", true), ("a/blog", true), ("b/blog", false)] {
         let task = Program::task(app, 100);
-        let mut node = SimulatedNode::new(576, 1, Rules::Current);
-        node.submit(0, 1, &Program::request("a/shop", [Compute(5)]));
-        node.submit(0, 1, &Program::worker("a/shop", 20_000));
-        node.submit(1000, 1, &task);
+        let mut work = Workload::on_one_node(576, 1);
+        work.call(0, 1, &Program::request("a/shop", [Compute(5)]));
+        work.call(0, 1, &Program::worker("a/shop", 20_000));
+        work.call(1000, 1, &task);
+        let mut node = Cluster::new(&work, Rules::Current);
         node.run_until(3000);
         assert_eq!(node.wait_cause(&task).is_none(), stops, "{app}");
     }
@@ -122,46 +147,47 @@ fn a_worker_stops_for_the_tasks_of_its_namespace_and_for_no_others() {
 #[test]
 fn a_site_that_shares_one_container_with_a_batch_answers_all_its_requests_between_two_jobs() {
     for batch in ["a/batch", "b/batch"] {
-        let mut node = SimulatedNode::new(576, 2, Rules::Current);
-        node.submit(0, 1, &Program::worker("a/shop", 30_000));
-        node.submit(1000, 40, &Program::function(batch, 256, [Sleep(500)]));
-        (0..200).for_each(|n| node.submit(n * 100, 1, &Program::request("a/shop", [Compute(5)])));
-        let wait_ms = node.run().totals["shop"].longest_wait_ms;
+        let mut work = Workload::on_one_node(576, 2);
+        work.call(0, 1, &Program::worker("a/shop", 30_000));
+        work.call(1000, 40, &Program::function(batch, 256, [Sleep(500)]));
+        (0..200).for_each(|n| work.call(n * 100, 1, &Program::request("a/shop", [Compute(5)])));
+        let wait_ms = simulate(&work).totals["shop"].longest_wait_ms;
         assert!(wait_ms <= 1200, "{wait_ms} ms beside {batch}");
     }
 }
 
 #[test]
 fn a_worker_stops_for_a_deadlocked_child_of_its_namespace() {
-    let mut node = SimulatedNode::new(576, 1, Rules::Current);
-    node.submit(0, 1, &Program::worker("a/shop", 20_000));
-    node.submit(1000, 1, &Program::parent("a/parent", 100, Program::function("a/child", 256, [Compute(5)])));
-    assert!(node.run().totals["child"].longest_wait_ms <= 3000);
+    let mut work = Workload::on_one_node(576, 1);
+    work.call(0, 1, &Program::worker("a/shop", 20_000));
+    work.call(1000, 1, &Program::parent("a/parent", 100, Program::function("a/child", 256, [Compute(5)])));
+    assert!(simulate(&work).totals["child"].longest_wait_ms <= 3000);
 }
 
 #[test]
 fn calls_that_wait_keep_their_concurrency() {
-    let mut node = SimulatedNode::new(8192, 2, Rules::Current);
-    node.submit(0, 60, &Program::function("a/fetch", 128, [Sleep(5000)]));
-    assert_eq!(node.run().totals["fetch"].peak, 60);
+    let mut work = Workload::on_one_node(8192, 2);
+    work.call(0, 60, &Program::function("a/fetch", 128, [Sleep(5000)]));
+    assert_eq!(simulate(&work).totals["fetch"].peak, 60);
 }
 
 #[test]
 fn a_batch_does_not_time_out_if_it_waits_first_or_follows_a_cheap_call() {
     let job = |steps| Program::function("a/job", 128, steps).with_timeout(5000);
     for (cheap_calls, batch) in [(0, job([Sleep(500), Compute(400)])), (3, job([Sleep(5), Compute(400)]))] {
-        let mut node = SimulatedNode::new(6144, 1, Rules::Current);
-        node.submit(0, cheap_calls, &job([Sleep(5), Sleep(5)]));
-        node.submit(1000, 64, &batch);
-        assert_eq!(node.run().faults, [].into(), "after {cheap_calls} cheap calls");
+        let mut work = Workload::on_one_node(6144, 1);
+        work.call(0, cheap_calls, &job([Sleep(5), Sleep(5)]));
+        work.call(1000, 64, &batch);
+        assert_eq!(simulate(&work).faults, [].into(), "after {cheap_calls} cheap calls");
     }
 }
 
 #[test]
 fn a_child_that_cannot_fit_beside_its_parent_is_named_a_deadlock() {
     let child = Program::function("a/child", 256, [Compute(5)]);
-    let mut node = SimulatedNode::new(384, 1, Rules::Current);
-    node.submit(0, 1, &Program::parent("a/parent", 100, child.clone()));
+    let mut work = Workload::on_one_node(384, 1);
+    work.call(0, 1, &Program::parent("a/parent", 100, child.clone()));
+    let mut node = Cluster::new(&work, Rules::Current);
     node.run_until(1000);
     assert_eq!(node.wait_cause(&child), Some(WaitCause::Memory));
     node.run_until(3000);

@@ -1,29 +1,29 @@
-//! Performs the effects of a [`PoolState`], runs jobs on shared cores, and records the rules that were broken.
+//! Performs the effects of a [`PoolState`], and runs jobs in its containers on shared cores.
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    rc::Rc,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use protocol::ByteSize;
+use protocol::{ByteSize, peer::gossip::NodeLoad};
 
-use super::workload::{Program, Step};
+use super::workload::{Job, JobId, NodeSize, Program, Step};
 use crate::{
     Need, StartKind,
     need::{AdmissionTerms, WorkClass},
     pool_state::*,
 };
 
-const STEP_MS: u64 = 5;
-const INIT_MS: u64 = 30;
-/// Work that has not ended by then starves.
-const DEADLINE_MS: u64 = 180_000;
+/// The resolution of the clock. A container operation, a message and a commit each take one step.
+pub(super) const STEP_MS: u64 = 5;
+const TIMER_INTERVAL_MS: u64 = 100;
 const PAUSED_BYTES: u64 = 20 << 20;
-const SERVER_BYTES: u64 = 256 << 20;
 
-/// Containers and waiters are numbers.
-type State = PoolState<u64, u64, ()>;
+/// A container is a number, and a waiter is its job's id.
+type State = PoolState<u64, JobId, ()>;
+pub(super) type LeaseId = u64;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Rules {
@@ -32,34 +32,49 @@ pub(super) enum Rules {
     MemoryOnly,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Fault {
-    Timeout,
-    /// A request waited although a stream kept its server running.
-    HeldRequest,
-    NoRoomForServer,
-    CapExceeded,
-    Starvation,
+/// Whether a job's start must be committed first, which holds its container.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Start {
+    Immediate,
+    AfterCommit,
 }
 
-#[derive(Default)]
-pub(super) struct ActionTotals {
-    pub peak: usize,
-    pub longest_wait_ms: u64,
+pub(super) enum Event {
+    /// The answer to [`SimulatedNode::request`].
+    Granted(JobId, LeaseId),
+    Started(Job),
+    /// The job in the lease `parent` waits until [`SimulatedNode::child_ended`].
+    Called {
+        parent: LeaseId,
+        child: Rc<Program>,
+        depth: u8,
+    },
+    Ended(Ended),
 }
 
-struct Job {
-    program: Program,
-    parent: Option<u64>,
-    queued_ms: u64,
-    has_yielded: bool,
+/// A job has ended. Its lease lasts until [`SimulatedNode::release`].
+pub(super) struct Ended {
+    pub job: Job,
+    pub lease: LeaseId,
+    /// When its own steps began, after any commit and initialization.
+    pub code_began_ms: u64,
+    /// What a worker that was stopped has left to do.
+    pub remainder: Option<Program>,
+}
+
+struct Lease {
+    action: ActionId,
+    held: Held<u64>,
+    class: WorkClass,
+    began_ms: u64,
+    /// The part of the lease that initialized the container.
+    initialization_ms: u64,
+    has_run: bool,
 }
 
 struct Run {
     job: Job,
-    action: ActionId,
-    held: Held<u64>,
-    began_ms: u64,
+    code_began_ms: u64,
     steps: VecDeque<Step>,
     /// The CPU time of the call or initialization so far.
     used: Duration,
@@ -68,154 +83,164 @@ struct Run {
 pub(super) struct SimulatedNode {
     state: State,
     rules: Rules,
-    cores: usize,
+    pub size: NodeSize,
     epoch: Instant,
     pub now_ms: u64,
-    next_id: u64,
-    arrivals: BTreeMap<(u64, u64), Program>,
-    queued: BTreeMap<u64, Job>,
-    running: BTreeMap<u64, Run>,
+    next_lease: LeaseId,
+    leases: BTreeMap<LeaseId, Lease>,
+    running: BTreeMap<LeaseId, Run>,
+    /// The class of each waiter's work, which its pool does not know under [`Rules::MemoryOnly`].
+    waiters: BTreeMap<JobId, WorkClass>,
+    /// How long each container took to create and initialize.
+    start_times_ms: BTreeMap<ContainerId, u64>,
     /// They complete in the next step.
-    operations: Effects<u64, u64, ()>,
-    /// The first example of each fault.
-    pub faults: BTreeMap<Fault, String>,
-    pub totals: BTreeMap<String, ActionTotals>,
+    operations: Effects<u64, JobId, ()>,
+    pub events: VecDeque<Event>,
+    pub cold_starts: usize,
 }
 
 impl SimulatedNode {
-    pub fn new(memory_mb: u64, cores: usize, rules: Rules) -> Self {
-        let limits = Limits { memory: ByteSize::mib(memory_mb), creations: 2 * cores, ..Limits::default() };
+    pub fn new(size: NodeSize, rules: Rules, epoch: Instant) -> Self {
+        let limits = Limits { memory: ByteSize::mib(size.memory_mb), creations: 2 * size.cores, ..Limits::default() };
         let mut state = State::new(limits, Vec::new());
         state.enable_shrinking();
         if rules == Rules::Current {
-            state.set_cores(cores);
+            state.set_cores(size.cores);
         }
-        let (now_ms, next_id, arrivals, queued, running, operations, faults, totals) = Default::default();
-        let epoch = Instant::now();
-        Self { state, rules, cores, epoch, now_ms, next_id, arrivals, queued, running, operations, faults, totals }
+        Self {
+            state,
+            rules,
+            size,
+            epoch,
+            now_ms: 0,
+            next_lease: 0,
+            leases: BTreeMap::new(),
+            running: BTreeMap::new(),
+            waiters: BTreeMap::new(),
+            start_times_ms: BTreeMap::new(),
+            operations: Vec::new(),
+            events: VecDeque::new(),
+            cold_starts: 0,
+        }
     }
 
-    pub fn submit(&mut self, at_ms: u64, count: usize, program: &Program) {
-        for _ in 0..count {
-            self.next_id += 1;
-            self.arrivals.insert((at_ms, self.next_id), program.clone());
+    pub fn now(&self) -> Instant {
+        self.at(self.now_ms)
+    }
+
+    pub fn take_warm(&mut self, job: &Job) -> Option<LeaseId> {
+        let (action, held) = self.pool(&job.program).take_warm()?;
+        Some(self.lease(action, held, job.program.need.class()))
+    }
+
+    /// Queues `job` for a container.
+    pub fn request(&mut self, job: &Job) {
+        let terms = match self.rules {
+            Rules::Current => AdmissionTerms { depth: job.depth, ..job.program.terms },
+            Rules::MemoryOnly => AdmissionTerms::default(),
+        };
+        let pool = self.pool(&job.program);
+        self.waiters.insert(job.id, job.program.need.class());
+        self.decide(|state, now| state.enqueue(&pool, terms, WaiterId(job.id), job.id, now));
+    }
+
+    pub fn cancel(&mut self, job: &Job) {
+        let key = self.need(&job.program).key;
+        self.waiters.remove(&job.id);
+        self.decide(|state, _| state.cancel(&key, WaiterId(job.id)));
+    }
+
+    pub fn run(&mut self, id: LeaseId, job: Job, start: Start) {
+        let lease = self.leases.get_mut(&id).unwrap();
+        let (mut steps, mut code_began_ms) = (VecDeque::new(), self.now_ms);
+        if start == Start::AfterCommit {
+            steps.push_back(Step::Sleep(STEP_MS));
+            code_began_ms += STEP_MS;
+        }
+        if lease.held.start != StartKind::Warm && !lease.has_run {
+            steps.extend([job.program.start.clone(), Step::FinishInitialization]);
+        }
+        lease.has_run = true;
+        steps.extend(job.program.steps.iter().filter_map(|step| match *step {
+            Step::SleepSometimes { period, ms } => job.id.is_multiple_of(period).then_some(Step::Sleep(ms)),
+            _ => Some(step.clone()),
+        }));
+        self.events.push_back(Event::Started(job.clone()));
+        self.running.insert(id, Run { job, code_began_ms, steps, used: Duration::ZERO });
+    }
+
+    pub fn release(&mut self, id: LeaseId) {
+        let start = Duration::from_millis(self.start_took_ms(id));
+        let Lease { action, held, class, began_ms, initialization_ms, has_run } = self.leases.remove(&id).unwrap();
+        self.state.actions.pool(action).lease_ended(held.id, self.at(began_ms));
+        if !has_run {
+            self.decide(|state, now| state.hand_back(action, held, now));
+        } else if class.is_command() {
+            self.decide(|state, _| state.discard(action, held));
+        } else {
+            let run = Duration::from_millis(self.now_ms - began_ms - initialization_ms);
+            self.state.observe(action, Observation { run, start }, self.now());
+            self.decide(|state, now| state.give_back(action, held, now));
         }
     }
 
-    pub fn run(mut self) -> Self {
-        self.run_until(DEADLINE_MS);
-        if self.unfinished().next().is_some() {
-            let waiting = BTreeMap::from_iter(self.unfinished().map(|it| (it.name(), self.wait_cause(it))));
-            self.report(Fault::Starvation, format!("{waiting:?} in {:?}", self.state.report()));
-        }
-        self
+    pub fn child_ended(&mut self, parent: LeaseId) {
+        self.running.get_mut(&parent).unwrap().steps.pop_front();
     }
 
-    pub fn run_until(&mut self, end_ms: u64) {
-        while self.now_ms < end_ms && self.unfinished().next().is_some() {
-            self.now_ms += STEP_MS;
-            self.advance_jobs();
-            self.complete_operations();
-            while let Some(due) = self.arrivals.first_entry().filter(|entry| entry.key().0 <= self.now_ms) {
-                let program = due.remove();
-                self.enqueue(program, None, false);
-            }
-            if self.now_ms.is_multiple_of(SAMPLE_INTERVAL.as_millis() as u64) {
-                self.review();
-            }
-            if self.now_ms.is_multiple_of(100) {
-                self.fire_timers();
-            }
-        }
+    pub fn start_took_ms(&self, id: LeaseId) -> u64 {
+        self.start_times_ms.get(&self.leases[&id].held.id).copied().unwrap_or(0)
+    }
+
+    /// As [`Lease::exceeds_share`](crate::Lease::exceeds_share).
+    pub fn exceeds_share(&self, id: LeaseId) -> bool {
+        let pool = self.state.actions.pool(self.leases[&id].action);
+        self.state.counters().is_contended()
+            && (pool.needs_cpu_permit() || self.state.exceeds_share(&pool.need.key.namespace))
+    }
+
+    pub fn leases(&self) -> usize {
+        self.leases.len()
+    }
+
+    pub fn containers(&self, program: &Program) -> usize {
+        self.pool(program).containers()
     }
 
     pub fn wait_cause(&self, program: &Program) -> Option<WaitCause> {
-        self.state.pool_for(program.need.clone()).wait_cause()
+        self.pool(program).wait_cause()
     }
 
-    fn unfinished(&self) -> impl Iterator<Item = &Program> {
-        let jobs = self.queued.values().chain(self.running.values().map(|run| &run.job));
-        jobs.map(|job| &job.program).chain(self.arrivals.values()).filter(|program| !program.repeats)
+    pub fn load(&self) -> NodeLoad {
+        self.state.load(self.size.cores as u16)
     }
 
-    fn at(&self, ms: u64) -> Instant {
-        self.epoch + Duration::from_millis(ms)
+    /// The load as it concerns a call of `program`.
+    pub fn load_for(&self, program: &Program) -> NodeLoad {
+        NodeLoad { cores: self.size.cores as u16, ..self.pool(program).load() }
     }
 
-    fn report(&mut self, fault: Fault, detail: String) {
-        let (memory_mb, cores) = (self.state.memory().limit() >> 20, self.cores);
-        self.faults.entry(fault).or_insert(format!("{detail} at {} ms, {memory_mb} MB, {cores} cores", self.now_ms));
+    pub fn describe(&self) -> String {
+        format!("{:?}", self.state.report())
     }
 
-    fn decide(&mut self, event: impl FnOnce(&mut State, Instant) -> Effects<u64, u64, ()>) {
-        let now = self.at(self.now_ms);
-        for effect in event(&mut self.state, now) {
-            match effect {
-                Effect::HandOver { reply, action, held } => self.begin(reply, action, held),
-                Effect::Refuse { refusal, .. } => panic!("{refusal:?}"),
-                operation => self.operations.push(operation),
+    /// Moves the clock by one step, and runs the jobs for that long.
+    pub fn advance_jobs(&mut self) {
+        self.now_ms += STEP_MS;
+        let runnable = self.running.values().filter(|run| run.is_runnable()).count();
+        let share = Duration::from_millis(STEP_MS) * self.size.cores as u32 / runnable.max(self.size.cores) as u32;
+        let mut progressed = Vec::new();
+        for (id, run) in &mut self.running {
+            if run.advance(share) {
+                progressed.push(*id);
             }
         }
+        progressed.into_iter().for_each(|id| self.take_instant_step(id));
     }
 
-    fn enqueue(&mut self, program: Program, parent: Option<u64>, has_yielded: bool) {
-        self.next_id += 1;
-        let (id, mut need, mut terms) = (self.next_id, program.need.clone(), program.terms);
-        if self.rules == Rules::MemoryOnly {
-            need.key.environment = need.class() as u64;
-            terms = AdmissionTerms::default();
-        }
-        let has_stream = need.slots > 1 && self.runs_of(&program.need).any(|run| run.began_ms + 1000 < self.now_ms);
-        self.queued.insert(id, Job { program, parent, queued_ms: self.now_ms, has_yielded });
-        let pool = self.state.pool_for(need);
-        match pool.take_warm() {
-            Some((action, held)) => self.begin(id, action, held),
-            None => self.decide(|state, now| state.enqueue(&pool, terms, WaiterId(id), id, now)),
-        }
-        if has_stream && self.queued.contains_key(&id) {
-            self.report(Fault::HeldRequest, pool.need.key.action.to_string());
-        }
-    }
-
-    fn runs_of<'a>(&'a self, need: &'a Need) -> impl Iterator<Item = &'a Run> {
-        self.running.values().filter(|run| run.job.program.need.key == need.key)
-    }
-
-    fn begin(&mut self, id: u64, action: ActionId, held: Held<u64>) {
-        let job = self.queued.remove(&id).expect("a waiter is answered once");
-        self.check_start(&job);
-        if self.rules == Rules::Current {
-            let meter = (job.program.need.class() == WorkClass::Function).then(Arc::default);
-            self.state.actions.pool(action).lease_began(held.id, meter.as_ref(), self.at(self.now_ms));
-        }
-        let mut steps = VecDeque::new();
-        if held.start != StartKind::Warm {
-            steps.extend([Step::Compute(INIT_MS), Step::FinishInitialization]);
-        }
-        steps.extend(job.program.steps.iter().cloned());
-        self.running.insert(id, Run { job, action, held, began_ms: self.now_ms, steps, used: Duration::ZERO });
-    }
-
-    fn check_start(&mut self, Job { program, queued_ms, .. }: &Job) {
-        let concurrent = self.runs_of(&program.need).count() + 1;
-        let totals = self.totals.entry(program.name()).or_default();
-        totals.peak = totals.peak.max(concurrent);
-        totals.longest_wait_ms = totals.longest_wait_ms.max(self.now_ms - queued_ms);
-        if program.terms.max_containers.is_some_and(|cap| concurrent > cap) {
-            self.report(Fault::CapExceeded, program.name());
-        }
-        if program.need.class().is_command() {
-            let needs = self.running.values().map(|run| &run.job.program.need).chain([&program.need]);
-            let bytes: u64 = needs.filter(|need| need.class().is_command()).map(|need| need.memory.bytes()).sum();
-            let has_traffic = self.arrivals.values().any(|later| later.need.class() == WorkClass::Server);
-            if has_traffic && bytes + SERVER_BYTES > self.state.memory().limit() {
-                self.report(Fault::NoRoomForServer, program.name());
-            }
-        }
-    }
-
-    fn complete_operations(&mut self) {
+    pub fn complete_operations(&mut self) {
         for operation in std::mem::take(&mut self.operations) {
+            self.cold_starts += usize::from(matches!(operation, Effect::Start { .. }));
             self.decide(|state, now| match operation {
                 Effect::Start { action, id, .. } => state.booting(action, id, id.0, now),
                 Effect::Pause { action, mut idle, .. } => {
@@ -229,89 +254,14 @@ impl SimulatedNode {
         }
     }
 
-    fn advance_jobs(&mut self) {
-        let runnable = self.running.values().filter(|run| run.is_runnable()).count();
-        let share = Duration::from_millis(STEP_MS) * self.cores as u32 / runnable.max(self.cores) as u32;
-        for id in Vec::from_iter(self.running.keys().copied()) {
-            let run = self.running.get_mut(&id).unwrap();
-            let is_done = match run.steps.front_mut() {
-                Some(Step::Compute(ms)) => {
-                    run.used += share;
-                    run.used >= Duration::from_millis(*ms)
-                }
-                Some(Step::Sleep(ms)) => {
-                    *ms = ms.saturating_sub(STEP_MS);
-                    *ms == 0
-                }
-                _ => false,
-            };
-            if is_done {
-                run.steps.pop_front();
-            }
-            self.take_instant_step(id);
+    /// The CPU samples, and the timers of the actors, of the pools and of the workers.
+    pub fn fire_timers(&mut self) {
+        if self.now_ms.is_multiple_of(SAMPLE_INTERVAL.as_millis() as u64) {
+            self.review();
         }
-    }
-
-    fn take_instant_step(&mut self, id: u64) {
-        let now = self.at(self.now_ms);
-        let run = self.running.get_mut(&id).unwrap();
-        let (action, held, pool) = (run.action, Held { ..run.held }, self.state.actions.pool(run.action));
-        match run.steps.pop_front() {
-            Some(Step::FinishInitialization) => {
-                pool.initialized(held.id, std::mem::take(&mut run.used), now);
-                self.decide(|state, _| state.takes_long(held.id));
-                self.decide(|state, _| state.opened(action, held));
-            }
-            Some(Step::Call(mut child)) => {
-                run.steps.push_front(Step::AwaitChild);
-                if self.rules == Rules::Current {
-                    child.terms.depth = pool.called_action(held.id).expect("a function has a depth");
-                }
-                self.enqueue(*child, Some(id), false);
-            }
-            Some(lasting) => run.steps.push_front(lasting),
-            None => {
-                let job = self.end(id);
-                if let Some(parent) = job.parent {
-                    self.running.get_mut(&parent).unwrap().steps.pop_front();
-                }
-                if job.program.repeats {
-                    self.enqueue(job.program, None, false);
-                }
-            }
+        if !self.now_ms.is_multiple_of(TIMER_INTERVAL_MS) {
+            return;
         }
-    }
-
-    fn end(&mut self, id: u64) -> Job {
-        let Run { job, action, held, began_ms, used, .. } = self.running.remove(&id).unwrap();
-        let (pool, now) = (Arc::clone(self.state.actions.pool(action)), self.at(self.now_ms));
-        pool.call_ended(held.id, used, now);
-        pool.lease_ended(held.id, self.at(began_ms));
-        if self.now_ms - began_ms > job.program.timeout_ms {
-            self.report(Fault::Timeout, job.program.name());
-        }
-        if job.program.need.class().is_command() {
-            self.decide(|state, _| state.discard(action, held));
-        } else {
-            let (run, start) = (now - self.at(began_ms), Duration::from_millis(INIT_MS));
-            self.state.observe(action, Observation { run, start }, now);
-            self.decide(|state, now| state.give_back(action, held, now));
-        }
-        job
-    }
-
-    fn review(&mut self) {
-        let due = self.state.due_samples(self.at(self.now_ms)).unwrap_or_default();
-        let samples = due.into_iter().map(|request| {
-            let run = self.running.values().find(|run| run.held.id == request.container).unwrap();
-            (request, CpuSample { runnable_threads: f32::from(run.is_runnable()), used: run.used })
-        });
-        let samples = samples.collect();
-        self.decide(|state, now| state.review(samples, now));
-    }
-
-    /// The timers of the actors, of the pools and of the workers.
-    fn fire_timers(&mut self) {
         for key in self.state.keys() {
             self.decide(|state, now| state.tick(&key, now));
         }
@@ -321,24 +271,127 @@ impl SimulatedNode {
         if self.state.take_delay_timer().is_some() {
             self.decide(|state, _| state.delay_elapsed());
         }
-        if let Some((&id, run)) = self.running.iter().find(|(_, run)| self.must_yield(run)) {
+        if let Some((&id, run)) = self.running.iter().find(|(id, run)| self.must_yield(**id, &run.job)) {
             let steps = Vec::from_iter(run.steps.back().cloned());
-            let program = Program { steps, ..self.end(id).program };
-            self.enqueue(program, None, true);
+            self.end(id, Some(Program { steps, ..Program::clone(&run.job.program) }));
         }
     }
 
-    fn must_yield(&self, Run { job, began_ms, .. }: &Run) -> bool {
-        let (need, now) = (&job.program.need, self.at(self.now_ms));
-        let stopped = Duration::from_millis(began_ms - job.queued_ms);
-        need.class() == WorkClass::Worker
-            && (!job.has_yielded || self.at(*began_ms) + worker_uptime_after(stopped) <= now)
-            && self.state.is_worker_in_the_way(&need.key, now)
+    fn at(&self, ms: u64) -> Instant {
+        self.epoch + Duration::from_millis(ms)
+    }
+
+    fn need(&self, program: &Program) -> Need {
+        let mut need = program.need.clone();
+        if self.rules == Rules::MemoryOnly {
+            need.key.environment = need.class() as u64;
+        }
+        need
+    }
+
+    fn pool(&self, program: &Program) -> Arc<ActionPool<u64, JobId>> {
+        self.state.pool_for(self.need(program))
+    }
+
+    fn decide(&mut self, event: impl FnOnce(&mut State, Instant) -> Effects<u64, JobId, ()>) {
+        let now = self.now();
+        for effect in event(&mut self.state, now) {
+            match effect {
+                Effect::HandOver { reply, action, held } => {
+                    let class = self.waiters.remove(&reply).expect("a waiter is answered once");
+                    let lease = self.lease(action, held, class);
+                    self.events.push_back(Event::Granted(reply, lease));
+                }
+                Effect::Refuse { refusal, .. } => panic!("{refusal:?}"),
+                operation => self.operations.push(operation),
+            }
+        }
+    }
+
+    fn lease(&mut self, action: ActionId, held: Held<u64>, class: WorkClass) -> LeaseId {
+        if self.rules == Rules::Current {
+            let meter = (class == WorkClass::Function).then(Arc::default);
+            self.state.actions.pool(action).lease_began(held.id, meter.as_ref(), self.now());
+        }
+        self.next_lease += 1;
+        let lease = Lease { action, held, class, began_ms: self.now_ms, initialization_ms: 0, has_run: false };
+        self.leases.insert(self.next_lease, lease);
+        self.next_lease
+    }
+
+    fn take_instant_step(&mut self, id: LeaseId) {
+        let now = self.now();
+        let (run, lease) = (self.running.get_mut(&id).unwrap(), self.leases.get_mut(&id).unwrap());
+        let (action, held, pool) = (lease.action, Held { ..lease.held }, self.state.actions.pool(lease.action));
+        match run.steps.pop_front() {
+            Some(Step::FinishInitialization) => {
+                lease.initialization_ms = self.now_ms - std::mem::replace(&mut run.code_began_ms, self.now_ms);
+                self.start_times_ms.insert(held.id, STEP_MS + lease.initialization_ms);
+                pool.initialized(held.id, std::mem::take(&mut run.used), now);
+                self.decide(|state, _| state.takes_long(held.id));
+                self.decide(|state, _| state.opened(action, held));
+            }
+            Some(Step::Call(child)) => {
+                run.steps.push_front(Step::AwaitChild);
+                let depth = match self.rules {
+                    Rules::Current => pool.called_action(held.id).expect("a function has a depth"),
+                    Rules::MemoryOnly => 0,
+                };
+                self.events.push_back(Event::Called { parent: id, child, depth });
+            }
+            Some(lasting) => run.steps.push_front(lasting),
+            None => self.end(id, None),
+        }
+    }
+
+    fn end(&mut self, id: LeaseId, remainder: Option<Program>) {
+        let Run { job, code_began_ms, used, .. } = self.running.remove(&id).unwrap();
+        let lease = &self.leases[&id];
+        self.state.actions.pool(lease.action).call_ended(lease.held.id, used, self.now());
+        self.events.push_back(Event::Ended(Ended { job, lease: id, code_began_ms, remainder }));
+    }
+
+    fn review(&mut self) {
+        let due = self.state.due_samples(self.now()).unwrap_or_default();
+        let samples = due.into_iter().map(|request| {
+            let run = self.running.iter().find(|(id, _)| self.leases[id].held.id == request.container);
+            let sample = run.map(|(_, run)| CpuSample { runnable_threads: run.is_runnable().into(), used: run.used });
+            (request, sample.unwrap_or_default())
+        });
+        let samples = samples.collect();
+        self.decide(|state, now| state.review(samples, now));
+    }
+
+    fn must_yield(&self, id: LeaseId, job: &Job) -> bool {
+        let Lease { began_ms, class, .. } = &self.leases[&id];
+        let stopped = Duration::from_millis(began_ms.saturating_sub(job.arrived_ms));
+        *class == WorkClass::Worker
+            && (!job.has_yielded || self.at(*began_ms) + worker_uptime_after(stopped) <= self.now())
+            && self.state.is_worker_in_the_way(&job.program.need.key, self.now())
     }
 }
 
 impl Run {
     fn is_runnable(&self) -> bool {
         matches!(self.steps.front(), Some(Step::Compute(_)))
+    }
+
+    /// Spends one step, with `share` of CPU time. Returns whether the next step may be an instant one.
+    fn advance(&mut self, share: Duration) -> bool {
+        let is_done = match self.steps.front_mut() {
+            Some(Step::Compute(ms)) => {
+                self.used += share;
+                self.used >= Duration::from_millis(*ms)
+            }
+            Some(Step::Sleep(ms)) => {
+                *ms = ms.saturating_sub(STEP_MS);
+                *ms == 0
+            }
+            _ => return true,
+        };
+        if is_done {
+            self.steps.pop_front();
+        }
+        is_done
     }
 }
