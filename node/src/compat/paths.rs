@@ -80,7 +80,7 @@ pub mod invoke {
     pub mod accepted {}
     pub mod blocking {}
     pub mod placement {
-        pub use whisp_containers::placement::rules::{Known, Wish, better_place, has_vacancy};
+        pub use whisp_containers::released_placement::{Known, Wish, better_place, has_vacancy};
     }
     pub mod remote {
         pub use whisp_invoke::Remote;

@@ -7,7 +7,7 @@
 //! | `in_doubt` | settles an acceptance whose outcome is unknown |
 //! | `payload` | converts work to and from its stored form |
 //! | `ownership`, `in_flight` | the session and its claims, and taking over or releasing unstarted work |
-//! | `queues`, `reservation` | request containers for an action's queue, and share them between actions |
+//! | `queueing` | puts work into its action's queue, and takes up the answer |
 //! | `machine`, `dispatch` | the state machine from a queued id to a start, and its effects |
 //! | `execution` | runs started work, and ends all work |
 //! | `successor` | starts ordered work in the commit that ends its predecessor |
@@ -26,34 +26,45 @@ mod items;
 mod machine;
 mod ownership;
 mod payload;
-mod queues;
-mod reservation;
+mod queueing;
 mod successor;
 
-use std::sync::Arc;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Instant,
+};
 
 use parking_lot::Mutex;
 use protocol::{SessionId, command::AcceptedWork};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use whisp_cluster::sessions::{lifecycle::Waiting, recovery::Inbox};
+use whisp_containers::queue::Lane;
 
+use self::in_flight::{ClaimGuard, InFlight};
 pub(crate) use self::{
     acceptance::{Candidate, Proposed, with_key},
     in_doubt::{Doubt, Settled, may_still_commit},
     items::ACTION_GONE,
     payload::record_if_lost,
-};
-use self::{
-    in_flight::{ClaimGuard, InFlight},
-    queues::Queues,
+    queueing::release,
 };
 use crate::{context::Context, scheduler::Scheduler};
+
+/// Each dispatch has a payload in memory. This many keep a shard's commits batched.
+const DISPATCHES_PER_SHARD: usize = 16;
 
 /// The accepted work that this process owns or runs.
 pub(crate) struct Backlog {
     context: Arc<Context>,
     scheduler: Arc<Scheduler>,
-    queues: Arc<Queues<OwnedActivation>>,
+    /// For each shard, bounds the work that is dispatched without a container or a place in a queue.
+    dispatch_permits: Vec<Semaphore>,
+    /// The work that waits for such a permit, or for disk space.
+    unqueued: AtomicUsize,
     in_flight: InFlight,
     /// The work that shards assign to this process. It is set by [`Self::take_over`].
     inbox: Mutex<Inbox>,
@@ -65,6 +76,15 @@ pub(crate) struct Backlog {
 pub(crate) struct OwnedActivation {
     waiting: Waiting,
     claim: ClaimGuard,
+    /// Its lane, unless it belongs to a map, and when it reached this node. It keeps both if it returns to its queue.
+    lane: Lane,
+    since: Instant,
+}
+
+impl OwnedActivation {
+    fn new(waiting: Waiting, claim: ClaimGuard) -> Self {
+        Self { waiting, claim, lane: Lane::Accepted, since: Instant::now() }
+    }
 }
 
 /// The session in which accepted work starts, and the token that cancels the work when the session ends.
@@ -76,11 +96,12 @@ pub(crate) struct Session {
 
 impl Backlog {
     pub fn new(context: Arc<Context>, scheduler: Arc<Scheduler>) -> Self {
-        let queues = Arc::new(Queues::new(context.groups.shards().count()));
+        let dispatch_permits = context.groups.shards().map(|_| Semaphore::new(DISPATCHES_PER_SHARD)).collect();
         Self {
             context,
             scheduler,
-            queues,
+            dispatch_permits,
+            unqueued: AtomicUsize::new(0),
             in_flight: InFlight::default(),
             inbox: Mutex::default(),
             session_end: Mutex::default(),
@@ -89,18 +110,14 @@ impl Backlog {
 
     /// The activations in this node's queues.
     pub fn queued(&self) -> usize {
-        self.queues.len()
-    }
-
-    pub fn queued_for(&self, key: &crate::job::QueueKey) -> usize {
-        self.queues.len_of(key)
+        self.context.pools.stored() + self.unqueued.load(Relaxed)
     }
 
     /// Claims new `work` before it is proposed, so that its shard cannot deliver it here a second time.
     pub fn claim(&self, work: &AcceptedWork) -> OwnedActivation {
         let waiting =
             Waiting { id: work.activation_id, shard: self.context.groups.shard_of(&work.namespace), attempt: 0 };
-        OwnedActivation { waiting, claim: self.in_flight.take_new(waiting) }
+        OwnedActivation::new(waiting, self.in_flight.take_new(waiting))
     }
 
     /// From now on unstarted work stays claimed, so that it can be released to other nodes.

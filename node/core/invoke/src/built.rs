@@ -11,7 +11,7 @@ use protocol::{
     large_file::{self, CodeFile},
 };
 use whisp_base::task;
-use whisp_containers::built::{BuildOffer, CodePart, LARGE_FILES_PREFIX, is_linkable, merge_archives};
+use whisp_containers::built::{BuildOffer, CodePart, is_linkable, merge_archives};
 use whisp_entities::{Entities, actions::large_files, resolved::ResolvedAction, uploads};
 use whisp_plan::large_code::BULK_FILE;
 
@@ -22,10 +22,9 @@ pub(crate) fn has_large_files(action: &Action) -> bool {
     action.annotations.get(large_file::ANNOTATION).is_some()
 }
 
-/// `kind` as the need of the function `action` has it.
-pub(crate) fn needed_kind(action: &Action, kind: &str) -> String {
-    let is_in_code = has_large_files(action) && action.exec.code().is_some();
-    if is_in_code { format!("{LARGE_FILES_PREFIX}{kind}") } else { kind.to_owned() }
+/// Whether the containers of the function `action` must be started for large files.
+pub(crate) fn mounts_large_files(action: &Action) -> bool {
+    has_large_files(action) && action.exec.code().is_some()
 }
 
 /// `None` if `action` has nothing but its code.

@@ -4,7 +4,6 @@ mod active;
 mod detach;
 mod hosts;
 mod members;
-mod placing;
 mod traces;
 
 use std::sync::{
@@ -24,7 +23,10 @@ use tokio_util::{
 };
 use whisp_base::{live::LiveSetting, task};
 use whisp_cluster::raft::Groups;
-use whisp_containers::{AcquireError, Lease, Pools};
+use whisp_containers::{
+    AcquireError, Lease, Pools,
+    queue::{Lane, Origin, Request},
+};
 use whisp_entities::{Entities, auth::Authenticator, resolved::ResolvedAction};
 use whisp_transport::liveness::Members;
 
@@ -33,7 +35,6 @@ pub(crate) use self::{
     active::{ActiveGuard, ActiveTable},
     detach::DetachOnDrop,
     hosts::managed_kind,
-    placing::{PlacingGuard, PlacingTable},
 };
 use crate::{
     FULL_PAUSE, InvocationError, Invoked,
@@ -42,7 +43,7 @@ use crate::{
     call_chain::ContainerChains,
     config::{InvokeConfig, StoreLevel},
     grants::Grants,
-    job::{failure, need},
+    job::{entry_of, failure, pool_spec},
     large_payloads::is_large,
     lineage::Lineage,
     logs::{AppLogs, RunningLogs},
@@ -76,7 +77,6 @@ pub(crate) struct Context {
     pub tracer: Option<Tracer>,
     pub check_web_result: web::Check,
     pub active: ActiveTable,
-    pub placing: PlacingTable,
     pub callers: ContainerChains,
     pub app_events: AppEvents,
     pub streams: crate::apps::streams::OpenStreams,
@@ -87,7 +87,7 @@ pub(crate) struct Context {
     /// `None` in a program that has no data directory.
     pub app_logs: Option<AppLogs>,
     /// The pools of versions that get their `min-warm` containers ahead of their promotion.
-    pub warming_candidates: parking_lot::Mutex<std::collections::HashSet<whisp_containers::PoolKey>>,
+    pub warming_candidates: parking_lot::Mutex<std::collections::HashSet<whisp_containers::PoolId>>,
     /// Set once the gateway has started.
     pub app_origins: OnceLock<crate::apps::AppOrigins>,
     /// `None` in a program that serves no state.
@@ -174,33 +174,20 @@ impl Context {
         permit.map(Some).map_err(|_| InvocationError::Overloaded)
     }
 
-    /// A container for `work`, however long it takes. Cancel safe.
-    ///
-    /// # Errors
-    /// [`AcquireError`], except transient errors, which are retried.
-    pub async fn container(&self, work: &AcceptedWork, action: &ResolvedAction) -> Result<Lease, AcquireError> {
-        loop {
-            match self.pools.acquire_on(need(&self.pools, work, action), self.hosts(action).terms(work), None).await {
-                Err(AcquireError::Full | AcquireError::Deadline) => tokio::time::sleep(FULL_PAUSE).await,
-                outcome => return outcome,
-            }
-        }
-    }
-
-    /// Acquires a container once there is disk space for the record. Until then containers stay available to calls that
-    /// need no space.
-    pub async fn container_and_disk_space(
+    /// A container of this node for `work`, whose start is committed. No other node may run it, so this outlasts a full queue, and
+    /// continues during shutdown and on low disk space. Cancel safe.
+    pub async fn container_for_started(
         &self,
         work: &AcceptedWork,
         action: &ResolvedAction,
     ) -> Result<Lease, AcquireError> {
+        let entry = entry_of(work, Lane::Recovered, Origin::Local);
         loop {
-            self.space().room().await;
-            let lease = self.container(work, action).await?;
-            if !self.space().was_short() {
-                return Ok(lease);
+            let (spec, terms) = (pool_spec(&self.pools, work, action), self.hosts(action).terms());
+            match self.pools.enqueue(Request { spec, terms, entry, router: None }).wait_here(None).await {
+                Err(AcquireError::Full) => tokio::time::sleep(FULL_PAUSE).await,
+                acquired => return acquired,
             }
-            lease.give_back();
         }
     }
 

@@ -81,7 +81,7 @@ use crate::{
     apps::{AppLimits, Apps, events::AppEvents},
     backlog::Backlog,
     call_chain::ContainerChains,
-    context::{ARGUMENT_BYTES, ActiveTable, Context, DetachOnDrop, PlacingTable},
+    context::{ARGUMENT_BYTES, ActiveTable, Context, DetachOnDrop},
     grants::Grants,
     job::Job,
     logs::{AppLogs, RunningLogs},
@@ -177,7 +177,6 @@ impl Invoker {
         let context = Arc::new(Context {
             meter: Meter::start(&groups, &background),
             active: ActiveTable::default(),
-            placing: PlacingTable::default(),
             callers: ContainerChains::default(),
             app_events: AppEvents::default(),
             streams: crate::apps::streams::OpenStreams::default(),
@@ -388,7 +387,7 @@ impl Invoker {
     /// Whether this node advertises that it takes work.
     #[doc(hidden)]
     pub fn takes_work(&self) -> bool {
-        self.0.scheduler.node_load(Default::default()).takes_work()
+        self.0.scheduler.forwarder.node_load(Default::default()).takes_work()
     }
 
     /// Schedules work from `inbox`, which ended sessions of this node or others left behind. Returns when scheduling
@@ -424,6 +423,7 @@ impl Invoker {
     pub fn stop_placing(&self) {
         self.0.backlog.stop();
         self.0.context.stopping.cancel();
+        self.0.context.pools.remove_stored();
         self.0.context.records.stop_holding();
     }
 

@@ -1,24 +1,29 @@
 //! One activation as the layers pass it on, and what is derived from it.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use protocol::{
-    Activation, ActivationId, ActivationStatus, EntityName, FullyQualifiedName, RawJson, TransactionId,
-    activation::Response, command::AcceptedWork, envelope::UNRESOLVED, flow::Flow, identity::Identity, json::Members,
-    messages, ordering::OrderingTerms, task::Task,
+    Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson, TransactionId, activation::Response,
+    command::AcceptedWork, envelope::UNRESOLVED, flow::Flow, identity::Identity, json::Members, messages,
+    ordering::OrderingTerms, task::Task,
 };
 use whisp_admin_api::Audience;
 use whisp_base::clock;
-use whisp_containers::{AcquireError, Need, PoolKey, Pools, backend::CreateError};
+use whisp_containers::{
+    AcquireError, PoolId, PoolSpec, Pools, Workload,
+    backend::CreateError,
+    queue::{Entry, Lane, Origin},
+};
 use whisp_entities::{Entities, EntityError, incarnation::Incarnation, resolved::ResolvedAction};
 
 use crate::{
     activations::record::{self, Times},
-    apps::{
-        api_key,
-        start::{command_key, command_need},
-    },
+    apps::api_key,
     context::Context,
+    lineage::Lineage,
     start::Unmerged,
     stream::Sink,
     telemetry::Transaction,
@@ -109,8 +114,30 @@ pub(crate) async fn action_of(
 ) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
     match task {
         Some(task) => Box::pin(app_of(entities, work, task)).await,
-        None => entities.action_for(work).await,
+        None => match entities.action_for(work).await? {
+            Some(action) => Ok(Some(with_current_cap(entities, work, action).await)),
+            None => Ok(None),
+        },
     }
+}
+
+/// The function `action` with the `instances` of its current version, if `work` names another. The cap protects something
+/// outside Whisp, such as a database, so an older version must not exceed it.
+pub(crate) async fn with_current_cap(
+    entities: &Entities,
+    work: &AcceptedWork,
+    mut action: Arc<ResolvedAction>,
+) -> Arc<ResolvedAction> {
+    if !work.revision.is_pinned() || action.app.is_some() {
+        return action;
+    }
+    let unpinned = AcceptedWork { revision: work.revision.unpinned(), ..without_arguments(work) };
+    if let Ok(Some(current)) = Box::pin(entities.action_for(&unpinned)).await
+        && current.action.limits.instances != action.action.limits.instances
+    {
+        Arc::make_mut(&mut action).action.limits.instances = current.action.limits.instances;
+    }
+    action
 }
 
 /// A release runs in its candidate, and only while the rollout waits for it. Other tasks run in the version that serves.
@@ -141,11 +168,10 @@ pub(crate) fn members_with_headers(payload: &str) -> Option<Members<'_>> {
     Members::parse(payload).ok().filter(|members| members.get(HEADERS).is_some())
 }
 
-/// The invoking namespace and the action.
-pub(crate) type QueueKey = (EntityName, FullyQualifiedName);
-
-pub(crate) fn queue_key(work: &AcceptedWork) -> QueueKey {
-    (work.namespace.clone(), work.action.clone())
+/// A copy of `work` that resolves to the same action and pool.
+pub(crate) fn without_arguments(work: &AcceptedWork) -> AcceptedWork {
+    let (binding, init_env) = (work.binding.clone(), work.init_env.clone());
+    AcceptedWork { binding, revision: work.revision, init_env, ..unresolved(work, work.action.clone()) }
 }
 
 /// An invocation of `action` by the caller of `work`, without arguments. It has the id of `work` and no cause.
@@ -172,27 +198,31 @@ pub(crate) fn unresolved(work: &AcceptedWork, name: FullyQualifiedName) -> Accep
     }
 }
 
-/// The container request for `work`.
-pub(crate) fn need(pools: &Pools, work: &AcceptedWork, action: &ResolvedAction) -> Need {
-    if action.task.is_some() { command_need(pools, work, action) } else { server_need(pools, work, action) }
-}
-
-/// The request for a container that serves calls or HTTP requests.
-pub(crate) fn server_need(pools: &Pools, work: &AcceptedWork, action: &ResolvedAction) -> Need {
+/// The pool that runs `work`.
+pub(crate) fn pool_spec(pools: &Pools, work: &AcceptedWork, action: &ResolvedAction) -> PoolSpec {
     let image = match &action.action.exec {
         protocol::entity::Exec::Blackbox { image, .. } => {
             Some(action.image_descriptor.as_ref().unwrap_or(image).clone())
         }
         _ => None,
     };
-    let (kind, limits) = (action.action.exec.kind(), &action.action.limits);
-    let is_pinned = action.build.as_ref().is_some_and(|record| whisp_containers::built::has_own_runtime(record, kind));
-    let kind = if is_pinned { format!("{}{kind}", whisp_containers::built::PINNED_PREFIX) } else { kind.to_owned() };
-    let (kind, slots) = match action.app {
-        Some(_) => (format!("{}{kind}", whisp_containers::app::KIND_PREFIX), limits.concurrency.max(1) as usize),
-        None => (crate::built::needed_kind(&action.action, &kind), pools.slots(&kind, limits.concurrency)),
+    let (id, kind, limits) = (pool_id(work, action), action.action.exec.kind(), &action.action.limits);
+    let has_own_runtime =
+        action.build.as_ref().is_some_and(|record| whisp_containers::built::has_own_runtime(record, kind));
+    let slots = match id.workload {
+        Workload::Function if has_own_runtime => pools.slots_with_own_runtime(kind, limits.concurrency),
+        Workload::Function => pools.slots(kind, limits.concurrency),
+        Workload::Server => limits.concurrency.max(1) as usize,
+        Workload::Task | Workload::Worker => 1,
     };
-    Need { key: server_key(work, action), kind, image, memory: protocol::ByteSize::mib(limits.memory_mb.into()), slots }
+    let has_large_files = id.workload == Workload::Function && crate::built::mounts_large_files(&action.action);
+    let memory = protocol::ByteSize::mib(limits.memory_mb.into());
+    PoolSpec { id, kind: kind.to_owned(), image, has_own_runtime, has_large_files, memory, slots }
+}
+
+/// The queue entry of `work` in `lane`, as of now.
+pub(crate) fn entry_of(work: &AcceptedWork, lane: Lane, origin: Origin) -> Entry {
+    Entry { depth: Lineage::of(work).chain.depth, ..Entry::new(lane, origin, Instant::now()) }
 }
 
 /// The logging context of `work`.
@@ -200,19 +230,25 @@ pub(crate) fn transaction(work: &AcceptedWork) -> Transaction {
     Transaction { id: TransactionId(work.transaction_id.as_str().into()), extra_logging: work.extra_logging }
 }
 
-/// The key of the [`need`] of `work`.
-pub(crate) fn pool_key(work: &AcceptedWork, action: &ResolvedAction) -> PoolKey {
-    if action.task.is_some() { command_key(work, action) } else { server_key(work, action) }
-}
-
 /// Containers are shared by one revision of an action, with the same stored init parameters, and one invoking namespace
 /// only.
-pub(crate) fn server_key(work: &AcceptedWork, action: &ResolvedAction) -> PoolKey {
-    PoolKey {
+pub(crate) fn pool_id(work: &AcceptedWork, action: &ResolvedAction) -> PoolId {
+    PoolId {
         namespace: work.namespace.clone(),
         action: action.action.fqn(),
         revision: action.revision.unpinned(),
         environment: api_key::pool_environment(action, &work.init_env),
+        workload: workload(action),
+    }
+}
+
+fn workload(action: &ResolvedAction) -> Workload {
+    match (&action.app, &action.task, action.server_memory_mb) {
+        (None, ..) => Workload::Function,
+        (Some(_), Some(_), _) => Workload::Task,
+        // Only a version that was prepared for a command keeps the memory of its servers apart.
+        (Some(_), None, Some(_)) => Workload::Worker,
+        (Some(_), None, None) => Workload::Server,
     }
 }
 
@@ -227,7 +263,7 @@ pub(crate) fn no_container(
         AcquireError::Full | AcquireError::Deadline | AcquireError::ShuttingDown => return None,
         AcquireError::Create(CreateError::Developer(text)) => (ActivationStatus::DeveloperError, text.as_str()),
         AcquireError::TooLarge { .. } => {
-            let shortage = context.memory_refusal(&need(&context.pools, work, action), error)?;
+            let shortage = context.memory_refusal(&pool_spec(&context.pools, work, action), error)?;
             let text = format!(
                 "{} {}",
                 messages::RESOURCE_PROVISION_ERROR,
@@ -261,7 +297,7 @@ pub(crate) fn failure(status: ActivationStatus, text: &str) -> Response {
 #[cfg(test)]
 pub(crate) mod fixtures {
     use protocol::{
-        Revision,
+        EntityName, Revision,
         entity::{Action, ActionLimits, Exec, Parameters, SemVer},
     };
 

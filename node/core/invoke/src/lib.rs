@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | [`Invoker`] | The entry points: calls, flows, fires, feeds, redrives, cancellation and calls from peers |
 //! | `Backlog` | Accepted work: the session, claims, queues, dispatch and commits in doubt |
-//! | `Scheduler` | Placement and forwarding |
+//! | `Scheduler`, `Forwarder` | The wait in an action's queue, the choice of a peer, and forwarding |
 //! | `Context` | What all of them share: shutdown, memory and disk budgets, records, usage and traces |
 //!
 //! Before any work starts, `start` decides whether it runs and as what. `run` then runs it on a container, and `flow`
@@ -28,6 +28,7 @@ pub mod config;
 mod context;
 mod error;
 mod flow;
+mod forwarding;
 #[doc(hidden)]
 pub mod grants;
 mod invoker;

@@ -89,7 +89,7 @@ async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mu
     let work = &job.work;
     let (active, start_ms) = (context.active.register(work, job.flow.as_deref(), action), clock::unix_ms());
     if active.is_cancelled() {
-        lease.hand_back();
+        lease.release();
         return nowhere(work, Some(stopped(context, &active)));
     }
     active.start(start_ms);
@@ -136,7 +136,7 @@ async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mu
             );
             return nowhere(work, None);
         }
-        lease = match Box::pin(context.container(work, action)).await {
+        lease = match Box::pin(context.container_for_started(work, action)).await {
             Ok(lease) => lease,
             Err(error) => return nowhere(work, no_container(context, work, action, &error)),
         };

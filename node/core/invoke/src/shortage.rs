@@ -12,7 +12,7 @@ use std::{
 use parking_lot::Mutex;
 use protocol::{ActivationId, ByteSize, FullyQualifiedName};
 use whisp_admin_api::{Audience, MemoryUsage};
-use whisp_containers::{AcquireError, Need, pool_state::WaitCause};
+use whisp_containers::{AcquireError, PoolSpec, spec::WaitCause};
 
 pub use self::wait_reasons::WaitReasons;
 use crate::context::Context;
@@ -140,37 +140,37 @@ struct Snapshot {
     /// The bytes that no container in use holds.
     available: u64,
     /// The pools that wait, since when and for what. Deadlocks are first, and then the longest waits.
-    waiting: Vec<(Instant, WaitCause, Arc<Need>)>,
+    waiting: Vec<(Instant, WaitCause, Arc<PoolSpec>)>,
 }
 
 impl Snapshot {
-    fn shortage(&self, need: &Need, cause: WaitCause) -> Shortage {
+    fn shortage(&self, spec: &PoolSpec, cause: WaitCause) -> Shortage {
         let is_reserve = matches!(cause, WaitCause::ServerReserve | WaitCause::ChildReserve);
-        let cause = if is_reserve && self.available < need.memory.bytes() { WaitCause::Memory } else { cause };
+        let cause = if is_reserve && self.available < spec.memory.bytes() { WaitCause::Memory } else { cause };
         let obstacle = Obstacle::Waiting(cause, Arc::clone(&self.usage));
-        Shortage { action: need.key.action.clone(), needed: need.memory, obstacle }
+        Shortage { action: spec.id.action.clone(), needed: spec.memory, obstacle }
     }
 
-    fn waits(&self, at_least: Duration) -> impl Iterator<Item = (&Need, Shortage)> {
+    fn waits(&self, at_least: Duration) -> impl Iterator<Item = (&PoolSpec, Shortage)> {
         let long = self.waiting.iter().filter(move |(since, ..)| *since + at_least <= self.taken);
-        long.map(|(_, cause, need)| (&**need, self.shortage(need, *cause)))
+        long.map(|(_, cause, spec)| (&**spec, self.shortage(spec, *cause)))
     }
 }
 
 impl Context {
-    /// Records and returns the shortage for which `need` was refused. `None` if `error` has another cause.
-    pub fn memory_refusal(&self, need: &Need, error: &AcquireError) -> Option<Shortage> {
+    /// Records and returns the shortage for which `spec` was refused. `None` if `error` has another cause.
+    pub fn memory_refusal(&self, spec: &PoolSpec, error: &AcquireError) -> Option<Shortage> {
         let shortage = match *error {
             AcquireError::TooLarge { needed, largest } => {
-                Shortage { action: need.key.action.clone(), needed, obstacle: Obstacle::TooLarge { largest } }
+                Shortage { action: spec.id.action.clone(), needed, obstacle: Obstacle::TooLarge { largest } }
             }
             // Built-in actions need no memory, and a slow start can miss a deadline too.
-            AcquireError::Full | AcquireError::Deadline if need.memory.bytes() > 0 => {
+            AcquireError::Full | AcquireError::Deadline if spec.memory.bytes() > 0 => {
                 let snapshot = self.memory_snapshot();
-                let own = snapshot.waiting.iter().find(|(.., waiting)| waiting.key == need.key);
-                let is_short = snapshot.available < need.memory.bytes()
+                let own = snapshot.waiting.iter().find(|(.., waiting)| waiting.id == spec.id);
+                let is_short = snapshot.available < spec.memory.bytes()
                     || snapshot.waiting.iter().any(|(_, cause, _)| *cause == WaitCause::Memory);
-                snapshot.shortage(need, own.map(|(_, cause, _)| *cause).or(is_short.then_some(WaitCause::Memory))?)
+                snapshot.shortage(spec, own.map(|(_, cause, _)| *cause).or(is_short.then_some(WaitCause::Memory))?)
             }
             _ => return None,
         };
@@ -181,9 +181,9 @@ impl Context {
     }
 
     /// The shortage of a pool that `is_wanted`, if it has waited for `at_least`.
-    pub fn memory_wait(&self, at_least: Duration, is_wanted: impl Fn(&Need) -> bool) -> Option<Shortage> {
+    pub fn memory_wait(&self, at_least: Duration, is_wanted: impl Fn(&PoolSpec) -> bool) -> Option<Shortage> {
         let snapshot = self.pools.has_queue().then(|| self.memory_snapshot())?;
-        snapshot.waits(at_least).find(|(need, _)| is_wanted(need)).map(|(_, shortage)| shortage)
+        snapshot.waits(at_least).find(|(spec, _)| is_wanted(spec)).map(|(_, shortage)| shortage)
     }
 
     /// The latest refusal or long wait, if it is recent. Each load report calls this, so no long wait is missed.
@@ -211,8 +211,8 @@ impl Context {
         let usage = Arc::new(usage::summarize(&report, |app| self.streams.of(app) > 0));
         let available = report.total.saturating_sub(report.pools.iter().map(|pool| pool.busy).sum());
         let waiting =
-            report.pools.into_iter().filter_map(|pool| pool.wait.map(|(since, cause)| (since, cause, pool.need)));
-        let mut waiting: Vec<(Instant, WaitCause, Arc<Need>)> = waiting.collect();
+            report.pools.into_iter().filter_map(|pool| pool.wait.map(|(since, cause)| (since, cause, pool.spec)));
+        let mut waiting: Vec<(Instant, WaitCause, Arc<PoolSpec>)> = waiting.collect();
         waiting.sort_by_key(|(since, cause, _)| (*cause != WaitCause::Deadlock, *since));
         Snapshot { taken: Instant::now(), usage, available, waiting }
     }

@@ -27,7 +27,7 @@ use crate::{
     activations::record,
     context::Context,
     flow::{self, OutsideNames},
-    job::{Job, failure},
+    job::{Job, failure, with_current_cap},
     tasks,
 };
 
@@ -91,6 +91,7 @@ impl Facts {
 
     /// The facts of a blocking call or step that has just resolved `action`. A call has just been authorized too.
     pub async fn of_new(context: &Context, job: &Job, action: Arc<ResolvedAction>) -> Self {
+        let action = with_current_cap(&context.entities, &job.work, action).await;
         if job.flow.is_some() {
             return Box::pin(Self::with_caller(context, job, Ok(action))).await;
         }

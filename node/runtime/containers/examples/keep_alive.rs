@@ -1,9 +1,9 @@
 //! Replays a day of calls on one node, and counts the cold starts of Whisp's policy against a fixed keep-alive, which
 //! charges every container its limit, evicts the least recently used and removes it after ten minutes.
 //!
-//! The decisions are those of [`PoolState`]; containers and time are simulated. The workload is synthetic. It follows the
-//! Azure Functions trace in "Serverless in the Wild" (Shahrad et al., USENIX ATC 2020): 45% of functions are called at
-//! most hourly and 81% at most once a minute, 29% by timers, and run times are log-normal.
+//! The decisions are those of the real scheduler; containers and time are simulated. The workload is synthetic. It
+//! follows the Azure Functions trace in "Serverless in the Wild" (Shahrad et al., USENIX ATC 2020): 45% of functions
+//! are called at most hourly and 81% at most once a minute, 29% by timers, and run times are log-normal.
 
 #[path = "placement/random.rs"]
 #[allow(dead_code, reason = "shared with the placement simulation")]
@@ -16,9 +16,12 @@ use std::{
 
 use protocol::{ByteSize, EntityName, FullyQualifiedName, Revision};
 use whisp_containers::{
-    Need, PoolKey, StartKind,
-    config::NO_IDLE_TIMEOUT,
-    pool_state::{ActionId, ContainerId, Effect, Effects, Held, Limits, Observation, PoolState, Share, WaiterId},
+    PoolId, PoolSpec, StartKind, Workload,
+    admission::{Admission, StandaloneScheduler},
+    config::{Limits, NO_IDLE_TIMEOUT},
+    held::{ContainerId, Held, Share},
+    queue::{Effect, Entry, Lane, Observation, Origin, PoolHandle, Request},
+    spec::AdmissionTerms,
 };
 
 use self::random::Random;
@@ -30,7 +33,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 const INTERVALS: [(f64, f64); 4] = [(0.0, 7.0 * 86_400.0), (0.45, 3600.0), (0.81, 60.0), (1.0, 2.0)];
 
 struct Function {
-    need: Need,
+    spec: PoolSpec,
     interval: f64,
     is_timer: bool,
     run: f64,
@@ -56,8 +59,8 @@ impl Share for Container {
 
 enum Event {
     Call(usize),
-    Started(ActionId, ContainerId, usize),
-    Finished(ActionId, Held<Container>, Duration),
+    Started(PoolHandle, ContainerId, usize),
+    Finished(PoolHandle, Held<Container>, Duration),
     Tick(usize),
 }
 
@@ -72,7 +75,7 @@ struct Counts {
 }
 
 struct Node {
-    state: PoolState<Container, Call, ()>,
+    scheduler: StandaloneScheduler<Container, Call, ()>,
     is_adaptive: bool,
     functions: Vec<Function>,
     events: BTreeMap<(Instant, u64), Event>,
@@ -86,14 +89,15 @@ fn function(number: usize, count: usize, random: &mut Random) -> Function {
     let upper = INTERVALS.partition_point(|(share, _)| *share < quantile);
     let ((from, longest), (to, shortest)) = (INTERVALS[upper - 1], INTERVALS[upper]);
     let interval = longest * (shortest / longest).powf((quantile - from) / (to - from));
-    let key = PoolKey {
+    let id = PoolId {
         namespace: EntityName::new("guest").expect("a legal name"),
         action: FullyQualifiedName::parse(&format!("guest/{number}")).expect("a legal name"),
         revision: Revision(1),
         environment: 0,
+        workload: Workload::Function,
     };
     Function {
-        need: Need { key, kind: "nodejs:20".to_owned(), image: None, memory: ByteSize::mib(256), slots: 1 },
+        spec: PoolSpec::new(id, "nodejs:20", ByteSize::mib(256)),
         interval,
         is_timer: random.fraction() < 0.29,
         // No function is busy for more than a twentieth of the time, so that the node is not overloaded.
@@ -108,15 +112,16 @@ fn function(number: usize, count: usize, random: &mut Random) -> Function {
 
 fn replay(functions: usize, memory: ByteSize, duration: Duration, is_adaptive: bool) -> Counts {
     let idle_timeout = if is_adaptive { NO_IDLE_TIMEOUT } else { Duration::from_secs(600) };
-    let mut state = PoolState::new(Limits { memory, creations: 4, idle_timeout, ..Limits::default() }, Vec::new());
+    let (limits, now) = (Limits { memory, creations: 4, idle_timeout, ..Limits::default() }, Instant::now());
+    let mut scheduler = StandaloneScheduler::new(Admission::new(limits, None, Vec::new(), now));
     if is_adaptive {
-        state.enable_shrinking();
+        scheduler.admission.enable_shrinking();
     }
     // Only arrivals draw from this, so both policies get the same calls.
-    let (mut random, now) = (Random::new(1), Instant::now());
+    let mut random = Random::new(1);
     let functions = (0..functions).map(|number| function(number, functions, &mut random)).collect();
     let (events, counts) = Default::default();
-    let mut node = Node { state, is_adaptive, functions, events, scheduled: 0, now, counts };
+    let mut node = Node { scheduler, is_adaptive, functions, events, scheduled: 0, now, counts };
     for number in 0..node.functions.len() {
         node.schedule(
             Duration::from_secs_f64(node.functions[number].interval * random.fraction()),
@@ -139,30 +144,38 @@ impl Node {
     fn handle(&mut self, event: Event, random: &mut Random) {
         let (number, effects) = match event {
             Event::Call(number) => {
-                let Function { need, interval, is_timer, run, .. } = &self.functions[number];
+                let Function { spec, interval, is_timer, run, .. } = &self.functions[number];
                 let next = Duration::from_secs_f64(interval * if *is_timer { 1.0 } else { random.interval() });
                 let call = (number, Duration::from_secs_f64(run * (0.3 * random.normal()).exp()));
-                let effects = self.state.acquire(need.clone(), WaiterId(self.scheduled), call, self.now);
+                let entry = Entry::new(Lane::Callers, Origin::Local, self.now);
+                let request = Request { spec: spec.clone(), terms: AdmissionTerms::default(), entry, router: None };
+                let (_, effects) = self.scheduler.submit(request, call, self.now);
                 self.schedule(next, Event::Call(number));
                 (number, effects)
             }
-            Event::Started(action, id, number) => (number, self.state.started(action, id, Container(number), self.now)),
-            Event::Finished(action, held, run) => {
+            Event::Started(pool, id, number) => {
+                let effects = self.scheduler.decide(self.now, |admission| {
+                    admission.started(pool, id, Container(number));
+                    admission.booted(id);
+                });
+                (number, effects)
+            }
+            Event::Finished(pool, held, run) => {
                 let number = held.container.0;
                 if self.is_adaptive {
-                    self.state.observe(action, Observation { run, start: self.functions[number].start }, self.now);
+                    self.scheduler.observe(pool, Observation { run, start: self.functions[number].start }, self.now);
                 }
-                (number, self.state.give_back(action, held, self.now))
+                (number, self.scheduler.release(pool, held, self.now))
             }
             Event::Tick(number) if self.functions[number].next_tick != Some(self.now) => return,
             Event::Tick(number) => {
                 self.functions[number].next_tick = None;
-                (number, self.state.tick(&self.functions[number].need.key, self.now))
+                (number, self.scheduler.run_actor(&self.functions[number].spec.id, self.now))
             }
         };
         self.carry_out(effects);
         let function = &mut self.functions[number];
-        if let Some(due) = self.state.next_tick(&function.need.key, self.now).map(|due| due.max(self.now))
+        if let Some(due) = self.scheduler.next_wake(&function.spec.id, self.now).map(|due| due.max(self.now))
             && function.next_tick.is_none_or(|set| due < set)
         {
             function.next_tick = Some(due);
@@ -171,30 +184,34 @@ impl Node {
     }
 
     /// Only starts and runs take time.
-    fn carry_out(&mut self, effects: Effects<Container, Call, ()>) {
+    fn carry_out(&mut self, effects: Vec<Effect<Container, Call, ()>>) {
         for effect in effects {
             let more = match effect {
-                Effect::HandOver { reply: (number, run), action, held } => {
+                Effect::HandOver { reply: (number, run), pool, held } => {
                     let has_run = std::mem::replace(&mut self.functions[number].has_run, true);
                     self.counts.calls += 1;
                     self.counts.cold += u64::from(has_run && held.start != StartKind::Warm);
-                    self.schedule(run, Event::Finished(action, held, run));
+                    self.schedule(run, Event::Finished(pool.handle, held, run));
                     continue;
                 }
-                Effect::Start { action, id, need } => {
+                Effect::Start { pool, id, spec } => {
                     let number: usize =
-                        need.key.action.name.as_str().parse().expect("a function is named by its number");
-                    self.schedule(self.functions[number].start, Event::Started(action, id, number));
+                        spec.id.action.name.as_str().parse().expect("a function is named by its number");
+                    self.schedule(self.functions[number].start, Event::Started(pool, id, number));
                     continue;
                 }
-                Effect::Pause { action, mut idle, .. } => {
+                Effect::Pause { pool, mut idle, .. } => {
                     if self.is_adaptive {
                         idle.held.bytes = self.functions[idle.held.container.0].idle_bytes;
                     }
-                    self.state.paused(action, idle, self.now)
+                    self.scheduler.decide(self.now, |admission| admission.paused(pool, idle))
                 }
-                Effect::Resume { action, idle, .. } => self.state.resumed(action, idle, self.now),
-                Effect::Destroy { held, .. } => self.state.destroyed(held.bytes),
+                Effect::Resume { pool, idle, .. } => {
+                    self.scheduler.decide(self.now, |admission| admission.resumed(pool, idle.held))
+                }
+                Effect::Destroy { held, .. } => {
+                    self.scheduler.decide(self.now, |admission| admission.destroyed(held.bytes))
+                }
                 Effect::Refuse { refusal, .. } => panic!("the node is overloaded: {refusal:?}"),
                 _ => continue,
             };

@@ -49,9 +49,6 @@ use crate::{
     runtime::Endpoint,
 };
 
-/// Precedes the action's kind in the [`Need`](crate::Need) of an app, so that no prewarmed container matches it.
-pub const KIND_PREFIX: &str = "app/";
-
 /// Receives a container's output, in pieces that need not be lines. It must not block.
 pub type OutputSink = Box<dyn FnMut(Stream, &[u8]) + Send>;
 

@@ -12,16 +12,11 @@ use protocol::{
     toolchain::{PinnedToolchain, Tool},
 };
 
-pub(crate) use self::files::HAS_LARGE_FILES;
 pub use self::{
-    files::{FileOffer, LARGE_FILES_PREFIX, ReadLargeFile, is_linkable},
+    files::{FileOffer, ReadLargeFile, is_linkable},
     merge::{CodePart, merge_archives},
 };
 use crate::backend::CreateError;
-
-/// Precedes the action's kind in the [`Need`](crate::Need) of a version that [`has_own_runtime`], so that no prewarmed
-/// container matches it. Such a container starts its launcher only when it gets the [`BuildOffer`].
-pub const PINNED_PREFIX: &str = "pinned/";
 
 /// Offered to a new container before the code.
 pub struct BuildOffer {

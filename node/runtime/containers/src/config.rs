@@ -50,6 +50,48 @@ impl Containers {
     }
 }
 
+/// Pool limits and timeouts.
+#[derive(Debug, Clone)]
+pub struct Limits {
+    /// For all containers of the node together.
+    pub memory: ByteSize,
+    /// How many activations may wait for memory.
+    pub run_buffer: usize,
+    /// Maximum number of concurrent creations.
+    pub creations: usize,
+    /// Idle for so long, a container is paused; `None`: never.
+    pub pause_grace: Option<Duration>,
+    /// Paused (or idle, if there is no pausing) for so long, it is removed.
+    pub idle_timeout: Duration,
+}
+
+impl Default for Limits {
+    /// 2 GiB, 1,000 waiters, two creations per core, pause after 10 s, removal after 10 min.
+    ///
+    /// Source: apache/openwhisk `invoker/src/main/resources/application.conf`; the bounds are ours.
+    fn default() -> Self {
+        Self {
+            memory: ByteSize::mib(2048),
+            run_buffer: 1000,
+            creations: 2 * std::thread::available_parallelism().map_or(1, |cores| cores.get()),
+            pause_grace: Some(Duration::from_secs(10)),
+            idle_timeout: Duration::from_secs(600),
+        }
+    }
+}
+
+impl From<&Containers> for Limits {
+    fn from(config: &Containers) -> Self {
+        Self {
+            memory: config.memory,
+            run_buffer: config.run_buffer,
+            creations: config.creations,
+            pause_grace: config.pause_grace,
+            idle_timeout: config.idle_timeout,
+        }
+    }
+}
+
 /// What runs containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]

@@ -1,4 +1,4 @@
-//! A live container, and the start, pause and resume tasks that `pool_state` schedules for it.
+//! A live container, and the start, pause and resume operations that admission schedules for it.
 
 use std::{
     any::Any,
@@ -10,9 +10,11 @@ use std::{
 use tokio::runtime::Handle;
 use tokio_util::sync::DropGuard;
 
+pub use crate::compat::pools::Task;
 use crate::{
-    backend::{Backend, Container, ContainerSpec, CreateError},
-    pool_state::{ActionId, ContainerId, Idle, Share},
+    backend::{Backend, Container, ContainerRequest, ContainerSpec, CreateError},
+    held::{ContainerId, Idle, Share},
+    queue::PoolHandle,
     runtime::{error_mask::ErrorMask, proxy_client::ProxyConnection},
     shared::{Common, Part},
     shrink::Capacity,
@@ -53,8 +55,12 @@ impl Live {
     /// # Errors
     /// As [`Backend::create`].
     pub async fn create(backend: Arc<dyn Backend>, spec: ContainerSpec) -> Result<Self, CreateError> {
+        Self::start(backend, spec.into()).await
+    }
+
+    pub(crate) async fn start(backend: Arc<dyn Backend>, request: ContainerRequest) -> Result<Self, CreateError> {
         let began = Instant::now();
-        let container = backend.create(spec).await?;
+        let container = backend.start(request).await?;
         if let Some(meter) = container.cpu_meter() {
             // The sample finds the runtime's processes, while they boot or before any call waits for them.
             meter.sample();
@@ -176,49 +182,45 @@ impl Share for Live {
 
 /// An operation on one of an action's containers.
 #[derive(Debug)]
-pub enum Task {
-    Start { action: ActionId, id: ContainerId, spec: ContainerSpec },
-    Pause { action: ActionId, idle: Idle<Live> },
-    Resume { action: ActionId, idle: Idle<Live> },
+pub(crate) enum Operation {
+    Start { action: PoolHandle, id: ContainerId, request: ContainerRequest },
+    Pause { action: PoolHandle, idle: Idle<Live> },
+    Resume { action: PoolHandle, idle: Idle<Live> },
 }
 
-/// The result of a [`Task`]. Every task must report one, or the pool accounts for its container forever.
+/// The result of an operation. Each must report one, or the pool accounts for its container forever.
 #[derive(Debug)]
 pub enum Outcome {
     Started {
-        action: ActionId,
+        action: PoolHandle,
         id: ContainerId,
         result: Result<Live, CreateError>,
     },
     Paused {
-        action: ActionId,
+        action: PoolHandle,
         idle: Idle<Live>,
         result: io::Result<()>,
     },
     Resumed {
-        action: ActionId,
+        action: PoolHandle,
         idle: Idle<Live>,
         result: io::Result<()>,
     },
     /// The task panicked or was cancelled in the middle; the container died with it.
     PauseLost {
-        action: ActionId,
+        action: PoolHandle,
     },
     ResumeLost {
-        action: ActionId,
+        action: PoolHandle,
     },
 }
 
-impl Task {
-    pub async fn run(self, backend: Arc<dyn Backend>) -> Outcome {
-        self.run_with(backend, None).await
-    }
-
+impl Operation {
     /// With a `capacity`, a pause also shrinks the container.
-    pub(crate) async fn run_with(self, backend: Arc<dyn Backend>, capacity: Option<Capacity>) -> Outcome {
+    pub async fn run(self, backend: Arc<dyn Backend>, capacity: Option<Capacity>) -> Outcome {
         match self {
-            Self::Start { action, id, spec } => {
-                Outcome::Started { action, id, result: Live::create(backend, spec).await }
+            Self::Start { action, id, request } => {
+                Outcome::Started { action, id, result: Live::start(backend, request).await }
             }
             Self::Pause { action, mut idle } => {
                 let live = &mut idle.held.container;
@@ -241,8 +243,9 @@ impl Task {
     /// The outcome to report if the task panics or is cancelled.
     pub fn if_lost(&self) -> Outcome {
         match self {
-            Self::Start { action, id, spec } => {
-                let error = CreateError::Platform(format!("the creation of container `{}` was aborted", spec.name));
+            Self::Start { action, id, request } => {
+                let error =
+                    CreateError::Platform(format!("the creation of container `{}` was aborted", request.spec.name));
                 Outcome::Started { action: *action, id: *id, result: Err(error) }
             }
             Self::Pause { action, .. } => Outcome::PauseLost { action: *action },

@@ -4,12 +4,33 @@ use std::{fs, time::Duration};
 
 use parking_lot::Mutex;
 
-use crate::pool_state::{CpuSample, SAMPLE_INTERVAL};
-
+/// The shortest interval between two samples of a container. A sample costs a few hundred microseconds.
+pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(25);
+/// The context switches are first counted after this many calls, when the runtime has settled.
+const FIRST_COUNT: u32 = 8;
+/// They are then counted less and less often, down to once in this many calls, which costs a microsecond per call.
+const MAX_CALLS_PER_COUNT: u32 = 256;
 /// A sample reads at most this many threads, which bounds what a container can make the node do.
 const MAX_THREADS: usize = 256;
 /// The position of `cutime` in a `stat` file, counted from the state. `cstime` follows.
 const CHILD_TIME_FIELD: usize = 13;
+
+/// A container at one moment.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct CpuSample {
+    pub runnable_threads: f32,
+    /// The CPU time of its current call.
+    pub used: Duration,
+}
+
+/// What a call has taken.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct CallCost {
+    pub used: Duration,
+    /// How often the container's threads have blocked per call lately, if they were counted after this call. Unlike times,
+    /// this number does not grow when the cores are busy.
+    pub blocks_per_call: Option<f32>,
+}
 
 #[derive(Debug, Default)]
 pub struct CpuMeter {
@@ -26,6 +47,9 @@ struct Readings {
     tree: ProcessTree,
     /// The CPU time when the current call began.
     lap_start: Duration,
+    calls: u32,
+    /// The number of calls and of voluntary context switches at the last count.
+    counted: Option<(u32, u64)>,
 }
 
 #[derive(Debug, Default)]
@@ -72,6 +96,23 @@ impl CpuMeter {
         used
     }
 
+    /// The lap of a call that has ended.
+    pub(crate) fn end_call(&self) -> CallCost {
+        let used = self.lap();
+        let mut state = self.state.lock();
+        state.calls = state.calls.wrapping_add(1);
+        let calls = state.calls;
+        let is_due = calls >= FIRST_COUNT && (calls.is_power_of_two() || calls.is_multiple_of(MAX_CALLS_PER_COUNT));
+        let Some(blocks) = is_due.then(|| state.tree.voluntary_switches()).flatten() else {
+            return CallCost { used, blocks_per_call: None };
+        };
+        let rate = |(calls_then, blocks_then): (u32, u64)| {
+            // The total falls when a thread exits.
+            Some(blocks.checked_sub(blocks_then)? as f32 / calls.wrapping_sub(calls_then) as f32)
+        };
+        CallCost { used, blocks_per_call: state.counted.replace((calls, blocks)).and_then(rate) }
+    }
+
     /// The CPU time since the previous lap. It takes one system call per process, unless one has exited.
     pub(crate) fn lap(&self) -> Duration {
         let mut state = self.state.lock();
@@ -109,6 +150,14 @@ impl ProcessTree {
         tree
     }
 
+    /// How often all threads have blocked. `None` if one cannot be read.
+    fn voluntary_switches(&self) -> Option<u64> {
+        let threads = self.pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten());
+        let counts =
+            threads.take(MAX_THREADS).map(|thread| parse_switches(&fs::read(thread.ok()?.path().join("status")).ok()?));
+        counts.sum::<Option<u64>>().filter(|total| *total > 0)
+    }
+
     /// `None` if the tree must be read again.
     fn cpu_time(&self) -> Option<Duration> {
         let own: Duration = self.pids.iter().copied().map(process_time).sum::<Option<Duration>>()?;
@@ -122,6 +171,12 @@ fn parse_stat(stat: &str) -> Option<(bool, Duration)> {
     let child_times = fields.split(' ').skip(CHILD_TIME_FIELD).take(2);
     let ticks: u64 = child_times.map(|field| field.parse::<u64>().ok()).sum::<Option<u64>>()?;
     Some((fields.starts_with('R'), Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second())))
+}
+
+fn parse_switches(status: &[u8]) -> Option<u64> {
+    let status = String::from_utf8_lossy(status);
+    let (_, rest) = status.rsplit_once("\nvoluntary_ctxt_switches:")?;
+    rest.split_whitespace().next()?.parse().ok()
 }
 
 fn process_time(pid: i32) -> Option<Duration> {
@@ -146,6 +201,28 @@ mod tests {
     fn a_name_cannot_forge_the_state() {
         let stat = "7 (x) R 1) S 1 7 7 0 -1 0 0 0 0 0 5 5 30 20 20 0 1";
         assert_eq!(parse_stat(stat), Some((false, Duration::from_millis(500))));
+    }
+
+    #[test]
+    fn a_handler_that_waits_blocks_more_than_once_per_call() {
+        for (handler, waits) in [(":", false), ("sleep 0.01", true)] {
+            let mut command = Command::new("sh");
+            command.args(["-c", &format!("while read line; do {handler}; echo; done")]);
+            let mut shell = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+            let mut lines = BufReader::new(shell.stdout.take().unwrap()).lines();
+            let meter = CpuMeter::new(vec![shell.id() as i32], None);
+            let costs = (0..2 * FIRST_COUNT).map(|_| {
+                // The shell must be waiting when the request arrives.
+                std::thread::sleep(Duration::from_millis(10));
+                writeln!(shell.stdin.as_ref().unwrap()).unwrap();
+                lines.next();
+                meter.end_call().blocks_per_call
+            });
+            let counts: Vec<f32> = costs.flatten().collect();
+            assert!(matches!(counts[..], [blocks] if (blocks > 1.25) == waits), "{handler}: {counts:?}");
+            drop(shell.stdin.take());
+            shell.wait().unwrap();
+        }
     }
 
     #[test]

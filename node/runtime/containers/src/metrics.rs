@@ -12,7 +12,7 @@ use prometheus_client::{
 };
 use whisp_base::metrics::list;
 
-use crate::StartKind;
+use crate::held::StartKind;
 
 /// Counters and times of the pools of one node; cheap to clone.
 #[derive(Debug, Clone)]

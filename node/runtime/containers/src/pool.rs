@@ -1,18 +1,26 @@
-//! The entry point to a node's containers: take a warm one immediately, or queue for one.
+//! The entry point to a node's containers. It runs the decisions of queues and admission on threads and a backend.
 //!
-//! [`Pools::take_warm`] and [`Lease::give_back`] take only the action's lock, on whatever thread they are called. A miss
-//! goes to the action's [actor](crate::action_actor). The node-wide lock guards memory admission; it is taken before an
-//! action's lock, never after.
+//! | module | job |
+//! | --- | --- |
+//! | `waiting` | leases a warm container, or queues work and delivers its answer |
+//! | `lease` | a container in use, and its release |
+//! | `actor` | the actor of each action, which runs its queue |
+//! | `effects` | performs what queues and admission have decided |
+//! | `monitor` | samples the containers in use |
+//! | `apps`, `reclaim`, `unpooled` | the requests of apps, of the disk's owner and of built-in actions |
 
+mod actor;
 mod apps;
+mod creation_health;
+mod effects;
+mod lease;
 mod monitor;
 mod reclaim;
+mod unpooled;
+mod waiting;
 
 use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
@@ -20,26 +28,29 @@ use parking_lot::Mutex;
 use protocol::{ByteSize, NodeId, peer::gossip::NodeLoad};
 use tokio::{
     runtime::Handle,
-    sync::{Notify, Semaphore, oneshot},
+    sync::{Notify, Semaphore},
 };
+use whisp_admin_api::PoolReport;
 use whisp_base::{background::loops, task::boxed, thread_safe::ThreadSafe};
 
-use self::{apps::Destructions, monitor::SourceAddresses};
+#[doc(hidden)]
+pub use self::{
+    actor::{Actors, Initializer},
+    lease::Lease,
+    waiting::{Assignment, Detour, QueuedCall, StoredBacklog, StoredWork},
+};
+use self::{apps::Destructions, creation_health::CreationHealth, monitor::SourceAddresses, waiting::Responder};
+pub use crate::compat::pools::Reply;
 use crate::{
-    Lease, Need, PoolKey,
-    action_actor::Actors,
+    admission::{Admission, MemoryReport},
     backend::{Backend, CreateError},
-    config,
+    config::Limits,
     container::Live,
-    creation_health::CreationHealth,
     metrics::PoolMetrics,
-    need::AdmissionTerms,
-    placement::Placed,
-    pool_state::{ActionPool, Counters, Limits, PoolState, WaiterId},
     prewarm::StemCell,
-    report::PoolReport,
+    queue::{self, Counters, Total},
     shrink::Capacity,
-    unpooled,
+    spec::{PoolId, WaitCause},
 };
 
 /// How the pools of a node behave.
@@ -53,33 +64,6 @@ pub struct PoolConfig {
     pub prewarm_interval: Duration,
     /// Environment of every container from its start, such as `__OW_API_HOST`.
     pub env: Vec<(String, String)>,
-}
-
-impl Default for Limits {
-    /// 2 GiB, 1,000 waiters, two creations per core, pause after 10 s, removal after 10 min.
-    ///
-    /// Source: apache/openwhisk `invoker/src/main/resources/application.conf`; the bounds are ours.
-    fn default() -> Self {
-        Self {
-            memory: ByteSize::mib(2048),
-            run_buffer: 1000,
-            creations: 2 * std::thread::available_parallelism().map_or(1, |cores| cores.get()),
-            pause_grace: Some(Duration::from_secs(10)),
-            idle_timeout: Duration::from_secs(600),
-        }
-    }
-}
-
-impl From<&config::Containers> for Limits {
-    fn from(config: &config::Containers) -> Self {
-        Self {
-            memory: config.memory,
-            run_buffer: config.run_buffer,
-            creations: config.creations,
-            pause_grace: config.pause_grace,
-            idle_timeout: config.idle_timeout,
-        }
-    }
 }
 
 /// Why an activation got no container.
@@ -97,21 +81,10 @@ pub enum AcquireError {
     ShuttingDown,
 }
 
-/// The channel that delivers a waiter's result.
-pub type Reply = oneshot::Sender<Result<Lease, AcquireError>>;
-
-pub(crate) type Answer = Result<Placed, AcquireError>;
-
-/// How admission answers a waiter.
-#[derive(Debug)]
-pub(crate) struct Responder {
-    /// The waiter's pool, to which its lease returns the container.
-    pub pool: Arc<Pool>,
-    pub reply: oneshot::Sender<Answer>,
-}
-
-pub(crate) type Pool = ActionPool<Live, Responder>;
-pub(crate) type State = PoolState<Live, Responder, CreateError>;
+type ActionQueue = queue::ActionQueue<Live, Responder>;
+type PoolRef = queue::PoolRef<Live, Responder>;
+type Effect = queue::Effect<Live, Responder, CreateError>;
+type NodeAdmission = Admission<Live, Responder, CreateError>;
 
 /// All container pools of a node; a cheap handle. [`Pools::shutdown`] ends them.
 #[derive(Clone)]
@@ -124,19 +97,18 @@ pub(crate) struct Inner {
     pub backend: Arc<dyn Backend>,
     /// Creations, pauses and destructions run here, never on a worker that serves requests.
     pub runtime: Handle,
-    /// Node-wide admission.
-    pub state: Mutex<State>,
+    /// The node-wide lock. It is taken before the lock of a queue, never after.
+    admission: Mutex<NodeAdmission>,
     pub counters: Arc<Counters>,
-    /// The actions with idle containers as last published, sorted by [`PoolKey::hash32`].
+    /// The actions with idle containers as last published, sorted by [`PoolId::hash32`].
     published_idle: Mutex<Vec<u32>>,
     pub actors: Actors,
     pub metrics: PoolMetrics,
-    pub creation: CreationHealth,
-    pub destructions: Destructions,
-    pub addresses: SourceAddresses,
+    creation: CreationHealth,
+    destructions: Destructions,
+    addresses: SourceAddresses,
     /// `None` if paused containers keep their limits.
     pub capacity: Option<Capacity>,
-    next_waiter: AtomicU64,
     /// One permit per unpooled container.
     pub unpooled: Arc<Semaphore>,
     /// Notified on every state change once draining has begun.
@@ -174,24 +146,21 @@ impl Pools {
         metrics: PoolMetrics,
         arbiters: usize,
     ) -> std::io::Result<Self> {
-        let mut state = State::new(config.limits.clone(), config.stem_cells.clone());
+        let mut admission =
+            Admission::new(config.limits.clone(), backend.cores(), config.stem_cells.clone(), Instant::now());
         let capacity = backend.can_shrink().then(|| Capacity::new(config.limits.memory.bytes()));
         if capacity.is_some() {
-            state.enable_shrinking();
-        }
-        if let Some(cores) = backend.cores() {
-            state.set_cores(cores);
+            admission.enable_shrinking();
         }
         let inner = Inner {
             addresses: SourceAddresses::default(),
             capacity,
-            counters: Arc::clone(state.counters()),
-            state: Mutex::new(state),
+            counters: Arc::clone(admission.counters()),
+            admission: Mutex::new(admission),
             published_idle: Mutex::default(),
-            actors: Actors::start_on(arbiters, config.limits.run_buffer)?,
+            actors: Actors::start_on(arbiters)?,
             creation: CreationHealth::default(),
             destructions: Destructions::default(),
-            next_waiter: AtomicU64::new(0),
             unpooled: Arc::new(Semaphore::new(unpooled::MAX_CONTAINERS)),
             changed: Notify::new(),
             config,
@@ -200,9 +169,9 @@ impl Pools {
             metrics,
         };
         let pools = Self { inner: Arc::new(ThreadSafe::new(inner)) };
-        pools.decide(State::open);
+        pools.decide(Admission::open);
         loops::ADMISSION.spawn(&pools.inner.runtime, Arc::downgrade(&pools.inner), Self::monitor);
-        if pools.inner.state.lock().cells_are_reactive() {
+        if pools.inner.admission.lock().cells_are_reactive() {
             loops::PREWARM.spawn(&pools.inner.runtime, pools.clone(), Self::follow_cold_starts);
         }
         Ok(pools)
@@ -214,47 +183,14 @@ impl Pools {
             if self.is_closed() {
                 return;
             }
-            self.decide(|state| state.adjust_cells(Instant::now()));
-        }
-    }
-
-    /// The warm path: leases an initialized container for `key`. Returns `None` if there is none, or if admission must
-    /// decide.
-    pub fn take_warm(&self, key: &PoolKey) -> Option<Lease> {
-        let (pool, (action, held)) =
-            self.actors().with_pool(key, |pool| Some((Arc::clone(pool), pool.take_warm()?)))??;
-        self.inner.metrics.handed_out(held.start);
-        Some(Lease::new(self.clone(), pool, action, held))
-    }
-
-    /// A container for `need`: idle, resumed, prewarmed or started; waits for one until `deadline` (`None`: without end).
-    ///
-    /// Cancel safe: a dropped future leaves the queue, and a container already on its way goes to the next.
-    ///
-    /// # Errors
-    /// [`AcquireError`]; nothing ran, so that the work may be placed elsewhere.
-    pub async fn acquire(&self, need: Need, deadline: Option<Instant>) -> Result<Lease, AcquireError> {
-        self.acquire_on(need, AdmissionTerms::default(), deadline).await
-    }
-
-    /// [`Pools::acquire`] with `terms`.
-    #[doc(hidden)]
-    pub async fn acquire_on(
-        &self,
-        need: Need,
-        terms: AdmissionTerms,
-        deadline: Option<Instant>,
-    ) -> Result<Lease, AcquireError> {
-        match self.place_on(need, terms, deadline, None).await? {
-            Placed::Here(lease) => Ok(lease),
-            Placed::Forward(_) => unreachable!("only a placement forwards"),
+            self.decide(Admission::adjust_cells);
         }
     }
 
     /// Rejects new work and waits up to `within` for leases and waiters to finish. Returns how many remain.
     #[boxed]
     pub async fn drain(&self, within: Duration) -> usize {
-        self.inner.state.lock().drain();
+        self.decide(Admission::drain);
         self.inner.unpooled.close();
         self.wait_until(within, in_use).await
     }
@@ -265,10 +201,11 @@ impl Pools {
     /// Unless `within` is zero, the idle servers of apps first get up to 10 s of their grace periods.
     #[boxed]
     pub async fn shutdown(&self, within: Duration) -> u64 {
-        self.decide(State::close);
+        self.decide(Admission::close);
+        self.close_queues();
         self.inner.unpooled.close();
         self.inner.destructions.shut_down(!within.is_zero()).await;
-        let left = self.wait_until(within, |state| state.memory().occupied() as usize).await;
+        let left = self.wait_until(within, |admission| admission.memory().occupied() as usize).await;
         self.inner.actors.stop();
         self.inner.backend.shutdown().await;
         left as u64
@@ -276,18 +213,22 @@ impl Pools {
 
     /// True once [`Pools::shutdown`] was called: containers still in use are killed.
     pub fn is_closed(&self) -> bool {
-        self.inner.state.lock().is_closed()
+        self.inner.admission.lock().is_closed()
+    }
+
+    fn is_open(&self) -> bool {
+        self.inner.counters.is_open.load(Relaxed)
     }
 
     /// Waits until `rest` is 0, at most for `within`; returns what it is then.
-    async fn wait_until(&self, within: Duration, rest: impl Fn(&State) -> usize) -> usize {
+    async fn wait_until(&self, within: Duration, rest: impl Fn(&NodeAdmission) -> usize) -> usize {
         let zero = async {
             loop {
                 let changed = self.inner.changed.notified();
                 tokio::pin!(changed);
                 // Register before checking, so that no notification is missed.
                 changed.as_mut().enable();
-                if rest(&self.inner.state.lock()) == 0 {
+                if rest(&self.inner.admission.lock()) == 0 {
                     return;
                 }
                 changed.await;
@@ -295,7 +236,7 @@ impl Pools {
         };
         // The remaining count already shows whether the wait timed out.
         let _ = tokio::time::timeout(within, zero).await;
-        rest(&self.inner.state.lock())
+        rest(&self.inner.admission.lock())
     }
 
     /// How many activations may be in one container of `kind` at once, whose action allows `concurrency`.
@@ -303,19 +244,44 @@ impl Pools {
         if concurrency > 1 && self.inner.backend.overlaps(kind) { concurrency as usize } else { 1 }
     }
 
+    /// [`Self::slots`] for a version that was built with its own runtime.
+    #[doc(hidden)]
+    pub fn slots_with_own_runtime(&self, kind: &str, concurrency: u32) -> usize {
+        if concurrency > 1 && self.inner.backend.overlaps_with_own_runtime(kind) { concurrency as usize } else { 1 }
+    }
+
     /// Activations that have a container. Cheap.
     pub fn leases(&self) -> usize {
-        self.inner.counters.leases()
+        self.inner.counters.total(Total::Leases)
     }
 
     /// Activations that have a container or wait for one.
     pub fn in_use(&self) -> usize {
-        in_use(&self.inner.state.lock())
+        in_use(&self.inner.admission.lock())
     }
 
-    /// See [`PoolState::lacks_memory`].
-    pub fn lacks_memory(&self, key: &PoolKey) -> bool {
-        self.wait_cause(key).is_some()
+    /// The accepted work in all queues. Cheap.
+    #[doc(hidden)]
+    pub fn stored(&self) -> usize {
+        self.inner.counters.total(Total::Stored)
+    }
+
+    /// False if nothing waits for admission. Cheap.
+    #[doc(hidden)]
+    pub fn has_queue(&self) -> bool {
+        self.inner.counters.is_contended.load(Relaxed)
+    }
+
+    /// Whether work waits in the pool `id`.
+    #[doc(hidden)]
+    pub fn has_waiting(&self, id: &PoolId) -> bool {
+        self.inner.actors.with_pool(id, |pool| !pool.lanes.is_empty()).unwrap_or(false)
+    }
+
+    /// Why the waiting work of `id` gets no container.
+    #[doc(hidden)]
+    pub fn wait_cause(&self, id: &PoolId) -> Option<WaitCause> {
+        self.inner.actors.with_pool(id, |pool| pool.cause()).flatten()
     }
 
     /// The memory for all containers together.
@@ -325,14 +291,18 @@ impl Pools {
 
     /// The current load, which also renews [`Pools::published_load`]. Visits every action, so call it on a timer.
     pub fn load(&self, cores: u16) -> NodeLoad {
-        let load = self.inner.state.lock().load(cores);
+        let mut idle = Vec::new();
+        self.inner.actors.for_each_pool(|pool| idle.extend(pool.idle_hash()));
+        idle.sort_unstable();
+        let load = NodeLoad { cores, idle, ..self.inner.counters.load() };
         *self.inner.published_idle.lock() = load.clone().told().idle;
         load
     }
 
-    /// The load for placing a call of `key`, which is the only action that it may list as idle. `cores` is not set.
-    pub fn load_for(&self, key: &PoolKey) -> NodeLoad {
-        self.actors().with_pool(key, |pool| pool.load()).unwrap_or_else(|| self.inner.counters.load())
+    /// The load for placing work of `id`, which is the only pool that it may list as idle. `cores` is not set.
+    #[doc(hidden)]
+    pub fn load_of(&self, id: &PoolId) -> NodeLoad {
+        self.inner.actors.with_pool(id, |pool| pool.load()).unwrap_or_else(|| self.inner.counters.load())
     }
 
     /// The load for a reply to a peer: current totals, and the idle actions as last published. `cores` is not set.
@@ -341,11 +311,13 @@ impl Pools {
         NodeLoad { idle, ..self.inner.counters.load() }.told()
     }
 
-    /// Brings [`Pools::published_load`] up to date for `key`. If a container `is_returning`, it already counts as idle
+    /// Brings [`Pools::published_load`] up to date for `id`. If a container `is_returning`, it already counts as idle
     /// unless a waiter may take it.
-    pub fn publish_action(&self, key: &PoolKey, is_returning: bool) {
-        let is_idle = (is_returning && self.inner.counters.waiters() == 0) || self.idle_hash(key).is_some();
-        let (hash, mut idle) = (key.hash32(), self.inner.published_idle.lock());
+    #[doc(hidden)]
+    pub fn publish_pool(&self, id: &PoolId, is_returning: bool) {
+        let has_idle = || self.inner.actors.with_pool(id, |pool| pool.idle_hash()).flatten().is_some();
+        let is_idle = (is_returning && self.inner.counters.total(Total::Waiters) == 0) || has_idle();
+        let (hash, mut idle) = (id.hash32(), self.inner.published_idle.lock());
         match idle.binary_search(&hash) {
             Err(at) if is_idle => idle.insert(at, hash),
             Ok(at) if !is_idle => _ = idle.remove(at),
@@ -353,26 +325,26 @@ impl Pools {
         }
     }
 
-    fn idle_hash(&self, key: &PoolKey) -> Option<u32> {
-        self.actors().with_pool(key, |pool| pool.idle_hash()).flatten()
-    }
-
     /// The state right now.
     pub fn report(&self) -> PoolReport {
-        self.inner.state.lock().report()
+        self.inner.admission.lock().report()
     }
 
-    pub(crate) fn next_waiter(&self) -> WaiterId {
-        WaiterId(self.inner.next_waiter.fetch_add(1, Ordering::Relaxed))
+    /// Visits every pool under the node-wide lock.
+    #[doc(hidden)]
+    pub fn memory_report(&self) -> MemoryReport {
+        self.inner.admission.lock().memory_report()
     }
 
-    pub(crate) fn actors(&self) -> &Actors {
-        &self.inner.actors
+    /// Why containers keep their scratch files in memory against the configuration. Cheap.
+    #[doc(hidden)]
+    pub fn scratch_problem(&self) -> Option<String> {
+        self.inner.backend.scratch_problem()
     }
 }
 
-fn in_use(state: &State) -> usize {
-    let (busy, waiting) = state.in_use();
+fn in_use(admission: &NodeAdmission) -> usize {
+    let (busy, waiting) = admission.in_use();
     busy + waiting
 }
 

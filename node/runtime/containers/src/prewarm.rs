@@ -15,11 +15,11 @@ use protocol::ByteSize;
 use whisp_base::backoff::Backoff;
 
 use crate::{
-    Need, config,
+    config,
+    held::Held,
     kinds::Kinds,
     manifest::{Manifest, Reactive},
-    need::container_name,
-    pool_state::Held,
+    spec::{PoolSpec, container_name},
 };
 
 const LOG_TARGET: &str = "node::containers::prewarm";
@@ -153,10 +153,10 @@ impl<C> Cells<C> {
         Self { cells: config.into_iter().map(cell).collect() }
     }
 
-    /// Takes a ready cell that matches `need` exactly.
-    pub fn take(&mut self, need: &Need) -> Option<Held<C>> {
+    /// Takes a ready cell that matches `spec` exactly.
+    pub(crate) fn take_for(&mut self, spec: &PoolSpec) -> Option<Held<C>> {
         let (held, _) =
-            self.cells.iter_mut().filter(|cell| cell.matches(need)).find_map(|cell| cell.ready.pop_front())?;
+            self.cells.iter_mut().filter(|cell| cell.matches(spec)).find_map(|cell| cell.ready.pop_front())?;
         Some(held)
     }
 
@@ -181,9 +181,9 @@ impl<C> Cells<C> {
         self.cells.iter().map(|cell| cell.config.memory.bytes() * cell.ready.len() as u64).sum()
     }
 
-    /// Records a cold start for `need`.
-    pub fn cold_start(&mut self, need: &Need) {
-        self.cells.iter_mut().filter(|cell| cell.matches(need)).for_each(|cell| cell.cold_starts += 1);
+    /// Records a cold start for `spec`.
+    pub(crate) fn count_cold_start(&mut self, spec: &PoolSpec) {
+        self.cells.iter_mut().filter(|cell| cell.matches(spec)).for_each(|cell| cell.cold_starts += 1);
     }
 
     /// Updates the target counts from the cold starts since the last call. Returns up to [`EXPIRED_AT_ONCE`] expired
@@ -211,11 +211,11 @@ impl<C> Cells<C> {
         self.cells.iter().any(|cell| cell.config.reactive.is_some())
     }
 
-    /// Memory that stem cells hold unless they are evicted, less one cell if `need` can use it.
-    pub fn bytes_withheld_from(&self, need: &Need) -> u64 {
+    /// Memory that stem cells hold unless they are evicted, less one cell if `spec` can use it.
+    pub(crate) fn lasting_bytes_beside(&self, spec: &PoolSpec) -> u64 {
         let total: u64 = self.cells.iter().map(|cell| cell.config.memory.bytes() * cell.lasting() as u64).sum();
-        let usable = self.cells.iter().any(|cell| cell.matches(need) && cell.lasting() > 0);
-        if usable { total - need.memory.bytes() } else { total }
+        let usable = self.cells.iter().any(|cell| cell.matches(spec) && cell.lasting() > 0);
+        if usable { total - spec.memory.bytes() } else { total }
     }
 
     /// The id and container size of each cell type that is below its target count.
@@ -308,8 +308,7 @@ impl<C> Cell<C> {
         self.is_refill_delayed || self.backoff.as_ref().is_some_and(|backoff| backoff.suspended)
     }
 
-    fn matches(&self, need: &Need) -> bool {
-        // A shared container needs an environment that stem cells do not have.
-        need.slots == 1 && need.image.is_none() && self.config.kind == need.kind && self.config.memory == need.memory
+    fn matches(&self, spec: &PoolSpec) -> bool {
+        spec.can_use_stem_cell() && self.config.kind == spec.kind && self.config.memory == spec.memory
     }
 }

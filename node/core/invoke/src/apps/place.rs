@@ -16,13 +16,10 @@ use tokio_util::sync::CancellationToken;
 use whisp_admin_api::Audience;
 use whisp_base::task::boxed;
 use whisp_containers::{
-    AcquireError, Lease, PoolKey,
-    placement::{
-        LocalState,
-        rules::{self, Wish},
-    },
+    AcquireError, Lease, PoolId, Workload,
+    queue::{Entry, Lane, Origin},
 };
-use whisp_entities::check_action_limits;
+use whisp_entities::{check_action_limits, resolved::ResolvedAction};
 
 use super::{
     Apps, Failure, FailureKind, Target, Upstream, api_key,
@@ -34,8 +31,9 @@ use super::{
 };
 use crate::{
     context::Context,
-    job::need,
-    scheduler::{Placeable, Scheduled, Source, is_over, kinds::Attempts},
+    forwarding::{Forwardable, PeerReply, is_over, support::Attempts},
+    job::{entry_of, pool_spec},
+    scheduler::Scheduled,
 };
 
 /// Containers that a request tries if their servers refuse the connection.
@@ -70,27 +68,28 @@ impl Reuse {
 }
 
 #[derive(Default)]
-pub(super) struct FailedStarts(Mutex<HashMap<PoolKey, (Instant, Failure)>>);
+pub(super) struct FailedStarts(Mutex<HashMap<PoolId, (Instant, Failure)>>);
 
 impl FailedStarts {
-    fn add(&self, key: PoolKey, failure: Failure) {
+    fn add(&self, key: PoolId, failure: Failure) {
         let mut failures = self.0.lock();
         failures.retain(|_, (at, _)| at.elapsed() < START_BACKOFF);
         failures.insert(key, (Instant::now(), failure));
     }
 
-    fn recent(&self, key: &PoolKey) -> Option<Failure> {
+    fn recent(&self, key: &PoolId) -> Option<Failure> {
         self.0.lock().get(key).filter(|(at, _)| at.elapsed() < START_BACKOFF).map(|(_, failure)| failure.clone())
     }
 }
 
 impl Target {
-    pub(super) fn pool_key(&self) -> PoolKey {
-        PoolKey {
+    pub(super) fn pool_id(&self) -> PoolId {
+        PoolId {
             namespace: self.owner.namespace.clone(),
             action: self.action.action.fqn(),
             revision: self.action.revision.unpinned(),
             environment: api_key::pool_environment(&self.action, &self.init_env),
+            workload: Workload::Server,
         }
     }
 }
@@ -107,7 +106,7 @@ impl Apps {
         let permits = self.permits()?;
         let mut warm = None;
         if !context.is_draining() && !target.app.sticky {
-            warm = context.hosts(&target.action).take_warm(&target.pool_key()).map(Slot::new);
+            warm = context.hosts(&target.action).lease_warm(&target.pool_id(), Lane::Callers).map(Slot::new);
             let idle = warm.as_ref().zip(reuse.max_idle()).and_then(|(slot, max_idle)| slot.take_idle(max_idle));
             if let Some(stream) = idle
                 && let Some(slot) = warm.take()
@@ -137,47 +136,65 @@ impl Apps {
     ) -> Result<Upstream, Failure> {
         let deadline = Instant::now() + start_timeout(&target.action) + START_MARGIN;
         let mut target = target.clone();
-        let mut scheduled = match warm {
-            Some(slot) => Scheduled::Here(Ok(slot.into_lease())),
-            None => self.schedule(&target, deadline).await,
-        };
+        if let Some(slot) = warm {
+            return self.connect_here(target, slot, reuse, deadline, permits).await;
+        }
+        let (mut entry, attempts) = (entry_of(&target.work(), Lane::Callers, Origin::Client), Attempts::new());
         loop {
-            scheduled = match scheduled {
+            let call = AppRequest { apps: self, target: &target, work: target.work(), deadline };
+            match self.schedule(&call, entry).await {
                 Scheduled::Here(Ok(lease)) => {
                     return self.connect_here(target, Slot::new(lease), reuse, deadline, permits).await;
                 }
-                // A peer may have another backend, or more memory.
                 Scheduled::Here(Err(error)) => {
-                    let tunnel = self.forward(&target, None, vec![self.0.context.groups.node()], deadline).await;
-                    Scheduled::Left(tunnel.unwrap_or_else(|| Err(no_container(&self.0.context, &target, error))))
+                    // A peer may have another backend, or more memory.
+                    let tunnel =
+                        self.0.scheduler.forwarder.forward(&call, None, vec![self.0.context.groups.node()]).await;
+                    let tunnel = tunnel.unwrap_or_else(|| Err(no_container(&self.0.context, &target, error)));
+                    return Ok(Upstream::remote(tunnel?, permits));
                 }
-                Scheduled::Left(tunnel) => return Ok(Upstream::remote(tunnel?, permits)),
-                Scheduled::Outdated => {
-                    target = self.successor(&target).await.unwrap_or(target);
-                    self.schedule(&target, deadline).await
-                }
-            };
+                Scheduled::Forwarded(tunnel) => return Ok(Upstream::remote(tunnel?, permits)),
+                Scheduled::Returned => match self.successor(&target).await {
+                    Some(successor) => target = successor,
+                    None => self.wait_for_host(&target, attempts).await?,
+                },
+            }
+            entry.is_returned = true;
         }
     }
 
-    async fn schedule(&self, target: &Target, deadline: Instant) -> Scheduled<Result<Tunnel, Failure>> {
+    async fn schedule(&self, call: &AppRequest<'_>, entry: Entry) -> Scheduled<Result<Tunnel, Failure>> {
+        let AppRequest { target, work, deadline, .. } = call;
         let mut unable = Vec::new();
         while let Some(home) = self.sticky_home(target, &unable) {
             if home == self.0.context.groups.node() {
-                return Scheduled::Here(self.acquire_here(target, deadline).await);
+                return Scheduled::Here(self.acquire_here(target, *deadline).await);
             }
-            match self.open_tunnel(target, home, deadline).await {
-                Some(tunnel) => return Scheduled::Left(tunnel),
+            match self.open_tunnel(target, home, *deadline).await {
+                Some(tunnel) => return Scheduled::Forwarded(tunnel),
                 None => unable.push(home),
             }
         }
-        if !self.0.scheduler.runs_here(&target.action) {
-            return self.forward_with_retries(target, deadline).await.map_or(Scheduled::Outdated, Scheduled::Left);
+        let assignment =
+            self.reporting_wait(target, self.0.scheduler.wait(work, &target.action, entry, *deadline)).await;
+        // The caller offers a request that this node has refused to the peers, whatever the reason.
+        self.0.scheduler.follow(call, assignment, false).await
+    }
+
+    /// Pauses before the next attempt to forward a request to an app that only peers run.
+    async fn wait_for_host(&self, target: &Target, attempts: Attempts) -> Result<(), Failure> {
+        let (context, forwarder) = (&self.0.context, &self.0.scheduler.forwarder);
+        if forwarder.runs_here(&target.action) {
+            return Ok(());
         }
-        let call = AppCall { apps: self, target, deadline };
-        let work = target.work();
-        let place = self.0.scheduler.place(&call, &work, &target.action, Source::Caller { deadline });
-        self.reporting_wait(target, place).await
+        let is_alone = forwarder.candidates(context.members.live().iter(), &target.action).is_empty();
+        if is_alone || attempts.elapsed() >= PEER_TIMEOUT {
+            let (kind, obstacle) = (target.action.action.exec.kind(), context.hosts(&target.action).obstacle());
+            let text = obstacle.unwrap_or_else(|| format!("No node that runs the kind '{kind}' took the request."));
+            return Err(Failure::unavailable(text));
+        }
+        attempts.pause().await;
+        Ok(())
     }
 
     /// Awaits `wait`, which queues for a container.
@@ -192,53 +209,10 @@ impl Apps {
     }
 
     fn report_wait(&self, target: &Target) {
-        let (context, key) = (&self.0.context, target.pool_key());
-        if let Some(shortage) = context.memory_wait(Duration::ZERO, |waiting| waiting.key == key) {
+        let (context, key) = (&self.0.context, target.pool_id());
+        if let Some(shortage) = context.memory_wait(Duration::ZERO, |waiting| waiting.id == key) {
             let message = shortage.explain("The app", Audience::Tenant(&key.namespace));
             context.app_events.request_waits(&target.action, &message);
-        }
-    }
-
-    /// Opens a tunnel to the peer `first`, or to another that is better than this node. `None` if no peer accepts.
-    async fn forward(
-        &self,
-        target: &Target,
-        mut first: Option<NodeId>,
-        mut unable: Vec<NodeId>,
-        deadline: Instant,
-    ) -> Option<Result<Tunnel, Failure>> {
-        let (scheduler, action) = (&self.0.scheduler, &target.action);
-        let work = target.work();
-        let wish = scheduler.wish(&work, action, None);
-        while !is_over(deadline) {
-            let best = || scheduler.better_place(&scheduler.own_load(&work, action), action, &wish, &unable);
-            let node = first.take().or_else(best)?;
-            match self.open_tunnel(target, node, deadline).await {
-                Some(tunnel) => return Some(tunnel),
-                None => unable.push(node),
-            }
-        }
-        None
-    }
-
-    /// For an app that only peers run. `None` once this node runs it.
-    async fn forward_with_retries(&self, target: &Target, deadline: Instant) -> Option<Result<Tunnel, Failure>> {
-        let mut attempts = Attempts::new();
-        loop {
-            if let Some(tunnel) = self.forward(target, None, Vec::new(), deadline).await {
-                return Some(tunnel);
-            }
-            if self.0.scheduler.runs_here(&target.action) {
-                return None;
-            }
-            let is_alone = self.0.scheduler.candidates(self.0.context.members.live().iter(), &target.action).is_empty();
-            if is_alone || attempts.elapsed() >= PEER_TIMEOUT {
-                let kind = target.action.action.exec.kind();
-                let obstacle = self.0.context.hosts(&target.action).obstacle();
-                let text = obstacle.unwrap_or_else(|| format!("No node that runs the kind '{kind}' took the request."));
-                return Some(Err(Failure::unavailable(text)));
-            }
-            attempts.pause().await;
         }
     }
 
@@ -248,23 +222,23 @@ impl Apps {
         let action = self.0.context.entities.action_for(work).await.ok()??;
         let may_serve = work.revision.is_pinned() || !action.is_in_rollout();
         let target = self.target_of(action).ok()?;
-        (may_serve && target.app.form == form && self.0.scheduler.runs_here(&target.action)).then_some(target)
+        (may_serve && target.app.form == form && self.0.scheduler.forwarder.runs_here(&target.action)).then_some(target)
     }
 
     /// The version that has replaced `target` since the request arrived, if it can take the request.
     async fn successor(&self, target: &Target) -> Option<Target> {
         let current = self.current_target(&target.work(), target.app.form).await?;
-        (current.pool_key() != target.pool_key()).then_some(current)
+        (current.pool_id() != target.pool_id()).then_some(current)
     }
 
     /// A container of this node, which may not be started yet.
     pub(super) async fn acquire_here(&self, target: &Target, deadline: Instant) -> Result<Lease, AcquireError> {
         let (pools, hosts) = (&self.0.context.pools, self.0.context.hosts(&target.action));
-        if let Some(lease) = hosts.take_warm(&target.pool_key()) {
+        if let Some(lease) = hosts.lease_warm(&target.pool_id(), Lane::Callers) {
             return Ok(lease);
         }
         let work = target.work();
-        let acquired = pools.acquire_on(need(pools, &work, &target.action), hosts.terms(&work), Some(deadline));
+        let acquired = pools.lease_here(pool_spec(pools, &work, &target.action), hosts.terms(), Some(deadline));
         self.reporting_wait(target, acquired).await
     }
 
@@ -341,8 +315,8 @@ impl Apps {
     /// Starts the server in a task of its own, because other requests may be waiting for the same container.
     async fn start_detached(&self, target: &Target, slot: Slot) -> Result<Slot, Failure> {
         let mut lease: Lease = slot.into_lease();
-        if let Some(failure) = self.0.failed_starts.recent(&target.pool_key()) {
-            lease.hand_back();
+        if let Some(failure) = self.0.failed_starts.recent(&target.pool_id()) {
+            lease.release();
             return Err(failure);
         }
         let (apps, target, began) = (self.clone(), target.clone(), Instant::now());
@@ -362,7 +336,7 @@ impl Apps {
             match outcome {
                 Ok(()) => Ok(Slot::started(lease, began.elapsed())),
                 Err(failure) => {
-                    apps.0.failed_starts.add(target.pool_key(), failure.clone());
+                    apps.0.failed_starts.add(target.pool_id(), failure.clone());
                     Err(failure)
                 }
             }
@@ -372,29 +346,37 @@ impl Apps {
 }
 
 /// A request that needs a container.
-struct AppCall<'a> {
+struct AppRequest<'a> {
     apps: &'a Apps,
     target: &'a Target,
+    work: AcceptedWork,
     deadline: Instant,
 }
 
 #[boxed]
-impl Placeable<Result<Tunnel, Failure>> for AppCall<'_> {
-    fn adjust(wish: Wish, local: &LocalState) -> Option<Wish> {
-        Some(rules::for_app_miss(wish, local))
+impl Forwardable<Result<Tunnel, Failure>> for AppRequest<'_> {
+    fn work(&self) -> &AcceptedWork {
+        &self.work
     }
 
-    async fn leave(&self, first: Option<NodeId>) -> Option<Result<Tunnel, Failure>> {
-        self.apps.forward(self.target, first, Vec::new(), self.deadline).await
+    fn action(&self) -> &Arc<ResolvedAction> {
+        &self.target.action
     }
 
-    async fn is_current(&self) -> bool {
-        self.apps.successor(self.target).await.is_none()
+    fn deadline(&self) -> Instant {
+        self.deadline
+    }
+
+    async fn send(&self, node: NodeId, _must_stay: bool) -> PeerReply<Result<Tunnel, Failure>> {
+        if is_over(self.deadline) {
+            return PeerReply::Unable;
+        }
+        self.apps.open_tunnel(self.target, node, self.deadline).await.map_or(PeerReply::Unable, PeerReply::Taken)
     }
 }
 
 fn no_container(context: &Context, target: &Target, error: AcquireError) -> Failure {
-    if let Some(shortage) = context.memory_refusal(&need(&context.pools, &target.work(), &target.action), &error) {
+    if let Some(shortage) = context.memory_refusal(&pool_spec(&context.pools, &target.work(), &target.action), &error) {
         return Failure::unavailable(shortage.explain("The app", Audience::Tenant(&target.owner.namespace)));
     }
     match error {

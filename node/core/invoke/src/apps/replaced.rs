@@ -4,7 +4,7 @@ use std::{fmt, iter, sync::Arc, time::Duration};
 
 use protocol::{EntityName, ErrorCode, FullyQualifiedName, command::MetaKey, document::Table};
 use whisp_base::background::{Controller, PassError, loops::REPLACED_SERVERS};
-use whisp_containers::PoolKey;
+use whisp_containers::PoolId;
 use whisp_entities::EntityError;
 
 use super::{Apps, api_key};
@@ -60,7 +60,7 @@ impl Controller for ReplacedServers {
         for (key, _) in self.0.pools.app_containers() {
             let namespace = Affected::Namespace(key.action.path.namespace.clone());
             if (includes(namespace) || includes(Affected::AllNamespaces))
-                && !key.is_for_commands()
+                && !key.workload.is_command()
                 && let Some(is_replaced) = REPLACED_SERVERS.isolate(&key.action, is_replaced(&self.0, &key)).await
             {
                 self.0.pools.set_obsolete(&key, is_replaced);
@@ -84,7 +84,7 @@ impl Apps {
 
 /// Whether the servers of `key` belong to neither the newest nor the stable version of their app, as it would start now.
 /// False if the store cannot tell.
-pub(super) async fn is_replaced(context: &Context, key: &PoolKey) -> bool {
+pub(super) async fn is_replaced(context: &Context, key: &PoolId) -> bool {
     let owner = match context.keys.owner(&key.namespace) {
         Ok(Some(owner)) => owner,
         Ok(None) => return true,
@@ -103,7 +103,7 @@ pub(super) async fn is_replaced(context: &Context, key: &PoolKey) -> bool {
 
 /// Returns when no request can need a server of `key` that is still starting: its app is gone, or its rollout was undone.
 /// A version that was merely replaced may have requests waiting.
-pub(super) async fn abandoned(context: &Context, key: &PoolKey) {
+pub(super) async fn abandoned(context: &Context, key: &PoolId) {
     let mut is_candidate = false;
     loop {
         if matches!(context.keys.owner(&key.namespace), Ok(None)) {

@@ -10,7 +10,7 @@ use protocol::{
 };
 use whisp_base::task;
 use whisp_containers::{
-    Lease, Need, PoolKey, Pools,
+    Lease, PoolId,
     app::{AppServer, Launch, OutputSink},
     backend::{BinaryCode, CreateError, PreparedCode},
     disk_space::NEEDS_CACHE,
@@ -28,7 +28,7 @@ use super::{
 use crate::{
     built,
     context::{Context, managed_kind},
-    job::{server_key, server_need},
+    job::pool_id,
 };
 
 const LOG_TARGET: &str = "node::invoke::apps::start";
@@ -56,7 +56,7 @@ pub(crate) async fn start(
     let began = Instant::now();
     let server = server_of(lease)?;
     let started = launch_server(context, work, action, lease, &server);
-    let key = server_key(work, action);
+    let key = pool_id(work, action);
     let started = tokio::select! {
         started = started => started,
         () = Box::pin(abandoned(context, &key)) => {
@@ -98,17 +98,7 @@ pub(super) async fn launch_server(
     probe::gate(context, action, server, deadline).await
 }
 
-/// A container for one task or worker. Requests never get it.
-pub(crate) fn command_need(pools: &Pools, work: &AcceptedWork, action: &ResolvedAction) -> Need {
-    Need { key: command_key(work, action), slots: 1, ..server_need(pools, work, action) }
-}
-
-pub(crate) fn command_key(work: &AcceptedWork, action: &ResolvedAction) -> PoolKey {
-    let key = server_key(work, action);
-    if action.task.is_some() { key.for_tasks() } else { key.for_workers() }
-}
-
-/// Spawns `command` in a container of [`command_need`]. Hold the lease while the command runs, and then drop it.
+/// Spawns `command` in a container of [`pool_spec`]. Hold the lease while the command runs, and then drop it.
 pub(crate) async fn start_command(
     context: &Context,
     work: &AcceptedWork,
@@ -162,7 +152,7 @@ async fn prepare(
 }
 
 /// Bills `server` if it is always on, reports its crash, and frees its container even if no request notices.
-fn watch_exit(context: &Context, action: &ResolvedAction, key: PoolKey, server: Arc<AppServer>) {
+fn watch_exit(context: &Context, action: &ResolvedAction, key: PoolId, server: Arc<AppServer>) {
     let (events, pools, action) = (context.app_events.clone(), context.pools.clone(), action.clone());
     let meter = action.processes.always_on.then(|| context.meter.clone());
     task::spawn_on(&context.background, async move {

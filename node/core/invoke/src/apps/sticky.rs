@@ -2,7 +2,6 @@
 
 use protocol::NodeId;
 use tokio::time::Instant;
-use whisp_containers::min_warm;
 
 use super::{Apps, Location, Target};
 
@@ -36,25 +35,14 @@ impl StreamPlacement {
 }
 
 impl Apps {
-    /// The node of a sticky app: the one that would keep a minimum of one container warm.
     pub(super) fn sticky_home(&self, target: &Target, unable: &[NodeId]) -> Option<NodeId> {
-        if !target.app.sticky {
-            return None;
-        }
-        let (context, scheduler) = (&self.0.context, &self.0.scheduler);
-        let live = context.members.live();
-        let peers = scheduler.candidates(live.iter().filter(|peer| !unable.contains(&peer.node)), &target.action);
-        let willing = peers.iter().filter(|peer| !peer.load.draining).map(|peer| peer.node);
-        let takes_work = scheduler.runs_here(&target.action) && !context.is_draining();
-        let nodes: Vec<NodeId> = willing.chain(takes_work.then(|| context.groups.node())).collect();
-        let name = target.action.action.fqn();
-        nodes.iter().copied().find(|node| min_warm::share(&name, 1, *node, &nodes) == 1)
+        target.app.sticky.then(|| self.0.scheduler.forwarder.home_of(&target.action, unable))?
     }
 
     fn has_server(&self, node: NodeId, target: &Target) -> bool {
-        let (context, key) = (&self.0.context, target.pool_key());
+        let (context, key) = (&self.0.context, target.pool_id());
         if node == context.groups.node() {
-            return context.pools.warm_containers(&key) > 0;
+            return context.pools.warm_count(&key) > 0;
         }
         context.members.live().iter().any(|peer| peer.node == node && peer.load.has_idle(key.hash32()))
     }

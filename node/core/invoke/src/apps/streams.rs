@@ -7,7 +7,7 @@ use protocol::{EntityName, FullyQualifiedName};
 use tokio::time::Instant;
 
 use super::{Admission, Apps, Failure, FailureKind, Location, Target, replaced::is_replaced, sticky::StreamPlacement};
-use crate::job::server_key;
+use crate::job::pool_id;
 
 /// How often a stream checks whether it must end.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -145,7 +145,7 @@ impl Apps {
 
     /// Whether new requests no longer reach the servers of `target`.
     async fn is_superseded(&self, target: &Target) -> bool {
-        is_replaced(&self.0.context, &server_key(&target.work(), &target.action)).await
+        is_replaced(&self.0.context, &pool_id(&target.work(), &target.action)).await
     }
 }
 

@@ -112,7 +112,7 @@ impl Trials {
         let mut loads: Vec<_> = context.members.live().iter().map(|peer| (peer.node, peer.load.clone())).collect();
         loads.retain(|(_, load)| !load.draining);
         if !context.is_drained() {
-            loads.insert(0, (context.groups.node(), context.pools.load_for(&target.pool_key())));
+            loads.insert(0, (context.groups.node(), context.pools.load_of(&target.pool_id())));
         }
         loads.sort_by_key(|(_, load)| std::cmp::Reverse(load.memory_free_mb + load.memory_reclaimable_mb));
         loads.into_iter().map(|(node, _)| node).collect()

@@ -90,8 +90,7 @@ impl Drop for Slot {
     fn drop(&mut self) {
         let is_running = self.running_server().is_some();
         match self.lease.take() {
-            Some(lease) if !lease.initialized => lease.hand_back(),
-            Some(lease) if is_running => lease.give_back(),
+            Some(lease) if !lease.initialized || is_running => lease.release(),
             dead => drop(dead),
         }
     }

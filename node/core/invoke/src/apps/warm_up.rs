@@ -10,7 +10,7 @@ use protocol::{
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::task;
-use whisp_containers::{PoolKey, min_warm};
+use whisp_containers::{PoolId, min_warm};
 
 use super::{Apps, Target};
 
@@ -44,7 +44,7 @@ impl Apps {
         }
         let call = WarmCandidate { work: target.work(), form: target.app.form };
         let remote = join_all(peers.into_iter().map(|node| context.groups.peers().call(node, &call, TIMEOUT)));
-        let _ = tokio::join!(self.warm_up_here(target.pool_key()), remote);
+        let _ = tokio::join!(self.warm_up_here(target.pool_id()), remote);
     }
 
     pub(super) fn serve_warm_ups(&self) {
@@ -53,14 +53,14 @@ impl Apps {
             let apps = apps.clone();
             async move {
                 if let Some(target) = apps.current_target(&call.work, call.form).await {
-                    apps.warm_up_here(target.pool_key()).await;
+                    apps.warm_up_here(target.pool_id()).await;
                 }
             }
         });
     }
 
     /// Runs in a task of its own, so that a cancelled rollout leaves no entry in `warming_candidates`.
-    async fn warm_up_here(&self, key: PoolKey) {
+    async fn warm_up_here(&self, key: PoolId) {
         let apps = self.clone();
         let warming = task::spawn_on(&self.0.context.background, async move {
             let context = &apps.0.context;

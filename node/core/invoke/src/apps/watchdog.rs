@@ -161,7 +161,7 @@ impl Watchdog {
     /// Returns once the version is replaced or deleted, so that the check does not delay the container's stop.
     async fn version_replaced(&self) {
         let Ok(target) = self.apps.target_of(Arc::clone(&self.action)) else { return };
-        let key = target.pool_key();
+        let key = target.pool_id();
         while !is_replaced(&self.apps.0.context, &key).await {
             sleep(VERSION_INTERVAL).await;
         }

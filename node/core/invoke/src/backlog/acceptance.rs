@@ -16,6 +16,7 @@ use whisp_cluster::{
     raft::{PROPOSE_TIMEOUT, ProposeError},
     sessions::lifecycle::Waiting,
 };
+use whisp_containers::queue::Lane;
 use whisp_entities::{
     EntityError,
     resolved::{ActionType, ResolvedAction},
@@ -27,12 +28,12 @@ use super::{
     in_doubt::{Doubt, may_still_commit},
     machine::{Effect, Machine},
     payload::{self, record_if_lost},
-    reservation::ReservedContainer,
+    queueing::{ReservedContainer, release},
 };
 use crate::{
     FULL_PAUSE, InvocationError, Invoked,
     flow::{self, retries::Unconfirmed},
-    job::{Job, queue_key},
+    job::Job,
 };
 
 const LOG_TARGET: &str = "node::invoke::accepted::acceptance";
@@ -102,7 +103,7 @@ impl Backlog {
                 Ok(Invoked::Accepted(id))
             }
             refused => {
-                self.give_back(candidate.held.take());
+                release(candidate.held.take());
                 // If ordered work has committed, its shard delivers it.
                 if refused.as_ref().is_err_and(may_still_commit) && candidate.job.ordering.is_none() {
                     self.settle(if key.is_some() { Doubt::KeyedCall(candidate) } else { Doubt::Call(candidate) });
@@ -133,7 +134,7 @@ impl Backlog {
             tokio::time::sleep(FULL_PAUSE).await;
         }
         // If a duplicate has started elsewhere or has ended, the shard denies its start.
-        self.enqueue(queue_key(&job.work), OwnedActivation { waiting, claim });
+        self.enqueue(&job, None, OwnedActivation::new(waiting, claim));
         Ok(())
     }
 
@@ -199,19 +200,19 @@ impl Backlog {
                 && job.task.is_none()
                 && job.ordering.is_none()
         };
-        let held = action.as_deref().filter(may_start).and_then(|action| self.take_warm(work, action));
+        let held = action.as_deref().filter(may_start).and_then(|action| self.lease_warm(work, action, Lane::Accepted));
         Candidate { started: held.is_some(), owned: self.claim(work), job, action, held }
     }
 
     /// Queues or runs `candidate`, which its shard has accepted. `session` is as in [`Proposed`].
     pub fn launch(self: &Arc<Self>, candidate: Candidate, session: Option<Session>) {
-        let Candidate { job, started, held, owned, .. } = candidate;
+        let Candidate { job, action, started, held, owned } = candidate;
         if job.ordering.is_some() {
             // The shard delivers ordered work when it may start.
             return;
         }
         if !started {
-            return self.enqueue(queue_key(&job.work), owned);
+            return self.enqueue(&job, action.as_ref(), owned);
         }
         let first = if session.is_some() {
             Effect::Decide

@@ -25,6 +25,7 @@ use super::{
     Backlog, Session,
     acceptance::{Candidate, Proposed, with_key},
     items, payload,
+    queueing::{release, release_if_slow},
 };
 use crate::{
     InvocationError, Invoked,
@@ -174,7 +175,7 @@ impl Backlog {
             // Every flow that would have ended or continued fails.
             let response = failure(ActivationStatus::ApplicationError, messages::STEP_TOO_LARGE);
             if let Some(Candidate { job, held, .. }) = next.take() {
-                self.give_back(held);
+                release(held);
                 let aborted = job.flow.map(|flow| flow::abort_unstarted(Arc::unwrap_or_clone(flow)).split().0);
                 finished.extend(aborted.into_iter().flatten());
             }
@@ -185,7 +186,7 @@ impl Backlog {
 
         let mut held = next.as_mut().and_then(|next| next.held.take());
         let commit = self.unless_given_up(groups.insist_shard(groups.shard_of(&current.work.namespace), op));
-        match self.lend_while(&mut held, commit).await.unwrap_or(Err(ProposeError::Stopped)) {
+        match release_if_slow(&mut held, commit).await.unwrap_or(Err(ProposeError::Stopped)) {
             Ok(ShardReply::Advanced) => {
                 finished.iter().for_each(|record| self.context.metrics.ended(record));
                 if let Some(next) = next {
@@ -206,7 +207,7 @@ impl Backlog {
             }
             Err(error) => abandoned(id, &error),
         }
-        self.give_back(held);
+        release(held);
         Ok(())
     }
 

@@ -9,7 +9,11 @@ use whisp_cluster::{
     raft::PROPOSE_TIMEOUT,
     sessions::{lifecycle, lifecycle::Waiting},
 };
-use whisp_containers::{AcquireError, Lease};
+use whisp_containers::{
+    AcquireError, Lease, PoolId,
+    pool::Assignment,
+    queue::{Lane, Origin, Redirect},
+};
 use whisp_entities::resolved::ResolvedAction;
 
 use super::{
@@ -18,17 +22,17 @@ use super::{
     items,
     machine::{Effect, Event, Machine},
     payload::Loaded,
-    reservation::ReservedContainer,
+    queueing::{ReservedContainer, accepted_entry, release, release_if_slow},
 };
 use crate::{
     FULL_PAUSE,
     activations::record,
-    context::PlacingGuard,
-    job::{Job, never_ran, no_container, pool_key, queue_key, transaction},
-    scheduler::{
-        Offered, Owned, Scheduled, Source,
-        kinds::{self, Attempts, Support},
+    forwarding::{
+        OwnedWork,
+        support::{self, Attempts, Support},
     },
+    job::{Job, never_ran, no_container, pool_id, transaction},
+    scheduler::Scheduled,
     start::{self, Facts, Verdict},
     telemetry::in_transaction,
 };
@@ -43,24 +47,35 @@ pub(super) struct Dispatcher {
     job: Job,
     /// The policy under which the shard retries the work.
     policy: Option<RetryPolicy>,
-    /// A container for the work. It is given back during a long wait, as there is without a leader.
+    /// A container for the work. It is released during a long wait, as there is without a leader.
     held: Option<ReservedContainer>,
+    answer: Option<QueueAnswer>,
     /// The action of the last decision. Set only under the injected [`Regression::KeepsFirstDecision`].
     decided: Option<Arc<ResolvedAction>>,
 }
 
+/// What the queue of `pool` has given the work instead of a container. It applies only while the work resolves to that pool.
+pub(super) struct QueueAnswer {
+    pub pool: PoolId,
+    pub assignment: Assignment,
+    /// Whether the node could create containers when the work was queued.
+    pub could_create: bool,
+}
+
 impl Backlog {
-    /// Reads the payload of `owned` and takes it to its start, on `held` if that container suits it.
+    /// Reads the payload of `owned` and takes it to its start, on `held` if that container suits it, or else to its queue.
     pub(super) async fn dispatch(
         self: &Arc<Self>,
         owned: OwnedActivation,
         mut held: Option<ReservedContainer>,
+        answer: Option<QueueAnswer>,
     ) -> Option<Started> {
-        let Some(Loaded { job, policy, rejection }) = self.lend_while(&mut held, self.load(owned.waiting)).await else {
-            self.give_back(held);
+        let Some(Loaded { job, policy, rejection }) = release_if_slow(&mut held, self.load(owned.waiting)).await else {
+            release(held);
             return None;
         };
-        let mut dispatcher = Dispatcher::new(self, Machine::owned(None), owned, job, held).with_policy(policy);
+        let mut dispatcher =
+            Dispatcher { policy, answer, ..Dispatcher::new(self, Machine::owned(None), owned, job, held) };
         let first = rejection.map_or(Effect::Decide, |rejection| dispatcher.machine.on(Event::Failed(rejection)));
         dispatcher.run(first).await
     }
@@ -78,10 +93,12 @@ impl Backlog {
         if self.context.space().is_short() {
             return RunOutcome::Bounced;
         }
-        let held = match self.scheduler.schedule(&job, &action, Source::Peer { deadline }, None).await {
-            Scheduled::Here(Ok(lease)) => self.reserve(&job.work, &action, lease),
+        let lane = if waiting.attempt > 0 { Lane::Recovered } else { Lane::Accepted };
+        let entry = accepted_entry(&job, waiting, lane, Origin::Peer);
+        let held = match self.scheduler.wait(&job.work, &action, entry, deadline).await {
+            Assignment::Container(lease) => ReservedContainer { pool: pool_id(&job.work, &action), lease },
             // An owner that does not run the action cannot reproduce the failure, and would offer the work forever.
-            Scheduled::Here(Err(error)) if owner.is_some_and(|owner| self.context.hosts(&action).exclude(owner)) => {
+            Assignment::Refused(error) if owner.is_some_and(|owner| self.context.hosts(&action).exclude(owner)) => {
                 let Some(response) = no_container(&self.context, &job.work, &action, &error) else {
                     return RunOutcome::Bounced;
                 };
@@ -90,11 +107,11 @@ impl Backlog {
                 self.context.spawn_in_transaction(async move { backlog.reject(job, rejection, claim, &session).await });
                 return RunOutcome::Started;
             }
-            Scheduled::Here(Err(_)) | Scheduled::Outdated => return RunOutcome::Bounced,
             // Only the owner can move the work to another node.
-            Scheduled::Left(_) => return RunOutcome::Elsewhere,
+            Assignment::Redirect(Redirect::Peer(_)) => return RunOutcome::Elsewhere,
+            Assignment::Redirect(_) | Assignment::Refused(_) => return RunOutcome::Bounced,
         };
-        let owned = OwnedActivation { waiting, claim };
+        let owned = OwnedActivation::new(waiting, claim);
         // If the work has ended here, the shard denies the owner a start.
         match Dispatcher::new(self, Machine::offered(action), owned, job, Some(held)).run(Effect::Decide).await {
             Some(started) => {
@@ -138,7 +155,7 @@ impl Dispatcher {
         job: Job,
         held: Option<ReservedContainer>,
     ) -> Self {
-        Self { backlog: Arc::clone(backlog), machine, owned, job, policy: None, held, decided: None }
+        Self { backlog: Arc::clone(backlog), machine, owned, job, policy: None, held, answer: None, decided: None }
     }
 
     pub fn with_policy(self, policy: Option<RetryPolicy>) -> Self {
@@ -153,19 +170,28 @@ impl Dispatcher {
     async fn perform(mut self, mut effect: Effect<Session>) -> Option<Started> {
         loop {
             if !matches!(effect, Effect::Decide | Effect::Grant | Effect::Run(..)) {
-                self.backlog.give_back(self.held.take());
+                release(self.held.take());
             }
             let event = match effect {
                 Effect::Decide => self.decide().await,
-                Effect::Place(action) => Box::pin(self.place(&action)).await,
+                Effect::Place(action) => {
+                    let answer = self.answer.take().filter(|answer| answer.pool == pool_id(&self.job.work, &action));
+                    let is_returned = answer.is_some();
+                    match Box::pin(self.follow(&action, answer)).await {
+                        Some(event) => event,
+                        None => {
+                            self.backlog.push(&self.job, &action, self.owned, is_returned);
+                            return None;
+                        }
+                    }
+                }
                 Effect::Acquire(action) if !self.is_allowed_here(&action) => {
                     let reason =
                         "The action was updated while it started, and its node lacks what the new version needs.";
-                    Event::Failed(never_ran(&self.job.work, &action, kinds::unplaceable(reason)).into())
+                    Event::Failed(never_ran(&self.job.work, &action, support::unplaceable(reason)).into())
                 }
                 Effect::Acquire(action) => {
-                    // No other node may run the work, so this continues during shutdown and on low disk space.
-                    let acquired = self.backlog.context.container(&self.job.work, &action).await;
+                    let acquired = Box::pin(self.backlog.context.container_for_started(&self.job.work, &action)).await;
                     self.hold(&action, acquired).await
                 }
                 Effect::Grant => self.ask_to_start().await,
@@ -196,66 +222,53 @@ impl Dispatcher {
                 None
             }
         };
-        let Some(facts) = backlog.lend_while(&mut self.held, read).await else { return Event::Gone };
+        let Some(facts) = release_if_slow(&mut self.held, read).await else { return Event::Gone };
         let verdict = match self.decided.take() {
             Some(first) => Verdict::Run(first),
             None => start::decide(&mut self.job, facts),
         };
         let Verdict::Run(action) = &verdict else {
-            backlog.give_back(self.held.take());
+            release(self.held.take());
             return Event::Decided { verdict, has_container: false };
         };
         self.decided = mistakes::has(Regression::KeepsFirstDecision).then(|| Arc::clone(action));
-        let has_container = self.held.as_ref().is_some_and(|held| held.key == pool_key(&self.job.work, action));
+        let has_container = self.held.as_ref().is_some_and(|held| held.pool == pool_id(&self.job.work, action));
+        if let Some(held) = self.held.as_ref().filter(|_| !has_container) {
+            held.lease.report_outdated();
+        }
         Event::Decided { verdict, has_container }
     }
 
-    /// Finds a container, however long it takes, or starts the work on a peer.
-    async fn place(&mut self, action: &Arc<ResolvedAction>) -> Event<Session> {
-        let (context, scheduler) = (&self.backlog.context, &self.backlog.scheduler);
-        let placing = context.placing.enter(queue_key(&self.job.work), action, context.hosts(action).cap());
-        if !scheduler.runs_here(action) {
-            return self.place_on_peer(action, &placing).await;
-        }
-        let scheduled = scheduler.schedule(&self.job, action, Source::Shard(self.as_owned()), None).await;
-        drop(placing);
-        match scheduled {
-            Scheduled::Here(acquired) => self.hold(action, acquired).await,
-            Scheduled::Outdated => Event::Waited,
-            Scheduled::Left(_) => Event::Gone,
+    /// Follows the queue's `answer`. Returns `None` if the work is to be queued.
+    async fn follow(&mut self, action: &Arc<ResolvedAction>, answer: Option<QueueAnswer>) -> Option<Event<Session>> {
+        let QueueAnswer { assignment, could_create, .. } = answer?;
+        let (scheduler, began) = (&self.backlog.scheduler, Instant::now());
+        let work = OwnedWork::new(&scheduler.forwarder, &self.job, action, self.owned.waiting);
+        match scheduler.follow(&work, assignment, could_create).await {
+            Scheduled::Here(acquired) => Some(self.hold(action, acquired).await),
+            Scheduled::Forwarded(()) => Some(Event::Gone),
+            Scheduled::Returned if scheduler.forwarder.runs_here(action) => None,
+            Scheduled::Returned => self.wait_for_host(action, began).await,
         }
     }
 
-    /// Offers work that this node does not run to peers, until one starts it or none has its kind. Work waits for a node
-    /// with its other requirements, because such nodes come and go.
-    async fn place_on_peer(&self, action: &Arc<ResolvedAction>, placing: &PlacingGuard<'_>) -> Event<Session> {
-        let (backlog, job) = (&self.backlog, &self.job);
-        let (context, scheduler) = (&backlog.context, &backlog.scheduler);
-        let mut attempts = Attempts::new();
-        while !context.is_stopping() {
-            placing.report(context.hosts(action).obstacle());
-            match scheduler.start_elsewhere(self.as_owned(), job, action, None).await {
-                Offered::Started => break,
-                Offered::TimedOut => attempts = Attempts::new(),
-                Offered::Kept => {}
-            }
-            // No caller waits for accepted work, so it can outlast a restart of the only node with its kind.
-            if scheduler.support(action, &attempts).await == Support::None
-                && !context.members.peer_kinds().may_return(kinds::label(action))
-                && scheduler.is_current(job, action).await
-            {
-                return Event::Failed(never_ran(&job.work, action, kinds::unsupported(action)).into());
-            }
-            attempts.pause().await;
-            // Peers also refuse work that has started or has another owner. That ends when the work is finished.
-            if backlog.read(self.owned.waiting).await.is_none() || !backlog.catch_up().await {
-                break;
-            }
-            if scheduler.runs_here(action) || !scheduler.is_current(job, action).await {
-                return Event::Waited;
-            }
+    /// Fails work whose kind no node has. Work waits for a node with its other requirements, because such nodes come and go.
+    /// The last attempt to forward it `began` then.
+    async fn wait_for_host(&self, action: &Arc<ResolvedAction>, began: Instant) -> Option<Event<Session>> {
+        let (context, scheduler, attempts) =
+            (&self.backlog.context, &self.backlog.scheduler, Attempts(self.owned.since));
+        // No caller waits for accepted work, so it can outlast a restart of the only node with its kind.
+        if scheduler.forwarder.support(action, attempts).await == Support::None
+            && !context.members.peer_kinds().may_return(support::label(action))
+            && scheduler.is_current(&self.job, action).await
+        {
+            return Some(Event::Failed(never_ran(&self.job.work, action, support::unsupported(action)).into()));
         }
-        Event::Gone
+        // Work that has waited in a peer's queue needs no pause.
+        if began.elapsed() < PROPOSE_TIMEOUT {
+            context.stopping.run_until_cancelled(attempts.pause()).await;
+        }
+        None
     }
 
     fn is_allowed_here(&self, action: &ResolvedAction) -> bool {
@@ -263,18 +276,11 @@ impl Dispatcher {
         context.hosts(action).is_allowed_on(context.groups.node())
     }
 
-    fn as_owned(&self) -> Owned {
-        Owned {
-            waiting: self.owned.waiting,
-            has_followers: self.backlog.queues.has_waiting(&queue_key(&self.job.work)),
-        }
-    }
-
     async fn hold(&mut self, action: &Arc<ResolvedAction>, acquired: Result<Lease, AcquireError>) -> Event<Session> {
         let work = &self.job.work;
         match acquired.map_err(|error| no_container(&self.backlog.context, work, action, &error)) {
             Ok(lease) => {
-                self.held = Some(self.backlog.reserve(work, action, lease));
+                self.held = Some(ReservedContainer { pool: pool_id(work, action), lease });
                 Event::Waited
             }
             // The failure of a version that has been replaced, such as an aborted candidate, is not this work's.
@@ -296,7 +302,7 @@ impl Dispatcher {
         {
             return Event::Granted(session);
         }
-        let Some(session) = backlog.lend_while(&mut self.held, backlog.grant(waiting)).await else {
+        let Some(session) = release_if_slow(&mut self.held, backlog.grant(waiting)).await else {
             tracing::info!(
                 target: LOG_TARGET,
                 activation_id = %waiting.id,

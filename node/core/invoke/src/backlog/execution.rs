@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use protocol::{Activation, ActivationStatus, task};
-use whisp_containers::{Lease, PoolKey};
+use whisp_containers::{Lease, PoolId};
 use whisp_entities::resolved::{ActionType, ResolvedAction};
 
 use super::{
     Backlog, Session,
     in_flight::ClaimGuard,
     items,
-    reservation::{ReservedContainer, Turn},
+    queueing::{ReservedContainer, release},
     successor::OrderedSuccessor,
 };
 use crate::{
     activations::{error_secrets, large_result, record},
-    job::{Job, queue_key, transaction},
+    job::{Job, transaction},
     lineage::Lineage,
     run::{self, Ending, Ran, Used},
     start::{Rejection, Visibility},
@@ -52,7 +52,7 @@ impl Backlog {
         let Some(Started { job, action, held, claim, session }) = started else { return };
         let (id, transaction) = (job.work.activation_id, transaction(&job.work));
         let run = async {
-            let ReservedContainer { key, lease, turn } = held;
+            let ReservedContainer { pool, lease } = held;
             let (mut record, used) = match &job.task {
                 Some(task) => (tasks::run(&self.context, &job, task, &action, lease).await, Used::NOTHING),
                 None => {
@@ -72,7 +72,7 @@ impl Backlog {
                 error_secrets::mark(&mut record, &job.work.arguments, &action, self.context.entities.keyring()).await;
             }
             let ended = Ended { record, visibility: Visibility::Normal, used };
-            self.end_run(job, ended, (key, turn), claim, &session).await;
+            self.end_run(job, ended, pool, claim, &session).await;
         };
         let run = async {
             // Cancelling the run destroys its container.
@@ -88,25 +88,20 @@ impl Backlog {
     }
 
     /// Ends `job`, and passes its container to its action's queue or to the next work with its ordering key.
-    async fn end_run(
-        self: &Arc<Self>,
-        mut job: Job,
-        ended: Ended,
-        (key, turn): (PoolKey, Turn),
-        claim: ClaimGuard,
-        session: &Session,
-    ) {
+    async fn end_run(self: &Arc<Self>, mut job: Job, ended: Ended, pool: PoolId, claim: ClaimGuard, session: &Session) {
         let releases_key = job.flow.is_none() && ended.record.response.status == ActivationStatus::Success;
+        // Queued work goes before the next work with the ordering key.
+        let is_successor_next = holds_key(&job) && !self.context.pools.has_waiting(&pool);
         let mut successor: Option<Box<OrderedSuccessor>> = None;
-        if releases_key && self.is_successor_next(&job) {
-            successor = Box::pin(OrderedSuccessor::find(self, &job.work, &key)).await;
+        if releases_key && is_successor_next {
+            successor = Box::pin(OrderedSuccessor::find(self, &job.work, &pool)).await;
         }
         let mut kept: Option<ReservedContainer> = None;
         let free = |lease: Option<Lease>| match lease {
-            Some(lease) if successor.is_some() && self.may_keep(&lease, &turn) => {
-                kept = Some(ReservedContainer { key, lease, turn });
+            Some(lease) if successor.is_some() && lease.may_continue() => {
+                kept = Some(ReservedContainer { pool, lease })
             }
-            lease => self.pass_on(key, lease, turn),
+            lease => lease.into_iter().for_each(Lease::release),
         };
         let guards = (claim, successor.as_deref().map(OrderedSuccessor::predecessor_guard));
         self.end(&mut job, ended, free, guards, session).await;
@@ -115,23 +110,18 @@ impl Backlog {
                 successor.start(self, held, session.clone())
             }
             (_, kept) => {
-                self.give_back(kept);
-                self.flush_for_successor(&job);
+                release(kept);
+                // If work is queued, its start ends the linger.
+                if is_successor_next {
+                    self.flush_for_successor(&job);
+                }
             }
         }
     }
 
-    /// Whether `job` has an ordering key, and no queued work goes before the next work with that key.
-    fn is_successor_next(&self, job: &Job) -> bool {
-        Lineage::of(&job.work).chain.holds_key && !self.queues.has_waiting(&queue_key(&job.work))
-    }
-
-    /// The next work with the ordering key of `job` waits for its record, so that must not linger. If work is queued, its
-    /// start ends the linger.
+    /// The next work with the ordering key of `job` waits for its record, so that must not linger.
     fn flush_for_successor(&self, job: &Job) {
-        if self.is_successor_next(job) {
-            self.context.groups.flush_shard(self.context.groups.shard_of(&job.work.namespace));
-        }
+        self.context.groups.flush_shard(self.context.groups.shard_of(&job.work.namespace));
     }
 
     /// Ends `job`, whose start is granted, without running it.
@@ -153,7 +143,9 @@ impl Backlog {
             record.annotations.set(task::annotation::NOT_STARTED, true);
         }
         self.end(&mut job, Ended { record, visibility, used: Used::NOTHING }, drop, claim, session).await;
-        self.flush_for_successor(&job);
+        if holds_key(&job) {
+            self.flush_for_successor(&job);
+        }
     }
 
     /// The one way in which a node ends queued work, whether it ran or not. The shard sees how the attempt ended, and
@@ -183,4 +175,8 @@ impl Backlog {
             }
         }
     }
+}
+
+fn holds_key(job: &Job) -> bool {
+    Lineage::of(&job.work).chain.holds_key
 }

@@ -6,13 +6,12 @@ use std::{
 };
 
 use protocol::{
-    Activation, ActivationStatus, RawJson,
+    Activation, ActivationId, ActivationStatus, RawJson,
     command::AcceptedWork,
     map::{ENDS_MAP, is_map},
     messages,
 };
 use whisp_cluster::sessions::lifecycle::Waiting;
-use whisp_entities::resolved::ResolvedAction;
 
 use super::{Backlog, Session};
 use crate::{
@@ -24,18 +23,20 @@ use crate::{
 /// The error of a map whose version no longer resolves.
 pub(crate) const ACTION_GONE: &str = "The action was deleted, or the version that the map ran is no longer available.";
 const USER_GONE: &str = "The user who started the map was blocked or deleted.";
-/// How often a running item checks that its map has not stopped.
+/// How often a running item checks that its map has not stopped. Each check is a read at the shard's leader.
 const STOP_INTERVAL: Duration = Duration::from_secs(1);
-/// An action that takes less time mostly computes, or waits for this node.
-const BRIEF_CALL: Duration = Duration::from_millis(2);
-const BRIEF_CONTAINERS_PER_CORE: usize = 2;
 
 pub(super) fn is_item(job: &Job) -> bool {
     job.work.cause.is_some_and(is_map)
 }
 
 pub(super) fn is_item_or_step(job: &Job) -> bool {
-    job.flow.as_ref().map_or(job.work.cause, |flow| flow.outermost().cause).is_some_and(is_map)
+    map_of(job).is_some()
+}
+
+/// The map that `job` is an item of, or a step of an item.
+pub(super) fn map_of(job: &Job) -> Option<ActivationId> {
+    job.flow.as_ref().map_or(job.work.cause, |flow| flow.outermost().cause).filter(|cause| is_map(*cause))
 }
 
 /// The session in which an item may run without a committed start, so that its container does not wait for the disk.
@@ -46,13 +47,6 @@ pub(super) fn local_grant(backlog: &Backlog, waiting: Waiting) -> Option<Session
     let session = backlog.session().filter(|_| waiting.attempt == 0)?;
     let assignment = backlog.context.groups.local_assignment(waiting.shard, waiting.id)?;
     (assignment == (session.id, waiting.attempt)).then_some(session)
-}
-
-/// The number of containers beyond which items like `waiting` would run no faster, if it is known. A map keeps its queue
-/// full, so the length of the wait would otherwise request containers until no memory is left.
-pub(super) fn useful_containers(backlog: &Backlog, waiting: Waiting, action: &ResolvedAction) -> Option<usize> {
-    let never_idles = action.pace.is_below(BRIEF_CALL) && local_grant(backlog, waiting).is_some();
-    never_idles.then(|| BRIEF_CONTAINERS_PER_CORE * usize::from(backlog.scheduler.cores))
 }
 
 /// Cancels the running `job` once its shard has ended it, if it belongs to a map.

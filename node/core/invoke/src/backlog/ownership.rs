@@ -3,13 +3,14 @@
 use std::{convert::Infallible, sync::Arc};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use protocol::{command::ShardOp, envelope::Envelope, map::is_map};
+use protocol::{command::ShardOp, envelope::Envelope};
 use tokio_util::sync::CancellationToken;
 use whisp_base::background::loops;
 use whisp_cluster::sessions::{lifecycle::Waiting, recovery::Inbox};
+use whisp_containers::queue::Lane;
 
 use super::{Backlog, OwnedActivation, Session};
-use crate::{FULL_PAUSE, activations::store::LAST_PATIENCE};
+use crate::{FULL_PAUSE, activations::store::LAST_PATIENCE, job::Job};
 
 const LOG_TARGET: &str = "node::invoke::accepted::ownership";
 
@@ -44,12 +45,10 @@ impl Backlog {
             return;
         }
         let Some(Envelope { ordering, work: Some(work), .. }) = self.read(waiting).await else { return };
-        let owned = OwnedActivation { waiting, claim };
-        match ordering {
-            None if work.cause.is_some_and(is_map) => self.start_or_enqueue(&work.call(), owned).await,
-            Some(_) => self.start_or_enqueue(&work.call(), owned).await,
-            None => self.enqueue_recovered((work.caller.namespace, work.action), owned),
-        }
+        // Ordered work is delivered when its predecessor has ended, and has not waited for another owner.
+        let lane = if ordering.is_some() { Lane::Accepted } else { Lane::Recovered };
+        let owned = OwnedActivation { lane, ..OwnedActivation::new(waiting, claim) };
+        self.start_or_enqueue(&Job::new(work.call(), work.flow), owned).await;
     }
 
     /// Releases this node's unstarted activations to their shards for other nodes to run. Never returns, as more may
@@ -123,7 +122,7 @@ impl Backlog {
     pub fn end_session(&self) {
         self.session_end.lock().cancel();
         // Queued work would acquire containers only to have its start denied.
-        drop(self.queues.take_all());
+        self.context.pools.remove_stored();
     }
 
     /// Another session was opened.

@@ -11,17 +11,17 @@ use whisp_cluster::{
     raft::PROPOSE_TIMEOUT,
     sessions::{lifecycle, lifecycle::Waiting},
 };
-use whisp_containers::PoolKey;
+use whisp_containers::PoolId;
 
 use super::{
     Backlog, OwnedActivation, Session,
     dispatch::Dispatcher,
     machine::{Effect, Machine},
     payload::Loaded,
-    reservation::ReservedContainer,
+    queueing::{ReservedContainer, release, release_if_slow},
 };
 use crate::{
-    job::pool_key,
+    job::pool_id,
     start::{self, Facts, Verdict},
 };
 
@@ -37,7 +37,7 @@ pub(super) struct OrderedSuccessor {
 
 impl OrderedSuccessor {
     /// `predecessor` must have succeeded, because a retry would keep its key.
-    pub async fn find(backlog: &Backlog, predecessor: &AcceptedWork, container: &PoolKey) -> Option<Box<Self>> {
+    pub async fn find(backlog: &Backlog, predecessor: &AcceptedWork, container: &PoolId) -> Option<Box<Self>> {
         let (context, groups) = (&backlog.context, &backlog.context.groups);
         let shard = groups.shard_of(&predecessor.namespace);
         let (id, attempt) = groups.ordered_successor(shard, predecessor.activation_id)?;
@@ -51,7 +51,7 @@ impl OrderedSuccessor {
         };
         let (facts, mut loaded) = tokio::time::timeout(READ_TIMEOUT, read).await.ok()??;
         let Verdict::Run(action) = start::decide(&mut loaded.job, facts) else { return None };
-        let fits = pool_key(&loaded.job.work, &action) == *container;
+        let fits = pool_id(&loaded.job.work, &action) == *container;
         fits.then(|| Box::new(Self { waiting, loaded, predecessor_ended: CancellationToken::new() }))
     }
 
@@ -62,14 +62,14 @@ impl OrderedSuccessor {
 
     /// Call this after submitting the predecessor's record, with the `session` in which the predecessor ran.
     pub fn start(self: Box<Self>, backlog: &Arc<Backlog>, held: ReservedContainer, session: Session) {
-        let Some(claim) = backlog.in_flight.take(self.waiting) else { return backlog.give_back(Some(held)) };
-        let owned = OwnedActivation { waiting: self.waiting, claim };
+        let Some(claim) = backlog.in_flight.take(self.waiting) else { return release(Some(held)) };
+        let owned = OwnedActivation::new(self.waiting, claim);
         let (context, backlog) = (&backlog.context, Arc::clone(backlog));
         context.spawn(async move {
             let mut held = Some(held);
             let grant = backlog.while_in(&session, self.is_granted(&backlog, &session));
-            if backlog.lend_while(&mut held, grant).await != Some(true) {
-                return backlog.give_back(held);
+            if release_if_slow(&mut held, grant).await != Some(true) {
+                return release(held);
             }
             let Loaded { job, policy, .. } = self.loaded;
             let dispatcher = Dispatcher::new(&backlog, Machine::owned(Some(session)), owned, job, held);

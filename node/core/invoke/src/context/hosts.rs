@@ -3,15 +3,14 @@
 
 use std::sync::{Arc, OnceLock};
 
-use protocol::{ByteSize, NodeId, command::AcceptedWork, entity::Exec, level::FeatureLevel};
+use protocol::{ByteSize, NodeId, entity::Exec, level::FeatureLevel};
 use whisp_admin_api::enumerate;
 use whisp_cluster::roster::Roster;
-use whisp_containers::{Lease, PoolKey, kinds::BUILTIN, min_warm, need::AdmissionTerms};
+use whisp_containers::{Lease, PoolId, kinds::BUILTIN, min_warm, queue::Lane, spec::AdmissionTerms};
 use whisp_entities::{requirements::NodeRequirement, resolved::ResolvedAction};
 use whisp_transport::liveness::Member;
 
 use super::Context;
-use crate::lineage::Lineage;
 
 /// The nodes for one action, as far as gossip knows.
 pub(crate) struct ActionHosts<'a> {
@@ -51,10 +50,13 @@ impl ActionHosts<'_> {
         hosts
     }
 
-    /// The warm path. A capped action has none, because its shares change with the cluster.
-    pub fn take_warm(&self, key: &PoolKey) -> Option<Lease> {
-        let may_stay = self.cap().is_none() && self.suits_preference(self.context.groups.node());
-        may_stay.then(|| self.context.pools.take_warm(key))?
+    /// A capped action has no warm path, because its shares change with the cluster.
+    pub fn has_warm_path(&self) -> bool {
+        self.cap().is_none() && self.suits_preference(self.context.groups.node())
+    }
+
+    pub fn lease_warm(&self, id: &PoolId, lane: Lane) -> Option<Lease> {
+        self.has_warm_path().then(|| self.context.pools.lease_warm(id, lane))?
     }
 
     /// This node's part of a `min-warm` of `count`.
@@ -97,14 +99,14 @@ impl ActionHosts<'_> {
         Some(format!("No live node has {}, which {} needs.", enumerate(needs.into_iter()), self.action.full_name))
     }
 
-    /// The terms on which this node admits `work`.
-    pub fn terms(&self, work: &AcceptedWork) -> AdmissionTerms {
-        let action = self.action;
+    /// The terms on which this node admits work of the action.
+    pub fn terms(&self) -> AdmissionTerms {
+        let (action, share) = (self.action, self.own_share());
         AdmissionTerms {
+            must_leave: !self.is_able_here() || share == Some(0),
             // Work whose start is committed must run here even if the share has moved.
-            max_containers: self.own_share().map(|share| share.max(1)),
+            max_containers: share.map(|share| share.max(1)),
             may_call: action.provides_api_key && action.app.is_none() && action.action.exec.kind() != BUILTIN,
-            depth: Lineage::of(work).chain.depth,
             server_memory: action.server_memory_mb.map(|memory_mb| ByteSize::mib(memory_mb.into())),
         }
     }

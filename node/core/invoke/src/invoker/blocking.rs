@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use protocol::{ActivationStatus, command::AcceptedWork, messages};
+use protocol::{ActivationStatus, activation::Response, command::AcceptedWork, messages};
 use tokio::{
     sync::{OwnedSemaphorePermit, oneshot},
     time::sleep_until,
@@ -14,7 +14,11 @@ use tokio::{
 use whisp_admin_api::Audience;
 use whisp_base::clock;
 use whisp_cluster::raft::PROPOSE_TIMEOUT;
-use whisp_containers::{AcquireError, Lease, StartKind};
+use whisp_containers::{
+    AcquireError, Lease, StartKind,
+    pool::Assignment,
+    queue::{Lane, Origin, Redirect},
+};
 use whisp_entities::resolved::ResolvedAction;
 
 use super::Invoker;
@@ -23,12 +27,13 @@ use crate::{
     activations::{large_result, record},
     context::{ActiveGuard, DetachOnDrop},
     flow::retries::{Unconfirmed, mark_unconfirmed},
-    job::{Job, failure, need, never_ran, no_container, pool_key},
-    run::{self, Ending, Ran},
-    scheduler::{
-        Scheduled, Source, is_over,
-        kinds::{Attempts, Support, unplaceable, unsupported},
+    forwarding::{
+        BlockingCall, is_over,
+        support::{Attempts, Support, unplaceable, unsupported},
     },
+    job::{Job, entry_of, failure, never_ran, no_container, pool_id, pool_spec},
+    run::{self, Ending, Ran},
+    scheduler::Scheduled,
     start::{self, Facts, Verdict, Visibility},
     telemetry::in_this_transaction,
     web,
@@ -102,7 +107,9 @@ impl Invoker {
     ) -> Outcome {
         let invoker = self.clone();
         let run = async move {
-            if let Some(outcome) = Box::pin(invoker.0.scheduler.run_elsewhere(&job, &action, deadline, None)).await {
+            let forwarder = &invoker.0.scheduler.forwarder;
+            let call = BlockingCall { forwarder, job: &job, action: &action, deadline };
+            if let Some(outcome) = Box::pin(forwarder.forward(&call, None, Vec::new())).await {
                 return outcome;
             }
             if is_over(deadline) {
@@ -151,8 +158,12 @@ impl Invoker {
             Ok(action) => action,
             Err(rejected) => return Ok(rejected),
         };
-        let may_stay = !anywhere || !self.0.scheduler.prefers_peer(&job.work, &action);
-        let warm = if may_stay { context.hosts(&action).take_warm(&pool_key(&job.work, &action)) } else { None };
+        let may_stay = !anywhere || !self.0.scheduler.forwarder.prefers_peer(&job.work, &action);
+        let warm = if may_stay {
+            context.hosts(&action).lease_warm(&pool_id(&job.work, &action), Lane::Callers)
+        } else {
+            None
+        };
         // A call that gets a warm container is registered only by its run.
         let active = warm.is_none().then(|| context.active.register(&job.work, job.flow.as_deref(), &action));
         let lease = match warm {
@@ -179,7 +190,7 @@ impl Invoker {
         let store = context.stores(context.config.store_blocking, &job.work, &record);
         // Respond first; logs, record and container are handled in the background.
         let invoker = self.clone();
-        let free = |lease: Option<Lease>| lease.into_iter().for_each(Lease::give_back);
+        let free = |lease: Option<Lease>| lease.into_iter().for_each(Lease::release);
         match (acceptance, job.flow.take()) {
             (Acceptance::Detached(accepted), Some(mut flow)) => {
                 if let Err(unconfirmed) = accepted {
@@ -228,48 +239,84 @@ impl Invoker {
         active: Option<&ActiveGuard>,
     ) -> Result<Lease, NotHere> {
         let (context, scheduler) = (&self.0.context, &self.0.scheduler);
-        let source = if anywhere { Source::Caller { deadline } } else { Source::Peer { deadline } };
+        let mut entry = entry_of(&job.work, Lane::Callers, if anywhere { Origin::Client } else { Origin::Peer });
+        let (attempts, could_create) = (Attempts(entry.since), !context.pools.cannot_create());
         job.first_action = Some(Arc::clone(action));
         loop {
-            match (scheduler.runs_here(action), anywhere) {
-                (true, _) => {}
-                (false, true) => self.run_on_peer(job, action, deadline).await?,
-                (false, false) => return Err(NotHere::Ended(Err(InvocationError::Overloaded))),
-            }
             let began = Instant::now();
-            let lease = match scheduler.schedule(job, action, source, active).await {
-                Scheduled::Here(Ok(lease)) if queueing_delay(&lease, began) < STALE => return Ok(lease),
-                Scheduled::Here(Ok(lease)) => Some(lease),
-                Scheduled::Outdated => None,
-                Scheduled::Left(outcome) => return Err(NotHere::Ended(outcome)),
-                Scheduled::Here(Err(error @ AcquireError::Deadline)) if anywhere => {
-                    if let Some(shortage) = context.memory_refusal(&need(&context.pools, &job.work, action), &error) {
-                        context.shortages.add_timeout(job.work.activation_id, shortage);
-                    }
-                    return Err(NotHere::Accept);
+            let assignment = tokio::select! {
+                biased;
+                outcome = self.cancelled(job, action, active) => return Err(NotHere::Ended(outcome)),
+                assignment = scheduler.wait(&job.work, action, entry, deadline) => assignment,
+            };
+            let scheduled = match assignment {
+                Assignment::Container(lease) => Scheduled::Here(Ok(lease)),
+                // Forwarded work can only go back to its sender, so no chains form.
+                Assignment::Redirect(Redirect::Peer(_)) if !anywhere => {
+                    return Err(NotHere::Ended(Err(InvocationError::SentBack)));
                 }
-                Scheduled::Here(Err(AcquireError::Create(_))) if !scheduler.is_current(job, action).await => None,
-                Scheduled::Here(Err(error)) => {
-                    let response = no_container(context, &job.work, action, &error);
-                    let record = response.map(|response| never_ran(&job.work, action, response));
-                    let ended = record.map(|record| context.end_without_run(&job.work, record));
-                    return Err(NotHere::Ended(ended.ok_or_else(|| self.refusal(job, action, error))));
+                Assignment::Refused(error) if !anywhere && could_create && scheduler.has_just_broken(&error).await => {
+                    return Err(NotHere::Ended(Err(InvocationError::SentBack)));
+                }
+                assignment => {
+                    let call = BlockingCall { forwarder: &scheduler.forwarder, job, action, deadline };
+                    Box::pin(scheduler.follow(&call, assignment, anywhere && could_create)).await
                 }
             };
-            let (key, facts) = (pool_key(&job.work, action), Facts::read(context, job).await);
+            let lease = match scheduled {
+                Scheduled::Here(Ok(lease)) if queueing_delay(&lease, began) < STALE => return Ok(lease),
+                Scheduled::Here(Ok(lease)) => Some(lease),
+                Scheduled::Forwarded(outcome) => return Err(NotHere::Ended(outcome)),
+                Scheduled::Returned => None,
+                Scheduled::Here(Err(AcquireError::Create(_))) if !scheduler.is_current(job, action).await => None,
+                Scheduled::Here(Err(error)) => return Err(self.without_container(job, action, error, anywhere)),
+            };
+            // Peers refuse a revision that was replaced after the call arrived.
+            let (pool, facts) = (pool_id(&job.work, action), Box::pin(Facts::read(context, job)).await);
             let decided = self.decide(job, facts).map(|current| *action = current);
+            let is_same_pool = decided.is_ok() && pool == pool_id(&job.work, action);
             match lease {
-                Some(lease) if decided.is_ok() && key == pool_key(&job.work, action) => return Ok(lease),
-                Some(lease) => lease.hand_back(),
+                Some(lease) if is_same_pool => return Ok(lease),
+                Some(lease) => lease.release(),
                 None => {}
             }
             decided.map_err(|rejected| NotHere::Ended(Ok(rejected)))?;
+            entry.is_returned = is_same_pool;
+            match (scheduler.forwarder.runs_here(action), anywhere) {
+                (false, false) => return Err(NotHere::Ended(Err(InvocationError::Overloaded))),
+                (false, true) if is_same_pool => Box::pin(self.wait_for_host(job, action, deadline, attempts)).await?,
+                _ => {}
+            }
         }
+    }
+
+    /// Completes when the queued `job` is cancelled or interrupted.
+    async fn cancelled(&self, job: &Job, action: &ResolvedAction, active: Option<&ActiveGuard>) -> Outcome {
+        let Some(active) = active else { return std::future::pending().await };
+        active.cancelled().await;
+        if active.is_interrupted() {
+            return Err(InvocationError::Stopping);
+        }
+        Ok(self.0.context.end_without_run(&job.work, never_ran(&job.work, action, Response::cancelled())))
+    }
+
+    fn without_container(&self, job: &Job, action: &ResolvedAction, error: AcquireError, is_own_call: bool) -> NotHere {
+        let context = &self.0.context;
+        if is_own_call && matches!(error, AcquireError::Deadline) {
+            if let Some(shortage) = context.memory_refusal(&pool_spec(&context.pools, &job.work, action), &error) {
+                context.shortages.add_timeout(job.work.activation_id, shortage);
+            }
+            return NotHere::Accept;
+        }
+        let record =
+            no_container(context, &job.work, action, &error).map(|response| never_ran(&job.work, action, response));
+        let ended = record.map(|record| context.end_without_run(&job.work, record));
+        NotHere::Ended(ended.ok_or_else(|| self.refusal(job, action, error)))
     }
 
     fn refusal(&self, job: &Job, action: &ResolvedAction, error: AcquireError) -> InvocationError {
         let context = &self.0.context;
-        match context.memory_refusal(&need(&context.pools, &job.work, action), &error) {
+        match context.memory_refusal(&pool_spec(&context.pools, &job.work, action), &error) {
             Some(shortage) => {
                 InvocationError::NoMemory(shortage.explain("The action", Audience::Tenant(&job.work.namespace)))
             }
@@ -277,47 +324,27 @@ impl Invoker {
         }
     }
 
-    /// Runs `job` on a peer, because this node does not run its action. Returns `Ok` once it does.
-    async fn run_on_peer(
+    /// Pauses before the next attempt to forward `job`, whose action this node does not run.
+    async fn wait_for_host(
         &self,
-        job: &mut Job,
-        action: &mut Arc<ResolvedAction>,
+        job: &Job,
+        action: &ResolvedAction,
         deadline: Instant,
+        attempts: Attempts,
     ) -> Result<(), NotHere> {
-        let (context, scheduler) = (&self.0.context, &self.0.scheduler);
-        let mut attempts = Attempts::new();
-        loop {
-            if let Some(outcome) = scheduler.run_elsewhere(job, action, deadline, None).await {
-                return Err(NotHere::Ended(outcome));
+        let response = match self.0.scheduler.forwarder.support(action, attempts).await {
+            Support::None => unsupported(action),
+            Support::Unplaceable(reason) => unplaceable(&reason),
+            _ if is_over(deadline) => return Err(NotHere::Accept),
+            Support::Live if attempts.elapsed() >= REFUSAL_TIMEOUT => {
+                return Err(NotHere::Ended(Err(InvocationError::Overloaded)));
             }
-            // Peers refuse a revision that was replaced after the call arrived.
-            let facts = Facts::read(context, job).await;
-            let refused = match self.decide(job, facts) {
-                Ok(current) => std::mem::replace(action, current),
-                Err(rejected) => return Err(NotHere::Ended(Ok(rejected))),
-            };
-            if scheduler.runs_here(action) {
+            Support::Live | Support::Unknown => {
+                attempts.pause().await;
                 return Ok(());
             }
-            if action.revision != refused.revision {
-                continue;
-            }
-            match scheduler.support(action, &attempts).await {
-                Support::None => {
-                    let record = never_ran(&job.work, action, unsupported(action));
-                    return Err(NotHere::Ended(Ok(context.end_without_run(&job.work, record))));
-                }
-                Support::Unplaceable(reason) => {
-                    let record = never_ran(&job.work, action, unplaceable(&reason));
-                    return Err(NotHere::Ended(Ok(context.end_without_run(&job.work, record))));
-                }
-                _ if is_over(deadline) => return Err(NotHere::Accept),
-                Support::Live if attempts.elapsed() >= REFUSAL_TIMEOUT => {
-                    return Err(NotHere::Ended(Err(InvocationError::Overloaded)));
-                }
-                Support::Live | Support::Unknown => attempts.pause().await,
-            }
-        }
+        };
+        Err(NotHere::Ended(Ok(self.0.context.end_without_run(&job.work, never_ran(&job.work, action, response)))))
     }
 
     /// Runs `job` on `lease` to its end. At `deadline` it is accepted as started, and `early` gets the outcome of that.

@@ -23,7 +23,7 @@ use super::{
 use crate::{
     InvocationError,
     backlog::Settled,
-    job::{failure, queue_key},
+    job::{failure, without_arguments},
     throttle::Permit,
 };
 
@@ -134,7 +134,7 @@ impl Invoker {
         let shard = context.groups.shard_of(&namespace);
 
         let FeedDraft { fires, failures, work } = drafter(session.id);
-        let claimed: Vec<_> = work.into_iter().map(|work| (queue_key(&work), backlog.claim(&work))).collect();
+        let claimed: Vec<_> = work.into_iter().map(|work| (without_arguments(&work), backlog.claim(&work))).collect();
         let records = || fires.iter().map(|fire| &fire.trigger).chain(&failures);
         let first = records().map(|finish| finish.record.activation_id).min();
         let first_record = records().next().cloned();
@@ -145,9 +145,7 @@ impl Invoker {
         };
         if may_have_work {
             // Work that is not in the shard after all is dropped when its payload is read.
-            for (key, owned) in claimed {
-                backlog.enqueue(key, owned);
-            }
+            backlog.enqueue_all(claimed);
         }
         match reply {
             Ok(ShardReply::Feed(FeedReply::Committed { backlog })) => Ok(Committed { first, backlog }),

@@ -22,7 +22,7 @@ use whisp_entities::resolved::ResolvedAction;
 use super::{Invoker, RuleOutcome, rules::Invoke};
 use crate::{
     InvocationError,
-    backlog::{Candidate, Doubt, Proposed, may_still_commit, record_if_lost, with_key},
+    backlog::{Candidate, Doubt, Proposed, may_still_commit, record_if_lost, release, with_key},
     context::DetachOnDrop,
     job::{Job, by_same_caller},
     lineage::Lineage,
@@ -129,7 +129,7 @@ impl Invoker {
                 Ok(id)
             }
             refused => {
-                candidates.iter_mut().for_each(|candidate| self.0.backlog.give_back(candidate.held.take()));
+                candidates.iter_mut().for_each(|candidate| release(candidate.held.take()));
                 if !refused.as_ref().is_err_and(may_still_commit) {
                     return Err(self.0.backlog.refusal(refused).into());
                 }
@@ -195,7 +195,7 @@ impl Invoker {
                 }
                 // The dispatcher records the error.
                 Err(_) => {
-                    self.0.backlog.give_back(candidate.held.take());
+                    release(candidate.held.take());
                     candidate.started = false;
                 }
             }

@@ -41,7 +41,7 @@ impl Invoker {
     /// Logs [`Self::kind_warnings`] once the peers' kinds are known.
     #[doc(hidden)]
     pub async fn log_kind_warnings(self) {
-        self.0.scheduler.discover_kinds().await;
+        self.0.scheduler.forwarder.discover_kinds().await;
         for warning in self.kind_warnings().await {
             tracing::warn!(target: LOG_TARGET, "{warning}");
         }

@@ -15,7 +15,7 @@ use whisp_entities::resolved::ResolvedAction;
 
 use super::Invoker;
 use crate::{
-    job::server_need,
+    job::pool_spec,
     run::{self, InitFailure},
 };
 
@@ -124,15 +124,15 @@ impl LoadCheck<'_> {
 
     async fn acquire(&self, work: &AcceptedWork, queue_timeout: Duration) -> Result<Lease, AcquireError> {
         let context = &self.invoker.0.context;
-        let mut need = server_need(&context.pools, work, self.action);
+        let mut spec = pool_spec(&context.pools, work, self.action);
         // Versions that are not stored have the same revision, and must not share a pool.
-        need.key.environment = rand::random::<u32>().into();
-        need.slots = 1;
-        let key = need.key.clone();
-        let acquiring = context.pools.acquire_on(need, context.hosts(self.action).terms(work), None);
+        spec.id.environment = rand::random::<u32>().into();
+        spec.slots = 1;
+        let id = spec.id.clone();
+        let acquiring = context.pools.lease_here(spec, context.hosts(self.action).terms(), None);
         let still_queued = async {
             sleep(queue_timeout).await;
-            while context.pools.wait_cause(&key).is_none() {
+            while context.pools.wait_cause(&id).is_none() {
                 sleep(queue_timeout).await;
             }
         };

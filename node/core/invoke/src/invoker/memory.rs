@@ -9,7 +9,7 @@ use protocol::{
 };
 use serde::{Deserialize, Serialize};
 use whisp_admin_api::{Audience, MemoryUsage};
-use whisp_containers::need::WorkClass;
+use whisp_containers::Workload;
 
 use super::Invoker;
 use crate::{
@@ -80,13 +80,14 @@ impl Invoker {
     }
 
     fn explain_wait_here(&self, ExplainWait(app): &ExplainWait) -> Option<String> {
-        if let Some(obstacle) = self.0.context.placing.obstacle(&(app.path.namespace.clone(), app.clone())) {
+        let backlogs = self.0.context.pools.stored_backlogs().into_iter();
+        if let Some(obstacle) = backlogs.filter(|it| it.spec.id.action == *app).find_map(|it| it.obstacle) {
             return Some(obstacle);
         }
         let shortage = self
             .0
             .context
-            .memory_wait(BRIEF_WAIT, |need| need.class() == WorkClass::Task && need.key.action == *app)?;
+            .memory_wait(BRIEF_WAIT, |spec| spec.id.workload == Workload::Task && spec.id.action == *app)?;
         Some(shortage.explain("The task", Audience::Tenant(&app.path.namespace)))
     }
 

@@ -19,14 +19,14 @@ use prometheus_client::{
 use protocol::{ActivationId, FullyQualifiedName, command::AcceptedWork};
 use whisp_base::{background::loops::MIN_WARM, clock, metrics::list, task::boxed, thread_safe::ThreadSafe};
 use whisp_containers::{
-    Lease, Need, PoolKey,
-    action_actor::Initializer,
+    Lease, PoolId, PoolSpec,
     min_warm::{self, Demand},
+    pool::Initializer,
 };
 use whisp_entities::{check_action_limits, resolved::ResolvedAction};
 
 use super::{Inner, Invoker};
-use crate::{apps::api_key, job::need, run};
+use crate::{apps::api_key, job::pool_spec, run};
 
 const LOG_TARGET: &str = "node::invoke::min_warm";
 
@@ -35,7 +35,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// A minimum as an actor gets it.
 struct Target {
-    need: Need,
+    pool: PoolSpec,
     count: usize,
     initializer: Arc<dyn Initializer>,
 }
@@ -48,7 +48,7 @@ struct Reconciler {
     /// The shares, cut to the memory that minimums may use.
     granted: Vec<(FullyQualifiedName, usize)>,
     /// What the actors were told.
-    targets: HashMap<PoolKey, Target>,
+    targets: HashMap<PoolId, Target>,
     gauges: Family<[(&'static str, &'static str); 1], Gauge>,
 }
 
@@ -111,7 +111,7 @@ impl Reconciler {
             }
             self.tell_actors().await;
             let pools = &self.invoker.0.context.pools;
-            let warm = self.targets.iter().map(|(key, target)| pools.warm_containers(key).min(target.count)).sum();
+            let warm = self.targets.iter().map(|(key, target)| pools.warm_count(key).min(target.count)).sum();
             self.set_gauge("warm", warm);
             tokio::time::sleep(INTERVAL).await;
         }
@@ -161,14 +161,14 @@ impl Reconciler {
         for (action, count) in &self.granted {
             // Resolve in every round, because a package's parameters change the key without changing the action.
             let targets = MIN_WARM.isolate(action, self.targets_of(action, *count)).await.unwrap_or_default();
-            wanted.extend(targets.into_iter().map(|target| (target.need.key.clone(), target)));
+            wanted.extend(targets.into_iter().map(|target| (target.pool.id.clone(), target)));
         }
         let pools = &self.invoker.0.context.pools;
-        let send =
-            |target: &Target, count| pools.keep_warm(&target.need, count, Arc::clone(&target.initializer)).is_ok();
-        self.targets.retain(|key, target| wanted.contains_key(key) || !send(target, 0));
+        let send = |target: &Target, count| pools.set_minimum(&target.pool, count, Arc::clone(&target.initializer));
+        self.targets.extract_if(|id, _| !wanted.contains_key(id)).for_each(|(_, target)| send(&target, 0));
         for (key, target) in wanted {
-            if self.targets.get(&key).is_none_or(|told| told.count != target.count) && send(&target, target.count) {
+            if self.targets.get(&key).is_none_or(|told| told.count != target.count) {
+                send(&target, target.count);
                 self.targets.insert(key, target);
             }
         }
@@ -180,7 +180,7 @@ impl Reconciler {
         let Ok(Some(newest)) = context.entities.action(name, None).await else { return Vec::new() };
         let serving = Arc::clone(&newest).kept_warm().and_then(|action| self.target(action, count));
         let candidate = self.target(newest, count);
-        let candidate = candidate.filter(|target| context.warming_candidates.lock().contains(&target.need.key));
+        let candidate = candidate.filter(|target| context.warming_candidates.lock().contains(&target.pool.id));
         serving.into_iter().chain(candidate).collect()
     }
 
@@ -189,9 +189,9 @@ impl Reconciler {
         // The share is that of the newest version, and the version in service may have other requirements.
         let is_allowed = context.hosts(&action).is_allowed_on(context.groups.node());
         let work = self.invoker.warm_up_work(&action).filter(|_| is_allowed)?;
-        let need = need(&context.pools, &work, &action);
+        let pool = pool_spec(&context.pools, &work, &action);
         let warm_up = WarmUp { invoker: Arc::downgrade(&self.invoker.0), action, init_env: work.init_env };
-        Some(Target { need, count, initializer: Arc::new(warm_up) })
+        Some(Target { pool, count, initializer: Arc::new(warm_up) })
     }
 
     fn set_gauge(&self, state: &'static str, containers: usize) {

@@ -7,11 +7,11 @@ use whisp_base::{
     background::{Controller, PassError, loops::OBSOLETE_CONTAINERS},
     task::boxed,
 };
-use whisp_containers::PoolKey;
+use whisp_containers::PoolId;
 use whisp_entities::{holds::VersionHolds, versions::Selector};
 
 use super::Invoker;
-use crate::job::pool_key;
+use crate::job::pool_id;
 
 /// Batches changes, and lets brief calls of the old version end.
 const DELAY: Duration = Duration::from_millis(100);
@@ -44,7 +44,7 @@ impl Controller for ObsoleteContainers {
     async fn reconcile(&self, names: &[FullyQualifiedName]) -> Result<(), PassError> {
         tokio::time::sleep(DELAY).await;
         let pools = &self.invoker.0.context.pools;
-        for key in pools.keys() {
+        for key in pools.ids() {
             if names.binary_search(&key.action).is_ok() && !self.is_current(&key).await {
                 pools.mark_obsolete(&key);
             }
@@ -67,7 +67,7 @@ impl ObsoleteContainers {
     }
 
     /// False for the containers of a binding with its own init parameters, because `key` does not name the binding.
-    async fn is_current(&self, key: &PoolKey) -> bool {
+    async fn is_current(&self, key: &PoolId) -> bool {
         let context = &self.invoker.0.context;
         let holds = VersionHolds::new(context.entities.clone());
         let is_held = holds.list(HoldKey::prefix(&key.action, key.revision)).await.is_ok_and(|all| !all.is_empty());
@@ -79,10 +79,6 @@ impl ObsoleteContainers {
         let revision = if is_held { key.revision.pinned() } else { key.revision };
         let work = AcceptedWork { revision, namespace: key.namespace.clone(), ..work };
         context.keys.owner(&key.namespace).is_ok_and(|owner| owner.is_some())
-            && context
-                .entities
-                .action_for(&work)
-                .await
-                .is_ok_and(|it| it.is_some_and(|it| pool_key(&work, &it) == *key))
+            && context.entities.action_for(&work).await.is_ok_and(|it| it.is_some_and(|it| pool_id(&work, &it) == *key))
     }
 }

@@ -23,7 +23,7 @@ use whisp_transport::liveness::Conditions;
 use super::Invoker;
 use crate::{
     InvocationError, Invoked,
-    job::{Job, action_of, pool_key, transaction},
+    job::{Job, action_of, pool_id, transaction},
     stream::Sink,
     telemetry::in_transaction,
 };
@@ -67,7 +67,7 @@ impl Invoker {
         // Register the task before checking for shutdown, so that a drain cannot miss it.
         let _under_way = self.0.context.tasks.token();
         let action = if self.0.context.is_stopping() { None } else { self.forwarded_action(&call, &parts).await };
-        let key = action.as_ref().map(|action| pool_key(&call.work, action));
+        let key = action.as_ref().map(|action| pool_id(&call.work, action));
         let outcome = match action {
             Some(action) => in_transaction(transaction(&call.work), self.run_for(sender, call, action, parts)).await,
             None => RunOutcome::Bounced,
@@ -76,9 +76,9 @@ impl Invoker {
         if let Some(key) = key {
             // The reply overtakes the container's return. Reporting it as busy would give the next call a cold start.
             let is_returning = matches!(&outcome, RunOutcome::Done(record) if keeps_container(record));
-            pools.publish_action(&key, is_returning);
+            pools.publish_pool(&key, is_returning);
         }
-        let load = self.0.scheduler.node_load(pools.published_load());
+        let load = self.0.scheduler.forwarder.node_load(pools.published_load());
         RanHere { load: self.with_accepted(load), outcome }
     }
 
@@ -87,7 +87,7 @@ impl Invoker {
         let (context, work) = (&self.0.context, &call.work);
         context.groups.applied(call.applied, CATCH_UP).await.ok()?;
         let action = action_of(&context.entities, work, parts.task.as_ref()).await.ok()??;
-        (action.revision == work.revision && self.0.scheduler.runs_here(&action)).then_some(action)
+        (action.revision == work.revision && self.0.scheduler.forwarder.runs_here(&action)).then_some(action)
     }
 
     async fn run_for(
@@ -98,10 +98,8 @@ impl Invoker {
         JobParts { flow, stream, task }: JobParts,
     ) -> RunOutcome {
         let RunHere { work, wait_ms, must_stay, accepted, .. } = call;
-        let own = self.with_accepted(self.0.scheduler.own_load(&work, &action));
-        if !must_stay
-            && self.0.scheduler.better_place(&own, &action, &self.0.scheduler.wish(&work, &action, None), &[]).is_some()
-        {
+        let own = self.with_accepted(self.0.scheduler.forwarder.own_load(&work, &action));
+        if !must_stay && self.0.scheduler.forwarder.knows_better_peer(&own, &work, &action) {
             return RunOutcome::Elsewhere;
         }
         let (id, deadline) = (work.activation_id, Instant::now() + Duration::from_millis(wait_ms));
@@ -120,7 +118,7 @@ impl Invoker {
 
     /// How busy this node is now. This visits every action, so it is not for the path of a call.
     pub fn load(&self) -> NodeLoad {
-        self.with_accepted(self.0.scheduler.node_load(self.0.context.pools.load(0)))
+        self.with_accepted(self.0.scheduler.forwarder.node_load(self.0.context.pools.load(0)))
     }
 
     /// What keeps this node from taking work, or limits it.
@@ -135,7 +133,7 @@ impl Invoker {
             is_memory_short: context.recent_shortage().is_some(),
             is_state_limited: space.last_free_bytes() < DiskLevels::new(space.min_free_bytes()).state,
             is_scratch_in_memory: context.pools.scratch_problem().is_some(),
-            has_unplaceable_work: !context.placing.obstacles().is_empty(),
+            has_unplaceable_work: context.pools.stored_backlogs().iter().any(|backlog| backlog.obstacle.is_some()),
             has_loop_panicked: background::recent_panics().is_some(),
             ..context.members.own_conditions()
         }
@@ -145,13 +143,12 @@ impl Invoker {
         NodeLoad { queued: load.queued + self.queued() as u32, ..load }
     }
 
-    /// Periodically publishes this node's load and wakes a waiter to check the peers' load. Never returns.
+    /// Periodically publishes this node's load. Never returns.
     pub async fn tell_load(self) {
         let context = &self.0.context;
         loop {
             context.members.publish_conditions(self.conditions());
             context.members.publish(self.load());
-            self.0.scheduler.load_changed.notify_one();
             tokio::time::sleep(LOAD_REPORT_INTERVAL).await;
         }
     }

@@ -36,10 +36,10 @@ use whisp_cluster::{
 use whisp_containers::{
     PoolConfig,
     backend::simulated::{SimulatedBackend, SimulatedConfig},
+    config::Limits,
     kinds::Kinds,
     manifest::Manifest,
     metrics::PoolMetrics,
-    pool_state::Limits,
 };
 use whisp_entities::{
     EntityCaches,

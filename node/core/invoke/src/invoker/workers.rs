@@ -18,8 +18,8 @@ use whisp_entities::{EntityError, scales::Scale};
 
 use super::Invoker;
 use crate::{
-    apps::start::command_need,
     context::Context,
+    job::pool_spec,
     workers::{
         Worker, WorkerSpec, WorkerState,
         budget::WorkerBudget,
@@ -101,7 +101,7 @@ impl Reconciler {
             // A failed read is no reason to stop anything.
             let Some(Ok(spec)) = WORKER_CLAIMS.isolate(name, self.spec_of(context, name)).await else { continue };
             let is_current = self.apps.get(name).zip(spec.as_ref()).is_some_and(|(app, spec)| {
-                app.spec.need.key == spec.need.key || mistakes::has(Regression::KeepsReplacedWorkers)
+                app.spec.pool.id == spec.pool.id || mistakes::has(Regression::KeepsReplacedWorkers)
             });
             if !is_current {
                 self.apps.remove(name).into_iter().for_each(stop);
@@ -115,8 +115,8 @@ impl Reconciler {
         let Some(action) = context.entities.serving_app(name).await? else { return Ok(None) };
         let action = Arc::new(action.for_worker());
         let Some(work) = self.invoker.warm_up_work(&action) else { return Ok(None) };
-        let need = command_need(&context.pools, &work, &action);
-        Ok(Some(WorkerSpec { action, work, need }))
+        let pool = pool_spec(&context.pools, &work, &action);
+        Ok(Some(WorkerSpec { action, work, pool }))
     }
 
     /// Stops the workers that are not claimed by `node`, or all of them without one.
@@ -207,7 +207,7 @@ impl Reconciler {
 
 fn budget<'a>(memory: ByteSize, workers: impl Iterator<Item = &'a Arc<Worker>>) -> WorkerBudget {
     let mut budget = WorkerBudget::new(memory);
-    workers.for_each(|worker| budget.add(worker.namespace(), worker.spec.need.memory));
+    workers.for_each(|worker| budget.add(worker.namespace(), worker.spec.pool.memory));
     budget
 }
 

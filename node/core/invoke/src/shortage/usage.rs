@@ -4,10 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use protocol::{EntityName, FullyQualifiedName};
 use whisp_admin_api::{MemoryHolder, MemoryUsage};
-use whisp_containers::{
-    app::KIND_PREFIX,
-    report::{MemoryReport, PoolMemory},
-};
+use whisp_containers::admission::{MemoryReport, PoolMemory};
 
 pub(super) fn summarize(report: &MemoryReport, has_streams: impl Fn(&FullyQualifiedName) -> bool) -> MemoryUsage {
     // The versions of an action are added up.
@@ -18,7 +15,7 @@ pub(super) fn summarize(report: &MemoryReport, has_streams: impl Fn(&FullyQualif
         idle += pool.idle - always_on;
         let bytes = pool.busy + pool.starting + always_on;
         if bytes > 0 {
-            let key = &pool.need.key;
+            let key = &pool.spec.id;
             let reason = reason(pool, has_streams(&key.action));
             *sums.entry((&key.namespace, &key.action, reason)).or_default() += bytes;
         }
@@ -37,12 +34,12 @@ pub(super) fn summarize(report: &MemoryReport, has_streams: impl Fn(&FullyQualif
 
 fn reason(pool: &PoolMemory, has_streams: bool) -> &'static str {
     match pool.busy {
-        _ if pool.need.key.is_for_commands() => "workers or tasks",
+        _ if pool.spec.id.workload.is_command() => "workers or tasks",
         0 if pool.is_always_on => "always on",
         0 => "starting",
         _ if has_streams => "open streams",
         // A stream is counted on its client's node, which may be another one.
-        _ if pool.need.kind.starts_with(KIND_PREFIX) => "requests or streams",
+        _ if pool.spec.id.workload.is_app() => "requests or streams",
         _ => "activations",
     }
 }
@@ -53,18 +50,24 @@ mod tests {
 
     use protocol::{ByteSize, Revision};
     use whisp_admin_api::Audience;
-    use whisp_containers::{Need, PoolKey};
+    use whisp_containers::{PoolId, PoolSpec, Workload};
 
     use super::*;
 
-    fn key(name: &str) -> PoolKey {
+    fn key(name: &str) -> PoolId {
         let action = FullyQualifiedName::parse(name).unwrap();
-        PoolKey { namespace: action.path.namespace.clone(), action, revision: Revision(1), environment: 0 }
+        PoolId {
+            namespace: action.path.namespace.clone(),
+            action,
+            revision: Revision(1),
+            environment: 0,
+            workload: Workload::Function,
+        }
     }
 
-    fn busy(key: PoolKey, mb: u64) -> PoolMemory {
-        let need = Arc::new(Need { key, kind: "nodejs:20".to_owned(), image: None, memory: ByteSize(0), slots: 1 });
-        PoolMemory { need, busy: mb << 20, starting: 0, idle: 0, is_always_on: false, wait: None }
+    fn busy(key: PoolId, mb: u64) -> PoolMemory {
+        let spec = Arc::new(PoolSpec::new(key, "nodejs:20", ByteSize(0)));
+        PoolMemory { spec, busy: mb << 20, starting: 0, idle: 0, is_always_on: false, wait: None }
     }
 
     #[test]
@@ -72,11 +75,11 @@ mod tests {
         let pools = vec![
             busy(key("a/chat"), 40),
             busy(key("a/chat"), 40),
-            busy(key("a/chat").for_tasks(), 70),
+            busy(PoolId { workload: Workload::Task, ..key("a/chat") }, 70),
             PoolMemory { idle: 60 << 20, is_always_on: true, ..busy(key("a/bot"), 0) },
             PoolMemory { idle: 7 << 20, ..busy(key("b/f"), 50) },
             // Another namespace's use of a shared package is not its owner's business.
-            busy(PoolKey { namespace: key("c/f").namespace, ..key("b/shared/f") }, 30),
+            busy(PoolId { namespace: key("c/f").namespace, ..key("b/shared/f") }, 30),
             busy(key("c/f"), 20),
         ];
         let report = MemoryReport { total: 512 << 20, used: 320 << 20, pools };

@@ -10,7 +10,7 @@ use protocol::{
 };
 use serde::{Deserialize, Serialize};
 use whisp_admin_api::Audience;
-use whisp_containers::need::WorkClass;
+use whisp_containers::Workload;
 
 use crate::context::Context;
 
@@ -80,8 +80,9 @@ impl WaitReasons {
 }
 
 fn local(context: &Context, namespace: &EntityName) -> Vec<WaitReason> {
-    let unplaceable = context.placing.obstacles().into_iter().filter(|((caller, _), _)| caller == namespace);
-    let unplaceable = unplaceable.map(|((_, action), text)| WaitReason { action, is_server: false, text });
+    let own = context.pools.stored_backlogs().into_iter().filter(|backlog| backlog.spec.id.namespace == *namespace);
+    let unplaceable = own
+        .filter_map(|it| Some(WaitReason { action: it.spec.id.action.clone(), is_server: false, text: it.obstacle? }));
     unplaceable.chain(in_pools(context, namespace)).take(MAX_REASONS_PER_NODE).collect()
 }
 
@@ -90,16 +91,16 @@ fn in_pools(context: &Context, namespace: &EntityName) -> Vec<WaitReason> {
         return Vec::new();
     }
     let snapshot = context.memory_snapshot();
-    let own = snapshot.waits(BRIEF_WAIT).filter(|(need, _)| need.key.namespace == *namespace);
-    let reasons = own.filter_map(|(need, shortage)| {
-        let subject = match need.class() {
-            WorkClass::Function => "The action",
-            WorkClass::Server => "The app",
-            WorkClass::Task => "The task",
-            WorkClass::Worker => return None,
+    let own = snapshot.waits(BRIEF_WAIT).filter(|(spec, _)| spec.id.namespace == *namespace);
+    let reasons = own.filter_map(|(spec, shortage)| {
+        let subject = match spec.id.workload {
+            Workload::Function => "The action",
+            Workload::Server => "The app",
+            Workload::Task => "The task",
+            Workload::Worker => return None,
         };
         let text = shortage.explain(subject, Audience::Tenant(namespace));
-        Some(WaitReason { action: shortage.action, is_server: need.class() == WorkClass::Server, text })
+        Some(WaitReason { action: shortage.action, is_server: spec.id.workload == Workload::Server, text })
     });
     reasons.take(MAX_REASONS_PER_NODE).collect()
 }

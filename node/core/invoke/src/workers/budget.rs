@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use protocol::{ByteSize, EntityName};
-use whisp_containers::pool_state::server_reserve;
+use whisp_containers::admission::server_reserve;
 use whisp_entities::scales::MAX_WORKERS;
 
 /// The workers of one namespace may have half of the memory, and all workers three quarters. They also leave room for a

@@ -63,11 +63,11 @@ impl ScaledApp {
     }
 
     fn reserve(&self, budget: &mut WorkerBudget) -> bool {
-        budget.try_add(&self.spec.work.namespace, self.spec.need.memory)
+        budget.try_add(&self.spec.work.namespace, self.spec.pool.memory)
     }
 
     fn fits(&self, load: &NodeLoad) -> bool {
-        u64::from(load.memory_free_mb + load.memory_reclaimable_mb) >= self.spec.need.memory.as_mib()
+        u64::from(load.memory_free_mb + load.memory_reclaimable_mb) >= self.spec.pool.memory.as_mib()
     }
 }
 
@@ -75,7 +75,7 @@ impl Round<'_> {
     /// Starts the workers that this session has claimed, renews the claims of the node's earlier sessions, and releases
     /// those that it cannot fulfil.
     pub fn start_claimed(&mut self, app: &mut ScaledApp, scale: &mut Scale) {
-        let is_able = self.scheduler.runs_here(&app.spec.action);
+        let is_able = self.scheduler.forwarder.runs_here(&app.spec.action);
         for (worker_type, claims) in &mut scale.workers {
             for (index, claim) in claims.iter_mut().enumerate() {
                 let Some(holder) = claim.filter(|holder| holder.node == self.session.node) else { continue };
@@ -119,10 +119,10 @@ impl Round<'_> {
         let (context, session, open) = (self.context, self.session, self.open);
         let has_vacancy = app.runnable_claims(scale).any(|it| is_vacant(it, open));
         app.vacant_since = has_vacancy.then(|| app.vacant_since.unwrap_or_else(Instant::now));
-        if !open.contains(&session) || !self.scheduler.runs_here(&app.spec.action) {
+        if !open.contains(&session) || !self.scheduler.forwarder.runs_here(&app.spec.action) {
             return;
         }
-        let load = self.scheduler.node_load(context.pools.load_for(&app.spec.need.key));
+        let load = self.scheduler.forwarder.node_load(context.pools.load_of(&app.spec.pool.id));
         let has_share = app.handed_over.is_none() && load.takes_work() && app.fits(&load);
         let timeout = if has_share { SHARE_TIMEOUT } else { LAST_RESORT_TIMEOUT };
         let takes_leftovers = app.vacant_since.is_some_and(|since| since.elapsed() >= timeout);
@@ -143,6 +143,6 @@ impl Round<'_> {
     fn able_peers(&self, app: &ScaledApp) -> Vec<NodeId> {
         let live = self.context.members.live();
         let willing = live.iter().filter(|peer| peer.load.takes_work() && app.fits(&peer.load));
-        self.scheduler.candidates(willing, &app.spec.action).iter().map(|peer| peer.node).collect()
+        self.scheduler.forwarder.candidates(willing, &app.spec.action).iter().map(|peer| peer.node).collect()
     }
 }

@@ -20,9 +20,9 @@ use tokio_util::sync::CancellationToken;
 use whisp_admin_api::Audience;
 use whisp_base::{background::loops, backoff::Backoff, clock};
 use whisp_containers::{
-    AcquireError, Lease, Need,
+    AcquireError, Lease, PoolSpec,
+    admission::worker_uptime_after,
     app::{AppServer, ProcessExit},
-    pool_state::worker_uptime_after,
 };
 use whisp_entities::resolved::ResolvedAction;
 
@@ -56,11 +56,11 @@ enum RunEnd {
     Stopped,
 }
 
-/// What all workers of an app run with. They are replaced when the key of `need` changes.
+/// What all workers of an app run with. They are replaced when the key of `pool` changes.
 pub(crate) struct WorkerSpec {
     pub action: Arc<ResolvedAction>,
     pub work: AcceptedWork,
-    pub need: Need,
+    pub pool: PoolSpec,
 }
 
 pub(crate) struct Worker {
@@ -187,7 +187,7 @@ impl Worker {
         let WorkerSpec { action, work, .. } = &*self.spec;
         let mut lease = self.acquire(context).await.map_err(|error| match error {
             AcquireError::Create(error) => start::failure(action, error),
-            error => match context.memory_refusal(&self.spec.need, &error) {
+            error => match context.memory_refusal(&self.spec.pool, &error) {
                 Some(shortage) => self.memory_failure(&shortage),
                 None => Failure::new(FailureKind::Unavailable, format!("The worker got no container: {error}.")),
             },
@@ -199,13 +199,13 @@ impl Worker {
 
     /// Reports a lack of memory without giving up its place in the queue.
     async fn acquire(&self, context: &Context) -> Result<Lease, AcquireError> {
-        let WorkerSpec { action, work, need } = &*self.spec;
-        let mut acquired = pin!(context.pools.acquire_on(need.clone(), context.hosts(action).terms(work), None));
+        let WorkerSpec { action, pool, .. } = &*self.spec;
+        let mut acquired = pin!(context.pools.lease_here(pool.clone(), context.hosts(action).terms(), None));
         loop {
             if let Ok(outcome) = timeout(MEMORY_TIMEOUT, &mut acquired).await {
                 return outcome;
             }
-            if let Some(shortage) = context.memory_wait(Duration::ZERO, |waiting| waiting.key == need.key) {
+            if let Some(shortage) = context.memory_wait(Duration::ZERO, |waiting| waiting.id == pool.id) {
                 let has_yielded = self.state() == WorkerState::NoMemory;
                 let failure = if has_yielded {
                     Failure::new(FailureKind::Unavailable, YIELDED)
@@ -243,7 +243,7 @@ impl Worker {
     /// stop than necessary.
     async fn begin_yield(&self, context: &Context, min_uptime: Duration) {
         let began = Instant::now();
-        let key = &self.spec.need.key;
+        let key = &self.spec.pool.id;
         loop {
             sleep(YIELD_INTERVAL).await;
             if began.elapsed() < min_uptime && !context.workers.has_trial(self.namespace()) {
@@ -251,7 +251,7 @@ impl Worker {
             }
             let workers = context.workers.all.lock();
             let is_stopping = |other: &Arc<Self>| {
-                other.spec.need.key.namespace == key.namespace && other.state() == WorkerState::Stopping
+                other.spec.pool.id.namespace == key.namespace && other.state() == WorkerState::Stopping
             };
             if context.pools.is_worker_in_the_way(key) && !workers.iter().any(is_stopping) {
                 return self.enter(WorkerState::Stopping);

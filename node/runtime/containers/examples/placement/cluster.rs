@@ -8,7 +8,7 @@ use std::{
 };
 
 use protocol::{NodeId, peer::gossip::NodeLoad};
-use whisp_containers::placement::rules::{self, Known, Wish};
+use whisp_containers::placement::{self, PeerLoad, PlacementRequest};
 
 use super::{
     host::{Arrived, CORES, Ended, Host},
@@ -184,7 +184,7 @@ impl Cluster {
     fn place(&mut self, id: usize) {
         let Activation { entry, .. } = self.activations[id];
         let to = match self.scheduler {
-            Scheduler::Rules => self.by_rules(entry, &self.wish(id)),
+            Scheduler::Rules => self.by_rules(entry, &self.request(id)),
             Scheduler::Knowing => schedulers::knowing(self.sights(), self.action(id), entry),
             Scheduler::Home => schedulers::home(self.sights(), self.action(id)),
         };
@@ -206,27 +206,38 @@ impl Cluster {
         &self.actions.0[self.activations[id].action]
     }
 
-    fn wish(&self, id: usize) -> Wish {
+    fn request(&self, id: usize) -> PlacementRequest {
         let Activation { called, refusals, .. } = self.activations[id];
-        let Action { hash, need, .. } = self.action(id);
-        let (memory_mb, lot) = (need.memory.as_mib() as u32, Random::new(id as u64).number());
-        Wish { key: *hash, memory_mb, more_wait: false, is_brief: false, came: self.instant(called), lot, refusals }
+        let Action { hash, spec, .. } = self.action(id);
+        let (memory_mb, seed) = (spec.memory.as_mib() as u32, Random::new(id as u64).number());
+        PlacementRequest {
+            pool_hash: *hash,
+            memory_mb,
+            has_followers: false,
+            is_brief: false,
+            arrived: self.instant(called),
+            seed,
+            refusals,
+        }
     }
 
     /// What node `here` decides.
-    fn by_rules(&self, here: usize, wish: &Wish) -> usize {
+    fn by_rules(&self, here: usize, request: &PlacementRequest) -> usize {
         let Node { host, known, .. } = &self.nodes[here];
         let others = known.iter().enumerate().filter(|(node, _)| *node != here);
-        let others = others.map(|(node, (load, heard))| Known { node: NodeId(node as u64), load, heard: *heard });
-        rules::better_place(host.load(), others, wish).map_or(here, |node| node.0 as usize)
+        let others =
+            others.map(|(node, (load, reported))| PeerLoad { node: NodeId(node as u64), load, reported: *reported });
+        placement::better_peer(host.load(), others, request).map_or(here, |node| node.0 as usize)
     }
 
     fn delivered(&mut self, id: usize) {
         let at = self.activations[id].at;
         self.nodes[at].on_the_way -= 1;
-        let wish = self.wish(id);
-        let must_stay = self.scheduler != Scheduler::Rules || wish.is_last();
-        if must_stay || self.by_rules(at, &Wish { came: self.instant(self.now), refusals: 0, ..wish }) == at {
+        let request = self.request(id);
+        let must_stay = self.scheduler != Scheduler::Rules || request.is_last();
+        if must_stay
+            || self.by_rules(at, &PlacementRequest { arrived: self.instant(self.now), refusals: 0, ..request }) == at
+        {
             self.arrive(id);
         } else {
             self.count(|report| &mut report.sent_back);
@@ -237,7 +248,7 @@ impl Cluster {
     /// At the node that is to run it.
     fn arrive(&mut self, id: usize) {
         let Activation { action, run, at, .. } = self.activations[id];
-        self.nodes[at].host.run(Arrived { id, run }, &self.actions.0[action].need, self.now);
+        self.nodes[at].host.run(Arrived { id, run }, &self.actions.0[action].spec, self.now);
         self.advance(at);
     }
 

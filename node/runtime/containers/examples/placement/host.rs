@@ -1,4 +1,4 @@
-//! A simulated node. Its containers are decided about by the real [`PoolState`], and do nothing but use the processor.
+//! A simulated node. The real scheduler decides about its containers, which do nothing but use the processor.
 
 use std::{
     cell::OnceCell,
@@ -9,8 +9,12 @@ use std::{
 
 use protocol::{ByteSize, peer::gossip::NodeLoad};
 use whisp_containers::{
-    Need, StartKind,
-    pool_state::{ActionId, ContainerId, Effect, Effects, Held, Limits, PoolState, Share, WaiterId},
+    PoolSpec, StartKind,
+    admission::{Admission, StandaloneScheduler},
+    config::Limits,
+    held::{ContainerId, Held, Share},
+    queue::{Effect, Entry, Lane, Origin, PoolHandle, Request},
+    spec::AdmissionTerms,
 };
 
 use super::processor::Processor;
@@ -51,15 +55,15 @@ impl Share for Container {
 
 #[derive(Debug)]
 enum Job {
-    Start { action: ActionId, id: ContainerId },
-    Run { id: usize, action: ActionId, held: Held<Container> },
+    Start { pool: PoolHandle, id: ContainerId },
+    Run { id: usize, pool: PoolHandle, held: Held<Container> },
 }
 
 #[derive(Debug)]
 pub struct Host {
     began: Instant,
     processor: Processor<Job>,
-    pools: PoolState<Container, Arrived, ()>,
+    pools: StandaloneScheduler<Container, Arrived, ()>,
     refused: Vec<Ended>,
     /// Of the pools, since they last changed.
     load: OnceCell<Arc<NodeLoad>>,
@@ -74,7 +78,7 @@ impl Host {
             pause_grace: None,
             ..Limits::default()
         };
-        let pools = PoolState::new(limits, Vec::new());
+        let pools = StandaloneScheduler::new(Admission::new(limits, None, Vec::new(), began));
         Self { began, processor: Processor::new(CORES), pools, refused: Vec::new(), load: OnceCell::new() }
     }
 
@@ -83,13 +87,15 @@ impl Host {
     }
 
     /// Runs it, in whatever container it gets.
-    pub fn run(&mut self, arrived: Arrived, need: &Need, now: f64) {
+    pub fn run(&mut self, arrived: Arrived, spec: &PoolSpec, now: f64) {
         self.load.take();
-        match self.pools.take_warm(&need.key) {
-            Some((action, held)) => self.begin(arrived, action, held, now),
+        let at = self.instant(now);
+        match self.pools.take_warm(&spec.id, Lane::Callers, at) {
+            Some((pool, held)) => self.begin(arrived, pool, held, now),
             None => {
-                let at = self.instant(now);
-                let effects = self.pools.acquire(need.clone(), WaiterId(arrived.id as u64), arrived, at);
+                let entry = Entry::new(Lane::Callers, Origin::Local, at);
+                let request = Request { spec: spec.clone(), terms: AdmissionTerms::default(), entry, router: None };
+                let (_, effects) = self.pools.submit(request, arrived, at);
                 self.carry_out(effects, now);
             }
         }
@@ -107,10 +113,13 @@ impl Host {
             self.load.take();
             let at = self.instant(now);
             let effects = match job {
-                Job::Start { action, id } => self.pools.started(action, id, Container, at),
-                Job::Run { id, action, held } => {
+                Job::Start { pool, id } => self.pools.decide(at, |admission| {
+                    admission.started(pool, id, Container);
+                    admission.booted(id);
+                }),
+                Job::Run { id, pool, held } => {
                     ended.push(Ended { id, start: Some(held.start) });
-                    self.pools.give_back(action, held, at)
+                    self.pools.release(pool, held, at)
                 }
             };
             self.carry_out(effects, now);
@@ -123,18 +132,20 @@ impl Host {
         self.began + Duration::from_secs_f64(at)
     }
 
-    fn begin(&mut self, Arrived { id, run }: Arrived, action: ActionId, held: Held<Container>, now: f64) {
-        self.processor.add(Job::Run { id, action, held }, run, now);
+    fn begin(&mut self, Arrived { id, run }: Arrived, pool: PoolHandle, held: Held<Container>, now: f64) {
+        self.processor.add(Job::Run { id, pool, held }, run, now);
     }
 
-    fn carry_out(&mut self, effects: Effects<Container, Arrived, ()>, now: f64) {
+    fn carry_out(&mut self, effects: Vec<Effect<Container, Arrived, ()>>, now: f64) {
         let mut effects = VecDeque::from(effects);
         while let Some(effect) = effects.pop_front() {
             match effect {
-                Effect::HandOver { reply, action, held } => self.begin(reply, action, held, now),
+                Effect::HandOver { reply, pool, held } => self.begin(reply, pool.handle, held, now),
                 Effect::Refuse { reply, .. } => self.refused.push(Ended { id: reply.id, start: None }),
-                Effect::Start { action, id, .. } => self.processor.add(Job::Start { action, id }, START, now),
-                Effect::Destroy { held, .. } => effects.extend(self.pools.destroyed(held.bytes)),
+                Effect::Start { pool, id, .. } => self.processor.add(Job::Start { pool, id }, START, now),
+                Effect::Destroy { held, .. } => {
+                    effects.extend(self.pools.decide(self.instant(now), |admission| admission.destroyed(held.bytes)))
+                }
                 // Nothing is paused, and there are no stem cells.
                 _ => {}
             }

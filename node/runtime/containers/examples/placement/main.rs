@@ -1,4 +1,4 @@
-//! Simulates a cluster that places activations by [`whisp_containers::placement::rules`], and schedulers to compare it
+//! Simulates a cluster that places activations by [`whisp_containers::placement`], and schedulers to compare it
 //! with. The program prints the results for 10 and 100 nodes as JSON, for `./dev bench capacity`.
 //!
 //! The rules and each node's decisions about its containers are real. Processors, messages, callers and time are

@@ -58,5 +58,5 @@ pub fn home<'a>(nodes: impl Iterator<Item = Sight<'a>>, action: &Action) -> usiz
 
 /// Is there memory for one more container, or would there be without idle ones?
 fn has_room(load: &NodeLoad, action: &Action) -> bool {
-    u64::from(load.memory_free_mb + load.memory_reclaimable_mb) >= action.need.memory.as_mib()
+    u64::from(load.memory_free_mb + load.memory_reclaimable_mb) >= action.spec.memory.as_mib()
 }

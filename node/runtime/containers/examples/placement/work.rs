@@ -1,7 +1,7 @@
 //! What is asked of the simulated cluster: which actions there are, how long they run, and how often each is called.
 
 use protocol::{ByteSize, EntityName, FullyQualifiedName, Revision};
-use whisp_containers::{Need, PoolKey};
+use whisp_containers::{PoolId, PoolSpec, Workload};
 
 use super::random::Random;
 
@@ -18,8 +18,8 @@ const MEMORY_MB: [u64; 4] = [256, 256, 128, 512];
 
 #[derive(Debug)]
 pub struct Action {
-    pub need: Need,
-    /// Of `need.key`.
+    pub spec: PoolSpec,
+    /// Of `spec.id`.
     pub hash: u32,
     /// Processor time of an average run, seconds.
     pub run: f64,
@@ -42,8 +42,8 @@ impl Actions {
             let share = (0.5 + rank as f64 * 0.618_034).fract().clamp(0.002, 0.998);
             // Close to the inverse of the normal distribution.
             let normal = (share / (1.0 - share)).ln() / 1.702;
-            let need = need(rank);
-            Action { hash: need.key.hash32(), need, run: RUN * (SPREAD * normal).exp(), up_to_here }
+            let spec = spec(rank);
+            Action { hash: spec.id.hash32(), spec, run: RUN * (SPREAD * normal).exp(), up_to_here }
         };
         Self((0..count).map(action).collect())
     }
@@ -64,14 +64,15 @@ impl Actions {
     }
 }
 
-fn need(rank: usize) -> Need {
+fn spec(rank: usize) -> PoolSpec {
     let name = FullyQualifiedName::parse(&format!("guest/action-{rank}"));
-    let key = PoolKey {
+    let id = PoolId {
         namespace: EntityName::new("guest").expect("a legal name"),
         action: name.expect("a legal name"),
         revision: Revision(1),
         environment: 0,
+        workload: Workload::Function,
     };
     let memory = ByteSize::mib(MEMORY_MB[rank % MEMORY_MB.len()]);
-    Need { key, kind: "nodejs:20".to_owned(), image: None, memory, slots: 1 }
+    PoolSpec::new(id, "nodejs:20", memory)
 }

@@ -6,12 +6,6 @@ use futures_util::future::BoxFuture;
 use protocol::large_file::{CodeFile, LargeFile};
 use whisp_plan::{large_code::BULK_FILE, paths::has_extension};
 
-/// Precedes the kind in the [`Need`](crate::Need) of a function with large files. No prewarmed container matches it,
-/// because Docker adds no mount to a running container.
-pub const LARGE_FILES_PREFIX: &str = "files/";
-/// Stands for that prefix in the environment of a [`ContainerSpec`](crate::backend::ContainerSpec).
-pub(crate) const HAS_LARGE_FILES: &str = "__WHISP_LARGE_FILES";
-
 /// Writes verified content to a file.
 pub type ReadLargeFile = Arc<dyn Fn(LargeFile, File) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 

@@ -4,11 +4,14 @@
 //! [`ContainerSpec`] has the same kind, except that a variable in its environment stands for `files/`.
 
 use crate::{
-    app::KIND_PREFIX,
     backend::{ContainerRequest, ContainerSpec},
-    built::{HAS_LARGE_FILES, LARGE_FILES_PREFIX, PINNED_PREFIX},
     workload::Workload,
 };
+
+const KIND_PREFIX: &str = "app/";
+const LARGE_FILES_PREFIX: &str = "files/";
+const PINNED_PREFIX: &str = "pinned/";
+const HAS_LARGE_FILES: &str = "__WHISP_LARGE_FILES";
 
 /// What the prefixes of a kind say.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -7,9 +7,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use whisp_admin_api::ActionReport;
 
 use super::Pools;
-use crate::{PoolKey, app::AppServer, container::Live, report::ActionReport};
+use crate::{app::AppServer, container::Live, spec::PoolId};
 
 /// The grace period of a container whose memory another one needs.
 const EVICTION_GRACE: Duration = Duration::from_secs(2);
@@ -21,28 +22,28 @@ const REMOVAL_INTERVAL: Duration = Duration::from_secs(1);
 impl Pools {
     /// The pools of apps, including those of their tasks and workers.
     #[doc(hidden)]
-    pub fn app_containers(&self) -> Vec<(PoolKey, ActionReport)> {
-        self.inner.state.lock().apps()
+    pub fn app_containers(&self) -> Vec<(PoolId, ActionReport)> {
+        self.inner.admission.lock().app_pools()
     }
 
-    /// Exempts the containers of `key` from pausing. The caller must hold one of them.
+    /// Exempts the containers of `id` from pausing. The caller must hold one of them.
     #[doc(hidden)]
-    pub fn set_always_on(&self, key: &PoolKey) {
-        self.decide(|state| state.set_always_on(key));
+    pub fn set_always_on(&self, id: &PoolId) {
+        self.decide(|admission| admission.set_always_on(id));
     }
 
-    /// The containers of an obsolete `key` stop as soon as their requests have ended.
+    /// The containers of an obsolete `id` stop as soon as their requests have ended.
     #[doc(hidden)]
-    pub fn set_obsolete(&self, key: &PoolKey, is_obsolete: bool) {
-        self.decide(|state| state.set_obsolete(key, is_obsolete));
+    pub fn set_obsolete(&self, id: &PoolId, is_obsolete: bool) {
+        self.decide(|admission| admission.set_obsolete(id, is_obsolete));
     }
 
     /// Removes the container of `server`, which has exited, so that a minimum replaces it without a request.
     #[doc(hidden)]
-    pub async fn remove_exited(&self, key: &PoolKey, server: &AppServer) {
+    pub async fn remove_exited(&self, id: &PoolId, server: &AppServer) {
         let has_exited = |live: &Live| live.container.app().is_some_and(|server| server.exit().is_some());
         loop {
-            self.decide(|state| state.remove_dead(key, has_exited));
+            self.decide(|admission| admission.remove_dead(id, has_exited));
             if timeout(REMOVAL_INTERVAL, server.removed()).await.is_ok() {
                 return;
             }

@@ -5,84 +5,64 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Pools, State};
-use crate::PoolKey;
+use super::{NodeAdmission, Pools};
+use crate::spec::PoolId;
 
 /// The longest wait for destructions. It exceeds the grace period of an evicted app.
 const DESTRUCTION_TIMEOUT: Duration = Duration::from_secs(3);
+/// A destruction takes a few such intervals.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Pools {
     /// All actions that have a pool. Unlike [`Self::unused_for`], this includes those whose containers are being paused.
     #[doc(hidden)]
-    pub fn keys(&self) -> Vec<PoolKey> {
-        self.inner.state.lock().keys()
+    pub fn ids(&self) -> Vec<PoolId> {
+        self.inner.admission.lock().pool_ids()
     }
 
     /// The actions with a container that has not been used for `age`.
     #[doc(hidden)]
-    pub fn unused_for(&self, age: Duration) -> Vec<PoolKey> {
-        Instant::now().checked_sub(age).map_or_else(Vec::new, |cutoff| self.inner.state.lock().unused_since(cutoff))
+    pub fn unused_for(&self, age: Duration) -> Vec<PoolId> {
+        Instant::now().checked_sub(age).map_or_else(Vec::new, |cutoff| self.inner.admission.lock().unused_since(cutoff))
     }
 
-    /// Removes the containers of `key` that have not been used for `age`.
+    /// Removes the containers of `id` that have not been used for `age`.
     #[doc(hidden)]
-    pub fn remove_unused(&self, key: &PoolKey, age: Duration) {
+    pub fn remove_unused(&self, id: &PoolId, age: Duration) {
         if let Some(cutoff) = Instant::now().checked_sub(age) {
-            self.decide(|state| state.remove_unused(key, cutoff));
+            self.decide(|admission| admission.remove_unused(id, cutoff));
         }
     }
 
-    /// The containers of `key` become the first to be reclaimed, unless a call uses them again.
+    /// The containers of `id` become the first to be reclaimed, unless a call uses them again.
     #[doc(hidden)]
-    pub fn mark_obsolete(&self, key: &PoolKey) {
-        self.inner.state.lock().mark_obsolete(key, Instant::now());
+    pub fn mark_obsolete(&self, id: &PoolId) {
+        self.decide(|admission| admission.mark_obsolete(id));
     }
 
     /// Destroys the containers that are marked as obsolete.
     #[doc(hidden)]
     pub async fn remove_obsolete(&self) {
-        let mut has_removed = false;
-        self.decide(|state| {
-            let effects = state.remove_obsolete();
-            has_removed = !effects.is_empty();
-            effects
-        });
-        if has_removed {
+        if self.decide(NodeAdmission::remove_obsolete) {
             self.wait_for_destructions().await;
         }
     }
 
-    /// Returns `pause_idle` as a callback for the back end. Its reference is weak, because the pools own the back end.
+    /// A callback for the backend, which begins to pause one container that has been idle since its argument, and returns
+    /// whether any pause is in progress. Its reference is weak, because the pools own the backend.
     #[doc(hidden)]
     pub fn pause_idle_callback(&self) -> Box<dyn Fn(Instant) -> bool + Send + Sync> {
         let weak = Arc::downgrade(&self.inner);
         Box::new(move |cutoff| {
             let Some(inner) = weak.upgrade() else { return false };
-            Self { inner }.pause_idle(cutoff)
+            Self { inner }.decide(|admission| admission.pause_idle(cutoff))
         })
-    }
-
-    /// Begins to pause one container that has been idle since `cutoff`. Returns whether any pause is in progress.
-    fn pause_idle(&self, cutoff: Instant) -> bool {
-        let mut is_pausing = false;
-        self.decide(|state| {
-            let (is_in_progress, effects) = state.pause_idle(cutoff);
-            is_pausing = is_in_progress;
-            effects
-        });
-        is_pausing
     }
 
     /// Evicts up to `count` paused containers, beginning with the least valuable, and returns their number.
     #[doc(hidden)]
     pub async fn evict_paused(&self, count: usize) -> usize {
-        let mut evicted = 0;
-        self.decide(|state| {
-            let (number, effects) = state.evict_paused(count);
-            evicted = number;
-            effects
-        });
+        let evicted = self.decide(|admission| admission.evict_paused(count));
         if evicted > 0 {
             self.wait_for_destructions().await;
         }
@@ -93,19 +73,13 @@ impl Pools {
     /// there are none.
     #[doc(hidden)]
     pub fn reclaim_memory(&self, bytes: u64) -> bool {
-        let mut has_reclaimed = false;
-        self.decide(|state| {
-            let (has_destroyed, effects) = state.reclaim(bytes);
-            has_reclaimed = has_destroyed;
-            effects
-        });
-        has_reclaimed
+        self.decide(|admission| admission.reclaim(bytes))
     }
 
     async fn wait_for_destructions(&self) {
         let deadline = Instant::now() + DESTRUCTION_TIMEOUT;
-        let is_destroying = |state: &State| state.memory().occupied() > state.memory().committed();
-        while is_destroying(&self.inner.state.lock()) && Instant::now() < deadline {
+        let is_destroying = |admission: &NodeAdmission| admission.memory().occupied() > admission.memory().committed();
+        while is_destroying(&self.inner.admission.lock()) && Instant::now() < deadline {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

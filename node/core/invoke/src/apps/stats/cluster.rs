@@ -108,7 +108,7 @@ impl Apps {
 
     fn own_stats(&self, name: &FullyQualifiedName) -> NodeStats {
         let pools = self.0.context.pools.app_containers();
-        let servers = pools.iter().filter(|(key, _)| key.action == *name && !key.is_for_commands());
+        let servers = pools.iter().filter(|(key, _)| key.action == *name && !key.workload.is_command());
         NodeStats {
             versions: self.0.stats.of(&format!("/{name}"), clock::unix_ms()),
             containers: servers.map(|(_, pool)| pool.idle + pool.paused + pool.busy).sum(),

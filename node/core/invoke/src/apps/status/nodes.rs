@@ -127,7 +127,7 @@ impl Apps {
             report.containers += containers;
             report.memory_mb += containers as u64 * pool.memory_mb;
             let is_serving = call.apps[&key.action].is_some_and(|serving| serving.revision == key.revision);
-            if is_serving && !key.is_for_commands() {
+            if is_serving && !key.workload.is_command() {
                 report.observed.servers += containers;
                 report.observed.idle_servers += pool.idle + pool.paused;
             }

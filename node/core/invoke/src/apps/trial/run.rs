@@ -6,7 +6,7 @@ use protocol::{command::AcceptedWork, messages};
 use tokio::time::timeout;
 use whisp_admin_api::Audience;
 use whisp_base::{task::boxed, test_hooks};
-use whisp_containers::{AcquireError, Lease, Need, app::ProcessExit};
+use whisp_containers::{AcquireError, Lease, Workload, app::ProcessExit};
 use whisp_entities::{EntityError, check_action_limits, resolved::ResolvedAction};
 
 use super::{Process, Trial, Trials};
@@ -18,6 +18,7 @@ use crate::{
         start_timeout,
     },
     context::Context,
+    job::pool_spec,
 };
 
 /// A worker has started if it runs for this long.
@@ -66,7 +67,7 @@ impl Trials {
                 Process::Worker(worker_type) => run.worker(worker_type).await,
             }
         };
-        let key = target.pool_key();
+        let key = target.pool_id();
         tokio::select! {
             biased;
             () = context.stopping.cancelled() => Err(Failure::unavailable(messages::NODE_STOPS)),
@@ -121,12 +122,12 @@ impl TrialRun<'_> {
     /// for it if necessary.
     async fn acquire(&self, subject: &str) -> Result<Lease, Failure> {
         let Self { context, work, action } = self;
-        let need = start::command_need(&context.pools, work, action);
-        let need = Need { key: need.key.clone().for_tasks(), ..need };
+        let mut spec = pool_spec(&context.pools, work, action);
+        (spec.id.workload, spec.slots) = (Workload::Task, 1);
         let _announcement = context.workers.announce_trial(&work.namespace);
         let deadline = Instant::now() + memory_timeout(action);
-        let acquired = context.pools.acquire_on(need.clone(), context.hosts(action).terms(work), Some(deadline)).await;
-        acquired.map_err(|error| match (context.memory_refusal(&need, &error), error) {
+        let acquired = context.pools.lease_here(spec.clone(), context.hosts(action).terms(), Some(deadline)).await;
+        acquired.map_err(|error| match (context.memory_refusal(&spec, &error), error) {
             (_, AcquireError::Create(error)) => start::failure(action, error),
             (Some(shortage), _) => Failure::unavailable(shortage.explain(subject, Audience::Tenant(&work.namespace))),
             (None, error) => Failure::unavailable(format!("{subject} got no container: {error}.")),

@@ -184,7 +184,7 @@ impl Trials {
             let report = worker.report();
             let uptime = Duration::from_millis(clock::unix_ms().saturating_sub(report.since_ms));
             if report.app != version.app {
-                others.add(worker.namespace(), worker.spec.need.memory);
+                others.add(worker.namespace(), worker.spec.pool.memory);
             } else if report.state == WorkerState::Running && uptime >= worker_uptime() {
                 steady.push(report.process);
             }

@@ -27,7 +27,7 @@ struct Replacer<'a> {
 
 /// Never returns.
 pub(super) async fn replace_interpreters(invoker: Invoker, toolchains: Arc<Toolchains>) {
-    invoker.0.scheduler.discover_kinds().await;
+    invoker.0.scheduler.forwarder.discover_kinds().await;
     let mut replacer = Replacer {
         context: &invoker.0.context,
         toolchains,

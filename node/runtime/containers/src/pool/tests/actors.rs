@@ -9,26 +9,33 @@ use std::{
 use async_trait::async_trait;
 
 use super::*;
-use crate::{
-    action_actor::{Acquire, Initializer},
-    placement::{LocalState, Placement},
-};
+use crate::queue::{Entry, LocalState, Offer, Origin, Redirect, Request, Router};
 
 /// Gives a fixed answer, and reports what the actor knew and where it ran.
 struct Stub(Option<NodeId>, mpsc::Sender<(LocalState, ThreadId)>);
 
-impl Placement for Stub {
-    fn better_peer(&self, local: LocalState) -> Option<NodeId> {
-        self.1.send((local, std::thread::current().id())).expect("the test listens");
-        self.0
+#[async_trait]
+impl Router for Stub {
+    fn choose_peer(&self, offer: Offer, local: &LocalState) -> Option<NodeId> {
+        (offer == Offer::Arrival).then(|| {
+            self.1.send((local.clone(), std::thread::current().id())).expect("the test listens");
+            self.0
+        })?
+    }
+
+    async fn current_terms(&self) -> Option<AdmissionTerms> {
+        Some(AdmissionTerms::default())
     }
 }
 
-async fn place(pools: &Pools, need: &Need, peer: Option<NodeId>) -> (Placed, LocalState, ThreadId) {
+async fn place(pools: &Pools, spec: &PoolSpec, peer: Option<NodeId>) -> (Assignment, LocalState, ThreadId) {
     let (report, seen) = mpsc::channel();
-    let placed = timeout(FOREVER, pools.place(need.clone(), None, Some(Box::new(Stub(peer, report))))).await;
-    let (local, thread) = seen.try_recv().expect("the placement was consulted");
-    (placed.expect("an answer").expect("no error"), local, thread)
+    let entry = Entry::new(Lane::Callers, Origin::Client, Instant::now());
+    let router: Option<Arc<dyn Router>> = Some(Arc::new(Stub(peer, report)));
+    let call = pools.enqueue(Request { spec: spec.clone(), terms: AdmissionTerms::default(), entry, router });
+    let placed = timeout(FOREVER, call.wait(None)).await.expect("an answer");
+    let (local, thread) = seen.try_recv().expect("the router was consulted");
+    (placed, local, thread)
 }
 
 /// Counts its calls, and fails while `fails` is set.
@@ -49,21 +56,21 @@ impl Initializer for CountingInitializer {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_actor_answers_a_miss_with_a_peer_or_a_lease() {
-    let (fake, a) = (Fake::default(), need("a", 256));
+    let (fake, a) = (Fake::default(), spec("a", 256));
     let pools = start(&fake, limits(1024));
     let (placed, local, _) = place(&pools, &a, Some(NodeId(2))).await;
-    assert!(matches!(placed, Placed::Forward(NodeId(2))), "{placed:?}");
+    assert!(matches!(placed, Assignment::Redirect(Redirect::Peer(NodeId(2)))), "{placed:?}");
     assert_eq!((local.containers, local.forwarded, local.load.memory_free_mb), (0, 0, 1024));
     assert_eq!((fake.counts.created.load(SeqCst), pools.in_use()), (0, 0), "nothing is reserved");
     until_actors_left(&pools).await;
 
-    let (Placed::Here(lease), ..) = place(&pools, &a, None).await else { panic!("no peer is better") };
+    let (Assignment::Container(lease), ..) = place(&pools, &a, None).await else { panic!("no peer is better") };
     let (_, local, _) = place(&pools, &a, Some(NodeId(2))).await;
     assert_eq!((local.containers, local.load.running, local.load.memory_free_mb), (1, 1, 768));
-    assert!(!local.load.has_idle(a.key.hash32()));
-    give_back(lease);
-    let (Placed::Here(lease), local, _) = place(&pools, &a, None).await else { panic!("no peer is better") };
-    assert!(local.load.has_idle(a.key.hash32()));
+    assert!(!local.load.has_idle(a.id.hash32()));
+    release(lease);
+    let (Assignment::Container(lease), local, _) = place(&pools, &a, None).await else { panic!("no peer is better") };
+    assert!(local.load.has_idle(a.id.hash32()));
     assert_eq!(lease.start, StartKind::Warm);
     drop(lease);
     shut_down(&pools, &fake).await;
@@ -75,7 +82,7 @@ async fn actors_are_spread_over_the_arbiters() {
     let pools = start(&fake, limits(1024));
     let mut threads = HashSet::new();
     for name in ["a", "b", "c", "d"] {
-        threads.insert(place(&pools, &need(name, 256), Some(NodeId(2))).await.2);
+        threads.insert(place(&pools, &spec(name, 256), Some(NodeId(2))).await.2);
     }
     assert_eq!(threads.len(), ARBITERS);
     shut_down(&pools, &fake).await;
@@ -85,16 +92,17 @@ async fn actors_are_spread_over_the_arbiters() {
 async fn a_warm_hit_and_the_load_need_no_node_wide_lock() {
     let fake = Fake::default();
     let pools = start(&fake, limits(1024));
-    for a in [need("exclusive", 256), Need { slots: 2, ..need("shared", 256) }] {
-        give_back(acquire(&pools, &a).await);
-        let admission = pools.inner.state.lock();
+    for a in [spec("exclusive", 256), PoolSpec { slots: 2, ..spec("shared", 256) }] {
+        release(acquire(&pools, &a).await);
+        let admission = pools.inner.admission.lock();
         let (pools, (done, finished)) = (pools.clone(), mpsc::channel());
         std::thread::spawn(move || {
-            let leases: Vec<_> = (0..a.slots).map(|_| pools.take_warm(&a.key).expect("a warm container")).collect();
-            let busy = pools.load_for(&a.key);
-            leases.into_iter().for_each(Lease::give_back);
-            pools.publish_action(&a.key, false);
-            done.send((busy.running, busy.idle.len(), pools.published_load().has_idle(a.key.hash32())))
+            let leases: Vec<_> =
+                (0..a.slots).map(|_| pools.lease_warm(&a.id, Lane::Callers).expect("a warm container")).collect();
+            let busy = pools.load_of(&a.id);
+            leases.into_iter().for_each(Lease::release);
+            pools.publish_pool(&a.id, false);
+            done.send((busy.running, busy.idle.len(), pools.published_load().has_idle(a.id.hash32())))
         });
         assert_eq!(finished.recv_timeout(FOREVER), Ok((1, 0, true)));
         drop(admission);
@@ -104,30 +112,30 @@ async fn a_warm_hit_and_the_load_need_no_node_wide_lock() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reply_has_the_published_idle_actions_and_the_current_state_of_its_own() {
-    let (fake, a, b) = (Fake::default(), need("a", 256), need("b", 256));
+    let (fake, a, b) = (Fake::default(), spec("a", 256), spec("b", 256));
     let pools = start(&fake, limits(1024));
-    give_back(acquire(&pools, &a).await);
-    give_back(acquire(&pools, &b).await);
+    release(acquire(&pools, &a).await);
+    release(acquire(&pools, &b).await);
     assert!(pools.published_load().idle.is_empty());
     assert_eq!(pools.load(0), pools.published_load());
-    let lease = pools.take_warm(&a.key).expect("a warm container");
-    pools.publish_action(&a.key, false);
+    let lease = pools.lease_warm(&a.id, Lane::Callers).expect("a warm container");
+    pools.publish_pool(&a.id, false);
     let load = pools.published_load();
-    assert_eq!((load.idle, load.running, load.memory_reclaimable_mb), (vec![b.key.hash32()], 1, 256));
-    pools.publish_action(&a.key, true);
-    assert!(pools.published_load().has_idle(a.key.hash32()), "its container is about to return");
+    assert_eq!((load.idle, load.running, load.memory_reclaimable_mb), (vec![b.id.hash32()], 1, 256));
+    pools.publish_pool(&a.id, true);
+    assert!(pools.published_load().has_idle(a.id.hash32()), "its container is about to return");
     drop(lease);
     shut_down(&pools, &fake).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_minimum_is_initialized_in_advance_and_restored() {
-    let (fake, a, initializer) = (Fake::default(), need("a", 256), Arc::<CountingInitializer>::default());
+    let (fake, a, initializer) = (Fake::default(), spec("a", 256), Arc::<CountingInitializer>::default());
     let pools = start(&fake, Limits { pause_grace: None, idle_timeout: Duration::from_millis(5), ..limits(1024) });
     let is_complete = |report: &PoolReport| {
-        report.actions.first().is_some_and(|action| action.idle == 2) && pools.warm_containers(&a.key) == 2
+        report.actions.first().is_some_and(|action| action.idle == 2) && pools.warm_count(&a.id) == 2
     };
-    pools.keep_warm(&a, 2, initializer.clone()).expect("an empty mailbox");
+    pools.set_minimum(&a, 2, initializer.clone());
     until(&pools, "the minimum", |report| initializer.calls.load(SeqCst) == 2 && is_complete(report)).await;
     let lease = acquire(&pools, &a).await;
     assert_eq!((lease.start, lease.initialized), (StartKind::Warm, true));
@@ -138,7 +146,7 @@ async fn a_minimum_is_initialized_in_advance_and_restored() {
     initializer.fails.store(false, SeqCst);
     until(&pools, "a retry", is_complete).await;
 
-    pools.keep_warm(&a, 0, initializer.clone()).expect("an empty mailbox");
+    pools.set_minimum(&a, 0, initializer.clone());
     until(&pools, "the idle timeout", |report| report.actions.is_empty()).await;
     until_actors_left(&pools).await;
     shut_down(&pools, &fake).await;
@@ -161,9 +169,9 @@ async fn an_initializing_minimum_is_evicted_and_replaced_after_the_call() {
     for slots in [1, 2] {
         let (fake, initializer) = (Fake::default(), Arc::<HangingInitializer>::default());
         let pools = start(&fake, limits(256));
-        pools.keep_warm(&Need { slots, ..need("kept", 256) }, 1, initializer.clone()).expect("an empty mailbox");
+        pools.set_minimum(&PoolSpec { slots, ..spec("kept", 256) }, 1, initializer.clone());
         until(&pools, "the initialization", |_| initializer.0.load(SeqCst) == 1).await;
-        let lease = acquire(&pools, &need("other", 256)).await;
+        let lease = acquire(&pools, &spec("other", 256)).await;
         assert_eq!((pools.inner.metrics.evictions.get(), fake.counts.created.load(SeqCst)), (1, 2));
         lease.destroy();
         until(&pools, "the replacement", |_| initializer.0.load(SeqCst) == 2).await;
@@ -174,31 +182,18 @@ async fn an_initializing_minimum_is_evicted_and_replaced_after_the_call() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_evicted_creation_is_cancelled_and_is_not_a_failure() {
-    let (fake, kept) = (Fake::default(), need("kept", 256));
+    let (fake, kept) = (Fake::default(), spec("kept", 256));
     fake.switches.hang_in_create.store(true, SeqCst);
     let pools = start(&fake, limits(256));
     let initializer = Arc::<CountingInitializer>::default();
-    pools.keep_warm(&kept, 1, initializer.clone()).expect("an empty mailbox");
+    pools.set_minimum(&kept, 1, initializer.clone());
     until(&pools, "the creation", |_| fake.counts.alive.load(SeqCst) == 1).await;
     fake.switches.hang_in_create.store(false, SeqCst);
-    let lease = acquire(&pools, &need("other", 256)).await;
+    let lease = acquire(&pools, &spec("other", 256)).await;
     assert_eq!((pools.inner.metrics.evictions.get(), pools.inner.metrics.start_failures.get()), (1, 0));
     lease.destroy();
     until(&pools, "the replacement", |_| initializer.calls.load(SeqCst) == 1).await;
     assert_eq!(fake.counts.most_bytes.load(SeqCst), 256 << 20);
-    shut_down(&pools, &fake).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_released_acquire_message_is_answered() {
-    let fake = Fake::default();
-    let pools = start(&fake, limits(256));
-    let (actors, (reply, answer)) = (Actors::start(1).expect("a thread"), oneshot::channel());
-    actors.acquire(&pools, Acquire { need: need("a", 256), waiter: WaiterId(0), reply }).expect("it is sent");
-    let lease = timeout(FOREVER, answer).await.expect("in time").expect("an answer").expect("a container");
-    assert_eq!(lease.start, StartKind::Cold);
-    drop(lease);
-    actors.stop();
     shut_down(&pools, &fake).await;
 }
 
@@ -209,19 +204,21 @@ async fn warm_hits_that_race_with_admission_lose_no_waiter_and_no_memory() {
     for seed in seeds(2) {
         let fake = Fake::default();
         let pools = start(&fake, Limits { pause_grace: None, ..limits(768) });
-        pools.keep_warm(&need("kept", 128), 1, Arc::<CountingInitializer>::default()).expect("an empty mailbox");
+        pools.set_minimum(&spec("kept", 128), 1, Arc::<CountingInitializer>::default());
         let (large_callers, warm_hits) = (Arc::new(AtomicUsize::new(2)), Arc::new(AtomicUsize::new(0)));
         let mut callers = JoinSet::new();
         for index in 0..4 {
             // Two threads share the concurrent action.
-            let small = Need { slots: if index < 2 { 1 } else { 2 }, ..need(&format!("small{}", index.min(2)), 128) };
+            let small =
+                PoolSpec { slots: if index < 2 { 1 } else { 2 }, ..spec(&format!("small{}", index.min(2)), 128) };
             let (pools, large_callers, warm_hits) = (pools.clone(), large_callers.clone(), warm_hits.clone());
             callers.spawn_blocking(move || {
                 while large_callers.load(SeqCst) > 0 {
-                    let warm = pools.take_warm(&small.key).inspect(|_| _ = warm_hits.fetch_add(1, SeqCst));
+                    let warm =
+                        pools.lease_warm(&small.id, Lane::Callers).inspect(|_| _ = warm_hits.fetch_add(1, SeqCst));
                     let lease = warm.unwrap_or_else(|| Handle::current().block_on(acquire(&pools, &small)));
                     std::thread::yield_now();
-                    give_back(lease);
+                    release(lease);
                 }
             });
         }
@@ -234,10 +231,10 @@ async fn warm_hits_that_race_with_admission_lose_no_waiter_and_no_memory() {
                     // Let the warm path get busy again first.
                     let before = warm_hits.load(SeqCst);
                     until(&pools, "a warm hit", |_| warm_hits.load(SeqCst) > before).await;
-                    acquire(&pools, &need("large", 768)).await.destroy();
+                    acquire(&pools, &spec("large", 768)).await.destroy();
                     if random.random_bool(0.3) {
                         let limit = Duration::from_micros(random.random_range(0..500));
-                        drop(timeout(limit, pools.acquire(need("cancelled", 512), None)).await);
+                        drop(timeout(limit, request(&pools, spec("cancelled", 512), None)).await);
                     }
                 }
             });

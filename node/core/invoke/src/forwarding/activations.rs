@@ -1,0 +1,175 @@
+//! Sends an activation to a peer.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use protocol::{
+    Activation, ActivationStatus, NodeId,
+    command::AcceptedWork,
+    flow::Flow,
+    peer::invoke::{RanHere, RunHere, RunOutcome, RunStep, RunTask},
+    task::Task,
+};
+use whisp_base::task::boxed;
+use whisp_cluster::sessions::lifecycle::Waiting;
+use whisp_entities::resolved::ResolvedAction;
+
+use super::{Forwardable, Forwarder, PeerReply, REPLY_GRACE};
+use crate::{
+    InvocationError, Invoked,
+    job::{Job, never_ran},
+    large_payloads::is_large,
+};
+
+const LOG_TARGET: &str = "node::invoke::remote";
+
+/// How long accepted work waits on a peer. Its owner then decides again, which bounds the harm of a wrong choice.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A call whose caller waits until `deadline`.
+pub(crate) struct BlockingCall<'a> {
+    pub forwarder: &'a Forwarder,
+    pub job: &'a Job,
+    pub action: &'a Arc<ResolvedAction>,
+    pub deadline: Instant,
+}
+
+/// Accepted work that this node owns. If a peer starts it without saying so, the shard denies a second start.
+pub(crate) struct OwnedWork<'a> {
+    call: BlockingCall<'a>,
+    waiting: Waiting,
+}
+
+#[boxed]
+impl Forwardable<Result<Invoked, InvocationError>> for BlockingCall<'_> {
+    fn work(&self) -> &AcceptedWork {
+        &self.job.work
+    }
+
+    fn action(&self) -> &Arc<ResolvedAction> {
+        self.action
+    }
+
+    fn deadline(&self) -> Instant {
+        self.deadline
+    }
+
+    async fn send(&self, node: NodeId, must_stay: bool) -> PeerReply<Result<Invoked, InvocationError>> {
+        PeerReply::Taken(match self.run_on(node, must_stay, None).await {
+            Ok(RunOutcome::Done(record)) => {
+                learn_pace(self.action, &record);
+                Ok(Invoked::Done(Arc::new(*record)))
+            }
+            Ok(RunOutcome::Accepted(id)) => Ok(Invoked::Accepted(id)),
+            Ok(RunOutcome::StillRunning(id)) => Err(InvocationError::StillRunning(id)),
+            Ok(RunOutcome::Elsewhere) => return PeerReply::SentBack,
+            Ok(RunOutcome::Bounced | RunOutcome::Started) => return PeerReply::Unable,
+            Err(SendError::Unreachable) => return PeerReply::Unreachable,
+            Err(SendError::ContactLost) => {
+                let (context, work) = (&self.forwarder.context, &self.job.work);
+                // This has no effect on a record that the peer has already written.
+                Ok(context.end_without_run(work, never_ran(work, self.action, context.lost_with(node))))
+            }
+        })
+    }
+}
+
+impl<'a> OwnedWork<'a> {
+    pub fn new(forwarder: &'a Forwarder, job: &'a Job, action: &'a Arc<ResolvedAction>, waiting: Waiting) -> Self {
+        Self { call: BlockingCall { forwarder, job, action, deadline: Instant::now() + START_TIMEOUT }, waiting }
+    }
+}
+
+#[boxed]
+impl Forwardable<()> for OwnedWork<'_> {
+    fn work(&self) -> &AcceptedWork {
+        &self.call.job.work
+    }
+
+    fn action(&self) -> &Arc<ResolvedAction> {
+        self.call.action
+    }
+
+    fn deadline(&self) -> Instant {
+        self.call.deadline
+    }
+
+    async fn send(&self, node: NodeId, must_stay: bool) -> PeerReply<()> {
+        match self.call.run_on(node, must_stay, Some(self.waiting)).await {
+            Ok(RunOutcome::Started) => PeerReply::Taken(()),
+            Ok(RunOutcome::Elsewhere) => PeerReply::SentBack,
+            Ok(_) => PeerReply::Unable,
+            Err(SendError::Unreachable | SendError::ContactLost) => PeerReply::Unreachable,
+        }
+    }
+}
+
+enum SendError {
+    Unreachable,
+    /// The activation may have run.
+    ContactLost,
+}
+
+impl BlockingCall<'_> {
+    /// The work is `accepted` if its shard has it.
+    async fn run_on(&self, node: NodeId, must_stay: bool, accepted: Option<Waiting>) -> Result<RunOutcome, SendError> {
+        let Self { forwarder, job, action, deadline } = self;
+        let (groups, bytes) = (&forwarder.context.groups, job.work.arguments.len());
+        let reservation = is_large(bytes).then(|| forwarder.in_flight.try_reserve(node, bytes));
+        if matches!(reservation, Some(None)) {
+            return Ok(RunOutcome::Bounced);
+        }
+        let wait = deadline.saturating_duration_since(Instant::now());
+        let run = RunHere {
+            // Accepted work runs the latest revision, which may not be the one that it was accepted for.
+            work: AcceptedWork { revision: action.revision, ..job.work.clone() },
+            // A revision is readable shortly before its index counts as applied.
+            applied: groups.store().meta().applied().max(action.revision.unpinned().0),
+            wait_ms: wait.as_millis() as u64,
+            must_stay,
+            accepted: accepted.map(|waiting| (waiting.shard, waiting.attempt)),
+        };
+        let (peers, within) = (groups.peers(), wait + REPLY_GRACE);
+        let answer = match (&job.task, &job.flow, &job.stream) {
+            (Some(task), ..) => peers.call(node, &RunTask { run, task: Task::clone(task) }, within).await,
+            (None, None, None) => peers.call(node, &run, within).await,
+            (None, None, Some(sink)) => sink.forward(peers, node, run, within).await,
+            (None, Some(flow), _) => peers.call(node, &RunStep { run, flow: Flow::clone(flow) }, within).await,
+        };
+        let id = job.work.activation_id;
+        match answer {
+            Ok(RanHere { load, outcome }) => {
+                forwarder.context.members.heard(node, load);
+                Ok(outcome)
+            }
+            Err(error) if error.nothing_done() => {
+                tracing::debug!(target: LOG_TARGET, activation_id = %id, %node, %error, "failed to forward activation");
+                Err(SendError::Unreachable)
+            }
+            Err(error) => {
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    activation_id = %id,
+                    %node,
+                    %error,
+                    "lost contact with peer after forwarding activation"
+                );
+                Err(SendError::ContactLost)
+            }
+        }
+    }
+}
+
+/// Updates the run time estimate from a peer's `record`. A node that only forwards an action could not otherwise find
+/// out that it is brief.
+fn learn_pace(action: &ResolvedAction, record: &Activation) {
+    if let Some(duration_ms) = record.duration_ms
+        && record.response.status == ActivationStatus::Success
+        && record.annotations.get("initTime").is_none()
+    {
+        // Records round down to milliseconds.
+        action.pace.ran(Duration::from_millis(duration_ms) + Duration::from_micros(500));
+    }
+}

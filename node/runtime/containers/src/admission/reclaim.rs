@@ -1,0 +1,198 @@
+//! The order in which the node reclaims memory. Each step runs only if the earlier ones have freed too little:
+//!
+//! 1. Destroy the containers of replaced and deleted versions.
+//! 2. Destroy prewarmed containers.
+//! 3. Pause idle containers, which lowers their charge.
+//! 4. Wait briefly for running containers, if that saves several paused apps.
+//! 5. Evict idle containers, beginning with the least valuable.
+//!
+//! Containers are also paused and removed when they expire, and on request.
+
+use std::{
+    sync::atomic::Ordering::Relaxed,
+    time::{Duration, Instant},
+};
+
+use super::{Admission, Resources};
+use crate::{
+    held::{Held, Share},
+    queue::{Container, Pool, Rank},
+    spec::PoolId,
+};
+
+/// A minimum evicts only containers that have been idle for this long, so that it never displaces those in regular use.
+const UNUSED_AFTER: Duration = Duration::from_secs(10);
+
+/// What memory is reclaimed for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Call,
+    /// A task or worker, which must not evict the last server of an app with traffic.
+    Command,
+    Minimum,
+}
+
+impl<C: Share, W, E> Admission<C, W, E> {
+    /// Whether `bytes` fit, if necessary after reclaiming memory. Returns false while a step is in progress, and does nothing
+    /// if all steps together would free too little. `own_charge` is what the container that needs them holds already.
+    pub(super) fn make_room(&mut self, bytes: u64, own_charge: u64, purpose: Purpose) -> bool {
+        if self.node.memory.fits(bytes) {
+            return true;
+        }
+        // Close the gate before reading the idle memory, so that no container becomes idle unnoticed.
+        self.node.memory.gate().close();
+        if !self.node.may_fit(bytes) {
+            return false;
+        }
+        while !self.node.memory.fits(bytes) && self.remove_next_obsolete() {}
+        while !self.node.memory.fits(bytes) && self.node.evict_cell() {}
+        if self.node.can_shrink {
+            self.pause_for(bytes, purpose);
+        }
+        if self.node.memory.fits(bytes) {
+            return true;
+        }
+        if self.node.expects_memory() || self.node.delays_eviction(bytes, own_charge) {
+            return false;
+        }
+        let now = self.node.now;
+        let is_unused = |rank: Rank| !rank.is_reserved && rank.last_used + UNUSED_AFTER <= now;
+        while !self.node.memory.fits(bytes)
+            && self.evict(purpose, |rank| purpose != Purpose::Minimum || is_unused(rank))
+        {}
+        self.node.memory.fits(bytes)
+    }
+
+    /// Destroys containers that are charged `bytes` together, for a use outside the pools. It follows the same order, but
+    /// evicts only paused containers. Returns whether it has destroyed any.
+    pub(crate) fn reclaim(&mut self, bytes: u64) -> bool {
+        let before = self.node.memory.committed();
+        while before - self.node.memory.committed() < bytes
+            && (self.remove_next_obsolete() || self.node.evict_cell() || self.evict_lowest_paused(1) > 0)
+        {}
+        let has_destroyed = self.node.memory.committed() < before;
+        self.finish();
+        has_destroyed
+    }
+
+    /// Evicts up to `count` paused containers, and returns their number.
+    pub(crate) fn evict_paused(&mut self, count: usize) -> usize {
+        let evicted = self.evict_lowest_paused(count);
+        self.finish();
+        evicted
+    }
+
+    /// Marks the containers of `id` as obsolete, except those that are used later: a call can name an old version.
+    pub(crate) fn mark_obsolete(&mut self, id: &PoolId) {
+        if let Some(&handle) = self.handles.get(id) {
+            self.node.obsolete.insert(handle, self.node.now);
+        }
+    }
+
+    /// Returns whether it has destroyed any container.
+    pub(crate) fn remove_obsolete(&mut self) -> bool {
+        let before = self.node.memory.committed();
+        while self.remove_next_obsolete() {}
+        let has_destroyed = self.node.memory.committed() < before;
+        self.finish();
+        has_destroyed
+    }
+
+    /// Destroys the obsolete containers of one pool. Returns false if no pool is marked.
+    fn remove_next_obsolete(&mut self) -> bool {
+        let Some((handle, marked_at)) = self.node.obsolete.pop_first() else { return false };
+        self.with_pool(handle, |node, pool| {
+            node.remove_unused_since(pool, marked_at);
+            if pool.containers.iter().any(|container| matches!(container, Container::Pausing { .. })) {
+                node.obsolete_after_pause.insert(handle, marked_at);
+            }
+        });
+        true
+    }
+
+    /// An obsolete pool still serves its waiting work, but keeps no unused container.
+    pub(crate) fn set_obsolete(&mut self, id: &PoolId, is_obsolete: bool) {
+        self.update_id(id, |node, pool| {
+            pool.is_obsolete = is_obsolete;
+            while is_obsolete && node.evict_warm_up(pool) {}
+        });
+    }
+
+    pub(crate) fn set_always_on(&mut self, id: &PoolId) {
+        self.update_id(id, |_, pool| pool.is_always_on = true);
+    }
+
+    /// Removes the containers of `id` that nobody has used since `cutoff`, down to its minimum.
+    pub(crate) fn remove_unused(&mut self, id: &PoolId, cutoff: Instant) {
+        self.update_id(id, |node, pool| node.remove_unused_since(pool, cutoff));
+    }
+
+    /// Removes the idle and paused containers of `id` that are dead, even below its minimum.
+    pub(crate) fn remove_dead(&mut self, id: &PoolId, is_dead: impl Fn(&C) -> bool) {
+        self.update_id(id, |node, pool| node.remove_unused_if(pool, is_dead));
+    }
+
+    /// Occupies `bytes` more for a shrunk server that is about to stop, if they are free and nothing waits for them.
+    pub(crate) fn occupy_for_stop(&mut self, bytes: u64) -> bool {
+        let Resources { memory, starts, resumes, counters, .. } = &mut self.node;
+        let is_free = self.requests.is_empty() && starts.is_empty() && resumes.is_empty() && memory.has_room(bytes);
+        if is_free {
+            memory.occupy(bytes);
+            counters.occupied_bytes.store(memory.occupied(), Relaxed);
+        }
+        is_free
+    }
+}
+
+impl<C: Share, W, E> Resources<C, W, E> {
+    /// Whether `bytes` would fit without the containers that are idle, prewarmed or, if that frees memory, being paused.
+    pub(super) fn may_fit(&self, bytes: u64) -> bool {
+        let pausing = if self.can_shrink { self.pausing_bytes } else { 0 };
+        let reclaimable = self.memory.evictable() + self.cells.ready_bytes() + pausing;
+        self.memory.committed() - reclaimable + bytes <= self.memory.limit()
+    }
+
+    /// Whether a pause will soon free memory, or a stem cell will soon be ready to be evicted.
+    pub(super) fn expects_memory(&self) -> bool {
+        (self.can_shrink && self.pausing_bytes > 0) || !self.pending_cells.is_disjoint(&self.creating)
+    }
+
+    /// Pauses and removes the containers that have been unused for long enough, and removes those beyond the cap.
+    pub(super) fn expire(&mut self, pool: &mut Pool<C, W>) {
+        while let Some(at) = pool.containers.iter().position(|it| pool.expiry(it).is_some_and(|due| due <= self.now)) {
+            match pool.containers.remove(at) {
+                Container::Idle(idle) if pool.pauses() => self.pause(pool, idle),
+                expired => self.destroy_unused(expired.into_idle().held, false),
+            }
+        }
+        while pool.exceeds_cap()
+            && let Some(held) = take_least_recently_used(pool)
+        {
+            self.destroy_unused(held, false);
+        }
+    }
+
+    fn remove_unused_since(&mut self, pool: &mut Pool<C, W>, cutoff: Instant) {
+        while pool.has_surplus()
+            && pool.unused().any(|idle| idle.last_used <= cutoff)
+            && let Some(held) = take_least_recently_used(pool)
+        {
+            self.destroy_unused(held, false);
+        }
+    }
+
+    pub(super) fn remove_unused_if(&mut self, pool: &mut Pool<C, W>, is_unwanted: impl Fn(&C) -> bool) {
+        while let Some(unused) =
+            pool.containers.take(|it| it.unused().is_some_and(|idle| is_unwanted(&idle.held.container)))
+        {
+            self.destroy_unused(unused.into_idle().held, false);
+        }
+    }
+}
+
+/// Takes the idle or paused container that was used least recently.
+pub(super) fn take_least_recently_used<C, W>(pool: &mut Pool<C, W>) -> Option<Held<C>> {
+    let unused = pool.containers.iter().enumerate().filter_map(|(at, it)| Some((it.unused()?.last_used, at)));
+    let (_, at) = unused.min()?;
+    Some(pool.containers.remove(at).into_idle().held)
+}

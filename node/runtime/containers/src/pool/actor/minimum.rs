@@ -1,0 +1,169 @@
+//! Keeps a minimum of an action's containers initialized, whether or not it is called.
+
+use std::{
+    fmt::Display,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture};
+use async_trait::async_trait;
+use whisp_base::backoff::Backoff;
+
+use super::ActionActor;
+use crate::{
+    admission::Initialization,
+    container::Live,
+    pool::{Lease, Pools, Responder},
+    spec::{PoolId, PoolSpec},
+};
+
+const LOG_TARGET: &str = "node::containers::minimum";
+
+/// How often the actor checks for containers that were evicted or destroyed. It is not told about those.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The backoff after a failed start or initialization.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
+
+/// Loads an action's code into containers that were started in advance.
+#[async_trait]
+pub trait Initializer: Send + Sync {
+    /// Sends `/init` to the container of `lease`. The future is dropped if a call evicts the container.
+    ///
+    /// # Errors
+    /// The reason, for the log. The container is destroyed.
+    async fn initialize(&self, lease: &mut Lease) -> Result<(), String>;
+}
+
+impl Pools {
+    /// Keeps `count` containers of `spec` initialized, until the next call for the same pool. With a count of 0 they become
+    /// ordinary idle containers.
+    ///
+    /// They are started with memory that no call needs, and any call may evict them once no other container is idle,
+    /// even while they are being created or initialized.
+    #[doc(hidden)]
+    pub fn set_minimum(&self, spec: &PoolSpec, count: usize, initializer: Arc<dyn Initializer>) {
+        self.inner.actors.with_actor(self, &spec.id, |queue, actor| {
+            // A minimum keeps the pool, and so the actor, until the message arrives.
+            queue.pool_or_new(spec.clone(), Instant::now()).minimum = if self.is_open() { count } else { 0 };
+            actor.do_send(KeepWarm { id: spec.id.clone(), count, initializer });
+        });
+    }
+
+    /// The containers of `id` that are initializing, initialized or in use.
+    #[doc(hidden)]
+    pub fn warm_count(&self, id: &PoolId) -> usize {
+        self.inner.actors.with_pool(id, |pool| pool.warm_containers()).unwrap_or(0)
+    }
+}
+
+/// The minimum of a pool has changed.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct KeepWarm {
+    id: PoolId,
+    count: usize,
+    initializer: Arc<dyn Initializer>,
+}
+
+/// The actor's state for a pool whose minimum is above 0.
+pub(super) struct Minimum {
+    initializer: Arc<dyn Initializer>,
+    /// The delay after the next failure.
+    backoff: Backoff,
+    /// Nothing is started or initialized before this time.
+    retry_at: Instant,
+    next_check: Instant,
+}
+
+impl Minimum {
+    pub fn due(&self) -> Instant {
+        self.retry_at.max(self.next_check)
+    }
+}
+
+impl Handler<KeepWarm> for ActionActor {
+    type Result = ();
+
+    fn handle(&mut self, KeepWarm { id, count, initializer }: KeepWarm, ctx: &mut Context<Self>) {
+        if let Some(pool) = self.queue.pool(&id).map(|pool| pool.reference()) {
+            self.pools.decide(|admission| admission.visit(&pool));
+        }
+        let now = Instant::now();
+        let (backoff, retry_at) = self.minimums.remove(&id).map_or((BACKOFF, now), |it| (it.backoff, it.retry_at));
+        if count > 0 {
+            self.minimums.insert(id, Minimum { initializer, backoff, retry_at, next_check: now });
+        }
+        self.take_turn(ctx);
+    }
+}
+
+impl ActionActor {
+    /// Initializes the containers that have started, and starts those that are missing.
+    pub(super) fn maintain_minimums(&mut self, now: Instant, ctx: &mut Context<Self>) {
+        let due = self.minimums.iter_mut().filter(|(_, minimum)| minimum.due() <= now).map(|(id, minimum)| {
+            minimum.next_check = now + CHECK_INTERVAL;
+            (id.clone(), Arc::clone(&minimum.initializer))
+        });
+        for (id, initializer) in Vec::from_iter(due) {
+            // These checks keep a pool that has its minimum off the node-wide lock.
+            let lacks_code = || self.queue.pool(&id).is_some_and(|it| it.warm_containers() < it.containers.existing());
+            while lacks_code()
+                && let Some(initialization) = self.pools.decide(|admission| admission.begin_initialization(&id))
+            {
+                self.initialize(id.clone(), initialization, Arc::clone(&initializer), ctx);
+            }
+            if self.queue.pool(&id).is_some_and(|pool| pool.containers.planned() < pool.minimum) {
+                self.pools.decide(|admission| admission.grow(&id));
+            }
+        }
+    }
+
+    fn initialize(
+        &self,
+        id: PoolId,
+        initialization: Initialization<Live, Responder>,
+        initializer: Arc<dyn Initializer>,
+        ctx: &mut Context<Self>,
+    ) {
+        let Initialization { pool, held, cancel } = initialization;
+        let mut lease = Lease::warm_up(self.pools.clone(), pool, held);
+        // A failure leaves the lease to the actor, so that it backs off before it sees the container missing.
+        let task = async move { (cancel.run_until_cancelled(initializer.initialize(&mut lease)).await, lease) };
+        ctx.spawn(self.pools.inner.runtime.spawn(task).into_actor(self).map(move |ended, actor, ctx| {
+            match ended {
+                Ok((Some(Ok(())), lease)) => {
+                    lease.finish_warm_up();
+                    actor.minimums.entry(id).and_modify(|minimum| minimum.backoff.reset());
+                }
+                Ok((Some(Err(reason)), _lease)) => actor.warm_up_failed(&id, &reason),
+                // An eviction is not a failure. The next check replaces the container if there is memory for it.
+                Ok((None, lease)) => lease.destroy(),
+                Err(aborted) => actor.warm_up_failed(&id, &aborted),
+            }
+            actor.take_turn(ctx);
+        }));
+    }
+
+    /// A container of `id` may need its code now, and there may be room for the next creation.
+    pub(super) fn check_minimum_now(&mut self, id: &PoolId) {
+        if let Some(minimum) = self.minimums.get_mut(id) {
+            minimum.next_check = Instant::now();
+        }
+    }
+
+    /// Backs off after a failed start or initialization. Concurrent failures count as one.
+    pub(super) fn warm_up_failed(&mut self, id: &PoolId, error: &dyn Display) {
+        let now = Instant::now();
+        let Some(minimum) = self.minimums.get_mut(id).filter(|minimum| minimum.retry_at <= now) else { return };
+        let delay = minimum.backoff.next_delay();
+        tracing::warn!(
+            target: LOG_TARGET,
+            action = %id.action,
+            %error,
+            retry_in = ?delay,
+            "failed to warm up a container for the action's minimum"
+        );
+        minimum.retry_at = now + delay;
+    }
+}

@@ -1,0 +1,229 @@
+//! A container in use by one activation.
+
+use std::{
+    fmt,
+    ops::{Deref, DerefMut},
+    time::{Duration, Instant},
+};
+
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::{PoolRef, Pools};
+use crate::{
+    container::Live,
+    held::{ContainerId, Held, Share, StartKind},
+    queue::{LeaseEnd, Observation, Released},
+};
+
+/// One activation's use of a container, which may be shared. Dereferences to [`Live`]; for disjoint borrows write
+/// `let Live { container, connection, .. } = &mut *lease;`.
+///
+/// Dropping a lease destroys the container once its other users finish; releasing it returns it for reuse.
+/// Neither blocks, and both work on any thread.
+pub struct Lease {
+    /// Whether this was a cold, prewarmed or warm start.
+    pub start: StartKind,
+    owner: Owner,
+    /// `None` once it was passed on.
+    live: Option<Live>,
+}
+
+enum Owner {
+    Pool(Slot),
+    /// The container is being initialized for a minimum, and the pool may evict it meanwhile.
+    WarmUp(Slot),
+    /// The container ends with the lease.
+    Lease {
+        _permit: OwnedSemaphorePermit,
+    },
+}
+
+/// A container's entry in the pools.
+struct Slot {
+    pools: Pools,
+    pool: PoolRef,
+    id: ContainerId,
+    bytes: u64,
+    /// When the holder received the lease, and the container's `start_took` at that time.
+    since: Option<(Instant, Duration)>,
+}
+
+impl Slot {
+    fn held(&self, start: StartKind, container: Live) -> Held<Live> {
+        Held { id: self.id, bytes: self.bytes, start, container }
+    }
+
+    /// Tells the pool what the start has cost, and where the container's calls come from.
+    fn initialized(&self, live: &Live) {
+        if let Some(address) = live.container.source_address() {
+            self.pools.inner.addresses.insert(address, &self.pool, self.id);
+        }
+        if let Some(meter) = live.container.cpu_meter() {
+            let used = meter.initialization_lap(self.since.map_or(Duration::ZERO, |(began, _)| began.elapsed()));
+            self.pool.lock().initialized(self.id, used, Instant::now());
+        }
+    }
+}
+
+impl Lease {
+    /// Its holder must call [`Self::begin`].
+    pub(super) fn new(pools: Pools, pool: PoolRef, held: Held<Live>) -> Self {
+        let Held { id, bytes, start, container } = held;
+        Self { start, owner: Owner::Pool(Slot { pools, pool, id, bytes, since: None }), live: Some(container) }
+    }
+
+    /// The lease for an [`Initialization`](crate::admission::Initialization). Dropping it reports a failure.
+    pub(super) fn warm_up(pools: Pools, pool: PoolRef, held: Held<Live>) -> Self {
+        let Held { id, bytes, start, container } = held;
+        let (since, is_shared) = (Some((Instant::now(), container.start_took)), pool.lock().spec.slots > 1);
+        // A concurrent action's container is always reached through a shared handle, whose owner task reads its output.
+        let live = if is_shared { container.split().1 } else { container };
+        Self { start, owner: Owner::WarmUp(Slot { pools, pool, id, bytes, since }), live: Some(live) }
+    }
+
+    /// Returns the container of a successful [`Lease::warm_up`] to its pool.
+    pub(super) fn finish_warm_up(mut self) {
+        (self.initialized, self.boot_permit) = (true, None);
+        if let Owner::WarmUp(slot) = &self.owner
+            && let Some(live) = self.live.take()
+        {
+            slot.initialized(&live);
+            slot.pools.decide(|admission| admission.warmed_up(slot.pool.handle, slot.held(self.start, live)));
+        }
+    }
+
+    pub(super) fn unpooled(container: Live, permit: OwnedSemaphorePermit) -> Self {
+        Self { start: StartKind::Cold, owner: Owner::Lease { _permit: permit }, live: Some(container) }
+    }
+
+    /// Tells the pool that the task which will use the container has received it.
+    #[doc(hidden)]
+    pub fn begin(&mut self) {
+        if let (Owner::Pool(slot), Some(live)) = (&mut self.owner, &self.live) {
+            let now = Instant::now();
+            slot.since = Some((now, live.start_took));
+            slot.pool.lock().lease_began(slot.id, live.container.cpu_meter(), now);
+            slot.pools.inner.metrics.handed_out(self.start);
+        }
+    }
+
+    /// Records that `/init` succeeded. A shared container now accepts other activations.
+    pub fn set_initialized(&mut self) {
+        (self.initialized, self.boot_permit) = (true, None);
+        let Owner::Pool(slot) = &self.owner else { return };
+        slot.initialized(self);
+        if let Some(live) = self.live.take_if(|live| live.is_shared()) {
+            let (mine, more) = live.split();
+            self.live = Some(mine);
+            slot.pools.decide(|admission| admission.opened(slot.pool.handle, slot.held(self.start, more)));
+        }
+    }
+
+    /// Tells the pool that a call has ended. Returns the container's CPU time since its previous call, if it is measured.
+    #[doc(hidden)]
+    pub fn end_call(&self) -> Option<Duration> {
+        let cost = self.container.cpu_meter()?.end_call();
+        if let Owner::Pool(slot) = &self.owner {
+            slot.pool.lock().call_ended(slot.id, cost, Instant::now());
+        }
+        Some(cost.used)
+    }
+
+    /// Returns a container that is healthy or unused. It goes to the pool's next work, or becomes idle.
+    ///
+    /// As in OpenWhisk's `ContainerProxy.scala`, a container may be reused after a success or an application error, but
+    /// not after a developer or platform error.
+    #[doc(hidden)]
+    pub fn release(mut self) {
+        let Owner::Pool(slot) = &self.owner else { return };
+        let (live, now) = (self.live.take().expect(PRESENT), Instant::now());
+        let observation = slot.since.filter(|_| live.initialized).map(|(began, start_before)| {
+            let initialization = live.start_took.saturating_sub(start_before);
+            Observation { run: (now - began).saturating_sub(initialization), start: live.start_took }
+        });
+        let end = LeaseEnd {
+            began: slot.since.map(|(began, _)| began),
+            observation,
+            thread: Some(std::thread::current().id()),
+        };
+        let held = slot.held(if live.initialized { StartKind::Warm } else { self.start }, live);
+        let released = slot.pool.lock().release(held, end, now);
+        match released {
+            Released::Idle => {}
+            Released::HandedOver(effect) => slot.pools.perform_all([effect]),
+            Released::NeedsAdmission(held) => slot.pools.decide(|admission| admission.release(slot.pool.handle, held)),
+        }
+    }
+
+    /// Whether the holder may use the container for more work without releasing it: no work waits in its pool, its turn lasts,
+    /// and no other pool needs its core or has a better claim on its memory.
+    #[doc(hidden)]
+    pub fn may_continue(&self) -> bool {
+        let Owner::Pool(Slot { pools, pool: reference, id, .. }) = &self.owner else { return false };
+        let pool = reference.lock();
+        let (is_free, needs_core) =
+            (pool.lanes.is_empty() && pool.is_in_turn(*id, Instant::now()), pool.cpu.needs_permit());
+        drop(pool);
+        is_free
+            && (!pools.has_queue()
+                || !needs_core && pools.decide(|admission| admission.is_in_turn(reference.handle, *id)))
+    }
+
+    /// Tells the pool that work which was queued for it has resolved to another. Its remaining work is then rechecked.
+    #[doc(hidden)]
+    pub fn report_outdated(&self) {
+        if let Owner::Pool(slot) = &self.owner {
+            slot.pools.update_pool(&slot.pool, |pool, now| pool.set_terms(None, now));
+        }
+    }
+
+    /// Destroys the container in the background.
+    pub fn destroy(self) {
+        drop(self);
+    }
+
+    /// The handle of a lease that has not begun. `None` for an unpooled container, which is dropped.
+    pub(super) fn into_held(mut self) -> Option<Held<Live>> {
+        let Owner::Pool(slot) = &self.owner else { return None };
+        Some(slot.held(self.start, self.live.take()?))
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let Some(live) = self.live.take() else { return };
+        match &self.owner {
+            Owner::Pool(slot) => {
+                let end = LeaseEnd { began: slot.since.map(|(began, _)| began), ..LeaseEnd::default() };
+                slot.pool.lock().lease_ended(slot.id, end, Instant::now());
+                slot.pools.decide(|admission| admission.discard(slot.pool.handle, slot.held(self.start, live)));
+            }
+            Owner::WarmUp(slot) => {
+                slot.pools.decide(|admission| admission.warm_up_failed(slot.pool.handle, slot.held(self.start, live)));
+            }
+            Owner::Lease { .. } => drop(live),
+        }
+    }
+}
+
+impl fmt::Debug for Lease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lease").field("start", &self.start).field("live", &self.live).finish_non_exhaustive()
+    }
+}
+
+const PRESENT: &str = "a lease has its container until it is consumed";
+
+impl Deref for Lease {
+    type Target = Live;
+
+    fn deref(&self) -> &Live {
+        self.live.as_ref().expect(PRESENT)
+    }
+}
+
+impl DerefMut for Lease {
+    fn deref_mut(&mut self) -> &mut Live {
+        self.live.as_mut().expect(PRESENT)
+    }
+}

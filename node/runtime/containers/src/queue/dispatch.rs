@@ -1,0 +1,419 @@
+//! What an action's actor does for one pool: it describes the pool to [`scaling`], and performs the decision.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::{Duration, Instant},
+};
+
+use protocol::NodeId;
+use whisp_base::backoff::Backoff;
+
+use super::{
+    Claim, Container, Effect, Entry, Lane, LocalState, Offer, Origin, Pool, Queued, Redirect, Refusal, Router, Sharing,
+    Ticket, Total,
+    cpu_use::OVERDUE,
+    scaling::{self, BACKLOG_DELAY, Decision, Demand, RELIEF_DELAY},
+};
+use crate::{
+    held::Share,
+    spec::{AdmissionTerms, WaitCause},
+};
+
+/// Waiting work asks for its current terms at this interval, so that it adopts a changed limit within twice that time.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// A held pool forwards one entry per interval, which is time for the peer's reply to show its new load.
+const RELIEF_INTERVAL: Duration = Duration::from_millis(20);
+/// The pause after a peer has declined work. It grows, so that work that no peer takes stays long enough to get a container.
+const DECLINE_BACKOFF: Backoff = Backoff::new(RELIEF_DELAY, Duration::from_secs(10));
+/// The wait after which a node without containers returns the item of a map. It grows with each owner, so that an item
+/// which waits on every node stays long enough for its turn.
+const RETURN_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
+/// Forwarded calls count as consecutive within this time. An empty pool is kept for as long, to remember their number.
+const FORWARD_MEMORY: Duration = Duration::from_secs(1);
+
+/// The actor's state for one pool.
+#[derive(Debug)]
+pub(crate) struct Dispatch {
+    /// The number of containers that should be pending, as last decided.
+    pub wanted: usize,
+    /// See [`Demand::detours`].
+    pub detours: usize,
+    /// Consecutive offers that came back while no entry got a local container.
+    pub declines: u32,
+    pub router: Option<Arc<dyn Router>>,
+    /// The calls that have not been offered to the peers yet.
+    arrivals: VecDeque<(Ticket, Arc<dyn Router>)>,
+    is_draining: bool,
+    is_outdated: bool,
+    /// A call has been queued since the last decision.
+    has_new_call: bool,
+    /// Work that admission holds has been forwarded, and no work has come back since.
+    awaits_relief: bool,
+    next_offer: Instant,
+    next_refresh: Instant,
+    /// The number of consecutive forwarded calls, and the time of the last.
+    forwarded: Option<(u32, Instant)>,
+    last_start: Instant,
+    waiting_cost: Duration,
+}
+
+impl Dispatch {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            wanted: 0,
+            detours: 0,
+            declines: 0,
+            router: None,
+            arrivals: VecDeque::new(),
+            is_draining: false,
+            is_outdated: false,
+            has_new_call: false,
+            awaits_relief: false,
+            next_offer: now,
+            next_refresh: now,
+            forwarded: None,
+            last_start: now,
+            waiting_cost: Duration::ZERO,
+        }
+    }
+
+    pub fn start_began(&mut self, now: Instant) {
+        self.last_start = now;
+        self.waiting_cost = Duration::ZERO;
+    }
+
+    fn forwarded(&self, now: Instant) -> u32 {
+        self.forwarded.filter(|(_, last)| now < *last + FORWARD_MEMORY).map_or(0, |(count, _)| count)
+    }
+}
+
+/// Events from other threads. Those that return a `bool` say whether the caller must wake the actor.
+impl<C, W> Pool<C, W> {
+    /// Why `entry` can never be served, if so.
+    pub(super) fn refusal<E>(&self, terms: &AdmissionTerms, entry: &Entry) -> Option<Refusal<E>> {
+        if !self.counters.is_open.load(Relaxed) {
+            return Some(Refusal::ShuttingDown);
+        }
+        let (needed, largest) = (self.spec.memory, self.counters.limits.memory);
+        let may_leave = terms.must_leave && entry.origin != Origin::Local;
+        (needed.bytes() > largest.bytes() && !may_leave).then_some(Refusal::TooLarge { needed, largest })
+    }
+
+    pub(super) fn push(
+        &mut self,
+        terms: AdmissionTerms,
+        entry: Entry,
+        router: Option<Arc<dyn Router>>,
+        reply: W,
+        now: Instant,
+    ) -> Queued<C, W> {
+        self.adopt(Some(terms), now);
+        let ticket = self.lanes.push(entry, self.counters.next_id(), reply);
+        let dispatch = &mut self.dispatch;
+        dispatch.has_new_call |= entry.origin != Origin::Shard;
+        if entry.is_returned {
+            dispatch.declines += u32::from(std::mem::take(&mut dispatch.awaits_relief));
+            dispatch.next_offer = now + DECLINE_BACKOFF.delay_after(dispatch.declines + 1);
+            dispatch.is_draining = false;
+        } else if let Some(router) = router.as_ref().filter(|_| entry.origin == Origin::Client) {
+            dispatch.arrivals.push_back((ticket, Arc::clone(router)));
+        }
+        dispatch.router = router.or(dispatch.router.take());
+
+        // Stored work that a release will serve does not need the actor yet.
+        let can_wait = entry.origin == Origin::Shard && self.accepts_work() && !self.has_usable_slot(now);
+        let due = if can_wait && self.containers.busy() > 0 { self.next_decision(now) } else { Some(now) };
+        Queued { pool: self.reference(), ticket, must_wake: due.is_some_and(|due| self.wake_by(due)) }
+    }
+
+    /// Removes the entry of a call that no longer waits. It has no effect if the entry has been answered.
+    pub fn cancel(&mut self, ticket: Ticket, now: Instant) -> bool {
+        self.lanes.remove(ticket).is_some() && self.wake_by(now)
+    }
+
+    /// Takes the answer of [`Router::current_terms`].
+    pub fn set_terms(&mut self, terms: Option<AdmissionTerms>, now: Instant) -> bool {
+        self.adopt(terms, now);
+        self.wake_by(now)
+    }
+
+    fn adopt(&mut self, terms: Option<AdmissionTerms>, now: Instant) {
+        self.dispatch.is_outdated = terms.is_none();
+        self.dispatch.next_refresh = now + REFRESH_INTERVAL;
+        if let Some(terms) = terms {
+            // The node may have seen the action call another.
+            self.terms = AdmissionTerms { may_call: terms.may_call || self.terms.may_call, ..terms };
+        }
+    }
+
+    /// A stored entry that was redirected has ended, or has been queued again.
+    pub fn end_detour(&mut self, now: Instant) -> bool {
+        self.dispatch.detours -= 1;
+        self.wake_by(now)
+    }
+
+    /// Refuses all waiting work, because the node shuts down.
+    pub fn close<E>(&mut self, effects: &mut Vec<Effect<C, W, E>>) {
+        let replies = self.lanes.remove_all(|_| true).into_iter();
+        effects.extend(replies.map(|reply| Effect::Refuse { reply, refusal: Refusal::ShuttingDown }));
+    }
+
+    pub(super) fn wake_by(&mut self, due: Instant) -> bool {
+        let is_late = self.wake_at.is_none_or(|at| at > due);
+        if is_late {
+            self.wake_at = Some(due);
+        }
+        is_late
+    }
+
+    /// A container has become free for the oldest caller, who has waited for it until `now`.
+    pub fn add_waiting_cost(&mut self, now: Instant) {
+        let cost = self.dispatch.waiting_cost + self.longest_wait(true, now);
+        self.dispatch.waiting_cost = cost.min(self.history.start);
+    }
+}
+
+/// What the pool asks of admission.
+impl<C, W> Pool<C, W> {
+    /// Whether its entries may get containers on this node.
+    pub fn accepts_work(&self) -> bool {
+        let Dispatch { is_draining, is_outdated, .. } = self.dispatch;
+        !(self.terms.must_leave || is_draining || is_outdated) || self.lanes.count(Origin::Local) > 0
+    }
+
+    /// The number of containers that should be pending. A pool whose work nothing else will serve needs at least one.
+    pub fn wanted(&self) -> usize {
+        let waiting = self.lanes.len().saturating_sub(self.shared_slots(Sharing::Closed));
+        let wanted = self.dispatch.wanted.max(usize::from(self.containers.busy() == 0));
+        if self.accepts_work() { wanted.min(waiting.div_ceil(self.spec.slots)) } else { 0 }
+    }
+
+    /// Whether it needs a permit: to use a container that it has, or for another one.
+    pub fn is_requesting(&self, now: Instant) -> bool {
+        let can_use_slot = || self.accepts_work() && self.has_usable_slot(now);
+        self.unserved() > 0 && (self.wanted() > self.containers.pending() || can_use_slot())
+    }
+
+    fn has_usable_slot(&self, now: Instant) -> bool {
+        self.shared_slots(Sharing::Open) > 0 || self.has_idle() && self.has_room_in_hot_set(now)
+    }
+}
+
+/// The actor's turn.
+impl<C: Share, W> Pool<C, W> {
+    /// Returns whether admission must visit the pool.
+    pub(super) fn dispatch<E>(&mut self, now: Instant, effects: &mut Vec<Effect<C, W, E>>) -> bool {
+        self.wake_at = None;
+        // An idle pool must not keep its action in memory.
+        let is_idle = self.lanes.is_empty() && self.dispatch.detours == 0;
+        self.dispatch.router.take_if(|_| is_idle);
+        if let Some(router) = self.dispatch.router.clone().filter(|_| !self.lanes.is_empty()) {
+            self.dispatch.is_draining = now >= self.dispatch.next_offer && router.is_draining() && router.has_peer();
+            if now >= self.dispatch.next_refresh {
+                self.dispatch.next_refresh = now + REFRESH_INTERVAL;
+                effects.push(Effect::RefreshTerms { pool: self.reference(), router });
+            }
+        }
+        while self.decide_once(now, effects) {}
+
+        let has_new_call = std::mem::take(&mut self.dispatch.has_new_call);
+        let is_new_request = self.is_requesting(now) && (self.wait_cause.is_none() || has_new_call);
+        let is_withdrawn = self.wait_cause.is_some() && !self.is_requesting(now);
+        // The permit of a pending container also covers one that is free already.
+        let has_permit = self.unserved() == 0 && !self.lanes.is_empty() && self.has_usable_slot(now);
+        let is_over_full = self.calls() > 0 && self.counters.total(Total::Buffered) > self.counters.limits.run_buffer;
+        let is_emptied = self.is_registered && self.owns_nothing();
+        let has_expired = self.exceeds_cap() || self.next_expiry(now).is_some_and(|due| due <= now);
+        is_new_request || is_withdrawn || has_permit || is_over_full || is_emptied || has_expired || self.has_excess()
+    }
+
+    /// Whether a start or a claim on a warm-up is no longer wanted, and can still be cancelled.
+    pub fn has_excess(&self) -> bool {
+        let can_cancel = |it: &Container<C>| matches!(it, Container::Admitted) || it.is_warm_up(Claim::Claimed);
+        self.containers.pending() > self.wanted() && self.containers.iter().any(can_cancel)
+    }
+
+    /// Returns whether there is more to decide.
+    fn decide_once<E>(&mut self, now: Instant, effects: &mut Vec<Effect<C, W, E>>) -> bool {
+        while self.dispatch.arrivals.front().is_some_and(|(ticket, _)| !self.lanes.contains(*ticket)) {
+            self.dispatch.arrivals.pop_front();
+        }
+        if self.lanes.len() > self.dispatch.arrivals.len()
+            && self.accepts_work()
+            && self.has_room_in_hot_set(now)
+            && let Some(held) = self.lend_ready(now)
+        {
+            effects.push(self.hand_over(self.next_ticket(now), held));
+            return true;
+        }
+
+        let demand = self.demand(now);
+        let decision = scaling::decide(&demand, |offer| self.choose_peer(offer, now));
+        let (ticket, to) = match decision {
+            Decision::Wait | Decision::Start(_) => {
+                self.dispatch.wanted = if let Decision::Start(containers) = decision { containers } else { 0 };
+                let stays = self.dispatch.arrivals.pop_front().is_some();
+                self.dispatch.forwarded.take_if(|_| stays);
+                return stays;
+            }
+            Decision::Forward(offer, peer) => (self.offered_ticket(offer, &demand, now), Redirect::Peer(peer)),
+            Decision::Return(Redirect::Shard) => (self.first_stored(), Redirect::Shard),
+            Decision::Return(to) => (self.first_movable(true, &demand), to),
+        };
+        let (entry, reply) = ticket.and_then(|it| self.lanes.remove(it)).expect("the decision is about an entry");
+        let detour = (entry.origin == Origin::Shard).then(|| self.reference());
+        self.dispatch.detours += usize::from(detour.is_some());
+        effects.push(Effect::Redirect { reply, to, detour });
+        true
+    }
+
+    fn choose_peer(&self, offer: Offer, now: Instant) -> Option<NodeId> {
+        let router = match offer {
+            Offer::Arrival => &self.dispatch.arrivals.front()?.1,
+            Offer::Relief(cause) if !can_return_to_peer(cause) && self.first_own().is_none() => return None,
+            _ => self.dispatch.router.as_ref()?,
+        };
+        // The load omits the work that is being placed. A backlog would never get local containers if it counted, so it
+        // does only while admission holds it. An entry then has half of it ahead, on average.
+        let is_held_backlog = matches!(offer, Offer::Backlog { .. }) && self.cause().is_some();
+        let stored = if is_held_backlog { self.lanes.count(Origin::Shard) / 2 } else { 0 };
+        let mut load = self.load();
+        let others = load.queued.saturating_sub(self.usage[Total::Waiters as usize] as u32);
+        load.queued = others + (self.calls().saturating_sub(self.dispatch.arrivals.len()) + stored) as u32;
+        let local = LocalState { load, containers: self.containers.planned(), forwarded: self.dispatch.forwarded(now) };
+        router.choose_peer(offer, &local)
+    }
+
+    /// The entry that a peer has been chosen for.
+    fn offered_ticket(&mut self, offer: Offer, demand: &Demand, now: Instant) -> Option<Ticket> {
+        if matches!(offer, Offer::Arrival | Offer::Backlog { .. }) {
+            self.dispatch.forwarded = Some((self.dispatch.forwarded(now).saturating_add(1), now));
+        }
+        match offer {
+            Offer::Required => self.first_movable(true, demand),
+            Offer::Arrival => self.dispatch.arrivals.pop_front().map(|(ticket, _)| ticket),
+            Offer::Backlog { .. } => self.lanes.first_accepted(),
+            Offer::Relief(cause) => {
+                self.dispatch.awaits_relief = true;
+                self.dispatch.next_offer = now + RELIEF_INTERVAL;
+                self.first_movable(can_return_to_peer(cause), demand).or(self.first_own())
+            }
+        }
+    }
+
+    fn first_movable(&self, includes_forwarded: bool, demand: &Demand) -> Option<Ticket> {
+        let origins: &[Origin] = if includes_forwarded { &[Origin::Client, Origin::Peer] } else { &[Origin::Client] };
+        let call = self.lanes.first_from(origins).map(|(ticket, _)| ticket);
+        call.or_else(|| self.first_stored().filter(|_| demand.can_move_stored()))
+    }
+
+    fn first_own(&self) -> Option<Ticket> {
+        self.lanes.first_from(&[Origin::Client, Origin::Shard]).map(|(ticket, _)| ticket)
+    }
+
+    fn first_stored(&self) -> Option<Ticket> {
+        self.lanes.first_from(&[Origin::Shard]).map(|(ticket, _)| ticket)
+    }
+
+    fn demand(&self, now: Instant) -> Demand {
+        let (dispatch, containers, history) = (&self.dispatch, &self.containers, &self.history);
+        let idle_slots = containers.count(|container| container.idle().is_some()) * self.spec.slots;
+        let is_spare = |container: &Container<C>| match container {
+            Container::WarmUp(warm_up) => warm_up.claim != Claim::Evicted,
+            Container::Paused { .. } | Container::Pausing { .. } => true,
+            _ => matches!(container, Container::ResumeAdmitted(_) | Container::Resuming),
+        };
+        let newest_call = (self.calls() > 0).then(|| self.lanes.newest_call()).flatten();
+        let is_burst_over = newest_call.zip(history.last_return).is_some_and(|((_, newest), last_return)| {
+            let is_progressing = now < last_return + history.start + history.run.unwrap_or_default();
+            newest.since + history.start < last_return && is_progressing
+        });
+        Demand {
+            must_leave: self.terms.must_leave || dispatch.is_draining,
+            is_outdated: dispatch.is_outdated,
+            has_arrival: !dispatch.arrivals.is_empty(),
+            may_offer: now >= dispatch.next_offer,
+            may_return_item: self.may_return_item(now),
+            wait_cause: self.cause(),
+            calls: self.calls(),
+            call_wait: self.longest_wait(true, now),
+            has_movable_call: self.lanes.count(Origin::Client) + self.lanes.count(Origin::Peer) > 0,
+            stored: self.lanes.count(Origin::Shard),
+            has_accepted: self.lanes.first_accepted().is_some(),
+            stored_wait: self.longest_wait(false, now),
+            detours: dispatch.detours,
+            unserved: self.unserved(),
+            slots: self.spec.slots,
+            free_slots: idle_slots + self.shared_slots(Sharing::Open) + self.shared_slots(Sharing::Closed),
+            busy: containers.busy(),
+            settled: containers.leased().filter(|leased| leased.turn_began + BACKLOG_DELAY <= now).count(),
+            pending: containers.pending(),
+            spare: containers.count(is_spare),
+            hot_limit: self.hot_limit(now),
+            run: history.run,
+            start: history.start,
+            since_start: now.saturating_duration_since(dispatch.last_start),
+            waiting_cost: dispatch.waiting_cost,
+            is_burst_over,
+        }
+    }
+
+    fn may_return_item(&self, now: Instant) -> bool {
+        let is_due = |(_, entry): (Ticket, &Entry)| {
+            matches!(entry.lane, Lane::Map(_)) && entry.since + RETURN_BACKOFF.delay_after(entry.attempt + 1) <= now
+        };
+        self.committed() == 0
+            && self.cause().is_some()
+            && self.lanes.first_from(&[Origin::Shard]).is_some_and(is_due)
+            && self.dispatch.router.as_ref().is_some_and(|router| router.has_peer())
+    }
+}
+
+/// Timers.
+impl<C, W> Pool<C, W> {
+    /// Sets the timer of the pool. Another thread may have asked for an earlier time since the actor's turn began.
+    pub(super) fn next_wake(&mut self, now: Instant) -> Option<Instant> {
+        if let Some(due) = self.due(now) {
+            self.wake_by(due);
+        }
+        self.wake_at
+    }
+
+    /// When the actor must run for this pool, unless an event comes first.
+    pub fn due(&self, now: Instant) -> Option<Instant> {
+        let forgets = self.dispatch.forwarded.map(|(_, last)| last + FORWARD_MEMORY).filter(|at| *at > now);
+        [self.next_decision(now), self.next_expiry(now), forgets].into_iter().flatten().min()
+    }
+
+    /// When the passing of time may change the decision.
+    fn next_decision(&self, now: Instant) -> Option<Instant> {
+        let waited = now.saturating_duration_since(self.oldest_entry()?.0);
+        let interval = if self.hot_limit(now).is_some() {
+            OVERDUE
+        } else if self.dispatch.awaits_relief && now < self.dispatch.next_offer {
+            RELIEF_INTERVAL
+        } else if self.committed() == 0 && waited >= BACKLOG_DELAY {
+            // Thousands of pools can be waiting for admission, so they ask about the peers less and less often.
+            (waited / 4).clamp(BACKLOG_DELAY, REFRESH_INTERVAL)
+        } else if self.calls() > self.dispatch.wanted {
+            (self.history.start / 4).clamp(OVERDUE, BACKLOG_DELAY)
+        } else {
+            BACKLOG_DELAY.checked_sub(waited).filter(|rest| !rest.is_zero()).unwrap_or(BACKLOG_DELAY)
+        };
+        Some(now + interval)
+    }
+
+    /// The longest wait among the first entries of the lanes: of those for which a task waits, or of the stored ones.
+    fn longest_wait(&self, of_calls: bool, now: Instant) -> Duration {
+        let heads = self.lanes.heads().map(|(entry, _)| entry);
+        let wanted =
+            heads.filter(|entry| if of_calls { entry.origin != Origin::Shard } else { entry.lane != Lane::Callers });
+        wanted.map(|entry| now.saturating_duration_since(entry.since)).max().unwrap_or_default()
+    }
+}
+
+/// Loads show only memory and cores, so work that waits for anything else could bounce between two nodes that both hold it.
+fn can_return_to_peer(cause: WaitCause) -> bool {
+    matches!(cause, WaitCause::Memory | WaitCause::Deadlock | WaitCause::Cpu)
+}

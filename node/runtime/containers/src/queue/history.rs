@@ -1,0 +1,120 @@
+//! What a node has observed of an action: how long it runs, what a start costs, and how often it is called.
+
+use std::time::{Duration, Instant};
+
+use crate::workload::Workload;
+
+/// A call counts half after this long. Doubling a container's worth thus keeps it for as much longer.
+const HALF_LIFE: Duration = Duration::from_secs(20 * 60);
+/// Milliseconds of start time per megabyte below which a container counts as free to replace.
+const CHEAP: f32 = 1.0 / 16.0;
+/// A longer lease says nothing about an app's ordinary requests.
+const MAX_SHORT_RUN: Duration = Duration::from_secs(8);
+
+/// A request counts as a stream after this long, unless its app's requests usually take longer. Few pages take a second.
+const STREAM_AGE: Duration = Duration::from_secs(1);
+/// An unknown action is assumed to be short while others wait for its memory, and long if it wants to overtake them. Either
+/// error then favours the work that has waited.
+const UNKNOWN_HOLD_TIME: Duration = Duration::from_millis(100);
+const UNKNOWN_RUN_TIME: Duration = Duration::from_millis(500);
+
+/// For how long work is expected to hold a container. The variants are in increasing order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum HoldTime {
+    Timed(Duration),
+    /// A task ends, but nobody knows when.
+    UntilDone,
+    /// A stream or a worker may never end.
+    Indefinite,
+}
+
+impl HoldTime {
+    pub fn timed(self) -> Option<Duration> {
+        if let Self::Timed(time) = self { Some(time) } else { None }
+    }
+
+    /// What is expected to remain at a random moment.
+    pub fn remainder(self) -> Self {
+        self.timed().map_or(self, |time| Self::Timed(time / 2))
+    }
+
+    /// The rule for overtaking: work may go before a request that lacks memory if it ends within that request's `window`.
+    pub fn ends_within(self, window: Self) -> bool {
+        window == Self::Indefinite || self < window
+    }
+}
+
+/// The timings of one lease.
+#[derive(Debug, Clone, Copy)]
+pub struct Observation {
+    /// How long the container was held, apart from its initialization.
+    pub run: Duration,
+    /// The time that its creation and initialization took.
+    pub start: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    /// A moving average. `None` while unknown.
+    pub run: Option<Duration>,
+    /// Follows shorter runs at once and longer ones slowly, so that an app's streams hardly affect it.
+    pub short_run: Option<Duration>,
+    /// The fastest start, because the others competed for CPU.
+    pub start: Duration,
+    /// When the last lease ended.
+    pub last_return: Option<Instant>,
+    /// The number of calls, decayed until `last_return`.
+    calls: f32,
+    /// The charge of the container that was paused last, in bytes.
+    pub paused_bytes: Option<u64>,
+}
+
+impl History {
+    pub fn observe(&mut self, Observation { run, start }: Observation, now: Instant) {
+        self.run = Some(self.run.map_or(run, |average| (3 * average + run) / 4));
+        if run <= MAX_SHORT_RUN {
+            self.short_run = Some(self.short_run.map_or(run, |short| run.min(2 * short + Duration::from_millis(1))));
+        }
+        if self.last_return.is_none() || start < self.start {
+            self.start = start;
+        }
+        let age = self.last_return.replace(now).map_or(Duration::ZERO, |last| now.saturating_duration_since(last));
+        self.calls = self.calls * (-age.div_duration_f32(HALF_LIFE)).exp2() + 1.0;
+    }
+
+    /// The hold time of a lease that has this `age`.
+    pub fn hold_time(&self, workload: Workload, age: Duration) -> HoldTime {
+        match (workload, self.run_time(workload, UNKNOWN_HOLD_TIME)) {
+            (Workload::Function, HoldTime::Timed(usual)) => HoldTime::Timed(usual.max(age)),
+            (Workload::Server, HoldTime::Timed(usual)) if age >= STREAM_AGE.max(2 * usual) => HoldTime::Indefinite,
+            (_, usual) => usual,
+        }
+    }
+
+    /// The hold time of work that would overtake a request which has `waited` so long. Unknown actions overtake less and
+    /// less, because each could take as long as the leases that the request waits for.
+    pub fn next_hold_time(&self, workload: Workload, waited: Duration) -> HoldTime {
+        self.run_time(workload, UNKNOWN_RUN_TIME.max(waited / 4))
+    }
+
+    fn run_time(&self, workload: Workload, if_unknown: Duration) -> HoldTime {
+        match workload {
+            Workload::Function => HoldTime::Timed(self.run.unwrap_or(if_unknown)),
+            Workload::Server => HoldTime::Timed(self.short_run.unwrap_or(UNKNOWN_HOLD_TIME)),
+            Workload::Task => HoldTime::UntilDone,
+            Workload::Worker => HoldTime::Indefinite,
+        }
+    }
+
+    /// How much later than under LRU a container of `bytes` is evicted. The order is that of frequency times start cost
+    /// over size, in a form that does not change as time passes. Frequency only protects the action's last container,
+    /// since the others serve overlapping calls.
+    ///
+    /// Source: "FaasCache" (ASPLOS 2021) for the priority; LRFU (Lee et al., 2001) for the decay.
+    pub fn bonus(&self, bytes: u64, is_last: bool) -> Duration {
+        let megabytes = (self.paused_bytes.unwrap_or(bytes) >> 20).max(1) as f32;
+        let cost = (self.start.as_secs_f32() * 1e3 / megabytes / CHEAP).max(1.0);
+        let frequency = if is_last { self.calls.max(1.0) } else { 1.0 };
+        HALF_LIFE.mul_f32((cost * frequency).log2())
+    }
+}

@@ -1,0 +1,336 @@
+//! The order in which waiting work gets containers.
+//!
+//! 1. Recovered work goes first, because it has already waited for its previous owner.
+//! 2. Callers are next, but leave every fourth container to the other lanes.
+//! 3. Accepted work and each map take turns.
+//!
+//! Each lane goes oldest first. Callers that are overloaded alternate between the oldest and the newest (decision 0009).
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, VecDeque},
+    thread::ThreadId,
+    time::{Duration, Instant},
+};
+
+use protocol::ActivationId;
+
+/// Calls with more activations above them count as this deep, which bounds the reserves for children.
+pub(crate) const MAX_DEPTH: u8 = 15;
+/// After this many callers, other work gets a container. A caller thus waits for at most one more item than it must.
+const CALLERS_IN_A_ROW: u8 = 3;
+/// Callers are overloaded once the oldest has waited this long. A legitimate burst is over sooner.
+const OVERLOAD_WAIT: Duration = Duration::from_secs(1);
+/// A caller on another thread is passed at most this often, which makes the cost of moving a container negligible.
+const MAX_PASSES: u8 = 8;
+/// The search for a caller on the current thread covers this many, which bounds its cost in a long queue.
+const THREAD_SEARCH: usize = 64;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lane {
+    /// Work of a failed node, retries that are due, and work whose start is already committed.
+    Recovered,
+    /// Blocking calls, requests to apps, and workers.
+    Callers,
+    Accepted,
+    /// The items of the map with this ID.
+    Map(ActivationId),
+}
+
+impl Lane {
+    /// Whether the work holds its container while its start commits.
+    pub(crate) fn commits_start(self) -> bool {
+        matches!(self, Self::Recovered | Self::Accepted)
+    }
+}
+
+/// Where work comes from, which determines where it may go.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// The work must run on this node.
+    Local,
+    /// This node has received the call, and may forward it.
+    Client,
+    /// A peer has forwarded the work. It can only go back to that peer, so no chains form.
+    Peer,
+    /// The work is stored in its shard, and the queue has only its ID. No task waits for it.
+    Shard,
+}
+
+/// What the queue knows about waiting work.
+#[derive(Debug, Clone, Copy)]
+pub struct Entry {
+    pub lane: Lane,
+    pub origin: Origin,
+    /// The position in the lane, which is the same on every node. Work with equal positions goes by `since`.
+    pub position: u128,
+    /// When the work first reached this node.
+    pub since: Instant,
+    /// The number of activations above it.
+    pub depth: u8,
+    /// How many owners the work has had before this node.
+    pub attempt: u32,
+    /// The work was redirected, and has come back.
+    pub is_returned: bool,
+    /// The thread that waits for the container, if it is known.
+    pub thread: Option<ThreadId>,
+}
+
+impl Entry {
+    pub fn new(lane: Lane, origin: Origin, since: Instant) -> Self {
+        Self { lane, origin, position: 0, since, depth: 0, attempt: 0, is_returned: false, thread: None }
+    }
+
+    fn is_child(&self) -> bool {
+        self.lane == Lane::Callers && self.depth > 0
+    }
+}
+
+/// Finds an entry in its pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Ticket {
+    lane: Lane,
+    key: SortKey,
+}
+
+impl Ticket {
+    /// Orders the entries of all pools by their arrival.
+    pub(crate) fn arrival(self) -> (Instant, u64) {
+        (self.key.1, self.key.2)
+    }
+}
+
+/// The position, the arrival, and a serial number.
+type SortKey = (u128, Instant, u64);
+type LaneEntries<W> = BTreeMap<SortKey, (Entry, W)>;
+
+#[derive(Debug)]
+pub(crate) struct Lanes<W> {
+    /// The lanes that have entries. The one that was served last is at the back.
+    lanes: VecDeque<(Lane, LaneEntries<W>)>,
+    /// The number of entries of each [`Origin`].
+    by_origin: [usize; 4],
+    /// The number of callers that are activations themselves.
+    children: usize,
+    callers_in_a_row: u8,
+    is_newest_next: bool,
+    /// How often the next caller has been passed for one on the current thread.
+    passes: u8,
+}
+
+impl<W> Lanes<W> {
+    pub fn new() -> Self {
+        let lanes = VecDeque::new();
+        Self { lanes, by_origin: [0; 4], children: 0, callers_in_a_row: 0, is_newest_next: true, passes: 0 }
+    }
+
+    pub fn push(&mut self, mut entry: Entry, serial: u64, reply: W) -> Ticket {
+        entry.depth = entry.depth.min(MAX_DEPTH);
+        let at = self.position(entry.lane).unwrap_or_else(|| {
+            self.lanes.push_back((entry.lane, BTreeMap::new()));
+            self.lanes.len() - 1
+        });
+        let key = (entry.position, entry.since, serial);
+        self.lanes[at].1.insert(key, (entry, reply));
+        self.by_origin[entry.origin as usize] += 1;
+        self.children += usize::from(entry.is_child());
+        Ticket { lane: entry.lane, key }
+    }
+
+    /// The entry that gets the next container. If the action `is_parent`, its own children go first, the deepest before
+    /// the others, because the activations above them hold containers while they wait.
+    pub fn next(&self, is_parent: bool, now: Instant) -> Option<(Ticket, &Entry)> {
+        if is_parent && self.children > 0 {
+            return self.entries_of(Lane::Callers).min_by_key(|(_, entry)| Reverse(entry.depth));
+        }
+        if let Some(recovered) = self.entries_of(Lane::Recovered).next() {
+            return Some(recovered);
+        }
+        let in_turn = self.lanes.iter().map(|(lane, _)| *lane).find(|lane| *lane != Lane::Callers);
+        let other = in_turn.and_then(|lane| self.entries_of(lane).next());
+        match self.next_caller(now) {
+            Some(caller) if other.is_none() || self.callers_in_a_row < CALLERS_IN_A_ROW => Some(caller),
+            _ => other,
+        }
+    }
+
+    fn next_caller(&self, now: Instant) -> Option<(Ticket, &Entry)> {
+        let mut callers = self.entries_of(Lane::Callers);
+        let oldest = callers.next()?;
+        let is_overloaded = now.saturating_duration_since(oldest.1.since) >= OVERLOAD_WAIT;
+        let newest = if is_overloaded && self.is_newest_next { callers.next_back() } else { None };
+        newest.or(Some(oldest))
+    }
+
+    /// Replaces the caller `next` by the oldest one that waits on `thread`, a bounded number of times.
+    pub fn prefer_thread(&mut self, next: Ticket, thread: ThreadId) -> Ticket {
+        let may_pass = next.lane == Lane::Callers && self.passes < MAX_PASSES;
+        let local = self.entries_of(Lane::Callers).take(THREAD_SEARCH).find(|(_, entry)| entry.thread == Some(thread));
+        let chosen = local.filter(|_| may_pass).map_or(next, |(ticket, _)| ticket);
+        self.passes = if chosen == next { 0 } else { self.passes + 1 };
+        chosen
+    }
+
+    /// Removes an entry that gets a container, which ends the turn of its lane.
+    pub fn serve(&mut self, ticket: Ticket) -> Option<(Entry, W)> {
+        if ticket.lane == Lane::Callers {
+            self.callers_in_a_row = self.callers_in_a_row.saturating_add(1);
+            self.is_newest_next = !self.is_newest_next;
+        } else {
+            self.callers_in_a_row = 0;
+            let lane = self.position(ticket.lane).and_then(|at| self.lanes.remove(at));
+            self.lanes.extend(lane);
+        }
+        self.remove(ticket)
+    }
+
+    pub fn remove(&mut self, ticket: Ticket) -> Option<(Entry, W)> {
+        let at = self.position(ticket.lane)?;
+        let (entry, reply) = self.lanes[at].1.remove(&ticket.key)?;
+        if self.lanes[at].1.is_empty() {
+            self.lanes.remove(at);
+        }
+        if self.lanes.is_empty() {
+            // Only the callers that have passed other work count.
+            self.callers_in_a_row = 0;
+        }
+        self.by_origin[entry.origin as usize] -= 1;
+        self.children -= usize::from(entry.is_child());
+        Some((entry, reply))
+    }
+
+    pub fn remove_all(&mut self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<W> {
+        let tickets: Vec<Ticket> = self.entries().filter(|(_, entry)| is_wanted(entry)).map(|(it, _)| it).collect();
+        tickets.into_iter().filter_map(|ticket| self.remove(ticket)).map(|(_, reply)| reply).collect()
+    }
+
+    /// The first entry that has one of these `origins`. Callers go before other work.
+    pub fn first_from(&self, origins: &[Origin]) -> Option<(Ticket, &Entry)> {
+        origins.iter().find(|origin| self.count(**origin) > 0)?;
+        self.entries_of(Lane::Callers).chain(self.entries()).find(|(_, entry)| origins.contains(&entry.origin))
+    }
+
+    /// The first stored entry that is not the item of a map.
+    pub fn first_accepted(&self) -> Option<Ticket> {
+        let mut accepted = self.entries_of(Lane::Recovered).chain(self.entries_of(Lane::Accepted));
+        accepted.find(|(_, entry)| entry.origin == Origin::Shard).map(|(ticket, _)| ticket)
+    }
+
+    /// The newest entry for which a task waits. Callers are chosen before other work.
+    pub fn newest_call(&self) -> Option<(Ticket, &Entry)> {
+        let mut newest_first = self.entries_of(Lane::Callers).rev().chain(self.entries());
+        newest_first.find(|(_, entry)| entry.origin != Origin::Shard)
+    }
+
+    /// The callers that are activations themselves, the deepest first.
+    pub fn children(&self) -> Vec<&Entry> {
+        let callers = self.entries_of(Lane::Callers).map(|(_, entry)| entry);
+        let mut children: Vec<&Entry> = callers.filter(|entry| entry.is_child()).take(self.children).collect();
+        children.sort_by_key(|entry| Reverse(entry.depth));
+        children
+    }
+
+    /// The first entry of each lane, with its serial number.
+    pub fn heads(&self) -> impl Iterator<Item = (&Entry, u64)> {
+        self.lanes.iter().filter_map(|(_, entries)| entries.first_key_value()).map(|(key, (entry, _))| (entry, key.2))
+    }
+
+    pub fn contains(&self, ticket: Ticket) -> bool {
+        self.position(ticket.lane).is_some_and(|at| self.lanes[at].1.contains_key(&ticket.key))
+    }
+
+    pub fn count(&self, origin: Origin) -> usize {
+        self.by_origin[origin as usize]
+    }
+
+    pub fn len(&self) -> usize {
+        self.by_origin.iter().sum()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.lanes.is_empty()
+    }
+
+    fn position(&self, lane: Lane) -> Option<usize> {
+        self.lanes.iter().position(|(other, _)| *other == lane)
+    }
+
+    fn entries(&self) -> impl Iterator<Item = (Ticket, &Entry)> {
+        self.lanes.iter().flat_map(|(lane, _)| self.entries_of(*lane))
+    }
+
+    fn entries_of(&self, lane: Lane) -> impl DoubleEndedIterator<Item = (Ticket, &Entry)> {
+        let entries = self.position(lane).into_iter().flat_map(|at| &self.lanes[at].1);
+        entries.map(move |(key, (entry, _))| (Ticket { lane, key: *key }, entry))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn map(id: u8) -> Lane {
+        Lane::Map(ActivationId::from_bytes([id; 16]))
+    }
+
+    /// Queues each letter of each text in its lane, at the position of the letter in the alphabet.
+    fn lanes(work: &[(Lane, &str)], now: Instant) -> Lanes<char> {
+        let mut lanes = Lanes::new();
+        for (lane, name) in work.iter().flat_map(|(lane, names)| names.chars().map(move |name| (*lane, name))) {
+            lanes.push(Entry { position: name.into(), ..Entry::new(lane, Origin::Client, now) }, 0, name);
+        }
+        lanes
+    }
+
+    fn order(mut lanes: Lanes<char>, is_parent: bool, now: Instant) -> String {
+        std::iter::from_fn(|| lanes.serve(lanes.next(is_parent, now)?.0)).map(|(_, name)| name).collect()
+    }
+
+    #[test]
+    fn recovered_work_goes_first_and_callers_leave_every_fourth_container_to_the_rest() {
+        let now = Instant::now();
+        let work = [(map(1), "mn"), (Lane::Callers, "1234567"), (Lane::Recovered, "RS")];
+        assert_eq!(order(lanes(&work, now), false, now), "RS123m456n7");
+    }
+
+    #[test]
+    fn maps_and_accepted_work_take_turns_each_with_its_oldest_item() {
+        let now = Instant::now();
+        let work = [(map(1), "dbca"), (map(2), "x"), (Lane::Accepted, "12")];
+        assert_eq!(order(lanes(&work, now), false, now), "ax1b2cd");
+    }
+
+    #[test]
+    fn only_overloaded_callers_alternate_between_the_newest_and_the_oldest() {
+        let now = Instant::now();
+        assert_eq!(order(lanes(&[(Lane::Callers, "12345")], now), false, now + OVERLOAD_WAIT), "51423");
+        assert_eq!(order(lanes(&[(map(1), "12345")], now), false, now + OVERLOAD_WAIT), "12345");
+    }
+
+    #[test]
+    fn the_children_of_a_parent_go_before_its_other_callers() {
+        let now = Instant::now();
+        for (is_parent, expected) in [(true, "21a"), (false, "a12")] {
+            let mut lanes = Lanes::new();
+            for (depth, name) in [(0, 'a'), (1, '1'), (2, '2')] {
+                lanes.push(Entry { depth, ..Entry::new(Lane::Callers, Origin::Client, now) }, depth.into(), name);
+            }
+            assert_eq!(order(lanes, is_parent, now), expected);
+        }
+    }
+
+    #[test]
+    fn a_caller_on_another_thread_is_passed_a_bounded_number_of_times() {
+        let (now, thread) = (Instant::now(), std::thread::current().id());
+        let mut lanes = Lanes::new();
+        for serial in 0..20 {
+            let entry = Entry::new(Lane::Callers, Origin::Client, now);
+            lanes.push(Entry { thread: (serial > 0).then_some(thread), ..entry }, serial, serial);
+        }
+        let mut served = std::iter::from_fn(|| {
+            let ticket = lanes.prefer_thread(lanes.next(false, now)?.0, thread);
+            lanes.serve(ticket)
+        });
+        assert_eq!(served.position(|(_, serial)| serial == 0), Some(MAX_PASSES.into()));
+    }
+}

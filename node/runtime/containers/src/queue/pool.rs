@@ -1,0 +1,465 @@
+//! The containers of one version, environment and workload of an action, and the work that waits for them.
+
+use std::{
+    sync::{Arc, Weak},
+    time::{Duration, Instant},
+};
+
+use protocol::peer::gossip::NodeLoad;
+use whisp_admin_api::ActionReport;
+
+use super::{
+    ActionQueue, Claim, Container, Counters, Effect, HoldTime, Left, Origin, PoolRef, Sharing, Ticket,
+    containers::{Containers, Leased},
+    counters::Usage,
+    cpu_use::{CpuHistory, CpuTrace},
+    dispatch::Dispatch,
+    history::History,
+    lanes::Lanes,
+};
+use crate::{
+    held::{ContainerId, Held, Idle, Share, StartKind},
+    spec::{AdmissionTerms, PoolId, PoolSpec, WaitCause},
+    workload::Workload,
+};
+
+/// An always-on container beyond the minimum takes CPU time, so it is removed after this long without a request.
+const ALWAYS_ON_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+/// An app has traffic for this long after a request, which covers a visitor's pause between two pages.
+const TRAFFIC_WINDOW: Duration = Duration::from_secs(30);
+/// A turn lasts this many starts, so that competing actions spend at most a fifth of their time on cold starts.
+const STARTS_PER_TURN: u32 = 4;
+/// The measured start omits the eviction before it, which dominates for a fast runtime.
+const MIN_TURN: Duration = Duration::from_millis(250);
+/// This bounds the wait of another action's caller.
+const MAX_TURN: Duration = Duration::from_secs(5);
+
+/// Identifies a pool while it exists. No later pool has the same handle.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct PoolHandle(pub(super) u64);
+
+/// A container's position in the eviction order. The lowest is evicted first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank {
+    /// The pool would fall below its minimum without the container.
+    pub is_reserved: bool,
+    /// `last_used`, moved into the future by what the container is worth.
+    pub due: Instant,
+    pub last_used: Instant,
+}
+
+#[derive(Debug)]
+pub(crate) struct Pool<C, W> {
+    pub spec: Arc<PoolSpec>,
+    pub handle: PoolHandle,
+    pub terms: AdmissionTerms,
+    pub lanes: Lanes<W>,
+    pub containers: Containers<C>,
+    pub history: History,
+    pub cpu: CpuHistory,
+    pub dispatch: Dispatch,
+    /// The number of containers to keep without calls.
+    pub minimum: usize,
+    /// Its containers are never paused.
+    pub is_always_on: bool,
+    /// Its containers are destroyed as soon as no work needs them.
+    pub is_obsolete: bool,
+    /// Admission knows the pool. It sets this field and the next four.
+    pub is_registered: bool,
+    pub wait_cause: Option<WaitCause>,
+    pub last_admission: Option<Instant>,
+    /// Lower bounds of its positions in the orders of eviction and pausing.
+    pub eviction_bound: Option<Rank>,
+    pub pause_bound: Option<Instant>,
+    /// When the actor will run for this pool, if it has been told.
+    pub(super) wake_at: Option<Instant>,
+    pub(super) counters: Arc<Counters>,
+    queue: Weak<ActionQueue<C, W>>,
+    hash: u32,
+    /// Its part of the node's totals, as they were last updated.
+    pub(super) usage: Usage,
+    /// Limiters and reviews visit the pool.
+    is_active: bool,
+}
+
+/// What the pool has and lacks.
+impl<C, W> Pool<C, W> {
+    pub(super) fn new(spec: PoolSpec, queue: Weak<ActionQueue<C, W>>, counters: &Arc<Counters>, now: Instant) -> Self {
+        let cores = counters.cores.filter(|_| spec.id.workload == Workload::Function);
+        Self {
+            hash: spec.id.hash32(),
+            spec: Arc::new(spec),
+            handle: PoolHandle(counters.next_id()),
+            terms: AdmissionTerms::default(),
+            lanes: Lanes::new(),
+            containers: Containers::new(),
+            history: History::default(),
+            cpu: CpuHistory::new(cores.map(|cores| cores as f32)),
+            dispatch: Dispatch::new(now),
+            minimum: 0,
+            is_always_on: false,
+            is_obsolete: false,
+            is_registered: false,
+            wait_cause: None,
+            last_admission: None,
+            eviction_bound: None,
+            pause_bound: None,
+            wake_at: None,
+            counters: Arc::clone(counters),
+            queue,
+            usage: Usage::default(),
+            is_active: false,
+        }
+    }
+
+    /// The queue has matched the namespace and the action already.
+    pub(super) fn has_id(&self, id: &PoolId) -> bool {
+        let own = &self.spec.id;
+        (own.revision, own.environment, own.workload) == (id.revision, id.environment, id.workload)
+    }
+
+    pub fn reference(&self) -> PoolRef<C, W> {
+        PoolRef { queue: self.queue.upgrade().expect("a queue outlives its pools"), handle: self.handle }
+    }
+
+    pub fn workload(&self) -> Workload {
+        self.spec.id.workload
+    }
+
+    /// The memory of one container.
+    pub fn bytes(&self) -> u64 {
+        self.spec.memory.bytes()
+    }
+
+    /// The number of entries for which a task waits.
+    pub fn calls(&self) -> usize {
+        self.lanes.len() - self.lanes.count(Origin::Shard)
+    }
+
+    /// The unused slots of the shared containers that are in the state `sharing`.
+    pub fn shared_slots(&self, sharing: Sharing) -> usize {
+        match self.spec.slots {
+            1 => 0,
+            slots => self.containers.leased().map(|leased| leased.spare_slots(sharing, slots)).sum(),
+        }
+    }
+
+    /// The slots that will open without another admission.
+    pub fn pending_slots(&self) -> usize {
+        self.containers.pending() * self.spec.slots + self.shared_slots(Sharing::Closed)
+    }
+
+    /// The number of entries for which no slot is pending.
+    pub fn unserved(&self) -> usize {
+        self.lanes.len().saturating_sub(self.pending_slots())
+    }
+
+    /// The calls that count against the run buffer. Those that only wait for a busy container do not, up to its size.
+    pub fn buffered(&self) -> usize {
+        let is_held = self.wait_cause.is_some() || self.calls() > self.counters.limits.run_buffer;
+        if is_held { self.calls().saturating_sub(self.pending_slots()) } else { 0 }
+    }
+
+    /// The containers that are in use, or are about to be.
+    pub fn committed(&self) -> usize {
+        self.containers.busy() + self.containers.pending()
+    }
+
+    pub fn has_idle(&self) -> bool {
+        self.containers.iter().rev().any(|container| container.idle().is_some())
+    }
+
+    /// The idle and paused containers.
+    pub fn unused(&self) -> impl Iterator<Item = &Idle<C>> {
+        self.containers.iter().filter_map(Container::unused)
+    }
+
+    /// Whether the pool can lose a container and still have its minimum.
+    pub fn has_surplus(&self) -> bool {
+        self.containers.existing() > self.minimum
+    }
+
+    /// Whether an unused container must go, because the cap has been lowered.
+    pub fn exceeds_cap(&self) -> bool {
+        let is_above = self.terms.max_containers.is_some_and(|cap| self.containers.existing() > cap.max(self.minimum));
+        is_above && self.unused().next().is_some()
+    }
+
+    pub fn owns_nothing(&self) -> bool {
+        self.containers.is_empty() && self.lanes.is_empty() && self.minimum + self.dispatch.detours == 0
+    }
+
+    /// Whether even its warm calls must pass a limiter.
+    pub fn needs_admission(&self) -> bool {
+        self.terms.max_containers.is_some() || self.workload().is_command() || self.cpu.needs_permit()
+    }
+
+    /// Whether the turn of the container `id` lasts. In a turn, it keeps serving stored work while other pools wait for its
+    /// memory, or competing actions would need a cold start for each item.
+    pub fn is_in_turn(&self, id: ContainerId, now: Instant) -> bool {
+        let length = (STARTS_PER_TURN * self.history.start).clamp(MIN_TURN, MAX_TURN);
+        self.containers.leased().any(|leased| leased.id == id && now < leased.turn_began + length)
+    }
+
+    /// The longest that a container with a free slot stays in use anyway.
+    pub fn shared_hold_time(&self, now: Instant) -> Option<HoldTime> {
+        let open = self.containers.leased().filter(|leased| leased.spare_slots(Sharing::Open, self.spec.slots) > 0);
+        open.map(|leased| self.history.hold_time(self.workload(), leased.age(now))).max()
+    }
+
+    /// Whether it is the pool of an app's servers, and that app has had a request lately.
+    pub fn has_traffic(&self, now: Instant) -> bool {
+        let is_used = Some(now) < self.traffic_ends() || self.containers.busy() + self.lanes.len() > 0;
+        self.workload() == Workload::Server && !self.is_obsolete && is_used
+    }
+
+    pub fn traffic_ends(&self) -> Option<Instant> {
+        self.history.last_return.map(|last| last + TRAFFIC_WINDOW)
+    }
+
+    /// When the oldest entry arrived, and its serial number.
+    pub fn oldest_entry(&self) -> Option<(Instant, u64)> {
+        self.lanes.heads().map(|(entry, serial)| (entry.since, serial)).min()
+    }
+
+    /// It loses an unused container. A request that was held for that container now needs another, and keeps its place.
+    pub fn keep_request(&mut self) {
+        self.dispatch.wanted += usize::from(self.cause().is_some());
+    }
+
+    /// What its unserved entries wait for, if admission has refused them a container.
+    pub fn cause(&self) -> Option<WaitCause> {
+        self.wait_cause.filter(|_| self.unserved() > 0)
+    }
+}
+
+/// Leases.
+impl<C: Share, W> Pool<C, W> {
+    /// The first lease of a container that nobody uses.
+    pub fn lend(&mut self, held: Held<C>, turn_began: Instant) -> Held<C> {
+        let (id, is_initialized) = (held.id, held.start == StartKind::Warm);
+        let (shared, given) = if self.spec.slots == 1 {
+            (None, held)
+        } else {
+            let (kept, given) = held.split();
+            (Some((kept, if is_initialized { Sharing::Open } else { Sharing::Closed })), given)
+        };
+        self.containers.insert(Container::Leased(Leased {
+            id,
+            is_initialized,
+            turn_began,
+            users: 1,
+            began: Vec::new(),
+            shared,
+            depth: 0,
+            has_called: false,
+            cpu: CpuTrace::default(),
+            meter: None,
+        }));
+        given
+    }
+
+    /// Leases a slot in the fullest shared container that has one, so that emptier containers can become idle.
+    pub fn lend_shared_slot(&mut self) -> Option<Held<C>> {
+        let slots = Some(self.spec.slots).filter(|slots| *slots > 1)?;
+        let open = self.containers.leased().filter(|leased| leased.spare_slots(Sharing::Open, slots) > 0);
+        let id = open.min_by_key(|leased| slots - leased.users)?.id;
+        let leased = self.containers.leased_mut(id)?;
+        let (kept, given) = leased.shared.take()?.0.split();
+        leased.shared = Some((kept, Sharing::Open));
+        leased.users += 1;
+        Some(given)
+    }
+
+    /// Opens a shared container that has been initialized, and merges the extra handle `held`.
+    pub fn open(&mut self, held: Held<C>) {
+        let Some(leased) = self.containers.leased_mut(held.id) else { return };
+        leased.shared = leased.shared.take().map(|(kept, sharing)| {
+            let kept = kept.join(Held { start: StartKind::Warm, ..held });
+            (kept, if sharing == Sharing::Closed { Sharing::Open } else { sharing })
+        });
+    }
+
+    /// Ends one lease. A container that `is_unfit` takes no further calls.
+    pub fn leave(&mut self, held: Held<C>, is_unfit: bool) -> Left<C> {
+        let mut leased = self.containers.take_leased(held.id).expect("a lease has a leased container");
+        let (held, sharing) = match leased.shared.take() {
+            Some((kept, sharing)) => (kept.join(held), sharing),
+            None => (held, Sharing::Closed),
+        };
+        let sharing = if is_unfit { Sharing::Condemned } else { sharing };
+        leased.users -= 1;
+        if leased.users == 0 {
+            return if sharing == Sharing::Condemned { Left::Condemned(held) } else { Left::Free(held) };
+        }
+        leased.shared = Some((held, sharing));
+        self.containers.insert(Container::Leased(leased));
+        Left::InUse
+    }
+
+    /// The entry that gets the next container.
+    ///
+    /// # Panics
+    /// If no work waits.
+    pub fn next_ticket(&self, now: Instant) -> Ticket {
+        self.lanes.next(self.terms.may_call, now).expect("work waits").0
+    }
+
+    /// Gives the lease `held` to the entry with `ticket`.
+    pub fn hand_over<E>(&mut self, ticket: Ticket, held: Held<C>) -> Effect<C, W, E> {
+        let (entry, reply) = self.lanes.serve(ticket).expect("the entry waits");
+        if let Some(leased) = self.containers.leased_mut(held.id) {
+            leased.depth = leased.depth.max(entry.depth);
+        }
+        self.dispatch.declines = 0;
+        Effect::HandOver { reply, pool: self.reference(), held }
+    }
+}
+
+/// Idle containers.
+impl<C, W> Pool<C, W> {
+    /// The rank of the container that eviction would take.
+    pub fn lowest_rank(&self) -> Option<Rank> {
+        let evictable = self.containers.iter().filter_map(|container| match container {
+            Container::WarmUp(warm_up) if warm_up.claim == Claim::Unclaimed => Some(warm_up.since),
+            _ => container.unused().map(|idle| idle.last_used),
+        });
+        evictable.min().map(|last_used| self.rank_at(last_used))
+    }
+
+    pub(super) fn rank_at(&self, last_used: Instant) -> Rank {
+        let due = last_used + self.history.bonus(self.bytes(), self.containers.existing() <= 1);
+        Rank { is_reserved: !self.has_surplus(), due, last_used }
+    }
+
+    /// When the least recently used container that can be paused was last used.
+    pub fn next_to_pause(&self) -> Option<Instant> {
+        let idle = self.containers.iter().filter_map(Container::idle).filter(|idle| idle.has_code());
+        idle.map(|idle| idle.last_used).min().filter(|_| !self.is_always_on)
+    }
+
+    /// Whether its idle containers are paused when they expire, instead of being removed.
+    pub fn pauses(&self) -> bool {
+        self.counters.limits.pause_grace.is_some() && !self.is_always_on
+    }
+
+    /// When `container` is paused or removed, unless it is used first.
+    pub fn expiry(&self, container: &Container<C>) -> Option<Instant> {
+        let (limits, has_surplus) = (&self.counters.limits, self.has_surplus());
+        match (container, limits.pause_grace) {
+            (Container::Paused { since, .. }, _) => has_surplus.then(|| *since + limits.idle_timeout),
+            (Container::Idle(idle), _) if self.is_always_on => {
+                has_surplus.then(|| idle.last_used + limits.idle_timeout.min(ALWAYS_ON_IDLE_TIMEOUT))
+            }
+            // The actor is about to initialize it.
+            (Container::Idle(idle), Some(_)) if self.minimum > 0 && !idle.has_code() => None,
+            (Container::Idle(idle), Some(grace)) => Some(idle.last_used + grace),
+            (Container::Idle(idle), None) => has_surplus.then(|| idle.last_used + limits.idle_timeout),
+            _ => None,
+        }
+    }
+
+    /// When a container may have to be paused or removed.
+    pub fn next_expiry(&self, now: Instant) -> Option<Instant> {
+        let limits = &self.counters.limits;
+        // The actor is not told when a container becomes idle.
+        let may_become_idle = !self.lanes.is_empty() || self.containers.iter().any(|it| it.unused().is_none());
+        let later = may_become_idle.then(|| now + limits.pause_grace.unwrap_or(limits.idle_timeout));
+        self.containers.iter().filter_map(|container| self.expiry(container)).chain(later).min()
+    }
+}
+
+/// What others learn about the pool.
+impl<C, W> Pool<C, W> {
+    pub(super) fn publish_usage(&mut self) {
+        let workload = self.workload();
+        let bytes = self.committed() * self.bytes() as usize;
+        let is_paused = |container: &Container<C>| matches!(container, Container::Paused { .. });
+        let usage = [
+            if self.spec.slots == 1 {
+                self.containers.busy()
+            } else {
+                self.containers.leased().map(|it| it.users).sum()
+            },
+            self.containers.busy(),
+            self.waiters(),
+            self.buffered(),
+            self.lanes.count(Origin::Shard),
+            if self.terms.may_call { bytes } else { 0 },
+            if workload.is_command() { bytes } else { 0 },
+            if workload == Workload::Server { self.containers.count(is_paused) } else { 0 },
+        ];
+        self.counters.replace(&self.usage, &usage);
+        self.usage = usage;
+        if !self.is_active && self.is_registered && self.is_in_use() {
+            self.is_active = true;
+            self.counters.activate(self.handle);
+        }
+    }
+
+    /// The calls that wait, and the stored work for which containers have been requested.
+    pub fn waiters(&self) -> usize {
+        let requested = self.dispatch.wanted.max(self.containers.pending());
+        self.calls() + self.lanes.count(Origin::Shard).min(requested)
+    }
+
+    /// Whether the limiters must consider the pool when they decide about others.
+    pub fn is_in_use(&self) -> bool {
+        let is_waiting_app = self.workload().is_app() && !self.lanes.is_empty();
+        self.committed() > 0 || is_waiting_app || self.cause() == Some(WaitCause::Deadlock)
+    }
+
+    pub fn deactivate(&mut self) {
+        self.is_active = false;
+        self.counters.deactivate(self.handle);
+    }
+
+    /// The hash that announces the pool as idle, if it has a free slot. Paused containers count, because resuming is far
+    /// cheaper than starting, unless running containers hold the memory for that.
+    pub fn idle_hash(&self) -> Option<u32> {
+        let can_resume = self.unused().next().is_some() && self.counters.available_bytes() >= self.bytes();
+        let is_held = self.cause().is_some_and(|cause| cause != WaitCause::Memory);
+        (!is_held && (can_resume || self.has_idle() || self.shared_slots(Sharing::Open) > 0)).then_some(self.hash)
+    }
+
+    /// The node's load for placing work of this pool. Memory that the pool may not use does not count as free.
+    pub fn load(&self) -> NodeLoad {
+        let load = NodeLoad { idle: Vec::from_iter(self.idle_hash()), ..self.counters.load() };
+        let is_full = self.terms.max_containers.is_some_and(|cap| self.committed() >= cap)
+            || self.cause().is_some_and(|cause| !matches!(cause, WaitCause::Memory | WaitCause::Cpu));
+        if is_full { NodeLoad { memory_free_mb: 0, memory_reclaimable_mb: 0, ..load } } else { load }
+    }
+
+    /// The containers that exist, except idle ones that still need their code.
+    pub fn warm_containers(&self) -> usize {
+        self.containers.existing() - self.containers.count(|it| it.idle().is_some_and(|idle| !idle.has_code()))
+    }
+
+    /// The warm-up `id`, if its task has not reported yet.
+    pub fn warm_up(&self, id: ContainerId) -> Option<&super::WarmUp> {
+        self.containers.iter().find_map(|container| match container {
+            Container::WarmUp(warm_up) if warm_up.id == id => Some(warm_up),
+            _ => None,
+        })
+    }
+
+    pub fn report(&self) -> ActionReport {
+        let (id, containers) = (&self.spec.id, &self.containers);
+        let is_starting = |container: &Container<C>| match container {
+            Container::WarmUp(warm_up) => warm_up.claim != Claim::Evicted,
+            _ => matches!(container, Container::Admitted | Container::Creating),
+        };
+        ActionReport {
+            namespace: id.namespace.to_string(),
+            action: id.action.to_string(),
+            revision: id.revision.0,
+            kind: self.spec.reported_kind(),
+            memory_mb: self.spec.memory.as_mib(),
+            idle: containers.count(|container| container.idle().is_some()),
+            paused: containers.count(|it| matches!(it, Container::Paused { .. } | Container::Pausing { .. })),
+            busy: containers.busy(),
+            starting: containers.count(is_starting),
+            waiters: self.waiters(),
+        }
+    }
+}
