@@ -64,6 +64,7 @@ mod project;
 mod prometheus;
 mod public_url;
 mod purge;
+mod queueing;
 mod quotas;
 mod readme;
 mod real_functions;

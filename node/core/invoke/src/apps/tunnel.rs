@@ -46,13 +46,12 @@ use super::{
     Apps, Failure, Reuse, Target, Upstream,
     upstream::{EXIT_TIMEOUT, Slot},
 };
+use crate::forwarding::REPLY_GRACE;
 
 const LOG_TARGET: &str = "node::invoke::apps::tunnel";
 
 /// How long the peer waits to reach the sender's applied index.
 const CATCH_UP: Duration = Duration::from_millis(500);
-/// Extra time for the peer to report a start that has failed at the deadline.
-const GRACE: Duration = Duration::from_secs(3);
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Asks a peer to connect the tunnel `id` to a server of the app that `work` names.
@@ -204,7 +203,7 @@ impl Apps {
             applied,
             wait_ms: wait.as_millis() as u64,
         };
-        match groups.peers().call(node, &open, wait + GRACE).await {
+        match groups.peers().call(node, &open, wait + REPLY_GRACE).await {
             Ok(Opened::Connected { start_time }) => {
                 tunnel.link.connected();
                 tunnel.start_time = start_time;
