@@ -7,6 +7,7 @@
 //! | [`skip`] | reports a test that cannot run on this machine |
 //! | [`host`] | whether this machine grants root's privileges and loop devices |
 //! | [`assert_in_module`] | checks that a test is named as its scheduling requires |
+//! | [`layers`] | checks that a crate's modules import each other in the order of its table |
 //! | [`seed`] | the seed of randomized tests |
 //! | [`free_address`] | a loopback port that no other test gets |
 //! | [`isolation`] | private namespaces for tests that attempt sandbox escapes |
@@ -29,6 +30,8 @@ pub mod generated;
 pub mod host;
 pub mod images;
 pub mod isolation;
+#[doc(hidden)]
+pub mod layers;
 mod modules;
 #[doc(hidden)]
 pub mod node_process;
