@@ -12,6 +12,7 @@
 //! | `docker/network.rs` | the container network |
 //! | `docker/firewall.rs` | blocking of metadata services and denied networks |
 //! | `docker/container.rs` | one container |
+//! | `docker/create_failure.rs` | the failures that another attempt can avoid |
 //! | `docker/large_files.rs` | the mount of a function's large files |
 //! | `docker/attach.rs` | the output of tasks and workers |
 //! | `docker/logs.rs` | activation log collection |
@@ -25,6 +26,7 @@ mod arguments;
 mod attach;
 mod container;
 mod cpu;
+mod create_failure;
 pub(super) mod credentials;
 mod engine;
 mod extra;
@@ -62,6 +64,7 @@ use self::{
     arguments::{Common, arguments},
     attach::AttachedOutput,
     container::{DockerContainer, Parts},
+    create_failure::CreateFailure,
     credentials::Credentials,
     engine::{Call, Engine},
     extra::Extra,
@@ -298,13 +301,13 @@ impl Shared {
         request: ContainerRequest,
         entrypoint: Option<Vec<String>>,
         output: Option<Arc<AttachedOutput>>,
-    ) -> Result<DockerContainer, CreateError> {
+    ) -> Result<DockerContainer, CreateFailure> {
         let created = self
             .engine
             .runtime()
             .clone()
             .spawn(async move { self.create_with_files(request, entrypoint, output.as_deref()).await });
-        created.await.unwrap_or_else(|aborted| Err(CreateError::Platform(aborted.to_string())))
+        created.await.unwrap_or_else(|aborted| Err(CreateError::Platform(aborted.to_string()).into()))
     }
 
     async fn create(
@@ -313,15 +316,15 @@ impl Shared {
         entrypoint: Option<Vec<String>>,
         output: Option<&AttachedOutput>,
         links: Option<&LinkDirectory>,
-    ) -> Result<DockerContainer, CreateError> {
+    ) -> Result<DockerContainer, CreateFailure> {
         let ContainerRequest { mut spec, workload, .. } = request;
         let (image, _held) = self.image_of(&spec).await?;
         let pulled = if image.always_pulled { self.pulls.pull(&image.name).await } else { Ok(()) };
         match &pulled {
-            Err(error) if !error.is_refusal() => return Err(CreateError::Platform(error.to_string())),
+            Err(error) if !error.is_refusal() => return Err(CreateError::Platform(error.to_string()).into()),
             Err(error) if image.must_be_pulled() => {
                 tracing::info!(target: LOG_TARGET, image = image.name, %error, "failed to pull image");
-                return Err(CreateError::Developer(messages::image_pull_error(&image.name)));
+                return Err(CreateError::Developer(messages::image_pull_error(&image.name)).into());
             }
             Err(error) => {
                 tracing::info!(target: LOG_TARGET, image = image.name, %error, "failed to pull image; trying a local copy");
@@ -366,18 +369,17 @@ impl Shared {
         } else {
             claim.remove_in_doubt().await
         }
-        Err(match &error {
-            EngineError::Refused { message, .. } if body.entrypoint.is_some() && lacks_command(message) => {
-                CreateError::Developer(app::PROGRAM_NOT_FOUND.to_owned())
-            }
+        Err(if body.entrypoint.is_some() && error.lacks_command() {
+            CreateFailure::ProgramNotFound
+        } else if error.is_refusal() && pulled.is_err() {
             // The pull failed, and so did the fallback to a local copy.
-            EngineError::Refused { .. } if pulled.is_err() => {
-                CreateError::Developer(messages::image_pull_error(&image.name))
-            }
-            EngineError::Refused { message, .. } if image.is_user_image && lacks_command(message) => {
-                CreateError::Developer(messages::executable_not_found(&image.name))
-            }
-            _ => CreateError::Platform(error.to_string()),
+            CreateError::Developer(messages::image_pull_error(&image.name)).into()
+        } else if image.is_user_image && error.lacks_command() {
+            CreateError::Developer(messages::executable_not_found(&image.name)).into()
+        } else if error.lacks_bind_source() {
+            CreateFailure::UnknownBindSource(error)
+        } else {
+            CreateError::Platform(error.to_string()).into()
         })
     }
 
@@ -525,13 +527,6 @@ impl Backend for DockerBackend {
 fn owner(data_dir: &Path) -> io::Result<String> {
     let path = data_dir.canonicalize()?;
     Ok(format!("{}:{}", path.metadata()?.ino(), path.display()))
-}
-
-/// Whether the engine's error says that the image's command does not exist.
-///
-/// Source: docker/cli `cli/command/container/run.go`, `toStatusError`.
-fn lacks_command(message: &str) -> bool {
-    ["executable file not found", "no such file or directory"].iter().any(|words| message.contains(words))
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use super::{
     Shared,
     attach::AttachedOutput,
     container::DockerContainer,
+    create_failure::CreateFailure,
     engine::{Call, EngineError},
     images::Image,
     logs,
@@ -35,8 +36,6 @@ const LOG_TARGET: &str = "node::containers::backend::docker::app";
 const EMBEDDED_DNS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
 const PORT: &str = "PORT";
-
-pub(super) const PROGRAM_NOT_FOUND: &str = "The command's program is not in the app's image.";
 
 pub(super) fn create(shared: Arc<Shared>, request: ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
     if request.spec.image.as_deref().is_none_or(|image| image == NATIVE_IMAGE) {
@@ -131,7 +130,7 @@ impl AppProcess for DockerApp {
         let create = |entrypoint| Arc::clone(&self.shared).create_detached(request.clone(), entrypoint, output.clone());
         let container = match (create(command.map(entrypoint)).await, command) {
             // The missing program is the shell.
-            (Err(CreateError::Developer(cause)), Some(command)) if cause == PROGRAM_NOT_FOUND => {
+            (Err(CreateFailure::ProgramNotFound), Some(command)) => {
                 create(Some(without_shell::arguments(command)?)).await?
             }
             (created, _) => created?,

@@ -135,6 +135,23 @@ impl EngineError {
         matches!(self, Self::Refused { .. })
     }
 
+    /// The container's command does not exist in its image.
+    ///
+    /// Source: docker/cli `cli/command/container/run.go`, `toStatusError`.
+    pub(super) fn lacks_command(&self) -> bool {
+        self.is_refusal_with("executable file not found") || self.is_refusal_with("no such file or directory")
+    }
+
+    /// The engine cannot see a directory to mount, as when the node runs in a container itself, under other paths than the
+    /// host's.
+    pub(super) fn lacks_bind_source(&self) -> bool {
+        self.is_refusal_with("bind source path does not exist")
+    }
+
+    fn is_refusal_with(&self, words: &str) -> bool {
+        matches!(self, Self::Refused { message, .. } if message.contains(words))
+    }
+
     /// The engine changed its version after the negotiation.
     fn is_version_mismatch(&self) -> bool {
         matches!(self, Self::Refused { status: 400, message, .. } if message.contains("client version"))

@@ -2,7 +2,7 @@
 
 use bollard::models::{ContainerCreateBody, Mount, MountType};
 
-use super::{Shared, attach::AttachedOutput, container::DockerContainer};
+use super::{Shared, attach::AttachedOutput, container::DockerContainer, create_failure::CreateFailure};
 use crate::{
     backend::{ContainerRequest, CreateError, process::large_files::LinkDirectory},
     built::{BuildOffer, PreparedBuild},
@@ -11,8 +11,6 @@ use crate::{
 const LOG_TARGET: &str = "node::containers::backend::docker";
 
 const MOUNT_POINT: &str = "/whisp-files";
-/// How the engine refuses the directory of a node that runs in a container itself, under other paths than the host's.
-const UNKNOWN_SOURCE: &str = "bind source path does not exist";
 
 impl Shared {
     /// Creates a container, with an empty directory for large files if `request` asks for one.
@@ -21,7 +19,7 @@ impl Shared {
         request: ContainerRequest,
         entrypoint: Option<Vec<String>>,
         output: Option<&AttachedOutput>,
-    ) -> Result<DockerContainer, CreateError> {
+    ) -> Result<DockerContainer, CreateFailure> {
         if request.has_large_files {
             let links = self.large_files.new_directory().map_err(|error| CreateError::Platform(error.to_string()))?;
             match self.create(request.clone(), entrypoint.clone(), output, Some(&links)).await {
@@ -29,7 +27,7 @@ impl Shared {
                     container.links = Some(links);
                     return Ok(container);
                 }
-                Err(CreateError::Platform(cause)) if cause.contains(UNKNOWN_SOURCE) => tracing::warn!(
+                Err(CreateFailure::UnknownBindSource(_)) => tracing::warn!(
                     target: LOG_TARGET,
                     "the Docker engine cannot see the data directory, so large files are copied into each container; \
                      give it the same path on the host"
