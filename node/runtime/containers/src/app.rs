@@ -18,7 +18,6 @@ mod silence;
 pub(crate) mod without_shell;
 
 use std::{
-    convert::Infallible,
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     os::fd::OwnedFd,
@@ -35,18 +34,16 @@ use parking_lot::Mutex;
 use protocol::app::{App, processes::AppProcesses};
 use tokio::{net::TcpStream, runtime::Handle, sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
-use whisp_base::task::{self, boxed};
+use whisp_base::task;
 
 pub(crate) use self::exit::KILLED;
 pub use self::{exit::ProcessExit, silence::Silence};
 use self::{gunicorn::Heartbeats, idle::IdleConnections, output::AppOutput, pacing::Pacer};
 use crate::{
-    backend::{
-        BinaryCode, CollectedLogs, Connection, Container, CreateError, Footprint, LogRequest, Loss, PreparedCode,
-    },
     built::BuildOffer,
+    footprint::Footprint,
     logs::{LogMask, Stream},
-    runtime::Endpoint,
+    provision::{BinaryCode, CreateError, PreparedCode},
 };
 
 /// Receives a container's output, in pieces that need not be lines. It must not block.
@@ -67,17 +64,19 @@ pub struct Launch {
 /// The backend's part of an app's container. Dropping it kills the container.
 #[async_trait]
 pub(crate) trait AppProcess: Send + Sync + 'static {
-    /// As [`Container::mount_folders`].
+    /// As [`Container::mount_folders`](crate::backend::Container::mount_folders).
     async fn mount_folders(&self, _namespace: &str) -> Result<(), CreateError> {
         Ok(())
     }
 
-    /// As [`Container::prepare_build`]. An app that is an image runs no built code.
+    /// As [`Container::prepare_build`](crate::backend::Container::prepare_build). An app that is an image runs no
+    /// built code.
     async fn prepare_build(&self, _offer: BuildOffer) -> Result<(), CreateError> {
         Ok(())
     }
 
-    /// As [`Container::prepare_code`], but never [`PreparedCode::Inline`] if the container needs the code.
+    /// As [`Container::prepare_code`](crate::backend::Container::prepare_code), but never [`PreparedCode::Inline`] if
+    /// the container needs the code.
     async fn prepare_code(&self, code: BinaryCode<'_>) -> Result<PreparedCode, CreateError>;
 
     /// Spawns the shell `command`, or else the app's server. Returns the port on which a server is expected to listen.
@@ -121,12 +120,12 @@ pub(crate) trait AppProcess: Send + Sync + 'static {
         self.set_paused(false).await
     }
 
-    /// As [`Container::footprint`].
+    /// As [`Container::footprint`](crate::backend::Container::footprint).
     async fn footprint(&self) -> io::Result<Footprint> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// As [`Container::set_memory_limit`].
+    /// As [`Container::set_memory_limit`](crate::backend::Container::set_memory_limit).
     async fn set_memory_limit(&self, _bytes: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -169,7 +168,28 @@ pub struct AppServer {
 }
 
 impl AppServer {
-    /// As [`Container::mount_folders`].
+    pub(crate) fn new(process: impl AppProcess) -> Self {
+        Self {
+            process: Box::new(process),
+            address: Mutex::default(),
+            has_moved: AtomicBool::new(false),
+            first_connection: Mutex::default(),
+            idle: IdleConnections::default(),
+            output: Mutex::default(),
+            pacer: Pacer::default(),
+            silence: Silence::default(),
+            paused: tokio::sync::Mutex::default(),
+            stop_grace: Mutex::new(AppProcesses::default().stop_grace()),
+            kill_at: watch::Sender::new(None),
+            is_stopping: AtomicBool::new(false),
+            exit: OnceLock::new(),
+            exited: CancellationToken::new(),
+            removed: CancellationToken::new(),
+            runtime: Handle::current(),
+        }
+    }
+
+    /// As [`Container::mount_folders`](crate::backend::Container::mount_folders).
     ///
     /// # Errors
     /// The container must not be used.
@@ -314,104 +334,34 @@ impl AppServer {
     pub fn put_idle(&self, connection: TcpStream) {
         self.idle.put(connection);
     }
-}
 
-/// The pool's handle to an [`AppServer`].
-pub(crate) struct AppContainer {
-    name: String,
-    server: Arc<AppServer>,
-}
-
-impl AppContainer {
-    pub fn boxed(name: String, process: impl AppProcess) -> Box<dyn Container> {
-        let server = AppServer {
-            process: Box::new(process),
-            address: Mutex::default(),
-            has_moved: AtomicBool::new(false),
-            first_connection: Mutex::default(),
-            idle: IdleConnections::default(),
-            output: Mutex::default(),
-            pacer: Pacer::default(),
-            silence: Silence::default(),
-            paused: tokio::sync::Mutex::default(),
-            stop_grace: Mutex::new(AppProcesses::default().stop_grace()),
-            kill_at: watch::Sender::new(None),
-            is_stopping: AtomicBool::new(false),
-            exit: OnceLock::new(),
-            exited: CancellationToken::new(),
-            removed: CancellationToken::new(),
-            runtime: Handle::current(),
-        };
-        Box::new(Self { name, server: Arc::new(server) })
-    }
-}
-
-impl Drop for AppContainer {
-    fn drop(&mut self) {
-        self.server.begin_stop(Duration::ZERO);
-        // Ends the task that would otherwise keep the process.
-        self.server.removed.cancel();
-    }
-}
-
-#[boxed]
-impl Container for AppContainer {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn app(&self) -> Option<&Arc<AppServer>> {
-        Some(&self.server)
-    }
-
-    async fn connect(&mut self) -> io::Result<Connection> {
-        Err(io::Error::new(io::ErrorKind::NotConnected, "an app has no action proxy"))
-    }
-
-    async fn mask_logs(&mut self, mask: &Arc<LogMask>) {
-        self.server.set_mask(mask);
-    }
-
-    async fn drain_logs(&mut self) -> Infallible {
-        std::future::pending().await
-    }
-
-    async fn collect_logs(&mut self, _: LogRequest) -> CollectedLogs {
-        CollectedLogs::default()
-    }
-
-    async fn why_lost(&mut self, _: Endpoint) -> Loss {
-        Loss::Unexplained
-    }
-
-    async fn pause(&mut self) -> io::Result<()> {
-        self.server.pause().await
-    }
-
-    async fn resume(&mut self) -> io::Result<()> {
-        self.server.resume().await
-    }
-
-    async fn footprint(&mut self) -> io::Result<Footprint> {
+    pub(crate) async fn footprint(&self) -> io::Result<Footprint> {
         // A stopping server is not paused, so its use can still grow.
-        if self.server.is_stopping() || self.server.exit().is_some() {
+        if self.is_stopping() || self.exit().is_some() {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        self.server.process.footprint().await
+        self.process.footprint().await
     }
 
-    async fn set_memory_limit(&mut self, bytes: u64) -> io::Result<()> {
-        self.server.process.set_memory_limit(bytes).await
+    pub(crate) async fn set_memory_limit(&self, bytes: u64) -> io::Result<()> {
+        self.process.set_memory_limit(bytes).await
     }
 
-    async fn destroy(self: Box<Self>) {
-        let server = &self.server;
-        if server.address().is_some() {
-            let grace = *server.stop_grace.lock();
-            server.stop(grace).await;
+    /// Stops the process within its grace period, and removes the container.
+    pub(crate) async fn destroy(self: &Arc<Self>) {
+        if self.address().is_some() {
+            let grace = *self.stop_grace.lock();
+            self.stop(grace).await;
         }
-        server.removed.cancel();
-        server.process.remove().await;
+        self.removed.cancel();
+        self.process.remove().await;
+    }
+
+    /// Stops the process at once, without waiting for its end.
+    pub(crate) fn kill(&self) {
+        self.begin_stop(Duration::ZERO);
+        // Ends the task that would otherwise keep the process.
+        self.removed.cancel();
     }
 }
 

@@ -16,7 +16,7 @@ pub use self::{
     files::{FileOffer, ReadLargeFile, is_linkable},
     merge::{CodePart, merge_archives},
 };
-use crate::backend::CreateError;
+use crate::provision::CreateError;
 
 /// Offered to a new container before the code.
 pub struct BuildOffer {

@@ -1,17 +1,38 @@
 //! Containers: pools of warm ones, decisions about starting and evicting, and the backends that run them.
 //!
-//! The modules form layers, and each uses only those below it. Hidden items are internal.
+//! A module uses only those in earlier rows. Hidden items are internal. The exception is `compat`, whose items the others
+//! re-export under their released paths, and which has the [`backend::Backend`] trait's adapters for prefixed kinds. The
+//! test in `layering.rs` checks the code against this table.
 //!
-//! | layer | modules | contents |
-//! | --- | --- | --- |
-//! | 6 | [`pool`] | the entry point: actors, leases and the warm path |
-//! | 5 | `admission`, [`placement`], [`container`] | shares the node, compares it with its peers, and operates a live container |
-//! | 4 | `queue`, `shared`, `shrink` | the queue of each action; containers that are shared or paused |
-//! | 3 | [`backend`], `app`, `built`, [`prewarm`] | process, Docker and simulated containers, and what they run |
-//! | 2 | [`runtime`], [`logs`], [`kinds`], [`manifest`], `spec` | the action-proxy protocol, logs, runtimes and pools' descriptions |
-//! | 1 | [`config`], [`memory`], [`metrics`], [`min_warm`], `cpu_meter`, `disk_space`, `held`, `workload` | settings and accounting |
-//!
-//! `compat` adapts the released items to these modules.
+//! | module | job |
+//! | --- | --- |
+//! | [`config`] | the settings of containers |
+//! | `workload` | functions, servers, tasks and workers |
+//! | `held` | the handle through which pools and leases hold a container |
+//! | [`memory`] | the accounting of container memory |
+//! | `footprint` | the measure of a paused container |
+//! | `cpu_meter` | the CPU time of a container |
+//! | `disk_space` | the levels of free disk space |
+//! | [`metrics`] | the metrics of pools and starts |
+//! | [`min_warm`] | each node's share of the containers that are kept warm |
+//! | [`manifest`] | the runtimes manifest |
+//! | [`logs`] | the output of activations |
+//! | [`runtime`] | the action-proxy protocol |
+//! | `provision` | how a new container gets its code, and why it cannot be provided |
+//! | `built` | what the containers of a built version get besides its code |
+//! | [`kinds`] | the kinds that can be used here, and placement labels |
+//! | `spec` | the description of a pool |
+//! | [`prewarm`] | the containers that start before their action is known |
+//! | `app` | the server, task or worker in an app's container |
+//! | [`backend`] | process, Docker and simulated containers |
+//! | `shrink` | lowering the memory limit of a paused container |
+//! | `shared` | a container that runs several activations at once |
+//! | `queue` | the queue of each action |
+//! | [`container`] | operating a live container |
+//! | [`placement`] | comparing this node with its peers |
+//! | `admission` | sharing the node between the queues |
+//! | [`pool`] | the entry point: actors, leases and the warm path |
+//! | `compat` | the released items, as adapters |
 
 #[doc(hidden)]
 pub mod admission;
@@ -27,9 +48,12 @@ pub mod container;
 pub mod cpu_meter;
 #[doc(hidden)]
 pub mod disk_space;
+mod footprint;
 #[doc(hidden)]
 pub mod held;
 pub mod kinds;
+#[cfg(test)]
+mod layering;
 pub mod logs;
 pub mod manifest;
 pub mod memory;
@@ -38,6 +62,7 @@ pub mod min_warm;
 pub mod placement;
 pub mod pool;
 pub mod prewarm;
+mod provision;
 #[doc(hidden)]
 pub mod queue;
 pub mod runtime;
@@ -48,6 +73,12 @@ pub mod spec;
 #[doc(hidden)]
 pub mod workload;
 
+#[doc(hidden)]
+pub use self::{
+    compat::placement as released_placement,
+    spec::{PoolId, PoolSpec},
+    workload::Workload,
+};
 pub use self::{
     compat::{
         action_actor, lease,
@@ -56,10 +87,4 @@ pub use self::{
     },
     held::StartKind,
     pool::{AcquireError, Lease, PoolConfig, Pools},
-};
-#[doc(hidden)]
-pub use self::{
-    compat::placement as released_placement,
-    spec::{PoolId, PoolSpec},
-    workload::Workload,
 };

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::backend::Container;
+use crate::{backend::Container, footprint::Footprint};
 
 const LOG_TARGET: &str = "node::containers::shrink";
 
@@ -15,16 +15,6 @@ const MAX_STOP_RESERVE: u64 = 32 << 20;
 const GRANULARITY: u64 = 64 << 10;
 /// Containers may take the open files of the node divided by this, which is about half of them.
 const DESCRIPTORS_PER_CONTAINER: u64 = 18;
-
-/// What a paused container takes from its host.
-#[doc(hidden)]
-#[derive(Debug, Clone, Copy)]
-pub struct Footprint {
-    /// Memory, in bytes.
-    pub memory: u64,
-    /// How many such containers the host has addresses and process IDs for.
-    pub max_containers: u64,
-}
 
 /// The memory for all containers of a node, and how many containers its file descriptors allow.
 #[derive(Debug, Clone, Copy)]

@@ -9,7 +9,7 @@ use protocol::level::FeatureLevel;
 use whisp_base::background::{self, loops};
 use whisp_cluster::raft::Groups;
 use whisp_containers::{
-    backend::Backend,
+    backend::{Backend, labels_of},
     kinds::{Kinds, labels},
 };
 use whisp_transport::liveness::Members;
@@ -84,7 +84,7 @@ impl Invoker {
 
 /// The labels of `backend` that every node of the cluster understands. May block briefly.
 fn offered_labels(groups: &Groups, backend: &dyn Backend) -> Vec<String> {
-    let mut offered = labels::of_backend(backend);
+    let mut offered = labels_of(backend);
     if !groups.has_level(FeatureLevel::INCARNATIONS) {
         let without_image = backend.executables_only();
         offered.retain(|kind| !(Kinds::is_built_since_level_5(kind) && without_image.contains(kind)));

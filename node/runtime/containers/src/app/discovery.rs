@@ -11,7 +11,7 @@ use tokio::time;
 use whisp_base::task;
 
 use super::{AppServer, port_poller::PortPoller, ports::OpenPorts};
-use crate::backend::CreateError;
+use crate::provision::CreateError;
 
 /// A starting server is polled at this fraction of its start time so far, within the bounds below.
 const POLL_DIVISOR: u32 = 32;

@@ -110,7 +110,7 @@ impl AppServer {
     }
 
     /// Leaves a stopping process running.
-    pub(super) async fn pause(&self) -> io::Result<()> {
+    pub(crate) async fn pause(&self) -> io::Result<()> {
         let mut paused = self.paused.lock().await;
         if self.is_stopping() {
             return Ok(());
@@ -123,7 +123,7 @@ impl AppServer {
         outcome
     }
 
-    pub(super) async fn resume(&self) -> io::Result<()> {
+    pub(crate) async fn resume(&self) -> io::Result<()> {
         let mut paused = self.paused.lock().await;
         let Some(heartbeats) = paused.take() else { return Ok(()) };
         heartbeats.skip_pause().await;

@@ -1,6 +1,6 @@
 //! Commands in an image that has no `/bin/sh`.
 
-use crate::backend::CreateError;
+use crate::provision::CreateError;
 
 /// The program and the arguments of `command`, if it needs a shell only to remove its quotes.
 pub(crate) fn arguments(command: &str) -> Result<Vec<String>, CreateError> {

@@ -1,8 +1,10 @@
 //! The traits that every container backend implements. `node/tests/backends/suite.rs` is their conformance suite.
 
+mod app_container;
 pub mod docker;
 mod host_cas;
 pub mod interpreters;
+mod offered_kinds;
 mod prefetch;
 pub mod process;
 mod request;
@@ -16,18 +18,18 @@ pub mod uploaded;
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use protocol::{ActivationId, ActivationStatus, ByteSize};
 #[doc(hidden)]
 pub use whisp_sandbox::ScratchDisks;
 
 #[doc(hidden)]
 pub use self::{
+    offered_kinds::labels_of,
     prefetch::{PrefetchOutcome, PrefetchRequest},
     request::ContainerRequest,
 };
 #[doc(hidden)]
-pub use crate::shrink::Footprint;
+pub use crate::footprint::Footprint;
 use crate::{
     built::{BuildOffer, PreparedBuild},
     compat::kind_prefixes::{self, KindTraits},
@@ -37,6 +39,7 @@ use crate::{
 };
 pub use crate::{
     logs::{CollectedLogs, ConcurrentLogs, LogRequest, PendingLogs},
+    provision::{BinaryCode, CreateError, PreparedCode},
     runtime::connection::{Connection, Loss},
 };
 
@@ -184,28 +187,6 @@ pub struct ContainerSpec {
     pub memory: ByteSize,
     /// Environment of the process from its start, such as `__OW_API_HOST`.
     pub env: Vec<(String, String)>,
-}
-
-/// An action's archive or executable.
-#[derive(Debug, Clone, Copy)]
-pub struct BinaryCode<'a> {
-    pub sha256: &'a [u8; 32],
-    /// The namespace that owns the action.
-    pub namespace: &'a str,
-    /// `None` at first, so that cached code is not read from the store.
-    pub bytes: Option<&'a Bytes>,
-}
-
-/// How a container gets its code.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum PreparedCode {
-    /// In the body of `/init`.
-    Inline,
-    /// It is unpacked in this directory of the container; `/init` names the directory instead of carrying the code.
-    Directory(&'static str),
-    /// It is not cached. Offer it again with its bytes.
-    NeedsBytes,
 }
 
 /// A started container. Dropping it without [`Container::destroy`] must kill it all the same.
@@ -359,17 +340,6 @@ pub trait Container: Send + Sync {
 /// or because a user's image exited (`ConnectionAborted`).
 pub fn has_ended(error: &std::io::Error) -> bool {
     matches!(error.kind(), std::io::ErrorKind::NotConnected | std::io::ErrorKind::ConnectionAborted)
-}
-
-/// Why there is no container.
-#[derive(Debug, thiserror::Error)]
-pub enum CreateError {
-    /// The platform's fault: `whisk internal error`.
-    #[error("{0}")]
-    Platform(String),
-    /// The user's: `action developer error` with this text.
-    #[error("{0}")]
-    Developer(String),
 }
 
 /// The variable that is `true` in containers whose action allows concurrent activations. OpenWhisk's images refuse a

@@ -186,7 +186,7 @@ impl Backend for SimulatedBackend {
             return Err(error);
         }
         if request.workload.is_app() {
-            return Ok(crate::app::AppContainer::boxed(request.spec.name, app::SimulatedApp::default()));
+            return Ok(super::app_container::AppContainer::boxed(request.spec.name, app::SimulatedApp::default()));
         }
         let container = SimulatedContainer::start(request.spec.name, &self.config, self.shared.clone())
             .map_err(|error| CreateError::Platform(format!("failed to create socket pair: {error}")))?;

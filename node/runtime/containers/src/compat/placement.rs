@@ -40,7 +40,8 @@ impl Wish {
     }
 
     fn request(&self) -> PlacementRequest {
-        let Self { key: pool_hash, memory_mb, more_wait: has_followers, is_brief, came: arrived, lot: seed, refusals } = *self;
+        let Self { key: pool_hash, memory_mb, more_wait: has_followers, is_brief, came: arrived, lot: seed, refusals } =
+            *self;
         PlacementRequest { pool_hash, memory_mb, has_followers, is_brief, arrived, seed, refusals }
     }
 }

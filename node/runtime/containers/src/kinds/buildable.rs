@@ -3,7 +3,7 @@
 use protocol::toolchain::Tool;
 
 use super::{Kind, Kinds, version};
-use crate::{backend::Backend, built::interpreter_of};
+use crate::built::interpreter_of;
 
 /// They are accepted even without their toolchain, so that the build can say what to install.
 const COMPILED: [&[&str]; 5] = [
@@ -24,17 +24,7 @@ const DOWNLOADED: [(Tool, &[&str]); 2] = [
 ];
 
 impl Kinds {
-    /// Lets [`Self::including`] add the kinds that `backend` builds. Containers cannot be prewarmed for them.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_builds(self, backend: &dyn Backend) -> Self {
-        match backend.toolchains().filter(|_| backend.builder().is_ok()) {
-            Some(toolchains) => self.with_buildable(|tool| toolchains.can_download(tool)),
-            None => self,
-        }
-    }
-
-    fn with_buildable(mut self, can_download: impl Fn(Tool) -> bool) -> Self {
+    pub(crate) fn with_buildable(mut self, can_download: impl Fn(Tool) -> bool) -> Self {
         let downloaded = DOWNLOADED.into_iter().filter(|(tool, _)| can_download(*tool)).flat_map(|(_, kinds)| kinds);
         self.buildable = COMPILED.into_iter().flatten().chain(downloaded).copied().collect();
         self.without_peers = Some(Box::new(self.plus_buildable()));

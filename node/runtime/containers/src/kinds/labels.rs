@@ -5,10 +5,7 @@
 
 use protocol::{built::BuildRecord, entity::Action, toolchain::Tool};
 
-use crate::{
-    backend::Backend,
-    built::{has_own_runtime, interpreter_of},
-};
+use crate::built::{has_own_runtime, interpreter_of};
 
 /// Alone, the label of a version that needs only the sandbox. What it needs of the host follows after a slash.
 const BUILT: &str = "built";
@@ -31,16 +28,9 @@ fn label(record: &BuildRecord, kind: &str) -> Option<String> {
     needs_sandbox.then(|| with_host(kind))
 }
 
-/// The labels of a node. May block briefly.
-pub fn of_backend(backend: &dyn Backend) -> Vec<String> {
-    let mut kinds = backend.kinds();
-    let Some(toolchains) = backend.toolchains().filter(|_| backend.builder().is_ok()) else { return kinds };
-    for replaced in toolchains.replacements.kinds() {
-        if !kinds.contains(&replaced) {
-            kinds.push(replaced);
-        }
-    }
-    let tools = HOST_TOOLS.into_iter().filter(|tool| toolchains.on_host(*tool)).map(|tool| with_host(tool.as_str()));
+/// The labels of a node that builds, and runs `kinds`.
+pub(crate) fn of_builder(kinds: &[String], is_on_host: impl Fn(Tool) -> bool) -> Vec<String> {
+    let tools = HOST_TOOLS.into_iter().filter(|tool| is_on_host(*tool)).map(|tool| with_host(tool.as_str()));
     let interpreters = kinds.iter().filter(|kind| interpreter_of(kind).is_some()).map(|kind| with_host(kind));
     kinds.iter().cloned().chain([BUILT.to_owned()]).chain(tools).chain(interpreters).collect()
 }

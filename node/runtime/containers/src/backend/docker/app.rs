@@ -23,9 +23,10 @@ use super::{
     logs,
 };
 use crate::{
-    app::{AppContainer, AppProcess, Launch, OutputSink, ProcessExit, distinct, without_shell},
+    app::{AppProcess, Launch, OutputSink, ProcessExit, distinct, without_shell},
     backend::{
         BinaryCode, Connection, Container, ContainerRequest, ContainerSpec, CreateError, Footprint, Loss, PreparedCode,
+        app_container::AppContainer,
     },
     runtime::Endpoint,
 };

@@ -40,8 +40,11 @@ use super::{
     platform, sandbox_spec, text,
 };
 use crate::{
-    app::{AppContainer, AppProcess, KILLED, Launch, OutputSink, ProcessExit, without_shell},
-    backend::{BinaryCode, Container, ContainerRequest, CreateError, Footprint, PreparedCode, host_cas::HOST_CAS},
+    app::{AppProcess, KILLED, Launch, OutputSink, ProcessExit, without_shell},
+    backend::{
+        BinaryCode, Container, ContainerRequest, CreateError, Footprint, PreparedCode, app_container::AppContainer,
+        host_cas::HOST_CAS,
+    },
     built::BuildOffer,
     disk_space::NEEDS_CACHE,
     logs::{Stream, pipes::Pipes},
