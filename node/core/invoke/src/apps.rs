@@ -4,32 +4,26 @@
 //! | module | job |
 //! | --- | --- |
 //! | `access` | decide which callers an app admits |
-//! | `place`, `start` | find a container here or on a peer, and start its server |
+//! | `place` | find a container here or on a peer, and have its server started |
 //! | `sticky` | keep the requests and streams of a sticky app on one node |
-//! | `probe`, `watchdog` | wait until a new server is ready, and replace a hung or failing one |
+//! | `probe`, `watchdog` | check that a new version answers, and replace a hung or failing server |
 //! | `trial` | try a version's workers before its promotion, and an app with new variables before they are stored |
 //! | `warm_up` | start a version's `min-warm` containers before its promotion |
-//! | `forwarded` | the headers that the node adds to requests and probes |
-//! | `api_key` | replace the containers when the key that they got changes |
-//! | `upstream`, `tunnel` | the connection to it, which passes through the peer if necessary |
+//! | `upstream`, `tunnel` | the connection to a server, which passes through the peer if necessary |
 //! | `replaced` | stop the servers that no new request will reach |
 //! | `streams` | limit and end long-lived responses and WebSockets |
 //! | `report`, `stats` | count requests, and record failures and a sample |
-//! | `events`, `status` | remember starts and failures, and decide whether an app is down |
+//! | `status` | decide whether an app is down |
 
 mod access;
-pub(crate) mod api_key;
-pub(crate) mod events;
-mod forwarded;
 mod place;
 mod probe;
 mod replaced;
 mod report;
-pub(crate) mod start;
 mod stats;
 mod status;
 mod sticky;
-pub(crate) mod streams;
+mod streams;
 mod trial;
 mod tunnel;
 mod upstream;
@@ -42,31 +36,31 @@ use prometheus_client::registry::Registry;
 use protocol::{
     ActivationId, ErrorCode, FullyQualifiedName, app::App, command::AcceptedWork, identity::Identity, messages,
 };
-use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use whisp_base::{clock, thread_safe::ThreadSafe};
 use whisp_entities::{EntityError, resolved::ResolvedAction, versions::Selector};
 
+pub(crate) use self::warm_up::WarmingCandidates;
 pub use self::{
     access::{Admission, AppCaller},
-    forwarded::ForwardedHeaders,
     place::Reuse,
-    probe::{AppOrigins, Probed},
+    probe::Probed,
     report::Served,
     stats::AppStats,
     status::AppStatus,
     streams::{Activity, StreamPermit},
     trial::{CheckedApp, Trials},
-    upstream::{Location, Upstream, poll_chunk},
+    upstream::{Location, Upstream},
 };
 use self::{place::FailedStarts, report::Metrics, stats::Stats, tunnel::Tunnels};
-use crate::{context::Context, scheduler::Scheduler};
-
-/// The error for an invocation of an app.
-pub const NOT_INVOCABLE: &str = "This action is an app, which takes HTTP requests at its URL instead of invocations.";
-
-/// The least time that a server gets to start, however short its action's timeout is.
-const MIN_START_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::{
+    api_key, context::Context, launch::Launcher, open_streams::OpenStreams, scheduler::Scheduler, workers::Workers,
+};
+pub use crate::{
+    chunk::poll_chunk,
+    launch::{Failure, FailureKind, ForwardedHeaders, probe::AppOrigins},
+    start::NOT_INVOCABLE,
+};
 
 /// Limits of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,9 +77,22 @@ pub struct AppLimits {
 #[derive(Clone)]
 pub struct Apps(Arc<ThreadSafe<Inner>>);
 
+/// What apps share with the invoker.
+pub(crate) struct AppParts {
+    pub scheduler: Arc<Scheduler>,
+    pub launcher: Arc<Launcher>,
+    pub workers: Arc<Workers>,
+    pub streams: Arc<OpenStreams>,
+    pub warming_candidates: Arc<WarmingCandidates>,
+}
+
 struct Inner {
     context: Arc<Context>,
     scheduler: Arc<Scheduler>,
+    launcher: Arc<Launcher>,
+    workers: Arc<Workers>,
+    streams: Arc<OpenStreams>,
+    warming_candidates: Arc<WarmingCandidates>,
     limits: AppLimits,
     /// One permit for each connection to an app that is in use.
     connections: Arc<Semaphore>,
@@ -110,38 +117,6 @@ pub struct Target {
 impl std::fmt::Debug for Target {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Target").field("owner", &self.owner).field("action", &self.action).finish_non_exhaustive()
-    }
-}
-
-/// Why a request got no response from its app.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
-    pub kind: FailureKind,
-    /// A sentence for the app's owner. Clients must not see it.
-    pub cause: String,
-    /// The last lines of a server that did not start.
-    pub output: Vec<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum FailureKind {
-    /// There is no such app, or its user is gone.
-    NotFound,
-    /// The platform could not pass the request on.
-    Unavailable,
-    DidNotStart,
-    /// The app closed the connection, or sent something other than HTTP.
-    Crashed,
-    TimedOut,
-}
-
-impl Failure {
-    pub fn new(kind: FailureKind, cause: impl Into<String>) -> Self {
-        Self { kind, cause: cause.into(), output: Vec::new() }
-    }
-
-    fn unavailable(cause: impl ToString) -> Self {
-        Self::new(FailureKind::Unavailable, cause.to_string())
     }
 }
 
@@ -172,23 +147,17 @@ impl Target {
     }
 }
 
-/// The limit for the start of a server of `action`, and for a request's wait for a container.
-fn start_timeout(action: &ResolvedAction) -> Duration {
-    Duration::from_millis(action.action.limits.timeout_ms.into()).max(MIN_START_TIMEOUT)
-}
-
 impl Apps {
     /// Begins to answer peers. At most `max_connections` connections to apps are in use at once.
-    pub(crate) fn start(
-        context: Arc<Context>,
-        scheduler: Arc<Scheduler>,
-        limits: AppLimits,
-        max_connections: usize,
-        registry: &mut Registry,
-    ) -> Self {
+    pub(crate) fn start(parts: AppParts, limits: AppLimits, max_connections: usize, registry: &mut Registry) -> Self {
+        let AppParts { scheduler, launcher, workers, streams, warming_candidates } = parts;
         let apps = Self(Arc::new(ThreadSafe::new(Inner {
-            context,
+            context: Arc::clone(&launcher.context),
             scheduler,
+            launcher,
+            workers,
+            streams,
+            warming_candidates,
             limits,
             connections: Arc::new(Semaphore::new(max_connections.min(Semaphore::MAX_PERMITS))),
             failed_starts: FailedStarts::default(),

@@ -52,7 +52,9 @@ pub(crate) use self::{
     payload::record_if_lost,
     queueing::release,
 };
-use crate::{context::Context, scheduler::Scheduler};
+use crate::{
+    activations::dead_letters::DeadLetters, context::Context, launch::Launcher, scheduler::Scheduler, tasks::LocalTasks,
+};
 
 /// Each dispatch has a payload in memory. This many keep a shard's commits batched.
 const DISPATCHES_PER_SHARD: usize = 16;
@@ -61,6 +63,9 @@ const DISPATCHES_PER_SHARD: usize = 16;
 pub(crate) struct Backlog {
     context: Arc<Context>,
     scheduler: Arc<Scheduler>,
+    launcher: Arc<Launcher>,
+    pub tasks: LocalTasks,
+    pub dead_letters: DeadLetters,
     /// For each shard, bounds the work that is dispatched without a container or a place in a queue.
     dispatch_permits: Vec<Semaphore>,
     /// The work that waits for such a permit, or for disk space.
@@ -95,11 +100,19 @@ pub(crate) struct Session {
 }
 
 impl Backlog {
-    pub fn new(context: Arc<Context>, scheduler: Arc<Scheduler>) -> Self {
+    pub fn new(
+        context: Arc<Context>,
+        scheduler: Arc<Scheduler>,
+        launcher: Arc<Launcher>,
+        dead_letters: DeadLetters,
+    ) -> Self {
         let dispatch_permits = context.groups.shards().map(|_| Semaphore::new(DISPATCHES_PER_SHARD)).collect();
         Self {
+            tasks: LocalTasks::observing(&context.groups),
             context,
             scheduler,
+            launcher,
+            dead_letters,
             dispatch_permits,
             unqueued: AtomicUsize::new(0),
             in_flight: InFlight::default(),

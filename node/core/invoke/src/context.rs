@@ -7,7 +7,7 @@ mod members;
 mod traces;
 
 use std::sync::{
-    Arc, OnceLock,
+    Arc,
     atomic::{AtomicBool, Ordering},
 };
 
@@ -38,20 +38,15 @@ pub(crate) use self::{
 };
 use crate::{
     FULL_PAUSE, InvocationError, Invoked,
-    activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, store::Records},
-    apps::events::AppEvents,
+    activations::{metrics::ActivationMetrics, store::Records},
     call_chain::ContainerChains,
     config::{InvokeConfig, StoreLevel},
     grants::Grants,
     job::{entry_of, failure, pool_spec},
     large_payloads::is_large,
     lineage::Lineage,
-    logs::{AppLogs, RunningLogs},
-    tasks::LocalTasks,
     telemetry::{in_this_transaction, tracer::Tracer},
     usage::Meter,
-    web,
-    workers::Workers,
 };
 
 const LOG_TARGET: &str = "node::invoke";
@@ -73,23 +68,9 @@ pub(crate) struct Context {
     pub records: Records,
     pub metrics: ActivationMetrics,
     pub meter: Meter,
-    pub dead_letters: DeadLetters,
     pub tracer: Option<Tracer>,
-    pub check_web_result: web::Check,
     pub active: ActiveTable,
     pub callers: ContainerChains,
-    pub app_events: AppEvents,
-    pub streams: crate::apps::streams::OpenStreams,
-    pub shortages: crate::shortage::Shortages,
-    pub running_logs: RunningLogs,
-    pub app_tasks: LocalTasks,
-    pub workers: Workers,
-    /// `None` in a program that has no data directory.
-    pub app_logs: Option<AppLogs>,
-    /// The pools of versions that get their `min-warm` containers ahead of their promotion.
-    pub warming_candidates: parking_lot::Mutex<std::collections::HashSet<whisp_containers::PoolId>>,
-    /// Set once the gateway has started.
-    pub app_origins: OnceLock<crate::apps::AppOrigins>,
     /// `None` in a program that serves no state.
     pub grants: Option<Grants>,
     /// The runtime for tasks that are not tied to an HTTP worker.
@@ -139,16 +120,6 @@ impl Context {
     /// Whether peers should send no work, because the disk is low, the clock is wrong or the links lose packets.
     pub fn is_impaired(&self) -> bool {
         self.space().was_short() || self.members.is_lossy_outlier() || self.members.own_conditions().has_wrong_clock
-    }
-
-    /// Whether a task or worker runs here.
-    pub fn runs_commands(&self) -> bool {
-        self.workers.leases() > 0 || !self.app_tasks.running().is_empty()
-    }
-
-    /// The leases that compete for cores. Those of workers do not count, because workers mostly wait. Cheap.
-    pub fn busy_leases(&self) -> usize {
-        self.pools.leases().saturating_sub(self.workers.leases())
     }
 
     /// The free disk space monitor.

@@ -9,7 +9,10 @@ pub(crate) mod support;
 
 use std::{
     borrow::Cow,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -39,6 +42,8 @@ pub(crate) struct Forwarder {
     /// The large arguments in flight to each peer. A peer stops reading a connection whose unanswered calls have 64 MB,
     /// which would delay all other calls.
     in_flight: KeyedBudget<NodeId>,
+    /// How many containers the workers hold. They keep this count, so that the load can leave them out.
+    pub worker_leases: AtomicUsize,
 }
 
 /// Work that a peer can take. `Outcome` is what its source learns if one does.
@@ -68,7 +73,7 @@ pub(crate) enum PeerReply<Outcome> {
 impl Forwarder {
     pub fn new(context: Arc<Context>) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u16);
-        Self { context, cores, in_flight: KeyedBudget::new(MAX_ARGUMENTS) }
+        Self { context, cores, in_flight: KeyedBudget::new(MAX_ARGUMENTS), worker_leases: AtomicUsize::new(0) }
     }
 
     /// Sends `call` to `first` or to the best peer, and then to the next if that one sends it back or cannot run it. The nodes
@@ -101,7 +106,7 @@ impl Forwarder {
     /// Whether `work` should pass over a local warm container and ask its actor: this node is draining, or it has no free core
     /// and a peer has both a free core and a warm container.
     pub fn prefers_peer(&self, work: &AcceptedWork, action: &ResolvedAction) -> bool {
-        let is_saturated = self.context.busy_leases() >= usize::from(self.cores) && !self.is_brief(action);
+        let is_saturated = self.busy_leases() >= usize::from(self.cores) && !self.is_brief(action);
         (is_saturated || self.context.is_draining())
             && !self.context.members.live().is_empty()
             && self.knows_better_peer(&self.own_load(work, action), work, action)
@@ -164,7 +169,7 @@ impl Forwarder {
         let disk_short = self.context.is_impaired();
         // Workers mostly wait, so they are no load. A drain waits for them, though.
         let draining = self.context.is_draining();
-        let workers = if draining { 0 } else { self.context.workers.leases() as u32 };
+        let workers = if draining { 0 } else { self.worker_leases.load(Ordering::Relaxed) as u32 };
         NodeLoad { running: pools.running.saturating_sub(workers), cores: self.cores, draining, disk_short, ..pools }
     }
 
@@ -180,9 +185,14 @@ impl Forwarder {
         }
     }
 
+    /// The leases that compete for cores. Those of workers do not count, because workers mostly wait. Cheap.
+    fn busy_leases(&self) -> usize {
+        self.context.pools.leases().saturating_sub(self.worker_leases.load(Ordering::Relaxed))
+    }
+
     /// Whether `action` is known to cost less than forwarding it.
     fn is_brief(&self, action: &ResolvedAction) -> bool {
-        action.pace.is_below(placement::brief_limit(self.context.busy_leases(), self.cores))
+        action.pace.is_below(placement::brief_limit(self.busy_leases(), self.cores))
     }
 }
 

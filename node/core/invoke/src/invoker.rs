@@ -78,17 +78,19 @@ pub use self::{
 use crate::{
     FULL_PAUSE, Invocation, InvocationError, InvokeConfig, Invoked,
     activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, store::Records},
-    apps::{AppLimits, Apps, events::AppEvents},
+    apps::{AppLimits, AppParts, Apps, WarmingCandidates},
     backlog::Backlog,
     call_chain::ContainerChains,
     context::{ARGUMENT_BYTES, ActiveTable, Context, DetachOnDrop},
     grants::Grants,
-    job::Job,
+    job::{Answered, Job},
+    launch::Launcher,
     logs::{AppLogs, RunningLogs},
     maps::{MapSettings, Maps},
+    open_streams::OpenStreams,
     scheduler::Scheduler,
-    stream::{self, Answered, First, Sink},
-    tasks::LocalTasks,
+    shortage::Shortages,
+    stream::{self, First, Sink},
     telemetry::tracer::Tracer,
     throttle::{Permit, Throttle},
     usage::Meter,
@@ -147,6 +149,19 @@ struct Inner {
     scheduler: Arc<Scheduler>,
     backlog: Arc<Backlog>,
     throttle: Throttle,
+    launcher: Arc<Launcher>,
+    workers: Arc<Workers>,
+    streams: Arc<OpenStreams>,
+    warming_candidates: Arc<WarmingCandidates>,
+    running_logs: RunningLogs,
+    check_web_result: crate::web::Check,
+}
+
+impl Inner {
+    /// Whether a task or worker runs here.
+    fn runs_commands(&self) -> bool {
+        self.workers.leases() > 0 || !self.backlog.tasks.running().is_empty()
+    }
 }
 
 /// Who sent an invocation.
@@ -178,15 +193,6 @@ impl Invoker {
             meter: Meter::start(&groups, &background),
             active: ActiveTable::default(),
             callers: ContainerChains::default(),
-            app_events: AppEvents::default(),
-            streams: crate::apps::streams::OpenStreams::default(),
-            shortages: crate::shortage::Shortages::default(),
-            running_logs: RunningLogs::default(),
-            app_tasks: LocalTasks::observing(&groups),
-            workers: Workers::default(),
-            warming_candidates: parking_lot::Mutex::default(),
-            app_origins: std::sync::OnceLock::new(),
-            app_logs,
             grants,
             tasks: TaskTracker::new(),
             arguments: Arc::new(Semaphore::new(ARGUMENT_BYTES)),
@@ -199,15 +205,29 @@ impl Invoker {
             pools,
             records,
             metrics,
-            dead_letters,
             tracer,
-            check_web_result,
             background,
             draining,
         });
-        let scheduler = Arc::new(Scheduler::new(Arc::clone(&context)));
-        let backlog = Arc::new(Backlog::new(Arc::clone(&context), Arc::clone(&scheduler)));
-        Self(Arc::new(ThreadSafe::new(Inner { context, scheduler, backlog, throttle })))
+        let streams = Arc::new(OpenStreams::default());
+        let shortages = Arc::new(Shortages::new(context.pools.clone(), Arc::clone(&streams)));
+        let scheduler = Arc::new(Scheduler::new(Arc::clone(&context), shortages));
+        let launcher = Arc::new(Launcher::new(Arc::clone(&context), app_logs));
+        let workers = Arc::new(Workers::new(Arc::clone(&scheduler), Arc::clone(&launcher)));
+        let backlog =
+            Arc::new(Backlog::new(Arc::clone(&context), Arc::clone(&scheduler), Arc::clone(&launcher), dead_letters));
+        Self(Arc::new(ThreadSafe::new(Inner {
+            context,
+            scheduler,
+            backlog,
+            throttle,
+            launcher,
+            workers,
+            streams,
+            warming_candidates: Arc::default(),
+            running_logs: RunningLogs::default(),
+            check_web_result,
+        })))
     }
 
     /// Runs or accepts an invocation, and holds the throttle's `permit` until its outcome. The work continues if this
@@ -340,7 +360,14 @@ impl Invoker {
     /// Starts serving apps, with at most `max_connections` connections to them in use. Call it once.
     #[doc(hidden)]
     pub fn start_apps(&self, limits: AppLimits, max_connections: usize, registry: &mut Registry) -> Apps {
-        Apps::start(Arc::clone(&self.0.context), Arc::clone(&self.0.scheduler), limits, max_connections, registry)
+        let parts = AppParts {
+            scheduler: Arc::clone(&self.0.scheduler),
+            launcher: Arc::clone(&self.0.launcher),
+            workers: Arc::clone(&self.0.workers),
+            streams: Arc::clone(&self.0.streams),
+            warming_candidates: Arc::clone(&self.0.warming_candidates),
+        };
+        Apps::start(parts, limits, max_connections, registry)
     }
 
     #[doc(hidden)]
@@ -355,7 +382,7 @@ impl Invoker {
 
     #[doc(hidden)]
     pub fn dead_letters(&self) -> &DeadLetters {
-        &self.0.context.dead_letters
+        &self.0.backlog.dead_letters
     }
 
     /// How many unfinished activations one ordering key of `namespace` may have.
@@ -438,7 +465,7 @@ impl Invoker {
     /// Waits until no task or worker runs here.
     #[doc(hidden)]
     pub async fn commands_ended(&self) {
-        while self.0.context.runs_commands() {
+        while self.0.runs_commands() {
             tokio::time::sleep(FULL_PAUSE).await;
         }
     }
@@ -447,7 +474,7 @@ impl Invoker {
     pub async fn drained(&self) {
         self.0.context.tasks.close();
         self.0.context.tasks.wait().await;
-        self.0.context.workers.ended(|_| true).await;
+        self.0.workers.ended(|_| true).await;
         tokio::join!(self.0.context.records.settled(), self.0.context.meter.flush());
     }
 
@@ -456,7 +483,7 @@ impl Invoker {
     #[doc(hidden)]
     pub async fn interrupt(&self) {
         self.0.context.active.interrupt_all();
-        self.0.context.workers.all().iter().for_each(|worker| worker.shorten_grace());
+        self.0.workers.all().iter().for_each(|worker| worker.shorten_grace());
         // After a timeout, the shard records the accepted ones when the session ends.
         let _ = tokio::time::timeout(INTERRUPT_TIMEOUT, self.drained()).await;
     }

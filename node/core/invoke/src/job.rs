@@ -1,5 +1,7 @@
 //! One activation as the layers pass it on, and what is derived from it.
 
+pub(crate) mod unmerged;
+
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -7,29 +9,24 @@ use std::{
 
 use protocol::{
     Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson, TransactionId, activation::Response,
-    command::AcceptedWork, envelope::UNRESOLVED, flow::Flow, identity::Identity, json::Members, messages,
+    command::AcceptedWork, envelope::UNRESOLVED, flow::Flow, identity::Identity, json::Members,
     ordering::OrderingTerms, task::Task,
 };
-use whisp_admin_api::Audience;
 use whisp_base::clock;
 use whisp_containers::{
-    AcquireError, PoolId, PoolSpec, Pools, Workload,
-    backend::CreateError,
+    PoolId, PoolSpec, Pools, Workload,
     queue::{Entry, Lane, Origin},
 };
 use whisp_entities::{Entities, EntityError, incarnation::Incarnation, resolved::ResolvedAction};
 
+use self::unmerged::Unmerged;
 use crate::{
     activations::record::{self, Times},
-    apps::api_key,
-    context::Context,
+    api_key,
     lineage::Lineage,
-    start::Unmerged,
-    stream::Sink,
+    stream::{Opened, Sink},
     telemetry::Transaction,
 };
-
-const LOG_TARGET: &str = "node::invoke";
 
 /// A validated request to run an action.
 #[derive(Debug, Clone)]
@@ -56,6 +53,12 @@ pub enum Invoked {
     Done(Arc<Activation>),
     /// It is durable and ends in a record.
     Accepted(ActivationId),
+}
+
+/// What a caller that accepts a stream gets.
+pub enum Answered {
+    Whole(Invoked),
+    Stream(Opened),
 }
 
 /// One activation on its way to a container.
@@ -158,6 +161,15 @@ async fn app_of(
     Ok(app.filter(|_| is_same_app).map(|app| Arc::new(app.for_task(task))))
 }
 
+/// Whether work that was prepared for `decided` may start as it is, now that it resolves to `current`.
+pub(crate) fn is_unchanged(decided: &Arc<ResolvedAction>, current: &Arc<ResolvedAction>) -> bool {
+    let is_equal = || {
+        (decided.revision, decided.environment) == (current.revision, current.environment)
+            && decided.parameters == current.parameters
+    };
+    Arc::ptr_eq(decided, current) || is_equal()
+}
+
 /// The member of a payload that holds the headers of an HTTP request.
 pub(crate) const HEADERS: &str = "__ow_headers";
 
@@ -250,38 +262,6 @@ fn workload(action: &ResolvedAction) -> Workload {
         (Some(_), None, Some(_)) => Workload::Worker,
         (Some(_), None, None) => Workload::Server,
     }
-}
-
-/// The failure response when `work` gets no container, or `None` if it may get one later or on another node.
-pub(crate) fn no_container(
-    context: &Context,
-    work: &AcceptedWork,
-    action: &ResolvedAction,
-    error: &AcquireError,
-) -> Option<Response> {
-    let (status, text) = match error {
-        AcquireError::Full | AcquireError::Deadline | AcquireError::ShuttingDown => return None,
-        AcquireError::Create(CreateError::Developer(text)) => (ActivationStatus::DeveloperError, text.as_str()),
-        AcquireError::TooLarge { .. } => {
-            let shortage = context.memory_refusal(&pool_spec(&context.pools, work, action), error)?;
-            let text = format!(
-                "{} {}",
-                messages::RESOURCE_PROVISION_ERROR,
-                shortage.explain("It", Audience::Tenant(&work.namespace))
-            );
-            return Some(failure(ActivationStatus::WhiskError, &text));
-        }
-        AcquireError::Create(CreateError::Platform(_)) => {
-            tracing::error!(
-                target: LOG_TARGET,
-                activation_id = %work.activation_id,
-                %error,
-                "failed to start container"
-            );
-            (ActivationStatus::WhiskError, messages::RESOURCE_PROVISION_ERROR)
-        }
-    };
-    Some(failure(status, text))
 }
 
 /// The record of an activation that no container ran.

@@ -1,20 +1,55 @@
-//! Runs actions, in four layers. Each holds only the layers below it.
+//! Runs actions and apps.
 //!
-//! | Type | Owns |
+//! A call passes four types, each of which holds only those after it: [`Invoker`], `Backlog`, `Scheduler` and `Context`.
+//! A feature keeps its state in a type of its own, which the layers that use it hold.
+//!
+//! A module uses only those in earlier rows. The test in `layering.rs` checks the code against this table.
+//!
+//! | module | job |
 //! | --- | --- |
-//! | [`Invoker`] | The entry points: calls, flows, fires, feeds, redrives, cancellation and calls from peers |
-//! | `Backlog` | Accepted work: the session, claims, queues, dispatch and commits in doubt |
-//! | `Scheduler`, `Forwarder` | The wait in an action's queue, the choice of a peer, and forwarding |
-//! | `Context` | What all of them share: shutdown, memory and disk budgets, records, usage and traces |
-//!
-//! Before any work starts, `start` decides whether it runs and as what. `run` then runs it on a container, and `flow`
-//! finds the next step of a sequence or composition. `apps` connects HTTP requests to the containers of apps, and
-//! `sites` holds their static files.
+//! | [`config`] | the settings that this crate reads |
+//! | `error` | why an invocation is refused |
+//! | `chunk` | reading from a connection without keeping a buffer |
+//! | `media_type` | the media types of bodies |
+//! | `large_payloads` | the budgets for large payloads |
+//! | `call_chain` | the callers of a nested call |
+//! | `lineage` | the trace and the call chain that work carries |
+//! | [`telemetry`] | logging contexts and traces |
+//! | `grants` | the tokens with which containers reach their state |
+//! | `logs` | the output of apps and of running activations |
+//! | `usage` | metering and usage reports |
+//! | `throttle` | the limits on a namespace's invocations |
+//! | `stream` | streamed bodies of actions |
+//! | [`activations`] | records, their metrics, and dead letters |
+//! | `built` | what a built version offers to its containers |
+//! | `api_key` | an app's API key, which selects its pool |
+//! | `job` | one activation as the layers pass it on |
+//! | `web` | the rules for the results of web actions |
+//! | `flow` | the next step of a sequence or composition |
+//! | `context` | what all layers share: shutdown, memory and disk budgets, records, usage and traces |
+//! | `open_streams` | the count of each app's WebSockets and event streams |
+//! | `shortage` | why work gets no container |
+//! | `forwarding` | choosing a peer, and forwarding work to it |
+//! | `scheduler` | the wait in an action's queue |
+//! | `launch` | starting the server, a task or a worker in an app's container |
+//! | `run` | running an activation on a container |
+//! | `tasks` | commands that run in a version of an app |
+//! | `workers` | the long-running processes of apps |
+//! | `start` | whether work still runs, and as what |
+//! | `backlog` | accepted work: the session, claims, dispatch and commits in doubt |
+//! | `maps` | running an action for each of many items |
+//! | `sites` | the static files of apps |
+//! | `apps` | connecting HTTP requests to the servers of apps |
+//! | `invoker` | the entry points: calls, flows, fires, feeds, redrives, cancellation and calls from peers |
+//! | `build_history` | the outcomes and output of recent builds |
+//! | `schedule_runs` | the runs of schedules |
+//! | `compat` | the released items, as adapters |
 
 // The path of a call nests more futures than the default allows when their layout is computed.
 #![recursion_limit = "256"]
 
 pub mod activations;
+mod api_key;
 #[doc(hidden)]
 pub mod apps;
 mod backlog;
@@ -23,6 +58,7 @@ pub mod build_history;
 mod built;
 #[doc(hidden)]
 pub mod call_chain;
+mod chunk;
 mod compat;
 pub mod config;
 mod context;
@@ -35,6 +71,9 @@ mod invoker;
 mod job;
 #[doc(hidden)]
 pub mod large_payloads;
+mod launch;
+#[cfg(test)]
+mod layering;
 #[doc(hidden)]
 pub mod lineage;
 #[doc(hidden)]
@@ -43,6 +82,7 @@ pub mod logs;
 pub mod maps;
 #[doc(hidden)]
 pub mod media_type;
+mod open_streams;
 mod run;
 #[doc(hidden)]
 pub mod schedule_runs;
@@ -82,6 +122,7 @@ pub use self::{
         Cancellation, FeedHost, FireError, Firing, NodeDemand, ObsoleteContainers, Prefetcher, RedriveError,
         RuleOutcome, Setup, has_active_rule, load_check, parameters_json,
     },
+    job::Answered,
 };
 
 /// Delay between retries and polls, for example when the node is full.

@@ -30,8 +30,9 @@ use crate::{
     call_chain::CallChain,
     context::{ActiveGuard, Context},
     grants::Running,
-    job::{Job, failure, no_container},
+    job::{Job, failure},
     lineage::Lineage,
+    shortage::{Shortages, no_container},
     stream::{Relay, Summary},
 };
 
@@ -79,13 +80,25 @@ impl Used {
 /// Runs `job` on the leased container, or on another if that one is found dead before anything was sent.
 ///
 /// A panic destroys the container and fails the activation, which still gets its record.
-pub(crate) async fn run(context: &Context, job: &Job, action: &ResolvedAction, lease: Lease) -> Ran {
-    let ran = AssertUnwindSafe(run_somewhere(context, job, action, lease)).catch_unwind().await;
+pub(crate) async fn run(
+    context: &Context,
+    shortages: &Shortages,
+    job: &Job,
+    action: &ResolvedAction,
+    lease: Lease,
+) -> Ran {
+    let ran = AssertUnwindSafe(run_somewhere(context, shortages, job, action, lease)).catch_unwind().await;
     let abnormal = || failure(ActivationStatus::WhiskError, messages::ABNORMAL_RUN);
     ran.unwrap_or_else(|_panic| nowhere(&job.work, Some(abnormal())))
 }
 
-async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mut lease: Lease) -> Ran {
+async fn run_somewhere(
+    context: &Context,
+    shortages: &Shortages,
+    job: &Job,
+    action: &ResolvedAction,
+    mut lease: Lease,
+) -> Ran {
     let work = &job.work;
     let (active, start_ms) = (context.active.register(work, job.flow.as_deref(), action), clock::unix_ms());
     if active.is_cancelled() {
@@ -138,7 +151,7 @@ async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mu
         }
         lease = match Box::pin(context.container_for_started(work, action)).await {
             Ok(lease) => lease,
-            Err(error) => return nowhere(work, no_container(context, work, action, &error)),
+            Err(error) => return nowhere(work, no_container(shortages, work, action, &error)),
         };
     }
 }

@@ -16,13 +16,14 @@ use whisp_entities::resolved::ResolvedAction;
 use crate::{
     context::Context,
     forwarding::{Forwardable, Forwarder},
-    job::{Job, pool_id},
-    start,
+    job::{Job, is_unchanged, pool_id},
+    shortage::Shortages,
 };
 
 pub(crate) struct Scheduler {
     context: Arc<Context>,
     pub forwarder: Arc<Forwarder>,
+    pub shortages: Arc<Shortages>,
 }
 
 /// How the wait in the queue has ended.
@@ -37,8 +38,8 @@ pub(crate) enum Scheduled<Outcome> {
 }
 
 impl Scheduler {
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { forwarder: Arc::new(Forwarder::new(Arc::clone(&context))), context }
+    pub fn new(context: Arc<Context>, shortages: Arc<Shortages>) -> Self {
+        Self { forwarder: Arc::new(Forwarder::new(Arc::clone(&context))), context, shortages }
     }
 
     /// Queues `work` as `entry` until `deadline`. Cancel safe.
@@ -89,6 +90,6 @@ impl Scheduler {
     /// Whether `job` still resolves to `action` on this node.
     pub async fn is_current(&self, job: &Job, action: &Arc<ResolvedAction>) -> bool {
         let current = job.action(&self.context.entities).await;
-        current.is_ok_and(|current| current.is_some_and(|current| start::is_unchanged(action, &current)))
+        current.is_ok_and(|current| current.is_some_and(|current| is_unchanged(action, &current)))
     }
 }

@@ -1,5 +1,6 @@
 //! Explains why work gets no container, and remembers a lack of memory for `whisp status`. All such texts are made here.
 
+mod response;
 mod usage;
 mod wait_reasons;
 
@@ -12,10 +13,11 @@ use std::{
 use parking_lot::Mutex;
 use protocol::{ActivationId, ByteSize, FullyQualifiedName};
 use whisp_admin_api::{Audience, MemoryUsage};
-use whisp_containers::{AcquireError, PoolSpec, spec::WaitCause};
+use whisp_containers::{AcquireError, PoolSpec, Pools, spec::WaitCause};
 
+pub(crate) use self::response::no_container;
 pub use self::wait_reasons::WaitReasons;
-use crate::context::Context;
+use crate::open_streams::OpenStreams;
 
 const LOG_TARGET: &str = "node::invoke::shortage";
 
@@ -97,30 +99,14 @@ impl Shortage {
     }
 }
 
+/// The latest shortage of memory, and when it was seen.
 #[derive(Default)]
-pub(crate) struct Shortages {
-    snapshot: Mutex<Option<Arc<Snapshot>>>,
-    latest: Mutex<Option<(Instant, Shortage)>>,
-    /// Blocking calls that have timed out in the queue, and are about to get 202.
-    timeouts: Mutex<VecDeque<(ActivationId, Shortage)>>,
-}
+struct LatestShortage(Mutex<Option<(Instant, Shortage)>>);
 
-impl Shortages {
-    pub fn add_timeout(&self, id: ActivationId, shortage: Shortage) {
-        let mut timeouts = self.timeouts.lock();
-        timeouts.push_front((id, shortage));
-        timeouts.truncate(MAX_TIMEOUTS);
-    }
-
-    pub fn take_timeout(&self, id: ActivationId) -> Option<Shortage> {
-        let mut timeouts = self.timeouts.lock();
-        let index = timeouts.iter().position(|(known, _)| *known == id)?;
-        timeouts.remove(index).map(|(_, shortage)| shortage)
-    }
-
+impl LatestShortage {
     fn record(&self, shortage: &Shortage) {
         let now = Instant::now();
-        let previous = self.latest.lock().replace((now, shortage.clone()));
+        let previous = self.0.lock().replace((now, shortage.clone()));
         if previous
             .is_none_or(|(at, earlier)| now >= at + RETENTION || shortage.is_deadlock() && !earlier.is_deadlock())
         {
@@ -130,7 +116,7 @@ impl Shortages {
     }
 
     fn recent(&self, now: Instant) -> Option<Shortage> {
-        self.latest.lock().clone().filter(|(at, _)| now < *at + RETENTION).map(|(_, shortage)| shortage)
+        self.0.lock().clone().filter(|(at, _)| now < *at + RETENTION).map(|(_, shortage)| shortage)
     }
 }
 
@@ -157,7 +143,39 @@ impl Snapshot {
     }
 }
 
-impl Context {
+/// Finds out why this node's pools wait or refuse.
+pub(crate) struct Shortages {
+    pools: Pools,
+    streams: Arc<OpenStreams>,
+    snapshot: Mutex<Option<Arc<Snapshot>>>,
+    latest: LatestShortage,
+    /// Blocking calls that have timed out in the queue, and are about to get 202.
+    timeouts: Mutex<VecDeque<(ActivationId, Shortage)>>,
+}
+
+impl Shortages {
+    pub fn new(pools: Pools, streams: Arc<OpenStreams>) -> Self {
+        Self {
+            pools,
+            streams,
+            snapshot: Mutex::default(),
+            latest: LatestShortage::default(),
+            timeouts: Mutex::default(),
+        }
+    }
+
+    pub fn add_timeout(&self, id: ActivationId, shortage: Shortage) {
+        let mut timeouts = self.timeouts.lock();
+        timeouts.push_front((id, shortage));
+        timeouts.truncate(MAX_TIMEOUTS);
+    }
+
+    pub fn take_timeout(&self, id: ActivationId) -> Option<Shortage> {
+        let mut timeouts = self.timeouts.lock();
+        let index = timeouts.iter().position(|(known, _)| *known == id)?;
+        timeouts.remove(index).map(|(_, shortage)| shortage)
+    }
+
     /// Records and returns the shortage for which `spec` was refused. `None` if `error` has another cause.
     pub fn memory_refusal(&self, spec: &PoolSpec, error: &AcquireError) -> Option<Shortage> {
         let shortage = match *error {
@@ -175,7 +193,7 @@ impl Context {
             _ => return None,
         };
         if shortage.is_of_memory() {
-            self.shortages.record(&shortage);
+            self.latest.record(&shortage);
         }
         Some(shortage)
     }
@@ -191,9 +209,9 @@ impl Context {
         if self.pools.has_queue()
             && let Some((_, shortage)) = self.memory_snapshot().waits(LONG_WAIT).find(|(_, it)| it.is_of_memory())
         {
-            self.shortages.record(&shortage);
+            self.latest.record(&shortage);
         }
-        self.shortages.recent(Instant::now())
+        self.latest.recent(Instant::now())
     }
 
     pub fn memory_usage(&self) -> MemoryUsage {
@@ -201,7 +219,7 @@ impl Context {
     }
 
     fn memory_snapshot(&self) -> Arc<Snapshot> {
-        let mut cached = self.shortages.snapshot.lock();
+        let mut cached = self.snapshot.lock();
         cached.take_if(|snapshot| snapshot.taken.elapsed() >= SNAPSHOT_LIFETIME);
         Arc::clone(cached.get_or_insert_with(|| Arc::new(self.take_memory_snapshot())))
     }
@@ -224,7 +242,7 @@ mod tests {
 
     #[test]
     fn a_shortage_is_forgotten_after_the_retention() {
-        let (shortages, before) = (Shortages::default(), Instant::now());
+        let (shortages, before) = (LatestShortage::default(), Instant::now());
         let action = FullyQualifiedName::parse("a/f").unwrap();
         shortages.record(&Shortage {
             action,

@@ -25,10 +25,11 @@ use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
 
 use protocol::{
     ByteSize, FullyQualifiedName,
-    app::{Form, StaticFiles},
+    app::{App, Form, StaticFiles},
 };
 use whisp_entities::{
     Entities,
+    resolved::ResolvedAction,
     versions::{AssetSource, Selector},
 };
 
@@ -42,7 +43,7 @@ pub use self::{
     site::{File, Representation, Route, Site},
     unpack::{read_rules, unpack},
 };
-use crate::apps::{Failure, FailureKind, Target};
+use crate::launch::{Failure, FailureKind};
 
 /// The static files of all apps on this node.
 #[derive(Clone)]
@@ -111,20 +112,25 @@ impl Sites {
     }
 
     /// Loads the files of a version that is being rolled out, if it has any.
-    pub(crate) async fn check(&self, entities: &Entities, target: &Target) -> Result<(), FilesError> {
-        let Some(files) = &target.app.files else { return Ok(()) };
-        let site = self.site(entities, target, files).await?;
-        check(&site, target.app.form, files).map_err(FilesError::Invalid)
+    pub(crate) async fn check(
+        &self,
+        entities: &Entities,
+        action: &Arc<ResolvedAction>,
+        app: &App,
+    ) -> Result<(), FilesError> {
+        let Some(files) = &app.files else { return Ok(()) };
+        let site = self.site(entities, action, files).await?;
+        check(&site, app.form, files).map_err(FilesError::Invalid)
     }
 
     pub async fn site(
         &self,
         entities: &Entities,
-        target: &Target,
+        action: &Arc<ResolvedAction>,
         files: &StaticFiles,
     ) -> Result<Arc<Site>, FilesError> {
-        let code = target.action.action.exec.code().ok_or_else(no_archive)?;
-        let read = || self.reader(entities, Some(&files.dir)).read(Arc::clone(&target.action));
+        let code = action.action.exec.code().ok_or_else(no_archive)?;
+        let read = || self.reader(entities, Some(&files.dir)).read(Arc::clone(action));
         self.sites.get(Key { archive: code.sha256, dir: files.dir.clone() }, read).await
     }
 

@@ -10,14 +10,12 @@ mod tests;
 use std::sync::Arc;
 
 use protocol::{
-    Activation, ActivationStatus, RawJson, activation::Response, command::AcceptedWork, limits::EffectiveLimits,
-    messages,
+    Activation, ActivationStatus, activation::Response, command::AcceptedWork, limits::EffectiveLimits, messages,
 };
 use raft_store::mistakes::{self, Regression};
 use whisp_base::clock;
 use whisp_entities::{
     EntityError,
-    arguments::ArgumentsError,
     auth::{FeedAccess, Standing},
     check_action_limits,
     resolved::{ActionType, ResolvedAction},
@@ -32,6 +30,9 @@ use crate::{
 };
 
 const LOG_TARGET: &str = "node::invoke::accepted::dispatch";
+
+/// The error for an invocation of an app.
+pub const NOT_INVOCABLE: &str = "This action is an app, which takes HTTP requests at its URL instead of invocations.";
 
 /// The current state of everything that a decision depends on.
 pub(crate) struct Facts {
@@ -136,7 +137,7 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
     if let Some(app) = &action.app {
         let checked = match job.task {
             Some(_) => tasks::check_form(app).and_then(|()| check_action_limits(&action.action, &limits)),
-            None => Err(crate::apps::NOT_INVOCABLE.to_owned()),
+            None => Err(NOT_INVOCABLE.to_owned()),
         };
         let Err(text) = checked else { return Verdict::Run(action) };
         let response = failure(ActivationStatus::ApplicationError, &text);
@@ -182,15 +183,6 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
     }
 }
 
-/// Whether work that was prepared for `decided` may start as it is, now that it resolves to `current`.
-pub(crate) fn is_unchanged(decided: &Arc<ResolvedAction>, current: &Arc<ResolvedAction>) -> bool {
-    let is_equal = || {
-        (decided.revision, decided.environment) == (current.revision, current.environment)
-            && decided.parameters == current.parameters
-    };
-    Arc::ptr_eq(decided, current) || is_equal()
-}
-
 fn unreadable(work: &AcceptedWork, error: &EntityError) -> Response {
     tracing::error!(target: LOG_TARGET, activation_id = %work.activation_id, %error, "failed to read action");
     let text = match error {
@@ -198,57 +190,4 @@ fn unreadable(work: &AcceptedWork, error: &EntityError) -> Response {
         _ => messages::ACTION_FETCH_ERROR,
     };
     failure(ActivationStatus::WhiskError, text)
-}
-
-/// Marks work that was stored without its action's parameters, and so gets those that are current at its start.
-#[derive(Debug, Clone)]
-pub(crate) struct Unmerged {
-    origin: Origin,
-    /// The action whose parameters the work has now.
-    merged: Option<Arc<ResolvedAction>>,
-    /// The arguments and init parameters of the work before that, if they differ.
-    own: Option<(String, Vec<(String, String)>)>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Origin {
-    /// The input of a fire or a map. It may not override final parameters, which an update may have added.
-    Rule,
-    /// A retryable or ordered call, or a retryable step. A call was checked against final parameters at its acceptance.
-    Attempt,
-}
-
-impl Unmerged {
-    pub fn new(origin: Origin) -> Box<Self> {
-        Box::new(Self { origin, merged: None, own: None })
-    }
-
-    fn merge(
-        &mut self,
-        work: &mut AcceptedWork,
-        action: &Arc<ResolvedAction>,
-        expands: bool,
-    ) -> Result<(), ArgumentsError> {
-        if self.merged.as_ref().is_some_and(|merged| is_unchanged(merged, action)) {
-            return Ok(());
-        }
-        self.merged = None;
-        if let Some(own) = self.own.take() {
-            (work.arguments, work.init_env) = own;
-        }
-        // The input may be large, and was validated when it was loaded.
-        let merged = match self.origin {
-            _ if action.takes_payload_as_is() => None,
-            Origin::Rule => Some(action.arguments(&work.arguments)?),
-            Origin::Attempt if expands => None,
-            Origin::Attempt => Some(action.step_arguments(&RawJson::checked(&work.arguments))?),
-        };
-        if let Some(merged) = merged {
-            let init_env = [work.init_env.clone(), merged.init_env].concat();
-            let arguments = std::mem::replace(&mut work.arguments, merged.run.as_str().to_owned());
-            self.own = Some((arguments, std::mem::replace(&mut work.init_env, init_env)));
-        }
-        self.merged = Some(Arc::clone(action));
-        Ok(())
-    }
 }

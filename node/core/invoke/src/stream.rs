@@ -24,10 +24,3 @@ pub(crate) use self::{
     relay::Relay,
     summary::{StreamMetrics, Summary},
 };
-use crate::Invoked;
-
-/// What a caller that accepts a stream gets.
-pub enum Answered {
-    Whole(Invoked),
-    Stream(Opened),
-}

@@ -14,23 +14,20 @@ pub(crate) mod index;
 pub(crate) mod round;
 mod supervisor;
 
-use std::sync::{
-    Arc, Weak,
-    atomic::{AtomicUsize, Ordering},
-};
+use std::sync::{Arc, Weak, atomic::Ordering};
 
 use parking_lot::Mutex;
 use protocol::{EntityName, FullyQualifiedName};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::supervisor::{Worker, WorkerSpec};
-use crate::FULL_PAUSE;
+use crate::{FULL_PAUSE, launch::Launcher, scheduler::Scheduler};
 
 /// The workers of this node, including those that are stopping.
-#[derive(Default)]
 pub(crate) struct Workers {
+    scheduler: Arc<Scheduler>,
+    launcher: Arc<Launcher>,
     all: Mutex<Vec<Arc<Worker>>>,
-    leases: AtomicUsize,
     /// The namespaces whose trials wait for a container.
     trials: Mutex<Vec<Weak<EntityName>>>,
 }
@@ -63,6 +60,10 @@ pub enum WorkerState {
 }
 
 impl Workers {
+    pub fn new(scheduler: Arc<Scheduler>, launcher: Arc<Launcher>) -> Self {
+        Self { scheduler, launcher, all: Mutex::default(), trials: Mutex::default() }
+    }
+
     pub fn all(&self) -> Vec<Arc<Worker>> {
         self.all.lock().clone()
     }
@@ -87,7 +88,7 @@ impl Workers {
 
     /// How many containers the workers hold. Cheap.
     pub fn leases(&self) -> usize {
-        self.leases.load(Ordering::Relaxed)
+        self.scheduler.forwarder.worker_leases.load(Ordering::Relaxed)
     }
 
     /// Waits until no worker is left that `matches`.

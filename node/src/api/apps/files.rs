@@ -60,7 +60,7 @@ pub(super) async fn serve(
     let (arrived, is_alone) = (Instant::now(), target.app.form == Form::Static);
     let origin = || origin(incoming.request);
     let request = Request::new(incoming, &origin);
-    let site = || service.sites.site(&incoming.state.entities, target, files);
+    let site = || service.sites.site(&incoming.state.entities, &target.action, files);
     let may_be_file = request.is_read() && !request.is_upgrade();
     if is_alone || may_be_file {
         let found = match site().await {

@@ -42,10 +42,7 @@ use whisp_entities::{
     auth::{Caller, Role},
 };
 use whisp_invoke::{
-    Invocation, InvocationError, Invoked,
-    large_payloads::MAX_ARGUMENTS,
-    stream::{Answered, Opened},
-    throttle::Permit,
+    Answered, Invocation, InvocationError, Invoked, large_payloads::MAX_ARGUMENTS, stream::Opened, throttle::Permit,
     web::Rules,
 };
 

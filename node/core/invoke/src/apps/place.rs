@@ -22,17 +22,16 @@ use whisp_containers::{
 use whisp_entities::{check_action_limits, resolved::ResolvedAction};
 
 use super::{
-    Apps, Failure, FailureKind, Target, Upstream, api_key,
-    start::{self, start},
-    start_timeout,
+    Apps, Failure, FailureKind, Target, Upstream,
     tunnel::Tunnel,
     upstream::{Permits, Slot},
     watchdog::Watchdog,
 };
 use crate::{
-    context::Context,
+    api_key,
     forwarding::{Forwardable, PeerReply, is_over, support::Attempts},
     job::{entry_of, pool_spec},
+    launch::start_timeout,
     scheduler::Scheduled,
 };
 
@@ -150,7 +149,7 @@ impl Apps {
                     // A peer may have another backend, or more memory.
                     let tunnel =
                         self.0.scheduler.forwarder.forward(&call, None, vec![self.0.context.groups.node()]).await;
-                    let tunnel = tunnel.unwrap_or_else(|| Err(no_container(&self.0.context, &target, error)));
+                    let tunnel = tunnel.unwrap_or_else(|| Err(no_container(self, &target, error)));
                     return Ok(Upstream::remote(tunnel?, permits));
                 }
                 Scheduled::Forwarded(tunnel) => return Ok(Upstream::remote(tunnel?, permits)),
@@ -209,10 +208,10 @@ impl Apps {
     }
 
     fn report_wait(&self, target: &Target) {
-        let (context, key) = (&self.0.context, target.pool_id());
-        if let Some(shortage) = context.memory_wait(Duration::ZERO, |waiting| waiting.id == key) {
+        let (shortages, key) = (&self.0.scheduler.shortages, target.pool_id());
+        if let Some(shortage) = shortages.memory_wait(Duration::ZERO, |waiting| waiting.id == key) {
             let message = shortage.explain("The app", Audience::Tenant(&key.namespace));
-            context.app_events.request_waits(&target.action, &message);
+            self.0.launcher.events.request_waits(&target.action, &message);
         }
     }
 
@@ -292,11 +291,9 @@ impl Apps {
         loop {
             let slot = match first.take() {
                 Some(slot) => slot,
-                None => Slot::new(
-                    self.acquire_here(target, deadline)
-                        .await
-                        .map_err(|it| no_container(&self.0.context, target, it))?,
-                ),
+                None => {
+                    Slot::new(self.acquire_here(target, deadline).await.map_err(|it| no_container(self, target, it))?)
+                }
             };
             if slot.is_started() {
                 return Ok(slot);
@@ -330,7 +327,7 @@ impl Apps {
                 context.stopping.cancelled().await;
             };
             let outcome = tokio::select! {
-                outcome = start(context, &work, &target.action, &mut lease) => outcome,
+                outcome = apps.0.launcher.start_server(&work, &target.action, &mut lease) => outcome,
                 () = abandoned => return Err(Failure::unavailable(messages::NODE_STOPS)),
             };
             match outcome {
@@ -375,12 +372,13 @@ impl Forwardable<Result<Tunnel, Failure>> for AppRequest<'_> {
     }
 }
 
-fn no_container(context: &Context, target: &Target, error: AcquireError) -> Failure {
-    if let Some(shortage) = context.memory_refusal(&pool_spec(&context.pools, &target.work(), &target.action), &error) {
+fn no_container(apps: &Apps, target: &Target, error: AcquireError) -> Failure {
+    let spec = pool_spec(&apps.0.context.pools, &target.work(), &target.action);
+    if let Some(shortage) = apps.0.scheduler.shortages.memory_refusal(&spec, &error) {
         return Failure::unavailable(shortage.explain("The app", Audience::Tenant(&target.owner.namespace)));
     }
     match error {
-        AcquireError::Create(error) => start::failure(&target.action, error),
+        AcquireError::Create(error) => Failure::of_start(&target.action, error),
         AcquireError::ShuttingDown => Failure::unavailable(messages::NODE_STOPS),
         error => Failure::unavailable(format!("The app got no container: {error}.")),
     }

@@ -1,46 +1,25 @@
-//! Asks a server whether it is ready: every new container if the app has a probe, and one container in a rollout.
+//! Checks in a rollout that a version starts and answers, by probing one of its containers.
 
 mod redirects;
 
-use std::{
-    future::poll_fn,
-    net::Ipv4Addr,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use protocol::{FullyQualifiedName, Revision, app::Form};
-use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-    time::timeout,
-};
-use url::{Position, Url};
-use whisp_base::{
-    backoff::Backoff,
-    http1::{MAX_HEAD, parse_head_with},
-    task::boxed,
-};
-use whisp_containers::{app::AppServer, backend::CreateError};
-use whisp_entities::{resolved::ResolvedAction, secrets::ProposedVariables, versions::Selector};
-use whisp_plan::uploaded_image::UploadedImage;
+use url::Url;
+use whisp_base::task::boxed;
+use whisp_entities::{secrets::ProposedVariables, versions::Selector};
 
 use self::redirects::{MAX_REDIRECTS, Visit};
-use super::{Apps, Failure, FailureKind, ForwardedHeaders, Reuse, Target, poll_chunk, start_timeout};
-use crate::{context::Context, sites::Sites};
+use super::{Apps, Failure, FailureKind, Reuse, Target};
+use crate::{
+    launch::{
+        probe::{AppOrigins, NoStatus, Probe, Response, attempt, exchange},
+        start_timeout,
+    },
+    sites::Sites,
+};
 
-/// The delay between attempts doubles within these bounds.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(250));
-/// The least time that an attempt gets, so that the last one can still report a status.
-const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How much of a body is read, and for how long. Many servers log an error if a client leaves earlier.
-const MAX_BODY: u64 = 1 << 20;
-const BODY_TIMEOUT: Duration = Duration::from_millis(100);
-/// After this long, a 502 is taken for the app's own answer.
-const BACKEND_TIMEOUT: Duration = Duration::from_secs(20);
 const PEER_LOST: &str = "The node that started the app was lost.";
-
-/// Returns the URLs at which visitors may reach an app, the likeliest first.
-#[doc(hidden)]
-pub type AppOrigins = Box<dyn Fn(&FullyQualifiedName) -> Vec<Url> + Send + Sync>;
 
 /// A version that has started and answered.
 #[doc(hidden)]
@@ -51,86 +30,11 @@ pub struct Probed {
     pub status: Option<u16>,
 }
 
-/// What a probe reads of a response.
-#[derive(Default)]
-struct Response {
-    status: u16,
-    location: Option<String>,
-    /// The values of `Set-Cookie`.
-    cookies: Vec<String>,
-}
-
-/// Why an attempt got no status. The text is a predicate of the request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum NoStatus {
-    #[error("found the port closed")]
-    Refused,
-    #[error("was disconnected without a response")]
-    Closed,
-    #[error("got a response that is not valid HTTP")]
-    Invalid,
-    #[error("got no response")]
-    TimedOut,
-}
-
-/// Returns once a new `server` has passed the probe of its app, if that has one.
-pub(super) async fn gate(
-    context: &Context,
-    action: &ResolvedAction,
-    server: &AppServer,
-    deadline: Instant,
-) -> Result<(), CreateError> {
-    let Some(path) = action.app.as_ref().and_then(|app| app.probe.as_deref()) else {
-        Box::pin(await_backend(context, action, server)).await;
-        return Ok(());
-    };
-    let mut probe = Probe::new(context, action, path);
-    loop {
-        let outcome = attempt(deadline, probe.connect_and_send(server)).await;
-        if let Ok(..400) = outcome {
-            return Ok(());
-        }
-        if let Some(exit) = server.exit() {
-            return Err(CreateError::Developer(format!("The app {exit} before it passed the probe {path}.")));
-        }
-        if Instant::now() >= deadline {
-            return Err(CreateError::Developer(probe.describe(&outcome)));
-        }
-        probe.prepare_retry(&outcome).await;
-    }
-}
-
-/// Many images start nginx together with its backend, and answer 502 until that listens too.
-async fn await_backend(context: &Context, action: &ResolvedAction, server: &AppServer) {
-    if UploadedImage::of(&action.action).is_none() {
-        return;
-    }
-    let deadline = Instant::now() + BACKEND_TIMEOUT;
-    let mut probe = Probe::new(context, action, "/");
-    while Instant::now() < deadline && attempt(deadline, probe.connect_and_send(server)).await == Ok(502) {
-        probe.backoff.sleep().await;
-    }
-}
-
-/// Waits for any response to `GET /` from a new `server`, if its app has no probe for [`gate`].
-pub(super) async fn await_response(
-    context: &Context,
-    action: &ResolvedAction,
-    server: &AppServer,
-) -> Result<(), CreateError> {
-    if action.app.as_ref().is_some_and(|app| app.probe.is_some()) {
-        return Ok(());
-    }
-    let probe = Probe::new(context, action, "/");
-    let outcome = attempt(Instant::now() + start_timeout(action), probe.connect_and_send(server)).await;
-    if outcome.is_ok() { Ok(()) } else { Err(CreateError::Developer(probe.describe(&outcome))) }
-}
-
 impl Apps {
     /// Sets where probes get their host names. Only the first call counts.
     #[doc(hidden)]
     pub fn set_origins(&self, origins: AppOrigins) {
-        self.0.context.app_origins.get_or_init(|| origins);
+        self.0.launcher.origins.get_or_init(|| origins);
     }
 
     /// Checks that a version of the app `name` can serve its static files, that its server starts and answers, and that its
@@ -142,7 +46,7 @@ impl Apps {
         revision: Revision,
     ) -> Result<Probed, Failure> {
         let target = self.target(name, Some(Selector::Revision(revision))).await?;
-        sites.check(&self.0.context.entities, &target).await?;
+        sites.check(&self.0.context.entities, &target.action, &target.app).await?;
         self.probe(&target).await
     }
 
@@ -167,7 +71,7 @@ impl Apps {
 
     async fn probe_one(&self, target: &Target) -> Result<Probed, Failure> {
         let is_configured = target.app.probe.is_some();
-        let mut probe = Probe::new(&self.0.context, &target.action, target.app.probe.as_deref().unwrap_or("/"));
+        let mut probe = Probe::new(&self.0.launcher, &target.action, target.app.probe.as_deref().unwrap_or("/"));
         let mut upstream = self.connect(target, Reuse::Never).await?;
         let start_time = upstream.start_time().unwrap_or_default();
         // The container may be an old one, or on a peer of release 0.3.0, so it need not have passed the gate just now.
@@ -226,171 +130,5 @@ impl Apps {
             };
         }
         Ok(if visit.follow(&response).is_some() { 508 } else { response.status })
-    }
-}
-
-/// Repeated requests for one path of an app.
-pub(super) struct Probe<'a> {
-    path: &'a str,
-    /// Empty in a program without a gateway.
-    origins: Vec<Url>,
-    /// How often the probe has moved on to the next origin.
-    turn: usize,
-    backoff: Backoff,
-}
-
-impl<'a> Probe<'a> {
-    pub fn new(context: &Context, action: &ResolvedAction, path: &'a str) -> Self {
-        let origins = context.app_origins.get().map(|origins| origins(&action.action.fqn())).unwrap_or_default();
-        Self { path, origins, turn: 0, backoff: BACKOFF }
-    }
-
-    pub async fn connect_and_send(&self, server: &AppServer) -> Result<u16, NoStatus> {
-        let mut stream = server.connect().await.map_err(|_| NoStatus::Refused)?;
-        exchange(&mut stream, &self.request()).await.map(|response| response.status)
-    }
-
-    /// Like [`Self::connect_and_send`], but moves on from the host names that the app redirects or refuses.
-    pub async fn status_for_accepted_host(&mut self, server: &AppServer) -> Result<u16, NoStatus> {
-        loop {
-            match self.connect_and_send(server).await {
-                Ok(300..500) if self.has_untried_origin() => self.turn += 1,
-                outcome => return outcome,
-            }
-        }
-    }
-
-    /// The scheme and the authority of the current attempt.
-    fn origin(&self) -> (&str, &str) {
-        match self.origins.iter().cycle().nth(self.turn) {
-            Some(url) => (url.scheme(), &url[Position::BeforeHost..Position::AfterPort]),
-            None => ("http", "localhost"),
-        }
-    }
-
-    fn has_untried_origin(&self) -> bool {
-        self.turn + 1 < self.origins.len()
-    }
-
-    fn request(&self) -> String {
-        request(self.origin(), self.path, &[])
-    }
-
-    /// An app may accept only some of its host names, so the next attempt uses another. But a server that is still
-    /// loading keeps its name, because the redirect from another one would pass.
-    async fn prepare_retry(&mut self, outcome: &Result<u16, NoStatus>) {
-        if !matches!(outcome, Ok(502..=504) | Err(NoStatus::Refused)) {
-            self.turn += 1;
-        }
-        self.backoff.sleep().await;
-    }
-
-    /// The cause of a failure whose last attempt had this `outcome`.
-    fn describe(&self, outcome: &Result<u16, NoStatus>) -> String {
-        let path = self.path;
-        match outcome {
-            Ok(status @ (400 | 403 | 421)) => {
-                let host = self.origins.first().and_then(Url::host_str).unwrap_or("localhost");
-                format!("The probe {path} answered {status}. Check that the app accepts the host name {host}.")
-            }
-            Ok(status) => format!("The probe {path} answered {status}."),
-            Err(error) => format!("The probe {path} {error}."),
-        }
-    }
-}
-
-fn request((scheme, authority): (&str, &str), path: &str, cookies: &[String]) -> String {
-    let request_id = format!("{:032x}", rand::random::<u128>());
-    let headers = ForwardedHeaders {
-        authority,
-        original_authority: authority,
-        scheme,
-        client: Ipv4Addr::LOCALHOST.into(),
-        request_id: &request_id,
-    };
-    let mut head = format!("GET {path} HTTP/1.1\r\n");
-    headers.for_each(|name, parts| head.extend([name, ": ", &parts.concat(), "\r\n"]));
-    if !cookies.is_empty() {
-        head.extend(["cookie: ", &cookies.join("; "), "\r\n"]);
-    }
-    head + "user-agent: whisp-probe\r\naccept: */*\r\nconnection: close\r\n\r\n"
-}
-
-async fn attempt<T>(deadline: Instant, exchange: impl Future<Output = Result<T, NoStatus>>) -> Result<T, NoStatus> {
-    let limit = deadline.saturating_duration_since(Instant::now()).max(MIN_ATTEMPT_TIMEOUT);
-    timeout(limit, exchange).await.unwrap_or(Err(NoStatus::TimedOut))
-}
-
-/// Sends `request`, and returns the final response.
-async fn exchange(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), request: &str) -> Result<Response, NoStatus> {
-    stream.write_all(request.as_bytes()).await.map_err(|_| NoStatus::Closed)?;
-    let mut received = Vec::new();
-    while received.len() < MAX_HEAD {
-        let chunk = poll_fn(|cx| poll_chunk(stream, cx)).await.unwrap_or_default();
-        if chunk.is_empty() {
-            return Err(NoStatus::Closed);
-        }
-        received.extend_from_slice(&chunk);
-        if chunk.contains(&b'\n')
-            && let Some(response) = final_response(&received)?
-        {
-            // The status decides, whatever becomes of the body.
-            let _ = timeout(BODY_TIMEOUT, tokio::io::copy(&mut stream.take(MAX_BODY), &mut tokio::io::sink())).await;
-            return Ok(response);
-        }
-    }
-    Err(NoStatus::Invalid)
-}
-
-/// Skips interim responses. `None` while the final head is incomplete.
-fn final_response(mut bytes: &[u8]) -> Result<Option<Response>, NoStatus> {
-    loop {
-        let mut response = Response::default();
-        let head = parse_head_with(bytes, |name, value| {
-            let text = || String::from_utf8_lossy(value).into_owned();
-            if name.eq_ignore_ascii_case("location") {
-                response.location = Some(text());
-            } else if name.eq_ignore_ascii_case("set-cookie") {
-                response.cookies.push(text());
-            }
-            Ok(())
-        });
-        match head.map_err(|_| NoStatus::Invalid)? {
-            Some(head) if head.is_interim() => bytes = &bytes[head.size..],
-            Some(head) if head.status == 101 => return Err(NoStatus::Invalid),
-            head => return Ok(head.map(|head| Response { status: head.status, ..response })),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn only_a_complete_final_head_has_a_status() {
-        let endless = "HTTP/1.1 102 Processing\r\n\r\n".repeat(5000);
-        for (response, expected) in [
-            ("HTTP/1.0 204\r\n\r\n", Ok(204)),
-            ("HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\nHTTP/1.1 503 Loading\r\n\r\nwait", Ok(503)),
-            ("HTTP/1.1 200 OK\r\n", Err(NoStatus::Closed)),
-            ("HTTP/1.1 200 OK\r\ncontent-length: many\r\n\r\n", Err(NoStatus::Invalid)),
-            ("SSH-2.0\r\n", Err(NoStatus::Invalid)),
-            (endless.as_str(), Err(NoStatus::Invalid)),
-        ] {
-            let mut stream = tokio::io::join(response.as_bytes(), tokio::io::sink());
-            assert_eq!(exchange(&mut stream, "").await.map(|it| it.status), expected, "{response:.40}");
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_refusal_changes_the_host_name_and_loading_does_not() {
-        let origins = ["https://shop.test", "http://shop.localhost:81"].map(|url| Url::parse(url).unwrap());
-        let mut probe = Probe { path: "/", origins: origins.into(), turn: 0, backoff: BACKOFF };
-        let (domain, label) = (("https", "shop.test"), ("http", "shop.localhost:81"));
-        for (status, next) in [(503, domain), (400, label), (503, label), (404, domain)] {
-            probe.prepare_retry(&Ok(status)).await;
-            assert_eq!(probe.origin(), next);
-        }
     }
 }

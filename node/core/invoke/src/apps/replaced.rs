@@ -1,14 +1,12 @@
 //! Stops the servers that no new request will reach. A paused one would keep its connections and database locks.
 
-use std::{fmt, iter, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
-use protocol::{EntityName, ErrorCode, FullyQualifiedName, command::MetaKey, document::Table};
+use protocol::{EntityName, FullyQualifiedName, command::MetaKey, document::Table};
 use whisp_base::background::{Controller, PassError, loops::REPLACED_SERVERS};
-use whisp_containers::PoolId;
-use whisp_entities::EntityError;
 
-use super::{Apps, api_key};
-use crate::context::Context;
+use super::Apps;
+use crate::{context::Context, launch::replaced::is_replaced};
 
 /// Lets requests that were routed before a change reach their containers, and batches changes.
 const DELAY: Duration = Duration::from_millis(250);
@@ -79,46 +77,5 @@ impl Apps {
             let controller = ReplacedServers(Arc::clone(&context));
             context.stopping.run_until_cancelled(REPLACED_SERVERS.control(&controller, &changed)).await;
         });
-    }
-}
-
-/// Whether the servers of `key` belong to neither the newest nor the stable version of their app, as it would start now.
-/// False if the store cannot tell.
-pub(super) async fn is_replaced(context: &Context, key: &PoolId) -> bool {
-    let owner = match context.keys.owner(&key.namespace) {
-        Ok(Some(owner)) => owner,
-        Ok(None) => return true,
-        Err(_) => return false,
-    };
-    let newest = match context.entities.action(&key.action, None).await {
-        Ok(Some(newest)) => newest,
-        // After a conflict, the name is that of another type of entity.
-        Ok(None) | Err(EntityError::Refused(ErrorCode::Conflict, _)) => return true,
-        Err(_) => return false,
-    };
-    let mut versions = iter::once(&newest).chain(newest.stable_version());
-    let Some(version) = versions.find(|version| version.revision.unpinned() == key.revision) else { return true };
-    api_key::pool_environment(version, &api_key::variables(&context.keys, &owner, version)) != key.environment
-}
-
-/// Returns when no request can need a server of `key` that is still starting: its app is gone, or its rollout was undone.
-/// A version that was merely replaced may have requests waiting.
-pub(super) async fn abandoned(context: &Context, key: &PoolId) {
-    let mut is_candidate = false;
-    loop {
-        if matches!(context.keys.owner(&key.namespace), Ok(None)) {
-            return;
-        }
-        match context.entities.action(&key.action, None).await {
-            Ok(None) => return,
-            Ok(Some(newest)) if newest.revision == key.revision => is_candidate = newest.is_in_rollout(),
-            Ok(Some(newest)) => match newest.serving().map(|serving| serving.revision.unpinned()) {
-                Some(serving) if serving == key.revision => is_candidate = false,
-                Some(serving) if serving.0 > key.revision.0 && !is_candidate => {}
-                _ => return,
-            },
-            Err(_) => {}
-        }
-        tokio::time::sleep(DELAY).await;
     }
 }

@@ -114,7 +114,7 @@ impl Apps {
         };
         if served.status >= 500 {
             let message = format!("{} ({} {})", served.error().unwrap_or_default(), served.method, served.path);
-            self.0.context.app_events.request_failed(&target.action, &message, served.failure);
+            self.0.launcher.events.request_failed(&target.action, &message, served.failure);
         }
         if self.count(target, &sample, now_ms) {
             // The record brings its own usage.

@@ -27,7 +27,8 @@ use self::{
     nodes::{AppReport, ClusterReports, GetAppReports, ServingVersion},
     workers::WorkerStatus,
 };
-use super::{Apps, events::AppError};
+use super::Apps;
+use crate::launch::events::AppError;
 
 /// An app's status as the API shows it. Health, restarts and the error are those of the version that serves.
 #[derive(Debug, Serialize)]

@@ -1,56 +1,15 @@
 //! Limits and ends long-lived responses and WebSockets.
 
-use std::{cell::Cell, collections::HashMap, time::Duration};
+use std::{cell::Cell, time::Duration};
 
-use parking_lot::Mutex;
-use protocol::{EntityName, FullyQualifiedName};
+use protocol::FullyQualifiedName;
 use tokio::time::Instant;
 
-use super::{Admission, Apps, Failure, FailureKind, Location, Target, replaced::is_replaced, sticky::StreamPlacement};
-use crate::job::pool_id;
+use super::{Admission, Apps, Failure, FailureKind, Location, Target, sticky::StreamPlacement};
+use crate::{job::pool_id, launch::replaced::is_replaced};
 
 /// How often a stream checks whether it must end.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-
-/// The open streams, by namespace and app.
-#[derive(Default)]
-pub(crate) struct OpenStreams(Mutex<Counts>);
-
-#[derive(Default)]
-struct Counts {
-    all: usize,
-    namespaces: HashMap<EntityName, HashMap<FullyQualifiedName, usize>>,
-}
-
-impl OpenStreams {
-    fn open(&self, app: &FullyQualifiedName, max: usize) -> bool {
-        let mut counts = self.0.lock();
-        let own: usize = counts.namespaces.get(&app.path.namespace).map_or(0, |apps| apps.values().sum());
-        if counts.all >= max || own >= max.div_ceil(2) {
-            return false;
-        }
-        counts.all += 1;
-        *counts.namespaces.entry(app.path.namespace.clone()).or_default().entry(app.clone()).or_default() += 1;
-        true
-    }
-
-    fn close(&self, app: &FullyQualifiedName) {
-        let mut counts = self.0.lock();
-        counts.all -= 1;
-        let Some(apps) = counts.namespaces.get_mut(&app.path.namespace) else { return };
-        match apps.get_mut(app) {
-            Some(count @ 2..) => *count -= 1,
-            _ => drop(apps.remove(app)),
-        }
-        if apps.is_empty() {
-            counts.namespaces.remove(&app.path.namespace);
-        }
-    }
-
-    pub fn of(&self, app: &FullyQualifiedName) -> usize {
-        self.0.lock().namespaces.get(&app.path.namespace).and_then(|apps| apps.get(app).copied()).unwrap_or(0)
-    }
-}
 
 /// Counts a WebSocket or event stream as open.
 pub struct StreamPermit {
@@ -60,7 +19,7 @@ pub struct StreamPermit {
 
 impl Drop for StreamPermit {
     fn drop(&mut self) {
-        self.apps.0.context.streams.close(&self.app);
+        self.apps.0.streams.close(&self.app);
         self.apps.0.metrics.streams.dec();
     }
 }
@@ -80,7 +39,7 @@ impl Apps {
     /// If the node or the app's namespace has its limit of streams.
     pub fn open_stream(&self, target: &Target) -> Result<StreamPermit, Failure> {
         let app = target.action.action.fqn();
-        if !self.0.context.streams.open(&app, self.0.limits.max_streams) {
+        if !self.0.streams.open(&app, self.0.limits.max_streams) {
             return Err(Failure::unavailable("The node has as many open streams as apps.max_streams allows."));
         }
         self.0.metrics.streams.inc();
@@ -153,22 +112,5 @@ impl Target {
     /// Whether streams must follow the requests to other servers.
     fn closes_streams(&self) -> bool {
         self.app.sticky || self.action.processes.close_streams
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_namespace_gets_half_of_the_streams() {
-        let streams = OpenStreams::default();
-        let [a1, a2, b, c] = ["a/1", "a/2", "b/1", "c/1"].map(|name| FullyQualifiedName::parse(name).unwrap());
-        assert_eq!([&a1, &a2, &a1, &b, &b, &c].map(|app| streams.open(app, 4)), [true, true, false, true, true, false]);
-        streams.close(&b);
-        assert_eq!((streams.of(&b), streams.open(&c, 4)), (1, true));
-        [&a1, &a2, &b, &c].into_iter().for_each(|app| streams.close(app));
-        let counts = streams.0.lock();
-        assert_eq!((counts.all, counts.namespaces.len()), (0, 0));
     }
 }

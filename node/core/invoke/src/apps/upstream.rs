@@ -2,14 +2,12 @@
 
 use std::{
     io,
-    mem::MaybeUninit,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
 use protocol::NodeId;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -21,18 +19,8 @@ use whisp_containers::{Lease, app::AppServer};
 
 use super::{tunnel::Tunnel, watchdog::Watchdog};
 
-/// The most bytes that one read takes.
-const CHUNK: usize = 64 << 10;
 /// How long a process may take to be seen as exited after its connection has closed.
 pub(super) const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
-
-/// Reads what is available; empty at the end. The buffer exists only during the call, so an idle connection has none.
-pub fn poll_chunk(from: &mut (impl AsyncRead + Unpin), cx: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
-    let mut buffer = [const { MaybeUninit::uninit() }; CHUNK];
-    let mut buffer = ReadBuf::uninit(&mut buffer);
-    ready!(Pin::new(from).poll_read(cx, &mut buffer))?;
-    Poll::Ready(Ok(Bytes::copy_from_slice(buffer.filled())))
-}
 
 /// A request's share of a container. Unlike a lease, it keeps the container when it is dropped, because a client that
 /// disconnects says nothing about the server's health.

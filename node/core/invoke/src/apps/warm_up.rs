@@ -1,8 +1,12 @@
 //! Gives a candidate that has passed its probe its `min-warm` containers, so that its promotion causes no cold starts.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::HashSet,
+    time::{Duration, Instant},
+};
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use protocol::{
     app::Form,
     command::AcceptedWork,
@@ -31,6 +35,16 @@ impl PeerCall for WarmCandidate {
     const ID: u16 = 215;
     const LANE: Lane = Lane::Invocations;
     type Answer = ();
+}
+
+/// The pools of versions that get their `min-warm` containers ahead of their promotion.
+#[derive(Default)]
+pub(crate) struct WarmingCandidates(Mutex<HashSet<PoolId>>);
+
+impl WarmingCandidates {
+    pub fn contains(&self, pool: &PoolId) -> bool {
+        self.0.lock().contains(pool)
+    }
 }
 
 impl Apps {
@@ -64,7 +78,7 @@ impl Apps {
         let apps = self.clone();
         let warming = task::spawn_on(&self.0.context.background, async move {
             let context = &apps.0.context;
-            context.warming_candidates.lock().insert(key.clone());
+            apps.0.warming_candidates.0.lock().insert(key.clone());
             let began = Instant::now();
             let mut last_start = began;
             while last_start.elapsed() < QUIET_PERIOD && began.elapsed() < TIMEOUT {
@@ -73,7 +87,7 @@ impl Apps {
                     last_start = Instant::now();
                 }
             }
-            context.warming_candidates.lock().remove(&key);
+            apps.0.warming_candidates.0.lock().remove(&key);
         });
         // The task fails only if the node stops.
         let _ = warming.await;

@@ -17,12 +17,9 @@ use whisp_entities::resolved::ResolvedAction;
 
 use super::{
     Apps, Failure, FailureKind, Target,
-    events::AppEvent,
-    probe::Probe,
-    replaced::is_replaced,
-    start_timeout,
     upstream::{EXIT_TIMEOUT, Slot},
 };
+use crate::launch::{events::AppEvent, probe::Probe, replaced::is_replaced, start_timeout};
 
 /// Requested if the app has no probe. Most apps answer 404 at once, whereas `/` may be the slow route.
 const DEFAULT_PATH: &str = "/.well-known/whisp-probe";
@@ -105,7 +102,7 @@ impl Watchdog {
 
     /// The last status, if all of [`FAILED_PROBES`] fail.
     async fn persistent_failure(&self, server: &AppServer) -> Option<u16> {
-        let mut probe = Probe::new(&self.apps.0.context, &self.action, self.probe_path()?);
+        let mut probe = Probe::new(&self.apps.0.launcher, &self.action, self.probe_path()?);
         let mut failures = 0;
         loop {
             let status = timeout(PROBE_TIMEOUT, probe.status_for_accepted_host(server)).await.ok()?.ok()?;
@@ -140,7 +137,7 @@ impl Watchdog {
     async fn check(self, slot: Slot, server: Arc<AppServer>) {
         let context = &self.apps.0.context;
         let path = self.probe_path().unwrap_or(DEFAULT_PATH);
-        let probe = Probe::new(context, &self.action, path);
+        let probe = Probe::new(&self.apps.0.launcher, &self.action, path);
         let limit = start_timeout(&self.action);
         tokio::select! {
             biased;
@@ -171,7 +168,7 @@ impl Watchdog {
         let cause = format!("The app {predicate}.");
         let failure = Failure { kind: FailureKind::Crashed, cause, output: server.last_output() };
         server.note(&format!("whisp: the app {predicate}, so its container is replaced"));
-        self.apps.0.context.app_events.report(&self.action, WEB, AppEvent::Crashed(&failure));
+        self.apps.0.launcher.events.report(&self.action, WEB, AppEvent::Crashed(&failure));
     }
 }
 

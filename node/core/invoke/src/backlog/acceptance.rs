@@ -268,8 +268,8 @@ impl Backlog {
 
     /// Counts and describes the refusal of work in a namespace whose dead letters have `size`.
     pub fn dead_letters_full(&self, size: DeadLetterSize) -> InvocationError {
-        self.context.dead_letters.refusals.inc();
-        InvocationError::DeadLettersFull { size, limit: self.context.dead_letters.limit() }
+        self.dead_letters.refusals.inc();
+        InvocationError::DeadLettersFull { size, limit: self.dead_letters.limit() }
     }
 }
 

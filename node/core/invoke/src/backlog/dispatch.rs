@@ -31,8 +31,9 @@ use crate::{
         OwnedWork,
         support::{self, Attempts, Support},
     },
-    job::{Job, never_ran, no_container, pool_id, transaction},
+    job::{Job, never_ran, pool_id, transaction},
     scheduler::Scheduled,
+    shortage::no_container,
     start::{self, Facts, Verdict},
     telemetry::in_transaction,
 };
@@ -99,7 +100,7 @@ impl Backlog {
             Assignment::Container(lease) => ReservedContainer { pool: pool_id(&job.work, &action), lease },
             // An owner that does not run the action cannot reproduce the failure, and would offer the work forever.
             Assignment::Refused(error) if owner.is_some_and(|owner| self.context.hosts(&action).exclude(owner)) => {
-                let Some(response) = no_container(&self.context, &job.work, &action, &error) else {
+                let Some(response) = no_container(&self.scheduler.shortages, &job.work, &action, &error) else {
                     return RunOutcome::Bounced;
                 };
                 let Some(session) = self.grant(waiting).await else { return RunOutcome::Bounced };
@@ -278,7 +279,7 @@ impl Dispatcher {
 
     async fn hold(&mut self, action: &Arc<ResolvedAction>, acquired: Result<Lease, AcquireError>) -> Event<Session> {
         let work = &self.job.work;
-        match acquired.map_err(|error| no_container(&self.backlog.context, work, action, &error)) {
+        match acquired.map_err(|error| no_container(&self.backlog.scheduler.shortages, work, action, &error)) {
             Ok(lease) => {
                 self.held = Some(ReservedContainer { pool: pool_id(work, action), lease });
                 Event::Waited

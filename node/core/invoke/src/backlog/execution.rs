@@ -54,11 +54,13 @@ impl Backlog {
         let run = async {
             let ReservedContainer { pool, lease } = held;
             let (mut record, used) = match &job.task {
-                Some(task) => (tasks::run(&self.context, &job, task, &action, lease).await, Used::NOTHING),
+                Some(task) => {
+                    (tasks::run(&self.launcher, &self.tasks, &job, task, &action, lease).await, Used::NOTHING)
+                }
                 None => {
                     let Ran { response, times, used } = tokio::select! {
                         biased;
-                        ran = run::run(&self.context, &job, &action, lease) => ran,
+                        ran = run::run(&self.context, &self.scheduler.shortages, &job, &action, lease) => ran,
                         never = items::cancel_when_stopped(&self.context, &job) => match never {},
                     };
                     (record::record(&job.work, &action, response, &times), used)

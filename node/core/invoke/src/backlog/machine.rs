@@ -17,7 +17,10 @@ use std::sync::Arc;
 
 use whisp_entities::resolved::ResolvedAction;
 
-use crate::start::{self, Rejection, Verdict};
+use crate::{
+    job::is_unchanged,
+    start::{Rejection, Verdict},
+};
 
 /// `S` is the session in which the shard has granted the start.
 pub(super) struct Machine<S> {
@@ -107,7 +110,7 @@ impl<S: Clone> Machine<S> {
 
     fn returns_to_owner(&self, verdict: &Verdict, has_container: bool) -> bool {
         let Some(offered) = self.offered.as_ref().filter(|_| !self.is_granted()) else { return false };
-        !matches!(verdict, Verdict::Run(action) if has_container && start::is_unchanged(offered, action))
+        !matches!(verdict, Verdict::Run(action) if has_container && is_unchanged(offered, action))
     }
 }
 

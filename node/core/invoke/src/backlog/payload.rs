@@ -34,9 +34,12 @@ use crate::{
     FULL_PAUSE,
     activations::record::{self, Times},
     flow,
-    job::{Job, failure, members_with_headers},
+    job::{
+        Job, failure, members_with_headers,
+        unmerged::{Origin, Unmerged},
+    },
     lineage::Lineage,
-    start::{Origin, Rejection, Unmerged},
+    start::Rejection,
 };
 
 const LOG_TARGET: &str = "node::invoke::accepted::dispatch";
@@ -71,7 +74,7 @@ impl Backlog {
         // Otherwise blocking calls, which a full list cannot stop, could grow it without bound.
         let when_full =
             if flow.is_some_and(flow::retries::is_unconfirmed) { WhenFull::RunOnce } else { WhenFull::Refuse };
-        Some(RetryTerms { policy, limit: self.context.dead_letters.limit(), when_full })
+        Some(RetryTerms { policy, limit: self.dead_letters.limit(), when_full })
     }
 
     /// `job` as its shard stores it. Work that has `started` needs no input unless it is retryable.

@@ -31,9 +31,10 @@ use crate::{
         BlockingCall, is_over,
         support::{Attempts, Support, unplaceable, unsupported},
     },
-    job::{Job, entry_of, failure, never_ran, no_container, pool_id, pool_spec},
+    job::{Job, entry_of, failure, never_ran, pool_id, pool_spec},
     run::{self, Ending, Ran},
     scheduler::Scheduled,
+    shortage::no_container,
     start::{self, Facts, Verdict, Visibility},
     telemetry::in_this_transaction,
     web,
@@ -118,7 +119,7 @@ impl Invoker {
             }
             let context = &invoker.0.context;
             // A single node serves while its shutdown waits for tasks and workers anyway.
-            let still_serves = context.members.live().is_empty() && context.runs_commands();
+            let still_serves = context.members.live().is_empty() && invoker.0.runs_commands();
             // Only this node still has a revision that was replaced.
             if !still_serves && !invoker.is_replaced(&job.work).await {
                 return Err(InvocationError::Stopping);
@@ -184,7 +185,7 @@ impl Invoker {
         }
         // Only web calls with the extension `.http` accept a stream. One that became accepted work got 202 or a stream.
         if job.stream.is_some() && matches!(acceptance, Acceptance::None) {
-            web::explain(&mut record, &action, context.check_web_result);
+            web::explain(&mut record, &action, self.0.check_web_result);
         }
         let record = Arc::new(record);
         let store = context.stores(context.config.store_blocking, &job.work, &record);
@@ -301,22 +302,22 @@ impl Invoker {
     }
 
     fn without_container(&self, job: &Job, action: &ResolvedAction, error: AcquireError, is_own_call: bool) -> NotHere {
-        let context = &self.0.context;
+        let (context, shortages) = (&self.0.context, &self.0.scheduler.shortages);
         if is_own_call && matches!(error, AcquireError::Deadline) {
-            if let Some(shortage) = context.memory_refusal(&pool_spec(&context.pools, &job.work, action), &error) {
-                context.shortages.add_timeout(job.work.activation_id, shortage);
+            if let Some(shortage) = shortages.memory_refusal(&pool_spec(&context.pools, &job.work, action), &error) {
+                shortages.add_timeout(job.work.activation_id, shortage);
             }
             return NotHere::Accept;
         }
         let record =
-            no_container(context, &job.work, action, &error).map(|response| never_ran(&job.work, action, response));
+            no_container(shortages, &job.work, action, &error).map(|response| never_ran(&job.work, action, response));
         let ended = record.map(|record| context.end_without_run(&job.work, record));
         NotHere::Ended(ended.ok_or_else(|| self.refusal(job, action, error)))
     }
 
     fn refusal(&self, job: &Job, action: &ResolvedAction, error: AcquireError) -> InvocationError {
-        let context = &self.0.context;
-        match context.memory_refusal(&pool_spec(&context.pools, &job.work, action), &error) {
+        let (context, shortages) = (&self.0.context, &self.0.scheduler.shortages);
+        match shortages.memory_refusal(&pool_spec(&context.pools, &job.work, action), &error) {
             Some(shortage) => {
                 InvocationError::NoMemory(shortage.explain("The action", Audience::Tenant(&job.work.namespace)))
             }
@@ -357,7 +358,7 @@ impl Invoker {
         early: oneshot::Sender<Outcome>,
     ) -> (Ran, Acceptance) {
         let start_ms = clock::unix_ms();
-        let mut running = std::pin::pin!(run::run(&self.0.context, job, action, lease));
+        let mut running = std::pin::pin!(run::run(&self.0.context, &self.0.scheduler.shortages, job, action, lease));
         tokio::select! {
             biased;
             ran = &mut running => return (ran, Acceptance::None),

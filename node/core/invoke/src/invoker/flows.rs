@@ -35,7 +35,7 @@ impl Invoker {
             Sender::KeyHolder => OutsideNames::default(),
             Sender::Visitor(_) => OutsideNames::of_request(&work.arguments),
         };
-        let check = sender.into_stream().map(|_| context.check_web_result);
+        let check = sender.into_stream().map(|_| self.0.check_web_result);
         let mut transition = flow::begin(&context.entities, &work, &action, outside, Mode::Blocking).await;
         // Free the payload.
         let work = by_same_caller(&{ work }, &action);

@@ -209,7 +209,7 @@ impl Invoker {
         if selection.activations {
             let read = task::blocking(move || {
                 let (context, started_by) = (&self.0.context, clock::unix_ms().saturating_sub(MIN_AGE_MS));
-                context.running_logs.read(after.activations, || context.active.logs(&namespace, &selection, started_by))
+                self.0.running_logs.read(after.activations, || context.active.logs(&namespace, &selection, started_by))
             });
             let (lines, position, has_more) = read.await.map_err(|error| error.to_string())?;
             followed.lines.extend(lines);
@@ -220,7 +220,7 @@ impl Invoker {
     }
 
     async fn search_here(self, call: SearchLogs, processes: ProcessFilter) -> Result<Scanned, String> {
-        let Some(logs) = &self.0.context.app_logs else { return Ok(Scanned::default()) };
+        let Some(logs) = &self.0.launcher.logs else { return Ok(Scanned::default()) };
         logs.scan(call.0, processes).await.map_err(|error| error.to_string())
     }
 
@@ -239,13 +239,13 @@ impl Invoker {
     }
 
     pub(crate) fn app_logs(&self) -> Option<&AppLogs> {
-        self.0.context.app_logs.as_ref()
+        self.0.launcher.logs.as_ref()
     }
 
     /// Writes the queued lines now.
     #[doc(hidden)]
     pub async fn flush_logs(&self) {
-        if let Some(logs) = &self.0.context.app_logs {
+        if let Some(logs) = &self.0.launcher.logs {
             logs.flush(self.0.context.space().was_short()).await;
         }
     }

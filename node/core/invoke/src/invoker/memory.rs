@@ -35,24 +35,24 @@ impl Invoker {
     /// Visits every action.
     #[doc(hidden)]
     pub fn memory_usage(&self) -> MemoryUsage {
-        self.0.context.memory_usage()
+        self.0.scheduler.shortages.memory_usage()
     }
 
     /// This node's latest refusal or long wait for memory, if it is recent.
     #[doc(hidden)]
     pub fn memory_shortage(&self) -> Option<Shortage> {
-        self.0.context.recent_shortage()
+        self.0.scheduler.shortages.recent_shortage()
     }
 
     /// Sentences for the caller of `id`, if its wait has just timed out for lack of memory.
     #[doc(hidden)]
     pub fn explain_timeout(&self, namespace: &EntityName, id: ActivationId) -> Option<String> {
-        Some(self.0.context.shortages.take_timeout(id)?.explain("The action", Audience::Tenant(namespace)))
+        Some(self.0.scheduler.shortages.take_timeout(id)?.explain("The action", Audience::Tenant(namespace)))
     }
 
     #[doc(hidden)]
     pub async fn wait_reasons(&self, namespace: &EntityName) -> WaitReasons {
-        WaitReasons::collect(&self.0.context, namespace).await
+        WaitReasons::collect(&self.0.context, &self.0.scheduler.shortages, namespace).await
     }
 
     /// Gives the queued ones among the `tasks` of one app their reason.
@@ -86,13 +86,14 @@ impl Invoker {
         }
         let shortage = self
             .0
-            .context
+            .scheduler
+            .shortages
             .memory_wait(BRIEF_WAIT, |spec| spec.id.workload == Workload::Task && spec.id.action == *app)?;
         Some(shortage.explain("The task", Audience::Tenant(&app.path.namespace)))
     }
 
     pub(super) fn serve_wait_explanations(&self) {
-        WaitReasons::serve(&self.0.context);
+        WaitReasons::serve(&self.0.context, &self.0.scheduler.shortages);
         let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
         let invoker = self.clone();
         peers.serve(runtime, move |_, call: ExplainWait| std::future::ready(invoker.explain_wait_here(&call)));

@@ -26,7 +26,7 @@ use whisp_containers::{
 use whisp_entities::{check_action_limits, resolved::ResolvedAction};
 
 use super::{Inner, Invoker};
-use crate::{apps::api_key, job::pool_spec, run};
+use crate::{api_key, job::pool_spec, run};
 
 const LOG_TARGET: &str = "node::invoke::min_warm";
 
@@ -180,7 +180,7 @@ impl Reconciler {
         let Ok(Some(newest)) = context.entities.action(name, None).await else { return Vec::new() };
         let serving = Arc::clone(&newest).kept_warm().and_then(|action| self.target(action, count));
         let candidate = self.target(newest, count);
-        let candidate = candidate.filter(|target| context.warming_candidates.lock().contains(&target.pool.id));
+        let candidate = candidate.filter(|target| self.invoker.0.warming_candidates.contains(&target.pool.id));
         serving.into_iter().chain(candidate).collect()
     }
 
@@ -215,7 +215,7 @@ impl Initializer for WarmUp {
         let invoker = Invoker(self.invoker.upgrade().ok_or_else(stopping)?);
         let work = invoker.warm_up_work(&self.action).ok_or("the namespace can no longer run the action")?;
         let work = AcceptedWork { init_env: self.init_env.clone(), ..work };
-        let warm_up = run::warm_up(&invoker.0.context, &work, &self.action, lease);
+        let warm_up = run::warm_up(&invoker.0.launcher, &work, &self.action, lease);
         invoker.0.context.stopping.run_until_cancelled(warm_up).await.ok_or_else(stopping)?
     }
 }

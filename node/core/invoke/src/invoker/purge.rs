@@ -17,7 +17,7 @@ impl Invoker {
         let context = &self.0.context;
         if matches!(context.keys.owner(namespace), Ok(None)) {
             // They are about to stop, and add usage and logs until then.
-            context.workers.ended(|worker| worker.namespace() == namespace).await;
+            self.0.workers.ended(|worker| worker.namespace() == namespace).await;
         }
         let shard = context.groups.shard_of(namespace);
         // This changes nothing, and follows the records that are queued in the proposer.
@@ -29,7 +29,7 @@ impl Invoker {
 
     /// How many apps of `namespace` have a log on this node.
     pub fn count_app_logs(&self, namespace: &EntityName) -> usize {
-        self.0.context.app_logs.as_ref().map_or(0, |logs| logs.count(namespace.as_str()))
+        self.app_logs().map_or(0, |logs| logs.count(namespace.as_str()))
     }
 
     /// Deletes those logs. Blocks.
@@ -37,6 +37,6 @@ impl Invoker {
     /// # Errors
     /// If a file cannot be deleted.
     pub fn purge_app_logs(&self, namespace: &EntityName) -> io::Result<()> {
-        self.0.context.app_logs.as_ref().map_or(Ok(()), |logs| logs.purge(namespace.as_str()))
+        self.app_logs().map_or(Ok(()), |logs| logs.purge(namespace.as_str()))
     }
 }

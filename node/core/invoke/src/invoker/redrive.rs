@@ -56,7 +56,7 @@ impl Invoker {
         if context.space().is_short() {
             return Err(InvocationError::NoSpace.into());
         }
-        let (letter, payload) = context.dead_letters.get(namespace, id).await?.ok_or(RedriveError::Missing)?;
+        let (letter, payload) = self.dead_letters().get(namespace, id).await?.ok_or(RedriveError::Missing)?;
         let _permit = context.reserve_bytes(payload.work.len())?;
         let Ok(Envelope { ordering, terms: terms @ Some(_), work: Some(mut work) }) = Envelope::decode(&payload.work)
         else {
@@ -104,7 +104,7 @@ impl Invoker {
                     activation_id = %outermost,
                     "dead letter redriven"
                 );
-                context.dead_letters.redriven.inc();
+                self.dead_letters().redriven.inc();
                 Ok(outermost)
             }
             ShardReply::Retry(RetryReply::NoDeadLetter) => Err(RedriveError::Missing),

@@ -130,7 +130,7 @@ impl Invoker {
             is_drained: context.is_drained(),
             is_disk_short: space.was_short(),
             cannot_create_containers: context.pools.cannot_create(),
-            is_memory_short: context.recent_shortage().is_some(),
+            is_memory_short: self.0.scheduler.shortages.recent_shortage().is_some(),
             is_state_limited: space.last_free_bytes() < DiskLevels::new(space.min_free_bytes()).state,
             is_scratch_in_memory: context.pools.scratch_problem().is_some(),
             has_unplaceable_work: context.pools.stored_backlogs().iter().any(|backlog| backlog.obstacle.is_some()),

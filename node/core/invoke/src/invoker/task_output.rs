@@ -104,7 +104,7 @@ impl Invoker {
     }
 
     async fn read_output_here(self, ReadTaskOutput(id, read): ReadTaskOutput) -> Option<OutputPage> {
-        let output = self.0.context.app_tasks.output(id)?;
+        let output = self.0.backlog.tasks.output(id)?;
         Some(output.read(read, LONG_POLL).await)
     }
 
@@ -116,7 +116,7 @@ impl Invoker {
         if !self.has_tasks() {
             Ok(Vec::new())
         } else if node == context.groups.node() {
-            Ok(context.app_tasks.running())
+            Ok(self.0.backlog.tasks.running())
         } else {
             context.groups.peers().call(node, &ListRunningTasks, PEER_TIMEOUT).await
         }
@@ -127,7 +127,7 @@ impl Invoker {
         let invoker = self.clone();
         peers.serve(runtime, move |_, call: ReadTaskOutput| invoker.clone().read_output_here(call));
         let invoker = self.clone();
-        peers.serve(runtime, move |_, _: ListRunningTasks| std::future::ready(invoker.0.context.app_tasks.running()));
+        peers.serve(runtime, move |_, _: ListRunningTasks| std::future::ready(invoker.0.backlog.tasks.running()));
     }
 }
 

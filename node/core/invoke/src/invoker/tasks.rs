@@ -117,7 +117,7 @@ impl Invoker {
             received_ms: clock::unix_ms(),
             extra_logging: false,
         };
-        let limit = self.0.context.dead_letters.limit();
+        let limit = self.0.backlog.dead_letters.limit();
         NewTask {
             app: app.for_task(&task),
             job: Job { task: Some(task), ..Job::new(work, None) },
@@ -216,7 +216,7 @@ impl Invoker {
     /// Makes this node's tasks end with a record within `timeout`, because the node shuts down.
     #[doc(hidden)]
     pub fn stop_tasks_within(&self, timeout: Duration) {
-        let tasks = &self.0.context.app_tasks;
+        let tasks = &self.0.backlog.tasks;
         for task in tasks.running() {
             tracing::info!(target: LOG_TARGET, id = %task.id, app = task.app, process = task.process, "waiting for a task");
         }

@@ -130,7 +130,7 @@ impl Reconciler {
             app.workers.extract_if(|id, _| !is_wanted(id)).for_each(|(_, worker)| worker.stop());
         }
         // A blocked or deleted user does not get to choose the grace period.
-        for worker in context.workers.all() {
+        for worker in self.invoker.0.workers.all() {
             if worker.state() == WorkerState::Stopping && matches!(context.keys.owner(worker.namespace()), Ok(None)) {
                 worker.shorten_grace();
             }
@@ -138,7 +138,7 @@ impl Reconciler {
     }
 
     /// Returns the index's documents as this node wants them. Without a `session`, it gives up all of its claims.
-    fn start_and_claim(&mut self, context: &Arc<Context>, session: Option<SessionId>) -> Vec<Scale> {
+    fn start_and_claim(&mut self, context: &Context, session: Option<SessionId>) -> Vec<Scale> {
         let mut scales: Vec<Scale> = self.index.scales.iter().map(|(_, scale)| scale.value.clone()).collect();
         let node = context.groups.node();
         let Some(session) = session else {
@@ -148,10 +148,11 @@ impl Reconciler {
         let mut round = Round {
             scheduler: &self.invoker.0.scheduler,
             context,
+            workers: &self.invoker.0.workers,
             open: &self.index.open,
             session,
             claimed: budget(self.memory, self.apps.values().flat_map(|app| app.workers.values())),
-            occupied: budget(self.memory, context.workers.all().iter()),
+            occupied: budget(self.memory, self.invoker.0.workers.all().iter()),
         };
         // Existing claims get their memory before any new one.
         for ((name, _), scale) in self.index.scales.iter().zip(&mut scales) {
@@ -190,7 +191,7 @@ impl Reconciler {
 
     /// Returns whether this node has any workers.
     fn update_gauges(&self, context: &Context) -> bool {
-        let states: Vec<WorkerState> = context.workers.all().iter().map(|worker| worker.state()).collect();
+        let states: Vec<WorkerState> = self.invoker.0.workers.all().iter().map(|worker| worker.state()).collect();
         let running = states.iter().filter(|state| **state == WorkerState::Running).count();
         let mut wanted = 0;
         for (name, scale) in &self.index.scales {

@@ -24,7 +24,8 @@ use whisp_entities::resolved::ResolvedAction;
 
 use super::{Attempt, api_key, call::call, loss, not_started, out_of_memory, refused, unreadable};
 use crate::{
-    activations::record::Times, built, context::Context, job::failure, lineage::Lineage, logs::mask::mask_output, web,
+    activations::record::Times, built, context::Context, job::failure, launch::Launcher, lineage::Lineage,
+    logs::mask::mask_output, web,
 };
 
 const LOG_TARGET: &str = "node::invoke::run::init";
@@ -98,15 +99,15 @@ pub(super) async fn initialize(
 
 /// Initializes a container without running an activation. An error is the reason, shortened for the log.
 pub(crate) async fn warm_up(
-    context: &Context,
+    launcher: &Launcher,
     work: &AcceptedWork,
     action: &ResolvedAction,
     lease: &mut Lease,
 ) -> Result<(), String> {
     if action.app.is_some() {
-        return crate::apps::start::start(context, work, action, lease).await.map_err(|failure| failure.cause);
+        return launcher.start_server(work, action, lease).await.map_err(|failure| failure.cause);
     }
-    load(context, work, action, lease).await.map_err(|failure| match failure {
+    load(&launcher.context, work, action, lease).await.map_err(|failure| match failure {
         InitFailure::NotStarted(reason) => reason,
         InitFailure::Response(response) => {
             response.result.map_or_else(String::new, |result| result.as_str().chars().take(200).collect())

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use whisp_admin_api::Audience;
 use whisp_containers::Workload;
 
+use super::Shortages;
 use crate::context::Context;
 
 /// A shorter wait, as for a container that is being paused, needs no explanation.
@@ -43,9 +44,9 @@ pub struct WaitReasons(Vec<WaitReason>);
 
 impl WaitReasons {
     /// Work on a node that does not answer has no reason.
-    pub(crate) async fn collect(context: &Context, namespace: &EntityName) -> Self {
+    pub(crate) async fn collect(context: &Context, shortages: &Shortages, namespace: &EntityName) -> Self {
         let call = ListWaits(namespace.clone());
-        let mut reasons = local(context, namespace);
+        let mut reasons = local(shortages, namespace);
         if context.groups.has_level(FeatureLevel::INCARNATIONS) {
             let live = context.members.live();
             let mut calls = Vec::new();
@@ -60,8 +61,8 @@ impl WaitReasons {
         Self(reasons)
     }
 
-    pub(crate) fn serve(context: &Arc<Context>) {
-        let served = Arc::clone(context);
+    pub(crate) fn serve(context: &Context, shortages: &Arc<Shortages>) {
+        let served = Arc::clone(shortages);
         let peers = context.groups.peers();
         peers.serve(&context.background, move |_, call: ListWaits| std::future::ready(local(&served, &call.0)));
     }
@@ -79,18 +80,18 @@ impl WaitReasons {
     }
 }
 
-fn local(context: &Context, namespace: &EntityName) -> Vec<WaitReason> {
-    let own = context.pools.stored_backlogs().into_iter().filter(|backlog| backlog.spec.id.namespace == *namespace);
+fn local(shortages: &Shortages, namespace: &EntityName) -> Vec<WaitReason> {
+    let own = shortages.pools.stored_backlogs().into_iter().filter(|backlog| backlog.spec.id.namespace == *namespace);
     let unplaceable = own
         .filter_map(|it| Some(WaitReason { action: it.spec.id.action.clone(), is_server: false, text: it.obstacle? }));
-    unplaceable.chain(in_pools(context, namespace)).take(MAX_REASONS_PER_NODE).collect()
+    unplaceable.chain(in_pools(shortages, namespace)).take(MAX_REASONS_PER_NODE).collect()
 }
 
-fn in_pools(context: &Context, namespace: &EntityName) -> Vec<WaitReason> {
-    if !context.pools.has_queue() {
+fn in_pools(shortages: &Shortages, namespace: &EntityName) -> Vec<WaitReason> {
+    if !shortages.pools.has_queue() {
         return Vec::new();
     }
-    let snapshot = context.memory_snapshot();
+    let snapshot = shortages.memory_snapshot();
     let own = snapshot.waits(BRIEF_WAIT).filter(|(spec, _)| spec.id.namespace == *namespace);
     let reasons = own.filter_map(|(spec, shortage)| {
         let subject = match spec.id.workload {

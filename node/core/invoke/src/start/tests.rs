@@ -1,7 +1,10 @@
 use protocol::{entity::Parameters, envelope::UNRESOLVED, limits::SystemLimits};
 
 use super::*;
-use crate::job::fixtures::{action, sequence, work};
+use crate::job::{
+    fixtures::{action, sequence, work},
+    unmerged::{Origin, Unmerged},
+};
 
 fn facts(caller: Standing, action: &Arc<ResolvedAction>) -> Facts {
     let limits = Arc::new(EffectiveLimits::of(&SystemLimits::default(), None));

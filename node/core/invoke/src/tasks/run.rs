@@ -23,15 +23,13 @@ use whisp_containers::{
 };
 use whisp_entities::{auth::Standing, incarnation::Incarnation, resolved::ResolvedAction};
 
-use super::output::TaskOutput;
+use super::{LocalTasks, output::TaskOutput};
 use crate::{
     activations::record::{self, Times},
-    apps::{
-        Failure, FailureKind, api_key,
-        start::{AppCommand, start_command},
-    },
+    api_key,
     context::{ActiveGuard, Context},
     job::Job,
+    launch::{AppCommand, Failure, FailureKind, Launcher},
     lineage::Lineage,
 };
 
@@ -62,6 +60,8 @@ enum Outcome {
 
 struct TaskRun<'a> {
     context: &'a Context,
+    launcher: &'a Launcher,
+    tasks: &'a LocalTasks,
     job: &'a Job,
     task: &'a Task,
     app: &'a ResolvedAction,
@@ -72,9 +72,16 @@ struct TaskRun<'a> {
 
 /// Returns the record of `task`, which is that of `job`. Dropping the future stops the command.
 #[boxed]
-pub(crate) async fn run(context: &Context, job: &Job, task: &Task, app: &ResolvedAction, lease: Lease) -> Activation {
-    let (work, start_ms) = (&job.work, clock::unix_ms());
-    let registration = context.app_tasks.register(RunningTask {
+pub(crate) async fn run(
+    launcher: &Launcher,
+    tasks: &LocalTasks,
+    job: &Job,
+    task: &Task,
+    app: &ResolvedAction,
+    lease: Lease,
+) -> Activation {
+    let (context, work, start_ms) = (&*launcher.context, &job.work, clock::unix_ms());
+    let registration = tasks.register(RunningTask {
         id: work.activation_id,
         app: work.action.to_string(),
         process: task.process.clone(),
@@ -83,10 +90,10 @@ pub(crate) async fn run(context: &Context, job: &Job, task: &Task, app: &Resolve
     let active = context.active.register(work, None, app);
     active.start(start_ms);
     let (output, app_deleted) = (registration.output.clone(), registration.app_deleted.clone());
-    let run = TaskRun { context, job, task, app, active, output, app_deleted };
+    let run = TaskRun { context, launcher, tasks, job, task, app, active, output, app_deleted };
     let outcome = run.supervise(lease).await;
     let record = run.record(&outcome, start_ms).await;
-    if let Some(logs) = &context.app_logs {
+    if let Some(logs) = &launcher.logs {
         logs.flush(context.space().was_short()).await;
     }
     if context.is_stopping() {
@@ -133,13 +140,13 @@ impl TaskRun<'_> {
         let tee: OutputSink = Box::new(move |stream, bytes| output.write(stream, bytes));
         let Task { process, command, .. } = self.task;
         let command = AppCommand { process, command, task: Some(work.activation_id), tee: Some(tee) };
-        start_command(self.context, &work, self.app, lease, command).await
+        self.launcher.start_command(&work, self.app, lease, command).await
     }
 
     /// Sends SIGTERM, and SIGKILL after the grace period or at the deadline of a shutdown. Returns the exit code.
     async fn stop(&self, process: &Arc<AppServer>) -> Option<i32> {
         process.hold_output(false);
-        let deadline = async { sleep_until(self.context.app_tasks.shutdown_deadline().await).await };
+        let deadline = async { sleep_until(self.tasks.shutdown_deadline().await).await };
         tokio::select! {
             biased;
             exit = process.stop(self.app.processes.stop_grace()) => exit.code(),
@@ -163,7 +170,7 @@ impl TaskRun<'_> {
 
     /// Completes during a shutdown, early enough for the grace period.
     async fn shutdown(&self) {
-        let deadline = self.context.app_tasks.shutdown_deadline().await;
+        let deadline = self.tasks.shutdown_deadline().await;
         let spare = deadline.saturating_duration_since(Instant::now()).saturating_sub(self.app.processes.stop_grace());
         sleep(if self.task.is_release() { spare } else { spare.min(SHUTDOWN_WAIT) }).await;
     }

@@ -11,7 +11,7 @@ use whisp_containers::min_warm;
 use whisp_entities::scales::Scale;
 
 use super::{
-    Worker, WorkerSpec,
+    Worker, WorkerSpec, Workers,
     budget::WorkerBudget,
     claims::{Claimant, adds_second_zone, is_vacant},
 };
@@ -38,7 +38,8 @@ pub(crate) struct ScaledApp {
 /// The facts of one round.
 pub(crate) struct Round<'a> {
     pub scheduler: &'a Scheduler,
-    pub context: &'a Arc<Context>,
+    pub context: &'a Context,
+    pub workers: &'a Arc<Workers>,
     pub open: &'a BTreeSet<SessionId>,
     pub session: SessionId,
     /// The memory of the workers that this node has claimed.
@@ -92,7 +93,7 @@ impl Round<'_> {
                 // The claim of an earlier session may be stale state, so its renewal must commit first.
                 if holder == self.session && app.reserve(&mut self.occupied) {
                     let process = format!("{worker_type}.{}", index + 1);
-                    let worker = Worker::spawn(self.context, Arc::clone(&app.spec), process, command.clone());
+                    let worker = Worker::spawn(self.workers, Arc::clone(&app.spec), process, command.clone());
                     app.workers.insert(id, worker);
                 }
             }

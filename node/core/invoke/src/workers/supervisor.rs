@@ -26,14 +26,10 @@ use whisp_containers::{
 };
 use whisp_entities::resolved::ResolvedAction;
 
-use super::{WorkerReport, WorkerState};
+use super::{WorkerReport, WorkerState, Workers};
 use crate::{
-    apps::{
-        Failure, FailureKind,
-        events::AppEvent,
-        start::{self, AppCommand},
-    },
     context::Context,
+    launch::{AppCommand, Failure, FailureKind, events::AppEvent},
     shortage::Shortage,
 };
 
@@ -74,8 +70,9 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    /// Starts a worker, which the context lists until it has stopped. The node's shutdown stops it too.
-    pub fn spawn(context: &Arc<Context>, spec: Arc<WorkerSpec>, process: String, command: String) -> Arc<Self> {
+    /// Starts a worker, which `workers` lists until it has stopped. The node's shutdown stops it too.
+    pub fn spawn(workers: &Arc<Workers>, spec: Arc<WorkerSpec>, process: String, command: String) -> Arc<Self> {
+        let context = &workers.launcher.context;
         let report = WorkerReport {
             app: spec.work.action.clone(),
             process: process.clone(),
@@ -95,9 +92,9 @@ impl Worker {
             stop: context.stopping.child_token(),
             short_grace: CancellationToken::new(),
         });
-        context.workers.all.lock().push(Arc::clone(&worker));
-        let state = (Arc::clone(&worker), Arc::clone(context));
-        loops::WORKER.spawn(&context.background, state, |(worker, context)| worker.supervise(context));
+        workers.all.lock().push(Arc::clone(&worker));
+        let state = (Arc::clone(&worker), Arc::clone(workers));
+        loops::WORKER.spawn(&context.background, state, |(worker, workers)| worker.supervise(workers));
         worker
     }
 
@@ -128,11 +125,11 @@ impl Worker {
         self.is_node_at_fault.load(Ordering::Relaxed)
     }
 
-    async fn supervise(self: Arc<Self>, context: Arc<Context>) {
+    async fn supervise(self: Arc<Self>, workers: Arc<Workers>) {
         let mut backoff = BACKOFF;
         let mut yielded_at: Option<Instant> = None;
         loop {
-            let uptime = match self.attempt(&context, yielded_at.take()).await {
+            let uptime = match self.attempt(&workers, yielded_at.take()).await {
                 RunEnd::Failed(uptime) => uptime,
                 RunEnd::Yielded => {
                     yielded_at = Some(Instant::now());
@@ -148,16 +145,17 @@ impl Worker {
             self.report.lock().restarts += 1;
             self.enter(WorkerState::Starting);
         }
-        context.workers.all.lock().retain(|worker| !Arc::ptr_eq(worker, &self));
+        workers.all.lock().retain(|worker| !Arc::ptr_eq(worker, &self));
     }
 
     /// Runs the command once, in a new container.
-    async fn attempt(&self, context: &Context, yielded_at: Option<Instant>) -> RunEnd {
-        let (lease, server) = match self.stop.run_until_cancelled(self.start(context)).await {
+    async fn attempt(&self, workers: &Workers, yielded_at: Option<Instant>) -> RunEnd {
+        let (context, leases) = (&workers.launcher.context, &workers.scheduler.forwarder.worker_leases);
+        let (lease, server) = match self.stop.run_until_cancelled(self.start(workers)).await {
             None => return RunEnd::Stopped,
             Some(Ok(started)) => started,
             Some(Err(failure)) => {
-                context.app_events.report(&self.spec.action, &self.process, AppEvent::DidNotStart(&failure));
+                workers.launcher.events.report(&self.spec.action, &self.process, AppEvent::DidNotStart(&failure));
                 self.fail(WorkerState::Backoff, failure);
                 return RunEnd::Failed(Duration::ZERO);
             }
@@ -167,45 +165,48 @@ impl Worker {
             self.report.lock().error = None;
         }
         self.enter(WorkerState::Running);
-        context.workers.leases.fetch_add(1, Ordering::Relaxed);
+        leases.fetch_add(1, Ordering::Relaxed);
         self.meter(context, &Totals { activations: 1, cold_starts: 1, ..Totals::default() });
         let min_uptime = yielded_at.map_or(Duration::ZERO, |at| worker_uptime_after(at.elapsed()));
-        let exit = context.meter.bill_while(&self.spec.action.action, self.run(context, &server, min_uptime)).await;
-        context.workers.leases.fetch_sub(1, Ordering::Relaxed);
+        let exit = context.meter.bill_while(&self.spec.action.action, self.run(workers, &server, min_uptime)).await;
+        leases.fetch_sub(1, Ordering::Relaxed);
         lease.destroy();
 
         let Some(exit) = exit else { return if self.stop.is_cancelled() { RunEnd::Stopped } else { RunEnd::Yielded } };
         let cause = format!("The process {} {exit}.", self.process);
         let failure = Failure { kind: FailureKind::Crashed, cause, output: server.last_output() };
-        context.app_events.report(&self.spec.action, &self.process, AppEvent::Crashed(&failure));
+        workers.launcher.events.report(&self.spec.action, &self.process, AppEvent::Crashed(&failure));
         self.meter(context, &Totals { failures: 1, ..Totals::default() });
         self.fail(WorkerState::Backoff, failure);
         RunEnd::Failed(began.elapsed())
     }
 
-    async fn start(&self, context: &Context) -> Result<(Lease, Arc<AppServer>), Failure> {
+    async fn start(&self, workers: &Workers) -> Result<(Lease, Arc<AppServer>), Failure> {
         let WorkerSpec { action, work, .. } = &*self.spec;
-        let mut lease = self.acquire(context).await.map_err(|error| match error {
-            AcquireError::Create(error) => start::failure(action, error),
-            error => match context.memory_refusal(&self.spec.pool, &error) {
+        let mut lease = self.acquire(workers).await.map_err(|error| match error {
+            AcquireError::Create(error) => Failure::of_start(action, error),
+            error => match workers.scheduler.shortages.memory_refusal(&self.spec.pool, &error) {
                 Some(shortage) => self.memory_failure(&shortage),
                 None => Failure::new(FailureKind::Unavailable, format!("The worker got no container: {error}.")),
             },
         })?;
         let command = AppCommand { process: &self.process, command: &self.command, task: None, tee: None };
-        let server = start::start_command(context, work, action, &mut lease, command).await?;
+        let server = workers.launcher.start_command(work, action, &mut lease, command).await?;
         Ok((lease, server))
     }
 
     /// Reports a lack of memory without giving up its place in the queue.
-    async fn acquire(&self, context: &Context) -> Result<Lease, AcquireError> {
+    async fn acquire(&self, workers: &Workers) -> Result<Lease, AcquireError> {
+        let context = &workers.launcher.context;
         let WorkerSpec { action, pool, .. } = &*self.spec;
         let mut acquired = pin!(context.pools.lease_here(pool.clone(), context.hosts(action).terms(), None));
         loop {
             if let Ok(outcome) = timeout(MEMORY_TIMEOUT, &mut acquired).await {
                 return outcome;
             }
-            if let Some(shortage) = context.memory_wait(Duration::ZERO, |waiting| waiting.id == pool.id) {
+            if let Some(shortage) =
+                workers.scheduler.shortages.memory_wait(Duration::ZERO, |waiting| waiting.id == pool.id)
+            {
                 let has_yielded = self.state() == WorkerState::NoMemory;
                 let failure = if has_yielded {
                     Failure::new(FailureKind::Unavailable, YIELDED)
@@ -223,12 +224,12 @@ impl Worker {
     }
 
     /// Waits until the process has ended. Returns `None` if it was told to.
-    async fn run(&self, context: &Context, server: &AppServer, min_uptime: Duration) -> Option<ProcessExit> {
+    async fn run(&self, workers: &Workers, server: &AppServer, min_uptime: Duration) -> Option<ProcessExit> {
         tokio::select! {
             biased;
             () = self.stop.cancelled() => self.enter(WorkerState::Stopping),
             exit = server.ended() => return Some(exit.clone()),
-            () = self.begin_yield(context, min_uptime) => {
+            () = self.begin_yield(workers, min_uptime) => {
                 server.note("whisp: the worker stops until a task or a nested call has ended, because the node lacks memory for both");
             }
         }
@@ -241,19 +242,19 @@ impl Worker {
 
     /// Enters [`WorkerState::Stopping`] once other work needs the memory. A namespace's workers stop one at a time, so that no more
     /// stop than necessary.
-    async fn begin_yield(&self, context: &Context, min_uptime: Duration) {
+    async fn begin_yield(&self, workers: &Workers, min_uptime: Duration) {
         let began = Instant::now();
         let key = &self.spec.pool.id;
         loop {
             sleep(YIELD_INTERVAL).await;
-            if began.elapsed() < min_uptime && !context.workers.has_trial(self.namespace()) {
+            if began.elapsed() < min_uptime && !workers.has_trial(self.namespace()) {
                 continue;
             }
-            let workers = context.workers.all.lock();
+            let all = workers.all.lock();
             let is_stopping = |other: &Arc<Self>| {
                 other.spec.pool.id.namespace == key.namespace && other.state() == WorkerState::Stopping
             };
-            if context.pools.is_worker_in_the_way(key) && !workers.iter().any(is_stopping) {
+            if workers.launcher.context.pools.is_worker_in_the_way(key) && !all.iter().any(is_stopping) {
                 return self.enter(WorkerState::Stopping);
             }
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use url::{Position, Url};
 
-use super::{Response, request};
+use crate::launch::probe::{Response, request};
 
 /// As many as browsers follow.
 pub(super) const MAX_REDIRECTS: usize = 20;

@@ -112,14 +112,14 @@ impl Apps {
         NodeStats {
             versions: self.0.stats.of(&format!("/{name}"), clock::unix_ms()),
             containers: servers.map(|(_, pool)| pool.idle + pool.paused + pool.busy).sum(),
-            open_streams: self.0.context.streams.of(name),
+            open_streams: self.0.streams.of(name),
         }
     }
 
     /// How many apps of `namespace` have statistics or events on this node.
     pub fn count_stats(&self, namespace: &EntityName) -> usize {
         let prefix = format!("/{namespace}/");
-        let with_events = self.0.context.app_events.apps_of(namespace);
+        let with_events = self.0.launcher.events.apps_of(namespace);
         let mut apps: BTreeSet<String> = with_events.iter().map(|name| format!("/{name}")).collect();
         apps.extend(self.0.stats.0.lock().apps.keys().filter(|app| app.starts_with(&prefix)).cloned());
         apps.len()
@@ -129,7 +129,7 @@ impl Apps {
     pub fn purge_stats(&self, namespace: &EntityName) {
         let prefix = format!("/{namespace}/");
         self.0.stats.0.lock().apps.retain(|app, _| !app.starts_with(&prefix));
-        self.0.context.app_events.purge(namespace);
+        self.0.launcher.events.purge(namespace);
     }
 
     /// Sums the statistics of all nodes.

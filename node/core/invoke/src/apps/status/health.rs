@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::apps::{
-    events::{EventSummary, FAILED_REQUESTS},
-    stats::{RECENT_MS, RecentRequests},
+use crate::{
+    apps::stats::{RECENT_MS, RecentRequests},
+    launch::events::{EventSummary, FAILED_REQUESTS},
 };
 
 /// Failed requests make an app down for this long. It is shorter than the alert's delay, so that one burst of errors

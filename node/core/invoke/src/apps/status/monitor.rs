@@ -51,7 +51,7 @@ struct DownAppsMonitor {
 impl DownAppsMonitor {
     async fn run(&mut self) {
         let Self { apps, count, watched } = self;
-        let (events, stopping) = (&apps.0.context.app_events, &apps.0.context.stopping);
+        let (events, stopping) = (&apps.0.launcher.events, &apps.0.context.stopping);
         while stopping.run_until_cancelled(events.wake.notified()).await.is_some() {
             for app in events.take_changed() {
                 watched.entry(app).or_default();
@@ -70,9 +70,9 @@ impl DownAppsMonitor {
 impl Apps {
     pub(super) fn start_monitor(&self, registry: &mut Registry) {
         let (context, count) = (&self.0.context, Gauge::default());
-        let wake = Arc::clone(&context.app_events.wake);
+        let wake = Arc::clone(&self.0.launcher.events.wake);
         registry.register_collector(Box::new(DownAppsCollector { count: count.clone(), wake }));
-        list::APP_RESTARTS.register(registry, context.app_events.restarts.clone());
+        list::APP_RESTARTS.register(registry, self.0.launcher.events.restarts.clone());
         let monitor = DownAppsMonitor { apps: self.clone(), count, watched: BTreeMap::new() };
         task::spawn_on(&context.background, APP_MONITOR.supervise_with(monitor, |monitor| Box::pin(monitor.run())));
     }
@@ -101,7 +101,7 @@ impl Apps {
         let context = &self.0.context;
         let serving = context.entities.serving_app(name).await.map_err(|error| error.to_string())?;
         let serving = serving.as_deref().map(ServingVersion::of);
-        context.app_events.forget_replaced(name, serving.map(|serving| serving.revision));
+        self.0.launcher.events.forget_replaced(name, serving.map(|serving| serving.revision));
         let Some(serving) = serving else { return Ok(Observations::default()) };
         // The other nodes are asked only if the last thing that this one has seen is a failure.
         let mut observed = self.own_observations(name, serving);
@@ -111,7 +111,7 @@ impl Apps {
             let call = GetAppReports { namespace: name.path.namespace.clone(), apps, with_output: false };
             observed = self.gather_reports(&call).await?.apps.remove(name).unwrap_or_default().observed;
         }
-        context.app_events.forget_failed_start(name, serving.revision, observed.last_success_ms());
+        self.0.launcher.events.forget_failed_start(name, serving.revision, observed.last_success_ms());
         Ok(observed)
     }
 }

@@ -106,7 +106,7 @@ impl Apps {
     /// This node's observations, without its servers.
     pub(super) fn own_observations(&self, name: &FullyQualifiedName, serving: ServingVersion) -> Observations {
         Observations {
-            events: self.0.context.app_events.of(name, serving.revision),
+            events: self.0.launcher.events.of(name, serving.revision),
             requests: self.0.stats.recent(&format!("/{name}"), serving.number, clock::unix_ms()),
             ..Observations::default()
         }
@@ -132,7 +132,7 @@ impl Apps {
                 report.observed.idle_servers += pool.idle + pool.paused;
             }
         }
-        let mut workers = self.0.context.workers.reports(&call.namespace);
+        let mut workers = self.0.workers.reports(&call.namespace);
         workers.retain(|worker| apps.contains_key(&worker.app));
         NodeReports { apps, workers }
     }

@@ -16,7 +16,7 @@ const STABLE_AFTER_MS: u64 = 15_000;
 impl Apps {
     /// The apps that this node's monitor has last found down.
     pub fn down_here(&self) -> Vec<FullyQualifiedName> {
-        let events = &self.0.context.app_events;
+        let events = &self.0.launcher.events;
         let down = events.down.lock().clone();
         if !down.is_empty() {
             // An app can recover without an event on this node.
@@ -27,7 +27,7 @@ impl Apps {
 
     /// The apps with a worker that is down on this node.
     pub fn with_workers_down_here(&self) -> Vec<FullyQualifiedName> {
-        let reports = self.0.context.workers.all().into_iter().map(|worker| worker.report());
+        let reports = self.0.workers.all().into_iter().map(|worker| worker.report());
         reports.filter(|report| !is_stable(report)).map(|report| report.app).collect()
     }
 

@@ -11,14 +11,9 @@ use whisp_entities::{EntityError, check_action_limits, resolved::ResolvedAction}
 
 use super::{Process, Trial, Trials};
 use crate::{
-    apps::{
-        Failure, FailureKind, probe,
-        replaced::abandoned,
-        start::{self, AppCommand},
-        start_timeout,
-    },
-    context::Context,
+    apps::{Failure, FailureKind, Inner},
     job::pool_spec,
+    launch::{AppCommand, probe, replaced::abandoned, server_of, start_timeout},
 };
 
 /// A worker has started if it runs for this long.
@@ -34,7 +29,7 @@ pub(super) fn memory_timeout(action: &ResolvedAction) -> Duration {
 }
 
 struct TrialRun<'a> {
-    context: &'a Context,
+    apps: &'a Inner,
     work: AcceptedWork,
     action: ResolvedAction,
 }
@@ -60,7 +55,7 @@ impl Trials {
         })?;
         // This selects a pool that nothing else uses.
         action.environment = rand::random();
-        let run = TrialRun { context, work: target.work(), action };
+        let run = TrialRun { apps: &self.0.0, work: target.work(), action };
         let outcome = async {
             match &process {
                 Process::Server => run.server().await,
@@ -79,20 +74,20 @@ impl Trials {
 
 impl TrialRun<'_> {
     async fn server(&self) -> Result<(), Failure> {
-        let Self { context, work, action } = self;
+        let Self { apps, work, action } = self;
         let mut lease = self.acquire("The trial of the server").await?;
-        let server = start::server_of(&lease)?;
+        let server = server_of(&lease)?;
         let started = async {
-            start::launch_server(context, work, action, &mut lease, &server).await?;
+            apps.launcher.launch_server(work, action, &mut lease, &server).await?;
             server.note("whisp: this server only tries new variables, and gets no visitors");
-            probe::await_response(context, action, &server).await
+            probe::await_response(&apps.launcher, action, &server).await
         };
-        let started = context.meter.bill_while(&action.action, started).await;
-        started.map_err(|error| Failure { output: server.last_output(), ..start::failure(action, error) })
+        let started = apps.context.meter.bill_while(&action.action, started).await;
+        started.map_err(|error| Failure { output: server.last_output(), ..Failure::of_start(action, error) })
     }
 
     async fn worker(&self, worker_type: &str) -> Result<(), Failure> {
-        let Self { context, work, action } = self;
+        let Self { apps, work, action } = self;
         let subject = format!("The worker `{worker_type}`");
         let unknown = || Failure::new(FailureKind::NotFound, format!("{subject} is not in this version."));
         let command = action.processes.workers.get(worker_type).ok_or_else(unknown)?;
@@ -100,8 +95,8 @@ impl TrialRun<'_> {
 
         let process = format!("{worker_type}.0");
         let command = AppCommand { process: &process, command, task: None, tee: None };
-        let worker = start::start_command(context, work, action, &mut lease, command).await?;
-        let exit = context.meter.bill_while(&action.action, timeout(worker_uptime(), worker.ended())).await;
+        let worker = apps.launcher.start_command(work, action, &mut lease, command).await?;
+        let exit = apps.context.meter.bill_while(&action.action, timeout(worker_uptime(), worker.ended())).await;
         match exit {
             Err(_) => {
                 worker.note("whisp: the worker has passed its trial, and stops");
@@ -121,14 +116,15 @@ impl TrialRun<'_> {
     /// A trial is admitted as a task. It thus leaves room for the servers that have visitors, and the namespace's workers stop
     /// for it if necessary.
     async fn acquire(&self, subject: &str) -> Result<Lease, Failure> {
-        let Self { context, work, action } = self;
+        let Self { apps, work, action } = self;
+        let context = &apps.context;
         let mut spec = pool_spec(&context.pools, work, action);
         (spec.id.workload, spec.slots) = (Workload::Task, 1);
-        let _announcement = context.workers.announce_trial(&work.namespace);
+        let _announcement = apps.workers.announce_trial(&work.namespace);
         let deadline = Instant::now() + memory_timeout(action);
         let acquired = context.pools.lease_here(spec.clone(), context.hosts(action).terms(), Some(deadline)).await;
-        acquired.map_err(|error| match (context.memory_refusal(&spec, &error), error) {
-            (_, AcquireError::Create(error)) => start::failure(action, error),
+        acquired.map_err(|error| match (apps.scheduler.shortages.memory_refusal(&spec, &error), error) {
+            (_, AcquireError::Create(error)) => Failure::of_start(action, error),
             (Some(shortage), _) => Failure::unavailable(shortage.explain(subject, Audience::Tenant(&work.namespace))),
             (None, error) => Failure::unavailable(format!("{subject} got no container: {error}.")),
         })

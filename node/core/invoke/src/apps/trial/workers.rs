@@ -180,7 +180,7 @@ impl Trials {
         let serving = self.serving(&target).await?;
         let mut others = WorkerBudget::new(context.pools.memory_limit());
         let mut steady = Vec::new();
-        for worker in context.workers.all().iter().filter(|worker| worker.state() != WorkerState::Stopping) {
+        for worker in self.0.0.workers.all().iter().filter(|worker| worker.state() != WorkerState::Stopping) {
             let report = worker.report();
             let uptime = Duration::from_millis(clock::unix_ms().saturating_sub(report.since_ms));
             if report.app != version.app {

@@ -1,5 +1,5 @@
-//! The starts and failures of apps that this node has seen, by version. They are kept in memory, and `status` merges
-//! those of all nodes.
+//! The starts and failures of apps that this node has seen, by version. They are kept in memory, and `apps::status`
+//! merges those of all nodes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +17,7 @@ use whisp_entities::resolved::ResolvedAction;
 use super::{Failure, FailureKind};
 
 /// The number of failed requests whose times are kept.
-pub(super) const FAILED_REQUESTS: usize = 5;
+pub(crate) const FAILED_REQUESTS: usize = 5;
 /// A version is forgotten this long after its last event.
 const RETENTION_MS: u64 = 7 * DAY_MS;
 /// A process's error explains the requests that fail within this time, so their errors do not replace it.
@@ -36,7 +36,7 @@ pub(crate) enum AppEvent<'a> {
 
 /// An error of an app, with its secrets masked.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct AppError {
+pub(crate) struct AppError {
     /// Milliseconds since the epoch.
     pub time: u64,
     pub version: String,
@@ -70,7 +70,7 @@ impl AppError {
 
 /// The sum of some events. Times are those of the latest event in milliseconds since the epoch, or 0.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct EventSummary {
+pub(crate) struct EventSummary {
     pub server_started_ms: u64,
     pub server_failed_to_start_ms: u64,
     /// Any process crashed or did not start.
@@ -104,10 +104,10 @@ impl EventSummary {
 pub(crate) struct AppEvents {
     table: Arc<Mutex<Table>>,
     /// Wakes the monitor.
-    pub(super) wake: Arc<Notify>,
+    pub wake: Arc<Notify>,
     /// The apps that the monitor has last found down.
-    pub(super) down: Arc<Mutex<Vec<FullyQualifiedName>>>,
-    pub(super) restarts: Counter,
+    pub down: Arc<Mutex<Vec<FullyQualifiedName>>>,
+    pub restarts: Counter,
 }
 
 #[derive(Debug, Default)]
@@ -136,7 +136,7 @@ impl AppEvents {
     }
 
     /// `failure` is `None` if the app itself answered with a server error.
-    pub(super) fn request_failed(&self, action: &ResolvedAction, message: &str, failure: Option<&Failure>) {
+    pub fn request_failed(&self, action: &ResolvedAction, message: &str, failure: Option<&Failure>) {
         let error = AppError::new(action, None, message, failure.map_or(&[][..], |failure| &failure.output));
         // A container that cannot be created, as with a missing image, has no process that reports it.
         let did_not_start = failure.is_some_and(|failure| failure.kind == FailureKind::DidNotStart);
@@ -150,7 +150,7 @@ impl AppEvents {
     }
 
     /// Shows `message` as the last error, because most visitors leave before their request is refused.
-    pub(super) fn request_waits(&self, action: &ResolvedAction, message: &str) {
+    pub fn request_waits(&self, action: &ResolvedAction, message: &str) {
         let last_error = Some(AppError::new(action, None, message, &[]));
         self.add(action, EventSummary { last_error, ..EventSummary::default() });
     }
@@ -164,14 +164,14 @@ impl AppEvents {
         self.wake.notify_one();
     }
 
-    pub(super) fn of(&self, name: &FullyQualifiedName, revision: Revision) -> EventSummary {
+    pub fn of(&self, name: &FullyQualifiedName, revision: Revision) -> EventSummary {
         let table = self.table.lock();
         let summary = table.apps.get(name).and_then(|versions| versions.get(&revision));
         summary.filter(|summary| !summary.is_expired(clock::unix_ms())).cloned().unwrap_or_default()
     }
 
     /// The apps that had an event since the previous call. Also removes what has expired.
-    pub(super) fn take_changed(&self) -> BTreeSet<FullyQualifiedName> {
+    pub fn take_changed(&self) -> BTreeSet<FullyQualifiedName> {
         let (mut table, now_ms) = (self.table.lock(), clock::unix_ms());
         table.apps.retain(|_, versions| {
             versions.retain(|_, summary| !summary.is_expired(now_ms));
@@ -181,7 +181,7 @@ impl AppEvents {
     }
 
     /// Keeps only the version that serves and the newest one, which may be about to.
-    pub(super) fn forget_replaced(&self, name: &FullyQualifiedName, serving: Option<Revision>) {
+    pub fn forget_replaced(&self, name: &FullyQualifiedName, serving: Option<Revision>) {
         if let Some(versions) = self.table.lock().apps.get_mut(name) {
             let kept = [serving, versions.keys().next_back().copied()];
             versions.retain(|revision, _| kept.contains(&Some(*revision)));
@@ -189,7 +189,7 @@ impl AppEvents {
     }
 
     /// Keeps a failed start from counting again if the node that has seen the recovery restarts.
-    pub(super) fn forget_failed_start(&self, name: &FullyQualifiedName, revision: Revision, recovered_ms: u64) {
+    pub fn forget_failed_start(&self, name: &FullyQualifiedName, revision: Revision, recovered_ms: u64) {
         if let Some(summary) = self.table.lock().apps.get_mut(name).and_then(|versions| versions.get_mut(&revision))
             && summary.server_failed_to_start_ms <= recovered_ms
         {
@@ -197,11 +197,11 @@ impl AppEvents {
         }
     }
 
-    pub(super) fn apps_of(&self, namespace: &EntityName) -> Vec<FullyQualifiedName> {
+    pub fn apps_of(&self, namespace: &EntityName) -> Vec<FullyQualifiedName> {
         self.table.lock().apps.keys().filter(|name| name.path.namespace == *namespace).cloned().collect()
     }
 
-    pub(super) fn purge(&self, namespace: &EntityName) {
+    pub fn purge(&self, namespace: &EntityName) {
         self.table.lock().apps.retain(|name, _| name.path.namespace != *namespace);
     }
 }
