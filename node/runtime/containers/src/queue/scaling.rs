@@ -105,7 +105,8 @@ pub(super) fn decide(demand: &Demand, choose_peer: impl Fn(Offer) -> Option<Node
     let wanted = demand.containers_wanted();
     if can_move && demand.may_offer {
         // Work that is not worth a start waits for the containers in use, like work that lacks memory.
-        let cause = demand.wait_cause.or((wanted == 0 && demand.stored_wait >= RELIEF_DELAY).then_some(WaitCause::Memory));
+        let cause =
+            demand.wait_cause.or((wanted == 0 && demand.stored_wait >= RELIEF_DELAY).then_some(WaitCause::Memory));
         let relief = cause.filter(|_| demand.call_wait.max(demand.stored_wait) >= RELIEF_DELAY).map(Offer::Relief);
         // A shard spreads the items of a map, so they leave only for a container, and not for another queue.
         let needs_container = demand.has_accepted && demand.can_move_stored() && wanted > demand.pending;

@@ -215,7 +215,8 @@ impl Cluster {
                 Event::Redirected(job, to, detour) => invoker.redirected(host, job, to, detour),
                 Event::Started(job) => {
                     let mut later = self.arrivals.values().map(|(_, job)| job.program.class());
-                    let initializing = Vec::from_iter(self.members.iter().map(|it| it.host.node.is_initializing(job.pool)));
+                    let initializing =
+                        Vec::from_iter(self.members.iter().map(|it| it.host.node.is_initializing(job.pool)));
                     self.statistics.started(node, job, &initializing, || later.any(|class| class == Class::Server));
                 }
                 Event::Called { parent, child, depth } => {

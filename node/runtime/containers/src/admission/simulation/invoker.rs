@@ -67,7 +67,6 @@ impl Invoker {
 
     pub fn granted(&mut self, host: &mut Host, id: JobId, lease: LeaseId) {
         let (job, entry) = self.queued.remove(&id).expect("a job is answered once");
-        trace(host, &job, "granted".into());
         if entry.origin == Origin::Peer && job.lane != Lane::Caller {
             self.reply(host, &job, Outcome::Taken);
             host.node.run(lease, job, Start::AfterCommit);
@@ -78,7 +77,6 @@ impl Invoker {
 
     pub fn redirected(&mut self, host: &mut Host, id: JobId, to: Redirect, detour: Option<Detour>) {
         let (job, entry) = self.queued.remove(&id).expect("a job is answered once");
-        trace(host, &job, format!("redirect {to:?}"));
         match to {
             _ if entry.origin == Origin::Peer => self.reply(host, &job, Outcome::SentBack),
             Redirect::Peer(peer) => {
@@ -126,7 +124,6 @@ impl Invoker {
                 self.reply(host, &job, Outcome::TimedOut);
             }
         }
-        if host.node.now_ms % 250 == 0 { for (job, _) in self.queued.values() { if host.node.now_ms - job.arrived_ms > 400 { trace(host, job, "waits".into()); } } }
         for job in std::mem::take(&mut self.accepting) {
             self.queue_owned(host, job);
         }
@@ -144,7 +141,6 @@ impl Invoker {
 
     fn queue(&mut self, host: &mut Host, job: Job, entry: Entry) -> Ticket {
         let ticket = host.node.submit(&job, entry, &host.view);
-        trace(host, &job, format!("queue {:?} ret={}", entry.origin, entry.is_returned));
         self.queued.insert(job.id, (job, entry));
         ticket
     }
@@ -179,16 +175,6 @@ fn prefers_peer(host: &Host, job: &Job) -> bool {
 fn run_owned(host: &mut Host, lease: LeaseId, job: Job) {
     let is_immediate = job.lane == Lane::Caller || job.is_item() && job.attempt == 0;
     host.node.run(lease, job, if is_immediate { Start::Immediate } else { Start::AfterCommit });
-}
-
-fn trace(host: &Host, job: &Job, what: String) {
-    if std::env::var_os("TRACE").is_some() && job.lane == Lane::Map(0) {
-        let l = |l: &NodeLoad| format!("r{}q{}m{}i{}", l.running, l.queued, l.memory_free_mb + l.memory_reclaimable_mb, l.has_idle(job.pool));
-        let peers = Vec::from_iter(host.view.lock().peers.iter().map(|(i, (x, _))| format!("{i}:{}", l(x))));
-        let report = host.node.describe();
-        let pools = Vec::from_iter(report.split("ActionReport").skip(1).map(|p| p.split(',').filter(|f| ["action", "busy", "starting"].iter().any(|k| f.contains(k))).collect::<String>().replace("action: ", "").replace("starting: ", "s").replace("busy: ", "b")));
-        println!("T {} {} {} {what} {:?} own {} {} {}", job.id, host.node.now_ms, host.node.now_ms - job.arrived_ms, host.node.wait_cause(&job.program), l(&host.node.load_for(&job.program)), peers.join(" "), pools.concat());
-    }
 }
 
 fn new_entry(host: &Host, job: &Job, origin: Origin) -> Entry {

@@ -9,7 +9,8 @@ use super::{
 
 /// How many jobs may overtake another on its node. Lanes that take turns need far fewer.
 const MAX_OVERTAKES: usize = 16;
-/// How many windows of later inputs may overtake an item. A map's nodes differ in speed, so its order is not exact.
+/// How many windows of later inputs other nodes may start while an item's own node makes no progress with its map. A map's
+/// nodes differ in speed, so a limit on the total would only measure that difference.
 const MAX_WINDOWS_AHEAD: usize = 2;
 
 struct Waiter {
@@ -20,6 +21,10 @@ struct Waiter {
     node: Option<usize>,
     /// Starts of later jobs of its lane: on its node, or for an item on any node.
     later_starts: usize,
+    /// Those of them on its own node.
+    local_starts: usize,
+    /// Those on other nodes since its own last started an item of its map, or was initializing a container.
+    remote_starts: usize,
     /// Starts in other lanes on its node since the last one in its own.
     missed_turns: usize,
 }
@@ -38,7 +43,15 @@ pub(super) struct Order {
 impl Order {
     pub fn arrived(&mut self, node: usize, job: &Job) {
         let position = (job.arrived_ms, job.id);
-        let waiter = Waiter { position, lane: job.lane, node: Some(node), later_starts: 0, missed_turns: 0 };
+        let waiter = Waiter {
+            position,
+            lane: job.lane,
+            node: Some(node),
+            later_starts: 0,
+            local_starts: 0,
+            remote_starts: 0,
+            missed_turns: 0,
+        };
         self.waiters.entry(job.pool).or_default().push(waiter);
     }
 
@@ -49,10 +62,17 @@ impl Order {
 
     /// Returns the rules that were broken while `job` waited, each with its count. `initializing` says for each node
     /// whether it initializes a container of the job's pool.
-    pub fn started(&mut self, node: usize, job: &Job, initializing: &[bool]) -> impl Iterator<Item = (Fault, usize)> + use<> {
+    pub fn started(
+        &mut self,
+        node: usize,
+        job: &Job,
+        initializing: &[bool],
+    ) -> impl Iterator<Item = (Fault, usize)> + use<> {
         let waiters = self.waiters.entry(job.pool).or_default();
         let at = waiters.iter().position(|waiter| waiter.position.1 == job.id).expect("a job starts once");
-        let Waiter { position, lane, later_starts, missed_turns, .. } = waiters.remove(at);
+        let Waiter { position, lane, later_starts, local_starts, remote_starts, missed_turns, .. } = waiters.remove(at);
+        let window = if let Lane::Map(map) = lane { self.windows[map] } else { 0 };
+        let max_remote_starts = MAX_OVERTAKES + MAX_WINDOWS_AHEAD * window;
         for other in waiters {
             let is_here = other.node == Some(node);
             if other.lane != lane {
@@ -63,23 +83,28 @@ impl Order {
             if is_here {
                 other.missed_turns = 0;
             }
-            // An item that waits for a container's initialization is no later than the item that has got that container.
-            let awaits_start = other.node.is_some_and(|node| initializing[node]);
-            let awaits_start = awaits_start && std::env::var_os("STRICT").is_none(); // TEMP
             // Under overload the newest callers may go first (decision 0009).
-            let is_ordered = if is_here { lane != Lane::Caller } else { job.is_item() && !awaits_start };
-            other.later_starts += usize::from(is_ordered && other.position < position);
+            let is_ordered = job.is_item() || is_here && lane != Lane::Caller;
+            let overtakes = usize::from(is_ordered && other.position < position);
+            other.later_starts += overtakes;
+            if is_here {
+                other.local_starts += overtakes;
+            } else {
+                other.remote_starts += overtakes;
+            }
+            // A count beyond the limit is kept for the report of the fault.
+            let has_progress = is_here || other.node.is_some_and(|node| initializing[node]);
+            if has_progress && other.remote_starts <= max_remote_starts {
+                other.remote_starts = 0;
+            }
         }
         self.most_later_starts = self.most_later_starts.max(later_starts);
         self.most_missed_turns = self.most_missed_turns.max(missed_turns);
 
-        let (passed_over, max_later_starts) = match lane {
-            Lane::Caller => (Fault::CallerPassedOver, MAX_OVERTAKES),
-            Lane::Accepted | Lane::Recovered => (Fault::LanePassedOver, MAX_OVERTAKES),
-            Lane::Map(map) => (Fault::LanePassedOver, MAX_OVERTAKES + MAX_WINDOWS_AHEAD * self.windows[map]),
-        };
+        let passed_over = if lane == Lane::Caller { Fault::CallerPassedOver } else { Fault::LanePassedOver };
         let passed_over = (missed_turns > MAX_OVERTAKES).then_some((passed_over, missed_turns));
-        let left_behind = (later_starts > max_later_starts).then_some((Fault::LeftBehind, later_starts));
+        let is_left_behind = local_starts > MAX_OVERTAKES || remote_starts > max_remote_starts;
+        let left_behind = is_left_behind.then_some((Fault::LeftBehind, later_starts));
         passed_over.into_iter().chain(left_behind)
     }
 }

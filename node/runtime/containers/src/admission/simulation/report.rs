@@ -56,9 +56,7 @@ fn print() {
 }
 
 fn print_row(name: &str, layout: &str, workloads: impl Iterator<Item = Workload>) {
-    if std::env::var("ROWS").is_ok_and(|rows| !rows.split(',').any(|row| format!("{name} {layout}").contains(row))) { return; }
     let runs = Vec::from_iter(workloads.map(|workload| simulate(&workload)));
-    runs.iter().filter(|run| !run.faults.is_empty()).for_each(|run| println!("{:?} {:?}", run.faults, run.order.windows));
     let waits = |is_included: fn(Lane) -> bool| {
         let all = runs.iter().flat_map(|run| &run.waits_ms);
         Vec::from_iter(all.filter(|(lane, _)| is_included(*lane)).map(|(_, ms)| *ms))
@@ -114,16 +112,4 @@ fn faults(runs: &[Statistics]) -> Vec<String> {
         *counts.entry(fault).or_insert(0) += 1;
     }
     counts.iter().map(|(fault, count)| format!("{fault:?}({count})")).collect()
-}
-
-#[test]
-#[ignore = "temp"]
-fn scan() {
-    let n = |v: &str| std::env::var(v).unwrap().parse::<u64>().unwrap();
-    for seed in n("FROM")..n("TO") {
-        let mix = scenarios::queue_mix(seed);
-        if mix.nodes.len() == 1 { continue; }
-        let run = simulate(&mix);
-        if !run.faults.is_empty() { println!("seed {seed} {:?} {:?} {:?}", mix.submissions[0].program.start, run.order.windows, run.faults); }
-    }
 }
