@@ -49,7 +49,8 @@ fn calls_wait_for_one_queued_job_of_a_namespace_that_fills_the_queue() {
         put(&loaded, &action);
         backlog.extend([(); 2].map(|()| loaded.fire(&action, &job)));
     }
-    await_waiters("loaded", 10);
+    // Each action asks for one container. Accepted work takes no room in the run buffer.
+    await_waiters("loaded", 15);
     let accepted = queued.fire("job", &job);
     await_waiters("queued", 1);
     let answered = thread::scope(|scope| {
@@ -59,7 +60,6 @@ fn calls_wait_for_one_queued_job_of_a_namespace_that_fills_the_queue() {
         call.join().expect("the call is answered").expect(200)
     });
 
-    // The displaced jobs run, too.
     for id in &backlog {
         assert_eq!(loaded.record(id, TIMEOUT)["response"]["success"], true);
     }

@@ -26,9 +26,11 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 const RELIEF_INTERVAL: Duration = Duration::from_millis(20);
 /// The pause after a peer has declined work. It grows, so that work that no peer takes stays long enough to get a container.
 const DECLINE_BACKOFF: Backoff = Backoff::new(RELIEF_DELAY, Duration::from_secs(10));
-/// The wait after which a node without containers returns the item of a map. It grows with each owner, so that an item
+/// The wait after which a node without containers returns the item of a map. It grows with its owners, so that an item
 /// which waits on every node stays long enough for its turn.
 const RETURN_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
+/// A shard assigns items round robin, so an item can come back to the same node by chance. That must not prolong its wait.
+const RETURNS_PER_DELAY: u32 = 3;
 /// Forwarded calls count as consecutive within this time. An empty pool is kept for as long, to remember their number.
 const FORWARD_MEMORY: Duration = Duration::from_secs(1);
 
@@ -329,6 +331,7 @@ impl<C: Share, W> Pool<C, W> {
             let is_progressing = now < last_return + history.start + history.run.unwrap_or_default();
             newest.since + history.start < last_return && is_progressing
         });
+        let hot_limit = self.hot_limit(now);
         Demand {
             must_leave: self.terms.must_leave || dispatch.is_draining,
             is_outdated: dispatch.is_outdated,
@@ -350,7 +353,8 @@ impl<C: Share, W> Pool<C, W> {
             settled: containers.leased().filter(|leased| leased.turn_began + BACKLOG_DELAY <= now).count(),
             pending: containers.pending(),
             spare: containers.count(is_spare),
-            hot_limit: self.hot_limit(now),
+            hot_limit,
+            overdue: hot_limit.map_or(0, |_| self.overdue(now)),
             run: history.run,
             start: history.start,
             since_start: now.saturating_duration_since(dispatch.last_start),
@@ -361,7 +365,8 @@ impl<C: Share, W> Pool<C, W> {
 
     fn may_return_item(&self, now: Instant) -> bool {
         let is_due = |(_, entry): (Ticket, &Entry)| {
-            matches!(entry.lane, Lane::Map(_)) && entry.since + RETURN_BACKOFF.delay_after(entry.attempt + 1) <= now
+            matches!(entry.lane, Lane::Map(_))
+                && entry.since + RETURN_BACKOFF.delay_after(entry.attempt / RETURNS_PER_DELAY + 1) <= now
         };
         self.committed() == 0
             && self.cause().is_some()

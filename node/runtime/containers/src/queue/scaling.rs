@@ -58,6 +58,8 @@ pub(super) struct Demand {
     pub spare: usize,
     /// The number of containers that may be in use, if the calls are short.
     pub hot_limit: Option<usize>,
+    /// The containers whose call should have been short, and is not. Nothing says when they will be free.
+    pub overdue: usize,
 
     /// The usual time of a call and of a start.
     pub run: Option<Duration>,
@@ -160,7 +162,7 @@ impl Demand {
     /// How many entries the busy containers will take before a start could end.
     fn served_during_start(&self) -> usize {
         let run = self.run.filter(|run| self.slots == 1 && *run / 2 < self.start);
-        run.map_or(0, |run| (self.start * self.busy as u32).div_duration_f32(run) as usize)
+        run.map_or(0, |run| (self.start * (self.busy - self.overdue) as u32).div_duration_f32(run) as usize)
     }
 }
 
@@ -226,6 +228,12 @@ mod tests {
     fn short_calls_start_no_container_beyond_the_hot_limit() {
         assert_eq!(alone(Demand { hot_limit: Some(2), ..pool(30, 0) }), Wait);
         assert_eq!(alone(Demand { hot_limit: Some(3), ..pool(30, 0) }), Start(1));
+    }
+
+    #[test]
+    fn a_short_call_does_not_wait_for_overdue_ones() {
+        assert_eq!(alone(Demand { hot_limit: Some(3), overdue: 1, ..pool(1, 0) }), Wait);
+        assert_eq!(alone(Demand { hot_limit: Some(4), overdue: 2, ..pool(1, 0) }), Start(1));
     }
 
     #[test]

@@ -159,8 +159,12 @@ impl<C, W> Pool<C, W> {
         if !is_short || self.lanes.heads().any(|(entry, _)| entry.lane.commits_start()) {
             return None;
         }
-        let overdue = self.containers.leased().filter(|it| it.is_initialized && it.age(now) >= OVERDUE).count();
+        let overdue = self.overdue(now);
         Some(overdue + overdue.max(self.counters.cores?))
+    }
+
+    pub(super) fn overdue(&self, now: Instant) -> usize {
+        self.containers.leased().filter(|leased| leased.is_initialized && leased.age(now) >= OVERDUE).count()
     }
 
     pub fn has_room_in_hot_set(&self, now: Instant) -> bool {

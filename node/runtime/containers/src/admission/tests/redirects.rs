@@ -45,7 +45,7 @@ fn an_outdated_pool_has_its_work_rechecked_unless_that_must_run_here() {
 
 #[test]
 fn a_pool_without_containers_returns_the_item_of_a_map_later_with_each_owner() {
-    for (attempt, delay_ms) in [(0, 1000), (1, 2000), (3, 8000)] {
+    for (attempt, delay_ms) in [(0, 1000), (2, 1000), (3, 2000), (9, 8000)] {
         let (a, mut node) = (spec("a", 100), Node::new(limits(100)));
         node.acquire(&spec("other", 100));
         node.log();
