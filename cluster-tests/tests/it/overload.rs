@@ -47,9 +47,10 @@ fn calls_wait_for_one_queued_job_of_a_namespace_that_fills_the_queue() {
     let mut backlog = Vec::new();
     for action in (0..15).map(|number| format!("job-{number}")) {
         put(&loaded, &action);
-        backlog.extend([(); 2].map(|()| loaded.fire(&action, &job)));
+        // A second job of the same action could run in the first one's turn.
+        backlog.push(loaded.fire(&action, &job));
     }
-    // Each action asks for one container. Accepted work takes no room in the run buffer.
+    // Accepted work takes no room in the run buffer.
     await_waiters("loaded", 15);
     let accepted = queued.fire("job", &job);
     await_waiters("queued", 1);

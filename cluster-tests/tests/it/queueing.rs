@@ -25,15 +25,21 @@ fn open(gate: &Path) {
     std::fs::write(gate, "").unwrap();
 }
 
+/// One container of the action takes 256 MB.
+fn deploy(api: &Api, name: &str) {
+    maps::deploy(api, name, 1);
+    api.put(&format!("/actions/{name}?overwrite=true"), &json!({ "limits": { "memory": 256 } })).expect(200);
+}
+
 fn set_instances(api: &Api, instances: u64) {
     api.put("/actions/echo?overwrite=true", &json!({ "limits": { "instances": instances } })).expect(200);
 }
 
 #[test]
 fn callers_and_a_small_map_go_ahead_of_a_large_map() {
-    let node = TestNode::start(program(), options("128MB", ""));
+    let node = TestNode::start(program(), options("256MB", ""));
     let api = node.api();
-    maps::deploy(&api, "echo", 1);
+    deploy(&api, "echo");
     let inputs = vec![json!({ "simulate": { "after_ms": 100 } }); 400];
     let large = maps::start(&api, &json!({ "action": "echo", "inputs": inputs }));
     maps::wait_for_outcomes(&api, &large, 1);
@@ -53,7 +59,7 @@ fn callers_and_a_small_map_go_ahead_of_a_large_map() {
 fn a_map_adopts_the_current_instances_of_its_action() {
     let node = TestNode::start(program(), options("1GB", ""));
     let api = node.api();
-    maps::deploy(&api, "echo", 1);
+    deploy(&api, "echo");
     set_instances(&api, 1);
     let directory = tempfile::tempdir().unwrap();
     let gate = directory.path().join("gate");
@@ -68,15 +74,16 @@ fn a_map_adopts_the_current_instances_of_its_action() {
 
 mod cluster {
     use cluster_tests::cluster::{Cluster, RELAXED};
+    use rustix::process::Signal;
 
     use super::*;
 
     #[test]
     fn a_node_returns_the_items_that_it_cannot_start() {
-        let cluster = Cluster::start_like(program(), 2, options("128MB", RELAXED));
+        let cluster = Cluster::start_like(program(), 2, options("256MB", RELAXED));
         let api = cluster.nodes[0].api();
-        maps::deploy(&api, "echo", 1);
-        maps::deploy(&api, "hog", 1);
+        deploy(&api, "echo");
+        deploy(&api, "hog");
         let directory = tempfile::tempdir().unwrap();
         let (hog, gate) = (directory.path().join("hog"), directory.path().join("gate"));
         api.fire("hog", &gated(&hog));
@@ -88,5 +95,25 @@ mod cluster {
         open(&gate);
         maps::assert_completes(&api, &id, 12, 1);
         assert_eq!(busy("hog"), 1, "the map should not have waited for the full node");
+    }
+
+    #[test]
+    fn a_backlog_holds_no_container_while_it_has_no_leader() {
+        let cluster = Cluster::start_like(program(), 3, options("256MB", RELAXED));
+        let (node, peers) = cluster.nodes.split_first().unwrap();
+        let api = node.api();
+        deploy(&api, "echo");
+        let directory = tempfile::tempdir().unwrap();
+        let gate = directory.path().join("gate");
+        let ids: Vec<String> = (0..60).map(|_| api.fire("echo", &gated(&gate))).collect();
+        wait::until(TIMEOUT, "three full nodes", || cluster.nodes.iter().all(|node| node.busy("echo") == 1));
+
+        peers.iter().for_each(|peer| peer.signal(Signal::STOP));
+        open(&gate);
+        wait::until(TIMEOUT, "a free container", || node.busy("echo") == 0);
+        peers.iter().for_each(|peer| peer.signal(Signal::CONT));
+        for id in ids {
+            api.record(&id, TIMEOUT);
+        }
     }
 }

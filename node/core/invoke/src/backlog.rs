@@ -8,6 +8,7 @@
 //! | `payload` | converts work to and from its stored form |
 //! | `ownership`, `in_flight` | the session and its claims, and taking over or releasing unstarted work |
 //! | `queueing` | puts work into its action's queue, and takes up the answer |
+//! | `shard_gate` | holds work back while its shard has no leader |
 //! | `machine`, `dispatch` | the state machine from a queued id to a start, and its effects |
 //! | `execution` | runs started work, and ends all work |
 //! | `successor` | starts ordered work in the commit that ends its predecessor |
@@ -27,6 +28,7 @@ mod machine;
 mod ownership;
 mod payload;
 mod queueing;
+mod shard_gate;
 mod successor;
 
 use std::{
@@ -38,13 +40,11 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use protocol::{SessionId, command::AcceptedWork};
-use tokio::sync::Semaphore;
+use protocol::{SessionId, ShardId, command::AcceptedWork};
 use tokio_util::sync::CancellationToken;
 use whisp_cluster::sessions::{lifecycle::Waiting, recovery::Inbox};
 use whisp_containers::queue::Lane;
 
-use self::in_flight::{ClaimGuard, InFlight};
 pub(crate) use self::{
     acceptance::{Candidate, Proposed, with_key},
     in_doubt::{Doubt, Settled, may_still_commit},
@@ -52,12 +52,13 @@ pub(crate) use self::{
     payload::record_if_lost,
     queueing::release,
 };
+use self::{
+    in_flight::{ClaimGuard, InFlight},
+    shard_gate::ShardGate,
+};
 use crate::{
     activations::dead_letters::DeadLetters, context::Context, launch::Launcher, scheduler::Scheduler, tasks::LocalTasks,
 };
-
-/// Each dispatch has a payload in memory. This many keep a shard's commits batched.
-const DISPATCHES_PER_SHARD: usize = 16;
 
 /// The accepted work that this process owns or runs.
 pub(crate) struct Backlog {
@@ -66,9 +67,9 @@ pub(crate) struct Backlog {
     launcher: Arc<Launcher>,
     pub tasks: LocalTasks,
     pub dead_letters: DeadLetters,
-    /// For each shard, bounds the work that is dispatched without a container or a place in a queue.
-    dispatch_permits: Vec<Semaphore>,
-    /// The work that waits for such a permit, or for disk space.
+    /// One for each shard, so that a shard without a leader holds up no other.
+    gates: Vec<ShardGate>,
+    /// The work that waits at a gate, or for disk space.
     unqueued: AtomicUsize,
     in_flight: InFlight,
     /// The work that shards assign to this process. It is set by [`Self::take_over`].
@@ -106,19 +107,23 @@ impl Backlog {
         launcher: Arc<Launcher>,
         dead_letters: DeadLetters,
     ) -> Self {
-        let dispatch_permits = context.groups.shards().map(|_| Semaphore::new(DISPATCHES_PER_SHARD)).collect();
+        let gates = context.groups.shards().map(|_| ShardGate::new()).collect();
         Self {
             tasks: LocalTasks::observing(&context.groups),
             context,
             scheduler,
             launcher,
             dead_letters,
-            dispatch_permits,
+            gates,
             unqueued: AtomicUsize::new(0),
             in_flight: InFlight::default(),
             inbox: Mutex::default(),
             session_end: Mutex::default(),
         }
+    }
+
+    fn gate(&self, shard: ShardId) -> &ShardGate {
+        &self.gates[usize::from(shard.0)]
     }
 
     /// The activations in this node's queues.

@@ -111,6 +111,8 @@ pub(crate) struct Inner {
     pub capacity: Option<Capacity>,
     /// One permit per unpooled container.
     pub unpooled: Arc<Semaphore>,
+    /// Accepted work holds this while it waits for such a permit, so that no caller waits behind a backlog.
+    unpooled_backlog: tokio::sync::Mutex<()>,
     /// Notified on every state change once draining has begun.
     pub changed: Notify,
 }
@@ -162,6 +164,7 @@ impl Pools {
             creation: CreationHealth::default(),
             destructions: Destructions::default(),
             unpooled: Arc::new(Semaphore::new(unpooled::MAX_CONTAINERS)),
+            unpooled_backlog: tokio::sync::Mutex::default(),
             changed: Notify::new(),
             config,
             backend,

@@ -82,7 +82,7 @@ impl PoolSpec {
 }
 
 /// What a node must know about a pool besides its [`PoolSpec`]. Terms change with the action and with the cluster.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct AdmissionTerms {
     /// Only peers may run the work, for example because this node lacks its kind.
     pub must_leave: bool,

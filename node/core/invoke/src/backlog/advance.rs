@@ -25,7 +25,7 @@ use super::{
     Backlog, Session,
     acceptance::{Candidate, Proposed, with_key},
     items, payload,
-    queueing::{release, release_if_slow},
+    queueing::release,
 };
 use crate::{
     InvocationError, Invoked,
@@ -185,8 +185,9 @@ impl Backlog {
         }
 
         let mut held = next.as_mut().and_then(|next| next.held.take());
-        let commit = self.unless_given_up(groups.insist_shard(groups.shard_of(&current.work.namespace), op));
-        match release_if_slow(&mut held, commit).await.unwrap_or(Err(ProposeError::Stopped)) {
+        let shard = groups.shard_of(&current.work.namespace);
+        let commit = self.unless_given_up(groups.insist_shard(shard, op));
+        match self.gate(shard).await_leader(&mut held, commit).await.unwrap_or(Err(ProposeError::Stopped)) {
             Ok(ShardReply::Advanced) => {
                 finished.iter().for_each(|record| self.context.metrics.ended(record));
                 if let Some(next) = next {

@@ -18,11 +18,11 @@ use whisp_entities::resolved::ResolvedAction;
 
 use super::{
     Backlog, OwnedActivation, Session,
-    execution::Started,
+    execution::{Started, holds_key},
     items,
     machine::{Effect, Event, Machine},
     payload::Loaded,
-    queueing::{ReservedContainer, accepted_entry, release, release_if_slow},
+    queueing::{ReservedContainer, accepted_entry, release},
 };
 use crate::{
     FULL_PAUSE,
@@ -71,10 +71,13 @@ impl Backlog {
         mut held: Option<ReservedContainer>,
         answer: Option<QueueAnswer>,
     ) -> Option<Started> {
-        let Some(Loaded { job, policy, rejection }) = release_if_slow(&mut held, self.load(owned.waiting)).await else {
+        let loaded = self.gate(owned.waiting.shard).await_leader(&mut held, self.load(owned.waiting)).await;
+        let Some(Loaded { job, policy, rejection }) = loaded else {
             release(held);
             return None;
         };
+        // Work that has ended while it was queued counts neither as a start nor as a call.
+        held.iter_mut().for_each(|held| held.lease.begin());
         let mut dispatcher =
             Dispatcher { policy, answer, ..Dispatcher::new(self, Machine::owned(None), owned, job, held) };
         let first = rejection.map_or(Effect::Decide, |rejection| dispatcher.machine.on(Event::Failed(rejection)));
@@ -94,7 +97,8 @@ impl Backlog {
         if self.context.space().is_short() {
             return RunOutcome::Bounced;
         }
-        let lane = if waiting.attempt > 0 { Lane::Recovered } else { Lane::Accepted };
+        // The shard also counts the end of a predecessor as an attempt.
+        let lane = if waiting.attempt > 0 && !holds_key(&job) { Lane::Recovered } else { Lane::Accepted };
         let entry = accepted_entry(&job, waiting, lane, Origin::Peer);
         let held = match self.scheduler.wait(&job.work, &action, entry, deadline).await {
             Assignment::Container(lease) => ReservedContainer { pool: pool_id(&job.work, &action), lease },
@@ -223,7 +227,8 @@ impl Dispatcher {
                 None
             }
         };
-        let Some(facts) = release_if_slow(&mut self.held, read).await else { return Event::Gone };
+        let gate = backlog.gate(self.owned.waiting.shard);
+        let Some(facts) = gate.await_leader(&mut self.held, read).await else { return Event::Gone };
         let verdict = match self.decided.take() {
             Some(first) => Verdict::Run(first),
             None => start::decide(&mut self.job, facts),
@@ -244,7 +249,8 @@ impl Dispatcher {
     async fn follow(&mut self, action: &Arc<ResolvedAction>, answer: Option<QueueAnswer>) -> Option<Event<Session>> {
         let QueueAnswer { assignment, could_create, .. } = answer?;
         let (scheduler, began) = (&self.backlog.scheduler, Instant::now());
-        let work = OwnedWork::new(&scheduler.forwarder, &self.job, action, self.owned.waiting);
+        let work =
+            OwnedWork::new(&scheduler.forwarder, &self.job, action, self.owned.waiting, self.owned.since.elapsed());
         match scheduler.follow(&work, assignment, could_create).await {
             Scheduled::Here(acquired) => Some(self.hold(action, acquired).await),
             Scheduled::Forwarded(()) => Some(Event::Gone),
@@ -303,7 +309,8 @@ impl Dispatcher {
         {
             return Event::Granted(session);
         }
-        let Some(session) = release_if_slow(&mut self.held, backlog.grant(waiting)).await else {
+        let Some(session) = backlog.gate(waiting.shard).await_leader(&mut self.held, backlog.grant(waiting)).await
+        else {
             tracing::info!(
                 target: LOG_TARGET,
                 activation_id = %waiting.id,

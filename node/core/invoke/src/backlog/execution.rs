@@ -179,6 +179,6 @@ impl Backlog {
     }
 }
 
-fn holds_key(job: &Job) -> bool {
+pub(super) fn holds_key(job: &Job) -> bool {
     Lineage::of(&job.work).chain.holds_key
 }

@@ -7,8 +7,9 @@ use std::{
     time::Instant,
 };
 
+use futures_util::future::BoxFuture;
 use protocol::command::{AcceptedWork, ShardOp};
-use whisp_cluster::{raft::PROPOSE_TIMEOUT, sessions::lifecycle::Waiting};
+use whisp_cluster::sessions::lifecycle::Waiting;
 use whisp_containers::{
     AcquireError, Lease, PoolId,
     pool::{Assignment, Detour, StoredWork},
@@ -30,18 +31,6 @@ pub(crate) fn release(held: Option<ReservedContainer>) {
     if let Some(held) = held {
         held.lease.release();
     }
-}
-
-/// Awaits `answer`, and releases the container `held` if that takes long, as it does without a leader.
-pub(super) async fn release_if_slow<T>(held: &mut Option<ReservedContainer>, answer: impl Future<Output = T>) -> T {
-    let mut answer = std::pin::pin!(answer);
-    if held.is_some() {
-        match tokio::time::timeout(PROPOSE_TIMEOUT, &mut answer).await {
-            Ok(answer) => return answer,
-            Err(_elapsed) => release(held.take()),
-        }
-    }
-    answer.await
 }
 
 /// The entry of the accepted `job`, which goes into `lane` unless it belongs to a map.
@@ -127,7 +116,7 @@ impl Backlog {
         is_returned: bool,
     ) {
         let (context, pools) = (&self.context, &self.context.pools);
-        if context.space().was_short() {
+        if self.cannot_start(&owned) {
             return self.dispatch_in_turn(owned, None);
         }
         let entry =
@@ -144,15 +133,19 @@ impl Backlog {
         }
     }
 
-    /// Dispatches work that has no container and is in no queue, once there is disk space for its record. Each shard has its own
-    /// permits, because one without a leader holds them indefinitely.
+    /// Whether the work lacks disk space for its record, or a leader to commit its start.
+    fn cannot_start(&self, owned: &OwnedActivation) -> bool {
+        self.context.space().was_short() || self.gate(owned.waiting.shard).is_stalled()
+    }
+
+    /// Dispatches work that has no container and is in no queue, once it can start.
     fn dispatch_in_turn(self: &Arc<Self>, owned: OwnedActivation, answer: Option<QueueAnswer>) {
         let backlog = Arc::clone(self);
         self.unqueued.fetch_add(1, Relaxed);
         self.context.spawn(async move {
             let permit = async {
                 backlog.context.space().room().await;
-                backlog.dispatch_permits[usize::from(owned.waiting.shard.0)].acquire().await
+                backlog.gate(owned.waiting.shard).permit().await
             };
             let permit = backlog.context.stopping.run_until_cancelled(permit).await;
             backlog.unqueued.fetch_sub(1, Relaxed);
@@ -181,18 +174,17 @@ impl StoredWork for QueuedActivation {
         let context = Arc::clone(&backlog.context);
         match assignment {
             Assignment::Refused(AcquireError::ShuttingDown) => {}
-            // The disk may be why the container did not start.
-            Assignment::Refused(_) if context.space().was_short() => backlog.dispatch_in_turn(owned, None),
             Assignment::Refused(_) => {
-                backlog.dispatch_in_turn(owned, Some(QueueAnswer { pool, assignment, could_create }))
+                // A lack of disk space may be why the container did not start, and is no reason to fail the work.
+                let answer = (!context.space().was_short()).then_some(QueueAnswer { pool, assignment, could_create });
+                backlog.dispatch_in_turn(owned, answer);
             }
-            Assignment::Container(mut lease) => context.spawn(async move {
-                if backlog.context.space().was_short() {
-                    // Containers stay available to the calls that need no space.
+            Assignment::Container(lease) => context.spawn(async move {
+                if backlog.cannot_start(&owned) {
+                    // Containers stay available to blocking calls, which need neither space nor a leader.
                     lease.release();
                     return backlog.dispatch_in_turn(owned, None);
                 }
-                lease.begin();
                 backlog.execute(backlog.dispatch(owned, Some(ReservedContainer { pool, lease }), None).await).await;
             }),
             Assignment::Redirect(Redirect::Shard) => context.spawn(async move {
@@ -205,6 +197,11 @@ impl StoredWork for QueuedActivation {
                 backlog.execute(started).await;
             }),
         }
+    }
+
+    fn has_ended(&self) -> BoxFuture<'static, bool> {
+        let (groups, Waiting { id, shard, .. }) = (self.backlog.context.groups.clone(), self.owned.waiting);
+        Box::pin(async move { matches!(groups.accepted_work(shard, id).await, Ok(None)) })
     }
 }
 

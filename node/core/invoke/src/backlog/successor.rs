@@ -18,7 +18,7 @@ use super::{
     dispatch::Dispatcher,
     machine::{Effect, Machine},
     payload::Loaded,
-    queueing::{ReservedContainer, release, release_if_slow},
+    queueing::{ReservedContainer, release},
 };
 use crate::{
     job::pool_id,
@@ -68,7 +68,7 @@ impl OrderedSuccessor {
         context.spawn(async move {
             let mut held = Some(held);
             let grant = backlog.while_in(&session, self.is_granted(&backlog, &session));
-            if release_if_slow(&mut held, grant).await != Some(true) {
+            if backlog.gate(self.waiting.shard).await_leader(&mut held, grant).await != Some(true) {
                 return release(held);
             }
             let Loaded { job, policy, .. } = self.loaded;

@@ -27,6 +27,9 @@ const LOG_TARGET: &str = "node::invoke::remote";
 
 /// How long accepted work waits on a peer. Its owner then decides again, which bounds the harm of a wrong choice.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
+/// Work that its owner cannot run loses its place with each timeout, so it waits as long as it has waited before, up to this
+/// time, which bounds the harm of a peer that makes no progress.
+const MAX_START_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A call whose caller waits until `deadline`.
 pub(crate) struct BlockingCall<'a> {
@@ -77,8 +80,16 @@ impl Forwardable<Result<Invoked, InvocationError>> for BlockingCall<'_> {
 }
 
 impl<'a> OwnedWork<'a> {
-    pub fn new(forwarder: &'a Forwarder, job: &'a Job, action: &'a Arc<ResolvedAction>, waiting: Waiting) -> Self {
-        Self { call: BlockingCall { forwarder, job, action, deadline: Instant::now() + START_TIMEOUT }, waiting }
+    /// The work has `waited` so long on this node.
+    pub fn new(
+        forwarder: &'a Forwarder,
+        job: &'a Job,
+        action: &'a Arc<ResolvedAction>,
+        waiting: Waiting,
+        waited: Duration,
+    ) -> Self {
+        let deadline = Instant::now() + start_timeout(waited, forwarder.runs_here(action));
+        Self { call: BlockingCall { forwarder, job, action, deadline }, waiting }
     }
 }
 
@@ -97,13 +108,20 @@ impl Forwardable<()> for OwnedWork<'_> {
     }
 
     async fn send(&self, node: NodeId, must_stay: bool) -> PeerReply<()> {
-        match self.call.run_on(node, must_stay, Some(self.waiting)).await {
+        // A node that stops releases its work to the shard instead.
+        let stopping = &self.call.forwarder.context.stopping;
+        let outcome = stopping.run_until_cancelled(self.call.run_on(node, must_stay, Some(self.waiting))).await;
+        match outcome.unwrap_or(Err(SendError::Unreachable)) {
             Ok(RunOutcome::Started) => PeerReply::Taken(()),
             Ok(RunOutcome::Elsewhere) => PeerReply::SentBack,
             Ok(_) => PeerReply::Unable,
             Err(SendError::Unreachable | SendError::ContactLost) => PeerReply::Unreachable,
         }
     }
+}
+
+fn start_timeout(waited: Duration, can_run_on_owner: bool) -> Duration {
+    if can_run_on_owner { START_TIMEOUT } else { waited.clamp(START_TIMEOUT, MAX_START_TIMEOUT) }
 }
 
 enum SendError {
@@ -171,5 +189,24 @@ fn learn_pace(action: &ResolvedAction, record: &Activation) {
     {
         // Records round down to milliseconds.
         action.pace.ran(Duration::from_millis(duration_ms) + Duration::from_micros(500));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_that_only_peers_can_run_outlasts_their_long_calls() {
+        let timeouts = |can_run_on_owner| {
+            let mut waited = Duration::ZERO;
+            [(); 8].map(|()| {
+                let timeout = start_timeout(waited, can_run_on_owner);
+                waited += timeout;
+                timeout.as_secs()
+            })
+        };
+        assert_eq!(timeouts(false), [10, 10, 20, 40, 80, 160, 320, 600]);
+        assert_eq!(timeouts(true), [10; 8]);
     }
 }

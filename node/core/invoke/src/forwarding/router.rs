@@ -81,6 +81,10 @@ impl Router for PoolRouter {
         self.forwarder.upgrade()?.context.hosts(&self.action).obstacle()
     }
 
+    fn is_pinned(&self) -> bool {
+        self.work.revision.is_pinned()
+    }
+
     async fn current_terms(&self) -> Option<AdmissionTerms> {
         let context = Arc::clone(&self.forwarder.upgrade()?.context);
         let task: Option<&Arc<Task>> = self.action.task.as_ref();

@@ -62,7 +62,8 @@ impl Limiters {
     /// The first cause that holds `request` even if it has memory.
     pub fn check(&self, request: &PoolRequest) -> Result<Permit, WaitCause> {
         let limiters: [&dyn Limiter; 4] = [&self.instances, &self.servers, &self.children, &self.cpu];
-        limiters.into_iter().try_fold(Permit, |_, limiter| limiter.check(request))
+        let limiters = if request.joins_container { &limiters[..1] } else { &limiters };
+        limiters.iter().try_fold(Permit, |_, limiter| limiter.check(request))
     }
 
     /// Whether the child `request`, which waits for `cause`, can start only after a waiting parent has ended.
@@ -124,6 +125,7 @@ struct PoolUsage {
     max_containers: Option<usize>,
     /// `None` unless the action may call others.
     parents: Option<ParentMemory>,
+    is_capped: bool,
     is_deadlocked: bool,
     cpu: CpuLoad,
     server: ServerClaim,
@@ -142,6 +144,7 @@ impl PoolUsage {
             hold_times: ages.map(|age| pool.history.hold_time(pool.workload(), age)).collect(),
             max_containers: pool.terms.max_containers,
             parents: pool.terms.may_call.then(|| ParentMemory::of(pool, now)),
+            is_capped: pool.cause() == Some(WaitCause::Instances),
             is_deadlocked: pool.cause() == Some(WaitCause::Deadlock),
             cpu: pool.cpu_load(now),
             server: ServerClaim::of(pool, can_shrink, now),
@@ -181,14 +184,19 @@ pub(super) struct PoolRequest {
     waited: Duration,
     is_batch: bool,
     needs_core: bool,
+    /// The work would get a free slot of a container in use, so only the cap can hold it.
+    joins_container: bool,
+    is_in_turn: bool,
 }
 
 impl PoolRequest {
-    /// Whether a limiter can hold the request of `pool`. A call that joins a shared container takes nothing more.
+    /// Whether a limiter can hold the request of `pool`.
     pub fn is_limited<C, W>(pool: &Pool<C, W>) -> bool {
-        let is_limited =
-            pool.needs_admission() || pool.terms.may_call || servers::is_batch(pool) || pool.cpu.has_costly_start();
-        is_limited && pool.shared_slots(Sharing::Open) == 0
+        if pool.shared_slots(Sharing::Open) > 0 {
+            // A stream could keep a server in use forever, so nothing waits for one to become free.
+            return pool.terms.max_containers.is_some() && pool.workload() == Workload::Function;
+        }
+        pool.needs_admission() || pool.terms.may_call || servers::is_batch(pool) || pool.cpu.has_costly_start()
     }
 
     pub fn of<C, W>(pool: &Pool<C, W>, can_shrink: bool, now: Instant) -> Self {
@@ -200,6 +208,8 @@ impl PoolRequest {
             waited,
             is_batch: servers::is_batch(pool),
             needs_core,
+            joins_container: pool.shared_slots(Sharing::Open) > 0,
+            is_in_turn: pool.containers.leased().any(|leased| pool.is_in_turn(leased.id, now)),
         }
     }
 }

@@ -218,11 +218,11 @@ impl<C: Share, W, E> Admission<C, W, E> {
         measured.get_or_insert_with(|| self.measure_limiters())
     }
 
-    /// Whether a namespace waits for memory that has at least two containers fewer than `namespace`. A difference of one is
+    /// Whether a namespace waits that has at least two containers fewer than `namespace`. A difference of one is
     /// tolerated: handing over would only reverse it, for a cold start each time.
     pub(super) fn exceeds_share(&self, namespace: &EntityName) -> bool {
         let waiting = || self.requests.namespaces().filter(|other| *other != namespace);
-        if !self.node.is_memory_awaited() || waiting().next().is_none() {
+        if waiting().next().is_none() {
             return false;
         }
         let mut containers: HashMap<&EntityName, usize> = HashMap::new();
@@ -243,15 +243,14 @@ impl<C: Share, W, E> Admission<C, W, E> {
                 if let buffered @ 1.. = pool.buffered() {
                     let (calls, newest) = namespaces.entry(&reference.queue.namespace).or_default();
                     *calls += buffered;
-                    *newest = pool.lanes.newest_call().map(|(ticket, _)| (ticket.arrival(), pool.handle)).max(*newest);
+                    *newest = pool.lanes.newest_call().map(|ticket| (ticket.arrival(), pool.handle)).max(*newest);
                 }
             }
             let longest =
                 namespaces.into_iter().max_by_key(|(name, (calls, newest))| (*calls, *name == arrived, *newest));
             let Some((_, (_, Some((_, handle))))) = longest else { return };
             self.update(handle, |node, pool| {
-                let newest = pool.lanes.newest_call().map(|(ticket, _)| ticket);
-                if let Some((_, reply)) = newest.and_then(|ticket| pool.lanes.remove(ticket)) {
+                if let Some((_, reply)) = pool.lanes.newest_call().and_then(|ticket| pool.lanes.remove(ticket)) {
                     node.effects.push(Effect::Refuse { reply, refusal: Refusal::Full });
                 }
             });

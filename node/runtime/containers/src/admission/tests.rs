@@ -14,6 +14,7 @@ use crate::{
 };
 
 mod apps;
+mod caps;
 /// Stem cells.
 mod cells;
 mod fairness;
@@ -57,6 +58,8 @@ struct Node {
     cells: Vec<(CellId, ContainerId, u64)>,
     tickets: HashMap<u32, (PoolId, Ticket)>,
     waiters: u32,
+    /// The terms of the next requests.
+    terms: AdmissionTerms,
 }
 
 impl Node {
@@ -71,9 +74,21 @@ impl Node {
     fn with_cores(limits: Limits, cores: Option<usize>, cells: Vec<StemCell>) -> Self {
         let now = Instant::now();
         let scheduler = Scheduler::new(Admission::new(limits, cores, cells, now));
-        let (log, starting, leases, destroying, pausing, resuming, cells, tickets) = Default::default();
-        let mut node =
-            Self { scheduler, now, log, starting, leases, destroying, pausing, resuming, cells, tickets, waiters: 0 };
+        let (log, starting, leases, destroying, pausing, resuming, cells, tickets, terms) = Default::default();
+        let mut node = Self {
+            scheduler,
+            now,
+            log,
+            starting,
+            leases,
+            destroying,
+            pausing,
+            resuming,
+            cells,
+            tickets,
+            waiters: 0,
+            terms,
+        };
         node.decide(Admission::open);
         node
     }
@@ -142,7 +157,7 @@ impl Node {
 
     fn submit(&mut self, spec: &PoolSpec, entry: Entry, router: Option<Arc<dyn Router>>) -> u32 {
         self.waiters += 1;
-        let request = Request { spec: spec.clone(), terms: AdmissionTerms::default(), entry, router };
+        let request = Request { spec: spec.clone(), terms: self.terms, entry, router };
         let (ticket, effects) = self.scheduler.submit(request, self.waiters, self.now);
         self.tickets.extend(ticket.map(|ticket| (self.waiters, (spec.id.clone(), ticket))));
         self.did(effects);

@@ -96,11 +96,7 @@ impl Pools {
                 reply.send(Assignment::Refused(error), None);
             }
             Effect::RefreshTerms { pool, router } => {
-                let pools = self.clone();
-                task::spawn_on(&self.inner.runtime, async move {
-                    let terms = router.current_terms().await;
-                    pools.update_pool(&pool, |pool, now| pool.set_terms(terms, now));
-                });
+                task::spawn_on(&self.inner.runtime, self.clone().refresh_terms(pool, router));
             }
             Effect::Start { pool, id, spec } => {
                 let request = self.container_request(id, &spec);

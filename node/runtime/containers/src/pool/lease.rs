@@ -12,7 +12,7 @@ use super::{PoolRef, Pools};
 use crate::{
     container::Live,
     held::{ContainerId, Held, Share, StartKind},
-    queue::{LeaseEnd, Observation, Released},
+    queue::{LeaseEnd, Observation, Pool, Released},
 };
 
 /// One activation's use of a container, which may be shared. Dereferences to [`Live`]; for disjoint borrows write
@@ -96,10 +96,12 @@ impl Lease {
         Self { start: StartKind::Cold, owner: Owner::Lease { _permit: permit }, live: Some(container) }
     }
 
-    /// Tells the pool that the task which will use the container has received it.
+    /// Tells the pool that the task which will use the container has received it. Only the first call counts.
     #[doc(hidden)]
     pub fn begin(&mut self) {
-        if let (Owner::Pool(slot), Some(live)) = (&mut self.owner, &self.live) {
+        if let (Owner::Pool(slot), Some(live)) = (&mut self.owner, &self.live)
+            && slot.since.is_none()
+        {
             let now = Instant::now();
             slot.since = Some((now, live.start_took));
             slot.pool.lock().lease_began(slot.id, live.container.cpu_meter(), now);
@@ -169,11 +171,11 @@ impl Lease {
                 || !needs_core && pools.decide(|admission| admission.is_in_turn(reference.handle, *id)))
     }
 
-    /// Tells the pool that work which was queued for it has resolved to another. Its remaining work is then rechecked.
+    /// Tells the pool that work which was queued for it has resolved to another, as its remaining work may do too.
     #[doc(hidden)]
     pub fn report_outdated(&self) {
         if let Owner::Pool(slot) = &self.owner {
-            slot.pools.update_pool(&slot.pool, |pool, now| pool.set_terms(None, now));
+            slot.pools.update_pool(&slot.pool, Pool::refresh_terms);
         }
     }
 

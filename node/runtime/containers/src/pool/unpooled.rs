@@ -4,15 +4,17 @@
 use std::sync::Arc;
 
 use super::{AcquireError, Lease, Pools};
-use crate::{backend::CreateError, container::Live, held::ContainerId, spec::PoolSpec};
+use crate::{backend::CreateError, container::Live, held::ContainerId, queue::Lane, spec::PoolSpec};
 
 /// Further requests wait. Each such container may hold a connection to a user's server.
 pub(super) const MAX_CONTAINERS: usize = 256;
 
 impl Pools {
     /// Creates a container that ends with its lease.
-    pub(super) async fn lease_unpooled(&self, spec: &PoolSpec) -> Result<Lease, AcquireError> {
+    pub(super) async fn lease_unpooled(&self, spec: &PoolSpec, lane: Lane) -> Result<Lease, AcquireError> {
+        let turn = if lane == Lane::Callers { None } else { Some(self.inner.unpooled_backlog.lock().await) };
         let permit = Arc::clone(&self.inner.unpooled).acquire_owned().await.map_err(|_| AcquireError::ShuttingDown)?;
+        drop(turn);
         // The name identifies nothing outside the node, so it need not be unique.
         let creation = Live::start(Arc::clone(&self.inner.backend), self.container_request(ContainerId(0), spec));
         let created = self.inner.runtime.spawn(creation).await;

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Instant};
 
+use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::sync::oneshot;
 use whisp_base::task;
 
@@ -26,6 +27,9 @@ pub enum Assignment {
 pub trait StoredWork: Send {
     /// Must not block. The task that takes a container must [begin](Lease::begin) its lease.
     fn assign(self: Box<Self>, assignment: Assignment, detour: Option<Detour>);
+
+    /// Asks the work's shard whether the work has ended while it was queued, as it does if it is cancelled.
+    fn has_ended(&self) -> BoxFuture<'static, bool>;
 }
 
 /// Counts stored work that has been redirected. Drop it once the work has ended, or has been queued again.
@@ -110,10 +114,8 @@ impl Pools {
         if request.spec.is_unpooled() && (!request.terms.must_leave || request.entry.origin == Origin::Local) {
             let pools = self.clone();
             task::spawn_on(&self.inner.runtime, async move {
-                reply.send(
-                    pools.lease_unpooled(&request.spec).await.map_or_else(Assignment::Refused, Assignment::Container),
-                    None,
-                );
+                let leased = pools.lease_unpooled(&request.spec, request.entry.lane).await;
+                reply.send(leased.map_or_else(Assignment::Refused, Assignment::Container), None);
             });
             return None;
         }
@@ -164,6 +166,18 @@ impl Pools {
         let mut effects = Vec::new();
         self.inner.actors.for_each_pool(|pool| pool.close(&mut effects));
         self.perform_all(effects);
+    }
+
+    /// Brings the terms of `pool` up to date. Ended work is otherwise dropped when it gets a container, so a pool without one
+    /// also checks its next work. If that has ended, the pool has all its work rechecked, and holds up no other pool for it.
+    pub(super) async fn refresh_terms(self, pool: PoolRef, router: Arc<dyn Router>) {
+        let has_ended = pool.try_lock().and_then(|pool| match pool.lanes.first_stored_reply() {
+            Some(Responder::Stored(work)) if pool.committed() == 0 => Some(work.has_ended()),
+            _ => None,
+        });
+        let has_ended = OptionFuture::from(has_ended).await == Some(true);
+        let terms = if has_ended { None } else { router.current_terms().await };
+        self.update_pool(&pool, |pool, now| pool.set_terms(terms, now));
     }
 
     /// Applies `event` to `pool` unless that has been dropped, and wakes its actor if the event returns true.

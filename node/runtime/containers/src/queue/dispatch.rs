@@ -13,7 +13,7 @@ use super::{
     Claim, Container, Effect, Entry, Lane, LocalState, Offer, Origin, Pool, Queued, Redirect, Refusal, Router, Sharing,
     Ticket, Total,
     cpu_use::OVERDUE,
-    scaling::{self, BACKLOG_DELAY, Decision, Demand, RELIEF_DELAY},
+    scaling::{self, BACKLOG_DELAY, Decision, Demand, MAX_DETOURS, RELIEF_DELAY},
 };
 use crate::{
     held::Share,
@@ -46,8 +46,9 @@ pub(crate) struct Dispatch {
     pub router: Option<Arc<dyn Router>>,
     /// The calls that have not been offered to the peers yet.
     arrivals: VecDeque<(Ticket, Arc<dyn Router>)>,
+    /// The entries that were queued when the action changed. Each is resolved again, and may come back.
+    outdated: VecDeque<Ticket>,
     is_draining: bool,
-    is_outdated: bool,
     /// A call has been queued since the last decision.
     has_new_call: bool,
     /// Work that admission holds has been forwarded, and no work has come back since.
@@ -68,8 +69,8 @@ impl Dispatch {
             declines: 0,
             router: None,
             arrivals: VecDeque::new(),
+            outdated: VecDeque::new(),
             is_draining: false,
-            is_outdated: false,
             has_new_call: false,
             awaits_relief: false,
             next_offer: now,
@@ -99,7 +100,11 @@ impl<C, W> Pool<C, W> {
         }
         let (needed, largest) = (self.spec.memory, self.counters.limits.memory);
         let may_leave = terms.must_leave && entry.origin != Origin::Local;
-        (needed.bytes() > largest.bytes() && !may_leave).then_some(Refusal::TooLarge { needed, largest })
+        (!self.fits_node() && !may_leave).then_some(Refusal::TooLarge { needed, largest })
+    }
+
+    fn fits_node(&self) -> bool {
+        self.bytes() <= self.counters.limits.memory.bytes()
     }
 
     pub(super) fn push(
@@ -110,7 +115,10 @@ impl<C, W> Pool<C, W> {
         reply: W,
         now: Instant,
     ) -> Queued<C, W> {
-        self.adopt(Some(terms), now);
+        self.adopt(terms);
+        if self.lanes.is_empty() {
+            self.dispatch.next_refresh = now + REFRESH_INTERVAL;
+        }
         let ticket = self.lanes.push(entry, self.counters.next_id(), reply);
         let dispatch = &mut self.dispatch;
         dispatch.has_new_call |= entry.origin != Origin::Shard;
@@ -121,7 +129,8 @@ impl<C, W> Pool<C, W> {
         } else if let Some(router) = router.as_ref().filter(|_| entry.origin == Origin::Client) {
             dispatch.arrivals.push_back((ticket, Arc::clone(router)));
         }
-        dispatch.router = router.or(dispatch.router.take());
+        let routers = [router, dispatch.router.take()];
+        dispatch.router = routers.into_iter().flatten().min_by_key(|router| router.is_pinned());
 
         // Stored work that a release will serve does not need the actor yet.
         let can_wait = entry.origin == Origin::Shard && self.accepts_work() && !self.has_usable_slot(now);
@@ -134,19 +143,30 @@ impl<C, W> Pool<C, W> {
         self.lanes.remove(ticket).is_some() && self.wake_by(now)
     }
 
-    /// Takes the answer of [`Router::current_terms`].
+    /// Takes the answer of [`Router::current_terms`]. Work that must now stay, but does not fit, is refused when it comes back.
     pub fn set_terms(&mut self, terms: Option<AdmissionTerms>, now: Instant) -> bool {
-        self.adopt(terms, now);
+        match terms.filter(|terms| terms.must_leave || self.fits_node()) {
+            // Thousands of pools can be waiting, and their terms rarely change.
+            Some(terms) if terms == self.terms => return false,
+            Some(terms) => self.adopt(terms),
+            None => {
+                let calls = self.lanes.calls().filter(|(_, entry)| entry.origin != Origin::Local);
+                self.dispatch.outdated = calls.chain(self.lanes.stored()).map(|(ticket, _)| ticket).collect();
+                self.dispatch.router = None;
+            }
+        }
         self.wake_by(now)
     }
 
-    fn adopt(&mut self, terms: Option<AdmissionTerms>, now: Instant) {
-        self.dispatch.is_outdated = terms.is_none();
-        self.dispatch.next_refresh = now + REFRESH_INTERVAL;
-        if let Some(terms) = terms {
-            // The node may have seen the action call another.
-            self.terms = AdmissionTerms { may_call: terms.may_call || self.terms.may_call, ..terms };
-        }
+    /// Makes the actor ask for the current terms at once.
+    pub fn refresh_terms(&mut self, now: Instant) -> bool {
+        self.dispatch.next_refresh = now;
+        self.wake_by(now)
+    }
+
+    fn adopt(&mut self, terms: AdmissionTerms) {
+        // The node may have seen the action call another.
+        self.terms = AdmissionTerms { may_call: terms.may_call || self.terms.may_call, ..terms };
     }
 
     /// A stored entry that was redirected has ended, or has been queued again.
@@ -180,8 +200,8 @@ impl<C, W> Pool<C, W> {
 impl<C, W> Pool<C, W> {
     /// Whether its entries may get containers on this node.
     pub fn accepts_work(&self) -> bool {
-        let Dispatch { is_draining, is_outdated, .. } = self.dispatch;
-        !(self.terms.must_leave || is_draining || is_outdated) || self.lanes.count(Origin::Local) > 0
+        let is_leaving = self.terms.must_leave || self.dispatch.is_draining || !self.dispatch.outdated.is_empty();
+        !is_leaving || self.lanes.count(Origin::Local) > 0
     }
 
     /// The number of containers that should be pending. A pool whose work nothing else will serve needs at least one.
@@ -220,14 +240,14 @@ impl<C: Share, W> Pool<C, W> {
         while self.decide_once(now, effects) {}
 
         let has_new_call = std::mem::take(&mut self.dispatch.has_new_call);
-        let is_new_request = self.is_requesting(now) && (self.wait_cause.is_none() || has_new_call);
-        let is_withdrawn = self.wait_cause.is_some() && !self.is_requesting(now);
+        let is_held = self.wait_cause.is_some();
+        let has_changed_request = if self.is_requesting(now) { !is_held || has_new_call } else { is_held };
         // The permit of a pending container also covers one that is free already.
         let has_permit = self.unserved() == 0 && !self.lanes.is_empty() && self.has_usable_slot(now);
         let is_over_full = self.calls() > 0 && self.counters.total(Total::Buffered) > self.counters.limits.run_buffer;
         let is_emptied = self.is_registered && self.owns_nothing();
         let has_expired = self.exceeds_cap() || self.next_expiry(now).is_some_and(|due| due <= now);
-        is_new_request || is_withdrawn || has_permit || is_over_full || is_emptied || has_expired || self.has_excess()
+        has_changed_request || has_permit || is_over_full || is_emptied || has_expired || self.has_excess()
     }
 
     /// Whether a start or a claim on a warm-up is no longer wanted, and can still be cancelled.
@@ -238,9 +258,9 @@ impl<C: Share, W> Pool<C, W> {
 
     /// Returns whether there is more to decide.
     fn decide_once<E>(&mut self, now: Instant, effects: &mut Vec<Effect<C, W, E>>) -> bool {
-        while self.dispatch.arrivals.front().is_some_and(|(ticket, _)| !self.lanes.contains(*ticket)) {
-            self.dispatch.arrivals.pop_front();
-        }
+        let is_gone = |ticket: &Ticket| self.lanes.get(*ticket).is_none();
+        while self.dispatch.arrivals.pop_front_if(|(ticket, _)| is_gone(ticket)).is_some() {}
+        while self.dispatch.outdated.pop_front_if(|ticket| is_gone(ticket)).is_some() {}
         if self.lanes.len() > self.dispatch.arrivals.len()
             && self.accepts_work()
             && self.has_room_in_hot_set(now)
@@ -261,6 +281,7 @@ impl<C: Share, W> Pool<C, W> {
             }
             Decision::Forward(offer, peer) => (self.offered_ticket(offer, &demand, now), Redirect::Peer(peer)),
             Decision::Return(Redirect::Shard) => (self.first_stored(), Redirect::Shard),
+            Decision::Return(to) if demand.has_outdated_entry => (self.dispatch.outdated.pop_front(), to),
             Decision::Return(to) => (self.first_movable(true, &demand), to),
         };
         let (entry, reply) = ticket.and_then(|it| self.lanes.remove(it)).expect("the decision is about an entry");
@@ -305,17 +326,20 @@ impl<C: Share, W> Pool<C, W> {
     }
 
     fn first_movable(&self, includes_forwarded: bool, demand: &Demand) -> Option<Ticket> {
-        let origins: &[Origin] = if includes_forwarded { &[Origin::Client, Origin::Peer] } else { &[Origin::Client] };
-        let call = self.lanes.first_from(origins).map(|(ticket, _)| ticket);
+        let call = self.first_call(|origin| origin == Origin::Client || includes_forwarded && origin == Origin::Peer);
         call.or_else(|| self.first_stored().filter(|_| demand.can_move_stored()))
     }
 
     fn first_own(&self) -> Option<Ticket> {
-        self.lanes.first_from(&[Origin::Client, Origin::Shard]).map(|(ticket, _)| ticket)
+        self.first_call(|origin| origin == Origin::Client).or_else(|| self.first_stored())
+    }
+
+    fn first_call(&self, is_wanted: impl Fn(Origin) -> bool) -> Option<Ticket> {
+        self.lanes.calls().find(|(_, entry)| is_wanted(entry.origin)).map(|(ticket, _)| ticket)
     }
 
     fn first_stored(&self) -> Option<Ticket> {
-        self.lanes.first_from(&[Origin::Shard]).map(|(ticket, _)| ticket)
+        self.lanes.stored().next().map(|(ticket, _)| ticket)
     }
 
     fn demand(&self, now: Instant) -> Demand {
@@ -326,15 +350,16 @@ impl<C: Share, W> Pool<C, W> {
             Container::Paused { .. } | Container::Pausing { .. } => true,
             _ => matches!(container, Container::ResumeAdmitted(_) | Container::Resuming),
         };
-        let newest_call = (self.calls() > 0).then(|| self.lanes.newest_call()).flatten();
-        let is_burst_over = newest_call.zip(history.last_return).is_some_and(|((_, newest), last_return)| {
+        let newest_call = self.lanes.newest_call().and_then(|ticket| self.lanes.get(ticket));
+        let is_burst_over = newest_call.zip(history.last_return).is_some_and(|(newest, last_return)| {
             let is_progressing = now < last_return + history.start + history.run.unwrap_or_default();
             newest.since + history.start < last_return && is_progressing
         });
+        let outdated = dispatch.outdated.front().and_then(|ticket| self.lanes.get(*ticket));
         let hot_limit = self.hot_limit(now);
         Demand {
             must_leave: self.terms.must_leave || dispatch.is_draining,
-            is_outdated: dispatch.is_outdated,
+            has_outdated_entry: outdated.is_some_and(|it| it.origin != Origin::Shard || dispatch.detours < MAX_DETOURS),
             has_arrival: !dispatch.arrivals.is_empty(),
             may_offer: now >= dispatch.next_offer,
             may_return_item: self.may_return_item(now),
@@ -370,7 +395,7 @@ impl<C: Share, W> Pool<C, W> {
         };
         self.committed() == 0
             && self.cause().is_some()
-            && self.lanes.first_from(&[Origin::Shard]).is_some_and(is_due)
+            && self.lanes.stored().next().is_some_and(is_due)
             && self.dispatch.router.as_ref().is_some_and(|router| router.has_peer())
     }
 }
@@ -394,14 +419,14 @@ impl<C, W> Pool<C, W> {
     /// When the passing of time may change the decision.
     fn next_decision(&self, now: Instant) -> Option<Instant> {
         let waited = now.saturating_duration_since(self.oldest_entry()?.0);
-        let interval = if self.hot_limit(now).is_some() {
+        let interval = if self.containers.busy() > 0 && self.hot_limit(now).is_some() {
             OVERDUE
         } else if self.dispatch.awaits_relief && now < self.dispatch.next_offer {
             RELIEF_INTERVAL
         } else if self.committed() == 0 && waited >= BACKLOG_DELAY {
             // Thousands of pools can be waiting for admission, so they ask about the peers less and less often.
             (waited / 4).clamp(BACKLOG_DELAY, REFRESH_INTERVAL)
-        } else if self.calls() > self.dispatch.wanted {
+        } else if self.calls() > self.dispatch.wanted && self.unserved() > 0 {
             (self.history.start / 4).clamp(OVERDUE, BACKLOG_DELAY)
         } else {
             BACKLOG_DELAY.checked_sub(waited).filter(|rest| !rest.is_zero()).unwrap_or(BACKLOG_DELAY)

@@ -10,6 +10,8 @@ const HALF_LIFE: Duration = Duration::from_secs(20 * 60);
 const CHEAP: f32 = 1.0 / 16.0;
 /// A longer lease says nothing about an app's ordinary requests.
 const MAX_SHORT_RUN: Duration = Duration::from_secs(8);
+/// The longest run loses this fraction with each call. Long calls that are rarer than that leave gaps for other work anyway.
+const LONGEST_RUN_DECAY: u32 = 256;
 
 /// A request counts as a stream after this long, unless its app's requests usually take longer. Few pages take a second.
 const STREAM_AGE: Duration = Duration::from_secs(1);
@@ -57,6 +59,8 @@ pub struct Observation {
 pub(crate) struct History {
     /// A moving average. `None` while unknown.
     pub run: Option<Duration>,
+    /// A decaying maximum.
+    longest_run: Duration,
     /// Follows shorter runs at once and longer ones slowly, so that an app's streams hardly affect it.
     pub short_run: Option<Duration>,
     /// The fastest start, because the others competed for CPU.
@@ -72,6 +76,7 @@ pub(crate) struct History {
 impl History {
     pub fn observe(&mut self, Observation { run, start }: Observation, now: Instant) {
         self.run = Some(self.run.map_or(run, |average| (3 * average + run) / 4));
+        self.longest_run = run.max(self.longest_run - self.longest_run / LONGEST_RUN_DECAY);
         if run <= MAX_SHORT_RUN {
             self.short_run = Some(self.short_run.map_or(run, |short| run.min(2 * short + Duration::from_millis(1))));
         }
@@ -84,22 +89,23 @@ impl History {
 
     /// The hold time of a lease that has this `age`.
     pub fn hold_time(&self, workload: Workload, age: Duration) -> HoldTime {
-        match (workload, self.run_time(workload, UNKNOWN_HOLD_TIME)) {
+        match (workload, self.run_time(workload, self.run.unwrap_or(UNKNOWN_HOLD_TIME))) {
             (Workload::Function, HoldTime::Timed(usual)) => HoldTime::Timed(usual.max(age)),
             (Workload::Server, HoldTime::Timed(usual)) if age >= STREAM_AGE.max(2 * usual) => HoldTime::Indefinite,
             (_, usual) => usual,
         }
     }
 
-    /// The hold time of work that would overtake a request which has `waited` so long. Unknown actions overtake less and
-    /// less, because each could take as long as the leases that the request waits for.
+    /// The hold time of work that would overtake a request which has `waited` so long. The estimate grows with that wait, up to
+    /// the longest run that is known, because one long call among the overtakers would make the request wait all over again.
     pub fn next_hold_time(&self, workload: Workload, waited: Duration) -> HoldTime {
-        self.run_time(workload, UNKNOWN_RUN_TIME.max(waited / 4))
+        let (usual, longest) = self.run.map_or((UNKNOWN_RUN_TIME, Duration::MAX), |run| (run, self.longest_run));
+        self.run_time(workload, usual.max(longest.min(waited / 4)))
     }
 
-    fn run_time(&self, workload: Workload, if_unknown: Duration) -> HoldTime {
+    fn run_time(&self, workload: Workload, of_function: Duration) -> HoldTime {
         match workload {
-            Workload::Function => HoldTime::Timed(self.run.unwrap_or(if_unknown)),
+            Workload::Function => HoldTime::Timed(of_function),
             Workload::Server => HoldTime::Timed(self.short_run.unwrap_or(UNKNOWN_HOLD_TIME)),
             Workload::Task => HoldTime::UntilDone,
             Workload::Worker => HoldTime::Indefinite,
@@ -116,5 +122,23 @@ impl History {
         let cost = (self.start.as_secs_f32() * 1e3 / megabytes / CHEAP).max(1.0);
         let frequency = if is_last { self.calls.max(1.0) } else { 1.0 };
         HALF_LIFE.mul_f32((cost * frequency).log2())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_action_with_long_calls_overtakes_less_as_a_request_waits() {
+        let ms = Duration::from_millis;
+        for (longest, waited, expected) in [(2000, 0, 20), (2000, 4000, 1000), (20, 60_000, 20)] {
+            let mut history = History::default();
+            for run in std::iter::once(longest).chain([20; 60]) {
+                history.observe(Observation { run: ms(run), start: ms(50) }, Instant::now());
+            }
+            let hold_time = history.next_hold_time(Workload::Function, ms(waited));
+            assert_eq!(hold_time.timed().map(|time| time.as_millis()), Some(expected));
+        }
     }
 }

@@ -1,8 +1,10 @@
 //! The order in which waiting work gets containers.
 //!
 //! 1. Recovered work goes first, because it has already waited for its previous owner.
-//! 2. Callers are next, but leave every fourth container to the other lanes.
+//! 2. Callers are next.
 //! 3. Accepted work and each map take turns.
+//!
+//! Each priority leaves every fourth container to the lower ones, so that no lane starves.
 //!
 //! Each lane goes oldest first. Callers that are overloaded alternate between the oldest and the newest (decision 0009).
 
@@ -17,8 +19,9 @@ use protocol::ActivationId;
 
 /// Calls with more activations above them count as this deep, which bounds the reserves for children.
 pub(crate) const MAX_DEPTH: u8 = 15;
-/// After this many callers, other work gets a container. A caller thus waits for at most one more item than it must.
-const CALLERS_IN_A_ROW: u8 = 3;
+/// After this many containers for one priority, a lower one gets a container. A caller thus waits for at most one more item
+/// than it must.
+const MAX_IN_A_ROW: u8 = 3;
 /// Callers are overloaded once the oldest has waited this long. A legitimate burst is over sooner.
 const OVERLOAD_WAIT: Duration = Duration::from_secs(1);
 /// A caller on another thread is passed at most this often, which makes the cost of moving a container negligible.
@@ -41,6 +44,15 @@ impl Lane {
     /// Whether the work holds its container while its start commits.
     pub(crate) fn commits_start(self) -> bool {
         matches!(self, Self::Recovered | Self::Accepted)
+    }
+
+    /// 0 is the highest.
+    fn priority(self) -> usize {
+        match self {
+            Self::Recovered => 0,
+            Self::Callers => 1,
+            Self::Accepted | Self::Map(_) => 2,
+        }
     }
 }
 
@@ -110,9 +122,12 @@ pub(crate) struct Lanes<W> {
     lanes: VecDeque<(Lane, LaneEntries<W>)>,
     /// The number of entries of each [`Origin`].
     by_origin: [usize; 4],
+    /// The entries outside the callers' lane for which a task waits, by arrival. Finding them must not scan a backlog.
+    other_calls: BTreeMap<(Instant, u64), Ticket>,
     /// The number of callers that are activations themselves.
     children: usize,
-    callers_in_a_row: u8,
+    /// For each priority, the containers that it has had since a lower one had any.
+    in_a_row: [u8; 3],
     is_newest_next: bool,
     /// How often the next caller has been passed for one on the current thread.
     passes: u8,
@@ -120,8 +135,8 @@ pub(crate) struct Lanes<W> {
 
 impl<W> Lanes<W> {
     pub fn new() -> Self {
-        let lanes = VecDeque::new();
-        Self { lanes, by_origin: [0; 4], children: 0, callers_in_a_row: 0, is_newest_next: true, passes: 0 }
+        let (lanes, by_origin, other_calls, in_a_row) = Default::default();
+        Self { lanes, by_origin, other_calls, children: 0, in_a_row, is_newest_next: true, passes: 0 }
     }
 
     pub fn push(&mut self, mut entry: Entry, serial: u64, reply: W) -> Ticket {
@@ -130,11 +145,14 @@ impl<W> Lanes<W> {
             self.lanes.push_back((entry.lane, BTreeMap::new()));
             self.lanes.len() - 1
         });
-        let key = (entry.position, entry.since, serial);
-        self.lanes[at].1.insert(key, (entry, reply));
+        let ticket = Ticket { lane: entry.lane, key: (entry.position, entry.since, serial) };
+        self.lanes[at].1.insert(ticket.key, (entry, reply));
+        if entry.lane != Lane::Callers && entry.origin != Origin::Shard {
+            self.other_calls.insert(ticket.arrival(), ticket);
+        }
         self.by_origin[entry.origin as usize] += 1;
         self.children += usize::from(entry.is_child());
-        Ticket { lane: entry.lane, key }
+        ticket
     }
 
     /// The entry that gets the next container. If the action `is_parent`, its own children go first, the deepest before
@@ -143,15 +161,13 @@ impl<W> Lanes<W> {
         if is_parent && self.children > 0 {
             return self.entries_of(Lane::Callers).min_by_key(|(_, entry)| Reverse(entry.depth));
         }
-        if let Some(recovered) = self.entries_of(Lane::Recovered).next() {
-            return Some(recovered);
-        }
-        let in_turn = self.lanes.iter().map(|(lane, _)| *lane).find(|lane| *lane != Lane::Callers);
-        let other = in_turn.and_then(|lane| self.entries_of(lane).next());
-        match self.next_caller(now) {
-            Some(caller) if other.is_none() || self.callers_in_a_row < CALLERS_IN_A_ROW => Some(caller),
-            _ => other,
-        }
+        let first_of = |lane| self.entries_of(lane).next();
+        let in_turn =
+            self.lanes.iter().map(|(lane, _)| *lane).find(|lane| lane.priority() == Lane::Accepted.priority());
+        let candidates = [first_of(Lane::Recovered), self.next_caller(now), in_turn.and_then(first_of)];
+        let by_priority = || candidates.into_iter().flatten();
+        let has_turn = |(ticket, _): &(Ticket, &Entry)| self.in_a_row[ticket.lane.priority()] < MAX_IN_A_ROW;
+        by_priority().find(has_turn).or_else(|| by_priority().next_back())
     }
 
     fn next_caller(&self, now: Instant) -> Option<(Ticket, &Entry)> {
@@ -173,11 +189,12 @@ impl<W> Lanes<W> {
 
     /// Removes an entry that gets a container, which ends the turn of its lane.
     pub fn serve(&mut self, ticket: Ticket) -> Option<(Entry, W)> {
+        let priority = ticket.lane.priority();
+        self.in_a_row[..priority].fill(0);
+        self.in_a_row[priority] = self.in_a_row[priority].saturating_add(1);
         if ticket.lane == Lane::Callers {
-            self.callers_in_a_row = self.callers_in_a_row.saturating_add(1);
             self.is_newest_next = !self.is_newest_next;
         } else {
-            self.callers_in_a_row = 0;
             let lane = self.position(ticket.lane).and_then(|at| self.lanes.remove(at));
             self.lanes.extend(lane);
         }
@@ -191,23 +208,31 @@ impl<W> Lanes<W> {
             self.lanes.remove(at);
         }
         if self.lanes.is_empty() {
-            // Only the callers that have passed other work count.
-            self.callers_in_a_row = 0;
+            // Only the entries that have passed other work count.
+            self.in_a_row = [0; 3];
         }
+        self.other_calls.remove(&ticket.arrival());
         self.by_origin[entry.origin as usize] -= 1;
         self.children -= usize::from(entry.is_child());
         Some((entry, reply))
     }
 
     pub fn remove_all(&mut self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<W> {
-        let tickets: Vec<Ticket> = self.entries().filter(|(_, entry)| is_wanted(entry)).map(|(it, _)| it).collect();
+        let entries = self.calls().chain(self.stored());
+        let tickets: Vec<Ticket> = entries.filter(|(_, entry)| is_wanted(entry)).map(|(ticket, _)| ticket).collect();
         tickets.into_iter().filter_map(|ticket| self.remove(ticket)).map(|(_, reply)| reply).collect()
     }
 
-    /// The first entry that has one of these `origins`. Callers go before other work.
-    pub fn first_from(&self, origins: &[Origin]) -> Option<(Ticket, &Entry)> {
-        origins.iter().find(|origin| self.count(**origin) > 0)?;
-        self.entries_of(Lane::Callers).chain(self.entries()).find(|(_, entry)| origins.contains(&entry.origin))
+    /// The entries for which a task waits. Callers go before other work.
+    pub fn calls(&self) -> impl Iterator<Item = (Ticket, &Entry)> {
+        let others = self.other_calls.values().filter_map(|ticket| Some((*ticket, self.get(*ticket)?)));
+        self.entries_of(Lane::Callers).chain(others)
+    }
+
+    /// The entries that are stored in a shard, beginning with the lane whose turn is next.
+    pub fn stored(&self) -> impl Iterator<Item = (Ticket, &Entry)> {
+        let lanes = self.lanes.iter().map(|(lane, _)| *lane).filter(|lane| *lane != Lane::Callers);
+        lanes.flat_map(|lane| self.entries_of(lane)).filter(|(_, entry)| entry.origin == Origin::Shard)
     }
 
     /// The first stored entry that is not the item of a map.
@@ -217,9 +242,9 @@ impl<W> Lanes<W> {
     }
 
     /// The newest entry for which a task waits. Callers are chosen before other work.
-    pub fn newest_call(&self) -> Option<(Ticket, &Entry)> {
-        let mut newest_first = self.entries_of(Lane::Callers).rev().chain(self.entries());
-        newest_first.find(|(_, entry)| entry.origin != Origin::Shard)
+    pub fn newest_call(&self) -> Option<Ticket> {
+        let caller = self.entries_of(Lane::Callers).next_back().map(|(ticket, _)| ticket);
+        caller.or_else(|| self.other_calls.values().next_back().copied())
     }
 
     /// The callers that are activations themselves, the deepest first.
@@ -235,8 +260,14 @@ impl<W> Lanes<W> {
         self.lanes.iter().filter_map(|(_, entries)| entries.first_key_value()).map(|(key, (entry, _))| (entry, key.2))
     }
 
-    pub fn contains(&self, ticket: Ticket) -> bool {
-        self.position(ticket.lane).is_some_and(|at| self.lanes[at].1.contains_key(&ticket.key))
+    pub fn get(&self, ticket: Ticket) -> Option<&Entry> {
+        self.lanes[self.position(ticket.lane)?].1.get(&ticket.key).map(|(entry, _)| entry)
+    }
+
+    /// The channel of the first stored entry.
+    pub fn first_stored_reply(&self) -> Option<&W> {
+        let (ticket, _) = self.stored().next()?;
+        self.lanes[self.position(ticket.lane)?].1.get(&ticket.key).map(|(_, reply)| reply)
     }
 
     pub fn count(&self, origin: Origin) -> usize {
@@ -253,10 +284,6 @@ impl<W> Lanes<W> {
 
     fn position(&self, lane: Lane) -> Option<usize> {
         self.lanes.iter().position(|(other, _)| *other == lane)
-    }
-
-    fn entries(&self) -> impl Iterator<Item = (Ticket, &Entry)> {
-        self.lanes.iter().flat_map(|(lane, _)| self.entries_of(*lane))
     }
 
     fn entries_of(&self, lane: Lane) -> impl DoubleEndedIterator<Item = (Ticket, &Entry)> {
@@ -277,7 +304,7 @@ mod tests {
     fn lanes(work: &[(Lane, &str)], now: Instant) -> Lanes<char> {
         let mut lanes = Lanes::new();
         for (lane, name) in work.iter().flat_map(|(lane, names)| names.chars().map(move |name| (*lane, name))) {
-            lanes.push(Entry { position: name.into(), ..Entry::new(lane, Origin::Client, now) }, 0, name);
+            lanes.push(Entry { position: name.into(), ..Entry::new(lane, Origin::Client, now) }, name.into(), name);
         }
         lanes
     }
@@ -291,6 +318,13 @@ mod tests {
         let now = Instant::now();
         let work = [(map(1), "mn"), (Lane::Callers, "1234567"), (Lane::Recovered, "RS")];
         assert_eq!(order(lanes(&work, now), false, now), "RS123m456n7");
+    }
+
+    #[test]
+    fn a_recovered_backlog_starves_no_lane() {
+        let now = Instant::now();
+        let work = [(map(1), "m"), (Lane::Callers, "1234"), (Lane::Recovered, "ABCDEFGHIJKLMNOP")];
+        assert_eq!(order(lanes(&work, now), false, now), "ABC1DEF2GHI3JKLmMNO4P");
     }
 
     #[test]

@@ -406,7 +406,9 @@ impl<C, W> Pool<C, W> {
     /// Whether the limiters must consider the pool when they decide about others.
     pub fn is_in_use(&self) -> bool {
         let is_waiting_app = self.workload().is_app() && !self.lanes.is_empty();
-        self.committed() > 0 || is_waiting_app || self.cause() == Some(WaitCause::Deadlock)
+        self.committed() > 0
+            || is_waiting_app
+            || matches!(self.cause(), Some(WaitCause::Instances | WaitCause::Deadlock))
     }
 
     pub fn deactivate(&mut self) {

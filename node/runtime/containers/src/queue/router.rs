@@ -31,7 +31,7 @@ pub struct LocalState {
     pub forwarded: u32,
 }
 
-/// A pool keeps the router of its newest request. The queue's lock is held during the synchronous methods, so they must
+/// A pool keeps the router of its newest request, and prefers one that is not pinned. The queue's lock is held during the synchronous methods, so they must
 /// neither block nor use a queue.
 #[async_trait]
 pub trait Router: Send + Sync {
@@ -51,6 +51,11 @@ pub trait Router: Send + Sync {
     /// A sentence for users, if no live node can run the action.
     fn obstacle(&self) -> Option<String> {
         None
+    }
+
+    /// Whether the request names its version, so that an update of the action does not move it.
+    fn is_pinned(&self) -> bool {
+        false
     }
 
     /// `None` if the request would now go to another pool, or to none.

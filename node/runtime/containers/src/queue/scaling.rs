@@ -13,15 +13,15 @@ pub(super) const BACKLOG_DELAY: Duration = Duration::from_millis(50);
 /// Work that admission holds is offered to the peers after this long. Most holds are for a pause, which ends sooner.
 pub(super) const RELIEF_DELAY: Duration = Duration::from_millis(100);
 /// This many stored entries of a pool may be on their way to other nodes. Each has its payload in memory.
-const MAX_DETOURS: usize = 16;
+pub(super) const MAX_DETOURS: usize = 16;
 
 /// A pool at one moment.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Demand {
     /// This node does not run the work, or is being drained.
     pub must_leave: bool,
-    /// The pool is no longer the one that its work resolves to.
-    pub is_outdated: bool,
+    /// The action has changed since an entry was queued, and that entry may leave now.
+    pub has_outdated_entry: bool,
     /// A call has arrived, and has not been offered to the peers yet.
     pub has_arrival: bool,
     /// No peer has declined work of this pool lately.
@@ -87,7 +87,7 @@ pub(super) enum Decision {
 pub(super) fn decide(demand: &Demand, choose_peer: impl Fn(Offer) -> Option<NodeId>) -> Decision {
     let forward = |offer| choose_peer(offer).map(|peer| Decision::Forward(offer, peer));
     let can_move = demand.unserved > 0 && (demand.has_movable_call || demand.can_move_stored());
-    if demand.is_outdated && can_move {
+    if demand.has_outdated_entry && demand.unserved > 0 {
         return Decision::Return(Redirect::Recheck);
     }
     if demand.must_leave && can_move {

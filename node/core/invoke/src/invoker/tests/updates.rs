@@ -54,6 +54,43 @@ async fn a_queued_blocking_call_runs_the_version_that_is_current_at_its_start() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn queued_work_ends_when_its_action_is_deleted_on_a_full_node() {
+    let rig = Rig::start(1).await;
+    rig.accept(&rig.gated_action().await).await.expect("it is accepted");
+    rig.until("the node to be full", async |rig| rig.backend.runs() == 1).await;
+    let action = rig.action("quick", 0).await;
+    rig.accept(&action).await.expect("it is accepted");
+    let call = rig.invoker.invoke(rig.invocation(&action, Some(WAIT_TIMEOUT)));
+    let delete = async {
+        rig.until("both to queue", async |rig| rig.context().pools.in_use() == 3).await;
+        rig.context().entities.delete_action(action.action.fqn()).await.expect("it is deleted");
+    };
+    let (answer, ()) = tokio::join!(call, delete);
+    let has_failed = |record: &protocol::Activation| record.response.status != ActivationStatus::Success;
+    assert!(matches!(&answer, Ok(Invoked::Done(record)) if has_failed(record)), "{answer:?}");
+    rig.until("the accepted work to leave its queue", async |rig| rig.context().pools.stored() == 0).await;
+    assert_eq!(rig.backend.runs(), 1);
+    rig.open_gate();
+    rig.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancelled_work_leaves_its_queue_on_a_full_node() {
+    let rig = Rig::start(1).await;
+    rig.accept(&rig.gated_action().await).await.expect("it is accepted");
+    rig.until("the node to be full", async |rig| rig.backend.runs() == 1).await;
+    let action = rig.action("quick", 0).await;
+    for _ in 0..3 {
+        let id = rig.accept(&action).await.expect("it is accepted");
+        rig.invoker.cancel(&guest(), id).await.expect("it is cancelled");
+    }
+    rig.until("the queue to be empty", async |rig| rig.context().pools.stored() == 0).await;
+    assert_eq!(rig.backend.runs(), 1);
+    rig.open_gate();
+    rig.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_containers_of_current_versions_are_kept() {
     let rig = Rig::start(4).await;
     let call = async |name: &str, ms| {

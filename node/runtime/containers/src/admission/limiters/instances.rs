@@ -2,6 +2,9 @@
 //!
 //! All versions and invoking namespaces of a function share its cap. Each version of an app has its own, because the next
 //! one starts while the previous one serves.
+//!
+//! A container that serves concurrent calls is never free while its pool has a backlog. It therefore takes no more calls while
+//! the function exceeds its cap, or if its turn is over and another pool of the function has no container because of the cap.
 
 use std::sync::Arc;
 
@@ -22,7 +25,7 @@ struct Instances {
 
 impl InstanceLimiter {
     pub fn new(pools: &[PoolUsage]) -> Self {
-        let instances = pools.iter().filter(|pool| pool.containers() > 0).map(|pool| Instances {
+        let instances = pools.iter().filter(|pool| pool.containers() > 0 || pool.is_capped).map(|pool| Instances {
             spec: Arc::clone(&pool.spec),
             in_use: pool.containers(),
             waiting: pool.parents.as_ref().map_or(0, |parents| parents.waiting),
@@ -31,7 +34,18 @@ impl InstanceLimiter {
     }
 
     pub fn is_at_cap(&self, pool: &PoolUsage) -> bool {
-        pool.max_containers.is_some_and(|cap| self.sharing_cap(pool).map(|other| other.in_use).sum::<usize>() >= cap)
+        pool.max_containers.is_some_and(|cap| self.in_use(pool) >= cap)
+    }
+
+    fn must_vacate(&self, PoolRequest { pool, is_in_turn, depth, .. }: &PoolRequest) -> bool {
+        let is_awaited = self.is_at_cap(pool) && self.sharing_cap(pool).any(|other| other.in_use == 0);
+        let is_exceeded = pool.max_containers.is_some_and(|cap| self.in_use(pool) > cap);
+        // The container may be running the parent of a child, and then is free only after the child has run.
+        *depth == 0 && (is_exceeded || is_awaited && !is_in_turn)
+    }
+
+    fn in_use(&self, pool: &PoolUsage) -> usize {
+        self.sharing_cap(pool).map(|other| other.in_use).sum()
     }
 
     pub fn are_all_waiting_parents(&self, pool: &PoolUsage) -> bool {
@@ -49,6 +63,7 @@ impl InstanceLimiter {
 
 impl Limiter for InstanceLimiter {
     fn check(&self, request: &PoolRequest) -> Result<Permit, WaitCause> {
-        if self.is_at_cap(&request.pool) { Err(WaitCause::Instances) } else { Ok(Permit) }
+        let is_held = if request.joins_container { self.must_vacate(request) } else { self.is_at_cap(&request.pool) };
+        if is_held { Err(WaitCause::Instances) } else { Ok(Permit) }
     }
 }

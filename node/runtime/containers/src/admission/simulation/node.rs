@@ -152,7 +152,7 @@ impl SimulatedNode {
     /// Returns whether the job was still waiting with `ticket`.
     pub fn cancel(&mut self, job: &Job, ticket: Ticket) -> bool {
         let id = self.spec(&job.program).id;
-        let is_waiting = self.scheduler.pool(&id).is_some_and(|pool| pool.lanes.contains(ticket));
+        let is_waiting = self.scheduler.pool(&id).is_some_and(|pool| pool.lanes.get(ticket).is_some());
         let effects = self.scheduler.cancel(&id, ticket, self.now());
         self.perform(effects);
         is_waiting
