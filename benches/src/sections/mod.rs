@@ -30,6 +30,7 @@ mod model;
 pub(crate) mod nodes;
 mod ordering;
 mod payload;
+mod queueing;
 mod redeploy;
 mod retries;
 pub(crate) mod scaling;
@@ -145,6 +146,8 @@ pub enum Question {
     Compute,
     /// Maps against Dask and a process pool, a million items, and an upload of 1 GB; runs only if named, as root
     Map,
+    /// A caller beside its action's map; waiting calls, a batch and a mixed map against --baseline; runs only if named
+    Queueing,
 }
 
 impl Question {
@@ -260,6 +263,7 @@ impl Question {
             Question::Batch => batch::measure(bench).await,
             Question::Compute => compute::measure(bench).await,
             Question::Map => map::measure(bench).await,
+            Question::Queueing => queueing::measure(bench, options).await,
             Question::Retries => retries::measure(bench).await,
             Question::AfterWrite => after_write::measure(bench).await,
             Question::Soak => soak::measure(bench, options).await,
