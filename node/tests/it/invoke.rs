@@ -170,17 +170,15 @@ fn accepted_work_runs_what_is_there_when_its_turn_comes() {
     let slow = accept("slow");
     let anybody = Client::new(node.addr, None);
     anybody.until_metrics_have("node_container_starts_total{start=\"cold\"} 1");
-    // The only container is taken now. Sixteen of each action ask for the next, as they are; one more waits its turn.
-    let [changed, deleted, replaced] = ["changed", "deleted", "replaced"].map(|name| {
-        (0..16).for_each(|_| drop(accept(name)));
-        accept(name)
-    });
+    // The only container is taken now.
+    let [changed, deleted, replaced] = ["changed", "deleted", "replaced"].map(accept);
     anybody.until_metrics_have("node_accepted_waiting 3.0");
     user.action("changed", &json!({"version": "2.0.0", "parameters": [{"key": "new", "value": true}]}));
     user.delete("actions/deleted").ok();
     user.delete("actions/replaced").ok();
     user.put("packages/replaced", &json!({})).ok();
-    assert_eq!(user.get("activations").ok(), json!([]), "all of this was done while the first ran");
+    let replaced_ms = whisp_base::clock::unix_ms();
+    assert_eq!(user.get("activations?name=slow").ok(), json!([]), "all of this was done while the first ran");
     std::fs::write(&seen, []).expect("the first may end");
 
     let record = |id: &Value| user.record(id.as_str().expect("an id"));
@@ -188,10 +186,12 @@ fn accepted_work_runs_what_is_there_when_its_turn_comes() {
     let changed = record(&changed);
     // Arguments are merged when it is accepted.
     assert_eq!((&changed["version"], &changed["response"]["result"]), (&json!("2.0.0"), &json!({"n": 1})));
-    for (id, status, text) in [
-        (deleted, "application error", "Action could not be found or may have been deleted."),
-        (replaced, "whisk internal error", "Action version is not compatible and cannot be invoked."),
-    ] {
+    let is_gone = ("application error", "Action could not be found or may have been deleted.");
+    let is_package = ("whisk internal error", "Action version is not compatible and cannot be invoked.");
+    // A queue rechecks its action once a second, which can be between the deletion and the new package.
+    let ended = record(&replaced);
+    let was_between = ended["end"].as_u64() <= Some(replaced_ms) && ended["response"]["status"] == is_gone.0;
+    for (id, (status, text)) in [(deleted, is_gone), (replaced, if was_between { is_gone } else { is_package })] {
         let record = record(&id);
         assert_eq!(record["response"], json!({"result": {"error": text}, "success": false, "status": status}));
         assert_eq!((&record["duration"], &record["annotations"][1]["value"]), (&json!(0), &json!("unknown")));

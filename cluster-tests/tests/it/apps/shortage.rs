@@ -73,8 +73,8 @@ fn work_that_waits_for_memory_says_what_holds_it() {
 #[test]
 fn a_refusal_for_lack_of_memory_is_explained_to_its_tenant_but_not_to_visitors() {
     let node = TestNode::start(program(), options("512MB", "run_buffer = 1"));
-    let (api, _sockets) = (node.api(), fill(&node));
-    api.fire("f", &json!({}));
+    let (api, sockets, caller) = (node.api(), fill(&node), node.api());
+    let waiting = std::thread::spawn(move || caller.invoke("f", &json!({})));
     // The reason of a long wait shows that the queue is full, and that the node has seen the sockets.
     wait_for_text("lack of memory: tester/f needs", || node.command(&["status"]));
 
@@ -87,6 +87,8 @@ fn a_refusal_for_lack_of_memory_is_explained_to_its_tenant_but_not_to_visitors()
     }
     wait_for_text(EXPLANATION, || api.get("/apps/shop?status=true").text);
     assert_contains(&roll_out(&api, "shop", &server(&[])).expect(503)["error"], EXPLANATION);
+    drop(sockets);
+    waiting.join().unwrap().expect(200);
 }
 
 #[test]
