@@ -18,7 +18,10 @@ const SLEEP_FACTOR: u32 = 9;
 
 /// The container that has had each source address last. The containers' subnet bounds its size.
 #[derive(Default)]
-pub(super) struct SourceAddresses(RwLock<HashMap<IpAddr, (Weak<ActionQueue>, PoolHandle, ContainerId)>>);
+pub(super) struct SourceAddresses(RwLock<HashMap<IpAddr, WeakContainer>>);
+
+/// Finds a container without keeping its queue alive.
+type WeakContainer = (Weak<ActionQueue>, PoolHandle, ContainerId);
 
 impl SourceAddresses {
     pub fn insert(&self, address: IpAddr, pool: &PoolRef, id: ContainerId) {

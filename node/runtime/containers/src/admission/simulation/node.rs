@@ -51,6 +51,7 @@ pub(super) enum Start {
     AfterCommit,
 }
 
+#[expect(clippy::large_enum_variant, reason = "few events are pending at once")]
 pub(super) enum Event {
     /// The answers to [`SimulatedNode::submit`].
     Granted(JobId, LeaseId),
