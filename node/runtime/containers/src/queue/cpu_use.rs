@@ -30,6 +30,8 @@ pub(super) const OVERDUE: Duration = Duration::from_millis(2);
 const OVERDUE_RATIO: u32 = 8;
 /// They count as short again after this long. A mix of short and slow calls then loses a few percent to the trials.
 const OVERDUE_PENALTY: Duration = Duration::from_secs(1);
+/// Overdue calls do not count at the start of a trial, because many containers still compete for the cores.
+const SHRINK_TIME: Duration = Duration::from_millis(50);
 
 /// The samples of one call, or of a container's initialization.
 #[derive(Debug, Default)]
@@ -58,6 +60,8 @@ pub(crate) struct CpuHistory {
     /// Rises with each overdue call, and falls with each other.
     overdue_score: u32,
     not_short_until: Option<Instant>,
+    /// When a call last ended while the calls did not count as short.
+    last_not_short: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -162,7 +166,9 @@ impl CpuHistory {
         if let Some(blocks) = cost.blocks_per_call {
             self.never_waits = blocks <= MAX_BLOCKS_PER_CALL;
         }
-        if self.has_short_calls(now) {
+        if !self.has_short_calls(now) {
+            self.last_not_short = Some(now);
+        } else if self.last_not_short.is_none_or(|last| now >= last + SHRINK_TIME) {
             self.count_overdue(call.duration >= OVERDUE, now);
         }
         let usual = self.usual.unwrap_or(call);

@@ -152,15 +152,17 @@ impl<C, W> Pool<C, W> {
         !self.terms.may_call || self.counters.has_room_for_parent(self.bytes())
     }
 
-    /// If the calls are short, how many of them may run at once: one per core. An overdue call does not count, and once
-    /// more are overdue than there are cores, each makes room for another. The pool then doubles every few milliseconds.
+    /// If the calls are short, how many of them may run at once: one per core. An overdue call does not count. While
+    /// no call ends, each overdue one also makes room for another, so that the pool doubles every few milliseconds.
     pub(super) fn hot_limit(&self, now: Instant) -> Option<usize> {
         let is_short = self.spec.slots == 1 && self.cpu.has_short_calls(now);
         if !is_short || self.lanes.heads().any(|(entry, _)| entry.lane.commits_start()) {
             return None;
         }
         let overdue = self.overdue(now);
-        Some(overdue + overdue.max(self.counters.cores?))
+        // Calls that only lack a core keep ending, and more containers would make more of them overdue.
+        let is_stalled = self.history.last_return.is_none_or(|last| now >= last + OVERDUE);
+        Some(overdue + self.counters.cores?.max(if is_stalled { overdue } else { 0 }))
     }
 
     pub(super) fn overdue(&self, now: Instant) -> usize {

@@ -140,6 +140,31 @@ fn calls_that_all_begin_to_wait_double_the_containers_every_two_milliseconds() {
     assert!(node.now <= began + 5 * OVERDUE, "{:?}", node.now - began);
 }
 
+#[test]
+fn a_burst_whose_calls_are_overdue_for_lack_of_cores_shrinks_to_the_hot_set() {
+    let a = spec("a", 100);
+    let mut node = Node::with_cores(Limits { run_buffer: 100, ..limits(6400) }, Some(CORES), Vec::new());
+    (0..32).for_each(|_| _ = node.acquire(&a));
+    node.run_calls();
+    // Until the node has counted how often the calls block, each gets a container.
+    for _ in 0..100 {
+        for (_, pool, held) in &node.leases {
+            let mut pool = node.scheduler.admission.pool(*pool).lock();
+            pool.call_ended(held.id, CallCost { used: CALL, blocks_per_call: None }, node.now);
+        }
+        node.decide(|admission| admission.review(Vec::new(), Instant::now()));
+        node.run_calls();
+    }
+    assert_eq!(node.leases.len(), 32);
+    // The calls share the cores, so each takes as long as all of them together.
+    for _ in 0..400 {
+        node.end_call(node.leases[0].0);
+        node.call(&a);
+        node.run_calls();
+    }
+    assert_eq!(node.leases.len(), CORES);
+}
+
 /// Whether the current thread has used the container last.
 #[derive(Debug)]
 struct Local(bool);
