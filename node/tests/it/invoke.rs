@@ -170,8 +170,11 @@ fn accepted_work_runs_what_is_there_when_its_turn_comes() {
     let slow = accept("slow");
     let anybody = Client::new(node.addr, None);
     anybody.until_metrics_have("node_container_starts_total{start=\"cold\"} 1");
-    // The only container is taken now.
-    let [changed, deleted, replaced] = ["changed", "deleted", "replaced"].map(accept);
+    // The only container is taken now. Each action requests two more, and its third activation waits for its turn.
+    let [changed, deleted, replaced] = ["changed", "deleted", "replaced"].map(|name| {
+        (0..2).for_each(|_| drop(accept(name)));
+        accept(name)
+    });
     anybody.until_metrics_have("node_accepted_waiting 3.0");
     user.action("changed", &json!({"version": "2.0.0", "parameters": [{"key": "new", "value": true}]}));
     user.delete("actions/deleted").ok();

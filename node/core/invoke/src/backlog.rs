@@ -126,9 +126,9 @@ impl Backlog {
         &self.gates[usize::from(shard.0)]
     }
 
-    /// The activations in this node's queues.
+    /// The waiting activations for which this node has not requested a container.
     pub fn queued(&self) -> usize {
-        self.context.pools.stored() + self.unqueued.load(Relaxed)
+        self.context.pools.unrequested() + self.unqueued.load(Relaxed)
     }
 
     /// Claims new `work` before it is proposed, so that its shard cannot deliver it here a second time.

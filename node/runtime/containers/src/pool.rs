@@ -263,10 +263,10 @@ impl Pools {
         in_use(&self.inner.admission.lock())
     }
 
-    /// The accepted work in all queues. Cheap.
+    /// The queued accepted work for which no container has been requested. Loads omit it. Cheap.
     #[doc(hidden)]
-    pub fn stored(&self) -> usize {
-        self.inner.counters.total(Total::Stored)
+    pub fn unrequested(&self) -> usize {
+        self.inner.counters.total(Total::Unrequested)
     }
 
     /// False if nothing waits for admission. Cheap.

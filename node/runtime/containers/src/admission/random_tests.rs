@@ -475,7 +475,7 @@ impl World {
         assert_eq!(evictable, idle_bytes);
         assert_eq!(entries, self.waiting.len(), "nobody is forgotten");
         assert_eq!(self.scheduler.admission.in_use(), (self.leases.len(), waiters), "the counters are exact");
-        assert_eq!(node.counters.total(Total::Stored), stored);
+        assert_eq!(node.counters.total(Total::Unrequested), entries - waiters, "each entry counts once");
         assert!(stored > 0 || waiters == entries);
         let load = self.scheduler.load(1);
         assert_eq!((load.running as usize, u64::from(load.memory_free_mb)), (running, (limit - occupied) >> 20));

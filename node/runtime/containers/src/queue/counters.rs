@@ -26,8 +26,8 @@ pub(crate) enum Total {
     Waiters,
     /// The calls in the run buffer.
     Buffered,
-    /// Entries whose work is stored in a shard.
-    Stored,
+    /// The remaining stored work. With `Waiters`, it counts each entry once.
+    Unrequested,
     /// The memory of the containers in use whose actions may call others.
     ParentBytes,
     /// The memory of tasks and workers.

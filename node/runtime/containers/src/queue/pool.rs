@@ -372,7 +372,7 @@ impl<C, W> Pool<C, W> {
 /// What others learn about the pool.
 impl<C, W> Pool<C, W> {
     pub(super) fn publish_usage(&mut self) {
-        let workload = self.workload();
+        let (workload, waiters) = (self.workload(), self.waiters());
         let bytes = self.committed() * self.bytes() as usize;
         let is_paused = |container: &Container<C>| matches!(container, Container::Paused { .. });
         let usage = [
@@ -382,9 +382,9 @@ impl<C, W> Pool<C, W> {
                 self.containers.leased().map(|it| it.users).sum()
             },
             self.containers.busy(),
-            self.waiters(),
+            waiters,
             self.buffered(),
-            self.lanes.count(Origin::Shard),
+            self.lanes.len() - waiters,
             if self.terms.may_call { bytes } else { 0 },
             if workload.is_command() { bytes } else { 0 },
             if workload == Workload::Server { self.containers.count(is_paused) } else { 0 },

@@ -53,6 +53,10 @@ async fn a_queued_blocking_call_runs_the_version_that_is_current_at_its_start() 
     rig.stop().await;
 }
 
+fn has_no_stored_work(rig: &Rig) -> bool {
+    rig.context().pools.stored_backlogs().is_empty()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn queued_work_ends_when_its_action_is_deleted_on_a_full_node() {
     let rig = Rig::start(1).await;
@@ -68,7 +72,7 @@ async fn queued_work_ends_when_its_action_is_deleted_on_a_full_node() {
     let (answer, ()) = tokio::join!(call, delete);
     let has_failed = |record: &protocol::Activation| record.response.status != ActivationStatus::Success;
     assert!(matches!(&answer, Ok(Invoked::Done(record)) if has_failed(record)), "{answer:?}");
-    rig.until("the accepted work to leave its queue", async |rig| rig.context().pools.stored() == 0).await;
+    rig.until("the accepted work to leave its queue", async |rig| has_no_stored_work(rig)).await;
     assert_eq!(rig.backend.runs(), 1);
     rig.open_gate();
     rig.stop().await;
@@ -84,7 +88,7 @@ async fn cancelled_work_leaves_its_queue_on_a_full_node() {
         let id = rig.accept(&action).await.expect("it is accepted");
         rig.invoker.cancel(&guest(), id).await.expect("it is cancelled");
     }
-    rig.until("the queue to be empty", async |rig| rig.context().pools.stored() == 0).await;
+    rig.until("the queue to be empty", async |rig| has_no_stored_work(rig)).await;
     assert_eq!(rig.backend.runs(), 1);
     rig.open_gate();
     rig.stop().await;

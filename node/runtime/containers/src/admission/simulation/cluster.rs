@@ -244,7 +244,7 @@ impl Cluster {
                 None
             } else {
                 let load = host.node.load();
-                Some(NodeLoad { queued: load.queued + host.node.stored(), ..load })
+                Some(NodeLoad { queued: load.queued + host.node.unrequested(), ..load })
             };
             self.in_transit.push(Envelope { from: node, to, load, message });
         }

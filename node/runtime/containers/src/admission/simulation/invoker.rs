@@ -54,7 +54,7 @@ impl Invoker {
     /// Takes a forwarded job, or sends it back if another node seems better.
     pub fn receive(&mut self, host: &mut Host, sender: usize, job: Job, must_stay: bool, deadline_ms: Option<u64>) {
         let own = host.node.load_for(&job.program);
-        let own = NodeLoad { queued: own.queued + host.node.stored(), ..own };
+        let own = NodeLoad { queued: own.queued + host.node.unrequested(), ..own };
         let request = host.view.lock().request(&job.program.spec, &own);
         if !must_stay && placement::better_peer(&own, host.view.lock().peers(), &request).is_some() {
             return host.outbox.push((sender, Message::Reply { job, outcome: Outcome::SentBack }));

@@ -212,9 +212,9 @@ impl SimulatedNode {
         steps.any(|step| matches!(step, Step::FinishInitialization))
     }
 
-    /// The accepted work that waits, which counts towards the load that peers see.
-    pub fn stored(&self) -> u32 {
-        self.scheduler.admission.counters().total(Total::Stored) as u32
+    /// The accepted work that the pools' load omits. Peers see it as well.
+    pub fn unrequested(&self) -> u32 {
+        self.scheduler.admission.counters().total(Total::Unrequested) as u32
     }
 
     pub fn wait_cause(&self, program: &Program) -> Option<WaitCause> {
