@@ -27,9 +27,15 @@ pub(crate) struct CpuSample {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CallCost {
     pub used: Duration,
-    /// How often the container's threads have blocked per call lately, if they were counted after this call. Unlike times,
-    /// this number does not grow when the cores are busy.
-    pub blocks_per_call: Option<f32>,
+    /// `None` unless they were counted after this call.
+    pub blocks: Option<BlockCount>,
+}
+
+/// How often a container's threads have blocked since the previous count. Unlike a time, this does not grow on busy cores.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct BlockCount {
+    pub calls: u32,
+    pub per_call: f32,
 }
 
 #[derive(Debug, Default)]
@@ -96,21 +102,22 @@ impl CpuMeter {
         used
     }
 
-    /// The lap of a call that has ended.
-    pub(crate) fn end_call(&self) -> CallCost {
+    /// The lap of a call that has ended. It includes the blocks if their count is due, or if the caller `wants_count`.
+    pub(crate) fn end_call(&self, wants_count: bool) -> CallCost {
         let used = self.lap();
         let mut state = self.state.lock();
         state.calls = state.calls.wrapping_add(1);
         let calls = state.calls;
         let is_due = calls >= FIRST_COUNT && (calls.is_power_of_two() || calls.is_multiple_of(MAX_CALLS_PER_COUNT));
-        let Some(blocks) = is_due.then(|| state.tree.voluntary_switches()).flatten() else {
-            return CallCost { used, blocks_per_call: None };
+        let Some(blocks) = (is_due || wants_count).then(|| state.tree.voluntary_switches()).flatten() else {
+            return CallCost { used, blocks: None };
         };
-        let rate = |(calls_then, blocks_then): (u32, u64)| {
+        let since = |(calls_then, blocks_then): (u32, u64)| {
             // The total falls when a thread exits.
-            Some(blocks.checked_sub(blocks_then)? as f32 / calls.wrapping_sub(calls_then) as f32)
+            let (calls, blocks) = (calls.wrapping_sub(calls_then), blocks.checked_sub(blocks_then)?);
+            Some(BlockCount { calls, per_call: blocks as f32 / calls as f32 })
         };
-        CallCost { used, blocks_per_call: state.counted.replace((calls, blocks)).and_then(rate) }
+        CallCost { used, blocks: state.counted.replace((calls, blocks)).and_then(since) }
     }
 
     /// The CPU time since the previous lap. It takes one system call per process, unless one has exited.
@@ -211,15 +218,20 @@ mod tests {
             let mut shell = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
             let mut lines = BufReader::new(shell.stdout.take().unwrap()).lines();
             let meter = CpuMeter::new(vec![shell.id() as i32], None);
-            let costs = (0..2 * FIRST_COUNT).map(|_| {
+            let costs = (0..2 * FIRST_COUNT + 3).map(|call| {
                 // The shell must be waiting when the request arrives.
                 std::thread::sleep(Duration::from_millis(10));
                 writeln!(shell.stdin.as_ref().unwrap()).unwrap();
                 lines.next();
-                meter.end_call().blocks_per_call
+                meter.end_call(call == 2 * FIRST_COUNT + 2).blocks
             });
-            let counts: Vec<f32> = costs.flatten().collect();
-            assert!(matches!(counts[..], [blocks] if (blocks > 1.25) == waits), "{handler}: {counts:?}");
+            let counts: Vec<BlockCount> = costs.flatten().collect();
+            let [due, wanted] = counts[..] else { panic!("{handler}: {counts:?}") };
+            assert_eq!(
+                (due.calls, due.per_call > 1.25, wanted.calls),
+                (FIRST_COUNT, waits, 3),
+                "{handler}: {counts:?}"
+            );
             drop(shell.stdin.take());
             shell.wait().unwrap();
         }

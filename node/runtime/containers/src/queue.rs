@@ -36,7 +36,7 @@ use protocol::EntityName;
 pub(crate) use self::{
     containers::{Claim, Container, Left, Sharing, WarmUp},
     counters::{Counters, Total},
-    cpu_use::CpuLoad,
+    cpu_use::{CpuLoad, OVERDUE},
     history::HoldTime,
     lanes::MAX_DEPTH,
     pool::{Pool, Rank},

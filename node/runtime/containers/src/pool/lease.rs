@@ -12,7 +12,7 @@ use super::{PoolRef, Pools};
 use crate::{
     container::Live,
     held::{ContainerId, Held, Share, StartKind},
-    queue::{LeaseEnd, Observation, Pool, Released},
+    queue::{LeaseEnd, OVERDUE, Observation, Pool, Released},
 };
 
 /// One activation's use of a container, which may be shared. Dereferences to [`Live`]; for disjoint borrows write
@@ -124,10 +124,12 @@ impl Lease {
     /// Tells the pool that a call has ended. Returns the container's CPU time since its previous call, if it is measured.
     #[doc(hidden)]
     pub fn end_call(&self) -> Option<Duration> {
-        let cost = self.container.cpu_meter()?.end_call();
-        if let Owner::Pool(slot) = &self.owner {
-            slot.pool.lock().call_ended(slot.id, cost, Instant::now());
-        }
+        let (meter, now) = (self.container.cpu_meter()?, Instant::now());
+        let Owner::Pool(slot) = &self.owner else { return Some(meter.end_call(false).used) };
+        // Only a count of its blocks tells whether a short call that is overdue has waited, or has lacked a core.
+        let is_overdue = slot.since.is_some_and(|(began, _)| now >= began + OVERDUE);
+        let cost = meter.end_call(is_overdue && slot.pool.lock().has_short_calls());
+        slot.pool.lock().call_ended(slot.id, cost, now);
         Some(cost.used)
     }
 

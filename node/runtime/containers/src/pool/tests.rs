@@ -583,6 +583,28 @@ async fn unpooled_containers_overtake_the_queue_and_are_bounded() {
 }
 
 #[tokio::test]
+async fn a_caller_waits_for_at_most_one_accepted_call_of_a_built_in_action() {
+    let pools = start(&Fake::default(), limits(256));
+    let feed = PoolSpec { kind: crate::kinds::BUILTIN.into(), ..spec("feed", 0) };
+    let mut leases = Vec::new();
+    for _ in 0..unpooled::MAX_CONTAINERS {
+        leases.push(acquire(&pools, &feed).await);
+    }
+    let (served, mut order) = tokio::sync::mpsc::unbounded_channel();
+    for lane in [Lane::Accepted, Lane::Accepted, Lane::Accepted, Lane::Callers] {
+        let (pools, feed, served) = (pools.clone(), feed.clone(), served.clone());
+        tokio::spawn(async move { served.send((lane, pools.lease_unpooled(&feed, lane).await.unwrap())) });
+        tokio::task::yield_now().await;
+    }
+
+    leases.pop();
+    for expected in [Lane::Accepted, Lane::Callers, Lane::Accepted, Lane::Accepted] {
+        assert_eq!(order.recv().await.unwrap().0, expected);
+    }
+    pools.shutdown(FOREVER).await;
+}
+
+#[tokio::test]
 async fn the_pause_callback_does_not_keep_the_back_end_alive() {
     let pools = start(&Fake::default(), limits(256));
     let backend = Arc::downgrade(&pools.inner.backend);

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use super::{Pool, containers::Leased};
-use crate::cpu_meter::{CallCost, CpuSample, SAMPLE_INTERVAL};
+use crate::cpu_meter::{BlockCount, CallCost, CpuSample, SAMPLE_INTERVAL};
 
 /// A call that computes is sampled at least this often, so that its permit ends soon after it begins to wait.
 const MAX_INTERVAL_RUNNING: Duration = Duration::from_millis(250);
@@ -25,13 +25,9 @@ const SHORT_CALL_CPU: Duration = Duration::from_millis(1);
 /// A runtime blocks once per call, for the next request. Its helper threads add a little, and a handler that waits adds 1.
 const MAX_BLOCKS_PER_CALL: f32 = 1.25;
 /// A short call is overdue after this long: it has begun to wait or to compute, or its container lacks a core.
-pub(super) const OVERDUE: Duration = Duration::from_millis(2);
-/// Calls stop being short if more than one in this many is overdue, for this many in a row. Fewer are due to the scheduler.
-const OVERDUE_RATIO: u32 = 8;
-/// They count as short again after this long. A mix of short and slow calls then loses a few percent to the trials.
-const OVERDUE_PENALTY: Duration = Duration::from_secs(1);
-/// Overdue calls do not count at the start of a trial, because many containers still compete for the cores.
-const SHRINK_TIME: Duration = Duration::from_millis(50);
+pub(crate) const OVERDUE: Duration = Duration::from_millis(2);
+/// The mean of the blocks remembers this many calls. About twenty calls that wait outweigh them, and a garbage collection does not.
+const BLOCK_MEMORY: u32 = 64;
 
 /// The samples of one call, or of a container's initialization.
 #[derive(Debug, Default)]
@@ -55,13 +51,8 @@ pub(crate) struct CpuHistory {
     start: Duration,
     /// A running call has taken much more than `usual`.
     pub is_outdated: bool,
-    /// The latest count has shown that the handler never blocks.
-    never_waits: bool,
-    /// Rises with each overdue call, and falls with each other.
-    overdue_score: u32,
-    not_short_until: Option<Instant>,
-    /// When a call last ended while the calls did not count as short.
-    last_not_short: Option<Instant>,
+    /// A moving average over the containers.
+    blocks: BlockCount,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -141,12 +132,6 @@ impl CpuHistory {
         self.cores.is_some() && !self.lacks_meter
     }
 
-    /// Whether the calls are short and never wait, so that more than one container per core would only slow them down.
-    pub fn has_short_calls(&self, now: Instant) -> bool {
-        let is_short = self.current().is_some_and(|usual| usual.used < SHORT_CALL_CPU);
-        is_short && self.never_waits && self.not_short_until.is_none_or(|until| now >= until)
-    }
-
     /// An unknown action is assumed to compute.
     pub fn needs_permit(&self) -> bool {
         self.is_measured() && self.current().is_none_or(|usual| usual.used >= PERMIT_CPU)
@@ -163,13 +148,8 @@ impl CpuHistory {
     pub fn observe_call(&mut self, trace: &CpuTrace, cost: CallCost, now: Instant) {
         let Some(cores) = self.cores else { return };
         let call = trace.profile(cost.used, cores, now);
-        if let Some(blocks) = cost.blocks_per_call {
-            self.never_waits = blocks <= MAX_BLOCKS_PER_CALL;
-        }
-        if !self.has_short_calls(now) {
-            self.last_not_short = Some(now);
-        } else if self.last_not_short.is_none_or(|last| now >= last + SHRINK_TIME) {
-            self.count_overdue(call.duration >= OVERDUE, now);
+        if let Some(count) = cost.blocks {
+            self.observe_blocks(count);
         }
         let usual = self.usual.unwrap_or(call);
         let average = |part: fn(CallProfile) -> Duration| (3 * part(usual) + part(call)) / 4;
@@ -180,12 +160,12 @@ impl CpuHistory {
         });
     }
 
-    fn count_overdue(&mut self, is_overdue: bool, now: Instant) {
-        self.overdue_score = (self.overdue_score + OVERDUE_RATIO * u32::from(is_overdue)).saturating_sub(1);
-        if self.overdue_score >= OVERDUE_RATIO * OVERDUE_RATIO {
-            self.overdue_score = 0;
-            self.not_short_until = Some(now + OVERDUE_PENALTY);
-        }
+    fn observe_blocks(&mut self, count: BlockCount) {
+        // A call weighs as one that waits once, however often its runtime's helper threads have blocked.
+        let per_call = count.per_call.min(2.0);
+        let calls = self.blocks.calls + count.calls;
+        self.blocks.per_call += (per_call - self.blocks.per_call) * count.calls as f32 / calls as f32;
+        self.blocks.calls = calls.min(BLOCK_MEMORY);
     }
 
     /// Distrusts the history while one of the `running` calls contradicts it.
@@ -217,6 +197,12 @@ impl CpuHistory {
 }
 
 impl<C, W> Pool<C, W> {
+    /// Whether the calls are short and never wait, so that more than one container per core would only slow them down.
+    pub fn has_short_calls(&self) -> bool {
+        let never_waits = self.cpu.blocks.calls > 0 && self.cpu.blocks.per_call <= MAX_BLOCKS_PER_CALL;
+        self.spec.slots == 1 && never_waits && self.cpu.current().is_some_and(|usual| usual.used < SHORT_CALL_CPU)
+    }
+
     /// The greater of the measured and the expected demand. The expectation covers calls that sleep before they compute.
     pub fn cpu_load(&self, now: Instant) -> CpuLoad {
         let history = &self.cpu;

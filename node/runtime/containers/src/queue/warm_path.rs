@@ -90,7 +90,7 @@ impl<C: Share, W> Pool<C, W> {
     fn pass_on<E>(&mut self, held: Held<C>, thread: Option<ThreadId>, now: Instant) -> Effect<C, W, E> {
         self.add_waiting_cost(now);
         let mut ticket = self.next_ticket(now);
-        if let Some(thread) = thread.filter(|_| !self.terms.may_call && self.cpu.has_short_calls(now)) {
+        if let Some(thread) = thread.filter(|_| !self.terms.may_call && self.has_short_calls()) {
             ticket = self.lanes.prefer_thread(ticket, thread);
         }
         self.hand_over(ticket, held)
@@ -155,8 +155,7 @@ impl<C, W> Pool<C, W> {
     /// If the calls are short, how many of them may run at once: one per core. An overdue call does not count. While
     /// no call ends, each overdue one also makes room for another, so that the pool doubles every few milliseconds.
     pub(super) fn hot_limit(&self, now: Instant) -> Option<usize> {
-        let is_short = self.spec.slots == 1 && self.cpu.has_short_calls(now);
-        if !is_short || self.lanes.heads().any(|(entry, _)| entry.lane.commits_start()) {
+        if !self.has_short_calls() || self.lanes.heads().any(|(entry, _)| entry.lane.commits_start()) {
             return None;
         }
         let overdue = self.overdue(now);

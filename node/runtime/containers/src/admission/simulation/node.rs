@@ -378,7 +378,7 @@ impl SimulatedNode {
     fn end(&mut self, id: LeaseId, remainder: Option<Program>) {
         let Run { job, code_began_ms, used, .. } = self.running.remove(&id).unwrap();
         let lease = &self.leases[&id];
-        let cost = CallCost { used, blocks_per_call: None };
+        let cost = CallCost { used, blocks: None };
         self.scheduler.admission.pool(lease.pool).lock().call_ended(lease.held.id, cost, self.now());
         self.events.push_back(Event::Ended(Ended { job, lease: id, code_began_ms, remainder }));
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    cpu_meter::CallCost,
+    cpu_meter::{BlockCount, CallCost},
     queue::{Container, LeaseEnd, Released},
 };
 
@@ -49,8 +49,12 @@ impl Node {
     }
 
     fn end_call(&mut self, waiter: u32) {
+        self.end_call_with_blocks(waiter, 1.0);
+    }
+
+    fn end_call_with_blocks(&mut self, waiter: u32, per_call: f32) {
         let (pool, held) = self.take_lease(waiter);
-        let cost = CallCost { used: CALL, blocks_per_call: Some(1.0) };
+        let cost = CallCost { used: CALL, blocks: Some(BlockCount { calls: 1, per_call }) };
         self.scheduler.admission.pool(pool).lock().call_ended(held.id, cost, self.now);
         self.scheduler.observe(pool, Observation { run: CALL, start: START }, self.now);
         self.release_held(pool, held);
@@ -141,6 +145,24 @@ fn calls_that_all_begin_to_wait_double_the_containers_every_two_milliseconds() {
 }
 
 #[test]
+fn overdue_calls_stay_short_unless_they_have_waited() {
+    let calls_until_not_short = |blocks: &dyn Fn(usize) -> f32| {
+        let (a, mut node) = under_load();
+        (1..=200).find(|call| {
+            node.wait(OVERDUE);
+            node.end_call_with_blocks(node.leases[0].0, blocks(*call));
+            node.call(&a);
+            node.run_calls();
+            !node.scheduler.pool(&a.id).unwrap().has_short_calls()
+        })
+    };
+    assert_eq!(calls_until_not_short(&|_| 1.0), None, "they only lack a core");
+    assert_eq!(calls_until_not_short(&|call| if call % 20 == 0 { 30.0 } else { 1.0 }), None, "garbage collections");
+    assert_eq!(calls_until_not_short(&|_| 2.0), Some(19));
+    assert!(calls_until_not_short(&|call| if call % 3 == 0 { 2.0 } else { 1.0 }).is_some(), "every third call waits");
+}
+
+#[test]
 fn a_burst_whose_calls_are_overdue_for_lack_of_cores_shrinks_to_the_hot_set() {
     let a = spec("a", 100);
     let mut node = Node::with_cores(Limits { run_buffer: 100, ..limits(6400) }, Some(CORES), Vec::new());
@@ -150,7 +172,7 @@ fn a_burst_whose_calls_are_overdue_for_lack_of_cores_shrinks_to_the_hot_set() {
     for _ in 0..100 {
         for (_, pool, held) in &node.leases {
             let mut pool = node.scheduler.admission.pool(*pool).lock();
-            pool.call_ended(held.id, CallCost { used: CALL, blocks_per_call: None }, node.now);
+            pool.call_ended(held.id, CallCost { used: CALL, blocks: None }, node.now);
         }
         node.decide(|admission| admission.review(Vec::new(), Instant::now()));
         node.run_calls();
