@@ -29,7 +29,7 @@ mod ownership;
 mod payload;
 mod queueing;
 mod shard_gate;
-mod successor;
+pub(crate) mod successor;
 
 use std::{
     sync::{

@@ -93,7 +93,7 @@ impl Backlog {
     }
 
     /// Reserves an idle container for `work`, unless it would overtake queued work or this node takes none.
-    pub(super) fn lease_warm(
+    pub(crate) fn lease_warm(
         &self,
         work: &AcceptedWork,
         action: &ResolvedAction,

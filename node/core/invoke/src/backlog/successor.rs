@@ -29,7 +29,7 @@ use crate::{
 const READ_TIMEOUT: Duration = Duration::from_millis(2);
 
 /// Work that may run on the container of the activation that it waits for.
-pub(super) struct OrderedSuccessor {
+pub(crate) struct OrderedSuccessor {
     waiting: Waiting,
     loaded: Loaded,
     predecessor_ended: CancellationToken,

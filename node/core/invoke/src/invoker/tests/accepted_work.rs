@@ -1,6 +1,10 @@
 //! How accepted work is committed and started.
 
+use whisp_cluster::sessions::recovery;
+use whisp_containers::queue::Lane;
+
 use super::*;
+use crate::backlog::successor::OrderedSuccessor;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_not_recorded_in_time_is_withdrawn() {
@@ -162,5 +166,52 @@ async fn work_with_a_fixed_id_runs_once_however_often_it_is_accepted() {
     accept().await;
     rig.until("the duplicate to be dropped", async |rig| rig.invoker.running() == 0).await;
     assert_eq!((rig.backend.runs(), rig.records().await.len()), (1, 1));
+    rig.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ordered_work_runs_if_its_start_overtakes_the_record_of_its_predecessor() {
+    let rig = Rig::start(2).await;
+    let (action, backlog) = (rig.action("any", 0).await, &rig.invoker.0.backlog);
+    let accept = async |simulate: serde_json::Value| {
+        let arguments = RawJson::from(json!({ "simulate": simulate }));
+        let call = Invocation { arguments, ..rig.invocation(&action, None) };
+        let terms = rig.invoker.call_ordering(&call, "key").await.unwrap();
+        rig.invoker.accept_ordered(call, terms, None).await.unwrap()
+    };
+    // An activation that fails starts no successor, so that only the start below can.
+    let failure = json!({ "answer": { "status": 200, "body": { "error": "no" } } });
+    let first = accept(json!({ "until": rig.gate(), "then": failure })).await;
+    // The node takes no later delivery, as if the successor's claim had hidden it.
+    let inbox = recovery::Inbox::default();
+    tokio::spawn(recovery::run(rig.context().groups.clone(), inbox.clone(), |_| true));
+    tokio::select! {
+        () = Arc::clone(backlog).take_over(inbox) => panic!("the node has stopped"),
+        () = rig.until("the predecessor to run", async |rig| rig.backend.runs() == 1) => {}
+    }
+    let second = accept(json!({})).await;
+    rig.invoker.invoke(rig.invocation(&action, Some(WAIT_TIMEOUT))).await.unwrap();
+    rig.until("an idle container", async |rig| rig.context().pools.leases() == 1).await;
+
+    let work = AcceptedWork { activation_id: first, ..rig.invoker.new_work(rig.invocation(&action, None)).0 };
+    let pool = crate::job::pool_id(&work, &action);
+    // The search gives up if a read takes more than a few milliseconds.
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    let successor = loop {
+        match OrderedSuccessor::find(backlog, &work, &pool).await {
+            Some(successor) => break successor,
+            None => assert!(Instant::now() < deadline, "the shard names no successor"),
+        }
+    };
+    let guard = successor.predecessor_guard();
+    successor.start(backlog, backlog.lease_warm(&work, &action, Lane::Accepted).unwrap(), backlog.session().unwrap());
+    rig.until("the denied start to release its container", async |rig| rig.context().pools.leases() == 1).await;
+    assert_eq!(rig.backend.runs(), 2, "the successor has overtaken its predecessor");
+
+    rig.open_gate();
+    let has_ended = async |rig: &Rig, id| rig.records().await.iter().any(|record| record.activation_id == id);
+    rig.until("the predecessor's record", async |rig| has_ended(rig, first).await).await;
+    drop(guard);
+    rig.until("the successor's record", async |rig| has_ended(rig, second).await).await;
     rig.stop().await;
 }
