@@ -126,9 +126,8 @@ impl Lease {
     pub fn end_call(&self) -> Option<Duration> {
         let (meter, now) = (self.container.cpu_meter()?, Instant::now());
         let Owner::Pool(slot) = &self.owner else { return Some(meter.end_call(false).used) };
-        // Only a count of its blocks tells whether a short call that is overdue has waited, or has lacked a core.
         let is_overdue = slot.since.is_some_and(|(began, _)| now >= began + OVERDUE);
-        let cost = meter.end_call(is_overdue && slot.pool.lock().has_short_calls());
+        let cost = meter.end_call(is_overdue && slot.pool.lock().wants_block_count(now));
         slot.pool.lock().call_ended(slot.id, cost, now);
         Some(cost.used)
     }

@@ -28,6 +28,8 @@ const MAX_BLOCKS_PER_CALL: f32 = 1.25;
 pub(crate) const OVERDUE: Duration = Duration::from_millis(2);
 /// The mean of the blocks remembers this many calls. About twenty calls that wait outweigh them, and a garbage collection does not.
 const BLOCK_MEMORY: u32 = 64;
+/// A count costs more than a short call. After one that shows no waiting, overdue calls cause none for this long.
+const COUNT_PAUSE: Duration = Duration::from_millis(25);
 
 /// The samples of one call, or of a container's initialization.
 #[derive(Debug, Default)]
@@ -53,6 +55,7 @@ pub(crate) struct CpuHistory {
     pub is_outdated: bool,
     /// A moving average over the containers.
     blocks: BlockCount,
+    next_count: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -149,7 +152,7 @@ impl CpuHistory {
         let Some(cores) = self.cores else { return };
         let call = trace.profile(cost.used, cores, now);
         if let Some(count) = cost.blocks {
-            self.observe_blocks(count);
+            self.observe_blocks(count, now);
         }
         let usual = self.usual.unwrap_or(call);
         let average = |part: fn(CallProfile) -> Duration| (3 * part(usual) + part(call)) / 4;
@@ -160,7 +163,8 @@ impl CpuHistory {
         });
     }
 
-    fn observe_blocks(&mut self, count: BlockCount) {
+    fn observe_blocks(&mut self, count: BlockCount, now: Instant) {
+        self.next_count = (count.per_call <= MAX_BLOCKS_PER_CALL).then(|| now + COUNT_PAUSE);
         // A call weighs as one that waits once, however often its runtime's helper threads have blocked.
         let per_call = count.per_call.min(2.0);
         let calls = self.blocks.calls + count.calls;
@@ -201,6 +205,12 @@ impl<C, W> Pool<C, W> {
     pub fn has_short_calls(&self) -> bool {
         let never_waits = self.cpu.blocks.calls > 0 && self.cpu.blocks.per_call <= MAX_BLOCKS_PER_CALL;
         self.spec.slots == 1 && never_waits && self.cpu.current().is_some_and(|usual| usual.used < SHORT_CALL_CPU)
+    }
+
+    /// Whether the blocks of an overdue call must be counted. Only they tell whether it has waited or has lacked a core, and
+    /// that matters only while the limit on hot containers holds work back.
+    pub fn wants_block_count(&self, now: Instant) -> bool {
+        !self.lanes.is_empty() && self.cpu.next_count <= Some(now) && self.hot_limit(now).is_some()
     }
 
     /// The greater of the measured and the expected demand. The expectation covers calls that sleep before they compute.

@@ -163,6 +163,22 @@ fn overdue_calls_stay_short_unless_they_have_waited() {
 }
 
 #[test]
+fn blocks_are_counted_only_while_that_can_lift_the_limit() {
+    let (a, mut node) = under_load();
+    let wants_count =
+        |node: &Node, ms| node.scheduler.pool(&a.id).unwrap().wants_block_count(node.now + Duration::from_millis(ms));
+    assert_eq!((wants_count(&node, 2), wants_count(&node, 25)), (false, true));
+    node.end_call_with_blocks(node.leases[0].0, 2.0);
+    assert!(wants_count(&node, 2), "the last count has shown waiting");
+
+    let accepted = Entry::new(Lane::Accepted, Origin::Shard, node.now);
+    node.scheduler.pool(&a.id).unwrap().lanes.push(accepted, u64::MAX, 0);
+    assert!(!wants_count(&node, 25), "accepted work is overdue for its commit, and has no limit");
+    node.scheduler.pool(&a.id).unwrap().lanes.remove_all(|_| true);
+    assert!(!wants_count(&node, 25), "no work waits");
+}
+
+#[test]
 fn a_burst_whose_calls_are_overdue_for_lack_of_cores_shrinks_to_the_hot_set() {
     let a = spec("a", 100);
     let mut node = Node::with_cores(Limits { run_buffer: 100, ..limits(6400) }, Some(CORES), Vec::new());
