@@ -91,9 +91,14 @@ fn a_runtime_can_shut_down_while_accepted_work_is_queued() {
         }
         rig
     });
+    assert!(rig.invoker.queued() > 0, "the queue is empty");
     drop(runtime);
-    assert_eq!(rig.invoker.running(), 0);
-    assert!(rig.invoker.queued() > 0, "the queue was not empty");
+    // The actor has its own thread, and may still be passing work to the runtime, which drops it.
+    let deadline = std::time::Instant::now() + WAIT_TIMEOUT;
+    while rig.invoker.running() > 0 {
+        assert!(std::time::Instant::now() < deadline, "a task has outlived its runtime");
+        std::thread::sleep(Duration::from_millis(1));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
