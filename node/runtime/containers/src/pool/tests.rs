@@ -590,10 +590,10 @@ async fn a_caller_waits_for_at_most_one_accepted_call_of_a_built_in_action() {
     for _ in 0..unpooled::MAX_CONTAINERS {
         leases.push(acquire(&pools, &feed).await);
     }
-    let (served, mut order) = tokio::sync::mpsc::unbounded_channel();
+    let (served, mut order) = tokio::sync::mpsc::channel(1);
     for lane in [Lane::Accepted, Lane::Accepted, Lane::Accepted, Lane::Callers] {
         let (pools, feed, served) = (pools.clone(), feed.clone(), served.clone());
-        tokio::spawn(async move { served.send((lane, pools.lease_unpooled(&feed, lane).await.unwrap())) });
+        tokio::spawn(async move { served.send((lane, pools.lease_unpooled(&feed, lane).await.unwrap())).await });
         tokio::task::yield_now().await;
     }
 
