@@ -18,6 +18,7 @@ import traceback
 LOADED = frozenset(sys.modules)
 
 import base64
+import faulthandler
 import fcntl
 import socket
 from importlib.util import module_from_spec, spec_from_file_location
@@ -27,33 +28,37 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, HERE)
 import whisp_async as coroutines
 import whisp_context as contexts
+import whisp_failure as failures
+import whisp_idle as idle
 import whisp_layout as layout
 import whisp_process as process
 import whisp_stream as streams
 
 sys.path[:] = [path for path in sys.path if path != HERE]
 del sys.modules["whisp_async"], sys.modules["whisp_layout"], sys.modules["whisp_process"], sys.modules["whisp_stream"]
-del sys.modules["whisp_context"], sys.path_importer_cache[HERE]
+del sys.modules["whisp_context"], sys.modules["whisp_failure"], sys.modules["whisp_idle"], sys.path_importer_cache[HERE]
 
 NO_BINARY = "The action failed to generate or locate a binary. See logs for details."
 CANNOT_START = "Cannot start action. Check logs for details."
 NO_DICTIONARY = "The action did not return a dictionary or array."
 EXITED = "command exited"
 LONGEST_HEAD = 65536
+# Asks the node for `/settle`, after which it sends the same call again.
+TOO_EARLY = 425
 # An ordinary, an empty and a split zip.
 ZIP_MAGIC = (b"PK\x03\x04", b"PK\x05\x06", b"PK\x07\x08")
 
 # `json.dumps` makes an encoder for each call unless all is left at its defaults.
-ENCODE = json.JSONEncoder(ensure_ascii=False).encode
+ENCODE = json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
 
 
 class Refusal(Exception):
     """An answer other than 200."""
 
-    def __init__(self, code, error):
+    def __init__(self, code, error, cause=None):
         Exception.__init__(self, error)
         self.code = code
-        self.error = error
+        self.members = {"error": error} if cause is None else {"__whisp_exception": cause, "error": error}
 
 
 class Launcher:
@@ -72,16 +77,20 @@ class Launcher:
         self.context = {}
         # The process cannot be used after these answers.
         self.ending = False
+        # The latest call was answered with `TOO_EARLY`.
+        self.is_deferred = False
         self.stdout = sys.stdout
         self.stderr = sys.stderr
 
     def serve(self):
+        routes = {b"/run": self.run, b"/init": self.init, b"/settle": self.settle}
         while not self.ending:
+            idle.run_loop_on_sigterm()
             request = self.read_request()
             if request is None:
                 return
             path, body = request
-            self.respond(self.run if path == b"/run" else self.init if path == b"/init" else self.not_found, body)
+            self.respond(routes.get(path, self.not_found), body)
 
     def respond(self, handler, *arguments):
         try:
@@ -91,7 +100,7 @@ class Launcher:
             code = 200
         except Refusal as refusal:
             code = refusal.code
-            answer = json.dumps({"error": refusal.error}, ensure_ascii=False).encode("utf-8") + b"\n"
+            answer = json.dumps(refusal.members, ensure_ascii=False).encode("utf-8") + b"\n"
         head = b"HTTP/1.1 %d X\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n" % (code, len(answer))
         self.connection.sendall(head + answer)
 
@@ -175,19 +184,23 @@ class Launcher:
 
     def attempt(self, text, step):
         """Does one step of /init; its failure goes to the logs, and `text` with its location into the answer."""
+        cause = None
         try:
             return step()
         except (Refusal, layout.LayoutError) as error:
             self.log(str(error))
-        except SystemExit:
+        except SystemExit as error:
+            cause = self.log_exit(error)
             self.log("Command exited abruptly during initialization.")
         except BaseException as error:
             if self.folder is not None:
-                text += layout.describe_error(error, self.folder)
-            text += self.log_error(error)
+                text += "\n" + failures.summarize(error, self.folder)
+            remedy = self.log_error(error)
+            text += remedy
+            cause = self.cause_of(error) + remedy
         self.ending = True
         self.flush()
-        raise Refusal(502, text)
+        raise Refusal(502, text, cause)
 
     def write(self, code, root, main):
         """Puts the code into `root`, the working directory. Returns the name of the entry function."""
@@ -245,29 +258,38 @@ class Launcher:
     def run(self, body):
         if self.main is None:
             raise Refusal(500, "no action defined yet")
+        # The action's callbacks must not run here: if one ended the process, the node could not repeat the call.
+        self.is_deferred = not self.is_deferred and idle.must_settle()
+        if self.is_deferred:
+            raise Refusal(TOO_EARLY, "the event loop has work")
         try:
-            result = self.call(json.loads(body))
-            result, chunks = self.split_body(result)
-            text = ENCODE(result)
-            answer = text.encode("utf-8") + b"\n"
-        except SystemExit:
-            self.exited()
+            result, chunks = self.split_body(self.call(json.loads(body)))
+            answer = self.encode(result)
+        except Refusal:
+            raise
+        except SystemExit as error:
+            self.exited(self.log_exit(error))
         except BaseException as error:
             self.log_error(error)
-            self.exited()
+            self.exited(self.cause_of(error))
         if chunks is not None:
             return self.stream(answer, chunks)
         self.flush()
         if not (result is None or isinstance(result, (dict, list, tuple))):
-            raise Refusal(502, NO_DICTIONARY)
-        if "NaN" in text or "Infinity" in text:
-            # Python writes what JSON does not know.
-            try:
-                json.dumps(result, allow_nan=False)
-            except ValueError:
-                self.log("The result has a NaN or an infinity, which JSON cannot hold. Return None in its place.")
-                raise Refusal(502, NO_DICTIONARY)
+            raise Refusal(502, NO_DICTIONARY, "The action returned a value of the type " + failures.type_name(result))
         return answer
+
+    def encode(self, result):
+        try:
+            return ENCODE(result).encode("utf-8") + b"\n"
+        except (TypeError, ValueError, RecursionError) as error:
+            text = failures.explain_unserializable(result, error)
+        self.log(text)
+        raise Refusal(502, text)
+
+    def settle(self, body):
+        idle.settle()
+        return b"{}"
 
     def split_body(self, result):
         """The result without its body and an iterator over that body, or the whole result and None."""
@@ -288,7 +310,9 @@ class Launcher:
         except Exception as error:
             outcome = self.result_of(error)
         except BaseException as error:
-            if not isinstance(error, SystemExit):
+            if isinstance(error, SystemExit):
+                self.log_exit(error)
+            else:
                 self.log_error(error)
             self.ending = True
         self.flush()
@@ -316,12 +340,16 @@ class Launcher:
 
     def result_of(self, error: Exception) -> dict:
         """Logs the exception that is being handled. The node masks this result and removes the mark."""
-        return {"__whisp_exception": True, "error": str(error) + self.log_error(error, end="\n")}
+        remedy = self.log_error(error, end="\n")
+        return {"__whisp_exception": self.cause_of(error) + remedy, "error": str(error) + remedy}
 
-    def exited(self):
+    def cause_of(self, error):
+        return failures.cause_of(error, self.folder or os.getcwd())
+
+    def exited(self, cause):
         self.ending = True
         self.flush()
-        raise Refusal(400, EXITED)
+        raise Refusal(400, EXITED, cause)
 
     # ---- logs --------------------------------------------------------------------------------------------------
 
@@ -330,13 +358,19 @@ class Launcher:
         # Not through `sys.stderr`, which the action may have closed or detached.
         self.write_log(2, (line + "\n").encode("utf-8", "backslashreplace"))
 
+    def log_exit(self, error):
+        """Logs the code or the message of `sys.exit`, and returns that line."""
+        cause = self.cause_of(error)
+        self.log(cause)
+        return cause
+
     def log_error(self, error, end=""):
         """Logs the exception that is being handled. Returns what to append to the error in the result."""
         frames = error.__traceback__
         while frames is not None and frames.tb_frame.f_globals is globals():
             frames = frames.tb_next
         self.log("".join(traceback.format_exception(type(error), error, frames))[:-1] + end)
-        remedy = layout.missing_stock_library(error)
+        remedy = layout.missing_stock_library(error) or failures.other_python(error, self.folder or os.getcwd())
         if remedy is None:
             return ""
         self.log(remedy)
@@ -363,6 +397,7 @@ class Launcher:
 def serve(unpacker, folder=HERE, unfinished=()):
     """Runs one action on descriptor 3, then ends the process. `folder`: where this process can read the launchers."""
     process.open_streams()
+    faulthandler.enable(2)
     # Under a number that user code does not expect, and closed in programs that it starts.
     fd = fcntl.fcntl(3, fcntl.F_DUPFD_CLOEXEC, 200)
     os.close(3)
@@ -382,6 +417,15 @@ def serve(unpacker, folder=HERE, unfinished=()):
             launcher.respond(launcher.start, *unfinished)
         launcher.serve()
     except (ConnectionError, OSError):
+        code = 1
+    except SystemExit as error:
+        # A signal handler or a callback has ended the process between calls.
+        code = error.code or 0
+        if not isinstance(code, int):
+            launcher.log_exit(error)
+            code = 1
+    except BaseException as error:
+        launcher.log_error(error)
         code = 1
     launcher.flush()
     # Threads of the action must not keep the process.

@@ -18,6 +18,7 @@ function findSetter() {
     }
 }
 
+const startOptions = [...process.execArgv];
 const setFlags = findSetter();
 setFlags('--max-old-space-size=0 --max-semi-space-size=0');
 
@@ -27,4 +28,4 @@ if (process.execArgv[0] === '--use-openssl-ca' && process.env.SSL_CERT_FILE) {
     process.env.NODE_EXTRA_CA_CERTS ||= process.env.SSL_CERT_FILE;
 }
 
-module.exports = { setFlags };
+module.exports = { setFlags, startOptions };

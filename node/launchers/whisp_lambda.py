@@ -31,6 +31,11 @@ DEADLINE_MARGIN_SECONDS = 0.05
 # The node's probe of a new version has no deadline.
 PROBE_TIMEOUT_SECONDS = 60
 
+SENTRY_WARNING = (
+    b"warning: Sentry's AwsLambdaIntegration needs AWS's own runtime, and reports nothing here; "
+    b"decorate the handler with sentry_sdk.integrations.serverless.serverless_function instead.\n"
+)
+
 
 class Context:
     """The second argument of a handler."""
@@ -130,6 +135,8 @@ def main(entry: str) -> None:
     handler = app.load(module, function)
     if not app.accepts(handler, 2):
         raise app.EntryError(f"'{entry}' cannot be called with (event, context).")
+    if "sentry_sdk.integrations.aws_lambda" in sys.modules:
+        os.write(2, SENTRY_WARNING)
     runner = Runner(handler, log_filter)
     signal.signal(signal.SIGTERM, runner.stop)
     listener = socket.create_server((app.HOST, app.PORT), backlog=socket.SOMAXCONN)

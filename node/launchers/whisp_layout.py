@@ -11,7 +11,6 @@ import os
 import re
 import site
 import sys
-import traceback
 from importlib.machinery import FrozenImporter, PathFinder
 
 # The name that OpenWhisk's runtime gives the action's module. Worker processes import it by this name.
@@ -60,21 +59,6 @@ def original_path(source: str) -> str:
     """Returns the path of `main__.py` with the name that its author gave it. That file need not exist."""
     name = os.readlink(source) if os.path.islink(source) else os.environ.get("__WHISP_SOURCE", "")
     return os.path.join(os.path.dirname(source), name) if name.endswith(".py") else source
-
-
-def describe_error(error: BaseException, folder: str) -> str:
-    """Returns a new line with `error`, and with its innermost location among the action's own files in `folder`."""
-    places = [(frame.f_code.co_filename, line) for frame, line in traceback.walk_tb(error.__traceback__)]
-    if isinstance(error, SyntaxError) and error.filename and error.lineno:
-        places.append((error.filename, error.lineno))
-    # The excerpt of a syntax error is indented.
-    summary = next(text for text in traceback.format_exception_only(type(error), error) if not text.startswith(" "))
-    # It is not shortened, because the node recognizes only a whole secret.
-    summary = summary.strip().encode("utf-8", "backslashreplace").decode()
-    for file, line in reversed(places):
-        if file.startswith(folder + os.sep) and "-packages/" not in file:
-            return f"\n{summary} ({os.path.relpath(file, folder)}, line {line})"
-    return f"\n{summary}"
 
 
 def is_program(path: str) -> bool:

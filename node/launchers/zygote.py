@@ -23,6 +23,7 @@ import gc  # noqa: E402
 import importlib  # noqa: E402
 import json  # noqa: E402
 import resource  # noqa: E402
+import select  # noqa: E402
 import signal  # noqa: E402
 import socket  # noqa: E402
 import stat  # noqa: E402
@@ -30,6 +31,8 @@ import traceback  # noqa: E402
 
 # What a forked process reports when it is where it belongs.
 INSIDE = b"inside"
+# The node asks for an exit code right after the exit, if at all.
+MAX_EXIT_CODES = 1024
 
 
 def warm():
@@ -58,33 +61,62 @@ def receive_order(control):
     return (json.loads(message), list(fds)) if message else None
 
 
+def reap(exit_codes):
+    """Adds the exit code of each process that has ended, with 128 plus the number for a signal."""
+    while True:
+        try:
+            pid, status = os.waitpid(-1, os.WNOHANG)
+        except ChildProcessError:
+            return
+        if pid == 0:
+            return
+        exit_codes[pid] = 128 + os.WTERMSIG(status) if os.WIFSIGNALED(status) else os.WEXITSTATUS(status)
+        if len(exit_codes) > MAX_EXIT_CODES:
+            del exit_codes[next(iter(exit_codes))]
+
+
 def zygote(unpacker):
     """Forks a launcher for each order on descriptor 3.
 
     An order is the JSON `{"env": {...}, "join": steps}`, where the steps are those of the sandbox (`JoinSteps`); its
     descriptors are stdin, stdout, stderr, the connection, and those that the steps refer to. Each is answered with
     `{"pid": ...}`, the first process that was forked for it, or with `{"error": ...}`.
+
+    `{"exited": pid}` asks for the exit code of such a process, and is answered with `{"code": ...}` or `{"code": null}`.
     """
     warm()
     libc = ctypes.CDLL(None, use_errno=True)
     control = socket.socket(fileno=3)
-    # The kernel reaps children at once: the node watches over containers. It also hands those over whose parent left
-    # when they entered a pid namespace; some machines' first process would let them linger.
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    # A sandbox cannot end before its process is reaped, so each exit wakes the loop below.
+    exits, wakeup = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    signal.set_wakeup_fd(wakeup, warn_on_full_buffer=False)
+    signal.signal(signal.SIGCHLD, lambda *_: None)
+    exit_codes = {}
+    # The kernel hands over the processes whose parent left when they entered a pid namespace.
     check(libc.prctl(36, 1, 0, 0, 0), "PR_SET_CHILD_SUBREAPER")
     gc.collect()
     gc.freeze()
     control.send(b'{"ready":true}')
     while True:
+        readable = select.select([control, exits], [], [])[0]
+        if exits in readable:
+            os.read(exits, 65536)
+        reap(exit_codes)
+        if control not in readable:
+            continue
         order = receive_order(control)
         if order is None:
             return
         request, fds = order
+        if "exited" in request:
+            control.send(json.dumps({"code": exit_codes.pop(request["exited"], None)}).encode())
+            continue
         # The child reports here that it is inside; nothing of the user's has run until then.
         reading, writing = os.pipe()
         child = os.fork()
         if child == 0:
             try:
+                signal.set_wakeup_fd(-1)
                 control.detach()
                 os.close(reading)
                 enter(libc, request, fds, writing)
@@ -112,7 +144,10 @@ def zygote(unpacker):
         grandchild, _, after = rest.partition(b"\0")
         answer = before + after
         if answer == INSIDE:
-            answer = b'{"pid":%d}' % int(grandchild or child)
+            pid = int(grandchild or child)
+            # An earlier process may have had this ID.
+            exit_codes.pop(pid, None)
+            answer = b'{"pid":%d}' % pid
         control.send(answer or b'{"error":"the forked process died"}')
 
 

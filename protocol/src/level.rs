@@ -34,7 +34,7 @@ impl FeatureLevel {
     /// The incarnations of apps, and redrives that wait for their schedule's unfinished run.
     #[doc(hidden)]
     pub const INCARNATIONS: Self = Self(5);
-    /// The level of release 0.6.0. It has the formats of level 5.
+    /// The level of release 0.6.0. Incidents, dead letters and the failures of maps keep the cause of an error.
     #[doc(hidden)]
     pub const RELEASE_0_6: Self = Self(6);
     /// The highest level that this build supports, and the level of a new cluster.

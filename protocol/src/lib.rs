@@ -26,6 +26,8 @@ pub mod entity;
 #[doc(hidden)]
 pub mod envelope;
 pub mod error;
+#[doc(hidden)]
+pub mod error_cause;
 pub mod feed;
 pub mod flow;
 #[doc(hidden)]

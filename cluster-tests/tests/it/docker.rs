@@ -3,6 +3,7 @@
 
 mod apps;
 mod dockerfiles;
+mod lifecycle;
 mod logs;
 
 use std::{net::Ipv4Addr, os::unix::fs::MetadataExt, path::Path, time::Duration};

@@ -44,6 +44,7 @@ mod ipv6;
 mod languages;
 mod large_code;
 mod libraries;
+mod lifecycle;
 mod load;
 mod loops;
 mod map_failover;

@@ -22,6 +22,10 @@ import java.util.Map;
  * none of the action's code. `launch_exec/action_loop.rs` describes the protocol.
  */
 public final class WhispLauncher {
+    private static final int MAX_NESTED = 8;
+    private static final int MAX_CAUSE = 4000;
+    private static final String FOREIGN_CLASS = "(javax?|jdk|sun|com\\.sun|com\\.google\\.gson)\\..*|WhispLauncher";
+
     public static void main(String[] arguments) throws Exception {
         List<Method> overloads = find(arguments[0], arguments[1]);
         if (arguments.length > 2) {
@@ -111,7 +115,29 @@ public final class WhispLauncher {
 
     private static String failure(Throwable error) {
         error.printStackTrace();
-        return failure("An error has occurred while invoking the action (see logs for details): " + error);
+        JsonObject body = new JsonObject();
+        body.addProperty("error", "An error has occurred while invoking the action (see logs for details): " + error);
+        body.addProperty("cause", causeOf(error));
+        return "!" + body;
+    }
+
+    private static String causeOf(Throwable error) {
+        List<String> chain = new ArrayList<>();
+        for (Throwable link = error; link != null && chain.size() <= MAX_NESTED; link = link.getCause()) {
+            chain.add(link + placeOf(link));
+        }
+        String cause = String.join("; caused by ", chain);
+        return cause.substring(0, Math.min(cause.length(), MAX_CAUSE));
+    }
+
+    /** The innermost frame outside the JDK and Gson. */
+    private static String placeOf(Throwable error) {
+        for (StackTraceElement frame : error.getStackTrace()) {
+            if (frame.getFileName() != null && !frame.getClassName().matches(FOREIGN_CLASS)) {
+                return " (" + frame.getFileName() + ", line " + frame.getLineNumber() + ")";
+            }
+        }
+        return "";
     }
 
     private static String failure(String message) {

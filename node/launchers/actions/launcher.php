@@ -4,6 +4,8 @@
 namespace Whisp\Launcher;
 
 const JSON_FLAGS = JSON_UNESCAPED_UNICODE | JSON_UNESCAPED_SLASHES | JSON_THROW_ON_ERROR;
+const MAX_NESTED = 8;
+const MAX_CAUSE = 4000;
 
 /** The second parameter of DigitalOcean Functions. */
 final class Context
@@ -42,15 +44,24 @@ function respond(string $line): void
     fwrite($responses, "$line\n");
 }
 
-function fail(string $message): void
+function fail(string $message, array $details = []): void
 {
-    respond('!' . json_encode(['error' => $message], JSON_FLAGS | JSON_INVALID_UTF8_SUBSTITUTE));
+    respond('!' . json_encode(['error' => $message] + $details, JSON_FLAGS | JSON_INVALID_UTF8_SUBSTITUTE));
 }
 
 function report(\Throwable $error): void
 {
     fwrite(STDERR, "$error\n");
-    fail('An error has occurred: ' . get_class($error) . ': ' . $error->getMessage());
+    fail('An error has occurred: ' . get_class($error) . ': ' . $error->getMessage(), ['cause' => causeOf($error)]);
+}
+
+function causeOf(?\Throwable $error): string
+{
+    for ($chain = []; $error !== null && count($chain) <= MAX_NESTED; $error = $error->getPrevious()) {
+        $file = str_replace(getcwd() . '/', '', $error->getFile());
+        $chain[] = get_class($error) . ": {$error->getMessage()} ($file, line {$error->getLine()})";
+    }
+    return substr(implode('; caused by ', $chain), 0, MAX_CAUSE);
 }
 
 function encode($result): string

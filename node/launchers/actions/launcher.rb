@@ -7,6 +7,10 @@ require 'json'
 module WhispLauncher
   RESPONSES = IO.new(3, 'wb')
   ERRORS = [StandardError, ScriptError, SystemStackError].freeze
+  FOLDER = "#{Dir.pwd}/".freeze
+  FOREIGN = %r{/gems/|/launcher\.rb\z}.freeze
+  MAX_NESTED = 8
+  MAX_CAUSE = 4000
 
   class << self
     def serve(name)
@@ -42,11 +46,23 @@ module WhispLauncher
     def report(error)
       STDERR.puts(error.full_message(highlight: false))
       message = error.message.dup.force_encoding('UTF-8').scrub
-      fail_with("An error has occurred: #{error.class}: #{message}")
+      fail_with("An error has occurred: #{error.class}: #{message}", cause: cause_of(error))
     end
 
-    def fail_with(message)
-      RESPONSES.puts("!#{JSON.generate(error: message)}")
+    def cause_of(error)
+      chain = [error]
+      chain << chain.last.cause while chain.last.cause && chain.length <= MAX_NESTED
+      chain.map { |link| summarize(link) }.join('; caused by ')[0, MAX_CAUSE]
+    end
+
+    def summarize(error)
+      own = error.backtrace_locations&.find { |frame| frame.path.start_with?(FOLDER) && !frame.path.match?(FOREIGN) }
+      place = own ? " (#{own.path.delete_prefix(FOLDER)}, line #{own.lineno})" : ''
+      "#{error.class}: #{error.message.dup.force_encoding('UTF-8').scrub}#{place}"
+    end
+
+    def fail_with(message, **details)
+      RESPONSES.puts("!#{JSON.generate(error: message, **details)}")
     end
   end
 end

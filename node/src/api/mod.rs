@@ -20,6 +20,7 @@ pub(crate) mod builds;
 mod checks;
 mod client;
 mod collections;
+mod compression;
 mod connection;
 mod container_tokens;
 mod dashboard;
@@ -33,6 +34,7 @@ mod feeds;
 mod fire;
 pub mod framing;
 mod gateway;
+mod gzip;
 mod headers;
 mod health;
 mod hooks;
@@ -61,6 +63,7 @@ mod proxies;
 mod relay;
 mod remote_admin;
 mod respond;
+mod restarts;
 mod roles;
 mod rules;
 mod scales;
@@ -373,6 +376,7 @@ async fn resource(
         (&Method::GET, ["livelogs"]) => logs::follow(call, namespace).await,
         (&Method::GET, ["logsearch"]) => logs::search::get(call, namespace).await,
         (_, ["versions" | "canaries", ..]) => versions::route(call, namespace, path, body).await,
+        (&Method::POST, ["restarts", rest @ ..]) => Box::pin(restarts::post(call, namespace, rest)).await,
         (&Method::GET, ["active-activations"]) => active::list(call, namespace).await,
         (&Method::GET, ["ordering-keys"]) => ordering_keys::list(call, namespace).await,
         (&Method::POST, ["activations", id, "cancel"]) => active::cancel(call, namespace, id).await,

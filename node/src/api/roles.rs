@@ -34,7 +34,8 @@ pub(super) fn needed(method: &Method, path: &[&str]) -> Role {
             _,
             "actions" | "packages" | "triggers" | "rules" | "versions" | "canaries" | "secrets" | "activations"
             | "scales" | "tasks" | "checks" | "dead-letters" | "incidents" | "notifications" | "app-trials"
-            | "buildlogs" | "uploads" | "schedules" | "rollouts" | "hosts" | "apikeys" | "apisharing" | "ingress",
+            | "buildlogs" | "uploads" | "schedules" | "rollouts" | "hosts" | "apikeys" | "apisharing" | "ingress"
+            | "restarts",
             _,
         ) => Role::Deployer,
         _ => Role::Owner,

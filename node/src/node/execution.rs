@@ -1,6 +1,6 @@
 //! Starts what runs actions: entities, container pools and the invoker.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
@@ -26,9 +26,6 @@ use super::{
     NodeError, STARTUP_LOG_TARGET, Shared, backends, catalog, joining::Joined, session, telemetry, toolchains,
 };
 use crate::{api::builds::Builds, config::ApiHost, metrics};
-
-/// Without an idle timeout, containers of replaced and deleted versions are removed after this long without use.
-const OBSOLETE_AFTER: Duration = Duration::from_secs(600);
 
 /// Why a data node does not build a deployment that it could not pass on.
 const DATA_NODE: &str = "it has the role data, and no other node is available";
@@ -231,11 +228,7 @@ fn start_scheduling(shared: &Shared<'_>, invoker: &Invoker, backend: &Arc<dyn Ba
         cluster.members.publish_kinds(&[]);
     }
     task::spawn_on(work, invoker.clone().log_kind_warnings());
-    let obsolete_after = match config.containers.idle_timeout {
-        whisp_containers::config::NO_IDLE_TIMEOUT => OBSOLETE_AFTER,
-        configured => configured.max(OBSOLETE_AFTER),
-    };
-    task::spawn_on(work, ObsoleteContainers::run(invoker.clone(), obsolete_after));
+    task::spawn_on(work, ObsoleteContainers::run(invoker.clone()));
     let lost = cluster.lost;
     if lost > 0 {
         tracing::info!(target: STARTUP_LOG_TARGET, lost, "activations interrupted by the restart were recorded as lost");
@@ -246,6 +239,7 @@ fn start_scheduling(shared: &Shared<'_>, invoker: &Invoker, backend: &Arc<dyn Ba
         invoker.run_for_others();
         invoker.serve_cancellations();
         invoker.serve_logs();
+        whisp_invoke::ActionRestarts(invoker).serve();
         loops::LOAD_REPORTS.spawn(work, invoker.clone(), Invoker::tell_load);
         loops::LOW_DISK_RELEASE.spawn(work, invoker.clone(), Invoker::release_on_low_disk_space);
     }

@@ -153,6 +153,15 @@ impl Layer {
         self
     }
 
+    /// Gives the next entry these extended headers.
+    ///
+    /// # Panics
+    /// Never, because the layer is in memory.
+    pub fn extended(mut self, records: &[(&str, &[u8])]) -> Self {
+        self.0.append_pax_extensions(records.iter().copied()).expect("memory takes any write");
+        self
+    }
+
     /// # Panics
     /// If `path` is absolute or contains `..`.
     pub fn symlink(mut self, path: &str, target: impl AsRef<Path>) -> Self {

@@ -98,6 +98,8 @@ def is_refused(call, *arguments):
 def main(args):
     status = dict(line.split(':', 1) for line in open('/proc/self/status'))
     os.mkdir('/data')
+    capable = os.spawnv(os.P_WAIT, '/capable', ['capable'])
+    open('/capable', 'w').close()
     for path in ['/data/a', '/var/volume/a', '/tmp/a', '/locked']:
         open(path, 'w').close()
         os.chown(path, 33, 33)
@@ -108,6 +110,7 @@ def main(args):
         'root': status['Uid'].split()[0] == '0',
         'capabilities': int(status['CapPrm'], 16),
         'no_new_privileges': int(status['NoNewPrivs']),
+        'capable': [capable, os.listxattr('/capable')],
         'home': pwd.getpwuid(os.getuid()).pw_dir,
         'refused': [is_refused(os.setuid, 0), is_refused(os.chroot, '/')],
     }
@@ -115,12 +118,15 @@ def main(args):
 
 pub async fn an_image_for_root_runs_without_privileges(backend: &dyn Backend, spec: fn(&str) -> ContainerSpec) {
     let files = Layer::default().file("etc/passwd", "root:x:0:0::/admin:/bin/sh\n").file_with_mode("locked", "", 0o400);
+    // `cap_net_bind_service=+ep`, on a program that needs only the libraries of Python.
+    let capability = [[1, 0, 0, 2], [0, 4, 0, 0], [0; 4], [0; 4], [0; 4]].concat();
+    let records = [("SCHILY.xattr.security.capability", &capability[..]), ("uid", b"0"), ("path", b"capable")];
+    let files = files.extended(&records).file_with_mode("short", std::fs::read("/bin/true").unwrap(), 0o755);
     let image = Image::python(&[]).with_layer(files).with("Volumes", json!({ "/var/volume": {} }));
     let image = Chunks::of(backend).upload(&image);
     let mut running = Running::connect(backend.create(spec(&image.descriptor())).await.expect("a container")).await;
     running.init(&support::text(ENTRY_POINT), Duration::from_secs(60)).await;
-    let expected =
-        json!({ "root": false, "capabilities": 0, "no_new_privileges": 1, "home": "/admin", "refused": [true, true] });
+    let expected = json!({ "root": false, "capabilities": 0, "no_new_privileges": 1, "capable": [0, []], "home": "/admin", "refused": [true, true] });
     assert_eq!(running.run(json!({})).await.result(), expected);
     running.destroy().await;
 }

@@ -55,6 +55,8 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("GET", "activationstats", true),
     ("PUT", "checks/a", true),
     ("PUT", "checks/p/a", true),
+    ("POST", "restarts/a", true),
+    ("POST", "restarts/p/a", true),
     ("GET", "versions/a", true),
     ("POST", "versions/a", true),
     ("DELETE", "versions/a", true),

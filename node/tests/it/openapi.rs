@@ -34,14 +34,14 @@ fn template(path: &str) -> String {
         ["actions", "a"] => "actions/{actionName}".to_owned(),
         [
             collection @ ("versions" | "canaries" | "scales" | "ingress" | "schedules" | "apps" | "rollouts"
-            | "appstats" | "checks"),
+            | "appstats" | "checks" | "restarts"),
             "a",
         ] => {
             format!("{collection}/{{actionName}}")
         }
         [
             collection @ ("versions" | "canaries" | "scales" | "ingress" | "schedules" | "apps" | "rollouts"
-            | "appstats" | "checks"),
+            | "appstats" | "checks" | "restarts"),
             "p",
             "a",
         ] => {
@@ -295,6 +295,7 @@ fn triggers_rules_sequences_and_invokers_answer_as_documented() {
     call("put", "canaries/a", Some(json!({"weight": 50, "stable": "0.0.1"})), 200);
     call("get", "canaries/a", None, 200);
     call("put", "checks/a", Some(json!({"exec": {"kind": "nodejs:20", "code": "echo"}})), 200);
+    call("post", "restarts/a", None, 200);
     call("get", "versions/a", None, 200);
     call("post", "canaries/a", Some(json!({"decision": "promote"})), 200);
     call("post", "versions/a", Some(json!({"version": "0.0.1", "force": true})), 200);

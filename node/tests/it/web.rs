@@ -3,6 +3,7 @@
 mod access;
 mod arguments;
 mod cluster;
+mod encoding;
 mod responses;
 mod strict;
 mod wire;

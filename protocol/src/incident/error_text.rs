@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::{MAX_MESSAGE_BYTES, shorten};
-use crate::{Activation, RawJson, json::Members};
+use crate::{Activation, RawJson, error_cause, json::Members};
 
 /// A record's annotation: the start and end of each secret in its [`unmasked`] text, in bytes and ordered by start.
 pub const SECRETS_IN_ERROR: &str = "secretsInError";
@@ -31,10 +31,12 @@ pub fn masked(record: &Activation) -> Option<String> {
     }
 }
 
-/// Copies the marks of `step` to the record of a flow that has ended with its error.
+/// Copies the marks and the cause of `step` to the record of a flow that has ended with its error.
 pub fn inherit_marks(flow: &mut Arc<Activation>, step: &Activation) {
-    if let Some(marks) = step.annotations.get(SECRETS_IN_ERROR).filter(|_| unmasked(flow) == unmasked(step)) {
-        Arc::make_mut(flow).annotations.set(SECRETS_IN_ERROR, marks.clone());
+    for name in [SECRETS_IN_ERROR, error_cause::ANNOTATION] {
+        if let Some(value) = step.annotations.get(name).filter(|_| unmasked(flow) == unmasked(step)) {
+            Arc::make_mut(flow).annotations.set(name, value.clone());
+        }
     }
 }
 

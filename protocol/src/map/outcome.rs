@@ -13,6 +13,7 @@ const MAX_FAILURE_BYTES: usize = 4096;
 pub struct InputOutcome {
     pub run: u32,
     pub status: ActivationStatus,
+    /// A failure may have its [cause attached](crate::error_cause::attach).
     pub result: RawJson,
     /// Set if the item has a record.
     pub activation: Option<ActivationId>,

@@ -6,6 +6,7 @@
 mod compose;
 mod dockerfile;
 mod implied_volumes;
+mod instructions;
 mod location;
 mod script;
 mod settlement;

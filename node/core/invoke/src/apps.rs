@@ -10,7 +10,6 @@
 //! | `trial` | try a version's workers before its promotion, and an app with new variables before they are stored |
 //! | `warm_up` | start a version's `min-warm` containers before its promotion |
 //! | `upstream`, `tunnel` | the connection to a server, which passes through the peer if necessary |
-//! | `replaced` | stop the servers that no new request will reach |
 //! | `streams` | limit and end long-lived responses and WebSockets |
 //! | `report`, `stats` | count requests, and record failures and a sample |
 //! | `status` | decide whether an app is down |
@@ -18,7 +17,6 @@
 mod access;
 mod place;
 mod probe;
-mod replaced;
 mod report;
 mod stats;
 mod status;
@@ -165,7 +163,6 @@ impl Apps {
             stats: Stats::default(),
             metrics: Metrics::register(registry),
         })));
-        apps.stop_replaced_servers();
         apps.serve_tunnels();
         apps.serve_warm_ups();
         apps.trials().serve();

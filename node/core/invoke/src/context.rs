@@ -1,17 +1,20 @@
 //! What every layer shares: the node's services, its shutdown state, and its budgets of memory and disk space.
 
 mod active;
+mod affected;
 mod detach;
 mod hosts;
 mod members;
 mod traces;
 
 use std::sync::{
-    Arc,
+    Arc, OnceLock,
     atomic::{AtomicBool, Ordering},
 };
 
-use protocol::{Activation, ActivationStatus, NodeId, activation::Response, command::AcceptedWork, task::Task};
+use protocol::{
+    Activation, ActivationStatus, NodeId, RawJson, activation::Response, command::AcceptedWork, task::Task,
+};
 use raft_store::Space;
 use tokio::{
     runtime::Handle,
@@ -21,7 +24,7 @@ use tokio_util::{
     sync::CancellationToken,
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
-use whisp_base::{live::LiveSetting, task};
+use whisp_base::{background::WorkQueue, live::LiveSetting, task};
 use whisp_cluster::raft::Groups;
 use whisp_containers::{
     AcquireError, Lease, Pools,
@@ -33,6 +36,7 @@ use whisp_transport::liveness::Members;
 pub use self::members::MemberAnswer;
 pub(crate) use self::{
     active::{ActiveGuard, ActiveTable},
+    affected::AffectedPools,
     detach::DetachOnDrop,
     hosts::managed_kind,
 };
@@ -45,6 +49,7 @@ use crate::{
     job::{entry_of, failure, pool_spec},
     large_payloads::is_large,
     lineage::Lineage,
+    logs::AppLogs,
     telemetry::{in_this_transaction, tracer::Tracer},
     usage::Meter,
 };
@@ -71,6 +76,12 @@ pub(crate) struct Context {
     pub tracer: Option<Tracer>,
     pub active: ActiveTable,
     pub callers: ContainerChains,
+    /// `None` in a program that has no data directory.
+    pub logs: Option<AppLogs>,
+    /// The pools that may have become obsolete.
+    pub affected_pools: WorkQueue<AffectedPools>,
+    /// See [`Self::node_name`].
+    pub node_name: OnceLock<RawJson>,
     /// `None` in a program that serves no state.
     pub grants: Option<Grants>,
     /// The runtime for tasks that are not tied to an HTTP worker.
@@ -101,6 +112,15 @@ impl Context {
     /// [`Self::spawn`], in the logging context of the caller.
     pub fn spawn_in_transaction(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.spawn(in_this_transaction(work));
+    }
+
+    /// This node's name as a JSON string, once the cluster lists it.
+    pub fn node_name(&self) -> Option<&RawJson> {
+        self.node_name.get().or_else(|| {
+            let members = self.groups.node_table().ok()?.value.0;
+            let own = members.into_iter().find(|member| member.node == self.groups.node())?;
+            Some(self.node_name.get_or_init(|| RawJson::string(&own.name)))
+        })
     }
 
     pub fn is_stopping(&self) -> bool {

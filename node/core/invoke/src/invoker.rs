@@ -6,6 +6,7 @@
 //! | `idempotency`, `ordered_calls` | calls with an idempotency key or an ordering key |
 //! | `fire`, `rules` | persist a trigger fire and the activations of its rules |
 //! | `feed_admission`, `feed_ordering`, `feed_commit` | do the same for a batch of a feed's events, with its position |
+//! | `obsolete`, `restart` | end the containers of old versions, and replace an action's containers on request |
 //! | `redrive`, `cancel` | accept a dead letter again, and list or stop active work |
 //! | `tasks`, `task_output` | submit, list and follow commands that run in apps |
 //! | `logs` | follow and search logs on all nodes |
@@ -34,6 +35,7 @@ mod ordered_calls;
 mod prefetch;
 mod purge;
 mod redrive;
+mod restart;
 mod rules;
 mod serve;
 mod serve_streams;
@@ -73,6 +75,7 @@ pub use self::{
     obsolete::ObsoleteContainers,
     prefetch::Prefetcher,
     redrive::RedriveError,
+    restart::{ActionRestarts, Restarted},
     rules::{RuleOutcome, has_active_rule, parameters_json},
 };
 use crate::{
@@ -193,6 +196,9 @@ impl Invoker {
             meter: Meter::start(&groups, &background),
             active: ActiveTable::default(),
             callers: ContainerChains::default(),
+            logs: app_logs,
+            affected_pools: groups.changed_keys(crate::context::AffectedPools::by),
+            node_name: std::sync::OnceLock::new(),
             grants,
             tasks: TaskTracker::new(),
             arguments: Arc::new(Semaphore::new(ARGUMENT_BYTES)),
@@ -212,7 +218,7 @@ impl Invoker {
         let streams = Arc::new(OpenStreams::default());
         let shortages = Arc::new(Shortages::new(context.pools.clone(), Arc::clone(&streams)));
         let scheduler = Arc::new(Scheduler::new(Arc::clone(&context), shortages));
-        let launcher = Arc::new(Launcher::new(Arc::clone(&context), app_logs));
+        let launcher = Arc::new(Launcher::new(Arc::clone(&context)));
         let workers = Arc::new(Workers::new(Arc::clone(&scheduler), Arc::clone(&launcher)));
         let backlog =
             Arc::new(Backlog::new(Arc::clone(&context), Arc::clone(&scheduler), Arc::clone(&launcher), dead_letters));

@@ -28,24 +28,22 @@ pub use self::{
     failure::{Failure, FailureKind},
     forwarded::ForwardedHeaders,
 };
-use crate::{context::Context, logs::AppLogs};
+use crate::context::Context;
 
 /// The least time that a server gets to start, however short its action's timeout is.
 const MIN_START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Starts processes, and keeps their output and what has happened to them.
+/// Starts processes, and keeps what has happened to them.
 pub(crate) struct Launcher {
     pub context: Arc<Context>,
     pub events: AppEvents,
-    /// `None` in a program that has no data directory.
-    pub logs: Option<AppLogs>,
     /// Set once the gateway has started.
     pub origins: OnceLock<AppOrigins>,
 }
 
 impl Launcher {
-    pub fn new(context: Arc<Context>, logs: Option<AppLogs>) -> Self {
-        Self { context, events: AppEvents::default(), logs, origins: OnceLock::new() }
+    pub fn new(context: Arc<Context>) -> Self {
+        Self { context, events: AppEvents::default(), origins: OnceLock::new() }
     }
 }
 

@@ -16,7 +16,7 @@
 //! | `lineage` | the trace and the call chain that work carries |
 //! | [`telemetry`] | logging contexts and traces |
 //! | `grants` | the tokens with which containers reach their state |
-//! | `logs` | the output of apps and of running activations |
+//! | `logs` | the output of apps, of idle containers and of running activations |
 //! | `usage` | metering and usage reports |
 //! | `throttle` | the limits on a namespace's invocations |
 //! | `stream` | streamed bodies of actions |
@@ -119,8 +119,8 @@ pub use self::{
     context::MemberAnswer,
     error::InvocationError,
     invoker::{
-        Cancellation, FeedHost, FireError, Firing, NodeDemand, ObsoleteContainers, Prefetcher, RedriveError,
-        RuleOutcome, Setup, has_active_rule, load_check, parameters_json,
+        ActionRestarts, Cancellation, FeedHost, FireError, Firing, NodeDemand, ObsoleteContainers, Prefetcher,
+        RedriveError, Restarted, RuleOutcome, Setup, has_active_rule, load_check, parameters_json,
     },
     job::Answered,
 };

@@ -1,4 +1,5 @@
-//! The logs that are not in records: the output of apps, and the lines of activations that are still running.
+//! The logs that are not in records: the output of apps, what functions write between calls, and the lines of
+//! activations that are still running.
 //!
 //! | module | job |
 //! | --- | --- |

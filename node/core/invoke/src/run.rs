@@ -1,18 +1,27 @@
 //! Runs one activation on a leased container: `/init` if needed (`init`), then `/run`, both sent by `call`. After the
-//! response, `end` collects logs, releases the container and writes the record.
+//! response, `end` collects logs, releases the container and writes the record. `care` looks after the container
+//! between its calls.
 
 mod call;
+mod care;
 mod end;
 mod init;
 
-use std::{panic::AssertUnwindSafe, time::Duration};
+use std::{
+    panic::AssertUnwindSafe,
+    time::{Duration, Instant},
+};
 
 use futures_util::FutureExt;
-use protocol::{ActivationStatus, ByteSize, action_proxy::Run, activation::Response, command::AcceptedWork, messages};
+use protocol::{
+    Activation, ActivationStatus, ByteSize, RawJson, action_proxy::Run, activation::Response, command::AcceptedWork,
+    entity::Parameter, error_cause, messages,
+};
 use whisp_base::clock;
 use whisp_containers::{
     Lease, StartKind,
     backend::Loss,
+    container::Phase,
     runtime::{
         outcome::{RunVerdict, classify_run},
         proxy_client::{AnswerLimits, CallOutcome, Endpoint, Observed, ProxyConnection},
@@ -26,7 +35,7 @@ pub(crate) use self::{
     init::{InitFailure, load, warm_up},
 };
 use crate::{
-    activations::record::Times,
+    activations::record::{self, Times},
     call_chain::CallChain,
     context::{ActiveGuard, Context},
     grants::Running,
@@ -51,14 +60,49 @@ pub(crate) struct Ran {
     pub used: Used,
 }
 
+impl Ran {
+    /// The record of `work`, without its logs, and the container that is still to be released.
+    pub fn into_record(self, context: &Context, work: &AcceptedWork, action: &ResolvedAction) -> (Activation, Used) {
+        let Self { response, times, mut used } = self;
+        let mut record = record::record(work, action, response, &times);
+        let annotations = &mut record.annotations.0;
+        annotations.extend(context.node_name().map(|name| Parameter::new("node", name.clone())));
+        let peak = used.lease.as_ref().and_then(|lease| lease.vitals.as_ref()?.peak_memory(Instant::now()));
+        annotations.extend(peak.map(|bytes| Parameter::new("peakMemory", bytes.div_ceil(1 << 20))));
+        let cause = used.findings.cause.take().filter(|_| record.response.status != ActivationStatus::Success);
+        annotations.extend(cause.map(|cause| Parameter::new(error_cause::ANNOTATION, RawJson::string(&cause))));
+        (record, used)
+    }
+}
+
+/// What the node has learned about an activation besides its response.
+#[derive(Default)]
+pub(crate) struct Findings {
+    /// Set if the result's body was a stream.
+    stream: Option<Summary>,
+    /// See [`error_cause`].
+    cause: Option<String>,
+    /// Lines for the activation's log.
+    notes: Vec<String>,
+}
+
+impl Findings {
+    /// The container has not answered, perhaps because its process has ended.
+    async fn add_exit(&mut self, lease: &mut Lease) {
+        if let Some(cause) = lease.container.exit_cause().await {
+            self.notes.push(format!("{cause}."));
+            self.cause = Some(protocol::incident::shorten(&cause, error_cause::MAX_BYTES));
+        }
+    }
+}
+
 /// The container that an activation used.
 pub(crate) struct Used {
     /// `None` if the container was lost and not replaced.
     lease: Option<Lease>,
     /// May the container run another activation?
     reusable: bool,
-    /// Set if the result's body was a stream.
-    stream: Option<Summary>,
+    findings: Findings,
     log_limit: ByteSize,
     /// The action was stopped in mid-run, so its logs end without their sentinels.
     is_killed: bool,
@@ -70,7 +114,7 @@ impl Used {
     pub const NOTHING: Self = Self {
         lease: None,
         reusable: false,
-        stream: None,
+        findings: Findings { stream: None, cause: None, notes: Vec::new() },
         log_limit: ByteSize(0),
         is_killed: false,
         has_timed_out: false,
@@ -107,26 +151,28 @@ async fn run_somewhere(
     }
     active.start(start_ms);
     let mut attempts = 0;
-    let mut stream: Option<Summary> = None;
     loop {
+        let mut findings = Findings::default();
         lease.container.watch_logs(active.log_watcher());
         let (attempted, is_cancelled) = tokio::select! {
             biased;
             () = active.cancelled() => (cancelled(work, start_ms, stopped(context, &active)), true),
-            attempted = attempt(context, job, action, &mut lease, &mut stream) => (attempted, false),
+            attempted = attempt(context, job, action, &mut lease, &mut findings) => (attempted, false),
         };
         let (reason, counts) = match attempted {
             Attempt::Ran { response, times, reusable } => {
-                let is_killed = is_cancelled || stream.is_some_and(|stream| stream.is_killed);
+                let is_killed = is_cancelled || findings.stream.is_some_and(|stream| stream.is_killed);
                 // Only the action's own response has a size. Without one, as after a timeout, its code may still run.
                 let is_unanswered = !reusable && response.size.is_none();
                 if is_killed || times.timed_out || is_unanswered {
                     Box::pin(halt_key_holder(work, &mut lease)).await;
+                } else {
+                    lease.phase = if reusable { Phase::Idle } else { Phase::Failed };
                 }
                 let (reusable, log_limit) =
                     (reusable && !is_killed, ByteSize::mib(action.action.limits.logs_mb.into()));
                 let has_timed_out = times.timed_out;
-                let used = Used { lease: Some(lease), reusable, stream, log_limit, is_killed, has_timed_out };
+                let used = Used { lease: Some(lease), reusable, findings, log_limit, is_killed, has_timed_out };
                 return Ran { response, times, used };
             }
             Attempt::NotStarted { reason, was_dead } => (reason, !was_dead || lease.start != StartKind::Warm),
@@ -140,6 +186,7 @@ async fn run_somewhere(
             "container did not accept the activation"
         );
         attempts += usize::from(counts);
+        lease.phase = Phase::Unreachable;
         lease.destroy();
         if attempts == ATTEMPTS {
             tracing::error!(
@@ -211,13 +258,13 @@ enum Attempt {
     },
 }
 
-/// `stream` is set as soon as the action opens one.
+/// The stream of `findings` is set as soon as the action opens one.
 async fn attempt(
     context: &Context,
     job: &Job,
     action: &ResolvedAction,
     lease: &mut Lease,
-    stream: &mut Option<Summary>,
+    findings: &mut Findings,
 ) -> Attempt {
     let work = &job.work;
     let limits = &action.action.limits;
@@ -225,7 +272,7 @@ async fn attempt(
     let api_key = api_key(context, work, action);
     let mut times = Times { wait_ms: clock::unix_ms().saturating_sub(work.received_ms), ..Times::default() };
 
-    lease.container.begin_activation(work.activation_id);
+    lease.begin_activation(work.activation_id).await;
     let keyring = context.entities.keyring();
     let arguments = match context.entities.with_credentials(action, &work.arguments).await {
         Ok(arguments) => arguments,
@@ -240,10 +287,11 @@ async fn attempt(
         return refused(&cause, times);
     }
     if !lease.initialized {
-        times = match Box::pin(initialize(context, work, action, lease, api_key.as_deref(), times)).await {
+        times = match Box::pin(initialize(context, work, action, lease, api_key.as_deref(), times, findings)).await {
             Ok(times) => times,
             Err(ended) => return ended,
         };
+        Box::pin(care::begin(context, work, action, lease)).await;
     }
 
     let _running = Running::begin(lease, work);
@@ -289,15 +337,15 @@ async fn attempt(
             result_limit: sizes.payload,
             metrics: &context.metrics.streams,
         };
-        called = Box::pin(relay.run(lease, called, stream.insert(Summary::default()))).await;
+        called = Box::pin(relay.run(lease, called, findings.stream.insert(Summary::default()))).await;
     }
     if let Some(error_mask) = &lease.error_mask {
-        error_mask.apply(&mut called);
+        findings.cause = error_mask.apply(&mut called);
     }
     // Init and run count, the gap between them does not.
     times.end_ms = run_began_ms + called.elapsed.as_millis() as u64;
     times.start_ms = run_began_ms.saturating_sub(times.init_ms.unwrap_or(0));
-    let loss = loss(context, lease, Endpoint::Run, &called).await;
+    let loss = loss(context, lease, Endpoint::Run, &called, findings).await;
     match classify_run(&called, timeout, loss) {
         RunVerdict::Finished { response, timed_out, keep_container } => {
             times.timed_out = timed_out;
@@ -305,7 +353,7 @@ async fn attempt(
             tracing::debug!(target: LOG_TARGET, activation_id = %work.activation_id, status = response.status.as_str(),
                 run_ms = called.elapsed.as_millis() as u64, keep_container, "the activation ended");
             if response.status != ActivationStatus::Success && lease.container.had_memory_kill(response.status).await {
-                return out_of_memory(times);
+                return out_of_memory(times, findings);
             }
             Attempt::Ran { response, times, reusable: keep_container }
         }
@@ -318,16 +366,30 @@ fn api_key(context: &Context, work: &AcceptedWork, action: &ResolvedAction) -> O
     action.provides_api_key.then(|| context.keys.api_key_for(work).unwrap_or_default())
 }
 
-async fn loss(context: &Context, lease: &mut Lease, during: Endpoint, called: &CallOutcome) -> Loss {
+async fn loss(
+    context: &Context,
+    lease: &mut Lease,
+    during: Endpoint,
+    called: &CallOutcome,
+    findings: &mut Findings,
+) -> Loss {
     match called.observed {
         Observed::Lost(_) if context.pools.is_closed() => Loss::NodeStopped,
-        Observed::Lost(_) => lease.container.why_lost(during).await,
+        Observed::Lost(_) => {
+            let loss = lease.container.why_lost(during).await;
+            // The result names a lack of memory itself.
+            if loss != Loss::OutOfMemory {
+                Box::pin(findings.add_exit(lease)).await;
+            }
+            loss
+        }
         _ => Loss::Unexplained,
     }
 }
 
 /// Replaces the error, or the timeout, that a runtime reports when the kernel has killed one of its child processes.
-fn out_of_memory(times: Times) -> Attempt {
+fn out_of_memory(times: Times, findings: &mut Findings) -> Attempt {
+    findings.cause = None;
     let response = failure(ActivationStatus::DeveloperError, messages::MEMORY_EXHAUSTED);
     Attempt::Ran { response, times: Times { timed_out: false, ..times }, reusable: false }
 }

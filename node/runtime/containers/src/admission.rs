@@ -101,10 +101,8 @@ struct Resources<C, W, E> {
     eviction_order: LazyOrder<Rank>,
     eviction_delay: EvictionDelay,
     evicted_servers: EvictedServers,
-    /// The pools whose containers are obsolete unless they were used after this time.
+    /// Since when each obsolete pool has been so.
     obsolete: BTreeMap<PoolHandle, Instant>,
-    /// Such marks that apply again when a pause has ended.
-    obsolete_after_pause: BTreeMap<PoolHandle, Instant>,
     effects: Vec<Effect<C, W, E>>,
 }
 
@@ -131,7 +129,6 @@ impl<C: Share, W, E> Admission<C, W, E> {
             eviction_delay: EvictionDelay::default(),
             evicted_servers: EvictedServers::default(),
             obsolete: BTreeMap::new(),
-            obsolete_after_pause: BTreeMap::new(),
             effects: Vec::new(),
         };
         Self { pools: BTreeMap::new(), handles: HashMap::new(), emptied: Vec::new(), requests: FairQueue::new(), node }
@@ -292,7 +289,6 @@ impl<C: Share, W, E> Admission<C, W, E> {
         node.pause_order.remove(handle, &mut pool.pause_bound);
         node.evicted_servers.include(pool, node.now);
         node.obsolete.remove(&handle);
-        node.obsolete_after_pause.remove(&handle);
         node.effects.push(Effect::PoolEmptied { spec: Arc::clone(&pool.spec) });
         // The pool may be registered again, after its version has returned to service.
         (pool.is_registered, pool.is_obsolete, pool.wait_cause) = (false, false, None);

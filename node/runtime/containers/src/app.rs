@@ -39,15 +39,13 @@ use whisp_base::task;
 pub(crate) use self::exit::KILLED;
 pub use self::{exit::ProcessExit, silence::Silence};
 use self::{gunicorn::Heartbeats, idle::IdleConnections, output::AppOutput, pacing::Pacer};
+pub use crate::logs::OutputSink;
 use crate::{
     built::BuildOffer,
     footprint::Footprint,
-    logs::{LogMask, Stream},
+    logs::LogMask,
     provision::{BinaryCode, CreateError, PreparedCode},
 };
-
-/// Receives a container's output, in pieces that need not be lines. It must not block.
-pub type OutputSink = Box<dyn FnMut(Stream, &[u8]) + Send>;
 
 /// What to run in an app's container.
 #[derive(Debug, Clone)]
@@ -130,7 +128,7 @@ pub(crate) trait AppProcess: Send + Sync + 'static {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Sends SIGTERM. The call may last until the processes have exited.
+    /// Sends SIGTERM, or an image's own stop signal. The call may last until the processes have exited.
     async fn terminate(&self);
 
     async fn kill(&self);

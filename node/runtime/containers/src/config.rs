@@ -6,9 +6,10 @@ use protocol::ByteSize;
 use serde::Deserialize;
 use whisp_sandbox::Ipv4Subnet;
 
-/// The `idle_timeout` if none is set, which leaves the removal of idle containers to eviction.
+/// The `idle_timeout` if none is set. A pool then shrinks to one container, whose removal is left to eviction. The extra
+/// nanosecond tells it from a setting of 30 days.
 #[doc(hidden)]
-pub const NO_IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const NO_IDLE_TIMEOUT: Duration = Duration::new(30 * 24 * 3600, 1);
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Containers {
@@ -24,7 +25,7 @@ pub struct Containers {
     pub creations: usize,
     /// A container that idles this long is paused; 0: never. Default 10 s.
     pub pause_grace: Option<Duration>,
-    /// A container that idles this long is removed. Default 30 days.
+    /// A container that idles this long is removed. Default: 30 days for a pool's last one, and 5 min for others.
     pub idle_timeout: Duration,
     /// A file in the format of OpenWhisk's `runtimes.json` that restricts the usable kinds. Default: OpenWhisk's
     /// manifest plus any other kinds installed on this machine.

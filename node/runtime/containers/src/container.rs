@@ -15,10 +15,29 @@ use crate::{
     backend::{Backend, Container, ContainerRequest, ContainerSpec, CreateError},
     held::{ContainerId, Idle, Share},
     queue::PoolHandle,
-    runtime::{error_mask::ErrorMask, proxy_client::ProxyConnection},
+    runtime::{Endpoint, error_mask::ErrorMask, proxy_client::ProxyConnection},
     shared::{Common, Part},
     shrink::Capacity,
+    vitals::Vitals,
 };
+
+/// A launcher settles for 100 ms. One that has not answered after this long is blocked by its action, and is replaced.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// After a shorter idle time, the logs of the previous call may still be arriving from a Docker engine.
+const MIN_IDLE_TIME: Duration = Duration::from_millis(100);
+
+/// What a function's container is doing, which decides how it is stopped. A shared one has the greatest of its handles.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[doc(hidden)]
+pub enum Phase {
+    Idle,
+    /// It could not be reached between calls, probably because its process is exiting.
+    Unreachable,
+    /// Its last call has failed in a way that ends it. The record of that call has the cause.
+    Failed,
+    /// It has a call that has not answered, whose code must be stopped at once.
+    Running,
+}
 
 /// A running or paused container with its connection.
 pub struct Live {
@@ -35,6 +54,10 @@ pub struct Live {
     /// Set by a function's `/init`.
     #[doc(hidden)]
     pub error_mask: Option<Arc<ErrorMask>>,
+    #[doc(hidden)]
+    pub vitals: Option<Arc<Vitals>>,
+    #[doc(hidden)]
+    pub phase: Phase,
     /// Held until `/init` has succeeded, because the runtime takes CPU time until then.
     pub(crate) boot_permit: Option<DropGuard>,
     /// The action's memory limit, while the container's may be lower.
@@ -67,6 +90,8 @@ impl Live {
         }
         let (start_took, runtime) = (began.elapsed(), Handle::current());
         Ok(Self {
+            vitals: container.gauges().map(Vitals::new).map(Arc::new),
+            phase: Phase::Idle,
             container,
             connection: None,
             initialized: false,
@@ -103,12 +128,14 @@ impl Live {
         if let Some(common) = &self.common {
             common.close_connections();
         }
-        self.container.pause().await
+        let paused = self.container.pause().await;
+        self.container.flush_idle_log().await;
+        paused
     }
 
     /// The full limit of a shrunk container that runs again before it is destroyed.
     pub(crate) fn limit_for_stop(&self) -> Option<u64> {
-        self.full_limit.filter(|_| self.container.app().is_some_and(|server| server.exit().is_none()))
+        self.full_limit.filter(|_| self.container.app().is_none_or(|server| server.exit().is_none()))
     }
 
     pub(crate) async fn restore_limit(&mut self) -> io::Result<()> {
@@ -121,7 +148,60 @@ impl Live {
     /// Restores the memory limit before any process runs again.
     async fn resume(&mut self) -> io::Result<()> {
         self.restore_limit().await?;
-        self.container.resume().await
+        self.container.resume().await?;
+        if self.initialized && self.container.has_launcher() { self.settle().await } else { Ok(()) }
+    }
+
+    /// Lets the launcher handle what has happened while it stood still.
+    ///
+    /// # Errors
+    /// The container must not be used. No call has started in it.
+    #[doc(hidden)]
+    pub async fn settle(&mut self) -> io::Result<()> {
+        let settled = async {
+            let connection = match self.connection.take() {
+                Some(connection) => connection,
+                None => ProxyConnection::new(self.container.connect().await?)?,
+            };
+            tokio::select! {
+                settled = self.connection.insert(connection).settle(SETTLE_TIMEOUT) => settled,
+                never = self.container.drain_logs() => match never {},
+            }
+        };
+        settled.await.inspect_err(|_| self.phase = Phase::Unreachable)
+    }
+
+    /// Output belongs to the activation `id` from now on.
+    #[doc(hidden)]
+    pub async fn begin_activation(&mut self, id: protocol::ActivationId) {
+        let was_idle = || self.connection.as_ref().is_none_or(|connection| connection.idle_time() >= MIN_IDLE_TIME);
+        if !self.container.has_launcher() && self.initialized && was_idle() {
+            self.container.flush_idle_log().await;
+        }
+        self.phase = Phase::Running;
+        self.container.begin_activation(id);
+    }
+
+    /// Ends a function's process. It gets its stop signal, and may run until `grace` has returned.
+    pub(crate) async fn stop(&mut self, grace: impl Future<Output = ()>) {
+        if !self.initialized || self.phase == Phase::Running {
+            return;
+        }
+        if self.phase == Phase::Unreachable {
+            // This waits for the exit.
+            self.container.why_lost(Endpoint::Run).await;
+        }
+        let exit = self.container.exit_cause().await;
+        if exit.is_none() {
+            tokio::select! {
+                biased;
+                () = grace => {}
+                () = self.container.terminate() => {}
+            }
+        }
+        let crash = exit.filter(|_| self.phase != Phase::Failed);
+        let last_line = crash.map(|cause| format!("The container ended between calls. {cause}."));
+        self.container.close_idle_log(last_line).await;
     }
 
     /// Kills it and removes all it had.
@@ -140,6 +220,8 @@ impl Share for Live {
             start_took,
             attachment,
             error_mask,
+            vitals,
+            phase,
             boot_permit,
             full_limit,
             common,
@@ -149,19 +231,21 @@ impl Share for Live {
         if let Some(connection) = connection {
             common.leave_connection(connection);
         }
-        let part = |connection, boot_permit| Self {
+        let part = |connection, boot_permit, phase| Self {
             container: Box::new(Part(common.clone())),
             connection,
             initialized,
             start_took,
             attachment: attachment.clone(),
             error_mask: error_mask.clone(),
+            vitals: vitals.clone(),
+            phase,
             boot_permit,
             full_limit,
             common: Some(common.clone()),
             runtime: runtime.clone(),
         };
-        (part(None, None), part(common.take_connection(), boot_permit))
+        (part(None, None, phase), part(common.take_connection(), boot_permit, Phase::Idle))
     }
 
     fn is_local(&self) -> bool {
@@ -173,6 +257,7 @@ impl Share for Live {
         self.start_took = self.start_took.max(other.start_took);
         self.attachment = self.attachment.or(other.attachment);
         self.error_mask = self.error_mask.or(other.error_mask);
+        self.phase = self.phase.max(other.phase);
         if let (Some(common), Some(connection)) = (&self.common, other.connection) {
             common.leave_connection(connection);
         }

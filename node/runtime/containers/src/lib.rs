@@ -12,6 +12,7 @@
 //! | [`memory`] | the accounting of container memory |
 //! | `footprint` | the measure of a paused container |
 //! | `cpu_meter` | the CPU time of a container |
+//! | `vitals` | whether a container is near one of its limits |
 //! | `disk_space` | the levels of free disk space |
 //! | [`metrics`] | the metrics of pools and starts |
 //! | [`min_warm`] | each node's share of the containers that are kept warm |
@@ -70,6 +71,8 @@ mod shared;
 mod shrink;
 #[doc(hidden)]
 pub mod spec;
+#[doc(hidden)]
+pub mod vitals;
 #[doc(hidden)]
 pub mod workload;
 

@@ -7,6 +7,7 @@
 
 mod concurrent;
 mod frames;
+mod idle;
 mod live;
 mod mask;
 mod pending;
@@ -27,6 +28,7 @@ pub(crate) use self::mask::MaskFilter;
 pub use self::{concurrent::ConcurrentLogs, pending::PendingLogs};
 #[doc(hidden)]
 pub use self::{
+    idle::{IdleLog, OutputSink},
     live::{LiveLog, LogWatcher},
     mask::{LogMask, SecretPatterns},
 };
@@ -194,11 +196,11 @@ impl LogBuffer {
         self.partial[stream as usize] = partial;
     }
 
-    /// Whether one of the last 100 uncollected lines contains `text`.
-    pub(crate) fn recently_logged(&self, text: &str) -> bool {
+    /// What `find` returns for the newest of the last 100 uncollected lines that it accepts.
+    pub(crate) fn find_recent<T>(&self, find: impl Fn(&str) -> Option<T>) -> Option<T> {
         let shared = self.shared.as_ref().map(|shared| shared.lock());
         let lines = shared.iter().flat_map(|shared| &shared.lines).chain(&self.lines);
-        lines.rev().take(100).any(|line| line.text.contains(text))
+        lines.rev().take(100).find_map(|line| find(&line.text))
     }
 
     /// Whether `stream` has had its sentinel since the last collection.
@@ -302,6 +304,17 @@ impl LogBuffer {
         let text = format_line(stream, &String::from_utf8_lossy(message), stamp.text());
         self.lines.push_back(Line { text, driver_bytes });
     }
+}
+
+/// The text of a collected `line` if it is the heading of an error, such as `TypeError: x is not a function`.
+pub(crate) fn error_heading(line: &str) -> Option<String> {
+    let (_, text) = line.split_once("stderr: ")?;
+    let (kind, _) = text.split_once(": ")?;
+    // Node.js adds a code in brackets.
+    let kind = kind.split_once(" [").map_or(kind, |(kind, _)| kind);
+    let is_name = kind.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.".contains(&byte));
+    let is_error = ["Error", "error", "Exception", "panic"].iter().any(|suffix| kind.ends_with(suffix));
+    (is_name && is_error).then(|| text.to_owned())
 }
 
 /// A line that the node adds to a collected log.

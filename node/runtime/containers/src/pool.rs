@@ -6,12 +6,14 @@
 //! | `lease` | a container in use, and its release |
 //! | `actor` | the actor of each action, which runs its queue |
 //! | `effects` | performs what queues and admission have decided |
+//! | `destructions` | stops containers within their grace periods |
 //! | `monitor` | samples the containers in use |
 //! | `apps`, `reclaim`, `unpooled` | the requests of apps, of the disk's owner and of built-in actions |
 
 mod actor;
 mod apps;
 mod creation_health;
+mod destructions;
 mod effects;
 mod lease;
 mod monitor;
@@ -39,7 +41,7 @@ pub use self::{
     lease::Lease,
     waiting::{Assignment, Detour, QueuedCall, StoredBacklog, StoredWork},
 };
-use self::{apps::Destructions, creation_health::CreationHealth, monitor::SourceAddresses, waiting::Responder};
+use self::{creation_health::CreationHealth, destructions::Destructions, monitor::SourceAddresses, waiting::Responder};
 pub use crate::compat::pools::Reply;
 use crate::{
     admission::{Admission, MemoryReport},
@@ -201,7 +203,7 @@ impl Pools {
     /// Destroys all containers, those still leased as soon as they come back, waits at most for `within` until they
     /// are gone, then ends the actors and the back end. Returns the bytes of memory limits that were left.
     ///
-    /// Unless `within` is zero, the idle servers of apps first get up to 10 s of their grace periods.
+    /// Unless `within` is zero, idle containers first get up to 10 s of their grace periods.
     #[boxed]
     pub async fn shutdown(&self, within: Duration) -> u64 {
         self.decide(Admission::close);

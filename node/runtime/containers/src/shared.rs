@@ -1,7 +1,7 @@
 //! One container that several activations use at once.
 //!
 //! A task owns the container. Each activation has a handle and its own connection, and healthy connections are reused.
-//! Output is discarded unless the runtime tags it with its activation.
+//! Output goes to the idle log unless the runtime tags it with its activation.
 //!
 //! Source: apache/openwhisk `docs/intra-concurrency.md`.
 
@@ -19,7 +19,8 @@ use whisp_base::task::boxed;
 use crate::{
     app::AppServer,
     backend::{
-        BinaryCode, CollectedLogs, Connection, Container, CreateError, Footprint, LogRequest, Loss, PreparedCode,
+        BinaryCode, CollectedLogs, Connection, Container, CreateError, Footprint, IdleWatch, LogRequest, Loss,
+        PreparedCode,
     },
     built::{BuildOffer, PreparedBuild},
     cpu_meter::CpuMeter,
@@ -37,12 +38,13 @@ pub(crate) struct Common {
     app: Option<Arc<AppServer>>,
     source_address: Option<IpAddr>,
     cpu_meter: Option<Arc<CpuMeter>>,
+    has_launcher: bool,
     commands: mpsc::Sender<Command>,
     /// Idle connections, at most as many as the peak number of users.
     connections: Mutex<Vec<ProxyConnection>>,
 }
 
-/// A request to the owner task.
+/// A request to the owner task. One without a result is done when its sender is dropped.
 enum Command {
     MountFolders(String, oneshot::Sender<Result<(), CreateError>>),
     PrepareBuild(BuildOffer, oneshot::Sender<Result<PreparedBuild, CreateError>>),
@@ -59,6 +61,11 @@ enum Command {
     Resume(oneshot::Sender<io::Result<()>>),
     Footprint(oneshot::Sender<io::Result<Footprint>>),
     SetMemoryLimit(u64, oneshot::Sender<io::Result<()>>),
+    WatchIdle(IdleWatch, oneshot::Sender<()>),
+    FlushIdleLog(oneshot::Sender<()>),
+    ExitCause(oneshot::Sender<Option<String>>),
+    Terminate(oneshot::Sender<()>),
+    CloseIdleLog(Option<String>, oneshot::Sender<()>),
     Destroy(oneshot::Sender<()>),
 }
 
@@ -69,8 +76,18 @@ impl Common {
         let (name, logs) = (container.name().to_owned(), container.concurrent_logs().cloned());
         let app = container.app().cloned();
         let (source_address, cpu_meter) = (container.source_address(), container.cpu_meter().cloned());
+        let has_launcher = container.has_launcher();
         runtime.spawn(own(container, taken));
-        Arc::new(Self { name, logs, app, source_address, cpu_meter, commands, connections: Mutex::default() })
+        Arc::new(Self {
+            name,
+            logs,
+            app,
+            source_address,
+            cpu_meter,
+            has_launcher,
+            commands,
+            connections: Mutex::default(),
+        })
     }
 
     /// Takes an idle connection, preferably one that the current worker used last.
@@ -135,6 +152,16 @@ async fn own(mut container: Box<dyn Container>, mut commands: mpsc::Receiver<Com
             Some(Command::Resume(reply)) => drop(reply.send(container.resume().await)),
             Some(Command::Footprint(reply)) => drop(reply.send(container.footprint().await)),
             Some(Command::SetMemoryLimit(bytes, reply)) => drop(reply.send(container.set_memory_limit(bytes).await)),
+            Some(Command::WatchIdle(watch, _done)) => container.watch_idle(watch).await,
+            Some(Command::FlushIdleLog(_done)) => container.flush_idle_log().await,
+            Some(Command::ExitCause(reply)) => drop(reply.send(container.exit_cause().await)),
+            Some(Command::Terminate(mut done)) => {
+                tokio::select! {
+                    () = container.terminate() => {}
+                    () = done.closed() => {}
+                }
+            }
+            Some(Command::CloseIdleLog(last_line, _done)) => container.close_idle_log(last_line).await,
             Some(Command::Destroy(reply)) => {
                 container.destroy().await;
                 let _ = reply.send(());
@@ -167,6 +194,30 @@ impl Container for Part {
 
     fn app(&self) -> Option<&Arc<AppServer>> {
         self.0.app.as_ref()
+    }
+
+    fn has_launcher(&self) -> bool {
+        self.0.has_launcher
+    }
+
+    async fn watch_idle(&mut self, watch: IdleWatch) {
+        self.0.ask(|done| Command::WatchIdle(watch, done)).await;
+    }
+
+    async fn flush_idle_log(&mut self) {
+        self.0.ask(Command::FlushIdleLog).await;
+    }
+
+    async fn exit_cause(&mut self) -> Option<String> {
+        self.0.ask(Command::ExitCause).await?
+    }
+
+    async fn terminate(&mut self) {
+        self.0.ask(Command::Terminate).await;
+    }
+
+    async fn close_idle_log(&mut self, last_line: Option<String>) {
+        self.0.ask(|done| Command::CloseIdleLog(last_line, done)).await;
     }
 
     async fn mount_folders(&mut self, namespace: &str) -> Result<(), CreateError> {

@@ -36,6 +36,8 @@ impl PoolId {
 #[derive(Debug, Clone)]
 pub struct PoolSpec {
     pub id: PoolId,
+    /// The package binding of the call that has made the pool. Its parameters can be part of the pool's environment.
+    pub binding: Option<FullyQualifiedName>,
     /// A resolved kind such as `nodejs:20`, or `blackbox`.
     pub kind: String,
     /// The image, for `blackbox`.
@@ -54,7 +56,7 @@ impl PoolSpec {
     /// A pool whose containers have only the runtime of `kind`, and serve one call at a time.
     pub fn new(id: PoolId, kind: &str, memory: ByteSize) -> Self {
         let kind = kind.to_owned();
-        Self { id, kind, image: None, has_own_runtime: false, has_large_files: false, memory, slots: 1 }
+        Self { id, binding: None, kind, image: None, has_own_runtime: false, has_large_files: false, memory, slots: 1 }
     }
 
     /// Whether a prewarmed container of the same kind and memory can join the pool.

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use protocol::error_cause::signal_number;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use crate::{manifest::Platform, port::ExposedPort};
@@ -29,6 +30,10 @@ pub struct RunConfig {
     #[doc(hidden)]
     #[serde(default)]
     pub volumes: Vec<String>,
+    /// The number of the signal that stops the process gracefully, if the image names one.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub stop_signal: Option<i32>,
 }
 
 #[derive(Deserialize)]
@@ -48,6 +53,7 @@ struct Fields {
     user: Option<String>,
     exposed_ports: Option<BTreeMap<String, IgnoredAny>>,
     volumes: Option<BTreeMap<String, IgnoredAny>>,
+    stop_signal: Option<String>,
 }
 
 impl RunConfig {
@@ -56,7 +62,7 @@ impl RunConfig {
         let invalid = |error: serde_json::Error| format!("the image's configuration is invalid: {error}");
         let document: Document = serde_json::from_slice(bytes).map_err(invalid)?;
         document.platform.check()?;
-        let Fields { entrypoint, cmd, env, working_dir, user, exposed_ports, volumes } =
+        let Fields { entrypoint, cmd, env, working_dir, user, exposed_ports, volumes, stop_signal } =
             document.config.unwrap_or_default();
         let exposed: Vec<String> = exposed_ports.unwrap_or_default().into_keys().collect();
         let port = ExposedPort::only(&exposed, env.as_deref().unwrap_or_default());
@@ -64,7 +70,10 @@ impl RunConfig {
         let entrypoint = entrypoint.filter(|words| words != &[""]);
         let env = env.iter().flatten().filter_map(|variable| variable.split_once('='));
         let absolute = |path: String| format!("/{}", path.trim_start_matches('/'));
+        let number =
+            |name: String| signal_number(&name).ok_or(format!("the image's STOPSIGNAL {name:.40} is no signal"));
         let config = Self {
+            stop_signal: stop_signal.filter(|name| !name.is_empty()).map(number).transpose()?,
             argv: entrypoint.into_iter().chain(cmd).flatten().collect(),
             env: env.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             work_dir: absolute(working_dir.unwrap_or_default()),

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use tar::{Archive, Builder, EntryType, Header};
 use whisp_sandbox::{ImageAccount, User};
 
-use crate::RunConfig;
+use crate::{RunConfig, pax};
 
 /// Owns and runs an uploaded image in a Docker engine.
 pub const DOCKER_USER: User = User { uid: 65532, gid: 65532 };
@@ -60,8 +60,7 @@ pub(crate) struct OwnerRewriter {
 }
 
 impl OwnerRewriter {
-    /// Extended headers are copied unparsed, because their size has no limit. An owner that one of them sets only keeps
-    /// the container from that file.
+    /// Drops extended attributes too. The kernel would refuse to run a program whose capabilities its container lacks.
     pub fn rewrite(&mut self, layer: impl Read, to: impl Write) -> io::Result<()> {
         let mut rewritten = Builder::new(to);
         for entry in Archive::new(layer).entries()?.raw(true) {
@@ -69,6 +68,16 @@ impl OwnerRewriter {
             let mut header = entry.header().clone();
             let mode = owner_mode(header.entry_type(), header.mode().unwrap_or_default());
             set_owner(&mut header, mode);
+            if header.entry_type().is_pax_global_extensions() {
+                continue;
+            }
+            if header.entry_type().is_pax_local_extensions() {
+                let records = pax::names_and_holes(entry)?;
+                header.set_size(records.len() as u64);
+                header.set_cksum();
+                rewritten.append(&header, records.as_slice())?;
+                continue;
+            }
             header.set_cksum();
             let path = relative(&header.path()?);
             let mut start = Vec::new();

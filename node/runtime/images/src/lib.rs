@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | `reference.rs` | image names |
 //! | `manifest.rs`, `config.rs` | the JSON documents of an image |
-//! | `layers.rs` | the layers that the node adds or rewrites |
+//! | `layers.rs`, `pax.rs` | the layers that the node adds or rewrites |
 //! | `port.rs` | the exposed port that gets an app's requests |
 //! | `registry.rs`, `registry/wire.rs`, `registry/worker.rs` | the node's side of a pull, the protocol, the worker |
 //! | `unpack.rs`, `unpack/compression.rs`, `unpack/tree.rs` | the unpacker |
@@ -17,6 +17,7 @@ mod config;
 #[doc(hidden)]
 pub mod layers;
 mod manifest;
+mod pax;
 mod port;
 mod reference;
 mod registry;

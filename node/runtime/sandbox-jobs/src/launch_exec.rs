@@ -17,6 +17,7 @@ mod first_request;
 mod last_line;
 mod poll;
 mod server;
+mod signals;
 mod skeleton;
 
 use std::{
@@ -27,7 +28,10 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use protocol::messages::{CANNOT_START, COMMAND_EXITED};
+use protocol::{
+    error_cause,
+    messages::{CANNOT_START, COMMAND_EXITED},
+};
 use serde::Deserialize;
 use serde_json::{Value, value::RawValue};
 
@@ -47,6 +51,9 @@ const NO_CODE: &str = "Missing main/no code to execute.";
 const TWICE: &str = "Cannot initialize the action more than once.";
 const NO_DICTIONARY: &str = "The action did not return a dictionary or array.";
 
+/// Tells the node that the action has not got the request, which may therefore go to another container.
+const NOT_TAKEN: u16 = 503;
+
 /// What `openwhisk/dockerskeleton` runs when it gets no code.
 const STUB: &str = "#!/bin/sh
 echo 'This is a stub action that should be replaced with user code (e.g., script or compatible binary).'
@@ -56,7 +63,7 @@ echo '{ \"error\": \"This is a stub action. Replace it with custom logic.\" }'
 /// An answer: status and body.
 type Answer = (u16, Vec<u8>);
 
-/// `whisp launch-exec loop|skeleton`. Ends when the node closes the connection.
+/// `whisp launch-exec loop|skeleton`. Ends when the node closes the connection, or with a process that exits between calls.
 pub fn main(arguments: &[String]) -> ExitCode {
     let protocol = match arguments {
         [mode] if mode == "loop" => Protocol::Loop(None),
@@ -67,15 +74,8 @@ pub fn main(arguments: &[String]) -> ExitCode {
         }
     };
     let mut launcher = Launcher { protocol, initialized: false };
-    let served = Server::inherited().and_then(|mut server| {
-        while let Some(request) = server.next()? {
-            let (status, body) = launcher.handle(&request.path, &request.body);
-            server.answer(status, &body)?;
-        }
-        Ok(())
-    });
-    match served {
-        Ok(()) => ExitCode::SUCCESS,
+    match Server::inherited().and_then(|server| launcher.serve(server)) {
+        Ok(code) => code,
         Err(error) => {
             eprintln!("the connection to the node failed: {error}");
             ExitCode::FAILURE
@@ -118,10 +118,24 @@ struct InitValue {
 }
 
 impl Launcher {
+    fn serve(&mut self, mut server: Server) -> io::Result<ExitCode> {
+        loop {
+            if let Protocol::Loop(Some(action)) = &mut self.protocol
+                && !server.wait_for_request(action.exit())?
+            {
+                return Ok(action.exit_code().map_or(ExitCode::FAILURE, |code| ExitCode::from(code as u8)));
+            }
+            let Some(request) = server.next()? else { return Ok(ExitCode::SUCCESS) };
+            let (status, body) = self.handle(&request.path, &request.body);
+            server.answer(status, &body)?;
+        }
+    }
+
     fn handle(&mut self, path: &str, body: &[u8]) -> Answer {
         match path {
             "/init" => self.init(body).unwrap_or_else(|refusal| refusal),
             "/run" => self.run(body),
+            "/settle" => self.settle(),
             _ => error(404, "404 page not found"),
         }
     }
@@ -164,15 +178,22 @@ impl Launcher {
         Ok((200, format!("{answer}\n").into_bytes()))
     }
 
+    fn settle(&self) -> Answer {
+        let Protocol::Loop(Some(action)) = &self.protocol else { return (200, b"{}".into()) };
+        action.settle();
+        if action.has_exited() { error(NOT_TAKEN, COMMAND_EXITED) } else { (200, b"{}".into()) }
+    }
+
     fn run(&mut self, body: &[u8]) -> Answer {
         let answer = match &mut self.protocol {
             Protocol::Loop(None) => return error(500, "no action defined yet"),
-            Protocol::Loop(Some(action)) if action.has_exited() => return error(500, COMMAND_EXITED),
+            Protocol::Loop(Some(action)) if action.has_exited() => return error(NOT_TAKEN, COMMAND_EXITED),
             Protocol::Loop(Some(action)) => match action.interact(body) {
                 Ok(line) => checked_line(line),
                 Err(reason) => {
                     eprintln!("{reason}");
-                    error(400, COMMAND_EXITED)
+                    let cause = log_exit(action.exit_code());
+                    (400, error_body(COMMAND_EXITED, cause.as_deref()))
                 }
             },
             Protocol::Skeleton(_) if !self.initialized => return error(502, NO_BINARY),
@@ -194,7 +215,7 @@ fn as_variable(value: Value) -> String {
 /// Accepts a JSON object, array or `null`. The node rejects `null` later with its own message.
 fn checked_line(line: Vec<u8>) -> Answer {
     if let Some(body) = reported_failure(&line) {
-        return (502, body.to_vec());
+        return (502, body);
     }
     let valid = serde_json::from_slice::<&RawValue>(&line);
     match valid.as_ref().map(|raw| raw.get().as_bytes()[0]) {
@@ -206,6 +227,12 @@ fn checked_line(line: Vec<u8>) -> Answer {
 fn failed_start(failure: StartFailure) -> Answer {
     match failure {
         StartFailure::Unexplained(reason) => failed_init(&reason, CANNOT_START),
+        StartFailure::Exited(reason, code) => {
+            eprintln!("{reason}");
+            let cause = log_exit(code);
+            end_logs();
+            (502, error_body(CANNOT_START, cause.as_deref()))
+        }
         StartFailure::Reported(body) => {
             end_logs();
             (502, body)
@@ -221,7 +248,17 @@ fn failed_init(reason: &str, text: &str) -> Answer {
 }
 
 fn error(status: u16, text: &str) -> Answer {
-    (status, format!("{}\n", serde_json::json!({ "error": text })).into_bytes())
+    (status, error_body(text, None))
+}
+
+fn error_body(text: &str, cause: Option<&str>) -> Vec<u8> {
+    let mark = cause.map_or_else(String::new, |cause| format!("\"{}\":{},", error_cause::MARK, Value::from(cause)));
+    format!("{{{mark}\"error\":{}}}\n", Value::from(text)).into_bytes()
+}
+
+/// Logs how the action's process has ended, if it has, and returns that.
+fn log_exit(exit_code: Option<i32>) -> Option<String> {
+    exit_code.map(error_cause::of_exit).inspect(|cause| eprintln!("{cause}."))
 }
 
 /// Writes the log sentinels. Called before responding, so the logs are complete when the node reads the response.

@@ -9,10 +9,12 @@
 //! | `cgroup/delegation.rs` | whether the node may manage its v2 group |
 //! | `cgroup/unified.rs` | the node's groups in v2 |
 //! | `cgroup/group.rs` | one sandbox's groups |
+//! | `cgroup/counters.rs` | measuring a running container |
 //! | `cgroup/resize.rs` | measuring a paused sandbox and changing its limit |
 //! | `cgroup/cleanup.rs` | killing and removal |
 
 mod cleanup;
+mod counters;
 mod delegation;
 mod group;
 mod hierarchy;
@@ -29,6 +31,7 @@ use parking_lot::Mutex;
 
 pub(crate) use self::{
     cleanup::{remove_leftovers, remove_nearby_leftovers, remove_parents},
+    counters::Counters,
     group::Cgroup,
 };
 use self::{

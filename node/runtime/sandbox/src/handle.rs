@@ -1,5 +1,6 @@
 //! The process backend's handle to one container's sandbox.
 
+mod observe;
 mod pause;
 
 use std::{
@@ -9,17 +10,14 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
 use base64::Engine;
-use tokio::{
-    io::{Interest, unix::AsyncFd},
-    task::spawn_blocking,
-};
+use tokio::task::spawn_blocking;
 
-pub use self::pause::Usage;
+pub use self::{observe::PayloadExit, pause::Usage};
 use crate::{
     connectivity::InnerPolicy,
     control::Order,
@@ -53,6 +51,8 @@ pub struct Sandbox {
     used: bool,
     /// The process that has entered from a zygote.
     joined: Option<i32>,
+    /// A pidfd of that process.
+    joined_exit: Option<PayloadExit>,
 }
 
 #[derive(Debug)]
@@ -71,12 +71,14 @@ impl Sandbox {
             work_dir: PathBuf::from(WORK_DIR),
             used: false,
             joined: None,
+            joined_exit: None,
         }
     }
 
     pub(crate) fn plain(shared: Arc<Shared>, plain: Plain) -> Self {
         let (memory, work_dir) = (plain.memory(), plain.folder().to_owned());
-        Self { shared, kind: Some(Kind::Plain(plain)), watched: None, memory, work_dir, used: false, joined: None }
+        let kind = Some(Kind::Plain(plain));
+        Self { shared, kind, watched: None, memory, work_dir, used: false, joined: None, joined_exit: None }
     }
 
     /// Applies the container's name and limits. Blocking; called once, before the sandbox is handed out.
@@ -87,7 +89,10 @@ impl Sandbox {
     ) -> Result<Self, SandboxError> {
         if let Some(Kind::Prepared(sandbox)) = &mut self.kind {
             sandbox.adopt(spec, reservation, &self.shared)?;
-            let scratch = sandbox.inside().scratch.take();
+            let scratch = sandbox.inside().scratch.clone();
+            if sandbox.scratch.as_ref().is_some_and(|scratch| scratch.root().is_some()) {
+                sandbox.inside().scratch = None;
+            }
             if !self.shared.cgroups.limits_memory()
                 && let (Some(scratch), Some(processes)) = (scratch, &sandbox.inside().processes)
             {
@@ -100,8 +105,9 @@ impl Sandbox {
         Ok(self)
     }
 
-    fn watch(&mut self, root: i32, pidfd: OwnedFd, inside: Option<(OwnedFd, OwnedFd)>) {
-        let watched = Arc::new(Watched { root, pidfd, inside, limit: self.memory, killed: AtomicBool::new(false) });
+    fn watch(&mut self, root: i32, pidfd: OwnedFd, inside: Option<(Arc<OwnedFd>, OwnedFd)>) {
+        let (killed, used, peak) = (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0));
+        let watched = Arc::new(Watched { root, pidfd, inside, limit: self.memory, killed, used, peak });
         self.shared.watch.add(&watched);
         self.watched = Some(watched);
     }
@@ -380,6 +386,8 @@ impl Sandbox {
     /// If there is no such process any more.
     pub fn joined(&mut self, pid: i32) -> Result<(), SandboxError> {
         self.joined = Some(pid);
+        // A process that is gone already shows as a closed connection.
+        self.joined_exit = crate::prepared::pidfd_of(pid).ok().map(PayloadExit::new);
         if let Some(Kind::Plain(plain)) = self.kind.as_mut() {
             plain.joined(pid)?;
             self.watch_plain()?;
@@ -396,12 +404,7 @@ impl Sandbox {
             // Without a sandbox there is no process before the payload.
             return std::future::pending().await;
         };
-        // SAFETY: `OwnedFd` keeps its descriptor, and the same one, until it is dropped.
-        match unsafe { AsyncFd::register_with_interest(pidfd, Interest::READABLE) } {
-            // A reactor error would recur forever. Report an exit, so that the owner checks the container.
-            Ok(fd) => drop(fd.readable().await),
-            Err(error) => tracing::error!(target: LOG_TARGET, %error, "failed to wait for container exit"),
-        }
+        PayloadExit::new(pidfd).wait().await;
     }
 
     /// Whether the spawned payload or, after a join, any process other than init is still running.
@@ -432,16 +435,17 @@ impl Sandbox {
         self.is_alive().then_some(pid)
     }
 
-    /// Sends SIGTERM to the spawned payload and to the processes that it leaves behind. Returns when all have exited.
+    /// Sends `signal` to the payload and to the processes that it leaves behind. Returns when all have exited.
     #[doc(hidden)]
-    pub async fn terminate(&self) {
+    pub async fn terminate(&self, signal: i32) {
         let Some(root) = self.root_pid() else { return };
-        let Some(Kind::Prepared(sandbox)) = &self.kind else { return Termination::of_tree(root).run().await };
+        let Some(Kind::Prepared(sandbox)) = &self.kind else { return Termination::of_tree(root, signal).run().await };
         let channel = sandbox.channel();
         // This fails only if init has exited.
         let _ = spawn_blocking(move || channel.send(&Order::AwaitAll, &[])).await;
+        let joined = self.joined.filter(|_| !self.has_payload_exited());
         tokio::select! {
-            () = Termination::below_init(root).run() => {}
+            () = Termination::below_init(root, joined, signal).run() => {}
             () = self.exited() => {}
         }
     }

@@ -33,7 +33,8 @@
 //! | scratch space on disk | `disk.rs` |
 //! | prepared sandboxes, containers, host | `prepared.rs`, `handle.rs`, `host.rs` |
 //! | names on the host, cleanup after a crash | `identity.rs`, `reaper.rs` |
-//! | who gets SIGTERM | `termination.rs` |
+//! | the use of limited resources | `gauges.rs` |
+//! | who gets the stop signal | `termination.rs` |
 //! | without a sandbox | `plain.rs` |
 //!
 //! # Joining from a zygote
@@ -53,6 +54,7 @@ mod destination;
 mod disk;
 mod dns;
 mod firewall;
+mod gauges;
 mod handle;
 mod host;
 mod identity;
@@ -90,9 +92,11 @@ pub use destination::Destination;
 pub use disk::{DiskOptions, ScratchDisks};
 #[doc(hidden)]
 pub use firewall::BridgeFirewall;
+#[doc(hidden)]
+pub use gauges::{Level, ResourceGauges, ResourceLevels};
 pub use handle::Sandbox;
 #[doc(hidden)]
-pub use handle::Usage;
+pub use handle::{PayloadExit, Usage};
 pub use host::{SandboxHost, remove_cgroups};
 #[doc(hidden)]
 pub use identity::stored_token;

@@ -63,7 +63,7 @@ pub(crate) struct SandboxFds {
     /// The mount namespace, until code is mounted.
     pub(crate) mounts: Option<OwnedFd>,
     /// Until it is adopted.
-    pub(crate) scratch: Option<OwnedFd>,
+    pub(crate) scratch: Option<Arc<OwnedFd>>,
     /// A `/proc` with all its processes; for those that others join.
     pub(crate) processes: Option<OwnedFd>,
 }
@@ -148,7 +148,7 @@ impl PreparedSandbox {
         };
         let namespaces = fds.split_off(2 + usize::from(shared.landlock));
         let mut fds = fds.into_iter();
-        let (scratch, processes, ruleset) = (fds.next(), fds.next(), fds.next());
+        let (scratch, processes, ruleset) = (fds.next().map(Arc::new), fds.next(), fds.next());
         // The mount namespace is the last one.
         let mounts = match namespaces.last().map(OwnedFd::try_clone).transpose() {
             Ok(mounts) => mounts,
@@ -212,6 +212,11 @@ impl PreparedSandbox {
     /// Returns a control channel that can be moved to another thread.
     pub(crate) fn channel(&self) -> ControlChannel {
         self.channel.clone()
+    }
+
+    /// The file system of its files, unless they are on a disk.
+    pub(crate) fn tmpfs(&self) -> Option<&Arc<OwnedFd>> {
+        self.inside.scratch.as_ref()
     }
 
     pub(crate) fn user(&self) -> User {

@@ -1,4 +1,4 @@
-//! Decides which processes of a container get SIGTERM.
+//! Decides which processes of a container get its stop signal, which is usually SIGTERM.
 //!
 //! A process stops its own children: Celery's would abandon their jobs if they got the signal too. Shells do not pass it
 //! on, so their children get it with them. Any other process gets it once its parent has exited.
@@ -21,18 +21,21 @@ const MAX_POLL: Duration = Duration::from_millis(250);
 pub(crate) struct Termination {
     /// The sandbox's init, which adopts orphans and gets no signal.
     init: Option<i32>,
+    joined: Option<i32>,
     /// The parent of each live process. Without an init, only this list leads to orphans.
     parents: BTreeMap<i32, i32>,
     signalled: BTreeSet<i32>,
+    signal: i32,
 }
 
 impl Termination {
-    pub(crate) fn below_init(init: i32) -> Self {
-        Self { init: Some(init), ..Self::of_tree(init) }
+    /// `joined` is a process that has entered the sandbox, and so does not descend from `init`.
+    pub(crate) fn below_init(init: i32, joined: Option<i32>, signal: i32) -> Self {
+        Self { init: Some(init), joined, ..Self::of_tree(init, signal) }
     }
 
-    pub(crate) fn of_tree(root: i32) -> Self {
-        Self { init: None, parents: BTreeMap::from([(root, 0)]), signalled: BTreeSet::new() }
+    pub(crate) fn of_tree(root: i32, signal: i32) -> Self {
+        Self { init: None, joined: None, parents: BTreeMap::from([(root, 0)]), signalled: BTreeSet::new(), signal }
     }
 
     /// Returns when all processes have exited.
@@ -42,7 +45,7 @@ impl Termination {
             // This fails only while the runtime shuts down, which kills the container anyway.
             let Ok(next) = spawn_blocking(move || self.signal_orphans()).await else { return };
             self = next;
-            if self.parents.is_empty() {
+            if self.parents.keys().all(|pid| Some(*pid) == self.init) {
                 return;
             }
             tokio::time::sleep((began.elapsed() / POLL_DIVISOR).clamp(MIN_POLL, MAX_POLL)).await;
@@ -52,7 +55,9 @@ impl Termination {
     fn signal_orphans(mut self) -> Self {
         let mut found = BTreeSet::new();
         // Init is not reaped meanwhile, so its ID cannot pass to another container's process.
-        let roots = self.init.map_or_else(|| self.parents.keys().copied().collect(), |init| vec![init]);
+        let mut roots = self.init.map_or_else(|| self.parents.keys().copied().collect(), |init| vec![init]);
+        self.joined = self.joined.filter(|pid| parent_if_alive(*pid).is_some());
+        roots.extend(self.joined);
         for root in roots {
             if !found.contains(&root) {
                 found.extend(descendants(root));
@@ -70,7 +75,7 @@ impl Termination {
                 due.extend(self.children_of(|parent| parent == pid));
             }
             // SAFETY: a call without pointers. The list is fresh, and a process of the tree is ours to stop.
-            unsafe { libc::kill(pid, libc::SIGTERM) };
+            unsafe { libc::kill(pid, self.signal) };
         }
         self
     }

@@ -7,7 +7,7 @@ use std::{
     os::fd::{AsFd, OwnedFd},
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -27,9 +27,12 @@ pub(crate) struct Watched {
     pub(crate) pidfd: OwnedFd,
     /// The sandbox's scratch tmpfs and `/proc`. The latter also lists joined processes, which do not descend from
     /// init.
-    pub(crate) inside: Option<(OwnedFd, OwnedFd)>,
+    pub(crate) inside: Option<(Arc<OwnedFd>, OwnedFd)>,
     pub(crate) limit: u64,
     pub(crate) killed: AtomicBool,
+    /// The bytes at the latest poll, and the most at any.
+    pub(crate) used: AtomicU64,
+    pub(crate) peak: AtomicU64,
 }
 
 /// Polls all monitored process trees.
@@ -73,6 +76,8 @@ fn enforce_limit(tree: &Watched) {
             (processes.iter().map(statm).sum(), processes)
         }
     };
+    tree.used.store(used, Ordering::Relaxed);
+    tree.peak.fetch_max(used, Ordering::Relaxed);
     if used <= tree.limit {
         return;
     }

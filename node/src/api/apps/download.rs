@@ -19,12 +19,14 @@ use whisp_invoke::apps::{Activity, Failure, FailureKind, StreamPermit};
 
 use super::{
     AppService,
-    compression::{self, Coding},
     exchange::{Broken, Exchange},
-    gzip::{self, GzipBody},
     proxy::invalid,
     report::Report,
     response::{Decoder, Head},
+};
+use crate::api::{
+    compression::{self, Coding},
+    gzip::{self, GzipBody},
 };
 
 /// The response that begins with `head`.

@@ -11,20 +11,17 @@
 //! - `request`, `response`: the heads as the server and the client get them.
 //! - `exchange`: both directions of the connection to the server.
 //! - `download`, `websocket`: what follows the head.
-//! - `compression`, `gzip`: whether and how a response is compressed.
 //! - `files`: static files, which the node serves itself.
 //! - `report`: the request's outcome, for statistics and for the client.
 //! - `rollout`, `ingress`: the routes of rollouts, and of the gate's settings.
 
 mod caching;
 mod canary;
-mod compression;
 mod cookies;
 mod download;
 mod exchange;
 mod files;
 mod gate;
-mod gzip;
 mod identity;
 pub(super) mod ingress;
 pub(super) mod internal;
@@ -62,7 +59,7 @@ pub(crate) struct AppService {
     pub sites: Sites,
     /// The largest request body.
     pub max_body: LiveSetting<ByteSize>,
-    /// Whether the responses of servers may be compressed.
+    /// Whether the responses of servers and web actions may be compressed.
     pub compresses: bool,
 }
 

@@ -16,7 +16,8 @@ use whisp_base::http1;
 use whisp_gateway::policy::is_identity_header;
 use whisp_invoke::apps::ForwardedHeaders;
 
-use super::{compression::original_condition, cookies};
+use super::cookies;
+use crate::api::compression::original_condition;
 use crate::api::headers::{folded_name, has_name, has_token};
 
 /// The fetch launcher's header for work that continues after a response.

@@ -21,6 +21,8 @@ pub enum Flaw {
     ContentType,
     #[error("a body of the type {0:.64} must be in base64, or be a stream")]
     NotBase64(String),
+    #[error("a body with the Content-Encoding {0} must be in base64, or be a stream")]
+    EncodedText(&'static str),
     #[error("a body of the type {0:.64} must be a string or a stream; send bytes in base64")]
     NoString(String),
 }
@@ -35,7 +37,7 @@ impl From<Flaw> for OutputError {
             | Flaw::HeaderValue(_)
             | Flaw::HeadersTooLarge(_) => Self::Invalid("message/http"),
             Flaw::ContentType => Self::UnknownType,
-            Flaw::NotBase64(_) | Flaw::NoString(_) => Self::TypeMismatch,
+            Flaw::NotBase64(_) | Flaw::EncodedText(_) | Flaw::NoString(_) => Self::TypeMismatch,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::{borrow::Cow, ops::RangeInclusive};
 use actix_web::{
     http::{
         StatusCode,
-        header::{CONTENT_TYPE, HeaderName, HeaderValue},
+        header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderName, HeaderValue},
     },
     web::Bytes,
 };
@@ -32,6 +32,8 @@ const MAX_HEADERS: usize = 64 << 10;
 /// Headers that frame the response or control the connection. An action's are dropped.
 const FRAMING: [&str; 8] =
     ["connection", "content-length", "keep-alive", "proxy-connection", "te", "trailer", "transfer-encoding", "upgrade"];
+/// Other values of `Content-Encoding`, such as a character set, are mistakes that clients ignore.
+const CODINGS: [&str; 6] = ["gzip", "x-gzip", "deflate", "br", "zstd", "compress"];
 
 /// As lenient as Java's decoder, which OpenWhisk uses.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -44,13 +46,13 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// # Errors
 /// `result` is not a valid response, or its body does not fit its content type.
 pub fn transcode(result: &str, rules: Rules) -> Result<Reply, Flaw> {
-    reply(result, |members, content_type| Ok(content(members, content_type, rules)?.map(Content::into_entity)))
+    reply(result, |members, headers| Ok(content(members, headers, rules)?.map(Content::into_entity)))
 }
 
 /// The status or the error of [`transcode`], without the work of indenting a body.
 pub fn check(result: &str, rules: Rules) -> Result<StatusCode, Flaw> {
     let empty = || Entity { content_type: HTML.into(), body: Bytes::new() };
-    let reply = reply(result, |members, content_type| Ok(content(members, content_type, rules)?.map(|_| empty())))?;
+    let reply = reply(result, |members, headers| Ok(content(members, headers, rules)?.map(|_| empty())))?;
     Ok(reply.status)
 }
 
@@ -62,21 +64,21 @@ pub fn is_plain_data(result: &str) -> bool {
 
 /// Like [`transcode`] for a result whose body follows as a stream. The entity is empty, and typed like a string.
 pub fn transcode_head(head: &str) -> Result<Reply, Flaw> {
-    reply(head, |_, content_type| {
-        let content_type = media_type(content_type)?.map_or(HTML.into(), |media| media.of_response().into());
+    reply(head, |_, headers| {
+        let content_type = headers.media_type()?.map_or(HTML.into(), |media| media.of_response().into());
         Ok(Some(Entity { content_type, body: Bytes::new() }))
     })
 }
 
-/// `entity` gets the result's members and its `Content-Type`.
+/// `entity` gets the result's members and its headers.
 fn reply(
     result: &str,
-    entity: impl FnOnce(&Members<'_>, Option<&str>) -> Result<Option<Entity>, Flaw>,
+    entity: impl FnOnce(&Members<'_>, &Headers) -> Result<Option<Entity>, Flaw>,
 ) -> Result<Reply, Flaw> {
     let members = Members::parse(result).map_err(|_| Flaw::NoObject)?;
     let headers = members.get("headers").map(|headers| Headers::parse(headers.get())).transpose()?.unwrap_or_default();
     let status = members.get("statusCode").map(|code| status(code.get()).ok_or(Flaw::Status)).transpose()?;
-    let entity = entity(&members, headers.content_type.as_deref())?;
+    let entity = entity(&members, &headers)?;
 
     let status = status.unwrap_or(if entity.is_some() { StatusCode::OK } else { StatusCode::NO_CONTENT });
     // actix-http would send the body without a length, and the client would read it as the next response.
@@ -120,6 +122,17 @@ impl Headers {
         Ok(headers)
     }
 
+    fn media_type(&self) -> Result<Option<MediaType>, Flaw> {
+        self.content_type.as_deref().map(|header| MediaType::parse(header).ok_or(Flaw::ContentType)).transpose()
+    }
+
+    /// The content coding of the body, such as gzip.
+    fn coding(&self) -> Option<&'static str> {
+        let lines = self.lines.iter().filter(|(name, _)| name == CONTENT_ENCODING);
+        let mut named = lines.flat_map(|(_, value)| value.to_str().unwrap_or_default().split(','));
+        named.find_map(|name| CODINGS.into_iter().find(|coding| name.trim().eq_ignore_ascii_case(coding)))
+    }
+
     /// An array gives one line per element, because `Set-Cookie` values cannot be joined. serde_json limits the depth.
     fn add(&mut self, name: &HeaderName, value: &Value) -> Result<(), Flaw> {
         match value {
@@ -150,10 +163,6 @@ fn invalid_value(name: &HeaderName) -> Flaw {
     Flaw::HeaderValue(name.to_string())
 }
 
-fn media_type(content_type: Option<&str>) -> Result<Option<MediaType>, Flaw> {
-    content_type.map(|header| MediaType::parse(header).ok_or(Flaw::ContentType)).transpose()
-}
-
 /// A body that fits its content type.
 enum Content<'a> {
     Bytes(Cow<'static, str>, Bytes),
@@ -170,10 +179,15 @@ impl Content<'_> {
 }
 
 /// `None` if the body is absent, `null` or an empty string.
-fn content<'a>(members: &Members<'a>, content_type: Option<&str>, rules: Rules) -> Result<Option<Content<'a>>, Flaw> {
+fn content<'a>(members: &Members<'a>, headers: &Headers, rules: Rules) -> Result<Option<Content<'a>>, Flaw> {
     let body = members.optional("body").map(|body| body.get()).filter(|body| *body != r#""""#);
     let Some(body) = body else { return Ok(None) };
-    Ok(Some(match (string(body), media_type(content_type)?) {
+    Ok(Some(match (string(body), headers.media_type()?) {
+        // An encoded body is binary, whatever its type.
+        (Some(text), media) if let Some(coding) = headers.coding() => {
+            let bytes = BASE64.decode(text.trim()).map_err(|_| Flaw::EncodedText(coding))?;
+            Content::Bytes(media.map_or(HTML.into(), |media| media.of_response().into()), bytes.into())
+        }
         (Some(text), None) => Content::Bytes(HTML.into(), text.into()),
         (Some(text), Some(media)) => Content::Bytes(media.of_response().into(), decode(text, &media, rules)?),
         (None, None) => Content::Json(JSON.into(), body),

@@ -5,7 +5,10 @@ use std::{
     collections::{BTreeMap, HashSet},
 };
 
-use actix_web::{HttpRequest, http::header::CONTENT_TYPE};
+use actix_web::{
+    HttpRequest,
+    http::header::{CONTENT_TYPE, HeaderName, HeaderValue},
+};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
 use protocol::{
@@ -19,7 +22,12 @@ use whisp_entities::{
 use whisp_invoke::{media_type::MediaType, web::CONTEXT_ARGUMENTS};
 
 use super::{Forwarded, target::Target};
-use crate::api::extract::header_members;
+use crate::api::{
+    compression::original_condition,
+    extract::header_members,
+    headers::folded_name,
+    proxies::{client_address, trusted_headers},
+};
 
 const METHOD: &str = "__ow_method";
 const HEADERS: &str = "__ow_headers";
@@ -27,6 +35,10 @@ const PATH: &str = "__ow_path";
 const USER: &str = "__ow_user";
 const QUERY: &str = "__ow_query";
 const BODY: &str = "__ow_body";
+
+const CLIENT_ADDRESS: &str = "x-forwarded-for";
+/// A client could claim any address in these.
+const ADDRESS_HEADERS: [&str; 3] = [CLIENT_ADDRESS, "x-real-ip", "forwarded"];
 
 /// The bytes that are escaped in `__ow_query`. A space is replaced by `+` afterwards.
 const QUERY_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
@@ -110,9 +122,13 @@ impl Input<'_> {
             match content {
                 _ if self.withholds_key && name == "authorization" => {}
                 _ if self.forwarded.is_some_and(|forwarded| forwarded.replaces(name)) => {}
+                _ if self.claims_address(name) => {}
                 Content::Typed(media) if name == "content-type" => headers.string(name, &media.of_request()),
-                _ => headers.string(name, &value),
+                _ => headers.string(name, self.original_condition(name, &value).as_deref().unwrap_or(&value)),
             }
+        }
+        if self.forwarded.is_none() {
+            headers.string(CLIENT_ADDRESS, &client_address(self.request).to_string());
         }
         for (name, value) in self.forwarded.into_iter().flat_map(Forwarded::visible_headers) {
             headers.string(name, value);
@@ -122,6 +138,18 @@ impl Input<'_> {
         if let Some(caller) = self.caller {
             payload.string(USER, caller.namespace.as_str());
         }
+    }
+
+    /// Whether the header `name` says where the request comes from, and no trusted proxy may set it.
+    fn claims_address(&self, name: &str) -> bool {
+        let is_trusted = || name != CLIENT_ADDRESS && trusted_headers(self.request).iter().any(|other| other == name);
+        ADDRESS_HEADERS.contains(&&*folded_name(name)) && !is_trusted()
+    }
+
+    /// The entity tags of a conditional request as the action has sent them, before the node compressed its response.
+    fn original_condition(&self, name: &str, value: &str) -> Option<String> {
+        let name: HeaderName = name.starts_with("if-").then(|| name.parse().ok())??;
+        original_condition(self.request.headers(), &name, &HeaderValue::from_str(value).ok()?)
     }
 
     /// Writes the query's parameters and the body's, or the body as `__ow_body` if it has none.

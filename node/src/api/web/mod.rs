@@ -8,10 +8,11 @@
 //! - `input`: the request as the action's arguments.
 //! - `output`, `http_result`: the action's result as a response. `flaw`: why it is none.
 //! - `stream`: a body that the action is still producing.
-//! - `media`, `pretty`: content negotiation, and indented JSON.
+//! - `media`, `encoding`, `pretty`: content negotiation, compression and indented JSON.
 //!
 //! Source: apache/openwhisk `WebActions.scala`, `docs/webactions.md`.
 
+mod encoding;
 mod flaw;
 mod forwarded;
 mod http_result;
@@ -201,6 +202,8 @@ impl WebCall<'_> {
             Err(error @ ArgumentsError::Malformed(_)) => ApiError::from(error).respond(self.transaction),
             Err(error) => self.refusal(&error.into()),
         };
+        let compresses = self.state.services.as_ref().is_some_and(|services| services.apps.compresses);
+        let response = if compresses { encoding::compress(self.request, response) } else { response };
         Ok(self.with_cors(target, response))
     }
 
@@ -307,16 +310,22 @@ impl WebCall<'_> {
         Ok(response)
     }
 
-    /// Adds the default CORS headers, beside any that the action set, unless the action handles CORS itself.
+    /// Adds the default CORS headers that the action has not set, unless it handles CORS itself. Browsers reject a repeated one.
     fn with_cors(&self, target: &Target, mut response: HttpResponse) -> HttpResponse {
         if target.has_custom_options {
             return response;
         }
-        let headers = response.headers_mut();
-        headers.append(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
-        headers.append(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(METHODS));
         let requested = self.request.headers().get(ACCESS_CONTROL_REQUEST_HEADERS);
-        headers.append(ACCESS_CONTROL_ALLOW_HEADERS, requested.cloned().unwrap_or(respond::ALLOW_HEADERS));
+        let defaults = [
+            (ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*")),
+            (ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(METHODS)),
+            (ACCESS_CONTROL_ALLOW_HEADERS, requested.cloned().unwrap_or(respond::ALLOW_HEADERS)),
+        ];
+        for (name, value) in defaults {
+            if !response.headers().contains_key(&name) {
+                response.headers_mut().insert(name, value);
+            }
+        }
         response
     }
 

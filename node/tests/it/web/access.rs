@@ -113,8 +113,6 @@ fn preflights_are_answered_without_the_action() {
             assert_eq!(answer.header("access-control-allow-headers").as_deref(), Some(allowed));
         }
     }
-    let both = site.returning("", json!({"headers": {"Access-Control-Allow-Origin": "a"}}));
-    assert_eq!(both.header("access-control-allow-origin").as_deref(), Some("a, *"));
 }
 
 #[test]

@@ -26,7 +26,8 @@ fn the_action_sees_the_method_the_headers_and_the_rest_of_the_path() {
         let headers = [("X-Twice", "first"), ("x-twice", "last"), ("Cookie", "a=\"b\"")];
         let expected = json!({
             "__ow_method": method.to_lowercase(),
-            "__ow_headers": {"host": "it", "connection": "close", "x-twice": "last", "cookie": "a=\"b\""},
+            "__ow_headers": {"host": "it", "connection": "close", "x-twice": "last", "cookie": "a=\"b\"",
+                "x-forwarded-for": "127.0.0.1"},
             "__ow_path": "",
         });
         assert_eq!(site.send(method, "default/echo.json", &headers, None).ok(), expected);

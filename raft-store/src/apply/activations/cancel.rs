@@ -38,7 +38,7 @@ pub fn cancel(state: &mut impl State, now_ms: u64, op: &Cancel, batch: &mut Batc
         batch.forget(&id);
         let record = Arc::new(cancelled(record, now_ms, ran_ms));
         let outcome = FinalOutcome { record: &record, enclosing: &[], is_stored: op.store };
-        batch.ended_items.extend(ItemEnd::of(&outcome, None));
+        batch.ended_items.extend(ItemEnd::of(state, &outcome, None)?);
         if records::has_ended(state, &id)? {
             continue;
         }

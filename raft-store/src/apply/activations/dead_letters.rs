@@ -59,6 +59,7 @@ pub fn insert(
         bytes += state.get(&key)?.map_or(0, |value| value.len() as u64);
     }
     let path = record.annotations.get("path").and_then(|path| path.read().ok());
+    let cause = super::error_cause(state, record)?;
     let letter = DeadLetter {
         id: retry.first,
         last_attempt: id,
@@ -70,7 +71,7 @@ pub fn insert(
         redrive_of: retry.redrive_of,
         failed_ms: now_ms,
         status: record.response.status,
-        error: record.response.result.as_ref().map(error_text).unwrap_or_default(),
+        error: record.response.result.as_ref().map(|result| error_text(result, cause)).unwrap_or_default(),
         bytes,
     };
     apply::put::<DeadLetters>(state, &(namespace.clone(), letter.id), &letter);
@@ -153,11 +154,14 @@ fn unlist(state: &mut impl State, namespace: &EntityName, letter: &DeadLetter) -
     Ok(())
 }
 
-/// The member `error` of `result`, or else all of it, as text of a bounded length.
-fn error_text(result: &RawJson) -> String {
+/// The member `error` of `result`, or else all of it, as text of a bounded length. `cause` follows if the text lacks it.
+fn error_text(result: &RawJson, cause: Option<String>) -> String {
     let members = Members::parse(result.as_str()).ok();
     let error = members.as_ref().and_then(|members| members.get("error")).map_or_else(|| result.clone(), RawJson::from);
     let mut text: String = error.read().unwrap_or_else(|_| error.as_str().to_owned());
+    if let Some(cause) = cause.filter(|cause| !text.contains(protocol::error_cause::headline(cause))) {
+        text = format!("{text}\n{cause}");
+    }
     text.truncate(text.floor_char_boundary(DeadLetter::MAX_ERROR_BYTES));
     text
 }

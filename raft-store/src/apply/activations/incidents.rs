@@ -51,7 +51,7 @@ impl FinalOutcome<'_> {
         holder: Option<SessionId>,
         batch: &mut Batch,
     ) -> Result<(), StoreError> {
-        let Some(end) = ItemEnd::of(&self, holder) else { return self.count(state, now_ms) };
+        let Some(end) = ItemEnd::of(state, &self, holder)? else { return self.count(state, now_ms) };
         batch.ended_items.push(end);
         Ok(())
     }
@@ -74,8 +74,12 @@ impl FinalOutcome<'_> {
         let finding = if has_succeeded {
             Finding::Healthy
         } else {
-            let error = is_stored.then(|| error_text::masked(record)).flatten();
-            let message = error.unwrap_or_else(|| status.as_str().to_owned());
+            let message = match (super::error_cause(state, record)?, is_stored) {
+                (Some(cause), true) => cause,
+                (Some(cause), false) => format!("{}: {}", status.as_str(), protocol::error_cause::headline(&cause)),
+                (None, true) => error_text::masked(record).unwrap_or_else(|| status.as_str().to_owned()),
+                (None, false) => status.as_str().to_owned(),
+            };
             Finding::Failed { message, activation: is_stored.then_some(work.activation_id), serial: None }
         };
         let (namespace, process) = (work.namespace.clone(), task.map(|task| task.process));

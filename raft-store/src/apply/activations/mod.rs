@@ -213,6 +213,12 @@ fn apply_checked(
     }
 }
 
+/// The cause of the failure in `record`. Replicas of an earlier release ignore it, so it is kept only from level 6.
+fn error_cause(state: &impl State, record: &protocol::Activation) -> Result<Option<String>, StoreError> {
+    let Some(cause) = protocol::error_cause::of(record) else { return Ok(None) };
+    Ok((level(state)? >= FeatureLevel::RELEASE_0_6).then_some(cause))
+}
+
 /// The shard's feature level.
 pub(crate) fn level(state: &impl ReadState) -> Result<FeatureLevel, StoreError> {
     Ok(apply::get::<Level>(state, &())?.unwrap_or(FeatureLevel::ACTIONS))

@@ -100,7 +100,7 @@ pub fn advance(
             && records::has_ended(state, &outermost.activation_id)?
         {
             let lost = FinalOutcome { record: outermost, enclosing: &[], is_stored: false };
-            batch.ended_items.extend(ItemEnd::of(&lost, None));
+            batch.ended_items.extend(ItemEnd::of(state, &lost, None)?);
             return Ok(ShardReply::Dropped);
         }
         insert(state, advance.session, next, batch)?;

@@ -8,6 +8,7 @@ mod history;
 mod invoke;
 mod parameters;
 mod put;
+mod restart;
 mod stream;
 
 use super::{
@@ -61,6 +62,8 @@ The map continues if this command ends. `whisp map` shows, cancels and reruns it
     /// Split invocations between two versions
     #[command(subcommand)]
     Canary(canary::Command),
+    /// Replace an action's containers on all nodes; running calls finish first
+    Restart(restart::Restart),
     /// Delete an action
     Delete {
         /// The action, as [/NAMESPACE/][PACKAGE/]NAME
@@ -79,6 +82,7 @@ pub fn run(command: Command) -> Result<(), Error> {
         Command::History(history) => history.run(),
         Command::Rollback(rollback) => rollback.run(),
         Command::Canary(command) => canary::run(command),
+        Command::Restart(restart) => restart.run(),
         Command::Invoke(invoke) => invoke.run(),
         Command::Map(map) => map.run(),
         Command::Stream(stream) => stream.run(),

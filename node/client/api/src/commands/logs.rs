@@ -235,7 +235,9 @@ fn print_record(activation: &Activation, lines: &[String], format: Format) -> Re
     output::line(&output::bold(&format!("{} {} {id} {outcome}", time::local(*start), activation.path())))?;
     texts.try_for_each(print_indented)?;
     let trace = exception::lines(activation);
-    if trace.len() > 1 && is_interactive() {
+    // Whisp's launcher logs the trace itself.
+    let is_logged = activation.logs.iter().any(|line| trace.get(1).is_some_and(|frame| frame == strip_prefix(line)));
+    if trace.len() > 1 && is_interactive() && !is_logged {
         trace.iter().map(String::as_str).try_for_each(print_indented)?;
     } else if !response.success && response.result.is_some() {
         output::line(&format!("  result: {}", one_line(activation.result_json())))?;

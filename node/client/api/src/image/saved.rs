@@ -45,6 +45,12 @@ struct OciDocument {
 #[derive(Deserialize)]
 struct Descriptor {
     digest: String,
+    platform: Option<Platform>,
+}
+
+#[derive(Deserialize)]
+struct Platform {
+    variant: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -52,6 +58,7 @@ struct Descriptor {
 pub(super) struct Config {
     os: String,
     architecture: String,
+    variant: Option<String>,
     rootfs: RootFs,
     config: Option<RunConfig>,
 }
@@ -80,6 +87,9 @@ impl SavedImage {
             )));
         };
         images.retain(|image| image.config.platform() == *platform);
+        // Every processor of an architecture runs its lowest variant.
+        let lowest = images.iter().map(|image| image.config.variant().to_owned()).min();
+        images.retain(|image| lowest.as_deref() == Some(image.config.variant()));
         if images.len() > 1 {
             return Err(io::Error::other(format!(
                 "the archive has {} images; save only one, as NAME:TAG",
@@ -109,7 +119,7 @@ impl SavedImage {
         if tarball.has(DOCKER_MANIFEST) {
             manifests = parse(DOCKER_MANIFEST, &read(tarball, DOCKER_MANIFEST)?)?;
         }
-        add_oci_manifests(tarball, &mut manifests)?;
+        let variants = add_oci_manifests(tarball, &mut manifests)?;
         if manifests.len() > MAX_MANIFESTS {
             return Err(io::Error::other(format!(
                 "the archive has more than {MAX_MANIFESTS} manifests; save one image"
@@ -118,7 +128,8 @@ impl SavedImage {
         let mut images: Vec<Self> = Vec::new();
         for manifest in manifests {
             let config_bytes = read(tarball, &manifest.config)?;
-            let config: Config = parse(&manifest.config, &config_bytes)?;
+            let mut config: Config = parse(&manifest.config, &config_bytes)?;
+            config.variant = variants.get(&manifest.config).cloned().or(config.variant);
             let is_attestation = matches!(config.os.as_str(), "" | "unknown");
             if !is_attestation && images.iter().all(|image| image.config_bytes != config_bytes) {
                 images.push(Self { config, config_bytes, layers: manifest.layers.unwrap_or_default() });
@@ -139,6 +150,11 @@ impl Config {
         volumes.into_iter().flat_map(BTreeMap::keys).cloned().collect()
     }
 
+    /// Empty for the baseline, which is `v1` for amd64 and `v8` for arm64.
+    fn variant(&self) -> &str {
+        self.variant.as_deref().filter(|variant| !["v1", "v8"].contains(variant)).unwrap_or_default()
+    }
+
     fn platform(&self) -> String {
         format!("{}/{}", self.os, self.architecture)
     }
@@ -150,21 +166,25 @@ impl Descriptor {
     }
 }
 
-/// An index may list platforms whose files were not saved.
-fn add_oci_manifests(tarball: &Tarball, manifests: &mut Vec<Manifest>) -> io::Result<()> {
-    let (mut pending, mut seen) = (vec![OCI_INDEX.to_owned()], BTreeSet::new());
-    while let Some(name) = pending.pop().filter(|_| manifests.len() <= MAX_MANIFESTS) {
+/// An index may list platforms whose files were not saved. Returns the variants that it names, by configuration file.
+fn add_oci_manifests(tarball: &Tarball, manifests: &mut Vec<Manifest>) -> io::Result<BTreeMap<String, String>> {
+    let (mut pending, mut seen) = (vec![(OCI_INDEX.to_owned(), None)], BTreeSet::new());
+    let mut variants = BTreeMap::new();
+    while let Some((name, variant)) = pending.pop().filter(|_| manifests.len() <= MAX_MANIFESTS) {
         if !tarball.has(&name) || !seen.insert(name.clone()) {
             continue;
         }
         let document: OciDocument = parse(&name, &read(tarball, &name)?)?;
-        pending.extend(document.manifests.iter().flatten().map(Descriptor::file));
+        for entry in document.manifests.into_iter().flatten() {
+            pending.push((entry.file(), entry.platform.and_then(|platform| platform.variant)));
+        }
         if let Some(config) = document.config.as_ref().map(Descriptor::file).filter(|file| tarball.has(file)) {
             let layers = document.layers.map(|layers| layers.iter().map(Descriptor::file).collect());
+            variants.extend(variant.map(|variant| (config.clone(), variant)));
             manifests.push(Manifest { config, layers });
         }
     }
-    Ok(())
+    Ok(variants)
 }
 
 fn read(tarball: &Tarball, name: &str) -> io::Result<Vec<u8>> {

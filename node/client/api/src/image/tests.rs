@@ -27,8 +27,9 @@ fn gzip(content: &[u8]) -> Vec<u8> {
 
 fn config(platform: &str, layer: &[u8]) -> Vec<u8> {
     let (os, architecture) = platform.split_once('/').unwrap();
+    let (architecture, variant) = architecture.split_once('/').unwrap_or((architecture, ""));
     let config = json!({
-        "os": os, "architecture": architecture, "rootfs": {"diff_ids": [digest(layer)]},
+        "os": os, "architecture": architecture, "variant": variant, "rootfs": {"diff_ids": [digest(layer)]},
         "config": {"Volumes": {"/data": {}}},
     });
     config.to_string().into()
@@ -97,6 +98,15 @@ fn every_layout_gives_the_same_name_and_bytes() {
     assert!(io::read_to_string(without_gzip(expected.1.as_slice()).unwrap()).unwrap() == layer);
     assert!(packed(&gzip(&docker)).unwrap() == expected);
     assert!(packed(&oci).unwrap() == expected);
+}
+
+#[test]
+fn the_lowest_variant_of_an_architecture_is_chosen() {
+    let name = |images: &[(&str, &str)]| packed(&oci_archive(images)).map(|(name, _)| name);
+    let (plain, v2, v3) = (("linux/amd64", "plain"), ("linux/amd64/v2", "two"), ("linux/amd64/v3", "three"));
+    assert_eq!(name(&[v3, plain, v2]).unwrap(), name(&[plain]).unwrap());
+    assert_eq!(name(&[v2, v3]).unwrap(), name(&[v2]).unwrap());
+    assert!(name(&[plain, ("linux/amd64/v1", "other")]).unwrap_err().to_string().contains("has 2 images"));
 }
 
 #[test]

@@ -56,7 +56,6 @@ loops! {
     // Apps.
     ROLLOUTS: MetaLeader "rollouts";
     APP_SCHEDULES: MetaLeader "app-schedules";
-    REPLACED_SERVERS: Node "replaced-servers";
     APP_MONITOR: Node "app-monitor";
     APP_LOGS: Node "app-logs";
     WORKER_CLAIMS: Node "worker-claims";

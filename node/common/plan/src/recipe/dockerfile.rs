@@ -4,10 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use parse_dockerfile::{Command, Flag, Instruction, JsonOrStringArray, RunInstruction, Source, UnescapedString};
 use regex::{Captures, Regex};
 
-use super::{CopiedPath, Location, Recipe, RunStep, script};
+use super::{
+    CopiedPath, Location, Recipe, RunStep,
+    instructions::{self, Instruction},
+    script,
+};
 use crate::{FileTree, PlanRefusal, paths::resolve, shell};
 
 const MAX_BYTES: usize = 64 << 10;
@@ -75,32 +78,24 @@ pub(super) fn read(tree: &FileTree, location: Location) -> Result<Recipe, PlanRe
 
 /// At least one stage.
 fn evaluate(text: &str) -> Result<Vec<Stage>, String> {
-    let parsed = parse_dockerfile::parse(text).map_err(|error| error.to_string())?;
-    if parsed.stages().len() > MAX_STAGES {
-        return Err(format!("it has more than {MAX_STAGES} stages"));
+    let (mut global, mut stages) = (Configuration::default(), Vec::<Stage>::new());
+    for instruction in instructions::split(text)? {
+        match (instruction.keyword.as_str(), stages.last_mut()) {
+            ("FROM", _) => stages.push(Stage::begin(&instruction, &stages, &global)),
+            (_, Some(stage)) => stage.apply(&instruction, &global.arguments),
+            ("ARG", None) => global.declare(&instruction.arguments, &Variables::new()),
+            (_, None) => {}
+        }
+        if stages.len() > MAX_STAGES {
+            return Err(format!("it has more than {MAX_STAGES} stages"));
+        }
     }
-    let mut global = Configuration::default();
-    for argument in parsed.global_args() {
-        global.declare(&argument.arguments.value, &Variables::new());
-    }
-    let mut stages: Vec<Stage> = Vec::new();
-    for source in parsed.stages() {
-        let base = find(&stages, &global.expand(&source.from.image.value));
-        let mut stage = Stage {
-            name: source.from.as_.as_ref().map(|(_, name)| name.value.to_lowercase()),
-            base,
-            configuration: base.map(|index| stages[index].configuration.clone()).unwrap_or_default(),
-            ..Stage::default()
-        };
-        source.instructions.iter().for_each(|instruction| stage.apply(instruction, &global.arguments));
-        stages.push(stage);
-    }
-    Ok(stages)
+    if stages.is_empty() { Err("it has no FROM instruction".to_owned()) } else { Ok(stages) }
 }
 
-/// A stage by its name or number.
+/// A stage by its name or number. A repeated name stands for the latest stage.
 fn find(stages: &[Stage], name: &str) -> Option<usize> {
-    let by_name = stages.iter().position(|stage| stage.name == Some(name.to_lowercase()));
+    let by_name = stages.iter().rposition(|stage| stage.name == Some(name.to_lowercase()));
     by_name.or_else(|| name.parse().ok().filter(|index| *index < stages.len()))
 }
 
@@ -117,57 +112,63 @@ fn needed(stages: &[Stage], target: usize) -> BTreeSet<usize> {
 }
 
 impl Stage {
-    fn apply(&mut self, instruction: &Instruction<'_>, global: &Variables) {
-        let image = &mut self.configuration;
-        match instruction {
-            Instruction::Arg(it) => image.declare(&it.arguments.value, global),
-            Instruction::Env(it) => image.set(&it.arguments.value),
-            Instruction::Workdir(it) => image.workdir = image.path(&it.arguments.value),
-            Instruction::Expose(_) => image.exposes_port = true,
-            Instruction::Volume(it) => {
-                let paths = match &it.arguments {
-                    JsonOrStringArray::Json(paths) => &paths.value,
-                    JsonOrStringArray::String(paths) => paths,
-                };
-                let paths: Vec<String> = paths.iter().map(|path| image.path(&path.value)).collect();
+    /// Applies `FROM IMAGE [AS NAME]`.
+    fn begin(from: &Instruction, earlier: &[Stage], global: &Configuration) -> Self {
+        let words = from.words();
+        let base = words.first().and_then(|image| find(earlier, &global.expand(image)));
+        let configuration = base.map(|index| earlier[index].configuration.clone()).unwrap_or_default();
+        Self { name: words.get(2).map(|name| name.to_lowercase()), base, configuration, ..Self::default() }
+    }
+
+    /// Skips the instructions that say nothing about running the app, and those that it does not know.
+    fn apply(&mut self, instruction: &Instruction, global: &Variables) {
+        let (image, arguments) = (&mut self.configuration, &instruction.arguments);
+        match instruction.keyword.as_str() {
+            "ARG" => image.declare(arguments, global),
+            "ENV" => image.set(arguments),
+            "WORKDIR" => image.workdir = image.path(arguments),
+            "EXPOSE" => image.exposes_port = true,
+            "VOLUME" => {
+                let paths: Vec<String> = instruction.words().iter().map(|path| image.path(path)).collect();
                 image.volumes.extend(paths);
             }
-            Instruction::Cmd(it) => {
-                image.command = command_text(&it.arguments);
+            "CMD" => {
+                image.command = command_text(instruction);
                 self.has_own_command = true;
             }
-            Instruction::Entrypoint(it) => {
-                image.entrypoint = command_text(&it.arguments);
-                image.ignores_command = matches!(it.arguments, Command::Shell(_));
+            "ENTRYPOINT" => {
+                // `[""]` clears the entry point, like `[]`.
+                let is_cleared = instruction.array().is_some_and(|words| words == [""]);
+                image.entrypoint = if is_cleared { String::new() } else { command_text(instruction) };
+                image.ignores_command = instruction.array().is_none() && !arguments.is_empty();
                 if !self.has_own_command {
                     image.command.clear();
                 }
             }
-            Instruction::Run(it) => self.run(it),
-            Instruction::Copy(it) => self.copy(&it.options, &it.src, &it.dest),
-            Instruction::Add(it) => self.copy(&it.options, &it.src, &it.dest),
+            "RUN" => self.run(instruction),
+            "COPY" | "ADD" => self.copy(instruction),
             _ => {}
         }
     }
 
-    fn run(&mut self, run: &RunInstruction<'_>) {
-        let mounts = run.options.iter().filter_map(|flag| flag.value.as_ref()).flat_map(|it| it.value.split(','));
-        self.inputs.extend(mounts.filter_map(|option| option.strip_prefix("from=")).map(str::to_owned));
-        let line = command_text(&run.arguments);
+    fn run(&mut self, run: &Instruction) {
+        let options = run.flags.iter().filter_map(|flag| flag.strip_prefix("mount=")).flat_map(|it| it.split(','));
+        self.inputs.extend(options.filter_map(|option| option.strip_prefix("from=")).map(str::to_owned));
+        let line = command_text(run);
         let is_script = line.split_whitespace().all(|it| it.starts_with(['<', '-']) || script::is_shell(it));
-        let text = run.here_docs.first().filter(|_| is_script).map_or(line, |document| document.value.to_string());
-        self.steps.push(script::commands(&self.configuration.expand(&text)));
+        let text = run.here_documents.first().filter(|_| is_script).unwrap_or(&line);
+        self.steps.push(script::commands(&self.configuration.expand(text)));
     }
 
-    fn copy(&mut self, options: &[Flag<'_>], sources: &[Source<'_>], destination: &UnescapedString<'_>) {
+    fn copy(&mut self, copy: &Instruction) {
         let image = &self.configuration;
-        let inputs = options.iter().filter(|flag| flag.name.value == "from").filter_map(|flag| flag.value.as_ref());
-        self.inputs.extend(inputs.map(|name| image.expand(&name.value)));
-        let destination = image.path(&destination.value);
-        for source in sources {
-            if let Source::Path(path) = source {
-                self.copies.push(CopiedPath { source: image.expand(&path.value), destination: destination.clone() });
-            }
+        let inputs = copy.flags.iter().filter_map(|flag| flag.strip_prefix("from="));
+        self.inputs.extend(inputs.map(|name| image.expand(name)));
+        let words = copy.words();
+        let Some((destination, sources)) = words.split_last() else { return };
+        let destination = image.path(destination);
+        for source in sources.iter().filter(|source| !source.starts_with("<<")) {
+            self.copies.push(CopiedPath { source: image.expand(source), destination: destination.clone() });
         }
     }
 }
@@ -233,13 +234,7 @@ pub(super) fn absolute(workdir: &str, path: &str) -> String {
     format!("/{}", resolved.filter(|path| path != ".").unwrap_or_default())
 }
 
-fn command_text(command: &Command<'_>) -> String {
-    match command {
-        Command::Exec(words) => words.value.iter().map(|word| shell::quote(&word.value)).collect::<Vec<_>>().join(" "),
-        // The parser leaves the line continuations, and the comments between them.
-        Command::Shell(text) => {
-            pattern!(r"[\\`][ \t]*\n(?:[ \t]*(?:#.*)?\n)*").replace_all(text.value, "").into_owned()
-        }
-        _ => String::new(),
-    }
+fn command_text(instruction: &Instruction) -> String {
+    let quoted = |words: Vec<String>| words.iter().map(|word| shell::quote(word)).collect::<Vec<_>>().join(" ");
+    instruction.array().map_or_else(|| instruction.arguments.clone(), quoted)
 }

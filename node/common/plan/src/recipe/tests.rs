@@ -130,3 +130,13 @@ fn the_readme_and_the_source_imply_volumes() {
     assert_eq!(warning("a.js", "multer({ storage: multer.memoryStorage() })"), None);
     assert_eq!(warning("a_test.go", "bolt.Open(path)"), None);
 }
+
+#[test]
+fn an_unusual_instruction_hides_none_of_the_others() {
+    let unusual = ["RUN cat > /a <<EOF\nVOLUME /no\nEOF", "ENTRYPOINT []", "FROM a AS b", "INCLUDE+ x", "COPY", "ENV"];
+    for instruction in unusual {
+        let text = format!("FROM a AS b\n{instruction}\nVOLUME /data\nCMD [\"serve\"]");
+        let recipe = Recipe::of(&tree(&[("Dockerfile", &text)])).unwrap().unwrap();
+        assert_eq!((recipe.volumes, recipe.command.trim()), (vec!["/data".to_owned()], "serve"), "{instruction}");
+    }
+}

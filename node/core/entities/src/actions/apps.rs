@@ -2,7 +2,7 @@
 
 use protocol::{
     app::{
-        self, App, Base, DEFAULT_CONCURRENCY, Form,
+        self, App, DEFAULT_CONCURRENCY, Form,
         processes::{self, AppProcesses},
     },
     built::BuildRecord,
@@ -70,9 +70,8 @@ impl Entities {
             action.limits.memory_mb = JAVA_MEMORY_MB.min(limits.max_action_memory_mb).max(action.limits.memory_mb);
         }
         if given.concurrency.is_none() {
-            // Such a handler takes one request at a time, so more containers must start instead.
-            let is_serial = app.form == Form::Lambda && Base::of(&action.exec) == Some(Base::Python);
-            let wanted = if is_serial { 1 } else { DEFAULT_CONCURRENCY };
+            // As on AWS, a Lambda handler may keep the state of its request in global variables.
+            let wanted = if app.form == Form::Lambda { 1 } else { DEFAULT_CONCURRENCY };
             action.limits.concurrency = wanted.max(limits.min_action_concurrency).min(limits.max_action_concurrency);
         }
         Ok(())

@@ -1,9 +1,9 @@
-//! Marks the secrets in the error of accepted work, so that its [incident](error_text) does not show them.
+//! Marks the secrets in the error of accepted work, and masks those in its cause, so that its [incident](error_text) does not show them.
 
 use std::sync::Arc;
 
 use protocol::{
-    Activation, RawJson,
+    Activation, RawJson, error_cause,
     incident::{MAX_MESSAGE_BYTES, error_text},
 };
 use serde_json::json;
@@ -20,13 +20,23 @@ use whisp_entities::{
 pub(crate) async fn mark(record: &mut Activation, arguments: &str, action: &ResolvedAction, keyring: &Keyring) {
     let Some(text) = error_text::unmasked(record) else { return };
     let mut values = sensitive_values(action, keyring);
-    let arguments = arguments.to_owned();
+    let (arguments, cause) = (arguments.to_owned(), error_cause::of(record));
     let search = move || {
         // An upload would make the searcher large.
-        values.extend(sensitive_arguments(&arguments).into_iter().filter(|value| value.len() <= text.len()));
-        LogMask::new(Some(Arc::new(SecretPatterns::new(values))), &[]).find(text.as_bytes())
+        let longest = text.len().max(cause.as_ref().map_or(0, String::len));
+        values.extend(sensitive_arguments(&arguments).into_iter().filter(|value| value.len() <= longest));
+        let mask = LogMask::new(Some(Arc::new(SecretPatterns::new(values))), &[]);
+        // The end of a shortened cause may be the beginning of a secret.
+        let masked = |cause: String| match cause.strip_suffix('…') {
+            Some(prefix) => format!("{}…", String::from_utf8_lossy(&mask.apply_to_prefix(prefix.as_bytes()))),
+            None => mask.apply(&cause),
+        };
+        (mask.find(text.as_bytes()), cause.map(masked))
     };
-    let found = background::blocking(search).await;
+    let (found, cause) = background::blocking(search).await;
+    if let Some(cause) = cause {
+        record.annotations.set(error_cause::ANNOTATION, RawJson::string(&cause));
+    }
     let shown = found.iter().filter(|secret| secret.start < MAX_MESSAGE_BYTES);
     let marks: Vec<[usize; 2]> = shown.map(|secret| [secret.start, secret.end]).collect();
     if !marks.is_empty() {

@@ -14,10 +14,10 @@ use super::{
     successor::OrderedSuccessor,
 };
 use crate::{
-    activations::{error_secrets, large_result, record},
+    activations::{error_secrets, large_result},
     job::{Job, transaction},
     lineage::Lineage,
-    run::{self, Ending, Ran, Used},
+    run::{self, Ending, Used},
     start::{Rejection, Visibility},
     tasks,
     telemetry::in_transaction,
@@ -58,12 +58,12 @@ impl Backlog {
                     (tasks::run(&self.launcher, &self.tasks, &job, task, &action, lease).await, Used::NOTHING)
                 }
                 None => {
-                    let Ran { response, times, used } = tokio::select! {
+                    let ran = tokio::select! {
                         biased;
                         ran = run::run(&self.context, &self.scheduler.shortages, &job, &action, lease) => ran,
                         never = items::cancel_when_stopped(&self.context, &job) => match never {},
                     };
-                    (record::record(&job.work, &action, response, &times), used)
+                    ran.into_record(&self.context, &job.work, &action)
                 }
             };
             large_result::fail_if_unstorable(&mut record);

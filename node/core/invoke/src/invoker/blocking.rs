@@ -24,7 +24,7 @@ use whisp_entities::resolved::ResolvedAction;
 use super::Invoker;
 use crate::{
     InvocationError, Invoked,
-    activations::{large_result, record},
+    activations::large_result,
     context::{ActiveGuard, DetachOnDrop},
     flow::retries::{Unconfirmed, mark_unconfirmed},
     forwarding::{
@@ -178,8 +178,8 @@ impl Invoker {
             }
         };
 
-        let (Ran { response, times, used }, acceptance) = self.run_until(&job, &action, lease, deadline, early).await;
-        let mut record = record::record(&job.work, &action, response, &times);
+        let (ran, acceptance) = self.run_until(&job, &action, lease, deadline, early).await;
+        let (mut record, used) = ran.into_record(context, &job.work, &action);
         if !matches!(acceptance, Acceptance::None) {
             large_result::fail_if_unstorable(&mut record);
         }

@@ -107,12 +107,13 @@ impl LoadCheck<'_> {
                 Err(error) => return self.without_container(error),
             };
             match run::load(&self.invoker.0.context, work, self.action, &mut lease).await {
-                Ok(()) => return LoadOutcome::Loaded { output: last_output(lease).await },
-                Err(InitFailure::Response(response)) if response.status == ActivationStatus::WhiskError => {
+                Ok(notes) => return LoadOutcome::Loaded { output: [last_output(lease).await, notes].concat() },
+                Err(InitFailure::Response(response, _)) if response.status == ActivationStatus::WhiskError => {
                     return LoadOutcome::skipped(error_of(response));
                 }
-                Err(InitFailure::Response(response)) => {
-                    return LoadOutcome::Failed { reason: error_of(response), output: last_output(lease).await };
+                Err(InitFailure::Response(response, notes)) => {
+                    let output = [last_output(lease).await, notes].concat();
+                    return LoadOutcome::Failed { reason: error_of(response), output };
                 }
                 Err(InitFailure::NotStarted(reason)) => {
                     tracing::info!(target: LOG_TARGET, action = %work.action, %reason, "container did not accept the check");

@@ -220,7 +220,7 @@ impl Invoker {
     }
 
     async fn search_here(self, call: SearchLogs, processes: ProcessFilter) -> Result<Scanned, String> {
-        let Some(logs) = &self.0.launcher.logs else { return Ok(Scanned::default()) };
+        let Some(logs) = &self.0.context.logs else { return Ok(Scanned::default()) };
         logs.scan(call.0, processes).await.map_err(|error| error.to_string())
     }
 
@@ -239,13 +239,13 @@ impl Invoker {
     }
 
     pub(crate) fn app_logs(&self) -> Option<&AppLogs> {
-        self.0.launcher.logs.as_ref()
+        self.0.context.logs.as_ref()
     }
 
     /// Writes the queued lines now.
     #[doc(hidden)]
     pub async fn flush_logs(&self) {
-        if let Some(logs) = &self.0.launcher.logs {
+        if let Some(logs) = &self.0.context.logs {
             logs.flush(self.0.context.space().was_short()).await;
         }
     }

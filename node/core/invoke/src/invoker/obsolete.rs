@@ -1,84 +1,81 @@
-//! Finds the idle containers that no ordinary call and no map will use again. They hold old code, secrets and tokens.
+//! Finds the pools that no ordinary call, request or map will use again. Their containers hold old code, secrets,
+//! connections and locks.
 
 use std::time::Duration;
 
-use protocol::{FullyQualifiedName, command::AcceptedWork, hold::HoldKey};
+use protocol::{command::AcceptedWork, hold::HoldKey};
 use whisp_base::{
     background::{Controller, PassError, loops::OBSOLETE_CONTAINERS},
     task::boxed,
 };
-use whisp_containers::PoolId;
-use whisp_entities::{holds::VersionHolds, versions::Selector};
+use whisp_containers::{PoolSpec, Workload};
+use whisp_entities::{EntityError, holds::VersionHolds, versions::Selector};
 
 use super::Invoker;
-use crate::job::pool_id;
+use crate::{context::AffectedPools, job::pool_id, launch::replaced::is_replaced};
 
-/// Batches changes, and lets brief calls of the old version end.
-const DELAY: Duration = Duration::from_millis(100);
-const MAX_INTERVAL: Duration = Duration::from_secs(60);
+/// Lets requests that were routed before a change reach their containers, and batches changes.
+const DELAY: Duration = Duration::from_millis(250);
 
-/// Marks an action's old containers as obsolete when it is updated or deleted, and removes them later.
-pub struct ObsoleteContainers {
-    invoker: Invoker,
-    /// How long an obsolete container stays unused before it is removed.
-    age: Duration,
-}
+/// Checks a pool after each change that concerns it, and after each of its cold starts.
+pub struct ObsoleteContainers(Invoker);
 
 impl Controller for ObsoleteContainers {
-    type Key = FullyQualifiedName;
+    type Key = AffectedPools;
 
     const MAX_IN_FLIGHT: usize = 4;
 
-    /// Also covers changed secrets, ended maps, and containers that were busy during an update.
-    async fn full_pass(&self) -> Result<Vec<FullyQualifiedName>, PassError> {
-        let pools = &self.invoker.0.context.pools;
-        for key in pools.unused_for(self.full_pass_interval()) {
-            if OBSOLETE_CONTAINERS.isolate(&key.action, self.is_current(&key)).await == Some(false) {
-                pools.mark_obsolete(&key);
-                pools.remove_unused(&key, self.age);
-            }
-        }
-        Ok(Vec::new())
+    async fn full_pass(&self) -> Result<Vec<AffectedPools>, PassError> {
+        Ok(vec![AffectedPools::All])
     }
 
-    async fn reconcile(&self, names: &[FullyQualifiedName]) -> Result<(), PassError> {
+    async fn reconcile(&self, changes: &[AffectedPools]) -> Result<(), PassError> {
         tokio::time::sleep(DELAY).await;
-        let pools = &self.invoker.0.context.pools;
-        for key in pools.ids() {
-            if names.binary_search(&key.action).is_ok() && !self.is_current(&key).await {
-                pools.mark_obsolete(&key);
+        let (pools, mut outcome) = (&self.0.0.context.pools, Ok(()));
+        for pool in pools.specs().iter().filter(|pool| changes.iter().any(|change| change.includes(pool))) {
+            match OBSOLETE_CONTAINERS.isolate(&pool.id.action, self.is_obsolete(pool)).await {
+                Some(Ok(is_obsolete)) => pools.set_obsolete(&pool.id, is_obsolete),
+                Some(Err(error)) => outcome = Err(error.into()),
+                None => {}
             }
         }
-        Ok(())
-    }
-
-    fn full_pass_interval(&self) -> Duration {
-        (self.age / 10).min(MAX_INTERVAL)
+        outcome
     }
 }
 
 impl ObsoleteContainers {
-    /// Never returns.
+    /// Returns when the node stops.
     #[boxed]
-    pub async fn run(invoker: Invoker, age: Duration) {
-        let changed = invoker.0.context.groups.changed_entities();
-        let controller = ObsoleteContainers { invoker, age };
-        OBSOLETE_CONTAINERS.supervise(|| OBSOLETE_CONTAINERS.control(&controller, &changed)).await;
+    pub async fn run(invoker: Invoker) {
+        let controller = ObsoleteContainers(invoker);
+        let context = &controller.0.0.context;
+        let control = || OBSOLETE_CONTAINERS.control(&controller, &context.affected_pools);
+        context.stopping.run_until_cancelled(OBSOLETE_CONTAINERS.supervise(control)).await;
     }
 
-    /// False for the containers of a binding with its own init parameters, because `key` does not name the binding.
-    async fn is_current(&self, key: &PoolId) -> bool {
-        let context = &self.invoker.0.context;
+    async fn is_obsolete(&self, pool: &PoolSpec) -> Result<bool, EntityError> {
+        match pool.id.workload {
+            // Each of their containers ends with its command.
+            Workload::Task | Workload::Worker => Ok(false),
+            Workload::Server => Ok(is_replaced(&self.0.0.context, &pool.id).await),
+            Workload::Function => match self.is_current(pool).await {
+                Err(EntityError::Refused(..)) => Ok(true),
+                is_current => Ok(!is_current?),
+            },
+        }
+    }
+
+    async fn is_current(&self, pool: &PoolSpec) -> Result<bool, EntityError> {
+        let (context, id) = (&self.0.0.context, &pool.id);
         let holds = VersionHolds::new(context.entities.clone());
-        let is_held = holds.list(HoldKey::prefix(&key.action, key.revision)).await.is_ok_and(|all| !all.is_empty());
-        let pin = is_held.then_some(Selector::Revision(key.revision));
-        let owner = &key.action.path.namespace;
-        let Ok(action) = context.entities.resolve_version(owner, &key.action, pin).await else { return false };
-        let Some(work) = self.invoker.warm_up_work(&action) else { return false };
+        let is_held = !holds.list(HoldKey::prefix(&id.action, id.revision)).await?.is_empty();
+        let pin = is_held.then_some(Selector::Revision(id.revision));
+        let action = context.entities.resolve_version(&id.action.path.namespace, &id.action, pin).await?;
+        let Some(work) = self.0.warm_up_work(&action) else { return Ok(false) };
         // The revision selects a side of a canary, and the namespace must still exist and have access.
-        let revision = if is_held { key.revision.pinned() } else { key.revision };
-        let work = AcceptedWork { revision, namespace: key.namespace.clone(), ..work };
-        context.keys.owner(&key.namespace).is_ok_and(|owner| owner.is_some())
-            && context.entities.action_for(&work).await.is_ok_and(|it| it.is_some_and(|it| pool_id(&work, &it) == *key))
+        let revision = if is_held { id.revision.pinned() } else { id.revision };
+        let work = AcceptedWork { revision, namespace: id.namespace.clone(), binding: pool.binding.clone(), ..work };
+        let has_owner = !matches!(context.keys.owner(&id.namespace), Ok(None));
+        Ok(has_owner && context.entities.action_for(&work).await?.is_some_and(|it| pool_id(&work, &it) == *id))
     }
 }

@@ -141,7 +141,7 @@ impl Launcher {
         crate::logs::mask::mask_output(lease, action, &env).await;
         let launch =
             Launch { app, name: action.action.name.to_string(), concurrency: action.action.limits.concurrency, env };
-        let output: OutputSink = match &self.logs {
+        let output: OutputSink = match &context.logs {
             Some(logs) => logs.sink(&work.namespace, action, process, task),
             None => Box::new(|_, _| {}),
         };

@@ -68,6 +68,8 @@ struct ResultEntry {
     status: &'static str,
     result: RawJson,
     #[serde(skip_serializing_if = "Option::is_none")]
+    error_cause: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     activation_id: Option<ActivationId>,
 }
 
@@ -131,15 +133,12 @@ impl ResultEntry {
     fn new(index: u32, outcome: Option<InputOutcome>) -> Self {
         let Some(outcome) = outcome else {
             let result = outcome::error("The map ended before this input had a result.");
-            return Self { index, success: false, status: "skipped", result, activation_id: None };
+            return Self { index, success: false, status: "skipped", result, error_cause: None, activation_id: None };
         };
-        Self {
-            index,
-            success: outcome.is_success(),
-            status: outcome.status.as_str(),
-            result: outcome.result,
-            activation_id: outcome.activation,
-        }
+        let (success, status) = (outcome.is_success(), outcome.status.as_str());
+        let (result, error_cause) =
+            if success { (outcome.result, None) } else { protocol::error_cause::detach(outcome.result) };
+        Self { index, success, status, result, error_cause, activation_id: outcome.activation }
     }
 }
 

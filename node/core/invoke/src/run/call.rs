@@ -9,6 +9,9 @@ use whisp_containers::{
     runtime::proxy_client::{AnswerLimits, CallOutcome, Endpoint, Observed, ProxyConnection},
 };
 
+/// A launcher's answer to a call that it has not started, because its event loop must settle first.
+const TOO_EARLY: u16 = 425;
+
 /// Posts the parts of `body` while draining the container's output. Retries until `timeout` if the container is not
 /// listening yet. Reconnects once if needed, because some proxies close idle connections.
 pub(super) async fn call(
@@ -24,6 +27,12 @@ pub(super) async fn call(
         Observed::NotSent(error) if was_open && error.kind() != ErrorKind::TimedOut => {
             lease.connection = None;
             call_once(lease, endpoint, body, timeout, limits).await
+        }
+        Observed::Answer(answer) if answer.status == TOO_EARLY && lease.container.has_launcher() => {
+            match Box::pin(lease.settle()).await {
+                Ok(()) => call_once(lease, endpoint, body, timeout, limits).await,
+                Err(error) => CallOutcome { observed: Observed::NotSent(error), ..called },
+            }
         }
         _ => called,
     }

@@ -9,7 +9,7 @@ use whisp_containers::{
     logs::node_line,
 };
 
-use super::Used;
+use super::{Used, care};
 use crate::context::Context;
 
 /// What is left to do with the record.
@@ -83,12 +83,21 @@ async fn collect_logs<F: FnOnce(Option<Lease>)>(
     let developer_error = record.response.status == ActivationStatus::DeveloperError;
     let request =
         LogRequest { limit: used.log_limit, wait_for_sentinels: !developer_error && !used.is_killed, developer_error };
-    if let Some(stream) = &used.stream {
+    if let Some(stream) = &used.findings.stream {
         Arc::make_mut(&mut record).annotations.0.push(stream.annotation());
     }
     let cpu_time = used.lease.as_ref().and_then(Lease::end_call);
-    let cpu_until_timeout = cpu_time.filter(|_| used.has_timed_out && used.log_limit.bytes() > 0);
+    let cpu_until_timeout = cpu_time.filter(|_| used.has_timed_out);
     let explains_size = used.log_limit.bytes() > 0 && has_oversized_result(context, &record);
+    let mut notes = std::mem::take(&mut used.findings.notes);
+    if let Some(note) = used.lease.as_ref().filter(|_| used.reusable).and_then(|it| care::check_limits(it, &record)) {
+        used.reusable = false;
+        notes.push(note);
+    }
+    if let Some(cpu_time) = cpu_until_timeout {
+        notes.push(format!("The action got {} milliseconds of CPU time before its time limit.", cpu_time.as_millis()));
+    }
+    notes.retain(|_| used.log_limit.bytes() > 0);
     let reusable = used.lease.as_mut().filter(|_| used.reusable);
     let (mut logs, held) = if let Some(mut pending) = reusable.and_then(|lease| lease.container.detach_logs(request)) {
         release(used, free);
@@ -104,10 +113,9 @@ async fn collect_logs<F: FnOnce(Option<Lease>)>(
         used.reusable &= !logs.unreliable;
         (logs, Held::Container(used, free))
     };
-    if let Some(cpu_time) = cpu_until_timeout {
-        let text = format!("The action got {} milliseconds of CPU time before its time limit.", cpu_time.as_millis());
+    for note in notes {
         // OpenWhisk's warning about incomplete logs stays last.
-        logs.lines.insert(logs.lines.len().saturating_sub(1), node_line(&text));
+        logs.lines.insert(logs.lines.len().saturating_sub(developer_error.into()), node_line(&note));
     }
     if explains_size {
         // OpenWhisk's error ends with the truncated result, so it cannot name the setting.

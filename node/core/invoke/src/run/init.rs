@@ -22,7 +22,7 @@ use whisp_containers::{
 };
 use whisp_entities::resolved::ResolvedAction;
 
-use super::{Attempt, api_key, call::call, loss, not_started, out_of_memory, refused, unreadable};
+use super::{Attempt, Findings, api_key, call::call, care, loss, not_started, out_of_memory, refused, unreadable};
 use crate::{
     activations::record::Times, built, context::Context, job::failure, launch::Launcher, lineage::Lineage,
     logs::mask::mask_output, web,
@@ -38,6 +38,7 @@ pub(super) async fn initialize(
     lease: &mut Lease,
     api_key: Option<&str>,
     mut times: Times,
+    findings: &mut Findings,
 ) -> Result<Times, Attempt> {
     let timeout = Duration::from_millis(action.action.limits.timeout_ms.into());
     let mut env = match action.run_env(context.entities.keyring(), &work.init_env) {
@@ -49,6 +50,7 @@ pub(super) async fn initialize(
         grants.issue(lease, work, action, &mut env);
     }
     env.extend(api_key.map(|key| ("__OW_API_KEY".to_owned(), key.to_owned())));
+    findings.notes.extend(ignored_variables(lease, action, &env));
     let mask = mask_output(lease, action, &env).await;
     let code = match Box::pin(code(context, work, action, lease, &mut env)).await {
         Ok(code) => code,
@@ -66,12 +68,12 @@ pub(super) async fn initialize(
     let system = AnswerLimits { limit: system.payload, truncation: system.truncation };
     let mut called = call(lease, Endpoint::Init, &[body.as_bytes()], timeout, system).await;
     let error_mask = ErrorMask::new(mask, &called);
-    error_mask.apply(&mut called);
+    findings.cause = error_mask.apply(&mut called);
     lease.error_mask = Some(Arc::new(error_mask));
     let init_ms = called.elapsed.as_millis() as u64;
     times.init_ms = Some(init_ms);
     times.end_ms = times.start_ms + init_ms;
-    let loss = loss(context, lease, Endpoint::Init, &called).await;
+    let loss = loss(context, lease, Endpoint::Init, &called, findings).await;
     let verdict = classify_init(&called, timeout, loss);
     let has_failed = match verdict {
         InitVerdict::Initialized => false,
@@ -80,7 +82,7 @@ pub(super) async fn initialize(
         InitVerdict::Failed { .. } => true,
     };
     if has_failed && lease.container.had_memory_kill(ActivationStatus::DeveloperError).await {
-        return Err(out_of_memory(times));
+        return Err(out_of_memory(times, findings));
     }
     match verdict {
         InitVerdict::Initialized => {
@@ -97,6 +99,20 @@ pub(super) async fn initialize(
     Ok(times)
 }
 
+/// OpenWhisk's Node.js runtime sets the variables of `/init` in a process that has read these already.
+fn ignored_variables(lease: &Lease, action: &ResolvedAction, env: &[(String, String)]) -> Option<String> {
+    const STARTUP_VARIABLES: [&str; 3] = ["NODE_OPTIONS", "NODE_EXTRA_CA_CERTS", "NODE_PATH"];
+    let is_image = !lease.container.has_launcher() && action.action.exec.kind().starts_with("nodejs");
+    let is_set = |name: &&str| is_image && env.iter().any(|(other, _)| other == name);
+    let ignored: Vec<&str> = STARTUP_VARIABLES.into_iter().filter(is_set).collect();
+    (!ignored.is_empty()).then(|| {
+        format!(
+            "warning: the runtime's image ignores {}; use the process backend or a custom image.",
+            ignored.join(", ")
+        )
+    })
+}
+
 /// Initializes a container without running an activation. An error is the reason, shortened for the log.
 pub(crate) async fn warm_up(
     launcher: &Launcher,
@@ -107,10 +123,15 @@ pub(crate) async fn warm_up(
     if action.app.is_some() {
         return launcher.start_server(work, action, lease).await.map_err(|failure| failure.cause);
     }
-    load(&launcher.context, work, action, lease).await.map_err(|failure| match failure {
+    let loaded = load(&launcher.context, work, action, lease).await;
+    if loaded.is_ok() {
+        care::begin(&launcher.context, work, action, lease).await;
+    }
+    loaded.map(drop).map_err(|failure| match failure {
         InitFailure::NotStarted(reason) => reason,
-        InitFailure::Response(response) => {
-            response.result.map_or_else(String::new, |result| result.as_str().chars().take(200).collect())
+        InitFailure::Response(response, notes) => {
+            let result = response.result.map_or_else(String::new, |result| result.as_str().chars().take(200).collect());
+            [result].into_iter().chain(notes).collect::<Vec<_>>().join(" ")
         }
     })
 }
@@ -118,24 +139,24 @@ pub(crate) async fn warm_up(
 pub(crate) enum InitFailure {
     /// Another container may succeed.
     NotStarted(String),
-    /// What an activation would have got.
-    Response(Response),
+    /// What an activation would have got, and the node's lines for its log.
+    Response(Response, Vec<String>),
 }
 
-/// Initializes a function's container without running an activation.
+/// Initializes a function's container without running an activation. Returns the node's lines for the log.
 pub(crate) async fn load(
     context: &Context,
     work: &AcceptedWork,
     action: &ResolvedAction,
     lease: &mut Lease,
-) -> Result<(), InitFailure> {
-    let api_key = api_key(context, work, action);
-    match initialize(context, work, action, lease, api_key.as_deref(), Times::default()).await {
-        Ok(_) => Ok(()),
+) -> Result<Vec<String>, InitFailure> {
+    let (api_key, mut findings) = (api_key(context, work, action), Findings::default());
+    match initialize(context, work, action, lease, api_key.as_deref(), Times::default(), &mut findings).await {
+        Ok(_) => Ok(findings.notes),
         Err(Attempt::NotStarted { reason, .. } | Attempt::NoScratchSpace { reason }) => {
             Err(InitFailure::NotStarted(reason))
         }
-        Err(Attempt::Ran { response, .. }) => Err(InitFailure::Response(response)),
+        Err(Attempt::Ran { response, .. }) => Err(InitFailure::Response(response, findings.notes)),
     }
 }
 

@@ -93,7 +93,7 @@ pub(crate) async fn run(
     let run = TaskRun { context, launcher, tasks, job, task, app, active, output, app_deleted };
     let outcome = run.supervise(lease).await;
     let record = run.record(&outcome, start_ms).await;
-    if let Some(logs) = &launcher.logs {
+    if let Some(logs) = &launcher.context.logs {
         logs.flush(context.space().was_short()).await;
     }
     if context.is_stopping() {

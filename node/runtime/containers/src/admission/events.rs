@@ -101,12 +101,12 @@ impl<C: Share, W, E> Admission<C, W, E> {
                 return node.resume(pool, idle);
             }
             node.free(pool.bytes() - idle.held.bytes);
+            if pool.retired.contains(idle.held.id) {
+                return node.lose(pool, Some(idle.held));
+            }
             node.memory.idle(idle.held.bytes);
             pool.history.paused_bytes = Some(idle.held.bytes);
             pool.containers.insert(Container::Paused { idle, since: node.now });
-            if let Some(marked_at) = node.obsolete_after_pause.remove(&handle) {
-                node.obsolete.entry(handle).or_insert(marked_at);
-            }
         });
     }
 
@@ -142,6 +142,9 @@ impl<C: Share, W, E> Admission<C, W, E> {
 
 impl<C: Share, W, E> Resources<C, W, E> {
     pub(super) fn make_idle(&mut self, pool: &mut Pool<C, W>, mut held: Held<C>) {
+        if pool.retired.contains(held.id) {
+            return self.lose(pool, Some(held));
+        }
         if held.start == StartKind::Cold {
             held.start = StartKind::Prewarmed;
         }

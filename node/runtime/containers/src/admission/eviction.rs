@@ -128,7 +128,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
     pub(super) fn evict_ahead(&mut self, purpose: Purpose) {
         let node = &self.node;
         let reserve = node.memory.limit() / RESERVE_DIVISOR;
-        let has_garbage = !node.obsolete.is_empty() || node.cells.ready_bytes() > 0;
+        let has_garbage = self.next_obsolete().is_some() || node.cells.ready_bytes() > 0;
         if !node.can_shrink || node.memory.fits(reserve) || node.expects_memory() || has_garbage {
             return;
         }

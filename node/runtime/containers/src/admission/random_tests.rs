@@ -394,10 +394,12 @@ impl World {
 
     fn reclaim(&mut self) {
         let id = self.specs.choose(&mut self.random).expect("there is an action").id.clone();
-        self.decide(|admission| admission.mark_obsolete(&id));
+        let is_obsolete = self.random.random_bool(0.5);
+        self.decide(|admission| admission.set_obsolete(&id, is_obsolete));
         match self.random.random_range(0..4) {
             0 => self.decide(|admission| _ = admission.remove_obsolete()),
             1 => self.decide(|admission| _ = admission.evict_paused(1)),
+            2 => self.decide(|admission| _ = admission.restart(&id.action)),
             _ => {}
         }
     }
@@ -530,7 +532,8 @@ impl World {
             let users = self.leases.iter().filter(|(_, held)| held.container == container).count();
             assert_eq!((users, users > 0), (leased.users, true), "who is in it");
             if let Some((_, sharing)) = leased.shared {
-                assert_eq!(sharing == Sharing::Condemned, self.unfit.contains(&container));
+                let is_unfit = self.unfit.contains(&container) || pool.retired.contains(leased.id);
+                assert_eq!(sharing == Sharing::Condemned, is_unfit);
                 assert!(
                     sharing == Sharing::Condemned
                         || (sharing == Sharing::Open) == self.initialized.contains(&container)

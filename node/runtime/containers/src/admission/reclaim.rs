@@ -9,15 +9,18 @@
 //! Containers are also paused and removed when they expire, and on request.
 
 use std::{
-    sync::atomic::Ordering::Relaxed,
-    time::{Duration, Instant},
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
 };
+
+use protocol::FullyQualifiedName;
 
 use super::{Admission, Resources};
 use crate::{
-    held::{Held, Share},
-    queue::{Container, Pool, Rank},
+    held::{ContainerId, Held, Share},
+    queue::{Container, Effect, Pool, PoolHandle, Rank},
     spec::PoolId,
+    workload::Workload,
 };
 
 /// A minimum evicts only containers that have been idle for this long, so that it never displaces those in regular use.
@@ -82,13 +85,6 @@ impl<C: Share, W, E> Admission<C, W, E> {
         evicted
     }
 
-    /// Marks the containers of `id` as obsolete, except those that are used later: a call can name an old version.
-    pub(crate) fn mark_obsolete(&mut self, id: &PoolId) {
-        if let Some(&handle) = self.handles.get(id) {
-            self.node.obsolete.insert(handle, self.node.now);
-        }
-    }
-
     /// Returns whether it has destroyed any container.
     pub(crate) fn remove_obsolete(&mut self) -> bool {
         let before = self.node.memory.committed();
@@ -98,41 +94,64 @@ impl<C: Share, W, E> Admission<C, W, E> {
         has_destroyed
     }
 
-    /// Destroys the obsolete containers of one pool. Returns false if no pool is marked.
+    /// Destroys one obsolete container. Returns false if there is none.
     fn remove_next_obsolete(&mut self) -> bool {
-        let Some((handle, marked_at)) = self.node.obsolete.pop_first() else { return false };
+        let Some(handle) = self.next_obsolete() else { return false };
         self.with_pool(handle, |node, pool| {
-            node.remove_unused_since(pool, marked_at);
-            if pool.containers.iter().any(|container| matches!(container, Container::Pausing { .. })) {
-                node.obsolete_after_pause.insert(handle, marked_at);
-            }
+            take_least_recently_used(pool).into_iter().for_each(|held| node.destroy_unused(held, false));
         });
         true
     }
 
-    /// An obsolete pool still serves its waiting work, but keeps no unused container.
+    /// A pool with a container that no call has used since it became obsolete. A call can name an old version.
+    pub(super) fn next_obsolete(&self) -> Option<PoolHandle> {
+        let mut pools = self.node.obsolete.iter();
+        let found = pools.find(|(handle, since)| self.pool(**handle).lock().unused().any(|it| it.last_used <= **since));
+        found.map(|(handle, _)| *handle)
+    }
+
+    /// An obsolete pool still serves its work, but soon gives up each container that is unused.
     pub(crate) fn set_obsolete(&mut self, id: &PoolId, is_obsolete: bool) {
         self.update_id(id, |node, pool| {
-            pool.is_obsolete = is_obsolete;
-            while is_obsolete && node.evict_warm_up(pool) {}
+            if std::mem::replace(&mut pool.is_obsolete, is_obsolete) == is_obsolete {
+                return;
+            }
+            if !is_obsolete {
+                node.obsolete.remove(&pool.handle);
+                return;
+            }
+            node.obsolete.insert(pool.handle, node.now);
+            while node.evict_warm_up(pool) {}
+            // The actor's timer is set for a later expiry.
+            node.effects.push(Effect::Wake { spec: Arc::clone(&pool.spec) });
         });
+    }
+
+    /// Retires the containers of the function `action`, and returns their number.
+    pub(crate) fn restart(&mut self, action: &FullyQualifiedName) -> usize {
+        let is_wanted = |id: &PoolId| id.action == *action && id.workload == Workload::Function;
+        let mut count = 0;
+        for handle in self.collect(|pool| is_wanted(&pool.spec.id).then_some(pool.handle)) {
+            self.update(handle, |node, pool| {
+                count += pool.containers.existing();
+                pool.retire_below(ContainerId(node.next_container));
+                node.remove_unused_if(pool, |_| true);
+                node.effects.push(Effect::Wake { spec: Arc::clone(&pool.spec) });
+            });
+        }
+        count
     }
 
     pub(crate) fn set_always_on(&mut self, id: &PoolId) {
         self.update_id(id, |_, pool| pool.is_always_on = true);
     }
 
-    /// Removes the containers of `id` that nobody has used since `cutoff`, down to its minimum.
-    pub(crate) fn remove_unused(&mut self, id: &PoolId, cutoff: Instant) {
-        self.update_id(id, |node, pool| node.remove_unused_since(pool, cutoff));
-    }
-
     /// Removes the idle and paused containers of `id` that are dead, even below its minimum.
-    pub(crate) fn remove_dead(&mut self, id: &PoolId, is_dead: impl Fn(&C) -> bool) {
+    pub(crate) fn remove_dead(&mut self, id: &PoolId, is_dead: impl Fn(&Held<C>) -> bool) {
         self.update_id(id, |node, pool| node.remove_unused_if(pool, is_dead));
     }
 
-    /// Occupies `bytes` more for a shrunk server that is about to stop, if they are free and nothing waits for them.
+    /// Occupies `bytes` more for a shrunk container that is about to stop, if they are free and nothing waits for them.
     pub(crate) fn occupy_for_stop(&mut self, bytes: u64) -> bool {
         let Resources { memory, starts, resumes, counters, .. } = &mut self.node;
         let is_free = self.requests.is_empty() && starts.is_empty() && resumes.is_empty() && memory.has_room(bytes);
@@ -172,19 +191,8 @@ impl<C: Share, W, E> Resources<C, W, E> {
         }
     }
 
-    fn remove_unused_since(&mut self, pool: &mut Pool<C, W>, cutoff: Instant) {
-        while pool.has_surplus()
-            && pool.unused().any(|idle| idle.last_used <= cutoff)
-            && let Some(held) = take_least_recently_used(pool)
-        {
-            self.destroy_unused(held, false);
-        }
-    }
-
-    pub(super) fn remove_unused_if(&mut self, pool: &mut Pool<C, W>, is_unwanted: impl Fn(&C) -> bool) {
-        while let Some(unused) =
-            pool.containers.take(|it| it.unused().is_some_and(|idle| is_unwanted(&idle.held.container)))
-        {
+    pub(super) fn remove_unused_if(&mut self, pool: &mut Pool<C, W>, is_unwanted: impl Fn(&Held<C>) -> bool) {
+        while let Some(unused) = pool.containers.take(|it| it.unused().is_some_and(|idle| is_unwanted(&idle.held))) {
             self.destroy_unused(unused.into_idle().held, false);
         }
     }

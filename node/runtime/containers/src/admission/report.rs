@@ -60,13 +60,8 @@ impl<C: Share, W, E> Admission<C, W, E> {
         MemoryReport { total: memory.limit(), used: memory.occupied(), pools: self.collect(|pool| Some(charges(pool))) }
     }
 
-    pub(crate) fn pool_ids(&self) -> Vec<PoolId> {
-        self.collect(|pool| Some(pool.spec.id.clone()))
-    }
-
-    /// The pools with a container that nobody has used since `cutoff`.
-    pub(crate) fn unused_since(&self, cutoff: Instant) -> Vec<PoolId> {
-        self.collect(|pool| pool.unused().any(|idle| idle.last_used <= cutoff).then(|| pool.spec.id.clone()))
+    pub(crate) fn pool_specs(&self) -> Vec<std::sync::Arc<crate::spec::PoolSpec>> {
+        self.collect(|pool| Some(pool.spec.clone()))
     }
 
     /// The pools of apps, including those of their tasks and workers.

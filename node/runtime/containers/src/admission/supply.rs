@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Instant};
 
 use super::{Admission, Resources, reclaim::Purpose};
 use crate::{
-    held::{Held, Idle, Share},
+    held::{Held, Idle, Share, StartKind},
     queue::{Claim, Container, Effect, Pool, PoolHandle, WarmUp},
 };
 
@@ -115,6 +115,7 @@ impl<C: Share, W, E> Resources<C, W, E> {
             return false;
         } else if let Some(cell) = self.cells.take_for(&pool.spec) {
             pool.dispatch.start_began(self.now);
+            pool.retired.spare(cell.id);
             self.deliver(pool, cell);
         } else {
             return false;
@@ -138,6 +139,9 @@ impl<C: Share, W, E> Resources<C, W, E> {
 
     /// A container that was pending is ready. Its permit covers the next work, so that needs no further admission.
     pub(super) fn deliver(&mut self, pool: &mut Pool<C, W>, held: Held<C>) {
+        if held.start == StartKind::Warm && pool.retired.contains(held.id) {
+            return self.lose(pool, Some(held));
+        }
         pool.dispatch.wanted = pool.dispatch.wanted.saturating_sub(1);
         if pool.lanes.is_empty() {
             self.make_idle(pool, held);
@@ -189,7 +193,7 @@ impl<C: Share, W, E> Resources<C, W, E> {
                 pool.containers.insert(Container::WarmUp(WarmUp { claim: Claim::Unclaimed, ..warm_up }));
             }
         }
-        if self.is_closed || pool.is_obsolete && pool.lanes.is_empty() {
+        if self.is_closed || pool.keeps_nothing() && pool.lanes.is_empty() {
             self.remove_unused_if(pool, |_| true);
         }
     }

@@ -17,6 +17,7 @@ mod apps;
 mod caps;
 /// Stem cells.
 mod cells;
+mod endings;
 mod fairness;
 mod minimum;
 mod reclaim;

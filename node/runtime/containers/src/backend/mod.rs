@@ -20,7 +20,7 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 use protocol::{ActivationId, ActivationStatus, ByteSize};
 #[doc(hidden)]
-pub use whisp_sandbox::ScratchDisks;
+pub use whisp_sandbox::{ResourceGauges, ScratchDisks};
 
 #[doc(hidden)]
 pub use self::{
@@ -34,7 +34,7 @@ use crate::{
     built::{BuildOffer, PreparedBuild},
     compat::kind_prefixes::{self, KindTraits},
     cpu_meter::CpuMeter,
-    logs::{LogMask, LogWatcher},
+    logs::{IdleLog, LogMask, LogWatcher},
     runtime::Endpoint,
 };
 pub use crate::{
@@ -189,6 +189,19 @@ pub struct ContainerSpec {
     pub env: Vec<(String, String)>,
 }
 
+/// Who learns what happens in a function's container between its calls.
+#[doc(hidden)]
+pub struct IdleWatch {
+    pub log: IdleLog,
+    /// Called, possibly more than once, after its process has ended.
+    pub on_exit: Box<dyn Fn() + Send>,
+    /// It outlives the container.
+    pub runtime: tokio::runtime::Handle,
+}
+
+/// The [`Container::exit_cause`] after an OOM kill.
+const OUT_OF_MEMORY: &str = "The process exceeded its memory limit";
+
 /// A started container. Dropping it without [`Container::destroy`] must kill it all the same.
 #[async_trait]
 pub trait Container: Send + Sync {
@@ -204,6 +217,18 @@ pub trait Container: Send + Sync {
     #[doc(hidden)]
     fn cpu_meter(&self) -> Option<&Arc<CpuMeter>> {
         None
+    }
+
+    /// `None` if the node cannot measure it.
+    #[doc(hidden)]
+    fn gauges(&self) -> Option<ResourceGauges> {
+        None
+    }
+
+    /// Whether its runtime is one of Whisp's launchers, which answer `/settle`.
+    #[doc(hidden)]
+    fn has_launcher(&self) -> bool {
+        false
     }
 
     /// The server, if this is an app's container. It replaces the methods for code, connections and logs.
@@ -258,6 +283,14 @@ pub trait Container: Send + Sync {
     #[doc(hidden)]
     async fn mask_logs(&mut self, _mask: &Arc<LogMask>) {}
 
+    /// Reports to `watch` what happens between calls. Call it once, after `/init`.
+    #[doc(hidden)]
+    async fn watch_idle(&mut self, _watch: IdleWatch) {}
+
+    /// Passes the output since the last call to the idle log, unless the backend does that by itself.
+    #[doc(hidden)]
+    async fn flush_idle_log(&mut self) {}
+
     /// Called before the first request of each activation.
     fn begin_activation(&mut self, _id: ActivationId) {}
 
@@ -276,7 +309,7 @@ pub trait Container: Send + Sync {
         None
     }
 
-    /// Reads the output of a shared container into [`Container::concurrent_logs`], or discards it if there are none.
+    /// Reads the output of a shared container into [`Container::concurrent_logs`], or else for its idle log.
     /// Never returns. Cancel safe.
     async fn discard_logs(&mut self) -> std::convert::Infallible {
         std::future::pending().await
@@ -290,6 +323,12 @@ pub trait Container: Send + Sync {
 
     /// Why its connection was lost in a call of `during`. May wait up to 2 s for the answer.
     async fn why_lost(&mut self, during: Endpoint) -> Loss;
+
+    /// How its process has ended, as an [error's cause](protocol::error_cause). `None` while it runs.
+    #[doc(hidden)]
+    async fn exit_cause(&mut self) -> Option<String> {
+        None
+    }
 
     /// Whether the kernel has killed any of its processes for memory, which would explain a call that failed with `status`.
     #[doc(hidden)]
@@ -330,6 +369,14 @@ pub trait Container: Send + Sync {
     async fn set_memory_limit(&mut self, _bytes: u64) -> std::io::Result<()> {
         Err(std::io::ErrorKind::Unsupported.into())
     }
+
+    /// Sends SIGTERM or its image's stop signal, even if it is paused, and waits for its exit. Cancel safe.
+    #[doc(hidden)]
+    async fn terminate(&mut self) {}
+
+    /// Passes the output that no call has collected to the idle log, followed by `last_line`.
+    #[doc(hidden)]
+    async fn close_idle_log(&mut self, _last_line: Option<String>) {}
 
     /// Kills the whole process tree and removes everything it had, files included, even if it is paused. Never fails: what
     /// cannot be removed now is logged and tried again by the backend.

@@ -44,6 +44,7 @@ mod launcher_command;
 mod launcher_socket;
 mod modules;
 mod output;
+mod supervision;
 mod zygotes;
 
 use std::{

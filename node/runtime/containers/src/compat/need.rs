@@ -53,6 +53,7 @@ impl Need {
 
     pub(super) fn spec(&self) -> PoolSpec {
         PoolSpec {
+            binding: None,
             image: self.image.clone(),
             slots: self.slots,
             ..PoolSpec::new(self.key.id(), &self.kind, self.memory)

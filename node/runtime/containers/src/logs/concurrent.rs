@@ -1,7 +1,8 @@
 //! Keeps a separate log for each activation that runs in a shared container.
 //!
 //! The launcher tags what an activation writes, and writes it before the response, so no sentinels are needed. Untagged
-//! output, such as a child process's or a fatal error, goes to every activation that is running.
+//! output, such as a child process's or a fatal error, goes to every activation that is running. Output that
+//! no running activation gets goes to the idle log.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -9,7 +10,9 @@ use parking_lot::{Mutex, MutexGuard};
 use protocol::{ActivationId, ByteSize};
 use whisp_base::clock;
 
-use super::{CollectedLogs, LogBuffer, LogMask, LogRequest, LogWatcher, Stream, frames::FrameDecoder, pipes::Pipes};
+use super::{
+    CollectedLogs, IdleLog, LogBuffer, LogMask, LogRequest, LogWatcher, Stream, frames::FrameDecoder, pipes::Pipes,
+};
 
 /// The running activations of one container together keep at most this many times the largest log limit.
 const CAPACITIES_PER_CONTAINER: u64 = 4;
@@ -38,12 +41,13 @@ struct Buffers {
     /// The bytes that `running` keeps.
     kept: u64,
     mask: Option<Arc<LogMask>>,
+    idle: Option<(LogBuffer, IdleLog)>,
 }
 
 impl ConcurrentLogs {
     pub(crate) fn new(pipes: Arc<Pipes>, capacity: ByteSize) -> Self {
-        let buffers =
-            Buffers { capacity, startup: Some(LogBuffer::new(capacity)), running: HashMap::new(), kept: 0, mask: None };
+        let startup = Some(LogBuffer::new(capacity));
+        let buffers = Buffers { capacity, startup, running: HashMap::new(), kept: 0, mask: None, idle: None };
         Self { pipes, state: Mutex::new(State { decoders: Default::default(), buffers }) }
     }
 
@@ -52,6 +56,26 @@ impl ConcurrentLogs {
         let buffers = &mut self.state.lock().buffers;
         buffers.running.values_mut().chain(&mut buffers.startup).for_each(|buffer| buffer.set_mask(mask));
         buffers.mask = Some(Arc::clone(mask));
+    }
+
+    /// From now on, `log` gets the output that belongs to no running activation.
+    pub(crate) fn set_idle_log(&self, mut log: IdleLog) {
+        let buffers = &mut self.read().buffers;
+        let mut buffer = buffers.startup.take().unwrap_or_else(|| LogBuffer::new(buffers.capacity));
+        buffers.mask.iter().for_each(|mask| buffer.set_mask(mask));
+        log.take_from(&mut buffer);
+        buffers.idle = Some((buffer, log));
+    }
+
+    /// Passes the rest of the output to the idle log, followed by `last_line`.
+    pub(crate) fn close(&self, last_line: Option<&str>) {
+        let Buffers { running, idle: Some((buffer, log)), .. } = &mut self.read().buffers else { return };
+        // Their activations have gone to other containers.
+        for buffer in running.values_mut().chain([buffer]) {
+            buffer.end_lines(clock::now());
+            log.take_from(buffer);
+        }
+        last_line.into_iter().for_each(|line| log.write(Stream::Stderr, line));
     }
 
     /// Starts the log of `id`. Call it before the activation's first request.
@@ -66,7 +90,7 @@ impl ConcurrentLogs {
         buffers.running.insert(id, buffer);
     }
 
-    /// Ends the log of `id` and returns it. The activation's later output is dropped.
+    /// Ends the log of `id` and returns it. The activation's later output goes to the idle log.
     pub fn collect(&self, id: ActivationId, request: LogRequest) -> CollectedLogs {
         let removed = self.read().buffers.remove(id);
         match removed {
@@ -104,10 +128,10 @@ impl ConcurrentLogs {
         self.read().buffers.push(None, stream, bytes);
     }
 
-    /// Whether one of the last lines of an uncollected log contains `text`.
-    pub(crate) fn recently_logged(&self, text: &str) -> bool {
+    /// As [`LogBuffer::find_recent`], in any uncollected log.
+    pub(crate) fn find_recent<T>(&self, find: impl Fn(&str) -> Option<T>) -> Option<T> {
         let buffers = &self.read().buffers;
-        buffers.running.values().chain(&buffers.startup).any(|buffer| buffer.recently_logged(text))
+        buffers.running.values().chain(&buffers.startup).find_map(|buffer| buffer.find_recent(&find))
     }
 
     /// Locks the state and brings it up to date.
@@ -126,6 +150,11 @@ impl Buffers {
         let now = clock::now();
         if let Some(startup) = &mut self.startup {
             return startup.push(stream, bytes, now);
+        }
+        let is_claimed = id.map_or(!self.running.is_empty(), |id| self.running.contains_key(&id));
+        if let Some((buffer, log)) = self.idle.as_mut().filter(|_| !is_claimed) {
+            buffer.push(stream, bytes, now);
+            return log.take_from(buffer);
         }
         let budget = self.capacity.bytes().saturating_mul(CAPACITIES_PER_CONTAINER);
         let push = |buffer: &mut LogBuffer| {

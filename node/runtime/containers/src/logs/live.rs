@@ -139,7 +139,7 @@ mod tests {
         let log = write(&mut buffer, "one\ntwo\nthr", &Watcher::default());
         let live = log.read(0..9, 1000);
         assert_eq!((live.len(), log.read(1..2, 1000), log.read(0..2, 1)), (2, live[1..].to_vec(), live[..1].to_vec()));
-        assert!(buffer.recently_logged("two"));
+        assert!(buffer.find_recent(|line| line.find("two")).is_some());
         buffer.push(Stream::Stdout, b"ee\n", UNIX_EPOCH);
         let record = buffer.collect(REQUEST, false, UNIX_EPOCH).lines;
         assert!(record.len() == 3 && record.starts_with(&live), "{record:?}");

@@ -66,7 +66,7 @@ impl LogMask {
     }
 
     /// Masks the start of a longer text. It omits the end, where a secret may have been cut.
-    pub(crate) fn apply_to_prefix(&self, prefix: &[u8]) -> Vec<u8> {
+    pub fn apply_to_prefix(&self, prefix: &[u8]) -> Vec<u8> {
         let mut masked = Vec::new();
         let end = prefix.len().saturating_sub(self.context());
         self.write(prefix, 0..end, &mut |bytes| masked.extend_from_slice(bytes));

@@ -4,7 +4,10 @@ use std::{
     io,
     mem::MaybeUninit,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use rustix::{
@@ -38,7 +41,7 @@ struct Pipe {
     stream: Stream,
     fd: OwnedFd,
     /// All writers are gone.
-    ended: AtomicBool,
+    ended: Arc<AtomicBool>,
 }
 
 impl Pipes {
@@ -46,6 +49,14 @@ impl Pipes {
         let (stdout, stdout_writer) = Pipe::new(Stream::Stdout)?;
         let (stderr, stderr_writer) = Pipe::new(Stream::Stderr)?;
         Ok((Self { stdout, stderr }, Writers { stdout: stdout_writer, stderr: stderr_writer }))
+    }
+
+    /// Other descriptors of the same pipes, because a runtime accepts each descriptor only once.
+    pub fn try_clone(&self) -> io::Result<Self> {
+        let clone = |pipe: &Pipe| {
+            Ok::<_, io::Error>(Pipe { fd: pipe.fd.try_clone()?, ended: Arc::clone(&pipe.ended), ..*pipe })
+        };
+        Ok(Self { stdout: clone(&self.stdout)?, stderr: clone(&self.stderr)? })
     }
 
     /// Whether both pipes were read to their end.
@@ -74,7 +85,7 @@ impl Pipe {
         let (fd, writer) = pipe_with(PipeFlags::CLOEXEC)?;
         // Only the read end is non-blocking: programs expect writes to a full pipe to block.
         rustix::fs::fcntl_setfl(&fd, OFlags::NONBLOCK)?;
-        Ok((Self { stream, fd, ended: AtomicBool::new(false) }, writer))
+        Ok((Self { stream, fd, ended: Arc::default() }, writer))
     }
 
     fn has_ended(&self) -> bool {

@@ -229,23 +229,23 @@ impl Pools {
         if evicted {
             self.inner.metrics.evictions.inc();
         }
-        // A paused server that does not get its full limit back handles SIGTERM within its reserve.
+        // A paused container that does not get its full limit back handles SIGTERM within its reserve.
         let wanted_limit = held.container.limit_for_stop().filter(|_| !evicted);
         let full_limit = wanted_limit.filter(|limit| self.inner.admission.lock().occupy_for_stop(limit - held.bytes));
         let memory_guard = MemoryGuard { pools: self.clone(), bytes: full_limit.unwrap_or(held.bytes) };
         let pools = self.clone();
-        let app_task = held.container.container.app().map(|_| self.inner.destructions.tasks.token());
+        let token = self.inner.destructions.tasks.token();
         task::spawn_on(&self.inner.runtime, async move {
             let name = held.container.container.name().to_owned();
             if full_limit.is_some()
                 && let Err(error) = held.container.restore_limit().await
             {
-                warn!(target: LOG_TARGET, container = name, %error, "failed to restore a stopping app's memory limit");
+                warn!(target: LOG_TARGET, container = name, %error, "failed to restore a stopping container's memory limit");
             }
             let victim = pools.inner.destructions.destroy(held.container, evicted).await;
             info!(target: LOG_TARGET, container = name, evicted, "container destroyed");
             drop(memory_guard);
-            drop((victim, app_task));
+            drop((victim, token));
         });
     }
 

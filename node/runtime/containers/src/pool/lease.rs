@@ -3,6 +3,7 @@
 use std::{
     fmt,
     ops::{Deref, DerefMut},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -10,8 +11,10 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{PoolRef, Pools};
 use crate::{
+    backend::IdleWatch,
     container::Live,
     held::{ContainerId, Held, Share, StartKind},
+    logs::{IdleLog, OutputSink},
     queue::{LeaseEnd, OVERDUE, Observation, Pool, Released},
 };
 
@@ -119,6 +122,26 @@ impl Lease {
             self.live = Some(mine);
             slot.pools.decide(|admission| admission.opened(slot.pool.handle, slot.held(self.start, more)));
         }
+    }
+
+    /// Whether the container ends with the lease.
+    #[doc(hidden)]
+    pub fn is_unpooled(&self) -> bool {
+        matches!(self.owner, Owner::Lease { .. })
+    }
+
+    /// Looks after the initialized container between its calls: `output` gets what it writes, and its exit removes it.
+    #[doc(hidden)]
+    pub async fn watch_idle(&mut self, output: OutputSink) {
+        let (Owner::Pool(slot) | Owner::WarmUp(slot)) = &self.owner else { return };
+        let (pools, spec, id) = (Arc::downgrade(&slot.pools.inner), Arc::clone(&slot.pool.lock().spec), slot.id);
+        let on_exit = Box::new(move || {
+            if let Some(inner) = pools.upgrade() {
+                Pools { inner }.decide(|admission| admission.remove_dead(&spec.id, |held| held.id == id));
+            }
+        });
+        let watch = IdleWatch { log: IdleLog::new(output), on_exit, runtime: slot.pools.inner.runtime.clone() };
+        self.container.watch_idle(watch).await;
     }
 
     /// Tells the pool that a call has ended. Returns the container's CPU time since its previous call, if it is measured.

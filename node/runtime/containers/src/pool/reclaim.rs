@@ -5,8 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use protocol::FullyQualifiedName;
+
 use super::{NodeAdmission, Pools};
-use crate::spec::PoolId;
+use crate::spec::{PoolId, PoolSpec};
 
 /// The longest wait for destructions. It exceeds the grace period of an evicted app.
 const DESTRUCTION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -14,30 +16,23 @@ const DESTRUCTION_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Pools {
-    /// All actions that have a pool. Unlike [`Self::unused_for`], this includes those whose containers are being paused.
+    /// The pools that have containers, requests or a minimum.
     #[doc(hidden)]
-    pub fn ids(&self) -> Vec<PoolId> {
-        self.inner.admission.lock().pool_ids()
+    pub fn specs(&self) -> Vec<Arc<PoolSpec>> {
+        self.inner.admission.lock().pool_specs()
     }
 
-    /// The actions with a container that has not been used for `age`.
+    /// The containers of an obsolete `id` are the first to be reclaimed, and stop soon after their last call.
     #[doc(hidden)]
-    pub fn unused_for(&self, age: Duration) -> Vec<PoolId> {
-        Instant::now().checked_sub(age).map_or_else(Vec::new, |cutoff| self.inner.admission.lock().unused_since(cutoff))
+    pub fn set_obsolete(&self, id: &PoolId, is_obsolete: bool) {
+        self.decide(|admission| admission.set_obsolete(id, is_obsolete));
     }
 
-    /// Removes the containers of `id` that have not been used for `age`.
+    /// Replaces the containers of the function `action`, in all its versions and invoking namespaces. Those in use finish
+    /// their calls first. Returns their number.
     #[doc(hidden)]
-    pub fn remove_unused(&self, id: &PoolId, age: Duration) {
-        if let Some(cutoff) = Instant::now().checked_sub(age) {
-            self.decide(|admission| admission.remove_unused(id, cutoff));
-        }
-    }
-
-    /// The containers of `id` become the first to be reclaimed, unless a call uses them again.
-    #[doc(hidden)]
-    pub fn mark_obsolete(&self, id: &PoolId) {
-        self.decide(|admission| admission.mark_obsolete(id));
+    pub fn restart(&self, action: &FullyQualifiedName) -> usize {
+        self.decide(|admission| admission.restart(action))
     }
 
     /// Destroys the containers that are marked as obsolete.

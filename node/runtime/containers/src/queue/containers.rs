@@ -156,6 +156,30 @@ impl<C> Leased<C> {
     }
 }
 
+/// The containers that a pool had when its action was restarted. They take no further calls.
+#[derive(Debug, Default)]
+pub(crate) struct Retired {
+    below: Option<ContainerId>,
+    /// Stem cells that are older than the restart, but have joined the pool after it.
+    spared: Vec<ContainerId>,
+}
+
+impl Retired {
+    pub fn below(id: ContainerId) -> Self {
+        Self { below: Some(id), spared: Vec::new() }
+    }
+
+    pub fn contains(&self, id: ContainerId) -> bool {
+        Some(id) < self.below && !self.spared.contains(&id)
+    }
+
+    pub fn spare(&mut self, cell: ContainerId) {
+        if self.contains(cell) {
+            self.spared.push(cell);
+        }
+    }
+}
+
 /// The containers of a pool. The one whose state has changed last is at the end.
 #[derive(Debug)]
 pub(crate) struct Containers<C> {

@@ -10,7 +10,7 @@ use whisp_admin_api::ActionReport;
 
 use super::{
     ActionQueue, Claim, Container, Counters, Effect, HoldTime, Left, Origin, PoolRef, Sharing, Ticket,
-    containers::{Containers, Leased},
+    containers::{Containers, Leased, Retired},
     counters::Usage,
     cpu_use::{CpuHistory, CpuTrace},
     dispatch::Dispatch,
@@ -18,6 +18,7 @@ use super::{
     lanes::Lanes,
 };
 use crate::{
+    config::NO_IDLE_TIMEOUT,
     held::{ContainerId, Held, Idle, Share, StartKind},
     spec::{AdmissionTerms, PoolId, PoolSpec, WaitCause},
     workload::Workload,
@@ -25,6 +26,10 @@ use crate::{
 
 /// An always-on container beyond the minimum takes CPU time, so it is removed after this long without a request.
 const ALWAYS_ON_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+/// Unless `idle_timeout` is set, a pool gives up all but one container after this long without use.
+const SURPLUS_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// An obsolete function keeps a container for this long, so that a series of calls which name its version stays warm.
+const OBSOLETE_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// An app has traffic for this long after a request, which covers a visitor's pause between two pages.
 const TRAFFIC_WINDOW: Duration = Duration::from_secs(30);
 /// A turn lasts this many starts, so that competing actions spend at most a fifth of their time on cold starts.
@@ -62,8 +67,9 @@ pub(crate) struct Pool<C, W> {
     pub minimum: usize,
     /// Its containers are never paused.
     pub is_always_on: bool,
-    /// Its containers are destroyed as soon as no work needs them.
+    /// Its version has been replaced or deleted.
     pub is_obsolete: bool,
+    pub retired: Retired,
     /// Admission knows the pool. It sets this field and the next four.
     pub is_registered: bool,
     pub wait_cause: Option<WaitCause>,
@@ -99,6 +105,7 @@ impl<C, W> Pool<C, W> {
             minimum: 0,
             is_always_on: false,
             is_obsolete: false,
+            retired: Retired::default(),
             is_registered: false,
             wait_cause: None,
             last_admission: None,
@@ -198,7 +205,8 @@ impl<C, W> Pool<C, W> {
     /// memory, or competing actions would need a cold start for each item.
     pub fn is_in_turn(&self, id: ContainerId, now: Instant) -> bool {
         let length = (STARTS_PER_TURN * self.history.start).clamp(MIN_TURN, MAX_TURN);
-        self.containers.leased().any(|leased| leased.id == id && now < leased.turn_began + length)
+        !self.retired.contains(id)
+            && self.containers.leased().any(|leased| leased.id == id && now < leased.turn_began + length)
     }
 
     /// The longest that a container with a free slot stays in use anyway.
@@ -242,7 +250,12 @@ impl<C: Share, W> Pool<C, W> {
             (None, held)
         } else {
             let (kept, given) = held.split();
-            (Some((kept, if is_initialized { Sharing::Open } else { Sharing::Closed })), given)
+            let sharing = match is_initialized {
+                _ if self.retired.contains(id) => Sharing::Condemned,
+                true => Sharing::Open,
+                false => Sharing::Closed,
+            };
+            (Some((kept, sharing)), given)
         };
         self.containers.insert(Container::Leased(Leased {
             id,
@@ -287,7 +300,7 @@ impl<C: Share, W> Pool<C, W> {
             Some((kept, sharing)) => (kept.join(held), sharing),
             None => (held, Sharing::Closed),
         };
-        let sharing = if is_unfit { Sharing::Condemned } else { sharing };
+        let sharing = if is_unfit || self.retired.contains(held.id) { Sharing::Condemned } else { sharing };
         leased.users -= 1;
         if leased.users == 0 {
             return if sharing == Sharing::Condemned { Left::Condemned(held) } else { Left::Free(held) };
@@ -295,6 +308,16 @@ impl<C: Share, W> Pool<C, W> {
         leased.shared = Some((held, sharing));
         self.containers.insert(Container::Leased(leased));
         Left::InUse
+    }
+
+    /// Retires the containers that are older than `id`.
+    pub fn retire_below(&mut self, id: ContainerId) {
+        self.retired = Retired::below(id);
+        for id in Vec::from_iter(self.containers.leased().map(|leased| leased.id)) {
+            if let Some((_, sharing)) = self.containers.leased_mut(id).and_then(|leased| leased.shared.as_mut()) {
+                *sharing = Sharing::Condemned;
+            }
+        }
     }
 
     /// The entry that gets the next container.
@@ -340,21 +363,36 @@ impl<C, W> Pool<C, W> {
 
     /// Whether its idle containers are paused when they expire, instead of being removed.
     pub fn pauses(&self) -> bool {
-        self.counters.limits.pause_grace.is_some() && !self.is_always_on
+        self.counters.limits.pause_grace.is_some() && !self.is_always_on && !self.is_obsolete
+    }
+
+    /// Whether it destroys each container that no waiting work needs. No request can name an app's old version.
+    pub fn keeps_nothing(&self) -> bool {
+        self.is_obsolete && self.workload() != Workload::Function
+    }
+
+    /// How long an unused container stays. `None` if the pool needs it for its minimum.
+    fn idle_timeout(&self) -> Option<Duration> {
+        let configured = self.counters.limits.idle_timeout;
+        let is_burst = configured == NO_IDLE_TIMEOUT && self.containers.existing() > 1;
+        match (self.is_obsolete, self.has_surplus()) {
+            (true, _) => Some(configured.min(OBSOLETE_IDLE_TIMEOUT)),
+            (false, false) => None,
+            (false, true) if is_burst => Some(SURPLUS_IDLE_TIMEOUT),
+            (false, true) if self.is_always_on => Some(configured.min(ALWAYS_ON_IDLE_TIMEOUT)),
+            (false, true) => Some(configured),
+        }
     }
 
     /// When `container` is paused or removed, unless it is used first.
     pub fn expiry(&self, container: &Container<C>) -> Option<Instant> {
-        let (limits, has_surplus) = (&self.counters.limits, self.has_surplus());
-        match (container, limits.pause_grace) {
-            (Container::Paused { since, .. }, _) => has_surplus.then(|| *since + limits.idle_timeout),
-            (Container::Idle(idle), _) if self.is_always_on => {
-                has_surplus.then(|| idle.last_used + limits.idle_timeout.min(ALWAYS_ON_IDLE_TIMEOUT))
-            }
+        match (container, self.counters.limits.pause_grace.filter(|_| self.pauses())) {
+            (Container::Paused { idle, .. }, _) if self.is_obsolete => Some(idle.last_used + self.idle_timeout()?),
+            (Container::Paused { since, .. }, _) => Some(*since + self.idle_timeout()?),
             // The actor is about to initialize it.
             (Container::Idle(idle), Some(_)) if self.minimum > 0 && !idle.has_code() => None,
             (Container::Idle(idle), Some(grace)) => Some(idle.last_used + grace),
-            (Container::Idle(idle), None) => has_surplus.then(|| idle.last_used + limits.idle_timeout),
+            (Container::Idle(idle), None) => Some(idle.last_used + self.idle_timeout()?),
             _ => None,
         }
     }
@@ -364,7 +402,8 @@ impl<C, W> Pool<C, W> {
         let limits = &self.counters.limits;
         // The actor is not told when a container becomes idle.
         let may_become_idle = !self.lanes.is_empty() || self.containers.iter().any(|it| it.unused().is_none());
-        let later = may_become_idle.then(|| now + limits.pause_grace.unwrap_or(limits.idle_timeout));
+        let longest = if self.is_obsolete { OBSOLETE_IDLE_TIMEOUT } else { SURPLUS_IDLE_TIMEOUT };
+        let later = may_become_idle.then(|| now + limits.pause_grace.unwrap_or(limits.idle_timeout).min(longest));
         self.containers.iter().filter_map(|container| self.expiry(container)).chain(later).min()
     }
 }

@@ -60,7 +60,8 @@ impl<C: Share, W> Pool<C, W> {
     /// Ends the lease of a container that can be reused.
     pub fn release<E>(&mut self, held: Held<C>, end: LeaseEnd, now: Instant) -> Released<C, W, E> {
         self.lease_ended(held.id, end, now);
-        let Some(leased) = self.containers.leased_mut(held.id).filter(|_| held.start == StartKind::Warm) else {
+        let is_reusable = held.start == StartKind::Warm && !self.retired.contains(held.id);
+        let Some(leased) = self.containers.leased_mut(held.id).filter(|_| is_reusable) else {
             return Released::NeedsAdmission(held);
         };
         let (users, turn_began) = (leased.users, leased.turn_began);
@@ -100,7 +101,7 @@ impl<C: Share, W> Pool<C, W> {
         // The orders of eviction and pausing must already cover a container that becomes idle now.
         let is_ranked = self.eviction_bound.is_some_and(|bound| bound <= self.rank_at(now))
             && (self.is_always_on || self.pause_bound.is_some_and(|bound| bound <= now));
-        if !is_ranked || self.is_obsolete || !self.may_skip_admission() || !self.counters.gate.try_put(held.bytes) {
+        if !is_ranked || self.keeps_nothing() || !self.may_skip_admission() || !self.counters.gate.try_put(held.bytes) {
             return Released::NeedsAdmission(held);
         }
         if let Left::Free(held) = self.leave(held, false) {

@@ -3,11 +3,14 @@
 //! Under OpenWhisk's contract, such an error can look like one that the action has returned, which must stay as it is.
 //! A runtime can tell the two apart: it answers `/init` with the member `"marksExceptions": true`, and begins the
 //! result of an exception with the member `"__whisp_exception": true`. Of any other runtime, every error is masked.
+//!
+//! In place of `true`, the mark may have the [cause](protocol::error_cause) of the error.
 
 mod json;
 
 use std::sync::Arc;
 
+use protocol::{error_cause, incident::shorten};
 use serde::Deserialize;
 
 use super::proxy_client::{Answer, AnswerBody, CallOutcome, Observed};
@@ -15,6 +18,8 @@ use crate::logs::LogMask;
 
 const MARK: &[u8] = br#""__whisp_exception""#;
 const ERROR: &[u8] = br#""error""#;
+/// A launcher cuts a cause at this many characters, which may be in the middle of a secret.
+const LAUNCHER_LIMIT: usize = 4000;
 
 /// What the errors of one container must not show.
 #[derive(Debug)]
@@ -42,28 +47,40 @@ impl ErrorMask {
     }
 
     /// Masks the answer if it may come from an exception, and removes its mark. Of any other, it reads only the first key.
-    pub fn apply(&self, outcome: &mut CallOutcome) {
-        let Observed::Answer(Answer { status, body }) = &mut outcome.observed else { return };
+    /// Returns the masked cause in the mark.
+    pub fn apply(&self, outcome: &mut CallOutcome) -> Option<String> {
+        let Observed::Answer(Answer { status, body }) = &mut outcome.observed else { return None };
         let (AnswerBody::Whole(bytes) | AnswerBody::TooLong { prefix: bytes, .. }) = body;
+        let mark = remove_mark(bytes);
         let may_be_exception =
-            remove_mark(bytes) || *status != 200 || !self.marks_exceptions && after_first_key(bytes, ERROR).is_some();
+            mark.is_some() || *status != 200 || !self.marks_exceptions && after_first_key(bytes, ERROR).is_some();
         if !may_be_exception {
-            return;
+            return None;
         }
         match body {
             AnswerBody::Whole(bytes) => *bytes = json::masked(&self.mask, &String::from_utf8_lossy(bytes)).into_bytes(),
             AnswerBody::TooLong { prefix, .. } => *prefix = self.mask.apply_to_prefix(prefix),
         }
+        let cause = mark.flatten()?;
+        let masked = match cause.len() < LAUNCHER_LIMIT {
+            true => self.mask.apply(&cause),
+            false => String::from_utf8_lossy(&self.mask.apply_to_prefix(cause.as_bytes())).into_owned(),
+        };
+        Some(shorten(&masked, error_cause::MAX_BYTES))
     }
 }
 
-/// Returns whether `body` had the mark.
-fn remove_mark(body: &mut Vec<u8>) -> bool {
-    let after_mark = after_first_key(body, MARK).and_then(|rest| after(after(rest, b":")?, b"true"));
-    let Some(rest) = after_mark else { return false };
+/// `None` if `body` has no mark, and otherwise the cause in it.
+fn remove_mark(body: &mut Vec<u8>) -> Option<Option<String>> {
+    let rest = after(after_first_key(body, MARK)?, b":")?;
+    // A raw value may have half of a surrogate pair, as a JavaScript string can.
+    let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<&serde_json::value::RawValue>();
+    let value = values.next()?.ok().filter(|value| value.get() == "true" || value.get().starts_with('"'))?;
+    let cause = serde_json::from_str(value.get()).ok();
+    let rest = &rest[values.byte_offset()..];
     let members = after(rest, b",").unwrap_or(rest).trim_ascii_start();
     *body = [b"{", members].concat();
-    true
+    Some(cause)
 }
 
 fn after_first_key<'a>(body: &'a [u8], key: &[u8]) -> Option<&'a [u8]> {

@@ -142,6 +142,11 @@ impl ProxyConnection {
         self.usable && !(self.socket.is_tcp() && self.idle_since.elapsed() >= TCP_IDLE_LIMIT)
     }
 
+    /// The time since its last call has ended.
+    pub(crate) fn idle_time(&self) -> Duration {
+        self.idle_since.elapsed()
+    }
+
     /// Whether the current runtime made the last call. Any other has to register the socket anew.
     pub(crate) fn is_local(&self) -> bool {
         self.socket.is_local()
@@ -168,13 +173,42 @@ impl ProxyConnection {
         timeout: Duration,
         limits: AnswerLimits,
     ) -> CallOutcome {
-        let began = Instant::now();
         let last = self.last_run.take();
+        let outcome = self.post(endpoint.request_line(), body, timeout, limits, last).await;
+        if endpoint == Endpoint::Run
+            && let Observed::Answer(answer) = &outcome.observed
+        {
+            self.last_run = Some(outcome.elapsed);
+            self.has_stream = answer.status == OPENS_STREAM;
+            self.usable &= !self.has_stream;
+        }
+        outcome
+    }
+
+    /// Waits until one of Whisp's launchers has handled what happened while it stood still. No call starts meanwhile.
+    pub(crate) async fn settle(&mut self, timeout: Duration) -> io::Result<()> {
+        match self.post("POST /settle HTTP/1.1", &[], timeout, AnswerLimits::default(), None).await.observed {
+            Observed::Answer(Answer { status: 200, .. }) => Ok(()),
+            Observed::Answer(_) => Err(io::Error::other("the action's process has exited")),
+            Observed::NotSent(error) | Observed::Lost(error) => Err(error),
+            Observed::TimedOut => Err(io::Error::new(io::ErrorKind::TimedOut, "the launcher did not settle in time")),
+        }
+    }
+
+    async fn post(
+        &mut self,
+        request_line: &str,
+        body: &[&[u8]],
+        timeout: Duration,
+        limits: AnswerLimits,
+        last: Option<Duration>,
+    ) -> CallOutcome {
+        let began = Instant::now();
         let was_usable = self.is_usable();
         self.usable = false;
         let mut progress = Progress::default();
         let observed = if was_usable {
-            match tokio::time::timeout(timeout, self.exchange(endpoint, body, limits, last, &mut progress)).await {
+            match tokio::time::timeout(timeout, self.exchange(request_line, body, limits, last, &mut progress)).await {
                 Ok(Ok(answer)) => Observed::Answer(answer),
                 Ok(Err(error)) if progress.sent == 0 => Observed::NotSent(error),
                 Ok(Err(error)) => Observed::Lost(error),
@@ -186,20 +220,15 @@ impl ProxyConnection {
         } else {
             Observed::NotSent(io::Error::new(io::ErrorKind::NotConnected, "connection is no longer usable"))
         };
-        self.has_stream =
-            endpoint == Endpoint::Run && matches!(observed, Observed::Answer(Answer { status: OPENS_STREAM, .. }));
-        self.usable = progress.clean && !self.has_stream;
+        self.has_stream = false;
+        self.usable = progress.clean;
         self.idle_since = Instant::now();
-        let elapsed = self.idle_since - began;
-        if endpoint == Endpoint::Run && matches!(observed, Observed::Answer(_)) {
-            self.last_run = Some(elapsed);
-        }
-        CallOutcome { observed, elapsed }
+        CallOutcome { observed, elapsed: self.idle_since - began }
     }
 
     async fn exchange(
         &mut self,
-        endpoint: Endpoint,
+        request_line: &str,
         body: &[&[u8]],
         limits: AnswerLimits,
         last: Option<Duration>,
@@ -214,8 +243,7 @@ impl ProxyConnection {
         ensure_idle(socket)?;
 
         let head = format!(
-            "{}\r\nHost: action\r\nContent-Type: application/json\r\nAccept: application/json\r\nContent-Length: {}\r\n\r\n",
-            endpoint.request_line(),
+            "{request_line}\r\nHost: action\r\nContent-Type: application/json\r\nAccept: application/json\r\nContent-Length: {}\r\n\r\n",
             body.iter().map(|part| part.len()).sum::<usize>()
         );
         let mut parts: Vec<_> = once(head.as_bytes()).chain(body.iter().copied()).map(IoSlice::new).collect();

@@ -64,6 +64,7 @@ struct OrderMessage<'a, Steps> {
 struct Answer {
     pid: Option<i32>,
     error: Option<String>,
+    code: Option<i32>,
 }
 
 impl Zygote {
@@ -124,6 +125,12 @@ impl Zygote {
             (Some(pid), _) => Ok(pid),
             (None, error) => Err(ForkError::Step(error.unwrap_or_default())),
         }
+    }
+
+    /// The exit code of the forked process `pid`, with 128 plus the number for a signal. The zygote tells it only once.
+    pub(crate) fn exit_code(&mut self, pid: i32) -> io::Result<Option<i32>> {
+        rustix::net::send(&self.control, format!(r#"{{"exited":{pid}}}"#).as_bytes(), SendFlags::NOSIGNAL)?;
+        Ok(self.receive()?.code)
     }
 
     fn receive(&self) -> io::Result<Answer> {

@@ -2,18 +2,19 @@
 //!
 //! The launchers that builds add (`launchers/actions/`) extend OpenWhisk's protocol. They always acknowledge their start
 //! with `{"ok":true}`. In place of that or of a result they may write `!{"error":"..."}`, which is a developer error.
+//! The member `"cause"` may follow (`error_cause.rs` in `protocol`).
 //! A launcher that makes application errors from exceptions marks them, and adds `"marksExceptions":true` to its
 //! acknowledgement (`error_mask.rs` in `whisp-containers`).
 
 use std::{
     io::{self, ErrorKind, Read, Write},
     os::{
-        fd::{AsFd, AsRawFd, OwnedFd},
-        unix::process::CommandExt,
+        fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
+        unix::process::{CommandExt, ExitStatusExt},
     },
     path::Path,
-    process::{Child, ChildStdin, Command, Stdio},
-    time::Duration,
+    process::{Child, ChildStdin, Command, ExitStatus, Stdio},
+    time::{Duration, Instant},
 };
 
 use protocol::messages;
@@ -25,10 +26,15 @@ use rustix::{
 use serde::Deserialize;
 use whisp_plan::{COMPILED_LAUNCHER, LAUNCHER_DIR};
 
-use super::{first_request, poll::wait};
+use super::{first_request, poll::wait, signals};
 
 /// How long a process that does not acknowledge its start is watched.
 const START_WATCH: Duration = Duration::from_millis(5);
+/// How long a process that has closed its output gets to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The longest that a resumed process gets to handle what happened during its pause, and how often it is checked.
+const SETTLE_TIMEOUT: Duration = Duration::from_millis(100);
+const SETTLE_POLL: Duration = Duration::from_micros(100);
 
 pub(super) struct ActionLoop {
     child: Child,
@@ -48,6 +54,8 @@ pub(super) struct ActionLoop {
 pub(super) enum StartFailure {
     /// The reason, for the logs.
     Unexplained(String),
+    /// The same, and the process's exit code if it has one.
+    Exited(&'static str, Option<i32>),
     /// The launcher's response.
     Reported(Vec<u8>),
 }
@@ -59,8 +67,20 @@ impl From<String> for StartFailure {
 }
 
 /// The body of the developer error that `line` reports.
-pub(super) fn reported_failure(line: &[u8]) -> Option<&[u8]> {
-    line.strip_prefix(b"!").filter(|body| body.starts_with(b"{\"error\":"))
+pub(super) fn reported_failure(line: &[u8]) -> Option<Vec<u8>> {
+    #[derive(Deserialize)]
+    struct Report {
+        error: String,
+        cause: String,
+    }
+    let body = line.strip_prefix(b"!").filter(|body| body.starts_with(b"{\"error\":"))?;
+    let report = serde_json::from_slice::<Report>(body);
+    Some(report.map_or_else(|_| body.to_vec(), |report| super::error_body(&report.error, Some(&report.cause))))
+}
+
+/// As a shell reports it.
+pub(super) fn exit_code(status: ExitStatus) -> Option<i32> {
+    status.code().or_else(|| Some(128 + status.signal()?))
 }
 
 #[derive(Deserialize)]
@@ -98,6 +118,7 @@ impl ActionLoop {
         }
         let mut child = command.spawn().map_err(failed)?;
         drop(answers);
+        signals::forward_to(Some(child.id()));
         let pid = rustix::process::Pid::from_child(&child);
         let exit = rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty())
             .map_err(|error| failed(error.into()))?;
@@ -108,9 +129,11 @@ impl ActionLoop {
         let (output, starting) = (output.into(), !wait_for_ack);
         let mut action = Self { child, input, output, exit, read_ahead: Vec::new(), starting, marks_exceptions };
         if wait_for_ack {
-            let line = action.read_line().map_err(|_| messages::COMMAND_EXITED_INITIALIZING.to_owned())?;
+            let Ok(line) = action.read_line() else {
+                return Err(StartFailure::Exited(messages::COMMAND_EXITED_INITIALIZING, action.exit_code()));
+            };
             if let Some(body) = reported_failure(&line) {
-                return Err(StartFailure::Reported(body.to_vec()));
+                return Err(StartFailure::Reported(body));
             }
             let acknowledged = serde_json::from_slice::<Acknowledgement>(&line).map_err(|error| error.to_string())?;
             if !acknowledged.ok {
@@ -118,13 +141,39 @@ impl ActionLoop {
             }
             action.marks_exceptions |= acknowledged.marks_exceptions;
         } else if action.exits_within(START_WATCH) {
-            return Err(messages::COMMAND_EXITED.to_owned().into());
+            return Err(StartFailure::Exited(messages::COMMAND_EXITED, action.exit_code()));
         }
         Ok(action)
     }
 
     pub fn has_exited(&self) -> bool {
         self.exits_within(Duration::ZERO)
+    }
+
+    /// Becomes readable when the process ends.
+    pub fn exit(&self) -> BorrowedFd<'_> {
+        self.exit.as_fd()
+    }
+
+    /// Waits briefly for the process to end.
+    pub fn exit_code(&mut self) -> Option<i32> {
+        self.exits_within(EXIT_TIMEOUT).then(|| signals::forward_to(None))?;
+        exit_code(self.child.wait().ok()?)
+    }
+
+    /// Waits until all threads of a resumed process are blocked again.
+    pub fn settle(&self) {
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
+        while self.has_runnable_thread() && Instant::now() < deadline {
+            std::thread::sleep(SETTLE_POLL);
+        }
+    }
+
+    fn has_runnable_thread(&self) -> bool {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.child.id())).into_iter().flatten().flatten();
+        let mut stats = threads.filter_map(|thread| std::fs::read(thread.path().join("stat")).ok());
+        // The state follows the thread's name, which may contain anything.
+        stats.any(|stat| stat.rsplit(|byte| *byte == b')').next().is_some_and(|rest| rest.starts_with(b" R")))
     }
 
     /// Hands `request` over as one line; returns the line that comes back, with its end.
@@ -194,6 +243,7 @@ impl ActionLoop {
 
 impl Drop for ActionLoop {
     fn drop(&mut self) {
+        signals::forward_to(None);
         // Both only fail when it has ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();

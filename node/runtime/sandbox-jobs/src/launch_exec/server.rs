@@ -3,13 +3,18 @@
 use std::{
     io::{self, Read, Write},
     os::{
-        fd::{FromRawFd, OwnedFd},
+        fd::{AsFd, BorrowedFd, FromRawFd, OwnedFd},
         unix::net::UnixStream,
     },
 };
 
-use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::{
+    event::PollFlags,
+    io::{FdFlags, fcntl_setfd},
+};
 use whisp_base::http1::{MAX_HEAD, parse_request_head};
+
+use super::poll::wait;
 
 const MAX_HEADERS: usize = 64;
 
@@ -31,6 +36,12 @@ impl Server {
         let connection = unsafe { OwnedFd::from_raw_fd(3) };
         fcntl_setfd(&connection, FdFlags::CLOEXEC)?;
         Ok(Self { stream: UnixStream::from(connection), buffer: Vec::new() })
+    }
+
+    /// Waits for the next request, and returns false if `other` becomes readable first.
+    pub fn wait_for_request(&self, other: BorrowedFd<'_>) -> io::Result<bool> {
+        let events = [(self.stream.as_fd(), PollFlags::IN), (other, PollFlags::IN)];
+        Ok(!self.buffer.is_empty() || wait(&events, None)?[0])
     }
 
     /// The next request; `None` once the node has closed the connection.

@@ -2,14 +2,14 @@
 
 use std::{
     io::{self, Write},
-    process::{Command, Stdio},
+    process::{Command, ExitStatus, Stdio},
     time::{Duration, Instant},
 };
 
 use serde_json::{Value, value::RawValue};
 use whisp_base::clock;
 
-use super::{Answer, EXECUTABLE, NO_DICTIONARY, error, last_line};
+use super::{Answer, EXECUTABLE, NO_DICTIONARY, action_loop::exit_code, error, error_body, last_line, log_exit};
 
 /// Longest command-line argument that Linux accepts, in bytes (`MAX_ARG_STRLEN` less the terminator).
 const MAX_ARGUMENT: usize = 131_071;
@@ -43,8 +43,11 @@ impl Skeleton {
         });
         let flush_at = request.get("deadline").and_then(|deadline| shortly_before(deadline));
         match self.execute(argument, context, flush_at) {
-            Ok(Some(result)) => (200, result),
-            Ok(None) => error(502, NO_DICTIONARY),
+            Ok((Some(result), _)) => (200, result),
+            Ok((None, status)) => {
+                let cause = log_exit(exit_code(status).filter(|code| *code != 0));
+                (502, error_body(NO_DICTIONARY, cause.as_deref()))
+            }
             Err(reason) => {
                 println!("{reason}");
                 error(502, NO_DICTIONARY)
@@ -58,7 +61,7 @@ impl Skeleton {
         argument: &str,
         context: impl Iterator<Item = (String, String)>,
         flush_at: Option<Instant>,
-    ) -> io::Result<Option<Vec<u8>>> {
+    ) -> io::Result<(Option<Vec<u8>>, ExitStatus)> {
         let mut command = Command::new(format!("./{EXECUTABLE}"));
         if argument.len() <= MAX_ARGUMENT {
             command.arg(argument);
@@ -75,8 +78,8 @@ impl Skeleton {
             });
             last_line::read_result(output, &mut io::stdout().lock(), flush_at)
         });
-        child.wait()?;
-        result
+        let status = child.wait()?;
+        Ok((result?, status))
     }
 }
 

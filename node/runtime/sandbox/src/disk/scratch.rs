@@ -50,6 +50,11 @@ impl Scratch {
         self.size
     }
 
+    /// The root directory of its disk.
+    pub fn root(&self) -> Option<&Arc<OwnedFd>> {
+        self.root.as_ref()
+    }
+
     pub fn can_release(&self) -> bool {
         matches!(*self.state.lock(), State::Running { .. })
     }

@@ -14,7 +14,7 @@ use super::{MapEditor, window::Delivery};
 use crate::{
     apply::{
         self, State,
-        activations::{Batch, incidents::FinalOutcome, level, retries::take, usage},
+        activations::{Batch, error_cause, incidents::FinalOutcome, level, retries::take, usage},
     },
     error::StoreError,
     key_spaces::{MapFailures, MapItem, MapItems, MapOutcomes, Maps, Parent, Parents},
@@ -30,6 +30,7 @@ pub struct ItemEnd {
     map: ActivationId,
     item: ActivationId,
     response: Response,
+    cause: Option<String>,
     is_stored: bool,
     /// The value of [`ENDS_MAP`].
     map_error: Option<String>,
@@ -38,17 +39,23 @@ pub struct ItemEnd {
 
 impl ItemEnd {
     /// `None` if the work is no item.
-    pub fn of(outcome: &FinalOutcome<'_>, holder: Option<SessionId>) -> Option<Self> {
+    pub fn of(
+        state: &impl State,
+        outcome: &FinalOutcome<'_>,
+        holder: Option<SessionId>,
+    ) -> Result<Option<Self>, StoreError> {
         let item = outcome.enclosing.last().unwrap_or(outcome.record);
-        Some(Self {
-            map: map_of(item)?,
+        let Some(map) = map_of(item) else { return Ok(None) };
+        Ok(Some(Self {
+            map,
             namespace: item.namespace.clone(),
             item: item.activation_id,
             response: outcome.record.response.clone(),
+            cause: error_cause(state, outcome.record)?,
             is_stored: outcome.is_stored,
             map_error: item.annotations.get(ENDS_MAP).and_then(|error| error.read().ok()),
             holder,
-        })
+        }))
     }
 }
 
@@ -110,6 +117,10 @@ impl<S: State> MapEditor<'_, S> {
         let mut refusal = None;
         let results = outcome::split(&end.response, self.map.options.batch.map(|_| item.inputs.len()));
         for (&index, (status, result)) in item.inputs.iter().zip(results) {
+            let result = match &end.cause {
+                Some(cause) => protocol::error_cause::attach(&result, cause),
+                None => result,
+            };
             let outcome =
                 InputOutcome { run: self.map.run, status, result, activation: end.is_stored.then_some(end.item) };
             match &mut retry {

@@ -36,6 +36,20 @@ fn open(shard: &Shard) -> Vec<String> {
         .collect()
 }
 
+#[test]
+fn an_incident_names_the_cause_from_level_6_and_only_its_headline_without_a_record() {
+    for (level, store, expected) in [
+        (FeatureLevel::INCARNATIONS, true, "declined"),
+        (FeatureLevel::RELEASE_0_6, true, "KeyError: 'card'"),
+        (FeatureLevel::RELEASE_0_6, false, "application error: KeyError"),
+    ] {
+        let (mut shard, mut record) = (at_level(level), Activation { response: declined(), ..record(id(1)) });
+        record.annotations.set(protocol::error_cause::ANNOTATION, protocol::RawJson::string("KeyError: 'card'"));
+        shard.run(&ShardOp::Finish(Arc::new(Finish { session: ME, record: Arc::new(record), log_parts: 0, store })));
+        assert!(open(&shard)[0].ends_with(&format!(" 1 {expected}")), "{:?}", open(&shard));
+    }
+}
+
 fn key(name: &str) -> IncidentKey {
     IncidentKey::new(&namespace(), IncidentKind::Work, name)
 }

@@ -1,4 +1,4 @@
-//! The error of a failed activation as lines to read. A rejected promise leaves its trace only in the result.
+//! The error of a failed activation as lines to read. In OpenWhisk's runtime, a rejected promise leaves its trace only in the result.
 
 use serde_json::Value;
 

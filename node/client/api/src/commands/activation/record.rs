@@ -110,6 +110,11 @@ impl Activation {
         self.annotations.iter().find(|annotation| annotation.key == key).map(|annotation| &annotation.value)
     }
 
+    /// Why it has failed, if the host knows more than its result says.
+    pub(crate) fn error_cause(&self) -> Option<&str> {
+        self.annotation(protocol::error_cause::ANNOTATION)?.as_str()
+    }
+
     /// Such as `nodejs:20` or `sequence`; `None` for a trigger.
     pub fn kind(&self) -> Option<&str> {
         self.annotation("kind")?.as_str()

@@ -46,8 +46,11 @@ fn failure(client: &Client, activation: &Activation, log_text: fn(&str) -> Strin
     lines
 }
 
-/// Prints [`failure`] on stderr, because scripts parse stdout.
+/// Prints the cause of a failure, or [`failure`], on stderr, because scripts parse stdout.
 pub(crate) fn report_failure(client: &Client, activation: &Activation) {
+    if let Some(cause) = activation.error_cause().filter(|_| program() != "wsk") {
+        output::stderr_line(&format!("cause: {}", output::clean(cause)));
+    }
     for line in failure(client, activation, output::stderr_log_text) {
         output::stderr_line(&line);
     }

@@ -13,6 +13,7 @@ const MAX_ERROR_CHARS: usize = 300;
 pub(super) struct Failure {
     index: u64,
     result: Value,
+    error_cause: Option<String>,
     /// Only the first failed calls of a run have a record.
     activation_id: Option<String>,
 }
@@ -23,7 +24,8 @@ impl Failure {
         // A JavaScript exception is an object.
         let error = &self.result["error"];
         let message = error["message"].as_str().or(error.as_str()).map_or_else(|| error.to_string(), str::to_owned);
-        let shown: String = output::clean(&message).chars().take(MAX_ERROR_CHARS).collect();
+        let shown: String =
+            output::clean(self.error_cause.as_ref().unwrap_or(&message)).chars().take(MAX_ERROR_CHARS).collect();
         let mut lines = vec![format!("first failure, at index {}: {shown}", self.index)];
         if host_messages::is_result_too_large(&message) {
             lines.push(

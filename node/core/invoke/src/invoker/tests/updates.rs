@@ -112,7 +112,7 @@ async fn only_containers_of_current_versions_are_kept() {
         revisions
     };
     assert_eq!(revisions(&rig).len(), 4);
-    let removal = tokio::spawn(ObsoleteContainers::run(rig.invoker.clone(), Duration::from_millis(50)));
+    let removal = tokio::spawn(ObsoleteContainers::run(rig.invoker.clone()));
     rig.until("two containers to remain", async |rig| revisions(rig).len() <= 2).await;
     assert_eq!(revisions(&rig), [kept.revision.0, updated.revision.0]);
     removal.abort();

@@ -12,7 +12,8 @@ impl Node {
 
 #[test]
 fn an_obsolete_pool_serves_its_waiters_and_keeps_no_unused_container() {
-    let (app, mut node) = (spec("app", 100), Node::new(limits(1000)));
+    let (mut app, mut node) = (spec("app", 100), Node::new(limits(1000)));
+    app.id.workload = Workload::Server;
     for _ in 0..4 {
         node.acquire(&app);
         node.started();

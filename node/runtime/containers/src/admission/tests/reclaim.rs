@@ -52,7 +52,7 @@ fn obsolete_containers_go_first_then_prewarmed_ones_and_eviction_comes_last() {
     let mut node = shrinking(756, 1);
     node.cells_created();
     node.warm_up(&[&current, &replaced]);
-    node.decide(|admission| admission.mark_obsolete(&replaced.id));
+    node.decide(|admission| admission.set_obsolete(&replaced.id, true));
 
     node.acquire(&spec("first", 250));
     assert_eq!(node.log(), ["destroy 2", "replaced is gone"]);
@@ -65,27 +65,11 @@ fn obsolete_containers_go_first_then_prewarmed_ones_and_eviction_comes_last() {
 }
 
 #[test]
-fn a_container_can_be_marked_as_obsolete_while_it_is_being_paused() {
-    let (replaced, mut node) = (spec("replaced", 100), shrinking(1000, 0));
-    node.warm_up(&[&replaced]);
-    node.tick(&replaced, PAUSE_GRACE);
-    assert_eq!(node.log(), ["pause 0"]);
-    assert_eq!(node.scheduler.admission.unused_since(node.now), []);
-
-    for id in node.scheduler.admission.pool_ids() {
-        node.decide(|admission| admission.mark_obsolete(&id));
-    }
-    node.paused_with(10);
-    node.decide(Admission::remove_obsolete);
-    assert_eq!(node.log(), ["destroy 0", "replaced is gone"]);
-}
-
-#[test]
 fn a_reclaim_pass_during_a_pause_keeps_the_obsolete_mark() {
     let (replaced, mut node) = (spec("replaced", 100), shrinking(1000, 0));
     node.warm_up(&[&replaced]);
     node.tick(&replaced, PAUSE_GRACE);
-    node.decide(|admission| admission.mark_obsolete(&replaced.id));
+    node.decide(|admission| admission.set_obsolete(&replaced.id, true));
     node.decide(Admission::remove_obsolete);
     assert_eq!(node.log(), ["pause 0"]);
 
@@ -120,8 +104,8 @@ fn nothing_is_paused_on_request_if_pausing_is_disabled() {
 fn a_container_that_is_used_again_is_not_obsolete() {
     let (pinned, unused, mut node) = (spec("pinned", 100), spec("unused", 100), shrinking(1000, 0));
     node.warm_up(&[&pinned, &unused]);
-    node.decide(|admission| admission.mark_obsolete(&pinned.id));
-    node.decide(|admission| admission.mark_obsolete(&unused.id));
+    node.decide(|admission| admission.set_obsolete(&pinned.id, true));
+    node.decide(|admission| admission.set_obsolete(&unused.id, true));
     node.acquire(&pinned);
     node.release(node.waiters);
     node.log();
@@ -233,8 +217,8 @@ fn a_build_reclaims_memory_in_the_same_order_and_spares_containers_that_are_not_
     node.cells_created();
     node.warm_up(&[&app("idle")]);
     node.add_paused(&app("paused"), 16);
-    node.add_paused(&app("replaced"), 16);
-    node.decide(|admission| admission.mark_obsolete(&app("replaced").id));
+    node.add_paused(&spec("replaced", 256), 16);
+    node.decide(|admission| admission.set_obsolete(&spec("replaced", 256).id, true));
     for expected in [Some("destroy 3"), Some("destroy 0"), Some("evict 2"), None] {
         let has_destroyed = node.decide(|admission| admission.reclaim(1));
         assert_eq!(has_destroyed, expected.is_some());

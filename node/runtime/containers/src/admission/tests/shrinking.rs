@@ -126,17 +126,3 @@ fn a_full_node_evicts_ahead_so_that_starts_wait_for_no_destruction() {
     }
     assert_eq!(node.scheduler.admission.report().actions.len(), 1 + (1280 - 1000 - 20) / 8);
 }
-
-#[test]
-fn unused_containers_are_removed_on_request() {
-    let (a, b) = (spec("a", 100), spec("b", 100));
-    let mut node = shrinking(300);
-    node.warm_up(&[&a]);
-    let cutoff = node.now;
-    node.warm_up(&[&b]);
-    assert_eq!(node.scheduler.admission.unused_since(cutoff), std::slice::from_ref(&a.id));
-    for id in [&a.id, &b.id] {
-        node.decide(|admission| admission.remove_unused(id, cutoff));
-    }
-    assert_eq!(node.log(), ["destroy 0", "a is gone"]);
-}

@@ -47,8 +47,14 @@ pub(super) fn create(shared: Arc<Shared>, request: ContainerRequest) -> Result<B
         ));
     }
     let name = request.spec.name.clone();
-    let app =
-        DockerApp { shared, request, container: Mutex::default(), name: OnceLock::new(), attached: Arc::default() };
+    let app = DockerApp {
+        shared,
+        request,
+        container: Mutex::default(),
+        name: OnceLock::new(),
+        stop_signal: OnceLock::new(),
+        attached: Arc::default(),
+    };
     Ok(AppContainer::boxed(name, app))
 }
 
@@ -94,6 +100,8 @@ struct DockerApp {
     container: Mutex<Option<DockerContainer>>,
     /// The container's name in the engine.
     name: OnceLock<String>,
+    /// An image's signal is meant for its own command. Any other gets SIGTERM.
+    stop_signal: OnceLock<String>,
     /// Unused for a server.
     attached: Arc<AttachedOutput>,
 }
@@ -103,7 +111,7 @@ fn absent() -> io::Error {
 }
 
 impl DockerApp {
-    async fn signal(&self, signal: &'static str) {
+    async fn signal(&self, signal: &str) {
         let name = self.name.get().cloned().unwrap_or_default();
         let options = KillContainerOptionsBuilder::new().signal(signal).build();
         let kill = |docker: bollard::Docker| async move { docker.kill_container(&name, Some(options)).await };
@@ -137,6 +145,9 @@ impl AppProcess for DockerApp {
             (created, _) => created?,
         };
         let port = launch.app.port.unwrap_or(container.port);
+        if command.is_none() {
+            self.stop_signal.get_or_init(|| container.stop_signal.clone());
+        }
         self.name.get_or_init(|| container.name().to_owned());
         *self.container.lock().await = Some(container);
         Ok(port)
@@ -205,7 +216,7 @@ impl AppProcess for DockerApp {
     }
 
     async fn terminate(&self) {
-        self.signal("SIGTERM").await;
+        self.signal(self.stop_signal.get().map_or("SIGTERM", String::as_str)).await;
     }
 
     async fn kill(&self) {

@@ -9,8 +9,11 @@ use std::{
     time::Duration,
 };
 
-use bollard::{models::ContainerInspectResponse, query_parameters::KillContainerOptions};
-use protocol::{ActivationId, ActivationStatus};
+use bollard::{
+    models::ContainerInspectResponse,
+    query_parameters::{KillContainerOptions, KillContainerOptionsBuilder},
+};
+use protocol::{ActivationId, ActivationStatus, error_cause};
 use tokio::{
     net::TcpStream,
     time::{self, Instant},
@@ -26,8 +29,8 @@ use super::{
 };
 use crate::{
     backend::{
-        CONNECT_RETRY, CollectedLogs, Connection, Container, CreateError, Footprint, LogRequest, Loss,
-        process::large_files::LinkDirectory,
+        CONNECT_RETRY, CollectedLogs, Connection, Container, CreateError, Footprint, IdleWatch, LogRequest, Loss,
+        OUT_OF_MEMORY, ResourceGauges, process::large_files::LinkDirectory,
     },
     built::{BuildOffer, PreparedBuild},
     cpu_meter::CpuMeter,
@@ -54,6 +57,8 @@ const EXIT_REASON_TIMEOUT: Duration = Duration::from_secs(2);
 const REASON_POLL: Duration = Duration::from_millis(5);
 /// Shorter timeout used when the exit code does not indicate a kill.
 const NORMAL_EXIT_TIMEOUT: Duration = Duration::from_millis(200);
+/// How often a container that has got its stop signal is inspected.
+const STOP_POLL: Duration = Duration::from_millis(50);
 /// Exit code after `SIGKILL`, the signal that the OOM killer sends.
 const KILLED: i64 = 128 + 9;
 
@@ -68,6 +73,9 @@ pub(super) struct DockerContainer {
     /// Its first process, if the node can see it.
     pub root_pid: Option<i32>,
     pub cpu_meter: Option<Arc<CpuMeter>>,
+    /// The signal that its image names, or else `SIGTERM`.
+    pub stop_signal: String,
+    memory_limit: Option<u64>,
     /// Its large files.
     pub links: Option<LinkDirectory>,
     /// `None` if the container had exited before its first inspection.
@@ -99,6 +107,8 @@ struct State {
     killed_for_memory: bool,
     exit_code: Option<i64>,
     log: Option<PathBuf>,
+    stop_signal: Option<String>,
+    memory_limit: Option<u64>,
 }
 
 /// Arguments of [`DockerContainer::new`].
@@ -125,6 +135,8 @@ impl DockerContainer {
             port: PORT,
             root_pid: None,
             cpu_meter: None,
+            stop_signal: String::new(),
+            memory_limit: None,
             links: None,
             incarnation: None,
             logs: LogQueue::new(logs),
@@ -144,6 +156,8 @@ impl DockerContainer {
         }
         container.has_exited = !state.running;
         container.incarnation = state.incarnation;
+        container.stop_signal = state.stop_signal.unwrap_or_else(|| "SIGTERM".to_owned());
+        container.memory_limit = state.memory_limit;
         container.root_pid = visible_pid(state.process).await;
         if let Some(log) = state.log
             && let Some(logs) = container.logs.reader().await
@@ -241,6 +255,8 @@ impl State {
             killed_for_memory: state.oom_killed.unwrap_or(false),
             exit_code: state.exit_code,
             log,
+            stop_signal: found.config.and_then(|config| config.stop_signal).filter(|signal| !signal.is_empty()),
+            memory_limit: found.host_config.and_then(|config| config.memory?.try_into().ok()),
         }
     }
 }
@@ -282,6 +298,59 @@ impl Container for DockerContainer {
 
     async fn connect_beside(&mut self) -> io::Result<Connection> {
         self.connect().await
+    }
+
+    fn gauges(&self) -> Option<ResourceGauges> {
+        Some(ResourceGauges::of_process(self.root_pid?, self.memory_limit.filter(|limit| *limit > 0)?))
+    }
+
+    /// The engine keeps the output, and the next pause or call notices an exit.
+    async fn watch_idle(&mut self, watch: IdleWatch) {
+        if let Some(logs) = self.logs.reader().await {
+            logs.idle_log = Some(watch.log);
+        }
+    }
+
+    async fn flush_idle_log(&mut self) {
+        if let Some(logs) = self.logs.reader().await {
+            logs.flush_idle(self.has_exited).await;
+        }
+    }
+
+    async fn close_idle_log(&mut self, last_line: Option<String>) {
+        self.flush_idle_log().await;
+        let log = self.logs.reader().await.and_then(|logs| logs.idle_log.as_mut());
+        if let Some((log, line)) = log.zip(last_line) {
+            log.write(crate::logs::Stream::Stderr, &line);
+        }
+    }
+
+    async fn exit_cause(&mut self) -> Option<String> {
+        let state = self.state().await.ok().filter(|state| !state.running)?;
+        self.has_exited = true;
+        if state.killed_for_memory {
+            return Some(OUT_OF_MEMORY.to_owned());
+        }
+        Some(error_cause::of_exit(state.exit_code?.try_into().ok()?))
+    }
+
+    async fn terminate(&mut self) {
+        if self.claim.paused && self.thaw().await.is_err() {
+            return;
+        }
+        let name = self.claim.name().to_owned();
+        let options = KillContainerOptionsBuilder::new().signal(&self.stop_signal).build();
+        let kill = |docker: bollard::Docker| async move { docker.kill_container(&name, Some(options)).await };
+        if self.engine.call(Call::Remove, kill).await.is_err() {
+            return;
+        }
+        while let Ok(state) = self.state().await {
+            self.has_exited = !state.running;
+            if self.has_exited {
+                return;
+            }
+            time::sleep(STOP_POLL).await;
+        }
     }
 
     fn begin_activation(&mut self, _: ActivationId) {

@@ -21,7 +21,7 @@ use bollard::{
     query_parameters::{KillContainerOptions, LogsOptionsBuilder},
 };
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use protocol::ByteSize;
 use tokio::{
     sync::mpsc,
@@ -35,7 +35,7 @@ use super::{
 };
 use crate::{
     backend::{CollectedLogs, LogRequest},
-    logs::{LogBuffer, LogMask, LogWatcher, SILENCE, Stream, longest_wait},
+    logs::{IdleLog, LogBuffer, LogMask, LogWatcher, SILENCE, Stream, longest_wait},
 };
 
 const LOG_TARGET: &str = "node::containers::backend::docker::logs";
@@ -79,6 +79,7 @@ pub(super) struct Logs {
     /// The container has exited and its log is complete.
     has_exited: bool,
     buffer: LogBuffer,
+    pub idle_log: Option<IdleLog>,
 }
 
 /// Where entries come from.
@@ -126,6 +127,7 @@ impl Logs {
             is_broken: false,
             has_exited: false,
             buffer: LogBuffer::new(capacity),
+            idle_log: None,
         }
     }
 
@@ -184,6 +186,34 @@ impl Logs {
         let mut logs = self.buffer.collect(request, !complete, clock::now());
         logs.unreliable |= must_exit || self.is_unreliable;
         logs
+    }
+
+    /// Passes the entries that have arrived to the idle log. No activation may be running.
+    pub async fn flush_idle(&mut self, has_exited: bool) {
+        self.has_exited |= has_exited;
+        // An action without logs has no source, and needs none.
+        if self.idle_log.is_none() || self.entries.is_none() {
+            return;
+        }
+        let deadline = Instant::now() + SILENCE;
+        if self.has_exited {
+            let _ = time::timeout_at(deadline, self.read_to_end()).await;
+        }
+        while Instant::now() < deadline
+            && let Some(Some(Ok(entry))) = tokio::task::unconstrained(self.next()).now_or_never()
+        {
+            self.take(&entry);
+            self.pass_to_idle_log();
+            tokio::task::consume_budget().await;
+        }
+        self.buffer.end_lines(clock::now());
+        self.pass_to_idle_log();
+    }
+
+    fn pass_to_idle_log(&mut self) {
+        if let Some(log) = &mut self.idle_log {
+            log.take_from(&mut self.buffer);
+        }
     }
 
     /// Ends an activation at its sentinels. Later activations may write to the log once `has_successor` is set.

@@ -6,9 +6,16 @@ use protocol::toolchain::Tool;
 use whisp_sandbox::{Payload, Sandbox};
 
 use super::{
-    ProcessBackend, SKELETON_IMAGE, compiled_kinds, container::ProcessContainer, is_skeleton,
-    kind_runtime::KindRuntime, launch, launcher_command::LauncherCommand, launcher_socket::LauncherSocket,
-    output::Output, platform, sandbox_spec, zygotes,
+    ProcessBackend, SKELETON_IMAGE, compiled_kinds,
+    container::ProcessContainer,
+    is_skeleton,
+    kind_runtime::KindRuntime,
+    launch,
+    launcher_command::LauncherCommand,
+    launcher_socket::LauncherSocket,
+    output::Output,
+    platform, sandbox_spec,
+    zygotes::{self, Fork},
 };
 use crate::{
     backend::{ALLOW_CONCURRENT, Backend, Container, ContainerRequest, CreateError, interpreters::Language},
@@ -114,17 +121,23 @@ impl ProcessBackend {
             is_skeleton: spec.image.is_some(),
         };
 
-        let mut deferred = None;
+        let (mut deferred, mut fork) = (None, None);
         if has_own_runtime {
             deferred = Some((command, payload));
-        } else if let Err(failure) = self.start_launcher(&mut sandbox, runtime, &command, payload).await {
-            sandbox.destroy().await;
-            return Err(failure);
+        } else {
+            match self.start_launcher(&mut sandbox, runtime, &command, payload).await {
+                Ok(started) => fork = started,
+                Err(failure) => {
+                    sandbox.destroy().await;
+                    return Err(failure);
+                }
+            }
         }
         let launcher = runtime.launcher();
         let mut container =
             ProcessContainer::new(spec.name.clone(), sandbox, socket, output, launcher, self.stores(), env);
         container.deferred = deferred;
+        container.fork = fork;
         container.may_inspect = may_inspect;
         Ok(Box::new(container))
     }
@@ -135,11 +148,11 @@ impl ProcessBackend {
         runtime: &KindRuntime,
         command: &LauncherCommand,
         payload: Payload,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<Fork>, Failure> {
         let interpreter = runtime.interpreter.as_ref();
         if let Some(python) = interpreter.filter(|found| runtime.is_on_host && found.language == Language::Python) {
             match self.zygotes.get(python).await {
-                Ok(zygote) => return zygotes::fork(zygote, sandbox, payload).await,
+                Ok(zygote) => return zygotes::fork(zygote, sandbox, payload).await.map(Some),
                 // The zygote is only an optimization, so fall back to spawning.
                 Err(error) => tracing::warn!(
                     target: LOG_TARGET,
@@ -150,6 +163,7 @@ impl ProcessBackend {
             }
         }
         let argv = command.argv(interpreter)?;
-        Ok(sandbox.spawn(Payload { argv, ..payload }).await.map_err(platform)?)
+        sandbox.spawn(Payload { argv, ..payload }).await.map_err(platform)?;
+        Ok(None)
     }
 }

@@ -78,6 +78,7 @@ impl ProcessBackend {
             pipes: OnceLock::new(),
             is_paused: AtomicBool::new(false),
             terminating: tokio::sync::Mutex::default(),
+            stop_signal: OnceLock::new(),
         };
         Ok(AppContainer::boxed(spec.name.clone(), process))
     }
@@ -114,6 +115,8 @@ struct SandboxedApp {
     is_paused: AtomicBool,
     /// Held from SIGTERM until the last process has exited. Without a sandbox, the first one may exit earlier.
     terminating: tokio::sync::Mutex<()>,
+    /// An image's signal is meant for its own command. Any other gets SIGTERM.
+    stop_signal: OnceLock<i32>,
 }
 
 #[derive(Default)]
@@ -288,7 +291,10 @@ impl AppProcess for SandboxedApp {
             Root::Image(image) => {
                 let config = image.config();
                 let argv = match command.or(launch.app.command.as_deref()) {
-                    None => config.argv.clone(),
+                    None => {
+                        self.stop_signal.get_or_init(|| config.stop_signal.unwrap_or(libc::SIGTERM));
+                        config.argv.clone()
+                    }
                     Some(command) if image.has_shell() => command::in_shell(command),
                     Some(command) => without_shell::arguments(command)?,
                 };
@@ -408,7 +414,7 @@ impl AppProcess for SandboxedApp {
     async fn terminate(&self) {
         let _terminating = self.terminating.lock().await;
         if let Some(sandbox) = self.sandbox.read().await.as_ref() {
-            sandbox.terminate().await;
+            sandbox.terminate(self.stop_signal.get().copied().unwrap_or(libc::SIGTERM)).await;
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, io, sync::Arc, time::Duration};
 
-use protocol::{ActivationStatus, messages};
+use protocol::{ActivationId, ActivationStatus, messages};
 use tokio::time::Instant;
 use whisp_base::task::boxed;
 use whisp_sandbox::{CODE_DIR, Payload, Sandbox};
@@ -16,10 +16,13 @@ use super::{
     launcher_socket::LauncherSocket,
     output::Output,
     platform,
+    supervision::{self, Supervision},
+    zygotes::Fork,
 };
 use crate::{
     backend::{
-        BinaryCode, CollectedLogs, Connection, Container, CreateError, Footprint, LogRequest, Loss, PreparedCode,
+        BinaryCode, CollectedLogs, Connection, Container, CreateError, Footprint, IdleWatch, LogRequest, Loss,
+        PreparedCode, ResourceGauges,
     },
     built::{BuildOffer, PreparedBuild},
     cpu_meter::CpuMeter,
@@ -50,6 +53,9 @@ pub(super) struct ProcessContainer {
     layers: Vec<Arc<Layer>>,
     /// Whether the launcher may load `inspect.js`.
     pub may_inspect: bool,
+    /// Set if a zygote has started the launcher.
+    pub fork: Option<Fork>,
+    supervision: Option<Supervision>,
 }
 
 impl ProcessContainer {
@@ -75,6 +81,8 @@ impl ProcessContainer {
             build: LoadedBuild::default(),
             layers: Vec::new(),
             may_inspect: false,
+            fork: None,
+            supervision: None,
         }
     }
 
@@ -103,7 +111,7 @@ pub(super) async fn killed_for_memory(sandbox: &Sandbox) -> bool {
     let until = Instant::now() + EXIT_REASON_TIMEOUT;
     loop {
         // Check liveness first: an OOM kill is recorded before the processes exit.
-        let alive = sandbox.is_alive();
+        let alive = !sandbox.has_payload_exited();
         if sandbox.killed_for_memory() {
             return true;
         }
@@ -139,6 +147,38 @@ impl Container for ProcessContainer {
 
     fn source_address(&self) -> Option<std::net::IpAddr> {
         self.sandbox.source_address()
+    }
+
+    fn has_launcher(&self) -> bool {
+        true
+    }
+
+    fn gauges(&self) -> Option<ResourceGauges> {
+        Some(self.sandbox.gauges())
+    }
+
+    async fn watch_idle(&mut self, watch: IdleWatch) {
+        self.supervision = Some(Supervision::start(&self.sandbox, &mut self.output, watch));
+    }
+
+    fn begin_activation(&mut self, _: ActivationId) {
+        self.output.begin_call();
+    }
+
+    async fn close_idle_log(&mut self, last_line: Option<String>) {
+        self.output.close(last_line.as_deref());
+    }
+
+    async fn exit_cause(&mut self) -> Option<String> {
+        let exit_code = match &mut self.fork {
+            Some(fork) if self.sandbox.has_payload_exited() => fork.exit_code().await,
+            _ => self.sandbox.exit_code(),
+        };
+        supervision::exit_cause(&self.sandbox, &mut self.output, exit_code)
+    }
+
+    async fn terminate(&mut self) {
+        supervision::terminate(&self.sandbox, libc::SIGTERM).await;
     }
 
     async fn mount_folders(&mut self, namespace: &str) -> Result<(), CreateError> {
@@ -228,7 +268,9 @@ impl Container for ProcessContainer {
         if killed_for_memory(&self.sandbox).await {
             return Loss::OutOfMemory;
         }
-        if matches!(self.launcher, Launcher::Node(_)) && self.output.recently_logged(V8_OUT_OF_MEMORY) {
+        if matches!(self.launcher, Launcher::Node(_))
+            && self.output.find_recent(|line| line.find(V8_OUT_OF_MEMORY)).is_some()
+        {
             return Loss::OutOfMemory;
         }
         // The Python launcher is both action and proxy, whereas OpenWhisk's runtime has a separate proxy process.
@@ -267,7 +309,8 @@ impl Container for ProcessContainer {
     }
 
     async fn destroy(self: Box<Self>) {
-        let Self { sandbox, layers, build, .. } = *self;
+        let Self { sandbox, layers, build, supervision, .. } = *self;
+        drop(supervision);
         sandbox.destroy().await;
         drop((layers, build));
     }

@@ -1,7 +1,10 @@
 //! A container's stdout and stderr pipes, and the output buffered since the last collection.
+//!
+//! During a call, the caller reads the pipes. Between calls, a task reads them for the idle log.
 
 use std::{convert::Infallible, io, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use protocol::ByteSize;
 use tokio::time::Instant;
 use whisp_base::clock;
@@ -9,7 +12,7 @@ use whisp_base::clock;
 use crate::{
     backend::{CollectedLogs, LogRequest},
     logs::{
-        ConcurrentLogs, LogBuffer, LogMask, LogWatcher, SILENCE, Stream, longest_wait,
+        ConcurrentLogs, IdleLog, LogBuffer, LogMask, LogWatcher, SILENCE, Stream, longest_wait,
         pipes::{Pipes, Writers},
     },
 };
@@ -22,27 +25,68 @@ const DRAIN_DELAY: Duration = Duration::from_millis(1);
 const QUIET_DRAIN_DELAY: Duration = Duration::from_millis(10);
 /// The most output that counts as little: half a pipe.
 const QUIET_BYTES: usize = 32 << 10;
+/// The idle reader pauses for this long after it has read output, which bounds what a flood costs the node.
+const IDLE_READ_INTERVAL: Duration = Duration::from_millis(10);
+/// Its pause after the output of a call has woken it.
+const BUSY_READ_INTERVAL: Duration = Duration::from_millis(100);
+/// A call that follows another within this time does not look for idle output, and so saves two system calls.
+const MIN_IDLE_TIME: Duration = Duration::from_millis(1);
 
 /// The pipes of stdout and stderr, and the lines that came out.
 #[derive(Debug)]
 pub(super) struct Output {
     pipes: Arc<Pipes>,
-    logs: LogBuffer,
-    /// Takes the place of `logs` if the launcher runs activations concurrently.
+    buffer: Arc<Mutex<Buffer>>,
+    /// Takes the place of `buffer` if the launcher runs activations concurrently.
     concurrent: Option<Arc<ConcurrentLogs>>,
-    /// Bytes read into `logs` since the last collection.
-    bytes_read: usize,
     drain_delay: Duration,
     /// Gets the lines that are drained for the current activation.
     pub watcher: Option<Arc<dyn LogWatcher>>,
+}
+
+/// It is locked while the pipes are read, so that their bytes stay in order.
+#[derive(Debug)]
+struct Buffer {
+    logs: LogBuffer,
+    /// Bytes read into `logs` since the last collection.
+    bytes_read: usize,
+    /// `None` during a call.
+    idle_since: Option<Instant>,
+    idle_log: Option<IdleLog>,
+}
+
+impl Buffer {
+    /// Returns whether it has read anything.
+    fn read(&mut self, pipes: &Pipes) -> bool {
+        let before = self.bytes_read;
+        pipes.read_available(|stream, bytes| {
+            self.bytes_read += bytes.len();
+            self.logs.push(stream, bytes, clock::now());
+        });
+        if let Some(log) = self.idle_log.as_mut().filter(|_| self.idle_since.is_some()) {
+            log.take_from(&mut self.logs);
+        }
+        self.bytes_read > before
+    }
+
+    /// Passes all output to the idle log, including unterminated lines. Returns that log.
+    fn flush(&mut self, pipes: &Pipes) -> Option<&mut IdleLog> {
+        self.read(pipes);
+        let log = self.idle_log.as_mut()?;
+        self.logs.end_lines(clock::now());
+        log.take_from(&mut self.logs);
+        Some(log)
+    }
 }
 
 impl Output {
     /// Makes both pipes. `capacity`: driver bytes kept, the largest log limit of any action.
     pub fn new(capacity: ByteSize) -> io::Result<(Self, Writers)> {
         let (pipes, writers) = Pipes::new()?;
-        let (pipes, logs) = (Arc::new(pipes), LogBuffer::new(capacity));
-        Ok((Self { pipes, logs, concurrent: None, bytes_read: 0, drain_delay: DRAIN_DELAY, watcher: None }, writers))
+        let (logs, idle_since) = (LogBuffer::new(capacity), Some(Instant::now()));
+        let (pipes, buffer) =
+            (Arc::new(pipes), Arc::new(Buffer { logs, bytes_read: 0, idle_since, idle_log: None }.into()));
+        Ok((Self { pipes, buffer, concurrent: None, drain_delay: DRAIN_DELAY, watcher: None }, writers))
     }
 
     /// Like [`Self::new`], for a launcher that tags its output with activation IDs.
@@ -59,7 +103,53 @@ impl Output {
     pub fn set_mask(&mut self, mask: &Arc<LogMask>) {
         match &self.concurrent {
             Some(concurrent) => concurrent.set_mask(mask),
-            None => self.logs.set_mask(mask),
+            None => self.buffer.lock().logs.set_mask(mask),
+        }
+    }
+
+    /// Returns the endless task that passes the output between calls to `log`.
+    pub fn read_between_calls(&mut self, log: IdleLog) -> impl Future<Output = Infallible> + use<> {
+        let pipes = match &self.concurrent {
+            // The owner of a shared container reads all the time.
+            Some(concurrent) => {
+                concurrent.set_idle_log(log);
+                None
+            }
+            None => {
+                self.buffer.lock().idle_log = Some(log);
+                self.pipes.try_clone().ok()
+            }
+        };
+        let buffer = Arc::clone(&self.buffer);
+        async move {
+            while let Some(pipes) = &pipes {
+                let has_read = Some(buffer.lock()).is_some_and(|mut it| it.idle_since.is_some() && it.read(pipes));
+                tokio::time::sleep(if has_read { IDLE_READ_INTERVAL } else { BUSY_READ_INTERVAL }).await;
+                if pipes.readable().await.is_err() {
+                    break;
+                }
+            }
+            // Without descriptors, the output stays in the pipes until the next call or the container's end.
+            std::future::pending().await
+        }
+    }
+
+    /// Further output belongs to a call, until its logs are collected.
+    pub fn begin_call(&mut self) {
+        let mut buffer = self.buffer.lock();
+        if buffer.idle_log.is_some() && buffer.idle_since.is_some_and(|since| since.elapsed() >= MIN_IDLE_TIME) {
+            buffer.flush(&self.pipes);
+        }
+        buffer.idle_since = None;
+    }
+
+    /// Passes what no call has collected to the idle log, followed by `last_line`.
+    pub fn close(&mut self, last_line: Option<&str>) {
+        if let Some(concurrent) = &self.concurrent {
+            return concurrent.close(last_line);
+        }
+        if let Some((log, line)) = self.buffer.lock().flush(&self.pipes).zip(last_line) {
+            log.write(Stream::Stderr, line);
         }
     }
 
@@ -69,7 +159,7 @@ impl Output {
         loop {
             match (self.watcher.as_deref(), &self.concurrent) {
                 (Some(watcher), Some(concurrent)) => concurrent.share_unclaimed(watcher),
-                (Some(watcher), None) => self.logs.share(watcher),
+                (Some(watcher), None) => self.buffer.lock().logs.share(watcher),
                 (None, _) => {}
             }
             if self.pipes.readable().await.is_err() {
@@ -80,12 +170,14 @@ impl Output {
         }
     }
 
-    /// Reads output forever, and discards what is not for [`Self::concurrent`]. Cancel safe.
+    /// Reads the output of a shared container forever, for [`Self::concurrent`] or else the idle log. Cancel safe.
     pub async fn discard(&mut self) -> Infallible {
         let nothing = LogRequest { limit: ByteSize(0), wait_for_sentinels: false, developer_error: false };
         loop {
             self.read_available();
-            self.logs.collect(nothing, false, clock::now());
+            if let Buffer { logs, idle_log: None, .. } = &mut *self.buffer.lock() {
+                logs.collect(nothing, false, clock::now());
+            }
             if self.pipes.readable().await.is_err() {
                 // As in `drain`. The container blocks once its pipes are full.
                 std::future::pending::<Infallible>().await;
@@ -102,16 +194,20 @@ impl Output {
         let mut missing = false;
         if request.wait_for_sentinels && request.limit.bytes() > 0 {
             let latest = Instant::now() + longest_wait(request.limit);
-            while !self.logs.is_complete() && !missing {
+            while !self.has_sentinels() && !missing {
                 let until = latest.min(Instant::now() + SILENCE);
                 // Without writers there is nothing to wait for; an error ends the wait like silence does.
                 missing = self.pipes.ended()
                     || !matches!(tokio::time::timeout_at(until, self.pipes.readable()).await, Ok(Ok(())));
                 self.read_available();
             }
-            missing = !self.logs.is_complete();
+            missing = !self.has_sentinels();
         }
         self.take_logs(request, missing)
+    }
+
+    fn has_sentinels(&self) -> bool {
+        self.buffer.lock().logs.is_complete()
     }
 
     /// Collects the logs of a launcher that flushes its output before it responds, and so needs no sentinels.
@@ -120,14 +216,16 @@ impl Output {
             return concurrent.collect_unclaimed(request);
         }
         self.read_available();
-        self.logs.end_lines(clock::now());
+        self.buffer.lock().logs.end_lines(clock::now());
         self.take_logs(request, false)
     }
 
     fn take_logs(&mut self, request: LogRequest, missing_sentinels: bool) -> CollectedLogs {
-        let is_quiet = std::mem::take(&mut self.bytes_read) <= QUIET_BYTES;
+        let mut buffer = self.buffer.lock();
+        let is_quiet = std::mem::take(&mut buffer.bytes_read) <= QUIET_BYTES;
         self.drain_delay = if is_quiet { QUIET_DRAIN_DELAY } else { DRAIN_DELAY };
-        self.logs.collect(request, missing_sentinels, clock::now())
+        buffer.idle_since = Some(Instant::now());
+        buffer.logs.collect(request, missing_sentinels, clock::now())
     }
 
     /// Appends a platform message after the output written so far.
@@ -136,26 +234,23 @@ impl Output {
         let line = format!("{line}\n");
         match &self.concurrent {
             Some(concurrent) => concurrent.add(stream, line.as_bytes()),
-            None => self.logs.push(stream, line.as_bytes(), clock::now()),
+            None => self.buffer.lock().logs.push(stream, line.as_bytes(), clock::now()),
         }
     }
 
-    /// Whether one of the last uncollected lines contains `text`.
-    pub fn recently_logged(&mut self, text: &str) -> bool {
+    /// As [`LogBuffer::find_recent`].
+    pub fn find_recent<T>(&mut self, find: impl Fn(&str) -> Option<T>) -> Option<T> {
         self.read_available();
         match &self.concurrent {
-            Some(concurrent) => concurrent.recently_logged(text),
-            None => self.logs.recently_logged(text),
+            Some(concurrent) => concurrent.find_recent(find),
+            None => self.buffer.lock().logs.find_recent(find),
         }
     }
 
     fn read_available(&mut self) {
         match &self.concurrent {
             Some(concurrent) => concurrent.read_available(),
-            None => self.pipes.read_available(|stream, bytes| {
-                self.bytes_read += bytes.len();
-                self.logs.push(stream, bytes, clock::now());
-            }),
+            None => _ = self.buffer.lock().read(&self.pipes),
         }
     }
 }

@@ -71,9 +71,33 @@ impl Zygotes {
     }
 }
 
+/// A launcher whose parent is a zygote, which alone learns its exit code.
+pub(super) struct Fork {
+    zygote: Slot,
+    pid: i32,
+    exit_code: Option<i32>,
+}
+
+impl Fork {
+    /// `None` while the process runs, or if its zygote has been replaced.
+    pub async fn exit_code(&mut self) -> Option<i32> {
+        if self.exit_code.is_none() {
+            let (slot, pid) = (Arc::clone(&self.zygote), self.pid);
+            let ask = move || {
+                let mut zygote = slot.lock();
+                // A late answer would be taken for that of the next request.
+                zygote.as_mut()?.exit_code(pid).inspect_err(|_| *zygote = None).ok()?
+            };
+            self.exit_code = task::blocking(ask).await.ok()?;
+        }
+        self.exit_code
+    }
+}
+
 /// Forks a process that becomes `sandbox`'s payload.
-pub(super) async fn fork(slot: Slot, sandbox: &mut Sandbox, payload: Payload) -> Result<(), Failure> {
+pub(super) async fn fork(slot: Slot, sandbox: &mut Sandbox, payload: Payload) -> Result<Fork, Failure> {
     let join = sandbox.join().await.map_err(platform)?;
+    let zygote = Arc::clone(&slot);
     let forked = task::blocking(move || {
         let mut zygote = slot.lock();
         let step_fds = join.borrowed_fds();
@@ -92,7 +116,10 @@ pub(super) async fn fork(slot: Slot, sandbox: &mut Sandbox, payload: Payload) ->
         forked
     });
     match forked.await.map_err(platform)? {
-        Ok(pid) => Ok(sandbox.joined(pid).map_err(platform)?),
+        Ok(pid) => {
+            sandbox.joined(pid).map_err(platform)?;
+            Ok(Fork { zygote, pid, exit_code: None })
+        }
         Err(ForkError::Zygote(error)) => Err(Failure::ZygoteBroke(error)),
         Err(error @ ForkError::Step(_)) => Err(platform(error).into()),
     }

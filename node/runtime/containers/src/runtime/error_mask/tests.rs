@@ -33,6 +33,19 @@ fn whole(status: u16, body: &str) -> CallOutcome {
 }
 
 #[test]
+fn a_cause_leaves_the_answer_and_shows_no_secret() {
+    let errors = errors(MARKING, &["hunter22"]);
+    let marked = |cause: &str| whole(200, &format!(r#"{{"__whisp_exception": "{cause}", "error": "x"}}"#));
+    assert_eq!(errors.apply(&mut marked("OSError: hunter22")).unwrap(), "OSError: ***");
+    // Masking shortens the text so much that the secret which the launcher has cut would be shown.
+    let cut = errors.apply(&mut marked(&("hunter22".repeat(500) + "hunter")[..4006])).unwrap();
+    assert!(!cut.contains("hunt") && cut.len() <= error_cause::MAX_BYTES + '…'.len_utf8(), "{cut}");
+    for cause in ["a \\\" }", "\\ud800"] {
+        assert_eq!(shown(&errors, marked(cause)), r#"{"error": "x"}"#);
+    }
+}
+
+#[test]
 fn a_returned_error_is_masked_only_if_its_runtime_does_not_mark_exceptions() {
     let (error, masked) = (r#"{"error": "hunter22 0123.4567"}"#, r#"{"error": "*** ***"}"#);
     let success = r#"{"token": "hunter22", "cause": {"error": "hunter22"}}"#;

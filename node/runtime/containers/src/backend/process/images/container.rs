@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use protocol::{ActivationStatus, ByteSize};
+use protocol::{ActivationId, ActivationStatus, ByteSize};
 use tokio::{
     net::TcpSocket,
     time::{self, Instant},
@@ -24,12 +24,14 @@ use whisp_sandbox::{
 use super::store::Cached;
 use crate::{
     backend::{
-        CollectedLogs, Connection, Container, ContainerSpec, CreateError, Footprint, LogRequest, Loss,
+        CollectedLogs, Connection, Container, ContainerSpec, CreateError, Footprint, IdleWatch, LogRequest, Loss,
+        ResourceGauges,
         docker::images::Image,
         process::{
             container::{killed_for_memory, note_memory_kill},
             output::Output,
             platform, sandbox_spec,
+            supervision::{self, Supervision},
         },
     },
     cpu_meter::CpuMeter,
@@ -98,6 +100,7 @@ impl Starter {
             sentinelled: image.sentinelled,
             is_user_image: image.is_user_image,
             was_reached: false,
+            supervision: None,
         })
     }
 
@@ -146,6 +149,7 @@ pub(super) struct ImageContainer {
     is_user_image: bool,
     /// The runtime has accepted a connection, so it is no longer starting.
     was_reached: bool,
+    supervision: Option<Supervision>,
 }
 
 /// Connects to the runtime, retrying until `deadline` while it refuses. `None` if the container has exited.
@@ -177,6 +181,30 @@ impl Container for ImageContainer {
 
     fn source_address(&self) -> Option<std::net::IpAddr> {
         self.sandbox.source_address()
+    }
+
+    fn gauges(&self) -> Option<ResourceGauges> {
+        Some(self.sandbox.gauges())
+    }
+
+    async fn watch_idle(&mut self, watch: IdleWatch) {
+        self.supervision = Some(Supervision::start(&self.sandbox, &mut self.output, watch));
+    }
+
+    fn begin_activation(&mut self, _: ActivationId) {
+        self.output.begin_call();
+    }
+
+    async fn close_idle_log(&mut self, last_line: Option<String>) {
+        self.output.close(last_line.as_deref());
+    }
+
+    async fn exit_cause(&mut self) -> Option<String> {
+        supervision::exit_cause(&self.sandbox, &mut self.output, self.sandbox.exit_code())
+    }
+
+    async fn terminate(&mut self) {
+        supervision::terminate(&self.sandbox, self.image.record.config.stop_signal.unwrap_or(libc::SIGTERM)).await;
     }
 
     async fn connect(&mut self) -> io::Result<Connection> {
@@ -250,7 +278,8 @@ impl Container for ImageContainer {
     }
 
     async fn destroy(self: Box<Self>) {
-        let Self { sandbox, image, .. } = *self;
+        let Self { sandbox, image, supervision, .. } = *self;
+        drop(supervision);
         sandbox.destroy().await;
         drop(image);
     }

@@ -6,7 +6,6 @@
 
 use std::{
     cell::RefCell,
-    io,
     pin::{Pin, pin},
     sync::atomic::{AtomicU64, Ordering},
     task::{Context, Poll, ready},
@@ -21,7 +20,7 @@ use flate2::{Compress, Compression, Crc, FlushCompress};
 /// Higher levels cost much more time for a few percent.
 const LEVEL: Compression = Compression::new(3);
 /// How many bytes a response compresses before the thread's other connections get their turn.
-const BYTES_PER_TURN: usize = 32 << 10;
+pub(super) const BYTES_PER_TURN: usize = 32 << 10;
 /// Deflate, without a name or a time (RFC 1952).
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 /// An empty block that ends a deflate stream (RFC 1951).
@@ -98,14 +97,14 @@ impl<B> GzipBody<B> {
     }
 }
 
-impl<B: MessageBody<Error = io::Error> + Unpin> MessageBody for GzipBody<B> {
-    type Error = io::Error;
+impl<B: MessageBody + Unpin> MessageBody for GzipBody<B> {
+    type Error = B::Error;
 
     fn size(&self) -> BodySize {
         BodySize::Stream
     }
 
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, B::Error>>> {
         let this = self.get_mut();
         let Some(encoder) = &mut this.encoder else { return Poll::Ready(None) };
         if this.budget == 0 {
@@ -128,6 +127,8 @@ impl<B: MessageBody<Error = io::Error> + Unpin> MessageBody for GzipBody<B> {
 
 #[cfg(test)]
 mod tests {
+    use std::io;
+
     use std::{io::Write, task::Waker};
 
     use actix_web::body::BodyStream;

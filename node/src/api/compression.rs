@@ -1,4 +1,4 @@
-//! Decides whether an app's response is compressed, and keeps its headers true. No I/O.
+//! Decides whether the response of an app or a web action is compressed, and keeps its headers true. No I/O.
 //!
 //! Source: RFC 9110, sections 7.7, 8.8.3 and 12.5.3; the behaviour of Caddy's `encode`.
 
@@ -13,7 +13,7 @@ use actix_web::{
     },
 };
 
-use crate::api::headers::{has_token, items, weight};
+use super::headers::{has_token, items, weight};
 
 /// A smaller body fits into one packet anyway.
 const MIN_SIZE: u64 = 512;

@@ -1,0 +1,54 @@
+//! Looks after a function's container beyond one call: its output between calls, its version and its limits.
+
+use std::{sync::Arc, time::Instant};
+
+use protocol::{Activation, ActivationStatus, ByteSize, command::AcceptedWork};
+use whisp_containers::{Lease, app::OutputSink};
+use whisp_entities::resolved::ResolvedAction;
+
+use super::LOG_TARGET;
+use crate::{
+    context::{AffectedPools, Context},
+    logs::ProcessLabel,
+};
+
+/// What logs name as the process of the output between calls.
+const IDLE_PROCESS: &str = "idle";
+
+/// Begins to look after the container that has just been initialized for `work`.
+pub(super) async fn begin(context: &Context, work: &AcceptedWork, action: &ResolvedAction, lease: &mut Lease) {
+    if lease.is_unpooled() {
+        return;
+    }
+    lease.watch_idle(idle_output(context, work, action)).await;
+    // The version may have been replaced before it had a pool.
+    context.affected_pools.extend([AffectedPools::Action(action.action.fqn())]);
+}
+
+/// Opens the action's log with the first line, because most containers write none.
+fn idle_output(context: &Context, work: &AcceptedWork, action: &ResolvedAction) -> OutputSink {
+    // Like records, the lines would reveal what the calls were about.
+    let keeps_records = context.entities.limits_in_effect(&work.namespace).store_activations != Some(false);
+    let Some(logs) = context.logs.clone().filter(|_| keeps_records) else { return Box::new(|_, _| {}) };
+    let (keys, namespace) = (Arc::clone(&context.keys), work.namespace.clone());
+    let (name, version) = (format!("{namespace}/{}", action.recorded.filter_name), action.version.clone());
+    let limit = ByteSize::mib(action.action.limits.logs_mb.into());
+    let mut sink: Option<OutputSink> = None;
+    Box::new(move |stream, bytes| {
+        // The logs of a deleted user may have been purged already.
+        if sink.is_none() && !matches!(keys.owner(&namespace), Ok(None)) {
+            let label = ProcessLabel { version: &version, process: IDLE_PROCESS, task: None };
+            sink = Some(logs.sink_of(name.clone(), label, limit));
+        }
+        sink.iter_mut().for_each(|sink| sink(stream, bytes));
+    })
+}
+
+/// The line for the log of `record`, if its container must be replaced because it is near a limit.
+pub(super) fn check_limits(lease: &Lease, record: &Activation) -> Option<String> {
+    let result = record.response.result.as_ref().map_or("", |result| result.as_str());
+    let error = (record.response.status != ActivationStatus::Success).then_some(result);
+    let used = lease.vitals.as_ref()?.exhausted(error, Instant::now())?;
+    tracing::info!(target: LOG_TARGET, container = lease.container.name(), used, "replacing a container near its limit");
+    Some(format!("The container is replaced, because it uses {used}."))
+}

@@ -1,0 +1,64 @@
+//! What launchers and images share between calls: the task that reads their output and notices their exit.
+
+use std::time::Duration;
+
+use protocol::error_cause;
+use tokio::task::AbortHandle;
+use whisp_sandbox::Sandbox;
+
+use super::output::Output;
+use crate::{backend::IdleWatch, logs::error_heading};
+
+const LOG_TARGET: &str = "node::containers::backend::process::container";
+
+/// An exit is reported again at this interval, because the container may have been in use.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Dropping it ends the task.
+pub(super) struct Supervision(AbortHandle);
+
+impl Supervision {
+    /// The task sleeps while the container is silent, so an idle one costs no CPU time.
+    pub fn start(sandbox: &Sandbox, output: &mut Output, watch: IdleWatch) -> Self {
+        let IdleWatch { log, on_exit, runtime } = watch;
+        let (read, exit) = (output.read_between_calls(log), sandbox.payload_exit());
+        let report_exit = async move {
+            // The next call then finds a dead container, and goes to another.
+            let Some(exit) = exit else { return };
+            exit.wait().await;
+            loop {
+                on_exit();
+                tokio::time::sleep(REPORT_INTERVAL).await;
+            }
+        };
+        Self(runtime.spawn(async { tokio::join!(read, report_exit) }).abort_handle())
+    }
+}
+
+impl Drop for Supervision {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Why the payload has ended, if it has. `exit_code` is its code, if that is known.
+pub(super) fn exit_cause(sandbox: &Sandbox, output: &mut Output, exit_code: Option<i32>) -> Option<String> {
+    if !sandbox.has_payload_exited() {
+        return None;
+    }
+    if sandbox.killed_for_memory() {
+        return Some(crate::backend::OUT_OF_MEMORY.to_owned());
+    }
+    let exit = exit_code.map_or_else(|| "The process was killed".to_owned(), error_cause::of_exit);
+    // A runtime prints an uncaught exception, and exits with 1.
+    let exception = output.find_recent(error_heading).filter(|_| exit_code == Some(1));
+    Some(exception.map_or(exit.clone(), |exception| format!("{exit}: {exception}")))
+}
+
+/// Sends `signal`, also to a paused container, and waits until all its processes have exited.
+pub(super) async fn terminate(sandbox: &Sandbox, signal: i32) {
+    match sandbox.thaw_to_stop().await {
+        Ok(()) => sandbox.terminate(signal).await,
+        Err(error) => tracing::warn!(target: LOG_TARGET, %error, "failed to resume container before stopping it"),
+    }
+}

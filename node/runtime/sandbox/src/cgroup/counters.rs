@@ -1,0 +1,71 @@
+//! Reads the counters of a running container's cgroups.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::LazyLock,
+};
+
+use super::{Cgroup, Controller, Version, hierarchy::Hierarchy, members};
+use crate::gauges::Level;
+
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
+    memory: Option<Controller>,
+    /// The groups that may have the pids controller.
+    folders: Vec<PathBuf>,
+}
+
+impl Cgroup {
+    pub(crate) fn counters(&self) -> Counters {
+        Counters { memory: self.memory.clone(), folders: self.folders.clone() }
+    }
+}
+
+impl Counters {
+    /// Those of the groups that `pid` is in.
+    pub fn of_process(pid: i32) -> Self {
+        static HIERARCHIES: LazyLock<Vec<Hierarchy>> = LazyLock::new(Hierarchy::mounted);
+        let memberships = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+        let group = |controller: &str| {
+            let unified = || HIERARCHIES.iter().find(|hierarchy| hierarchy.version == Version::V2);
+            let hierarchy = HIERARCHIES.iter().find(|hierarchy| hierarchy.has_v1(controller)).or_else(unified)?;
+            Some(Controller { version: hierarchy.version, folder: hierarchy.own_group(&memberships)? })
+        };
+        Self { memory: group("memory"), folders: Vec::from_iter(group("pids").map(|pids| pids.folder)) }
+    }
+
+    /// The memory that the kernel cannot reclaim without swap: anonymous pages, and files in memory.
+    pub fn memory(&self) -> Option<u64> {
+        let Controller { version, folder } = self.memory.as_ref()?;
+        let anonymous = if *version == Version::V1 { "rss" } else { "anon" };
+        let stat = fs::read_to_string(folder.join("memory.stat")).ok()?;
+        let fields = stat.lines().filter_map(|line| line.split_once(' '));
+        let wanted = fields.filter(|(name, _)| [anonymous, "shmem"].contains(name));
+        wanted.map(|(_, bytes)| bytes.parse::<u64>().ok()).sum()
+    }
+
+    /// It includes the page cache. Before Linux 5.19, v2 has only the current use.
+    pub fn peak_memory(&self) -> Option<u64> {
+        let Controller { version, folder } = self.memory.as_ref()?;
+        match version {
+            Version::V1 => number(folder, "memory.max_usage_in_bytes"),
+            Version::V2 => number(folder, "memory.peak").or_else(|| number(folder, "memory.current")),
+        }
+    }
+
+    pub fn tasks(&self) -> Option<Level> {
+        let level = |folder: &PathBuf| {
+            Some(Level { used: number(folder, "pids.current")?, limit: number(folder, "pids.max")? })
+        };
+        self.folders.iter().find_map(level)
+    }
+
+    pub fn processes(&self) -> Option<Vec<i32>> {
+        self.folders.first().map(|folder| members(folder))
+    }
+}
+
+fn number(folder: &Path, file: &str) -> Option<u64> {
+    fs::read_to_string(folder.join(file)).ok()?.trim().parse().ok()
+}
