@@ -96,6 +96,8 @@ def is_refused(call, *arguments):
         return True
 
 def main(args):
+    import _signal
+    _signal.signal(_signal.SIGUSR2, lambda number, _: os._exit(number))
     status = dict(line.split(':', 1) for line in open('/proc/self/status'))
     os.mkdir('/data')
     capable = os.spawnv(os.P_WAIT, '/capable', ['capable'])
@@ -123,10 +125,12 @@ pub async fn an_image_for_root_runs_without_privileges(backend: &dyn Backend, sp
     let records = [("SCHILY.xattr.security.capability", &capability[..]), ("uid", b"0"), ("path", b"capable")];
     let files = files.extended(&records).file_with_mode("short", std::fs::read("/bin/true").unwrap(), 0o755);
     let image = Image::python(&[]).with_layer(files).with("Volumes", json!({ "/var/volume": {} }));
-    let image = Chunks::of(backend).upload(&image);
+    let image = Chunks::of(backend).upload(&image.with("StopSignal", json!("SIGUSR2")));
     let mut running = Running::connect(backend.create(spec(&image.descriptor())).await.expect("a container")).await;
     running.init(&support::text(ENTRY_POINT), Duration::from_secs(60)).await;
     let expected = json!({ "root": false, "capabilities": 0, "no_new_privileges": 1, "capable": [0, []], "home": "/admin", "refused": [true, true] });
     assert_eq!(running.run(json!({})).await.result(), expected);
+    tokio::time::timeout(Duration::from_secs(30), running.container.terminate()).await.expect("an exit");
+    assert_eq!(running.container.exit_cause().await.as_deref(), Some("The process exited with code 12"));
     running.destroy().await;
 }

@@ -15,7 +15,7 @@ fn a_restart_replaces_the_containers_on_all_nodes_and_fails_no_call() {
         "a.js",
         "const started = Date.now(); const main = () => new Promise((done) => setTimeout(done, 30, { started }));",
     );
-    user.ok(&["action", "create", "a", "a.js", "--min-warm", "3"]);
+    user.ok(&["action", "create", "a", "a.js", "--annotation", "min-warm", "3"]);
     let started =
         |api: &Api| api.invoke("a", &json!({})).expect(200)["response"]["result"]["started"].as_u64().unwrap();
     let apis: Vec<Api> = cluster.nodes.iter().map(TestNode::api).collect();

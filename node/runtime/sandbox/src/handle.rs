@@ -504,7 +504,7 @@ impl Sandbox {
         Ok(())
     }
 
-    fn pidfd(&self) -> Option<&OwnedFd> {
+    fn pidfd(&self) -> Option<&Arc<OwnedFd>> {
         match self.kind.as_ref()? {
             Kind::Prepared(sandbox) => Some(&sandbox.pidfd),
             Kind::Plain(plain) => plain.process().map(|(_, pidfd)| pidfd),

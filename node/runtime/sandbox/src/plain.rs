@@ -8,6 +8,7 @@ use std::{
     },
     path::{Path, PathBuf},
     process::{Command, Stdio},
+    sync::Arc,
     time::Duration,
 };
 
@@ -27,7 +28,7 @@ pub(crate) struct Plain {
     cgroup: Cgroup,
     folder: PathBuf,
     memory: u64,
-    process: Option<(i32, OwnedFd)>,
+    process: Option<(i32, Arc<OwnedFd>)>,
 }
 
 impl Plain {
@@ -64,7 +65,7 @@ impl Plain {
         &self.cgroup
     }
 
-    pub(crate) fn process(&self) -> Option<(i32, &OwnedFd)> {
+    pub(crate) fn process(&self) -> Option<(i32, &Arc<OwnedFd>)> {
         self.process.as_ref().map(|(pid, pidfd)| (*pid, pidfd))
     }
 
@@ -98,12 +99,13 @@ impl Plain {
         let pid = child.id() as i32;
         // The child is not reaped before `remove`, so its pid cannot be reused until then.
         let pidfd = pidfd_of(pid).map_err(SandboxError::step("open a pidfd for the payload"))?;
-        self.process = Some((pid, pidfd));
+        self.process = Some((pid, pidfd.into()));
         Ok(())
     }
 
     pub(crate) fn joined(&mut self, pid: i32) -> Result<(), SandboxError> {
-        self.process = Some((pid, pidfd_of(pid).map_err(SandboxError::step("open a pidfd for the joined process"))?));
+        self.process =
+            Some((pid, pidfd_of(pid).map_err(SandboxError::step("open a pidfd for the joined process"))?.into()));
         Ok(())
     }
 

@@ -42,7 +42,7 @@ const USER_INSIDE: User = User { uid: 1000, gid: 1000 };
 pub(crate) struct PreparedSandbox {
     pub(crate) slot: u64,
     pub(crate) pid: i32,
-    pub(crate) pidfd: OwnedFd,
+    pub(crate) pidfd: Arc<OwnedFd>,
     pub(crate) cgroup: Cgroup,
     channel: ControlChannel,
     user: User,
@@ -158,7 +158,7 @@ impl PreparedSandbox {
                 return Err(SandboxError::step("keep the mount namespace")(error));
             }
         };
-        let pidfd = guard.finish();
+        let pidfd = Arc::new(guard.finish());
         let channel = ControlChannel { control: Arc::new(Mutex::new(control)) };
         Ok(Self {
             slot,

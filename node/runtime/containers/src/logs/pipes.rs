@@ -4,10 +4,7 @@ use std::{
     io,
     mem::MaybeUninit,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
 };
 
 use rustix::{
@@ -41,7 +38,7 @@ struct Pipe {
     stream: Stream,
     fd: OwnedFd,
     /// All writers are gone.
-    ended: Arc<AtomicBool>,
+    ended: AtomicBool,
 }
 
 impl Pipes {
@@ -51,12 +48,13 @@ impl Pipes {
         Ok((Self { stdout, stderr }, Writers { stdout: stdout_writer, stderr: stderr_writer }))
     }
 
-    /// Other descriptors of the same pipes, because a runtime accepts each descriptor only once.
-    pub fn try_clone(&self) -> io::Result<Self> {
+    /// As [`Self::readable`], while another task may wait too. A runtime accepts each descriptor only once, so this
+    /// holds copies for as long as it waits.
+    pub async fn readable_beside_other(&self) -> io::Result<()> {
         let clone = |pipe: &Pipe| {
-            Ok::<_, io::Error>(Pipe { fd: pipe.fd.try_clone()?, ended: Arc::clone(&pipe.ended), ..*pipe })
+            Ok::<_, io::Error>(Pipe { fd: pipe.fd.try_clone()?, ended: pipe.has_ended().into(), ..*pipe })
         };
-        Ok(Self { stdout: clone(&self.stdout)?, stderr: clone(&self.stderr)? })
+        Self { stdout: clone(&self.stdout)?, stderr: clone(&self.stderr)? }.readable().await
     }
 
     /// Whether both pipes were read to their end.
@@ -85,7 +83,7 @@ impl Pipe {
         let (fd, writer) = pipe_with(PipeFlags::CLOEXEC)?;
         // Only the read end is non-blocking: programs expect writes to a full pipe to block.
         rustix::fs::fcntl_setfl(&fd, OFlags::NONBLOCK)?;
-        Ok((Self { stream, fd, ended: Arc::default() }, writer))
+        Ok((Self { stream, fd, ended: AtomicBool::new(false) }, writer))
     }
 
     fn has_ended(&self) -> bool {

@@ -14,12 +14,12 @@ use crate::{cgroup::Cgroup, disk::Scratch, gauges::ResourceGauges, prepared::end
 /// The end of one process.
 #[derive(Debug)]
 pub struct PayloadExit {
-    pidfd: OwnedFd,
+    pidfd: Arc<OwnedFd>,
 }
 
 impl PayloadExit {
     pub(super) fn new(pidfd: OwnedFd) -> Self {
-        Self { pidfd }
+        Self { pidfd: pidfd.into() }
     }
 
     /// Returns when the process has ended. Needs a tokio runtime.
@@ -35,9 +35,9 @@ impl PayloadExit {
 
 #[doc(hidden)]
 impl Sandbox {
-    /// The end of the spawned or joined payload. `None` if there is none, or the node has no free descriptor.
+    /// The end of the spawned or joined payload. Only one task may wait for it, because it shares the sandbox's descriptor.
     pub fn payload_exit(&self) -> Option<PayloadExit> {
-        self.payload_pidfd()?.try_clone().ok().map(PayloadExit::new)
+        self.payload_pidfd().map(|pidfd| PayloadExit { pidfd: Arc::clone(pidfd) })
     }
 
     /// Unlike [`Sandbox::is_alive`], this ignores the processes that a joined payload has left behind.
@@ -46,7 +46,7 @@ impl Sandbox {
         is_gone || self.payload_pidfd().is_some_and(|pidfd| ended_within(pidfd, Duration::ZERO))
     }
 
-    fn payload_pidfd(&self) -> Option<&OwnedFd> {
+    fn payload_pidfd(&self) -> Option<&Arc<OwnedFd>> {
         self.joined_exit.as_ref().map(|exit| &exit.pidfd).or_else(|| self.pidfd())
     }
 

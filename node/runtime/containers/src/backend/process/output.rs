@@ -117,7 +117,7 @@ impl Output {
             }
             None => {
                 self.buffer.lock().idle_log = Some(log);
-                self.pipes.try_clone().ok()
+                Some(Arc::clone(&self.pipes))
             }
         };
         let buffer = Arc::clone(&self.buffer);
@@ -129,7 +129,7 @@ impl Output {
                     break;
                 }
             }
-            // Without descriptors, the output stays in the pipes until the next call or the container's end.
+            // Without a reactor, the output stays in the pipes until the next call or the container's end.
             std::future::pending().await
         }
     }
@@ -162,7 +162,7 @@ impl Output {
                 (Some(watcher), None) => self.buffer.lock().logs.share(watcher),
                 (None, _) => {}
             }
-            if self.pipes.readable().await.is_err() {
+            if self.pipes.readable_beside_other().await.is_err() {
                 // No reactor or no descriptors: what the pipes hold is still there for the collection.
                 std::future::pending::<Infallible>().await;
             }
@@ -198,7 +198,7 @@ impl Output {
                 let until = latest.min(Instant::now() + SILENCE);
                 // Without writers there is nothing to wait for; an error ends the wait like silence does.
                 missing = self.pipes.ended()
-                    || !matches!(tokio::time::timeout_at(until, self.pipes.readable()).await, Ok(Ok(())));
+                    || !matches!(tokio::time::timeout_at(until, self.pipes.readable_beside_other()).await, Ok(Ok(())));
                 self.read_available();
             }
             missing = !self.has_sentinels();
