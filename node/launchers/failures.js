@@ -2,9 +2,12 @@
 const { inspect } = require('util');
 const { userStack } = require('./init-errors.js');
 
-// The node masks and shortens a cause (`error_mask.rs`).
-const MAX_CAUSE = 4000;
+// The node masks a cause (`error_mask.rs`).
+const MAX_MESSAGE = 300;
+// A longer line belongs to a message, and would make the patterns slow.
+const MAX_FRAME = 1000;
 const MAX_NESTED = 8;
+const FIRST_LINE = /(?<=[ (])([^ (]+):1:(\d+)(?=\)?$)/;
 const PLACE = /^ {4}at (?:.*\()?(?:async )?(?:file:\/\/)?(.+?:\d+:\d+)\)?$/;
 
 /** @typedef {{ url: string, length: number }} Wrapper the text that precedes the first line of a single file */
@@ -52,8 +55,18 @@ function correctStacks(thrown, wrapper) {
         /** @type {(place: string, file: string, column: string) => string} */
         const shift = (place, file, column) => (file === wrapper?.url ? `${file}:1:${Number(column) - wrapper.length}` : place);
         // This fails quietly for a frozen error.
-        Reflect.set(error, 'stack', own.map((line) => line.replace(/([^ (]+):1:(\d+)(?=\)?$)/, shift)).join('\n'));
+        Reflect.set(error, 'stack', own.map((line) => (isFrame(line) ? line.replace(FIRST_LINE, shift) : line)).join('\n'));
     }
+}
+
+/** @param {string} line */
+function isFrame(line) {
+    return line.startsWith('    at ') && line.length <= MAX_FRAME;
+}
+
+/** @param {string} message */
+function shorten(message) {
+    return message.length <= MAX_MESSAGE ? message : `${message.slice(0, MAX_MESSAGE).replace(/[\ud800-\udbff]$/, '')}…`;
 }
 
 /**
@@ -62,18 +75,25 @@ function correctStacks(thrown, wrapper) {
  */
 function causeOf(thrown) {
     const prefix = isError(thrown) ? '' : 'Rejected with: ';
-    return (prefix + chainOf(thrown).map(summarize).join('; caused by ')).slice(0, MAX_CAUSE);
+    return prefix + chainOf(thrown).map((link) => summarize(link, shorten)).join('; caused by ');
 }
 
-/** @param {unknown} thrown */
-function summarize(thrown) {
-    if (!isError(thrown)) return typeof thrown === 'string' ? thrown : inspect(thrown, { breakLength: Infinity });
+/**
+ * @param {unknown} thrown
+ * @param {(message: string) => string} limit only in a cause does the node recognize a secret that has been cut
+ */
+function summarize(thrown, limit = (message) => message) {
+    if (!isError(thrown)) {
+        const { message, error } = Object(thrown);
+        const text = [thrown, message, error].find((value) => typeof value === 'string');
+        return limit(text ?? inspect(thrown, { breakLength: Infinity, compact: true }));
+    }
     // A subclass keeps the name of its base unless it sets one.
     const type = (thrown.name === 'Error' && thrown.constructor?.name) || thrown.name;
-    const places = userStack(String(thrown.stack)).split('\n').flatMap((line) => PLACE.exec(line)?.[1] ?? []);
+    const places = userStack(String(thrown.stack)).split('\n').filter(isFrame).flatMap((line) => PLACE.exec(line)?.[1] ?? []);
     const place = places.find((found) => !found.includes('/node_modules/')) ?? places[0];
     const where = place === undefined ? '' : ` (${place.replace(`${process.env.PWD}/`, '')})`;
-    return `${type}: ${thrown.message}${where}`;
+    return `${type}: ${limit(String(thrown.message))}${where}`;
 }
 
 /**
@@ -83,7 +103,7 @@ function summarize(thrown) {
  * @returns {string} the stacks of `thrown` and of its causes
  */
 function traceOf(thrown) {
-    if (!isError(thrown)) return causeOf(thrown);
+    if (!isError(thrown)) return `Rejected with: ${summarize(thrown)}`;
     return chainOf(thrown).map((link) => (isError(link) ? link.stack : summarize(link))).join('\nCaused by: ');
 }
 

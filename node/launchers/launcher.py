@@ -77,8 +77,8 @@ class Launcher:
         self.context = {}
         # The process cannot be used after these answers.
         self.ending = False
-        # The latest call was answered with `TOO_EARLY`.
-        self.is_deferred = False
+        # False after `TOO_EARLY`, and for the first call: what an import has scheduled would repeat in each new container.
+        self.may_defer = False
         self.stdout = sys.stdout
         self.stderr = sys.stderr
 
@@ -259,8 +259,8 @@ class Launcher:
         if self.main is None:
             raise Refusal(500, "no action defined yet")
         # The action's callbacks must not run here: if one ended the process, the node could not repeat the call.
-        self.is_deferred = not self.is_deferred and idle.must_settle()
-        if self.is_deferred:
+        self.may_defer = not (self.may_defer and idle.must_settle())
+        if not self.may_defer:
             raise Refusal(TOO_EARLY, "the event loop has work")
         try:
             result, chunks = self.split_body(self.call(json.loads(body)))

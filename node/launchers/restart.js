@@ -3,11 +3,14 @@
 const { spawnSync } = require('child_process');
 const { startOptions } = require('./v8-flags.js');
 
+// Linux starts no program with a variable above 128 KiB, so the new launcher sets such a variable itself.
+const MAX_VARIABLE = 120 << 10;
+
 /**
  * Waits for the new launcher, and then exits as that has.
  *
  * @param {string[]} argv the launcher and its arguments
- * @param {object} init the body of the `/init` that the new launcher finishes, which it reads from stdin
+ * @param {{ value: object }} init the body of the `/init` that the new launcher finishes, which it reads from stdin
  * @param {number[]} sockets its descriptors from 3 on
  * @param {NodeJS.ProcessEnv} env
  * @returns {never}
@@ -18,9 +21,11 @@ function restart(argv, init, sockets, env) {
     const isOverridden = (/** @type {string} */ option) =>
         declared.includes(option.split('=')[0]) || (option.endsWith('-ca') && /--use-\w+-ca/.test(declared));
     const options = startOptions.filter((option) => !isOverridden(option));
+    const large = Object.entries(env).filter(([name, value]) => Buffer.byteLength(name + value) > MAX_VARIABLE);
+    const omitted = Object.fromEntries(large.map(([name]) => [name, undefined]));
     const { status, signal, error } = spawnSync(process.execPath, [...options, ...argv], {
-        env: { ...env, __WHISP_RESTARTED: 'true' },
-        input: JSON.stringify(init),
+        env: { ...env, ...omitted, __WHISP_RESTARTED: 'true' },
+        input: JSON.stringify({ ...init, value: { ...init.value, env: Object.fromEntries(large) } }),
         stdio: ['pipe', 1, 2, ...sockets],
     });
     if (status === null && signal === null) console.error('Node.js cannot be restarted with the variables of the action:', error);

@@ -10,23 +10,25 @@ import re
 import sys
 import traceback
 
-# The node masks and shortens a cause (`error_mask.rs`).
-MAX_CAUSE = 4000
+# The node masks a cause (`error_mask.rs`).
+MAX_MESSAGE = 300
 MAX_NESTED = 8
 # A search for compiled modules visits at most this many directories.
 MAX_DIRECTORIES = 5000
 JSON_SCALARS = (str, int, float, type(None))
 
 
-def summarize(error: BaseException, folder: str) -> str:
+def summarize(error: BaseException, folder: str, limit: int | None = None) -> str:
     """The type and message of `error`, and its innermost location among the action's own files in `folder`."""
     places = [(frame.f_code.co_filename, line) for frame, line in traceback.walk_tb(error.__traceback__)]
     if isinstance(error, SyntaxError) and error.filename and error.lineno:
         places.append((error.filename, error.lineno))
     # The excerpt of a syntax error is indented.
     summary = next(text for text in traceback.format_exception_only(type(error), error) if not text.startswith(" "))
-    # It is not shortened, because the node recognizes only a whole secret.
     summary = summary.strip().encode("utf-8", "backslashreplace").decode()
+    # Only in a cause does the node recognize a secret that has been cut.
+    if limit is not None and len(summary) > limit:
+        summary = summary[:limit] + "…"
     for file, line in reversed(places):
         if file.startswith(folder + os.sep) and "-packages/" not in file:
             return f"{summary} ({os.path.relpath(file, folder)}, line {line})"
@@ -38,12 +40,13 @@ def cause_of(error: BaseException, folder: str) -> str:
     chain = [error]
     for link in chain:
         earlier = link.__cause__ if link.__suppress_context__ else link.__context__
-        members = getattr(link, "exceptions", None)
+        # An exception's own `__getattr__` may raise anything.
+        members = getattr(link, "exceptions", None) if hasattr(type(link), "exceptions") else None
         for nested in (earlier, *(members if isinstance(members, tuple) else ())):
             is_new = all(nested is not known for known in chain)
             if isinstance(nested, BaseException) and is_new and len(chain) <= MAX_NESTED:
                 chain.append(nested)
-    return "; caused by ".join(summarize(link, folder) for link in chain)[:MAX_CAUSE]
+    return "; caused by ".join(summarize(link, folder, MAX_MESSAGE) for link in chain)
 
 
 def other_python(error: BaseException, folder: str) -> str | None:

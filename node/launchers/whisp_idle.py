@@ -20,6 +20,8 @@ BLIND_TURNS = 6
 # A task that never waits would otherwise take the whole timeout before each call.
 MAX_TURNS = 32
 TIMEOUT = 0.1
+# The blind turns may take this long.
+BLIND_TIMEOUT = 0.5
 # The time that threads get after a pause.
 THREAD_TIME = 0.0005
 
@@ -51,11 +53,11 @@ def settle() -> None:
     loop = stopped_loop()
     if loop is None:
         return
-    deadline = time.monotonic() + TIMEOUT
+    began = time.monotonic()
     for turn in range(MAX_TURNS):
-        work = has_work(loop)
+        work, elapsed = has_work(loop), time.monotonic() - began
         # A long timer must not use up the turns in which the sockets are read.
-        if work is False or (turn >= BLIND_TURNS and (work is None or time.monotonic() > deadline)):
+        if work is False or elapsed > BLIND_TIMEOUT or (turn >= BLIND_TURNS and (work is None or elapsed > TIMEOUT)):
             return
         loop.call_soon(loop.stop)
         loop.run_forever()

@@ -1,7 +1,7 @@
 //! Why an activation has failed, in one line for people: `KeyError: 'card' (billing.py, line 2)`.
 //!
 //! A result keeps the error that OpenWhisk's clients match on, so the cause travels beside it, in an annotation. Its
-//! *headline*, the text before the first colon, names an exception's type or an exit, and holds none of the user's data.
+//! *headline*, the text before the first colon and space, names an exception's type or an exit, and holds none of the user's data.
 
 use crate::{Activation, RawJson, json::Members};
 
@@ -23,7 +23,7 @@ pub fn of(record: &Activation) -> Option<String> {
 }
 
 pub fn headline(cause: &str) -> &str {
-    cause.split_once(':').map_or(cause, |(headline, _)| headline)
+    cause.split_once(": ").map_or(cause, |(headline, _)| headline)
 }
 
 /// The cause for a process that has ended with `exit_code`.
@@ -35,12 +35,23 @@ pub fn of_exit(exit_code: i32) -> String {
     }
 }
 
+/// Whether `cause` is only an exit code with which runtimes end after they have printed an uncaught error.
+pub fn is_exit_after_error(cause: &str) -> bool {
+    // Go uses the second, and PHP the third.
+    [1, 2, 255].into_iter().any(|exit_code| cause == of_exit(exit_code))
+}
+
 /// The number of the Linux signal `name`, such as `SIGQUIT`, `quit`, `3` or `SIGRTMIN+3`.
 pub fn signal_number(name: &str) -> Option<i32> {
     const RTMIN: i32 = 34;
     const RTMAX: i32 = 64;
     let name = name.to_ascii_uppercase();
-    let name = name.strip_prefix("SIG").unwrap_or(&name);
+    let name = match name.strip_prefix("SIG").unwrap_or(&name) {
+        "IOT" => "ABRT",
+        "CLD" => "CHLD",
+        "POLL" => "IO",
+        name => name,
+    };
     let offset = |text: &str| if text.is_empty() { Some(0) } else { text.parse::<i8>().ok().map(i32::from) };
     let number = match (name.strip_prefix("RTMIN"), name.strip_prefix("RTMAX")) {
         (Some(rest), _) => RTMIN + offset(rest)?,
@@ -84,7 +95,9 @@ mod tests {
 
     #[test]
     fn signals_are_read_as_docker_reads_them() {
-        for (name, number) in [("SIGQUIT", 3), ("winch", 28), ("9", 9), ("SIGRTMIN+3", 37), ("RTMAX-1", 63)] {
+        for (name, number) in
+            [("SIGQUIT", 3), ("winch", 28), ("9", 9), ("SIGIOT", 6), ("SIGRTMIN+3", 37), ("RTMAX-1", 63)]
+        {
             assert_eq!(signal_number(name), Some(number), "{name}");
         }
         for name in ["", "0", "65", "SIGNOPE", "RTMAX+1", "-1"] {
@@ -98,6 +111,6 @@ mod tests {
         let cause = "KeyError: '\"' (a.py, line 2)";
         assert_eq!(detach(attach(&result, cause)), (result.clone(), Some(cause.to_owned())));
         assert_eq!(detach(result.clone()), (result, None));
-        assert_eq!(headline(cause), "KeyError");
+        assert_eq!((headline(cause), headline("Net::ReadTimeout: 5 s")), ("KeyError", "Net::ReadTimeout"));
     }
 }

@@ -1,5 +1,6 @@
 //! Actions in Go, Java, PHP, Ruby and Swift on the process backend, with the real compilers and interpreters.
 
+mod lifecycle;
 mod signatures;
 mod slow;
 

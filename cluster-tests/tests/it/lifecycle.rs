@@ -234,6 +234,13 @@ fn pythons_event_loop_settles_without_a_pause_and_its_crash_moves_the_call() {
         thread::sleep(Duration::from_millis(200));
     }
     site.idle_log("async.py", "ended between calls. The process exited with code 7");
+
+    // Every other container would end in the same way.
+    let source = "import asyncio, sys\nloop = asyncio.new_event_loop()\nasyncio.set_event_loop(loop)\n\
+        loop.call_soon(sys.exit, 'no URL')\ndef main(args):\n    loop.run_forever()";
+    site.deploy("early.py", source, &[]);
+    let record = site.api.invoke("early.py", &json!({})).expect(502);
+    assert!(annotation(&record, "errorCause").unwrap().as_str().unwrap().starts_with("SystemExit: no URL"), "{record}");
 }
 
 const LATE_NODEJS: &str = "function main() {
@@ -275,6 +282,14 @@ fn output_and_crashes_between_calls_are_kept_under_the_actions_name() {
         site.call(name, &json!({}));
     }
     assert!(site.user.ok(&["logs", "a.js", "--tail", "50"]).contains("a.js[idle]"));
+
+    site.deploy("late.js", "const main = ({ text }) => { setTimeout(() => console.log(text), 50); return {}; }", &[]);
+    for (text, is_stored) in [("first", "true"), ("private", "false"), ("last", "true")] {
+        site.node.command(&["limits", "set", "tester", "--storeActivations", is_stored]);
+        site.call("late.js", &json!({ "text": text }));
+        thread::sleep(Duration::from_secs(1));
+    }
+    assert_eq!(site.idle_log("late.js", "last"), "first\nlast");
 }
 
 const CLOSES_NODEJS: &str = "process.on('SIGTERM', () => setTimeout(() => console.log('pool closed'), 100));
@@ -313,23 +328,26 @@ fn the_containers_of_a_deleted_or_replaced_function_get_sigterm_and_go() {
     let region = json!([{ "key": "REGION", "value": "eu", "init": true }]);
     let binding = json!({ "binding": { "namespace": "tester", "name": "shop" }, "parameters": region });
     site.api.put("/packages/bound", &binding).expect(200);
+    site.api.put("/packages/plain", &json!({ "binding": { "namespace": "tester", "name": "shop" } })).expect(200);
     for (name, source, flags) in functions {
         site.deploy(name, source, flags);
     }
-    for name in functions.map(|(name, ..)| name).into_iter().chain(["kept.js", "bound/kept"]) {
+    for name in functions.map(|(name, ..)| name).into_iter().chain(["kept.js", "bound/kept", "plain/kept"]) {
         site.call(name, &json!({}));
     }
     site.until_paused("shop/kept");
 
     site.deploy("a.js", "const main = () => ({});", &[]);
+    site.api.delete("/packages/plain").expect(200);
     functions[1..].iter().for_each(|(name, ..)| drop(site.api.delete(&format!("/actions/{name}")).expect(200)));
     for (name, ..) in functions {
         assert!(!site.idle_log(name, "pool closed").contains("between calls"), "{name}");
         site.until_gone(name);
     }
+    site.idle_log("a.js", "killed while it stopped, because its grace period had ended");
     // This outlasts the idle timeout of the binding's container, if that were taken for obsolete.
     thread::sleep(Duration::from_secs(2));
-    for name in ["kept.js", "bound/kept"] {
+    for name in ["kept.js", "bound/kept", "shop/kept"] {
         assert_eq!(site.call(name, &json!({})), json!({ "calls": 2 }), "{name}");
     }
 }

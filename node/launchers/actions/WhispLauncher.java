@@ -1,13 +1,17 @@
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import com.google.gson.Gson;
 import com.google.gson.JsonArray;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
+import com.google.gson.stream.JsonWriter;
 import java.io.BufferedReader;
 import java.io.FileOutputStream;
+import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
+import java.io.StringWriter;
 import java.lang.reflect.Field;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
@@ -23,7 +27,8 @@ import java.util.Map;
  */
 public final class WhispLauncher {
     private static final int MAX_NESTED = 8;
-    private static final int MAX_CAUSE = 4000;
+    private static final int MAX_MESSAGE = 300;
+    private static final String NOT_JSON = "The result cannot be sent as JSON: ";
     private static final String FOREIGN_CLASS = "(javax?|jdk|sun|com\\.sun|com\\.google\\.gson)\\..*|WhispLauncher";
 
     public static void main(String[] arguments) throws Exception {
@@ -94,14 +99,29 @@ public final class WhispLauncher {
             for (Method method : overloads) {
                 if (method.getParameterTypes()[0].isInstance(value)) {
                     Object result = method.invoke(null, value);
-                    return result == null ? failure("The action returned null") : result.toString();
+                    return result == null ? failure("The action returned null") : encode((JsonElement) result);
                 }
             }
             return failure("The action does not take a JSON " + (value instanceof JsonArray ? "array." : "object."));
         } catch (InvocationTargetException error) {
             return failure(error.getCause());
-        } catch (ReflectiveOperationException | RuntimeException error) {
+        } catch (ReflectiveOperationException | RuntimeException | VirtualMachineError error) {
             return failure(error);
+        }
+    }
+
+    private static String encode(JsonElement result) {
+        try {
+            String text = result.toString();
+            // `toString` writes numbers that JSON cannot hold. Loading the strict writer would slow every start.
+            if (text.contains("NaN") || text.contains("Infinity")) {
+                new Gson().getAdapter(JsonElement.class).write(new JsonWriter(new StringWriter()), result);
+            }
+            return text;
+        } catch (IllegalArgumentException | IOException error) {
+            return failure(NOT_JSON + error.getMessage() + ".");
+        } catch (StackOverflowError error) {
+            return failure(NOT_JSON + "it is circular, or nested too deeply.");
         }
     }
 
@@ -124,10 +144,14 @@ public final class WhispLauncher {
     private static String causeOf(Throwable error) {
         List<String> chain = new ArrayList<>();
         for (Throwable link = error; link != null && chain.size() <= MAX_NESTED; link = link.getCause()) {
-            chain.add(link + placeOf(link));
+            chain.add(shorten(link.toString()) + placeOf(link));
         }
-        String cause = String.join("; caused by ", chain);
-        return cause.substring(0, Math.min(cause.length(), MAX_CAUSE));
+        return String.join("; caused by ", chain);
+    }
+
+    private static String shorten(String message) {
+        boolean isLong = message.codePointCount(0, message.length()) > MAX_MESSAGE;
+        return isLong ? message.substring(0, message.offsetByCodePoints(0, MAX_MESSAGE)) + "\u2026" : message;
     }
 
     /** The innermost frame outside the JDK and Gson. */

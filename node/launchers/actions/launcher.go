@@ -8,13 +8,22 @@ import (
 	whispBufio "bufio"
 	whispContext "context"
 	whispJSON "encoding/json"
+	whispErrors "errors"
 	whispFmt "fmt"
 	whispOS "os"
+	whispPath "path"
 	whispReflect "reflect"
+	whispRuntime "runtime"
 	whispDebug "runtime/debug"
 	whispStrconv "strconv"
 	whispStrings "strings"
 	whispTime "time"
+)
+
+const (
+	whispMaxNested  = 8
+	whispMaxMessage = 300
+	whispMaxFrames  = 64
 )
 
 // The keys of a context in DigitalOcean Functions, and the variables that have their values.
@@ -59,12 +68,16 @@ func whispServe(action interface{}) {
 		whispFmt.Fprintln(responses, whispFailure(problem, function.Type()))
 		return
 	}
-	whispFmt.Fprintln(responses, `{"ok":true,"marksExceptions":true}`)
+	whispFmt.Fprintln(responses, `{"ok":true,"marksExceptions":true,"echoesEmptyLines":true}`)
 	requests := whispBufio.NewReader(whispOS.Stdin)
 	for {
 		line, err := requests.ReadBytes('\n')
 		if err != nil {
 			return
+		}
+		if len(line) == 1 {
+			whispFmt.Fprintln(responses)
+			continue
 		}
 		whispFmt.Fprintln(responses, whispActivate(function, line))
 	}
@@ -74,7 +87,8 @@ func whispActivate(function whispFunction, line []byte) (response string) {
 	defer func() {
 		if cause := recover(); cause != nil {
 			whispFmt.Fprintf(whispOS.Stderr, "panic: %v\n%s", cause, whispDebug.Stack())
-			response = whispFailure("The action panicked", cause)
+			message := whispFmt.Sprintf("The action panicked: %v", cause)
+			response = whispReport(message, whispCause("panic", cause, whispPanicPlace()))
 		}
 	}()
 	var request map[string]whispJSON.RawMessage
@@ -120,7 +134,9 @@ func whispNewContext() (whispContext.Context, whispContext.CancelFunc) {
 func whispResult(function whispFunction, returned []whispReflect.Value) interface{} {
 	if last := len(returned) - 1; function.hasError && !returned[last].IsNil() {
 		// The node masks the error and removes the mark, which sorts first.
-		return map[string]interface{}{"__whisp_exception": true, "error": whispFmt.Sprint(returned[last].Interface())}
+		failure := returned[last].Interface()
+		cause := whispCause(whispKind(failure), failure, "")
+		return map[string]interface{}{"__whisp_exception": cause, "error": whispFmt.Sprint(failure)}
 	}
 	if !function.hasResult {
 		return struct{}{}
@@ -133,8 +149,60 @@ func whispResult(function whispFunction, returned []whispReflect.Value) interfac
 	return result.Interface()
 }
 
-func whispFailure(message string, cause interface{}) string {
-	// A map of strings always has an encoding.
-	encoded, _ := whispJSON.Marshal(map[string]string{"error": whispFmt.Sprintf("%s: %v", message, cause)})
+func whispFailure(message string, reason interface{}) string {
+	return whispReport(whispFmt.Sprintf("%s: %v", message, reason), "")
+}
+
+func whispReport(message, cause string) string {
+	// Strings always have an encoding.
+	encoded, _ := whispJSON.Marshal(struct {
+		Error string `json:"error"`
+		Cause string `json:"cause,omitempty"`
+	}{message, cause})
 	return "!" + string(encoded)
+}
+
+// The message of an error usually includes those of the errors that it wraps. This adds the others.
+func whispCause(kind string, failure interface{}, place string) string {
+	cause := kind + ": " + whispShorten(failure) + place
+	wrapper, isError := failure.(interface{ Error() string })
+	for depth := 0; isError && depth < whispMaxNested; depth++ {
+		wrapper = whispErrors.Unwrap(wrapper)
+		isError = wrapper != nil
+		if isError && !whispStrings.Contains(cause, whispShorten(wrapper)) {
+			cause += "; caused by " + whispKind(wrapper) + ": " + whispShorten(wrapper)
+		}
+	}
+	return cause
+}
+
+// The types of `errors.New` and `fmt.Errorf` tell nothing.
+func whispKind(failure interface{}) string {
+	kind := whispStrings.TrimPrefix(whispFmt.Sprintf("%T", failure), "*")
+	if whispStrings.HasPrefix(kind, "errors.") || whispStrings.HasPrefix(kind, "fmt.") {
+		return "error"
+	}
+	return kind
+}
+
+func whispShorten(failure interface{}) string {
+	message, characters := whispFmt.Sprint(failure), 0
+	for offset := range message {
+		if characters++; characters > whispMaxMessage {
+			return message[:offset] + "…"
+		}
+	}
+	return message
+}
+
+// The innermost frame of the action's package. Call it while a panic is being recovered.
+func whispPanicPlace() string {
+	var counters [whispMaxFrames]uintptr
+	frames := whispRuntime.CallersFrames(counters[:whispRuntime.Callers(0, counters[:])])
+	for frame, more := frames.Next(); more; frame, more = frames.Next() {
+		if whispStrings.HasPrefix(frame.Function, "main.") && !whispStrings.HasPrefix(frame.Function, "main.whisp") {
+			return whispFmt.Sprintf(" (%s, line %d)", whispPath.Base(frame.File), frame.Line)
+		}
+	}
+	return ""
 }

@@ -5,7 +5,7 @@ namespace Whisp\Launcher;
 
 const JSON_FLAGS = JSON_UNESCAPED_UNICODE | JSON_UNESCAPED_SLASHES | JSON_THROW_ON_ERROR;
 const MAX_NESTED = 8;
-const MAX_CAUSE = 4000;
+const MAX_MESSAGE = 300;
 
 /** The second parameter of DigitalOcean Functions. */
 final class Context
@@ -59,9 +59,16 @@ function causeOf(?\Throwable $error): string
 {
     for ($chain = []; $error !== null && count($chain) <= MAX_NESTED; $error = $error->getPrevious()) {
         $file = str_replace(getcwd() . '/', '', $error->getFile());
-        $chain[] = get_class($error) . ": {$error->getMessage()} ($file, line {$error->getLine()})";
+        $place = $error->getFile() === __FILE__ ? '' : " ($file, line {$error->getLine()})";
+        $chain[] = get_class($error) . ': ' . shorten($error->getMessage()) . $place;
     }
-    return substr(implode('; caused by ', $chain), 0, MAX_CAUSE);
+    return implode('; caused by ', $chain);
+}
+
+function shorten(string $message): string
+{
+    $valid = json_decode(json_encode($message, JSON_INVALID_UTF8_SUBSTITUTE));
+    return preg_match('/^.{' . MAX_MESSAGE . '}(?=.)/su', $valid, $start) ? "$start[0]…" : $valid;
 }
 
 function encode($result): string
@@ -87,6 +94,34 @@ function activate(callable $main, bool $needsContext, string $line): string
     return encode($main($request['value'] ?? [], ...$context));
 }
 
+/** PHP runs no signal handler while it reads, and no shutdown function after a signal that has no handler. */
+function nextRequest()
+{
+    if (!function_exists('pcntl_signal')) {
+        return fgets(STDIN);
+    }
+    $isUnhandled = pcntl_signal_get_handler(SIGTERM) === SIG_DFL;
+    if ($isUnhandled) {
+        pcntl_signal(SIGTERM, static function (): void {
+            exit(128 + SIGTERM);
+        });
+    }
+    do {
+        [$input, $none] = [[STDIN], null];
+        // A signal causes a warning, which the action's error handler must not get.
+        set_error_handler(static function (): void {
+        });
+        $isInterrupted = stream_select($input, $none, $none, null) === false;
+        restore_error_handler();
+        pcntl_signal_dispatch();
+    } while ($isInterrupted);
+    // A process that the action forks must not inherit the handler.
+    if ($isUnhandled) {
+        pcntl_signal(SIGTERM, SIG_DFL);
+    }
+    return fgets(STDIN);
+}
+
 function serve(string $main): void
 {
     if (!is_callable($main)) {
@@ -95,7 +130,7 @@ function serve(string $main): void
     }
     $needsContext = (new \ReflectionFunction(\Closure::fromCallable($main)))->getNumberOfRequiredParameters() === 2;
     respond('{"ok":true}');
-    while (($line = fgets(STDIN)) !== false) {
+    while (($line = nextRequest()) !== false) {
         try {
             respond(activate($main, $needsContext, $line));
         } catch (\Throwable $error) {

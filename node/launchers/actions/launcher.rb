@@ -10,7 +10,7 @@ module WhispLauncher
   FOLDER = "#{Dir.pwd}/".freeze
   FOREIGN = %r{/gems/|/launcher\.rb\z}.freeze
   MAX_NESTED = 8
-  MAX_CAUSE = 4000
+  MAX_MESSAGE = 300
 
   class << self
     def serve(name)
@@ -20,6 +20,11 @@ module WhispLauncher
 
       RESPONSES.puts('{"ok":true}')
       STDIN.each_line { |line| activate(main, line) }
+    rescue Exception => e
+      # The node adds this line to the exit code. It is not shortened, because a log masks only whole secrets.
+      is_failure = e.is_a?(SystemExit) ? !e.success? : !e.is_a?(SignalException)
+      STDERR.puts("fatal error: #{e.class}: #{e.message}#{place_of(e)}") if is_failure
+      raise
     end
 
     private
@@ -52,13 +57,17 @@ module WhispLauncher
     def cause_of(error)
       chain = [error]
       chain << chain.last.cause while chain.last.cause && chain.length <= MAX_NESTED
-      chain.map { |link| summarize(link) }.join('; caused by ')[0, MAX_CAUSE]
+      chain.map { |link| summarize(link) }.join('; caused by ')
+    end
+
+    def place_of(error)
+      own = error.backtrace_locations&.find { |frame| frame.path.start_with?(FOLDER) && !frame.path.match?(FOREIGN) }
+      own ? " (#{own.path.delete_prefix(FOLDER)}, line #{own.lineno})" : ''
     end
 
     def summarize(error)
-      own = error.backtrace_locations&.find { |frame| frame.path.start_with?(FOLDER) && !frame.path.match?(FOREIGN) }
-      place = own ? " (#{own.path.delete_prefix(FOLDER)}, line #{own.lineno})" : ''
-      "#{error.class}: #{error.message.dup.force_encoding('UTF-8').scrub}#{place}"
+      message = error.message.dup.force_encoding('UTF-8').scrub
+      "#{error.class}: #{message.length > MAX_MESSAGE ? "#{message[0, MAX_MESSAGE]}\u2026" : message}#{place_of(error)}"
     end
 
     def fail_with(message, **details)

@@ -1,5 +1,6 @@
 mod cluster;
 mod java;
+mod lifecycle;
 mod swift;
 
 use std::process::Command;

@@ -10,7 +10,7 @@ const NODEJS: &str = "function main({ how }) { if (how === 'throw') null.total;
   if (how === 'late') return new Promise(() => setTimeout(() => { throw new RangeError('too late'); }));
   if (how === 'circle') { const a = { rows: [] }; a.rows.push(a); return a; }
   if (how === 'bigint') return { id: 1n };
-  if (how === 'value') return Promise.reject({ code: 7 });
+  if (how === 'value' || how === 'object') return Promise.reject({ code: 7, ...(how === 'object' && { message: 'declined' }) });
   return Promise.reject(new TypeError('fetch failed', { cause: new AggregateError([new Error('refused')], 'all') }));
 }";
 
@@ -28,6 +28,13 @@ def main(args):
         raise ValueError('no payment') from error
 ";
 
+const ODD_PYTHON: &str = "class Odd(Exception):
+    def __getattr__(self, name):
+        raise (AttributeError if name.startswith('_') else KeyError)(name)
+def main(args):
+    raise Odd('declined')
+";
+
 const PYTHON_CAUSE: &str = "ValueError: no payment (a.py, line 12); caused by KeyError: 'card' (a.py, line 10)";
 const EXITED: &str = "The action did not produce a valid response and exited unexpectedly.";
 
@@ -36,6 +43,7 @@ fn a_record_has_the_cause_in_its_log_and_beside_its_result() {
     let site = Site::start("");
     site.deploy("a.js", NODEJS, &[]);
     site.deploy("a.py", PYTHON, &[]);
+    site.deploy("odd.py", ODD_PYTHON, &[]);
     site.deploy("a.sh", "#!/bin/sh\nread -r request; kill -SEGV $$", &["--kind", "go:default"]);
     site.deploy("native.sh", "#!/bin/sh\nexit 4", &["--native"]);
     let null = "TypeError: Cannot read properties of null (reading 'total')";
@@ -54,6 +62,7 @@ fn a_record_has_the_cause_in_its_log_and_beside_its_result() {
         ("a.js", "late", json!(EXITED), "The process exited with code 1: RangeError: too late", "too late"),
         ("a.js", "reject", Value::Null, nested, "Caused by: Error: refused"),
         ("a.js", "value", json!({ "code": 7 }), "Rejected with: { code: 7 }", "code: 7"),
+        ("a.js", "object", Value::Null, "Rejected with: declined", "declined"),
         ("a.js", "circle", json!(circle), "", "circular"),
         ("a.js", "bigint", json!(bigint), "", "BigInt"),
         ("a.py", "raise", json!("no payment"), PYTHON_CAUSE, "KeyError"),
@@ -62,6 +71,7 @@ fn a_record_has_the_cause_in_its_log_and_beside_its_result() {
         ("a.py", "message", json!("command exited"), "SystemExit: the queue name is missing (a.py, line 6)", "queue"),
         ("a.py", "date", json!(date), "", "datetime.date"),
         ("a.py", "nan", json!(nan), "", "nan"),
+        ("odd.py", "", json!("declined"), "main__.Odd: declined (odd.py, line 5)", "declined"),
         ("a.sh", "", json!("command exited"), segv, "SIGSEGV"),
         ("native.sh", "", Value::Null, "The process exited with code 4", "code 4"),
     ] {
@@ -107,5 +117,22 @@ fn incidents_dead_letters_maps_and_the_client_name_the_cause() {
     for command in [&["action", "map", "a.py", "inputs.jsonl"][..], &["action", "invoke", "a.py", "--result"]] {
         let finished = site.user.run(command);
         assert!(finished.stderr.contains(PYTHON_CAUSE), "{finished:#?}");
+    }
+}
+
+#[test]
+fn a_long_message_hides_no_nested_cause_and_shows_no_part_of_an_argument() {
+    let site = Site::start("");
+    let nodejs =
+        "const main = async ({ token }) => { throw new Error(`bad ${token}`, { cause: new Error('expired') }); }";
+    let python = "def main(args):\n    raise ValueError('bad ' + args['token']) from OSError('expired')";
+    for (name, source, message) in [
+        ("a.js", nodejs, "Error: bad ***… (a.js:1:43); caused by Error: expired"),
+        ("a.py", python, "ValueError: bad ***… (a.py, line 2); caused by OSError: expired"),
+    ] {
+        site.deploy(name, source, &[]);
+        site.api.fire(name, &json!({ "token": "0123456789".repeat(20_000) }));
+        let is_named = |text: String| if text.contains(message) { Ok(()) } else { Err(text) };
+        wait::eventually(TIMEOUT, "the incident", || is_named(site.api.get("/incidents").expect(200).to_string()));
     }
 }

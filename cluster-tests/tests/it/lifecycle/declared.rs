@@ -40,6 +40,11 @@ fn the_startup_variables_of_nodejs_take_effect() {
     site.user.ok(&["action", "restart", "a"]);
     site.idle_log("a", "pool closed");
 
+    let large = json!([{ "key": "LANG", "value": "C", "init": true }, { "key": "KEY", "value": "k".repeat(140_000), "init": true }]);
+    let exec = json!({ "kind": "nodejs:default", "code": "const main = () => ({ length: process.env.KEY.length })" });
+    site.api.put("/actions/large", &json!({ "exec": exec, "parameters": large })).expect(200);
+    assert_eq!(site.call("large", &json!({})), json!({ "length": 140_000 }));
+
     deploy("--no-such-option", "1");
     let record = site.api.invoke_to_record("a", &json!({}));
     assert!(logs(&record).join("\n").contains("--no-such-option is not allowed in NODE_OPTIONS"), "{record:#}");

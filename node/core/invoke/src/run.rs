@@ -91,7 +91,7 @@ impl Findings {
     async fn add_exit(&mut self, lease: &mut Lease) {
         if let Some(cause) = lease.container.exit_cause().await {
             self.notes.push(format!("{cause}."));
-            self.cause = Some(protocol::incident::shorten(&cause, error_cause::MAX_BYTES));
+            self.cause = Some(cause);
         }
     }
 }
@@ -340,7 +340,7 @@ async fn attempt(
         called = Box::pin(relay.run(lease, called, findings.stream.insert(Summary::default()))).await;
     }
     if let Some(error_mask) = &lease.error_mask {
-        findings.cause = error_mask.apply(&mut called);
+        findings.cause = error_mask.apply(&mut called).map(|cause| lease.container.complete_cause(cause));
     }
     // Init and run count, the gap between them does not.
     times.end_ms = run_began_ms + called.elapsed.as_millis() as u64;

@@ -182,8 +182,8 @@ impl Live {
         self.container.begin_activation(id);
     }
 
-    /// Ends a function's process. It gets its stop signal, and may run until `grace` has returned.
-    pub(crate) async fn stop(&mut self, grace: impl Future<Output = ()>) {
+    /// Ends a function's process. It gets its stop signal, and may run until `grace` has returned the reason to kill it.
+    pub(crate) async fn stop(&mut self, grace: impl Future<Output = &'static str>) {
         if !self.initialized || self.phase == Phase::Running {
             return;
         }
@@ -191,16 +191,25 @@ impl Live {
             // This waits for the exit.
             self.container.why_lost(Endpoint::Run).await;
         }
-        let exit = self.container.exit_cause().await;
-        if exit.is_none() {
-            tokio::select! {
-                biased;
-                () = grace => {}
-                () = self.container.terminate() => {}
+        let last_line = match self.container.exit_cause().await {
+            Some(_) if self.phase == Phase::Failed => None,
+            Some(cause) => Some(format!("The container ended between calls. {cause}.")),
+            None => {
+                let mut is_signalled = false;
+                let terminate = async {
+                    is_signalled = true;
+                    self.container.terminate().await;
+                };
+                let reason = tokio::select! {
+                    biased;
+                    reason = grace => Some(reason),
+                    () = terminate => None,
+                };
+                reason
+                    .filter(|_| is_signalled)
+                    .map(|it| format!("The container was killed while it stopped, because {it}."))
             }
-        }
-        let crash = exit.filter(|_| self.phase != Phase::Failed);
-        let last_line = crash.map(|cause| format!("The container ended between calls. {cause}."));
+        };
         self.container.close_idle_log(last_line).await;
     }
 

@@ -314,7 +314,9 @@ pub(crate) fn error_heading(line: &str) -> Option<String> {
     let kind = kind.split_once(" [").map_or(kind, |(kind, _)| kind);
     let is_name = kind.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.".contains(&byte));
     let is_error = ["Error", "error", "Exception", "panic"].iter().any(|suffix| kind.ends_with(suffix));
-    (is_name && is_error).then(|| text.to_owned())
+    // Go, PHP and the launcher of Ruby.
+    let is_fatal = ["fatal error", "PHP Fatal error"].contains(&kind);
+    (is_name && is_error || is_fatal).then(|| text.to_owned())
 }
 
 /// A line that the node adds to a collected log.

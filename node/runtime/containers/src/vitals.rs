@@ -14,8 +14,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PEAK_INTERVAL: Duration = Duration::from_millis(10);
 /// A resource is near its limit if no more than this fraction of it is free.
 const NEAR_DIVISOR: u64 = 10;
-/// A function that removes its partial file after this error leaves its scratch space looking free.
-const NO_SPACE: [&str; 2] = ["ENOSPC", "o space left on device"];
+/// Errors after which a resource may look free: a function can remove its partial file, and a JVM's heap is smaller than
+/// its container.
+const SIGNS: [(&str, Resource); 3] = [
+    ("ENOSPC", Resource::ScratchBytes),
+    ("o space left on device", Resource::ScratchBytes),
+    ("java.lang.OutOfMemoryError", Resource::Memory),
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Resource {
@@ -75,8 +80,10 @@ fn find_exhausted(levels: &ResourceLevels, baseline: &ResourceLevels, error: Opt
         let may_be_cause = error.is_some() && resource != Resource::Memory;
         (has_grown || may_be_cause).then(|| resource.describe(level))
     });
-    let lacks_space = || error.is_some_and(|error| NO_SPACE.iter().any(|sign| error.contains(sign)));
-    near.or_else(|| Some(Resource::ScratchBytes.describe(levels.scratch_bytes.filter(|_| lacks_space())?)))
+    near.or_else(|| {
+        let (_, resource) = SIGNS.into_iter().find(|(sign, _)| error.is_some_and(|error| error.contains(sign)))?;
+        Some(resource.describe(resource.level(levels)?))
+    })
 }
 
 impl Resource {
@@ -123,6 +130,7 @@ mod tests {
             (92, 92, failed, true, false),
             (10, 89, failed, false, false),
             (60, 60, no_space, true, false),
+            (60, 70, Some("java.lang.OutOfMemoryError: Java heap space"), false, true),
         ] {
             let scratch = |used| ResourceLevels { scratch_bytes: megabytes(used), ..ResourceLevels::default() };
             let memory = |used| ResourceLevels { memory: megabytes(used), ..ResourceLevels::default() };

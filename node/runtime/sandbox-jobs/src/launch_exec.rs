@@ -178,10 +178,9 @@ impl Launcher {
         Ok((200, format!("{answer}\n").into_bytes()))
     }
 
-    fn settle(&self) -> Answer {
-        let Protocol::Loop(Some(action)) = &self.protocol else { return (200, b"{}".into()) };
-        action.settle();
-        if action.has_exited() { error(NOT_TAKEN, COMMAND_EXITED) } else { (200, b"{}".into()) }
+    fn settle(&mut self) -> Answer {
+        let Protocol::Loop(Some(action)) = &mut self.protocol else { return (200, b"{}".into()) };
+        if action.settle() { (200, b"{}".into()) } else { error(NOT_TAKEN, COMMAND_EXITED) }
     }
 
     fn run(&mut self, body: &[u8]) -> Answer {
@@ -220,7 +219,8 @@ fn checked_line(line: Vec<u8>) -> Answer {
     let valid = serde_json::from_slice::<&RawValue>(&line);
     match valid.as_ref().map(|raw| raw.get().as_bytes()[0]) {
         Ok(b'{' | b'[' | b'n') => (200, line),
-        _ => error(502, NO_DICTIONARY),
+        Ok(_) => error(502, NO_DICTIONARY),
+        Err(invalid) => (502, error_body(NO_DICTIONARY, Some(&format!("The result is not JSON: {invalid}")))),
     }
 }
 

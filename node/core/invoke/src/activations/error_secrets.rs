@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use protocol::{
     Activation, RawJson, error_cause,
-    incident::{MAX_MESSAGE_BYTES, error_text},
+    incident::{MAX_MESSAGE_BYTES, error_text, shorten},
 };
 use serde_json::json;
 use whisp_base::{background, task::boxed};
@@ -22,16 +22,11 @@ pub(crate) async fn mark(record: &mut Activation, arguments: &str, action: &Reso
     let mut values = sensitive_values(action, keyring);
     let (arguments, cause) = (arguments.to_owned(), error_cause::of(record));
     let search = move || {
-        // An upload would make the searcher large.
+        // An upload would make the searcher large. Of a value that is longer than the texts, they show only the beginning.
         let longest = text.len().max(cause.as_ref().map_or(0, String::len));
-        values.extend(sensitive_arguments(&arguments).into_iter().filter(|value| value.len() <= longest));
+        values.extend(sensitive_arguments(&arguments).iter().map(|value| shorten(value, longest)));
         let mask = LogMask::new(Some(Arc::new(SecretPatterns::new(values))), &[]);
-        // The end of a shortened cause may be the beginning of a secret.
-        let masked = |cause: String| match cause.strip_suffix('…') {
-            Some(prefix) => format!("{}…", String::from_utf8_lossy(&mask.apply_to_prefix(prefix.as_bytes()))),
-            None => mask.apply(&cause),
-        };
-        (mask.find(text.as_bytes()), cause.map(masked))
+        (mask.find(text.as_bytes()), cause.map(|cause| mask.apply_to_shortened(&cause)))
     };
     let (found, cause) = background::blocking(search).await;
     if let Some(cause) = cause {

@@ -74,8 +74,19 @@ impl ObsoleteContainers {
         let Some(work) = self.0.warm_up_work(&action) else { return Ok(false) };
         // The revision selects a side of a canary, and the namespace must still exist and have access.
         let revision = if is_held { id.revision.pinned() } else { id.revision };
-        let work = AcceptedWork { revision, namespace: id.namespace.clone(), binding: pool.binding.clone(), ..work };
-        let has_owner = !matches!(context.keys.owner(&id.namespace), Ok(None));
-        Ok(has_owner && context.entities.action_for(&work).await?.is_some_and(|it| pool_id(&work, &it) == *id))
+        if matches!(context.keys.owner(&id.namespace), Ok(None)) {
+            return Ok(false);
+        }
+        let direct = AcceptedWork { revision, namespace: id.namespace.clone(), binding: None, ..work };
+        // Direct calls share the pool of a binding that has no init parameters, and keep it after the binding's deletion.
+        let bound = pool.binding.clone().map(|binding| AcceptedWork { binding: Some(binding), ..direct.clone() });
+        for work in bound.into_iter().chain([direct]) {
+            match context.entities.action_for(&work).await {
+                Ok(Some(action)) if pool_id(&work, &action) == *id => return Ok(true),
+                Ok(_) | Err(EntityError::Refused(..)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(false)
     }
 }

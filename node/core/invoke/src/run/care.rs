@@ -27,14 +27,17 @@ pub(super) async fn begin(context: &Context, work: &AcceptedWork, action: &Resol
 
 /// Opens the action's log with the first line, because most containers write none.
 fn idle_output(context: &Context, work: &AcceptedWork, action: &ResolvedAction) -> OutputSink {
-    // Like records, the lines would reveal what the calls were about.
-    let keeps_records = context.entities.limits_in_effect(&work.namespace).store_activations != Some(false);
-    let Some(logs) = context.logs.clone().filter(|_| keeps_records) else { return Box::new(|_, _| {}) };
+    let Some(logs) = context.logs.clone() else { return Box::new(|_, _| {}) };
+    let entities = context.entities.clone();
     let (keys, namespace) = (Arc::clone(&context.keys), work.namespace.clone());
     let (name, version) = (format!("{namespace}/{}", action.recorded.filter_name), action.version.clone());
     let limit = ByteSize::mib(action.action.limits.logs_mb.into());
     let mut sink: Option<OutputSink> = None;
     Box::new(move |stream, bytes| {
+        // Like records, the lines would reveal what the calls were about.
+        if entities.limits_in_effect(&namespace).store_activations == Some(false) {
+            return;
+        }
         // The logs of a deleted user may have been purged already.
         if sink.is_none() && !matches!(keys.owner(&namespace), Ok(None)) {
             let label = ProcessLabel { version: &version, process: IDLE_PROCESS, task: None };

@@ -90,7 +90,7 @@ async fn collect_logs<F: FnOnce(Option<Lease>)>(
     let cpu_until_timeout = cpu_time.filter(|_| used.has_timed_out);
     let explains_size = used.log_limit.bytes() > 0 && has_oversized_result(context, &record);
     let mut notes = std::mem::take(&mut used.findings.notes);
-    if let Some(note) = used.lease.as_ref().filter(|_| used.reusable).and_then(|it| care::check_limits(it, &record)) {
+    if let Some(note) = used.lease.as_ref().and_then(|lease| care::check_limits(lease, &record)) {
         used.reusable = false;
         notes.push(note);
     }

@@ -370,6 +370,12 @@ pub trait Container: Send + Sync {
         Err(std::io::ErrorKind::Unsupported.into())
     }
 
+    /// Adds what its output tells about the `cause` that its launcher has reported.
+    #[doc(hidden)]
+    fn complete_cause(&mut self, cause: String) -> String {
+        cause
+    }
+
     /// Sends SIGTERM or its image's stop signal, even if it is paused, and waits for its exit. Cancel safe.
     #[doc(hidden)]
     async fn terminate(&mut self) {}

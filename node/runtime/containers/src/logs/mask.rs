@@ -4,7 +4,7 @@ mod forms;
 
 use std::{
     fmt,
-    ops::Range,
+    ops::{Bound, Range},
     sync::{Arc, OnceLock},
 };
 
@@ -15,6 +15,7 @@ use super::SENTINEL;
 
 /// Shorter texts occur by chance, and hiding them would garble the log.
 const MIN_LENGTH: usize = 4;
+const ELLIPSIS: char = '…';
 const REPLACEMENT: &[u8] = b"***";
 
 /// Finds the secrets of one action, in all their forms. The action's containers share it.
@@ -73,21 +74,38 @@ impl LogMask {
         masked
     }
 
+    /// Masks a text in which each ellipsis may stand for an omitted part, so that only the beginning of a secret is left.
+    pub fn apply_to_shortened(&self, text: &str) -> String {
+        let mut secrets = self.find(text.as_bytes());
+        if text.contains(ELLIPSIS) {
+            secrets.extend(self.find_cut(text));
+            secrets.sort_unstable_by_key(|range| range.start);
+        }
+        let mut masked = Vec::new();
+        replace(text.as_bytes(), 0..text.len(), secrets, &mut |bytes| masked.extend_from_slice(bytes));
+        String::from_utf8_lossy(&masked).into_owned()
+    }
+
+    /// The beginnings of secrets that end at an ellipsis.
+    fn find_cut(&self, text: &str) -> Vec<Range<usize>> {
+        let mut patterns = self.secrets.as_ref().map(|secrets| forms::of(&secrets.values)).unwrap_or_default();
+        patterns.extend(self.tokens.iter().map(|token| String::from_utf8_lossy(token.needle()).into_owned()));
+        let begins_secret = |part: &str| {
+            let next = patterns.range::<str, _>((Bound::Included(part), Bound::Unbounded)).next();
+            part.len() >= MIN_LENGTH && next.is_some_and(|pattern| pattern.starts_with(part))
+        };
+        let (mut found, mut start) = (Vec::new(), 0);
+        for (cut, _) in text.match_indices(ELLIPSIS) {
+            let first = (start..cut).find(|&first| text.get(first..cut).is_some_and(begins_secret));
+            found.extend(first.map(|first| first..cut));
+            start = cut;
+        }
+        found
+    }
+
     /// Emits `part` of `text`, masked. Returns where it stopped, which is later if a secret crosses the part's end.
     fn write(&self, text: &[u8], part: Range<usize>, emit: &mut dyn FnMut(&[u8])) -> usize {
-        let mut position = part.start;
-        for secret in self.find(text).into_iter().take_while(|secret| secret.start < part.end) {
-            // Otherwise it overlaps the previous one, and continues its replacement.
-            if secret.start >= position {
-                emit(&text[position..secret.start]);
-                emit(REPLACEMENT);
-            }
-            position = position.max(secret.end);
-        }
-        if position < part.end {
-            emit(&text[position..part.end]);
-        }
-        position.max(part.end)
+        replace(text, part, self.find(text), emit)
     }
 
     /// The secrets in `text`, by their start. Sentinels are skipped, or a value such as `XXXX` would destroy them.
@@ -127,6 +145,23 @@ impl LogMask {
         let tokens = self.tokens.iter().map(|token| token.needle().len());
         secrets.chain(tokens).max().unwrap_or(0) + SENTINEL.len()
     }
+}
+
+/// As [`LogMask::write`], for `secrets` that are ordered by their start.
+fn replace(text: &[u8], part: Range<usize>, secrets: Vec<Range<usize>>, emit: &mut dyn FnMut(&[u8])) -> usize {
+    let mut position = part.start;
+    for secret in secrets.into_iter().take_while(|secret| secret.start < part.end) {
+        // Otherwise it overlaps the previous one, and continues its replacement.
+        if secret.start >= position {
+            emit(&text[position..secret.start]);
+            emit(REPLACEMENT);
+        }
+        position = position.max(secret.end);
+    }
+    if position < part.end {
+        emit(&text[position..part.end]);
+    }
+    position.max(part.end)
 }
 
 /// Masks one output stream. No pattern has a newline, so only the end of an unterminated line is withheld.

@@ -49,7 +49,9 @@ impl Destructions {
         }
         let mut is_needed = false;
         let grace = async {
-            is_needed = timeout(FUNCTION_GRACE, self.grace_cut(Duration::ZERO, is_evicted, &mut victim)).await.is_ok();
+            let cut = timeout(FUNCTION_GRACE, self.grace_cut(Duration::ZERO, is_evicted, &mut victim)).await;
+            is_needed = cut.is_ok();
+            cut.unwrap_or("its grace period had ended")
         };
         live.stop(grace).await;
         let victim = victim.filter(|_| is_needed);

@@ -4,7 +4,8 @@
 //! A runtime can tell the two apart: it answers `/init` with the member `"marksExceptions": true`, and begins the
 //! result of an exception with the member `"__whisp_exception": true`. Of any other runtime, every error is masked.
 //!
-//! In place of `true`, the mark may have the [cause](protocol::error_cause) of the error.
+//! In place of `true`, the mark may have the [cause](protocol::error_cause) of the error. A launcher shortens
+//! each message in it to 300 characters and an ellipsis, so that the positions and the nested causes fit.
 
 mod json;
 
@@ -18,8 +19,6 @@ use crate::logs::LogMask;
 
 const MARK: &[u8] = br#""__whisp_exception""#;
 const ERROR: &[u8] = br#""error""#;
-/// A launcher cuts a cause at this many characters, which may be in the middle of a secret.
-const LAUNCHER_LIMIT: usize = 4000;
 
 /// What the errors of one container must not show.
 #[derive(Debug)]
@@ -61,12 +60,7 @@ impl ErrorMask {
             AnswerBody::Whole(bytes) => *bytes = json::masked(&self.mask, &String::from_utf8_lossy(bytes)).into_bytes(),
             AnswerBody::TooLong { prefix, .. } => *prefix = self.mask.apply_to_prefix(prefix),
         }
-        let cause = mark.flatten()?;
-        let masked = match cause.len() < LAUNCHER_LIMIT {
-            true => self.mask.apply(&cause),
-            false => String::from_utf8_lossy(&self.mask.apply_to_prefix(cause.as_bytes())).into_owned(),
-        };
-        Some(shorten(&masked, error_cause::MAX_BYTES))
+        Some(self.mask.apply_to_shortened(&shorten(&mark.flatten()?, error_cause::MAX_BYTES)))
     }
 }
 

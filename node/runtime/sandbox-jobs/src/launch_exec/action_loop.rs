@@ -4,7 +4,8 @@
 //! with `{"ok":true}`. In place of that or of a result they may write `!{"error":"..."}`, which is a developer error.
 //! The member `"cause"` may follow (`error_cause.rs` in `protocol`).
 //! A launcher that makes application errors from exceptions marks them, and adds `"marksExceptions":true` to its
-//! acknowledgement (`error_mask.rs` in `whisp-containers`).
+//! acknowledgement (`error_mask.rs` in `whisp-containers`). One that adds `"echoesEmptyLines":true` gets an empty line
+//! after each pause, as a check that it still runs.
 
 use std::{
     io::{self, ErrorKind, Read, Write},
@@ -44,6 +45,7 @@ pub(super) struct ActionLoop {
     exit: OwnedFd,
     /// Bytes read past the last returned line.
     read_ahead: Vec<u8>,
+    echoes_empty_lines: bool,
     /// The program has neither acknowledged its start nor read a request, so an acknowledgement may still come.
     starting: bool,
     /// An application error without the mark is one that the action has returned.
@@ -88,6 +90,8 @@ struct Acknowledgement {
     ok: bool,
     #[serde(default, rename = "marksExceptions")]
     marks_exceptions: bool,
+    #[serde(default, rename = "echoesEmptyLines")]
+    echoes_empty_lines: bool,
 }
 
 impl ActionLoop {
@@ -127,7 +131,16 @@ impl ActionLoop {
         // The launchers of Java, PHP and Ruby report every exception as a developer error.
         let marks_exceptions = is_built && !Path::new(LAUNCHER_DIR).join(COMPILED_LAUNCHER).exists();
         let (output, starting) = (output.into(), !wait_for_ack);
-        let mut action = Self { child, input, output, exit, read_ahead: Vec::new(), starting, marks_exceptions };
+        let mut action = Self {
+            child,
+            input,
+            output,
+            exit,
+            read_ahead: Vec::new(),
+            echoes_empty_lines: false,
+            starting,
+            marks_exceptions,
+        };
         if wait_for_ack {
             let Ok(line) = action.read_line() else {
                 return Err(StartFailure::Exited(messages::COMMAND_EXITED_INITIALIZING, action.exit_code()));
@@ -140,6 +153,7 @@ impl ActionLoop {
                 return Err("The action did not initialize properly.".to_owned().into());
             }
             action.marks_exceptions |= acknowledged.marks_exceptions;
+            action.echoes_empty_lines = acknowledged.echoes_empty_lines;
         } else if action.exits_within(START_WATCH) {
             return Err(StartFailure::Exited(messages::COMMAND_EXITED, action.exit_code()));
         }
@@ -161,12 +175,15 @@ impl ActionLoop {
         exit_code(self.child.wait().ok()?)
     }
 
-    /// Waits until all threads of a resumed process are blocked again.
-    pub fn settle(&self) {
+    /// Waits until all threads of a resumed process are blocked again. Returns whether it has survived.
+    pub fn settle(&mut self) -> bool {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         while self.has_runnable_thread() && Instant::now() < deadline {
             std::thread::sleep(SETTLE_POLL);
         }
+        // The threads of Go sleep while it ends after a panic.
+        let answers = !self.echoes_empty_lines || self.interact(b"").is_ok();
+        answers && !self.has_exited()
     }
 
     fn has_runnable_thread(&self) -> bool {

@@ -177,6 +177,10 @@ impl Container for ProcessContainer {
         supervision::exit_cause(&self.sandbox, &mut self.output, exit_code)
     }
 
+    fn complete_cause(&mut self, cause: String) -> String {
+        supervision::with_printed_error(cause, &mut self.output)
+    }
+
     async fn terminate(&mut self) {
         supervision::terminate(&self.sandbox, libc::SIGTERM).await;
     }

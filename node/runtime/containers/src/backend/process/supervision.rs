@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::error_cause;
+use protocol::{error_cause, incident::shorten};
 use tokio::task::AbortHandle;
 use whisp_sandbox::Sandbox;
 
@@ -49,10 +49,18 @@ pub(super) fn exit_cause(sandbox: &Sandbox, output: &mut Output, exit_code: Opti
     if sandbox.killed_for_memory() {
         return Some(crate::backend::OUT_OF_MEMORY.to_owned());
     }
-    let exit = exit_code.map_or_else(|| "The process was killed".to_owned(), error_cause::of_exit);
-    // A runtime prints an uncaught exception, and exits with 1.
-    let exception = output.find_recent(error_heading).filter(|_| exit_code == Some(1));
-    Some(exception.map_or(exit.clone(), |exception| format!("{exit}: {exception}")))
+    Some(with_printed_error(
+        exit_code.map_or_else(|| "The process was killed".to_owned(), error_cause::of_exit),
+        output,
+    ))
+}
+
+/// Adds the uncaught error that a runtime has printed, if `cause` is its exit.
+pub(super) fn with_printed_error(cause: String, output: &mut Output) -> String {
+    match error_cause::is_exit_after_error(&cause).then(|| output.find_recent(error_heading)).flatten() {
+        Some(error) => shorten(&format!("{cause}: {error}"), error_cause::MAX_BYTES),
+        None => cause,
+    }
 }
 
 /// Sends `signal`, also to a paused container, and waits until all its processes have exited.

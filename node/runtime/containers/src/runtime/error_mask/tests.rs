@@ -37,9 +37,9 @@ fn a_cause_leaves_the_answer_and_shows_no_secret() {
     let errors = errors(MARKING, &["hunter22"]);
     let marked = |cause: &str| whole(200, &format!(r#"{{"__whisp_exception": "{cause}", "error": "x"}}"#));
     assert_eq!(errors.apply(&mut marked("OSError: hunter22")).unwrap(), "OSError: ***");
-    // Masking shortens the text so much that the secret which the launcher has cut would be shown.
-    let cut = errors.apply(&mut marked(&("hunter22".repeat(500) + "hunter")[..4006])).unwrap();
-    assert!(!cut.contains("hunt") && cut.len() <= error_cause::MAX_BYTES + '…'.len_utf8(), "{cut}");
+    assert_eq!(errors.apply(&mut marked("A: hunte… (a.js); B: 0123.4…, h…")).unwrap(), "A: ***… (a.js); B: ***…, h…");
+    let padding = "x".repeat(error_cause::MAX_BYTES - 6);
+    assert_eq!(errors.apply(&mut marked(&format!("{padding}hunter22"))).unwrap(), format!("{padding}***…"));
     for cause in ["a \\\" }", "\\ud800"] {
         assert_eq!(shown(&errors, marked(cause)), r#"{"error": "x"}"#);
     }
