@@ -252,8 +252,9 @@ impl Case {
         assert!(of("waitTime").is_some_and(Value::is_u64), "{name}: {record}");
         let init = of("initTime").and_then(Value::as_u64).unwrap_or_else(|| panic!("{name}: /init ran: {record}"));
         assert!(init <= number("duration"), "{name}: {record}");
+        let added = ["node", "peakMemory", "errorCause"].into_iter().filter(|key| of(key).is_some()).count();
         let count = record["annotations"].as_array().map(Vec::len);
-        assert_eq!(count, Some(6), "{name}: {record}");
+        assert_eq!(count, Some(6 + added), "{name}: {record}");
     }
 }
 

@@ -106,7 +106,11 @@ async fn results_of_every_form() {
             ApplicationError,
             json!({"error": {"code": 7, "deep": {"a": [1]}}}),
         ),
-        ("main = () => { const a = {}; a.a = a; return a }", DeveloperError, json!({"error": "Internal error."})),
+        (
+            "main = () => { const a = {}; a.a = a; return a }",
+            DeveloperError,
+            json!({"error": "The result cannot be sent as JSON: result.a is a circular reference."}),
+        ),
         (
             "main = () => { setTimeout(() => { throw 1 }, 1); return new Promise(() => {}) }",
             DeveloperError,

@@ -92,14 +92,19 @@ async fn results_of_every_form() {
     let subject = subject(&fixture);
     let refused = "The action did not produce a valid JSON or JSON Array response: null\n";
     let no_dictionary = "The action did not return a dictionary or array.";
+    let not_json = |what: &str| json!({ "error": format!("The result cannot be sent as JSON: result['x'] {what}.") });
     let cases = [
         ("def main(args): return [1, 2]", Success, json!([1, 2])),
         ("def main(args): return (1, 'é')", Success, json!([1, "é"])),
         ("def main(args): return None", DeveloperError, json!({ "error": refused })),
         ("def main(args): return 'text'", DeveloperError, json!({ "error": no_dictionary })),
-        ("def main(args): return {'x': float('nan')}", DeveloperError, json!({ "error": no_dictionary })),
+        (
+            "def main(args): return {'x': float('nan')}",
+            DeveloperError,
+            not_json("is the float nan; return None in its place"),
+        ),
         ("def main(args): return {'x': 'NaN Infinity'}", Success, json!({"x": "NaN Infinity"})),
-        ("def main(args): return {'x': object()}", DeveloperError, json!({"error": "command exited"})),
+        ("def main(args): return {'x': object()}", DeveloperError, not_json("has the type object")),
         ("def main(args): raise Exception('planned é')", ApplicationError, json!({"error": "planned é"})),
         ("def main(args): return args['missing']", ApplicationError, json!({"error": "'missing'"})),
         ("import asyncio\nasync def main(args): return await asyncio.sleep(0, [1])", Success, json!([1])),
@@ -128,7 +133,7 @@ async fn results_of_every_form() {
     assert!(logs.contains("stderr: Exception: planned"), "{logs}");
     assert!(logs.contains("main__.py\", line 1, in main"), "{logs}");
     let (_, _, logs) = once(&subject, text("def main(args): return [float('nan')]"), "main", json!({})).await;
-    assert!(logs.contains("stderr: The result has a NaN"), "{logs}");
+    assert!(logs.contains("stderr: The result cannot be sent as JSON: result[0] is the float nan"), "{logs}");
     fixture.stop().await;
 }
 

@@ -130,7 +130,17 @@ pub async fn an_image_for_root_runs_without_privileges(backend: &dyn Backend, sp
     running.init(&support::text(ENTRY_POINT), Duration::from_secs(60)).await;
     let expected = json!({ "root": false, "capabilities": 0, "no_new_privileges": 1, "capable": [0, []], "home": "/admin", "refused": [true, true] });
     assert_eq!(running.run(json!({})).await.result(), expected);
-    tokio::time::timeout(Duration::from_secs(30), running.container.terminate()).await.expect("an exit");
-    assert_eq!(running.container.exit_cause().await.as_deref(), Some("The process exited with code 12"));
+    let stop = async {
+        running.container.terminate().await;
+        // The sandbox's init exits a little later.
+        loop {
+            match running.container.exit_cause().await {
+                Some(cause) => return cause,
+                None => tokio::time::sleep(Duration::from_millis(10)).await,
+            }
+        }
+    };
+    let cause = tokio::time::timeout(Duration::from_secs(30), stop).await.expect("an exit");
+    assert_eq!(cause, "The process exited with code 12");
     running.destroy().await;
 }

@@ -32,6 +32,7 @@ fn template(path: &str) -> String {
         ["actions", "p", ""] => "actions/{packageName}/".to_owned(),
         ["actions", "p", _] => "actions/{packageName}/{actionName}".to_owned(),
         ["actions", "a"] => "actions/{actionName}".to_owned(),
+        ["restarts", "step"] => "restarts/{actionName}".to_owned(),
         [
             collection @ ("versions" | "canaries" | "scales" | "ingress" | "schedules" | "apps" | "rollouts"
             | "appstats" | "checks" | "restarts"),
@@ -295,7 +296,8 @@ fn triggers_rules_sequences_and_invokers_answer_as_documented() {
     call("put", "canaries/a", Some(json!({"weight": 50, "stable": "0.0.1"})), 200);
     call("get", "canaries/a", None, 200);
     call("put", "checks/a", Some(json!({"exec": {"kind": "nodejs:20", "code": "echo"}})), 200);
-    call("post", "restarts/a", None, 200);
+    call("post", "restarts/a", None, 400);
+    call("post", "restarts/step", None, 200);
     call("get", "versions/a", None, 200);
     call("post", "canaries/a", Some(json!({"decision": "promote"})), 200);
     call("post", "versions/a", Some(json!({"version": "0.0.1", "force": true})), 200);

@@ -71,8 +71,8 @@ fn behind_a_trusted_proxy_failures_count_per_client() {
 }
 
 #[test]
-fn web_actions_see_forwarded_headers_as_sent() {
-    for trusted in [&[][..], &["127.0.0.1"]] {
+fn web_actions_see_the_clients_address_and_other_forwarded_headers_as_sent() {
+    for (trusted, client) in [(&[][..], "127.0.0.1"), (&["127.0.0.1"], "198.51.100.7")] {
         let node = node(trusted);
         let user = node.user("forwarded");
         let annotations = json!([{"key": "web-export", "value": true}]);
@@ -83,7 +83,7 @@ fn web_actions_see_forwarded_headers_as_sent() {
             ("x-forwarded-host", "api.example"),
         ];
         let arguments = user.send("GET", "/api/v1/web/forwarded/default/echo.json", &sent, None).ok();
-        for (name, value) in sent.into_iter().chain([("host", "it")]) {
+        for (name, value) in sent.into_iter().skip(1).chain([("host", "it"), ("x-forwarded-for", client)]) {
             assert_eq!(arguments["__ow_headers"][name], value, "{trusted:?}");
         }
     }

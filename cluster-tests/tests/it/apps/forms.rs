@@ -100,11 +100,11 @@ fn a_fetch_handler_streams_and_survives_its_errors() {
 #[test]
 fn lambda_handlers_get_function_url_events() {
     let (node, api) = start("");
-    for (name, kind, entry, concurrency) in
-        [("nodejs", NODEJS, "src/lambda.handler", 100), ("python", PYTHON, "src/lambda_function.handler", 1)]
+    for (name, kind, entry) in
+        [("nodejs", NODEJS, "src/lambda.handler"), ("python", PYTHON, "src/lambda_function.handler")]
     {
         let visitor = serve(&node, name, &app(kind, "lambda", entry));
-        assert_eq!(api.get(&format!("/actions/{name}")).expect(200)["limits"]["concurrency"], concurrency);
+        assert_eq!(api.get(&format!("/actions/{name}")).expect(200)["limits"]["concurrency"], 1);
 
         let request = visitor.request(Method::POST, "/a%20b?x=1&x=2&y=%C3%A9").header("cookie", "a=1; b=2");
         let got: Value = request.body(vec![255]).send().unwrap().json().unwrap();

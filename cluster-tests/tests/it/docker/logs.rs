@@ -90,6 +90,9 @@ fn logs_reach_their_own_record_while_the_container_runs_the_next_activation() {
             }
             _ => assert_eq!(lines.remove(0), WARNING, "{then}"),
         }
+        if then == "exit" {
+            assert_eq!(lines.remove(0), "stderr: The process exited with code 3.");
+        }
         assert_eq!(lines, own_lines("next"), "{then}");
     }
     assert_eq!(sorted_lines(&api, &invoke(json!({"name": "last"}))), own_lines("last"));

@@ -8,8 +8,10 @@ use std::{
 
 use tokio::io::{Interest, unix::AsyncFd};
 
-use super::{Kind, LOG_TARGET, Sandbox};
+use super::{Kind, Sandbox};
 use crate::{cgroup::Cgroup, disk::Scratch, gauges::ResourceGauges, prepared::ended_within};
+
+const LOG_TARGET: &str = "node::containers::backend::sandbox::handle";
 
 /// The end of one process.
 #[derive(Debug)]

@@ -217,8 +217,10 @@ fn a_build_reclaims_memory_in_the_same_order_and_spares_containers_that_are_not_
     node.cells_created();
     node.warm_up(&[&app("idle")]);
     node.add_paused(&app("paused"), 16);
-    node.add_paused(&spec("replaced", 250), 16);
-    node.decide(|admission| admission.set_obsolete(&spec("replaced", 250).id, true));
+    // Of another kind, so that it leaves the prewarmed container alone.
+    let replaced = PoolSpec::new(spec("replaced", 256).id, "python:3", ByteSize::mib(256));
+    node.warm_up(&[&replaced]);
+    node.decide(|admission| admission.set_obsolete(&replaced.id, true));
     for expected in [Some("destroy 3"), Some("destroy 0"), Some("evict 2"), None] {
         let has_destroyed = node.decide(|admission| admission.reclaim(1));
         assert_eq!(has_destroyed, expected.is_some());
