@@ -455,6 +455,8 @@ mod slow {
             let timed_out = case.behave == "never_listens";
             let cpu_reports = lines.extract_if(.., |line| line.contains("milliseconds of CPU time")).count();
             assert_eq!(cpu_reports, usize::from(timed_out), "{}", case.behave);
+            let exits = lines.extract_if(.., |line| line.contains("The process exited with code")).count();
+            assert!(exits == 1 || !case.behave.starts_with("exits"), "{}", case.behave);
             assert_eq!(lines, case.logs, "{}", case.behave);
             for (key, value) in [("kind", json!("blackbox")), ("timeout", json!(timed_out))] {
                 assert_eq!(annotation(&record, key), Some(&value), "{}: {record}", case.behave);

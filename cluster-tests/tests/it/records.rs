@@ -18,6 +18,7 @@ const SUCCESS: &str = "success";
 const APPLICATION: &str = "application error";
 const DEVELOPER: &str = "action developer error";
 const WARNING: &str = "stderr: The action did not initialize or run as expected. Log data might be missing.";
+const EXIT_0: &str = "stderr: The process exited with code 0.";
 const EXITED: &str = "The action did not produce a valid response and exited unexpectedly.";
 
 /// One function and what becomes of it. The rest of [`Case::default`] is that of a plain success.
@@ -46,6 +47,8 @@ enum Expected {
 enum Logs {
     /// Exactly these lines, without their times. Order across the two streams is that of arrival.
     Are(&'static [&'static str]),
+    /// This line, and any others.
+    Begin(&'static str),
     /// The first, any number of others, the last.
     Between(&'static str, &'static str),
     /// Up to the limit of 1 MB, then this line.
@@ -184,6 +187,7 @@ impl Case {
                 lines.sort_unstable();
                 assert_eq!(lines, expected, "{name}");
             }
+            Logs::Begin(first) => assert_eq!(lines[0], first, "{name}"),
             Logs::Between(first, last) => {
                 assert!(lines.first().is_some_and(|line| line.starts_with(first)), "{name}: {lines:?}");
                 assert_eq!(lines.last().map(String::as_str), Some(last), "{name}: {lines:?}");
@@ -285,7 +289,9 @@ fn nodejs_functions_end_in_the_records_of_the_reference() {
         Case::new("undefined", "const main = () => undefined"),
         Case::new("array", "const main = () => [1, { two: 2 }]").returns(json!([1, { "two": 2 }])),
         Case::new("error", "const main = () => ({ error: 'no', other: 1 })").refuses(Error("no")),
-        Case::new("reject", "const main = async () => { throw new Error('refused') }").refuses(Rejection("refused")),
+        Case::new("reject", "const main = async () => { throw new Error('refused') }")
+            .logs(Logs::Begin("stderr: Error: refused"))
+            .refuses(Rejection("refused")),
         Case::new("large", "const main = () => ({ text: 'x'.repeat(1 << 20) })").refuses(ErrorBegins(
             "The action produced a response that exceeded the allowed length: 1048587 > 1048576 bytes. The truncated response was: {\"text\":\"xxx",
         ))
@@ -307,9 +313,10 @@ fn nodejs_functions_end_in_the_records_of_the_reference() {
         Case::new("spin-at-init", "for (;;); const main = () => ({})")
             .times_out(700, "The action exceeded its time limits of 700 milliseconds during initialization."),
         Case::new("exit", "const main = () => { console.log('last words'); process.exit(0) }")
-            .logs(Logs::Are(&["stdout: last words", WARNING]))
+            .logs(Logs::Are(&["stdout: last words", EXIT_0, WARNING]))
             .breaks(Error(EXITED)),
         Case::new("exit-at-init", "process.exit(3)")
+            .logs(Logs::Are(&["stderr: The process exited with code 3.", WARNING]))
             .breaks(Error("The action did not initialize and exited unexpectedly.")),
         Case::new("memory", "const main = () => { for (const all = [];;) all.push(Buffer.alloc(8 << 20, 1)) }")
             .breaks(Error("The action exhausted its memory and was aborted."))
@@ -382,19 +389,19 @@ mod slow {
         Case::new("scalar", "def main(args):\n  return 42")
             .breaks(Error("The action did not return a dictionary or array.")),
         Case::new("not-json", "def main(args):\n  return {'set': {1, 2}}")
-            .logs(Logs::Between("stderr: Traceback", WARNING))
-            .breaks(Error("command exited")),
+            .logs(Logs::Between("stderr: The result cannot be sent as JSON", WARNING))
+            .breaks(Error("The result cannot be sent as JSON: result['set'] has the type set.")),
         Case::new("exit", "import sys\ndef main(args):\n  print('last words')\n  sys.exit(0)")
-            .logs(Logs::Are(&["stdout: last words", WARNING]))
+            .logs(Logs::Are(&["stdout: last words", "stderr: SystemExit: 0 (main__.py, line 4)", WARNING]))
             .breaks(Error("command exited")),
         Case::new("hard-exit", "import os\ndef main(args):\n  print('last words', flush=True)\n  os._exit(0)")
-            .logs(Logs::Are(&["stdout: last words", WARNING]))
+            .logs(Logs::Are(&["stdout: last words", EXIT_0, WARNING]))
             .breaks(Error("command exited")),
         Case::new("segfault", "import os, signal\ndef main(args):\n  os.kill(os.getpid(), signal.SIGSEGV)")
-            .logs(Logs::Are(&[WARNING]))
+            .logs(Logs::Between("stderr: Fatal Python error: Segmentation fault", WARNING))
             .breaks(Error("command exited")),
         Case::new("hard-exit-at-init", "import os; os._exit(0)")
-            .logs(Logs::Are(&["stderr: Command exited abruptly during initialization.", WARNING]))
+            .logs(Logs::Are(&["stderr: Command exited abruptly during initialization.", EXIT_0, WARNING]))
             .breaks(Error("Cannot start action. Check logs for details.")),
         Case::new("hang", "import time\ndef main(args):\n  time.sleep(600)")
             .times_out(3000, "The action exceeded its time limits of 3000 milliseconds."),

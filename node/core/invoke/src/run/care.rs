@@ -6,11 +6,12 @@ use protocol::{Activation, ActivationStatus, ByteSize, command::AcceptedWork};
 use whisp_containers::{Lease, app::OutputSink};
 use whisp_entities::resolved::ResolvedAction;
 
-use super::LOG_TARGET;
 use crate::{
     context::{AffectedPools, Context},
     logs::ProcessLabel,
 };
+
+const LOG_TARGET: &str = "node::invoke::run::care";
 
 /// What logs name as the process of the output between calls.
 const IDLE_PROCESS: &str = "idle";
