@@ -5,6 +5,7 @@ Imported by `launcher.py`. Must run on Python 3.8.
 
 from __future__ import annotations
 
+import itertools
 import os
 import re
 import sys
@@ -54,15 +55,15 @@ def other_python(error: BaseException, folder: str) -> str | None:
     if not isinstance(error, ImportError):
         return None
     major, minor = sys.version_info[:2]
-    for _, (directory, _, names) in zip(range(MAX_DIRECTORIES), os.walk(folder)):
+    for directory, _, names in itertools.islice(os.walk(folder), MAX_DIRECTORIES):
         for name in sorted(names):
             found = re.fullmatch(r"([^.]+)\.cpython-3(\d+)\w*-.+\.so", name)
             if found is None or any(other.startswith(f"{found[1]}.cpython-{major}{minor}") for other in names):
                 continue
             path = os.path.relpath(os.path.join(directory, name), folder)
             return (
-                f"'{path}' was compiled for Python 3.{found[2]}, but the action runs on {major}.{minor}: deploy it with "
-                f"--kind python:3.{found[2]}, or list its packages in requirements.txt to have them installed."
+                f"'{path}' was compiled for Python 3.{found[2]}, but the action runs on {major}.{minor}: deploy it "
+                f"with --kind python:3.{found[2]}, or list its packages in requirements.txt to have them installed."
             )
     return None
 

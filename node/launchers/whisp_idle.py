@@ -34,7 +34,7 @@ def stopped_loop() -> AbstractEventLoop | None:
 
 
 def has_work(loop: AbstractEventLoop) -> bool | None:
-    """Whether a callback, a timer or a socket is ready. None if `loop` does not tell. Runs none of the action's code."""
+    """Whether a callback, a timer or a socket is ready. None if `loop` does not tell. Runs no callback."""
     try:
         ready, timers, selector = (getattr(loop, name) for name in ("_ready", "_scheduled", "_selector"))
     except AttributeError:

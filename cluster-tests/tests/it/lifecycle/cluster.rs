@@ -24,9 +24,13 @@ fn a_restart_replaces_the_containers_on_all_nodes_and_fails_no_call() {
 
     let is_done = AtomicBool::new(false);
     thread::scope(|scope| {
-        let callers =
-            apis.iter().map(|api| scope.spawn(|| while !is_done.load(Ordering::Relaxed) && started(api) > 0 {}));
-        let _callers: Vec<_> = callers.collect();
+        for api in &apis {
+            scope.spawn(|| {
+                while !is_done.load(Ordering::Relaxed) {
+                    started(api);
+                }
+            });
+        }
         let newest_before = apis.iter().map(started).max();
         let restarted = user.run(&["action", "restart", "a", "--json"]);
         let oldest_after = apis.iter().cycle().take(12).map(started).min();
