@@ -159,6 +159,12 @@ fn a_container_near_a_limit_is_replaced_and_the_log_says_why() {
         assert!(line.ends_with(&format!(" {leak}.")) && failures <= 1, "{line} after {failures} failures");
     }
     assert_eq!(site.call("leaks.py", &json!({ "leak": "nothing" })), json!({ "calls": 1 }));
+
+    // A developer error ends the container anyway, but its log still names the limit.
+    let source = LEAKS.replace("range(100)", "range(280)").replace("return {'calls': calls}", "return 42");
+    site.deploy("broken.py", &source, &[]);
+    let record = site.api.invoke_to_record("broken.py", &json!({ "leak": "file descriptors" }));
+    assert!(logs(&record).join("\n").contains("of its 300 file descriptors"), "{record:#}");
 }
 
 const KEEP_ALIVE: &str = "const http = require('http');
