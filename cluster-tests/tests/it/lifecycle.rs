@@ -293,7 +293,12 @@ fn output_and_crashes_between_calls_are_kept_under_the_actions_name() {
     for (text, is_stored) in [("first", "true"), ("private", "false"), ("last", "true")] {
         site.node.command(&["limits", "set", "tester", "--storeActivations", is_stored]);
         site.call("late.js", &json!({ "text": text }));
-        thread::sleep(Duration::from_secs(1));
+        if is_stored == "true" {
+            site.idle_log("late.js", text);
+        } else {
+            // Nothing shows that the node has dropped a line.
+            thread::sleep(Duration::from_secs(1));
+        }
     }
     assert_eq!(site.idle_log("late.js", "last"), "first\nlast");
 }

@@ -26,6 +26,7 @@ fn go() {
     developer.put("go:default", None, GO).expect(200);
     for _ in 0..12 {
         developer.api.invoke("a", &json!({ "how": "timer" })).expect(200);
+        // The timer becomes due while the container is paused.
         std::thread::sleep(Duration::from_millis(1200));
     }
     idle_log(&developer.api, "a", "panic: overdue");
