@@ -12,6 +12,9 @@ pub struct Problem {
     pub message: String,
     /// The next step.
     pub fix: String,
+    /// The name of the node that has the problem, if it is one node's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
     /// Another node reports this about itself, and its own metrics count it.
     #[serde(skip)]
     pub is_relayed: bool,
@@ -27,7 +30,11 @@ pub enum Severity {
 
 impl Problem {
     pub fn new(kind: &str, severity: Severity, message: String, fix: impl Into<String>) -> Self {
-        Self { kind: kind.to_owned(), severity, message, fix: fix.into(), is_relayed: false }
+        Self { kind: kind.to_owned(), severity, message, fix: fix.into(), node: None, is_relayed: false }
+    }
+
+    pub fn about(self, node: &str) -> Self {
+        Self { node: Some(node.to_owned()), ..self }
     }
 
     pub fn disk_full(node: &str) -> Self {

@@ -75,10 +75,11 @@ impl View {
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::from_iter(self.lost_quorum().or_else(|| self.missing_leader()));
         for member in &self.members {
-            match member.is_removed {
-                true => problems.extend(self.pending_removal(member)),
-                false => problems.extend(self.of_member(member)),
-            }
+            let found = match member.is_removed {
+                true => Vec::from_iter(self.pending_removal(member)),
+                false => self.of_member(member),
+            };
+            problems.extend(found.into_iter().map(|problem| problem.about(&member.name)));
         }
         problems.sort_by_key(|problem| problem.severity);
         problems
