@@ -71,6 +71,8 @@ pub use config::{LOG_STEP_BYTES, Timers, config};
 pub use error::{OpenError, StoreError};
 pub use flusher::FlushStats;
 pub use identity::{Identity, Member, Tokens};
+#[doc(hidden)]
+pub use log_bound::OverdueEntries;
 pub use log_bound::keep_log_short;
 pub use log_store::{EntryTooLarge, LogStore, READ_BYTES, check_size};
 #[doc(hidden)]

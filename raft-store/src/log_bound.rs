@@ -2,12 +2,15 @@
 //! snapshot only after a long one.
 
 use std::{
-    collections::VecDeque,
-    sync::{Arc, atomic::Ordering},
+    collections::{BTreeMap, VecDeque},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::{Duration, Instant},
 };
 
-use openraft::async_runtime::WatchReceiver;
+use openraft::{Instant as _, async_runtime::WatchReceiver};
 use parking_lot::Mutex;
 
 use crate::{
@@ -20,8 +23,10 @@ use crate::{
 const NOTED_WITHIN: Duration = Duration::from_secs(10);
 /// Grace period after a snapshot was read, within which its receiver has resumed log replication or is gone again.
 const GOES_ON_WITHIN: Duration = Duration::from_secs(10);
-/// Maximum number of steps retained for snapshot receivers: 1 GiB. A slower receiver needs a new snapshot.
+/// Maximum number of steps retained for followers that catch up: 1 GiB. A slower one needs a new snapshot.
 const MOST_STEPS: usize = 32;
+/// The log is not retained for a follower that has been silent for this long.
+const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Purges the log of `group` in steps of [`crate::LOG_STEP_BYTES`]. Ends when `raft` does. Run one per group, as a
 /// task.
@@ -43,6 +48,9 @@ pub async fn keep_log_short(store: Store, group: GroupId, raft: Raft) {
         steps.push_back(last - ((last - first) as f64 * LOG_STEP_BYTES as f64 / left as f64) as u64);
     }
     shared.appended(left.min(LOG_STEP_BYTES));
+    let mut followers = Followers::default();
+    // Like `steps`, but including those whose purge openraft may have postponed.
+    let mut recent_steps = VecDeque::new();
     // Server metrics change when the leader changes or the group stops, not with every entry.
     let mut server = raft.server_metrics();
     loop {
@@ -61,7 +69,10 @@ pub async fn keep_log_short(store: Store, group: GroupId, raft: Raft) {
                 shared.log_bytes.fetch_sub(appended, Ordering::Relaxed);
                 let Some(applied) = raft.metrics().borrow_watched().last_applied else { continue };
                 steps.push_back(applied.index);
-                let needed_from = shared.snapshots.oldest(Instant::now());
+                recent_steps.push_back(applied.index);
+                let overdue = due(&mut recent_steps, |_| false);
+                let catching_up = followers.slowest_advancing(answering_followers(&raft));
+                let needed_from = shared.snapshots.oldest(Instant::now()).into_iter().chain(catching_up).min();
                 let Some(end) = due(&mut steps, |step| needed_from.is_none_or(|from| step <= from)) else { continue };
                 // Entries up to `end` can be purged only after a snapshot covers them.
                 if raft.trigger().snapshot().await.is_err() {
@@ -75,6 +86,9 @@ pub async fn keep_log_short(store: Store, group: GroupId, raft: Raft) {
                 if raft.trigger().purge_log(end).await.is_err() {
                     return;
                 }
+                if let Some(last) = overdue {
+                    shared.overdue.0.store(last + 1, Ordering::Relaxed);
+                }
             }
         }
     }
@@ -87,6 +101,49 @@ fn due(steps: &mut VecDeque<u64>, may_go: impl Fn(u64) -> bool) -> Option<u64> {
         last = steps.pop_front();
     }
     last
+}
+
+/// The last index that each responsive follower has, if this node leads.
+fn answering_followers(raft: &Raft) -> BTreeMap<u64, u64> {
+    let metrics = raft.metrics().borrow_watched().clone();
+    let heard = metrics.heartbeat.unwrap_or_default();
+    let answers =
+        |node: &u64| heard.get(node).and_then(Option::as_ref).is_some_and(|at| at.elapsed() < FOLLOWER_TIMEOUT);
+    let matched = metrics.replication.into_iter().flatten();
+    matched.filter(|(node, _)| answers(node)).filter_map(|(node, id)| Some((node, id?.index))).collect()
+}
+
+/// The followers' last indexes at the previous step.
+#[derive(Default)]
+struct Followers(BTreeMap<u64, u64>);
+
+impl Followers {
+    /// The lowest of the `matched` indexes that has changed since the previous call.
+    fn slowest_advancing(&mut self, matched: BTreeMap<u64, u64>) -> Option<u64> {
+        let before = std::mem::replace(&mut self.0, matched);
+        let advancing = self.0.iter().filter(|(node, index)| before.get(node) != Some(index));
+        advancing.map(|(_, index)| *index).min()
+    }
+}
+
+/// The entries of a log that are beyond its limit of 1 GiB.
+///
+/// openraft postpones a purge while a follower is being sent any of its entries, which has no end if the follower's
+/// link is slower than the writes. An append of such an entry must therefore fail.
+#[derive(Debug, Clone, Default)]
+pub struct OverdueEntries(Arc<AtomicU64>);
+
+impl OverdueEntries {
+    pub fn contains(&self, index: u64) -> bool {
+        index < self.0.load(Ordering::Relaxed)
+    }
+}
+
+impl Store {
+    #[doc(hidden)]
+    pub fn overdue_entries(&self, group: GroupId) -> OverdueEntries {
+        self.inner.group(group).overdue.clone()
+    }
 }
 
 /// Snapshots that are being read or were read recently. Their receivers need the log entries that follow them.
@@ -154,6 +211,15 @@ mod tests {
         assert_eq!(due(&mut steps, |_| true), None, "the newest step is kept");
         steps.extend((5..=40).map(|step| step * 10));
         assert_eq!(due(&mut steps, |_| false), Some(80), "the retained steps are bounded");
+    }
+
+    #[test]
+    fn a_follower_retains_the_log_only_while_it_advances() {
+        let mut followers = Followers::default();
+        assert_eq!(followers.slowest_advancing([(2, 100), (3, 10)].into()), Some(10));
+        assert_eq!(followers.slowest_advancing([(2, 200), (3, 11)].into()), Some(11));
+        assert_eq!(followers.slowest_advancing([(2, 300), (3, 11)].into()), Some(300));
+        assert_eq!(followers.slowest_advancing(BTreeMap::new()), None);
     }
 
     #[test]

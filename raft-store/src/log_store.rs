@@ -39,6 +39,8 @@ use crate::{
 
 /// Size limit of one log read, in bytes. A read returns at least one entry regardless.
 pub const READ_BYTES: usize = 4 << 20;
+/// The same for one append, which is sent again in full if its connection fails.
+const APPEND_BYTES: usize = 2 << 20;
 
 /// A command is too large for a log entry, so the caller must split it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -249,11 +251,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     /// The read path of replication.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let recent = self.group.recent.copy(start, end, READ_BYTES);
+        let recent = self.group.recent.copy(start, end, APPEND_BYTES);
         if !recent.is_empty() {
             return Ok(recent);
         }
-        self.read(start, end, READ_BYTES).await
+        self.read(start, end, APPEND_BYTES).await
     }
 }
 

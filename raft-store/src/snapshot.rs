@@ -130,8 +130,20 @@ impl SnapshotData {
     /// # Errors
     /// [`StoreError`] if the disk cannot be read, or the snapshot was received from another node.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
+        self.next_chunk_up_to(CHUNK_BYTES)
+    }
+
+    /// Whether the last chunk has been read.
+    #[doc(hidden)]
+    pub fn is_exhausted(&self) -> bool {
+        matches!(&self.0, Data::Local(local) if local.next.is_none())
+    }
+
+    /// Like [`Self::next_chunk`], with `limit` in place of [`CHUNK_BYTES`].
+    #[doc(hidden)]
+    pub fn next_chunk_up_to(&mut self, limit: usize) -> Result<Option<Vec<u8>>, StoreError> {
         match &mut self.0 {
-            Data::Local(local) => local.next_chunk(),
+            Data::Local(local) => local.next_chunk(limit),
             Data::Received(_) => Err(StoreError::Snapshot("a received snapshot can only be installed".to_owned())),
         }
     }
@@ -161,7 +173,7 @@ impl LocalSnapshot {
         View { reads: self.snapshot.reads(), prefix: self.prefix }
     }
 
-    fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
+    fn next_chunk(&mut self, limit: usize) -> Result<Option<Vec<u8>>, StoreError> {
         let Some(from) = self.next.take() else { return Ok(None) };
         self.in_use.is_read = true;
         let mut pairs = Vec::new();
@@ -169,7 +181,7 @@ impl LocalSnapshot {
         let mut next = None;
         let view = self.view();
         view.scan(&from, &[u8::MAX], &mut |key, value| {
-            if !pairs.is_empty() && pairs.len() + key.len() + value.len() > CHUNK_BYTES {
+            if !pairs.is_empty() && pairs.len() + key.len() + value.len() > limit {
                 next = Some(key.to_vec());
                 return Ok(ControlFlow::Break(()));
             }
@@ -338,7 +350,7 @@ pub(crate) fn install(machine: &StateMachine, meta: &SnapshotMeta, snapshot: Sna
 /// Copies a local snapshot into a new generation.
 fn copy(machine: &StateMachine, local: &mut LocalSnapshot) -> Result<NewGeneration, StoreError> {
     let mut receiver = SnapshotReceiver::new(machine.inner.clone(), machine.id);
-    while let Some(chunk) = local.next_chunk()? {
+    while let Some(chunk) = local.next_chunk(CHUNK_BYTES)? {
         receiver.write(&chunk)?;
         machine.die_at(InstallStage::Half, &mut receiver.generation)?;
     }

@@ -30,7 +30,7 @@ use crate::{
         log_prefix, prefix_of,
     },
     keys::KeyReader,
-    log_bound::SnapshotsInUse,
+    log_bound::{OverdueEntries, SnapshotsInUse},
     log_store::LogStore,
     options::{self, Options},
     outbox::Waiting,
@@ -116,6 +116,7 @@ pub(crate) struct Group {
     /// Notified when `log_bytes` reaches the step size.
     pub log_is_long: Notify,
     pub snapshots: SnapshotsInUse,
+    pub overdue: OverdueEntries,
     /// Appended and not yet applied.
     pub recent: Recent,
 }
@@ -392,6 +393,7 @@ impl Group {
             log_bytes: AtomicU64::new(0),
             log_is_long: Notify::new(),
             snapshots: SnapshotsInUse::default(),
+            overdue: OverdueEntries::default(),
             recent: Recent::default(),
         }
     }

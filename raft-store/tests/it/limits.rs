@@ -29,7 +29,7 @@ async fn reads_of_the_log_are_bounded_in_bytes() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let store = Store::open(dir.path(), Options::default())?;
     for index in 1..=6 {
-        append(&store, SHARD, index, 1 << 20).await?;
+        append(&store, SHARD, index, 1 << 19).await?;
     }
     append(&store, SHARD, 7, READ_BYTES + 1).await?;
     let mut log = store.log(SHARD);

@@ -13,6 +13,7 @@ use protocol::{
     peer::blobs::ReadBlobPart,
 };
 use whisp_base::{background, mapped, task::boxed};
+use whisp_transport::peers::Transfer;
 
 use super::{Cluster, ShareError, SharedBlobs, blocking, files::BlobError, repair::Check, store_in, upload::Content};
 
@@ -108,7 +109,7 @@ impl Cluster {
         let mut answers = FuturesUnordered::new();
         for voter in self.voters() {
             if voter != self.voters.here() {
-                answers.push(async move { self.peers.call(voter, &probe, PROBE_TIMEOUT).await });
+                answers.push(async move { self.peers.transfer(voter, &probe, Transfer::new(PROBE_TIMEOUT)).await });
             }
         }
         while let Some(answer) = answers.next().await {

@@ -18,12 +18,13 @@ use futures_util::{
 use parking_lot::Mutex;
 use protocol::{
     NodeId,
-    peer::blobs::{PART, ReadBlobPart},
+    peer::blobs::{BlobPart, PART, ReadBlobPart},
 };
 use rand::seq::SliceRandom;
 use sha2::{Digest, Sha256};
 use tokio::sync::oneshot;
 use whisp_base::{mapped, task};
+use whisp_transport::peers::{PeerError, Transfer};
 
 use super::{Cluster, NotGiven, ShareError, blocking};
 use crate::blobs::files::{BlobError, hex};
@@ -32,8 +33,10 @@ const LOG_TARGET: &str = "node::cluster::blobs::fetch";
 
 /// Delay before the request is also sent to the next peer.
 const HEDGE_DELAY: Duration = Duration::from_millis(200);
-/// Timeout for one part.
-const PART_TIMEOUT: Duration = Duration::from_secs(5);
+/// Of a larger blob, the hedged request asks for no bytes. On a slow link, every peer would send the first part.
+const MAX_HEDGED_BYTES: u64 = 64 << 10;
+/// A part fails after this long without progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// In-flight fetches. Concurrent readers of a blob share one.
 #[derive(Default)]
@@ -183,7 +186,7 @@ impl Cluster {
         size: u64,
         create: impl FnOnce() -> io::Result<W> + Clone + Send + 'static,
     ) -> Result<W, NotGiven> {
-        let first = ReadBlobPart { sha256, offset: 0 };
+        let first = ReadBlobPart { sha256, offset: if size > MAX_HEDGED_BYTES { size } else { 0 } };
         let mut sources = self.sources().into_iter();
         let mut asked = FuturesUnordered::new();
         let mut causes = Vec::new();
@@ -193,9 +196,7 @@ impl Cluster {
         loop {
             // Add one source per iteration: the previous one has failed or is slow.
             match sources.next() {
-                Some(source) => {
-                    asked.push(async move { (source, self.peers.call(source, &first, PART_TIMEOUT).await) })
-                }
+                Some(source) => asked.push(async move { (source, self.read_part(source, first).await) }),
                 None if asked.is_empty() => {
                     let lost = without > voters.len() / 2;
                     return Err(NotGiven { sha256, causes: causes.join("; "), lost });
@@ -232,6 +233,10 @@ impl Cluster {
         }
     }
 
+    async fn read_part(&self, source: NodeId, part: ReadBlobPart) -> Result<Option<BlobPart>, PeerError> {
+        self.peers.transfer(source, &part, Transfer::new(STALL_TIMEOUT)).await
+    }
+
     /// Peers to try: voters, then learners, each shuffled to spread the load.
     fn sources(&self) -> Vec<NodeId> {
         let (here, voters) = (self.voters.here(), self.voters.voters());
@@ -261,7 +266,7 @@ impl Cluster {
             if offset >= size {
                 break;
             }
-            let next = self.peers.call(source, &ReadBlobPart { sha256, offset }, PART_TIMEOUT).await;
+            let next = self.read_part(source, ReadBlobPart { sha256, offset }).await;
             chunk = match next.map_err(|error| Refused::for_now(&error))? {
                 Some(part) if !part.chunk.is_empty() => part.chunk,
                 _ => return Err(Refused::without(&format!("blob is truncated: {offset} of {size} bytes"))),

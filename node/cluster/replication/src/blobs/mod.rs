@@ -237,8 +237,8 @@ impl SharedBlobs {
     }
 
     /// Stores `code`, whose hash is `sha256`, on the voters. Returns all voters in ascending order once a majority has
-    /// it on disk; the other uploads continue in the background unless they are much slower. A voter that already has
-    /// the blob only restarts its retention period.
+    /// it on disk; the other uploads continue in the background unless others need their memory. A voter that already
+    /// has the blob only restarts its retention period.
     ///
     /// The action that names the code is proposed on the condition that these are the voters
     /// ([`protocol::command::Condition::Voters`]). `None`: on no condition, as there are no others.
@@ -418,5 +418,10 @@ impl MemoryBudget {
         let permits = bytes.min(MEMORY_BUDGET).div_ceil(PERMIT);
         let permits = Arc::clone(&self.0).acquire_many_owned(permits as u32).await;
         permits.expect("the semaphore is never closed")
+    }
+
+    /// True while a caller waits, because the semaphore assigns it all remaining permits.
+    fn is_exhausted(&self) -> bool {
+        self.0.available_permits() == 0
     }
 }

@@ -13,9 +13,10 @@ use tokio::{
         OwnedSemaphorePermit,
         mpsc::{self, error::SendError},
     },
-    time::{Instant, sleep, sleep_until, timeout, timeout_at},
+    time::{Instant, sleep, timeout},
 };
 use whisp_base::task;
+use whisp_transport::peers::Transfer;
 
 use super::{Cluster, ShareError, blocking, store_in};
 
@@ -23,17 +24,18 @@ const LOG_TARGET: &str = "node::cluster::blobs::upload";
 
 /// Timeout for asking whether a voter has a small blob. A write without a majority must be refused within two seconds.
 const RENEW_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Timeout for one part. The last part includes an fsync of the whole file.
+/// A part fails after this long without progress. The last part includes an fsync of the whole file.
 const PART_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for the whole upload, equal to that for receiving the request body.
+/// Timeout for the wait for memory, and for this node's own copy. Releases before 0.6 limit the whole upload to it.
 pub(super) const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// The output of a build can be larger than any request, so it gets a timeout once for each part of this size.
 const BYTES_PER_TIMEOUT: usize = 64 << 20;
 /// The most time between storing or renewing a copy and the end of a successful upload. [`super::early`] relies on it.
 pub const MAX_COPY_AGE: Duration = Duration::from_secs(10);
-/// Once a majority has the blob, the other voters get the elapsed time again plus this. Limited because the next upload
-/// may be waiting for the memory.
+/// Once a majority has the blob, the other voters get the elapsed time again plus this. After that, they continue only
+/// until another upload waits for memory.
 const STRAGGLER_GRACE: Duration = Duration::from_secs(2);
+const STRAGGLER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout for learning of the membership change that caused a write to be rejected.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -117,8 +119,7 @@ impl Cluster {
         let parts = 2 * voters.len() * code.len().min(PART);
         let whole = if matches!(code, Content::Memory(_)) { code.len() } else { 0 };
         let allowed = upload_timeout(code.len());
-        let deadline = Instant::now() + allowed;
-        let Ok(permit) = timeout_at(deadline, self.uploads.reserve(whole + parts)).await else {
+        let Ok(permit) = timeout(allowed, self.uploads.reserve(whole + parts)).await else {
             let causes = format!("timed out after {allowed:?} waiting for upload memory");
             return Err(ShareError::NoMajority { have: 0, of: voters.len(), causes });
         };
@@ -130,11 +131,14 @@ impl Cluster {
             task::spawn_on(&self.on, async move {
                 let late = async {
                     sender.closed().await;
-                    sleep_until(deadline.min(Instant::now() + began.elapsed() + STRAGGLER_GRACE)).await;
+                    sleep(allowed.min(began.elapsed() + STRAGGLER_GRACE)).await;
+                    while !cluster.uploads.is_exhausted() {
+                        sleep(STRAGGLER_POLL_INTERVAL).await;
+                    }
                 };
                 let outcome = tokio::select! {
                     outcome = cluster.send(upload.sha256, &upload.code, voter) => outcome,
-                    () = late => Err("upload timed out".to_owned()),
+                    () = late => Err("another upload needs the memory".to_owned()),
                 };
                 drop(upload);
                 if let Err(SendError((_, Err(cause)))) = sender.send((voter, outcome)).await {
@@ -153,15 +157,11 @@ impl Cluster {
         let mut holders = Vec::new();
         let mut causes = Vec::new();
         while voters.len() - causes.len() >= majority {
-            match timeout_at(deadline, outcomes.recv()).await {
-                Ok(Some((voter, Ok(())))) => holders.push(voter),
-                Ok(Some((voter, Err(cause)))) => causes.push(format!("node {voter}: {cause}")),
+            match outcomes.recv().await {
+                Some((voter, Ok(()))) => holders.push(voter),
+                Some((voter, Err(cause))) => causes.push(format!("node {voter}: {cause}")),
                 // The runtime ends.
-                Ok(None) => return Err(ShareError::Stopping),
-                Err(_elapsed) => {
-                    causes.push(format!("remaining voters timed out after {allowed:?}"));
-                    break;
-                }
+                None => return Err(ShareError::Stopping),
             }
             if holders.len() == majority {
                 return self.renew_if_slow(began, sha256, &upload.code, &holders, voters.len()).await;
@@ -208,9 +208,12 @@ impl Cluster {
     /// Has `voter` store the code. `Err`: why it has not.
     pub(super) async fn send(&self, sha256: [u8; 32], code: &Content, voter: NodeId) -> Result<(), String> {
         if voter == self.voters.here() {
-            return self.store_here(sha256, code).await.map_err(|error| error.to_string());
+            let allowed = upload_timeout(code.len());
+            let stored = timeout(allowed, self.store_here(sha256, code)).await;
+            let stored = stored.map_err(|_| format!("the disk did not store the blob within {allowed:?}"))?;
+            return stored.map_err(|error| error.to_string());
         }
-        let has_it = self.peers.call(voter, &RenewBlob { sha256 }, renew_timeout(code.len())).await;
+        let has_it = self.peers.transfer(voter, &RenewBlob { sha256 }, Transfer::new(renew_timeout(code.len()))).await;
         if has_it.map_err(|error| error.to_string())? {
             return Ok(());
         }
@@ -226,7 +229,7 @@ impl Cluster {
                 sha256: is_last.then_some(sha256),
             };
             let allowed = if is_last { scaled(PART_TIMEOUT, code.len()) } else { PART_TIMEOUT };
-            self.peers.call(voter, &part, allowed).await.map_err(|error| error.to_string())??;
+            self.peers.transfer(voter, &part, Transfer::new(allowed)).await.map_err(|error| error.to_string())??;
             if is_last {
                 return Ok(());
             }

@@ -4,6 +4,8 @@
 //! Unlike openraft's progress, the record outlasts a change of leader, and it leaves out uncommitted entries, which a
 //! later leader may truncate.
 
+mod transfers;
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
@@ -14,6 +16,8 @@ use protocol::{
 use raft_store::GroupId;
 use serde::{Deserialize, Serialize};
 use whisp_transport::peers::{PeerError, Peers};
+
+use self::transfers::Transfers;
 
 const LOG_TARGET: &str = "node::cluster::raft_network";
 
@@ -35,21 +39,24 @@ impl PeerCall for Acknowledged {
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct Acknowledgements(Arc<Mutex<BTreeMap<(NodeId, GroupId), u64>>>);
+pub(crate) struct Acknowledgements {
+    indexes: Arc<Mutex<BTreeMap<(NodeId, GroupId), u64>>>,
+    pub transfers: Transfers,
+}
 
 impl Acknowledgements {
     pub fn record(&self, node: NodeId, group: GroupId, index: u64) {
-        let mut indexes = self.0.lock();
+        let mut indexes = self.indexes.lock();
         let highest = indexes.entry((node, group)).or_default();
         *highest = index.max(*highest);
     }
 
     pub fn get(&self, node: NodeId, group: GroupId) -> Option<u64> {
-        self.0.lock().get(&(node, group)).copied()
+        self.indexes.lock().get(&(node, group)).copied()
     }
 
     pub fn of(&self, node: NodeId) -> Vec<Acknowledged> {
-        let indexes = self.0.lock();
+        let indexes = self.indexes.lock();
         let of_node = indexes.iter().filter(|((follower, _), _)| *follower == node);
         of_node.map(|((_, group), index)| Acknowledged { group: group.number(), index: *index }).collect()
     }
@@ -60,7 +67,7 @@ impl Acknowledgements {
             Ok(true) => tracing::warn!(target: LOG_TARGET, %group, %node, "follower has lost entries and exits"),
             Ok(false) | Err(PeerError::Unserved(_)) => {
                 tracing::info!(target: LOG_TARGET, %group, %node, "sending a follower entries that it had before");
-                self.0.lock().remove(&(node, group));
+                self.indexes.lock().remove(&(node, group));
             }
             // Its next denial repeats the call.
             Err(error) => tracing::debug!(target: LOG_TARGET, %group, %node, %error, "failed to challenge follower"),

@@ -1,11 +1,9 @@
 //! Raft RPCs and snapshot transfer over the peer transport: the client side.
 
-use std::{
-    future::poll_fn,
-    sync::Arc,
-    task::Poll,
-    time::{Duration, Instant},
-};
+mod appends;
+mod snapshots;
+
+use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
 use futures_util::{Stream, StreamExt, stream};
 use openraft::{
@@ -23,27 +21,16 @@ use protocol::{
     peer::{
         PeerCall,
         lease::MetaTimers,
-        raft::{RaftCall, RaftRpc, SnapshotPart},
+        raft::{RaftCall, RaftRpc},
         timers::Timed,
     },
 };
-use raft_store::{
-    GroupId, Snapshot, SnapshotData, TypeConfig, Vote,
-    wire::{Install, Wire},
-};
-use whisp_base::task;
-use whisp_transport::peers::{PeerError, Peers};
+use raft_store::{GroupId, OverdueEntries, Snapshot, SnapshotData, TypeConfig, Vote, wire::Wire};
+use whisp_transport::peers::{PeerError, Peers, Stage, Transfer};
 
+use self::appends::Appends;
 use super::{acknowledgements::Acknowledgements, quiescence::Quiescence, timers::NodeTimers};
 
-/// Entries may take this long to be on the follower's disk, however short the heartbeats are.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
-/// For each part of a snapshot, and for its installation.
-const PART_TIMEOUT: Duration = Duration::from_secs(60);
-/// Snapshot rate limit in bytes per second, so that a joining node does not saturate disks or the network.
-const SNAPSHOT_RATE: f64 = (64 << 20) as f64;
-/// Between two tries to send a snapshot.
-const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
 /// Between two tries to reach a follower that is gone.
 const RETRY: Duration = Duration::from_millis(50);
 
@@ -55,6 +42,7 @@ pub(crate) struct Network {
     pub timers: Arc<NodeTimers>,
     pub quiescence: Arc<Quiescence>,
     pub acknowledgements: Acknowledgements,
+    pub overdue: OverdueEntries,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -66,8 +54,19 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         if self.peers.address(to).is_none() && !node.addr.is_empty() {
             self.peers.learn(to, &node.addr);
         }
-        let Self { peers, group, timers, quiescence, acknowledgements } = self.clone();
-        Link { peers, group, to, timers, quiescence, acknowledgements, is_old: false }
+        let Self { peers, group, timers, quiescence, acknowledgements, overdue } = self.clone();
+        Link {
+            peers,
+            group,
+            to,
+            timers,
+            quiescence,
+            acknowledgements,
+            overdue,
+            appends: Appends::default(),
+            refused_part: 0,
+            is_old: false,
+        }
     }
 }
 
@@ -79,6 +78,10 @@ pub(crate) struct Link {
     timers: Arc<NodeTimers>,
     quiescence: Arc<Quiescence>,
     acknowledgements: Acknowledgements,
+    overdue: OverdueEntries,
+    appends: Appends,
+    /// The highest number of a snapshot part that the member has refused.
+    refused_part: u64,
     /// The member runs a binary of level 1, which serves neither [`Timed`] calls nor heartbeat batches.
     is_old: bool,
 }
@@ -86,16 +89,36 @@ pub(crate) struct Link {
 type Refused = RPCError<TypeConfig>;
 type RaftAnswer = <RaftCall as PeerCall>::Answer;
 
+/// How a call travels.
+#[derive(Clone, Copy)]
+enum Delivery<'a> {
+    /// On the control lane, with this timeout.
+    Call(Duration),
+    Transfer(Transfer<'a>),
+}
+
 impl Link {
+    fn transfer<'a>(&self, stall_timeout: Duration, observer: &'a (dyn Fn(Stage) + Sync)) -> Delivery<'a> {
+        // A node serves requests once it has `meta`, so that does not wait for the shards.
+        Delivery::Transfer(Transfer { stall_timeout, is_urgent: self.group == GroupId::Meta, observer })
+    }
+
+    async fn deliver<C: PeerCall>(&self, call: &C, delivery: Delivery<'_>) -> Result<C::Answer, PeerError> {
+        match delivery {
+            Delivery::Call(within) => self.peers.call(self.to, call, within).await,
+            Delivery::Transfer(transfer) => self.peers.transfer(self.to, call, transfer).await,
+        }
+    }
+
     /// Sends a call whose answer Raft counts as an acknowledgement, and first records the follower's timers.
-    async fn call_follower<C, T>(&mut self, call: C, within: Duration) -> Result<Result<T, String>, PeerError>
+    async fn call_follower<C, T>(&mut self, call: C, delivery: Delivery<'_>) -> Result<Result<T, String>, PeerError>
     where
         C: PeerCall<Answer = Result<T, String>>,
         Timed<C>: PeerCall<Answer = (MetaTimers, Result<T, String>)>,
     {
         let call = Timed(call);
         if !self.is_old || self.timers.may_differ() {
-            match self.peers.call(self.to, &call, within).await {
+            match self.deliver(&call, delivery).await {
                 Ok((timers, answer)) => {
                     self.timers.acknowledged(self.group, timers.into());
                     return Ok(answer);
@@ -104,7 +127,7 @@ impl Link {
                 Err(error) => return Err(error),
             }
         }
-        let answer = self.peers.call(self.to, &call.0, within).await;
+        let answer = self.deliver(&call.0, delivery).await;
         // After a failure, the member may be running a newer binary.
         self.is_old = matches!(answer, Ok(Ok(_)));
         answer
@@ -117,29 +140,29 @@ impl Link {
                 self.timers.acknowledged(self.group, timers.into());
                 Ok(answer)
             }
-            Err(PeerError::Unserved(_)) => self.call_follower(call, within).await,
+            Err(PeerError::Unserved(_)) => self.call_follower(call, Delivery::Call(within)).await,
             Err(error) => Err(error),
         }
     }
 
     async fn ask<Q: Wire, A: Wire>(&mut self, rpc: RaftRpc, question: &Q, within: Duration) -> Result<A, Refused> {
         let answer = self.peers.call(self.to, &self.encode(rpc, question), within).await;
-        self.decode(answer, within)
+        self.decode(answer)
     }
 
     fn encode(&self, rpc: RaftRpc, question: &impl Wire) -> RaftCall {
         RaftCall { group: self.group.number(), rpc, body: question.to_bytes() }
     }
 
-    fn decode<A: Wire>(&self, answer: Result<RaftAnswer, PeerError>, within: Duration) -> Result<A, Refused> {
-        let body = answer.map_err(|error| self.failed(&error, within))?.map_err(|cause| unreachable(&cause))?;
+    fn decode<A: Wire>(&self, answer: Result<RaftAnswer, PeerError>) -> Result<A, Refused> {
+        let body = answer.map_err(|error| self.failed(&error))?.map_err(|cause| unreachable(&cause))?;
         A::from_bytes(&body).map_err(|error| unreachable(&error.to_string()))
     }
 
-    fn failed(&self, error: &PeerError, within: Duration) -> Refused {
+    fn failed(&self, error: &PeerError) -> Refused {
         match error {
-            PeerError::Timeout(_) => {
-                let (id, target, timeout) = (self.to.0, self.to.0, within);
+            PeerError::Timeout(within) => {
+                let (id, target, timeout) = (self.to.0, self.to.0, *within);
                 RPCError::Timeout(Timeout { action: RPCTypes::AppendEntries, id, target, timeout })
             }
             other => unreachable(&other.to_string()),
@@ -159,30 +182,11 @@ impl RaftNetworkV2<TypeConfig> for Link {
         call: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, Refused> {
-        let within = if call.entries.is_empty() {
-            option.hard_ttl()
+        if call.entries.is_empty() {
+            self.send_heartbeat(&call, option.hard_ttl()).await
         } else {
-            self.quiescence.wake(self.group);
-            option.hard_ttl().max(APPEND_TIMEOUT) + self.timers.latency.appends(1)
-        };
-        let is_batched = call.entries.is_empty() && !self.is_old && self.quiescence.is_quiescent(self.group);
-        let previous = call.prev_log_id.map(|id| id.index);
-        let last = call.entries.last().map(|entry| entry.log_id.index).or(previous);
-        let last_committed = last.min(call.leader_commit.map(|id| id.index));
-        let acknowledged = self.acknowledgements.get(self.to, self.group);
-        let call = self.encode(RaftRpc::Append, &call);
-        let answer =
-            if is_batched { self.call_in_batch(call, within).await } else { self.call_follower(call, within).await };
-        let answer: AppendEntriesResponse<TypeConfig> = self.decode(answer, within)?;
-        if let Some(index) = last_committed.filter(|_| answer.is_success()) {
-            self.acknowledgements.record(self.to, self.group, index);
+            self.send_entries(&call, option.hard_ttl()).await
         }
-        if let Some(index) = acknowledged.filter(|_| answer.is_conflict() && previous <= acknowledged) {
-            // A task of its own, because openraft cancels a heartbeat that takes a second round trip.
-            task::spawn(self.acknowledgements.clone().challenge(self.peers.clone(), self.to, self.group, index));
-            return Err(unreachable("follower lacks an entry that it has acknowledged"));
-        }
-        Ok(answer)
     }
 
     /// Sends one append at a time, which read leases depend on. Yields after each response so that Raft processes it
@@ -243,7 +247,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
                 let sent = self.send_snapshot(vote, snapshot).await;
                 if sent.is_err() {
                     // Back off, because each attempt reads from disk before it sends anything.
-                    tokio::time::sleep(SNAPSHOT_RETRY).await;
+                    tokio::time::sleep(snapshots::RETRY_DELAY).await;
                 }
                 sent
             } => {
@@ -268,32 +272,4 @@ async fn yield_once() {
         Poll::Pending
     })
     .await;
-}
-
-impl Link {
-    async fn send_snapshot(&mut self, vote: Vote, snapshot: Snapshot) -> Result<SnapshotResponse<TypeConfig>, String> {
-        let Snapshot { meta, snapshot: mut data } = snapshot;
-        let install = Install { vote, meta };
-        let (transfer, began, mut bytes) = (rand::random(), Instant::now(), 0.0);
-        let mut next = chunk(&mut data).await?;
-        for number in 0.. {
-            let Some(chunk_now) = next.take() else { break };
-            bytes += chunk_now.len() as f64;
-            next = chunk(&mut data).await?;
-            let install = next.is_none().then(|| install.to_bytes());
-            let part = SnapshotPart { group: self.group.number(), transfer, number, chunk: chunk_now, install };
-            let answer = self.call_follower(part, PART_TIMEOUT).await.map_err(|error| error.to_string())??;
-            if let Some(answer) = answer {
-                return SnapshotResponse::from_bytes(&answer).map_err(|error| error.to_string());
-            }
-            let ahead = Duration::from_secs_f64(bytes / SNAPSHOT_RATE).saturating_sub(began.elapsed());
-            tokio::time::sleep(ahead).await;
-        }
-        Err("follower did not acknowledge the final snapshot part".to_owned())
-    }
-}
-
-async fn chunk(data: &mut SnapshotData) -> Result<Option<Vec<u8>>, String> {
-    // Reads a few hundred kilobytes; the Raft runtime's other tasks go on on another thread meanwhile.
-    tokio::task::block_in_place(|| data.next_chunk()).map_err(|error| error.to_string())
 }

@@ -1,7 +1,7 @@
 //! Answers the Raft RPCs and snapshot transfers that `network` sends.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, hash_map::Entry},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -37,6 +37,9 @@ const LOG_TARGET: &str = "node::cluster::raft_network";
 
 /// How long a follower waits for disk space before it rejects a request. This paces the leader's retries.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
+
+/// The refusal of a snapshot part after the follower has restarted. All releases use this text.
+pub(super) const PARTS_MISSING: &str = "earlier snapshot parts are missing";
 
 /// The groups that run on this node.
 pub type Hosted = Arc<RwLock<HashMap<GroupId, Raft>>>;
@@ -203,6 +206,8 @@ struct Incoming {
 
 struct Receiving {
     transfer: u64,
+    /// The number of the last part that was stored.
+    number: u64,
     receiver: SnapshotReceiver,
 }
 
@@ -215,14 +220,22 @@ impl Incoming {
             wait_for_disk_space(&self.store).await;
             return Err("snapshot refused: follower is low on disk space".to_owned());
         }
-        let mut receiving = match self.parts.lock().remove(&part.group) {
-            Some(receiving) if receiving.transfer == part.transfer => receiving,
-            // A new transfer discards the previous one.
-            _ if part.number == 0 => {
-                tracing::info!(target: LOG_TARGET, %group, from = caller.name, "receiving a snapshot");
-                Receiving { transfer: part.transfer, receiver: self.store.receive_snapshot(group) }
+        let mut receiving = match self.parts.lock().entry(part.group) {
+            Entry::Occupied(current) if current.get().transfer == part.transfer => {
+                if part.number <= current.get().number {
+                    // The answer to this part was lost.
+                    return Ok(None);
+                }
+                Receiving { number: part.number, ..current.remove() }
             }
-            _ => return Err("earlier snapshot parts are missing".to_owned()),
+            previous if part.number == 0 => {
+                if let Entry::Occupied(previous) = previous {
+                    drop(previous.remove());
+                }
+                tracing::info!(target: LOG_TARGET, %group, from = caller.name, "receiving a snapshot");
+                Receiving { transfer: part.transfer, number: 0, receiver: self.store.receive_snapshot(group) }
+            }
+            _ => return Err(PARTS_MISSING.to_owned()),
         };
         let SnapshotPart { chunk, install, .. } = part;
         let written = task::blocking(move || {

@@ -1,6 +1,6 @@
 //! Outbound calls on one connection: matches responses to callers and detects an unresponsive peer.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, pin::pin, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use protocol::peer::{
@@ -8,7 +8,7 @@ use protocol::peer::{
     frame::{Kind, MAX_MESSAGE},
 };
 use tokio::{
-    sync::{Notify, oneshot},
+    sync::{Notify, OwnedSemaphorePermit, oneshot},
     time::{Instant, timeout_at},
 };
 
@@ -18,6 +18,7 @@ use super::{
     frame::{Message, Received},
     handshake::Key,
     server::KEEPALIVE_INTERVAL,
+    transfer::{Deadline, Observation, Progress, Transfer},
 };
 
 /// A peer with pending calls is considered dead after this much silence, which is at least four missed keepalives.
@@ -36,8 +37,15 @@ pub(super) struct Request<'a> {
     pub size: usize,
     /// Called once the connection has capacity, so that waiting calls hold no second copy.
     pub encode: &'a (dyn Fn() -> Vec<u8> + Sync),
-    /// Set for a paced call, and notified when it enters the send queue.
-    pub queued: Option<&'a Notify>,
+    pub mode: Mode<'a>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Mode<'a> {
+    Plain,
+    /// Notifies when the call enters the send queue.
+    Paced(&'a Notify),
+    Transfer(Transfer<'a>),
 }
 
 /// An outbound connection and its pending calls.
@@ -49,11 +57,19 @@ pub(super) struct Calls {
 #[derive(Default)]
 struct State {
     last: u64,
-    waiting: HashMap<u64, oneshot::Sender<Reply>>,
+    waiting: HashMap<u64, Waiting>,
+    /// When a frame of any large response last arrived.
+    last_frame: Option<Instant>,
     detector: FailureDetector,
     /// The connection takes no new calls and closes after the last response.
     is_retired: bool,
     has_ended: bool,
+}
+
+struct Waiting {
+    sender: oneshot::Sender<Reply>,
+    /// When a frame of the response last arrived.
+    last_frame: Option<Instant>,
 }
 
 impl Calls {
@@ -89,36 +105,72 @@ impl Calls {
         self.state.lock().waiting.len()
     }
 
-    /// Sends `request` and waits for the response until `deadline`. `within` is the original timeout, used in errors.
+    /// Sends `request` and waits for the response until `deadline`, which the progress of a transfer postpones.
+    /// `within` is the original timeout.
     ///
     /// # Errors
     /// [`PeerError`].
     pub async fn ask(&self, request: &Request<'_>, deadline: Instant, within: Duration) -> Reply {
-        let Request { call, size, encode, queued, .. } = *request;
+        let Request { call, size, encode, mode, .. } = *request;
         if size > MAX_MESSAGE {
             return Err(PeerError::Refused(format!("call of {size} bytes exceeds the {MAX_MESSAGE}-byte limit")));
         }
         let busy = || PeerError::Unreachable(format!("call timed out after {within:?} waiting to be sent"));
-        let reserved = match queued {
-            Some(_) => timeout_at(deadline, self.connection.reserve_paced()).await,
-            None => timeout_at(deadline, self.connection.reserve(size)).await,
+        let mut deadline = match mode {
+            Mode::Plain | Mode::Paced(_) => Deadline::Fixed(deadline),
+            Mode::Transfer(transfer) => {
+                Deadline::Stall(Progress::new(transfer, self.observe(None).acknowledged, deadline - within))
+            }
         };
-        let permit = reserved.map_err(|_| busy())?.ok_or_else(not_sent)?;
+        let mut reserving = pin!(self.reserve(request));
+        let permit = loop {
+            match timeout_at(deadline.next_check(), &mut reserving).await {
+                Ok(permit) => break permit.ok_or_else(not_sent)?,
+                Err(_) if deadline.has_passed(Instant::now(), || self.observe(None)) => return Err(busy()),
+                Err(_) => {}
+            }
+        };
 
         let (sender, answer) = oneshot::channel();
         let number = self.begin(sender)?;
         let mut waiting = CallGuard { calls: self, number, is_over: false };
-        let message = Message { kind: Kind::Call, call, number, body: encode().into(), permit: Some(permit) };
+        let is_urgent = matches!(mode, Mode::Transfer(transfer) if transfer.is_urgent);
+        let message =
+            Message { kind: Kind::Call, call, number, body: encode().into(), permit: Some(permit), is_urgent };
         self.connection.send(message).map_err(|_| not_sent())?;
-        if let Some(queued) = queued {
+        if let Mode::Paced(queued) = mode {
             queued.notify_one();
         }
 
-        let Some(reply) = self.answer(answer, deadline).await else {
+        let Some(reply) = self.answer(number, answer, &mut deadline).await else {
             return Err(if waiting.give_up() { busy() } else { PeerError::Timeout(within) });
         };
         waiting.is_over = true;
         reply
+    }
+
+    async fn reserve(&self, request: &Request<'_>) -> Option<OwnedSemaphorePermit> {
+        match request.mode {
+            Mode::Paced(_) => self.connection.reserve_paced().await,
+            Mode::Plain | Mode::Transfer(_) => self.connection.reserve(request.size).await,
+        }
+    }
+
+    /// The progress of the call `number`, or of one that is not queued yet.
+    fn observe(&self, number: Option<u64>) -> Observation {
+        let (acknowledged, end) = self.connection.delivery(number);
+        let state = self.state.lock();
+        let own_frame = number.and_then(|number| state.waiting.get(&number)?.last_frame);
+        Observation { acknowledged, end, own_frame, any_frame: state.last_frame }
+    }
+
+    /// Records a frame of the response to the call `number`. Returns whether its caller still waits.
+    fn record_frame(&self, number: u64) -> bool {
+        let (mut state, now) = (self.state.lock(), Some(Instant::now()));
+        state.last_frame = now;
+        let Some(waiting) = state.waiting.get_mut(&number) else { return false };
+        waiting.last_frame = now;
+        true
     }
 
     /// Registers a pending call and returns its sequence number.
@@ -130,15 +182,20 @@ impl Calls {
         state.detector.asked(Instant::now(), self.connection.last_read());
         state.last += 1;
         let number = state.last;
-        state.waiting.insert(number, sender);
+        state.waiting.insert(number, Waiting { sender, last_frame: None });
         Ok(number)
     }
 
     /// Waits for the response. Returns `None` if `deadline` passes first.
-    async fn answer(&self, mut answer: oneshot::Receiver<Reply>, deadline: Instant) -> Option<Reply> {
+    async fn answer(
+        &self,
+        number: u64,
+        mut answer: oneshot::Receiver<Reply>,
+        deadline: &mut Deadline<'_>,
+    ) -> Option<Reply> {
         let mut check = Instant::now() + KEEPALIVE_TIMEOUT;
         loop {
-            match timeout_at(check.min(deadline), &mut answer).await {
+            match timeout_at(check.min(deadline.next_check()), &mut answer).await {
                 Ok(reply) => {
                     return Some(reply.unwrap_or_else(|_| Err(PeerError::Lost("response channel closed".to_owned()))));
                 }
@@ -150,7 +207,7 @@ impl Calls {
                         self.close("peer keepalive timed out");
                         now + KEEPALIVE_TIMEOUT
                     });
-                    if now >= deadline {
+                    if deadline.has_passed(now, || self.observe(Some(number))) {
                         return None;
                     }
                 }
@@ -161,7 +218,7 @@ impl Calls {
     /// Dispatches responses until the connection closes.
     pub async fn read_responses(self: Arc<Self>, mut reader: Reader) {
         let why = loop {
-            match reader.next(|number| self.state.lock().waiting.contains_key(&number)) {
+            match reader.next(|number| self.record_frame(number)) {
                 Ok(Some(received)) => self.dispatch(received),
                 Ok(None) => {
                     if let Err(error) = reader.fill().await {
@@ -177,7 +234,7 @@ impl Calls {
             state.has_ended = true;
             std::mem::take(&mut state.waiting)
         };
-        for (number, sender) in waiting {
+        for (number, Waiting { sender, .. }) in waiting {
             let error = if not_begun.contains(&number) { not_sent() } else { PeerError::Lost(why.clone()) };
             // The caller may have stopped waiting.
             drop(sender.send(Err(error)));
@@ -205,7 +262,7 @@ impl Calls {
         if is_last {
             self.close(RETIRED);
         }
-        removed
+        removed.map(|waiting| waiting.sender)
     }
 }
 

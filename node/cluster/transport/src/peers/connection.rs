@@ -1,7 +1,8 @@
 //! An encrypted, message-oriented connection to a peer, inbound or outbound.
 //!
 //! A sender writes its message inline when the socket is idle, because a handoff to another thread costs more than
-//! the rest of a call. A writer task sends whatever remains, in batches.
+//! the rest of a call. A writer task sends whatever remains, in batches. On the bulk lane, both keep within a
+//! [`Window`].
 
 use std::{
     collections::HashSet,
@@ -16,6 +17,7 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::peer::{
+    Lane,
     frame::{HEADER, Header, MAX_CHUNK, MAX_MESSAGE, SEAL},
     greeting::Introduction,
 };
@@ -29,12 +31,14 @@ use tokio::{
     },
     sync::{Notify, OwnedSemaphorePermit, Semaphore, TryAcquireError},
     task::yield_now,
-    time::Instant,
+    time::{Instant, timeout},
 };
 
 use super::{
     frame::{Message, Parts, Queue, Received},
     handshake::{Greeted, Key},
+    socket,
+    window::Window,
 };
 
 /// Send queue capacity in bytes. Single-frame messages have their own budget, so that large ones cannot block them.
@@ -75,7 +79,7 @@ pub(super) struct Connection {
     socket: OwnedWriteHalf,
     seal: StatelessTransportState,
     outbound: Mutex<Outbound>,
-    /// Locked only by the active writer; see `Outbound::has_writer`.
+    /// Locked before `outbound`, by the active writer (see `Outbound::has_writer`) and by checks of the window.
     writer: Mutex<Writer>,
     /// Wakes the writer task.
     rest: Notify,
@@ -107,15 +111,39 @@ struct Writer {
     frames: Vec<(Header, Bytes)>,
     sealed: Vec<u8>,
     written: usize,
+    window: Option<Window>,
+}
+
+impl Writer {
+    fn unwritten(&self) -> usize {
+        self.sealed.len() - self.written
+    }
+
+    /// Updates the window, and returns how many of the unwritten bytes fit into it.
+    fn allowance(&mut self, socket: &TcpStream) -> io::Result<usize> {
+        let bytes = self.unwritten();
+        let Some(window) = self.window.as_mut().filter(|window| window.needs_observation(bytes)) else {
+            return Ok(bytes);
+        };
+        let now = Instant::now();
+        window.observe(socket::buffered(socket), now);
+        if window.is_stalled(now) {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer acknowledges no data"));
+        }
+        Ok(window.allowance(bytes, now))
+    }
 }
 
 /// How a turn of writing ended.
 enum Written {
     All,
+    /// All is written, but the window is timing a round trip.
+    Sampling,
     /// There is more, and the socket may take it.
     Turn,
     /// The socket takes nothing now.
     Blocked,
+    WindowFull,
 }
 
 /// The connection is closed; nothing was sent.
@@ -124,7 +152,13 @@ pub(super) struct Closed;
 
 impl Connection {
     /// Wraps a stream after the handshake. The caller must run [`Self::run_writer`] and drive the reader.
-    pub fn new(stream: TcpStream, (seal, peer, key): Greeted, traffic: Arc<Traffic>) -> (Arc<Self>, Reader) {
+    pub fn new(
+        lane: Lane,
+        stream: TcpStream,
+        (seal, peer, key): Greeted,
+        traffic: Arc<Traffic>,
+    ) -> (Arc<Self>, Reader) {
+        let window = (lane == Lane::Bulk).then(|| Window::new(socket::segment_bytes(&stream), Instant::now()));
         let (read, write) = stream.into_split();
         let connection = Arc::new(Self {
             peer,
@@ -132,7 +166,7 @@ impl Connection {
             socket: write,
             seal,
             outbound: Mutex::default(),
-            writer: Mutex::default(),
+            writer: Mutex::new(Writer { window, ..Writer::default() }),
             rest: Notify::new(),
             small_capacity: Arc::new(Semaphore::new(SMALL_CAPACITY)),
             large_capacity: Arc::new(Semaphore::new(LARGE_CAPACITY)),
@@ -203,7 +237,7 @@ impl Connection {
         if !is_burst {
             match self.write(WRITES_OF_SENDER) {
                 Ok(Written::All) => return Ok(()),
-                Ok(Written::Turn | Written::Blocked) => {}
+                Ok(Written::Sampling | Written::Turn | Written::Blocked | Written::WindowFull) => {}
                 // The message may have been sent, so its caller learns of the failure from the reader task.
                 Err(error) => self.close(&error.to_string()),
             }
@@ -222,6 +256,17 @@ impl Connection {
         self.outbound.lock().queue.withdraw(number)
     }
 
+    /// The bytes that the peer's host has acknowledged on this bulk connection. If the message `number` has left the
+    /// queue, also a count of bytes that includes it.
+    pub fn delivery(&self, number: Option<u64>) -> (u64, Option<u64>) {
+        let mut writer = self.writer.lock();
+        let unwritten = writer.unwritten() as u64;
+        let Some(window) = &mut writer.window else { return (0, None) };
+        window.observe(socket::buffered(self.socket.as_ref()), Instant::now());
+        let has_left = number.is_some_and(|number| !self.outbound.lock().queue.contains(number));
+        (window.acknowledged(), has_left.then(|| window.written() + unwritten))
+    }
+
     /// The writer task: drains the queue until the connection closes.
     pub async fn run_writer(self: Arc<Self>) {
         loop {
@@ -235,7 +280,11 @@ impl Connection {
                         yield_now().await;
                         Ok(())
                     }
-                    Ok(Written::Blocked) => self.socket.writable().await,
+                    Ok(Written::Blocked) => self.until_next_poll(self.socket.writable()).await.unwrap_or(Ok(())),
+                    Ok(Written::Sampling | Written::WindowFull) => {
+                        self.until_next_poll(self.rest.notified()).await;
+                        Ok(())
+                    }
                     Err(error) => Err(error),
                 };
                 if let Err(error) = waited {
@@ -245,32 +294,57 @@ impl Connection {
         }
     }
 
+    /// Waits for `event`, but only until the window has to be updated.
+    async fn until_next_poll<T>(&self, event: impl Future<Output = T>) -> Option<T> {
+        let interval = self.writer.lock().window.as_ref().map(|window| window.poll_interval(Instant::now()));
+        match interval {
+            Some(interval) => timeout(interval, event).await.ok(),
+            None => Some(event.await),
+        }
+    }
+
     /// Writes at most `writes` batches.
     fn write(&self, writes: u32) -> io::Result<Written> {
         let mut writer = self.writer.lock();
         let mut done = 0;
         loop {
-            if writer.written == writer.sealed.len() {
+            if writer.unwritten() == 0 {
                 writer.sealed.clear();
                 writer.written = 0;
                 if let Some(ended) = self.take_frames(&mut writer.frames, done == writes)? {
-                    if matches!(ended, Written::All) && writer.sealed.capacity() > SMALL_BUFFER {
-                        writer.sealed = Vec::new();
-                    }
-                    return Ok(ended);
+                    return if matches!(ended, Written::All) { self.drained(&mut writer) } else { Ok(ended) };
                 }
                 self.seal_frames(&mut writer)?;
                 done += 1;
             }
-            match self.socket.try_write(&writer.sealed[writer.written..]) {
+            let allowed = writer.allowance(self.socket.as_ref())?;
+            if allowed == 0 {
+                // A closed connection may never get the acknowledgements.
+                return if self.is_open() { Ok(Written::WindowFull) } else { Err(io::ErrorKind::NotConnected.into()) };
+            }
+            // Before the write, because the bytes may be acknowledged before it returns.
+            let began = writer.window.is_some().then(Instant::now);
+            match self.socket.try_write(&writer.sealed[writer.written..][..allowed]) {
                 Ok(count) => {
                     writer.written += count;
+                    if let Some((window, began)) = writer.window.as_mut().zip(began) {
+                        window.wrote(count, began);
+                    }
                     self.traffic.sent.fetch_add(count as u64, Ordering::Relaxed);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Written::Blocked),
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Ends a turn that has emptied the queue.
+    fn drained(&self, writer: &mut Writer) -> io::Result<Written> {
+        if writer.sealed.capacity() > SMALL_BUFFER {
+            writer.sealed = Vec::new();
+        }
+        writer.allowance(self.socket.as_ref())?;
+        Ok(if writer.window.as_ref().is_some_and(Window::is_sampling) { Written::Sampling } else { Written::All })
     }
 
     /// Fills `frames` for one write. Returns how the turn ends if there are none, or if it `is_over`.
@@ -362,7 +436,8 @@ impl Reader {
         self.start < self.end || !self.parts.is_empty()
     }
 
-    /// Returns the next complete buffered message. `is_wanted` reports whether a message number is still awaited.
+    /// Returns the next complete buffered message. `is_wanted` is called for each frame but the last of a message, and
+    /// reports whether that message number is still awaited.
     ///
     /// # Errors
     /// If a frame is invalid. The connection is then unusable.

@@ -17,9 +17,16 @@ pub(super) struct Message {
     /// Send queue capacity, released with the last frame.
     #[allow(dead_code, reason = "held for its drop")]
     pub permit: Option<OwnedSemaphorePermit>,
+    pub is_urgent: bool,
 }
 
-/// The send queue of a connection. Messages send one frame each, round-robin.
+impl Message {
+    pub fn new(kind: Kind, call: u16, number: u64, body: Bytes) -> Self {
+        Self { kind, call, number, body, permit: None, is_urgent: false }
+    }
+}
+
+/// The send queue of a connection. Messages send one frame each, round-robin, and an urgent one every second frame.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     turns: VecDeque<Queued>,
@@ -53,16 +60,27 @@ impl Queue {
             self.held.push_back(queued);
             self.admit();
         } else {
-            self.turns.push_back(queued);
+            self.schedule(queued);
         }
+    }
+
+    fn schedule(&mut self, queued: Queued) {
+        if !queued.message.is_urgent {
+            return self.turns.push_back(queued);
+        }
+        // One ordinary message goes first, and so do withdrawals, which free the peer's buffer.
+        let ordinary = self.turns.iter().position(|other| !other.message.is_urgent);
+        let withdrawal = self.turns.iter().rposition(|other| other.message.kind == Kind::Withdrawn);
+        let at = ordinary.max(withdrawal).map_or(self.turns.len(), |before| before + 1);
+        self.turns.insert(at, queued);
     }
 
     /// Admits held messages in FIFO order, so that medium-sized ones cannot starve the largest.
     fn admit(&mut self) {
         while self.held.front().is_some_and(|first| self.begun + first.size <= MAX_MESSAGE) {
-            let admitted = self.held.pop_front();
-            self.begun += admitted.as_ref().map_or(0, |queued| queued.size);
-            self.turns.extend(admitted);
+            let Some(admitted) = self.held.pop_front() else { break };
+            self.begun += admitted.size;
+            self.schedule(admitted);
         }
     }
 
@@ -83,7 +101,7 @@ impl Queue {
         if body.is_empty() {
             self.ended(queued.size);
         } else {
-            self.turns.push_back(queued);
+            self.schedule(queued);
         }
         Some((header, chunk))
     }
@@ -91,6 +109,10 @@ impl Queue {
     pub fn is_empty(&self) -> bool {
         // `held` is non-empty only while `turns` is.
         self.turns.is_empty()
+    }
+
+    pub fn contains(&self, number: u64) -> bool {
+        self.turns.iter().chain(&self.held).any(|queued| queued.message.number == number)
     }
 
     /// Cancels the unsent part of a message. Returns true if none of it was sent.
@@ -107,7 +129,7 @@ impl Queue {
             self.turns.remove(at);
         } else {
             // Keep the queue position, so that the peer frees its buffer before newly admitted messages arrive.
-            let message = Message { kind: Kind::Withdrawn, call: 0, number, body: Bytes::new(), permit: None };
+            let message = Message::new(Kind::Withdrawn, 0, number, Bytes::new());
             *queued = Queued { message, size: 0 };
         }
         self.ended(size);
@@ -221,7 +243,7 @@ mod tests {
         for at in (0..size).step_by(1000) {
             body[at] = (at / 1000) as u8;
         }
-        Message { kind: Kind::Call, call: 7, number, body: body.into(), permit: None }
+        Message::new(Kind::Call, 7, number, body.into())
     }
 
     fn receive(parts: &mut Parts, header: &Header, chunk: &[u8]) -> Option<Received> {
@@ -256,6 +278,14 @@ mod tests {
         assert_eq!(queue.next().expect("its turn").0.number, 1);
         assert_eq!(queue.next().expect("its turn").0.number, 2);
         assert_eq!(queue.next().expect("its turn").0.number, 3);
+    }
+
+    #[test]
+    fn an_urgent_message_gets_every_second_frame() {
+        let mut queue = Queue::default();
+        (1..=4).for_each(|number| queue.push(message(number, MIB)));
+        queue.push(Message { is_urgent: true, ..message(9, 3 * MAX_CHUNK) });
+        assert_eq!([(); 8].map(|()| queue.next().expect("a frame").0.number), [1, 9, 2, 9, 3, 9, 4, 1]);
     }
 
     #[test]

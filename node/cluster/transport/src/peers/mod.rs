@@ -4,9 +4,10 @@
 //! - `directory.rs`: known and removed peers; `target.rs`: on-demand connections to one peer
 //! - `calls.rs`: outbound calls; `server.rs`: inbound calls
 //! - `connection.rs`: encrypted messages on a socket; `frame.rs`: multiplexing
+//! - `transfer.rs`: timeouts on a lack of progress; `window.rs`: the bytes in flight on the bulk lane
 //! - `handshake.rs`, `cipher.rs`, `socket.rs`: connection setup; `foreign.rs`: refused callers from other clusters
 //!
-//! See decision 0010 for the rationale.
+//! See decisions 0010 and 0061 for the rationale.
 
 mod calls;
 mod cipher;
@@ -20,6 +21,8 @@ mod socket;
 mod target;
 #[cfg(test)]
 mod tests;
+mod transfer;
+mod window;
 
 use std::{
     collections::HashMap,
@@ -47,17 +50,20 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use whisp_base::task::{self, boxed};
 
-#[doc(hidden)]
-pub use self::foreign::ForeignCaller;
 pub(crate) use self::handshake::Key;
 use self::{
-    calls::{Calls, Reply, Request},
+    calls::{Calls, Mode, Reply, Request},
     connection::{Connection, Reader},
     directory::{Directory, Route},
     foreign::ForeignCalls,
     handshake::{Failure, Greeted, WarningLimiter},
     server::Handler,
     target::Target,
+};
+#[doc(hidden)]
+pub use self::{
+    foreign::ForeignCaller,
+    transfer::{Stage, Transfer},
 };
 use crate::keyring::Keyring;
 
@@ -346,7 +352,7 @@ impl Peers {
     /// [`PeerError`].
     pub async fn call<C: PeerCall>(&self, node: NodeId, call: &C, within: Duration) -> Result<C::Answer, PeerError> {
         let route = self.0.directory.read().route(node)?;
-        self.ask(route, call, within, None).await
+        self.ask(route, call, within, Mode::Plain).await
     }
 
     /// Like [`Self::call`], for one part of a long transfer. A connection queues only two such calls at once, so they
@@ -360,7 +366,19 @@ impl Peers {
         queued: &Notify,
     ) -> Result<C::Answer, PeerError> {
         let route = self.0.directory.read().route(node)?;
-        self.ask(route, call, within, Some(queued)).await
+        self.ask(route, call, within, Mode::Paced(queued)).await
+    }
+
+    /// Like [`Self::call`], but on the bulk lane, and for as long as the request or the response keeps moving.
+    #[doc(hidden)]
+    pub async fn transfer<C: PeerCall>(
+        &self,
+        node: NodeId,
+        call: &C,
+        transfer: Transfer<'_>,
+    ) -> Result<C::Answer, PeerError> {
+        let route = self.0.directory.read().route(node)?;
+        self.ask(route, call, transfer.stall_timeout, Mode::Transfer(transfer)).await
     }
 
     /// Like [`Self::call`], for a peer whose node id is not known yet.
@@ -374,7 +392,7 @@ impl Peers {
         within: Duration,
     ) -> Result<C::Answer, PeerError> {
         let target = self.0.directory.write().target_by_address(address);
-        self.ask(Route::To(target), call, within, None).await
+        self.ask(Route::To(target), call, within, Mode::Plain).await
     }
 
     /// Like [`Self::call`], on a new connection to `address`, where `node` must answer. That may be this node's own id.
@@ -387,7 +405,7 @@ impl Peers {
         within: Duration,
     ) -> Result<C::Answer, PeerError> {
         let target = Target::new(address, Some(node));
-        let answer = self.ask(Route::To(Arc::clone(&target)), call, within, None).await;
+        let answer = self.ask(Route::To(Arc::clone(&target)), call, within, Mode::Plain).await;
         target.give_up(None);
         answer
     }
@@ -403,10 +421,11 @@ impl Peers {
         route: Route,
         call: &C,
         within: Duration,
-        queued: Option<&Notify>,
+        mode: Mode<'_>,
     ) -> Result<C::Answer, PeerError> {
         let size = codec::encoded_len(call) as usize;
-        let request = Request { call: C::ID, lane: lane(C::LANE, size), size, encode: &|| codec::encode(call), queued };
+        let lane = if matches!(mode, Mode::Transfer(_)) { Lane::Bulk } else { lane(C::LANE, size) };
+        let request = Request { call: C::ID, lane, size, encode: &|| codec::encode(call), mode };
         codec::decode(&self.send(route, &request, within).await?).map_err(|error| {
             self.0.counts[request.lane as usize].failures.fetch_add(1, Ordering::Relaxed);
             PeerError::Lost(format!("failed to decode response: {error}"))
@@ -526,7 +545,7 @@ impl Inner {
     /// Registers a connection after its handshake. `stream` must belong to the runtime of `lane`.
     fn open(&self, lane: Lane, stream: TcpStream, greeted: Greeted) -> (Arc<Connection>, Reader) {
         let traffic = self.directory.write().traffic(greeted.1.node);
-        let (connection, reader) = Connection::new(stream, greeted, traffic);
+        let (connection, reader) = Connection::new(lane, stream, greeted, traffic);
         self.connections.lock().push(Arc::clone(&connection));
         // Check after registering: a stop, cut, removal or rotation since the handshake would have missed it.
         if self.stopping.is_cancelled() {

@@ -12,8 +12,9 @@ use std::{
 use protocol::{
     codec,
     peer::{
-        Lane,
+        Lane, PeerCall,
         frame::{HEADER, Header, Kind, MAX_MESSAGE},
+        raft::SnapshotPart,
     },
 };
 use serde::Serialize;
@@ -127,6 +128,14 @@ async fn serve_on_lane(peers: Arc<Inner>, stream: TcpStream, greeted: Greeted) {
     });
 }
 
+/// The first call on a bulk connection, which every release refuses without effect. A real call might look like one of
+/// the control lane, or take longer than [`FIRST_CALL_TIMEOUT`] to arrive.
+pub(super) fn bulk_opener() -> Message {
+    let part = SnapshotPart { group: u32::MAX, transfer: 0, number: 0, chunk: Vec::new(), install: None };
+    // Calls are numbered from 1, so the response is discarded.
+    Message::new(Kind::Call, SnapshotPart::ID, 0, codec::encode(&part).into())
+}
+
 /// Peeks at the first call's header to determine its lane.
 async fn first_lane(peers: &Inner, stream: &TcpStream) -> io::Result<Lane> {
     let mut head = [0; HEADER];
@@ -134,6 +143,10 @@ async fn first_lane(peers: &Inner, stream: &TcpStream) -> io::Result<Lane> {
     // An invalid header closes the connection later, when it is read.
     let header = Header::decode(&head).ok().filter(|_| whole);
     let Some(header) = header else { return Ok(Lane::Control) };
+    if header.call == SnapshotPart::ID {
+        // A node that is starting has no handler for the opener yet.
+        return Ok(Lane::Bulk);
+    }
     let kind = peers.handlers.read().get(&header.call).map_or(Lane::Control, |(kind, _)| *kind);
     Ok(lane(kind, header.left as usize))
 }
@@ -234,7 +247,7 @@ impl Inbound {
         self.keepalive.start();
         // Queued data serves as a keepalive too.
         if self.connection.is_idle() {
-            let alive = Message { kind: Kind::Alive, call: 0, number: 0, body: bytes::Bytes::new(), permit: None };
+            let alive = Message::new(Kind::Alive, 0, 0, bytes::Bytes::new());
             // The reader finds out that it is closed.
             drop(self.connection.send(alive));
         }
@@ -298,7 +311,7 @@ impl Responder {
 
     fn send(&mut self, kind: Kind, body: Vec<u8>, permit: Option<OwnedSemaphorePermit>) {
         let Some(_in_flight) = self.permit.take() else { return };
-        let message = Message { kind, call: self.call, number: self.number, body: body.into(), permit };
+        let message = Message { permit, ..Message::new(kind, self.call, self.number, body.into()) };
         // Nobody waits on a closed connection.
         drop(self.connection.send(message));
     }

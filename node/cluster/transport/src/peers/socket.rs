@@ -1,4 +1,4 @@
-//! TCP options for peer connections.
+//! TCP options for peer connections, and the state of their send buffers.
 
 use std::{
     io,
@@ -8,6 +8,8 @@ use std::{
 
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
+
+use super::window::Buffered;
 
 /// TCP keepalive: probe after one idle second, and close after two unanswered probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,6 +37,34 @@ pub(super) fn prepare_caller(stream: &TcpStream) -> io::Result<()> {
 pub(super) fn prepare_server(stream: &TcpStream) -> io::Result<()> {
     prepare_caller(stream)?;
     Ok(sockopt::set_tcp_user_timeout(stream, USER_TIMEOUT.as_millis() as u32)?)
+}
+
+/// The contents of the send buffer. It counts as empty if the kernel does not tell, which leaves the limits to TCP.
+pub(super) fn buffered(stream: &TcpStream) -> Buffered {
+    let query = |request| {
+        let mut bytes: libc::c_int = 0;
+        // SAFETY: the descriptor is open as long as `stream` is, and both requests write one `int`.
+        let done = unsafe { libc::ioctl(stream.as_raw_fd(), request, &raw mut bytes) };
+        if done == 0 { bytes as u64 } else { 0 }
+    };
+    Buffered { unacknowledged: query(libc::TIOCOUTQ), unsent: query(libc::SIOCOUTQNSD as libc::Ioctl) }
+}
+
+/// The maximum segment size, or 0 if the kernel does not tell.
+pub(super) fn segment_bytes(stream: &TcpStream) -> u64 {
+    let mut bytes: libc::c_int = 0;
+    let mut length = size_of::<libc::c_int>() as libc::socklen_t;
+    // SAFETY: the descriptor is open as long as `stream` is, and at most `length` bytes are written.
+    let done = unsafe {
+        libc::getsockopt(
+            stream.as_raw_fd(),
+            libc::IPPROTO_TCP,
+            libc::TCP_MAXSEG,
+            (&raw mut bytes).cast(),
+            &raw mut length,
+        )
+    };
+    if done == 0 { bytes as u64 } else { 0 }
 }
 
 /// Sets a TCP option that `rustix` does not know.

@@ -23,7 +23,7 @@ use super::{
     calls::Calls,
     cipher,
     handshake::{self, Failure, Greeted, Key},
-    socket,
+    server, socket,
 };
 
 /// Shorter than the kernel's one-second SYN retransmission, so that a healed link is noticed sooner.
@@ -130,6 +130,10 @@ impl Target {
             if failure.is_refusal() { PeerError::Refused(why) } else { PeerError::Unreachable(why) }
         })?;
         let (connection, reader) = peers.open(lane, stream, greeted);
+        if lane == Lane::Bulk {
+            // The first call finds out if the connection is closed.
+            drop(connection.send(server::bulk_opener()));
+        }
         let calls = Calls::new(Arc::clone(&connection));
         let (peers_too, reading) = (Arc::clone(peers), Arc::clone(&calls).read_responses(reader));
         peers.spawn(lane, async move {
