@@ -84,6 +84,10 @@ pub enum MetaCommand {
     /// Opens the successor of `expired`, unless one is open already. Unlike `OpenSession`, a delayed duplicate of this
     /// command cannot close a session that is in use.
     ReopenSession { expired: SessionId, node_name: String },
+    /// Deletes the session record of a departed node, if `session` is its newest and has ended. Every shard must have
+    /// fenced it. [`MetaReply::SessionExpired`] says whether the record was deleted.
+    #[doc(hidden)]
+    ForgetSession { session: SessionId },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Default)]
@@ -273,6 +277,10 @@ pub enum ShardOp {
     /// Answered with [`ShardReply::Accepted`] or [`ShardReply::MapRefused`].
     #[doc(hidden)]
     Map(Arc<crate::map::MapOp>),
+    /// Rejects all further commands of these sessions, and deletes what the shard keeps for their nodes. Answered with
+    /// [`ShardReply::Finished`].
+    #[doc(hidden)]
+    ForgetSessions(Arc<crate::forgotten::ForgottenSessions>),
 }
 
 /// Logs above this many bytes go into the shard as parts, so that no entry exceeds [`MAX_ENTRY`].

@@ -187,6 +187,17 @@ fn reopening_a_session_has_its_frozen_bytes_and_needs_level_2() {
 }
 
 #[test]
+fn forgetting_sessions_has_its_frozen_bytes_and_needs_level_6() {
+    let command = MetaCommand::ForgetSession { session: session() };
+    assert_eq!(hex::encode(codec::encode(&command)), "010500000002000000000000000500000000000000");
+    let forgotten = crate::forgotten::ForgottenSessions::default().with(session(), &[NodeId(3)]);
+    let op = ShardOp::ForgetSessions(Arc::new(forgotten));
+    let frozen = "01190000000500000000000000010000000000000003000000000000000000000000000000";
+    assert_eq!(hex::encode(codec::encode(&op)), frozen);
+    assert_eq!([command.required_level(), op.required_level()], [FeatureLevel::RELEASE_0_6; 2]);
+}
+
+#[test]
 fn byte_fields_are_encoded_as_sequences_of_bytes() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Fast(#[serde(with = "codec::bytes")] Vec<u8>);

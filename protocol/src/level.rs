@@ -34,7 +34,8 @@ impl FeatureLevel {
     /// The incarnations of apps, and redrives that wait for their schedule's unfinished run.
     #[doc(hidden)]
     pub const INCARNATIONS: Self = Self(5);
-    /// The level of release 0.6.0. Incidents, dead letters and the failures of maps keep the cause of an error.
+    /// The level of release 0.6.0. Incidents, dead letters and the failures of maps keep the cause of an error, and the
+    /// sessions of departed nodes are forgotten.
     #[doc(hidden)]
     pub const RELEASE_0_6: Self = Self(6);
     /// The highest level that this build supports, and the level of a new cluster.
@@ -164,6 +165,7 @@ impl MetaCommand {
                 conditions.chain(txn.ops.iter().map(MetaOp::required_level)).max().unwrap_or(FeatureLevel::ACTIONS)
             }
             Self::OpenSession { .. } | Self::ExpireSession { .. } | Self::Checksum => FeatureLevel::ACTIONS,
+            Self::ForgetSession { .. } => FeatureLevel::RELEASE_0_6,
             Self::ReopenSession { .. } => FeatureLevel::PROGRAMMING_MODEL,
         }
     }
@@ -238,6 +240,7 @@ impl ShardOp {
             Self::AddUsage(_) => Feature::Usage.required_level(),
             Self::Keyed(_) | Self::Withdraw { .. } | Self::ExpireKeys => Feature::IdempotencyKeys.required_level(),
             Self::Cancel(_) => Feature::Cancellation.required_level(),
+            Self::ForgetSessions(_) => FeatureLevel::RELEASE_0_6,
             Self::Incident(_) | Self::Map(_) => FeatureLevel::INCARNATIONS,
             Self::Purge(_) | Self::Kv(_) => FeatureLevel::APPLICATIONS,
             Self::Fire(_) | Self::AcceptStep(_) | Self::Advance(_) => FeatureLevel::PROGRAMMING_MODEL,

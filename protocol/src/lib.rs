@@ -31,6 +31,8 @@ pub mod error_cause;
 pub mod feed;
 pub mod flow;
 #[doc(hidden)]
+pub mod forgotten;
+#[doc(hidden)]
 pub mod hold;
 pub mod idempotency;
 pub mod identity;

@@ -21,8 +21,8 @@ use crate::{
     error::StoreError,
     identity::Member,
     key_spaces::{
-        FeedRemovals, Fences, HighestSequence, Holders, KeySpace, KvOutcomes, Replies, Sessions, StoredValue, Values,
-        generation_prefix,
+        DepartedBatches, FeedRemovals, Fences, Forgotten, HighestSequence, Holders, KeySpace, KvOutcomes, Replies,
+        Sessions, StoredValue, UsageBatches, Values, generation_prefix,
     },
     snapshot::{self, SnapshotData, SnapshotReceiver},
     state_machine::StateMachine,
@@ -96,7 +96,7 @@ impl Restoring {
             self.lost.insert(apply::key::<Sessions>(key)?, apply::value::<Sessions>(value)?.node_name);
             Ok(ControlFlow::Continue(()))
         })?;
-        for space in [Sessions::NUMBER, Replies::NUMBER, HighestSequence::NUMBER] {
+        for space in [Sessions::NUMBER, Replies::NUMBER, HighestSequence::NUMBER, Forgotten::NUMBER] {
             state.delete_range(vec![space], vec![space + 1]);
         }
         let setting = |name: &str| MetaKey::Setting(name.to_owned());
@@ -132,7 +132,9 @@ impl Restoring {
             activations::apply(state, self.taken_ms, &ShardOp::Fence { session, node_name }, &mut batch)?;
         }
         // The new cluster reuses the node ids, so their fences and the outcomes of their proposals must not remain.
-        for space in [Fences::NUMBER, KvOutcomes::NUMBER] {
+        for space in
+            [Fences::NUMBER, Forgotten::NUMBER, KvOutcomes::NUMBER, UsageBatches::NUMBER, DepartedBatches::NUMBER]
+        {
             state.delete_range(vec![space], vec![space + 1]);
         }
         activations::feeds::remove_watches_after(state, self.meta_index)?;

@@ -102,6 +102,19 @@ pub(crate) fn scan_prefix(
     state.scan(prefix, &after_prefix(prefix), visit)
 }
 
+/// A key of space `S` with its value.
+type Entry<S> = (<S as KeySpace>::Key, <S as KeySpace>::Value);
+
+/// The whole content of a small space.
+pub(crate) fn entries<S: KeySpace>(state: &impl ReadState) -> Result<Vec<Entry<S>>, StoreError> {
+    let mut entries = Vec::new();
+    scan_prefix(state, &[S::NUMBER], &mut |key_bytes, value_bytes| {
+        entries.push((key::<S>(key_bytes)?, value::<S>(value_bytes)?));
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(entries)
+}
+
 /// The first key after all that begin with `prefix`. Empty (unbounded) for a prefix of only 0xff, which no space has.
 pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();

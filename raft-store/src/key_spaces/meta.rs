@@ -131,7 +131,7 @@ Counts = 0x13: CountKey => u64,
 }));
 
 key_space!(
-    /// The newest session of each node that ever had one.
+    /// The newest session of each node, unless it is [forgotten](super::Forgotten).
     Sessions = 0x14: NodeId => SessionRecord,
     |key, out| { out.u64(key.0); }, |from| from.u64().map(NodeId));
 

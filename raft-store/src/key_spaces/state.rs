@@ -1,6 +1,6 @@
 //! The parts of the `state` column family that describe a group: generations, Raft metadata and the feature level.
 
-use protocol::level::FeatureLevel;
+use protocol::{forgotten::ForgottenSessions, level::FeatureLevel};
 
 use super::define::{KeySpace, key_space};
 use crate::{
@@ -26,6 +26,9 @@ pub const FIRST_DATA_SPACE: u8 = 0x10;
 key_space!(
     /// The shard's feature level; absent at level 1.
     Level = 0x27: () => FeatureLevel, |_k, _out| {}, |_from| Some(()));
+key_space!(
+    /// The sessions of departed nodes, in `meta` and in each shard. Absent until the first is forgotten.
+    Forgotten = 0x38: () => ForgottenSessions, |_k, _out| {}, |_from| Some(()));
 
 /// The initial generation of a group. It is current until another one is recorded.
 pub const FIRST_GENERATION: u32 = 1;

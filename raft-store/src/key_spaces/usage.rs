@@ -17,6 +17,9 @@ key_space!(
 key_space!(
     /// The last batch of usage that each node added.
     UsageBatches = 0x35: NodeId => BatchId, |key, out| { out.u64(key.0); }, |from| from.u64().map(NodeId));
+key_space!(
+    /// The last batch of a departed node, with the day of its departure. It expires with that day's records.
+    DepartedBatches = 0x39: NodeId => (u32, BatchId), |key, out| { out.u64(key.0); }, |from| from.u64().map(NodeId));
 
 /// Prefix of the usage totals of a day, or of one namespace on that day.
 pub fn usage_prefix(day: u32, namespace: Option<&EntityName>) -> Vec<u8> {

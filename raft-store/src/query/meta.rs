@@ -7,13 +7,14 @@ use std::{
 
 use protocol::{
     EntityName, FullyQualifiedName, Revision, SessionId, command::MetaKey, document::Table, entity::Collection,
+    forgotten::ForgottenSessions,
 };
 
 use crate::{
     apply::{self, ReadState, scan_prefix},
     error::StoreError,
     key_spaces::{
-        CountKey, Counts, KeySpace, List, PackageList, Sessions, Values, auth_keys_prefix, entities_prefix,
+        CountKey, Counts, Forgotten, KeySpace, List, PackageList, Sessions, Values, auth_keys_prefix, entities_prefix,
         generation_prefix, list_prefix, subjects_prefix,
     },
     store::{Group, Inner},
@@ -159,7 +160,13 @@ impl MetaReader {
         })
     }
 
-    /// The newest session of every node that ever had one, by node.
+    /// The ended sessions of departed nodes, which [`Self::sessions`] omits.
+    #[doc(hidden)]
+    pub fn forgotten_sessions(&self) -> Result<ForgottenSessions, StoreError> {
+        Ok(apply::get::<Forgotten>(&self.frozen(), &())?.unwrap_or_default())
+    }
+
+    /// The newest session of every node, by node. That of a departed compute node is deleted.
     pub fn sessions(&self) -> Result<Vec<NewestSession>, StoreError> {
         let mut sessions = Vec::new();
         scan_prefix(&self.frozen(), &[Sessions::NUMBER], &mut |key, value| {

@@ -39,8 +39,8 @@ use crate::{
     error::StoreError,
     key_spaces::{
         Backlog, ByName, ByStart, CountByHour, CountByName, DAYS, DaySpace, DeferredEvents, FeedStates, Fences,
-        FireInputs, IdempotencyKeys, KeyCounts, KeySpace, KvHeads, LogParts, OrderEntries, RecordValue, Records,
-        UnfinishedSpace, UnfinishedValue, Work, day_prefix,
+        FireInputs, Forgotten, IdempotencyKeys, KeyCounts, KeySpace, KvHeads, LogParts, OrderEntries, RecordValue,
+        Records, UnfinishedSpace, UnfinishedValue, Work, day_prefix,
     },
     keys::{KeyReader, KeyWriter},
     store::{Group, Inner},
@@ -237,7 +237,9 @@ impl ShardReader {
 
     /// The highest fenced incarnation of `node`, or 0 if none is fenced.
     pub fn fenced(&self, node: NodeId) -> Result<u64, StoreError> {
-        Ok(apply::get::<Fences>(&self.frozen(), &node)?.unwrap_or(0))
+        let view = self.frozen();
+        let forgotten = apply::get::<Forgotten>(&view, &())?.unwrap_or_default();
+        Ok(apply::get::<Fences>(&view, &node)?.unwrap_or(0).max(forgotten.highest(node)))
     }
 
     /// The unfinished activation `id`.

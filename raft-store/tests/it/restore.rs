@@ -49,6 +49,10 @@ async fn a_new_cluster_has_what_users_had_and_takes_over_what_nodes_had_under_wa
     commands.push(setting(NodeTable::SETTING, &NodeTable::default()));
     commands.push(setting(ShardMap::SETTING, &ShardMap::default()));
     commands.push(setting("other", &7_u64));
+    let departed = session(9, 1);
+    commands.push(meta(None, open(9)));
+    commands.push(meta(None, MetaCommand::ExpireSession { session: departed }));
+    commands.push(meta(None, MetaCommand::ForgetSession { session: departed }));
     let last = commands.len() as u64;
     let of_meta = chunks(&old, GroupId::Meta, commands).await?;
     assert!(of_meta.len() > 1);
@@ -67,8 +71,11 @@ async fn a_new_cluster_has_what_users_had_and_takes_over_what_nodes_had_under_wa
         finish("ns", ended, session(2, 1)),
         // Of a node that joined when `meta` had been read.
         accept("ns", newer, session(3, 1)),
+        ShardOp::RaiseLevel(protocol::level::FeatureLevel::RELEASE_0_6),
+        ShardOp::ForgetSessions(Arc::new(old.meta().forgotten_sessions()?)),
     ];
     let of_shard = chunks(&old, SHARD, vec![shard(ops)]).await?;
+    assert_eq!(old.shard(ShardId(0)).fenced(departed.node)?, 1);
 
     let dir = tempfile::tempdir()?;
     let store = Store::open(dir.path(), Options::default())?;
@@ -104,6 +111,7 @@ async fn a_new_cluster_has_what_users_had_and_takes_over_what_nodes_had_under_wa
     assert!(lost.response.result.expect("a reason").as_str().contains("'n2'"));
     assert!(work.activation(&ns, &ended)?.is_some());
     assert_eq!((work.backlog(&ns)?, work.fenced(NodeId(1))?, work.fenced(NodeId(2))?), (2, 0, 0));
+    assert_eq!((users.forgotten_sessions()?.contains(departed), work.fenced(departed.node)?), (false, 0));
 
     // Its first node leads, and revisions go on.
     node.lead_alone().await?;

@@ -4,6 +4,7 @@ mod accepted;
 mod api_usage;
 mod cancel;
 pub(crate) mod dead_letters;
+mod departed;
 pub(crate) mod feeds;
 mod fires;
 mod idempotency;
@@ -33,6 +34,8 @@ use protocol::{
     ActivationId, NodeId, SessionId,
     command::{ShardOp, ShardReply},
     feed::{FeedId, FeedOp},
+    forgotten::ForgottenSessions,
+    kv::Refusal,
     level::FeatureLevel,
 };
 
@@ -40,7 +43,7 @@ use super::{ReadState, State};
 use crate::{
     apply,
     error::StoreError,
-    key_spaces::{Ended, Fences, KeySpace, Level, Records, UnfinishedSpace, UnfinishedValue},
+    key_spaces::{Ended, Fences, Forgotten, KeySpace, Level, Records, UnfinishedSpace, UnfinishedValue},
     mistakes::{Mistake, makes},
 };
 
@@ -84,6 +87,8 @@ pub struct Batch {
     ended_items: Vec<maps::ItemEnd>,
     /// A cache of [`Fences`] by node. Almost all ops come from the same few sessions.
     fences: BTreeMap<NodeId, Option<u64>>,
+    /// A cache of [`Forgotten`].
+    forgotten: Option<ForgottenSessions>,
     /// Activations known to be absent from the state. An id is removed once an op may have stored it.
     new: BTreeSet<ActivationId>,
 }
@@ -138,7 +143,14 @@ impl Batch {
                 highest
             }
         };
-        Ok(highest.is_some_and(|highest| session.incarnation <= highest))
+        Ok(highest.is_some_and(|highest| session.incarnation <= highest) || self.forgotten(state)?.contains(session))
+    }
+
+    fn forgotten(&mut self, state: &impl State) -> Result<&ForgottenSessions, StoreError> {
+        if self.forgotten.is_none() {
+            self.forgotten = apply::get::<Forgotten>(state, &())?;
+        }
+        Ok(self.forgotten.get_or_insert_default())
     }
 
     /// Rejects all further commands of `session` and of the older sessions of its node.
@@ -188,7 +200,7 @@ fn apply_checked(
         ShardOp::Fence { session, node_name } => accepted::fence(state, now_ms, *session, node_name, batch),
         ShardOp::Assign { id, session, attempt } => accepted::assign(state, id, *session, *attempt),
         ShardOp::Release { id, session, attempt } => accepted::release(state, id, *session, *attempt, batch),
-        ShardOp::DropBefore { day } => Ok(retention::drop_before(state, *day)),
+        ShardOp::DropBefore { day } => retention::drop_before(state, *day),
         ShardOp::LogPart { session, namespace: _, id, part, lines } => {
             Ok(records::log_part(state, *session, id, *part, lines))
         }
@@ -209,6 +221,11 @@ fn apply_checked(
         ShardOp::Incident(op) => incidents::apply(state, now_ms, op),
         ShardOp::Map(op) => maps::apply(state, now_ms, op, batch),
         ShardOp::Purge(op) => purge::apply(state, op),
+        ShardOp::ForgetSessions(forgotten) => departed::forget(state, now_ms, forgotten, batch),
+        // Without the session's outcomes, a repeated proposal would look new.
+        ShardOp::Kv(write) if batch.forgotten(state)?.contains(write.origin.session) => {
+            Ok(ShardReply::Kv(Err(Refusal::Forgotten)))
+        }
         ShardOp::Kv(write) => kv::apply(state, now_ms, write, &mut batch.appended).map(ShardReply::Kv),
     }
 }
@@ -240,6 +257,7 @@ fn session_of(op: &ShardOp) -> Option<SessionId> {
         ShardOp::Keyed(keyed) => session_of(&keyed.op),
         ShardOp::Withdraw { session, .. } => Some(*session),
         ShardOp::ExpireKeys | ShardOp::Cancel(_) | ShardOp::Purge(_) | ShardOp::Kv(_) => None,
+        ShardOp::ForgetSessions(_) => None,
         ShardOp::AddApiCalls(_) | ShardOp::Incident(_) | ShardOp::Map(_) | ShardOp::Retry(_) => None,
         ShardOp::Start { session, .. }
         | ShardOp::Assign { session, .. }

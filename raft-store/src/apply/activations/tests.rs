@@ -2,6 +2,7 @@
 
 mod api_usage;
 mod cancel;
+mod departed;
 mod feeds;
 mod flows;
 mod idempotency;

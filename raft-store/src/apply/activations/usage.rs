@@ -1,16 +1,16 @@
 //! Usage totals.
 
 use protocol::{
-    Activation,
+    Activation, NodeId,
     command::ShardReply,
     level::{Feature, FeatureLevel},
-    usage::{AddUsage, EXTRA_RETENTION_DAYS, Totals, UsageKey, usage_at},
+    usage::{AddUsage, DAY_MS, EXTRA_RETENTION_DAYS, Totals, UsageKey, usage_at},
 };
 
 use crate::{
     apply::{self, State},
     error::StoreError,
-    key_spaces::{Usage, UsageBatches, usage_prefix},
+    key_spaces::{DepartedBatches, Usage, UsageBatches, usage_prefix},
 };
 
 /// Counts a record that is being stored.
@@ -24,7 +24,10 @@ pub fn count(state: &mut impl State, level: FeatureLevel, record: &Activation) -
 
 /// Adds a batch, unless it or a later one of its process has been added.
 pub fn add(state: &mut impl State, add: &AddUsage) -> Result<ShardReply, StoreError> {
-    let last = apply::get::<UsageBatches>(state, &add.session.node)?;
+    let last = match apply::get::<UsageBatches>(state, &add.session.node)? {
+        None => apply::get::<DepartedBatches>(state, &add.session.node)?.map(|(_, last)| last),
+        last => last,
+    };
     if last.is_some_and(|last| last.process == add.batch.process && last.sequence >= add.batch.sequence) {
         return Ok(ShardReply::Duplicate);
     }
@@ -33,9 +36,24 @@ pub fn add(state: &mut impl State, add: &AddUsage) -> Result<ShardReply, StoreEr
     Ok(ShardReply::Accepted)
 }
 
-/// Deletes the totals that expire when records before `day` do.
-pub fn expire(state: &mut impl State, day: u32) {
+/// Lets the last batch of a departed node expire. A node that was only cut off repeats that batch in its next session.
+pub fn depart(state: &mut impl State, now_ms: u64, node: NodeId) -> Result<(), StoreError> {
+    if let Some(last) = apply::get::<UsageBatches>(state, &node)? {
+        apply::delete::<UsageBatches>(state, &node);
+        apply::put::<DepartedBatches>(state, &node, &((now_ms / DAY_MS) as u32, last));
+    }
+    Ok(())
+}
+
+/// Deletes the totals and batches that expire when records before `day` do.
+pub fn expire(state: &mut impl State, day: u32) -> Result<(), StoreError> {
     state.delete_range(usage_prefix(0, None), usage_prefix(day.saturating_sub(EXTRA_RETENTION_DAYS), None));
+    for (node, (departed, _)) in apply::entries::<DepartedBatches>(state)? {
+        if departed < day {
+            apply::delete::<DepartedBatches>(state, &node);
+        }
+    }
+    Ok(())
 }
 
 fn increase(state: &mut impl State, key: &UsageKey, amount: &Totals) -> Result<(), StoreError> {

@@ -73,6 +73,7 @@ fn act(
         MetaCommand::OpenSession { node, node_name } => sessions::open(state, *node, node_name, changes),
         MetaCommand::ReopenSession { expired, node_name } => sessions::reopen(state, *expired, node_name, changes),
         MetaCommand::ExpireSession { session } => sessions::expire(state, *session, changes),
+        MetaCommand::ForgetSession { session } => sessions::forget(state, *session, changes),
         // `checksum.rs` computes the checksum; the state does not change.
         MetaCommand::Checksum => Ok(MetaReply::ChecksumBegun),
     }

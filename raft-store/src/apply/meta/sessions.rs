@@ -1,4 +1,4 @@
-//! Sessions: one per process start of a node. Incarnations only increase, even across an expiry.
+//! Sessions: one per process start of a node. Incarnations only increase, even across an expiry or a departure.
 
 use protocol::{SessionId, command::MetaReply, ids::NodeId};
 
@@ -6,7 +6,7 @@ use super::{MetaChange, dedup};
 use crate::{
     apply::{self, State},
     error::StoreError,
-    key_spaces::{SessionRecord, Sessions},
+    key_spaces::{Forgotten, SessionRecord, Sessions},
 };
 
 /// Whether `session` is the open session of its node.
@@ -23,7 +23,10 @@ pub fn open(
     changes: &mut Vec<MetaChange>,
 ) -> Result<MetaReply, StoreError> {
     let newest = apply::get::<Sessions>(state, &node)?;
-    let incarnation = newest.as_ref().map_or(1, |newest| newest.incarnation + 1);
+    let incarnation = match &newest {
+        Some(newest) => newest.incarnation + 1,
+        None => apply::get::<Forgotten>(state, &())?.unwrap_or_default().highest(node) + 1,
+    };
     let closed = newest.filter(|newest| newest.open).map(|newest| SessionId { node, incarnation: newest.incarnation });
     if let Some(closed) = closed {
         dedup::forget(state, closed)?;
@@ -62,6 +65,25 @@ pub fn expire(
     };
     apply::put::<Sessions>(state, &session.node, &SessionRecord { open: false, ..open });
     dedup::forget(state, session)?;
+    changes.push(MetaChange::SessionExpired(session));
+    Ok(MetaReply::SessionExpired(true))
+}
+
+/// Deletes the record of `session` if it is its node's newest and has ended.
+pub fn forget(
+    state: &mut impl State,
+    session: SessionId,
+    changes: &mut Vec<MetaChange>,
+) -> Result<MetaReply, StoreError> {
+    let newest = apply::get::<Sessions>(state, &session.node)?;
+    if newest.is_none_or(|newest| newest.open || newest.incarnation != session.incarnation) {
+        return Ok(MetaReply::SessionExpired(false));
+    }
+    apply::delete::<Sessions>(state, &session.node);
+    let others: Vec<NodeId> = apply::entries::<Sessions>(state)?.into_iter().map(|(node, _)| node).collect();
+    let forgotten = apply::get::<Forgotten>(state, &())?.unwrap_or_default();
+    apply::put::<Forgotten>(state, &(), &forgotten.with(session, &others));
+    // Makes the caches of sessions reload.
     changes.push(MetaChange::SessionExpired(session));
     Ok(MetaReply::SessionExpired(true))
 }

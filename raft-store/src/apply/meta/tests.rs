@@ -332,3 +332,22 @@ fn replies_are_bounded_and_deleted_with_their_session() {
     assert_eq!(late, MetaReply::SessionClosed);
     assert!(meta.listed(None).is_empty());
 }
+
+#[test]
+fn a_forgotten_node_returns_with_a_higher_incarnation() {
+    let session = |node, incarnation| SessionId { node: NodeId(node), incarnation };
+    let forget = |incarnation| MetaCommand::ForgetSession { session: session(2, incarnation) };
+    let mut meta = Meta::default();
+    for node in [1, 2, 2] {
+        meta.open(node);
+    }
+    assert_eq!(meta.run(None, &forget(2)), MetaReply::SessionExpired(false), "it is open");
+    meta.run(None, &MetaCommand::ExpireSession { session: session(2, 2) });
+    assert_eq!(meta.run(None, &forget(1)), MetaReply::SessionExpired(false), "it is not the newest");
+    assert_eq!(meta.run(None, &forget(2)), MetaReply::SessionExpired(true));
+    assert_eq!(crate::apply::entries::<crate::key_spaces::Sessions>(&meta.state).unwrap().len(), 1);
+
+    assert_eq!(meta.open(1), MetaReply::SessionOpened { session: session(1, 2), closed: Some(session(1, 1)) });
+    assert_eq!(meta.open(2), MetaReply::SessionOpened { session: session(2, 3), closed: None });
+    assert_eq!(meta.run(None, &forget(2)), MetaReply::SessionExpired(false), "a delayed duplicate");
+}

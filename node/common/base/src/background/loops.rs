@@ -27,6 +27,7 @@ loops! {
     LEADER_HINTS: Node "leader-hints";
     LOSSY_LEADER: Node "lossy-leader";
     REJOIN: Node "rejoin";
+    DEPARTED_NODES: MetaLeader "departed-nodes";
     CLOCK_MONITOR: Node "clock-monitor";
     CLUSTER_SETTINGS: Node "cluster-settings";
     // Accepted work and its records.
