@@ -1,6 +1,9 @@
 //! This node's identity and the addresses and status of its peers. No I/O.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+};
 
 use protocol::{
     NodeId,
@@ -15,6 +18,9 @@ pub(super) struct Directory {
     nodes: BTreeMap<NodeId, Node>,
     /// Targets that are called by address rather than node id.
     unnamed: BTreeMap<String, Arc<Target>>,
+    /// The highest ID among the nodes that have left, and the traffic of those whose entries are deleted.
+    highest_left: Option<NodeId>,
+    left_traffic: Traffic,
 }
 
 #[derive(Default)]
@@ -79,9 +85,21 @@ impl Directory {
 
     /// Drops a node's address until it is learned again.
     pub fn release(&mut self, id: NodeId) -> Option<Arc<Target>> {
+        self.delete_left();
+        self.highest_left = self.highest_left.max(Some(id));
         let node = self.nodes.get_mut(&id)?;
         node.has_left = true;
         node.target.take()
+    }
+
+    /// Deletes the entries of the nodes that have left, unless a connection still counts traffic in them.
+    fn delete_left(&mut self) {
+        let is_unused =
+            |node: &Node| node.has_left && !node.is_removed && !node.is_cut && Arc::strong_count(&node.traffic) == 1;
+        for (_, node) in self.nodes.extract_if(.., |_, node| is_unused(node)) {
+            *self.left_traffic.sent.get_mut() += node.traffic.sent.load(Ordering::Relaxed);
+            *self.left_traffic.received.get_mut() += node.traffic.received.load(Ordering::Relaxed);
+        }
     }
 
     pub fn set_cut(&mut self, id: NodeId, is_cut: bool) {
@@ -142,7 +160,9 @@ impl Directory {
 
     /// The traffic counters of node `id`. A peer without an id gets counters that are not reported.
     pub fn traffic(&mut self, id: Option<NodeId>) -> Arc<Traffic> {
-        id.map(|id| Arc::clone(&self.nodes.entry(id).or_default().traffic)).unwrap_or_default()
+        // A late connection must not list a node again.
+        let unknown = || Node { has_left: id <= self.highest_left, ..Node::default() };
+        id.map(|id| Arc::clone(&self.nodes.entry(id).or_insert_with(unknown).traffic)).unwrap_or_default()
     }
 
     /// All other known nodes that have neither left nor been removed.
@@ -154,7 +174,7 @@ impl Directory {
 
     /// Traffic counters of all nodes, including removed ones so that totals never decrease.
     pub fn all_traffic(&self) -> impl Iterator<Item = &Traffic> {
-        self.nodes.values().map(|node| &*node.traffic)
+        self.nodes.values().map(|node| &*node.traffic).chain([&self.left_traffic])
     }
 
     pub fn targets(&self) -> Vec<Arc<Target>> {
@@ -184,6 +204,19 @@ mod tests {
         assert_eq!(why, "node n belongs to cluster b, node n to cluster a");
         let joining = Directory::new(node(None, None));
         assert!(matches!(joining.receive(&node(Some("b"), Some(2))), Reception::Welcome(_)));
+    }
+
+    #[test]
+    fn nodes_that_have_left_do_not_accumulate_but_their_traffic_counts() {
+        let mut directory = Directory::default();
+        for id in (1..=10).map(NodeId) {
+            directory.traffic(Some(id)).sent.store(1, Ordering::Relaxed);
+            directory.release(id);
+        }
+        assert_eq!(directory.nodes.len(), 1);
+        assert_eq!(directory.all_traffic().map(|traffic| traffic.sent.load(Ordering::Relaxed)).sum::<u64>(), 10);
+        directory.traffic(Some(NodeId(1)));
+        assert_eq!(directory.members().count(), 0);
     }
 
     #[test]
