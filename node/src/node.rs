@@ -16,8 +16,10 @@ mod feeds;
 mod gateway;
 mod guest;
 mod joining;
+mod leave_files;
 mod public_api;
 pub(crate) mod reclaim;
+mod rejoin;
 mod session;
 mod sockets;
 mod startup;
@@ -55,6 +57,7 @@ use whisp_transport::liveness::Members;
 pub use self::error::NodeError;
 pub(crate) use self::sockets::bind;
 use self::{
+    leave_files::LeaveFiles,
     sockets::{listen, open},
     threads::{Threads, on},
 };
@@ -70,6 +73,8 @@ const LEASE_GRACE: Duration = Duration::from_secs(2);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The shortest shutdown delay of a node with peers, which learn through gossip that it is draining.
 const MIN_CLUSTER_DELAY: Duration = Duration::from_secs(2);
+/// Time for the runtime to deliver a signal that has already arrived.
+const SIGNAL_DELIVERY: Duration = Duration::from_millis(10);
 
 /// The log target of every feature's `start`.
 const STARTUP_LOG_TARGET: &str = "node::node::startup";
@@ -134,7 +139,12 @@ impl Node {
         system::raise_file_limit();
         let system = actix_web::rt::System::new();
         let (outcome, store) = system.block_on(async {
-            let node = Self::launch(config).await?;
+            let data_dir = config.data_dir.clone();
+            let files = LeaveFiles(&data_dir);
+            let node = match Self::launch(config).await {
+                Err(NodeError::Removed(_)) if files.is_handing_over() => return Err(rejoin::restart(&data_dir)),
+                launched => launched?,
+            };
             let store = node.groups.store().clone();
             node.announce();
             let groups = &node.groups;
@@ -151,7 +161,9 @@ impl Node {
                 node.stop(false).await;
                 return Ok((outcome, store));
             }
+            let will_rejoin = matches!(outcome, Err(NodeError::Removed(_))) && files.is_handing_over();
             match &outcome {
+                Err(_) if will_rejoin => tracing::warn!("resuming the handover of the previous stop before rejoining"),
                 Ok(()) => whisp_invoke::telemetry::expect_stop(),
                 Err(NodeError::Removed(_)) => {
                     tracing::warn!("this node was removed; keep it running and keep its data until it exits");
@@ -176,15 +188,22 @@ impl Node {
                 }
                 Ok(())
             };
+            let mut next_signal = std::pin::pin!(system::stop_signal());
             let (drained, left) = tokio::select! {
                 left = leave => (true, left),
-                signal = system::stop_signal() => {
+                signal = &mut next_signal => {
                     signal.map_err(NodeError::io("cannot listen for signals"))?;
                     tracing::warn!("stopping immediately");
                     (false, if is_leaving { Err(departure::incomplete("it got a second signal")) } else { Ok(()) })
                 }
             };
             node.stop(drained).await;
+            if will_rejoin {
+                if drained && tokio::time::timeout(SIGNAL_DELIVERY, next_signal).await.is_err() {
+                    return Ok((Err(rejoin::restart(&data_dir)), store));
+                }
+                return Ok((Err(departure::incomplete("it got a signal before it could rejoin")), store));
+            }
             Ok::<_, NodeError>((outcome.and(left), store))
         })?;
         drop(system);

@@ -4,6 +4,7 @@ mod clocks;
 mod fixture;
 mod kinds;
 mod leases;
+mod leaving;
 mod limits;
 mod members;
 mod quiescence;

@@ -50,7 +50,7 @@ token:
 
 # The nodes' configuration file, as YAML; docs/reference/configuration.md lists the keys. It is stored in a Secret.
 # The data directory, node name, listen addresses and seed nodes are set by the chart.
-# cluster.leave_on_stop is refused, because a rollout would remove each node for good.
+# cluster.leave_on_stop is refused, because a rollout would copy all data twice.
 config:
   log_format: json
   containers:

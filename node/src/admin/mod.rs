@@ -17,7 +17,7 @@
 //! | `/token` | see `cluster_token.rs` |
 //! | `GET /nodes/can-stop?node=` | whether every group keeps its quorum without a node |
 //! | `GET /nodes/tasks?node=` | the tasks that run on a node |
-//! | `POST /nodes/drain` [`DrainNode`], `POST /nodes/remove` [`WhichNode`] | `{}`, plus `waits_for` if a removal waits |
+//! | `POST /nodes/drain` [`DrainNode`], `POST /nodes/remove` [`WhichNode`] and `force` | `{}`, plus any `waits_for` and `ended_settings` of a removal |
 //! | `POST /backup` [`TakeBackup`], optionally with `toolchains` | a self-delimiting backup stream ([`crate::backup`]) |
 //! | `POST /cluster/verify` [`CompareReplicas`] | list of [`Compared`] |
 //! | `GET /cluster/finalize`, `POST /cluster/finalize` | what finalizing would change; `{}` after doing it |
@@ -72,7 +72,7 @@ pub use whisp_admin_api::{
     BackendStatus, BlockUser, CompareReplicas, DeleteUser, DiskStatus, Done, DrainNode, GetUser, ListUsers, NodeInfo,
     NodeState, OfNamespace, Refusal, SessionStatus, SetLimits, Status, TakeBackup, Token, WhichNode, Whois,
 };
-use whisp_admin_api::{BackupSelection, CreatedUser, FullStatus, RemovalAccepted, RotateKey, RunningTask};
+use whisp_admin_api::{BackupSelection, CreatedUser, FullStatus, RemovalAccepted, RemoveNode, RotateKey, RunningTask};
 use whisp_base::task;
 use whisp_cluster::raft::consistency::Compared;
 use whisp_entities::auth::{IdentityEntry, LimitsUpdate, NamespaceCredentials, NewUser, Users};
@@ -199,7 +199,7 @@ async fn drain_node(admin: Data<AdminState>, which: Json<DrainNode>) -> Answer<D
     Ok(Json(Done {}))
 }
 
-async fn remove_node(admin: Data<AdminState>, which: Json<WhichNode>) -> Answer<RemovalAccepted> {
+async fn remove_node(admin: Data<AdminState>, which: Json<RemoveNode>) -> Answer<RemovalAccepted> {
     Ok(Json(admin.nodes.request_removal(&which).await?))
 }
 

@@ -11,7 +11,8 @@ use std::{
 use protocol::{NodeId, peer::invoke::Drain};
 use raft_store::StoreError;
 use whisp_admin_api::{
-    CompareReplicas, DrainNode, ListedNode, NodeInfo, NodeState, RemovalAccepted, RunningTask, WhichNode, enumerate,
+    CompareReplicas, DrainNode, ListedNode, NodeInfo, NodeState, RemovalAccepted, RemoveNode, RunningTask, WhichNode,
+    enumerate,
 };
 use whisp_cluster::{
     membership::{TableError, reconciler, removal::Removal},
@@ -19,11 +20,13 @@ use whisp_cluster::{
         Groups,
         consistency::{CompareError, Compared},
     },
+    roster::Roster,
 };
 use whisp_invoke::Invoker;
 use whisp_transport::liveness::Members;
 
 use super::{error::AdminError, problems::node_name};
+use crate::config::shared::ending::SettingsReview;
 
 /// Timeout of the drain request to a peer.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -58,7 +61,7 @@ impl NodesError {
 
 /// Why a node was not removed.
 pub(super) enum RemovalError {
-    /// The removal needs the node `down`, among others.
+    /// The removal needs the node `down`, among others, or stored data needs its settings.
     Refused {
         down: NodeId,
         text: String,
@@ -174,22 +177,35 @@ impl Nodes {
     /// Removes a node permanently.
     ///
     /// # Errors
-    /// [`NodesError::Unreachable`] if the removal needs a node that is down, or another [`NodesError`].
+    /// [`NodesError::Unreachable`] if the removal needs a node that is down or would end a setting that stored data
+    /// needs, or another [`NodesError`].
     pub async fn remove(&self, which: &WhichNode) -> Result<(), NodesError> {
-        self.request_removal(which).await.map(drop).map_err(|error| match error {
+        let request = RemoveNode { node: which.node.clone(), force: false };
+        self.request_removal(&request).await.map(drop).map_err(|error| match error {
             RemovalError::Refused { down, text } => NodesError::Unreachable(down, text),
             RemovalError::Failed(error) => error,
         })
     }
 
-    pub(super) async fn request_removal(&self, which: &WhichNode) -> Result<RemovalAccepted, RemovalError> {
+    pub(super) async fn request_removal(&self, which: &RemoveNode) -> Result<RemovalAccepted, RemovalError> {
         let node = self.find(&which.node).map_err(RemovalError::Failed)?;
-        let removal = self.groups.request_removal(node).await?;
+        let settings = SettingsReview::new(node);
+        let review = |before: &Roster, after: &Roster| match settings.check(before, after) {
+            Err(_) if which.force => Ok(()),
+            checked => checked,
+        };
+        let removal = self.groups.request_removal(node, &review).await?;
         let table = self.groups.node_table()?.value;
         let name = |node: &NodeId| node_name(&table, *node);
         let (down, reason, alternative) = match removal {
             Removal::Accepted { waits_for } => {
-                return Ok(RemovalAccepted { waits_for: waits_for.iter().map(name).collect() });
+                let waits_for = waits_for.iter().map(name).collect();
+                return Ok(RemovalAccepted { waits_for, ended_settings: settings.report() });
+            }
+            Removal::Vetoed(reason) => {
+                let fix = "configure another node likewise and restart it, or accept the loss with --force";
+                let text = format!("refusing to remove {}, because {reason}; {fix}", name(&node));
+                return Err(RemovalError::Refused { down: node, text });
             }
             Removal::NeededForQuorum { down } => {
                 (down, "the other nodes would have no quorum".to_owned(), "add a node, or remove a lost node instead")

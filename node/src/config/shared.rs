@@ -1,7 +1,9 @@
 //! The settings that belong to a cluster: what a node declares, and which values then apply to it. No I/O.
 //!
 //! `shared/keys.rs` classifies the keys, and `shared/text.rs` spells their values. [`Roster`] decides the cluster's values.
+//! `shared/ending.rs` finds those that end with a node.
 
+pub(crate) mod ending;
 mod keys;
 #[cfg(test)]
 mod tests;

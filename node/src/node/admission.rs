@@ -1,6 +1,6 @@
 //! Opens the store and the peer transport, and establishes this node's identity in its cluster.
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use protocol::peer::join::Join;
 use raft_store::{
@@ -46,16 +46,10 @@ pub(super) async fn enter(
     raft: &Runtime,
     work: &Runtime,
 ) -> Result<Admitted, NodeError> {
-    let (resources, configured) = (config.resources, config.timers.configured(&config.raft));
+    let configured = config.timers.configured(&config.raft);
     let store_dir = config.data_dir.join("store");
     let has_data = store_dir.exists();
-    let options = raft_store::Options {
-        block_cache: usize::try_from(resources.block_cache.bytes()).unwrap_or(usize::MAX),
-        min_free: config.min_free_disk.bytes(),
-        faults: raft_store::Faults { no_sync: makes(Mistake::NoSync), ..raft_store::Faults::default() },
-        ..raft_store::Options::default()
-    };
-    let store = Store::open_with_jobs(&store_dir, options, resources.background_jobs)?;
+    let store = open_store(config, &store_dir)?;
     let reporter =
         StartupReporter::start(config, work.handle()).map_err(NodeError::io("cannot create the startup socket"))?;
     if let Some(token) = config.cluster.token.as_deref().filter(|_| !config.labels.role.stores_data()) {
@@ -111,6 +105,17 @@ pub(super) async fn enter(
         reporter,
         is_bootstrapping,
     })
+}
+
+pub(super) fn open_store(config: &NodeConfig, directory: &Path) -> Result<Store, NodeError> {
+    let resources = config.resources;
+    let options = raft_store::Options {
+        block_cache: usize::try_from(resources.block_cache.bytes()).unwrap_or(usize::MAX),
+        min_free: config.min_free_disk.bytes(),
+        faults: raft_store::Faults { no_sync: makes(Mistake::NoSync), ..raft_store::Faults::default() },
+        ..raft_store::Options::default()
+    };
+    Ok(Store::open_with_jobs(directory, options, resources.background_jobs)?)
 }
 
 /// Starts the peer transport. Also returns the advertised address, which is empty without `cluster.addr`.

@@ -1,45 +1,72 @@
 //! How a stopping node leaves its cluster. With `cluster.leave_on_stop`, it removes itself and waits until others hold its
-//! data. A compute node only takes itself off the list.
+//! data, and `rejoin` brings it back. A compute node only takes itself off the list.
 
-use std::{fs, io, time::Duration};
+use std::{io, time::Duration};
 
-use tokio::time::{Instant, timeout};
-use whisp_cluster::membership::{compute, removal};
+use tokio::time::{Instant, sleep, timeout};
+use whisp_admin_api::enumerate;
+use whisp_cluster::{
+    membership::{compute, removal},
+    roster::Roster,
+};
 
-use super::{Node, NodeError};
-use crate::config::NodeConfig;
+use super::{
+    Node, NodeError,
+    leave_files::{LeaveFiles, Marker},
+};
+use crate::config::shared::ending::SettingsReview;
 
-/// This file in the store says that other nodes hold all of its data.
-const HANDED_OVER: &str = "store/handed-over";
+/// This and [`MIN_HANDOVER`] are what leaving adds to a stop at most. The systemd unit's stop timeout covers both.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The least time for the handover after a drain that has used up `drain_timeout`. Replicas move during the drain too.
 const MIN_HANDOVER: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(3);
-const REFUSED: &str = "leaving needs three other running nodes that can take its replicas, so it is still a member";
 
 /// Drains `node`, also if it cannot leave.
 pub(super) async fn leave_cluster(node: &Node) -> Result<(), NodeError> {
     let began = Instant::now();
-    let is_removed = removal::leave(&node.groups).await;
+    let removed = timeout(REMOVAL_TIMEOUT, remove_itself(node)).await;
     node.drain().await;
-    if !is_removed.map_err(|error| incomplete(&error.to_string()))? {
-        return Err(incomplete(REFUSED));
+    removed.map_err(|_| incomplete("no leader has confirmed its removal"))??;
+    tokio::select! {
+        () = await_handover(node) => {}
+        cause = handover_failure(node, began) => return Err(incomplete(cause)),
     }
-    let left = node.config.drain_timeout.saturating_sub(began.elapsed());
-    let moved = timeout(left.max(MIN_HANDOVER), await_handover(node)).await;
-    moved.map_err(|_| incomplete("its replicas did not move within drain_timeout"))?;
+    let files = LeaveFiles(&node.config.data_dir);
+    if !files.has(Marker::Leaving) {
+        // An operator's removal came first.
+        return Err(NodeError::Removed(node.groups.node()));
+    }
     tracing::info!("left the cluster; the data directory is no longer needed");
-    fs::write(node.config.data_dir.join(HANDED_OVER), "").map_err(NodeError::io("cannot mark the store as handed over"))
+    files.mark(Marker::HandedOver).map_err(NodeError::io("cannot mark the store as handed over"))
 }
 
-/// Deletes a store that was handed over, so that a node that was only meant to restart joins as a new member.
-pub(super) fn discard_handed_over(config: &mut NodeConfig) -> io::Result<()> {
-    let discarded = config.data_dir.join("store.discarded");
-    if config.data_dir.join(HANDED_OVER).exists() && !config.cluster.join.is_empty() {
-        tracing::warn!("this node left its cluster when it stopped; joining again as a new member");
-        fs::rename(config.data_dir.join("store"), &discarded)?;
-        config.cluster.bootstrap_expect = 0;
+async fn remove_itself(node: &Node) -> Result<(), NodeError> {
+    let settings = SettingsReview::new(node.groups.node());
+    let files = LeaveFiles(&node.config.data_dir);
+    let review = |before: &Roster, after: &Roster| {
+        settings.check(before, after)?;
+        files.mark(Marker::Leaving).map_err(|error| format!("it cannot record that it leaves ({error})"))
+    };
+    let left = removal::leave(&node.groups, &review).await.map_err(|error| incomplete(&error.to_string()))?;
+    left.map_err(|reason| incomplete(&format!("{reason}, so it is still a member")))?;
+    settings.report();
+    Ok(())
+}
+
+/// Returns the cause once waiting is pointless, for a stop that `began` then.
+async fn handover_failure(node: &Node, began: Instant) -> &'static str {
+    sleep(MIN_HANDOVER).await;
+    while began.elapsed() < node.config.drain_timeout {
+        let table = node.groups.node_table().map(|table| table.value).unwrap_or_default();
+        let live = node.members.live();
+        if !live.iter().any(|peer| table.get(peer.node).is_none_or(|entry| !entry.removed)) {
+            return "all other members have stopped or are unreachable";
+        }
+        sleep(POLL_INTERVAL).await;
     }
-    if discarded.exists() { fs::remove_dir_all(discarded) } else { Ok(()) }
+    "its replicas did not move within drain_timeout"
 }
 
 /// Follows the drain of a compute node.
@@ -49,7 +76,10 @@ pub(super) async fn leave_as_compute(node: &Node) -> Result<(), NodeError> {
         return Err(incomplete("it still holds replicas from its earlier role"));
     }
     match timeout(DEPARTURE_TIMEOUT, compute::depart(&node.groups)).await {
-        Ok(Ok(())) => tracing::info!("left the cluster"),
+        Ok(Ok(keys)) if keys.is_empty() => tracing::info!("left the cluster"),
+        Ok(Ok(keys)) => {
+            tracing::warn!(keys = enumerate(keys.into_iter()), "staying a member, because no other has these keys")
+        }
         Ok(Err(_)) | Err(_) => tracing::warn!("failed to reach a leader; the cluster drops this node once it has one"),
     }
     for shard in node.groups.shards() {

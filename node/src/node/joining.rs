@@ -23,7 +23,10 @@ use whisp_base::{background::loops, task};
 use whisp_cluster::{
     blobs,
     blobs::SharedBlobs,
-    membership::{bootstrap, identity_check::IdentityCheck, reconciler, shard_placement, tolerance},
+    membership::{
+        bootstrap, compute::departed, identity_check::IdentityCheck, reconciler, removal::standing, shard_placement,
+        tolerance,
+    },
     peer_clocks::ClockMonitor,
     raft::{Groups, Setup},
     sessions::{lifecycle, recovery, recovery::Inbox},
@@ -38,6 +41,7 @@ use whisp_transport::liveness::{Members, Myself};
 use super::{
     NodeError,
     admission::{Admitted, enter},
+    leave_files::LeaveFiles,
     threads::on,
 };
 use crate::{
@@ -77,6 +81,8 @@ pub(super) struct Joined {
     pub rejoining: CancellationToken,
     joined_at: Instant,
     is_bootstrapping: bool,
+    /// The node runs only to hand over its replicas, and never becomes ready.
+    is_removed: bool,
 }
 
 impl Joined {
@@ -84,6 +90,9 @@ impl Joined {
     /// node serves at once, even if it still has its `bootstrap_expect`.
     pub fn become_ready(&self, config: &NodeConfig, serving: &Serving, runtime: &Handle) {
         let expected = config.cluster.bootstrap_expect;
+        if self.is_removed {
+            return;
+        }
         if !self.is_bootstrapping {
             return serving.ready();
         }
@@ -167,6 +176,7 @@ pub(super) async fn join(
     });
     // Before gossip starts: a live member that does not serve these calls is taken for a binary of level 1.
     groups.serve_upgrades(raft.handle());
+    standing::serve(&groups, raft.handle());
     let (shards, configured) = (groups.settings().shards, config.raft.shards);
     if shards != configured {
         tracing::warn!(
@@ -219,6 +229,7 @@ pub(super) async fn join(
             });
             task::spawn(recovery::run(groups.clone(), inbox, works.clone()));
             loops::SHARD_REPLICAS.spawn(runtime, groups.clone(), shard_placement::host);
+            task::spawn(departed::clean_up(groups.clone()));
             let prepare = {
                 let groups = groups.clone();
                 move |node| blobs::prepare(groups.clone(), Arc::clone(&own_code), node)
@@ -232,6 +243,11 @@ pub(super) async fn join(
         }
     };
     let lost = on(raft, begun).await?;
+    // The new session keeps a removal that an earlier process has proposed from committing.
+    let is_removed = groups.node_table()?.value.get(node).is_some_and(|entry| entry.removed);
+    if !is_removed {
+        LeaveFiles(&config.data_dir).clear().map_err(NodeError::io("cannot record that this node is a member"))?;
+    }
     let joined = Joined {
         token,
         key,
@@ -252,6 +268,7 @@ pub(super) async fn join(
         rejoining,
         joined_at: Instant::now(),
         is_bootstrapping,
+        is_removed,
     };
     Ok((joined, reporter))
 }

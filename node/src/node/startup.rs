@@ -11,9 +11,9 @@ use whisp_base::{clock, task, test_hooks};
 use whisp_containers::manifest::Manifest;
 
 use super::{
-    Node, NodeError, Shared, administration, apps, backends, dashboard, departure, execution, features,
+    Node, NodeError, Shared, administration, apps, backends, dashboard, execution, features,
     joining::{self, Joined},
-    public_api, telemetry, threads, tls,
+    public_api, rejoin, telemetry, threads, tls,
 };
 use crate::{api::Serving, backup, config::NodeConfig, metrics};
 
@@ -35,7 +35,7 @@ impl Node {
         let metrics_socket = telemetry::MetricsSocket::bind(&config)?;
         let tls = tls::bind(&config)?;
         let dashboard = dashboard::bind(&config)?;
-        departure::discard_handed_over(&mut config).map_err(NodeError::io("cannot discard the handed-over store"))?;
+        rejoin::prepare(&mut config).await?;
         let raft = threads::start("raft", config.resources.raft_threads)?;
         let work = threads::start("work", config.resources.work_threads)?;
 

@@ -5,7 +5,7 @@ use cluster_tests::{
     archive::Zip,
     client::ActionOptions,
     cluster::{Cluster, RELAXED, with_config},
-    node::{Options, program},
+    node::{Options, TestNode, program},
     wait,
 };
 use rustix::process::Signal;
@@ -16,6 +16,11 @@ use crate::state;
 
 fn with_eviction(size: usize) -> Cluster {
     Cluster::start_like(program(), size, with_config(&format!("{RELAXED}[cluster]\nevict_after = '3s'\n")))
+}
+
+fn await_forgotten(leader: &TestNode, count: usize) {
+    let forgotten = || leader.log().matches("forgot the last session of a departed node").count();
+    wait::until(TIMEOUT, "the departed nodes to be forgotten", || forgotten() >= count);
 }
 
 #[test]
@@ -32,11 +37,13 @@ fn compute_nodes_hold_nothing_leave_by_themselves_and_rejoin() {
     stable.api().put_action("echo", "nodejs:20", "echo", Default::default());
 
     wait::until(TIMEOUT, "the silent node to be dropped", || members(stable, "id") == [1]);
+    await_forgotten(stable, 2);
     let token = stable.command(&["token", "rotate"]);
     for node in [killed, stopped] {
         node.set_argument("--token", &token);
         node.start_again();
         node.api().invoke("echo", &json!({})).expect(200);
+        node.api().put(&state::at("k"), &json!(2)).expect(200);
     }
     assert_eq!(members(stable, "id"), [1, 2, 3]);
 }
@@ -79,8 +86,10 @@ mod slow {
         paused.signal(Signal::STOP);
         wait::until(TIMEOUT, "the silent node to be dropped", || members(stable, "id") == [1]);
         stable.api().put("/packages/missed", &json!({})).expect(200);
+        await_forgotten(stable, 1);
         paused.signal(Signal::CONT);
         wait::until(TIMEOUT, "the node to catch up", || paused.api().get("/packages/missed").status == 200);
+        wait::until(TIMEOUT, "its next session", || paused.api().put(&state::at("k"), &json!(1)).status == 200);
         assert_eq!(members(stable, "role"), ["all", "compute"]);
     }
 

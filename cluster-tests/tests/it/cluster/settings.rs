@@ -76,6 +76,19 @@ fn a_node_without_the_parameter_key_neither_stores_clear_values_nor_gets_work_th
 }
 
 #[test]
+fn a_removal_names_the_settings_that_it_ends_and_needs_force_for_a_key() {
+    let cluster = pair(&format!("gateway.max_apis = 7\nparameter_storage.keys.aes-128 = '{}=='", "A".repeat(22)));
+    let node = &cluster.nodes[1];
+    let refusal = node.try_command(&["node", "remove", "n1"]);
+    let reason = String::from_utf8_lossy(&refusal.stderr);
+    assert!(reason.contains("parameter_storage.keys.aes-128") && reason.contains("--force"), "{refusal:?}");
+    assert_eq!((refusal.status.code(), members(node, "id").len()), (Some(1), 2));
+
+    let said = node.command(&["node", "remove", "n1", "--force"]);
+    assert!(said.ends_with("nodes: gateway.max_apis, parameter_storage.keys.aes-128"), "{said}");
+}
+
+#[test]
 fn a_restored_cluster_has_none_of_the_old_members_settings() {
     let mut cluster = pair("");
     reconfigure(&mut cluster.nodes[1], "versions.keep = 3\nhttp.public_url = 'https://fn.test'");

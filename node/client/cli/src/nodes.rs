@@ -7,7 +7,9 @@ use std::net::SocketAddr;
 use clap::Subcommand;
 use serde_json::json;
 use url::form_urlencoded::Serializer;
-use whisp_admin_api::{Done, DrainNode, ListedNode, NodeRole, NodeState, RemovalAccepted, WhichNode, enumerate};
+use whisp_admin_api::{
+    Done, DrainNode, ListedNode, NodeRole, NodeState, RemovalAccepted, RemoveNode, WhichNode, enumerate,
+};
 
 use super::{CliError, Target, client, print};
 
@@ -37,6 +39,9 @@ pub struct One {
 pub struct Removed {
     /// Node name or ID
     node: String,
+    /// Remove it even if stored data needs a setting that only this node has, such as a parameter key
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -54,17 +59,21 @@ pub fn run(command: Command) -> Result<(), CliError> {
         }
         Command::Drain(command) => command.run(),
         Command::Undrain(one) => one.set_draining(false),
-        Command::Remove(Removed { node, target }) => {
-            let RemovalAccepted { waits_for } =
-                client::post(&target, "/nodes/remove", &WhichNode { node: node.clone() })?;
-            let text = match enumerate(waits_for.iter().cloned()).as_str() {
+        Command::Remove(Removed { node, force, target }) => {
+            let RemovalAccepted { waits_for, ended_settings } =
+                client::post(&target, "/nodes/remove", &RemoveNode { node: node.clone(), force })?;
+            let mut text = match enumerate(waits_for.iter().cloned()).as_str() {
                 "" => format!("removed node {node}; its replicas move to the other nodes"),
                 down => format!(
                     "removed node {node}, but its replicas wait to move until you start or replace {down}; \
                      do not stop it or delete its data while `whisp status` lists the removal"
                 ),
             };
-            print(&target, &text, &json!({ "removed": node, "waits_for": waits_for }))
+            if !ended_settings.is_empty() {
+                text += "\nthese shared settings have ended with it; to keep one, set it on the other nodes: ";
+                text += &ended_settings.join(", ");
+            }
+            print(&target, &text, &json!({ "removed": node, "waits_for": waits_for, "ended_settings": ended_settings }))
         }
     }
 }

@@ -17,6 +17,12 @@ pub use whisp_admin_api::{NodeLabels, NodeRole};
 /// survives a restore, so that stored actions stay valid. A cluster that was founded below feature level 5 lacks it.
 pub(crate) const LARGEST_MEMORY_SETTING: &str = "largest_memory";
 
+/// Replaces the ticket of a node that has removed itself. The table is frozen, and has no field for that.
+const LEFT: &str = "left";
+
+/// Precedes the ID of a parameter key in the settings.
+pub const KEY_SETTING: &str = "parameter_storage.keys.";
+
 /// Values in a normalized spelling, by configuration key.
 pub type SettingValues = BTreeMap<String, String>;
 
@@ -90,6 +96,13 @@ impl Roster {
         self.profiles.get(&node).and_then(|profile| profile.settings.get(key)) == self.settings.get(key)
     }
 
+    /// The settings with the parameter keys that no member has apart from `node` and evicted ones.
+    pub fn keys_only_on(&self, node: NodeId) -> Vec<String> {
+        let others = || self.profiles.keys().filter(|other| **other != node && !self.evicted.contains(other));
+        let own = self.settings.keys().filter(|key| key.starts_with(KEY_SETTING) && self.agrees(node, key));
+        own.filter(|key| !others().any(|other| self.agrees(*other, key))).cloned().collect()
+    }
+
     /// Whether a member has `memory_mb` for containers, or a compute node had, so that another like it may come.
     pub fn expects_memory(&self, memory_mb: u64) -> bool {
         self.departed_memory_mb >= memory_mb || self.profiles.values().any(|profile| profile.memory_mb >= memory_mb)
@@ -139,9 +152,27 @@ impl NodeRegistry {
         self.table.next().max(NodeId(self.roster.highest_departed + 1))
     }
 
-    /// Deletes the member `node` if it is a compute node. Unlike a removed node, it may rejoin.
+    pub fn is_removed(&self, node: NodeId) -> bool {
+        self.table.get(node).is_some_and(|entry| entry.removed)
+    }
+
+    /// Records that `node` has removed itself.
+    pub fn mark_left(&mut self, node: NodeId) {
+        self.table.0.iter_mut().filter(|entry| entry.node == node).for_each(|entry| LEFT.clone_into(&mut entry.ticket));
+    }
+
+    /// Whether `node` has removed itself, and so may return as a new member.
+    pub fn has_left(&self, node: NodeId) -> bool {
+        self.table.get(node).is_some_and(|entry| entry.removed && entry.ticket == LEFT)
+    }
+
+    /// Deletes the member `node` if it is a compute node, unless a parameter key would end with it. Unlike a removed
+    /// node, it may rejoin.
     pub fn depart(&mut self, node: NodeId) {
         if self.roster.role(node).stores_data() || self.table.get(node).is_none_or(|entry| entry.removed) {
+            return;
+        }
+        if !self.roster.keys_only_on(node).is_empty() {
             return;
         }
         self.table.0.retain(|entry| entry.node != node);
@@ -207,6 +238,18 @@ mod tests {
         registry.table.0[2].removed = true;
         registry.normalize();
         assert_eq!(registry.roster.settings, SettingValues::new());
+    }
+
+    #[test]
+    fn the_last_compute_node_with_a_parameter_key_stays() {
+        let mut registry = NodeRegistry::in_zones("-");
+        let nodes = [(); 2].map(|()| registry.add(NodeRole::Compute, '-'));
+        for node in nodes {
+            let settings = [(format!("{KEY_SETTING}a"), "x".to_owned())].into();
+            registry.roster.set_profile(node, NodeProfile { settings, ..registry.roster.profiles[&node].clone() });
+        }
+        nodes.into_iter().for_each(|node| registry.depart(node));
+        assert_eq!(nodes.map(|node| registry.table.get(node).is_some()), [false, true]);
     }
 
     #[test]

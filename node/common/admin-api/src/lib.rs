@@ -46,7 +46,7 @@ pub use self::{
     leftovers::{Kept, Leftovers},
     limits::{Enforce, LimitsStored, THROTTLING_PATH, Throttling},
     memory::{Audience, MemoryHolder, MemoryUsage},
-    nodes::{ListedNode, NodeLabels, NodeRole, RemovalAccepted, RunningTask},
+    nodes::{ListedNode, NodeLabels, NodeRole, RemovalAccepted, RemoveNode, RunningTask},
     notifications::{NewNotificationTarget, NotificationTarget, WhichNotificationTarget},
     problems::{DISK_FULL, Problem, Severity, enumerate},
     quotas::{Quota, QuotaReport, SetQuota, Used, WorkerMemory},

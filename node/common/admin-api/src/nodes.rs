@@ -99,12 +99,26 @@ pub struct DrainNode {
     pub on: bool,
 }
 
+/// The request of `POST /nodes/remove`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RemoveNode {
+    /// Node name or ID.
+    pub node: String,
+    /// Also ends settings that stored data needs. Omitted if false, because earlier releases refuse the member.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+}
+
 /// The response to `POST /nodes/remove`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RemovalAccepted {
     /// Names of the nodes that are down and keep replicas from moving.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<String>,
+    /// The shared settings whose values have ended with the node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ended_settings: Vec<String>,
 }
 
 /// A task as an operator sees it. The command is left out, because it belongs to the namespace.

@@ -9,6 +9,7 @@ use protocol::{
     built::BuildRecord,
     entity::{Action, Exec, Parameters},
 };
+pub use whisp_cluster::roster::KEY_SETTING;
 use whisp_cluster::roster::Roster;
 use whisp_containers::kinds::BUILTIN;
 use whisp_plan::uploaded_image::UploadedImage;
@@ -23,9 +24,6 @@ const ACTIVATED: &str = "[ ";
 pub const MAX_TAGS: usize = 16;
 const MAX_LABEL: usize = 63;
 pub const LABEL_RULE: &str = "1 to 63 letters, digits and characters of ._-:/=";
-
-/// Precedes the ID of a parameter key in the roster's settings.
-pub const KEY_SETTING: &str = "parameter_storage.keys.";
 
 /// Whether `text` can be a tag or a zone.
 pub fn is_label(text: &str) -> bool {

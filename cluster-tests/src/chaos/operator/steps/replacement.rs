@@ -31,7 +31,9 @@ impl Operator<'_> {
         let has_advice = server.log().contains("keep its data directory");
         ensure!(status.code() == Some(1) && has_advice, "the replaced node ended with {status} and no advice");
         self.clients.say("  it could not hand over its data");
-        server.launch(Role::Exempt);
+        // It returns as a member, with a new ID if its removal was committed.
+        server.launch(Role::Joining);
+        self.fleet.await_joins()?;
         self.fleet.retire(victim)
     }
 

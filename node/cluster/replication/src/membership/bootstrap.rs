@@ -75,10 +75,12 @@ pub enum EnterError {
 pub fn identity(store: &Store, token: Option<&str>) -> Result<Identity, EnterError> {
     if let Some(mut identity) = store.identity()? {
         if let Some(token) = token.filter(|token| *token != identity.token) {
+            if tokens::accepts_configured(&store.tokens()?, token) {
+                return Ok(identity);
+            }
             // The token may change until bootstrap completes: no node has joined with the old one.
             if identity.member.as_ref().is_some_and(|member| !member.founding) {
-                let is_known = tokens::accepts_configured(&store.tokens()?, token);
-                return if is_known { Ok(identity) } else { Err(EnterError::OtherToken) };
+                return Err(EnterError::OtherToken);
             }
             token.clone_into(&mut identity.token);
             store.set_identity(&identity)?;

@@ -1,5 +1,7 @@
 //! How a compute node leaves its cluster and returns. It keeps its ID and its replica of `meta`, in which it has no vote.
 
+pub mod departed;
+
 use std::{convert::Infallible, time::Duration};
 
 use protocol::{
@@ -88,14 +90,15 @@ pub async fn is_released(groups: &Groups) -> bool {
     !votes && (!has_shards || !shard_placement::released(groups, vec![node]).await.is_empty())
 }
 
-/// Takes this compute node out of the registry. Its session is closed, and it [`is_released`].
+/// Takes this compute node out of the registry. Its session is closed, and it [`is_released`]. Returns the
+/// parameter keys because of which it stays a member.
 #[boxed]
-pub async fn depart(groups: &Groups) -> Result<(), TableError> {
+pub async fn depart(groups: &Groups) -> Result<Vec<String>, TableError> {
     let node = groups.node();
     groups.end_session();
     let departed = groups.change_registry(|registry| {
         registry.depart(node);
-        Ok(())
+        Ok(registry.roster.keys_only_on(node))
     });
     departed.await
 }

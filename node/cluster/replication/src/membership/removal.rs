@@ -3,6 +3,8 @@
 //! A removal cannot be undone and stops the node's API, so one that could not finish is refused. Quorums do not depend
 //! on this check: a node may fail just after it, and [`super::reconciler`] then waits.
 
+pub mod standing;
+
 use protocol::{NodeId, cluster::ShardMap};
 use raft_store::GroupId;
 use whisp_base::task::boxed;
@@ -14,7 +16,10 @@ use super::{
     shard_placement::{REPLICAS, next_map},
     voters::meta_voter_count,
 };
-use crate::{raft::Groups, roster::NodeRegistry};
+use crate::{
+    raft::{Groups, node_table::unreadable},
+    roster::{NodeRegistry, Roster},
+};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Removal {
@@ -24,24 +29,43 @@ pub enum Removal {
     NeededForQuorum { down: Vec<NodeId> },
     /// Refused, because the node votes in a group that cannot change its members.
     NoQuorum { group: GroupId, down: Vec<NodeId> },
+    /// Refused by the caller's [`Review`], for this reason.
+    Vetoed(String),
 }
 
+/// Gets the rosters before and after a removal that is about to be proposed, and may refuse it with a reason. It runs
+/// again if the registry changes meanwhile.
+pub type Review<'a> = dyn Fn(&Roster, &Roster) -> Result<(), String> + Sync + 'a;
+
+const TOO_FEW: &str = "leaving needs three other running nodes that can take its replicas";
+
 impl Groups {
-    /// Like [`Self::remove_node`], unless too few nodes answer.
+    /// Like [`Self::remove_node`], unless too few nodes answer or `review` refuses.
     #[doc(hidden)]
     #[boxed]
-    pub async fn request_removal(&self, node: NodeId) -> Result<Removal, TableError> {
+    pub async fn request_removal<'a>(&self, node: NodeId, review: &'a Review<'a>) -> Result<Removal, TableError> {
         let health = Health::of(self).await?;
         // Inside the compare-and-swap, so that of two concurrent removals, the second accounts for the first.
-        self.change_registry(|registry| health.remove(registry, node)).await
+        self.change_registry(|registry| health.remove(registry, node, review)).await
     }
 }
 
-/// Removes this node if all its replicas can move at once, to at least three running nodes. Returns whether it did.
+/// Removes this node if all its replicas can move at once, to at least three running nodes. The inner error says why it
+/// stays a member.
 #[boxed]
-pub async fn leave(groups: &Groups) -> Result<bool, TableError> {
+pub async fn leave<'a>(groups: &Groups, review: &'a Review<'a>) -> Result<Result<(), String>, TableError> {
     let health = Health::of(groups).await?;
-    groups.change_registry(|registry| health.leave(registry, groups.node())).await
+    let left = groups.change_registry(|registry| {
+        if registry.is_removed(groups.node()) {
+            return Ok(Ok(()));
+        }
+        // The node would miss the new token. Starting a rotation rewrites the registry, so this check cannot be late.
+        if groups.token_rotation().map_err(unreadable)?.is_some() {
+            return Ok(Err("a rotation of the cluster token is unfinished".to_owned()));
+        }
+        health.leave(registry, groups.node(), review)
+    });
+    left.await
 }
 
 struct Health {
@@ -61,21 +85,30 @@ impl Health {
     }
 
     /// No operator has decided on this removal, so it must not cost a replica.
-    fn leave(&self, registry: &mut NodeRegistry, node: NodeId) -> Result<bool, TableError> {
+    fn leave(
+        &self,
+        registry: &mut NodeRegistry,
+        node: NodeId,
+        review: &Review<'_>,
+    ) -> Result<Result<(), String>, TableError> {
         let others = registry.storage_nodes().filter(|other| *other != node && self.live.contains(*other)).count();
         let mut next = registry.clone();
-        if others >= REPLICAS && self.remove(&mut next, node)? == (Removal::Accepted { waits_for: Vec::new() }) {
-            *registry = next;
+        let moves_at_once = Removal::Accepted { waits_for: Vec::new() };
+        if others < REPLICAS || self.remove(&mut next, node, &|_, _| Ok(()))? != moves_at_once {
+            return Ok(Err(TOO_FEW.to_owned()));
         }
-        Ok(registry.table.get(node).is_some_and(|entry| entry.removed))
+        next.mark_left(node);
+        Ok(review(&registry.roster, &next.roster).map(|()| *registry = next))
     }
 
     /// Changes `registry` only if the removal is accepted.
-    fn remove(&self, registry: &mut NodeRegistry, node: NodeId) -> Result<Removal, TableError> {
+    fn remove(&self, registry: &mut NodeRegistry, node: NodeId, review: &Review<'_>) -> Result<Removal, TableError> {
         let mut next = registry.clone();
         mark_removed(&mut next, node)?;
-        if next != *registry
-            && let Some(refusal) = self.refusal(&next, node)
+        next.normalize();
+        let veto = || review(&registry.roster, &next.roster).err().map(Removal::Vetoed);
+        if !registry.is_removed(node)
+            && let Some(refusal) = self.refusal(&next, node).or_else(veto)
         {
             return Ok(refusal);
         }
@@ -132,7 +165,7 @@ mod tests {
         let health = Health { live, quorums, map, lost: vec![] };
         let mut last = None;
         for node in removed.iter().copied().map(NodeId) {
-            let outcome = health.remove(&mut registry, node).unwrap();
+            let outcome = health.remove(&mut registry, node, &|_, _| Ok(())).unwrap();
             assert_eq!(registry.table.get(node).unwrap().removed, matches!(outcome, Removal::Accepted { .. }));
             last = Some(outcome);
         }
