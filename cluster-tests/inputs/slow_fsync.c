@@ -1,5 +1,6 @@
 /* Preloaded into a node: delays fsync and fdatasync by the number of milliseconds in the file $SLOW_FSYNC/<pid>, or else
  * in $SLOW_FSYNC/all. The files are read on every call, so a test can change the delay while the node runs.
+ * While the file $SLOW_FSYNC/<pid>.hangs exists, these calls do not return.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -27,8 +28,17 @@ static long delay_ms(void) {
     return ms;
 }
 
+static void wait_while_hanging(void) {
+    const char *folder = getenv("SLOW_FSYNC");
+    if (folder == NULL) return;
+    char path[PATH_MAX];
+    snprintf(path, sizeof path, "%s/%d.hangs", folder, (int)getpid());
+    while (access(path, F_OK) == 0) usleep(50000);
+}
+
 /* The real call counts towards the delay, so that a busy machine does not add its own latency to it. */
 static int slowly(const char *name, int fd) {
+    wait_while_hanging();
     struct timespec end;
     clock_gettime(CLOCK_MONOTONIC, &end);
     long ns = end.tv_nsec + delay_ms() * 1000000;

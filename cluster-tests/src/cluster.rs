@@ -59,15 +59,27 @@ struct Place {
     address: SocketAddr,
     host: Option<Host>,
     disk: Option<Disk>,
+    /// Flags that only the node in this place has.
+    arguments: Vec<String>,
 }
 
 impl Place {
     fn on_loopback() -> Self {
-        Self { address: free_address(), host: None, disk: None }
+        Self { address: free_address(), host: None, disk: None, arguments: Vec::new() }
     }
 
     fn on(host: &Host) -> Self {
-        Self { address: (host.address, CLUSTER_PORT).into(), host: Some(host.clone()), disk: None }
+        Self {
+            address: (host.address, CLUSTER_PORT).into(),
+            host: Some(host.clone()),
+            disk: None,
+            arguments: Vec::new(),
+        }
+    }
+
+    fn with_disk(host: &Host, megabytes: u32, arguments: &[&str]) -> Self {
+        let arguments = arguments.iter().copied().map(str::to_owned).collect();
+        Self { disk: Some(Disk::new(megabytes)), arguments, ..Self::on(host) }
     }
 }
 
@@ -103,8 +115,28 @@ impl Cluster {
     /// If that does not come about.
     pub fn start_on_disks(network: &Network, program: PathBuf, size: usize, like: Options, megabytes: u32) -> Self {
         let hosts = network.hosts().iter().take(size);
-        let places = hosts.map(|host| Place { disk: Some(Disk::new(megabytes)), ..Place::on(host) });
+        let places = hosts.map(|host| Place::with_disk(host, megabytes, &[]));
         Self::found(program, like, places.collect())
+    }
+
+    /// The same with one node for each entry of `zones`. All but the first `size` are compute nodes.
+    pub(crate) fn start_in_zones(
+        network: &Network,
+        program: PathBuf,
+        size: usize,
+        like: Options,
+        megabytes: u32,
+        zones: &[&str],
+    ) -> Self {
+        let place = |index: usize, role| {
+            Place::with_disk(&network.hosts()[index], megabytes, &["--zone", zones[index], "--node-role", role])
+        };
+        let mut cluster = Self::found(program, like, (0..size).map(|index| place(index, "all")).collect());
+        for index in size..zones.len() {
+            cluster.launch(place(index, "compute")).wait_ready();
+        }
+        cluster.settle();
+        cluster
     }
 
     fn found(program: PathBuf, like: Options, places: Vec<Place>) -> Self {
@@ -172,6 +204,12 @@ impl Cluster {
     #[doc(hidden)]
     pub fn add_stopped(&mut self) -> &mut TestNode {
         self.add(Place::on_loopback())
+    }
+
+    /// The same on `host`.
+    #[doc(hidden)]
+    pub fn add_stopped_on(&mut self, host: &Host) -> &mut TestNode {
+        self.add(Place::on(host))
     }
 
     fn launch(&mut self, place: Place) -> &mut TestNode {
@@ -293,6 +331,7 @@ fn options(like: &Options, number: usize, places: &[Place], expect: usize) -> Op
     let arguments = ["--cluster-addr", &here.address.to_string(), "--join", &others, "--token", TOKEN];
     let mut arguments = arguments.map(str::to_owned).to_vec();
     arguments.extend(["--bootstrap-expect".to_owned(), expect.to_string()]);
+    arguments.extend_from_slice(&here.arguments);
     let disk = here.disk.as_ref().map(Disk::path).or_else(|| like.disk.clone());
     Options { name: format!("n{}", number + 1), arguments, host: here.host.clone(), disk, ..like.clone() }
 }

@@ -1,12 +1,15 @@
 //! A network of the test's own: a few hosts, and a switch between them that cuts links, loses packets and holds them up,
-//! each way for itself.
+//! each way for itself. It also filters packets by protocol or size, and limits a host's bandwidth.
 //!
 //! Every host is a network namespace whose only link to others is a TUN device, and the switch is this process, which reads
 //! what one device sends and writes it to another.
 
+mod filter;
+mod shaper;
+
 use std::{
     cmp::Reverse,
-    collections::BinaryHeap,
+    collections::{BinaryHeap, HashMap},
     fs::File,
     io::{Read, Write},
     net::Ipv4Addr,
@@ -21,6 +24,8 @@ use std::{
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
+pub(crate) use self::filter::Filter;
+use self::shaper::Shaper;
 use crate::machine;
 
 /// The device of every host.
@@ -67,6 +72,9 @@ struct Switch {
     devices: Vec<File>,
     /// By the numbers of sender and receiver.
     links: RwLock<Vec<Vec<Link>>>,
+    filters: RwLock<HashMap<(usize, usize), Filter>>,
+    /// By the number of the host: the queues of what it sends and of what it receives.
+    shapers: Mutex<HashMap<usize, [Shaper; 2]>>,
     late: Mutex<BinaryHeap<Reverse<Late>>>,
     is_later: Condvar,
 }
@@ -115,6 +123,8 @@ impl Network {
         let switch = Arc::new(Switch {
             links: RwLock::new(vec![vec![Link::default(); devices.len()]; devices.len()]),
             devices,
+            filters: RwLock::default(),
+            shapers: Mutex::default(),
             late: Mutex::default(),
             is_later: Condvar::new(),
         });
@@ -150,8 +160,21 @@ impl Network {
         }
     }
 
+    /// Drops the packets from `from` to `to` that match `filter`.
+    pub(crate) fn block(&self, from: usize, to: usize, filter: Filter) {
+        self.switch.filters.write().unwrap_or_else(PoisonError::into_inner).insert((from, to), filter);
+    }
+
+    /// Limits the traffic between `host` and all other hosts together, in each direction. The caller's is not limited.
+    #[doc(hidden)]
+    pub fn limit_bandwidth(&self, host: usize, bits_per_second: u32) {
+        self.switch.shapers().insert(host, [Shaper::new(bits_per_second); 2]);
+    }
+
     /// All links are as at the beginning.
     pub fn heal(&self) {
+        self.switch.filters.write().unwrap_or_else(PoisonError::into_inner).clear();
+        self.switch.shapers().clear();
         let mut links = self.switch.links.write().unwrap_or_else(PoisonError::into_inner);
         links.iter_mut().flatten().for_each(|link| *link = Link::default());
     }
@@ -179,12 +202,37 @@ impl Switch {
             if link.is_cut || link.loss > 0.0 && rng.random_bool(link.loss) {
                 continue;
             }
-            if link.delay.is_zero() {
+            if self.is_blocked(from, to, &packet[..length]) {
+                continue;
+            }
+            let now = Instant::now();
+            let Some(transmitted) = self.shape(from, to, length, now) else { continue };
+            let due = transmitted + link.delay;
+            if due == now {
                 self.deliver(to, &packet[..length]);
             } else {
-                self.hold_up(Late { due: Instant::now() + link.delay, to, packet: packet[..length].to_vec() });
+                self.hold_up(Late { due, to, packet: packet[..length].to_vec() });
             }
         }
+    }
+
+    fn is_blocked(&self, from: usize, to: usize, packet: &[u8]) -> bool {
+        let filters = self.filters.read().unwrap_or_else(PoisonError::into_inner);
+        filters.get(&(from, to)).is_some_and(|filter| filter.matches(packet))
+    }
+
+    /// When a packet has passed the bandwidth limits of both hosts. `None` if a full queue drops it.
+    fn shape(&self, from: usize, to: usize, length: usize, now: Instant) -> Option<Instant> {
+        if from == 0 || to == 0 {
+            return Some(now);
+        }
+        let mut shapers = self.shapers();
+        let sent = shapers.get_mut(&from).map_or(Some(now), |[outbound, _]| outbound.enqueue(length, now))?;
+        shapers.get_mut(&to).map_or(Some(sent), |[_, inbound]| inbound.enqueue(length, sent))
+    }
+
+    fn shapers(&self) -> MutexGuard<'_, HashMap<usize, [Shaper; 2]>> {
+        self.shapers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn deliver(&self, to: usize, packet: &[u8]) {

@@ -1,8 +1,8 @@
-//! Slow fsyncs for unmodified nodes, through the preloaded library `inputs/slow_fsync.c`.
+//! Slow and hanging fsyncs for unmodified nodes, through the preloaded library `inputs/slow_fsync.c`.
 
 use std::{fs, time::Duration};
 
-use tempfile::TempDir;
+use tempfile::{TempDir, TempPath};
 
 use crate::{
     machine,
@@ -43,6 +43,13 @@ impl SlowDisks {
     /// Makes every fsync of the running process of `node` take at least `latency`.
     pub fn set(&self, node: &TestNode, latency: Duration) {
         self.write(&node.pid().to_string(), latency);
+    }
+
+    /// Blocks every fsync of the running process of `node` until the returned value is dropped.
+    pub(crate) fn hang(&self, node: &TestNode) -> TempPath {
+        let name = format!("{}.hangs", node.pid());
+        let marker = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempfile_in(self.folder.path());
+        marker.expect("the folder is writable").into_temp_path()
     }
 
     /// Replaces the file atomically, because nodes read it at any time.

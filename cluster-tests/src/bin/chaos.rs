@@ -14,7 +14,7 @@ use cluster_tests::{
         failover, faults,
         latency::{self, Latency},
         operator::{self, Step},
-        overload, quorum, rolling, takeover,
+        overload, partial, quorum, rolling, takeover,
     },
     cluster::{Cluster, FAST, USUAL, with_config},
     machine,
@@ -41,10 +41,10 @@ struct Arguments {
     /// Raft timers of the clusters
     #[arg(long, value_enum, default_value_t = Profile::Default)]
     profile: Profile,
-    /// Seconds of random faults, and of the operator's schedule
+    /// Seconds of random faults, of partial faults, and of the operator's schedule
     #[arg(long, default_value_t = 300)]
     seconds: u64,
-    /// Seed of both [default: another each time]
+    /// Seed of all three [default: another each time]
     #[arg(long)]
     seed: Option<u64>,
     /// Run only the operator's schedule
@@ -53,7 +53,19 @@ struct Arguments {
     /// Run only the loss of each of three zones of nine nodes
     #[arg(long, conflicts_with_all = ["operator", "nodes", "seconds", "kills", "losses", "slow_kills", "requests", "rate", "without_flows", "without_operator"])]
     zones: bool,
-    /// Skip the operator's schedule and the loss of zones
+    /// Run only the partial faults: those of one link or disk, with --nodes voters and further compute nodes
+    #[arg(long, conflicts_with_all = ["operator", "zones", "kills", "losses", "slow_kills", "requests", "rate", "without_flows"])]
+    partial: bool,
+    /// Skip the partial faults
+    #[arg(long, conflicts_with = "partial")]
+    without_partial: bool,
+    /// The kinds of partial faults [default: all]
+    #[arg(long, value_enum, value_delimiter = ',', requires = "partial")]
+    faults: Vec<partial::Kind>,
+    /// Seconds that each partial fault lasts
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(30..=300))]
+    fault_seconds: u64,
+    /// Skip the operator's schedule, the steps during partial faults, and the loss of zones
     #[arg(long, conflicts_with = "operator")]
     without_operator: bool,
     /// The operator's steps [default: all]
@@ -169,6 +181,12 @@ fn run(arguments: &Arguments, program: &Path) -> bool {
     if arguments.zones {
         return zone_loss(arguments, program);
     }
+    if arguments.partial {
+        return arguments.nodes.iter().fold(true, |is_well, nodes| {
+            println!("{nodes} nodes");
+            is_well & partial_faults(arguments, program, usize::from(*nodes))
+        });
+    }
     let mut is_well = arguments.operator || arguments.without_single_node || single_node(program);
     is_well &= arguments.operator || arguments.skips_operator() || zone_loss(arguments, program);
     arguments.nodes.iter().fold(is_well, |is_well, nodes| {
@@ -182,6 +200,7 @@ fn run(arguments: &Arguments, program: &Path) -> bool {
             & leaders_go(arguments, program, nodes)
             & slow_hardware(arguments, program, nodes)
             & random_faults(arguments, program, nodes)
+            & partial_faults(arguments, program, nodes)
             & operator_schedule(arguments, program, nodes)
     })
 }
@@ -335,6 +354,26 @@ fn zone_loss(arguments: &Arguments, program: &Path) -> bool {
     let report = operator::lose_each_zone(program.to_owned(), arguments.profile.name(), seed);
     println!("{report}");
     report.wrong.is_empty()
+}
+
+fn partial_faults(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
+    if !arguments.partial && (arguments.without_partial || arguments.without_flows || arguments.seconds == 0) {
+        return true;
+    }
+    println!("  partial faults");
+    let plan = partial::Plan {
+        program: program.to_owned(),
+        voters: nodes,
+        like: arguments.profile.options(),
+        pace: partial::Pace::Timed(Duration::from_secs(arguments.fault_seconds)),
+        seed: arguments.seed.unwrap_or_else(rand::random),
+    };
+    let kinds = if arguments.faults.is_empty() { partial::Kind::value_variants() } else { &arguments.faults };
+    let cases = partial::random_cases(plan.seed, kinds, Duration::from_secs(arguments.seconds));
+    let cases = cases.map(|case| partial::Case { step: case.step.filter(|_| !arguments.without_operator), ..case });
+    let wrong = partial::run(&plan, cases);
+    println!("  {wrong}");
+    wrong.is_empty()
 }
 
 fn random_faults(arguments: &Arguments, program: &Path, nodes: usize) -> bool {

@@ -5,7 +5,7 @@
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},
     thread::sleep,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use rand::{Rng, rngs::StdRng};
@@ -61,6 +61,10 @@ impl Maps {
             self.repeat(clients, &mut rng, |api| {
                 api.request("GET", &format!("/maps/{id}"), None).ok()?.json()["end"].as_u64()
             });
+            let next_map = Instant::now() + 20 * clients.think_time;
+            while clients.go_on() && Instant::now() < next_map {
+                sleep(clients.think_time);
+            }
         }
     }
 

@@ -21,6 +21,7 @@
 //! | [`latency`] | all disks and links are slow, and the cluster must stay stable |
 //! | [`quorum`] | a majority is killed, and the remaining node must refuse writes |
 //! | [`operator`] | an operator removes, clones, empties and rolls back nodes, also at the wrong moment |
+//! | [`partial`] | one link or disk fails for a minute, while all work must progress and the status must be true |
 //! | [`overload`] | a single node is offered ten times its capacity |
 //! | [`backlog`] | a single node is killed with a backlog of accepted work |
 //! | [`etcd`] | the same kills, for comparison |
@@ -43,6 +44,8 @@ mod notifications;
 #[doc(hidden)]
 pub mod operator;
 pub mod overload;
+#[doc(hidden)]
+pub mod partial;
 mod processes;
 pub mod quorum;
 mod records;
@@ -171,7 +174,7 @@ pub(crate) struct Clients {
     hurried: Vec<Api>,
     began: Instant,
     time: Duration,
-    /// The pause between two operations of a client of registers.
+    /// The pause between two operations of a client of registers. The clients of retries and maps slow down with it.
     think_time: Duration,
     is_over: AtomicBool,
     /// Of any kind.
@@ -435,6 +438,11 @@ pub fn keep_logs(cluster: &Cluster, run: u64) -> PathBuf {
         std::fs::write(folder.join(format!("n{number}.log")), node.log()).expect("a log can be copied");
     }
     folder
+}
+
+/// The elements of a JSON array; none for any other value.
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
 /// The number at the end of `0.0.N`.

@@ -1,6 +1,7 @@
 //! A bounded part of `./dev chaos`: everything fails for a while, and nothing is lost, doubled or out of order. Nodes that make
 //! a mistake are found out.
 
+mod partial;
 mod power;
 
 use std::{thread::sleep, time::Duration};

@@ -16,11 +16,10 @@ use std::{collections::BTreeMap, fmt, fs, net::SocketAddr, path::PathBuf, thread
 
 use anyhow::{Context, Result, ensure};
 use rand::{SeedableRng, rngs::StdRng};
-use serde_json::Value;
 
 use self::{fleet::Fleet, ledger::Ledger, schedule::Schedule, server::Role, steps::Operator};
 pub use self::{schedule::Step, zone_loss::lose_each_zone};
-use super::{Clients, Findings, SetOnDrop, registers::Registers, shortfall};
+use super::{Clients, Findings, SetOnDrop, items, registers::Registers, shortfall};
 
 /// How long any expected state may take to come about. The run checks outcomes, not speed.
 const DEADLINE: Duration = Duration::from_secs(90);
@@ -175,9 +174,4 @@ fn keep_logs(fleet: &Fleet) -> Result<PathBuf> {
         fs::write(folder.join(format!("{}.log", server.name)), server.node.log())?;
     }
     Ok(folder)
-}
-
-/// The elements of a JSON array; none for any other value.
-fn items(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
 }

@@ -122,7 +122,7 @@ impl Retries {
                 let _ = sent.post(&self.apis[node % self.apis.len()]);
             }
             self.sent().push(sent);
-            sleep(PAUSE);
+            sleep(PAUSE.max(2 * clients.think_time));
         }
     }
 

@@ -1,0 +1,113 @@
+//! What fails, where, and what the operator does meanwhile.
+
+use std::time::{Duration, Instant};
+
+use clap::ValueEnum;
+use rand::{
+    SeedableRng,
+    rngs::StdRng,
+    seq::{IndexedRandom, SliceRandom},
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Kind {
+    /// No packet passes between two nodes
+    Link,
+    /// No packet of one node reaches another
+    OneWay,
+    /// TCP is blocked between two nodes, but gossip passes
+    PeerPort,
+    /// No gossip reaches a node, but TCP passes
+    GossipPort,
+    /// Packets above 1,400 bytes are dropped between two nodes
+    LargePackets,
+    /// A node misses 12 MB of records, and restarts behind 10 Mbit/s
+    Bandwidth,
+    /// A link fails and returns every few seconds
+    Flapping,
+    /// A node's disk is full
+    FullDisk,
+    /// No fsync of a node returns
+    HangingDisk,
+}
+
+impl Kind {
+    /// Whether the fault lies between two nodes.
+    pub(super) fn has_peer(self) -> bool {
+        matches!(self, Self::Link | Self::OneWay | Self::PeerPort | Self::LargePackets | Self::Flapping)
+    }
+
+    pub(super) fn is_of_disk(self) -> bool {
+        matches!(self, Self::FullDisk | Self::HangingDisk)
+    }
+}
+
+/// A node, by its role when the fault begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Target {
+    MetaLeader,
+    /// A node that leads a shard, but not `meta`.
+    ShardLeader,
+    WorkerHolder,
+    Compute,
+}
+
+/// What the operator does during a fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// Sends SIGTERM to a witness that `can-stop` approves.
+    Stop,
+    /// Kills a node that `can-stop` approves.
+    Kill,
+    /// Kills a zone whose loss the status tolerates.
+    LoseZone,
+    /// Drains a witness.
+    Drain,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Case {
+    pub kind: Kind,
+    pub victim: Target,
+    /// The other end, if the fault is one of a link.
+    pub peer: Target,
+    pub step: Option<Step>,
+}
+
+/// Each of `kinds` once in a random order, and so on until `time` has passed since the first case.
+pub fn random_cases(seed: u64, kinds: &[Kind], time: Duration) -> impl Iterator<Item = Case> {
+    use Target::{Compute, MetaLeader, ShardLeader, WorkerHolder};
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut left = Vec::new();
+    let mut began = None;
+    (0..).map_while(move |number: usize| {
+        if began.get_or_insert_with(Instant::now).elapsed() >= time && number >= kinds.len() {
+            return None;
+        }
+        if left.is_empty() {
+            left.extend_from_slice(kinds);
+            left.shuffle(&mut rng);
+        }
+        Some(Case {
+            kind: left.pop()?,
+            victim: *[MetaLeader, ShardLeader, WorkerHolder, Compute].choose(&mut rng)?,
+            peer: *[MetaLeader, ShardLeader, ShardLeader, Compute].choose(&mut rng)?,
+            step: *[None, Some(Step::Stop), Some(Step::Kill), Some(Step::LoseZone), Some(Step::Drain)]
+                .choose(&mut rng)?,
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shortest_schedule_has_each_kind_once_and_follows_from_the_seed() {
+        let kinds = Kind::value_variants();
+        let cases = |seed| random_cases(seed, kinds, Duration::ZERO).collect::<Vec<_>>();
+        assert!(kinds.iter().all(|kind| cases(1).iter().filter(|case| case.kind == *kind).count() == 1));
+        assert_eq!(cases(1), cases(1));
+        assert_ne!(cases(1), cases(2));
+    }
+}

@@ -1,0 +1,151 @@
+//! A case's fault with its victims: how it is injected and repaired.
+
+use std::{
+    fmt,
+    ops::Range,
+    sync::{
+        Arc,
+        mpsc::{self, RecvTimeoutError},
+    },
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use anyhow::{Context, Result};
+use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use tempfile::TempPath;
+
+use super::{
+    Case, Kind, Target,
+    load::Load,
+    testbed::{Testbed, name},
+};
+use crate::network::{Filter, Network};
+
+const MAX_PACKET_BYTES: usize = 1400;
+const NARROW_BITS_PER_SECOND: u32 = 10_000_000;
+/// Ten seconds of traffic on the narrow link.
+const BACKLOG_BYTES: usize = 12_000_000;
+/// How long a flapping link stays down and up. An outage may be shorter or longer than a session.
+const DOWN_MS: Range<u64> = 2000..5000;
+const UP_MS: Range<u64> = 1000..3000;
+
+pub(super) struct Fault {
+    pub kind: Kind,
+    /// The victim, and for a link the other end.
+    pub nodes: Vec<usize>,
+    /// The victims with their roles.
+    description: String,
+}
+
+/// A fault in effect.
+pub(super) enum Injection {
+    Network,
+    /// The thread ends when the sender is dropped.
+    Flapping(mpsc::Sender<()>, JoinHandle<()>),
+    FullDisk(usize),
+    HangingDisk(TempPath),
+}
+
+impl Fault {
+    /// Where no eligible node has the role that `case` asks for, another takes its place.
+    pub fn aim(case: Case, testbed: &Testbed, rng: &mut StdRng) -> Result<Self> {
+        let mut candidates = Vec::from_iter(testbed.nodes());
+        let groups = testbed.groups(&testbed.statuses(&candidates)?);
+        let roles_of = |node: usize| {
+            let leads_meta = groups[0].leader == Some(node);
+            let roles = [
+                (Target::MetaLeader, leads_meta),
+                (Target::ShardLeader, !leads_meta && groups.iter().any(|group| group.leader == Some(node))),
+                (Target::WorkerHolder, testbed.cluster.nodes[node].metric("whisp_app_workers") > 0.0),
+                (Target::Compute, !testbed.stores_data(node)),
+            ];
+            Vec::from_iter(roles.into_iter().filter_map(|(role, has_role)| has_role.then_some(role)))
+        };
+        let roles = Vec::from_iter(testbed.nodes().map(roles_of));
+        let pick = |candidates: &[usize], role| {
+            candidates.iter().copied().min_by_key(|node| !roles[*node].contains(&role)).context("no node is eligible")
+        };
+        candidates.shuffle(rng);
+        // A compute node has no records to catch up on.
+        candidates.retain(|node| case.kind != Kind::Bandwidth || testbed.stores_data(*node));
+        let victim = pick(&candidates, case.victim)?;
+        let mut nodes = vec![victim];
+        if case.kind.has_peer() {
+            candidates.retain(|node| *node != victim);
+            nodes.push(pick(&candidates, case.peer)?);
+        }
+        let described = Vec::from_iter(nodes.iter().map(|node| format!("{} {:?}", name(*node), roles[*node])));
+        Ok(Self { kind: case.kind, nodes, description: described.join(" to ") })
+    }
+
+    pub fn inject(&self, testbed: &mut Testbed, load: &Load, rng: &mut StdRng) -> Result<Injection> {
+        let network = Arc::clone(&testbed.network);
+        let victim = self.nodes[0];
+        let hosts = Vec::from_iter(self.nodes.iter().map(|node| node + 1));
+        match self.kind {
+            Kind::Link => block_both_ways(&network, &hosts, Filter::All),
+            Kind::OneWay => network.block(hosts[0], hosts[1], Filter::All),
+            Kind::PeerPort => block_both_ways(&network, &hosts, Filter::Tcp),
+            Kind::GossipPort => testbed.nodes().for_each(|node| network.block(node + 1, hosts[0], Filter::Udp)),
+            Kind::LargePackets => block_both_ways(&network, &hosts, Filter::LargerThan(MAX_PACKET_BYTES)),
+            Kind::Bandwidth => {
+                testbed.cluster.nodes[victim].stop();
+                load.write_records(BACKLOG_BYTES, rng)?;
+                network.limit_bandwidth(hosts[0], NARROW_BITS_PER_SECOND);
+                testbed.cluster.nodes[victim].launch();
+            }
+            Kind::Flapping => {
+                let (stop, stopped) = mpsc::channel();
+                let rng = StdRng::from_rng(rng);
+                return Ok(Injection::Flapping(stop, thread::spawn(move || flap(&network, &hosts, &stopped, rng))));
+            }
+            Kind::FullDisk => {
+                testbed.disk(victim).fill();
+                return Ok(Injection::FullDisk(victim));
+            }
+            Kind::HangingDisk => {
+                return Ok(Injection::HangingDisk(testbed.slow_disks.hang(&testbed.cluster.nodes[victim])));
+            }
+        }
+        Ok(Injection::Network)
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{:?} of {}", self.kind, self.description)
+    }
+}
+
+impl Injection {
+    pub fn repair(self, testbed: &mut Testbed) {
+        match self {
+            Self::Network => testbed.network.heal(),
+            Self::Flapping(stop, thread) => {
+                drop(stop);
+                thread.join().expect("the link stops flapping");
+            }
+            Self::FullDisk(node) => testbed.disk(node).clear(),
+            Self::HangingDisk(marker) => drop(marker),
+        }
+    }
+}
+
+fn block_both_ways(network: &Network, hosts: &[usize], filter: Filter) {
+    network.block(hosts[0], hosts[1], filter);
+    network.block(hosts[1], hosts[0], filter);
+}
+
+/// Returns with the link up.
+fn flap(network: &Network, hosts: &[usize], stopped: &mpsc::Receiver<()>, mut rng: StdRng) {
+    let mut wait = |range_ms: Range<u64>| stopped.recv_timeout(Duration::from_millis(rng.random_range(range_ms)));
+    loop {
+        block_both_ways(network, hosts, Filter::All);
+        let outage = wait(DOWN_MS);
+        network.heal();
+        if outage != Err(RecvTimeoutError::Timeout) || wait(UP_MS) != Err(RecvTimeoutError::Timeout) {
+            return;
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! A client that runs one short job after another. A job is never given up, so its duration measures a stall.
+
+use std::{
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Result, bail, ensure};
+use serde_json::Value;
+
+use super::testbed::name;
+use crate::{chaos::Findings, client::Api};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
+const WAKE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What a round shares with all probes.
+#[derive(Default)]
+pub(super) struct Control {
+    pub is_over: AtomicBool,
+    /// An increment ends the pause of every probe.
+    pub wakeups: AtomicUsize,
+    /// The nodes that get the probes' requests.
+    pub entries: Mutex<Vec<usize>>,
+    /// The nodes that may lose the work that they run.
+    pub touched: Mutex<Vec<usize>>,
+    pub wrong: Mutex<Findings>,
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Control {
+    fn is_over(&self) -> bool {
+        self.is_over.load(Ordering::SeqCst)
+    }
+
+    fn pause(&self, time: Duration, wakeups_seen: usize) {
+        let end = Instant::now() + time;
+        while Instant::now() < end && !self.is_over() && self.wakeups.load(Ordering::SeqCst) == wakeups_seen {
+            sleep(WAKE_INTERVAL);
+        }
+    }
+}
+
+/// The duration of a job, and what it last waited for.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Stall {
+    pub time: Duration,
+    pub cause: String,
+}
+
+#[derive(Default)]
+pub(super) struct Probe(Mutex<Progress>);
+
+#[derive(Default)]
+struct Progress {
+    /// The start of the job that is running.
+    running: Option<Instant>,
+    cause: String,
+    /// The start of the last job that has ended.
+    ended: Option<Instant>,
+    longest: Stall,
+}
+
+impl Progress {
+    fn update_longest(&mut self) {
+        if let Some(time) = self.running.map(|start| start.elapsed()).filter(|time| *time > self.longest.time) {
+            self.longest = Stall { time, cause: self.cause.clone() };
+        }
+    }
+}
+
+impl Probe {
+    /// Runs jobs, numbered from `first`, until the run is over. An error of `work` is a safety violation.
+    pub fn run(
+        &self,
+        control: &Control,
+        apis: &[Api],
+        first: usize,
+        pause: impl Fn() -> Duration,
+        work: impl Fn(&Job<'_>) -> Result<()>,
+    ) {
+        for number in first.. {
+            let wakeups = control.wakeups.load(Ordering::SeqCst);
+            self.begin_job();
+            let outcome = work(&Job { number, control, apis, probe: self });
+            if control.is_over() {
+                return;
+            }
+            lock(&control.wrong).violations.extend(outcome.err().map(|error| format!("{error:#}")));
+            self.end_job();
+            control.pause(pause(), wakeups);
+        }
+    }
+
+    fn begin_job(&self) {
+        let mut progress = lock(&self.0);
+        progress.running = Some(Instant::now());
+        progress.cause = "slow responses".to_owned();
+    }
+
+    fn end_job(&self) {
+        let mut progress = lock(&self.0);
+        progress.update_longest();
+        progress.ended = progress.running.take();
+    }
+
+    /// What the probe waits for, unless it has both begun and ended a job `since` then.
+    pub fn blocker(&self, since: Instant) -> Option<String> {
+        let progress = lock(&self.0);
+        (progress.ended < Some(since)).then(|| progress.cause.clone())
+    }
+
+    /// The longest job since the last call, which may be the one that is running.
+    pub fn take_longest(&self) -> Stall {
+        let mut progress = lock(&self.0);
+        progress.update_longest();
+        std::mem::take(&mut progress.longest)
+    }
+}
+
+pub(super) struct Job<'j> {
+    pub number: usize,
+    pub control: &'j Control,
+    /// One client for each node.
+    apis: &'j [Api],
+    probe: &'j Probe,
+}
+
+impl Job<'_> {
+    /// Repeats `attempt` until it succeeds, and fails only when the run is over. It does not fail over to another
+    /// entry node, because each of them must serve.
+    pub fn until<T>(&self, attempt: impl Fn(&Api) -> Result<T>) -> Result<T> {
+        while !self.control.is_over() {
+            let entries = lock(&self.control.entries).clone();
+            let node = entries[self.number % entries.len()];
+            match attempt(&self.apis[node]) {
+                Ok(value) => return Ok(value),
+                Err(error) => lock(&self.probe.0).cause = format!("through {}: {error:#}", name(node)),
+            }
+            sleep(POLL_INTERVAL);
+        }
+        bail!("the run is over")
+    }
+
+    /// Repeats a request under one idempotency key. `label` distinguishes the requests of jobs with the same number.
+    pub fn submit(&self, label: &str, request: impl Fn(&Api) -> Result<Value>) -> Result<Value> {
+        let key = format!("{label}-{}", self.number);
+        self.until(|api| request(&api.with_header("Idempotency-Key", &key)))
+    }
+}
+
+/// The body of the response, which must have `status`.
+pub(super) fn send(api: &Api, method: &str, path: &str, body: Option<&Value>, status: u16) -> Result<Value> {
+    match api.request(method, path, body) {
+        Ok(reply) => {
+            ensure!(reply.status == status, "{method} {path}: {} {:.300}", reply.status, reply.text);
+            Ok(reply.json())
+        }
+        Err(error) => bail!("{method} {path}: {error}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unfinished_job_is_a_stall_and_an_earlier_one_is_no_progress() {
+        let (probe, now, age) = (Probe::default(), Instant::now(), Duration::from_secs(20));
+        lock(&probe.0).running = Some(now - age);
+        assert!(probe.take_longest().time >= age);
+        probe.end_job();
+        assert!(probe.blocker(now).is_some());
+        probe.begin_job();
+        probe.end_job();
+        assert_eq!(probe.blocker(now), None);
+        assert!(probe.take_longest().time >= age);
+        assert_eq!(probe.take_longest(), Stall::default());
+    }
+}

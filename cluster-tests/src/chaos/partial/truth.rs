@@ -1,0 +1,167 @@
+//! What the witnesses must say about a fault: in their problems, their tolerance, `can-stop` and `/ready?quorum`.
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use super::{
+    Kind,
+    fault::Fault,
+    probe::send,
+    testbed::{Group, Testbed, ZONES, name},
+};
+use crate::chaos::items;
+
+/// The kinds of problems that blame a node or a link.
+const BLAMING: [&str; 5] = ["link_down", "node_down", "node_stalled", "node_behind", "disk_full"];
+
+/// The actual state of the cluster. The default is a healthy one.
+#[derive(Default)]
+pub(super) struct Truth {
+    kind: Option<Kind>,
+    /// The victim, or the two ends of a link.
+    victims: Vec<usize>,
+    /// The voters that a cautious cluster may leave out of its count.
+    doubtful: Vec<usize>,
+}
+
+impl Truth {
+    pub fn during(fault: &Fault, testbed: &Testbed) -> Self {
+        // A link to a compute node matters to no quorum.
+        let affects_voters = fault.nodes.iter().all(|node| testbed.stores_data(*node));
+        let doubtful = if affects_voters { fault.nodes.clone() } else { Vec::new() };
+        Self { kind: Some(fault.kind), victims: fault.nodes.clone(), doubtful }
+    }
+
+    /// Asks every witness for its status, and the one whose `turn` it is for `can-stop`. Returns the groups.
+    pub fn check(&self, testbed: &Testbed, turn: usize) -> Result<Vec<Group>> {
+        let witnesses = testbed.nodes_except(&self.victims);
+        let mut statuses = Vec::new();
+        for &witness in &witnesses {
+            let status = testbed.status(witness)?;
+            let problems = items(&status["problems"]);
+            self.check_blame(problems).with_context(|| name(witness))?;
+            ensure!(self.is_named(problems), "{} does not name the fault: {}", name(witness), status["problems"]);
+            statuses.push(status);
+        }
+        let groups = testbed.groups(&statuses);
+        for (&witness, status) in witnesses.iter().zip(&statuses) {
+            self.check_tolerance(testbed, &groups, status).with_context(|| name(witness))?;
+            send(&testbed.cluster.nodes[witness].api(), "GET", "//ready?quorum", None, 200)
+                .with_context(|| name(witness))?;
+        }
+        let console = witnesses[turn % witnesses.len()];
+        for node in testbed.nodes().filter(|node| testbed.stores_data(*node)) {
+            let approves = testbed.can_stop(console, node)?;
+            let verdict = if approves { "approves an outage" } else { "refuses needlessly" };
+            ensure!(
+                self.survives(&groups, &[node]) != Some(!approves),
+                "{}: `can-stop {}` {verdict}",
+                name(console),
+                name(node)
+            );
+        }
+        Ok(groups)
+    }
+
+    /// No problem may blame a healthy node, or claim an outage.
+    fn check_blame(&self, problems: &[Value]) -> Result<()> {
+        for problem in problems {
+            let is_unfounded = is_blaming(problem) && !self.victims.iter().any(|victim| mentions(problem, *victim));
+            ensure!(
+                !is_unfounded && problem["kind"] != "no_quorum",
+                "false {}: {}",
+                problem["kind"],
+                problem["message"]
+            );
+        }
+        Ok(())
+    }
+
+    /// A narrow link need not be named, because its node may keep up.
+    fn is_named(&self, problems: &[Value]) -> bool {
+        let names_fault = |problem: &Value| match problem["kind"] == "link_down" {
+            true => self.victims.iter().all(|victim| mentions(problem, *victim)),
+            false => is_blaming(problem) && self.victims.iter().any(|victim| mentions(problem, *victim)),
+        };
+        matches!(self.kind, None | Some(Kind::Bandwidth)) || problems.iter().any(names_fault)
+    }
+
+    fn check_tolerance(&self, testbed: &Testbed, groups: &[Group], status: &Value) -> Result<()> {
+        let losses = Vec::from_iter(testbed.nodes().map(|node| self.survives(groups, &[node])));
+        let least = u64::from(losses.iter().all(|survives| *survives == Some(true)));
+        let most = u64::from(!losses.contains(&Some(false)));
+        let stated = status["tolerated_failures"].as_u64().context("the status has no tolerance")?;
+        ensure!((least..=most).contains(&stated), "tolerated_failures is wrongly {stated}");
+        for zone in ZONES {
+            let survives = self.survives(groups, &testbed.nodes_in(zone));
+            let is_in = |list: &str| items(&status[list]).iter().any(|listed| listed == zone);
+            ensure!(!is_in("tolerated_zones") || survives != Some(false), "zone {zone} is wrongly tolerated");
+            ensure!(!is_in("required_zones") || survives != Some(true), "zone {zone} is wrongly required");
+            ensure!(self.kind.is_some() || is_in("tolerated_zones"), "zone {zone} is not tolerated");
+        }
+        Ok(())
+    }
+
+    /// Whether every group keeps a working quorum without the `lost` nodes. `None` if that depends on a doubtful voter.
+    fn survives(&self, groups: &[Group], lost: &[usize]) -> Option<bool> {
+        let is_broken = self.kind.is_some_and(|kind| kind.has_peer() || kind.is_of_disk());
+        let mut is_certain = true;
+        for group in groups.iter().filter(|group| lost.iter().any(|node| group.voters.contains(node))) {
+            let quorum = group.voters.len() / 2 + 1;
+            let left = Vec::from_iter(group.voters.iter().filter(|voter| !lost.contains(voter)));
+            // A quorum cannot include a broken disk, or both ends of a broken link.
+            let unusable = usize::from(is_broken && self.victims.iter().all(|victim| left.contains(&victim)));
+            if left.len() - unusable < quorum {
+                return Some(false);
+            }
+            is_certain &= left.iter().filter(|voter| !self.doubtful.contains(voter)).count() >= quorum;
+        }
+        is_certain.then_some(true)
+    }
+}
+
+fn is_blaming(problem: &Value) -> bool {
+    BLAMING.iter().any(|kind| problem["kind"] == *kind)
+}
+
+fn mentions(problem: &Value, node: usize) -> bool {
+    let message = problem["message"].as_str().unwrap_or_default();
+    message.split(|character: char| !character.is_alphanumeric()).any(|word| word == name(node))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn truth(kind: Kind, victims: &[usize]) -> Truth {
+        Truth { kind: Some(kind), victims: victims.to_vec(), doubtful: victims.to_vec() }
+    }
+
+    #[test]
+    fn a_quorum_needs_working_disks_and_links() {
+        let verdicts = |truth: Truth, voters: usize| {
+            let groups = [Group { voters: (0..voters).collect(), ..Group::default() }];
+            [0, 1, 2].map(|node| truth.survives(&groups, &[node]))
+        };
+        assert_eq!(verdicts(Truth::default(), 3), [Some(true); 3]);
+        assert_eq!(verdicts(truth(Kind::FullDisk, &[0]), 3), [Some(true), Some(false), Some(false)]);
+        assert_eq!(verdicts(truth(Kind::FullDisk, &[0]), 5), [Some(true); 3]);
+        assert_eq!(verdicts(truth(Kind::Link, &[0, 1]), 3), [None, None, Some(false)]);
+        assert_eq!(verdicts(truth(Kind::GossipPort, &[0]), 3), [Some(true), None, None]);
+    }
+
+    #[test]
+    fn problems_must_name_the_fault_and_no_healthy_node() {
+        let link = truth(Kind::Link, &[0, 1]);
+        let problem = |kind: &str, message: &str| [json!({ "kind": kind, "message": message })];
+        let right = problem("link_down", "n1 cannot reach n2");
+        assert!(link.is_named(&right) && link.check_blame(&right).is_ok());
+        assert!(!link.is_named(&[]));
+        assert!(!link.is_named(&problem("link_down", "n1 cannot reach n3")));
+        assert!(!link.is_named(&problem("packet_loss", "n1 loses packets")));
+        assert!(link.check_blame(&problem("node_down", "n3 is down")).is_err());
+        assert!(Truth::default().check_blame(&right).is_err());
+    }
+}
