@@ -191,6 +191,7 @@ impl Groups {
     }
 
     fn release_departed(&self, previous: &NodeTable, table: &NodeTable) {
+        self.host().acknowledgements.retain(|node| table.get(node).is_some());
         for entry in previous.0.iter().filter(|entry| table.get(entry.node).is_none()) {
             self.peers().release(entry.node);
             if let Some(members) = self.gossip() {

@@ -51,6 +51,12 @@ impl Acknowledgements {
         *highest = index.max(*highest);
     }
 
+    /// Forgets the nodes that have left the cluster.
+    pub fn retain(&self, is_listed: impl Fn(NodeId) -> bool) {
+        self.indexes.lock().retain(|(node, _), _| is_listed(*node));
+        self.transfers.retain(is_listed);
+    }
+
     pub fn get(&self, node: NodeId, group: GroupId) -> Option<u64> {
         self.indexes.lock().get(&(node, group)).copied()
     }

@@ -65,6 +65,7 @@ impl Host {
             timers: Arc::clone(&self.timers),
             quiescence,
             acknowledgements: self.acknowledgements.clone(),
+            hosted: Arc::downgrade(&self.hosted),
             overdue: self.store.overdue_entries(group),
         };
         let raft = Raft::new(self.node.0, Arc::new(config), network, self.store.log(group), state_machine)

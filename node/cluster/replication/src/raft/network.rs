@@ -1,11 +1,19 @@
 //! Raft RPCs and snapshot transfer over the peer transport: the client side.
 
 mod appends;
+mod pipeline;
 mod snapshots;
 
-use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{Stream, StreamExt};
 use openraft::{
     BasicNode, OptionalSend, RaftNetworkFactory,
     base::{BoxFuture, BoxStream},
@@ -16,6 +24,7 @@ use openraft::{
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
+use parking_lot::{Mutex, RwLock};
 use protocol::{
     NodeId,
     peer::{
@@ -25,7 +34,7 @@ use protocol::{
         timers::Timed,
     },
 };
-use raft_store::{GroupId, OverdueEntries, Snapshot, SnapshotData, TypeConfig, Vote, wire::Wire};
+use raft_store::{GroupId, OverdueEntries, Raft, Snapshot, SnapshotData, TypeConfig, Vote, wire::Wire};
 use whisp_transport::peers::{PeerError, Peers, Stage, Transfer};
 
 use self::appends::Appends;
@@ -33,6 +42,9 @@ use super::{acknowledgements::Acknowledgements, quiescence::Quiescence, timers::
 
 /// Between two tries to reach a follower that is gone.
 const RETRY: Duration = Duration::from_millis(50);
+
+/// The groups own their networks, so a strong reference would form a cycle.
+type WeakHosted = Weak<RwLock<HashMap<GroupId, Raft>>>;
 
 /// Creates a group's RPC client for each member.
 #[derive(Clone)]
@@ -42,6 +54,7 @@ pub(crate) struct Network {
     pub timers: Arc<NodeTimers>,
     pub quiescence: Arc<Quiescence>,
     pub acknowledgements: Acknowledgements,
+    pub hosted: WeakHosted,
     pub overdue: OverdueEntries,
 }
 
@@ -54,7 +67,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         if self.peers.address(to).is_none() && !node.addr.is_empty() {
             self.peers.learn(to, &node.addr);
         }
-        let Self { peers, group, timers, quiescence, acknowledgements, overdue } = self.clone();
+        let Self { peers, group, timers, quiescence, acknowledgements, hosted, overdue } = self.clone();
         Link {
             peers,
             group,
@@ -63,9 +76,10 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             quiescence,
             acknowledgements,
             overdue,
-            appends: Appends::default(),
+            hosted,
+            appends: Mutex::default(),
             refused_part: 0,
-            is_old: false,
+            is_old: AtomicBool::new(false),
         }
     }
 }
@@ -78,12 +92,13 @@ pub(crate) struct Link {
     timers: Arc<NodeTimers>,
     quiescence: Arc<Quiescence>,
     acknowledgements: Acknowledgements,
+    hosted: WeakHosted,
     overdue: OverdueEntries,
-    appends: Appends,
+    appends: Mutex<Appends>,
     /// The highest number of a snapshot part that the member has refused.
     refused_part: u64,
     /// The member runs a binary of level 1, which serves neither [`Timed`] calls nor heartbeat batches.
-    is_old: bool,
+    is_old: AtomicBool,
 }
 
 type Refused = RPCError<TypeConfig>;
@@ -111,13 +126,13 @@ impl Link {
     }
 
     /// Sends a call whose answer Raft counts as an acknowledgement, and first records the follower's timers.
-    async fn call_follower<C, T>(&mut self, call: C, delivery: Delivery<'_>) -> Result<Result<T, String>, PeerError>
+    async fn call_follower<C, T>(&self, call: C, delivery: Delivery<'_>) -> Result<Result<T, String>, PeerError>
     where
         C: PeerCall<Answer = Result<T, String>>,
         Timed<C>: PeerCall<Answer = (MetaTimers, Result<T, String>)>,
     {
         let call = Timed(call);
-        if !self.is_old || self.timers.may_differ() {
+        if !self.is_old.load(Ordering::Relaxed) || self.timers.may_differ() {
             match self.deliver(&call, delivery).await {
                 Ok((timers, answer)) => {
                     self.timers.acknowledged(self.group, timers.into());
@@ -129,12 +144,12 @@ impl Link {
         }
         let answer = self.deliver(&call.0, delivery).await;
         // After a failure, the member may be running a newer binary.
-        self.is_old = matches!(answer, Ok(Ok(_)));
+        self.is_old.store(matches!(answer, Ok(Ok(_))), Ordering::Relaxed);
         answer
     }
 
     /// Like [`Self::call_follower`], for the heartbeat of a quiescent shard.
-    async fn call_in_batch(&mut self, call: RaftCall, within: Duration) -> Result<RaftAnswer, PeerError> {
+    async fn call_in_batch(&self, call: RaftCall, within: Duration) -> Result<RaftAnswer, PeerError> {
         match self.quiescence.batches.send(self.to, call.clone(), within).await {
             Ok((timers, answer)) => {
                 self.timers.acknowledged(self.group, timers.into());
@@ -182,16 +197,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
         call: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, Refused> {
-        if call.entries.is_empty() {
-            self.send_heartbeat(&call, option.hard_ttl()).await
-        } else {
-            self.send_entries(&call, option.hard_ttl()).await
-        }
+        self.send_request(&call, self.encode(RaftRpc::Append, &call), option.hard_ttl()).await
     }
 
-    /// Sends one append at a time, which read leases depend on. Yields after each response so that Raft processes it
-    /// first: the next append then carries the new commit index and new proposals, instead of delaying them by a round
-    /// trip.
     fn stream_append<'s, S>(
         &'s mut self,
         calls: S,
@@ -200,14 +208,11 @@ impl RaftNetworkV2<TypeConfig> for Link {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let calls = stream::unfold((calls, false), |(mut calls, is_answered)| async move {
-            // A heartbeat is alone in its stream.
-            if is_answered && calls.size_hint().1 != Some(0) {
-                yield_once().await;
-            }
-            calls.next().await.map(|call| (call, (calls, true)))
-        });
-        stream_append_sequential(self, calls.boxed(), option)
+        // A heartbeat is alone in its stream.
+        if calls.size_hint().1 == Some(1) {
+            return stream_append_sequential(self, calls, option);
+        }
+        Box::pin(std::future::ready(Ok(pipeline::run(&*self, calls).boxed())))
     }
 
     async fn vote(
@@ -259,17 +264,4 @@ impl RaftNetworkV2<TypeConfig> for Link {
     fn backoff(&self) -> Option<Backoff> {
         Some(Backoff::new(std::iter::repeat(RETRY)))
     }
-}
-
-/// Yields to the tasks that this one has woken. `yield_now` would wait until no other task is ready.
-async fn yield_once() {
-    let mut is_back = false;
-    poll_fn(|context| {
-        if std::mem::replace(&mut is_back, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }

@@ -41,6 +41,10 @@ impl Transfers {
         Attempt { transfers: self.clone(), to, has_moved: AtomicBool::new(false) }
     }
 
+    pub fn retain(&self, is_listed: impl Fn(NodeId) -> bool) {
+        self.0.lock().retain(|node, _| is_listed(*node));
+    }
+
     fn last_progress(&self, node: NodeId) -> Option<Instant> {
         self.0.lock().get(&node)?.moved_at
     }

@@ -1,35 +1,76 @@
 //! Sends entries and heartbeats to one follower.
 
-use std::time::{Duration, Instant};
+use std::{
+    future::pending,
+    sync::atomic::Ordering,
+    time::{Duration, Instant},
+};
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use futures_util::{FutureExt, future::BoxFuture};
+use openraft::{
+    async_runtime::WatchReceiver,
+    raft::{AppendEntriesRequest, AppendEntriesResponse},
+};
 use protocol::peer::raft::{RaftCall, RaftRpc};
-use raft_store::{LogId, TypeConfig};
+use raft_store::{GroupId, LogId, TypeConfig};
 use whisp_base::task;
 use whisp_transport::peers::Stage;
 
-use super::{Delivery, Link, Refused, unreachable};
+use super::{Delivery, Link, Refused, pipeline::Follower, unreachable};
 
 /// An append fails after this long without progress, however short the heartbeats are. That includes the follower's fsync.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A larger append is sent only once the follower is known to need it.
 const MAX_SPECULATIVE_BYTES: usize = 32 << 10;
+/// Appends overlap from this round trip on. Below it, larger batches save more time.
+const PIPELINED_ROUND_TRIP: Duration = Duration::from_millis(5);
 
-type Request = AppendEntriesRequest<TypeConfig>;
-type Answer = Result<AppendEntriesResponse<TypeConfig>, Refused>;
+pub(super) type Request = AppendEntriesRequest<TypeConfig>;
+pub(super) type Answer = Result<AppendEntriesResponse<TypeConfig>, Refused>;
 
 /// What earlier appends have shown about a follower.
 #[derive(Default)]
 pub(super) struct Appends {
-    /// The last entry of the previous append, if the follower accepted it.
-    accepted: Option<LogId>,
+    /// The last entry of the previous append, unless that has failed.
+    last_sent: Option<LogId>,
     control_limit: ControlLimit,
 }
 
+impl Follower for Link {
+    fn send(&self, request: Request) -> (usize, BoxFuture<'_, Answer>) {
+        let call = self.encode(RaftRpc::Append, &request);
+        (call.body.len(), async move { self.send_request(&request, call, self.stall_timeout()).await }.boxed())
+    }
+
+    async fn wants_more(&self, last: Option<LogId>) {
+        // `meta` keeps to one append at a time, as the simulation of its leases assumes.
+        let is_pipelined = self.group != GroupId::Meta && self.timers.latency.round_trip() >= PIPELINED_ROUND_TRIP;
+        let metrics = || Some(self.hosted.upgrade()?.read().get(&self.group)?.metrics());
+        let Some(mut metrics) = is_pipelined.then(metrics).flatten() else { return pending().await };
+        while metrics.borrow_watched().last_log_index <= last.map(|id| id.index) {
+            if metrics.changed().await.is_err() {
+                return pending().await;
+            }
+        }
+    }
+}
+
 impl Link {
-    pub(super) async fn send_heartbeat(&mut self, request: &Request, within: Duration) -> Answer {
-        let is_batched = !self.is_old && self.quiescence.is_quiescent(self.group);
-        let call = self.encode(RaftRpc::Append, request);
+    fn stall_timeout(&self) -> Duration {
+        self.timers.groups().of(self.group).heartbeat.max(STALL_TIMEOUT) + self.timers.latency.appends(1)
+    }
+
+    /// Sends `call`, which is `request` encoded.
+    pub(super) async fn send_request(&self, request: &Request, call: RaftCall, timeout: Duration) -> Answer {
+        if request.entries.is_empty() {
+            self.send_heartbeat(request, call, timeout).await
+        } else {
+            self.send_entries(request, call, timeout).await
+        }
+    }
+
+    async fn send_heartbeat(&self, request: &Request, call: RaftCall, within: Duration) -> Answer {
+        let is_batched = !self.is_old.load(Ordering::Relaxed) && self.quiescence.is_quiescent(self.group);
         let acknowledged = self.acknowledgements.get(self.to, self.group);
         let answer = match is_batched {
             true => self.call_in_batch(call, within).await,
@@ -38,16 +79,14 @@ impl Link {
         self.check(request, acknowledged, self.decode(answer)?)
     }
 
-    pub(super) async fn send_entries(&mut self, request: &Request, heartbeat: Duration) -> Answer {
+    async fn send_entries(&self, request: &Request, call: RaftCall, timeout: Duration) -> Answer {
         self.quiescence.wake(self.group);
         if request.entries.first().is_some_and(|first| self.overdue.contains(first.log_id.index)) {
             // The error makes openraft purge the log, and send a snapshot.
             return Err(unreachable("follower is further behind than the log is retained"));
         }
-        let timeout = heartbeat.max(STALL_TIMEOUT) + self.timers.latency.appends(1);
-        let call = self.encode(RaftRpc::Append, request);
         let size = call.body.len();
-        let continues = self.appends.accepted.take().is_some_and(|last| Some(last) == request.prev_log_id);
+        let continues = self.appends.lock().last_sent.take().is_some_and(|last| Some(last) == request.prev_log_id);
         if !continues && size > MAX_SPECULATIVE_BYTES {
             // openraft searches for the end of a follower's log with full appends. Empty ones get the same answers.
             let at_end = self.probe(request, last_of(request), timeout).await?;
@@ -60,13 +99,15 @@ impl Link {
             }
         }
 
+        self.appends.lock().last_sent = last_of(request);
+
         let attempt = self.acknowledgements.transfers.begin(self.to);
         let observer = |stage| {
             if stage == Stage::Moving {
                 attempt.moved(Instant::now());
             }
         };
-        let delivery = match self.appends.control_limit.allows(size) {
+        let delivery = match self.appends.lock().control_limit.allows(size) {
             true => Delivery::Call(timeout),
             false => self.transfer(timeout, &observer),
         };
@@ -75,25 +116,23 @@ impl Link {
         if answer.as_ref().is_ok_and(AppendEntriesResponse::is_success) {
             let now = Instant::now();
             attempt.accepted(now);
-            self.appends.accepted = last_of(request);
-            self.appends.control_limit.record(size, now - began);
+            self.appends.lock().control_limit.record(size, now - began);
         } else {
             attempt.failed();
-            self.appends = Appends::default();
+            *self.appends.lock() = Appends::default();
         }
         answer
     }
 
     /// Asks whether the follower has `entry` on disk.
-    async fn probe(&mut self, like: &Request, entry: Option<LogId>, within: Duration) -> Answer {
+    async fn probe(&self, like: &Request, entry: Option<LogId>, within: Duration) -> Answer {
         let request =
             Request { vote: like.vote, prev_log_id: entry, leader_commit: like.leader_commit, entries: Vec::new() };
         let call = self.encode(RaftRpc::Append, &request);
         self.append(&request, call, Delivery::Call(within)).await
     }
 
-    /// Sends `call`, which is `request` encoded.
-    async fn append(&mut self, request: &Request, call: RaftCall, delivery: Delivery<'_>) -> Answer {
+    async fn append(&self, request: &Request, call: RaftCall, delivery: Delivery<'_>) -> Answer {
         let acknowledged = self.acknowledgements.get(self.to, self.group);
         let answer = self.call_follower(call, delivery).await;
         self.check(request, acknowledged, self.decode(answer)?)
@@ -117,7 +156,7 @@ impl Link {
 }
 
 /// The last entry that a follower has after it accepts `request`.
-fn last_of(request: &Request) -> Option<LogId> {
+pub(super) fn last_of(request: &Request) -> Option<LogId> {
     request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
 }
 
