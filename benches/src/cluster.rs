@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::whisp::{Backend, Setup, Whisp};
 
 const SIZE: usize = 3;
-const TOKEN: &str = "of the benchmarks";
+pub(crate) const TOKEN: &str = "of the benchmarks";
 const FORMATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts the nodes `name-1` to `name-3`, and waits until each votes in every group.
@@ -34,12 +34,32 @@ pub(crate) async fn start_like(binary: &Path, folder: &Path, name: &str, like: &
         async move { Whisp::start(binary, folder, &format!("{name}-{number}"), setup).await }
     });
     let nodes = try_join_all(nodes).await?;
+    wait_for_groups(&nodes[0], |_, group| has_voters(group, SIZE)).await?;
+    Ok(nodes)
+}
+
+/// Waits until all of at most three `nodes` vote in every shard, and each shard has its preferred leader.
+pub(crate) async fn settle(nodes: &[Whisp]) -> anyhow::Result<()> {
+    let is_settled = |status: &Value, group: &Value| match group["group"].as_str().unwrap_or_default() {
+        // It has an odd number of voters.
+        "meta" => nodes.len() < SIZE || has_voters(group, SIZE),
+        shard => has_voters(group, nodes.len()) && group["leader"] == status["preferred_leaders"][shard],
+    };
+    wait_for_groups(&nodes[0], is_settled).await
+}
+
+fn has_voters(group: &Value, count: usize) -> bool {
+    group["voters"].as_array().is_some_and(|voters| voters.len() == count)
+}
+
+/// Waits until `holds` for the status of `node` and each group in it.
+pub(crate) async fn wait_for_groups(node: &Whisp, holds: impl Fn(&Value, &Value) -> bool) -> anyhow::Result<()> {
     let deadline = Instant::now() + FORMATION_TIMEOUT;
     loop {
-        let status = nodes[0].status()?;
-        let is_complete = |group: &Value| group["voters"].as_array().is_some_and(|voters| voters.len() == SIZE);
-        if status["groups"].as_array().is_some_and(|groups| groups.len() > 1 && groups.iter().all(is_complete)) {
-            return Ok(nodes);
+        let status = node.status()?;
+        let all_hold = |groups: &Vec<Value>| groups.len() > 1 && groups.iter().all(|group| holds(&status, group));
+        if status["groups"].as_array().is_some_and(all_hold) {
+            return Ok(());
         }
         ensure!(Instant::now() < deadline, "the nodes formed no cluster within {FORMATION_TIMEOUT:?}: {status}");
         tokio::time::sleep(Duration::from_millis(100)).await;

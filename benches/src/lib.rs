@@ -2,7 +2,8 @@
 //!
 //! - [`sections`]: one file per benchmark, with its targets
 //! - [`comparison`]: interleaved rounds of several systems; [`profile`]: where their CPU time goes
-//! - [`whisp`], [`cluster`]: the nodes under test, as real processes; `slow_link`: a relay between two of them
+//! - [`whisp`], [`cluster`]: the nodes under test, as real processes
+//! - `slow_link`: a relay with a delay between two nodes; `shaped_link`: a link that the kernel limits
 //! - [`floor`]: bare interpreters that answer the same call without a platform (`floors/bare.{js,py}`, `floors/app.mjs`)
 //! - [`peers`]: nginx, Caddy, workerd and etcd; [`docker`]: a container without a platform; [`kafka`]: a broker and kcat
 //! - [`load`]: closed and open loops of clients, which call an [`endpoint`] through [`http`] or [`chunked`]
@@ -34,6 +35,7 @@ pub mod profile;
 pub mod report;
 pub mod saved;
 pub mod sections;
+mod shaped_link;
 #[doc(hidden)]
 pub mod sign_in;
 mod slow_link;

@@ -163,9 +163,20 @@ impl Whisp {
     /// If it ends or is not ready within a minute; the end of its log is part of the error.
     pub async fn kill_and_restart(&mut self) -> anyhow::Result<Duration> {
         self.process.kill();
+        self.start_again().await
+    }
+
+    /// Stops the node as an operator would, and keeps its data.
+    pub(crate) fn terminate(&mut self) -> anyhow::Result<()> {
+        self.process.terminate()?;
+        Ok(())
+    }
+
+    /// Starts a node that has ended. Returns the time until it serves requests.
+    pub(crate) async fn start_again(&mut self) -> anyhow::Result<Duration> {
         let start = Instant::now();
         self.process = NodeProcess::spawn(&mut self.command, &self.folder.join("log"))?;
-        self.wait_until_ready().await.context("a killed node did not start")?;
+        self.wait_until_ready().await.context("a node did not start again")?;
         Ok(start.elapsed())
     }
 

@@ -73,6 +73,7 @@ fn wrong_arguments_fail_before_anything_is_measured() {
         (&["baseline", "--baseline", "missing"], "there is no program at"),
         (&["warm", "--floors", "--json", "missing/report.json"], "cannot write"),
         (&["warm", "--all"], "cannot be used with"),
+        (&["catch-up", "--mbit", "0"], "is not in 1..=10000"),
         (&["plot", "missing.json"], "cannot read"),
         (&["plot", "other.json"], "is not a report"),
     ] {

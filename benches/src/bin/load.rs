@@ -16,7 +16,7 @@ use benches::{
     profile::Profiler,
     report::{Report, Section},
     saved,
-    sections::{Bench, Options, Question},
+    sections::{Bench, CatchUpOptions, Options, Question},
 };
 use clap::{Parser, Subcommand};
 use tokio::{
@@ -72,6 +72,8 @@ struct Arguments {
     /// Profile the nodes with perf in extra rounds, and print CPU shares by thread group and symbol
     #[arg(long, conflicts_with = "floors")]
     profile: bool,
+    #[command(flatten)]
+    catch_up: CatchUpOptions,
 }
 
 #[derive(Debug, Subcommand)]
@@ -157,6 +159,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
     let json = or_beside_program(arguments.json, REPORT_FILE)?;
     let options = Options {
         baseline: arguments.baseline.map(std::path::absolute).transpose()?,
+        catch_up: arguments.catch_up,
         soak: arguments.soak_seconds.map(Duration::from_secs),
         profiler: arguments.profile.then(|| Profiler::new(json.with_file_name("profiles"))).transpose()?,
     };

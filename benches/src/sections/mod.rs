@@ -8,6 +8,7 @@ mod apps;
 mod baseline;
 mod batch;
 mod build_memory;
+mod catch_up;
 mod checked_deploy;
 pub(crate) mod cluster;
 mod cold;
@@ -33,6 +34,7 @@ mod payload;
 mod queueing;
 mod redeploy;
 mod retries;
+mod round_trip;
 pub(crate) mod scaling;
 mod secrets;
 mod soak;
@@ -46,6 +48,8 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::ValueEnum;
 
+#[doc(hidden)]
+pub use self::catch_up::CatchUpOptions;
 use crate::{
     floor::{Interpreter, Runtime},
     profile::Profiler,
@@ -148,6 +152,10 @@ pub enum Question {
     Map,
     /// A caller beside its action's map; waiting calls, a batch and a mixed map against --baseline; runs only if named
     Queueing,
+    /// A restarted and a new node behind 10 and 50 Mbit/s, against the time of their bytes; runs only if named, as root
+    CatchUp,
+    /// 202s with 20 ms of round trip to the follower; also against --baseline; runs only if named
+    RoundTrip,
 }
 
 impl Question {
@@ -264,6 +272,8 @@ impl Question {
             Question::Compute => compute::measure(bench).await,
             Question::Map => map::measure(bench).await,
             Question::Queueing => queueing::measure(bench, options).await,
+            Question::CatchUp => catch_up::measure(bench, options).await,
+            Question::RoundTrip => round_trip::measure(bench, options).await,
             Question::Retries => retries::measure(bench).await,
             Question::AfterWrite => after_write::measure(bench).await,
             Question::Soak => soak::measure(bench, options).await,
@@ -280,6 +290,8 @@ pub struct Options {
     pub soak: Option<Duration>,
     /// Profiles the nodes of every comparison after its measured rounds.
     pub profiler: Option<Profiler>,
+    #[doc(hidden)]
+    pub catch_up: CatchUpOptions,
 }
 
 /// What every section needs to know.
