@@ -40,6 +40,13 @@ pub enum CommandBody {
         command: MetaCommand,
     },
     Shard(Vec<ShardOp>),
+    /// Ops proposed while the nodes' clocks are disputed. The command has the earliest clock's time, and new expiry
+    /// times count from `spread_ms` later. It is proposed once `meta` is at level 6, whatever the shard's level.
+    #[doc(hidden)]
+    DisputedShard {
+        spread_ms: u64,
+        ops: Vec<ShardOp>,
+    },
 }
 
 impl fmt::Display for Command {
@@ -47,7 +54,9 @@ impl fmt::Display for Command {
         match &self.body {
             CommandBody::Meta { command: MetaCommand::Write(txn), .. } => write!(f, "write of {} ops", txn.ops.len()),
             CommandBody::Meta { command, .. } => write!(f, "{command:?}"),
-            CommandBody::Shard(ops) => write!(f, "{} activation ops", ops.len()),
+            CommandBody::Shard(ops) | CommandBody::DisputedShard { ops, .. } => {
+                write!(f, "{} activation ops", ops.len())
+            }
         }
     }
 }

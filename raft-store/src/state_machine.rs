@@ -136,6 +136,9 @@ impl StateMachine {
                 .map(|op| activations::apply(state, command.now_ms, op, batch))
                 .collect::<Result<_, _>>()
                 .map(Reply::Shard),
+            (CommandBody::DisputedShard { spread_ms, ops }, Changes::Shard(batch)) => {
+                activations::apply_disputed(state, command.now_ms, *spread_ms, ops, batch).map(Reply::Shard)
+            }
             _ => Err(StoreError::Command {
                 group: self.id.to_string(),
                 index,
@@ -183,7 +186,10 @@ pub(crate) fn standing<R: Reads>(view: &View<R>) -> Result<(Option<LogId>, Store
 /// The ops of an entry of a shard.
 fn shard_ops(entry: &Entry) -> &[ShardOp] {
     match &entry.payload {
-        EntryPayload::Normal(Command { body: CommandBody::Shard(ops), .. }) => ops,
+        EntryPayload::Normal(Command {
+            body: CommandBody::Shard(ops) | CommandBody::DisputedShard { ops, .. },
+            ..
+        }) => ops,
         _ => &[],
     }
 }
@@ -207,7 +213,7 @@ fn weight(entry: &Entry) -> usize {
             values.sum()
         }
         CommandBody::Meta { .. } => 0,
-        CommandBody::Shard(ops) => {
+        CommandBody::Shard(ops) | CommandBody::DisputedShard { ops, .. } => {
             let lines = |lines: &[String]| lines.iter().map(String::len).sum::<usize>();
             let sizes = ops.iter().map(|op| match op {
                 ShardOp::Accept(accept) => accept.work.len(),

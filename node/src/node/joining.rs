@@ -202,6 +202,7 @@ pub(super) async fn join(
     let own_code = Arc::default();
     reporter.observe(&groups);
     let begun = {
+        let clocks = clocks.clone();
         let (identity_check, settings) = (identity_check.clone(), settings.clone());
         let (groups, config, records) = (groups.clone(), Arc::clone(config), records.clone());
         let (key, inbox, draining) = (key.clone(), inbox.clone(), Arc::clone(&draining));
@@ -213,6 +214,8 @@ pub(super) async fn join(
             loops::READ_LEASE.spawn(runtime, groups.clone(), whisp_cluster::read_lease::keep_lease);
             loops::TIMER_MONITOR.spawn(runtime, groups.clone(), Groups::monitor_timers);
             let lost = open_session(&groups, &records, &config, &settings, &others, &identity_check).await?;
+            // Before anything that acts on the time. The leader that opened the session can also tell its clock.
+            clocks.compared().await;
             groups.check_timers().await?;
             bootstrap::entered(groups.store(), &entered.member)?;
             groups.let_in(&key);

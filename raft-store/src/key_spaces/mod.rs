@@ -16,7 +16,7 @@
 //! | File | Spaces | Spaces inside [`DAYS`] (0x20) |
 //! | --- | --- | --- |
 //! | `state.rs` | 0x00–0x02, 0x27, 0x38 | |
-//! | `records.rs` | | 1–7 |
+//! | `records.rs` | 0x70 | 1–7 |
 //! | `api_usage.rs` | | 0x30–0x34 |
 //! | `accepted.rs` | 0x21–0x26, 0x28–0x2a, 0x37 | |
 //! | `feeds.rs` | 0x2b–0x2f | |

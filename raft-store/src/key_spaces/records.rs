@@ -5,7 +5,7 @@ use std::sync::Arc;
 use protocol::{Activation, ActivationId, SessionId, names::EntityName};
 use serde::{Deserialize, Serialize};
 
-use super::define::{DAYS, DaySpace, KeySpace, day_space};
+use super::define::{DAYS, DaySpace, KeySpace, day_space, key_space};
 use crate::keys::{KeyReader, KeyWriter};
 
 /// A stored record. The rest of its log is in the [`LogParts`] of `session`.
@@ -16,6 +16,10 @@ pub struct RecordValue {
     /// The session that finished it; `None` if `apply` wrote the record because the node was lost.
     pub session: Option<SessionId>,
 }
+
+key_space!(
+    /// The earliest and the latest day that disputed clocks showed, until the records of both have expired. From level 6.
+    DisputedDays = 0x70: () => (u32, u32), |_k, _out| {}, |_from| Some(()));
 
 day_space!(
     /// Records by id.

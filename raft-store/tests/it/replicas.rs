@@ -77,6 +77,10 @@ fn in_memory(group: GroupId, commands: &[Command]) -> u32 {
             protocol::command::CommandBody::Meta { origin, command } => {
                 meta_machine::apply(&mut state, index, *origin, command, &mut Vec::new()).expect("applies");
             }
+            protocol::command::CommandBody::DisputedShard { spread_ms, ops } => {
+                activations::apply_disputed(&mut state, command.now_ms, *spread_ms, ops, &mut Batch::default())
+                    .expect("applies");
+            }
             protocol::command::CommandBody::Shard(ops) => {
                 // Each by itself: on disk they share what they read.
                 for op in ops {

@@ -47,6 +47,45 @@ fn a_node_whose_clock_jumps_or_starts_wrong_keeps_the_cluster_time_and_gives_up_
 }
 
 #[test]
+fn a_restart_with_a_clock_ahead_and_no_majority_expires_nothing() {
+    restart_into_a_dispute(EIGHT_HOURS);
+}
+
+/// After a power loss, two of three nodes return, and the first has a wrong clock.
+fn restart_into_a_dispute(offset_seconds: i64) {
+    let (mut cluster, clock) = (Cluster::start(program(), 3), FakeClock::new(offset_seconds));
+    let expiry = |node: &TestNode, key: &str| -> u64 {
+        let reply = node.api().get(&state::at(key));
+        assert_eq!(reply.status, 200, "{key}");
+        reply.headers["x-key-expires-ms"].parse().unwrap()
+    };
+    cluster.nodes[0].api().put(&state::at("before?ttl=3600"), &json!(1)).expect(200);
+    let before = expiry(&cluster.nodes[0], "before");
+    cluster.nodes.iter_mut().for_each(TestNode::kill);
+    cluster.nodes[0].set_environment(clock.variables());
+    std::thread::scope(|scope| {
+        for node in &mut cluster.nodes[..2] {
+            scope.spawn(|| node.start_again());
+        }
+    });
+
+    for node in &cluster.nodes[..2] {
+        wait::until(TIMEOUT, "the shard's leader", || node.api().get(&state::at("before")).status != 503);
+        assert_eq!(expiry(node, "before"), before);
+        await_problem(node, "clock_offset", "8 h apart, and no majority agrees");
+        let problems = node.status()["problems"].take();
+        let dispute = problems.as_array().unwrap().iter().find(|problem| problem["kind"] == "clock_offset");
+        assert_eq!(dispute.unwrap()["severity"], "error");
+    }
+    cluster.nodes[1].api().put(&state::at("during?ttl=3600"), &json!(1)).expect(200);
+
+    cluster.nodes[2].start_again();
+    await_problem(&cluster.nodes[0], "clock_offset", "it is 8 h");
+    assert_eq!(expiry(&cluster.nodes[2], "before"), before);
+    assert!(expiry(&cluster.nodes[2], "during") >= before + 1000 * offset_seconds.max(0).cast_unsigned());
+}
+
+#[test]
 fn a_schedule_of_a_single_node_recovers_from_a_position_in_the_future() {
     let clock = FakeClock::new(EIGHT_HOURS);
     let node = TestNode::start(program(), Options { environment: clock.variables(), ..with_config("") });
@@ -59,6 +98,11 @@ fn a_schedule_of_a_single_node_recovers_from_a_position_in_the_future() {
 
 mod slow {
     use super::*;
+
+    #[test]
+    fn state_that_is_written_on_a_disputed_clock_that_is_behind_outlasts_the_dispute() {
+        restart_into_a_dispute(-EIGHT_HOURS);
+    }
 
     #[test]
     fn two_nodes_whose_clocks_differ_report_that_and_continue() {

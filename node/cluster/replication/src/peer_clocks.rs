@@ -1,7 +1,8 @@
 //! Compares this node's wall clock with its peers'. [`ClockMonitor`] does so continuously, and sweeps that delete data
-//! also ask for confirmation, because they can wait while there is no majority of clocks.
+//! also ask for confirmation, because they can wait while no peer answers.
 
 mod monitor;
+mod report;
 mod verdict;
 
 use std::time::Duration;
@@ -38,14 +39,15 @@ pub async fn times_elsewhere(groups: &Groups) -> Vec<Option<u64>> {
     join_all(asked).await.into_iter().map(Result::ok).collect()
 }
 
-/// Whether a majority of the responding clocks, including the local one, agree with `now_ms`. True for a single node;
-/// `None` if no peer responded.
+/// Whether a majority of the responding clocks, including the local one, agree with `now_ms`, or none is earlier.
+/// True for a single node; `None` if no peer responded.
 pub fn is_right(now_ms: u64, others: &[Option<u64>]) -> Option<bool> {
     let answered: Vec<u64> = others.iter().copied().flatten().collect();
     let agree =
         answered.iter().filter(|time| u128::from(now_ms.abs_diff(**time)) <= MAX_CLOCK_SKEW.as_millis()).count();
     let can_tell = others.is_empty() || !answered.is_empty();
-    can_tell.then_some(agree + 1 > answered.len() - agree)
+    let is_earliest = answered.iter().all(|time| now_ms <= time.saturating_add(clock::MAX_OFFSET_MS));
+    can_tell.then_some(is_earliest || agree + 1 > answered.len() - agree)
 }
 
 #[cfg(test)]
@@ -53,13 +55,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_most_others_contradict_drops_nothing() {
+    fn a_clock_that_is_ahead_of_most_others_drops_nothing() {
         let (now, year) = (1_700_000_000_000, 365 * 86_400_000);
-        let (same, later) = (Some(now + 1000), Some(now + year));
-        for others in [&[][..], &[same], &[same, later], &[same, None]] {
+        let (same, earlier, later) = (Some(now + 1000), Some(now - year), Some(now + year));
+        for others in [&[][..], &[same], &[same, earlier], &[same, None], &[later, None]] {
             assert_eq!(is_right(now, others), Some(true), "{others:?}");
         }
-        for others in [&[later][..], &[later, later], &[later, None]] {
+        for others in [&[earlier][..], &[earlier, later], &[earlier, None]] {
             assert_eq!(is_right(now, others), Some(false), "{others:?}");
         }
         assert_eq!(is_right(now, &[None, None]), None, "nobody can confirm it");

@@ -2,9 +2,11 @@
 //!
 //! A member of a cluster anchors the time to its boot clock. While the system's clock is far from that anchor, as it is
 //! from the moment of a jump, [`now`] and [`unix_ms`] follow the anchor. Their callers thus need no check of their own.
+//!
+//! While the cluster's clocks are disputed, the anchor is the earliest of them, so nothing becomes due early. A new expiry
+//! time must count from [`latest_ms`] instead, so that it has not passed if the earliest clock turns out to be wrong.
 
-#[cfg(target_os = "linux")]
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 #[cfg(target_os = "linux")]
@@ -14,9 +16,13 @@ use rustix::time::{ClockId, clock_gettime};
 #[doc(hidden)]
 pub const MAX_OFFSET_MS: u64 = 5000;
 
-/// When the machine booted, in milliseconds since the epoch, or 0 if the system's clock applies unchecked.
-#[cfg(target_os = "linux")]
-static ANCHOR_MS: AtomicU64 = AtomicU64::new(0);
+/// An anchor says when the machine booted, in milliseconds since the epoch, unless it has this value.
+const UNSET: i64 = i64::MIN;
+/// Unset if the system's clock applies unchecked.
+static ANCHOR_MS: AtomicI64 = AtomicI64::new(UNSET);
+/// The anchor by the latest clock. Set only during a dispute.
+static LATEST_ANCHOR_MS: AtomicI64 = AtomicI64::new(UNSET);
+static AWAITS_COMPARISON: AtomicBool = AtomicBool::new(false);
 
 /// The wall-clock time.
 pub fn now() -> SystemTime {
@@ -27,6 +33,23 @@ pub fn now() -> SystemTime {
 /// Milliseconds since the epoch. A clock before the epoch reads 0.
 pub fn unix_ms() -> u64 {
     since_epoch_ms(now())
+}
+
+/// The time from which a new expiry time counts. It is [`unix_ms`] unless the clocks are disputed.
+#[doc(hidden)]
+pub fn latest_ms() -> u64 {
+    let (now_ms, spread_ms) = unix_ms_with_spread();
+    now_ms + spread_ms
+}
+
+/// [`unix_ms`], and how far the latest clock is ahead of it.
+#[doc(hidden)]
+pub fn unix_ms_with_spread() -> (u64, u64) {
+    // A dispute may begin or end between these reads.
+    let before = anchored_ms(&LATEST_ANCHOR_MS);
+    let now_ms = unix_ms();
+    let latest_ms = before.max(anchored_ms(&LATEST_ANCHOR_MS));
+    (now_ms, latest_ms.map_or(0, |latest_ms| latest_ms.saturating_sub(now_ms)))
 }
 
 /// The system's clock even if it is wrong, for comparisons with the times of files and for containers' deadlines.
@@ -48,27 +71,54 @@ pub fn is_corrected() -> bool {
     correction(system_now()).is_some()
 }
 
-/// Sets when the machine booted, in milliseconds since the epoch. With `None`, the system's clock applies unchecked.
-#[cfg(target_os = "linux")]
+/// Whether the cluster's clocks differ, and no majority agrees.
 #[doc(hidden)]
-pub fn set_anchor(booted_ms: Option<u64>) {
-    ANCHOR_MS.store(booted_ms.unwrap_or(0), Ordering::Relaxed);
+pub fn is_disputed() -> bool {
+    LATEST_ANCHOR_MS.load(Ordering::Acquire) != UNSET
+}
+
+/// Whether this is a starting member that has yet to compare its clock with its peers'.
+#[doc(hidden)]
+pub fn awaits_comparison() -> bool {
+    AWAITS_COMPARISON.load(Ordering::Acquire)
+}
+
+/// The time to compare the times of files with, or `None` while their ages mean nothing.
+#[doc(hidden)]
+pub fn trusted_system_now() -> Option<SystemTime> {
+    let system = system_now();
+    (!awaits_comparison() && !is_disputed() && correction(system).is_none()).then_some(system)
+}
+
+#[doc(hidden)]
+pub fn set_awaits_comparison(awaits: bool) {
+    AWAITS_COMPARISON.store(awaits, Ordering::Release);
+}
+
+/// Sets when the machine booted, in milliseconds since the epoch. With `None`, the system's clock applies unchecked.
+/// `latest_ms` is the same moment by the latest of disputed clocks.
+#[doc(hidden)]
+pub fn set_anchor(booted_ms: Option<i64>, latest_ms: Option<i64>) {
+    // In this order, no reader sees the earliest clock without the latest.
+    LATEST_ANCHOR_MS.fetch_max(latest_ms.unwrap_or(UNSET), Ordering::AcqRel);
+    ANCHOR_MS.store(booted_ms.unwrap_or(UNSET), Ordering::Release);
+    LATEST_ANCHOR_MS.store(latest_ms.unwrap_or(UNSET), Ordering::Release);
 }
 
 fn correction(system: SystemTime) -> Option<SystemTime> {
-    let anchored_ms = anchored_ms()?;
+    let anchored_ms = anchored_ms(&ANCHOR_MS)?;
     let is_off = anchored_ms.abs_diff(since_epoch_ms(system)) > MAX_OFFSET_MS;
     is_off.then(|| UNIX_EPOCH + Duration::from_millis(anchored_ms))
 }
 
 #[cfg(target_os = "linux")]
-fn anchored_ms() -> Option<u64> {
-    let booted_ms = ANCHOR_MS.load(Ordering::Relaxed);
-    (booted_ms > 0).then(|| booted_ms + boot_now().as_millis() as u64)
+fn anchored_ms(anchor: &AtomicI64) -> Option<u64> {
+    let booted_ms = anchor.load(Ordering::Acquire);
+    (booted_ms != UNSET).then(|| (boot_now().as_millis() as u64).saturating_add_signed(booted_ms))
 }
 
 #[cfg(not(target_os = "linux"))]
-fn anchored_ms() -> Option<u64> {
+fn anchored_ms(_anchor: &AtomicI64) -> Option<u64> {
     None
 }
 

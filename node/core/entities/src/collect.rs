@@ -153,13 +153,10 @@ impl Entities {
     /// # Errors
     /// If entities or files cannot be read; then no file is removed that an action might name.
     pub async fn collect_code(&self) -> Result<u64, EntityError> {
-        // The ages of files mean nothing while the system's clock is wrong.
-        if clock::is_corrected() {
-            return Ok(0);
-        }
-        self.reading(|entities| {
+        let Some(now) = clock::trusted_system_now() else { return Ok(0) };
+        self.reading(move |entities| {
             let named = named_code(&entities.0.meta)?;
-            Ok(entities.0.blobs.collect(&named, clock::now())?)
+            Ok(entities.0.blobs.collect(&named, now)?)
         })
         .await
     }

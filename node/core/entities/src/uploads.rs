@@ -296,7 +296,7 @@ pub(crate) async fn expire(entities: &Entities, now_ms: u64) -> Result<(), Entit
 }
 
 fn next_expiry_ms() -> u64 {
-    clock::unix_ms() + RETENTION.as_millis() as u64
+    clock::latest_ms() + RETENTION.as_millis() as u64
 }
 
 /// Reads a chunk and appends it to `file`. `None` at the end of `content`.

@@ -24,9 +24,9 @@ const ERROR_RETRY: Duration = Duration::from_secs(5);
 /// A schedule waits for a clock that was set back by at most this much, so that no tick fires twice.
 const MAX_SETBACK_MS: u64 = 5 * 60_000;
 
-/// Whether `time_ms` came from a clock that was far ahead.
+/// Whether `time_ms` came from a clock that was far ahead. During a dispute, the latest clock may be the right one.
 pub(crate) fn is_in_future(time_ms: u64) -> bool {
-    time_ms > clock::unix_ms() + MAX_SETBACK_MS
+    time_ms > clock::latest_ms() + MAX_SETBACK_MS
 }
 
 /// Fires what is due, and returns the time of the next run, if there is one.

@@ -130,13 +130,18 @@ impl Subscription {
 impl Stage {
     /// The stage of a feed whose creation begins now.
     pub fn creating() -> Self {
-        Self::Creating { deadline_ms: after(CREATE_TIMEOUT) }
+        Self::Creating { deadline_ms: deadline(CREATE_TIMEOUT) }
     }
 
     /// The stage of a feed that is deleted now.
     pub fn deleted() -> Self {
-        Self::Deleted { deadline_ms: after(RELEASE_RETRY_PERIOD) }
+        Self::Deleted { deadline_ms: deadline(RELEASE_RETRY_PERIOD) }
     }
+}
+
+/// Like [`after`], for a stored time that must not come early.
+pub(crate) fn deadline(delay: Duration) -> u64 {
+    clock::latest_ms() + delay.as_millis() as u64
 }
 
 /// The wall-clock time after `delay`, in milliseconds since the epoch.

@@ -28,7 +28,9 @@ pub(super) fn find(node: &Diagnosis) -> Result<Vec<Problem>, TableError> {
     }
     if let ClockVerdict::Disputed { spread_ms } = node.clocks.verdict() {
         let message = format!("the nodes' clocks are {} apart, and no majority agrees", span(spread_ms));
-        problems.push(warning(CLOCK_OFFSET, message, "synchronize the clocks; until then, each node uses its own"));
+        let fix = "synchronize the clocks, and start or remove the nodes that are down; until then, schedules \
+                   and expiry can be late";
+        problems.push(Problem::new(CLOCK_OFFSET, Severity::Error, message, fix));
     }
     Ok(problems)
 }

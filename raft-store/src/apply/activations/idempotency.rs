@@ -39,7 +39,7 @@ pub fn accept(state: &mut impl State, now_ms: u64, keyed: &Keyed, batch: &mut Ba
         }
     }
     // Bind first: an op that also ends the activation keeps its result only if it has a key.
-    let expires_ms = now_ms.saturating_add(claim.ttl_ms);
+    let expires_ms = now_ms.saturating_add(batch.clock_spread_ms).saturating_add(claim.ttl_ms);
     bind(state, claim, keyed.id, expires_ms)?;
     let reply = super::apply(state, now_ms, &keyed.op, batch)?;
     if !matches!(reply, ShardReply::Accepted | ShardReply::Advanced) {

@@ -15,7 +15,7 @@ use protocol::{
     level::FeatureLevel,
 };
 
-use super::watches::Watches;
+use super::{Batch, watches::Watches};
 use crate::{
     apply::{self, State, after_prefix},
     error::StoreError,
@@ -27,13 +27,8 @@ use crate::{
 pub(super) const OUTCOME_SLOTS: u64 = 8192;
 const MAX_SHORT_VALUE: usize = 512;
 
-/// Adds the feeds whose change logs grow to `appended`.
-pub fn apply(
-    state: &mut impl State,
-    now_ms: u64,
-    write: &Write,
-    appended: &mut Vec<FeedId>,
-) -> Result<Outcome, StoreError> {
+/// Adds the feeds whose change logs grow to `batch`.
+pub fn apply(state: &mut impl State, now_ms: u64, write: &Write, batch: &mut Batch) -> Result<Outcome, StoreError> {
     let namespace = &write.namespace;
     let numbered: Option<NumberedWrite<'_>> = match NumberedWrite::of(write) {
         Some(numbered) if super::level(state)? >= FeatureLevel::OPERATIONS => Some(numbered),
@@ -41,7 +36,9 @@ pub fn apply(
     };
     let before = apply::get::<KvSummaries>(state, namespace)?.unwrap_or_default();
     let (watches, depth) = (Watches::of(state, namespace)?, write.depth.saturating_add(1));
-    let mut table = Table { state, namespace, now_ms, summary: before, watches, depth, appended };
+    let latest_ms = now_ms.saturating_add(batch.clock_spread_ms);
+    let mut table =
+        Table { state, namespace, now_ms, latest_ms, summary: before, watches, depth, appended: &mut batch.appended };
     let outcome = match (write.request, numbered) {
         (Some(request), Some(numbered)) => table.write_numbered(write, request, numbered)?,
         (Some(request), None) => table.once_per_proposal(write.origin, |table| table.write_once(write, request))?,
@@ -74,6 +71,8 @@ struct Table<'a, S> {
     state: &'a mut S,
     namespace: &'a EntityName,
     now_ms: u64,
+    /// The time from which new expiry times count.
+    latest_ms: u64,
     summary: KvSummary,
     watches: Watches,
     /// The depth of the write's events.
@@ -222,7 +221,7 @@ impl<S: State> Table<'_, S> {
     }
 
     fn expiry(&self, ttl_ms: Option<u64>) -> Option<u64> {
-        ttl_ms.map(|ttl_ms| self.now_ms.saturating_add(ttl_ms))
+        ttl_ms.map(|ttl_ms| self.latest_ms.saturating_add(ttl_ms))
     }
 }
 

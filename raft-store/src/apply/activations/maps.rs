@@ -245,7 +245,8 @@ impl<'a, S: State> MapEditor<'a, S> {
         if let Some(expires_ms) = self.map.expires_ms {
             apply::delete::<MapExpiries>(self.state, &(expires_ms, self.map.id));
         }
-        self.map.expires_ms = delay_ms.map(|delay_ms| self.now_ms.saturating_add(delay_ms));
+        let latest_ms = self.now_ms.saturating_add(self.batch.clock_spread_ms);
+        self.map.expires_ms = delay_ms.map(|delay_ms| latest_ms.saturating_add(delay_ms));
         if let Some(expires_ms) = self.map.expires_ms {
             apply::put::<MapExpiries>(self.state, &(expires_ms, self.map.id), &self.map.namespace);
         }

@@ -5,6 +5,7 @@ mod api_usage;
 mod cancel;
 pub(crate) mod dead_letters;
 mod departed;
+mod disputed;
 pub(crate) mod feeds;
 mod fires;
 mod idempotency;
@@ -15,6 +16,8 @@ pub(crate) mod ordering;
 pub(crate) mod purge;
 mod records;
 
+#[doc(hidden)]
+pub use disputed::apply_disputed;
 pub use records::{HOUR_MS, hour_of};
 pub(crate) use records::{find_summary, summary};
 mod retention;
@@ -85,6 +88,8 @@ pub struct Batch {
     ended: Vec<(ActivationId, UnfinishedValue)>,
     /// The items that the current op has ended, and whose maps it has yet to tell.
     ended_items: Vec<maps::ItemEnd>,
+    /// How far the latest clock is ahead of the current command. It is added to new expiry times.
+    clock_spread_ms: u64,
     /// A cache of [`Fences`] by node. Almost all ops come from the same few sessions.
     fences: BTreeMap<NodeId, Option<u64>>,
     /// A cache of [`Forgotten`].
@@ -200,7 +205,10 @@ fn apply_checked(
         ShardOp::Fence { session, node_name } => accepted::fence(state, now_ms, *session, node_name, batch),
         ShardOp::Assign { id, session, attempt } => accepted::assign(state, id, *session, *attempt),
         ShardOp::Release { id, session, attempt } => accepted::release(state, id, *session, *attempt, batch),
-        ShardOp::DropBefore { day } => retention::drop_before(state, *day),
+        ShardOp::DropBefore { day } => {
+            let day = disputed::first_kept_day(state, now_ms, *day, batch)?;
+            retention::drop_before(state, day)
+        }
         ShardOp::LogPart { session, namespace: _, id, part, lines } => {
             Ok(records::log_part(state, *session, id, *part, lines))
         }
@@ -226,7 +234,7 @@ fn apply_checked(
         ShardOp::Kv(write) if batch.forgotten(state)?.contains(write.origin.session) => {
             Ok(ShardReply::Kv(Err(Refusal::Forgotten)))
         }
-        ShardOp::Kv(write) => kv::apply(state, now_ms, write, &mut batch.appended).map(ShardReply::Kv),
+        ShardOp::Kv(write) => kv::apply(state, now_ms, write, batch).map(ShardReply::Kv),
     }
 }
 

@@ -3,6 +3,7 @@
 mod api_usage;
 mod cancel;
 mod departed;
+mod disputed;
 mod feeds;
 mod flows;
 mod idempotency;

@@ -244,8 +244,9 @@ impl Cluster {
         if self.voters.voters().is_empty() {
             return;
         }
+        let Some(now) = clock::trusted_system_now() else { return };
         let cluster = Arc::clone(self);
-        let released = blocking(move || cluster.cache.take_over(&cluster.local, clock::system_now()));
+        let released = blocking(move || cluster.cache.take_over(&cluster.local, now));
         if let Ok(Err(error)) = released.await {
             tracing::warn!(target: LOG_TARGET, %error, "failed to move code blobs of a former voter to the cache");
         }

@@ -1,21 +1,21 @@
-//! Keeps [`whisp_base::clock`] anchored to the time of the cluster's majority.
+//! Keeps [`whisp_base::clock`] anchored to the time of the cluster's majority, or else to its earliest clock.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use futures_util::future::join_all;
-use parking_lot::Mutex;
-use protocol::{NodeId, peer::leader::WallClock};
-use raft_store::Store;
-use tokio::runtime::Handle;
+use openraft::async_runtime::WatchReceiver;
+use protocol::NodeId;
+use raft_store::{GroupId, Store};
+use tokio::{runtime::Handle, sync::watch};
 use whisp_base::{clock, task::boxed};
 use whisp_transport::{liveness::Members, peers::Peers};
 
 use super::{
-    CLOCK_TIMEOUT,
+    report::{ClockReport, GetClock, Stage},
     verdict::{ClockVerdict, Readings},
 };
 use crate::raft::{Groups, node_table::read_registry};
@@ -26,25 +26,48 @@ const LOG_TARGET: &str = "node::cluster::clocks";
 const CALM_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between checks for a jump, and between all other comparisons. Shorter than an election timeout.
 const TICK: Duration = Duration::from_millis(500);
+/// Interval between comparisons while the node's start waits for one.
+const STARTING_INTERVAL: Duration = Duration::from_millis(100);
 const MIN_REFERENCES: usize = 3;
 const MAX_REFERENCES: usize = 5;
 
 /// Cheap to clone.
 #[derive(Clone, Default)]
-pub struct ClockMonitor(Arc<Mutex<ClockVerdict>>);
+pub struct ClockMonitor(Arc<watch::Sender<State>>);
+
+/// Times are expressed as the moment of this machine's boot, which does not change as time passes.
+#[derive(Clone, Default)]
+struct State {
+    verdict: ClockVerdict,
+    stage: Stage,
+    /// The time that this node believes. `None` if it takes the system's unchecked.
+    own: Option<i64>,
+    /// The peers' last reports during a dispute. A member's silence does not settle it.
+    disputants: BTreeMap<NodeId, ClockReport>,
+}
 
 impl ClockMonitor {
     /// Answers peers on `runtime`, and makes the first comparison. Call it before Raft starts: a leader stamps commands.
     #[boxed]
     pub async fn start(node: NodeId, peers: &Peers, store: &Store, runtime: &Handle) -> Self {
-        super::serve(peers, runtime);
         let monitor = Self::default();
-        monitor.compare(node, peers, store).await;
+        let shared = monitor.clone();
+        peers.serve(runtime, move |_, _: GetClock| std::future::ready(shared.report()));
+        super::serve(peers, runtime);
+        // The voters are not known yet.
+        let electorate = references(store, peers).into_iter().chain([node]).collect();
+        monitor.compare(node, peers, store, &[electorate]).await;
         monitor
     }
 
     pub fn verdict(&self) -> ClockVerdict {
-        *self.0.lock()
+        self.0.borrow().verdict
+    }
+
+    /// Waits until this node has read the clocks of a quorum of `meta`, or that of a peer which has.
+    pub async fn compared(&self) {
+        // The sender is in `self`, so the channel is open.
+        let _ = self.0.subscribe().wait_for(|state| state.stage != Stage::Starting).await;
     }
 
     /// Runs until the groups stop.
@@ -55,16 +78,21 @@ impl ClockMonitor {
             loop {
                 members.set_wrong_clock(matches!(self.verdict(), ClockVerdict::Wrong { .. }));
                 changes.mark_unchanged();
-                if references(groups.store(), groups.peers()) == [groups.node()]
+                let mut electorates = Vec::new();
+                if self.0.borrow().stage == Stage::Starting {
+                    tokio::time::sleep(STARTING_INTERVAL).await;
+                    electorates = meta_voters(&groups);
+                } else if references(groups.store(), groups.peers()) == [groups.node()]
                     && self.verdict() == ClockVerdict::Unknown
                 {
-                    clock::set_anchor(None);
+                    clock::set_anchor(None, None);
+                    self.0.send_modify(|state| state.own = None);
                     // The sender lives as long as the groups.
                     let _ = changes.changed().await;
                 } else {
                     self.pause().await;
                 }
-                self.compare(groups.node(), groups.peers(), groups.store()).await;
+                self.compare(groups.node(), groups.peers(), groups.store(), &electorates).await;
             }
         };
         groups.stopped().run_until_cancelled(forever).await;
@@ -78,24 +106,69 @@ impl ClockMonitor {
         }
     }
 
-    /// Times are expressed as the moment of this machine's boot, which does not change while the calls run.
-    async fn compare(&self, node: NodeId, peers: &Peers, store: &Store) {
-        let references = references(store, peers);
-        let asked = references.iter().filter(|other| **other != node).map(|other| boot_time_by(peers, *other));
-        let answers: Vec<i64> = join_all(asked).await.into_iter().flatten().collect();
-        let system = boot_time(clock::system_ms());
-        // A node that runs without any peer has nobody to wait for.
-        let is_alone = answers.is_empty() && open_sessions(store).iter().all(|open| *open == node);
-        let readings = Readings {
-            peers: answers.iter().map(|peer| peer - system).collect(),
-            is_reference: references.contains(&node),
-            in_use: if is_alone { 0 } else { boot_time(clock::unix_ms()) - system },
-        };
-        let verdict = readings.verdict();
-        let anchor = if let ClockVerdict::Wrong { ahead_ms } = verdict { system - ahead_ms } else { system };
-        clock::set_anchor(u64::try_from(anchor).ok());
-        log_change(std::mem::replace(&mut *self.0.lock(), verdict), verdict);
+    fn report(&self) -> ClockReport {
+        let state = self.0.borrow();
+        let system_ms = clock::system_ms().cast_signed();
+        ClockReport { system_ms, own_ms: state.own.map_or(system_ms, |own| own + uptime_ms()), stage: state.stage }
     }
+
+    /// A starting node also asks the members of `electorates`, and has compared once it has read most clocks of one.
+    async fn compare(&self, node: NodeId, peers: &Peers, store: &Store, electorates: &[BTreeSet<NodeId>]) {
+        let before = self.0.borrow().clone();
+        let mut reports = of_members(store, before.disputants);
+        let mut asked = BTreeSet::from_iter(references(store, peers));
+        asked.extend(electorates.iter().flatten().chain(reports.keys()));
+        let is_reference = asked.remove(&node);
+        let calls = asked.iter().map(|peer| async move { Some((*peer, ClockReport::fetch(peers, *peer).await?)) });
+        reports.extend(join_all(calls).await.into_iter().flatten());
+
+        let system = clock::system_ms().cast_signed() - uptime_ms();
+        // A node that runs without any peer has nobody to wait for.
+        let is_alone = reports.is_empty() && open_sessions(store).iter().all(|open| *open == node);
+        let readings = Readings {
+            peers: reports.values().map(|report| report.relative_to(system)).collect(),
+            silent: asked.len() - reports.len(),
+            is_reference,
+            own: before.own.filter(|_| !is_alone).map_or(0, |own| own - system),
+        };
+        let decision = readings.decide();
+        let stage = match readings.majority() {
+            Some(_) => Stage::Confirmed,
+            None if before.stage != Stage::Starting || are_enough(&reports, node, electorates) => Stage::Compared,
+            None => Stage::Starting,
+        };
+
+        let (earliest, latest) = decision.dispute.unzip();
+        clock::set_anchor(Some(system + earliest.unwrap_or(decision.own)), latest.map(|latest| system + latest));
+        clock::set_awaits_comparison(stage == Stage::Starting);
+        let disputants = if decision.dispute.is_some() { reports } else { BTreeMap::new() };
+        self.0.send_replace(State { verdict: decision.verdict, stage, own: Some(system + decision.own), disputants });
+        log_change(before.verdict, decision.verdict);
+    }
+}
+
+/// Whether the starting `node` may act on `reports`.
+fn are_enough(reports: &BTreeMap<NodeId, ClockReport>, node: NodeId, electorates: &[BTreeSet<NodeId>]) -> bool {
+    let is_read = |voter: &&NodeId| **voter == node || reports.contains_key(*voter);
+    let has_quorum = electorates.iter().any(|voters| 2 * voters.iter().filter(is_read).count() > voters.len());
+    has_quorum || reports.values().any(|report| report.stage != Stage::Starting)
+}
+
+/// Two sets during a change of the membership.
+fn meta_voters(groups: &Groups) -> Vec<BTreeSet<NodeId>> {
+    let Some(raft) = groups.hosted(GroupId::Meta) else { return Vec::new() };
+    let membership = raft.metrics().borrow_watched().membership_config.clone();
+    membership.get_joint_config().iter().map(|voters| voters.iter().copied().map(NodeId).collect()).collect()
+}
+
+/// `reports` without those of nodes that have left.
+fn of_members(store: &Store, mut reports: BTreeMap<NodeId, ClockReport>) -> BTreeMap<NodeId, ClockReport> {
+    if !reports.is_empty()
+        && let Ok(registry) = read_registry(store)
+    {
+        reports.retain(|node, _| registry.table.members().any(|entry| entry.node == *node));
+    }
+    reports
 }
 
 /// The nodes whose clocks count. Compute nodes only fill up a small cluster, so that many copies of one faulty machine
@@ -118,16 +191,8 @@ fn open_sessions(store: &Store) -> BTreeSet<NodeId> {
     sessions.iter().filter(|newest| newest.open).map(|newest| newest.session.node).collect()
 }
 
-/// `None` also if this process stalled during the call, which would make the answer look late.
-async fn boot_time_by(peers: &Peers, node: NodeId) -> Option<i64> {
-    let sent = clock::boot_now();
-    let time_ms = peers.call(node, &WallClock, CLOCK_TIMEOUT).await.ok()?;
-    let booted = boot_time(time_ms);
-    (clock::boot_now() - sent <= CLOCK_TIMEOUT).then_some(booted)
-}
-
-fn boot_time(now_ms: u64) -> i64 {
-    now_ms.cast_signed() - clock::boot_now().as_millis() as i64
+fn uptime_ms() -> i64 {
+    clock::boot_now().as_millis() as i64
 }
 
 fn log_change(before: ClockVerdict, now: ClockVerdict) {
@@ -139,11 +204,32 @@ fn log_change(before: ClockVerdict, now: ClockVerdict) {
             "this node's clock is wrong; using the cluster's time, and giving up feeds and leadership"
         ),
         ClockVerdict::Disputed { spread_ms } => {
-            tracing::warn!(target: LOG_TARGET, spread_ms, "the nodes' clocks differ, and no majority agrees");
+            tracing::warn!(target: LOG_TARGET, spread_ms, "the nodes' clocks differ, and no majority agrees; the earliest decides what is due");
         }
         ClockVerdict::Right if before != ClockVerdict::Unknown => {
             tracing::info!(target: LOG_TARGET, "this node's clock agrees with the cluster's again");
         }
         ClockVerdict::Right | ClockVerdict::Unknown => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_starting_node_needs_the_clocks_of_a_quorum_or_of_a_peer_that_has_compared() {
+        for (voters, peer, expected) in [
+            (1, None, true),
+            (3, None, false),
+            (3, Some(Stage::Starting), true),
+            (5, Some(Stage::Starting), false),
+            (5, Some(Stage::Compared), true),
+        ] {
+            let reports =
+                BTreeMap::from_iter(peer.map(|stage| (NodeId(2), ClockReport { system_ms: 0, own_ms: 0, stage })));
+            let electorate = (1..=voters).map(NodeId).collect();
+            assert_eq!(are_enough(&reports, NodeId(1), &[electorate]), expected, "{voters} {peer:?}");
+        }
     }
 }

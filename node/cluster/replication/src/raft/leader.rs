@@ -146,6 +146,10 @@ const MAX_UNAPPLIED: u64 = 1024;
 
 /// Writes an entry and waits until it is applied here. Returns its index, too.
 pub(crate) async fn write(raft: &Raft, body: CommandBody) -> Result<(Reply, u64), NotDone> {
+    write_command(raft, Command { now_ms: clock::unix_ms(), body }).await
+}
+
+async fn write_command(raft: &Raft, command: Command) -> Result<(Reply, u64), NotDone> {
     let waiting = {
         let metrics = raft.metrics();
         let now = metrics.borrow_watched();
@@ -154,7 +158,6 @@ pub(crate) async fn write(raft: &Raft, body: CommandBody) -> Result<(Reply, u64)
     if waiting > MAX_UNAPPLIED {
         return Err(NotDone::NotLeader(None));
     }
-    let command = Command { now_ms: clock::unix_ms(), body };
     match raft.client_write(command).await {
         Ok(written) => Ok((written.data, written.log_id.index)),
         Err(RaftError::APIError(refused)) => Err(not_written(&refused)),
@@ -250,8 +253,11 @@ impl LeaderCall for ProposeOps {
         GroupId::Shard(self.shard)
     }
 
-    async fn lead(&self, _groups: &Groups, raft: Raft) -> Result<Vec<ShardReply>, NotDone> {
-        match write(&raft, CommandBody::Shard(self.ops.clone())).await? {
+    async fn lead(&self, groups: &Groups, raft: Raft) -> Result<Vec<ShardReply>, NotDone> {
+        if clock::awaits_comparison() {
+            return Err(NotDone::NotLeader(None));
+        }
+        match write_command(&raft, super::proposer::stamp::shard_command(groups, self.ops.clone())).await? {
             (Reply::Shard(replies), _) if replies.len() == self.ops.len() => Ok(replies),
             (other, _) => {
                 Err(NotDone::Failed(format!("unexpected reply to a batch of {} ops: {other:?}", self.ops.len())))

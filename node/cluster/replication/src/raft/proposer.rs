@@ -5,12 +5,14 @@
 //! responses, linger briefly; any other op flushes the batch. If the leader is remote, the batch is forwarded in one
 //! call.
 
+pub(super) mod stamp;
+
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use openraft::{impls::ProgressResponder, type_config::alias::OneshotReceiverOf};
 use protocol::{
     ShardId, codec,
-    command::{Command, CommandBody, Reply, ShardOp, ShardReply},
+    command::{Reply, ShardOp, ShardReply},
     peer::leader::{NotDone, ProposeOps},
 };
 use raft_store::{GroupId, TypeConfig};
@@ -222,10 +224,10 @@ async fn run(groups: Groups, shard: ShardId, queue: &mut mpsc::Receiver<Proposal
         }
 
         let begun = match groups.leader(GroupId::Shard(shard)) {
-            Leader::Here(raft) => {
+            Leader::Here(raft) if !clock::awaits_comparison() => {
                 // Keep the ops for a retry after a leader change, unless there is no other member.
                 let kept = (!is_alone(&raft)).then(|| ops.clone());
-                let command = Command { now_ms: clock::unix_ms(), body: CommandBody::Shard(ops) };
+                let command = stamp::shard_command(&groups, ops);
                 let (progress, written) = ProgressResponder::complete_only();
                 match raft.client_write_ff(command, Some(progress)).await {
                     Ok(()) => Begun::Here { written, kept },
@@ -236,7 +238,7 @@ async fn run(groups: Groups, shard: ShardId, queue: &mut mpsc::Receiver<Proposal
                     }
                 }
             }
-            Leader::There(_) | Leader::Unknown => Begun::Elsewhere { ops },
+            Leader::Here(_) | Leader::There(_) | Leader::Unknown => Begun::Elsewhere { ops },
         };
         let has_many = responders.len() >= MANY_OPS && bytes < FULL_ENTRY;
         let (groups, late) = (groups.clone(), Arc::clone(&late));

@@ -89,8 +89,9 @@ impl AdminTokens {
         }
         self.groups.require(Feature::AdminTokens)?;
         let secret: String = rand::rng().sample_iter(Alphanumeric).take(SECRET_LENGTH).map(char::from).collect();
-        let (token, created_ms) = (format!("{ADMIN_TOKEN_PREFIX}{name}.{secret}"), clock::unix_ms());
-        let expires_ms = lifetime.map(|lifetime| created_ms + lifetime.as_millis() as u64);
+        let token = format!("{ADMIN_TOKEN_PREFIX}{name}.{secret}");
+        let (created_ms, spread_ms) = clock::unix_ms_with_spread();
+        let expires_ms = lifetime.map(|lifetime| created_ms + spread_ms + lifetime.as_millis() as u64);
         let stored = StoredToken { mac: self.key.mac(&token), created_ms, created_by: by.to_owned(), expires_ms };
         let written = self.groups.write_if(vec![StoredToken::unchanged(name, None)], vec![stored.put(name)]).await?;
         written.map(|_| token).ok_or_else(|| AdminTokenError::Exists(name.to_owned()))

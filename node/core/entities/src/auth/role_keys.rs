@@ -115,14 +115,15 @@ impl RoleKeys {
         if new.expires_in_ms.is_some_and(|lifetime| !(1..=MAX_LIFETIME_MS).contains(&lifetime)) {
             return Err(KeyError::Lifetime);
         }
-        let (credentials, created_ms, groups) = (Credentials::random(), clock::unix_ms(), &self.users.groups);
+        let (credentials, groups) = (Credentials::random(), &self.users.groups);
+        let (created_ms, spread_ms) = clock::unix_ms_with_spread();
         let key = RoleKey {
             uuid: credentials.uuid.clone(),
             subject: owner.subject.clone(),
             role: new.role,
             mac: self.authenticator.data_key().mac(&credentials.key),
             created_ms,
-            expires_ms: new.expires_in_ms.map(|lifetime| created_ms + lifetime),
+            expires_ms: new.expires_in_ms.map(|lifetime| created_ms + spread_ms + lifetime),
             person: None,
         };
         let (at, owner_key) = (path(&owner.namespace, &new.name), MetaKey::AuthKey(owner.uuid.clone()));

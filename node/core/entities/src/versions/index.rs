@@ -134,7 +134,7 @@ impl HistoryEdit {
         let mut txn = MetaTxn { conditions: vec![History::unchanged(&key, read_at)], ops };
         if let Some(mut log) = log {
             let served = replaced.into_iter().chain(read_stable).map(|id| id.revision);
-            log.retire(served, &history, clock::unix_ms());
+            log.retire(served, &history, clock::latest_ms());
             log.write(&key, &history, &mut txn);
         }
         txn

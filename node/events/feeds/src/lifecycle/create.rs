@@ -19,7 +19,7 @@ use crate::{
     context::{Context, Unavailable},
     ordered_rules::conflict_with_rules,
     source::{Connector, Delivery, Dialect, Event, Feed},
-    subscription::{Release, Spec, Stage, Subscription, after},
+    subscription::{Release, Spec, Stage, Subscription, deadline},
 };
 
 /// How long the release is retried after the source refused the feed. Usually there is nothing to release, and the
@@ -77,7 +77,7 @@ impl Call<'_> {
     ) -> Result<(), (Failure, Option<Stage>)> {
         self.check_limits().await.map_err(|failure| (failure, None))?;
         let prepared = self.context.first_position(self.source, feed).await;
-        let refused = Stage::Deleted { deadline_ms: after(REFUSED_RETRY_PERIOD) };
+        let refused = Stage::Deleted { deadline_ms: deadline(REFUSED_RETRY_PERIOD) };
         let position = prepared.map_err(|error| (error.into(), Some(refused)))?;
         let subscription = Subscription {
             spec: spec.clone(),

@@ -32,7 +32,7 @@ impl Store {
     }
 
     fn apply(&mut self, write: &Write) -> Outcome {
-        kv::apply(&mut self.state, self.now_ms, write, &mut Vec::new()).unwrap()
+        kv::apply(&mut self.state, self.now_ms, write, &mut Batch::default()).unwrap()
     }
 
     fn write_with(&mut self, changes: Vec<Change>, edit: impl FnOnce(&mut Write)) -> Outcome {

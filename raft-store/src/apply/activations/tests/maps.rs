@@ -222,3 +222,13 @@ proptest! {
         prop_assert_eq!(map.get().bytes, TestMap::completed(12).get().bytes);
     }
 }
+
+#[test]
+fn a_map_that_ends_on_a_disputed_clock_expires_by_the_latest() {
+    let mut map = TestMap::start(1, |_| {});
+    map.shard.batch.clock_spread_ms = HOUR;
+    map.succeed(0);
+    map.now_ms += map.plan.limits.retention_ms;
+    map.change(MapChange::Expire).unwrap();
+    assert_eq!(map.results(false), "0+");
+}

@@ -94,7 +94,8 @@ impl RoleKeys {
         }
         let no_user = || KeyError::NoUser(namespace.clone());
         let owner = self.authenticator.owner(namespace).ok().flatten().ok_or_else(no_user)?;
-        let (credentials, now_ms) = (Credentials::random(), clock::unix_ms());
+        let credentials = Credentials::random();
+        let (now_ms, spread_ms) = clock::unix_ms_with_spread();
         let of_same_kind = keys.all.iter().filter(|(other, ..)| is_for_app(other) == is_for_app(&at));
         let replaced = replaced(of_same_kind.map(|(at, _, key)| (at.as_str(), key)), &person, now_ms)?;
         let key = RoleKey {
@@ -103,7 +104,7 @@ impl RoleKeys {
             role,
             mac: self.authenticator.data_key().mac(&credentials.key),
             created_ms: now_ms,
-            expires_ms: Some(now_ms + lifetime.as_millis() as u64),
+            expires_ms: Some(now_ms + spread_ms + lifetime.as_millis() as u64),
             person: Some(person),
         };
         let mut ops = Vec::from(key.creation(namespace, &at, &Team { had_lower_role: true }));

@@ -85,7 +85,7 @@ fn a_writers_write_changes_as_many_rows_as_a_plain_one() {
     let writes: [Write; 2] = [store.proposal(vec![increment(1)]), store.attempt('a', 2)];
     let rows: [usize; 2] = writes.map(|write| {
         let mut overlay = crate::apply::overlay::Overlay::new(store.state.clone());
-        kv::apply(&mut overlay, store.now_ms, &write, &mut Vec::new()).unwrap().unwrap();
+        kv::apply(&mut overlay, store.now_ms, &write, &mut Batch::default()).unwrap().unwrap();
         overlay.into_writes().1.len()
     });
     assert_eq!(rows, [3, 3]);
