@@ -22,6 +22,8 @@ pub struct NotificationReceiver {
 
 struct State {
     status: u16,
+    /// Whole lines.
+    headers: String,
     accepted: Vec<Value>,
 }
 
@@ -31,7 +33,10 @@ impl NotificationReceiver {
     pub fn start(address: Ipv4Addr) -> Self {
         let listener = TcpListener::bind((address, 0)).expect("a free port");
         let url = format!("http://{}/{URL_TOKEN}", listener.local_addr().expect("an address"));
-        let receiver = Self { url, state: Arc::new(Mutex::new(State { status: 200, accepted: Vec::new() })) };
+        let receiver = Self {
+            url,
+            state: Arc::new(Mutex::new(State { status: 200, headers: String::new(), accepted: Vec::new() })),
+        };
         let shared = receiver.clone();
         thread::spawn(move || {
             for connection in listener.incoming().flatten() {
@@ -47,6 +52,12 @@ impl NotificationReceiver {
         self.state().status = status;
     }
 
+    /// Refuses messages with 429 and a `Retry-After`.
+    pub fn ask_to_wait(&self, seconds: u64) {
+        let mut state = self.state();
+        (state.status, state.headers) = (429, format!("Retry-After: {seconds}\r\n"));
+    }
+
     pub fn messages(&self) -> Vec<Value> {
         self.state().accepted.clone()
     }
@@ -55,7 +66,7 @@ impl NotificationReceiver {
         self.messages().iter().filter_map(|message| message["events"].as_array()).flatten().cloned().collect()
     }
 
-    /// The first event that `label` describes, as in `failing work report`.
+    /// The first event that `label` describes, as in `failing work report` or `failing cluster node_down n2`.
     #[track_caller]
     pub fn wait_for(&self, label: &str) -> Value {
         wait::eventually(TIMEOUT, label, || {
@@ -78,10 +89,12 @@ impl NotificationReceiver {
         if state.status == 200 {
             state.accepted.push(message);
         }
-        write!(connection, "HTTP/1.1 {} \r\nLocation: /\r\nContent-Length: 0\r\n\r\n", state.status).ok()
+        write!(connection, "HTTP/1.1 {} \r\n{}Location: /\r\nContent-Length: 0\r\n\r\n", state.status, state.headers)
+            .ok()
     }
 }
 
 pub fn label_of(event: &Value) -> String {
-    ["status", "kind", "name"].map(|member| event[member].as_str().unwrap_or_default()).join(" ")
+    let parts = ["status", "kind", "name", "node"].into_iter().filter_map(|member| event[member].as_str());
+    parts.collect::<Vec<_>>().join(" ")
 }

@@ -4,6 +4,7 @@
 //! | module | job |
 //! | --- | --- |
 //! | `assessment` | says whether a subject is failing |
+//! | `problems` | maps the cluster's problems to incidents |
 //! | `survey` | on every node, opens incidents for what looks wrong there |
 //! | `signatures` | opens and ends the incidents of webhooks that refuse their senders |
 //! | `announcer` | on a shard's leader, ends incidents and has them announced |
@@ -12,6 +13,7 @@
 mod announcer;
 mod assessment;
 mod mask;
+mod problems;
 mod signatures;
 mod survey;
 

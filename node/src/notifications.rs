@@ -14,6 +14,7 @@ use protocol::{
     document::{Document, Table},
     identity::UserDeletion,
     incident::{Finding, IncidentKey, IncidentKind},
+    level::FeatureLevel,
     messages, spelling,
 };
 use serde::{Deserialize, Serialize};
@@ -28,7 +29,7 @@ use whisp_cluster::{
     data_key::DataKey,
     raft::{Groups, PROPOSE_TIMEOUT},
 };
-use whisp_egress::Egress;
+use whisp_egress::{Egress, FetchError};
 use whisp_entities::EntityError;
 
 use self::message::{Message, MessageFormat};
@@ -70,6 +71,7 @@ struct StoredTarget {
 struct DeliveryFailure {
     /// Consecutive ones.
     attempts: u32,
+    /// When the backoff begins: at the failure, or so much later that it ends with the receiver's `Retry-After`.
     last_ms: u64,
     cause: String,
 }
@@ -112,6 +114,9 @@ impl Notifier {
         let url = parse_url(&new.url)?;
         let format = MessageFormat::choose(new.format.as_deref(), &url).map_err(EntityError::bad_request)?;
         let targets = self.current(namespace).await?;
+        if format == MessageFormat::Teams {
+            self.groups.require_level(FeatureLevel::RELEASE_0_6, "Notifications to Teams need")?;
+        }
         let name = new.name.map_or_else(|| Ok(self.default_name(&targets, &url, format)), check_name)?;
         let previous = targets.iter().find(|target| target.id.name == name).map(|target| &target.stored);
         let position = match previous {
@@ -161,13 +166,16 @@ impl Notifier {
         Ok(self.read(String::new()).await?.iter().map(|target| (target.id.clone(), target.finding())).collect())
     }
 
-    async fn post(&self, target: &Target, message: &Message) -> Result<(), String> {
-        let url = self.url_of(target).ok_or("its URL cannot be decrypted; add it again")?;
-        let (content_type, body) = message.encode(target.stored.format);
-        self.egress.post(&url, content_type, &body).await.map_err(|error| {
-            let advice = if is_loopback(&url) && error.is_connect_failure() { LOOPBACK_ADVICE } else { "" };
-            format!("{error}{advice}")
-        })
+    async fn post(&self, target: &Target, message: &Message) -> Result<(), FetchError> {
+        let unreadable = || FetchError::Failed("its URL cannot be decrypted; add it again".to_owned());
+        let url = self.url_of(target).ok_or_else(unreadable)?;
+        let (content_type, body) = message.encode(target.stored.format, &url);
+        match self.egress.post(&url, content_type, &body).await {
+            Err(error) if is_loopback(&url) && error.is_connect_failure() => {
+                Err(FetchError::Failed(format!("{error}{LOOPBACK_ADVICE}")))
+            }
+            outcome => outcome,
+        }
     }
 
     fn url_of(&self, target: &Target) -> Option<Url> {
@@ -288,5 +296,6 @@ mod tests {
     #[test]
     fn the_stored_form_is_frozen() {
         whisp_testkit::frozen::assert_sample::<Vec<super::StoredTarget>>("notification-targets");
+        assert_eq!(hex::encode(protocol::codec::encode(&super::MessageFormat::Teams)), "0104000000");
     }
 }

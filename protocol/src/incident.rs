@@ -50,7 +50,7 @@ pub struct IncidentKey {
     pub kind: IncidentKind,
     /// Without the namespace. Another namespace's action has its full name, with a leading slash.
     pub name: String,
-    /// The process of a task, or the feed of an app's schedule.
+    /// The process of a task, the feed of an app's schedule, or the node that has a problem of the cluster.
     pub process: Option<String>,
 }
 

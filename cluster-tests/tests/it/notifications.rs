@@ -193,6 +193,25 @@ fn a_refused_signature_is_an_incident_and_a_previous_secret_bridges_a_rotation()
     assert_eq!(["old", "", "new"].map(post), [403, 403, 202]);
 }
 
+#[test]
+fn a_target_that_asks_to_wait_gets_nothing_meanwhile() {
+    let node = start("");
+    let api = node.api();
+    let (limited, other) = (add_receiver(&api), add_receiver(&api));
+    limited.ask_to_wait(600);
+    put_failing(&api, "import", Value::Null);
+    api.fire("import", &json!({}));
+    wait_for_refusal(&api);
+    limited.answer_with(200);
+
+    // A recovery takes several times as long as the first backoff.
+    put(&api, "import", Value::Null, json!({}));
+    api.fire("import", &json!({}));
+    other.wait_for("recovered work import");
+    assert_eq!(limited.messages().len(), 0);
+    assert!(api.get("/notifications").text.contains("429 Too Many Requests and asked to wait 600 s"));
+}
+
 mod cluster {
     use super::*;
 
@@ -217,10 +236,36 @@ mod cluster {
         owner.wait_for("failing work undelivered");
         owner.wait_for("failing work unannounced");
 
-        let problem = operator.wait_for("failing cluster node_down");
+        let problem = operator.wait_for(&format!("failing cluster node_down n{}", leader + 1));
         assert!(problem["message"].to_string().contains(&format!("n{}", leader + 1)), "{problem}");
         assert!(operator.events().iter().all(|event| event["kind"] == "cluster"));
         assert!(owner.events().iter().all(|event| event["namespace"] == "tester"));
+    }
+
+    mod slow {
+        use super::*;
+
+        #[test]
+        fn every_outage_of_every_node_is_announced_with_its_end() {
+            let mut cluster = Cluster::start_like(program(), 4, options(""));
+            let operator = NotificationReceiver::start(Ipv4Addr::LOCALHOST);
+            cluster.nodes[0].command(&["cluster", "notify", "add", &operator.url]);
+            cluster.nodes[3].stop();
+            let first = operator.wait_for("failing cluster node_down n4");
+
+            cluster.nodes[3].start_again();
+            cluster.settle();
+            cluster.nodes[2].stop();
+            operator.wait_for("recovered cluster node_down n4");
+            operator.wait_for("failing cluster node_down n3");
+
+            cluster.nodes[0].command(&["node", "remove", "n3"]);
+            operator.wait_for("recovered cluster node_down n3");
+            cluster.nodes[3].stop();
+            wait::until(2 * TIMEOUT, "the second outage of n4", || {
+                operator.events().iter().any(|event| label_of(event) == label_of(&first) && event["id"] != first["id"])
+            });
+        }
     }
 }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use protocol::incident::{Finding, Incident, IncidentKey, IncidentOp};
+use protocol::incident::{Finding, Incident, IncidentKey, IncidentKind, IncidentOp, IncidentStep};
 use tokio::time::{Instant, sleep};
 use whisp_base::{
     background::{self, PassError, loops::INCIDENTS},
@@ -13,7 +13,7 @@ use whisp_base::{
 use whisp_cluster::raft::Groups;
 use whisp_entities::EntityError;
 
-use super::{CONCURRENT_CHECKS, IncidentSources, mask, observe, propose};
+use super::{CONCURRENT_CHECKS, IncidentSources, mask, observe, problems, propose};
 
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_INTERVAL: Duration = Duration::from_secs(20);
@@ -38,7 +38,7 @@ async fn led_incidents(groups: &Groups) -> Result<Vec<(IncidentKey, Incident)>, 
         for shard in groups.shards().filter(|shard| groups.leads(*shard)) {
             incidents.extend(groups.store().shard(shard).incidents(None)?);
         }
-        incidents.retain(|(_, incident)| incident.is_open() || incident.due(clock::unix_ms()).is_some());
+        incidents.retain(|(_, incident)| incident.is_open() || is_due(incident));
         Ok(incidents)
     };
     background::blocking(read).await
@@ -59,6 +59,11 @@ async fn end_if_over(sources: &IncidentSources, key: &IncidentKey, incident: &In
     if !incident.is_open() {
         return Ok(());
     }
+    if key.kind == IncidentKind::Cluster
+        && problems::is_shared_with_failing_node(key, &incident.message, &sources.problems()?)
+    {
+        return Ok(());
+    }
     match sources.assess(key).await?.pop() {
         Some(Finding::Dismissed) if incident.has_unannounced_failures() => Ok(()),
         Some(finding) if !finding.is_failure() => observe(&sources.groups, key, finding).await,
@@ -67,9 +72,14 @@ async fn end_if_over(sources: &IncidentSources, key: &IncidentKey, incident: &In
 }
 
 async fn advance(sources: &IncidentSources, key: &IncidentKey, incident: &Incident) -> Result<(), EntityError> {
-    if incident.due(clock::unix_ms()).is_none() {
+    if !is_due(incident) {
         return Ok(());
     }
     let masked = mask::message(&sources.entities, key, incident).await;
     propose(&sources.groups, &key.namespace, IncidentOp::Advance { key: key.clone(), masked }).await
+}
+
+fn is_due(incident: &Incident) -> bool {
+    // An incident also looks old to a clock that is far behind.
+    incident.due(clock::unix_ms()).is_some_and(|step| step != IncidentStep::Expire || !clock::is_disputed())
 }

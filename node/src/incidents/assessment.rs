@@ -15,6 +15,7 @@ use whisp_entities::{
 use whisp_feeds::Feeds;
 use whisp_invoke::apps::Apps;
 
+use super::problems;
 use crate::{admin::problems::Diagnosis, notifications::Notifier};
 
 /// The parts of the node that know what is failing.
@@ -35,7 +36,7 @@ impl IncidentSources {
             _ if key.name == OVERFLOW => None,
             (IncidentKind::Feed, _) => self.feeds.assess(key).await?,
             (IncidentKind::Notification, _) => Some(self.notifier.assess(key).await?),
-            (IncidentKind::Cluster, _) => Some(self.problem(&key.name)?),
+            (IncidentKind::Cluster, _) => problems::assess(key, &self.problems()?),
             (IncidentKind::Work, Some(action)) => self.is_deleted(key, &action).await?.then_some(Finding::Dismissed),
             (IncidentKind::Rollout, Some(app)) => return self.rollouts(&app).await,
             (IncidentKind::App, Some(app)) => self.apps.assess_server(&app).await?,
@@ -47,15 +48,6 @@ impl IncidentSources {
 
     pub(super) fn problems(&self) -> Result<Vec<Problem>, EntityError> {
         self.diagnosis.local_problems().map_err(|error| EntityError::Unavailable(error.to_string()))
-    }
-
-    fn problem(&self, kind: &str) -> Result<Finding, EntityError> {
-        let problems = self.problems()?.into_iter().filter(|problem| problem.kind == kind);
-        let messages: Vec<String> = problems.map(|problem| problem.message).collect();
-        if messages.is_empty() {
-            return Ok(Finding::Healthy);
-        }
-        Ok(Finding::Down { message: messages.join("; "), count: messages.len() as u64 })
     }
 
     /// Whether the action or schedule is gone, so that its work can never succeed.

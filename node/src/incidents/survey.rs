@@ -18,7 +18,7 @@ use whisp_base::background::{self, Changes, PassError, WorkQueue, loops::INCIDEN
 use whisp_cluster::raft::Groups;
 use whisp_entities::{EntityError, scales::Scale};
 
-use super::{CONCURRENT_CHECKS, IncidentSources, LEVEL, observe, operators};
+use super::{CONCURRENT_CHECKS, IncidentSources, LEVEL, observe, operators, problems};
 
 const INTERVAL: Duration = Duration::from_secs(3);
 /// An outage is reported again, so that its incident has the latest cause.
@@ -117,10 +117,7 @@ async fn find_suspects(sources: &IncidentSources) -> Result<BTreeSet<IncidentKey
     let mut shared = unplaced_workers(groups).await?;
     let targets = sources.notifier.assess_all().await?;
     if leads(groups, &operators()) && targets.iter().any(|(key, _)| key.namespace == operators()) {
-        let problems = sources.problems()?;
-        shared.extend(
-            problems.iter().map(|problem| IncidentKey::new(&operators(), IncidentKind::Cluster, &problem.kind)),
-        );
+        shared.extend(sources.problems()?.iter().map(problems::key_of));
     }
     shared.extend(targets.into_iter().filter(|(_, finding)| finding.is_failure()).map(|(key, _)| key));
     suspects.extend(shared.into_iter().filter(|key| leads(groups, &key.namespace)));

@@ -22,6 +22,8 @@ pub(super) enum MessageFormat {
     Slack,
     Discord,
     Ntfy,
+    /// From feature level 6.
+    Teams,
 }
 
 pub(super) struct Message {
@@ -30,7 +32,7 @@ pub(super) struct Message {
 }
 
 impl MessageFormat {
-    const ALL: [Self; 4] = [Self::Webhook, Self::Slack, Self::Discord, Self::Ntfy];
+    const ALL: [Self; 5] = [Self::Webhook, Self::Slack, Self::Discord, Self::Ntfy, Self::Teams];
 
     /// The format called `name`, or else the one that the host of `url` is known to take.
     pub fn choose(name: Option<&str>, url: &Url) -> Result<Self, String> {
@@ -38,13 +40,20 @@ impl MessageFormat {
             let unknown = || format!("The format must be one of {}.", Self::ALL.map(Self::name).join(", "));
             return Self::ALL.into_iter().find(|format| format.name() == name).ok_or_else(unknown);
         }
+        Ok(Self::of_host(url))
+    }
+
+    fn of_host(url: &Url) -> Self {
         let labels: Vec<&str> = url.host_str().unwrap_or_default().split('.').collect();
-        Ok(match labels[..] {
+        match labels[..] {
             [.., "slack" | "slack-gov", "com"] => Self::Slack,
             [.., "discord" | "discordapp", "com"] => Self::Discord,
             ["ntfy", ..] => Self::Ntfy,
+            [.., "api", "powerplatform", "com"]
+            | [.., "logic", "azure", "com" | "us"]
+            | [.., "webhook", "office", "com"] => Self::Teams,
             _ => Self::Webhook,
-        })
+        }
     }
 
     pub fn name(self) -> &'static str {
@@ -53,6 +62,7 @@ impl MessageFormat {
             Self::Slack => "slack",
             Self::Discord => "discord",
             Self::Ntfy => "ntfy",
+            Self::Teams => "teams",
         }
     }
 }
@@ -84,13 +94,21 @@ impl Message {
     }
 
     /// The content type and the body.
-    pub fn encode(&self, format: MessageFormat) -> (&'static str, String) {
+    pub fn encode(&self, format: MessageFormat, url: &Url) -> (&'static str, String) {
         let Self { text, events } = self;
         // Nothing is formatted or linked in a code block, and only a backtick can end one.
         let block = format!("```\n{}\n```", text.replace('`', "'"));
         let body = match format {
             MessageFormat::Ntfy => return ("text/plain; charset=utf-8", text.clone()),
-            MessageFormat::Webhook => json!({ "text": text, "events": events }),
+            MessageFormat::Webhook => {
+                // A workflow of Teams accepts a body without a card, and then shows nothing.
+                let is_teams = MessageFormat::of_host(url) == MessageFormat::Teams;
+                let mut body = if is_teams { card(text) } else { json!({}) };
+                body["text"] = json!(without_tags(&block));
+                body["events"] = json!(events);
+                body
+            }
+            MessageFormat::Teams => card(text),
             MessageFormat::Discord => json!({ "content": block, "allowed_mentions": { "parse": [] } }),
             MessageFormat::Slack => {
                 let escaped = block.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
@@ -99,6 +117,30 @@ impl Message {
         };
         (JSON, body.to_string())
     }
+}
+
+/// A message with an Adaptive Card. Unlike a `TextBlock`, a `TextRun` is not read as Markdown.
+fn card(text: &str) -> Value {
+    let paragraph = |line: &str| {
+        let run = json!({ "type": "TextRun", "text": without_tags(line), "fontType": "Monospace" });
+        json!({ "type": "RichTextBlock", "spacing": "None", "inlines": [run] })
+    };
+    let content = json!({
+        "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
+        "type": "AdaptiveCard",
+        "version": "1.2",
+        "msteams": { "width": "Full" },
+        "body": text.lines().map(paragraph).collect::<Vec<_>>(),
+    });
+    let attachment =
+        json!({ "contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": content });
+    json!({ "type": "message", "attachments": [attachment] })
+}
+
+/// Breaks mentions such as `<!channel>` and `<at>` with a zero-width space, because a receiver may replace them before
+/// it looks for code blocks.
+fn without_tags(text: &str) -> String {
+    text.replace('<', "<\u{200b}")
 }
 
 fn heading(namespace: &EntityName, public_url: &str) -> String {
@@ -132,7 +174,12 @@ mod tests {
     }
 
     fn body(page: &NoticePage, format: MessageFormat) -> Value {
-        serde_json::from_str(&Message::of_first(page, "host").unwrap().0.encode(format).1).unwrap()
+        body_for(page, format, "https://example.org")
+    }
+
+    fn body_for(page: &NoticePage, format: MessageFormat, url: &str) -> Value {
+        serde_json::from_str(&Message::of_first(page, "host").unwrap().0.encode(format, &url.parse().unwrap()).1)
+            .unwrap()
     }
 
     #[test]
@@ -141,8 +188,20 @@ mod tests {
         let block =
             |error: &str| format!("```\nshop at host\nFAILING: The action mail failed 2 times.\n  {error}\n```");
         assert_eq!(body(&page, Slack)["text"], block("''' &lt;!channel&gt; &amp; @everyone"));
+        assert_eq!(body(&page, Webhook)["text"], block("''' <\u{200b}!channel> & @everyone"));
+        assert_eq!(body(&page, Webhook)["events"][0]["message"], "``` <!channel> & @everyone");
         let content = block("''' <!channel> & @everyone");
         assert_eq!(body(&page, Discord), json!({ "content": content, "allowed_mentions": { "parse": [] } }));
+    }
+
+    #[test]
+    fn teams_gets_a_card_without_mentions_also_from_a_plain_webhook_target() {
+        let page = page(1, "<at>ada");
+        let attachments = &body(&page, Teams)["attachments"];
+        assert_eq!(attachments[0]["content"]["body"][2]["inlines"][0]["text"], "  <\u{200b}at>ada");
+        let both = body_for(&page, Webhook, "https://example.logic.azure.com");
+        assert_eq!((&both["attachments"], &both["events"][0]["name"]), (attachments, &json!("mail")));
+        assert_eq!(body(&page, Webhook).get("attachments"), None);
     }
 
     #[test]
@@ -154,8 +213,9 @@ mod tests {
 
     #[test]
     fn the_host_selects_the_format() {
-        let hosts = ["hooks.slack.com", "discord.com", "ntfy.sh", "slack.com.example.org"];
+        let hosts =
+            ["hooks.slack.com", "discord.com", "ntfy.sh", "example.api.powerplatform.com", "slack.com.example.org"];
         let formats = hosts.map(|host| MessageFormat::choose(None, &format!("https://{host}/x").parse().unwrap()));
-        assert_eq!(formats, [Slack, Discord, Ntfy, Webhook].map(Ok));
+        assert_eq!(formats, [Slack, Discord, Ntfy, Teams, Webhook].map(Ok));
     }
 }

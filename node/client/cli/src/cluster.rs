@@ -49,7 +49,7 @@ pub enum Command {
     Finalize(Finalize),
     /// Show who changed what, when and from where, in all namespaces and as an operator
     Audit(OfCluster),
-    /// Post the cluster's problems to Slack, Discord, ntfy or a webhook
+    /// Post the cluster's problems to Slack, Discord, Teams, ntfy or a webhook
     ///
     /// A cluster that has lost its quorum cannot send messages, so also monitor /ready?quorum from outside.
     #[command(subcommand)]

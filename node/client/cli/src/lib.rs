@@ -98,7 +98,7 @@ enum Command {
     /// Store passwords and tokens that actions and apps get as environment variables
     #[command(subcommand)]
     Secret(Box<whisp_project::SecretCommand>),
-    /// Post failures to Slack, Discord, ntfy or a webhook, and list what is failing
+    /// Post failures to Slack, Discord, Teams, ntfy or a webhook, and list what is failing
     #[command(subcommand)]
     Notify(Box<notify::Command>),
     /// Read and write the namespace's key-value store

@@ -47,7 +47,7 @@ pub enum TargetCommand<Api: Args> {
         #[arg(long)]
         name: Option<String>,
         /// Form of the messages [default: by the URL's host, or else webhook]
-        #[arg(long, value_parser = ["slack", "discord", "ntfy", "webhook"])]
+        #[arg(long, value_parser = ["slack", "discord", "teams", "ntfy", "webhook"])]
         format: Option<String>,
         /// Also send a test message
         #[arg(long)]
@@ -140,6 +140,11 @@ fn send_test<Api: NotificationApi>(api: &Api, name: &str) -> Result<Notification
     let target = api.test(name)?;
     if !api.prints_json() {
         report(api, "sent a test message to", &target)?;
+        if target.format == "teams" {
+            output::line(
+                "Teams accepts a message before it posts it. If none appears, see the workflow's run history.",
+            )?;
+        }
     }
     Ok(target)
 }

@@ -56,7 +56,8 @@ pub fn incident_json(key: &IncidentKey, incident: &Incident) -> Value {
         "last": incident.last_ms,
         "message": incident.message,
     });
-    key.process.iter().for_each(|process| shown["process"] = json!(process));
+    let member = if key.kind == IncidentKind::Cluster { "node" } else { "process" };
+    key.process.iter().for_each(|process| shown[member] = json!(process));
     incident.activation.iter().for_each(|id| shown["activationId"] = json!(id));
     shown
 }
@@ -93,7 +94,8 @@ pub fn summary(key: &IncidentKey, count: u64, status: NoticeStatus) -> String {
             (format!("The app {name}"), "has workers that are down", "has all its workers again")
         }
         (IncidentKind::Notification, _) => (format!("Notifications to {name}"), "are failing", "arrive again"),
-        (IncidentKind::Cluster, _) => (format!("The cluster's problem {name}"), "needs attention", "is over"),
+        (IncidentKind::Cluster, Some(node)) => (format!("The problem {name} of {node}"), "needs attention", "is over"),
+        (IncidentKind::Cluster, None) => (format!("The cluster's problem {name}"), "needs attention", "is over"),
     };
     format!("{subject} {}.", if status == NoticeStatus::Failing { failing } else { recovered })
 }
