@@ -10,6 +10,7 @@ mod members;
 mod quiescence;
 mod roles;
 mod settings;
+mod slow_links;
 mod tags;
 pub mod timers;
 mod token;

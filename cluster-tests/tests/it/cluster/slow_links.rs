@@ -1,0 +1,116 @@
+//! A node behind a slow link gets entries, snapshots and code, and gets them once.
+
+use std::time::Duration;
+
+use cluster_tests::{
+    cluster::{Cluster, RELAXED, with_config},
+    machine,
+    network::Network,
+    node::{TestNode, program},
+    wait,
+};
+use rand::RngCore;
+use serde_json::{Value, json};
+
+const RECORD_BYTES: usize = 500_000;
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn random_text(bytes: usize) -> String {
+    let mut random = vec![0; bytes / 2];
+    rand::rng().fill_bytes(&mut random);
+    hex::encode(random)
+}
+
+fn received(node: &TestNode) -> usize {
+    node.metric("whisp_peer_received_bytes_total") as usize
+}
+
+/// Three nodes, of which the third is stopped.
+fn start(network: &Network) -> Cluster {
+    let mut cluster = Cluster::start_on(network, program(), 3, with_config(RELAXED));
+    cluster.nodes[2].stop();
+    cluster
+}
+
+fn write_records(node: &TestNode, bytes: usize) {
+    let argument = json!({ "text": random_text(RECORD_BYTES) });
+    for _ in 0..bytes / RECORD_BYTES {
+        node.api().post("//api/v1/namespaces/whisk.system/actions/utils/echo?blocking=true", &argument).expect(200);
+    }
+}
+
+/// Waits until the third node has applied the tester's shard, and checks that it received its `bytes` only once.
+fn assert_catches_up(cluster: &Cluster, bytes: usize) {
+    let shard = cluster.shard_of("tester");
+    let index = |node: &TestNode, field: &str| {
+        let groups: Vec<Value> = serde_json::from_value(node.status()["groups"].take()).unwrap();
+        groups.iter().find(|group| group["group"] == shard).and_then(|group| group[field].as_u64())
+    };
+    let (goal, far) = (index(&cluster.nodes[0], "last_log").unwrap(), &cluster.nodes[2]);
+    wait::until(PATIENCE, "the node to catch up", || {
+        assert!(received(far) < bytes * 3 / 2, "it has missed {bytes} bytes, and received {}", received(far));
+        index(far, "applied") >= Some(goal)
+    });
+    assert!(received(far) > bytes - RECORD_BYTES, "it has missed {bytes} bytes, and received {}", received(far));
+}
+
+#[test]
+fn a_node_catches_up_although_one_append_outlasts_the_timeout() {
+    const MISSED: usize = 2_000_000;
+    machine::own(|| {
+        let network = Network::new(3);
+        let mut cluster = start(&network);
+        write_records(&cluster.nodes[0], MISSED);
+        network.limit_bandwidth(3, 5_000_000);
+        cluster.nodes[2].start_again();
+        assert_catches_up(&cluster, MISSED);
+    });
+}
+
+mod slow {
+    use cluster_tests::{client::ActionOptions, network::Link};
+
+    use super::*;
+
+    #[test]
+    fn a_snapshot_continues_after_its_connection_fails() {
+        const MISSED: usize = 75_000_000;
+        machine::own(|| {
+            let network = Network::new(3);
+            let mut cluster = start(&network);
+            write_records(&cluster.nodes[0], MISSED);
+            network.limit_bandwidth(3, 50_000_000);
+            cluster.nodes[2].start_again();
+            let far = &cluster.nodes[2];
+            wait::until(PATIENCE, "most of the snapshot", || received(far) > MISSED * 6 / 10);
+            network.set_all(3, Link { is_cut: true, ..Link::default() });
+            let bulk = r#"whisp_peer_connections{lane="bulk"}"#;
+            let open = || cluster.nodes[..2].iter().map(|node| node.metric(bulk)).sum::<f64>();
+            let before = open();
+            wait::until(PATIENCE, "its connection to fail", || open() < before);
+            network.heal();
+            assert_catches_up(&cluster, MISSED);
+            assert_eq!(far.log().matches("receiving a snapshot").count(), 1);
+            assert_eq!(far.different_copies(), [Value::Null; 0]);
+        });
+    }
+
+    #[test]
+    fn code_travels_both_ways_although_one_part_outlasts_the_timeout() {
+        const CODE: usize = 1_200_000;
+        machine::own(|| {
+            let network = Network::new(3);
+            let mut cluster = start(&network);
+            let put = |node: &TestNode, name| {
+                node.api().put_action(name, "nodejs:default", &random_text(CODE), ActionOptions::default());
+            };
+            put(&cluster.nodes[0], "missed");
+            network.limit_bandwidth(3, 1_500_000);
+            cluster.nodes[2].start_again();
+            let far = &cluster.nodes[2];
+            let action = far.api().get("/actions/missed").expect(200);
+            assert_eq!(action["exec"]["code"].as_str().map(str::len), Some(CODE));
+            put(far, "uploaded");
+        });
+    }
+}
