@@ -198,6 +198,8 @@ tests:
     input_series:
       - series: whisp_problems{job="whisp", instance="a", kind="node_down"}
         values: 0 2x10
+      - series: whisp_problems{job="whisp", instance="a", kind="link_down"}
+        values: 0 1x10
       - series: whisp_problems{job="whisp", instance="a", kind="packet_loss"}
         values: 0 1x10
       - series: whisp_problems{job="whisp", instance="a", kind="cannot_create_containers"}
@@ -224,6 +226,14 @@ tests:
               summary: 2 of the members of whisp are down or unreachable
               description: >-
                 `whisp status` on another node names them. Restart them, or add nodes and run `whisp node remove NAME`.
+      - { alertname: WhispMemberUnhealthy, eval_time: 5m }
+      - alertname: WhispMemberUnhealthy
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp, instance: a, kind: link_down }
+            exp_annotations:
+              summary: Node a runs, but has the problem link_down
+              description: The cluster may not survive another failure. `whisp status` names the link or the cause.
       - { alertname: WhispPacketLoss, eval_time: 5m }
       - alertname: WhispPacketLoss
         eval_time: 6m

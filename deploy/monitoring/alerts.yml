@@ -114,6 +114,15 @@ groups:
           description: >-
             `whisp status` on another node names them. Restart them, or add nodes and run `whisp node remove NAME`.
 
+      - alert: WhispMemberUnhealthy
+        expr: whisp_problems{kind=~"link_down|node_stalled|node_behind"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} runs, but has the problem {{ $labels.kind }}
+          description: The cluster may not survive another failure. `whisp status` names the link or the cause.
+
       - alert: WhispPacketLoss
         expr: whisp_problems{kind="packet_loss"} > 0
         for: 5m

@@ -6,6 +6,7 @@ mod kinds;
 mod leases;
 mod leaving;
 mod limits;
+mod links;
 mod members;
 mod quiescence;
 mod roles;

@@ -1,6 +1,7 @@
 //! What is wrong with the cluster and what to do about it, for `whisp status`, `whisp doctor`, the dashboard and metrics.
 
 mod disagreements;
+mod health;
 mod lost_shards;
 mod resources;
 pub(crate) mod startup;
@@ -18,7 +19,7 @@ use whisp_admin_api::{DISK_FULL, FaultTolerance, Problem, Severity};
 use whisp_cluster::{
     blobs::SharedBlobs,
     membership::{
-        reachability::{Quorum, Reachable},
+        reachability::{Reachable, VoterLayout},
         tolerance,
     },
     peer_clocks::ClockMonitor,
@@ -35,6 +36,9 @@ use crate::{backup, metrics::list, shared_settings::SharedSettings};
 const NO_QUORUM: &str = "no_quorum";
 const NO_LEADER: &str = "no_leader";
 const NODE_DOWN: &str = "node_down";
+const NODE_STALLED: &str = "node_stalled";
+const NODE_BEHIND: &str = "node_behind";
+const LINK_DOWN: &str = "link_down";
 const CANNOT_CREATE_CONTAINERS: &str = "cannot_create_containers";
 const PACKET_LOSS: &str = "packet_loss";
 const BACKUP: &str = "backup";
@@ -52,10 +56,13 @@ const SETTINGS_DIFFER: &str = "settings_differ";
 const UNPLACEABLE: &str = "unplaceable";
 const ZONES: &str = "zones";
 /// The kinds of a node that serves, and so has metrics.
-const KINDS: [&str; 20] = [
+const KINDS: [&str; 23] = [
     NO_QUORUM,
     NO_LEADER,
     NODE_DOWN,
+    NODE_STALLED,
+    NODE_BEHIND,
+    LINK_DOWN,
     CANNOT_CREATE_CONTAINERS,
     DISK_FULL,
     PACKET_LOSS,
@@ -94,7 +101,7 @@ impl Diagnosis {
         let layout = layout?;
         let quorums = layout.quorums(&reachable);
         let lost_shards = lost_shards::find(&self.groups, &quorums).await?;
-        let mut problems = self.derive(&reachable, quorums)?;
+        let mut problems = self.derive(&reachable, &layout)?;
         if let Some(problem) = problems.iter_mut().find(|problem| problem.kind == NO_QUORUM) {
             problem.message += &lost_shards::describe(&lost_shards);
         }
@@ -104,15 +111,15 @@ impl Diagnosis {
     /// The problems of [`Self::examine`], without asking or waiting.
     pub fn local_problems(&self) -> Result<Vec<Problem>, NodesError> {
         let reachable = self.groups.reachable();
-        self.derive(&reachable, self.groups.quorums(&reachable)?)
+        self.derive(&reachable, &self.groups.local_layout()?)
     }
 
-    fn derive(&self, reachable: &Reachable, quorums: Vec<Quorum>) -> Result<Vec<Problem>, NodesError> {
+    fn derive(&self, reachable: &Reachable, layout: &VoterLayout) -> Result<Vec<Problem>, NodesError> {
         let conditions = |node: NodeId| match node == self.groups.node() {
             true => self.invoker.conditions(),
             false => self.invoker.members().conditions(node),
         };
-        let mut view = View::new(&self.groups, reachable, quorums, conditions)?;
+        let mut view = View::new(&self.groups, reachable, layout, conditions)?;
         view.creation_error = self.pools.creation_error();
         view.causes = resources::Causes::of(self);
         let mut problems = view.problems();

@@ -4,7 +4,10 @@ use actix_web::web::{Data, Json, Query};
 use protocol::NodeId;
 use serde::Deserialize;
 use whisp_admin_api::{WhichNode, enumerate};
-use whisp_cluster::membership::tolerance;
+use whisp_cluster::{
+    health::{LinkState, ReplicaState},
+    membership::tolerance,
+};
 
 use super::{AdminState, Answer, NodesError, error::AdminError, problems::node_name};
 
@@ -24,11 +27,23 @@ pub(super) async fn get(admin: Data<AdminState>, query: Query<StopQuery>) -> Ans
     if needing.is_empty() {
         return Ok(Json(WhichNode { node: name }));
     }
-    let is_down = |other: &NodeId| *other != node && needing.iter().any(|quorum| quorum.unreachable.contains(other));
-    let down = table.0.iter().map(|entry| entry.node).filter(is_down);
-    let fix = match enumerate(down.map(|other| node_name(&table, other))).as_str() {
+    let is_missing = |other: &NodeId| *other != node && needing.iter().any(|it| it.unreachable.contains(other));
+    let (running, health) = (groups.reachable(), groups.health());
+    let links = health.faulty_links(LinkState::Unstable);
+    let remedy = |other: NodeId| {
+        let name = node_name(&table, other);
+        match health.progress(other) {
+            _ if !running.contains(other) => format!("start {name}"),
+            _ if links.iter().any(|link| link.0 == other || link.1 == other) => format!("repair the links of {name}"),
+            ReplicaState::Stalled => format!("repair {name}"),
+            ReplicaState::Lagging | ReplicaState::Behind => format!("let {name} catch up"),
+            ReplicaState::Current => format!("start {name}"),
+        }
+    };
+    let missing = table.0.iter().map(|entry| entry.node).filter(is_missing);
+    let fix = match enumerate(missing.map(remedy)).as_str() {
         "" => "a group needs three voters to spare one".to_owned(),
-        down => format!("start {down} first"),
+        remedies => format!("{remedies} first"),
     };
     let lost = enumerate(needing.iter().map(|quorum| quorum.group.to_string()));
     Err(AdminError::refused(format!("{name} cannot stop safely, because {lost} would have no quorum; {fix}")))

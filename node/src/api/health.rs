@@ -56,6 +56,8 @@ fn obstacle(state: &ApiState, needs_quorum: bool) -> Option<&'static str> {
         Some("the cluster is new, and not all of its expected nodes vote yet; see `whisp status`")
     } else if needs_quorum && !tolerance::has_meta_quorum(&state.groups) {
         Some("node does not reach a quorum; see `whisp status`")
+    } else if needs_quorum && state.groups.is_unhealthy() {
+        Some("node does not keep up with its cluster, or lacks a link to a leader; see `whisp status`")
     } else {
         None
     }

@@ -1,9 +1,9 @@
-//! Reads the unfinished work of one namespace.
+//! Reads the unfinished work of one namespace or session.
 
 use std::ops::ControlFlow;
 
 use protocol::{
-    Activation, ActivationId,
+    Activation, ActivationId, SessionId,
     cancel::{Active, ActiveQuery, ActiveState, Named},
     retry::annotation,
     task::Task,
@@ -16,7 +16,7 @@ use crate::{
         scan_prefix,
     },
     error::StoreError,
-    key_spaces::{Backlog, IfLost, KeySpace, Parent, Parents, UnfinishedSpace, UnfinishedValue},
+    key_spaces::{Backlog, Holders, IfLost, KeySpace, Parent, Parents, UnfinishedSpace, UnfinishedValue},
 };
 
 /// The accepted work that `query` selects. Unfinished work has no index by namespace, which every acceptance would
@@ -64,6 +64,17 @@ pub(crate) fn list_tasks(
         }
     }
     Ok(found)
+}
+
+pub(super) fn is_holder(state: &impl ReadState, session: SessionId) -> Result<bool, StoreError> {
+    let first_key = |session| Holders::key(&(session, ActivationId::from_bytes([0; 16])));
+    let next = SessionId { incarnation: session.incarnation + 1, ..session };
+    let mut is_found = false;
+    state.scan(&first_key(session), &first_key(next), &mut |_, _| {
+        is_found = true;
+        Ok(ControlFlow::Break(()))
+    })?;
+    Ok(is_found)
 }
 
 pub(super) fn describe(

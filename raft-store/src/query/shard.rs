@@ -242,6 +242,12 @@ impl ShardReader {
         Ok(apply::get::<Fences>(&view, &node)?.unwrap_or(0).max(forgotten.highest(node)))
     }
 
+    /// Whether `session` owns or runs any unfinished activation.
+    #[doc(hidden)]
+    pub fn has_work_of(&self, session: SessionId) -> Result<bool, StoreError> {
+        super::active::is_holder(&self.frozen(), session)
+    }
+
     /// The unfinished activation `id`.
     pub fn unfinished_one(&self, id: &ActivationId) -> Result<Option<Unfinished>, StoreError> {
         let view = self.frozen();

@@ -11,8 +11,10 @@
 //! | `entered` | the result of bootstrap |
 //! | `shared_index` | coalescing concurrent read index requests |
 //! | `leases` | the rules that make local reads of `meta` linearizable |
+//! | `health` | what makes a member healthy |
 //! | [`raft`] | the Raft groups of this node: proposals, reads, replication |
-//! | [`read_lease`] | renewing this node's lease, and expiring silent sessions |
+//! | `health_monitor` | probing links and the disk, and watching followers |
+//! | [`read_lease`] | renewing this node's lease, and expiring silent or stalled sessions |
 //! | [`sessions`] | detecting lost nodes and recovering their work |
 //! | [`timing`] | choosing and changing the Raft timers, and measuring latency |
 //! | `peer_clocks` | comparing this node's clock with those of its peers |
@@ -36,6 +38,9 @@ pub mod data_key;
 pub mod documents;
 mod entered;
 pub mod entities;
+#[doc(hidden)]
+pub mod health;
+mod health_monitor;
 #[cfg(test)]
 mod layering;
 mod leases;

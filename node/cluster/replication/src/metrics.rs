@@ -45,7 +45,8 @@ impl Collector for ClusterMetrics {
         self.peers(encoder)?;
 
         let datagrams = self.members.datagrams();
-        number(encoder, &list::GOSSIP_MEMBERS, self.members.live().len() as u64)?;
+        let gossiping = self.members.live().iter().filter(|peer| self.members.is_gossiping(peer.node)).count();
+        number(encoder, &list::GOSSIP_MEMBERS, gossiping as u64)?;
         let outcomes = [
             ("sent", &datagrams.sent),
             ("unsent", &datagrams.unsent),

@@ -10,7 +10,8 @@ use whisp_transport::{liveness::Members, peers::Peers};
 
 use crate::{
     audit::TrailWriter,
-    membership::{identity_check, lossy_leader},
+    health_monitor,
+    membership::{identity_check, unfit_leader},
     raft::{GroupTimers, Groups, Setup, StartError, opening::Opening, timers::NodeTimers},
 };
 
@@ -57,13 +58,15 @@ impl Groups {
         Self::start(Setup { node, store, peers, address, timers, observer, founding }).await
     }
 
-    /// Lets gossip inform reports, session expiry and leadership. Call it once, on the Raft runtime.
+    /// Lets gossip inform health, session expiry and leadership. Call it once, on the Raft runtime.
     #[doc(hidden)]
     pub fn use_gossip(&self, members: &Members) {
         if self.set_gossip(members) {
             let state = (self.clone(), members.clone());
+            loops::HEALTH_MONITOR
+                .spawn(&Handle::current(), state.clone(), |(groups, members)| health_monitor::run(groups, members));
             loops::LOSSY_LEADER
-                .spawn(&Handle::current(), state, |(groups, members)| lossy_leader::run(groups, members));
+                .spawn(&Handle::current(), state, |(groups, members)| unfit_leader::run(groups, members));
         }
     }
 }

@@ -5,6 +5,7 @@
 
 mod conditions;
 mod kinds;
+mod relay;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -32,11 +33,12 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use whisp_base::{background::loops, clock, task::boxed};
 
-#[doc(hidden)]
-pub use self::conditions::Conditions;
 pub use self::kinds::PeerKinds;
+#[doc(hidden)]
+pub use self::{conditions::Conditions, relay::GossipValues};
 use self::{
     kinds::KindList,
+    relay::GossipRelay,
     table::{GOSSIP_DELAY, Table},
     warm::WarmActions,
 };
@@ -129,6 +131,7 @@ struct Inner {
     is_lossy_outlier: watch::Sender<bool>,
     peer_warm: Mutex<BTreeMap<NodeId, WarmActions>>,
     addresses: watch::Sender<Addresses>,
+    relay: GossipRelay,
     datagrams: Arc<Datagrams>,
     running: TaskTracker,
     stopping: CancellationToken,
@@ -196,18 +199,23 @@ impl Members {
         self.0.kinds.send_if_modified(|shown| std::mem::replace(shown, kinds) != *shown);
     }
 
-    /// Publishes this node's conditions. It leaves `loses_packets` and `has_wrong_clock` as they are.
+    /// Publishes this node's conditions. It leaves those of its links, clock and Raft groups as they are.
     #[doc(hidden)]
     pub fn publish_conditions(&self, conditions: Conditions) {
         self.0.change_conditions(|shown| {
-            let Conditions { loses_packets, has_wrong_clock, .. } = shown;
-            Conditions { loses_packets, has_wrong_clock, ..conditions }
+            let Conditions { loses_packets, has_wrong_clock, is_unhealthy, leads, .. } = shown;
+            Conditions { loses_packets, has_wrong_clock, is_unhealthy, leads, ..conditions }
         });
     }
 
     #[doc(hidden)]
     pub fn set_wrong_clock(&self, has_wrong_clock: bool) {
         self.0.change_conditions(|shown| Conditions { has_wrong_clock, ..shown });
+    }
+
+    #[doc(hidden)]
+    pub fn publish_health(&self, is_unhealthy: bool, leads: bool) {
+        self.0.change_conditions(|shown| Conditions { is_unhealthy, leads, ..shown });
     }
 
     /// This node's conditions as last published.
@@ -243,11 +251,14 @@ impl Members {
         let _ = self.0.is_lossy_outlier.subscribe().wait_for(|is_outlier| *is_outlier).await;
     }
 
-    /// Whether this node advertises that it takes no work because of its containers, clock or links.
+    /// Whether this node advertises that it takes no work because of its containers, clock, links or progress.
     #[doc(hidden)]
     pub fn is_impaired(&self) -> bool {
         let conditions = self.own_conditions();
-        conditions.cannot_create_containers || conditions.has_wrong_clock || self.is_lossy_outlier()
+        conditions.cannot_create_containers
+            || conditions.has_wrong_clock
+            || conditions.is_unhealthy
+            || self.is_lossy_outlier()
     }
 
     /// The nodes that were marked dead in the last minute, each with the least time for which it has been silent.
@@ -425,8 +436,11 @@ impl Inner {
     /// Updates the table from chitchat's live nodes and their state.
     async fn follow(&self, me: NodeId, gossip: &ChitchatHandle, mut is_lossy: watch::Receiver<bool>) {
         let mut living = gossip.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
+        *self.relay.source.lock() = Some((gossip.chitchat_id().clone(), living.clone()));
+        let mut relayed = self.relay.relayed.subscribe();
         loop {
-            let PeerStates { news, kinds, conditions, warm } = read(me, &living.borrow_and_update());
+            let PeerStates { news, kinds, conditions, warm } =
+                read(me, &living.borrow_and_update(), &relayed.borrow_and_update());
             *self.peer_warm.lock() = warm;
             self.update_conditions(*is_lossy.borrow_and_update(), conditions);
             let kinds = self.peer_kinds.lock().updated(kinds, now());
@@ -438,6 +452,7 @@ impl Inner {
             let changed = async {
                 tokio::select! {
                     changed = living.changed() => changed,
+                    changed = relayed.changed() => changed,
                     changed = is_lossy.changed() => changed,
                 }
             };
@@ -498,20 +513,34 @@ struct PeerStates {
 
 /// Decodes the state of all live nodes except `me`. A restarted node briefly appears twice; entries are sorted by
 /// generation, so the newer one wins.
-fn read(me: NodeId, living: &BTreeMap<ChitchatId, NodeState>) -> PeerStates {
+fn read(me: NodeId, living: &BTreeMap<ChitchatId, NodeState>, relayed: &BTreeMap<NodeId, GossipValues>) -> PeerStates {
     let mut peers = PeerStates::default();
     for (id, state) in living.iter().rev() {
-        let node = id.node_id.parse().ok().map(NodeId).filter(|node| *node != me && !peers.news.contains_key(node));
-        let bytes = state.get(STATE_KEY).and_then(|news| STANDARD_NO_PAD.decode(news).ok());
-        let Some((node, news)) = node.zip(bytes.and_then(|bytes| codec::decode(&bytes).ok())) else { continue };
-        peers.news.insert(node, news);
-        let memory_mb = state.get(kinds::MEMORY_KEY).and_then(|value| value.parse().ok());
-        let kinds = state.get(kinds::KEY).and_then(KindList::decode);
-        peers.kinds.extend(kinds.map(|kinds| (node, kinds.with_memory(memory_mb))));
-        peers.conditions.insert(node, Conditions::decode(state.get(conditions::KEY).unwrap_or_default()));
-        peers.warm.insert(node, WarmActions::decode(state.get(warm::KEY).unwrap_or_default()));
+        if let Some(node) = id.node_id.parse().ok().map(NodeId).filter(|node| *node != me) {
+            peers.add(node, |key| state.get(key));
+        }
+    }
+    for (node, values) in relayed {
+        peers.add(*node, |key| values.get(key).map(String::as_str));
     }
     peers
+}
+
+impl PeerStates {
+    /// Keeps the first readable state of each node.
+    fn add<'a>(&mut self, node: NodeId, get: impl Fn(&str) -> Option<&'a str>) {
+        if self.news.contains_key(&node) {
+            return;
+        }
+        let bytes = get(STATE_KEY).and_then(|news| STANDARD_NO_PAD.decode(news).ok());
+        let Some(news) = bytes.and_then(|bytes| codec::decode(&bytes).ok()) else { return };
+        self.news.insert(node, news);
+        let memory_mb = get(kinds::MEMORY_KEY).and_then(|value| value.parse().ok());
+        let kinds = get(kinds::KEY).and_then(KindList::decode);
+        self.kinds.extend(kinds.map(|kinds| (node, kinds.with_memory(memory_mb))));
+        self.conditions.insert(node, Conditions::decode(get(conditions::KEY).unwrap_or_default()));
+        self.warm.insert(node, WarmActions::decode(get(warm::KEY).unwrap_or_default()));
+    }
 }
 
 /// The clock that tests can set.

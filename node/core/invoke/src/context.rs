@@ -137,9 +137,10 @@ impl Context {
         self.is_drained() || self.pools.cannot_create()
     }
 
-    /// Whether peers should send no work, because the disk is low, the clock is wrong or the links lose packets.
+    /// Whether peers should send no work, because the disk is low, the clock is wrong or this member is unhealthy.
     pub fn is_impaired(&self) -> bool {
-        self.space().was_short() || self.members.is_lossy_outlier() || self.members.own_conditions().has_wrong_clock
+        let own = self.members.own_conditions();
+        self.space().was_short() || self.members.is_lossy_outlier() || own.has_wrong_clock || own.is_unhealthy
     }
 
     /// The free disk space monitor.

@@ -90,8 +90,8 @@ async fn of_member(groups: &Groups) -> Vec<Problem> {
         return vec![Problem::new(TOKEN_REFUSED, Severity::Error, message, fix), starting()];
     }
     let reachable = groups.reachable();
-    let quorums = groups.surveyed_quorums(&reachable).await;
-    let view = quorums.and_then(|quorums| View::new(groups, &reachable, quorums, |_| Conditions::default()));
+    let layout = groups.surveyed_layout(&reachable).await;
+    let view = layout.and_then(|layout| View::new(groups, &reachable, &layout, |_| Conditions::default()));
     // A node that has just joined has no registry yet.
     let mut problems = view.map(|view| view.problems()).unwrap_or_default();
     problems.push(starting());

@@ -1,19 +1,22 @@
 //! The problems of members and Raft groups, derived from one node's view of them.
 
+use std::sync::Arc;
+
 use protocol::{NodeId, cluster::NodeTable};
 use raft_store::GroupId;
 use whisp_admin_api::{Problem, Severity, enumerate};
 use whisp_cluster::{
+    health::ClusterHealth,
     membership::{
         TableError,
-        reachability::{Quorum, Reachable},
+        reachability::{Quorum, Reachable, VoterLayout},
     },
     raft::Groups,
 };
 use whisp_transport::liveness::Conditions;
 
 use super::{
-    CANNOT_CREATE_CONTAINERS, NO_LEADER, NO_QUORUM, NODE_DOWN, PACKET_LOSS, REMOVAL_PENDING, resources::Causes,
+    CANNOT_CREATE_CONTAINERS, NO_LEADER, NO_QUORUM, NODE_DOWN, PACKET_LOSS, REMOVAL_PENDING, health, resources::Causes,
 };
 
 /// The cluster as this node sees it.
@@ -21,6 +24,8 @@ pub(super) struct View {
     here: NodeId,
     members: Vec<Member>,
     quorums: Vec<Quorum>,
+    health: Arc<ClusterHealth>,
+    is_unhealthy: bool,
     /// Local groups without a leader.
     leaderless: Vec<String>,
     pub creation_error: Option<String>,
@@ -41,11 +46,12 @@ impl View {
     pub fn new(
         groups: &Groups,
         reachable: &Reachable,
-        quorums: Vec<Quorum>,
+        layout: &VoterLayout,
         conditions: impl Fn(NodeId) -> Conditions,
     ) -> Result<Self, TableError> {
         let table = groups.node_table()?.value;
         let roster = groups.roster();
+        let quorums = layout.quorums(reachable);
         // A compute node that is down leaves by itself.
         let matters = |node: NodeId| {
             roster.role(node).stores_data()
@@ -66,6 +72,8 @@ impl View {
             here: groups.node(),
             members: members.collect(),
             quorums,
+            health: Arc::clone(&layout.health),
+            is_unhealthy: groups.is_unhealthy(),
             leaderless,
             creation_error: None,
             causes: Causes::default(),
@@ -81,6 +89,7 @@ impl View {
             };
             problems.extend(found.into_iter().map(|problem| problem.about(&member.name)));
         }
+        problems.extend(health::of_links(&self.health, self.here, self.is_unhealthy, |node| self.name(node)));
         problems.sort_by_key(|problem| problem.severity);
         problems
     }
@@ -91,17 +100,24 @@ impl View {
         let mut missing: Vec<NodeId> = lost.iter().flat_map(|quorum| quorum.unreachable.iter().copied()).collect();
         missing.sort_unstable();
         missing.dedup();
-        let start = format!("start or reconnect {}", enumerate(missing.into_iter().map(|node| self.name(node))));
+        let runs = |node: &NodeId| self.members.iter().any(|it| it.node == *node && it.conditions.is_some());
+        let (unhealthy, down): (Vec<NodeId>, Vec<NodeId>) = missing.into_iter().partition(runs);
+        let names = |nodes: &[NodeId]| enumerate(nodes.iter().map(|node| self.name(*node)));
         let message = if first.group == GroupId::Meta {
             let (reachable, voters) = (first.reachable.len(), first.reachable.len() + first.unreachable.len());
             let effect = "writes, management reads and non-blocking invocations get 503";
-            format!("no quorum: {reachable} of {voters} voters reachable, so {effect}")
+            let state = if unhealthy.is_empty() { "reachable" } else { "reachable and healthy" };
+            format!("no quorum: {reachable} of {voters} voters {state}, so {effect}")
         } else {
             let shards = enumerate(lost.iter().map(|quorum| quorum.group.to_string()));
             let effect = "their namespaces get 503 for non-blocking invocations, records and state";
             format!("no quorum in {shards}, so {effect}")
         };
-        let fix = format!("{start}; after a permanent loss, {}", self.rescue());
+        let fix = match (names(&down).as_str(), names(&unhealthy).as_str()) {
+            (down, "") => format!("start or reconnect {down}; after a permanent loss, {}", self.rescue()),
+            ("", unhealthy) => format!("resolve the problems of {unhealthy}"),
+            (down, unhealthy) => format!("start or reconnect {down}, or resolve the problems of {unhealthy}"),
+        };
         Some(Problem::new(NO_QUORUM, Severity::Error, message, fix))
     }
 
@@ -159,6 +175,7 @@ impl View {
         if conditions.is_disk_short {
             problems.push(Problem::disk_full(name));
         }
+        problems.extend(health::of_member(&self.health, *node, name));
         if conditions.loses_packets {
             let message = format!("{name} loses packets on its links to other nodes");
             let fix = "check its network interface and switch port, or the whole network if most nodes lose packets";
@@ -215,6 +232,8 @@ mod tests {
             here: NodeId(1),
             members: (1..=5).map(member).collect(),
             quorums,
+            health: ClusterHealth::new(NodeId(1)).into(),
+            is_unhealthy: false,
             leaderless: vec![],
             creation_error: None,
             causes: Causes::default(),

@@ -40,6 +40,8 @@ struct Session {
     /// `heard` is only the start of this leadership, so [`Grants::heard_before`] may correct it.
     is_heard_assumed: bool,
     applied: u64,
+    /// When the node last applied or received something, or had nothing left to apply.
+    progressed: Duration,
     /// What the node has to apply to get its next lease, and since when.
     goal: (u64, Duration),
     /// Local time by which the last recorded lease has expired, allowing for clock drift.
@@ -129,6 +131,9 @@ impl Grants {
         let quiet = now < self.quiet_until;
         let Some(leading) = &mut self.leading else { return Err(Renewed::NotLeading) };
         let Some(session) = leading.sessions.get_mut(&renew.session) else { return Err(Renewed::Ended) };
+        if renew.applied > session.applied || renew.applied >= leading.newest {
+            session.progressed = now;
+        }
         // The applied index of a closed session also unblocks writes.
         session.applied = session.applied.max(renew.applied);
         leading.newest = leading.newest.max(renew.applied);
@@ -221,10 +226,32 @@ impl Grants {
         let stood_still = now.saturating_sub(leading.looked) > limit / 2;
         leading.looked = now;
         if stood_still {
-            leading.sessions.values_mut().for_each(|session| session.restart_timer(now));
+            for session in leading.sessions.values_mut() {
+                session.restart_timer(now);
+                session.progressed = now;
+            }
         }
         let silent = |session: &Session| session.open && now.saturating_sub(session.heard) >= limit;
         leading.sessions.iter().filter(|(_, session)| silent(session)).map(|(id, _)| *id).collect()
+    }
+
+    /// Open sessions whose heartbeats have shown no progress for `limit`. Call after [`Grants::silent`].
+    pub fn stalled(&self, limit: Duration) -> Vec<SessionId> {
+        let sessions = self.leading.iter().flat_map(|leading| &leading.sessions);
+        let stalled = sessions.filter(|(_, session)| session.open && session.heard >= session.progressed + limit);
+        stalled.map(|(id, _)| *id).collect()
+    }
+
+    /// `node` is receiving entries or a snapshot, which it can apply only when they are complete.
+    pub fn catches_up(&mut self, node: NodeId, now: Duration) {
+        let sessions = self.leading.iter_mut().flat_map(|leading| &mut leading.sessions);
+        sessions.filter(|(id, _)| id.node == node).for_each(|(_, session)| session.progressed = now);
+    }
+
+    /// The open sessions that this leader knows.
+    pub fn open_sessions(&self) -> impl Iterator<Item = SessionId> {
+        let sessions = self.leading.iter().flat_map(|leading| &leading.sessions);
+        sessions.filter(|(_, session)| session.open).map(|(id, _)| *id)
     }
 
     /// When all leases have ended that this process granted or may have forgotten.
@@ -245,6 +272,7 @@ impl Session {
             heard: now,
             is_heard_assumed: false,
             applied: 0,
+            progressed: now,
             goal: (newest, now),
             until,
             recorded: 0,
@@ -346,6 +374,20 @@ mod tests {
         grants.opened(session(3), ms(1100));
         [2, 3].into_iter().for_each(|node| grants.heard_before(NodeId(node), ms(0)));
         assert_eq!([2000, 3000].map(|now| grants.silent(ms(3000), ms(now))), [[], []]);
+    }
+
+    #[test]
+    fn a_session_stalls_unless_its_node_applies_receives_or_has_nothing_to_apply() {
+        let mut grants = leader();
+        [3, 4].into_iter().for_each(|node| grants.opened(session(node), ms(1000)));
+        for second in 1..=6 {
+            assert_eq!(grants.stalled(ms(5000)), []);
+            grants.catches_up(NodeId(4), ms(1000 * second));
+            for (node, applied) in [(1, 10), (2, 9), (3, second), (4, 0)] {
+                grant(&mut grants, node, applied, 10, 1000 * second);
+            }
+        }
+        assert_eq!(grants.stalled(ms(5000)), [session(2)]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! [`bootstrap`] creates or joins a cluster, `admission` answers join requests and `registry` lists the nodes.
 //! [`shard_placement`] assigns shards to nodes, and [`reconciler`] changes each group's voters and learners to match.
 //! `voters` has its rules, `eviction` decides who is gone, and `profile` and `compute` register a node's own role.
-//! `progress` is a leader's view of its followers, and `lossy_leader` moves leadership off a node that loses packets.
+//! `progress` is a leader's view of its followers, and `unfit_leader` moves leadership off a faulty link or disk.
 //!
 //! Three modules guard against an operator's mistakes: `removal` checks `whisp node remove`, `identity_check` stops
 //! clones and rolled-back members, and `displaced` recognizes a founder that has lost its disk. `reachability` and
@@ -18,7 +18,6 @@ mod displaced;
 mod eviction;
 #[doc(hidden)]
 pub mod identity_check;
-pub(crate) mod lossy_leader;
 #[doc(hidden)]
 pub mod profile;
 mod progress;
@@ -35,6 +34,7 @@ mod survey;
 pub(crate) mod tokens;
 #[doc(hidden)]
 pub mod tolerance;
+pub(crate) mod unfit_leader;
 mod voters;
 
 pub use crate::raft::node_table::TableError;

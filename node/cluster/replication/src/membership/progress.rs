@@ -6,7 +6,10 @@ use std::{
 };
 
 use openraft::{Instant as _, RaftMetrics, async_runtime::WatchReceiver, type_config::TypeConfigExt};
-use raft_store::{Raft, TypeConfig};
+use protocol::NodeId;
+use raft_store::{GroupId, Raft, TypeConfig};
+
+use crate::health::{ClusterHealth, ReplicaState};
 
 /// A replica that lags by at most this many entries has caught up.
 const MAX_LAG: u64 = 100;
@@ -18,14 +21,16 @@ pub(super) struct Progress {
     /// For how long this node has led.
     pub led_for: Duration,
     last_log: u64,
+    /// Without the members that are behind or stalled.
     matched: BTreeMap<u64, u64>,
     heard: BTreeMap<u64, Duration>,
 }
 
 impl Progress {
-    pub fn of(raft: &Raft, led_for: Duration) -> Self {
+    pub fn of(group: GroupId, raft: &Raft, health: &ClusterHealth, led_for: Duration) -> Self {
         let metrics = raft.metrics().borrow_watched().clone();
         let matched = metrics.replication.iter().flatten();
+        let matched = matched.filter(|(node, _)| health.replica(group, NodeId(**node)) < ReplicaState::Behind);
         let heard = metrics.heartbeat.iter().flatten();
         Self {
             here: metrics.id,
@@ -46,20 +51,22 @@ impl Progress {
         node == self.here || self.heard.get(&node).is_some_and(|silence| *silence < ANSWER_TIMEOUT)
     }
 
-    /// Whether `node` is responsive and lags by at most [`MAX_LAG`] entries.
+    /// Whether `node` is healthy, answers, and lags by at most [`MAX_LAG`] entries.
     pub fn has_caught_up(&self, node: u64) -> bool {
         let near = self.matched.get(&node).is_some_and(|matched| matched + MAX_LAG >= self.last_log);
         node == self.here || (near && self.answers(node))
     }
 
-    /// Those of `nodes` that have caught up and acknowledge a heartbeat sent from now on. Earlier heartbeats do not
-    /// rule out a node that has just been killed.
+    /// Those of `nodes` that store all that is applied here, and acknowledge a heartbeat sent from now on. Earlier
+    /// heartbeats do not rule out a node that has just been killed, and a few entries can take minutes on a slow link.
     pub async fn confirm(&self, raft: &Raft, mut nodes: BTreeSet<u64>) -> BTreeSet<u64> {
         nodes.retain(|node| self.has_caught_up(*node));
         let asked = TypeConfig::now();
+        let applied = raft.metrics().borrow_watched().last_applied;
         let has_answered = |metrics: &RaftMetrics<TypeConfig>, node: &u64| {
             let sent = metrics.heartbeat.as_ref().and_then(|sent| sent.get(node)?.as_ref());
-            *node == self.here || sent.is_some_and(|sent| **sent >= asked)
+            let matched = metrics.replication.as_ref().and_then(|matched| *matched.get(node)?);
+            *node == self.here || matched >= applied && sent.is_some_and(|sent| **sent >= asked)
         };
         // After a failure or a timeout, the metrics show who has not answered.
         let _ = raft.trigger().heartbeat().await;

@@ -1,16 +1,19 @@
-//! Which members this node can reach, and whether they are a quorum. For diagnostics only: openraft keeps naming a
-//! leader until it hears of another.
+//! Which members run, and whether the healthy ones are a quorum. For diagnostics only: openraft keeps naming a leader
+//! until it hears of another.
 
-use std::collections::BTreeSet;
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
 
 use protocol::{NodeId, cluster::ShardMap, peer::Lane};
 use raft_store::{GroupId, StoreError};
 use whisp_transport::liveness::Members;
 
 use super::survey::Voters;
-use crate::raft::{GroupReport, Groups, report::group_report};
+use crate::{
+    health::{ClusterHealth, LinkState, ReplicaState},
+    raft::{GroupReport, Groups, report::group_report},
+};
 
-/// Which of a group's voters this node can reach.
+/// Which of a group's voters count towards its quorum.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quorum {
@@ -48,23 +51,58 @@ impl Reachable {
         Self(self.0.as_ref().map(|nodes| nodes.iter().copied().filter(|node| !is_lost(*node)).collect()))
     }
 
-    /// The weaker quorum of `configs`, because a membership change needs both its old and its new one.
     pub(super) fn quorum(&self, group: GroupId, configs: &[Vec<NodeId>]) -> Option<Quorum> {
-        let quorums = configs.iter().map(|voters| {
-            let (reachable, unreachable) = voters.iter().copied().partition(|voter| self.contains(*voter));
-            Quorum { group, reachable, unreachable }
-        });
-        quorums.rev().min_by_key(Quorum::spare_voters)
+        weakest_quorum(group, configs, |voter| self.contains(voter))
     }
 }
 
-/// The voters of each group. A group has two sets during a change.
+/// A membership change needs both its old and its new quorum.
+fn weakest_quorum(group: GroupId, configs: &[Vec<NodeId>], counts: impl Fn(NodeId) -> bool) -> Option<Quorum> {
+    let quorums = configs.iter().map(|voters| {
+        let (reachable, unreachable) = voters.iter().copied().partition(|voter| counts(*voter));
+        Quorum { group, reachable, unreachable }
+    });
+    quorums.rev().min_by_key(Quorum::spare_voters)
+}
+
+/// The voters of each group, and their health.
 #[doc(hidden)]
-pub struct VoterLayout(pub(super) Vec<(GroupId, Vec<Vec<NodeId>>)>);
+pub struct VoterLayout {
+    /// A group has several sets of voters during a change.
+    pub(super) groups: Vec<(GroupId, Vec<Vec<NodeId>>)>,
+    pub health: Arc<ClusterHealth>,
+}
 
 impl VoterLayout {
-    pub fn quorums(&self, reachable: &Reachable) -> Vec<Quorum> {
-        self.0.iter().filter_map(|(group, configs)| reachable.quorum(*group, configs)).collect()
+    /// The quorums that work now.
+    pub fn quorums(&self, running: &Reachable) -> Vec<Quorum> {
+        self.quorums_below(running, ReplicaState::Behind, LinkState::Broken)
+    }
+
+    /// The quorums that an operator can rely on: without a voter that lags, or a link that may be flapping.
+    pub(super) fn stable_quorums(&self, running: &Reachable) -> Vec<Quorum> {
+        self.quorums_below(running, ReplicaState::Lagging, LinkState::Unstable)
+    }
+
+    /// Each group's quorum under its best possible leader, which needs links to this node and to the other voters.
+    fn quorums_below(&self, running: &Reachable, replica_limit: ReplicaState, link_limit: LinkState) -> Vec<Quorum> {
+        let health = &self.health;
+        let are_linked = |one: NodeId, other: NodeId| health.link(one, other) < link_limit;
+        let serves_here = |leader: NodeId| !running.contains(health.here) || are_linked(leader, health.here);
+        let best_quorum = |(group, configs): &(GroupId, Vec<Vec<NodeId>>)| {
+            let is_healthy = |voter: NodeId| running.contains(voter) && health.replica(*group, voter) < replica_limit;
+            let under = |leader: NodeId| {
+                let can_lead = is_healthy(leader) && serves_here(leader);
+                weakest_quorum(*group, configs, |voter| can_lead && is_healthy(voter) && are_linked(leader, voter))
+            };
+            let quorums = configs.iter().flatten().copied().filter_map(under);
+            quorums.max_by_key(|quorum| (quorum.spare_voters(), quorum.reachable.len()))
+        };
+        self.groups.iter().filter_map(best_quorum).collect()
+    }
+
+    pub(super) fn voters(&self) -> BTreeSet<NodeId> {
+        self.groups.iter().flat_map(|(_, configs)| configs.iter().flatten().copied()).collect()
     }
 }
 
@@ -80,27 +118,29 @@ impl Groups {
         }))
     }
 
-    /// The quorum of `meta` and of every shard, including those without a replica on this node. Asks no other node.
+    /// The voters of `meta` and of every shard, including those without a replica on this node. Asks no other node.
     ///
     /// # Errors
     /// If the shard map cannot be read.
     #[doc(hidden)]
-    pub fn quorums(&self, reachable: &Reachable) -> Result<Vec<Quorum>, StoreError> {
-        Ok(self.layout_of(&self.local_voters())?.quorums(reachable))
+    pub fn local_layout(&self) -> Result<VoterLayout, StoreError> {
+        self.layout_of(&self.local_voters(), self.health())
     }
 
     /// Takes each group's newest voters from `known`, or else from the shard map.
-    pub(super) fn layout_of(&self, known: &[Voters]) -> Result<VoterLayout, StoreError> {
+    pub(super) fn layout_of(&self, known: &[Voters], health: Arc<ClusterHealth>) -> Result<VoterLayout, StoreError> {
         let map = self.setting::<ShardMap>(ShardMap::SETTING)?;
         let newest = |group: GroupId| {
-            let voters = known.iter().filter(|voters| voters.group == group.number()).max_by_key(|voters| voters.since);
+            let voters = known.iter().filter(|voters| voters.group == group.number());
+            // A replica with fewer sets knows that the change is committed.
+            let voters = voters.max_by_key(|voters| (voters.since, Reverse(voters.configs.len())));
             Some((group, voters?.configs.clone()))
         };
         let shards = self.shards().filter_map(|shard| {
             let group = GroupId::Shard(shard);
             newest(group).or_else(|| Some((group, vec![map.as_ref()?.value.replicas(shard).to_vec()])))
         });
-        Ok(VoterLayout(newest(GroupId::Meta).into_iter().chain(shards).collect()))
+        Ok(VoterLayout { groups: newest(GroupId::Meta).into_iter().chain(shards).collect(), health })
     }
 
     /// State of each group that is here, for status and metrics. A leader that is unreachable or lacks a quorum is not
@@ -117,7 +157,7 @@ impl Groups {
     }
 
     /// `None` without a local replica that knows its voters.
-    pub(crate) fn local_quorum(&self, group: GroupId, reachable: &Reachable) -> Option<Quorum> {
+    fn local_quorum(&self, group: GroupId, reachable: &Reachable) -> Option<Quorum> {
         reachable.quorum(group, &Voters::of(group, &self.hosted(group)?)?.configs)
     }
 }

@@ -144,6 +144,10 @@ impl Reconciler {
         self.started.elapsed() < FORMING && self.groups.store().meta().sessions().is_ok_and(is_new)
     }
 
+    fn may_succeed(&self, node: NodeId) -> bool {
+        (self.may_lead)(node) && !self.groups.health().is_worse_leader(node)
+    }
+
     /// One step in each group. True: there is more to do.
     async fn round(&mut self, prepare: &Prepare<'_>) -> bool {
         let here = self.groups.node().0;
@@ -167,7 +171,7 @@ impl Reconciler {
             if since.0 != term {
                 *since = (term, Instant::now());
             }
-            let progress = Progress::of(&raft, since.1.elapsed());
+            let progress = Progress::of(group, &raft, &self.groups.health(), since.1.elapsed());
             let step = self.step(group, &raft, &progress, prepare);
             match tokio::time::timeout(self.groups.timers().latency.extend(STEP_TIMEOUT), step).await {
                 Ok(Ok(more)) => busy |= more,
@@ -291,7 +295,7 @@ impl Reconciler {
             && best != progress.here
             && (progress.led_for > SETTLED || self.is_forming())
             && progress.has_caught_up(best)
-            && (self.may_lead)(NodeId(best));
+            && self.may_succeed(NodeId(best));
         if belongs_elsewhere {
             return self.hand_over(group, raft, progress, &BTreeSet::from([best])).await;
         }
@@ -325,7 +329,8 @@ impl Reconciler {
         progress: &Progress,
         successors: &BTreeSet<u64>,
     ) -> Result<bool, String> {
-        let others = raft.voter_ids().filter(|node| *node != progress.here && (self.may_lead)(NodeId(*node))).collect();
+        let others =
+            raft.voter_ids().filter(|node| *node != progress.here && self.may_succeed(NodeId(*node))).collect();
         let fit = progress.confirm(raft, others).await;
         let Some(successor) = successors.intersection(&fit).next().or(fit.first()) else { return Ok(false) };
         transfer(&self.groups, group, raft, NodeId(*successor)).await?;
@@ -351,7 +356,7 @@ pub async fn step_down(groups: &Groups, may_lead: impl Fn(NodeId) -> bool) {
         if raft.metrics().borrow_watched().current_leader != Some(groups.node().0) || is_alone(&raft) {
             continue;
         }
-        let progress = Progress::of(&raft, Duration::ZERO);
+        let progress = Progress::of(group, &raft, &groups.health(), Duration::ZERO);
         let others: BTreeSet<u64> = raft.voter_ids().filter(|node| *node != progress.here).collect();
         let preferred: BTreeSet<u64> = others.iter().copied().filter(|node| may_lead(NodeId(*node))).collect();
         transfers.push(async move {

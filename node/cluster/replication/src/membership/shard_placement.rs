@@ -19,6 +19,7 @@ use whisp_base::{
 };
 
 use crate::{
+    health::ReplicaState,
     raft::{Groups, group, leader::LeaderCall},
     roster::{NodeRegistry, Roster},
 };
@@ -135,7 +136,9 @@ pub(crate) async fn place(
 ) -> Result<(), String> {
     let now = groups.setting::<ShardMap>(ShardMap::SETTING).map_err(|error| error.to_string())?;
     let Some(now) = now else { return Ok(()) };
-    let lost = groups.lost();
+    let health = groups.health();
+    let mut lost = groups.lost();
+    lost.extend(registry.storage_nodes().filter(|node| health.progress(*node) == ReplicaState::Stalled));
     let nodes = holders(registry, &now.value, &lost, is_gone);
     let mut next = balanced(&now.value, &nodes, &registry.roster);
     if next != now.value && !lost.is_empty() {

@@ -14,7 +14,10 @@ use super::{
     tolerance::assess,
     voters::{keeps_quorum, meta_voters, next_voters},
 };
-use crate::roster::{NodeRegistry, NodeRole};
+use crate::{
+    health::ClusterHealth,
+    roster::{NodeRegistry, NodeRole},
+};
 
 const SHARDS: usize = 8;
 
@@ -39,8 +42,8 @@ impl Fleet {
         let ids = (0..SHARDS as u16).map(|shard| GroupId::Shard(ShardId(shard))).chain([GroupId::Meta]);
         let sets =
             configs.iter().map(|sets| sets.iter().map(|set| set.iter().copied().map(NodeId).collect()).collect());
-        let stated =
-            assess(&VoterLayout(ids.zip(sets).collect()), &Reachable(Some(self.live())), &self.registry.roster);
+        let layout = VoterLayout { groups: ids.zip(sets).collect(), health: ClusterHealth::new(NodeId(1)).into() };
+        let stated = assess(&layout, &Reachable(Some(self.live())), &self.registry.roster);
         let survives = |fails: &dyn Fn(NodeId) -> bool| {
             let runs = |node: &&u64| !self.down.contains(&NodeId(**node)) && !fails(NodeId(**node));
             configs.iter().flatten().all(|voters| 2 * voters.iter().filter(runs).count() > voters.len())

@@ -1,9 +1,9 @@
 //! Asks the other nodes who votes in their groups. The shard map names only the wanted voters, and a shard that has lost
 //! its quorum never gets them.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use openraft::async_runtime::WatchReceiver;
 use protocol::{
     NodeId,
@@ -19,7 +19,11 @@ use super::{
     TableError,
     reachability::{Quorum, Reachable, VoterLayout},
 };
-use crate::raft::{Groups, node_table::unreadable};
+use crate::{
+    health::ReplicaState,
+    health_monitor::probe::Probe,
+    raft::{Groups, node_table::unreadable},
+};
 
 /// Short, because `whisp status` waits for it.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -32,15 +36,22 @@ pub(super) struct Voters {
     pub group: u32,
     /// The term and index of the membership entry.
     pub since: (u64, u64),
-    /// Two sets during a change.
+    /// Several sets until a change is committed, because a replica that lacks its entry needs the old voters.
     pub configs: Vec<Vec<NodeId>>,
 }
 
 impl Voters {
     pub fn of(group: GroupId, raft: &Raft) -> Option<Self> {
-        let membership = raft.metrics().borrow_watched().membership_config.clone();
+        let (committed, membership) = {
+            let metrics = raft.metrics();
+            let now = metrics.borrow_watched();
+            (now.committed_membership_config.clone(), now.membership_config.clone())
+        };
         let since = membership.log_id().map(|id| (id.leader_id.term, id.index))?;
-        let configs = membership.get_joint_config().iter().map(|voters| voters.iter().copied().map(NodeId).collect());
+        let replaced =
+            committed.get_joint_config().iter().filter(|voters| !membership.get_joint_config().contains(voters));
+        let configs = replaced.chain(membership.get_joint_config()).filter(|voters| !voters.is_empty());
+        let configs = configs.map(|voters| voters.iter().copied().map(NodeId).collect());
         Some(Self { group: group.number(), since, configs: configs.collect() })
     }
 }
@@ -65,25 +76,44 @@ impl Groups {
         self.hosted_groups().iter().filter_map(|(group, raft)| Voters::of(*group, raft)).collect()
     }
 
-    /// Like [`Self::quorums`], with the voters that the `reachable` nodes know.
-    #[doc(hidden)]
     #[boxed]
-    pub async fn surveyed_quorums(&self, reachable: &Reachable) -> Result<Vec<Quorum>, TableError> {
+    pub(super) async fn surveyed_quorums(&self, reachable: &Reachable) -> Result<Vec<Quorum>, TableError> {
         Ok(self.surveyed_layout(reachable).await?.quorums(reachable))
     }
 
+    /// Like [`Self::local_layout`], with what the `reachable` nodes know now.
     #[doc(hidden)]
     #[boxed]
     pub async fn surveyed_layout(&self, reachable: &Reachable) -> Result<VoterLayout, TableError> {
-        let (_, voters) = self.survey(reachable, STATUS_TIMEOUT).await?;
-        self.layout_of(&voters).map_err(unreadable)
+        Ok(self.survey_layout(reachable, STATUS_TIMEOUT).await?.1)
     }
 
-    /// The nodes that answer now, and the quorums that they form. Gossip takes seconds to miss a node.
+    /// The nodes that answer now and have not stalled, and the quorums that they form.
     pub(super) async fn live_quorums(&self) -> Result<(Reachable, Vec<Quorum>), TableError> {
-        let (live, voters) = self.survey(&Reachable(None), PROBE_TIMEOUT).await?;
-        let quorums = self.layout_of(&voters).map_err(unreadable)?.quorums(&live);
-        Ok((live, quorums))
+        let (live, layout) = self.survey_layout(&Reachable(None), PROBE_TIMEOUT).await?;
+        let quorums = layout.quorums(&live);
+        Ok((live.without(|node| layout.health.progress(node) == ReplicaState::Stalled), quorums))
+    }
+
+    /// Those of `asked` that answer, with their voters and health reports. Gossip takes seconds to miss a node.
+    pub(super) async fn survey_layout(
+        &self,
+        asked: &Reachable,
+        within: Duration,
+    ) -> Result<(Reachable, VoterLayout), TableError> {
+        self.notifications().health_wanted.notify_one();
+        let probe = |node| async move { (node, self.peers().call(node, &Probe::default(), within).await) };
+        let probes = join_all(self.peers_among(asked)?.into_iter().map(probe));
+        let (surveyed, answers) = join(self.survey(asked, within), probes).await;
+        let (live, voters) = surveyed?;
+        let mut health = Arc::unwrap_or_clone(self.health());
+        health.reports.extend(answers.into_iter().filter_map(|(node, answer)| Some((node, answer.ok()?.report))));
+        Ok((live, self.layout_of(&voters, Arc::new(health)).map_err(unreadable)?))
+    }
+
+    fn peers_among(&self, asked: &Reachable) -> Result<Vec<NodeId>, TableError> {
+        let nodes = self.node_table()?.value.0.into_iter().map(|entry| entry.node);
+        Ok(nodes.filter(|node| *node != self.node() && asked.contains(*node)).collect())
     }
 
     /// Those of `asked` that answer, and their answers. Includes this node, and removed ones, which may still vote.
@@ -92,9 +122,7 @@ impl Groups {
         asked: &Reachable,
         within: Duration,
     ) -> Result<(Reachable, Vec<Voters>), TableError> {
-        let mut nodes: Vec<NodeId> = self.node_table()?.value.0.iter().map(|entry| entry.node).collect();
-        nodes.retain(|node| *node != self.node() && asked.contains(*node));
-        let answers = join_all(nodes.into_iter().map(|node| async move {
+        let answers = join_all(self.peers_among(asked)?.into_iter().map(|node| async move {
             let answer = match self.peers().call(node, &GetVoters, within).await {
                 // An older binary, or a process that has not started its groups.
                 Err(PeerError::Unserved(_)) => self.peers().call(node, &GetCapabilities, within).await.map(|_| vec![]),

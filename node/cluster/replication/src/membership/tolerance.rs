@@ -14,39 +14,45 @@ use super::{
     survey::{PROBE_TIMEOUT, Voters},
     voters::{meta_voter_count, meta_voters},
 };
-use crate::{
-    raft::{Groups, node_table::unreadable},
-    roster::Roster,
-};
+use crate::{raft::Groups, roster::Roster};
 
 const FORMATION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The failures that `layout` survives beyond those of the nodes that are not `reachable`. Lists no lost shards.
 pub fn assess(layout: &VoterLayout, reachable: &Reachable, roster: &Roster) -> FaultTolerance {
-    let spare_voters =
-        |reachable: &Reachable| layout.quorums(reachable).iter().map(Quorum::spare_voters).min().flatten();
+    let survives = |fails: &dyn Fn(NodeId) -> bool| {
+        layout.stable_quorums(&reachable.without(fails)).iter().all(|quorum| !quorum.is_lost())
+    };
     let running = roster.profiles.keys().filter(|node| reachable.contains(**node));
     let zones: BTreeSet<&str> = running.filter_map(|node| roster.zone(*node)).collect();
-    let is_spare = |zone: &String| spare_voters(&reachable.without(|node| roster.zone(node) == Some(zone))).is_some();
+    let is_spare = |zone: &String| survives(&|node| roster.zone(node) == Some(zone));
     let (tolerated_zones, required_zones) = zones.into_iter().map(str::to_owned).partition(is_spare);
-    let tolerated_failures = Some(spare_voters(reachable).unwrap_or(0));
+    // A shard has three voters, so no cluster survives every pair of failures.
+    let spares_any = layout.voters().into_iter().all(|voter| survives(&|node| node == voter));
+    let tolerated_failures = Some(usize::from(spares_any));
     FaultTolerance { tolerated_failures, tolerated_zones, required_zones, lost_shards: Vec::new() }
 }
 
-/// Whether this node reaches a quorum of `meta`. It asks no other node.
+/// Whether this node reaches a healthy quorum of `meta`. It asks no other node.
 pub fn has_meta_quorum(groups: &Groups) -> bool {
-    groups.local_quorum(GroupId::Meta, &groups.reachable()).is_some_and(|quorum| !quorum.is_lost())
+    let voters = groups.hosted(GroupId::Meta).and_then(|meta| Voters::of(GroupId::Meta, &meta));
+    let meta = Vec::from_iter(voters.map(|voters| (GroupId::Meta, voters.configs)));
+    let layout = VoterLayout { groups: meta, health: groups.health() };
+    layout.quorums(&groups.reachable()).iter().any(|quorum| !quorum.is_lost())
 }
 
 /// The groups in which `node` votes, and which have no quorum without it. It asks every node.
 #[boxed]
 pub async fn groups_that_need(groups: &Groups, node: NodeId) -> Result<Vec<Quorum>, TableError> {
-    let (live, voters) = groups.survey(&Reachable(None), PROBE_TIMEOUT).await?;
-    let mut layout = groups.layout_of(&voters).map_err(unreadable)?;
-    layout.0.retain(|(_, configs)| configs.iter().any(|voters| voters.contains(&node)));
-    let mut quorums = layout.quorums(&live.without(|other| other == node));
+    let (live, layout) = groups.survey_layout(&Reachable(None), PROBE_TIMEOUT).await?;
+    Ok(lost_without(layout, &live, node))
+}
+
+fn lost_without(mut layout: VoterLayout, live: &Reachable, node: NodeId) -> Vec<Quorum> {
+    layout.groups.retain(|(_, configs)| configs.iter().any(|voters| voters.contains(&node)));
+    let mut quorums = layout.stable_quorums(&live.without(|other| other == node));
     quorums.retain(Quorum::is_lost);
-    Ok(quorums)
+    quorums
 }
 
 /// Waits until every group has the voters that a cluster of `expected` nodes gives it. Returns false if the groups stop first.
@@ -80,6 +86,41 @@ fn has_voters(known: &[Voters], group: GroupId, count: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::health::{ClusterHealth, DiskState, LinkState, ReplicaState};
+
+    /// The nodes that cannot stop, after checking that the tolerance agrees.
+    fn needed(sets: &[&[u64]], health: &ClusterHealth) -> Vec<u64> {
+        let configs: Vec<Vec<NodeId>> = sets.iter().map(|set| set.iter().copied().map(NodeId).collect()).collect();
+        let layout = || VoterLayout { groups: vec![(GroupId::Meta, configs.clone())], health: health.clone().into() };
+        let live = Reachable(Some((1..=5).map(NodeId).collect()));
+        let needed: Vec<u64> = (1..=5).filter(|id| !lost_without(layout(), &live, NodeId(*id)).is_empty()).collect();
+        let stated = assess(&layout(), &live, &Roster::default()).tolerated_failures;
+        assert_eq!(stated, Some(usize::from(needed.is_empty())));
+        needed
+    }
+
+    #[test]
+    fn only_healthy_voters_count_in_both_halves_of_a_change() {
+        let healthy = ClusterHealth::with_links(&[]);
+        assert_eq!(needed(&[&[1, 2, 3], &[1, 2, 4]], &healthy), [0; 0]);
+        let (mut full, mut lagging) = (healthy.clone(), healthy);
+        full.report_of(2).disk = DiskState::Full;
+        lagging.report_of(1).followers.push((GroupId::Meta.number(), NodeId(2), ReplicaState::Lagging));
+        for health in [full, lagging] {
+            assert_eq!(needed(&[&[1, 2, 3]], &health), [1, 3]);
+            assert_eq!(needed(&[&[1, 2, 3], &[1, 2, 4]], &health), [1, 3, 4]);
+            assert_eq!(needed(&[&[1, 2, 3], &[1, 3, 4]], &health), [1, 3]);
+        }
+    }
+
+    #[test]
+    fn the_voter_between_the_ends_of_a_broken_link_is_needed() {
+        for state in [LinkState::Unstable, LinkState::Broken] {
+            let health = ClusterHealth::with_links(&[(2, 3, state)]);
+            assert_eq!(needed(&[&[1, 2, 3]], &health), [1]);
+            assert_eq!(needed(&[&[1, 2, 3, 4, 5]], &health), [0; 0]);
+        }
+    }
 
     fn configs(sizes: &[u64]) -> Vec<Vec<NodeId>> {
         sizes.iter().map(|size| (1..=*size).map(NodeId).collect()).collect()

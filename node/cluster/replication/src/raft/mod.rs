@@ -69,6 +69,7 @@ use std::{
 
 use protocol::{EntityName, NodeId, SessionId, ShardId, cluster::ClusterSettings, command::MAX_ENTRY};
 use raft_store::{GroupId, Raft, Store};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 pub use whisp_admin_api::GroupReport;
 use whisp_base::{task::boxed, thread_safe::ThreadSafe};
@@ -84,7 +85,7 @@ pub use self::{
     opening::Setup,
     timers::GroupTimers,
 };
-use crate::shared_index::SharedIndex;
+use crate::{health::ClusterHealth, shared_index::SharedIndex};
 
 const LOG_TARGET: &str = "node::cluster::raft";
 
@@ -122,6 +123,7 @@ struct Inner {
     backup_snapshots: BackupSnapshots,
     proposers: OnceLock<Vec<Proposer>>,
     gossip: OnceLock<Members>,
+    health: watch::Sender<Arc<ClusterHealth>>,
     roster: node_table::CachedRoster,
     /// Last known leaders of remote groups, by group number; 0: unknown.
     leaders: Vec<AtomicU64>,
@@ -150,6 +152,26 @@ impl Groups {
 
     pub(crate) fn gossip(&self) -> Option<&Members> {
         self.0.gossip.get()
+    }
+
+    /// Cheap, and at most about two seconds old.
+    #[doc(hidden)]
+    pub fn health(&self) -> Arc<ClusterHealth> {
+        Arc::clone(&self.0.health.borrow())
+    }
+
+    pub(crate) fn watch_health(&self) -> watch::Receiver<Arc<ClusterHealth>> {
+        self.0.health.subscribe()
+    }
+
+    pub(crate) fn set_health(&self, health: ClusterHealth) {
+        self.0.health.send_replace(Arc::new(health));
+    }
+
+    /// Whether this node has declared that it does not keep up with its groups, or lacks a link to a leader.
+    #[doc(hidden)]
+    pub fn is_unhealthy(&self) -> bool {
+        self.gossip().is_some_and(|members| members.own_conditions().is_unhealthy)
     }
 
     pub fn node(&self) -> NodeId {

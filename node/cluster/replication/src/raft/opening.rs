@@ -19,6 +19,7 @@ use protocol::{
     },
 };
 use raft_store::{GroupId, Observer, Store};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use whisp_base::thread_safe::ThreadSafe;
 use whisp_transport::peers::Peers;
@@ -39,7 +40,7 @@ use super::{
     server::{self, Hosted},
     timers::NodeTimers,
 };
-use crate::shared_index::SharedIndex;
+use crate::{health::ClusterHealth, shared_index::SharedIndex};
 
 const LOG_TARGET: &str = "node::cluster::raft";
 
@@ -150,6 +151,7 @@ impl Opening {
             backup_snapshots: BackupSnapshots::default(),
             proposers: OnceLock::new(),
             gossip: OnceLock::new(),
+            health: watch::Sender::new(Arc::new(ClusterHealth::new(node))),
             roster: RwLock::default(),
             incarnation: AtomicU64::new(0),
             sequence: AtomicU64::new(0),

@@ -15,6 +15,13 @@ impl Groups {
         matches!(self.leader(GroupId::Shard(shard)), Leader::Here(_))
     }
 
+    /// Whether the leader of `shard` would take back any work that this node took on, because their link is down.
+    #[doc(hidden)]
+    pub fn is_cut_off_from(&self, shard: ShardId) -> bool {
+        self.is_unhealthy()
+            && matches!(self.leader(GroupId::Shard(shard)), Leader::There(leader) if self.health().is_unreachable(leader))
+    }
+
     /// Who leads `group`, as far as this node knows.
     pub(crate) fn leader(&self, group: GroupId) -> Leader {
         if let Some(raft) = self.hosted(group) {
@@ -47,7 +54,9 @@ impl Groups {
         let (others, lost) =
             (map.value.replicas(shard).iter().copied().filter(|node| *node != self.0.node), self.lost());
         // Not always the same one, in case it is gone.
-        let living = others.clone().filter(|node| !lost.contains(node)).choose(&mut rand::rng());
+        let health = self.health();
+        let living =
+            others.clone().filter(|node| !lost.contains(node) && health.is_linked(*node)).choose(&mut rand::rng());
         living.or_else(|| others.choose(&mut rand::rng()))
     }
 

@@ -8,7 +8,7 @@ use std::{
 
 use openraft::async_runtime::WatchReceiver;
 use protocol::{
-    NodeId,
+    NodeId, SessionId,
     command::{CommandBody, MetaCommand, MetaReply, Reply},
     peer::{
         leader::NotDone,
@@ -22,16 +22,21 @@ use whisp_base::{
 };
 use whisp_transport::liveness::Members;
 
-use crate::raft::{
-    Groups, PROPOSE_TIMEOUT,
-    leader::{has_applied, is_alone, write},
-    reads::{QUORUM_TIMEOUT, Reads, SESSION_TIMEOUT},
+use crate::{
+    health::DiskState,
+    raft::{
+        Groups, PROPOSE_TIMEOUT,
+        leader::{has_applied, is_alone, write},
+        reads::{QUORUM_TIMEOUT, Reads, SESSION_TIMEOUT},
+    },
 };
 
 const LOG_TARGET: &str = "node::cluster::reads";
 
 /// Timeout of one renewal request, unless two heartbeat intervals are longer.
 const RENEW_TIMEOUT: Duration = Duration::from_millis(200);
+/// A session expires after this long without progress in `meta`. Longer on slow disks and links.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keeps this node's lease, and grants those of others while it leads, until the groups stop.
 #[boxed]
@@ -65,7 +70,7 @@ pub async fn run(groups: Groups) {
             }
             looked = now;
             reads.follow(&meta, sessions_changed);
-            expire_silent(&groups, &reads, &meta);
+            expire_failed(&groups, &reads, &meta);
             let applied = ask(&groups, &reads, &meta).await;
             // Renew after the next apply or the interval, whichever comes first.
             has_applied(&meta, applied + 1, reads.renewal_interval()).await;
@@ -100,8 +105,8 @@ async fn ask(groups: &Groups, reads: &Reads, meta: &Raft) -> u64 {
     applied
 }
 
-/// Expires sessions without heartbeats. This is the only place that declares a node lost.
-fn expire_silent(groups: &Groups, reads: &Arc<Reads>, meta: &Raft) {
+/// Expires sessions without heartbeats or without progress.
+fn expire_failed(groups: &Groups, reads: &Arc<Reads>, meta: &Raft) {
     // Skip without a recent quorum. `Grants::silent` restarts its timers after a long gap.
     if reads.quorum(meta).is_none_or(|answered| boot_now().saturating_sub(answered) > QUORUM_TIMEOUT) {
         return;
@@ -114,17 +119,18 @@ fn expire_silent(groups: &Groups, reads: &Arc<Reads>, meta: &Raft) {
     if let Some(members) = groups.gossip().filter(|members| members.is_lossy_outlier()) {
         silent.retain(|session| members.live().iter().all(|member| member.node != session.node));
     }
-    if silent.is_empty() || reads.expiring.swap(true, Ordering::SeqCst) {
+    let stalled = stalled_sessions(groups, reads);
+    if silent.is_empty() && stalled.is_empty() || reads.expiring.swap(true, Ordering::SeqCst) {
         return;
     }
     let (groups, reads, meta) = (groups.clone(), Arc::clone(reads), meta.clone());
     task::spawn(async move {
-        for session in silent {
-            tracing::warn!(
-                target: LOG_TARGET,
-                %session,
-                "no heartbeat from node for {SESSION_TIMEOUT:?}; expiring its session"
-            );
+        for &session in silent.iter().chain(&stalled) {
+            let cause = match silent.contains(&session) {
+                true => format!("no heartbeat from node for {SESSION_TIMEOUT:?}"),
+                false => "node has stopped applying changes".to_owned(),
+            };
+            tracing::warn!(target: LOG_TARGET, %session, "{cause}; expiring its session");
             // Never forwarded: the next leader must judge liveness from its own observations.
             let body = CommandBody::Meta { origin: None, command: MetaCommand::ExpireSession { session } };
             let written =
@@ -141,4 +147,18 @@ fn expire_silent(groups: &Groups, reads: &Arc<Reads>, meta: &Raft) {
         }
         reads.expiring.store(false, Ordering::SeqCst);
     });
+}
+
+/// The sessions of nodes that answer, but do not apply `meta` or have a disk that hangs.
+fn stalled_sessions(groups: &Groups, reads: &Reads) -> Vec<SessionId> {
+    let health = groups.health();
+    // Nodes that share their storage stall together, and none could take over from another.
+    if health.disk(groups.node()) != DiskState::Working {
+        return Vec::new();
+    }
+    reads.leases.with(|grants| {
+        let mut stalled = grants.stalled(reads.timers().latency.extend(STALL_TIMEOUT));
+        stalled.extend(grants.open_sessions().filter(|session| health.disk(session.node) == DiskState::Hanging));
+        stalled
+    })
 }

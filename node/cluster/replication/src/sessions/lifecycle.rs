@@ -11,7 +11,10 @@ use protocol::{
 use raft_store::NewestSession;
 use whisp_base::task::boxed;
 
-use crate::raft::{Groups, PROPOSE_TIMEOUT, ProposeError};
+use crate::{
+    health::DiskState,
+    raft::{Groups, PROPOSE_TIMEOUT, ProposeError},
+};
 
 const LOG_TARGET: &str = "node::cluster::session";
 
@@ -107,6 +110,8 @@ async fn propose(groups: &Groups, command: MetaCommand) -> Result<SessionId, Ses
 /// As [`open`].
 #[boxed]
 pub async fn next(groups: &Groups, node_name: &str) -> Result<SessionId, SessionError> {
+    // The new session would expire too. The sender lives as long as the groups.
+    let _ = groups.watch_health().wait_for(|health| health.disk(groups.node()) != DiskState::Hanging).await;
     let mine = groups.session();
     if let Some(newest) = newest(groups).filter(|newest| newest.open && mine.is_none_or(|mine| newest.session > mine)) {
         groups.opened(newest.session);

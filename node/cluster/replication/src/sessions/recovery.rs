@@ -13,7 +13,11 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{StreamExt, future::join3, stream};
+use futures_util::{
+    StreamExt,
+    future::{join, join3},
+    stream,
+};
 use protocol::{
     ActivationId, NodeId, SessionId, ShardId,
     command::{ShardOp, ShardReply},
@@ -30,7 +34,7 @@ pub use super::delivery::Inbox;
 use super::{
     backoff,
     delivery::{NOTIFY_TIMEOUT, OwnerNotifier, WorkByOwner, take},
-    lifecycle,
+    lifecycle, unreachable,
 };
 use crate::raft::{
     Groups,
@@ -74,7 +78,8 @@ async fn recover(groups: Groups, inbox: Inbox, takes_work: TakesWork) {
             shard,
             turn: AtomicUsize::new(0),
         };
-        loops::RECOVERY.control(&recovery, &groups.notifications().of_shard(shard).recovery).await;
+        let signals = groups.notifications().of_shard(shard);
+        join(loops::RECOVERY.control(&recovery, &signals.recovery), unreachable::run(groups, shard)).await;
     });
     let retries = on_shard_leaders(groups, &loops::RETRY_TIMER, |shard| backoff::run(groups, shard));
     let hints = loops::LEADER_HINTS.supervise(|| forget_lost_leaders(groups));
@@ -189,13 +194,14 @@ impl ShardRecovery {
     /// The sessions that may be given work. Never empty.
     fn takers(&self) -> Result<Vec<SessionId>, PassError> {
         let sessions = self.groups.store().meta().sessions()?;
-        let live: Vec<SessionId> = sessions.iter().filter(|session| session.open).map(|open| open.session).collect();
-        if live.is_empty() {
-            return Err("no node has a session".into());
-        }
-        let takers: Vec<SessionId> = live.iter().copied().filter(|taker| (self.takes_work)(taker.node)).collect();
+        let health = self.groups.health();
+        let mut open: Vec<SessionId> = sessions.iter().filter(|it| it.open).map(|open| open.session).collect();
+        open.retain(|session| !health.is_unreachable(session.node));
         // A busy owner is better than none.
-        Ok(if takers.is_empty() { live } else { takers })
+        let rank = |session: &SessionId| (health.is_linked(session.node), (self.takes_work)(session.node));
+        let ranked: Vec<_> = open.into_iter().map(|session| (rank(&session), session)).collect();
+        let best = ranked.iter().map(|(rank, _)| *rank).max().ok_or("no reachable node has a session")?;
+        Ok(ranked.into_iter().filter(|(rank, _)| *rank == best).map(|(_, session)| session).collect())
     }
 
     /// Groups `waiting` by owner, and assigns the work that has none. The flag is false if the shard refused an assignment:

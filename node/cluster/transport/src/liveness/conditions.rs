@@ -12,16 +12,20 @@ pub struct Conditions {
     pub cannot_create_containers: bool,
     pub loses_packets: bool,
     pub has_wrong_clock: bool,
+    /// It does not keep up with its Raft groups, or lacks a link to one of their leaders.
+    pub is_unhealthy: bool,
     /// This and the following are only reported: the node still takes work.
     pub is_memory_short: bool,
     pub is_state_limited: bool,
     pub is_scratch_in_memory: bool,
     pub has_loop_panicked: bool,
     pub has_unplaceable_work: bool,
+    /// It leads a Raft group, so a peer without a link to it is unhealthy.
+    pub leads: bool,
 }
 
 impl Conditions {
-    fn by_name(&mut self) -> [(&'static str, &mut bool); 10] {
+    fn by_name(&mut self) -> [(&'static str, &mut bool); 12] {
         [
             ("drained", &mut self.is_drained),
             ("disk", &mut self.is_disk_short),
@@ -33,6 +37,8 @@ impl Conditions {
             ("loop-panic", &mut self.has_loop_panicked),
             ("clock", &mut self.has_wrong_clock),
             ("unplaceable", &mut self.has_unplaceable_work),
+            ("unhealthy", &mut self.is_unhealthy),
+            ("leader", &mut self.leads),
         ]
     }
 
@@ -67,12 +73,15 @@ mod tests {
             is_state_limited: true,
             is_scratch_in_memory: true,
             has_loop_panicked: true,
+            is_unhealthy: true,
+            leads: true,
         };
         assert_eq!(
             (KEY, all.encode().as_str()),
             (
                 "conditions.1",
-                "drained\ndisk\ncontainers\npacket-loss\nmemory\nstate\nscratch\nloop-panic\nclock\nunplaceable"
+                "drained\ndisk\ncontainers\npacket-loss\nmemory\nstate\nscratch\nloop-panic\nclock\nunplaceable\n\
+                 unhealthy\nleader"
             )
         );
         assert_eq!(Conditions::decode(&all.encode()), all);

@@ -25,6 +25,7 @@ loops! {
     MEMBERSHIP: Node "membership";
     SHARD_REPLICAS: Node "shard-replicas";
     LEADER_HINTS: Node "leader-hints";
+    HEALTH_MONITOR: Node "health-monitor";
     LOSSY_LEADER: Node "lossy-leader";
     REJOIN: Node "rejoin";
     DEPARTED_NODES: MetaLeader "departed-nodes";

@@ -233,11 +233,15 @@ impl Backlog {
         op: impl Fn(SessionId) -> ShardOp,
     ) -> Result<Proposed, ProposeError> {
         let (groups, deadline) = (&self.context.groups, Instant::now() + PROPOSE_TIMEOUT);
+        let shard = groups.shard_of(&work.namespace);
+        if groups.is_cut_off_from(shard) {
+            return Err(ProposeError::NotLeader(format!("the link to the leader of shard {shard} is down")));
+        }
         let mut was_fenced = false;
         loop {
             let is_last = self.context.is_stopping() || Instant::now() >= deadline;
             match self.session() {
-                Some(session) => match groups.propose_shard(groups.shard_of(&work.namespace), op(session.id)).await? {
+                Some(session) => match groups.propose_shard(shard, op(session.id)).await? {
                     ShardReply::SessionFenced if !is_last => was_fenced = true,
                     reply => return Ok(Proposed { reply, session: (!was_fenced).then_some(session) }),
                 },

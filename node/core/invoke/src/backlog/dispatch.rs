@@ -94,7 +94,7 @@ impl Backlog {
         deadline: Instant,
     ) -> RunOutcome {
         let Some(claim) = self.in_flight.take(waiting) else { return RunOutcome::Bounced };
-        if self.context.space().is_short() {
+        if self.context.space().is_short() || self.context.groups.is_cut_off_from(waiting.shard) {
             return RunOutcome::Bounced;
         }
         // The shard also counts the end of a predecessor as an attempt.
@@ -274,6 +274,11 @@ impl Dispatcher {
         // Work that has waited in a peer's queue needs no pause.
         if began.elapsed() < PROPOSE_TIMEOUT {
             context.stopping.run_until_cancelled(attempts.pause()).await;
+        }
+        // The shard chooses another owner, whose links may work.
+        if context.hosts(action).are_behind_faulty_links() {
+            self.backlog.unless_given_up(self.backlog.release_to_shard(self.owned.waiting)).await;
+            return Some(Event::Gone);
         }
         None
     }

@@ -20,7 +20,6 @@ use crate::raft::Groups;
 
 impl Groups {
     /// When entries or snapshot parts of any group last moved from this node towards `node`.
-    #[allow(dead_code, reason = "for the health of members")]
     pub(crate) fn last_transfer_progress(&self, node: NodeId) -> Option<Instant> {
         self.0.acknowledgements.transfers.last_progress(node)
     }

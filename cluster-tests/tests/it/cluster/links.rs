@@ -1,0 +1,89 @@
+//! Work goes where it can run while links between running nodes are down.
+
+use cluster_tests::{
+    client::{ActionOptions, Api},
+    cluster::{Cluster, RELAXED, with_config},
+    machine,
+    network::{Link, Network},
+    node::{TestNode, program},
+    wait,
+};
+use serde_json::json;
+
+use super::fixture::*;
+
+/// Three voters, and a compute node on each further host. Only the first of those has the tag of the action `tagged`.
+fn start(network: &Network) -> Cluster {
+    let mut cluster = Cluster::start_on(network, program(), 3, with_config(RELAXED));
+    for (host, tag) in network.hosts()[3..].iter().zip(["gpu", "other"]) {
+        let node = cluster.add_stopped_on(host);
+        set_variables(node, &[COMPUTE, ("WHISP_TAGS", tag)]);
+        node.start_again();
+    }
+    cluster
+}
+
+fn put_tagged(api: &Api, is_strict: bool) {
+    let policy = json!({ "key": "invoker-resources-strict-policy", "value": is_strict });
+    let annotations = Some(json!([{ "key": "invoker-resources", "value": ["gpu"] }, policy]));
+    api.put_action("tagged", "nodejs:20", "echo", ActionOptions { annotations, ..Default::default() });
+}
+
+/// The arguments are indexes of nodes.
+fn cut(network: &Network, one: usize, other: usize) {
+    let link = Link { is_cut: true, ..Link::default() };
+    network.set(one + 1, other + 1, link);
+    network.set(other + 1, one + 1, link);
+}
+
+fn readiness(node: &TestNode) -> [u16; 2] {
+    ["//ready", "//ready?quorum"].map(|path| node.api().get(path).status)
+}
+
+#[test]
+fn work_reaches_its_only_host_around_a_broken_link() {
+    machine::own(|| {
+        let network = Network::new(4);
+        let cluster = start(&network);
+        put_tagged(&cluster.nodes[0].api(), true);
+        let leader = cluster.leader_of(&cluster.shard_of("tester")).unwrap();
+        cut(&network, leader, 3);
+        let id = cluster.nodes[leader].api().fire("tagged", &json!({}));
+
+        let observer = &cluster.nodes[(leader + 1) % 3];
+        assert_eq!(observer.api().record(&id, TIMEOUT)["response"]["success"], true);
+        await_problem(observer, "link_down", &format!("between n{} and n4", leader + 1));
+    });
+}
+
+#[test]
+fn a_shard_takes_ordered_work_back_if_no_leader_would_reach_every_node() {
+    machine::own(|| {
+        let network = Network::new(5);
+        let cluster = start(&network);
+        // The holder must keep its link to the leader of `meta`, or its session would expire for lack of heartbeats.
+        let meta = cluster.leader_of("meta").unwrap();
+        let leader_for = |user: &str| cluster.leader_of(&cluster.shard_of(user)).unwrap();
+        let user = (0..).map(|number| format!("tenant{number}")).find(|user| leader_for(user) != meta).unwrap();
+        let (leader, holder) = (leader_for(&user), &cluster.nodes[3]);
+        let key = cluster.nodes[0].create_user(&user);
+        let api = Api::new(cluster.nodes[meta].address(), &key);
+        put_tagged(&api, false);
+        let ordered = api.with_header("x-whisp-ordering-key", "k");
+        let first = ordered.fire("tagged", &json!({ "simulate": { "after_ms": 50_000 } }));
+        let second = ordered.fire("tagged", &json!({}));
+        wait::until(TIMEOUT, "the first start", || api.get("/active-activations").text.contains("running"));
+
+        (0..3).for_each(|voter| cut(&network, voter, if voter == leader { 3 } else { 4 }));
+        let lost = api.record(&first, TIMEOUT);
+        assert_eq!(lost["response"]["result"]["error"], "The node 'n4' was lost while it ran this activation.");
+        assert_eq!(api.record(&second, TIMEOUT)["response"]["success"], true);
+        assert!(cluster.nodes[leader].log().contains("unreachable node that held work"));
+        wait::until(TIMEOUT, "the holder to be unhealthy", || readiness(holder) == [200, 503]);
+
+        network.heal();
+        wait::until(TIMEOUT, "the holder to recover", || readiness(holder) == [200, 200]);
+        let third = Api::new(holder.address(), &key).fire("tagged", &json!({}));
+        assert_eq!(api.record(&third, TIMEOUT)["response"]["success"], true);
+    });
+}

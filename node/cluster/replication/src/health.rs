@@ -1,0 +1,129 @@
+//! The one definition of a healthy member. No I/O, no clock.
+//!
+//! Each node publishes a [`HealthReport`] on its links, its disk and the followers of the groups that it leads.
+//! [`ClusterHealth`] draws every conclusion from those reports, and `health_monitor` keeps it current. Health decides
+//! where work and leadership go and what operators are told, but no safety property depends on it.
+
+mod report;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::NodeId;
+use raft_store::GroupId;
+
+pub(crate) use self::report::HealthReport;
+pub use self::report::{DiskState, LinkState, ReplicaState};
+
+/// The health of all members, as far as one node knows. What no report mentions is healthy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterHealth {
+    pub(crate) here: NodeId,
+    /// Those of this node and of the peers that it reaches.
+    pub(crate) reports: BTreeMap<NodeId, HealthReport>,
+    /// The peers that neither answer nor gossip. Their links do not count as broken.
+    pub(crate) down: BTreeSet<NodeId>,
+    /// The peers that answer without a report, because they are starting or run an older release.
+    pub(crate) unreporting: BTreeSet<NodeId>,
+}
+
+/// What speaks against a node as a leader, most important first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LeaderPenalty {
+    cannot_write: bool,
+    is_isolated: bool,
+    faulty_links: usize,
+}
+
+impl ClusterHealth {
+    pub fn new(here: NodeId) -> Self {
+        Self { here, reports: BTreeMap::new(), down: BTreeSet::new(), unreporting: BTreeSet::new() }
+    }
+
+    /// The state of the worse direction between two running nodes.
+    pub fn link(&self, one: NodeId, other: NodeId) -> LinkState {
+        if self.down.contains(&one) || self.down.contains(&other) {
+            return LinkState::Working;
+        }
+        let reported = |from: NodeId, to: NodeId| self.reports.get(&from)?.links.get(&to).copied();
+        reported(one, other).max(reported(other, one)).unwrap_or(LinkState::Working)
+    }
+
+    /// The links whose state is `least` or worse, each with its lower ID first.
+    pub fn faulty_links(&self, least: LinkState) -> BTreeSet<(NodeId, NodeId)> {
+        let reported = self.reports.iter().flat_map(|(from, report)| report.links.keys().map(|to| ends(*from, *to)));
+        reported.filter(|(one, other)| self.link(*one, *other) >= least).collect()
+    }
+
+    /// The pairs of nodes that can call each other, although gossip does not get from one to the other.
+    pub fn links_without_gossip(&self) -> BTreeSet<(NodeId, NodeId)> {
+        let reports = self.reports.iter();
+        reports.flat_map(|(from, report)| report.without_gossip.iter().map(|to| ends(*from, *to))).collect()
+    }
+
+    /// Whether this node may send work to `node`.
+    pub fn is_linked(&self, node: NodeId) -> bool {
+        !self.down.contains(&node) && self.link(self.here, node) < LinkState::Unstable
+    }
+
+    /// Whether calls between this node and `node` fail now.
+    pub(crate) fn is_unreachable(&self, node: NodeId) -> bool {
+        self.down.contains(&node) || self.link(self.here, node) == LinkState::Broken
+    }
+
+    pub fn disk(&self, node: NodeId) -> DiskState {
+        self.reports.get(&node).map_or(DiskState::Working, |report| report.disk)
+    }
+
+    /// The progress of `node` in `group`. A disk that takes no writes stalls even an idle group.
+    pub(crate) fn replica(&self, group: GroupId, node: NodeId) -> ReplicaState {
+        self.worst_replica(node, |number| number == group.number())
+    }
+
+    /// The progress of `node` in its slowest group.
+    pub fn progress(&self, node: NodeId) -> ReplicaState {
+        self.worst_replica(node, |_| true)
+    }
+
+    fn worst_replica(&self, node: NodeId, is_included: impl Fn(u32) -> bool) -> ReplicaState {
+        if !self.disk(node).takes_writes() {
+            return ReplicaState::Stalled;
+        }
+        let followers = self.reports.values().flat_map(|report| &report.followers);
+        let states = followers.filter(|(group, follower, _)| *follower == node && is_included(*group));
+        states.map(|(.., state)| *state).max().unwrap_or(ReplicaState::Current)
+    }
+
+    /// Whether this node keeps up with its groups, and has a working link to each of the `leaders`.
+    pub(crate) fn is_healthy(&self, mut leaders: impl Iterator<Item = NodeId>) -> bool {
+        self.progress(self.here) < ReplicaState::Behind
+            && leaders.all(|leader| self.link(self.here, leader) < LinkState::Unstable)
+    }
+
+    /// Whether this node's groups should move to `node`. Doubts count against `node` only, because two nodes notice
+    /// the same fault at different times.
+    pub(crate) fn is_better_leader(&self, node: NodeId) -> bool {
+        let own = self.penalty(self.here, LinkState::Broken);
+        // An older release would return a shard to its preferred leader, unless that one takes no work.
+        let would_keep = own.cannot_write || !self.unreporting.contains(&node);
+        would_keep && self.disk(node) == DiskState::Working && self.penalty(node, LinkState::Suspect) < own
+    }
+
+    /// Whether a group that this node passed to `node` might have to move again.
+    pub(crate) fn is_worse_leader(&self, node: NodeId) -> bool {
+        self.penalty(node, LinkState::Unstable) > self.penalty(self.here, LinkState::Unstable)
+    }
+
+    pub(crate) fn penalty(&self, node: NodeId, least: LinkState) -> LeaderPenalty {
+        LeaderPenalty {
+            cannot_write: !self.disk(node).takes_writes(),
+            is_isolated: self.reports.get(&node).is_some_and(|report| report.is_isolated),
+            faulty_links: self.faulty_links(least).iter().filter(|link| link.0 == node || link.1 == node).count(),
+        }
+    }
+}
+
+fn ends(one: NodeId, other: NodeId) -> (NodeId, NodeId) {
+    (one.min(other), one.max(other))
+}

@@ -1,0 +1,62 @@
+use super::*;
+
+impl ClusterHealth {
+    /// The view of node 1.
+    pub(crate) fn with_links(links: &[(u64, u64, LinkState)]) -> Self {
+        let mut health = Self::new(NodeId(1));
+        for (from, to, state) in links {
+            health.report_of(*from).links.insert(NodeId(*to), *state);
+        }
+        health
+    }
+
+    pub(crate) fn report_of(&mut self, node: u64) -> &mut HealthReport {
+        self.reports.entry(NodeId(node)).or_default()
+    }
+}
+
+fn better_leaders(health: &ClusterHealth) -> Vec<u64> {
+    [2, 3].into_iter().filter(|node| health.is_better_leader(NodeId(*node))).collect()
+}
+
+#[test]
+fn a_link_that_fails_in_either_direction_gets_no_work_and_moves_leadership() {
+    for (from, to) in [(1, 2), (2, 1)] {
+        let health = ClusterHealth::with_links(&[(from, to, LinkState::Broken)]);
+        assert_eq!([2, 3].map(|node| health.is_linked(NodeId(node))), [false, true]);
+        assert_eq!([2, 3].map(|leader| health.is_healthy([NodeId(leader)].into_iter())), [false, true]);
+        assert_eq!(better_leaders(&health), [3]);
+    }
+}
+
+#[test]
+fn leadership_stays_while_all_nodes_lose_or_regain_one_peer() {
+    for others in [LinkState::Suspect, LinkState::Unstable, LinkState::Broken] {
+        let health = ClusterHealth::with_links(&[(1, 4, LinkState::Broken), (2, 4, others), (3, 4, others)]);
+        assert_eq!(better_leaders(&health), [0; 0]);
+    }
+    assert_eq!(better_leaders(&ClusterHealth::with_links(&[(1, 4, LinkState::Unstable)])), [0; 0]);
+}
+
+#[test]
+fn leadership_does_not_return_to_a_link_that_may_be_flapping() {
+    assert!(ClusterHealth::with_links(&[(2, 3, LinkState::Unstable)]).is_worse_leader(NodeId(2)));
+    assert!(!ClusterHealth::with_links(&[(2, 3, LinkState::Suspect)]).is_worse_leader(NodeId(2)));
+}
+
+#[test]
+fn a_node_that_is_down_has_no_broken_links() {
+    let mut health = ClusterHealth::with_links(&[(2, 3, LinkState::Broken)]);
+    health.down.insert(NodeId(3));
+    assert!(health.faulty_links(LinkState::Suspect).is_empty());
+    assert!(health.is_unreachable(NodeId(3)));
+}
+
+#[test]
+fn a_hanging_leader_yields_only_to_a_disk_that_works() {
+    let mut health = ClusterHealth::with_links(&[(3, 4, LinkState::Broken)]);
+    health.report_of(1).disk = DiskState::Hanging;
+    health.report_of(2).disk = DiskState::Slow;
+    assert_eq!(better_leaders(&health), [3]);
+    assert_eq!([1, 2].map(|node| health.progress(NodeId(node))), [ReplicaState::Stalled, ReplicaState::Current]);
+}

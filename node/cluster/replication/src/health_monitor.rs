@@ -1,0 +1,242 @@
+//! Keeps [`Groups::health`] current: probes every peer and the local disk, and watches this node's followers.
+
+mod detectors;
+mod followers;
+pub(crate) mod probe;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use parking_lot::Mutex;
+use protocol::NodeId;
+use tokio::{runtime::Handle, time::MissedTickBehavior};
+use whisp_base::task::boxed;
+use whisp_transport::{liveness::Members, peers::PeerError};
+
+use self::{
+    detectors::{DiskDetector, LinkDetector, STALL_AFTER, Tick},
+    followers::Followers,
+    probe::{JUMBO_PADDING_BYTES, PADDING_BYTES, Probe, ProbeAnswer},
+};
+use crate::{
+    health::{ClusterHealth, DiskState, HealthReport, LinkState, ReplicaState},
+    raft::{Groups, reads::SESSION_TIMEOUT},
+};
+
+const LOG_TARGET: &str = "node::cluster::health";
+
+/// The interval between probes of a link.
+const TICK: Duration = Duration::from_secs(1);
+/// Longer on slow links.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(900);
+/// An idle node writes nothing else that would show a hanging disk.
+const DISK_PROBE_INTERVAL: Tick = 2;
+/// A node declares itself unhealthy only after this long, because leadership moves around most faults before.
+const UNHEALTHY_AFTER: Tick = 5;
+
+struct HealthMonitor {
+    groups: Groups,
+    members: Members,
+    process: u64,
+    now: Tick,
+    peers: BTreeMap<NodeId, ProbedPeer>,
+    followers: Followers,
+    disk: DiskDetector,
+    last_healthy: Tick,
+}
+
+#[derive(Default)]
+struct ProbedPeer {
+    link: LinkDetector,
+    is_probing: bool,
+    process: Option<u64>,
+    report: Option<HealthReport>,
+    /// The number of consecutive answers while gossip did not list the peer.
+    answers_without_gossip: u64,
+}
+
+/// Runs until the groups stop.
+#[boxed]
+pub(crate) async fn run(groups: Groups, members: Members) {
+    let monitor = Arc::new(Mutex::new(HealthMonitor::new(groups.clone(), members)));
+    let served = Arc::clone(&monitor);
+    groups.peers().serve(&Handle::current(), move |_, probe: Probe| std::future::ready(served.lock().answer(&probe)));
+    groups.stopped().run_until_cancelled(probe_forever(&groups, &monitor)).await;
+}
+
+async fn probe_forever(groups: &Groups, monitor: &Mutex<HealthMonitor>) {
+    let mut registry = groups.notifications().of_cluster();
+    registry.mark_changed();
+    let mut ticks = tokio::time::interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut probes, mut fsyncs) = (FuturesUnordered::new(), FuturesUnordered::new());
+    loop {
+        let has_peers = !monitor.lock().peers.is_empty();
+        tokio::select! {
+            biased;
+            // A failed write stops the node.
+            Some(_) = fsyncs.next() => monitor.lock().disk.pending_since = None,
+            Some((node, answer)) = probes.next() => monitor.lock().record(node, answer),
+            _ = ticks.tick(), if has_peers => {
+                let mut monitor = monitor.lock();
+                monitor.now += 1;
+                monitor.publish();
+                probes.extend(monitor.begin_probes().into_iter().map(|(node, probe)| send(groups, node, probe)));
+                fsyncs.extend(monitor.begin_fsync().then(|| groups.store().sync_async()));
+            }
+            _ = registry.changed() => monitor.lock().follow_registry(),
+            () = groups.notifications().health_wanted.notified() => monitor.lock().publish(),
+        }
+    }
+}
+
+async fn send(groups: &Groups, node: NodeId, probe: Probe) -> (NodeId, Result<ProbeAnswer, PeerError>) {
+    // A probe that has to connect takes four round trips.
+    let timeout = PROBE_TIMEOUT + 4 * groups.timers().latency.round_trip();
+    (node, groups.peers().call(node, &probe, timeout).await)
+}
+
+impl HealthMonitor {
+    fn new(groups: Groups, members: Members) -> Self {
+        let (peers, followers, disk) = Default::default();
+        Self { groups, members, process: rand::random(), now: 0, peers, followers, disk, last_healthy: 0 }
+    }
+
+    fn follow_registry(&mut self) {
+        // A node that has just joined has no registry yet.
+        let table = self.groups.node_table().map(|table| table.value).unwrap_or_default();
+        let mut departed = std::mem::take(&mut self.peers);
+        for entry in table.members().filter(|entry| entry.node != self.groups.node()) {
+            self.peers.insert(entry.node, departed.remove(&entry.node).unwrap_or_default());
+        }
+        departed.into_keys().for_each(|node| self.members.relay_gossip(node, None));
+        self.publish();
+    }
+
+    fn begin_probes(&mut self) -> Vec<(NodeId, Probe)> {
+        let health = self.groups.health();
+        let mut probes = Vec::new();
+        for (node, peer) in self.peers.iter_mut().filter(|(_, peer)| !peer.is_probing) {
+            peer.is_probing = true;
+            let is_doubted = peer.link.state() > LinkState::Working || health.progress(*node) > ReplicaState::Current;
+            let padding = vec![0; if is_doubted { JUMBO_PADDING_BYTES } else { PADDING_BYTES }];
+            probes.push((*node, Probe { padding, wants_gossip: !self.members.is_gossiping(*node) }));
+        }
+        probes
+    }
+
+    /// Returns whether a probe of the disk is due. A write to a full disk would stop the node.
+    fn begin_fsync(&mut self) -> bool {
+        let is_due = self.now.is_multiple_of(DISK_PROBE_INTERVAL)
+            && self.disk.pending_since.is_none()
+            && !self.groups.store().space().is_full();
+        if is_due {
+            self.disk.pending_since = Some(self.now);
+        }
+        is_due
+    }
+
+    fn answer(&mut self, probe: &Probe) -> ProbeAnswer {
+        // An operator may be waiting for a follower that has caught up since the last tick.
+        if !self.own_report().followers.is_empty() {
+            self.publish();
+        }
+        let gossip = probe.wants_gossip.then(|| self.members.own_gossip()).flatten();
+        ProbeAnswer { process: self.process, report: self.own_report(), gossip }
+    }
+
+    fn own_report(&self) -> HealthReport {
+        self.groups.health().reports.get(&self.groups.node()).cloned().unwrap_or_default()
+    }
+
+    fn record(&mut self, node: NodeId, answer: Result<ProbeAnswer, PeerError>) {
+        let Some(peer) = self.peers.get_mut(&node) else { return };
+        let before = (peer.link.state(), peer.link.is_failing, peer.report.clone());
+        peer.is_probing = false;
+        peer.link.record(matches!(answer, Ok(_) | Err(PeerError::Unserved(_))), self.now);
+        let mut gossip = None;
+        match answer {
+            Ok(answer) => {
+                if peer.process.replace(answer.process) != Some(answer.process) {
+                    peer.link.reset();
+                }
+                (peer.report, gossip) = (Some(answer.report), answer.gossip);
+            }
+            Err(PeerError::Unserved(_)) => peer.report = None,
+            Err(error) => tracing::debug!(target: LOG_TARGET, %node, %error, "probe failed"),
+        }
+        peer.answers_without_gossip = if gossip.is_some() { peer.answers_without_gossip + 1 } else { 0 };
+        self.members.relay_gossip(node, gossip);
+        if before != (peer.link.state(), peer.link.is_failing, peer.report.clone()) {
+            self.publish();
+        }
+    }
+
+    fn publish(&mut self) {
+        let here = self.groups.node();
+        // A single node does not tick, so it could not withdraw a finding.
+        let mut health = if self.peers.is_empty() { ClusterHealth::new(here) } else { self.observe_nodes() };
+        let followers = self.followers.observe(&self.groups, &health, self.now);
+        health.reports.entry(here).or_default().followers = followers;
+
+        let leaders = self.peers.keys().copied().filter(|node| self.members.conditions(*node).leads);
+        if health.is_healthy(leaders) {
+            self.last_healthy = self.now;
+        }
+        let is_unhealthy = self.now >= self.last_healthy + UNHEALTHY_AFTER || !health.disk(here).takes_writes();
+        self.members.publish_health(is_unhealthy, self.followers.exist());
+
+        let before = self.groups.health();
+        if *before != health {
+            self.log_changes(&before, &health);
+            self.groups.set_health(health);
+        }
+    }
+
+    fn observe_nodes(&mut self) -> ClusterHealth {
+        let mut health = ClusterHealth::new(self.groups.node());
+        let mut own = HealthReport {
+            disk: self.disk.observe(self.groups.store().space().is_full(), self.now),
+            is_isolated: self.groups.isolated_for() >= SESSION_TIMEOUT,
+            ..HealthReport::default()
+        };
+        for (node, peer) in &mut self.peers {
+            if peer.link.is_failing && !self.members.is_gossiping(*node) {
+                peer.link.reset();
+                peer.report = None;
+                health.down.insert(*node);
+                continue;
+            }
+            let link = peer.link.state();
+            own.links.extend((link > LinkState::Working).then_some((*node, link)));
+            own.without_gossip.extend((peer.answers_without_gossip >= STALL_AFTER).then_some(*node));
+            match &peer.report {
+                Some(_) if link == LinkState::Broken => {}
+                Some(report) => _ = health.reports.insert(*node, report.clone()),
+                None => _ = health.unreporting.insert(*node),
+            }
+        }
+        // An older release does not say whether its low disk is full.
+        for node in health.unreporting.iter().filter(|node| self.members.conditions(**node).is_disk_short) {
+            health.reports.insert(*node, HealthReport { disk: DiskState::Full, ..HealthReport::default() });
+        }
+        health.reports.insert(health.here, own);
+        health
+    }
+
+    fn log_changes(&self, before: &ClusterHealth, after: &ClusterHealth) {
+        let here = after.here;
+        for node in self.peers.keys().filter(|node| !after.down.contains(node)) {
+            match [before, after].map(|health| health.link(here, *node) >= LinkState::Unstable) {
+                [false, true] => tracing::warn!(target: LOG_TARGET, %node, "the link to a running peer is down"),
+                [true, false] => tracing::info!(target: LOG_TARGET, %node, "the link to a peer works again"),
+                _ => {}
+            }
+        }
+        match [before, after].map(|health| health.disk(here) == DiskState::Hanging) {
+            [false, true] => tracing::error!(target: LOG_TARGET, "this node's disk hangs"),
+            [true, false] => tracing::info!(target: LOG_TARGET, "this node's disk works again"),
+            _ => {}
+        }
+    }
+}

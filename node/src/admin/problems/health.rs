@@ -1,0 +1,62 @@
+//! The problems of members that run but cannot work: broken links, and replicas that make too little progress.
+
+use std::collections::BTreeSet;
+
+use protocol::NodeId;
+use whisp_admin_api::{Problem, Severity};
+use whisp_cluster::health::{ClusterHealth, DiskState, LinkState, ReplicaState};
+
+use super::{LINK_DOWN, NODE_BEHIND, NODE_STALLED};
+
+/// The problem of the member `node`, as that member would state it.
+pub(super) fn of_member(health: &ClusterHealth, node: NodeId, name: &str) -> Option<Problem> {
+    let (kind, severity, state, fix) = match (health.disk(node), health.progress(node)) {
+        // A full disk has a kind of its own.
+        (DiskState::Full, _) | (_, ReplicaState::Current | ReplicaState::Lagging) => return None,
+        (DiskState::Hanging, _) => {
+            (NODE_STALLED, Severity::Error, "has a disk that hangs", "repair its disk, or replace the node")
+        }
+        (_, ReplicaState::Stalled) => (
+            NODE_STALLED,
+            Severity::Error,
+            "answers, but stores nothing that its leaders send",
+            "check its disk, its log and its links",
+        ),
+        (_, ReplicaState::Behind) => (
+            NODE_BEHIND,
+            Severity::Warning,
+            "is catching up with its leaders",
+            "stop no other node meanwhile; if this lasts, give it a faster link or disk",
+        ),
+    };
+    Some(Problem::new(kind, severity, format!("{name} {state}"), fix))
+}
+
+/// One problem for each faulty link. `is_unhealthy` says whether the node `here` has given up its work.
+pub(super) fn of_links(
+    health: &ClusterHealth,
+    here: NodeId,
+    is_unhealthy: bool,
+    name: impl Fn(NodeId) -> String,
+) -> Vec<Problem> {
+    let broken = health.faulty_links(LinkState::Unstable);
+    let links = &broken | &health.links_without_gossip();
+    let describe = |link @ (one, other): (NodeId, NodeId)| {
+        let (state, fix) = match broken.contains(&link) {
+            true => ("is down or unstable", "check routes, the MTU, and TCP on the cluster port in both directions"),
+            false => ("carries no gossip", "allow UDP on the cluster port in both directions"),
+        };
+        let message = format!("the link between {} and {} {state}", name(one), name(other));
+        let is_own = one == here || other == here;
+        let severity = if is_own && is_unhealthy { Severity::Error } else { Severity::Warning };
+        let problem = Problem::new(LINK_DOWN, severity, message, fix).about(&name(likely_cause(link, &links)));
+        Problem { is_relayed: !is_own, ..problem }
+    };
+    links.iter().copied().map(describe).collect()
+}
+
+/// The end with more faulty `links`, or else the newer member.
+fn likely_cause((one, other): (NodeId, NodeId), links: &BTreeSet<(NodeId, NodeId)>) -> NodeId {
+    let count = |node: &NodeId| links.iter().filter(|link| link.0 == *node || link.1 == *node).count();
+    std::cmp::max_by_key(one, other, count)
+}
