@@ -76,7 +76,31 @@ fn a_data_node_answers_every_request_while_a_compute_node_builds_and_runs() {
 }
 
 mod slow {
+    use cluster_tests::{
+        machine,
+        network::{Link, Network},
+    };
+
     use super::*;
+
+    #[test]
+    fn a_compute_node_that_was_cut_off_until_it_was_forgotten_opens_a_new_session() {
+        machine::own(|| {
+            let network = Network::new(2);
+            let config = with_config(&format!("cluster.evict_after = '15s'\n{RELAXED}"));
+            let mut cluster = Cluster::start_on(&network, program(), 2, config);
+            restart_with(&mut cluster.nodes[1], &[COMPUTE]);
+            cluster.settle();
+            let [stable, compute] = &cluster.nodes[..] else { unreachable!() };
+            for (from, to) in [(1, 2), (2, 1)] {
+                network.set(from, to, Link { is_cut: true, ..Link::default() });
+            }
+            await_forgotten(stable, 1);
+            network.heal();
+            wait::until(TIMEOUT, "its next session", || compute.api().put(&state::at("k"), &json!(1)).status == 200);
+            stable.command(&["cluster", "verify"]);
+        });
+    }
 
     #[test]
     fn a_compute_node_that_was_paused_rejoins_without_a_restart() {

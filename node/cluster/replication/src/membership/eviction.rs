@@ -95,7 +95,9 @@ impl Absences {
         if roster.role(node).stores_data() {
             return registered_for >= *self.evict_after && self.is_gone(roster, progress, node);
         }
-        progress.silent_for(node.0).min(registered_for) >= COMPUTE_TIMEOUT.min(*self.evict_after)
+        // One that still runs stays listed, so that status keeps naming its fault.
+        let runs = self.groups.gossip().is_some_and(|members| members.is_gossiping(node));
+        !runs && progress.silent_for(node.0).min(registered_for) >= COMPUTE_TIMEOUT.min(*self.evict_after)
     }
 }
 

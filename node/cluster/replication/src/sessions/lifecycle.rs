@@ -185,7 +185,9 @@ pub async fn expired(groups: &Groups) {
         let has_ended = |mine: SessionId| {
             newest(groups).is_some_and(|newest| newest.session > mine || newest.session == mine && !newest.open)
         };
-        if groups.session().is_some_and(has_ended) {
+        // A compute node that was cut off may find its record deleted.
+        let is_forgotten = |mine| groups.store().meta().forgotten_sessions().is_ok_and(|all| all.contains(mine));
+        if groups.session().is_some_and(|mine| has_ended(mine) || is_forgotten(mine)) {
             return;
         }
         // The sender lives as long as the groups.
