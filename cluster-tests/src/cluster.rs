@@ -77,9 +77,9 @@ impl Place {
         }
     }
 
-    fn with_disk(host: &Host, megabytes: u32, arguments: &[&str]) -> Self {
+    fn with_disk(host: &Host, disk: Disk, arguments: &[&str]) -> Self {
         let arguments = arguments.iter().copied().map(str::to_owned).collect();
-        Self { disk: Some(Disk::new(megabytes)), arguments, ..Self::on(host) }
+        Self { disk: Some(disk), arguments, ..Self::on(host) }
     }
 }
 
@@ -115,11 +115,11 @@ impl Cluster {
     /// If that does not come about.
     pub fn start_on_disks(network: &Network, program: PathBuf, size: usize, like: Options, megabytes: u32) -> Self {
         let hosts = network.hosts().iter().take(size);
-        let places = hosts.map(|host| Place::with_disk(host, megabytes, &[]));
+        let places = hosts.map(|host| Place::with_disk(host, Disk::new(megabytes), &[]));
         Self::found(program, like, places.collect())
     }
 
-    /// The same with one node for each entry of `zones`. All but the first `size` are compute nodes.
+    /// The same with disks in memory, and one node for each entry of `zones`. All but the first `size` are compute nodes.
     pub(crate) fn start_in_zones(
         network: &Network,
         program: PathBuf,
@@ -129,7 +129,11 @@ impl Cluster {
         zones: &[&str],
     ) -> Self {
         let place = |index: usize, role| {
-            Place::with_disk(&network.hosts()[index], megabytes, &["--zone", zones[index], "--node-role", role])
+            Place::with_disk(
+                &network.hosts()[index],
+                Disk::in_memory(megabytes),
+                &["--zone", zones[index], "--node-role", role],
+            )
         };
         let mut cluster = Self::found(program, like, (0..size).map(|index| place(index, "all")).collect());
         for index in size..zones.len() {

@@ -100,12 +100,25 @@ impl Disk {
     /// # Panics
     /// If it cannot be made: that takes loop devices.
     pub fn new(megabytes: u32) -> Self {
-        let folder = tempfile::Builder::new().prefix("whisp-disk-").tempdir().expect("a folder in the temporary one");
-        let disk = Self { folder };
+        let disk = Self::unmounted();
         run("truncate", &["-s", &format!("{megabytes}M"), &disk.image()]);
         run("mkfs.ext4", &["-q", &disk.image()]);
-        std::fs::create_dir(disk.path()).expect("a folder takes another");
         disk.mount();
+        disk
+    }
+
+    /// A tmpfs of `megabytes`, whose fsyncs do not wait for other disks. It needs no loop device, and has no power to cut.
+    pub(crate) fn in_memory(megabytes: u32) -> Self {
+        let disk = Self::unmounted();
+        let options = format!("size={megabytes}m,mode=755");
+        run("mount", &["-t", "tmpfs", "-o", &options, "disk", &disk.path().to_string_lossy()]);
+        disk
+    }
+
+    fn unmounted() -> Self {
+        let folder = tempfile::Builder::new().prefix("whisp-disk-").tempdir().expect("a folder in the temporary one");
+        let disk = Self { folder };
+        std::fs::create_dir(disk.path()).expect("a folder takes another");
         disk
     }
 

@@ -66,7 +66,7 @@ pub enum Pace {
     UntilSeen,
 }
 
-/// Runs `cases` in turn on one cluster. Call it from within [`crate::machine::own_with_disks`].
+/// Runs `cases` in turn on one cluster. Call it from within [`crate::machine::own`].
 ///
 /// # Panics
 /// If the cluster does not start.

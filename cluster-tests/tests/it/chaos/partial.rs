@@ -16,7 +16,7 @@ fn case(kind: Kind, victim: Target) -> Case {
 }
 
 fn endure<const N: usize>(cases: [Case; N]) {
-    machine::own_with_disks(move || {
+    machine::own(move || {
         let plan = Plan {
             program: program(),
             voters: 3,
