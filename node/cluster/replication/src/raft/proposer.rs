@@ -41,7 +41,7 @@ const FULL_ENTRY: usize = 512 << 10;
 /// Concurrent entries per shard: enough to hide the fsync latency, few enough to let batches fill.
 const ENTRIES_IN_FLIGHT: usize = 4;
 /// A batch of this size indicates load, so the next batch keeps filling until this one is written. Sending it earlier
-/// would gain little, as followers get one append at a time.
+/// would gain little, as nearby followers get one append at a time.
 const MANY_OPS: usize = 4;
 /// Longest wait for the previous entry after an op is due. With [`BATCH_LINGER`] that makes 10 ms.
 const PREVIOUS_ENTRY_WAIT: Duration = Duration::from_millis(6);
