@@ -42,7 +42,7 @@ use crate::node::{Options, TestNode};
 
 /// The timeout for anything that has no limit of its own.
 const DEADLINE: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between two requests of the clients that check safety.
 const THINK_TIME: Duration = Duration::from_secs(1);
 

@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::testbed::name;
 use crate::{chaos::Findings, client::Api};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(400);
+const POLL_INTERVAL: Duration = Duration::from_millis(800);
 const WAKE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What a round shares with all probes.

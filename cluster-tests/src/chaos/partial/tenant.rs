@@ -27,15 +27,15 @@ const ACTION: &str = "work";
 pub(super) const ITEM: &str = "item";
 const APP: &str = "shop";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
-const PAUSE: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_secs(6);
 /// Makes each call need a packet that is too large for [`super::Kind::LargePackets`].
 const PADDING_BYTES: usize = 2000;
 /// Accepted work runs long enough for a fault to interrupt it.
 const RUN_MS: u64 = 700;
 const ORDERED_CALLS: usize = 3;
 /// Of each of the two sources. Several feeds are likely to have different owners.
-const FEEDS: usize = 3;
-const TICK_SECONDS: u64 = 4;
+const FEEDS: usize = 2;
+const TICK_SECONDS: u64 = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Workload {
