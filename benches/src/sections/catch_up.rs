@@ -125,7 +125,10 @@ impl Run<'_> {
         let expect = if number <= 2 { "2" } else { "0" };
         let arguments =
             ["--cluster-addr", &own, "--join", &seeds, "--bootstrap-expect", expect, "--token", cluster::TOKEN];
-        let setup = Setup { arguments: arguments.map(str::to_owned).to_vec(), ..Setup::new(Backend::Simulated) };
+        // The stopped node must keep its shards, however long the records take to write.
+        let tables = "[cluster]\nevict_after = \"24h\"\n".to_owned();
+        let setup =
+            Setup { tables, arguments: arguments.map(str::to_owned).to_vec(), ..Setup::new(Backend::Simulated) };
         Whisp::start(self.binary, self.folder, &format!("catch-up-{number}"), setup).await
     }
 }
