@@ -6,7 +6,7 @@ use serde::Deserialize;
 use whisp_admin_api::{WhichNode, enumerate};
 use whisp_cluster::{
     health::{LinkState, ReplicaState},
-    membership::tolerance,
+    membership::tolerance::{self, StopAssessment},
 };
 
 use super::{AdminState, Answer, NodesError, error::AdminError, problems::node_name};
@@ -21,23 +21,22 @@ pub(super) struct StopQuery {
 pub(super) async fn get(admin: Data<AdminState>, query: Query<StopQuery>) -> Answer<WhichNode> {
     let groups = &admin.nodes.groups;
     let node = query.node.as_deref().map_or(Ok(groups.node()), |name| admin.nodes.find(name))?;
-    let needing = tolerance::groups_that_need(groups, node).await.map_err(NodesError::from)?;
+    let StopAssessment { lost: needing, answering, health } =
+        tolerance::assess_stop(groups, node).await.map_err(NodesError::from)?;
     let table = groups.node_table().map_err(NodesError::from)?.value;
     let name = node_name(&table, node);
     if needing.is_empty() {
         return Ok(Json(WhichNode { node: name }));
     }
     let is_missing = |other: &NodeId| *other != node && needing.iter().any(|it| it.unreachable.contains(other));
-    let (running, health) = (groups.reachable(), groups.health());
     let links = health.faulty_links(LinkState::Unstable);
     let remedy = |other: NodeId| {
         let name = node_name(&table, other);
         match health.progress(other) {
-            _ if !running.contains(other) => format!("start {name}"),
             _ if links.iter().any(|link| link.0 == other || link.1 == other) => format!("repair the links of {name}"),
+            _ if !answering.contains(other) => format!("start {name}"),
             ReplicaState::Stalled => format!("repair {name}"),
-            ReplicaState::Lagging | ReplicaState::Behind => format!("let {name} catch up"),
-            ReplicaState::Current => format!("start {name}"),
+            _ => format!("let {name} catch up"),
         }
     };
     let missing = table.0.iter().map(|entry| entry.node).filter(is_missing);

@@ -53,6 +53,7 @@ fn work_reaches_its_only_host_around_a_broken_link() {
         let observer = &cluster.nodes[(leader + 1) % 3];
         assert_eq!(observer.api().record(&id, TIMEOUT)["response"]["success"], true);
         await_problem(observer, "link_down", &format!("between n{} and n4", leader + 1));
+        cluster.nodes[leader].api().invoke("tagged", &json!({})).expect(200);
     });
 }
 

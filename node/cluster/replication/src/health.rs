@@ -8,7 +8,7 @@ mod report;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use protocol::NodeId;
 use raft_store::GroupId;
@@ -33,6 +33,7 @@ pub struct ClusterHealth {
 pub(crate) struct LeaderPenalty {
     cannot_write: bool,
     is_isolated: bool,
+    has_slow_uplink: bool,
     faulty_links: usize,
 }
 
@@ -72,6 +73,24 @@ impl ClusterHealth {
         self.down.contains(&node) || self.link(self.here, node) == LinkState::Broken
     }
 
+    /// For each peer behind a faulty link, a node that has links to both ends.
+    pub(crate) fn detours(&self) -> HashMap<NodeId, NodeId> {
+        let far_end = |(one, other)| if one == self.here { Some(other) } else { (other == self.here).then_some(one) };
+        let detour = |peer: NodeId| {
+            let worse_hop = |via: &NodeId| self.link(self.here, *via).max(self.link(*via, peer));
+            let candidates = self.reports.keys().copied().filter(|via| !self.unreporting.contains(via));
+            let best = candidates.min_by_key(worse_hop).filter(|via| worse_hop(via) < LinkState::Unstable)?;
+            Some((peer, best))
+        };
+        let peers = self.faulty_links(LinkState::Unstable).into_iter().filter_map(far_end);
+        peers.filter(|peer| !self.unreporting.contains(peer)).filter_map(detour).collect()
+    }
+
+    /// How well `node` gets its entries to a quorum when it leads.
+    pub fn uplink(&self, node: NodeId) -> LinkState {
+        self.reports.get(&node).map_or(LinkState::Working, |report| report.uplink)
+    }
+
     pub fn disk(&self, node: NodeId) -> DiskState {
         self.reports.get(&node).map_or(DiskState::Working, |report| report.disk)
     }
@@ -98,6 +117,7 @@ impl ClusterHealth {
     /// Whether this node keeps up with its groups, and has a working link to each of the `leaders`.
     pub(crate) fn is_healthy(&self, mut leaders: impl Iterator<Item = NodeId>) -> bool {
         self.progress(self.here) < ReplicaState::Behind
+            && self.uplink(self.here) < LinkState::Broken
             && leaders.all(|leader| self.link(self.here, leader) < LinkState::Unstable)
     }
 
@@ -112,13 +132,16 @@ impl ClusterHealth {
 
     /// Whether a group that this node passed to `node` might have to move again.
     pub(crate) fn is_worse_leader(&self, node: NodeId) -> bool {
-        self.penalty(node, LinkState::Unstable) > self.penalty(self.here, LinkState::Unstable)
+        let has_slow_uplink = self.uplink(node) == LinkState::Broken;
+        LeaderPenalty { has_slow_uplink, ..self.penalty(node, LinkState::Unstable) }
+            > self.penalty(self.here, LinkState::Unstable)
     }
 
     pub(crate) fn penalty(&self, node: NodeId, least: LinkState) -> LeaderPenalty {
         LeaderPenalty {
             cannot_write: !self.disk(node).takes_writes(),
             is_isolated: self.reports.get(&node).is_some_and(|report| report.is_isolated),
+            has_slow_uplink: self.uplink(node) >= least,
             faulty_links: self.faulty_links(least).iter().filter(|link| link.0 == node || link.1 == node).count(),
         }
     }

@@ -7,6 +7,7 @@ pub(crate) mod probe;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
+use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use protocol::NodeId;
 use tokio::{runtime::Handle, time::MissedTickBehavior};
@@ -85,7 +86,7 @@ async fn probe_forever(groups: &Groups, monitor: &Mutex<HealthMonitor>) {
                 fsyncs.extend(monitor.begin_fsync().then(|| groups.store().sync_async()));
             }
             _ = registry.changed() => monitor.lock().follow_registry(),
-            () = groups.notifications().health_wanted.notified() => monitor.lock().publish(),
+            () = groups.shared_health().refresh.notified() => monitor.lock().publish(),
         }
     }
 }
@@ -108,6 +109,9 @@ impl HealthMonitor {
         let mut departed = std::mem::take(&mut self.peers);
         for entry in table.members().filter(|entry| entry.node != self.groups.node()) {
             self.peers.insert(entry.node, departed.remove(&entry.node).unwrap_or_default());
+        }
+        if self.peers.is_empty() {
+            self.followers = Followers::default();
         }
         departed.into_keys().for_each(|node| self.members.relay_gossip(node, None));
         self.publish();
@@ -137,8 +141,8 @@ impl HealthMonitor {
     }
 
     fn answer(&mut self, probe: &Probe) -> ProbeAnswer {
-        // An operator may be waiting for a follower that has caught up since the last tick.
-        if !self.own_report().followers.is_empty() {
+        // A finding may have ended since the last tick, and an operator may be waiting for that.
+        if self.own_report() != HealthReport::default() {
             self.publish();
         }
         let gossip = probe.wants_gossip.then(|| self.members.own_gossip()).flatten();
@@ -177,20 +181,29 @@ impl HealthMonitor {
         // A single node does not tick, so it could not withdraw a finding.
         let mut health = if self.peers.is_empty() { ClusterHealth::new(here) } else { self.observe_nodes() };
         let followers = self.followers.observe(&self.groups, &health, self.now);
-        health.reports.entry(here).or_default().followers = followers;
+        let own = health.reports.entry(here).or_default();
+        own.followers = followers;
+        own.uplink = self.followers.uplink(self.now);
 
         let leaders = self.peers.keys().copied().filter(|node| self.members.conditions(*node).leads);
-        if health.is_healthy(leaders) {
+        if health.is_healthy(leaders.chain(self.followed_leaders())) {
             self.last_healthy = self.now;
         }
         let is_unhealthy = self.now >= self.last_healthy + UNHEALTHY_AFTER || !health.disk(here).takes_writes();
         self.members.publish_health(is_unhealthy, self.followers.exist());
 
-        let before = self.groups.health();
-        if *before != health {
-            self.log_changes(&before, &health);
-            self.groups.set_health(health);
+        let valid_for = if self.peers.is_empty() { Duration::MAX } else { STALL_AFTER as u32 * TICK };
+        if let Some(before) = self.groups.shared_health().replace(health, valid_for) {
+            let after = self.groups.health();
+            self.groups.peers().set_detours(after.detours());
+            self.log_changes(&before, &after);
         }
+    }
+
+    /// An older release does not gossip that it leads.
+    fn followed_leaders(&self) -> impl Iterator<Item = NodeId> {
+        let replicas = self.groups.hosted_groups().into_iter();
+        replicas.filter_map(|(_, raft)| raft.metrics().borrow_watched().current_leader.map(NodeId))
     }
 
     fn observe_nodes(&mut self) -> ClusterHealth {
@@ -211,7 +224,7 @@ impl HealthMonitor {
             own.links.extend((link > LinkState::Working).then_some((*node, link)));
             own.without_gossip.extend((peer.answers_without_gossip >= STALL_AFTER).then_some(*node));
             match &peer.report {
-                Some(_) if link == LinkState::Broken => {}
+                _ if link == LinkState::Broken => {}
                 Some(report) => _ = health.reports.insert(*node, report.clone()),
                 None => _ = health.unreporting.insert(*node),
             }

@@ -11,6 +11,12 @@ use super::{LINK_DOWN, NODE_BEHIND, NODE_STALLED};
 /// The problem of the member `node`, as that member would state it.
 pub(super) fn of_member(health: &ClusterHealth, node: NodeId, name: &str) -> Option<Problem> {
     let (kind, severity, state, fix) = match (health.disk(node), health.progress(node)) {
+        (DiskState::Working, _) if health.uplink(node) == LinkState::Broken => (
+            NODE_BEHIND,
+            Severity::Warning,
+            "sends entries too slowly for the groups that it leads",
+            "other voters take those groups over; give it a faster link",
+        ),
         // A full disk has a kind of its own.
         (DiskState::Full, _) | (_, ReplicaState::Current | ReplicaState::Lagging) => return None,
         (DiskState::Hanging, _) => {

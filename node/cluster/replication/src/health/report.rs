@@ -14,13 +14,16 @@ pub(crate) struct HealthReport {
     pub without_gossip: BTreeSet<NodeId>,
     /// The followers of the groups that the node leads, each after the number of its group.
     pub followers: Vec<(u32, NodeId, ReplicaState)>,
+    /// `Broken` while the node, as a leader, leaves all of its followers behind, and `Unstable` for a while afterwards.
+    pub uplink: LinkState,
     pub disk: DiskState,
     /// The node has had no read lease for a while, so its copy of `meta` may be outdated.
     pub is_isolated: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LinkState {
+    #[default]
     Working,
     /// A probe has failed recently.
     Suspect,

@@ -60,3 +60,19 @@ fn a_hanging_leader_yields_only_to_a_disk_that_works() {
     assert_eq!(better_leaders(&health), [3]);
     assert_eq!([1, 2].map(|node| health.progress(NodeId(node))), [ReplicaState::Stalled, ReplicaState::Current]);
 }
+
+#[test]
+fn a_detour_needs_a_node_with_links_to_both_ends() {
+    let mut health = ClusterHealth::with_links(&[(1, 4, LinkState::Broken), (2, 4, LinkState::Unstable)]);
+    assert_eq!(health.detours(), HashMap::new());
+    health.report_of(3);
+    assert_eq!(health.detours(), HashMap::from([(NodeId(4), NodeId(3))]));
+}
+
+#[test]
+fn a_slow_leader_yields_to_a_node_that_has_not_been_slow() {
+    let mut health = ClusterHealth::with_links(&[]);
+    health.report_of(1).uplink = LinkState::Broken;
+    health.report_of(2).uplink = LinkState::Unstable;
+    assert_eq!(better_leaders(&health), [3]);
+}

@@ -9,7 +9,7 @@ pub(super) type Tick = u64;
 /// A link is broken after this many failed probes, unless [`HOLD_DOWN`] passes between two of them.
 const MAX_FAILURES: u32 = 3;
 /// A fault counts for this long after its last sign, so that a flapping link is one outage.
-const HOLD_DOWN: Tick = 10;
+pub(super) const HOLD_DOWN: Tick = 10;
 /// A follower or a disk is slow if it takes this long for one write.
 const SLOW_AFTER: Tick = 2;
 /// A follower or a disk has stalled after this long without progress.

@@ -29,6 +29,7 @@ use super::{
     voters::{keep_code, keeps_quorum, meta_voters, next_voters},
 };
 use crate::{
+    health::LinkState,
     raft::{Groups, leader::is_alone},
     roster::NodeRegistry,
 };
@@ -295,6 +296,7 @@ impl Reconciler {
             && best != progress.here
             && (progress.led_for > SETTLED || self.is_forming())
             && progress.has_caught_up(best)
+            && self.groups.health().uplink(NodeId(best)) == LinkState::Working
             && self.may_succeed(NodeId(best));
         if belongs_elsewhere {
             return self.hand_over(group, raft, progress, &BTreeSet::from([best])).await;

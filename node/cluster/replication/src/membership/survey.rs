@@ -101,7 +101,7 @@ impl Groups {
         asked: &Reachable,
         within: Duration,
     ) -> Result<(Reachable, VoterLayout), TableError> {
-        self.notifications().health_wanted.notify_one();
+        self.shared_health().refresh.notify_one();
         let probe = |node| async move { (node, self.peers().call(node, &Probe::default(), within).await) };
         let probes = join_all(self.peers_among(asked)?.into_iter().map(probe));
         let (surveyed, answers) = join(self.survey(asked, within), probes).await;

@@ -1,6 +1,6 @@
 //! Which failures the cluster survives, judged by its groups' actual voters instead of the placement that it aims for.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use protocol::NodeId;
 use raft_store::GroupId;
@@ -14,7 +14,7 @@ use super::{
     survey::{PROBE_TIMEOUT, Voters},
     voters::{meta_voter_count, meta_voters},
 };
-use crate::{raft::Groups, roster::Roster};
+use crate::{health::ClusterHealth, raft::Groups, roster::Roster};
 
 const FORMATION_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -41,11 +41,20 @@ pub fn has_meta_quorum(groups: &Groups) -> bool {
     layout.quorums(&groups.reachable()).iter().any(|quorum| !quorum.is_lost())
 }
 
-/// The groups in which `node` votes, and which have no quorum without it. It asks every node.
+/// Whether a node can stop.
+pub struct StopAssessment {
+    /// The groups in which it votes, and which have no quorum without it.
+    pub lost: Vec<Quorum>,
+    pub answering: Reachable,
+    pub health: Arc<ClusterHealth>,
+}
+
+/// Asks every node.
 #[boxed]
-pub async fn groups_that_need(groups: &Groups, node: NodeId) -> Result<Vec<Quorum>, TableError> {
-    let (live, layout) = groups.survey_layout(&Reachable(None), PROBE_TIMEOUT).await?;
-    Ok(lost_without(layout, &live, node))
+pub async fn assess_stop(groups: &Groups, node: NodeId) -> Result<StopAssessment, TableError> {
+    let (answering, layout) = groups.survey_layout(&Reachable(None), PROBE_TIMEOUT).await?;
+    let health = Arc::clone(&layout.health);
+    Ok(StopAssessment { lost: lost_without(layout, &answering, node), answering, health })
 }
 
 fn lost_without(mut layout: VoterLayout, live: &Reachable, node: NodeId) -> Vec<Quorum> {
@@ -86,7 +95,7 @@ fn has_voters(known: &[Voters], group: GroupId, count: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::{ClusterHealth, DiskState, LinkState, ReplicaState};
+    use crate::health::{DiskState, LinkState, ReplicaState};
 
     /// The nodes that cannot stop, after checking that the tolerance agrees.
     fn needed(sets: &[&[u64]], health: &ClusterHealth) -> Vec<u64> {

@@ -34,7 +34,7 @@ pub(crate) async fn run(groups: Groups, members: Members) {
         }
     };
     let while_faulty = async {
-        let mut health = groups.watch_health();
+        let mut health = groups.shared_health().watch();
         loop {
             // The sender lives as long as the groups.
             let _ = health.wait_for(|health| has_better_peer(health, members)).await;

@@ -19,6 +19,7 @@
 //! | `quiescence`, `heartbeat_batch` | stopping the ticks of idle shards, and coalescing their heartbeats |
 //! | `network`, `server` | sending and answering Raft RPCs and snapshots |
 //! | `acknowledgements` | what each follower must still have |
+//! | `shared_health` | the latest health of the members |
 //! | `failure` | noticing a replica that has stopped |
 //! | `notifications` | notifying caches and watchers of applied changes |
 //! | [`backup_snapshots`] | point-in-time snapshots for backups |
@@ -57,6 +58,7 @@ pub(crate) mod report;
 mod requests;
 mod routing;
 mod server;
+mod shared_health;
 pub(crate) mod timers;
 
 use std::{
@@ -69,7 +71,6 @@ use std::{
 
 use protocol::{EntityName, NodeId, SessionId, ShardId, cluster::ClusterSettings, command::MAX_ENTRY};
 use raft_store::{GroupId, Raft, Store};
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 pub use whisp_admin_api::GroupReport;
 use whisp_base::{task::boxed, thread_safe::ThreadSafe};
@@ -85,7 +86,7 @@ pub use self::{
     opening::Setup,
     timers::GroupTimers,
 };
-use crate::{health::ClusterHealth, shared_index::SharedIndex};
+use crate::shared_index::SharedIndex;
 
 const LOG_TARGET: &str = "node::cluster::raft";
 
@@ -123,7 +124,7 @@ struct Inner {
     backup_snapshots: BackupSnapshots,
     proposers: OnceLock<Vec<Proposer>>,
     gossip: OnceLock<Members>,
-    health: watch::Sender<Arc<ClusterHealth>>,
+    health: shared_health::SharedHealth,
     roster: node_table::CachedRoster,
     /// Last known leaders of remote groups, by group number; 0: unknown.
     leaders: Vec<AtomicU64>,
@@ -152,26 +153,6 @@ impl Groups {
 
     pub(crate) fn gossip(&self) -> Option<&Members> {
         self.0.gossip.get()
-    }
-
-    /// Cheap, and at most about two seconds old.
-    #[doc(hidden)]
-    pub fn health(&self) -> Arc<ClusterHealth> {
-        Arc::clone(&self.0.health.borrow())
-    }
-
-    pub(crate) fn watch_health(&self) -> watch::Receiver<Arc<ClusterHealth>> {
-        self.0.health.subscribe()
-    }
-
-    pub(crate) fn set_health(&self, health: ClusterHealth) {
-        self.0.health.send_replace(Arc::new(health));
-    }
-
-    /// Whether this node has declared that it does not keep up with its groups, or lacks a link to a leader.
-    #[doc(hidden)]
-    pub fn is_unhealthy(&self) -> bool {
-        self.gossip().is_some_and(|members| members.own_conditions().is_unhealthy)
     }
 
     pub fn node(&self) -> NodeId {

@@ -50,14 +50,12 @@ pub(crate) struct Notifications {
     pub replicas: watch::Sender<()>,
     shards: Mutex<HashMap<ShardId, Arc<ShardSignals>>>,
     pub ends: EndSignals,
-    /// Makes the health monitor look at the followers before its next tick.
-    pub health_wanted: Notify,
 }
 
 impl Notifications {
     pub fn new(caches: Arc<dyn Observer>) -> Self {
-        let (cluster, replicas, ends, health_wanted) = Default::default();
-        Self { caches, observers: Mutex::default(), cluster, replicas, shards: Mutex::default(), ends, health_wanted }
+        let (cluster, replicas, ends) = Default::default();
+        Self { caches, observers: Mutex::default(), cluster, replicas, shards: Mutex::default(), ends }
     }
 
     pub fn observe(&self, observer: MetaObserver) {

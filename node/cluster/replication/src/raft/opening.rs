@@ -19,7 +19,6 @@ use protocol::{
     },
 };
 use raft_store::{GroupId, Observer, Store};
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use whisp_base::thread_safe::ThreadSafe;
 use whisp_transport::peers::Peers;
@@ -38,9 +37,10 @@ use super::{
     quiescence::Quiescence,
     reads::Reads,
     server::{self, Hosted},
+    shared_health::SharedHealth,
     timers::NodeTimers,
 };
-use crate::{health::ClusterHealth, shared_index::SharedIndex};
+use crate::shared_index::SharedIndex;
 
 const LOG_TARGET: &str = "node::cluster::raft";
 
@@ -151,7 +151,7 @@ impl Opening {
             backup_snapshots: BackupSnapshots::default(),
             proposers: OnceLock::new(),
             gossip: OnceLock::new(),
-            health: watch::Sender::new(Arc::new(ClusterHealth::new(node))),
+            health: SharedHealth::new(node),
             roster: RwLock::default(),
             incarnation: AtomicU64::new(0),
             sequence: AtomicU64::new(0),

@@ -111,7 +111,7 @@ async fn propose(groups: &Groups, command: MetaCommand) -> Result<SessionId, Ses
 #[boxed]
 pub async fn next(groups: &Groups, node_name: &str) -> Result<SessionId, SessionError> {
     // The new session would expire too. The sender lives as long as the groups.
-    let _ = groups.watch_health().wait_for(|health| health.disk(groups.node()) != DiskState::Hanging).await;
+    let _ = groups.shared_health().watch().wait_for(|health| health.disk(groups.node()) != DiskState::Hanging).await;
     let mine = groups.session();
     if let Some(newest) = newest(groups).filter(|newest| newest.open && mine.is_none_or(|mine| newest.session > mine)) {
         groups.opened(newest.session);

@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs on the leader of `shard`, and never returns.
 pub(super) async fn run(groups: &Groups, shard: ShardId) {
-    let mut health = groups.watch_health();
+    let mut health = groups.shared_health().watch();
     let mut first_seen: BTreeMap<SessionId, Instant> = BTreeMap::new();
     loop {
         if first_seen.is_empty() {

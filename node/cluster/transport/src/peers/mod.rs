@@ -2,7 +2,7 @@
 //! deadline, and errors say whether it may have been executed.
 //!
 //! - `directory.rs`: known and removed peers; `target.rs`: on-demand connections to one peer
-//! - `calls.rs`: outbound calls; `server.rs`: inbound calls
+//! - `calls.rs`: outbound calls; `server.rs`: inbound calls; `detour.rs`: calls around a broken link
 //! - `connection.rs`: encrypted messages on a socket; `frame.rs`: multiplexing
 //! - `transfer.rs`: timeouts on a lack of progress; `window.rs`: the bytes in flight on the bulk lane
 //! - `handshake.rs`, `cipher.rs`, `socket.rs`: connection setup; `foreign.rs`: refused callers from other clusters
@@ -12,6 +12,7 @@
 mod calls;
 mod cipher;
 mod connection;
+mod detour;
 mod directory;
 mod foreign;
 mod frame;
@@ -198,6 +199,7 @@ struct Inner {
     /// Outbound connections with a former primary token, which close after their last response.
     draining: Mutex<Vec<Arc<Calls>>>,
     directory: RwLock<Directory>,
+    detours: RwLock<HashMap<NodeId, NodeId>>,
     handlers: RwLock<HashMap<u16, (Lane, Handler)>>,
     /// All open connections, inbound and outbound.
     connections: Mutex<Vec<Arc<Connection>>>,
@@ -226,7 +228,8 @@ impl Peers {
     /// Like [`Self::start`], for a node that may be in a rotation.
     #[doc(hidden)]
     pub fn start_with(listener: TcpListener, keyring: Keyring, me: Introduction, runtimes: Runtimes) -> Self {
-        let peers = Self::new(keyring, me, Some(runtimes));
+        let peers = Self::new(keyring, me, Some(runtimes.clone()));
+        peers.serve_detours(&runtimes.others);
         peers.0.spawn(Lane::Control, server::listen(Arc::clone(&peers.0), listener));
         peers
     }
@@ -236,6 +239,7 @@ impl Peers {
             keyring,
             draining: Mutex::default(),
             directory: RwLock::new(Directory::new(me)),
+            detours: RwLock::default(),
             handlers: RwLock::default(),
             connections: Mutex::default(),
             warning_limiter: WarningLimiter::default(),
@@ -351,8 +355,7 @@ impl Peers {
     /// # Errors
     /// [`PeerError`].
     pub async fn call<C: PeerCall>(&self, node: NodeId, call: &C, within: Duration) -> Result<C::Answer, PeerError> {
-        let route = self.0.directory.read().route(node)?;
-        self.ask(route, call, within, Mode::Plain).await
+        self.ask_node(node, call, within, Mode::Plain).await
     }
 
     /// Like [`Self::call`], for one part of a long transfer. A connection queues only two such calls at once, so they
@@ -365,8 +368,7 @@ impl Peers {
         within: Duration,
         queued: &Notify,
     ) -> Result<C::Answer, PeerError> {
-        let route = self.0.directory.read().route(node)?;
-        self.ask(route, call, within, Mode::Paced(queued)).await
+        self.ask_node(node, call, within, Mode::Paced(queued)).await
     }
 
     /// Like [`Self::call`], but on the bulk lane, and for as long as the request or the response keeps moving.

@@ -648,3 +648,20 @@ async fn a_call_overtakes_paced_calls_that_wait() {
     assert!(position < PARTS / 2, "it arrived at position {position}");
     assert_eq!(parts.expect("answers").len(), PARTS);
 }
+
+#[tokio::test]
+async fn a_detour_keeps_the_caller_and_says_whether_the_call_may_have_run() {
+    const FAR: NodeId = NodeId(3);
+    let (a, b) = pair().await;
+    let (far, address) = start("t", introduction("c", FAR)).await;
+    a.set_detours(HashMap::from([(FAR, B)]));
+    assert!(matches!(echo(&a, FAR, b"early").await, Err(PeerError::Unreachable(_))));
+
+    b.learn(FAR, &address);
+    assert_eq!(echo(&a, FAR, &vec![7; MIB]).await, Ok(()));
+    assert!(a.call(FAR, &WhoAmI, LONG).await.is_err(), "a control call takes no detour");
+    assert_eq!(a.call(FAR, &Act(1), LONG).await, Err(PeerError::Unserved(Act::ID)));
+    far.serve(&Handle::current(), |caller, Act(id)| async move { assert_eq!(caller.node, Some(NodeId(id))) });
+    assert_eq!(a.call(FAR, &Act(A.0), LONG).await, Ok(()));
+    assert!(matches!(a.call(FAR, &Act(B.0), LONG).await, Err(PeerError::Lost(_))));
+}

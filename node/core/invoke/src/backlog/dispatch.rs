@@ -275,11 +275,6 @@ impl Dispatcher {
         if began.elapsed() < PROPOSE_TIMEOUT {
             context.stopping.run_until_cancelled(attempts.pause()).await;
         }
-        // The shard chooses another owner, whose links may work.
-        if context.hosts(action).are_behind_faulty_links() {
-            self.backlog.unless_given_up(self.backlog.release_to_shard(self.owned.waiting)).await;
-            return Some(Event::Gone);
-        }
         None
     }
 

@@ -85,21 +85,18 @@ impl Backlog {
         self.context.stopping.run_until_cancelled(release).await;
     }
 
-    /// Gives up unstarted work, so that its shard assigns it again.
-    pub(super) async fn release_to_shard(&self, Waiting { id, shard, attempt }: Waiting) {
-        let groups = &self.context.groups;
-        let Some(session) = groups.session() else { return };
-        if let Err(error) = groups.insist_shard(shard, ShardOp::Release { id, session, attempt }).await {
-            tracing::warn!(target: LOG_TARGET,
-                activation_id = %id,
-                %error,
-                "failed to release activation; it stays queued until this node's session ends"
-            );
-        }
-    }
-
     async fn release_waiting_while<F: Future<Output = bool>>(&self, should_release: impl Fn() -> F) -> Infallible {
-        let release = |waiting| self.release_to_shard(waiting);
+        let groups = &self.context.groups;
+        let release = |Waiting { id, shard, attempt }| async move {
+            let Some(session) = groups.session() else { return };
+            if let Err(error) = groups.insist_shard(shard, ShardOp::Release { id, session, attempt }).await {
+                tracing::warn!(target: LOG_TARGET,
+                    activation_id = %id,
+                    %error,
+                    "failed to release activation; it stays queued until this node's session ends"
+                );
+            }
+        };
         // Release concurrently, so that a leaderless shard does not block the others.
         let mut releasing = FuturesUnordered::new();
         let mut poll = tokio::time::interval(FULL_PAUSE);

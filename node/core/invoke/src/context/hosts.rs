@@ -47,19 +47,13 @@ impl ActionHosts<'_> {
             let nodes = self.sharing_nodes();
             hosts.retain(|peer| self.share(cap, peer.node, &nodes) > 0);
         }
-        // A faulty link is worth trying only if there is no other way to run the action.
+        // A detour around a faulty link is worth taking only if there is no other way to run the action.
         let health = self.context.groups.health();
         let is_linked = |peer: &&Member| health.is_linked(peer.node);
         if !hosts.iter().all(is_linked) && (hosts.iter().any(is_linked) || self.include_this_node()) {
             hosts.retain(is_linked);
         }
         hosts
-    }
-
-    /// Whether a healthy peer runs the action, but this node has a working link to no such peer.
-    pub fn are_behind_faulty_links(&self) -> bool {
-        let (live, health) = (self.context.members.live(), self.context.groups.health());
-        self.among(live.iter()).iter().any(|peer| peer.load.takes_work() && !health.is_linked(peer.node))
     }
 
     /// A capped action has no warm path, because its shares change with the cluster.
