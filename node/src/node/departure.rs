@@ -26,9 +26,14 @@ const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Drains `node`, also if it cannot leave.
 pub(super) async fn leave_cluster(node: &Node) -> Result<(), NodeError> {
     let began = Instant::now();
-    let removed = timeout(REMOVAL_TIMEOUT, remove_itself(node)).await;
+    let settings = SettingsReview::new(node.groups.node());
+    let removed = timeout(REMOVAL_TIMEOUT, remove_itself(node, &settings)).await;
     node.drain().await;
-    removed.map_err(|_| incomplete("no leader has confirmed its removal"))??;
+    // A proposal that timed out may have been committed since.
+    if node.groups.node_table()?.value.members().any(|entry| entry.node == node.groups.node()) {
+        removed.map_err(|_| incomplete("no leader has confirmed its removal"))??;
+    }
+    settings.report();
     tokio::select! {
         () = await_handover(node) => {}
         cause = handover_failure(node, began) => return Err(incomplete(cause)),
@@ -42,17 +47,14 @@ pub(super) async fn leave_cluster(node: &Node) -> Result<(), NodeError> {
     files.mark(Marker::HandedOver).map_err(NodeError::io("cannot mark the store as handed over"))
 }
 
-async fn remove_itself(node: &Node) -> Result<(), NodeError> {
-    let settings = SettingsReview::new(node.groups.node());
+async fn remove_itself(node: &Node, settings: &SettingsReview) -> Result<(), NodeError> {
     let files = LeaveFiles(&node.config.data_dir);
     let review = |before: &Roster, after: &Roster| {
         settings.check(before, after)?;
         files.mark(Marker::Leaving).map_err(|error| format!("it cannot record that it leaves ({error})"))
     };
     let left = removal::leave(&node.groups, &review).await.map_err(|error| incomplete(&error.to_string()))?;
-    left.map_err(|reason| incomplete(&format!("{reason}, so it is still a member")))?;
-    settings.report();
-    Ok(())
+    left.map_err(|reason| incomplete(&format!("{reason}, so it is still a member")))
 }
 
 /// Returns the cause once waiting is pointless, for a stop that `began` then.
@@ -78,7 +80,10 @@ pub(super) async fn leave_as_compute(node: &Node) -> Result<(), NodeError> {
     match timeout(DEPARTURE_TIMEOUT, compute::depart(&node.groups)).await {
         Ok(Ok(keys)) if keys.is_empty() => tracing::info!("left the cluster"),
         Ok(Ok(keys)) => {
-            tracing::warn!(keys = enumerate(keys.into_iter()), "staying a member, because no other has these keys")
+            tracing::warn!(
+                keys = enumerate(keys.into_iter()),
+                "staying a member, because stored data needs these settings"
+            )
         }
         Ok(Err(_)) | Err(_) => tracing::warn!("failed to reach a leader; the cluster drops this node once it has one"),
     }

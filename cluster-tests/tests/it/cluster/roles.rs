@@ -103,6 +103,28 @@ mod slow {
     }
 
     #[test]
+    fn a_compute_node_whose_setting_keeps_data_stays_a_member_until_another_has_it() {
+        let mut cluster = with_eviction(1);
+        let add_keeper = |cluster: &mut Cluster| {
+            let node = cluster.add_stopped();
+            node.configure(&format!("versions.keep = 30\n{RELAXED}"));
+            set_variables(node, &[COMPUTE]);
+            node.start_again();
+        };
+        add_keeper(&mut cluster);
+        cluster.nodes[1].stop();
+        // The drop of a node that fell silent later shows that the first is overdue too.
+        join_with(&mut cluster, &[COMPUTE]);
+        cluster.nodes[2].kill();
+        wait::until(TIMEOUT, "only the other node to be dropped", || members(&cluster.nodes[0], "id") == [1, 2]);
+        await_problem(&cluster.nodes[0], "node_down", "n2");
+        assert_eq!(cluster.nodes[0].status()["cluster_settings"]["versions.keep"], "30");
+
+        add_keeper(&mut cluster);
+        wait::until(TIMEOUT, "its successor to release it", || members(&cluster.nodes[0], "id") == [1, 4]);
+    }
+
+    #[test]
     fn a_compute_node_that_was_paused_rejoins_without_a_restart() {
         let mut cluster = with_eviction(1);
         join_with(&mut cluster, &[COMPUTE]);

@@ -3,6 +3,8 @@
 //! The node table is frozen, so the roster is a second setting of `meta`. Both change in one transaction. It is empty below
 //! feature level 5 and in a restored cluster, and a node without a profile has the role `all`.
 
+pub mod needed;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
@@ -96,13 +98,6 @@ impl Roster {
         self.profiles.get(&node).and_then(|profile| profile.settings.get(key)) == self.settings.get(key)
     }
 
-    /// The settings with the parameter keys that no member has apart from `node` and evicted ones.
-    pub fn keys_only_on(&self, node: NodeId) -> Vec<String> {
-        let others = || self.profiles.keys().filter(|other| **other != node && !self.evicted.contains(other));
-        let own = self.settings.keys().filter(|key| key.starts_with(KEY_SETTING) && self.agrees(node, key));
-        own.filter(|key| !others().any(|other| self.agrees(*other, key))).cloned().collect()
-    }
-
     /// Whether a member has `memory_mb` for containers, or a compute node had, so that another like it may come.
     pub fn expects_memory(&self, memory_mb: u64) -> bool {
         self.departed_memory_mb >= memory_mb || self.profiles.values().any(|profile| profile.memory_mb >= memory_mb)
@@ -166,13 +161,13 @@ impl NodeRegistry {
         self.table.get(node).is_some_and(|entry| entry.removed && entry.ticket == LEFT)
     }
 
-    /// Deletes the member `node` if it is a compute node, unless a parameter key would end with it. Unlike a removed
+    /// Deletes the member `node` if it is a compute node, unless stored data needs its settings. Unlike a removed
     /// node, it may rejoin.
     pub fn depart(&mut self, node: NodeId) {
         if self.roster.role(node).stores_data() || self.table.get(node).is_none_or(|entry| entry.removed) {
             return;
         }
-        if !self.roster.keys_only_on(node).is_empty() {
+        if !self.roster.needed_settings(node).is_empty() {
             return;
         }
         self.table.0.retain(|entry| entry.node != node);

@@ -52,11 +52,12 @@ impl View {
         let table = groups.node_table()?.value;
         let roster = groups.roster();
         let quorums = layout.quorums(reachable);
-        // A compute node that is down leaves by itself.
+        // A compute node that is down leaves by itself, unless stored data needs its settings.
         let matters = |node: NodeId| {
             roster.role(node).stores_data()
                 || reachable.contains(node)
                 || quorums.iter().any(|quorum| quorum.has_voter(node))
+                || !roster.needed_settings(node).is_empty()
         };
         let members = table.0.iter().filter(|entry| matters(entry.node)).map(|entry| Member {
             node: entry.node,

@@ -7,7 +7,7 @@ use protocol::NodeId;
 use whisp_admin_api::enumerate;
 use whisp_cluster::roster::Roster;
 
-use super::{RETENTION, UNSET, defaults, effective};
+use super::UNSET;
 
 /// Reviews the removal of one node, and remembers what it ends.
 pub(crate) struct SettingsReview {
@@ -22,8 +22,7 @@ impl SettingsReview {
 
     /// The error names the settings without which stored data would become unreadable or be deleted.
     pub fn check(&self, before: &Roster, after: &Roster) -> Result<(), String> {
-        let mut needed = before.keys_only_on(self.node);
-        needed.extend(shortened(before, after, self.node).map(str::to_owned));
+        let needed = before.needed_settings(self.node);
         let ended = before.settings.keys().filter(|key| ends(before, after, self.node, key));
         *self.ended.lock() = ended.chain(&needed).cloned().collect();
         if needed.is_empty() {
@@ -50,24 +49,22 @@ fn ends(before: &Roster, after: &Roster, node: NodeId, key: &str) -> bool {
     is_set && (is_last || changes)
 }
 
-/// The keys that would keep less data than they do now.
-fn shortened(before: &Roster, after: &Roster, node: NodeId) -> impl Iterator<Item = &'static str> {
-    let [before, after] = [before, after].map(|roster| effective(&defaults(), roster, node));
-    let keys = [
-        (RETENTION, after.activations.retention < before.activations.retention),
-        ("maps.retention", after.maps.retention < before.maps.retention),
-        ("versions.keep", after.versions.keep < before.versions.keep),
-    ];
-    keys.into_iter().filter_map(|(key, is_less)| is_less.then_some(key))
-}
-
 #[cfg(test)]
 mod tests {
-    use whisp_cluster::roster::NodeProfile;
+    use whisp_cluster::roster::{NodeProfile, needed::RETENTION_DEFAULTS};
 
     use super::*;
+    use crate::config::shared::{LIVE, RETENTION, defaults};
 
     const KEY: &str = "parameter_storage.keys.a";
+
+    #[test]
+    fn the_roster_knows_the_default_retentions() {
+        for (name, default) in RETENTION_DEFAULTS {
+            let key = LIVE.iter().find(|key| key.name == name).unwrap();
+            assert_eq!((key.get)(&defaults()), default, "{name}");
+        }
+    }
 
     #[test]
     fn a_removal_names_what_it_ends_and_protects_what_data_needs() {

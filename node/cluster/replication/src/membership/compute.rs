@@ -91,14 +91,14 @@ pub async fn is_released(groups: &Groups) -> bool {
 }
 
 /// Takes this compute node out of the registry. Its session is closed, and it [`is_released`]. Returns the
-/// parameter keys because of which it stays a member.
+/// settings because of which it stays a member.
 #[boxed]
 pub async fn depart(groups: &Groups) -> Result<Vec<String>, TableError> {
     let node = groups.node();
     groups.end_session();
     let departed = groups.change_registry(|registry| {
         registry.depart(node);
-        Ok(registry.roster.keys_only_on(node))
+        Ok(registry.roster.needed_settings(node))
     });
     departed.await
 }

@@ -75,7 +75,7 @@ impl Absences {
             if next.roster.role(node).stores_data() {
                 tracing::warn!(target: LOG_TARGET, %node, "evicting a node that stays down");
                 next.roster.evicted.insert(node);
-            } else if next.roster.keys_only_on(node).is_empty() {
+            } else if next.roster.needed_settings(node).is_empty() {
                 tracing::info!(target: LOG_TARGET, %node, "dropping a silent compute node");
                 next.depart(node);
             }
