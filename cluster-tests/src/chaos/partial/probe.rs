@@ -18,11 +18,17 @@ use crate::{chaos::Findings, client::Api};
 const POLL_INTERVAL: Duration = Duration::from_millis(800);
 const WAKE_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The time between two jobs.
+pub(super) enum Pause {
+    Exactly(Duration),
+    AtMost(Duration),
+}
+
 /// What a round shares with all probes.
 #[derive(Default)]
 pub(super) struct Control {
     pub is_over: AtomicBool,
-    /// An increment ends the pause of every probe.
+    /// An increment ends every [`Pause::AtMost`].
     pub wakeups: AtomicUsize,
     /// The nodes that get the probes' requests.
     pub entries: Mutex<Vec<usize>>,
@@ -40,8 +46,11 @@ impl Control {
         self.is_over.load(Ordering::SeqCst)
     }
 
-    fn pause(&self, time: Duration, wakeups_seen: usize) {
-        let end = Instant::now() + time;
+    fn pause(&self, pause: Pause, wakeups_seen: usize) {
+        let end = match pause {
+            Pause::Exactly(time) => return sleep(time),
+            Pause::AtMost(time) => Instant::now() + time,
+        };
         while Instant::now() < end && !self.is_over() && self.wakeups.load(Ordering::SeqCst) == wakeups_seen {
             sleep(WAKE_INTERVAL);
         }
@@ -83,7 +92,7 @@ impl Probe {
         control: &Control,
         apis: &[Api],
         first: usize,
-        pause: impl Fn() -> Duration,
+        pause: impl Fn() -> Pause,
         work: impl Fn(&Job<'_>) -> Result<()>,
     ) {
         for number in first.. {

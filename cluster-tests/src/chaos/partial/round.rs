@@ -43,6 +43,10 @@ pub(super) struct Round<'r> {
 impl<'r> Round<'r> {
     pub fn new(testbed: &'r mut Testbed, load: &'r Load, pace: Pace, case: Case, rng: &mut StdRng) -> Result<Self> {
         let mut rng = StdRng::from_rng(rng);
+        if matches!(pace, Pace::UntilSeen) {
+            // A fixed case needs its victims to have their roles, and the previous fault has moved the leaders.
+            testbed.cluster.settle();
+        }
         let fault = Fault::aim(case, testbed, &mut rng)?;
         Ok(Self { testbed, load, pace, fault, step: case.step, rng, events: Vec::new(), wrong: Findings::default() })
     }

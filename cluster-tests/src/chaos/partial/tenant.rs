@@ -8,7 +8,7 @@ use whisp_base::clock;
 
 use super::{
     DEADLINE,
-    probe::{Job, lock, send},
+    probe::{Job, Pause, lock, send},
     testbed::name,
 };
 use crate::{
@@ -54,13 +54,13 @@ impl Workload {
     pub const OF_SHARDS: [Self; 7] =
         [Self::Calls, Self::Accepted, Self::Retries, Self::Ordered, Self::Maps, Self::Feeds, Self::Schedules];
 
-    /// The time until the next job. That of the schedules begins just before a tick, so that it measures the delay.
-    pub fn pause(self) -> Duration {
+    /// A job of the schedules begins just before a tick, so that it measures the delay.
+    pub fn pause(self) -> Pause {
         const LEAD_MS: u64 = 300;
         let tick_ms = TICK_SECONDS * 1000;
         match self {
-            Self::Schedules => Duration::from_millis(tick_ms - (clock::unix_ms() + LEAD_MS) % tick_ms),
-            _ => PAUSE,
+            Self::Schedules => Pause::Exactly(Duration::from_millis(tick_ms - (clock::unix_ms() + LEAD_MS) % tick_ms)),
+            _ => Pause::AtMost(PAUSE),
         }
     }
 }
