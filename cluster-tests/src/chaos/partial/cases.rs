@@ -23,6 +23,8 @@ pub enum Kind {
     LargePackets,
     /// A node misses 12 MB of records, and restarts behind 10 Mbit/s
     Bandwidth,
+    /// A running node is limited to 10 Mbit/s while clients write 12 MB of records
+    Congestion,
     /// A link fails and returns every few seconds
     Flapping,
     /// A node's disk is full
@@ -35,6 +37,10 @@ impl Kind {
     /// Whether the fault lies between two nodes.
     pub(super) fn has_peer(self) -> bool {
         matches!(self, Self::Link | Self::OneWay | Self::PeerPort | Self::LargePackets | Self::Flapping)
+    }
+
+    pub(super) fn is_narrow(self) -> bool {
+        matches!(self, Self::Bandwidth | Self::Congestion)
     }
 
     pub(super) fn is_of_disk(self) -> bool {

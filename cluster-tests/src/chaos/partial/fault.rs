@@ -68,7 +68,7 @@ impl Fault {
         };
         candidates.shuffle(rng);
         // A compute node has no records to catch up on.
-        candidates.retain(|node| case.kind != Kind::Bandwidth || testbed.stores_data(*node));
+        candidates.retain(|node| !case.kind.is_narrow() || testbed.stores_data(*node));
         let victim = pick(&candidates, case.victim)?;
         let mut nodes = vec![victim];
         if case.kind.has_peer() {
@@ -94,6 +94,10 @@ impl Fault {
                 load.write_records(BACKLOG_BYTES, rng)?;
                 network.limit_bandwidth(hosts[0], NARROW_BITS_PER_SECOND);
                 testbed.cluster.nodes[victim].launch();
+            }
+            Kind::Congestion => {
+                network.limit_bandwidth(hosts[0], NARROW_BITS_PER_SECOND);
+                load.write_records(BACKLOG_BYTES, rng)?;
             }
             Kind::Flapping => {
                 let (stop, stopped) = mpsc::channel();

@@ -74,7 +74,7 @@ impl<'r> Round<'r> {
         let injection = self.fault.inject(self.testbed, self.load, &mut self.rng)?;
         let began = Instant::now();
         let truth = Truth::during(&self.fault, self.testbed);
-        if self.fault.kind == Kind::Bandwidth {
+        if self.fault.kind.is_narrow() {
             self.check(Self::await_catch_up);
         }
         let maintenance = match self.pace {

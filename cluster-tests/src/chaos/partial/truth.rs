@@ -83,7 +83,7 @@ impl Truth {
             true => self.victims.iter().all(|victim| mentions(problem, *victim)),
             false => is_blaming(problem) && self.victims.iter().any(|victim| mentions(problem, *victim)),
         };
-        matches!(self.kind, None | Some(Kind::Bandwidth)) || problems.iter().any(names_fault)
+        self.kind.is_none_or(Kind::is_narrow) || problems.iter().any(names_fault)
     }
 
     fn check_tolerance(&self, testbed: &Testbed, groups: &[Group], status: &Value) -> Result<()> {

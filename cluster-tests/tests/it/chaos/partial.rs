@@ -45,5 +45,8 @@ fn a_node_with_a_full_or_hanging_disk_loses_its_work_and_counts_for_no_quorum() 
 
 #[test]
 fn a_node_catches_up_over_a_narrow_link_and_another_can_then_stop() {
-    endure([Case { step: Some(Step::Stop), ..case(Kind::Bandwidth, ShardLeader) }]);
+    endure([
+        case(Kind::Congestion, ShardLeader),
+        Case { step: Some(Step::Stop), ..case(Kind::Bandwidth, ShardLeader) },
+    ]);
 }
