@@ -78,11 +78,16 @@ fn restart_into_a_dispute(offset_seconds: i64) {
         assert_eq!(dispute.unwrap()["severity"], "error");
     }
     cluster.nodes[1].api().put(&state::at("during?ttl=3600"), &json!(1)).expect(200);
+    // Its daily tick was four hours ago.
+    let cron = json!({ "cron": format!("0 {} * * *", (before / 3_600_000 - 5) % 24) });
+    let daily = TestFeed::create(&cluster.nodes[1], "daily", "alarms/alarm", &cron);
 
     cluster.nodes[2].start_again();
     await_problem(&cluster.nodes[0], "clock_offset", "it is 8 h");
     assert_eq!(expiry(&cluster.nodes[2], "before"), before);
     assert!(expiry(&cluster.nodes[2], "during") >= before + 1000 * offset_seconds.max(0).cast_unsigned());
+    TestFeed::create(&cluster.nodes[1], "often", "alarms/alarm", &json!({ "cron": "* * * * * *" })).wait_for_fires(3);
+    assert_eq!(daily.payloads().len(), 0, "a schedule has fired for a tick from before it existed");
 }
 
 #[test]

@@ -194,7 +194,8 @@ fn new_subscription(
     let sealed_config = context.key.seal(&id.to_string(), &config.to_string());
     let spec = Spec { trigger: app.clone(), id, source: ScheduleSource.name().to_owned(), sealed_config };
     let subject = subject.to_owned();
-    Ok(Subscription { spec, subject, changed_ms: now_ms, ticks_after_ms: now_ms, events_before: 0, disabled: None })
+    let ticks_after_ms = crate::schedule::start_at(now_ms);
+    Ok(Subscription { spec, subject, changed_ms: now_ms, ticks_after_ms, events_before: 0, disabled: None })
 }
 
 /// Keeps the pause of `current`, and a tick that is due.
@@ -207,7 +208,7 @@ async fn changed_subscription(
     let spec = current.spec();
     let new = new_subscription(context, &spec.trigger, spec.id, schedule, subject)?;
     let state = context.state(spec).await?.0.unwrap_or_default();
-    let ticks_after_ms = current.ticks_after_change(&state.position, new.changed_ms);
+    let ticks_after_ms = current.ticks_after_change(&state.position, new.ticks_after_ms);
     Ok(Subscription { ticks_after_ms, disabled: current.subscription.pause(), ..new })
 }
 

@@ -136,7 +136,7 @@ impl<'a> Call<'a> {
             self.configure(loaded.spec().id, self.parameters, Some(&loaded), changed_ms).await?
         };
         let state = self.context.state(&spec).await?.0.unwrap_or_default();
-        let ticks_after_ms = loaded.ticks_after_change(&state.position, changed_ms);
+        let ticks_after_ms = loaded.ticks_after_change(&state.position, crate::schedule::start_at(changed_ms));
         let Loaded { revision, subscription, feed: current, .. } = loaded;
         let mut change = feed.clone();
         self.source.add_previous(&mut change.config, &current.config);

@@ -29,6 +29,13 @@ pub(crate) fn is_in_future(time_ms: u64) -> bool {
     time_ms > clock::latest_ms() + MAX_SETBACK_MS
 }
 
+/// The time after which a schedule that begins at `now_ms` has ticks. By the earliest of disputed clocks, it might fire
+/// for ticks from before it existed.
+pub(crate) fn start_at(now_ms: u64) -> u64 {
+    let (_, spread_ms) = clock::unix_ms_with_spread();
+    now_ms + spread_ms
+}
+
 /// Fires what is due, and returns the time of the next run, if there is one.
 pub(crate) async fn run(context: &Arc<Context>, key: Arc<str>, monitor: &Monitor) -> Option<u64> {
     let timed_out = |_| Err(Unavailable(protocol::messages::NOT_CONFIRMED.to_owned()).into());

@@ -199,7 +199,7 @@ fn paused(loaded: &Loaded) -> Subscription {
 fn resumed(loaded: &Loaded) -> Subscription {
     let (mut feed, now_ms) = (loaded.subscription.clone(), clock::unix_ms());
     if feed.disabled.take().is_some() && Alarms.next(&loaded.feed, now_ms).is_ok() {
-        feed.ticks_after_ms = now_ms;
+        feed.ticks_after_ms = crate::schedule::start_at(now_ms);
     }
     feed
 }

@@ -83,7 +83,7 @@ impl Call<'_> {
             spec: spec.clone(),
             subject: self.subject.clone(),
             changed_ms: now_ms,
-            ticks_after_ms: now_ms,
+            ticks_after_ms: crate::schedule::start_at(now_ms),
             events_before: 0,
             disabled: None,
         };
