@@ -8,10 +8,12 @@
 //! | `survey` | on every node, opens incidents for what looks wrong there |
 //! | `signatures` | opens and ends the incidents of webhooks that refuse their senders |
 //! | `announcer` | on a shard's leader, ends incidents and has them announced |
+//! | `flapping` | recognizes a short problem that keeps returning |
 //! | `mask` | removes secrets from a message |
 
 mod announcer;
 mod assessment;
+mod flapping;
 mod mask;
 mod problems;
 mod signatures;
