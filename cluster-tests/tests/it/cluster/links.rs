@@ -88,3 +88,30 @@ fn a_shard_takes_ordered_work_back_if_no_leader_would_reach_every_node() {
         assert_eq!(api.record(&third, TIMEOUT)["response"]["success"], true);
     });
 }
+
+mod slow {
+    use std::time::Duration;
+
+    use cluster_tests::slow_disks::SlowDisks;
+
+    use super::*;
+
+    #[test]
+    fn disks_that_are_all_slow_cause_no_election() {
+        let disks = SlowDisks::build();
+        let cluster = Cluster::start_like(program(), 3, disks.preload(with_config(RELAXED)));
+        let terms = || {
+            Vec::from_iter(cluster.nodes[0].status()["groups"].as_array().unwrap().iter().map(|it| it["term"].clone()))
+        };
+        let before = terms();
+        disks.set_all(Duration::from_millis(1200));
+        std::thread::scope(|scope| {
+            for (number, node) in cluster.nodes.iter().enumerate() {
+                let write =
+                    move || node.api().put(&format!("/packages/p{number}?overwrite=true"), &json!({})).status == 200;
+                scope.spawn(move || (0..6).for_each(|_| wait::until(TIMEOUT, "a write", write)));
+            }
+        });
+        assert_eq!(terms(), before);
+    }
+}

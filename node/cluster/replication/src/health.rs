@@ -15,6 +15,7 @@ use raft_store::GroupId;
 
 pub(crate) use self::report::HealthReport;
 pub use self::report::{DiskState, LinkState, ReplicaState};
+use crate::roster::{NodeProfile, Roster};
 
 /// The health of all members, as far as one node knows. What no report mentions is healthy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +27,8 @@ pub struct ClusterHealth {
     pub(crate) down: BTreeSet<NodeId>,
     /// The peers that answer without a report, because they are starting or run an older release.
     pub(crate) unreporting: BTreeSet<NodeId>,
+    /// See [`irreplaceable`].
+    pub(crate) irreplaceable: BTreeSet<NodeId>,
 }
 
 /// What speaks against a node as a leader, most important first.
@@ -35,11 +38,18 @@ pub(crate) struct LeaderPenalty {
     is_isolated: bool,
     has_slow_uplink: bool,
     faulty_links: usize,
+    unreached_irreplaceable: usize,
 }
 
 impl ClusterHealth {
     pub fn new(here: NodeId) -> Self {
-        Self { here, reports: BTreeMap::new(), down: BTreeSet::new(), unreporting: BTreeSet::new() }
+        Self {
+            here,
+            reports: BTreeMap::new(),
+            down: BTreeSet::new(),
+            unreporting: BTreeSet::new(),
+            irreplaceable: BTreeSet::new(),
+        }
     }
 
     /// The state of the worse direction between two running nodes.
@@ -143,8 +153,22 @@ impl ClusterHealth {
             is_isolated: self.reports.get(&node).is_some_and(|report| report.is_isolated),
             has_slow_uplink: self.uplink(node) >= least,
             faulty_links: self.faulty_links(least).iter().filter(|link| link.0 == node || link.1 == node).count(),
+            unreached_irreplaceable: self.irreplaceable.iter().filter(|peer| self.link(node, **peer) >= least).count(),
         }
     }
+}
+
+/// The nodes whose tags, architecture and memory no other node has, so that some work may run nowhere else.
+pub(crate) fn irreplaceable(roster: &Roster) -> BTreeSet<NodeId> {
+    let hosts = roster.profiles.iter().filter(|(_, profile)| profile.labels.role.runs_code());
+    let covers = |other: &NodeProfile, own: &NodeProfile| {
+        other.memory_mb >= own.memory_mb
+            && other.labels.architecture == own.labels.architecture
+            && other.labels.tags.is_superset(&own.labels.tags)
+    };
+    let unique =
+        hosts.clone().filter(|(node, own)| !hosts.clone().any(|(id, other)| id != *node && covers(other, own)));
+    unique.map(|(node, _)| *node).collect()
 }
 
 fn ends(one: NodeId, other: NodeId) -> (NodeId, NodeId) {

@@ -4,7 +4,11 @@ mod detectors;
 mod followers;
 pub(crate) mod probe;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::async_runtime::WatchReceiver;
@@ -20,7 +24,7 @@ use self::{
     probe::{JUMBO_PADDING_BYTES, PADDING_BYTES, Probe, ProbeAnswer},
 };
 use crate::{
-    health::{ClusterHealth, DiskState, HealthReport, LinkState, ReplicaState},
+    health::{self, ClusterHealth, DiskState, HealthReport, LinkState, ReplicaState},
     raft::{Groups, reads::SESSION_TIMEOUT},
 };
 
@@ -41,6 +45,7 @@ struct HealthMonitor {
     process: u64,
     now: Tick,
     peers: BTreeMap<NodeId, ProbedPeer>,
+    irreplaceable: BTreeSet<NodeId>,
     followers: Followers,
     disk: DiskDetector,
     last_healthy: Tick,
@@ -99,13 +104,24 @@ async fn send(groups: &Groups, node: NodeId, probe: Probe) -> (NodeId, Result<Pr
 
 impl HealthMonitor {
     fn new(groups: Groups, members: Members) -> Self {
-        let (peers, followers, disk) = Default::default();
-        Self { groups, members, process: rand::random(), now: 0, peers, followers, disk, last_healthy: 0 }
+        let (peers, irreplaceable, followers, disk) = Default::default();
+        Self {
+            groups,
+            members,
+            process: rand::random(),
+            now: 0,
+            peers,
+            irreplaceable,
+            followers,
+            disk,
+            last_healthy: 0,
+        }
     }
 
     fn follow_registry(&mut self) {
         // A node that has just joined has no registry yet.
         let table = self.groups.node_table().map(|table| table.value).unwrap_or_default();
+        self.irreplaceable = health::irreplaceable(&self.groups.roster());
         let mut departed = std::mem::take(&mut self.peers);
         for entry in table.members().filter(|entry| entry.node != self.groups.node()) {
             self.peers.insert(entry.node, departed.remove(&entry.node).unwrap_or_default());
@@ -162,11 +178,13 @@ impl HealthMonitor {
         match answer {
             Ok(answer) => {
                 if peer.process.replace(answer.process) != Some(answer.process) {
-                    peer.link.reset();
+                    peer.link = LinkDetector::default();
                 }
                 (peer.report, gossip) = (Some(answer.report), answer.gossip);
             }
-            Err(PeerError::Unserved(_)) => peer.report = None,
+            // A process that is starting.
+            Err(PeerError::Unserved(_)) if peer.process.is_some() => *peer = ProbedPeer::default(),
+            Err(PeerError::Unserved(_)) => {}
             Err(error) => tracing::debug!(target: LOG_TARGET, %node, %error, "probe failed"),
         }
         peer.answers_without_gossip = if gossip.is_some() { peer.answers_without_gossip + 1 } else { 0 };
@@ -186,7 +204,9 @@ impl HealthMonitor {
         own.uplink = self.followers.uplink(self.now);
 
         let leaders = self.peers.keys().copied().filter(|node| self.members.conditions(*node).leads);
-        if health.is_healthy(leaders.chain(self.followed_leaders())) {
+        // A node that has lost its peers altogether sees no faulty link, but has not recovered.
+        let stays_unhealthy = own.is_isolated && self.members.own_conditions().is_unhealthy;
+        if health.is_healthy(leaders.chain(self.followed_leaders())) && !stays_unhealthy {
             self.last_healthy = self.now;
         }
         let is_unhealthy = self.now >= self.last_healthy + UNHEALTHY_AFTER || !health.disk(here).takes_writes();
@@ -208,6 +228,7 @@ impl HealthMonitor {
 
     fn observe_nodes(&mut self) -> ClusterHealth {
         let mut health = ClusterHealth::new(self.groups.node());
+        health.irreplaceable.clone_from(&self.irreplaceable);
         let mut own = HealthReport {
             disk: self.disk.observe(self.groups.store().space().is_full(), self.now),
             is_isolated: self.groups.isolated_for() >= SESSION_TIMEOUT,
@@ -215,7 +236,7 @@ impl HealthMonitor {
         };
         for (node, peer) in &mut self.peers {
             if peer.link.is_failing && !self.members.is_gossiping(*node) {
-                peer.link.reset();
+                peer.link.mark_down(self.now);
                 peer.report = None;
                 health.down.insert(*node);
                 continue;

@@ -49,7 +49,7 @@ pub enum ReplicaState {
 pub enum DiskState {
     #[default]
     Working,
-    /// An fsync has taken seconds recently.
+    /// An fsync has taken a second recently.
     Slow,
     Full,
     /// An fsync does not return.

@@ -76,3 +76,15 @@ fn a_slow_leader_yields_to_a_node_that_has_not_been_slow() {
     health.report_of(2).uplink = LinkState::Unstable;
     assert_eq!(better_leaders(&health), [3]);
 }
+
+#[test]
+fn of_equally_connected_voters_one_leads_that_reaches_the_only_large_node() {
+    let mut health = ClusterHealth::with_links(&[(1, 4, LinkState::Broken), (2, 3, LinkState::Broken)]);
+    assert_eq!(better_leaders(&health), [0; 0]);
+    let mut roster = Roster::default();
+    for (id, memory_mb) in [(1, 576), (2, 576), (3, 576), (4, 2048)] {
+        roster.set_profile(NodeId(id), NodeProfile { memory_mb, ..NodeProfile::default() });
+    }
+    health.irreplaceable = irreplaceable(&roster);
+    assert_eq!(better_leaders(&health), [2, 3]);
+}

@@ -10,8 +10,8 @@ pub(super) type Tick = u64;
 const MAX_FAILURES: u32 = 3;
 /// A fault counts for this long after its last sign, so that a flapping link is one outage.
 pub(super) const HOLD_DOWN: Tick = 10;
-/// A follower or a disk is slow if it takes this long for one write.
-const SLOW_AFTER: Tick = 2;
+/// A follower lags if it takes this long to store an entry.
+const LAG_AFTER: Tick = 2;
 /// A follower or a disk has stalled after this long without progress.
 pub(super) const STALL_AFTER: Tick = 5;
 
@@ -21,6 +21,9 @@ pub(super) struct LinkDetector {
     failures: u32,
     last_failure: Tick,
     pub is_failing: bool,
+    /// Since when the peer has not gossiped either, and when that last ended.
+    down_since: Option<Tick>,
+    returned: Option<Tick>,
 }
 
 impl LinkDetector {
@@ -29,13 +32,17 @@ impl LinkDetector {
         if self.is_failing {
             self.failures = self.failures.saturating_add(1);
             self.last_failure = now;
+        } else if let Some(since) = self.down_since.take() {
+            let is_flapping = self.returned.replace(now).is_some_and(|returned| since <= returned + HOLD_DOWN);
+            self.failures = if is_flapping { MAX_FAILURES } else { 0 };
         } else if now >= self.last_failure + HOLD_DOWN {
             self.failures = 0;
         }
     }
 
-    /// Forgets the failures so far, because the peer was down.
-    pub fn reset(&mut self) {
+    /// The peer is down, which says nothing about its link unless that keeps happening to one process.
+    pub fn mark_down(&mut self, now: Tick) {
+        self.down_since.get_or_insert(now);
         self.failures = 0;
     }
 
@@ -58,6 +65,8 @@ pub(super) struct FollowerSample {
     pub is_receiving: bool,
     /// If not, the follower or its link is down, which explains any lag.
     pub is_linked: bool,
+    /// The additional time that appends take on this cluster's disks and links.
+    pub allowance: Tick,
 }
 
 /// Judges a follower by the time that it needs to store an entry. A count of entries says nothing about their size.
@@ -79,7 +88,7 @@ impl FollowerDetector {
 
     pub fn observe(&mut self, sample: FollowerSample, now: Tick) -> ReplicaState {
         let has_reached_goal = sample.matched >= self.goal;
-        let is_late = now >= self.goal_set + SLOW_AFTER && sample.matched < sample.last_log;
+        let is_late = now >= self.goal_set + LAG_AFTER + sample.allowance && sample.matched < sample.last_log;
         if is_late {
             self.lagging_since.get_or_insert(now);
         } else if has_reached_goal {
@@ -97,7 +106,7 @@ impl FollowerDetector {
         self.matched = sample.matched;
         match self.lagging_since {
             None => ReplicaState::Current,
-            Some(_) if now >= self.progressed + STALL_AFTER => ReplicaState::Stalled,
+            Some(_) if now >= self.progressed + STALL_AFTER + sample.allowance => ReplicaState::Stalled,
             Some(since) if now >= since + STALL_AFTER => ReplicaState::Behind,
             Some(_) => ReplicaState::Lagging,
         }
@@ -115,7 +124,7 @@ pub(super) struct DiskDetector {
 impl DiskDetector {
     pub fn observe(&mut self, is_full: bool, now: Tick) -> DiskState {
         let pending_for = self.pending_since.map_or(0, |since| now - since);
-        if pending_for >= SLOW_AFTER {
+        if pending_for > 0 {
             self.slow_until = now + STALL_AFTER;
         }
         match pending_for {
@@ -139,6 +148,9 @@ mod tests {
         let mut link = LinkDetector::default();
         let states = probes.chars().zip(0..).map(|(probe, now)| {
             link.record(probe == '.', now);
+            if probe == 'd' {
+                link.mark_down(now);
+            }
             initial(link.state())
         });
         states.collect()
@@ -149,7 +161,8 @@ mod tests {
         let mut follower = FollowerDetector::new(Some(at(0).0), 0);
         let states = (0..12).map(|now| {
             let (last_log, matched) = (Some(at(now).0), Some(at(now).1));
-            let sample = FollowerSample { last_log, matched, is_receiving, is_linked: now >= linked_from };
+            let sample =
+                FollowerSample { last_log, matched, is_receiving, is_linked: now >= linked_from, allowance: 0 };
             initial(follower.observe(sample, now))
         });
         states.collect()
@@ -160,6 +173,12 @@ mod tests {
         assert_eq!(link(".xxx.........."), "WSSBUUUUUUUUUW");
         assert_eq!(link("xx....xx....xx."), "SSSSSSBBUUUUBBU");
         assert_eq!(link("xx..........xx"), "SSSSSSSSSSSWSS");
+    }
+
+    #[test]
+    fn only_a_peer_that_keeps_disappearing_has_an_unstable_link() {
+        assert_eq!(link("xddd...xddd.."), "SWWWWWWSWWWUU");
+        assert_eq!(link("d...........d."), "WWWWWWWWWWWWWW");
     }
 
     #[test]
@@ -190,6 +209,6 @@ mod tests {
             disk.pending_since = (now < 7).then_some(0);
             initial(disk.observe(false, now))
         });
-        assert_eq!(states.collect::<String>(), "WWSSSHHSSSSW");
+        assert_eq!(states.collect::<String>(), "WSSSSHHSSSSW");
     }
 }

@@ -45,6 +45,8 @@ impl Followers {
     pub fn observe(&mut self, groups: &Groups, health: &ClusterHealth, now: Tick) -> Vec<(u32, NodeId, ReplicaState)> {
         let mut earlier = std::mem::take(&mut self.detectors);
         let mut found = Vec::new();
+        // Slow storage is often shared. An election would not help then, and might not finish.
+        let is_disk_slow = health.disk(health.here) == DiskState::Slow;
         for (group, raft) in groups.hosted_groups().into_iter().filter(|(_, raft)| leads_quorum(groups, raft)) {
             let metrics = raft.metrics().borrow_watched().clone();
             let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
@@ -60,6 +62,7 @@ impl Followers {
                     matched: matched.map(|id| id.index),
                     is_receiving: groups.last_transfer_progress(node).is_some_and(|at| at.elapsed() < TICK),
                     is_linked: !health.is_unreachable(node),
+                    allowance: groups.timers().latency.appends(2).as_secs(),
                 };
                 let key = (group, metrics.current_term, node);
                 let detector = earlier.remove(&key).unwrap_or_else(|| FollowerDetector::new(sample.last_log, now));
@@ -74,11 +77,11 @@ impl Followers {
                     groups.reads().leases.with(|grants| grants.catches_up(node, boot_now()));
                 }
             }
-            if is_bottleneck(&able_voters, voters.len()) {
+            if is_bottleneck(&able_voters, voters.len()) && !is_disk_slow {
                 self.was_bottleneck = Some(now);
             }
         }
-        if self.uplink(now) == LinkState::Broken {
+        if is_disk_slow || self.uplink(now) == LinkState::Broken {
             found.iter_mut().for_each(|(.., state)| *state = ReplicaState::Lagging);
         }
         found

@@ -53,7 +53,7 @@
 //! - A voter that hears a leader refuses votes and pre-votes to others for `election_timeout_max`, from when it *received* the
 //!   heartbeat (`engine/engine_config.rs`, `engine_impl.rs`). That is [`Lengths::refusal`].
 //! - `last_quorum_acked` is when the heartbeat was *sent* that a quorum has answered (`proposer/leader.rs`). It is right only
-//!   while a follower gets one append at a time, as `stream_append_sequential` sees to: answers are matched by log id, so with
+//!   while a follower gets one append at a time, as in `meta` (`raft/network/pipeline.rs`): answers are matched by log id, so with
 //!   several under way one counts for a later append that the follower has not seen.
 //! - `removed_leader_step_down = Never`, as it transfers leadership by itself; `enable_leader_restore = false`;
 //!   `trigger().elect(false)` only for a sole voter, because a node that is told to elect itself forgets what it promised.

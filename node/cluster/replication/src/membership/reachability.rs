@@ -74,25 +74,31 @@ pub struct VoterLayout {
 }
 
 impl VoterLayout {
-    /// The quorums that work now.
+    /// The quorums that serve this node now.
     pub fn quorums(&self, running: &Reachable) -> Vec<Quorum> {
-        self.quorums_below(running, ReplicaState::Behind, LinkState::Broken)
+        let serves_here = |leader| self.health.link(leader, self.health.here) < LinkState::Broken;
+        self.quorums_below(running, ReplicaState::Behind, LinkState::Broken, serves_here)
     }
 
     /// The quorums that an operator can rely on: without a voter that lags, or a link that may be flapping.
     pub(super) fn stable_quorums(&self, running: &Reachable) -> Vec<Quorum> {
-        self.quorums_below(running, ReplicaState::Lagging, LinkState::Unstable)
+        self.quorums_below(running, ReplicaState::Lagging, LinkState::Unstable, |_| true)
     }
 
-    /// Each group's quorum under its best possible leader, which needs links to this node and to the other voters.
-    fn quorums_below(&self, running: &Reachable, replica_limit: ReplicaState, link_limit: LinkState) -> Vec<Quorum> {
+    /// Each group's quorum under its best possible leader, which needs links to the other voters.
+    fn quorums_below(
+        &self,
+        running: &Reachable,
+        replica_limit: ReplicaState,
+        link_limit: LinkState,
+        may_lead: impl Fn(NodeId) -> bool,
+    ) -> Vec<Quorum> {
         let health = &self.health;
         let are_linked = |one: NodeId, other: NodeId| health.link(one, other) < link_limit;
-        let serves_here = |leader: NodeId| !running.contains(health.here) || are_linked(leader, health.here);
         let best_quorum = |(group, configs): &(GroupId, Vec<Vec<NodeId>>)| {
             let is_healthy = |voter: NodeId| running.contains(voter) && health.replica(*group, voter) < replica_limit;
             let under = |leader: NodeId| {
-                let can_lead = is_healthy(leader) && serves_here(leader);
+                let can_lead = is_healthy(leader) && may_lead(leader);
                 weakest_quorum(*group, configs, |voter| can_lead && is_healthy(voter) && are_linked(leader, voter))
             };
             let quorums = configs.iter().flatten().copied().filter_map(under);

@@ -17,6 +17,8 @@ use super::{
 use crate::{health::ClusterHealth, raft::Groups, roster::Roster};
 
 const FORMATION_INTERVAL: Duration = Duration::from_millis(100);
+/// Voters that elect no leader for this long are no quorum either.
+const MAX_ISOLATION: Duration = Duration::from_secs(10);
 
 /// The failures that `layout` survives beyond those of the nodes that are not `reachable`. Lists no lost shards.
 pub fn assess(layout: &VoterLayout, reachable: &Reachable, roster: &Roster) -> FaultTolerance {
@@ -38,7 +40,7 @@ pub fn has_meta_quorum(groups: &Groups) -> bool {
     let voters = groups.hosted(GroupId::Meta).and_then(|meta| Voters::of(GroupId::Meta, &meta));
     let meta = Vec::from_iter(voters.map(|voters| (GroupId::Meta, voters.configs)));
     let layout = VoterLayout { groups: meta, health: groups.health() };
-    layout.quorums(&groups.reachable()).iter().any(|quorum| !quorum.is_lost())
+    layout.quorums(&groups.reachable()).iter().any(|quorum| !quorum.is_lost()) && groups.isolated_for() < MAX_ISOLATION
 }
 
 /// Whether a node can stop.
