@@ -30,7 +30,8 @@ fn endure<const N: usize>(cases: [Case; N]) {
 
 #[test]
 fn work_avoids_a_broken_link_and_the_status_names_it() {
-    endure([case(Kind::Link, Compute), case(Kind::OneWay, ShardLeader), case(Kind::Flapping, Compute)]);
+    let one_way = Case { peer: MetaLeader, ..case(Kind::OneWay, ShardLeader) };
+    endure([case(Kind::Link, Compute), one_way, case(Kind::Flapping, Compute)]);
 }
 
 #[test]
