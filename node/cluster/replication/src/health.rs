@@ -137,14 +137,15 @@ impl ClusterHealth {
         let own = self.penalty(self.here, LinkState::Broken);
         // An older release would return a shard to its preferred leader, unless that one takes no work.
         let would_keep = own.cannot_write || !self.unreporting.contains(&node);
-        would_keep && self.disk(node) == DiskState::Working && self.penalty(node, LinkState::Suspect) < own
+        let is_able = self.disk(node) == DiskState::Working && !self.down.contains(&node);
+        would_keep && is_able && self.penalty(node, LinkState::Suspect) < own
     }
 
     /// Whether a group that this node passed to `node` might have to move again.
     pub(crate) fn is_worse_leader(&self, node: NodeId) -> bool {
         let has_slow_uplink = self.uplink(node) == LinkState::Broken;
-        LeaderPenalty { has_slow_uplink, ..self.penalty(node, LinkState::Unstable) }
-            > self.penalty(self.here, LinkState::Unstable)
+        let penalty = LeaderPenalty { has_slow_uplink, ..self.penalty(node, LinkState::Unstable) };
+        !self.is_linked(node) || penalty > self.penalty(self.here, LinkState::Unstable)
     }
 
     pub(crate) fn penalty(&self, node: NodeId, least: LinkState) -> LeaderPenalty {

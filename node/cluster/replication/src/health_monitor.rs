@@ -204,8 +204,9 @@ impl HealthMonitor {
         own.uplink = self.followers.uplink(self.now);
 
         let leaders = self.peers.keys().copied().filter(|node| self.members.conditions(*node).leads);
-        // A node that has lost its peers altogether sees no faulty link, but has not recovered.
-        let stays_unhealthy = own.is_isolated && self.members.own_conditions().is_unhealthy;
+        // A node that has lost its peers altogether knows no leader, but has not recovered.
+        let is_flapping = own.links.values().any(|link| *link >= LinkState::Unstable);
+        let stays_unhealthy = own.is_isolated && (is_flapping || self.members.own_conditions().is_unhealthy);
         if health.is_healthy(leaders.chain(self.followed_leaders())) && !stays_unhealthy {
             self.last_healthy = self.now;
         }
@@ -239,13 +240,12 @@ impl HealthMonitor {
                 peer.link.mark_down(self.now);
                 peer.report = None;
                 health.down.insert(*node);
-                continue;
             }
             let link = peer.link.state();
             own.links.extend((link > LinkState::Working).then_some((*node, link)));
             own.without_gossip.extend((peer.answers_without_gossip >= STALL_AFTER).then_some(*node));
             match &peer.report {
-                _ if link == LinkState::Broken => {}
+                _ if link == LinkState::Broken || health.down.contains(node) => {}
                 Some(report) => _ = health.reports.insert(*node, report.clone()),
                 None => _ = health.unreporting.insert(*node),
             }

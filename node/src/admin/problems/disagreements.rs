@@ -77,7 +77,7 @@ impl Declarations<'_> {
         let nodes: Vec<NodeId> = self.roster.declarations(key).map(|(node, _)| node).collect();
         let is_anchored = nodes.iter().any(|node| self.roster.role(*node).stores_data());
         let message = format!(
-            "the cluster takes the setting {key} from compute nodes ({}), and loses it when they leave",
+            "the cluster takes the setting {key} from compute nodes ({}), which are not meant to last",
             self.names(&nodes)
         );
         let is_in_effect = key != RETENTION || !is_retention_held(self.roster);

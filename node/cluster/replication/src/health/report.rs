@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Lists only what is wrong, so the report of a healthy cluster is empty and never changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HealthReport {
-    /// The outgoing direction of the links to running peers.
+    /// The outgoing direction of its links.
     pub links: BTreeMap<NodeId, LinkState>,
     /// The peers that answer calls, but that gossip does not list.
     pub without_gossip: BTreeSet<NodeId>,

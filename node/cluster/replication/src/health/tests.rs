@@ -49,7 +49,7 @@ fn a_node_that_is_down_has_no_broken_links() {
     let mut health = ClusterHealth::with_links(&[(2, 3, LinkState::Broken)]);
     health.down.insert(NodeId(3));
     assert!(health.faulty_links(LinkState::Suspect).is_empty());
-    assert!(health.is_unreachable(NodeId(3)));
+    assert!(health.is_unreachable(NodeId(3)) && health.is_worse_leader(NodeId(3)));
 }
 
 #[test]

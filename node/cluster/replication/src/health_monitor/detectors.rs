@@ -32,9 +32,8 @@ impl LinkDetector {
         if self.is_failing {
             self.failures = self.failures.saturating_add(1);
             self.last_failure = now;
-        } else if let Some(since) = self.down_since.take() {
-            let is_flapping = self.returned.replace(now).is_some_and(|returned| since <= returned + HOLD_DOWN);
-            self.failures = if is_flapping { MAX_FAILURES } else { 0 };
+        } else if self.down_since.take().is_some() {
+            self.returned = Some(now);
         } else if now >= self.last_failure + HOLD_DOWN {
             self.failures = 0;
         }
@@ -42,8 +41,9 @@ impl LinkDetector {
 
     /// The peer is down, which says nothing about its link unless that keeps happening to one process.
     pub fn mark_down(&mut self, now: Tick) {
-        self.down_since.get_or_insert(now);
-        self.failures = 0;
+        let since = *self.down_since.get_or_insert(now);
+        let is_flapping = self.returned.is_some_and(|returned| since <= returned + HOLD_DOWN);
+        self.failures = if is_flapping { MAX_FAILURES } else { 0 };
     }
 
     pub fn state(&self) -> LinkState {
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn only_a_peer_that_keeps_disappearing_has_an_unstable_link() {
-        assert_eq!(link("xddd...xddd.."), "SWWWWWWSWWWUU");
+        assert_eq!(link("xddd...xddd.."), "SWWWWWWSBBBUU");
         assert_eq!(link("d...........d."), "WWWWWWWWWWWWWW");
     }
 
