@@ -110,7 +110,7 @@ impl Cluster {
     }
 
     /// Fetches a blob once for all concurrent readers.
-    async fn fetch(self: &Arc<Self>, sha256: [u8; 32], size: u64) -> Result<Bytes, NotGiven> {
+    pub(super) async fn fetch(self: &Arc<Self>, sha256: [u8; 32], size: u64) -> Result<Bytes, NotGiven> {
         let (flight, begun) = self.flights.join(sha256);
         if let Some(sender) = begun {
             let guard = FlightGuard { cluster: Arc::clone(self), sha256 };

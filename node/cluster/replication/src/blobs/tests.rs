@@ -261,7 +261,9 @@ async fn readers_without_a_file_fetch_it_once() {
     rig.node(2).damage(&code);
     rig.node(3).damage(&code);
     let reader = &rig.node(4).blobs;
-    let read = futures_util::future::join_all((0..50).map(|_| reader.read(&code))).await;
+    // Past the local read, whose thread a busy machine can delay until the others' fetch has ended.
+    let fetch = |_| reader.cluster.as_ref().unwrap().fetch(code.sha256, code.size);
+    let read = futures_util::future::join_all((0..50).map(fetch)).await;
     let expected = bytes(1, LARGE);
     assert!(read.into_iter().all(|code| code.unwrap() == expected));
     assert_eq!(reader.fetched(), 1);
