@@ -108,6 +108,10 @@ impl Groups {
         let (live, voters) = surveyed?;
         let mut health = Arc::unwrap_or_clone(self.health());
         health.reports.extend(answers.into_iter().filter_map(|(node, answer)| Some((node, answer.ok()?.report))));
+        // A brief lag in the last report of a failed leader says nothing about the present.
+        for (_, report) in health.reports.iter_mut().filter(|(node, _)| !live.contains(**node)) {
+            report.followers.retain(|(.., state)| *state > ReplicaState::Lagging);
+        }
         Ok((live, self.layout_of(&voters, Arc::new(health)).map_err(unreadable)?))
     }
 
