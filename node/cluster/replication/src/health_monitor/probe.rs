@@ -33,3 +33,11 @@ impl PeerCall for Probe {
     const LANE: Lane = Lane::Control;
     type Answer = ProbeAnswer;
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<super::Probe>();
+    }
+}

@@ -118,3 +118,18 @@ impl Peers {
 fn decode<T: DeserializeOwned>(answer: &[u8]) -> Result<T, PeerError> {
     codec::decode(answer).map_err(|error| PeerError::Lost(format!("failed to decode response: {error}")))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_frozen() {
+        let (caller, within) = ((Some(NodeId(1)), "n".to_owned()), Duration::from_secs(4));
+        let call = DetouredCall { caller, to: NodeId(2), call: 3, lane: Lane::Bulk, within, body: vec![5] };
+        let layout = (Some(1_u64), "n", 2_u64, 3_u16, 2_u32, (4_u64, 0_u32), vec![5_u8]);
+        assert_eq!(codec::encode(&call), codec::encode(&layout));
+        let answers = (DetourAnswer::Answered(vec![5]), DetourAnswer::Unserved, DetourAnswer::NotSent("a".to_owned()));
+        assert_eq!(codec::encode(&answers), codec::encode(&((0_u32, vec![5_u8]), 1_u32, (2_u32, "a"))));
+    }
+}
