@@ -35,7 +35,8 @@ impl Operator<'_> {
         self.fleet.reconfigure(first, |settings| settings.shared = "")?;
         self.await_settings(&Expected { retention: Some("90d"), max_memory_mb: 1024, is_conflict: false })?;
         self.fleet.reconfigure(second, |settings| settings.shared = "")?;
-        self.await_settings(&Expected { retention: None, max_memory_mb: 512, is_conflict: false })
+        // The default is the memory of the largest node.
+        self.await_settings(&Expected { retention: None, max_memory_mb: 2048, is_conflict: false })
     }
 
     fn await_settings(&mut self, expected: &Expected) -> Result<()> {
