@@ -74,34 +74,42 @@ pub struct VoterLayout {
 }
 
 impl VoterLayout {
-    /// The quorums that serve this node now.
+    /// The quorums that serve this node now. A leader needs links to this node and to its followers.
     pub fn quorums(&self, running: &Reachable) -> Vec<Quorum> {
-        let serves_here = |leader| self.health.link(leader, self.health.here) < LinkState::Broken;
-        self.quorums_below(running, ReplicaState::Behind, LinkState::Broken, serves_here)
+        let works = |one: NodeId, other: NodeId| self.health.link(one, other) < LinkState::Broken;
+        self.best_quorums(running, ReplicaState::Behind, |voter, chosen| {
+            works(voter, chosen.first().copied().unwrap_or(self.health.here))
+        })
     }
 
-    /// The quorums that an operator can rely on: without a voter that lags, or a link that may be flapping.
+    /// The quorums that an operator can rely on: without a voter that lags, or a link that may be flapping. All of their
+    /// voters have links to each other, because any of them may have the longest log, and must then win the election.
     pub(super) fn stable_quorums(&self, running: &Reachable) -> Vec<Quorum> {
-        self.quorums_below(running, ReplicaState::Lagging, LinkState::Unstable, |_| true)
+        self.best_quorums(running, ReplicaState::Lagging, |voter, chosen| {
+            chosen.iter().all(|other| self.health.link(voter, *other) < LinkState::Unstable)
+        })
     }
 
-    /// Each group's quorum under its best possible leader, which needs links to the other voters.
-    fn quorums_below(
+    /// Tries each voter that is better than `limit` as a leader, and adds the others that `fit` the chosen ones.
+    fn best_quorums(
         &self,
         running: &Reachable,
-        replica_limit: ReplicaState,
-        link_limit: LinkState,
-        may_lead: impl Fn(NodeId) -> bool,
+        limit: ReplicaState,
+        fits: impl Fn(NodeId, &[NodeId]) -> bool,
     ) -> Vec<Quorum> {
-        let health = &self.health;
-        let are_linked = |one: NodeId, other: NodeId| health.link(one, other) < link_limit;
         let best_quorum = |(group, configs): &(GroupId, Vec<Vec<NodeId>>)| {
-            let is_healthy = |voter: NodeId| running.contains(voter) && health.replica(*group, voter) < replica_limit;
-            let under = |leader: NodeId| {
-                let can_lead = is_healthy(leader) && may_lead(leader);
-                weakest_quorum(*group, configs, |voter| can_lead && is_healthy(voter) && are_linked(leader, voter))
+            let mut healthy: BTreeSet<NodeId> = configs.iter().flatten().copied().collect();
+            healthy.retain(|voter| running.contains(*voter) && self.health.replica(*group, *voter) < limit);
+            let under = |leader: &NodeId| {
+                let mut chosen = vec![*leader];
+                for voter in &healthy {
+                    chosen.extend(fits(*voter, &chosen).then_some(*voter));
+                }
+                chosen
             };
-            let quorums = configs.iter().flatten().copied().filter_map(under);
+            let candidates = healthy.iter().filter(|leader| fits(**leader, &[])).map(under).chain([Vec::new()]);
+            let quorums =
+                candidates.filter_map(|chosen| weakest_quorum(*group, configs, |voter| chosen.contains(&voter)));
             quorums.max_by_key(|quorum| (quorum.spare_voters(), quorum.reachable.len()))
         };
         self.groups.iter().filter_map(best_quorum).collect()

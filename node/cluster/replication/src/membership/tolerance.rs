@@ -148,6 +148,7 @@ mod tests {
             let health = ClusterHealth::with_links(&[(2, 3, state)]);
             assert_eq!(needed(&[&[1, 2, 3]], &health), [1]);
             assert_eq!(needed(&[&[1, 2, 3, 4, 5]], &health), [0; 0]);
+            assert_eq!(needed(&[&[1, 2, 3, 4, 6]], &health), [1, 4], "with node 6 down");
         }
     }
 
