@@ -206,7 +206,9 @@ impl HealthMonitor {
         let leaders = self.peers.keys().copied().filter(|node| self.members.conditions(*node).leads);
         // A node that has lost its peers altogether knows no leader, but has not recovered.
         let is_flapping = own.links.values().any(|link| *link >= LinkState::Unstable);
-        let stays_unhealthy = own.is_isolated && (is_flapping || self.members.own_conditions().is_unhealthy);
+        // Its lease ends before gossip gives the peers up, whereas `is_isolated` follows later.
+        let lacks_lease = self.groups.isolated_for() >= TICK / 2;
+        let stays_unhealthy = lacks_lease && (is_flapping || self.members.own_conditions().is_unhealthy);
         if health.is_healthy(leaders.chain(self.followed_leaders())) && !stays_unhealthy {
             self.last_healthy = self.now;
         }
