@@ -63,6 +63,12 @@ impl Latency {
         Duration::from_micros(self.round_trip_us.load(Ordering::Relaxed))
     }
 
+    /// The quickest recent round trip to `node`. The median also grows while a near node is short of CPU.
+    pub fn shortest_round_trip(&self, node: NodeId) -> Duration {
+        let peers = self.peers.lock();
+        peers.get(&node).and_then(|samples| samples.round_trips.iter().min().copied()).unwrap_or_default()
+    }
+
     /// The time for `count` appends in sequence, at most [`MAX_EXTENSION`].
     pub fn appends(&self, count: u32) -> Duration {
         self.append().saturating_mul(count).min(MAX_EXTENSION)

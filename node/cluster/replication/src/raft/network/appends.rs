@@ -44,7 +44,8 @@ impl Follower for Link {
 
     async fn wants_more(&self, last: Option<LogId>) {
         // `meta` keeps to one append at a time, as the simulation of its leases assumes.
-        let is_pipelined = self.group != GroupId::Meta && self.timers.latency.round_trip() >= PIPELINED_ROUND_TRIP;
+        let is_pipelined =
+            self.group != GroupId::Meta && self.timers.latency.shortest_round_trip(self.to) >= PIPELINED_ROUND_TRIP;
         let metrics = || Some(self.hosted.upgrade()?.read().get(&self.group)?.metrics());
         let Some(mut metrics) = is_pipelined.then(metrics).flatten() else { return pending().await };
         while metrics.borrow_watched().last_log_index <= last.map(|id| id.index) {
