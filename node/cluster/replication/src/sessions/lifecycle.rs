@@ -20,6 +20,8 @@ const LOG_TARGET: &str = "node::cluster::session";
 
 /// Retry delay while there is no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The time in which peers learn of a change in this node's health.
+const REPORT_DELAY: Duration = Duration::from_millis(1500);
 /// Failed attempts between "waiting for a leader" warnings.
 const WARN_EVERY: u32 = 5;
 /// How long startup waits for shards once `meta` has a leader. One shard without a quorum must not keep the node from
@@ -110,8 +112,13 @@ async fn propose(groups: &Groups, command: MetaCommand) -> Result<SessionId, Ses
 /// As [`open`].
 #[boxed]
 pub async fn next(groups: &Groups, node_name: &str) -> Result<SessionId, SessionError> {
-    // The new session would expire too. The sender lives as long as the groups.
-    let _ = groups.shared_health().watch().wait_for(|health| health.disk(groups.node()) != DiskState::Hanging).await;
+    // The new session would expire too, until the leader has probed this node again.
+    let hangs = || groups.health().disk(groups.node()) == DiskState::Hanging;
+    let mut has_hung = hangs();
+    while has_hung {
+        has_hung = hangs();
+        tokio::time::sleep(REPORT_DELAY).await;
+    }
     let mine = groups.session();
     if let Some(newest) = newest(groups).filter(|newest| newest.open && mine.is_none_or(|mine| newest.session > mine)) {
         groups.opened(newest.session);
