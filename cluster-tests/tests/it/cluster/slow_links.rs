@@ -13,7 +13,7 @@ use rand::RngCore;
 use serde_json::{Value, json};
 
 const RECORD_BYTES: usize = 500_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_secs(60);
 
 fn random_text(bytes: usize) -> String {
     let mut random = vec![0; bytes / 2];
@@ -47,7 +47,7 @@ fn assert_catches_up(cluster: &Cluster, bytes: usize) {
         groups.iter().find(|group| group["group"] == shard).and_then(|group| group[field].as_u64())
     };
     let (goal, far) = (index(&cluster.nodes[0], "last_log").unwrap(), &cluster.nodes[2]);
-    wait::until(PATIENCE, "the node to catch up", || {
+    wait::until(DEADLINE, "the node to catch up", || {
         assert!(received(far) < bytes * 3 / 2, "it has missed {bytes} bytes, and received {}", received(far));
         index(far, "applied") >= Some(goal)
     });
@@ -82,12 +82,12 @@ mod slow {
             network.limit_bandwidth(3, 50_000_000);
             cluster.nodes[2].start_again();
             let far = &cluster.nodes[2];
-            wait::until(PATIENCE, "most of the snapshot", || received(far) > MISSED * 6 / 10);
+            wait::until(DEADLINE, "most of the snapshot", || received(far) > MISSED * 6 / 10);
             network.set_all(3, Link { is_cut: true, ..Link::default() });
             let bulk = r#"whisp_peer_connections{lane="bulk"}"#;
             let open = || cluster.nodes[..2].iter().map(|node| node.metric(bulk)).sum::<f64>();
             let before = open();
-            wait::until(PATIENCE, "its connection to fail", || open() < before);
+            wait::until(DEADLINE, "its connection to fail", || open() < before);
             network.heal();
             assert_catches_up(&cluster, MISSED);
             assert_eq!(far.log().matches("receiving a snapshot").count(), 1);
