@@ -81,12 +81,17 @@ fn restart_into_a_dispute(offset_seconds: i64) {
     // Its daily tick was four hours ago.
     let cron = json!({ "cron": format!("0 {} * * *", (before / 3_600_000 - 5) % 24) });
     let daily = TestFeed::create(&cluster.nodes[1], "daily", "alarms/alarm", &cron);
+    // Several, because a feed that moves to another node is loaded again anyway.
+    let often = ["a", "b", "c", "d", "e", "f"]
+        .map(|name| TestFeed::create(&cluster.nodes[1], name, "alarms/alarm", &json!({ "cron": "* * * * * *" })));
 
     cluster.nodes[2].start_again();
     await_problem(&cluster.nodes[0], "clock_offset", "it is 8 h");
     assert_eq!(expiry(&cluster.nodes[2], "before"), before);
     assert!(expiry(&cluster.nodes[2], "during") >= before + 1000 * offset_seconds.max(0).cast_unsigned());
-    TestFeed::create(&cluster.nodes[1], "often", "alarms/alarm", &json!({ "cron": "* * * * * *" })).wait_for_fires(3);
+    for feed in often {
+        feed.wait_for_fires(3);
+    }
     assert_eq!(daily.payloads().len(), 0, "a schedule has fired for a tick from before it existed");
 }
 

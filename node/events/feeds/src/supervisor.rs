@@ -60,7 +60,7 @@ struct Supervisor {
     slots: HashMap<Key, Slot>,
     /// By wall-clock time in milliseconds since the epoch.
     timers: BTreeSet<(u64, Key)>,
-    /// The latest time that the timers may rest on.
+    /// The latest time that the timers may rest on. A schedule from a dispute begins by the latest clock.
     latest_ms: u64,
     tasks: JoinSet<(Key, Option<u64>)>,
     runs: Arc<Semaphore>,
@@ -190,7 +190,7 @@ impl Supervisor {
             }
             self.latest_ms = 0;
         }
-        self.latest_ms = self.latest_ms.max(clock::unix_ms());
+        self.latest_ms = self.latest_ms.max(clock::latest_ms());
     }
 
     /// Scans for moved feeds if necessary, and brings one chunk of the outdated ones up to date.
