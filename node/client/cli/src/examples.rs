@@ -48,6 +48,8 @@ const EXAMPLES: &[&str] = &[
     "activation result --last",
     "logs hello --follow",
     "logs --since 1h --search timeout",
+    "stats --since 24h",
+    "stats hello --since 3h --upto 2h",
     "package create mail --param sender shop@example.com",
     "package update mail --param-file mail.json",
     "package bind /whisk.system/utils tools",

@@ -107,6 +107,8 @@ enum Command {
     /// Follow, cancel and rerun the maps that `whisp action map` starts
     #[command(subcommand)]
     Map(Box<whisp_client::commands::map::Command>),
+    /// Show the calls, errors and latency of functions, sequences and apps
+    Stats(Box<whisp_client::commands::stats::Arguments>),
     /// Give people and programs their own keys, with a role and a lifetime
     #[command(subcommand)]
     Key(Box<whisp_client::commands::key::Command>),
@@ -290,6 +292,7 @@ fn parse_and_run(arguments: Vec<OsString>) -> ExitCode {
         Command::Key(command) => return exit_as_client(whisp_client::commands::key::run(*command)),
         Command::State(command) => return exit_as_client(whisp_client::commands::state::run(*command)),
         Command::Map(command) => return exit_as_client(whisp_client::commands::map::run(*command)),
+        Command::Stats(arguments) => return exit_as_client(arguments.run()),
         Command::Login(command) => return exit_as_client(command.run()),
         Command::Logout(connection) => return exit_as_client(whisp_client::commands::login::logout(&connection)),
         Command::Context(command) => return exit_as_client(whisp_client::commands::context::run(*command)),

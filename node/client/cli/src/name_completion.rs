@@ -74,7 +74,7 @@ fn expected(root: Command, before: &[OsString]) -> Option<Listing> {
     let id = given.iter().map(|argument| argument.get_id().as_str()).find(has_cursor)?;
     Some(match (parsed.subcommand_name()?, id) {
         (_, "name") if matches!(command.get_name(), "create" | "bind") => return None,
-        ("action" | "activation", "name") | (_, "action") => Listing::Entities(Collection::Actions),
+        ("action" | "activation" | "map" | "stats", "name") | (_, "action") => Listing::Entities(Collection::Actions),
         ("trigger", "name") | (_, "trigger") => Listing::Entities(Collection::Triggers),
         ("package", "name" | "package") => Listing::Entities(Collection::Packages),
         ("rule", "name") => Listing::Entities(Collection::Rules),

@@ -25,6 +25,8 @@ mod rule;
 #[doc(hidden)]
 pub mod state;
 #[doc(hidden)]
+pub mod stats;
+#[doc(hidden)]
 pub mod suggest;
 mod summary;
 #[doc(hidden)]

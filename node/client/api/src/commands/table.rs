@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal};
 
+use comfy_table::{Table, presets::NOTHING};
 use serde_json::Value;
 
 use super::{api::reports, property::program};
@@ -23,4 +24,13 @@ pub fn time_cell(unix_ms: &Value) -> String {
 
 pub fn print_table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Result<(), Error> {
     reports::print_table(header, rows)
+}
+
+pub(super) fn render(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    let mut table = Table::new();
+    table.load_style(NOTHING).add_row(header.to_vec()).add_rows(rows);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
+    }
+    table.trim_fmt()
 }

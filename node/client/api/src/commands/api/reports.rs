@@ -1,6 +1,5 @@
 //! `api usage` and `api logs`.
 
-use comfy_table::{Table, presets::NOTHING};
 use serde_json::Value;
 
 use crate::{Connection, DEFAULT_NAMESPACE, Error, Route, commands::activation::time, output};
@@ -116,10 +115,5 @@ pub(in crate::commands) fn time_cell(unix_ms: &Value) -> String {
 }
 
 pub(in crate::commands) fn print_table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Result<(), Error> {
-    let mut table = Table::new();
-    table.load_style(NOTHING).add_row(header.to_vec()).add_rows(rows);
-    for column in table.column_iter_mut() {
-        column.set_padding((0, 2));
-    }
-    output::line(&table.trim_fmt())
+    output::line(&crate::commands::table::render(header, rows))
 }

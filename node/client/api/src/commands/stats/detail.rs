@@ -1,0 +1,79 @@
+//! The figures of one function, sequence or app.
+
+use super::document::{Bucket, Figures, Percentiles, Stats, Version, count, latency, share};
+use crate::{
+    commands::{activation::time, table},
+    name::shell_word,
+    output::{self, bold, clean},
+};
+
+pub fn paragraphs(stats: &Stats, name: &str, period_flags: &str) -> Vec<String> {
+    if stats.total.activations == 0 {
+        return vec![format!("{} had no calls {}. For a longer period, use --since.", bold(name), stats.period())];
+    }
+    let mut paragraphs = vec![format!("{} {}", bold(name), stats.period()), summary(&stats.total)];
+    if !stats.versions.is_empty() {
+        let row = |it: &Version| [clean(&it.version).into_owned()].into_iter().chain(it.figures.cells()).collect();
+        let header = [&["VERSION"][..], &Figures::COLUMNS].concat();
+        paragraphs.push(table::render(&header, stats.versions.iter().map(row)));
+    }
+    paragraphs.extend(error_periods(stats));
+    if stats.total.errors() > 0 {
+        let filter = if stats.knows_http_statuses() { "--errors" } else { "--status failure" };
+        let command = format!("whisp activation list {} {filter} {period_flags}", shell_word(name));
+        paragraphs.push(output::advice(format_args!("To list the errors that have a record, run `{command}`.")));
+    }
+    paragraphs
+}
+
+fn summary(total: &Figures) -> String {
+    let causes = [
+        ("application error", total.application_errors),
+        ("developer error", total.developer_errors),
+        ("internal error", total.internal_errors),
+        ("returned 5xx", total.errors().saturating_sub(total.failures)),
+    ];
+    let statuses = total.http_statuses.iter().map(|(class, calls)| (class.as_str(), *calls));
+    let cpu = total.cpu.map(|it| format!("mean {:.1}ms, from {}", it.mean_ms, count(it.samples, "sample")));
+    let memory = total
+        .memory
+        .map(|it| format!("peak {} MB, from {}", it.peak_bytes.div_ceil(1 << 20), count(it.samples, "sample")));
+    let rows = [
+        ("Calls", Some(total.activations.to_string())),
+        ("Errors", Some(share(total.errors(), total.activations))),
+        ("Causes", breakdown(causes)),
+        ("HTTP", breakdown(statuses)),
+        ("Duration", total.duration.map(percentiles)),
+        ("Waiting", total.wait.map(percentiles)),
+        ("Cold starts", Some(share(total.cold_starts, total.activations))),
+        ("CPU time", cpu),
+        ("Memory", memory),
+    ];
+    let lines = rows.into_iter().filter_map(|(label, value)| Some(format!("{label:<13}{}", value?)));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// The classes that have calls, if any does.
+fn breakdown<'a>(classes: impl IntoIterator<Item = (&'a str, u64)>) -> Option<String> {
+    let used = classes.into_iter().filter(|(_, calls)| *calls > 0);
+    let parts: Vec<String> = used.map(|(class, calls)| format!("{}: {calls}", clean(class))).collect();
+    (!parts.is_empty()).then(|| parts.join(", "))
+}
+
+fn percentiles(Percentiles { p50, p95, p99, max }: Percentiles) -> String {
+    let [p50, p95, p99, max] = [p50, p95, p99, max].map(latency);
+    format!("p50 {p50}, p95 {p95}, p99 {p99}, max {max}")
+}
+
+/// A table with a row for each run of steps that all have errors.
+fn error_periods(stats: &Stats) -> Option<String> {
+    let row = |run: &[Bucket]| {
+        let start = run.first()?.start;
+        let end = run.last()?.start.saturating_add(stats.step).min(stats.upto);
+        let calls: u64 = run.iter().map(|bucket| bucket.figures.activations).sum();
+        let errors = run.iter().map(|bucket| bucket.figures.errors()).sum();
+        Some(vec![time::local(start), time::local(end), calls.to_string(), share(errors, calls)])
+    };
+    let rows: Vec<_> = stats.buckets.split(|bucket| bucket.figures.errors() == 0).filter_map(row).collect();
+    (!rows.is_empty()).then(|| table::render(&["ERRORS FROM", "TO", "CALLS", "ERRORS"], rows.into_iter()))
+}

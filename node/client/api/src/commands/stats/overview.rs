@@ -1,0 +1,58 @@
+//! The table of a namespace's functions, sequences and apps.
+
+use std::cmp::Reverse;
+
+use super::document::{Entry, Figures, Stats, count};
+use crate::{commands::table, name::shell_word, output};
+
+/// Lists every entry with errors, and `limit` others.
+pub fn paragraphs(stats: &Stats, limit: usize, period_flags: &str) -> Vec<String> {
+    let mut entries: Vec<&Entry> = stats.actions.iter().chain(stats.sequences.iter().flatten()).collect();
+    if entries.is_empty() {
+        return vec![format!("No calls {}. For a longer period, use --since.", stats.period())];
+    }
+    entries.sort_by_key(|entry| (Reverse((entry.figures.errors(), entry.figures.activations)), &entry.name));
+    let failing = entries.partition_point(|entry| entry.figures.errors() > 0);
+    let shown = if limit == 0 { entries.len() } else { failing.saturating_add(limit).min(entries.len()) };
+
+    let header = [&["NAME", "TYPE"][..], &Figures::COLUMNS].concat();
+    let mut paragraphs = vec![
+        format!("{} {}", calls_and_errors(stats.total.activations, stats.total.errors()), stats.period()),
+        table::render(&header, entries[..shown].iter().copied().map(row)),
+    ];
+    let mut notes = Vec::new();
+    if shown < entries.len() {
+        notes.push(format!("{} more had no errors; --limit 0 lists all.", entries.len() - shown));
+    }
+    notes.extend(unlisted(stats));
+    match stats.sequences.as_deref() {
+        None => notes.push("This host shows a sequence only if you name it.".to_owned()),
+        Some([]) => {}
+        Some(_) => notes.push("The total counts the steps of a sequence, and not the sequence itself.".to_owned()),
+    }
+    if failing > 0 {
+        let name = shell_word(&entries[0].name);
+        notes.push(output::advice(format_args!("For details, run `whisp stats {name} {period_flags}`.")));
+    }
+    paragraphs.extend((!notes.is_empty()).then(|| notes.join("\n")));
+    paragraphs
+}
+
+fn row(entry: &Entry) -> Vec<String> {
+    let labels = [entry.name.as_str(), entry.r#type.as_deref().unwrap_or("-")];
+    labels.into_iter().map(|text| output::clean(text).into_owned()).chain(entry.figures.cells()).collect()
+}
+
+/// What is in the total, but in none of the host's entries.
+fn unlisted(stats: &Stats) -> Option<String> {
+    let rest = |figure: fn(&Figures) -> u64| {
+        stats.actions.iter().fold(figure(&stats.total), |rest, entry| rest.saturating_sub(figure(&entry.figures)))
+    };
+    let calls = rest(|figures| figures.activations);
+    let others = calls_and_errors(calls, rest(Figures::errors));
+    (calls > 0).then(|| format!("The host lists only the {} busiest. The others had {others}.", stats.actions.len()))
+}
+
+fn calls_and_errors(calls: u64, errors: u64) -> String {
+    format!("{} and {}", count(calls, "call"), count(errors, "error"))
+}

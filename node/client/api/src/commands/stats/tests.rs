@@ -1,0 +1,59 @@
+use serde_json::{Value, json};
+
+use super::{document::share, *};
+
+fn stats(members: &Value) -> Stats {
+    let mut document = json!({
+        "since": 0, "upto": 230_000, "step": 60_000, "truncated": false, "completeSince": 0,
+        "total": { "activations": 100, "errors": 3, "failures": 1 }, "buckets": [], "actions": [],
+    });
+    document.as_object_mut().unwrap().extend(members.as_object().unwrap().clone());
+    serde_json::from_str(&document.to_string()).unwrap()
+}
+
+#[track_caller]
+fn assert_has(paragraphs: &[String], parts: &[&str]) {
+    let text = paragraphs.join(" ").split_whitespace().collect::<Vec<_>>().join(" ");
+    for part in parts {
+        assert!(text.contains(part), "no {part:?} in: {text}");
+    }
+}
+
+#[test]
+fn the_overview_hides_no_error() {
+    let entry = |name: &str, calls: u64, errors: u64| json!({ "name": name, "activations": calls, "errors": errors });
+    let actions = [entry("busy", 60, 0), entry("calm", 30, 0), entry("a b", 2, 2)];
+    let stats = stats(&json!({ "actions": actions, "sequences": [entry("both", 4, 1)] }));
+    let expected = [
+        "STARTS a b - 2 2 (100%) - - - 0 both - 4 1 (25.0%) - - - 0 busy - 60 0 - - - 0 1 more had no errors",
+        "The others had 8 calls and 1 error.",
+        "`whisp stats 'a b' --since 1`",
+    ];
+    assert_has(&overview::paragraphs(&stats, 1, "--since 1"), &expected);
+}
+
+#[test]
+fn adjacent_steps_with_errors_are_one_period() {
+    let bucket = |minute: u64, errors: u64| json!({ "start": minute * 60_000, "activations": 25, "errors": errors });
+    let stats = stats(&json!({ "buckets": [bucket(0, 1), bucket(1, 1), bucket(2, 0), bucket(3, 1)] }));
+    let [a, b, c, d] = [0, 120_000, 180_000, 230_000].map(time::local);
+    let periods = format!("{a} {b} 50 2 (4.0%) {c} {d} 25 1 (4.0%)");
+    assert_has(&detail::paragraphs(&stats, "f", "--since 1"), &[&periods, "returned 5xx: 2", "f --errors --since 1`"]);
+}
+
+#[test]
+fn figures_from_records_say_so() {
+    assert_eq!(stats(&json!({ "source": "counts", "countedSince": 0 })).caveats(), None);
+    let mixed = stats(&json!({ "source": "mixed", "countedSince": 60_000 }));
+    assert_has(mixed.caveats().as_slice(), &[&format!("before {} come from stored records", time::local(60_000))]);
+
+    let old = stats(&json!({ "total": { "activations": 4, "failures": 1 }, "truncated": true }));
+    assert_has(old.caveats().as_slice(), &["These figures come from stored records", "5xx", "truncated"]);
+    assert_has(&detail::paragraphs(&old, "f", ""), &["Errors 1 (25.0%)", "f --status failure"]);
+}
+
+#[test]
+fn a_share_is_not_rounded_to_none_or_all() {
+    let shares = [0, 1, 99_999, 100_000].map(|part| share(part, 100_000));
+    assert_eq!(shares, ["0", "1 (<0.1%)", "99999 (99.9%)", "100000 (100%)"]);
+}
