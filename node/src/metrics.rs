@@ -2,6 +2,7 @@
 //! defines them all.
 
 pub(crate) mod classic;
+pub(crate) mod functions;
 
 use std::fmt;
 

@@ -290,6 +290,9 @@ pub enum ShardOp {
     /// [`ShardReply::Finished`].
     #[doc(hidden)]
     ForgetSessions(Arc<crate::forgotten::ForgottenSessions>),
+    /// Answered with [`ShardReply::Accepted`] or [`ShardReply::Duplicate`].
+    #[doc(hidden)]
+    AddCalls(Arc<crate::call_stats::AddCalls>),
 }
 
 /// Logs above this many bytes go into the shard as parts, so that no entry exceeds [`MAX_ENTRY`].

@@ -240,7 +240,7 @@ impl ShardOp {
             Self::AddUsage(_) => Feature::Usage.required_level(),
             Self::Keyed(_) | Self::Withdraw { .. } | Self::ExpireKeys => Feature::IdempotencyKeys.required_level(),
             Self::Cancel(_) => Feature::Cancellation.required_level(),
-            Self::ForgetSessions(_) => FeatureLevel::RELEASE_0_6,
+            Self::ForgetSessions(_) | Self::AddCalls(_) => FeatureLevel::RELEASE_0_6,
             Self::Incident(_) | Self::Map(_) => FeatureLevel::INCARNATIONS,
             Self::Purge(_) | Self::Kv(_) => FeatureLevel::APPLICATIONS,
             Self::Fire(_) | Self::AcceptStep(_) | Self::Advance(_) => FeatureLevel::PROGRAMMING_MODEL,

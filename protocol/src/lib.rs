@@ -17,6 +17,8 @@ pub mod app;
 pub mod backup;
 #[doc(hidden)]
 pub mod built;
+#[doc(hidden)]
+pub mod call_stats;
 pub mod cancel;
 pub mod cluster;
 pub mod codec;

@@ -225,6 +225,7 @@ fn weight(entry: &Entry) -> usize {
                 ShardOp::Kv(write) => write.changes.iter().map(protocol::kv::Change::weight).sum(),
                 // It reads much more than it holds, so it must not run on the Raft runtime.
                 ShardOp::Purge(_) | ShardOp::Map(_) | ShardOp::ForgetSessions(_) => BRIEF_BYTES + 1,
+                ShardOp::AddCalls(_) | ShardOp::DropBefore { .. } => BRIEF_BYTES + 1,
                 _ => 0,
             });
             sizes.sum()

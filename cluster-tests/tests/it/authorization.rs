@@ -121,6 +121,7 @@ fn api_table() -> Vec<Row> {
         ("GET", "~/logsearch", none(), OWNER),
         ("GET", "~/buildlogs", none(), OWNER),
         ("GET", "~/activationstats", none(), OWNER),
+        ("GET", "~/metrics", none(), OWNER),
         ("GET", "~/maps", none(), OWNER),
         ("POST", "~/maps", json!({ "action": "absent" }), owner(404)),
         ("GET", "~/maps/limits", none(), OWNER),

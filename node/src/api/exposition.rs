@@ -22,7 +22,7 @@ const CLASSIC_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 const MAX_CONNECTIONS: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Format {
+pub(super) enum Format {
     OpenMetrics,
     Classic,
 }
@@ -30,16 +30,30 @@ enum Format {
 /// 200 · 400 unknown `format`.
 pub(super) fn get(request: &HttpRequest, registry: &Registry) -> Result<HttpResponse, ApiError> {
     let format = format(request)?;
-    let text = metrics::render(registry).map_err(|error| {
-        tracing::error!(%error, "failed to encode metrics");
-        ApiError::default_of(ErrorCode::Internal)
-    })?;
-    let mut response = match format {
-        Format::OpenMetrics => respond::with_type(metrics::CONTENT_TYPE, text),
-        Format::Classic => respond::with_type(CLASSIC_CONTENT_TYPE, classic::convert(&text)),
-    };
-    response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
-    Ok(response)
+    Ok(format.respond(format.render(registry)?))
+}
+
+impl Format {
+    pub fn render(self, registry: &Registry) -> Result<String, ApiError> {
+        let text = metrics::render(registry).map_err(|error| {
+            tracing::error!(%error, "failed to encode metrics");
+            ApiError::default_of(ErrorCode::Internal)
+        })?;
+        Ok(match self {
+            Self::OpenMetrics => text,
+            Self::Classic => classic::convert(&text),
+        })
+    }
+
+    pub fn respond(self, text: String) -> HttpResponse {
+        let content_type = match self {
+            Self::OpenMetrics => metrics::CONTENT_TYPE,
+            Self::Classic => CLASSIC_CONTENT_TYPE,
+        };
+        let mut response = respond::with_type(content_type, text);
+        response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
+        response
+    }
 }
 
 /// Like [`get`], for servers other than the API's.
@@ -61,7 +75,7 @@ pub(crate) fn serve_metrics(listener: TcpListener, registry: Arc<Registry>) -> i
     Ok(server.disable_signals().shutdown_timeout(1).listen(listener)?.run())
 }
 
-fn format(request: &HttpRequest) -> Result<Format, ApiError> {
+pub(super) fn format(request: &HttpRequest) -> Result<Format, ApiError> {
     match request.query_string().split('&').find_map(|pair| pair.strip_prefix("format=")) {
         Some("openmetrics") => Ok(Format::OpenMetrics),
         Some("prometheus") => Ok(Format::Classic),

@@ -383,7 +383,8 @@ async fn resource(
         (&Method::POST, ["activations", id, "retry"]) => active::retry(call, namespace, id).await,
         (_, ["maps", rest @ ..]) => Box::pin(maps::route(call, namespace, rest, body)).await,
         (_, ["dead-letters", rest @ ..]) => dead_letters::route(call, namespace, rest).await,
-        (&Method::GET, ["activationstats"]) => activation_stats::get(call, namespace).await,
+        (&Method::GET, ["activationstats"]) => Box::pin(activation_stats::get(call, namespace)).await,
+        (&Method::GET, ["metrics"]) => Box::pin(activation_stats::scrape(call, namespace)).await,
 
         (&Method::GET, ["apps", rest @ ..]) => app_list::get(call, namespace, rest).await,
         (&Method::GET, ["appstats", rest @ ..]) => apps::stats(call, namespace, rest).await,

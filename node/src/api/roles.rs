@@ -26,7 +26,7 @@ pub(super) fn needed(method: &Method, path: &[&str]) -> Role {
             | "canaries" | "builds" | "secrets" | "activations" | "active-activations" | "activationsearch"
             | "activationstats" | "livelogs" | "logsearch" | "apps" | "appstats" | "hosts" | "apis" | "apiusage"
             | "apilogs" | "apikeys" | "apisharing" | "sharedapis" | "scales" | "tasks" | "usage" | "limits"
-            | "rollouts" | "schedules" | "ingress" | "ordering-keys" | "uploads",
+            | "rollouts" | "schedules" | "ingress" | "ordering-keys" | "uploads" | "metrics",
             _,
         ) => Role::Viewer,
         // Dead letters show their payloads and builds may print variables, so reading them needs this role too.

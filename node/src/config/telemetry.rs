@@ -10,6 +10,8 @@ use super::{Address, ConfigError};
 
 /// Where OTLP/HTTP collectors receive traces.
 const TRACES_PATH: &str = "/v1/traces";
+/// A function has up to 48 series, and a scrape needs no key.
+const MAX_FUNCTIONS: usize = 1000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Metrics {
@@ -17,6 +19,8 @@ pub(crate) struct Metrics {
     pub addr: Option<SocketAddr>,
     /// Whether the API's listeners serve `/metrics`. Default: unless there is an `addr`.
     pub on_api: bool,
+    /// How many functions have series of their own.
+    pub max_functions: usize,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -24,6 +28,7 @@ pub(crate) struct Metrics {
 pub(crate) struct RawMetrics {
     pub addr: Option<Address>,
     on_api: Option<bool>,
+    max_functions: usize,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -37,7 +42,10 @@ pub(crate) struct RawTracing {
 impl RawMetrics {
     pub fn checked(&self) -> Result<Metrics, ConfigError> {
         let addr = self.addr.clone().map(|addr| addr.listen("metrics.addr")).transpose()?;
-        Ok(Metrics { addr, on_api: self.on_api.unwrap_or(addr.is_none()) })
+        if self.max_functions > MAX_FUNCTIONS {
+            return Err(ConfigError::invalid("metrics.max_functions", format!("must be 0 to {MAX_FUNCTIONS}")));
+        }
+        Ok(Metrics { addr, on_api: self.on_api.unwrap_or(addr.is_none()), max_functions: self.max_functions })
     }
 }
 
@@ -96,6 +104,16 @@ mod tests {
                 "tracing.sample_ratio: must be 0 to 1"
             );
         }
+    }
+
+    #[test]
+    fn the_functions_with_series_are_bounded() {
+        let checked = |text: &str| parse::<RawMetrics>(text).unwrap().checked();
+        assert_eq!(checked("").unwrap().max_functions, 0);
+        assert_eq!(
+            checked("max_functions = 1001").unwrap_err().to_string(),
+            "metrics.max_functions: must be 0 to 1000"
+        );
     }
 
     #[test]

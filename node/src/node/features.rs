@@ -9,7 +9,7 @@ use whisp_containers::disk_space::SpaceRequester;
 use whisp_entities::auth::Users;
 use whisp_feeds::Feeds;
 use whisp_gateway::Gateway;
-use whisp_invoke::{Prefetcher, maps::Maps, usage::Reports};
+use whisp_invoke::{CallCountReader, Prefetcher, maps::Maps, usage::Reports};
 use whisp_state::Kv;
 
 use super::{
@@ -24,7 +24,7 @@ use crate::{
     api::{AppService, CancellationMetrics, HttpMetrics, Idempotency},
     backup,
     incidents::{self, IncidentSources},
-    metrics,
+    metrics::{self, functions::NodeFunctionMetrics},
     notifications::Notifier,
     sso::Sso,
 };
@@ -35,6 +35,7 @@ pub(super) struct Features {
     pub gateway: Gateway,
     pub apps: AppService,
     pub prefetcher: Arc<Prefetcher>,
+    pub call_counts: CallCountReader,
     pub disk_meter: DiskMeter,
     pub usage: Reports,
     pub users: Users,
@@ -81,6 +82,7 @@ pub(super) async fn start(
     let cancellations = CancellationMetrics::register(registry);
     let backup = start_backups(shared, execution, registry);
     let features = Features {
+        call_counts: start_call_counts(shared, execution, registry),
         feeds,
         sso,
         gateway,
@@ -141,6 +143,17 @@ fn start_monitoring(
     registry.register_collector(Box::new(diagnosis.clone()));
     disk_metric::start(disk_meter.clone(), shared.work, registry);
     diagnosis
+}
+
+fn start_call_counts(shared: &Shared<'_>, execution: &Execution, registry: &mut Registry) -> CallCountReader {
+    let reader = CallCountReader::start(&execution.invoker);
+    let max_functions = shared.config.metrics.max_functions;
+    if max_functions > 0 {
+        let series = reader.node_series();
+        series.set_limit(max_functions);
+        registry.register_collector(Box::new(NodeFunctionMetrics(series)));
+    }
+    reader
 }
 
 fn start_notifier(shared: &Shared<'_>) -> Notifier {

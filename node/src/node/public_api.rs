@@ -78,7 +78,7 @@ pub(super) fn start(
 ) -> Result<(Server, Listeners), NodeError> {
     let Shared { config, cluster, .. } = *shared;
     let services = Services {
-        activation_stats: ActivationStats::new(&cluster.settings),
+        activation_stats: ActivationStats::new(&cluster.settings, features.call_counts),
         admin: Remote::new(admin.clone(), execution.backend.gateway().is_some_and(|ip| ip.is_loopback())),
         builds: execution.builds.clone(),
         certificates: admin.tls.as_ref().map(|tls| tls.certificates.clone()),

@@ -53,6 +53,7 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("GET", "livelogs", true),
     ("GET", "logsearch", true),
     ("GET", "activationstats", true),
+    ("GET", "metrics", true),
     ("PUT", "checks/a", true),
     ("PUT", "checks/p/a", true),
     ("POST", "restarts/a", true),

@@ -6,6 +6,7 @@ use super::{Lane, PeerCall};
 use crate::{
     activation::Activation,
     api_usage::{ApiResponsesQuery, ApiUsage, ApiUsageQuery, LoggedResponse},
+    call_stats::{CallAnswer, CallQuery},
     cancel::{Active, ActiveQuery, ActiveState},
     command::{MetaCommand, MetaReply, Origin, ShardOp, ShardReply},
     feed::{FeedId, FeedState},
@@ -137,6 +138,9 @@ pub enum Query {
     /// Answered with [`Found::Maps`]. From feature level 5.
     #[doc(hidden)]
     Maps { namespace: EntityName, query: MapQuery },
+    /// Answered with [`Found::Calls`]. From feature level 6.
+    #[doc(hidden)]
+    Calls { namespace: EntityName, query: CallQuery },
 }
 
 /// A filter on a namespace's records; `None` is unbounded. Times are inclusive, in milliseconds since the epoch.
@@ -187,6 +191,8 @@ pub enum Found {
     Notices(NoticePage),
     #[doc(hidden)]
     Maps(MapAnswer),
+    #[doc(hidden)]
+    Calls(CallAnswer),
 }
 
 impl PeerCall for QueryShard {

@@ -115,6 +115,27 @@ pub(crate) fn entries<S: KeySpace>(state: &impl ReadState) -> Result<Vec<Entry<S
     Ok(entries)
 }
 
+pub(crate) fn first_key(state: &impl ReadState, from: &[u8], to: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    let mut first = None;
+    state.scan(from, to, &mut |key, _| {
+        first = Some(key.to_vec());
+        Ok(ControlFlow::Break(()))
+    })?;
+    Ok(first)
+}
+
+pub(crate) fn has_prefix(state: &impl ReadState, prefix: &[u8]) -> Result<bool, StoreError> {
+    Ok(first_key(state, prefix, &after_prefix(prefix))?.is_some())
+}
+
+pub(crate) fn count_down<S: KeySpace<Value = u64>>(state: &mut impl State, key: &S::Key) -> Result<(), StoreError> {
+    match get::<S>(state, key)?.unwrap_or(0) {
+        0 | 1 => delete::<S>(state, key),
+        count => put::<S>(state, key, &(count - 1)),
+    }
+    Ok(())
+}
+
 /// The first key after all that begin with `prefix`. Empty (unbounded) for a prefix of only 0xff, which no space has.
 pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();

@@ -22,6 +22,7 @@
 //! | `feeds.rs` | 0x2b–0x2f | |
 //! | `retries.rs` | 0x30–0x33, 0x36 | |
 //! | `usage.rs` | 0x34, 0x35, 0x39 | |
+//! | `call_stats.rs` | 0x71–0x75 | |
 //! | `idempotency.rs` | 0x3a–0x3d | |
 //! | `kv.rs` | 0x40–0x47 | |
 //! | `ordering.rs` | 0x50–0x52 | |
@@ -32,6 +33,7 @@
 
 mod accepted;
 mod api_usage;
+mod call_stats;
 mod define;
 mod feeds;
 mod idempotency;
@@ -48,6 +50,7 @@ mod usage;
 
 pub use accepted::*;
 pub use api_usage::*;
+pub use call_stats::*;
 pub use define::{DAYS, DaySpace, KeySpace, day_prefix};
 pub use feeds::*;
 pub use idempotency::*;

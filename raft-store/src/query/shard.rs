@@ -12,6 +12,7 @@ use protocol::retry::{DeadLetterPage, DeadLetterQuery, DeadLetterSize};
 use protocol::usage::{Totals, UsageKey, UsageQuery};
 use protocol::{
     Activation, ActivationId, EntityName, NodeId, SessionId, ShardId,
+    call_stats::{CallAnswer, CallQuery},
     cancel::{Active, ActiveQuery, ActiveState},
     feed::{FeedId, FeedState},
     idempotency::{Binding, KeyDigest, Outcome},
@@ -370,6 +371,12 @@ impl ShardReader {
     /// One page of usage totals.
     pub fn usage(&self, query: &UsageQuery) -> Result<Vec<(UsageKey, Totals)>, StoreError> {
         super::usage::page(&self.frozen(), query)
+    }
+
+    /// Reads the counts of the calls of `namespace`.
+    #[doc(hidden)]
+    pub fn calls(&self, namespace: &EntityName, query: CallQuery) -> Result<CallAnswer, StoreError> {
+        super::call_stats::answer(&self.frozen(), namespace, query)
     }
 
     /// What a purge of `namespace` removes after its records.

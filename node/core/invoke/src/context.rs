@@ -221,6 +221,12 @@ impl Context {
 
     /// Returns the outcome of a blocking call that never ran, and stores its record in the background.
     pub fn end_without_run(&self, work: &AcceptedWork, record: Activation) -> Invoked {
+        self.meter.calls.count(&record);
+        self.end_counted(work, record)
+    }
+
+    /// [`Self::end_without_run`] for a call that the statistics already have.
+    pub fn end_counted(&self, work: &AcceptedWork, record: Activation) -> Invoked {
         let record = Arc::new(record);
         self.metrics.ended(&record);
         if self.stores(self.config.store_blocking, work, &record) {

@@ -17,6 +17,7 @@
 //! | `kinds`, `min_warm`, `workers` | background tasks for this node's kinds, warm containers and workers |
 
 mod blocking;
+mod call_counts;
 mod cancel;
 mod demand;
 mod feed_admission;
@@ -68,6 +69,7 @@ use whisp_entities::{
 use whisp_transport::liveness::Members;
 
 pub use self::{
+    call_counts::CallCountReader,
     cancel::Cancellation,
     demand::NodeDemand,
     feed_admission::FeedHost,

@@ -6,6 +6,7 @@
 //! | `probe` | waits until a new server is ready |
 //! | `forwarded` | the headers that the node adds to requests and probes |
 //! | `replaced` | whether requests can still reach a server |
+//! | `resources` | samples the CPU time and memory of a server |
 //! | `failure`, `events` | describes and remembers starts and failures |
 
 pub(crate) mod events;
@@ -13,6 +14,7 @@ mod failure;
 mod forwarded;
 pub(crate) mod probe;
 pub(crate) mod replaced;
+mod resources;
 mod start;
 
 use std::{

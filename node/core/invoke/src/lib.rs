@@ -17,7 +17,7 @@
 //! | [`telemetry`] | logging contexts and traces |
 //! | `grants` | the tokens with which containers reach their state |
 //! | `logs` | the output of apps, of idle containers and of running activations |
-//! | `usage` | metering and usage reports |
+//! | `usage` | metering, counting calls, and usage reports |
 //! | `throttle` | the limits on a namespace's invocations |
 //! | `stream` | streamed bodies of actions |
 //! | [`activations`] | records, their metrics, and dead letters |
@@ -119,8 +119,8 @@ pub use self::{
     context::MemberAnswer,
     error::InvocationError,
     invoker::{
-        ActionRestarts, Cancellation, FeedHost, FireError, Firing, NodeDemand, ObsoleteContainers, Prefetcher,
-        RedriveError, Restarted, RuleOutcome, Setup, has_active_rule, load_check, parameters_json,
+        ActionRestarts, CallCountReader, Cancellation, FeedHost, FireError, Firing, NodeDemand, ObsoleteContainers,
+        Prefetcher, RedriveError, Restarted, RuleOutcome, Setup, has_active_rule, load_check, parameters_json,
     },
     job::Answered,
 };

@@ -120,6 +120,15 @@ impl CpuMeter {
         CallCost { used, blocks: state.counted.replace((calls, blocks)).and_then(since) }
     }
 
+    /// By how much the container's CPU time exceeds `total`. It ends no lap, and reads no file for an idle container.
+    #[doc(hidden)]
+    pub fn used_beyond(&self, total: Duration) -> Duration {
+        if self.state.lock().tree.cpu_time() != Some(total) {
+            self.sample();
+        }
+        self.state.lock().tree.cpu_time().unwrap_or_default().saturating_sub(total)
+    }
+
     /// The CPU time since the previous lap. It takes one system call per process, unless one has exited.
     pub(crate) fn lap(&self) -> Duration {
         let mut state = self.state.lock();

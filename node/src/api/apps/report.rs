@@ -73,6 +73,7 @@ impl Drop for Report {
     fn drop(&mut self) {
         let answered = self.answered.map(|(status, latency)| (status.as_u16(), latency));
         let (status, latency) = answered.unwrap_or_else(|| (Served::CLIENT_CLOSED, self.arrived.elapsed()));
+        let until_connected = self.connected.map_or(latency, |connected| connected - self.arrived);
         let served = Served {
             method: self.method.as_str(),
             path: &self.path,
@@ -81,6 +82,7 @@ impl Drop for Report {
             latency,
             busy: self.connected.map(|connected| connected.elapsed() + self.start_time.unwrap_or_default()),
             start_time: self.start_time,
+            wait: Some(until_connected.saturating_sub(self.start_time.unwrap_or_default())),
             failure: self.failure.as_deref(),
         };
         self.apps.served(&self.target, &served);

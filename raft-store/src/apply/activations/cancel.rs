@@ -48,6 +48,10 @@ pub fn cancel(state: &mut impl State, now_ms: u64, op: &Cancel, batch: &mut Batc
         } else {
             apply::put::<Ended>(state, &(id.day(), id), &());
             idempotency::keep_result(state, &record)?;
+            // The item of a cancelled map may be running, and then its node counts it.
+            if record.cause.is_none() {
+                super::call_stats::count(state, &record)?;
+            }
         }
         batch.changes.push(ShardChange::Finished(id));
     }

@@ -2,6 +2,7 @@
 
 mod accepted;
 mod api_usage;
+mod call_stats;
 mod cancel;
 pub(crate) mod dead_letters;
 mod departed;
@@ -183,6 +184,7 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &ShardOp, batch: &mut Batc
         if !matches!(op, ShardOp::RaiseLevel(_)) {
             return Ok(ShardReply::LevelTooLow);
         }
+        call_stats::begin(state, now_ms, required)?;
         apply::put::<Level>(state, &(), &required);
     }
     let reply = apply_checked(state, now_ms, op, batch)?;
@@ -207,6 +209,7 @@ fn apply_checked(
         ShardOp::Release { id, session, attempt } => accepted::release(state, id, *session, *attempt, batch),
         ShardOp::DropBefore { day } => {
             let day = disputed::first_kept_day(state, now_ms, *day, batch)?;
+            call_stats::expire(state, now_ms)?;
             retention::drop_before(state, day)
         }
         ShardOp::LogPart { session, namespace: _, id, part, lines } => {
@@ -219,6 +222,7 @@ fn apply_checked(
         ShardOp::AcceptStep(accept) => steps::accept(state, now_ms, accept, batch),
         ShardOp::Feed(op) => feeds::apply(state, now_ms, op, batch),
         ShardOp::AddUsage(add) => usage::add(state, add),
+        ShardOp::AddCalls(add) => call_stats::add(state, add),
         ShardOp::Advance(advance) => steps::advance(state, now_ms, advance, batch),
         ShardOp::Retry(op) => retries::apply(state, now_ms, op, batch),
         ShardOp::AddApiCalls(calls) => api_usage::add(state, calls),
@@ -261,6 +265,7 @@ fn session_of(op: &ShardOp) -> Option<SessionId> {
             FeedOp::Open { .. } | FeedOp::OpenWatch { .. } | FeedOp::Remove { .. } => None,
         },
         ShardOp::AddUsage(add) => Some(add.session),
+        ShardOp::AddCalls(add) => Some(add.session),
         ShardOp::Advance(advance) => Some(advance.session),
         ShardOp::Keyed(keyed) => session_of(&keyed.op),
         ShardOp::Withdraw { session, .. } => Some(*session),

@@ -1,20 +1,20 @@
 //! Removal of a namespace's records, usage, idempotency keys and state.
 
-use std::ops::ControlFlow;
-
 use protocol::{
     ActivationId, EntityName,
+    call_stats::Period,
     command::ShardReply,
     purge::{PurgeOp, Remainder},
 };
 
-use super::{find_summary, hour_of, idempotency, incidents, kv, tasks};
+use super::{call_stats, find_summary, hour_of, idempotency, incidents, kv, tasks};
 use crate::{
-    apply::{self, ReadState, State, after_prefix},
+    apply::{self, ReadState, State, after_prefix, count_down, first_key, has_prefix},
     error::StoreError,
     key_spaces::{
-        ApiResponseCounts, ApiResponses, ApiSeriesCounts, ApiTotals, Backlog, ByName, ByStart, CountByHour,
-        CountByName, DAYS, DaySpace, Ended, KeyCounts, KeySpace, KvSummaries, LogParts, Records, Usage, usage_prefix,
+        ApiResponseCounts, ApiResponses, ApiSeriesCounts, ApiTotals, Backlog, ByName, ByStart, CallRowCounts, CallRows,
+        CalleeCounts, CountByHour, CountByName, DAYS, DaySpace, Ended, KeyCounts, KeySpace, KvSummaries, LogParts,
+        Records, Usage, period_prefix, usage_prefix,
     },
     keys::{KeyReader, KeyWriter},
 };
@@ -37,8 +37,10 @@ pub fn apply(state: &mut impl State, op: &PurgeOp) -> Result<ShardReply, StoreEr
 
 pub fn remainder(state: &impl ReadState, namespace: &EntityName) -> Result<Remainder, StoreError> {
     let kv = apply::get::<KvSummaries>(state, namespace)?.unwrap_or_default();
+    // The reply is frozen, so the counts of calls are part of the usage.
+    let has_counts = apply::get::<CalleeCounts>(state, namespace)?.is_some();
     Ok(Remainder {
-        usage_days: usage(state, namespace)?.len() as u64,
+        usage_days: (usage(state, namespace)?.len() as u64).max(has_counts.into()),
         api_usage_days: api_usage(state, namespace)?.len() as u64,
         idempotency_keys: u64::from(apply::get::<KeyCounts>(state, namespace)?.unwrap_or(0)) + kv.size.receipts,
         kv_keys: kv.size.keys,
@@ -85,9 +87,12 @@ fn delete_remainder(state: &mut impl State, namespace: &EntityName) -> Result<bo
     }
     incidents::purge(state, namespace)?;
     let mut more = idempotency::purge(state, namespace)?;
-    for days in [usage(state, namespace)?, api_usage(state, namespace)?] {
+    for days in [usage(state, namespace)?, api_usage(state, namespace)?, call_periods(state, namespace)?] {
         days.iter().take(BATCH_DAYS).flatten().for_each(|prefix| delete_prefix(state, prefix));
         more |= days.len() > BATCH_DAYS;
+    }
+    if !more {
+        call_stats::purge_totals(state, namespace)?;
     }
     Ok(more)
 }
@@ -99,11 +104,18 @@ fn usage(state: &impl ReadState, namespace: &EntityName) -> Result<Vec<Prefixes>
     prefixes_by_day(state, Usage::NUMBER, |day| [usage_prefix(day, Some(namespace))])
 }
 
+fn call_periods(state: &impl ReadState, namespace: &EntityName) -> Result<Vec<Prefixes>, StoreError> {
+    let spaces = [CallRows::NUMBER, CallRowCounts::NUMBER];
+    let prefixes = |period| spaces.map(|space| period_prefix(space, Period(period), &[namespace.as_str()]));
+    prefixes_by_day(state, CallRowCounts::NUMBER, prefixes)
+}
+
 fn api_usage(state: &impl ReadState, namespace: &EntityName) -> Result<Vec<Prefixes>, StoreError> {
     prefixes_by_day(state, DAYS, |day| API_SPACES.map(|space| namespace_prefix(day, space, namespace)))
 }
 
-/// Those `prefixes` that have keys, for each day of `space` that has any. The keys of `space` begin with their day.
+/// Those `prefixes` that have keys, for each day of `space` that has any. The keys of `space` begin with their day,
+/// or with another period.
 fn prefixes_by_day<const N: usize>(
     state: &impl ReadState,
     space: u8,
@@ -136,27 +148,6 @@ fn namespace_prefix(day: u32, space: u8, namespace: &EntityName) -> Vec<u8> {
     out.finish()
 }
 
-fn first_key(state: &impl ReadState, from: &[u8], to: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-    let mut first = None;
-    state.scan(from, to, &mut |key, _| {
-        first = Some(key.to_vec());
-        Ok(ControlFlow::Break(()))
-    })?;
-    Ok(first)
-}
-
-fn has_prefix(state: &impl ReadState, prefix: &[u8]) -> Result<bool, StoreError> {
-    Ok(first_key(state, prefix, &after_prefix(prefix))?.is_some())
-}
-
 fn delete_prefix(state: &mut impl State, prefix: &[u8]) {
     state.delete_range(prefix.to_vec(), after_prefix(prefix));
-}
-
-fn count_down<S: KeySpace<Value = u64>>(state: &mut impl State, key: &S::Key) -> Result<(), StoreError> {
-    match apply::get::<S>(state, key)?.unwrap_or(0) {
-        0 | 1 => apply::delete::<S>(state, key),
-        count => apply::put::<S>(state, key, &(count - 1)),
-    }
-    Ok(())
 }

@@ -12,7 +12,7 @@ use protocol::{
 };
 use serde::Serialize;
 
-use super::{Batch, ShardChange, accepted, level, steps, tasks, usage};
+use super::{Batch, ShardChange, accepted, call_stats, level, steps, tasks, usage};
 use crate::{
     apply::{self, ReadState, State},
     error::StoreError,
@@ -80,6 +80,7 @@ pub fn has_ended(state: &impl State, id: &ActivationId) -> Result<bool, StoreErr
 }
 
 /// Writes a record with its indexes and counts, all in the day of its id, so that they are dropped together.
+/// Without a `session`, the shard has made the record itself.
 pub fn store(
     state: &mut impl State,
     record: Arc<Activation>,
@@ -93,6 +94,9 @@ pub fn store(
 
     let level = level(state)?;
     usage::count(state, level, &record)?;
+    if session.is_none() {
+        call_stats::count(state, &record)?;
+    }
     let by_start = (day, namespace.clone(), start_ms, id);
     if level >= FeatureLevel::APPLICATIONS && has_short_output(&record) {
         apply::put_as::<ByStart>(state, &by_start, &());

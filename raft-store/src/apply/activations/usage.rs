@@ -4,7 +4,7 @@ use protocol::{
     Activation, NodeId,
     command::ShardReply,
     level::{Feature, FeatureLevel},
-    usage::{AddUsage, DAY_MS, EXTRA_RETENTION_DAYS, Totals, UsageKey, usage_at},
+    usage::{AddUsage, BatchId, DAY_MS, EXTRA_RETENTION_DAYS, Totals, UsageKey, usage_at},
 };
 
 use crate::{
@@ -22,18 +22,25 @@ pub fn count(state: &mut impl State, level: FeatureLevel, record: &Activation) -
     usage_at(level, record).map_or(Ok(()), |(key, totals)| increase(state, &key, &totals))
 }
 
-/// Adds a batch, unless it or a later one of its process has been added.
 pub fn add(state: &mut impl State, add: &AddUsage) -> Result<ShardReply, StoreError> {
-    let last = match apply::get::<UsageBatches>(state, &add.session.node)? {
-        None => apply::get::<DepartedBatches>(state, &add.session.node)?.map(|(_, last)| last),
-        last => last,
-    };
-    if last.is_some_and(|last| last.process == add.batch.process && last.sequence >= add.batch.sequence) {
+    if !admit_batch(state, add.session.node, add.batch)? {
         return Ok(ShardReply::Duplicate);
     }
-    apply::put::<UsageBatches>(state, &add.session.node, &add.batch);
     add.rows.iter().try_for_each(|(key, totals)| increase(state, key, totals))?;
     Ok(ShardReply::Accepted)
+}
+
+/// Notes `batch` as added. Returns false if it or a later one of its process has been added before.
+pub fn admit_batch(state: &mut impl State, node: NodeId, batch: BatchId) -> Result<bool, StoreError> {
+    let last = match apply::get::<UsageBatches>(state, &node)? {
+        None => apply::get::<DepartedBatches>(state, &node)?.map(|(_, last)| last),
+        last => last,
+    };
+    let is_new = last.is_none_or(|last| last.process != batch.process || last.sequence < batch.sequence);
+    if is_new {
+        apply::put::<UsageBatches>(state, &node, &batch);
+    }
+    Ok(is_new)
 }
 
 /// Lets the last batch of a departed node expire. A node that was only cut off repeats that batch in its next session.

@@ -23,6 +23,8 @@ use super::{
 
 /// How long the leader holds a read of an empty change log.
 const LONG_POLL: Duration = Duration::from_secs(2);
+/// For a query that reads thousands of rows, which may not be cached.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Groups {
     /// The first notices of `namespace` that follow the number `after`.
@@ -62,8 +64,11 @@ impl LeaderCall for QueryShard {
     }
 
     fn attempt_timeout(&self) -> Duration {
-        let is_long_poll = matches!(self.query, Query::Kv { read: Read::Changes { .. }, .. });
-        if is_long_poll { LONG_POLL + ATTEMPT_TIMEOUT } else { ATTEMPT_TIMEOUT }
+        match self.query {
+            Query::Kv { read: Read::Changes { .. }, .. } => LONG_POLL + ATTEMPT_TIMEOUT,
+            Query::Calls { .. } => SCAN_TIMEOUT,
+            _ => ATTEMPT_TIMEOUT,
+        }
     }
 
     async fn lead(&self, groups: &Groups, raft: Raft) -> Result<Found, NotDone> {
@@ -138,6 +143,7 @@ pub(super) fn read(reader: &ShardReader, query: Query) -> Result<Found, StoreErr
         Query::Incidents { namespace } => Found::Incidents(reader.incidents(Some(&namespace))?),
         Query::Notices { namespace, after } => Found::Notices(reader.notices(&namespace, after)?),
         Query::Maps { namespace, query } => Found::Maps(reader.maps(&namespace, query)?),
+        Query::Calls { namespace, query } => Found::Calls(reader.calls(&namespace, query)?),
         Query::Remainder { namespace } => Found::Remainder(reader.remainder(&namespace)?),
         Query::Kv { namespace, read } => Found::Kv(reader.kv(&namespace, read, clock::unix_ms())?),
         Query::FireInput { id } => Found::Work(reader.fire_input(&id)?),

@@ -41,6 +41,7 @@ loops! {
     VERSION_HOLDS: MetaLeader "version-holds";
     ORDERING_GAUGES: Node "ordering-gauges";
     USAGE: Node "usage";
+    CALL_COUNTS: Node "call-counts";
     THROTTLE: Node "throttle";
     // Containers.
     ADMISSION: Node "admission";

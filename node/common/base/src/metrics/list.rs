@@ -246,6 +246,31 @@ metrics! {
     BACKUP_SIZE: Gauge "whisp_backup_size_bytes" [] "Size of that backup";
 }
 
+/// The metrics that name functions. A namespace's scrape has only these, and a node's has them only on request.
+#[doc(hidden)]
+pub mod functions {
+    use super::{Kind, Metric};
+
+    metrics! {
+        CALLS: Counter "whisp_function_calls_total" ["namespace", "function", "type", "outcome"]
+            "Calls of a function or an app";
+        ERRORS: Counter "whisp_function_errors_total" ["namespace", "function", "type"]
+            "Calls that failed or answered 5xx";
+        RESPONSES: Counter "whisp_function_http_responses_total" ["namespace", "function", "type", "status"]
+            "Responses to web requests, by status class";
+        COLD_STARTS: Counter "whisp_function_cold_starts_total" ["namespace", "function", "type"]
+            "Calls that initialized a container";
+        DURATION: Histogram "whisp_function_duration_seconds" ["namespace", "function", "type"]
+            "Run time of a call, or the time until an app's response began";
+        WAIT: Histogram "whisp_function_wait_seconds" ["namespace", "function", "type"]
+            "Time that a call waited for a container";
+        CPU: Counter "whisp_function_cpu_seconds_total" ["namespace", "function", "type"]
+            "CPU time of calls and of apps' servers, without their start";
+        MEMORY: Gauge "whisp_function_peak_memory_bytes" ["namespace", "function", "type"]
+            "Peak memory of a container in the latest minute with calls";
+    }
+}
+
 impl Metric {
     /// Adds `metric` under this name.
     pub fn register(&self, registry: &mut Registry, metric: impl registry::Metric) {

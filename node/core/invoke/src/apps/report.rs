@@ -15,6 +15,7 @@ use protocol::{
     ActivationStatus, RawJson,
     activation::Response,
     app::Form,
+    call_stats::{APP_REQUEST, HTTP_STATUS},
     command::AcceptedWork,
     usage::{BILLING_UNIT_MS, DAY_MS, Totals, UsageKey},
 };
@@ -29,8 +30,6 @@ use crate::activations::record::{Times, record};
 
 /// A record keeps this many characters of the path, and never the query, which may hold secrets.
 const MAX_PATH: usize = 256;
-/// Has the method, the path and the status for lists of records, which leave out results.
-const REQUEST_ANNOTATION: &str = "request";
 
 pub(super) struct Metrics {
     requests: [Counter; CLASSES.len()],
@@ -54,7 +53,7 @@ impl Metrics {
 }
 
 /// What became of one request.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Served<'a> {
     pub method: &'a str,
     pub path: &'a str,
@@ -66,6 +65,8 @@ pub struct Served<'a> {
     /// How long it held a container, including the start. `None` if it got none.
     pub busy: Option<Duration>,
     pub start_time: Option<Duration>,
+    /// How long it waited for a container, without the start. `None` if it needed none.
+    pub wait: Option<Duration>,
     /// Set if the response is not the app's, or was cut short.
     pub failure: Option<&'a Failure>,
 }
@@ -116,10 +117,6 @@ impl Apps {
             let message = format!("{} ({} {})", served.error().unwrap_or_default(), served.method, served.path);
             self.0.launcher.events.request_failed(&target.action, &message, served.failure);
         }
-        if self.count(target, &sample, now_ms) {
-            // The record brings its own usage.
-            return self.record(target, served, now_ms);
-        }
         let duration_ms = served.duration_ms();
         let billed_ms = served.busy.map_or(0, |_| duration_ms.div_ceil(BILLING_UNIT_MS).max(1) * BILLING_UNIT_MS);
         let totals = Totals {
@@ -130,6 +127,11 @@ impl Apps {
             billed_ms,
             billed_mb_ms: billed_ms * u64::from(target.action.action.limits.memory_mb),
         };
+        self.count_call(target, served, &totals, now_ms);
+        if self.count(target, &sample, now_ms) {
+            // The record brings its own usage.
+            return self.record(target, served, now_ms);
+        }
         self.meter(target, now_ms, &totals);
     }
 
@@ -139,7 +141,25 @@ impl Apps {
         // A file says nothing about the app's server.
         let is_success = target.app.form == Form::Static && status < 500;
         self.count(target, &Sample { status, latency, is_cold: false, is_failure: None, is_success }, now_ms);
-        self.meter(target, now_ms, &Totals { activations: 1, failures: (status >= 500).into(), ..Totals::default() });
+        let totals = Totals { activations: 1, failures: (status >= 500).into(), ..Totals::default() };
+        self.count_call(target, &Served { status, latency, ..Served::default() }, &totals, now_ms);
+        self.meter(target, now_ms, &totals);
+    }
+
+    fn count_call(&self, target: &Target, served: &Served<'_>, usage: &Totals, now_ms: u64) {
+        let start_ms = now_ms.saturating_sub(served.duration_ms());
+        self.0.context.meter.calls.update_app(&target.owner.namespace, &target.action, start_ms, |counts| {
+            counts.outcomes[usize::from(served.outcome().code())] += 1;
+            counts.errors += usage.failures;
+            counts.add_http_status(served.status);
+            counts.add_usage(usage);
+            counts.duration.observe(served.latency.as_millis() as u64);
+            if let Some(wait) = served.wait {
+                counts.wait.observe(wait.as_millis() as u64);
+            }
+            // The server's sampler adds the CPU time.
+            counts.cpu_samples += u64::from(served.busy.is_some());
+        });
     }
 
     /// Returns whether the request gets a record.
@@ -179,9 +199,10 @@ impl Apps {
         };
         let work = AcceptedWork { transaction_id: served.transaction_id.to_owned(), ..target.work() };
         let mut record = record(&work, &target.action, response, &times);
-        record.annotations.set(REQUEST_ANNOTATION, request);
+        record.annotations.set(APP_REQUEST, request);
+        record.annotations.set(HTTP_STATUS, u64::from(served.status));
         // The caller may be a destructor on a runtime that is shutting down.
         let _runtime = self.0.context.background.enter();
-        self.0.context.end_without_run(&work, record);
+        self.0.context.end_counted(&work, record);
     }
 }

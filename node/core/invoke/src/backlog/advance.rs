@@ -87,7 +87,7 @@ impl Backlog {
             |session| with_key(self.advance_op(&current, finished, None, session), work.activation_id, key.as_ref());
         match self.propose_in_session(work, op).await {
             Ok(Proposed { reply: ShardReply::Advanced | ShardReply::Dropped, .. }) => {
-                finished.iter().for_each(|record| self.context.metrics.ended(record));
+                self.count_flows(finished, current.visibility);
                 Ok(Invoked::Accepted(work.activation_id))
             }
             refused => Err(self.refusal(refused)),
@@ -189,7 +189,7 @@ impl Backlog {
         let commit = self.unless_given_up(groups.insist_shard(shard, op));
         match self.gate(shard).await_leader(&mut held, commit).await.unwrap_or(Err(ProposeError::Stopped)) {
             Ok(ShardReply::Advanced) => {
-                finished.iter().for_each(|record| self.context.metrics.ended(record));
+                self.count_flows(&finished, current.visibility);
                 if let Some(next) = next {
                     self.launch(Candidate { held: held.take(), ..next }, Some(session.clone()));
                 }
@@ -210,6 +210,15 @@ impl Backlog {
         }
         release(held);
         Ok(())
+    }
+
+    fn count_flows(&self, finished: &[Activation], visibility: Visibility) {
+        for record in finished {
+            self.context.metrics.ended(record);
+            if visibility == Visibility::Normal {
+                self.context.meter.calls.count(record);
+            }
+        }
     }
 
     /// The op that ends `current` and the flows in `finished`, and accepts `next`.

@@ -169,6 +169,9 @@ impl Backlog {
             Visibility::Normal if items::is_item_or_step(job) => items::stores(context, &job.work, &record),
             Visibility::Normal => context.stores(context.config.store_accepted, &job.work, &record),
         };
+        if visibility == Visibility::Normal {
+            context.meter.calls.count(&record);
+        }
         match job.flow.take() {
             None => run::end(context, used, record, Ending { accepted: true, store }, free, claim).await,
             Some(flow) => {

@@ -189,6 +189,7 @@ impl Invoker {
         }
         let record = Arc::new(record);
         let store = context.stores(context.config.store_blocking, &job.work, &record);
+        context.meter.calls.count(&record);
         // Respond first; logs, record and container are handled in the background.
         let invoker = self.clone();
         let free = |lease: Option<Lease>| lease.into_iter().for_each(Lease::release);

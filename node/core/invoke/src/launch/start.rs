@@ -21,6 +21,7 @@ use super::{
     events::AppEvent,
     probe,
     replaced::{abandoned, is_replaced},
+    resources::ServerSampler,
     start_timeout,
 };
 use crate::{
@@ -74,7 +75,8 @@ impl Launcher {
         if Box::pin(is_replaced(context, &key)).await {
             context.pools.set_obsolete(&key, true);
         }
-        self.watch_exit(action, key, server);
+        let sampler = ServerSampler::new(context.meter.calls.clone(), work.namespace.clone(), lease);
+        self.watch_exit(action, key, server, sampler);
         lease.start_took += began.elapsed();
         lease.set_initialized();
         Ok(())
@@ -149,14 +151,20 @@ impl Launcher {
     }
 
     /// Bills `server` if it is always on, reports its crash, and frees its container even if no request notices.
-    fn watch_exit(&self, action: &ResolvedAction, key: PoolId, server: Arc<AppServer>) {
+    fn watch_exit(&self, action: &ResolvedAction, key: PoolId, server: Arc<AppServer>, sampler: ServerSampler) {
         let context = &self.context;
         let (events, pools, action) = (self.events.clone(), context.pools.clone(), action.clone());
         let meter = action.processes.always_on.then(|| context.meter.clone());
         task::spawn_on(&context.background, async move {
+            let ended = async {
+                tokio::select! {
+                    exit = server.ended() => exit,
+                    never = sampler.run(&action) => match never {},
+                }
+            };
             let exit = match meter {
-                Some(meter) => meter.bill_while(&action.action, server.ended()).await,
-                None => server.ended().await,
+                Some(meter) => meter.bill_while(&action.action, ended).await,
+                None => ended.await,
             };
             if !server.is_stopping() {
                 let crash = Failure::new(FailureKind::Crashed, format!("The app {exit}."));

@@ -87,6 +87,9 @@ async fn collect_logs<F: FnOnce(Option<Lease>)>(
         Arc::make_mut(&mut record).annotations.0.push(stream.annotation());
     }
     let cpu_time = used.lease.as_ref().and_then(Lease::end_call);
+    if let Some(cpu_time) = cpu_time {
+        context.meter.calls.add_cpu_time(&record, cpu_time);
+    }
     let cpu_until_timeout = cpu_time.filter(|_| used.has_timed_out);
     let explains_size = used.log_limit.bytes() > 0 && has_oversized_result(context, &record);
     let mut notes = std::mem::take(&mut used.findings.notes);

@@ -7,18 +7,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use parking_lot::Mutex;
 use protocol::{
     Activation, ShardId,
-    command::{ShardOp, ShardReply},
+    command::ShardOp,
     entity::Action,
     level::Feature,
-    usage::{AddUsage, BatchId, DAY_MS, Totals, UsageKey, usage_at},
+    usage::{AddUsage, DAY_MS, Totals, UsageKey, usage_at},
 };
 use tokio::{runtime::Handle, sync::Notify};
 use whisp_base::{background::loops, clock};
 use whisp_cluster::raft::Groups;
+
+use super::{batches::BatchSender, calls::CallMeter};
 
 const LOG_TARGET: &str = "node::usage::meter";
 
@@ -26,7 +28,6 @@ const LOG_TARGET: &str = "node::usage::meter";
 const FLUSH_DELAY: Duration = Duration::from_secs(1);
 /// How often the time of a long-running process is added.
 const BILLING_INTERVAL: Duration = Duration::from_secs(10);
-const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long a stopping node waits for a leader.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A row is at most about 1 KiB, so a batch fits into a log entry.
@@ -39,33 +40,36 @@ const OTHER: &str = "(other)";
 pub(crate) struct Meter {
     groups: Groups,
     shards: Vec<Arc<ShardMeter>>,
+    pub calls: CallMeter,
 }
 
 struct ShardMeter {
     groups: Groups,
-    shard: ShardId,
     pending: Mutex<BTreeMap<UsageKey, Totals>>,
     added: Notify,
-    /// The last batch. Locked while one is in flight, because the shard rejects batches that arrive out of order.
-    last_batch: tokio::sync::Mutex<BatchId>,
+    sender: Arc<tokio::sync::Mutex<BatchSender>>,
 }
 
 impl Meter {
     pub fn start(groups: &Groups, runtime: &Handle) -> Self {
-        let start = |shard| {
+        let senders: Vec<_> = groups.shards().map(|shard| Arc::new(BatchSender::new(groups, shard).into())).collect();
+        let start = |sender| {
             let meter = Arc::new(ShardMeter {
                 groups: groups.clone(),
-                shard,
                 pending: Mutex::default(),
                 added: Notify::new(),
-                last_batch: BatchId { process: rand::random(), sequence: 0 }.into(),
+                sender: Arc::clone(sender),
             });
             loops::USAGE.spawn(runtime, Arc::clone(&meter), |meter| async move {
                 meter.groups.stopped().run_until_cancelled(meter.run()).await;
             });
             meter
         };
-        Self { groups: groups.clone(), shards: groups.shards().map(start).collect() }
+        Self {
+            groups: groups.clone(),
+            shards: senders.iter().map(start).collect(),
+            calls: CallMeter::start(groups, &senders, runtime),
+        }
     }
 
     pub fn add(&self, record: &Activation) {
@@ -111,13 +115,15 @@ impl Meter {
         let flush = self.groups.stopped().run_until_cancelled_owned(async move { meter.flush().await });
         // The task fails only if the node stops.
         let _ = runtime.spawn(flush).await;
+        self.calls.flush(shard).await;
     }
 
     /// Commits all pending usage before shutdown.
     pub async fn flush(&self) {
-        let flushed = join_all(self.shards.iter().map(|meter| meter.flush()));
-        if tokio::time::timeout(SHUTDOWN_TIMEOUT, flushed).await.is_err() {
-            tracing::warn!(target: LOG_TARGET, "timed out committing the usage of activations without records");
+        let usage = join_all(self.shards.iter().map(|meter| meter.flush()));
+        let calls = join_all(self.groups.shards().map(|shard| self.calls.flush(shard)));
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, join(usage, calls)).await.is_err() {
+            tracing::warn!(target: LOG_TARGET, "timed out committing usage and the counts of calls");
         }
     }
 }
@@ -133,33 +139,11 @@ impl ShardMeter {
     }
 
     async fn flush(&self) {
-        let mut batch = self.last_batch.lock().await;
+        let mut sender = self.sender.lock().await;
         let pending: Vec<_> = std::mem::take(&mut *self.pending.lock()).into_iter().collect();
         for rows in pending.chunks(BATCH_ROWS) {
-            batch.sequence += 1;
-            self.commit(*batch, rows).await;
-        }
-    }
-
-    async fn commit(&self, batch: BatchId, rows: &[(UsageKey, Totals)]) {
-        loop {
-            if let Some(session) = self.groups.session() {
-                let op = ShardOp::AddUsage(Arc::new(AddUsage { session, batch, rows: rows.to_vec() }));
-                match self.groups.insist_shard(self.shard, op).await {
-                    Ok(ShardReply::Accepted | ShardReply::Duplicate) => return,
-                    // The next session repeats the batch.
-                    Ok(ShardReply::SessionFenced) => {}
-                    outcome => {
-                        return tracing::error!(
-                            target: LOG_TARGET,
-                            shard = %self.shard,
-                            ?outcome,
-                            "failed to commit usage"
-                        );
-                    }
-                }
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
+            let op = |session, batch| ShardOp::AddUsage(Arc::new(AddUsage { session, batch, rows: rows.to_vec() }));
+            sender.commit(op).await;
         }
     }
 }

@@ -3,15 +3,22 @@
 //! | module | job |
 //! | --- | --- |
 //! | `meter` | adds the activations whose records are not stored; `apply` counts the others |
+//! | `calls` | counts every call for the statistics |
+//! | `node_series` | keeps those counts for this node's metrics |
+//! | `batches` | commits usage and counts exactly once |
 //! | `request` | parses what a report covers |
 //! | `report` | groups and prices the totals |
 
+mod batches;
+mod calls;
 mod meter;
+mod node_series;
 mod report;
 mod request;
 
-pub(crate) use self::meter::Meter;
+pub(crate) use self::{calls::CallMeter, meter::Meter};
 pub use self::{
+    node_series::{NodeSeries, SeriesKey},
     report::{Reports, UsageError},
     request::Request,
 };

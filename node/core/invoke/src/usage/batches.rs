@@ -1,0 +1,44 @@
+//! Commits what a node has summed to a shard, exactly once.
+
+use std::time::Duration;
+
+use protocol::{
+    SessionId, ShardId,
+    command::{ShardOp, ShardReply},
+    usage::BatchId,
+};
+use whisp_cluster::raft::Groups;
+
+const LOG_TARGET: &str = "node::usage::meter";
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// A process has one for each shard, which rejects batches that arrive out of order.
+pub(super) struct BatchSender {
+    groups: Groups,
+    shard: ShardId,
+    last: BatchId,
+}
+
+impl BatchSender {
+    pub fn new(groups: &Groups, shard: ShardId) -> Self {
+        Self { groups: groups.clone(), shard, last: BatchId { process: rand::random(), sequence: 0 } }
+    }
+
+    /// Waits until the shard has the batch that `op` builds.
+    pub async fn commit(&mut self, op: impl Fn(SessionId, BatchId) -> ShardOp) {
+        self.last.sequence += 1;
+        loop {
+            if let Some(session) = self.groups.session() {
+                match self.groups.insist_shard(self.shard, op(session, self.last)).await {
+                    Ok(ShardReply::Accepted | ShardReply::Duplicate) => return,
+                    // The next session repeats the batch.
+                    Ok(ShardReply::SessionFenced) => {}
+                    outcome => {
+                        return tracing::error!(target: LOG_TARGET, shard = %self.shard, ?outcome, "failed to commit usage");
+                    }
+                }
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}

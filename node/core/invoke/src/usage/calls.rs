@@ -1,0 +1,143 @@
+//! Counts the calls that end on this node, and commits the [counts](protocol::call_stats) in batches.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use protocol::{
+    Activation, EntityName, ShardId,
+    call_stats::{AddCalls, CallCounts, CallKey, CallType, Callee, LEVEL, Resolution},
+    command::ShardOp,
+};
+use tokio::{runtime::Handle, sync::Notify};
+use whisp_base::{background::loops, task};
+use whisp_cluster::raft::Groups;
+use whisp_entities::resolved::ResolvedAction;
+
+use super::{batches::BatchSender, node_series::NodeSeries};
+
+/// How long calls are summed before they are committed, and so how many a crash can lose. Readers need not wait for it.
+const FLUSH_DELAY: Duration = Duration::from_secs(5);
+/// A row is at most 5 KiB, so a batch fits into a log entry.
+const BATCH_ROWS: usize = 256;
+/// Beyond this many uncommitted rows in a shard, further calls lose their name and their minute.
+const MAX_PENDING_ROWS: usize = 20_000;
+
+#[derive(Clone)]
+pub(crate) struct CallMeter {
+    groups: Groups,
+    runtime: Handle,
+    shards: Arc<[Arc<PendingCalls>]>,
+    pub series: NodeSeries,
+}
+
+/// The uncommitted counts of one shard.
+struct PendingCalls {
+    groups: Groups,
+    rows: Mutex<HashMap<CallKey, CallCounts>>,
+    added: Notify,
+    sender: Arc<tokio::sync::Mutex<BatchSender>>,
+    series: NodeSeries,
+}
+
+impl CallMeter {
+    /// `senders` has one for each shard.
+    pub(super) fn start(groups: &Groups, senders: &[Arc<tokio::sync::Mutex<BatchSender>>], runtime: &Handle) -> Self {
+        let series = NodeSeries::default();
+        let start = |sender| {
+            let pending = Arc::new(PendingCalls {
+                groups: groups.clone(),
+                rows: Mutex::default(),
+                added: Notify::new(),
+                sender: Arc::clone(sender),
+                series: series.clone(),
+            });
+            loops::CALL_COUNTS.spawn(runtime, Arc::clone(&pending), |pending| async move {
+                pending.groups.stopped().run_until_cancelled(pending.run()).await;
+            });
+            pending
+        };
+        let shards = senders.iter().map(start).collect();
+        Self { groups: groups.clone(), runtime: runtime.clone(), shards, series }
+    }
+
+    /// Call it once for each activation that ends, whether or not its record is stored.
+    pub fn count(&self, record: &Activation) {
+        if let Some(key) = CallKey::of(record) {
+            self.update(key, |counts| counts.add_record(record));
+        }
+    }
+
+    /// The CPU time is measured after the response, and so after the call was counted.
+    pub fn add_cpu_time(&self, record: &Activation, cpu_time: Duration) {
+        if let Some(key) = CallKey::of(record) {
+            self.update(key, |counts| {
+                counts.cpu_samples += 1;
+                counts.cpu_us += cpu_time.as_micros() as u64;
+            });
+        }
+    }
+
+    /// Changes the counts of the requests to `app` that started at `start_ms`.
+    pub fn update_app(
+        &self,
+        namespace: &EntityName,
+        app: &ResolvedAction,
+        start_ms: u64,
+        change: impl FnOnce(&mut CallCounts),
+    ) {
+        let key = CallKey {
+            period: Resolution::MINUTE.period_at(start_ms),
+            namespace: namespace.clone(),
+            callee: Callee { name: Arc::clone(&app.recorded.filter_name), call_type: CallType::App },
+            version: app.action.version,
+        };
+        self.update(key, change);
+    }
+
+    fn update(&self, mut key: CallKey, change: impl FnOnce(&mut CallCounts)) {
+        if !self.groups.has_level(LEVEL) {
+            return;
+        }
+        let pending = &self.shards[usize::from(self.groups.shard_of(&key.namespace).0)];
+        let mut rows = pending.rows.lock();
+        if rows.is_empty() {
+            pending.added.notify_one();
+        } else if rows.len() >= MAX_PENDING_ROWS && !rows.contains_key(&key) {
+            let start_ms = Resolution::COARSEST.period_at(key.period.start_ms()).start_ms();
+            key = CallKey { period: Resolution::MINUTE.period_at(start_ms), ..key.other() };
+        }
+        change(rows.entry(key).or_default());
+    }
+
+    /// Waits until `shard` has all calls that were counted before. Cancel safe.
+    pub async fn flush(&self, shard: ShardId) {
+        let Some(pending) = self.shards.get(usize::from(shard.0)).cloned() else { return };
+        // The task starts only with the sender, so that callers who give up leave no queue of tasks behind.
+        let mut sender = Arc::clone(&pending.sender).lock_owned().await;
+        let flush = self.groups.stopped().run_until_cancelled_owned(async move { pending.flush(&mut sender).await });
+        // The task fails only if the node stops.
+        let _ = task::spawn_on(&self.runtime, async move { _ = flush.await }).await;
+    }
+}
+
+impl PendingCalls {
+    async fn run(&self) {
+        loop {
+            // Flush first, because a restarted loop may have consumed the notification.
+            self.flush(&mut *self.sender.lock().await).await;
+            self.added.notified().await;
+            tokio::time::sleep(FLUSH_DELAY).await;
+        }
+    }
+
+    async fn flush(&self, sender: &mut BatchSender) {
+        let taken = std::mem::take(&mut *self.rows.lock());
+        let mut rows = Vec::from_iter(taken);
+        rows.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+        self.series.add(&rows);
+        for rows in rows.chunks(BATCH_ROWS) {
+            let op = |session, batch| ShardOp::AddCalls(Arc::new(AddCalls { session, batch, rows: rows.to_vec() }));
+            sender.commit(op).await;
+        }
+    }
+}
