@@ -17,7 +17,6 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) use self::settlement::settle;
 pub use self::{
     compose::{ComposeService, own_services},
     location::{Location, find_dockerfile, locate},
@@ -25,6 +24,7 @@ pub use self::{
     start::StartCommand,
     volumes::{is_data_loss, volume_warning},
 };
+pub(crate) use self::{settlement::settle, volumes::has_only_sqlite_volumes};
 use crate::{
     FileTree, PlanRefusal,
     paths::{file_name, join, resolve},

@@ -7,6 +7,8 @@ use crate::{
     recipe::{is_data_loss, volume_warning},
 };
 
+/// The reason of a plan that is sticky only because of a volume.
+pub const STICKY_FOR_FILES: &str = "it keeps data in files";
 const EXTENSIONS: [&str; 8] = ["py", "js", "mjs", "cjs", "ts", "go", "rs", "java"];
 
 pub(crate) fn add_stickiness(tree: &FileTree, settings: &PlanSettings, plan: &mut BuildPlan) {
@@ -20,7 +22,7 @@ pub(crate) fn add_stickiness(tree: &FileTree, settings: &PlanSettings, plan: &mu
     };
     let sessions = sign(has_local_sessions, "keeps sessions in the container");
     let has_volume = volume_warning(tree, None, &[]).is_some_and(|warning| is_data_loss(&warning));
-    let volume = has_volume.then(|| "it keeps data in files".to_owned());
+    let volume = has_volume.then(|| STICKY_FOR_FILES.to_owned());
     if let Some(reason) = sessions.or_else(|| sign(serves_websockets, "serves WebSockets")).or(volume) {
         plan.app_mut().sticky = true;
         plan.reasons.push(reason);

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::FileTree;
+#[doc(hidden)]
+pub use crate::sessions::STICKY_FOR_FILES;
+use crate::{FileTree, recipe};
 
 const CONSEQUENCE: &str = "but an app's files are temporary: each container has its own SQLite database, and loses it \
     when it stops; keep data in a database server such as PostgreSQL, or in Whisp's state store";
@@ -15,9 +17,13 @@ pub(crate) fn warning(sign: &str) -> String {
     format!("{sign}, {CONSEQUENCE}")
 }
 
-/// Removes that warning if the project reads one of the `variables` that selects a database server.
+/// Removes that warning if the project reads one of the `variables` that selects a database server. The warning
+/// of volumes goes with it, if they hold nothing else.
 pub fn remove_false_warning(tree: &FileTree, variables: &Variables, warnings: &mut Vec<String>) {
-    warnings.retain(|warning| !(warning.ends_with(CONSEQUENCE) && uses_server(tree, variables)));
+    if warnings.iter().any(|warning| warning.ends_with(CONSEQUENCE)) && uses_server(tree, variables) {
+        warnings.retain(|warning| !warning.ends_with(CONSEQUENCE));
+        warnings.retain(|warning| !(recipe::is_data_loss(warning) && recipe::has_only_sqlite_volumes(tree)));
+    }
 }
 
 fn uses_server(tree: &FileTree, variables: &Variables) -> bool {

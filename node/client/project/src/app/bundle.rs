@@ -15,6 +15,7 @@ use whisp_client::{
 use whisp_plan::{
     BuildNeed, BuildPlan, FileTree, LocalBuild, PlanRefusal, PlanSettings,
     paths::{INDEX, has_extension, join, normalized},
+    recipe::is_data_loss,
     settings::NO_BUILD,
     shell, sqlite,
 };
@@ -292,9 +293,19 @@ impl Bundle {
         self.plan.is_detected_site(&self.source.settings)
     }
 
-    /// Removes the warnings that the app's `variables` make untrue.
+    /// Removes the warnings that the app's `variables` make untrue, and the stickiness that came with them.
     pub fn with_variables(mut self, variables: &sqlite::Variables) -> Self {
+        let loses_data = |bundle: &Self| bundle.warnings.iter().any(|warning| is_data_loss(warning));
+        let has_volumes = loses_data(&self);
         sqlite::remove_false_warning(&FileTree::folder(&self.source.path), variables, &mut self.warnings);
+        let reason = self.plan.reasons.iter().position(|reason| reason == sqlite::STICKY_FOR_FILES);
+        if let Some(reason) = reason.filter(|_| has_volumes && !loses_data(&self)) {
+            self.plan.reasons.remove(reason);
+            self.app.sticky = false;
+            self.plan.app = Some(self.app.clone());
+            // The node plans without the variables, and must arrive at the same app.
+            self.sent_settings.iter_mut().chain([&mut self.source.settings]).for_each(|it| it.no_sticky = true);
+        }
         self
     }
 

@@ -172,3 +172,30 @@ fn the_same_files_give_the_same_archive() {
     let reversed: Vec<_> = files.into_iter().rev().collect();
     assert_eq!(bundled(&files, &[]).unwrap().code, bundled(&reversed, &[]).unwrap().code);
 }
+
+#[test]
+fn an_app_that_uses_postgresql_neither_loses_data_nor_is_sticky() {
+    let plain = "require('http').createServer().listen(process.env.PORT); process.env.DATABASE_URL;";
+    let either = format!("{plain} require('node:sqlite'); open('data/shop.db');");
+    let uploading = format!("{either} diskStorage();");
+    let (volume, server) = ("FROM node\nVOLUME /app/data", "postgres://db/shop");
+    for (code, file, text, url, loses_data) in [
+        (plain, "README.md", "docker run -d --name a -v pg:/pg postgres:16 -c fsync=off", "", false),
+        (plain, "README.md", "docker run -v pg:/var/lib/postgresql/data $IMAGE", "", false),
+        (plain, "README.md", "docker run --link postgres -v a:/saved me/shop", "", true),
+        (plain, "compose.yml", "services: {pg: {image: me/pg, volumes: ['a:/var/lib/postgresql']}}", "", false),
+        (plain, "Dockerfile", volume, server, true),
+        (&either, "Dockerfile", volume, server, false),
+        (&either, "Dockerfile", volume, "", true),
+        (&either, "Dockerfile", "FROM node\nVOLUME /app/data /app/photos", server, true),
+        (&uploading, "Dockerfile", volume, server, true),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("server.js"), code).unwrap();
+        std::fs::write(folder.path().join(file), text).unwrap();
+        let bundle = AppSource::new(folder.path(), &Settings::default(), Vec::new(), Vec::new()).bundle().unwrap();
+        let bundle = bundle.with_variables(&[("DATABASE_URL".to_owned(), Some(url.to_owned()))].into());
+        let warns = bundle.warnings.concat().contains("DATA WILL BE LOST");
+        assert_eq!((warns, bundle.app.sticky), (loses_data, loses_data), "{code} {text} {url}");
+    }
+}

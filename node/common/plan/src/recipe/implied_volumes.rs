@@ -11,13 +11,33 @@ pub(super) fn readme_mounts(tree: &FileTree) -> Vec<Mount> {
     let readme = readme.unwrap_or_default().replace(['"', '\'', '\r'], "").replace("\\\n", " ");
     let readme = pattern!(r"\$\(pwd\)|`pwd`").replace_all(&readme, ".");
     let commands = pattern!(r"(?:docker|podman) run [^`\n]*").find_iter(&readme).map(|command| command.as_str());
-    let starts_other_server =
-        |command: &str| command.split_whitespace().last().is_some_and(compose::is_backing_service);
+    // The last word covers options that `image` misreads.
+    let starts_other_server = |command: &str| {
+        image(command).into_iter().chain(command.split_whitespace().last()).any(compose::is_backing_service)
+    };
     commands
         .filter(|command| !starts_other_server(command))
         .flat_map(|command| pattern!(r"\s(?:-v|--volume)[ =]+(\S+)").captures_iter(command))
         .filter_map(|option| compose::mount(".", &option[1].into()))
         .collect()
+}
+
+/// The image of a `docker run` command, without its tag.
+fn image(command: &str) -> Option<&str> {
+    let is_complete =
+        pattern!(r"^(?:-[ditP]+|--(?:rm|detach|init|interactive|tty|privileged|read-only)|-\w[\d./].*|.*=.*)$");
+    // Quoted values have lost their quotes, so a word is taken only if it looks like an image.
+    let name = pattern!(r"^((?:[\w.:-]+/)*[a-z][\w.-]*)(?:[:@].*)?$");
+    let mut words = command.split_whitespace().skip(2);
+    while let Some(word) = words.next() {
+        if let Some(found) = name.captures(word) {
+            return Some(found.get(1)?.as_str());
+        }
+        if word.starts_with('-') && !is_complete.is_match(word) {
+            words.next();
+        }
+    }
+    None
 }
 
 /// The warning of a source file that stores uploads, or opens a database other than SQLite, on the disk.

@@ -8,7 +8,10 @@ use super::{
     dockerfile, implied_volumes, locate,
     location::has_word,
 };
-use crate::{FileTree, paths::has_extension};
+use crate::{
+    FileTree,
+    paths::{file_name, has_extension},
+};
 
 /// Begins the warning.
 const DATA_LOSS: &str = "DATA WILL BE LOST";
@@ -19,6 +22,22 @@ const SOURCE_EXTENSIONS: [&str; 13] =
 /// The warning of the volumes in `image_volumes`, the Dockerfile `file` or else the project's, Compose, fly.toml and
 /// the README.
 pub fn volume_warning(tree: &FileTree, file: Option<&str>, image_volumes: &[String]) -> Option<String> {
+    let volumes = declared(tree, file, image_volumes);
+    if volumes.is_empty() {
+        return unread_volumes(tree).or_else(|| implied_volumes::source_warning(tree));
+    }
+    let mut named: Vec<String> =
+        volumes.iter().take(MAX_NAMED).map(|(path, origin)| format!("{path} ({origin})")).collect();
+    named.extend((volumes.len() > MAX_NAMED).then(|| format!("and {} more", volumes.len() - MAX_NAMED)));
+    Some(format!(
+        "{DATA_LOSS}: the app expects a volume at {}, but Whisp has no volumes. Each container has its own files, and \
+         loses them when it is idle, restarted or redeployed; keep data in a database server or an object store",
+        named.join(", ")
+    ))
+}
+
+/// The paths of the volumes, each with the place that declares it.
+fn declared(tree: &FileTree, file: Option<&str>, image_volumes: &[String]) -> BTreeMap<String, String> {
     let given = file.map(|file| Location { file: file.to_owned(), ..Location::default() });
     let recipe = given.or_else(|| locate(tree)).and_then(|it| dockerfile::read(tree, it).ok()).unwrap_or_default();
     let mut volumes = BTreeMap::new();
@@ -31,24 +50,34 @@ pub fn volume_warning(tree: &FileTree, file: Option<&str>, image_volumes: &[Stri
     image_volumes.iter().for_each(|path| add(path, "the image"));
     for service in own_services(tree, &recipe.location.file) {
         let origin = format!("`{}` in {}", service.name, service.file);
-        service.mounts.iter().filter(|mount| !is_source(tree, mount)).for_each(|mount| add(&mount.target, &origin));
+        let mounts = service.mounts.iter().filter(|mount| service.build.is_some() || !is_of_database_server(mount));
+        mounts.filter(|mount| !is_source(tree, mount)).for_each(|mount| add(&mount.target, &origin));
     }
     let fly = tree.toml("fly.toml").ok().flatten().unwrap_or_default();
     let mounts = fly["mounts"].as_array().into_iter().flatten().chain([&fly["mounts"]]);
     mounts.filter_map(|mount| mount["destination"].as_str()).for_each(|path| add(path, "fly.toml"));
-    let documented = implied_volumes::readme_mounts(tree);
+    let mut documented = implied_volumes::readme_mounts(tree);
+    documented.retain(|mount| !is_of_database_server(mount));
     documented.iter().filter(|mount| !is_source(tree, mount)).for_each(|mount| add(&mount.target, "the README"));
-    if volumes.is_empty() {
-        return unread_volumes(tree).or_else(|| implied_volumes::source_warning(tree));
-    }
-    let mut named: Vec<String> =
-        volumes.iter().take(MAX_NAMED).map(|(path, origin)| format!("{path} ({origin})")).collect();
-    named.extend((volumes.len() > MAX_NAMED).then(|| format!("and {} more", volumes.len() - MAX_NAMED)));
-    Some(format!(
-        "{DATA_LOSS}: the app expects a volume at {}, but Whisp has no volumes. Each container has its own files, and \
-         loses them when it is idle, restarted or redeployed; keep data in a database server or an object store",
-        named.join(", ")
-    ))
+    volumes
+}
+
+/// Whether the project puts an SQLite database into each of its volumes, and shows no sign of storing other files.
+pub(crate) fn has_only_sqlite_volumes(tree: &FileTree) -> bool {
+    let recipes = compose::files(tree).into_iter().chain(locate(tree).map(|location| location.file));
+    let mut texts: Vec<String> = recipes.filter_map(|file| tree.read(&file)).collect();
+    texts.extend(tree.sources(&SOURCE_EXTENSIONS).into_iter().map(|(_, text)| text));
+    let database = pattern!(r#"([\w.-]+)["']?\s*[/,]\s*["']?[\w.-]+\.(?:db|sqlite3?)\b"#);
+    let found = texts.iter().flat_map(|text| database.captures_iter(text));
+    let directories: Vec<String> = found.map(|path| path[1].to_owned()).collect();
+    let has_database = |path: &String| directories.iter().any(|directory| directory == file_name(path));
+    declared(tree, None, &[]).keys().all(has_database) && implied_volumes::source_warning(tree).is_none()
+}
+
+/// Whether the mount belongs to a database's container, whatever that is called.
+fn is_of_database_server(mount: &Mount) -> bool {
+    let directories = pattern!(r"^/(?:(?:var/lib|bitnami)/(?:postgres|pgsql|mysql|mariadb)|docker-entrypoint-initdb)");
+    directories.is_match(&mount.target)
 }
 
 /// Whether `warning` is a [`volume_warning`] of declared volumes, as opposed to suspected ones.
