@@ -32,12 +32,22 @@ pub async fn route(
             let hosts = gateway.hosts(&namespace);
             Ok(respond::ok(&hosts.iter().map(|(host, action)| listed(call, gateway, host, action)).collect::<Vec<_>>()))
         }
+        (&Method::GET, [host]) if !host.is_empty() => {
+            call.must_own(&namespace, format_args!("{namespace}/{host}"))?;
+            check(call, gateway, host).await
+        }
         (method @ (&Method::PUT | &Method::DELETE), [host]) if !host.is_empty() => {
             call.must_own(&namespace, format_args!("{namespace}/{host}"))?;
             if method == Method::PUT { put(call, gateway, host, body).await } else { delete(call, gateway, host).await }
         }
         _ => Err(ApiError::no_route()),
     }
+}
+
+/// `GET /{host}`: 200 the namespace has it or could claim it · 400 and 409 as for `PUT`.
+async fn check(call: &Call, gateway: &Gateway, host: &str) -> Result<HttpResponse, ApiError> {
+    let host = gateway.check_host(call.caller.namespace.clone(), host).await?;
+    Ok(respond::ok(&json!({ "url": url::of(call.request(), gateway, &host), "host": host })))
 }
 
 /// `PUT /{host} {"action"}`: 200 · 400 invalid, not granted, too many, or below feature level 3 · 403 another

@@ -64,9 +64,6 @@ impl Gateway {
     pub async fn bind_host(&self, turn: Turn, host: &str, action: FullyQualifiedName) -> Result<String, HostError> {
         let (gateway, host, key) = (self.clone(), parse(host)?, MetaKey::AuthKey(turn.caller.uuid));
         change(&self.0.groups, move |groups| {
-            groups
-                .require_level(FeatureLevel::APPLICATIONS, "Host names of apps need")
-                .map_err(|error| refused(error.to_string()))?;
             let entry = Entry::read(groups, &gateway.0.names, &host)?;
             let mut txn = entry.bind(groups, &gateway.0.names, &action)?;
             // A request that outlives its user must not leave a host name behind.
@@ -75,6 +72,21 @@ impl Gateway {
             }
             txn.conditions.push(Condition::Exists(key.clone()));
             Ok((txn, entry.host))
+        })
+        .await
+    }
+
+    /// Checks that `namespace` has `host` or could claim it. Returns the label or domain that `host` stands for.
+    ///
+    /// # Errors
+    /// What [`Self::bind_host`] would return.
+    #[boxed]
+    pub async fn check_host(&self, namespace: EntityName, host: &str) -> Result<String, HostError> {
+        let (gateway, host) = (self.clone(), parse(host)?);
+        change(&self.0.groups, move |groups| {
+            let entry = Entry::read(groups, &gateway.0.names, &host)?;
+            entry.reserve(groups, &gateway.0.names, &namespace)?;
+            Ok((entry.unchanged(), entry.host))
         })
         .await
     }
@@ -215,7 +227,22 @@ impl Entry {
     }
 
     fn bind(&self, groups: &Groups, names: &HostNames, action: &FullyQualifiedName) -> Result<MetaTxn, HostError> {
-        let (name, namespace) = (names.full_name(&self.host), &action.path.namespace);
+        let (namespace, earlier) = (&action.path.namespace, self.claim.as_ref().map(|claim| &claim.value));
+        let mut txn = self.reserve(groups, names, namespace)?;
+        if earlier.is_none_or(|claim| claim.action.as_ref() != Some(action)) {
+            let claimed_ms = earlier.map_or_else(clock::unix_ms, |claim| claim.claimed_ms);
+            let claim = Claim { namespace: namespace.clone(), action: Some(action.clone()), claimed_ms };
+            txn.ops.push(claim.put(&claim_key(&self.host)));
+        }
+        Ok(txn)
+    }
+
+    /// The transaction that gives the name to `namespace`, without the claim itself.
+    fn reserve(&self, groups: &Groups, names: &HostNames, namespace: &EntityName) -> Result<MetaTxn, HostError> {
+        groups
+            .require_level(FeatureLevel::APPLICATIONS, "Host names of apps need")
+            .map_err(|error| refused(error.to_string()))?;
+        let name = names.full_name(&self.host);
         let taken = |cause: &str| Err(HostError::Taken(format!("The host name {name} {cause}.")));
         if names.is_own(&name) {
             return taken("is a name of the cluster itself; choose another one");
@@ -236,28 +263,19 @@ impl Entry {
         }
         let mut txn = self.unchanged();
         txn.conditions.push(Grant::unchanged(&name, grant.map(|grant| grant.revision)));
-        let claimed_ms = match self.claim.as_ref().map(|claim| &claim.value) {
-            Some(Claim { action: None, .. }) => {
-                return taken(&format!(
-                    "belonged to a deleted user; choose another one, or ask an operator to run `whisp domain release {}`",
-                    self.host
-                ));
-            }
-            Some(claim) if claim.namespace != *namespace => {
-                return taken("belongs to another namespace; choose another one");
-            }
-            Some(claim) if claim.action.as_ref() == Some(action) => return Ok(txn),
-            Some(claim) => claim.claimed_ms,
+        match self.claim.as_ref().map(|claim| &claim.value) {
+            Some(Claim { action: None, .. }) => taken(&format!(
+                "belonged to a deleted user; choose another one, or ask an operator to run `whisp domain release {}`",
+                self.host
+            )),
+            Some(claim) if claim.namespace != *namespace => taken("belongs to another namespace; choose another one"),
             None if self.is_label() && recount(groups, namespace, &mut txn, |count| count + 1)? > MAX_LABELS => {
-                return Err(refused(format!(
+                Err(refused(format!(
                     "A namespace can have at most {MAX_LABELS} host labels. Delete one that is no longer used."
-                )));
+                )))
             }
-            None => clock::unix_ms(),
-        };
-        let claim = Claim { namespace: namespace.clone(), action: Some(action.clone()), claimed_ms };
-        txn.ops.push(claim.put(&claim_key(&self.host)));
-        Ok(txn)
+            _ => Ok(txn),
+        }
     }
 
     fn delete(&self, groups: &Groups) -> Result<MetaTxn, DocumentError> {
