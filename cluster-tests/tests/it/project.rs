@@ -10,6 +10,7 @@ mod init;
 mod restore;
 mod schedules;
 mod schemas;
+mod slips;
 mod stages;
 mod traces;
 

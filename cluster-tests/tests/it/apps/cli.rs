@@ -1,5 +1,6 @@
 //! `whisp app`, and apps in `whisp deploy`, `export` and `dev`. Detection has unit tests.
 
+mod flags;
 mod operating;
 mod recipe;
 mod tags;

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{changes, snapshot, start};
 
-const MANIFEST: &str = "project: {name: s, config: api.yaml, packages: {p: {actions: {a: {code: echo, runtime: 'nodejs:20', web: true}}}}}";
+const MANIFEST: &str = "project: {name: s, config: api.yaml, packages: {p: {actions: {a: {code: echo, runtime: 'nodejs:20', web: true, annotations: {web-strict: false}}}}}}";
 const OPENAPI: &str = "openapi: 3.0.3
 info: {title: Maps, version: 1.10}
 servers: [{url: 'https://old.example.com/maps'}]

@@ -29,7 +29,7 @@ project:
           function: order.js
           web: true
           limits: {timeout: 5000, memorySize: 128}
-          annotations: {require-whisk-auth: $SECRET, note: first}
+          annotations: {require-whisk-auth: $SECRET, web-strict: false, note: first}
           inputs:
             currency: EUR
             TOKEN: {value: $SECRET, init: true}
@@ -38,7 +38,7 @@ project:
         image: {docker: "example/image:1"}
       sequences:
         outer: {actions: "inner, tools/echo"}
-        inner: {actions: "order, default/top", web: raw}
+        inner: {actions: "order, default/top", annotations: {web-strict: false}, web: raw}
       triggers:
         plain: {inputs: {n: 1}}
         yearly: {feed: /whisk.system/alarms/alarm, inputs: {cron: 0 0 1 jan *}}

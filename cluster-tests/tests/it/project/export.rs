@@ -133,7 +133,8 @@ fn an_export_deploys_to_the_same_entities_in_another_namespace() {
     // The simulated backend cannot initialize an image without code.
     let deploy = ["deploy", "-p", "out/project", "--no-check", "--auth", &key];
     let deployed = user.run(&deploy);
-    assert_eq!((deployed.code, deployed.stderr.lines().count()), (0, 0), "{deployed:#?}");
+    assert_eq!((deployed.code, deployed.stderr.lines().count()), (0, 1), "{deployed:#?}");
+    assert!(deployed.stderr.contains("web-strict"), "{deployed:#?}");
     let receiver = Api::new(node.address(), &key);
     let (original, copy) = (portable(&api, "tester"), portable(&receiver, "receiver"));
     for (name, entity) in original.as_object().unwrap() {

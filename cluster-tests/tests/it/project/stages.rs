@@ -79,6 +79,49 @@ fn a_stage_reaches_only_its_own_cluster_from_a_laptop_and_from_ci() {
 }
 
 #[test]
+fn stages_on_one_cluster_get_their_own_host_names() {
+    let (node, user) = start(cluster_tests::node::Options::default());
+    let url = format!("http://{}", node.address());
+    for stage in ["staging", "production"] {
+        user.ok(&["context", "add", stage, "--apihost", &url, "--auth", &node.create_user(stage)]);
+    }
+    user.write("site/index.html", "hello");
+    let declare = |apps: &str, other: &str| {
+        user.write("manifest.yaml", format!("apps: {{{apps}}}\nstages: {{production: {{}}, staging: {{{other}}}}}"));
+    };
+    let deploy = |stage: &str| -> Value {
+        let report = user.json(&["deploy", "--stage", stage]);
+        report["urls"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|it| it["url"].as_str().unwrap().split(['/', '.']).nth(2))
+            .collect()
+    };
+
+    println!("an app keeps the name that it has");
+    user.ok(&["app", "deploy", "old", "site", "--context", "staging"]);
+    declare("new: {source: site}, old: {source: site}", "");
+    assert_eq!(deploy("staging"), json!(["new-staging", "old"]));
+    assert_eq!(deploy("production"), json!(["new-production", "old-production"]));
+
+    println!("with another URL for staging, only a name that is taken gets the suffix");
+    node.api().put("/hosts/taken", &json!({ "action": "a" })).expect(200);
+    declare("free: {source: site}, taken: {source: site}", "apihost: 'https://staging.invalid'");
+    assert_eq!(deploy("production"), json!(["free", "taken-production"]));
+
+    for (hosts, cause) in
+        [("old", "belongs to another namespace"), ("a.test", "is not granted"), ("first", "also gets the host name")]
+    {
+        declare(&format!("a: {{source: site, hosts: first}}, b: {{source: site, hosts: {hosts}}}"), "");
+        refuses(&user, "deploy --stage production --dry-run", cause);
+        let refused = user.run(&["deploy", "--stage", "production"]);
+        assert!(refused.code != 0 && refused.stdout.is_empty() && refused.stderr.contains(cause), "{refused:#?}");
+    }
+    node.api().put("/hosts/first", &json!({ "action": "a" })).expect(200);
+}
+
+#[test]
 fn whoami_follows_contexts_variables_and_flags() {
     let (node, mut user) = start(dev_options());
     let url = format!("http://{}", node.address());

@@ -3,6 +3,7 @@
 //! | Module | Job |
 //! | --- | --- |
 //! | `settings`, `processes`, `tags`, `environment` | What the user says about the app, and its variables |
+//! | `version_flags`, `losses` | The flags and the detected settings that a new version would lose |
 //! | `upload` | Which files go into the archive |
 //! | `bundle` | Plans with `whisp-plan` and zips, without a host |
 //! | `fit`, `local_go` | Adapt a bundle to a host that cannot execute its plan |
@@ -29,6 +30,7 @@ mod fit;
 pub(crate) mod hosts;
 pub(crate) mod ingress;
 mod local_go;
+mod losses;
 mod manage;
 mod own_image;
 pub(crate) mod processes;
@@ -44,6 +46,7 @@ pub(crate) mod tasks;
 #[cfg(test)]
 mod tests;
 pub(crate) mod upload;
+pub(crate) mod version_flags;
 mod versions;
 
 use protocol::app::ANNOTATION;

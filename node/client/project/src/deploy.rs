@@ -6,6 +6,8 @@
 //! | `check`, `runtimes` | Validate limits, references and runtimes against the host |
 //! | `plan`, `compare`, `triggers`, `apis`, `apps`, `schedules` | Compare each entity with the stored one and produce steps |
 //! | `app_variables` | Keeps the variables that an app has besides those of the manifest |
+//! | `host_names` | Chooses and checks the host names of apps |
+//! | `advice` | Warns of what a valid plan probably does not intend |
 //! | `builds` | Plans plain actions with their builds |
 //! | `images` | Builds and uploads images |
 //! | `removal` | Plans deletions |
@@ -13,6 +15,7 @@
 //! | `restore`, `interruption` | Undo a deployment that has failed or was interrupted |
 //! | `step`, `report` | The requests of a change, and how changes are shown |
 
+mod advice;
 mod apis;
 mod app_variables;
 mod apply;
@@ -21,6 +24,7 @@ mod builds;
 mod check;
 pub(crate) mod command;
 mod compare;
+mod host_names;
 mod images;
 mod ingress;
 mod interruption;

@@ -7,8 +7,8 @@ use std::{
 };
 
 use serde_json::Value;
-use whisp_client::{platform, swagger, text};
-use whisp_plan::RefusalKind;
+use whisp_client::{output, platform, swagger, text};
+use whisp_plan::{RefusalKind, shell};
 
 use crate::{
     Error, Problem, Project,
@@ -60,6 +60,36 @@ impl ProjectFiles {
     #[cfg(target_os = "linux")]
     pub(crate) fn with_default_variables(&self, default_variables: BTreeMap<String, String>) -> Self {
         Self { default_variables, ..self.clone() }
+    }
+
+    /// These files, with `path` as the manifest or the project's directory.
+    pub(crate) fn at(&self, path: Option<&Path>) -> Self {
+        match path {
+            Some(file) if file.is_file() => Self { manifest: Some(file.to_owned()), ..self.clone() },
+            Some(directory) => Self { project: Some(directory.to_owned()), ..self.clone() },
+            None => self.clone(),
+        }
+    }
+
+    /// These files, or those of the project that the current directory is in. Tells the user of the latter.
+    pub(crate) fn or_enclosing(self) -> Self {
+        let Some(directory) = self.enclosing_project() else { return self };
+        output::stderr_line(&one_line(&format!("using the project in {}", directory.display())));
+        Self { project: Some(directory), ..self }
+    }
+
+    /// The nearest directory above the current one that has a manifest, unless a project is named or is here. The
+    /// search stays in the Git repository.
+    fn enclosing_project(&self) -> Option<PathBuf> {
+        let mut own_files = MANIFESTS.into_iter().chain(FORMATS.iter().map(|format| format.file));
+        let is_named = self.project.is_some() || self.manifest.is_some();
+        if is_named || platform::is_wsk() || own_files.any(|name| Path::new(name).is_file()) {
+            return None;
+        }
+        let current = env::current_dir().ok()?;
+        let parents = current.ancestors().take_while(|it| !it.join(".git").exists()).filter_map(Path::parent);
+        let manifest = parents.flat_map(|parent| MANIFESTS.map(|name| parent.join(name))).find(|it| it.is_file())?;
+        manifest.parent().filter(|_| has_same_owner(&manifest, &current)).map(Path::to_owned)
     }
 
     /// These files, or the project's folder as one app if it has no manifest. Also returns the project's directory.
@@ -212,12 +242,16 @@ impl ProjectFiles {
 
     fn find_manifest(&self) -> Result<PathBuf, Error> {
         self.manifest_candidates().into_iter().find(|path| path.is_file()).ok_or_else(|| {
-            let next_step = match FORMATS.iter().find(|format| self.in_project(format.file).is_file()) {
-                Some(format) => format.refusal(),
-                None if absolute(&self.in_project(".")).is_ok_and(|folder| bundle::recognize(&folder).is_ok()) => {
+            let other_format = FORMATS.iter().find(|format| self.in_project(format.file).is_file());
+            let next_step = match (other_format, self.enclosing_project()) {
+                (Some(format), _) => format.refusal(),
+                (_, Some(above)) => {
+                    format!("for the project above it, add --project {}", shell::quote(&above.to_string_lossy()))
+                }
+                _ if absolute(&self.in_project(".")).is_ok_and(|folder| bundle::recognize(&folder).is_ok()) => {
                     "`whisp app deploy NAME FOLDER` deploys it as an app, and `whisp init` creates a project".to_owned()
                 }
-                None => "create a project with `whisp init`, or name one with --project DIR".to_owned(),
+                _ => "create a project with `whisp init`, or name one with --project DIR".to_owned(),
             };
             Error::Failed(one_line(&match (&self.manifest, &self.project) {
                 (Some(file), _) => format!("there is no file `{}`; check the path of --manifest", file.display()),
@@ -243,6 +277,19 @@ impl ProjectFiles {
         params.extend(pairs.iter().map(|[key, value]| (key.clone(), Param::argument(value))));
         Ok(params)
     }
+}
+
+/// Anyone can put a manifest into a shared directory such as `/tmp`.
+#[cfg(unix)]
+fn has_same_owner(one: &Path, other: &Path) -> bool {
+    use std::os::unix::fs::MetadataExt;
+    let owner = |path: &Path| path.symlink_metadata().ok().map(|metadata| metadata.uid());
+    owner(one) == owner(other)
+}
+
+#[cfg(not(unix))]
+fn has_same_owner(_: &Path, _: &Path) -> bool {
+    true
 }
 
 fn absolute(path: &Path) -> Result<PathBuf, Error> {

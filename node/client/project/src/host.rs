@@ -171,6 +171,11 @@ pub(crate) struct Version {
     /// The percentage of invocations that it receives.
     pub weight: u8,
     pub stable: bool,
+    #[serde(rename = "codeSha256")]
+    pub code_sha256: Option<String>,
+    /// Null for a function.
+    #[serde(default)]
+    pub rollout: Value,
 }
 
 /// An API of the gateway.

@@ -13,6 +13,7 @@
 //! | `export` | `whisp export` |
 //! | `init`, `dev` | `whisp init` and `whisp dev` |
 //! | `host`, `feed`, `swagger` | Read the entities, feeds and APIs of a host |
+//! | `rolled_back` | Warns of a deployment that undoes a rollback |
 //! | `marker` | The annotation that a deployment leaves for the next one |
 //! | `error`, `problem` | [`Error`], and each [`Problem`] with its line |
 
@@ -31,6 +32,7 @@ mod manifest;
 mod marker;
 mod problem;
 mod project;
+mod rolled_back;
 mod schedule;
 mod secret;
 mod stage;

@@ -25,6 +25,21 @@ pub(crate) struct Stage {
     pub context: String,
     /// Without them, only the context identifies the cluster.
     pub hosts: Option<ApiHosts>,
+    pub others: Vec<OtherStage>,
+}
+
+/// What the manifest says about the cluster of a stage that is not chosen.
+pub(crate) struct OtherStage {
+    pub context: String,
+    pub hosts: Option<ApiHosts>,
+}
+
+/// The `declared` hosts of a stage, or else those of its `context` on this machine.
+fn known_hosts(declared: Option<&ApiHosts>, context: &str) -> Result<Option<ApiHosts>, whisp_client::Error> {
+    if declared.is_some() || !contexts::is_valid_name(context) {
+        return Ok(declared.cloned());
+    }
+    Ok(contexts::find(context)?.as_ref().map(Destination::of_file).transpose()?.map(|saved| saved.hosts))
 }
 
 impl StageChoice {
@@ -62,6 +77,17 @@ impl StageChoice {
 }
 
 impl Stage {
+    /// Whether another stage is known to be on the same cluster.
+    pub fn shares_host(&self) -> Result<bool, whisp_client::Error> {
+        let Some(own) = known_hosts(self.hosts.as_ref(), &self.context)? else { return Ok(false) };
+        for other in &self.others {
+            if known_hosts(other.hosts.as_ref(), &other.context)?.is_some_and(|hosts| own.overlaps(&hosts)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Why `actual` is refused. `saved` is the destination of the stage's context.
     fn mismatch(&self, actual: &Destination, saved: Option<&Destination>) -> Option<String> {
         let context = &self.context;
@@ -101,7 +127,13 @@ mod tests {
 
     fn stage(host: Option<&str>) -> Stage {
         let hosts = host.map(|host| ApiHosts::parse(host).unwrap());
-        Stage { name: "live".to_owned(), at: Location::whole("m"), context: "live".to_owned(), hosts }
+        Stage {
+            name: "live".to_owned(),
+            at: Location::whole("m"),
+            context: "live".to_owned(),
+            hosts,
+            others: Vec::new(),
+        }
     }
 
     #[test]

@@ -73,6 +73,12 @@ impl DockerBuild {
         Ok(Self { target: choice.target.clone().or(default_target), folder, choice, file, context, arguments })
     }
 
+    #[doc(hidden)]
+    pub fn set_target(&mut self, target: String) {
+        self.choice.target = Some(target.clone());
+        self.target = Some(target);
+    }
+
     /// The Dockerfile's path from [`Self::folder`].
     pub fn relative_file(&self) -> String {
         relative(&self.file, &self.folder)

@@ -68,7 +68,7 @@ fn warning(claim: &Claim) -> Option<String> {
 
 /// What to tell a user who has asked for the redirect to HTTPS, if it cannot take effect.
 pub(crate) fn redirect_warning(host: &Host, app: &str) -> Result<Option<String>, Error> {
-    let has_none = Hosts::read(host)?.of(app).all(|claim| claim.certificate.is_none());
+    let has_none = !Hosts::read(host)?.has_certificate(app);
     Ok(has_none.then(|| {
         format!("app {app} redirects to HTTPS only once its host name has a certificate from ACME or from a file")
     }))

@@ -8,20 +8,19 @@ use std::{
 use protocol::{
     annotations::{MIN_WARM, SECRETS},
     app::{
-        ANNOTATION, App, Form,
+        Form,
         ingress::{AppAccess, IngressChange},
-        processes::RELEASE,
     },
 };
 use serde_json::{Map, Value, json};
 use whisp_client::{
     Connection,
     build::{BuildFlags, BuildSupport, PLAN_ANNOTATION},
-    commands::table::cell,
     image::FILES_ANNOTATION,
     output::{self, bold},
     secrets,
 };
+use whisp_plan::PlanSettings;
 
 use super::{
     bundle::{AppSource, Bundle},
@@ -29,13 +28,14 @@ use super::{
     environment::{self, Changes},
     hosts::{self, Hosts},
     ingress::{self, RedirectFlags},
-    is_app,
+    is_app, losses,
     own_image::OwnImageFlags,
     own_name, processes,
     release::Release,
     rollout,
     settings::Settings,
     tags::TagFlags,
+    version_flags::{self, OmissionFlags, VersionFlag},
 };
 use crate::{
     Error,
@@ -44,6 +44,7 @@ use crate::{
     manifest::FileUse,
     problem::one_line,
     project::{DEFAULT_PACKAGE, split_package},
+    rolled_back,
 };
 
 const HOSTS: &str = "Host names (kept by later deployments)";
@@ -62,13 +63,15 @@ pub struct Arguments {
     /// Git commit to record for this version [default: that of DIR]
     #[arg(long, value_name = "HASH", value_parser = commit::parse)]
     commit: Option<String>,
-    /// Show the plan and the files to upload, without contacting the host
+    /// Show the plan and the files to upload; it contacts the host only for --keep-flags
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
     own_image: OwnImageFlags,
+    #[command(flatten)]
+    omission: OmissionFlags,
     #[command(flatten)]
     environment: environment::Flags,
     #[command(flatten)]
@@ -110,6 +113,15 @@ pub struct Arguments {
     connection: Connection,
 }
 
+/// A new version, before it is fitted to the host.
+struct Draft {
+    bundle: Bundle,
+    /// What the user has typed or kept. Bundling can add to the bundle's own.
+    settings: PlanSettings,
+    /// The current version's flags that were not typed.
+    omitted: Vec<VersionFlag>,
+}
+
 fn weight(text: &str) -> Result<u8, &'static str> {
     let percent = text.strip_suffix('%').unwrap_or(text).parse().ok();
     percent.filter(|percent| *percent <= 100).ok_or("expected a whole percentage from 0 to 100")
@@ -119,12 +131,7 @@ impl Arguments {
     pub(super) fn run(self) -> Result<(), Error> {
         let variables = self.environment.read().map_err(failed)?;
         if self.dry_run {
-            let bundle = self.bundle(self.build.build_secret.clone(), variables.values().collect(), None)?;
-            let all_variables = variables.resulting(&[], self.secrets.added());
-            let bundle = bundle.with_variables(&all_variables);
-            self.announce(&bundle, &variables)?;
-            let notes = bundle.print_recipe_notes(&|name| all_variables.contains_key(name));
-            return self.describe(&bundle, &notes);
+            return self.preview(&variables);
         }
         let host = Host::open(&self.connection)?;
         let name = own_name(&host, &self.name)?;
@@ -150,27 +157,32 @@ impl Arguments {
         let annotations = stored.as_ref().map(Stored::annotation_map).unwrap_or_default();
         let kept_values = stored.iter().flat_map(|stored| &stored.parameters).map(|it| it.value.as_str().to_owned());
         let build_secrets = self.build.secrets(annotations.get(PLAN_ANNOTATION));
-        let bundle = self.bundle(build_secrets, variables.values().chain(kept_values).collect(), stored.as_ref())?;
+        let source = self.source(build_secrets, variables.values().chain(kept_values).collect(), stored.as_ref())?;
+        let Draft { bundle, settings, omitted } = self.draft(&host, source, stored.as_ref())?;
         let bundle = bundle.with_variables(&all_variables);
         stored.iter().try_for_each(|stored| bundle.check_keeps_web(stored)).map_err(failed)?;
         let wanted = [self.host.as_slice(), &self.domain].concat();
         let wanted = (self.no_host || !wanted.is_empty()).then_some(wanted.as_slice());
-        let claims = hosts.missing(&host, &name, wanted, stored.is_some() || !bundle.has_web())?.map_err(failed)?;
+        let default = (stored.is_none() && bundle.has_web()).then(|| hosts::default_label(&name));
+        let claims = hosts.missing(&host, &name, wanted, default)?.map_err(failed)?;
         let bundle = Arc::new(bundle).fit(&BuildSupport::of(&host.client)?).map_err(failed)?;
         self.announce(&bundle, &variables)?;
         let notes = bundle.print_recipe_notes(&|name| all_variables.contains_key(name));
         let bundle = self.upload_image(&host, bundle, annotations.get(FILES_ANNOTATION))?;
 
-        let mut body = self.body(&bundle, secrets);
-        if let Some(kind) = stored.as_ref().and_then(|stored| self.kept_kind(&host, stored, &bundle)) {
+        let mut body = self.body(&bundle, &settings, secrets);
+        let without_kind = stored.as_ref().filter(|_| settings.kind.is_none());
+        if let Some(kind) = without_kind.and_then(|stored| Self::kept_kind(&host, stored, &bundle)) {
             body["exec"]["kind"] = kind.into();
         }
         let own = stored.iter().flat_map(|stored| &stored.parameters).filter(|it| !inherited.contains(it));
         if let Some(parameters) = variables.apply(&own.cloned().collect::<Vec<_>>()) {
             body["parameters"] = parameters;
         }
-        stored.iter().flat_map(|stored| changed_settings(stored, &bundle.app)).for_each(output::warning);
-        removed_processes(&bundle).iter().for_each(output::warning);
+        if let Some(stored) = &stored {
+            losses::warnings(stored, &bundle, &omitted).iter().for_each(output::warning);
+            rolled_back::warning(&host, &name, &body["exec"]).iter().for_each(output::warning);
+        }
         let repeats_variables = body.get("parameters").is_some() || !self.secrets.is_empty();
         let is_update = stored.is_some();
         let release = Release {
@@ -216,7 +228,7 @@ impl Arguments {
         let share = self.canary.map(|weight| format!(" for {weight}% of its requests")).unwrap_or_default();
         output::ok(format_args!("deployed version {} of app {}{share}", bold(&started.version), bold(&name)))?;
         urls.iter().try_for_each(|url| output::line(&output::clean(url)))?;
-        note(&format!("Access: {}.", ingress::describe(ingress.settings)));
+        note(&format!("Access: {}.", ingress::describe(ingress.settings, hosts.has_certificate(&name))));
         if self.canary.is_some() {
             note(&format!("End the canary with `whisp action canary promote {name}` or `abort`."));
         }
@@ -237,24 +249,57 @@ impl Arguments {
         self.source.as_deref().unwrap_or(Path::new("."))
     }
 
-    fn bundle(
+    fn preview(&self, variables: &Changes) -> Result<(), Error> {
+        let source = |stored| self.source(self.build.build_secret.clone(), variables.values().collect(), stored);
+        let stored;
+        let bundle = if self.omission.keep_flags {
+            let host = Host::open(&self.connection)?;
+            stored = self.stored(&host, &own_name(&host, &self.name)?)?.0;
+            self.draft(&host, source(stored.as_ref())?, stored.as_ref())?.bundle
+        } else {
+            self.bundle(&source(None)?).map_err(failed)?
+        };
+        let all_variables = variables.resulting(&[], self.secrets.added());
+        let bundle = bundle.with_variables(&all_variables);
+        self.announce(&bundle, variables)?;
+        let notes = bundle.print_recipe_notes(&|name| all_variables.contains_key(name));
+        self.describe(&bundle, &notes)
+    }
+
+    /// Bundles `source` with those flags of the `stored` app that the user keeps.
+    fn draft(&self, host: &Host, source: AppSource, stored: Option<&Stored>) -> Result<Draft, Error> {
+        let previous = stored.map(|stored| version_flags::of_version(host, stored, &source)).transpose()?;
+        let omitted = source.omitted(previous.unwrap_or_default());
+        if !self.omission.keeps(&self.name, &omitted)? {
+            return Ok(Draft { bundle: self.bundle(&source).map_err(failed)?, settings: source.settings, omitted });
+        }
+        let with_remedy = |cause| failed(format!("{cause} (--drop-flags deploys without the kept flags)"));
+        let source = source.with_flags(&omitted).map_err(with_remedy)?;
+        Ok(Draft { bundle: self.bundle(&source).map_err(with_remedy)?, settings: source.settings, omitted })
+    }
+
+    fn bundle(&self, source: &AppSource) -> Result<Bundle, String> {
+        if !source.is_from_path() && self.source.is_some() && source.settings.files.is_none() {
+            return Err("an image brings its own files; leave out DIR, or add --static".to_owned());
+        }
+        source.bundle()
+    }
+
+    pub(super) fn source(
         &self,
         build_secrets: Vec<String>,
         values: Vec<String>,
         stored: Option<&Stored>,
-    ) -> Result<Bundle, Error> {
+    ) -> Result<AppSource, Error> {
         let is_from_registry = self.settings.image.is_some();
         let own_image = self.own_image.source(self.source.as_deref(), stored.filter(|_| !is_from_registry))?;
         if is_from_registry && own_image.is_some() {
             return Err(failed("--image names an image in a registry; leave it out to upload your own".to_owned()));
         }
         let source = AppSource::new(self.path(), &self.settings, build_secrets, values).with_own_image(own_image);
-        if !source.is_from_path() && self.source.is_some() && self.settings.files.is_none() {
-            return Err(failed("an image brings its own files; leave out DIR, or add --static".to_owned()));
-        }
         let previous_processes = stored.map(|stored| processes::of(&stored.annotation_map())).unwrap_or_default();
         let used_files = self.environment.env_file.iter().map(|path| (path.clone(), FileUse::Configuration)).collect();
-        AppSource { previous_processes, used_files, ..source }.bundle().map_err(failed)
+        Ok(AppSource { previous_processes, used_files, ..source })
     }
 
     /// Builds and uploads the app's own image, if it has one. `previous` lists the files of the replaced version.
@@ -345,8 +390,8 @@ impl Arguments {
     }
 
     /// The app stays on its version of the language, unless the project declares another.
-    fn kept_kind<'a>(&self, host: &Host, stored: &'a Stored, bundle: &Bundle) -> Option<&'a str> {
-        let family = bundle.kind.strip_suffix(":default").filter(|_| self.settings.kind.is_none())?;
+    fn kept_kind<'a>(host: &Host, stored: &'a Stored, bundle: &Bundle) -> Option<&'a str> {
+        let family = bundle.kind.strip_suffix(":default")?;
         let kind = stored.exec["kind"].as_str().filter(|kind| kind.starts_with(family))?;
         // A declaration can lead to a version that the host does not offer as a kind.
         let is_unlisted = |info: Value| {
@@ -357,8 +402,9 @@ impl Arguments {
     }
 
     /// The action without its parameters. The host keeps the limits and annotations that are left out.
-    fn body(&self, bundle: &Bundle, secrets: Option<Vec<String>>) -> Value {
+    fn body(&self, bundle: &Bundle, settings: &PlanSettings, secrets: Option<Vec<String>>) -> Value {
         let mut annotations = bundle.annotations();
+        annotations.insert(version_flags::ANNOTATION.to_owned(), version_flags::record(settings, &annotations));
         let has_server = bundle.app.form != Form::Static && bundle.has_web();
         let min_warm = self.min_warm.filter(|_| has_server);
         annotations.extend(min_warm.map(|count| (MIN_WARM.to_owned(), json!(count))));
@@ -372,39 +418,6 @@ impl Arguments {
         let limits = self.limits().into_iter().filter_map(|(member, limit)| Some((member.to_owned(), json!(limit?))));
         json!({ "exec": exec, "annotations": annotations, "limits": limits.collect::<Map<_, _>>(), "delAnnotations": removed })
     }
-}
-
-/// A warning for each setting of the `stored` app that `app` lacks, most likely because its flag was forgotten.
-fn changed_settings(stored: &Stored, app: &App) -> Vec<String> {
-    let (old, new) = (stored.annotation_map().remove(ANNOTATION).unwrap_or_default(), json!(app));
-    if old["form"] != new["form"] {
-        return vec![format!("the form changes from {} to {}", cell(&old["form"]), app.form.as_str())];
-    }
-    let flags = [
-        ("/port", "port"),
-        ("/probe", "probe"),
-        ("/sticky", "sticky"),
-        ("/static", "static"),
-        ("/static/fallback", "spa"),
-    ];
-    let lost = flags.into_iter().filter(|(member, _)| old.pointer(member).is_some() && new.pointer(member).is_none());
-    lost.map(|(_, flag)| format!("the previous version had --{flag} and this one does not; repeat the flag to keep it"))
-        .collect()
-}
-
-/// A warning for each process of the previous version that `bundle` lacks, unless a flag has removed it.
-fn removed_processes(bundle: &Bundle) -> Vec<String> {
-    let AppSource { previous_processes: previous, settings, .. } = &bundle.source;
-    let release = previous.release.as_ref().map(|_| (RELEASE, "--release"));
-    let all = release.into_iter().chain(previous.workers.keys().map(|name| (name.as_str(), "--worker")));
-    let remains = |name: &str| bundle.plan.processes.iter().any(|process| process.name == name);
-    let removed = all.filter(|(name, _)| !remains(name) && !settings.decides_process(name));
-    let warning = |(name, flag)| {
-        format!(
-            "the previous version's `{name}` process is removed; to keep it, list it in the Procfile or repeat {flag}"
-        )
-    };
-    removed.map(warning).collect()
 }
 
 fn summary(name: &str, bundle: &Bundle) -> Value {

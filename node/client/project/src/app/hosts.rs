@@ -95,14 +95,14 @@ impl Hosts {
         self.0.iter().filter(move |claim| claim.action == app)
     }
 
-    /// The names that a deployment of `app` must claim, or why it must not proceed. Without `wanted`, only a new app gets
-    /// one: an app that has no host name is private on purpose.
+    /// The names that a deployment of `app` must claim, or why it must not proceed. Only a new app has a `default`: an
+    /// existing one that has no host name is private on purpose.
     pub fn missing(
         &self,
         host: &Host,
         app: &str,
         wanted: Option<&[String]>,
-        exists: bool,
+        default: Option<String>,
     ) -> Result<Result<Vec<String>, String>, Error> {
         let mut names = match (wanted, self.of(app).next()) {
             (Some([]), Some(claim)) => {
@@ -112,7 +112,7 @@ impl Hosts {
                 )));
             }
             (Some(names), _) => names.to_vec(),
-            (None, None) if !exists => vec![default_label(app)],
+            (None, None) => Vec::from_iter(default),
             (None, _) => Vec::new(),
         };
         names.retain(|name| !self.of(app).any(|claim| claim.is(name)));
@@ -130,6 +130,11 @@ impl Hosts {
         let Some(claim) = self.0.iter().find(|claim| claim.is(name) && claim.action != app) else { return Ok(None) };
         let stored = host.get_brief("actions", &host.own(&claim.action))?.found();
         Ok(stored.filter(is_app).map(|_| claim.action.as_str()))
+    }
+
+    /// Whether a host name of `app` has a public certificate, or is about to get one.
+    pub fn has_certificate(&self, app: &str) -> bool {
+        self.of(app).any(|claim| claim.certificate.is_some())
     }
 
     /// What to say if only this machine can reach `app`.
@@ -178,16 +183,37 @@ pub(crate) fn claim_for<T>(
     Ok(deployed)
 }
 
+/// Whether the namespace could claim a host name.
+pub(crate) enum Availability {
+    Free,
+    Refused(Error),
+    /// The host is older than release 0.6.
+    Unknown,
+}
+
+pub(crate) fn availability(host: &Host, name: &str) -> Result<Availability, Error> {
+    let Err(error) = host.client.get(&route(host, name)) else { return Ok(Availability::Free) };
+    match error.status() {
+        Some(400 | 409) => Ok(Availability::Refused(claim_error(error, name, "name it with `hosts`"))),
+        Some(404 | 405) => Ok(Availability::Unknown),
+        _ => Err(error.context(format_args!("cannot check the host name {name}"))),
+    }
+}
+
+/// `hint` says how to choose another name.
+fn claim_error(mut error: Error, name: &str, hint: &str) -> Error {
+    if let Error::Api(api) = &mut error
+        && api.status == 409
+    {
+        api.hint = Some(hint.to_owned());
+    }
+    error.context(format_args!("cannot claim the host name {name}"))
+}
+
 fn claim(host: &Host, name: &str, app: &str) -> Result<Value, Error> {
-    let claimed = host.client.put(&route(host, name), &json!({ "action": app })).map_err(|mut error| {
-        if let Error::Api(api) = &mut error
-            && api.status == 409
-        {
-            api.hint = Some("name it with --host, or with `hosts` in a manifest".to_owned());
-        }
-        error.context(format_args!("cannot claim the host name {name}"))
-    });
-    let claimed: Value = claimed?.json()?;
+    let claimed = host.client.put(&route(host, name), &json!({ "action": app }));
+    let hint = "name it with --host, or with `hosts` in a manifest";
+    let claimed: Value = claimed.map_err(|error| claim_error(error, name, hint))?.json()?;
     claimed["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).for_each(output::warning);
     Ok(claimed)
 }
@@ -211,6 +237,13 @@ pub(crate) fn default_label(app: &str) -> String {
     let mut label = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
     label.truncate(MAX_LABEL);
     if label.is_empty() { "app".to_owned() } else { label.trim_end_matches('-').to_owned() }
+}
+
+/// The label of `app` in one of several stages on a cluster. A long name leaves room for the stage.
+pub(crate) fn stage_label(app: &str, stage: &str) -> String {
+    let (mut app, stage) = (default_label(app), default_label(stage));
+    app.truncate(MAX_LABEL.saturating_sub(stage.len() + 1).max(MAX_LABEL / 2));
+    default_label(&format!("{app}-{stage}"))
 }
 
 pub(super) fn label(text: &str) -> Result<String, &'static str> {
@@ -284,7 +317,7 @@ fn add(connection: &Connection, app: &str, name: &str, force: bool) -> Result<()
         return Ok(output::json(&claimed)?);
     }
     output::ok(format_args!("app {} is at {}", bold(&app), cell(&claimed["url"])))?;
-    output::stderr_line(&ingress::note(&app, ingress::read(&host, &app)?.settings));
+    output::stderr_line(&ingress::AccessNote::read(&host, &Hosts::read(&host)?, &app)?.text);
     if claimed["isLocal"] == true {
         output::stderr_line(LOCAL);
     }
@@ -302,6 +335,7 @@ mod tests {
         {
             assert_eq!(label(&default_label(app)), Ok(expected.to_owned()));
         }
+        assert_eq!(stage_label(&long, "EU_live"), format!("{}-eu-live", &long[..55]));
         assert_eq!(label_or_domain("WWW.Shop.test."), Ok("www.shop.test".to_owned()));
         for wrong in ["", "..", "-a", "a_b", "https://a.test", "a.test:80", "a/b"] {
             assert!(label_or_domain(wrong).is_err(), "{wrong}");

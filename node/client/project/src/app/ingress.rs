@@ -1,5 +1,7 @@
 //! Who may reach an app, and whether it requires HTTPS: `whisp app access`, and the same settings of a deployment.
 
+use std::io::{self, IsTerminal};
+
 use protocol::app::ingress::{AppAccess, Ingress, IngressChange};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -8,7 +10,7 @@ use whisp_client::{
     output::{self, bold},
 };
 
-use super::{certificates, manage::Target, rollout};
+use super::{certificates, hosts::Hosts, manage::Target, rollout};
 use crate::{
     Project,
     host::{self, Host},
@@ -60,29 +62,54 @@ impl AccessArguments {
         if self.target.connection.json {
             return Ok(output::json(&report)?);
         }
-        Ok(output::line(&format!("access to {}: {}", bold(&name), describe(report.settings)))?)
+        let settings = describe_on_stdout(report.settings, Hosts::read(&host)?.has_certificate(&name));
+        Ok(output::line(&format!("access to {}: {settings}", bold(&name)))?)
     }
 }
 
-pub(super) fn describe(ingress: Ingress) -> String {
+/// The redirect has no effect without a certificate.
+pub(super) fn describe(ingress: Ingress, has_certificate: bool) -> String {
     let who = match ingress.access {
         AppAccess::Public => "anyone",
         AppAccess::Team => "the namespace's code, keys and people",
         AppAccess::Private => "the namespace's code and keys",
     };
-    let redirect = if ingress.https_redirect { "on" } else { "off" };
-    format!("{} ({who}); HTTPS redirect {redirect}", ingress.access)
+    let redirect = match (ingress.https_redirect, has_certificate) {
+        (true, true) => "HTTPS redirect on",
+        (true, false) => "no HTTPS redirect without a certificate",
+        (false, _) => "HTTPS redirect off",
+    };
+    format!("{} ({who}); {redirect}", ingress.access)
 }
 
-/// Tells the user who can reach `app`.
-pub(crate) fn note(app: &str, ingress: Ingress) -> String {
-    one_line(&format!("Access to {app}: {}.", describe(ingress)))
+/// A script reads the setting, whether or not that has an effect yet.
+pub(super) fn describe_on_stdout(ingress: Ingress, has_certificate: bool) -> String {
+    describe(ingress, has_certificate || !io::stdout().is_terminal())
 }
 
-/// The names and settings of the deployed `project`'s apps.
-pub(crate) fn read_all<'p>(host: &Host, project: &'p Project) -> Result<Vec<(&'p str, Ingress)>, Error> {
-    let apps = project.entities.iter().filter(|entity| entity.app().is_some());
-    apps.map(|app| Ok((app.name.as_str(), read(host, &app.name)?.settings))).collect()
+/// Tells the user who can reach an app.
+pub(crate) struct AccessNote {
+    pub app: String,
+    pub access: AppAccess,
+    pub text: String,
+}
+
+impl AccessNote {
+    pub fn read(host: &Host, hosts: &Hosts, app: &str) -> Result<Self, Error> {
+        let settings = read(host, app)?.settings;
+        let text = one_line(&format!("Access to {app}: {}.", describe(settings, hosts.has_certificate(app))));
+        Ok(Self { app: app.to_owned(), access: settings.access, text })
+    }
+}
+
+/// A note for each of the deployed `project`'s apps.
+pub(crate) fn read_all(host: &Host, project: &Project) -> Result<Vec<AccessNote>, Error> {
+    let mut apps = project.entities.iter().filter(|entity| entity.app().is_some()).peekable();
+    if apps.peek().is_none() {
+        return Ok(Vec::new());
+    }
+    let hosts = Hosts::read(host)?;
+    apps.map(|app| AccessNote::read(host, &hosts, &app.name)).collect()
 }
 
 /// Why the host cannot make `change`. Ask before anything is stored, because an older host would serve the app to anyone.

@@ -110,7 +110,8 @@ pub(super) fn get(target: &Target) -> Result<(), Error> {
     if target.connection.json {
         return Ok(output::json(&app)?);
     }
-    print_summary(&name, &app, stored.exec["image"].as_str().filter(|image| *image != protocol::app::NATIVE_IMAGE))?;
+    let image = stored.exec["image"].as_str().filter(|image| *image != protocol::app::NATIVE_IMAGE);
+    print_summary(&name, &app, image, Hosts::read(&host)?.has_certificate(&name))?;
     status::print_details(&app)?;
     let schedules = items(&app["schedules"]);
     if !schedules.is_empty() {
@@ -119,7 +120,7 @@ pub(super) fn get(target: &Target) -> Result<(), Error> {
     print_requests(&app["stats"])
 }
 
-fn print_summary(name: &str, app: &Value, image: Option<&str>) -> Result<(), Error> {
+fn print_summary(name: &str, app: &Value, image: Option<&str>, has_certificate: bool) -> Result<(), Error> {
     let (settings, limits, stats) = (&app["settings"], &app["limits"], &app["stats"]);
     let joined = |texts: Vec<String>| if texts.is_empty() { "none".to_owned() } else { texts.join(", ") };
     let items = |member: &str| items(&app[member]).iter();
@@ -129,7 +130,8 @@ fn print_summary(name: &str, app: &Value, image: Option<&str>) -> Result<(), Err
         ("version", format!("{}, of {}", status::versions(app), time_cell(&app["updated"]))),
     ];
     rows.extend(status::rows(app));
-    rows.extend(Ingress::deserialize(app).ok().map(|settings| ("access", ingress::describe(settings))));
+    let access = Ingress::deserialize(app).ok();
+    rows.extend(access.map(|settings| ("access", ingress::describe_on_stdout(settings, has_certificate))));
     rows.push(("form", cell(&app["form"])));
     rows.extend(image.map(|image| ("image", output::clean(image).into_owned())));
     let kind = Some(&app["kind"]).filter(|kind| *kind != "blackbox").unwrap_or(&Value::Null);

@@ -69,8 +69,7 @@ impl Bundle {
         let is_server = self.has_web() && self.app.form != Form::Static;
         let is_spread = is_server && !self.app.sticky && !self.source.settings.no_sticky;
         let files = "Files that the app writes are lost when its container stops; keep data in a database server.";
-        let memory = "Requests can reach several containers. If the app keeps sessions or rooms in one, add --sticky \
-                      to each deployment.";
+        let memory = "Requests can reach several containers. If the app keeps sessions or rooms in one, add --sticky.";
         is_server.then_some(files).into_iter().chain(is_spread.then_some(memory))
     }
 

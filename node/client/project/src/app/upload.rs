@@ -294,7 +294,7 @@ fn mentions(text: &str, file: &str) -> bool {
 }
 
 /// The first of `names` in order, for a message.
-pub(super) fn some(mut names: Vec<String>) -> String {
+pub(crate) fn some(mut names: Vec<String>) -> String {
     names.sort();
     let more = names.len().saturating_sub(MAX_NAMED);
     names.truncate(MAX_NAMED);

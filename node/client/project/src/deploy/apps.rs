@@ -20,9 +20,9 @@ use crate::{
     EntityKind,
     app::{
         bundle::Bundle,
-        hosts::Hosts,
         is_app,
         release::{Release, remove_annotations},
+        version_flags,
     },
     host::{Parameter, Stored},
     manifest::with_keys,
@@ -32,24 +32,12 @@ use crate::{
 impl Planner<'_> {
     pub(super) fn app(&mut self, entity: &Entity, app: &App) -> Result<Option<Step>, Error> {
         let (host, name) = (self.host, &entity.name);
-        let hosts = Hosts::read(host)?;
         let mut stored = self.stored_action(entity)?;
         if let Some((action, package)) = &mut stored {
             action.parameters = action.parameters.iter().map(Parameter::as_variable).collect();
             package.parameters = package.parameters.iter().map(Parameter::as_variable).collect();
         }
-        let has_web = app.bundle.as_ref().is_none_or(|bundle| bundle.has_web());
-        let wanted = app.hosts.as_deref().filter(|_| has_web);
-        let claims = hosts.missing(host, name, wanted, stored.is_some() || !has_web)?.unwrap_or_else(|cause| {
-            self.problems.push(entity.at.problem(cause));
-            Vec::new()
-        });
-        if let Some(wanted) = app.hosts.as_ref().filter(|wanted| !wanted.is_empty()) {
-            for claim in hosts.of(name).filter(|claim| !wanted.iter().any(|name| claim.is(name))) {
-                let other = &claim.host;
-                self.warnings.push(format!("app {name} is also at {other}; `whisp app host remove {other}` ends that"));
-            }
-        }
+        let claims = self.host_names(entity, app, stored.is_some())?;
 
         let support = BuildSupport::of(&host.client)?;
         let previous = stored.as_ref().map(|(action, _)| action);
@@ -89,6 +77,7 @@ impl Planner<'_> {
         let release = match step.requests.pop() {
             Some(Request::Put(_, mut body)) => {
                 self.check_build(entity, &build, &support);
+                dropped.push(version_flags::ANNOTATION);
                 remove_annotations(&mut body, &dropped);
                 kept.add_to(&mut body, host, name)?;
                 Some(Release {

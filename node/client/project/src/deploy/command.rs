@@ -1,13 +1,12 @@
 //! `whisp deploy` and `whisp undeploy`.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, path::PathBuf};
 
-use protocol::app::ingress::Ingress;
 use serde_json::json;
 use whisp_client::{Connection, output};
 
 use super::{
-    Operation, Options, Plan, Report, Safety,
+    Operation, Options, Plan, Report, Safety, advice,
     apply::Execution,
     endpoints,
     interruption::Interruption,
@@ -18,7 +17,12 @@ use super::{
 };
 use crate::{
     Error, Problem, Project, ProjectFiles,
-    app::{certificates, hosts::Hosts, ingress, processes, rollout},
+    app::{
+        certificates,
+        hosts::Hosts,
+        ingress::{self, AccessNote},
+        processes, rollout,
+    },
     host::Host,
     manifest::{Purpose, Reading},
     problem::{Location, one_line},
@@ -31,6 +35,9 @@ use crate::{
 // `-d` is wskdeploy's flag for the deployment file.
 #[command(mut_arg("debug", |argument| argument.short(None)))]
 pub struct UndeployArguments {
+    /// Directory of the project, or its manifest
+    #[arg(value_name = "DIR", conflicts_with_all = ["project", "manifest"])]
+    path: Option<PathBuf>,
     #[command(flatten)]
     files: ProjectFiles,
     /// Validate the project and show the changes without making them
@@ -65,7 +72,8 @@ pub struct DeployArguments {
 pub(crate) fn deploy(
     DeployArguments { prune, force, no_cache, no_check, strict, common }: DeployArguments,
 ) -> Result<(), Error> {
-    let Reading { project, mut problems, .. } = common.files.read(Purpose::Deploy, &mut Vec::new())?;
+    let files = common.files.at(common.path.as_deref()).or_enclosing();
+    let Reading { project, mut problems, .. } = files.read(Purpose::Deploy, &mut Vec::new())?;
     let name = project.declared_name.as_deref();
     if prune && name.is_none() {
         let message = "only a named project owns entities; move `packages` under `project`, and give that a `name`";
@@ -83,7 +91,9 @@ pub(crate) fn deploy(
         for app in apps.iter().filter(|_| has_rollouts) {
             rollout::wait_for_earlier(host, &app.name)?;
         }
-        Plan::deployment(host, &project, &options)
+        let mut plan = Plan::deployment(host, &project, &options)?;
+        plan.warnings.extend(advice::warnings(host, &project, &plan)?);
+        Ok(plan)
     })?;
     let interruption = Interruption::default();
     // The host completes or undoes a rollout without this command.
@@ -118,7 +128,8 @@ pub(crate) fn deploy(
 }
 
 pub(crate) fn undeploy(arguments: UndeployArguments) -> Result<(), Error> {
-    let Reading { mut project, problems, .. } = arguments.files.read(Purpose::Undeploy, &mut Vec::new())?;
+    let files = arguments.files.at(arguments.path.as_deref());
+    let Reading { mut project, problems, .. } = files.read(Purpose::Undeploy, &mut Vec::new())?;
     project.warnings.clear();
     let plan = |host: &Host| {
         let mut plan = removal::plan(host, &project, Selection::Declared)?;
@@ -202,7 +213,7 @@ impl UndeployArguments {
         project: &Project,
         mut report: Report,
         summary: &Summary,
-        access: &[(&str, Ingress)],
+        access: &[AccessNote],
     ) -> Result<(), Error> {
         if self.connection.json {
             report.warnings.splice(0..0, project.warnings.iter().map(Problem::to_string));
@@ -210,7 +221,7 @@ impl UndeployArguments {
             (document["namespace"], document["dryRun"]) = (json!(host.namespace), json!(self.dry_run));
             document["deploymentFile"] = json!(project.deployment_file);
             if !access.is_empty() {
-                document["access"] = access.iter().map(|(app, settings)| (*app, settings.access.as_str())).collect();
+                document["access"] = access.iter().map(|note| (note.app.as_str(), note.access.as_str())).collect();
             }
             return Ok(output::json(&document)?);
         }
@@ -238,7 +249,7 @@ impl UndeployArguments {
         for endpoint in &report.urls {
             output::line(&one_line(&format!("  {:width$}  {}", endpoint.name, endpoint.url)))?;
         }
-        access.iter().for_each(|(app, settings)| output::stderr_line(&ingress::note(app, *settings)));
+        access.iter().for_each(|note| output::stderr_line(&note.text));
         Ok(())
     }
 }

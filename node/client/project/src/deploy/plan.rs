@@ -38,6 +38,8 @@ pub(super) struct Planner<'a> {
     pub feeds: Option<BTreeMap<String, Stored>>,
     /// The documents that the steps so far lead to, by base path.
     pub previews: HashMap<String, Value>,
+    /// The apps that the steps so far give host names to, by those names.
+    pub claims: HashMap<String, String>,
     pub problems: Vec<Problem>,
     pub warnings: Vec<String>,
     lookups: HashMap<(&'static str, Name), Lookup>,
@@ -59,6 +61,7 @@ impl<'a> Planner<'a> {
             apis: None,
             feeds: None,
             previews: HashMap::new(),
+            claims: HashMap::new(),
             problems: Vec::new(),
             warnings: Vec::new(),
             lookups,

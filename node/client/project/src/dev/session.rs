@@ -193,7 +193,7 @@ impl<T: Target> Session<T> {
         let warnings: Vec<String> = project.warnings().iter().map(ToString::to_string).chain(report.warnings).collect();
         let urls: Vec<String> = report.urls.iter().map(|it| format!("  {}  {}", it.name, it.url)).collect();
         let access = ingress::read_all(&self.host, &project)?;
-        let access: Vec<String> = access.into_iter().map(|(app, settings)| ingress::note(app, settings)).collect();
+        let access: Vec<String> = access.into_iter().map(|note| note.text).collect();
         let is_new = |line: &&String| !self.shown.contains(line);
         warnings.iter().filter(is_new).for_each(output::warning);
         urls.iter().filter(is_new).try_for_each(|line| output::line(&output::clean(line)))?;

@@ -44,6 +44,7 @@ impl Exporter<'_> {
             _ => [
                 protocol::large_file::ANNOTATION,
                 whisp_client::image::CHOICE_ANNOTATION,
+                crate::app::version_flags::ANNOTATION,
                 MARKER,
                 WSKDEPLOY_MARKER,
                 BUILT_ANNOTATION,

@@ -138,7 +138,7 @@ tables! {
         "secrets": List, "Names of secrets, which become environment variables.";
         "build-secrets": List, "Names of secrets that only the build gets.";
         "programs": List, "System programs from conda-forge, such as `[ffmpeg, tesseract=5]`.";
-        "hosts": List, "Labels and domains to add, or `[]` for none. The default for a new app is its name.";
+        "hosts": List, "Labels and domains to add, or `[]` for none. The default for a new app is its name, or `NAME-STAGE` if stages share a cluster.";
         "access": Choice(&["public", "team", "private"]),
             "Who may reach the app. Without the key, a new app is public and an existing one keeps its setting.";
         "https-redirect": Boolean,

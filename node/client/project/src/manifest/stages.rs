@@ -8,7 +8,7 @@ use whisp_client::{
 use super::{Reader, fields::Fields, keys::STAGE_KEYS, overrides::Entities};
 use crate::{
     problem::{Location, suggestion},
-    stage::{Stage, StageChoice},
+    stage::{OtherStage, Stage, StageChoice},
     yaml::{Entry, Node},
 };
 
@@ -31,7 +31,7 @@ impl Reader<'_> {
         self.report_shared_hosts(&stages);
         let chosen = self.chosen_stage(&stages);
         if let Some((entry, fields)) = chosen {
-            self.reading.project.stage = StageChoice::Chosen(self.stage(entry, fields));
+            self.reading.project.stage = StageChoice::Chosen(self.stage(entry, fields, &stages));
             if let Some(deployment) = deployment {
                 let message = "a deployment file cannot be combined with --stage; move its values into `stages`";
                 self.error(&Location::whole(&deployment.at.file), message);
@@ -71,7 +71,7 @@ impl Reader<'_> {
         chosen
     }
 
-    fn stage(&mut self, entry: &Entry, fields: &Fields<'_>) -> Stage {
+    fn stage(&mut self, entry: &Entry, fields: &Fields<'_>, all: &[Declared<'_>]) -> Stage {
         // An empty value, as from a template, must not turn a check off.
         let written = |key: &str| fields.entry(key).map(|entry| &entry.value);
         let expected = "a URL such as `https://fn.example.com`, or several with commas";
@@ -81,7 +81,13 @@ impl Reader<'_> {
             (!matches!(text.trim_start_matches('/'), "" | "_")).then_some(())
         });
         let name = entry.key.clone();
-        Stage { context: context.unwrap_or_else(|| name.clone()), name, at: entry.at.clone(), hosts }
+        let others = all.iter().filter(|(other, _)| other.key != name).map(|other| self.other_stage(other)).collect();
+        Stage { context: context.unwrap_or_else(|| name.clone()), name, at: entry.at.clone(), hosts, others }
+    }
+
+    fn other_stage(&mut self, (entry, fields): &Declared<'_>) -> OtherStage {
+        let context = self.known_text(fields, "context").unwrap_or_else(|| entry.key.clone());
+        OtherStage { context, hosts: self.known_hosts(fields) }
     }
 
     /// On a shared cluster, only the namespace tells one stage's key from another's.
@@ -96,9 +102,12 @@ impl Reader<'_> {
         }
     }
 
-    /// Reports nothing, because only the variables of the chosen stage need to be set.
     fn known_hosts(&mut self, fields: &Fields<'_>) -> Option<ApiHosts> {
-        let expanded = self.expand(fields.get("apihost")?.text()?).ok()?;
-        ApiHosts::parse(expanded.as_str()?).ok()
+        ApiHosts::parse(&self.known_text(fields, "apihost")?).ok()
+    }
+
+    /// Reports nothing, because only the variables of the chosen stage need to be set.
+    fn known_text(&mut self, fields: &Fields<'_>, key: &str) -> Option<String> {
+        self.expand(fields.get(key)?.text()?).ok()?.as_str().map(str::to_owned)
     }
 }

@@ -12,6 +12,7 @@ use crate::{
     app::{hosts::default_label, processes},
     host,
     project::{Entity, Input, Spec},
+    stage::StageChoice,
 };
 
 /// A Node.js module that moves a server from the port `FIXED` to `$PORT`. It has no spaces, as part of `NODE_OPTIONS`.
@@ -20,6 +21,10 @@ const MOVE_PORT: &str = "import{Server}from'node:net';const{listen}=Server.proto
     if(a[0]==FIXED)a[0]=own;else{if(Object(a[0]).port==FIXED)a[0]={...a[0],port:own}}return(listen.apply(this,a))}";
 
 pub(super) fn adapt(project: &mut Project) {
+    // No other stage shares this node, so host names need no suffix.
+    if let StageChoice::Chosen(stage) = &mut project.stage {
+        stage.others.clear();
+    }
     for entity in &mut project.entities {
         let Spec::Action(action) = &mut entity.spec else { continue };
         let Some(app) = &mut action.app else { continue };

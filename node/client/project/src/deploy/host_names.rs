@@ -1,0 +1,58 @@
+//! Plans the host names of apps, and checks that they are free.
+
+use whisp_client::Error;
+
+use super::plan::Planner;
+use crate::{
+    app::hosts::{self, Availability, Hosts},
+    project::{App, Entity},
+    stage::StageChoice,
+};
+
+impl Planner<'_> {
+    /// The names that the app must claim.
+    pub(super) fn host_names(&mut self, entity: &Entity, app: &App, exists: bool) -> Result<Vec<String>, Error> {
+        let (name, hosts) = (&entity.name, Hosts::read(self.host)?);
+        let has_web = app.bundle.as_ref().is_none_or(|bundle| bundle.has_web());
+        let wanted = app.hosts.as_deref().filter(|_| has_web);
+        let default = (has_web && !exists && wanted.is_none()).then(|| self.default_label(name)).transpose()?;
+        let claims = hosts.missing(self.host, name, wanted, default)?.unwrap_or_else(|cause| {
+            self.problems.push(entity.at.problem(cause));
+            Vec::new()
+        });
+        claims.iter().try_for_each(|claim| self.check_claim(entity, claim))?;
+        if let Some(wanted) = app.hosts.as_ref().filter(|wanted| !wanted.is_empty()) {
+            for claim in hosts.of(name).filter(|claim| !wanted.iter().any(|name| claim.is(name))) {
+                let other = &claim.host;
+                self.warnings.push(format!("app {name} is also at {other}; `whisp app host remove {other}` ends that"));
+            }
+        }
+        Ok(claims)
+    }
+
+    fn default_label(&self, app: &str) -> Result<String, Error> {
+        let plain = hosts::default_label(app);
+        let StageChoice::Chosen(stage) = &self.project.stage else { return Ok(plain) };
+        // Another stage may reach this cluster under another URL, or through a context that this machine lacks.
+        let is_shared = !stage.others.is_empty()
+            && (stage.shares_host()? || matches!(hosts::availability(self.host, &plain)?, Availability::Refused(_)));
+        Ok(if is_shared { hosts::stage_label(app, &stage.name) } else { plain })
+    }
+
+    fn check_claim(&mut self, entity: &Entity, name: &str) -> Result<(), Error> {
+        if let Some(other) = self.claims.insert(name.to_owned(), entity.name.clone()).filter(|it| *it != entity.name) {
+            let message = format!("the app `{other}` also gets the host name `{name}`; change the `hosts` of one");
+            self.problems.push(entity.at.problem(message));
+        }
+        match hosts::availability(self.host, name)? {
+            // A deployment exits with the code of the refused claim.
+            Availability::Refused(error) if self.is_applied => return Err(error),
+            Availability::Refused(error) => self.problems.push(entity.at.problem(error.to_string())),
+            Availability::Unknown if !self.is_applied => {
+                self.warnings.push(format!("a host before Whisp 0.6 cannot tell whether the host name {name} is free"));
+            }
+            Availability::Unknown | Availability::Free => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,48 @@
+//! Notices a deployment of code that a rollback has taken out of service.
+
+use serde_json::Value;
+use whisp_client::Error;
+
+use crate::host::{self, Host, Version};
+
+/// Each is downloaded, because a built version's hash is not that of its source.
+const MAX_COMPARED: usize = 3;
+
+/// A warning if `exec` would undo the latest rollback of the function or app `name`.
+pub(crate) fn warning(host: &Host, name: &str, exec: &Value) -> Option<String> {
+    match reinstated(host, name, exec) {
+        Ok(version) => Some(format!("this deploys the code of {name} {} again, which was rolled back", version?)),
+        Err(error) => Some(format!("cannot tell whether this code of {name} was rolled back: {error}")),
+    }
+}
+
+fn reinstated(host: &Host, name: &str, exec: &Value) -> Result<Option<String>, Error> {
+    let name = host.own(name);
+    let has_same_code = |version: &Version| -> Result<bool, Error> {
+        let route = host::route("actions", &name).query("version", format!("r{}", version.revision));
+        let stored = host.get(&route)?.found();
+        Ok(stored.is_some_and(|stored| ["code", "image"].iter().all(|member| stored.exec[member] == exec[member])))
+    };
+    let versions = host.versions(&name)?;
+    for version in abandoned(&versions).unwrap_or_default().iter().take(MAX_COMPARED) {
+        if has_same_code(version)? {
+            // The rollback may have undone only a variable or a setting.
+            return Ok((!has_same_code(&versions[0])?).then(|| version.version.clone()));
+        }
+    }
+    Ok(None)
+}
+
+/// The versions that were skipped if the code in service came from a rollback. `versions` begins with the current one.
+fn abandoned(versions: &[Version]) -> Option<&[Version]> {
+    let current = versions.first()?;
+    if current.rollout.is_null() {
+        // A function's history does not name rollbacks, but shows that its code has returned.
+        let is_current = |version: &Version| version.code_sha256 == current.code_sha256;
+        let earlier = &versions[versions.iter().position(|version| !is_current(version))?..];
+        return Some(&earlier[..earlier.iter().position(is_current)?]);
+    }
+    let sets_code = |version: &Version| matches!(version.rollout["operation"].as_str(), Some("deploy" | "rollback"));
+    let (latest, earlier) = versions[versions.iter().position(sets_code)?..].split_first()?;
+    Some(&earlier[..earlier.iter().position(|version| latest.rollout["source"] == version.version)?])
+}
