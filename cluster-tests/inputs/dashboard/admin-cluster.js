@@ -4,7 +4,7 @@ const assert = require('node:assert/strict');
 const { checkAccessibility } = require('./accessibility');
 const { cutOff, onPhone } = require('./phone');
 
-require('./harness').run(async ({ page, open, until, screenshot, input }) => {
+require('./harness').run(async ({ page, open, url, until, screenshot, input }) => {
   const row = (text) => page.getByRole('row').filter({ hasText: text });
   const tab = (name) => page.getByRole('tab', { name }).click();
   const leaders = () => page.getByRole('table', { name: 'Raft groups' }).locator('td:nth-child(2)').allInnerTexts();
@@ -30,7 +30,22 @@ require('./harness').run(async ({ page, open, until, screenshot, input }) => {
     await until(async () => assert.deepEqual(await cutOff(page.locator('.table-scroller, th:visible')), []));
   });
 
+  const admin = async (route) =>
+    (await fetch(new URL(`/_admin/v1/${route}`, url), { headers: { Authorization: 'Bearer whisp-admin.dev' } })).json();
+  await until(async () => assert.equal((await admin('usage')).total.activations, 1));
+  await tab('History');
+  await until(async () => assert.match(await row('tester').innerText(), /^tester\s+1\s+0\s/));
+  await screenshot('admin-history');
+
+  // Nodes on one host have the same name.
   await tab('Nodes');
+  const overview = await admin('overview');
+  const nodes = overview.nodes.map((node) => ({ ...node, name: 'host' }));
+  await page.route('**/overview', (route) => route.fulfill({ json: { ...overview, nodes } }));
+  for (const { id, address } of nodes) await row(address).getByLabel(`Drain #${id} host`).waitFor();
+  await screenshot('admin-namesakes');
+  await page.unroute('**/overview');
+
   await page.getByRole('button', { name: 'Drain n2' }).click();
   await page.getByRole('button', { name: 'Drain node' }).click();
   await row('n2').getByText('Drained').waitFor();

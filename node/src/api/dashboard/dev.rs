@@ -42,7 +42,8 @@ pub(super) fn credentials(request: &HttpRequest, state: &ApiState) -> Option<Cre
 pub(super) fn admin(request: &HttpRequest, route: &str) -> Option<Caller> {
     let is_open = matches!(
         (request.method(), route),
-        (&Method::GET, "/overview" | "/images") | (&Method::POST, "/nodes/drain" | "/images/pull" | "/images/remove")
+        (&Method::GET, "/overview" | "/images" | "/usage")
+            | (&Method::POST, "/nodes/drain" | "/images/pull" | "/images/remove")
     );
     let token = request.headers().get(AUTHORIZATION)?.to_str().ok()?.strip_prefix("Bearer ")?;
     (is_open && token == ADMIN_TOKEN && is_from_developer(request)).then(|| Caller::developer(peer_address(request)))

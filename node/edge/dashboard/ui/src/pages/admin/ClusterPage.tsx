@@ -2,6 +2,7 @@ import { Loaded, Notice, Page, Stat, Stats, Tabs } from '../../components';
 import { formatBytes, formatCount, plural } from '../../format';
 import { Containers } from './Containers';
 import { Groups, hasLeader } from './Groups';
+import { History } from './History';
 import { Images } from './Images';
 import { Load } from './Load';
 import { NodeTable } from './NodeTable';
@@ -32,6 +33,7 @@ export function ClusterPage() {
                     </>
                   ),
                 },
+                { id: 'history', label: 'History', content: <History /> },
                 { id: 'containers', label: 'Containers', content: <Containers nodes={overview.nodes} /> },
                 { id: 'images', label: 'Images', content: <Images node={nameOf(overview, overview.node)} /> },
                 { id: 'raft', label: 'Raft', content: <Groups overview={overview} /> },

@@ -32,8 +32,8 @@ export function DrainButton({ overview, node }: { overview: Overview; node: Memb
       {pending === 'Drain' && (
         <ConfirmDialog {...dialog}>
           <p>
-            The node finishes its running activations, takes no new work and hands over the Raft groups that it leads.
-            It stays drained after a restart.
+            Node {node.id} {node.address && `at ${node.address}`} finishes its running activations, takes no new work
+            and hands over the Raft groups that it leads. It stays drained after a restart.
           </p>
           {isLast && <Notice tone="warning">No other node takes work.</Notice>}
         </ConfirmDialog>

@@ -9,12 +9,12 @@ export function NodeTable({ overview }: { overview: Overview }) {
   const leads = (node: Member) => overview.groups.filter((group) => group.leader === node.id).length;
   const number = { align: 'end', width: 80 } as const;
   const columns: Column<Member>[] = [
-    { header: 'Name', narrowWidth: 70, cell: (node) => node.name, sortBy: (node) => node.name },
+    { header: 'Name', cell: (node) => <NodeName node={node} />, sortBy: (node) => node.name },
     { header: 'State', narrowWidth: 100, cell: (node) => <NodeState node={node} />, width: 120 },
     ...(overview.nodes.some(labels) ? [{ header: 'Labels', cell: labels, sortBy: labels, secondary: true }] : []),
     {
       header: 'Running',
-      narrowWidth: 70,
+      secondary: true,
       cell: (node) => load(node, node.running),
       sortBy: (node) => node.running,
       ...number,
@@ -59,6 +59,14 @@ export function NodeTable({ overview }: { overview: Overview }) {
         rowHref={(node) => href(['cluster', String(node.id)])}
       />
     </Card>
+  );
+}
+
+function NodeName({ node }: { node: Member }) {
+  return (
+    <span title={`${node.name} ${node.address}`}>
+      {node.name} <span className="subtitle">{node.address}</span>
+    </span>
   );
 }
 

@@ -24,9 +24,19 @@ export function useOverview(): UseQueryResult<Overview> {
     async queryFn({ signal }) {
       const overview = await request<Overview>('GET', '/_admin/v1/overview', { signal, timeoutMs: TIMEOUT_MS });
       record(overview.nodes);
-      return overview;
+      return withDistinctNames(overview);
     },
   });
+}
+
+/** A name defaults to the host's, which nodes can share. The ID goes first, because a long name is cut off. */
+function withDistinctNames(overview: Overview): Overview {
+  const { nodes, upgrade } = overview;
+  function rename<Node extends { id: number; name: string }>(node: Node): Node {
+    const isShared = nodes.some(({ id, name }) => name === node.name && id !== node.id);
+    return isShared ? { ...node, name: `#${node.id} ${node.name}` } : node;
+  }
+  return { ...overview, nodes: nodes.map(rename), upgrade: { ...upgrade, members: upgrade.members.map(rename) } };
 }
 
 function record(members: Member[]): void {
