@@ -1,4 +1,4 @@
-import { useState } from 'react';
+import { useEffect, useRef, useState, type MouseEvent, type ReactNode } from 'react';
 
 import { useConfig } from '../api/queries';
 import { useRole } from '../api/role';
@@ -6,7 +6,7 @@ import { hasEnteredCredentials, useSession } from '../api/session';
 import { endSession } from '../api/sso';
 import { Badge, Icon, IconButton, Segmented } from '../components';
 import { href } from '../router';
-import { SECTIONS, type Section } from './sections';
+import { GROUPS, MAIN_SECTIONS, type Section } from './sections';
 import { setTheme, useTheme } from './theme';
 
 const THEMES = [
@@ -31,8 +31,11 @@ export function Sidebar({ current }: { current?: Section }) {
   const role = useRole();
   const theme = useTheme();
   const [isOpen, setOpen] = useState(false);
-  const linksFor = (needs: Section['needs']) =>
-    SECTIONS.filter((section) => section.needs === needs).map((section) => (
+  const closeAfterLink = ({ target }: MouseEvent) => (target as Element).closest('a') && setOpen(false);
+  // Without a namespace key, only the admin pages are of use.
+  const isWanted = (section: Section) => section === current || (!namespace && section.needs === 'adminToken');
+  const linksTo = (sections: Section[]) =>
+    sections.map((section) => (
       <a key={section.label} href={href([section.paths[0]])} aria-current={section === current ? 'page' : undefined}>
         <Icon name={section.icon} />
         {section.label}
@@ -51,16 +54,19 @@ export function Sidebar({ current }: { current?: Section }) {
           onPress={() => setOpen(!isOpen)}
         />
       </div>
-      <nav aria-label="Sections" onClick={() => setOpen(false)}>
+      <nav aria-label="Sections" onClick={closeAfterLink}>
         <a className="namespace" href={href(['sign-in'])} title="Use another key or token">
           <span className="truncate">
             <small>Namespace</small> {namespace ?? 'None'}
           </span>
           <Icon name="key" />
         </a>
-        {linksFor('key')}
-        <p className="nav-heading">Administration</p>
-        {linksFor('adminToken')}
+        {linksTo(MAIN_SECTIONS)}
+        {Object.entries(GROUPS).map(([heading, sections]) => (
+          <Group key={heading} heading={heading} isWanted={sections.some(isWanted)}>
+            {linksTo(sections)}
+          </Group>
+        ))}
       </nav>
       <div className="sidebar-bottom">
         {person && <p className="hint truncate">{person}</p>}
@@ -73,5 +79,22 @@ export function Sidebar({ current }: { current?: Section }) {
         </p>
       </div>
     </aside>
+  );
+}
+
+/** Unfolds when it is wanted. Only the user folds it, so that no link moves from under the pointer. */
+function Group({ heading, isWanted, children }: { heading: string; isWanted: boolean; children: ReactNode }) {
+  const details = useRef<HTMLDetailsElement>(null);
+  useEffect(() => {
+    if (isWanted) details.current!.open = true;
+  }, [isWanted]);
+  return (
+    <details ref={details}>
+      <summary>
+        <Icon name="down" />
+        {heading}
+      </summary>
+      {children}
+    </details>
   );
 }

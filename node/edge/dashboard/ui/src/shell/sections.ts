@@ -28,31 +28,45 @@ export interface Section {
   component: ComponentType;
 }
 
-/** In the order of the navigation. */
-export const SECTIONS: Section[] = [
+/** Always visible in the navigation. */
+export const MAIN_SECTIONS: Section[] = [
   { paths: [''], label: 'Overview', icon: 'overview', needs: 'key', component: OverviewSection },
   { paths: ['apps'], label: 'Apps', icon: 'app', needs: 'key', component: AppsSection },
   { paths: ['actions', 'new-action'], label: 'Actions', icon: 'action', needs: 'key', component: ActionsSection },
-  { paths: ['schedules'], label: 'Schedules', icon: 'schedule', needs: 'key', component: SchedulesSection },
   { paths: ['activations'], label: 'Activations', icon: 'activation', needs: 'key', component: ActivationsSection },
-  { paths: ['maps'], label: 'Maps', icon: 'map', needs: 'key', component: MapsSection },
   { paths: ['logs'], label: 'Logs', icon: 'logs', needs: 'key', component: LogsSection },
-  { paths: ['builds'], label: 'Builds', icon: 'build', needs: 'key', component: BuildsSection },
-  { paths: ['dead-letters'], label: 'Dead letters', icon: 'alert', needs: 'key', component: DeadLettersSection },
-  { paths: ['packages'], label: 'Packages', icon: 'package', needs: 'key', component: PackagesSection },
-  { paths: ['triggers'], label: 'Triggers', icon: 'trigger', needs: 'key', component: TriggersSection },
-  { paths: ['rules'], label: 'Rules', icon: 'rule', needs: 'key', component: RulesSection },
-  { paths: ['apis'], label: 'APIs', icon: 'api', needs: 'key', component: ApisSection },
-  { paths: ['state'], label: 'State', icon: 'state', needs: 'key', component: StateSection },
-  { paths: ['secrets'], label: 'Secrets', icon: 'lock', needs: 'key', component: SecretsSection },
-  { paths: ['keys'], label: 'Keys', icon: 'key', needs: 'key', component: KeysSection },
-  { paths: ['audit'], label: 'Audit trail', icon: 'history', needs: 'key', component: AuditSection },
-  { paths: ['cluster'], label: 'Cluster', icon: 'cluster', needs: 'adminToken', component: ClusterSection },
-  {
-    paths: ['cluster-audit'],
-    label: 'Cluster audit',
-    icon: 'history',
-    needs: 'adminToken',
-    component: ClusterAuditSection,
-  },
 ];
+
+/** The others, by the heading under which they are folded. */
+export const GROUPS: Record<string, Section[]> = {
+  'Background work': [
+    { paths: ['schedules'], label: 'Schedules', icon: 'schedule', needs: 'key', component: SchedulesSection },
+    { paths: ['triggers'], label: 'Triggers', icon: 'trigger', needs: 'key', component: TriggersSection },
+    { paths: ['rules'], label: 'Rules', icon: 'rule', needs: 'key', component: RulesSection },
+    { paths: ['maps'], label: 'Maps', icon: 'map', needs: 'key', component: MapsSection },
+    { paths: ['dead-letters'], label: 'Dead letters', icon: 'alert', needs: 'key', component: DeadLettersSection },
+  ],
+  Resources: [
+    { paths: ['apis'], label: 'APIs', icon: 'api', needs: 'key', component: ApisSection },
+    { paths: ['packages'], label: 'Packages', icon: 'package', needs: 'key', component: PackagesSection },
+    { paths: ['builds'], label: 'Builds', icon: 'build', needs: 'key', component: BuildsSection },
+    { paths: ['state'], label: 'State', icon: 'state', needs: 'key', component: StateSection },
+    { paths: ['secrets'], label: 'Secrets', icon: 'lock', needs: 'key', component: SecretsSection },
+  ],
+  Access: [
+    { paths: ['keys'], label: 'Keys', icon: 'key', needs: 'key', component: KeysSection },
+    { paths: ['audit'], label: 'Audit trail', icon: 'history', needs: 'key', component: AuditSection },
+  ],
+  Administration: [
+    { paths: ['cluster'], label: 'Cluster', icon: 'cluster', needs: 'adminToken', component: ClusterSection },
+    {
+      paths: ['cluster-audit'],
+      label: 'Cluster audit',
+      icon: 'history',
+      needs: 'adminToken',
+      component: ClusterAuditSection,
+    },
+  ],
+};
+
+export const SECTIONS = [...MAIN_SECTIONS, ...Object.values(GROUPS).flat()];
