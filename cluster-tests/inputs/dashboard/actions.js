@@ -46,6 +46,7 @@ require('./harness').run(async ({ page, open, key, api, until, input }) => {
   await press('Create action');
   await page.getByRole('heading', { name: NAME }).waitFor();
   assert.ok(hasLoadedEditor());
+  assert.ok((await api('GET', ROUTE)).annotations.some(({ key, value }) => key === 'web-strict' && value === true));
   const webUrl = await page.locator('.web-url a').first().getAttribute('href');
   assert.equal(webUrl, `${input.apiUrl}/api/v1/web/tester/shop/a%26lt%20b%26amp`);
   assert.deepEqual(await (await fetch(`${webUrl}?name=web`)).json(), { greeting: 'Hello, web!' });
@@ -142,13 +143,14 @@ require('./harness').run(async ({ page, open, key, api, until, input }) => {
   assert.ok(offsets[0] <= offsets[1] && offsets[1] <= offsets[2] && offsets[0] < offsets[2], `${offsets}`);
 
   // The overview counts actions, not sequences.
+  await until(async () => assert.equal((await api('GET', 'activationstats')).total.activations, 5));
   await open('/');
   const stat = (label) =>
     page
       .locator('.stat', { has: page.getByText(label, { exact: true }) })
       .locator('.stat-value')
       .innerText();
-  await until(async () => assert.deepEqual([await stat('Activations'), await stat('Error rate')], ['5', '20%']));
+  await until(async () => assert.deepEqual([await stat('Calls'), await stat('Error rate')], ['5', '20%']));
   const { total } = await api('GET', 'activationstats');
   assert.ok(Math.abs(Number(/^(.*) USD$/.exec(await stat('Cost'))[1]) / total.cost - 1) < 0.01);
   for (const title of ['Rate', 'Latency', 'Errors', 'Cold starts', 'Cost'])

@@ -47,7 +47,7 @@ require('./harness').run(async ({ page, open, key, api, screenshot, input }) => 
   for (const [name, route, ready] of [
     ['actions', '/actions', 'shop/price'],
     ['new-action', '/new-action', 'Greeting'],
-    ['sequence', '/actions/checkout', 'Each action receives'],
+    ['sequence', '/actions/checkout?tab=code', 'Each action receives'],
     ['packages', '/packages', 'private'],
     ['package', '/packages/shop', 'Computes the total'],
     ['activations', '/activations', 'Fired'],
@@ -55,6 +55,7 @@ require('./harness').run(async ({ page, open, key, api, screenshot, input }) => 
     ['waterfall', `/activations/${sequence.activationId}`, 'shop/price'],
     ['fire', `/activations/${fire.activationId}`, 'Succeeded'],
     ['overview', '/', 'Busiest actions'],
+    ['metrics', '/actions/shop/price', 'Calls by version'],
     ['settings', '/actions/shop/price?tab=settings', 'Show values'],
     ['secrets', '/secrets', 'shop/price'],
     ['keys', '/keys', 'Expired'],
@@ -82,7 +83,7 @@ require('./harness').run(async ({ page, open, key, api, screenshot, input }) => 
   await page.keyboard.press('Enter');
   await page.getByRole('dialog').waitFor({ state: 'detached' });
   await check('created-key', 'Copy the key now');
-  await open('/actions/shop/price');
+  await open('/actions/shop/price?tab=code');
   await page.getByRole('button', { name: 'Invoke' }).click();
   await check('action', 'pricing 3 items');
   await page.getByRole('button', { name: 'Delete' }).click();

@@ -24,7 +24,7 @@ require('./harness').run(async (tools) => {
   // The action's page would offer an editor and invocation.
   await open('/actions/shop');
   await page.waitForURL(/#\/apps\/shop$/);
-  await until(async () => assert.deepEqual((await cells('Requests by version'))[0].slice(0, 3), ['0.0.2', '1', '1']));
+  await until(async () => assert.deepEqual((await cells('Requests by version'))[0].slice(0, 3), ['0.0.2', '1', '0']));
 
   await press('Add host');
   await fill({ Host: 'shop.example.com' });
@@ -77,7 +77,7 @@ require('./harness').run(async (tools) => {
   assert.equal(await dialog.getByRole('switch').count(), 0);
   await press('Cancel');
   await open('/');
-  await until(async () => assert.deepEqual(await cells('Apps in the last hour'), [['shop', 'up', '4', '0']]));
+  await until(async () => assert.match((await cells('Busiest apps')).join(), /^shop,up,4,0,0%,/));
   await review('overview-with-apps');
 
   const { activationId } = await api('POST', 'actions/job', { wait: 59_000 });

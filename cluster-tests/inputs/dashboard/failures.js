@@ -7,7 +7,7 @@ const { signIn } = require('./sign-in');
 
 require('./harness').run(async (tools) => {
   const { page, open, key, api, until } = tools;
-  const { press, fill, submit, cells, listed, review } = controlsOf(tools);
+  const { press, fill, choose, submit, submitAndFail, cells, listed, review } = controlsOf(tools);
   const { tab, shows, visit } = appToolsOf(tools);
   const { putFunction, build, deployShop, rollout } = fixturesOf(tools);
   const hasRow = (table, pattern) => until(async () => assert.match((await cells(table)).join('\n'), pattern));
@@ -55,14 +55,42 @@ require('./harness').run(async (tools) => {
     /^shop:report Schedule .* Its last run failed/,
     /^shop App .* Its last rollout failed/,
     /^charge Function .* 1 background call failed/,
-    /^price Function .* 1 call failed in the last hour/,
+    /^price Function 1 of 1 call of version 0.0.1 failed in the last hour/,
     /^1 dead letter/,
   );
-  await hasRow('Apps in the last hour', /^shop,down,1,1$/);
+  await hasRow('Busiest apps', /^shop,down,1,1,100%,/);
   await review('failures');
   await press('Dismiss charge');
   await submit();
   await page.getByText('1 background call failed').waitFor({ state: 'detached' });
+
+  // Five failures open an incident, which the function's page shows too.
+  for (let call = 0; call < 5; call++) await api('POST', 'actions/price?blocking=true', {});
+  await open('/actions/price');
+  await page
+    .getByRole('alert')
+    .getByText(/calls failed within 5 minutes/)
+    .waitFor();
+  await page.getByRole('link', { name: 'Failed calls' }).click();
+  await until(async () => assert.equal((await cells('Activations')).length, 6));
+  await choose('Period', 'Other period…');
+  await fill({ From: '2020-05-04T10:00', Until: '2020-05-04T09:00' });
+  await submitAndFail('Enter a time after the start.');
+  await fill({ Until: '2020-05-04T11:00' });
+  await submit();
+  await page.getByRole('button', { name: /^May 4.*10:00.*11:00/ }).waitFor();
+  await page.getByText('No activations match').waitFor();
+
+  await page.route('**/activationstats?*', async (route) => {
+    const stats = await api('GET', route.request().url());
+    await route.fulfill({ json: { ...stats, source: 'records', countedSince: null } });
+  });
+  for (const route of ['/', '/actions', '/actions/price', '/actions/price?tab=versions', '/apps/shop']) {
+    await open(route);
+    await page.reload();
+    await page.getByText('These figures come from stored records').waitFor();
+  }
+  await page.unrouteAll({ behavior: 'wait' });
 
   await build('thumbnail', 'echo compiled');
   await assert.rejects(build('thumbnail', "seq 2000; echo '<b>no such module'; exit 3"), /exit code 3/);

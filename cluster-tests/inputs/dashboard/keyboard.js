@@ -40,6 +40,7 @@ require('./harness').run(async ({ page, open, key, api, until }) => {
   await keyboard.press('ArrowDown');
   await focused(role('link', 'greet-a'));
   await keyboard.press('Enter');
+  await activate(role('link', 'View and test it'));
 
   // Tab indents in the editor, `/` is a character there, and Escape then Tab leaves it.
   await tabTo(role('textbox', 'Source code'));
@@ -59,7 +60,9 @@ require('./harness').run(async ({ page, open, key, api, until }) => {
   await activate(role('link', 'View activation'));
   await activate(role('link', 'Open action'));
 
-  await tabTo(role('tab', 'Code'));
+  await tabTo(role('tab', 'Metrics'));
+  await keyboard.press('ArrowRight');
+  await focused(role('tab', 'Code'));
   await keyboard.press('ArrowRight');
   await activate(page.getByRole('button', { name: /Status$/ }));
   await focused(role('option', 'Any status'));
@@ -70,11 +73,15 @@ require('./harness').run(async ({ page, open, key, api, until }) => {
 
   // A plot tells its values.
   await tabTo(role('tab', 'Activations'), 'Shift+Tab');
-  await keyboard.press('ArrowRight');
+  await keyboard.press('Home');
   const plot = page.getByRole('figure', { name: /^Rate/ });
   await tabTo(plot);
   await keyboard.press('Home');
   await until(async () => assert.deepEqual(await plot.locator('strong').allInnerTexts(), ['0', '0']));
+  await keyboard.press('Enter');
+  await page.getByRole('dialog').getByText('0 calls, 0 errors').waitFor();
+  await keyboard.press('Escape');
+  await focused(plot);
 
   // A dialog starts on its safe choice and returns the focus.
   await activate(role('button', 'Delete'), 'Shift+Tab');
@@ -97,7 +104,8 @@ require('./harness').run(async ({ page, open, key, api, until }) => {
     await activate(role('button', submit));
     await focused(role('button', button));
   }
-  await activate(role('link', 'Secrets'), 'Shift+Tab');
+  await activate(page.locator('summary', { hasText: 'Resources' }), 'Shift+Tab');
+  await activate(role('link', 'Secrets'));
   await complete('New secret', ['TOKEN', 'two\nlines'], 'Save secret');
   await open('/actions/other?tab=settings');
   await complete('Add parameter', ['region', 'eu'], 'Save');
@@ -108,7 +116,8 @@ require('./harness').run(async ({ page, open, key, api, until }) => {
   await focused(role('button', 'Choose secrets'));
   await role('region', 'Secrets').getByText('TOKEN').waitFor();
   assert.deepEqual((await api('GET', 'actions/other')).parameters, [{ key: 'region', value: 'eu' }]);
-  await activate(role('link', 'Keys'), 'Shift+Tab');
+  await activate(page.locator('summary', { hasText: 'Access' }), 'Shift+Tab');
+  await activate(role('link', 'Keys'));
   await complete('New key', ['ci'], 'Create key');
   await tabTo(role('button', 'Copy key'));
   await activate(role('button', 'Revoke ci'));

@@ -15,14 +15,14 @@ require('./harness').run(async ({ page, open, key, api }) => {
     exec: { kind: 'nodejs:default', code: 'UEsFBgAAAAAAAAAAAAAAAAAAAAAAAA==' },
   });
 
-  await open('/actions/tools/zipped');
+  await open('/actions/tools/zipped?tab=code');
   await signIn(page, key);
   await sees('deployed as an archive');
   await press('Invoke');
   await sees('Developer error');
 
   // The API answers with a bare array in place of the record.
-  await open('/actions/bound/list');
+  await open('/actions/bound/list?tab=code');
   await sees('cannot be changed through a binding');
   assert.equal(await field('Source code').getAttribute('aria-readonly'), 'true');
   await press('Invoke');
@@ -56,6 +56,13 @@ require('./harness').run(async ({ page, open, key, api }) => {
   await press('Save');
   await sees('below allowed threshold');
   await press('Cancel');
+
+  // An action that becomes a web action gets strict rules.
+  await press('Edit');
+  await page.getByRole('switch', { name: 'Web action' }).press('Space');
+  await submit();
+  const { annotations } = await api('GET', 'actions/tools/list');
+  assert.equal(annotations.find(({ key }) => key === 'web-strict').value, true);
 
   await open('/packages/tools');
   await sees('zipped');

@@ -84,8 +84,7 @@ require('./harness').run(async (tools) => {
   await open('/sign-in');
   await signIn(page, key);
   for (const section of await routesOf(page.locator('nav[aria-label=Sections] a:not(.namespace)'))) {
-    // An app's page under Actions only redirects.
-    for (const row of await visit(section)) if (row !== '/actions/shop') await visit(row);
+    for (const row of await visit(section)) await visit(row);
   }
   assert.ok(
     views.some((name) => name.startsWith('/apps/shop Versions Roll back')),

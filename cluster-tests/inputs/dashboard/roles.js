@@ -56,7 +56,7 @@ require('./harness').run(async (tools) => {
       ['/apps/site?tab=settings', 'Choose secrets'],
       ['/actions', 'shop/price'],
       ['/new-action', needs('deployer')],
-      ['/actions/shop/price', 'Read-only', '6 * 7', forInvoker('invokes')],
+      ['/actions/shop/price?tab=code', 'Read-only', '6 * 7', forInvoker('invokes')],
       ['/actions/shop/price?tab=activations', 'Success'],
       ['/actions/shop/price?tab=metrics', 'Cold starts'],
       ['/actions/shop/price?tab=versions', 'Promote'],
@@ -100,7 +100,7 @@ require('./harness').run(async (tools) => {
     }
   }
   await review('not-allowed');
-  await open('/actions/shop/price');
+  await open('/actions/shop/price?tab=code');
   await press('Invoke');
   await sees('"answer": 42');
 

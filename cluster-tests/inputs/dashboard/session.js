@@ -58,7 +58,7 @@ require('./harness').run(async ({ page, open, url, key, api, input }) => {
   await signIn(page, key);
 
   // Unsaved code outlives the action.
-  await open('/actions/mine');
+  await open('/actions/mine?tab=code');
   await page.getByRole('textbox', { name: 'Source code' }).press('Control+a');
   await page.keyboard.insertText('// precious');
   await api('DELETE', 'actions/mine');

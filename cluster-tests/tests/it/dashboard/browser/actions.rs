@@ -16,6 +16,16 @@ fn an_action_is_created_edited_invoked_traced_and_deleted() {
     });
 }
 
+#[test]
+fn calls_without_records_are_counted_and_a_spike_leads_to_its_calls_and_logs() {
+    browser::test(|browser| {
+        let config = "[activations]\nstore_blocking_result_level = 'STORE_FAILURES_NOT_APPLICATION_ERRORS'\n";
+        let mut node = start(Options { config: config.to_owned(), ..Options::default() });
+        browser.run(&node, "counts.js", json!({ "port": node.address().port() }));
+        node.stop();
+    });
+}
+
 mod slow {
     use super::*;
 

@@ -1,4 +1,4 @@
-//! What the dashboard says about failures, and whether every page's controls can be reached.
+//! What the dashboard says about failures, and whether every page's controls and links can be reached.
 
 use cluster_tests::{archive::Zip, node::Options};
 use serde_json::json;
@@ -35,6 +35,11 @@ mod slow {
     #[test]
     fn failures_of_functions_apps_and_builds_lead_to_their_cause() {
         run("failures.js");
+    }
+
+    #[test]
+    fn no_link_is_dead() {
+        run("links.js");
     }
 
     #[test]

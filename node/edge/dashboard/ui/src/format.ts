@@ -11,6 +11,7 @@ const time = new Intl.DateTimeFormat('en-US', clock);
 const day = { year: 'numeric', month: 'short', day: 'numeric' } as const;
 const date = new Intl.DateTimeFormat('en-US', day);
 const dateTime = new Intl.DateTimeFormat('en-US', { ...day, ...clock });
+const minute = new Intl.DateTimeFormat('en-US', { ...day, ...clock, year: undefined, second: undefined });
 
 /** `12,345` */
 export function formatCount(value: Figure): string {
@@ -41,6 +42,11 @@ export function formatDuration(ms: Figure): string {
   return `${threeDigits.format(ms / 86_400_000)} d`;
 }
 
+/** For percentiles, which are whole milliseconds. */
+export function formatLatency(ms: Figure): string {
+  return ms === 0 ? '< 1 ms' : formatDuration(ms);
+}
+
 export function formatBytes(bytes: Figure): string {
   if (bytes == null) return MISSING;
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
@@ -69,6 +75,11 @@ export function formatDate(ms: number): string {
 /** `Jan 5, 2026, 14:03:59`, in the browser's time zone. */
 export function formatDateTime(ms: number): string {
   return dateTime.format(ms);
+}
+
+/** `Jan 5, 14:03 – 14:04`, in the browser's time zone. */
+export function formatPeriod(start: number, end: number): string {
+  return minute.formatRange(start, end);
 }
 
 /** `5 min ago`, `in 2 h` */

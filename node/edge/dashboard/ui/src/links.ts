@@ -1,6 +1,11 @@
 /** Links to pages that other sections refer to. Names are relative to the namespace: `hello` or `demo/hello`. */
 import { href, type Query } from './router';
 
+/** Records and logs know an action of another namespace by its name within that one. */
+function filtered(page: string, { name, ...filters }: Query = {}): string {
+  return href([page], { name: name && String(name).replace(/^\/[^/]+\//, ''), ...filters });
+}
+
 export const links = {
   action: (name: string, query?: Query) => href(['actions', ...name.split('/')], query),
   app: (name: string, query?: Query) => href(['apps', ...name.split('/')], query),
@@ -8,8 +13,11 @@ export const links = {
   package: (name: string) => href(['packages', name]),
   orderingKeys: () => href(['activations', 'keys']),
   activation: (id: string) => href(['activations', id]),
-  /** Filters: `name` (exact), `q` (part of a name), `status` and `range`. */
-  activations: (filters?: Query) => href(['activations'], filters),
+  /** Filters: `name` (exact), `q` (part of a name), `status`, and `range` or `since` and `upto`. */
+  activations: (filters?: Query) => filtered('activations', filters),
+  failedCalls: (filters: Query) => filtered('activations', { ...filters, status: 'failure' }),
+  /** Filters: `name`, and `range` or `since` and `upto`. */
+  logs: (filters: Query) => filtered('logs', filters),
   build: (id: string) => href(['builds', id]),
   schedules: (search?: string) => href(['schedules'], { q: search }),
   deadLetter: (id: string) => href(['dead-letters', id]),

@@ -68,40 +68,8 @@ export interface Activation extends ActivationSummary {
 export interface ActivationPage {
   activations: ActivationSummary[];
   next: string | null;
+  /** Those that the node knows. Release 0.5.0 sends none, and ignores `errors` and `httpStatus`. */
+  filters?: string[];
   scanned: number;
   scannedSince: number | null;
-}
-
-export interface Percentiles {
-  p50: number;
-  p95: number;
-  p99: number;
-  max: number;
-}
-
-export interface Figures {
-  activations: number;
-  failures: number;
-  applicationErrors: number;
-  developerErrors: number;
-  internalErrors: number;
-  coldStarts: number;
-  gbSeconds: number;
-  cost: number;
-  duration: Percentiles | null;
-  wait: Percentiles | null;
-}
-
-export interface ActivationStats {
-  since: number;
-  upto: number;
-  step: number;
-  records: number;
-  truncated: boolean;
-  completeSince: number;
-  storesAllRecords: boolean;
-  prices: { perGbSecond: number; perMillionActivations: number; currency: string };
-  total: Figures;
-  buckets: (Figures & { start: number })[];
-  actions: (Figures & { name: string })[];
 }

@@ -6,7 +6,7 @@ import { Modal, ModalOverlay } from 'react-aria-components/Modal';
 import { flushSync } from 'react-dom';
 
 import { useWrite } from '../api/queries';
-import { Button } from './Button';
+import { Button, IconButton } from './Button';
 import { Notice } from './states';
 
 interface DialogProps {
@@ -26,6 +26,23 @@ export function FormDialog(props: DialogProps) {
 /** Asks before a destructive operation. The focus starts on Cancel. */
 export function ConfirmDialog(props: DialogProps) {
   return <ModalForm {...props} role="alertdialog" />;
+}
+
+/** A modal that changes nothing, so a click beside it closes it too. */
+export function InfoDialog({ title, onClose, children }: Pick<DialogProps, 'title' | 'onClose' | 'children'>) {
+  return (
+    <ModalOverlay className="overlay" isOpen isDismissable onOpenChange={onClose}>
+      <Modal className="modal">
+        <Dialog className="stack">
+          <div className="row between">
+            <Heading slot="title">{title}</Heading>
+            <IconButton icon="close" label="Close" onPress={onClose} />
+          </div>
+          {children}
+        </Dialog>
+      </Modal>
+    </ModalOverlay>
+  );
 }
 
 function ModalForm({

@@ -1,4 +1,4 @@
-import { useEffect, useRef, useState, type KeyboardEvent } from 'react';
+import { useEffect, useRef, useState, type KeyboardEvent, type MouseEvent } from 'react';
 import uPlot from 'uplot';
 
 import { formatDateTime, formatNumber, MISSING } from '../format';
@@ -6,6 +6,8 @@ import { useColorScheme } from '../shell/theme';
 import type { Tone } from './content';
 
 const FONT = '11px Inter, system-ui, sans-serif';
+/** How far beside a value, in pixels, the pointer still selects it. A bar can be much thinner than a finger. */
+const SNAP_DISTANCE = 12;
 /** Tick spacings for counts, which have no fractions. */
 const WHOLE_STEPS = Array.from({ length: 12 }, (_, power) => [1, 2, 5].map((step) => step * 10 ** power)).flat();
 /** uPlot's tick formats: the least spacing in milliseconds, then the template. */
@@ -32,10 +34,12 @@ interface PlotProps {
   series: Series[];
   format?: (value: number) => string;
   height?: number;
+  /** Receives the time that was chosen with a click or Enter. */
+  onChoose?: (time: number) => void;
 }
 
 /** A time series plot. The legend shows the values under the pointer, or at the time chosen with the arrow keys. */
-export function Plot({ label, times, series, format = formatNumber, height = 170 }: PlotProps) {
+export function Plot({ label, times, series, format = formatNumber, height = 170, onChoose }: PlotProps) {
   const host = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>(undefined);
   const [index, setIndex] = useState<number | null>(null);
@@ -65,7 +69,23 @@ export function Plot({ label, times, series, format = formatNumber, height = 170
     plot.current?.setData([times, ...stacked(series).reverse()]);
   }, [times, series, scheme, height]);
 
+  const time = index === null ? undefined : times[index];
+
+  function onClick({ clientX }: MouseEvent) {
+    const self = plot.current!;
+    const left = clientX - self.over.getBoundingClientRect().left;
+    const distance = (to: number) => Math.abs(self.valToPos(to, 'x') - left);
+    const near = times.filter((it, at) => distance(it) <= SNAP_DISTANCE && series.some(({ values }) => values[at]));
+    const chosen = near.sort((a, b) => distance(a) - distance(b))[0] ?? times[self.posToIdx(left)];
+    if (chosen !== undefined) onChoose?.(chosen);
+  }
+
   function onKeyDown(event: KeyboardEvent) {
+    if (event.key === 'Enter' && time !== undefined) {
+      event.preventDefault();
+      onChoose?.(time);
+      return;
+    }
     const last = times.length - 1;
     const targets: Record<string, number> = {
       ArrowLeft: (index ?? last + 1) - 1,
@@ -73,22 +93,21 @@ export function Plot({ label, times, series, format = formatNumber, height = 170
       Home: 0,
       End: last,
     };
-    const time = times[Math.max(0, Math.min(last, targets[event.key] ?? NaN))];
-    if (time === undefined) return;
+    const target = times[Math.max(0, Math.min(last, targets[event.key] ?? NaN))];
+    if (target === undefined) return;
     event.preventDefault();
-    plot.current?.setCursor({ left: plot.current.valToPos(time, 'x'), top: 0 });
+    plot.current?.setCursor({ left: plot.current.valToPos(target, 'x'), top: 0 });
   }
 
-  const time = index === null ? undefined : times[index];
   return (
     <figure
-      className="plot"
+      className={onChoose ? 'plot choosable' : 'plot'}
       aria-label={label}
       tabIndex={0}
       onKeyDown={onKeyDown}
       onBlur={() => plot.current?.setCursor({ left: -10, top: -10 })}
     >
-      <div ref={host} className="plot-canvas" style={{ height }} aria-hidden="true" />
+      <div ref={host} className="plot-canvas" style={{ height }} aria-hidden="true" onClick={onClick} />
       <figcaption className="legend">
         {series.map(({ label, tone, values }) => {
           const value = values[index ?? -1];
@@ -134,7 +153,8 @@ function optionsFor(
     ms: 1,
     padding: [8, 16, 0, 0],
     legend: { show: false },
-    cursor: { y: false, drag: { x: false, y: false }, points: { show: false } },
+    // By default, uPlot swallows a click during which the pointer has moved.
+    cursor: { y: false, drag: { x: false, y: false, click: () => undefined }, points: { show: false } },
     scales: {
       // Half a step of margin keeps the first and last bar whole.
       x: {
@@ -146,7 +166,7 @@ function optionsFor(
       y: { range: (_self, _min, max) => [0, max > 0 ? max * 1.1 : 1] },
     },
     axes: [
-      { ...axis, size: 26, space: 72, grid: { show: false }, values: TIME_FORMATS },
+      { ...axis, size: 26, space: 56, grid: { show: false }, values: TIME_FORMATS },
       {
         ...axis,
         space: 32,

@@ -37,7 +37,7 @@ interface TableProps<Row> {
   rows: readonly Row[];
   rowKey: (row: Row) => string;
   /** Makes the first cell a link and the row clickable. Arrow, Page, Home and End keys move between the links. */
-  rowHref?: (row: Row) => string;
+  rowHref?: (row: Row) => string | undefined;
   /** Shown if there are no rows. */
   empty?: ReactNode;
 }
@@ -174,8 +174,10 @@ function Header<Row>({ column, sort, onSort }: { column: Column<Row>; sort?: Sor
   const { header, width, narrowWidth = width } = column;
   const widths = width === undefined ? {} : { '--width': `${width}px`, '--narrow-width': `${narrowWidth}px` };
   const direction = sort?.header === header ? sort.direction : undefined;
-  const next: Sort | undefined =
-    direction === 'descending' ? undefined : { header, direction: direction ? 'descending' : 'ascending' };
+  // Numbers are aligned at the end, and the largest are of most interest.
+  const cycle: Sort['direction'][] = column.align ? ['descending', 'ascending'] : ['ascending', 'descending'];
+  const following = cycle[direction ? cycle.indexOf(direction) + 1 : 0];
+  const next = following && { header, direction: following };
   return (
     <th scope="col" className={classOf(column)} style={widths as object} aria-sort={direction}>
       {column.sortBy ? (

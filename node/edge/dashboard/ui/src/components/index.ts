@@ -1,6 +1,6 @@
 export { Button, CopyButton, IconButton, LinkButton } from './Button';
 export { Badge, Card, Command, Copyable, Facts, Meter, Page, Stat, Stats, Time, Timestamp, type Tone } from './content';
-export { ConfirmDialog, FormDialog } from './Dialog';
+export { ConfirmDialog, FormDialog, InfoDialog } from './Dialog';
 export { JsonField, SearchField, Segmented, Select, Switch, TextField } from './fields';
 export { Icon, type IconName } from './Icon';
 export * from './Items';

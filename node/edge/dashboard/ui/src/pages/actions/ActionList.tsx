@@ -20,43 +20,47 @@ import {
   Time,
   type Column,
 } from '../../components';
-import { formatCount, formatDuration, plural } from '../../format';
+import { formatCount, plural } from '../../format';
 import { links } from '../../links';
 import { setQueryParams, useQueryParam } from '../../router';
-import { isWeb, kindOf, Traits } from './traits';
+import { useStats, type ActivationStats, type Entry } from '../stats/api';
+import { figureColumns, secondary } from '../stats/columns';
+import { Coverage } from '../stats/Coverage';
+import { RangePicker } from '../stats/period';
+import { isApp, isWeb, kindOf, Traits } from './traits';
 
-const COLUMNS: Column<ActionSummary>[] = [
-  { header: 'Name', cell: relativeName, sortBy: relativeName },
-  { header: 'Kind', width: 180, cell: (action) => <Traits action={action} />, sortBy: kindOf },
-  {
-    header: 'Memory',
-    width: 110,
-    align: 'end',
-    secondary: true,
-    cell: ({ limits }) => `${limits.memory} MB`,
-    sortBy: ({ limits }) => limits.memory,
-  },
-  {
-    header: 'Timeout',
-    width: 110,
-    align: 'end',
-    secondary: true,
-    cell: ({ limits }) => formatDuration(limits.timeout),
-    sortBy: ({ limits }) => limits.timeout,
-  },
-  { header: 'Version', width: 100, align: 'end', secondary: true, cell: ({ version }) => version },
-  {
-    header: 'Updated',
-    width: 130,
-    align: 'end',
-    secondary: true,
-    cell: ({ updated }) => <Time ms={updated} />,
-    sortBy: ({ updated }) => updated,
-  },
-];
+function columnsWith(stats?: ActivationStats, requests?: ActivationStats): Column<ActionSummary>[] {
+  const byName = (entries?: Entry[]) => new Map(entries?.map((entry) => [entry.name, entry]));
+  const [functions, sequences, apps] = [byName(stats?.actions), byName(stats?.sequences), byName(requests?.actions)];
+  const { calls, errorRate, p50, p99 } = figureColumns((action: ActionSummary) => {
+    const entries = isApp(action) ? apps : kindOf(action) === 'sequence' ? sequences : functions;
+    return entries.get(relativeName(action));
+  });
+  return [
+    { header: 'Name', cell: relativeName, sortBy: relativeName },
+    { header: 'Kind', width: 180, secondary: true, cell: (action) => <Traits action={action} />, sortBy: kindOf },
+    calls('Calls'),
+    errorRate,
+    ...secondary(p50),
+    p99,
+    {
+      header: 'Updated',
+      width: 120,
+      align: 'end',
+      secondary: true,
+      cell: ({ updated }) => <Time ms={updated} />,
+      sortBy: ({ updated }) => updated,
+    },
+  ];
+}
 
 export function ActionList() {
   const list = useList<ActionSummary>('actions');
+  const stats = useStats();
+  const requests = useStats({ type: 'app' }, { enabled: list.data?.some(isApp) ?? false });
+  const statsError = stats.error ?? requests.error;
+  const columns = useMemo(() => columnsWith(stats.data, requests.data), [stats.data, requests.data]);
+  const [range] = useQueryParam('range');
   const [search, setSearch] = useQueryParam('q');
   const [kind, setKind] = useQueryParam('kind');
   // Typing stays responsive while a long list is filtered.
@@ -94,6 +98,10 @@ export function ActionList() {
       {all && all.length >= MAX_LISTED && (
         <Notice>Only the {formatCount(MAX_LISTED)} most recently updated actions are listed.</Notice>
       )}
+      {statsError && !list.error && (
+        <Notice tone="warning">Calls, errors and latency could not be loaded. {statsError.message}</Notice>
+      )}
+      <Coverage stats={stats.data} />
       <Card flush>
         <Loaded query={list}>
           {({ length }) =>
@@ -110,6 +118,7 @@ export function ActionList() {
                 <div className="toolbar">
                   <SearchField label="Search actions" value={search} onChange={setSearch} />
                   <Select label="Kind" hideLabel options={kinds} value={kind} onChange={setKind} />
+                  <RangePicker />
                   <span className="hint push" role="status">
                     {rows.length < length && `${formatCount(rows.length)} of `}
                     {plural(length, 'action')}
@@ -118,10 +127,10 @@ export function ActionList() {
                 </div>
                 <Table
                   label="Actions"
-                  columns={COLUMNS}
+                  columns={columns}
                   rows={rows}
                   rowKey={relativeName}
-                  rowHref={(action) => links.action(relativeName(action))}
+                  rowHref={(action) => (isApp(action) ? links.app : links.action)(relativeName(action), { range })}
                   empty={noMatch}
                 />
               </>

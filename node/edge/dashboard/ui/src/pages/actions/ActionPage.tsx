@@ -26,16 +26,16 @@ import { links } from '../../links';
 import { href, navigate } from '../../router';
 import { ActivationList } from '../activations/ActivationList';
 import { AppRecords } from '../apps/AppPage';
-import { FailedWorkNotices } from '../attention/incidents';
+import { FailedWorkNotices, FailingCallsNotice } from '../attention/incidents';
 import { BuildList } from '../builds/BuildList';
-import { Metrics } from '../overview/Metrics';
-import { RangePicker, useStats } from '../overview/range';
+import { LogPanel } from '../logs/LogPanel';
+import { Traffic } from '../stats/Traffic';
 import { Code } from './Code';
 import { useDraft } from './drafts';
 import { Invoke } from './Invoke';
 import { Settings } from './Settings';
 import { isApp, isWeb, Traits } from './traits';
-import { ActionVersions } from './Versions';
+import { Versions } from './Versions';
 
 /** How soon a change by someone else is noticed. */
 const RELOAD_MS = 5000;
@@ -89,10 +89,12 @@ export function ActionPage({ name }: { name: string }) {
               <Notice>This action belongs to /{action.namespace} and cannot be changed through a binding.</Notice>
             )}
             {isWeb(action) && <WebUrl action={action} path={[namespace, packageName ?? 'default', action.name]} />}
+            <FailingCallsNotice name={name} />
             <FailedWorkNotices names={[name]} />
             <Tabs
               label="Action"
               tabs={[
+                { id: 'metrics', label: 'Metrics', content: <ActionMetrics name={name} action={action} /> },
                 ...(isApp(action)
                   ? [{ id: 'records', label: 'Records', content: <AppRecords name={name} /> }]
                   : [
@@ -107,9 +109,9 @@ export function ActionPage({ name }: { name: string }) {
                         ),
                       },
                       { id: 'activations', label: 'Activations', content: <ActivationList action={name} /> },
-                      { id: 'metrics', label: 'Metrics', content: <ActionMetrics name={name} /> },
+                      ...(action.exec.components ? [] : [{ id: 'logs', label: 'Logs', content: <Logs name={name} /> }]),
                     ]),
-                ...(isBound ? [] : [{ id: 'versions', label: 'Versions', content: <ActionVersions name={name} /> }]),
+                ...(isBound ? [] : [{ id: 'versions', label: 'Versions', content: <Versions name={name} /> }]),
                 ...(isBuilt ? [{ id: 'builds', label: 'Builds', content: <BuildList name={name} /> }] : []),
                 {
                   id: 'settings',
@@ -152,16 +154,19 @@ function WebUrl({ action, path }: { action: Action; path: string[] }) {
   );
 }
 
-function ActionMetrics({ name }: { name: string }) {
-  const stats = useStats(name);
-  return (
-    <>
-      <div className="row">
-        <RangePicker />
-      </div>
-      <Loaded query={stats}>{(data) => <Metrics stats={data} />}</Loaded>
-    </>
+function ActionMetrics({ name, action }: { name: string; action: Action }) {
+  if (isApp(action)) return <Traffic scope={{ name, type: 'app' }} />;
+  const open = <LinkButton href={links.action(name, { tab: 'code' })}>View and test it</LinkButton>;
+  return <Traffic scope={{ name }} idleAction={open} />;
+}
+
+function Logs({ name }: { name: string }) {
+  const empty = (
+    <EmptyState icon="logs" title="Waiting for output">
+      What the function writes to stdout and stderr appears here.
+    </EmptyState>
   );
+  return <LogPanel selection={{ name }} empty={empty} />;
 }
 
 /** Someone else may have deleted the action during an edit, so unsaved code stays within reach. */

@@ -9,7 +9,7 @@ import type { Action } from '../../api/types';
 import { Badge, Button, Card, Command, EmptyState, Loaded, Notice, toast } from '../../components';
 import { Editor } from '../../editor';
 import { shellWord } from '../../format';
-import { links } from '../../links';
+import { EntityLink } from '../references';
 import { useDraft, type Draft } from './drafts';
 
 interface CodeProps {
@@ -169,7 +169,7 @@ function Components({ names }: { names: string[] }) {
       <ol className="components">
         {names.map((qualified, index) => {
           const name = nameWithin(namespace, qualified);
-          return <li key={index}>{name ? <a href={links.action(name)}>{name}</a> : qualified}</li>;
+          return <li key={index}>{name ? <EntityLink kind="action" name={name} /> : qualified}</li>;
         })}
       </ol>
     </Card>

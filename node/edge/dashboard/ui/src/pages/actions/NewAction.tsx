@@ -11,7 +11,7 @@ import { links } from '../../links';
 import { href, navigate, useRoute } from '../../router';
 import { useDraft } from './drafts';
 import { codeOf, ExecutableCard } from './Executable';
-import { webAnnotations } from './traits';
+import { WEB_STRICT, webAnnotations } from './traits';
 
 /** By runtime family. A web action's response is its `body`. */
 const TEMPLATES: Record<string, string> = {
@@ -85,11 +85,11 @@ export function NewAction() {
       kind === 'sequence'
         ? { kind, components: qualifiedNames(components) }
         : { kind, code: needsExecutable ? await codeOf(file) : code };
-    const body = { exec, annotations: isWeb ? webAnnotations(true) : [] };
+    const body = { exec, annotations: isWeb ? [...webAnnotations(true), { key: WEB_STRICT, value: true }] : [] };
     await request('PUT', apiPath('actions', name), { body, timeoutMs: BUILD_TIMEOUT_MS });
     changeDraft(() => undefined);
     toast(`Created ${name}`);
-    navigate(links.action(name));
+    navigate(links.action(name, { tab: 'code' }));
   });
 
   function cancel() {

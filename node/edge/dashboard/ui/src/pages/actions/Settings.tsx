@@ -8,7 +8,7 @@ import { formatDateTime, formatDuration } from '../../format';
 import { Parameters } from '../parameters/Parameters';
 import { AttachedSecrets } from '../secrets/AttachedSecrets';
 import { KeyValues } from './KeyValues';
-import { isApp, isWeb, webAnnotations } from './traits';
+import { isApp, isStatic, isWeb, kindOf, WEB_STRICT, webAnnotations } from './traits';
 
 const LIMITS = [
   ['memory', 'Memory (MB)'],
@@ -22,7 +22,6 @@ const concurrencyLabel = (action: Action) => `${isApp(action) ? 'Requests' : 'Ac
 export function Settings({ name, action, isReadOnly }: { name: string; action: Action; isReadOnly: boolean }) {
   const [isEditing, setEditing] = useState(false);
   const { exec, limits } = action;
-  const isStatic = (annotation(action, 'whisp-app') as { form?: unknown } | null | undefined)?.form === 'static';
   // A sequence has no parameters of its own, and shows its components in their place.
   const isEditable = !isReadOnly && !exec.components;
   return (
@@ -39,10 +38,11 @@ export function Settings({ name, action, isReadOnly }: { name: string; action: A
       >
         <Facts
           items={[
-            ['Kind', exec.kind],
-            ['Image', exec.image],
+            ['Kind', isStatic(action) ? kindOf(action) : exec.kind],
+            ['Image', !isStatic(action) && exec.image],
             ['Entry point', exec.main],
             ['Web action', !isApp(action) && (isWeb(action) ? 'Yes' : 'No')],
+            ['Strict rules', isWeb(action) && (annotation(action, WEB_STRICT) === true ? 'Yes' : 'No')],
             ['Memory', `${limits.memory} MB`],
             ['Timeout', formatDuration(limits.timeout)],
             ['Logs', `${limits.logs} MB`],
@@ -52,10 +52,12 @@ export function Settings({ name, action, isReadOnly }: { name: string; action: A
           ]}
         />
       </Card>
-      {isEditable && <Parameters kind="action" path={apiPath('actions', name)} app={isApp(action) ? name : undefined} />}
+      {isEditable && (
+        <Parameters kind="action" path={apiPath('actions', name)} app={isApp(action) ? name : undefined} />
+      )}
       <div className="columns">
         {!isEditable && <KeyValues title="Parameters" entries={action.parameters} />}
-        {isEditable && !isStatic && <AttachedSecrets name={name} action={action} />}
+        {isEditable && !isStatic(action) && <AttachedSecrets name={name} action={action} />}
         <KeyValues title="Annotations" entries={action.annotations} />
       </div>
       {isEditing && <EditSettings name={name} action={action} onClose={() => setEditing(false)} />}
@@ -67,10 +69,19 @@ export function Settings({ name, action, isReadOnly }: { name: string; action: A
 function EditSettings({ name, action, onClose }: { name: string; action: Action; onClose: () => void }) {
   const [limits, setLimits] = useState<Record<string, string>>({});
   const [web, setWeb] = useState<boolean>();
+  const [strict, setStrict] = useState<boolean>();
+  const willBeWeb = web ?? isWeb(action);
+  const storedStrict = annotation(action, WEB_STRICT);
+  // An action that becomes a web action is strict by default.
+  const willBeStrict = strict ?? (storedStrict ?? !isWeb(action)) === true;
   async function save() {
+    const annotations = willBeWeb === isWeb(action) ? [] : webAnnotations(willBeWeb);
+    if (willBeWeb && willBeStrict !== (storedStrict === true)) {
+      annotations.push({ key: WEB_STRICT, value: willBeStrict });
+    }
     const body = {
       limits: Object.fromEntries(Object.entries(limits).map(([key, text]) => [key, Number(text)])),
-      annotations: web === undefined || web === isWeb(action) ? undefined : webAnnotations(web),
+      annotations: annotations.length > 0 ? annotations : undefined,
     };
     await request('PUT', apiPath('actions', name), { query: { overwrite: true }, body });
     toast('Settings saved');
@@ -90,7 +101,10 @@ function EditSettings({ name, action, onClose }: { name: string; action: Action;
       ))}
       {isApp(action) && <p className="hint">The app restarts with these limits, and is not probed first.</p>}
       {!isApp(action) && (
-        <Switch label="Web action, callable without a namespace key" value={web ?? isWeb(action)} onChange={setWeb} />
+        <Switch label="Web action, callable without a namespace key" value={willBeWeb} onChange={setWeb} />
+      )}
+      {!isApp(action) && willBeWeb && (
+        <Switch label="Strict rules, so that a failure answers 500" value={willBeStrict} onChange={setStrict} />
       )}
     </FormDialog>
   );

@@ -1,10 +1,9 @@
 /** An action's history with errors and latency per version, rollback, and the canary's controls. */
-import { useState, type ReactNode } from 'react';
+import { useState } from 'react';
 
 import { apiPath, request } from '../../api/http';
 import { useApi } from '../../api/queries';
 import { hasRollouts, isActive, rollOut, type Rollout } from '../../api/rollouts';
-import type { ActivationStats, Figures } from '../../api/types';
 import {
   Badge,
   Button,
@@ -21,10 +20,12 @@ import {
   toast,
   type Column,
 } from '../../components';
-import { formatCount, formatDuration, formatPercent, MISSING } from '../../format';
+import { formatCount, formatLatency, formatPercent, MISSING } from '../../format';
 import { FailedVersions, ORIGIN_COLUMNS, type FailedVersion } from '../apps/FailedVersions';
 import { RolloutHint } from '../apps/RolloutHint';
-import { RangePicker, useStats } from '../overview/range';
+import { errorRate, useStats } from '../stats/api';
+import { Coverage } from '../stats/Coverage';
+import { RangePicker } from '../stats/period';
 
 const RELOAD_MS = 5000;
 
@@ -44,7 +45,6 @@ interface Version {
   failed?: false;
 }
 
-type VersionStats = ActivationStats & { versions?: (Figures & { version: string })[] };
 type Dialog = 'keep' | 'split' | 'promote' | 'abort' | Version;
 
 /** Version numbers can repeat, so requests name the revision. */
@@ -57,42 +57,9 @@ const CODE_COLUMN: Column<Version> = {
   cell: (row) => <code>{row.codeSha256?.slice(0, 8) ?? MISSING}</code>,
 };
 
-interface VersionFigures {
-  version: string;
-  count: number;
-  failures: number;
-  p50?: number | null;
-  p99?: number | null;
-}
-
 interface VersionsProps {
   name: string;
-  unit: 'invocations' | 'requests';
-  figures?: VersionFigures[];
-  /** Why the figures could not be loaded. */
-  error: Error | null;
-  /** What the figures cover. */
-  children: ReactNode;
-}
-
-/** With the figures of the action's records. */
-export function ActionVersions({ name }: { name: string }) {
-  const stats = useStats(name);
-  const counted: VersionStats | undefined = stats.data;
-  const figures = counted?.versions?.map(({ version, activations, failures, duration }) => ({
-    version,
-    count: activations,
-    failures,
-    ...duration,
-  }));
-  return (
-    <Versions name={name} unit="invocations" figures={figures} error={stats.error}>
-      {counted?.truncated && <Notice>Only the newest {formatCount(counted.records)} activations are counted.</Notice>}
-      <div className="row">
-        <RangePicker />
-      </div>
-    </Versions>
-  );
+  isApp?: boolean;
 }
 
 export function Versions(props: VersionsProps) {
@@ -110,15 +77,17 @@ export function Versions(props: VersionsProps) {
   );
 }
 
-function History({ name, unit, figures: all, error, children, versions }: VersionsProps & { versions: Version[] }) {
+function History({ name, isApp = false, versions }: VersionsProps & { versions: Version[] }) {
+  const { data: stats, error } = useStats({ name, type: isApp ? 'app' : undefined });
   const [dialog, setDialog] = useState<Dialog>();
   const close = () => setDialog(undefined);
   const [current, ...earlier] = versions;
   const stable = earlier.find((version) => version.stable);
-  const figures = (row: Version) => all?.find(({ version }) => version === row.version);
+  const figures = (row: Version) => stats?.versions?.find(({ version }) => version === row.version);
+  const latency = (row: Version) => figures(row)?.duration;
   if (!current) return null;
   const isOff = current.keepVersions === 0;
-  const isApp = unit === 'requests';
+  const unit = isApp ? 'requests' : 'invocations';
   // A rollout is stored as a canary, but the cluster decides it.
   const isRollingOut = isActive(current.rollout);
   const role = stable || isRollingOut ? 'candidate' : 'current';
@@ -138,11 +107,11 @@ function History({ name, unit, figures: all, error, children, versions }: Versio
     ...(isApp ? ORIGIN_COLUMNS : [CODE_COLUMN]),
     { header: 'Traffic', width: 68, narrowWidth: 52, align: 'end', cell: (row) => `${row.weight}%` },
     {
-      header: isApp ? 'Requests' : 'Runs',
+      header: isApp ? 'Requests' : 'Calls',
       width: 84,
       secondary: true,
       align: 'end',
-      cell: (row) => formatCount(figures(row)?.count),
+      cell: (row) => formatCount(figures(row)?.activations),
     },
     {
       header: 'Errors',
@@ -151,8 +120,8 @@ function History({ name, unit, figures: all, error, children, versions }: Versio
       align: 'end',
       cell: (row) => formatPercent(errorRate(figures(row))),
     },
-    { header: 'p50', width: 80, align: 'end', secondary: true, cell: (row) => formatDuration(figures(row)?.p50) },
-    { header: 'p99', width: 80, align: 'end', secondary: true, cell: (row) => formatDuration(figures(row)?.p99) },
+    { header: 'p50', width: 80, align: 'end', secondary: true, cell: (row) => formatLatency(latency(row)?.p50) },
+    { header: 'p99', width: 80, align: 'end', secondary: true, cell: (row) => formatLatency(latency(row)?.p99) },
     {
       header: 'Roll back',
       hideHeader: true,
@@ -209,7 +178,10 @@ function History({ name, unit, figures: all, error, children, versions }: Versio
         </Notice>
       )}
       {error && <Notice tone="warning">Errors and latency could not be loaded. {error.message}</Notice>}
-      {children}
+      <div className="row">
+        <RangePicker />
+      </div>
+      <Coverage stats={stats} />
       <Card
         title="Versions"
         flush
@@ -241,10 +213,6 @@ function History({ name, unit, figures: all, error, children, versions }: Versio
       {typeof dialog === 'object' && <RollbackDialog name={name} isApp={isApp} target={dialog} onClose={close} />}
     </>
   );
-}
-
-function errorRate(figures?: VersionFigures): number | undefined {
-  return figures && figures.failures / figures.count;
 }
 
 /** `canary` is the weight of a running canary, which the update must keep. */

@@ -6,7 +6,11 @@ import { Badge } from '../../components';
 type Annotated = { annotations: KeyValue[] };
 
 export function kindOf(action: Annotated): string {
-  return textAnnotation(action, 'exec') ?? 'unknown';
+  return isStatic(action) ? 'static site' : (textAnnotation(action, 'exec') ?? 'unknown');
+}
+
+export function isStatic(action: Annotated): boolean {
+  return (annotation(action, 'whisp-app') as { form?: unknown } | null | undefined)?.form === 'static';
 }
 
 export function isWeb(action: Annotated): boolean {
@@ -25,6 +29,9 @@ export function webAnnotations(isOn: boolean): KeyValue[] {
     { key: 'final', value: isOn },
   ];
 }
+
+/** Without strict rules, a web action's exception can answer 2xx. */
+export const WEB_STRICT = 'web-strict';
 
 export function Traits({ action }: { action: Annotated }) {
   return (

@@ -9,6 +9,7 @@ import {
   EmptyState,
   LinkButton,
   Loaded,
+  Notice,
   SearchField,
   Select,
   Switch,
@@ -19,33 +20,58 @@ import {
 import { formatDateTime, formatDuration, plural, shellWord } from '../../format';
 import { links } from '../../links';
 import { setQueryParams, useRoute } from '../../router';
-import { RANGES } from '../overview/range';
-import { appWorkOf, isActivationId, kindOf, nameOf, StatusBadge, STATUSES, timeAnnotation } from './record';
+import { ANY_TIME, PeriodFilter, usePeriod } from '../stats/period';
+import {
+  appWorkOf,
+  httpStatusOf,
+  isActivationId,
+  kindOf,
+  nameOf,
+  StatusBadge,
+  STATUSES,
+  timeAnnotation,
+} from './record';
 import { useActivationSearch, type Filters } from './search';
 
-const NO_FILTERS: Filters = { name: '', q: '', status: '', cold: '', minDuration: '', range: '' };
+const NO_FILTERS: Filters = { name: '', q: '', status: '', httpStatus: '', cold: '', minDuration: '' };
+const NOT_ALL_RECORDED =
+  'The plots count every call, but not every call has a record: records expire, maps and apps store few besides ' +
+  'failures, and the cluster can be set to store fewer.';
+const HTTP_CLASSES = ['2xx', '3xx', '4xx', '5xx'];
 
-const CHOICES: [filter: keyof Filters, label: string, options: Record<string, string>][] = [
-  [
-    'status',
-    'Status',
-    {
-      '': 'Any status',
-      failure: 'Any error',
-      ...Object.fromEntries(STATUSES.map(({ filter, label }) => [filter, label])),
-    },
-  ],
-  ['cold', 'Start', { '': 'Cold or warm', true: 'Cold starts', false: 'Warm starts' }],
-  [
-    'minDuration',
-    'Duration',
-    { '': 'Any duration', 100: '100 ms or more', 1000: '1 s or more', 10000: '10 s or more' },
-  ],
-  [
-    'range',
-    'Period',
-    { '': 'Any time', ...Object.fromEntries(RANGES.map(({ value, label }) => [value, `Last ${label}`])) },
-  ],
+interface Choice {
+  filter: keyof Filters;
+  label: string;
+  /** The label of the option that turns the filter off. */
+  any: string;
+  values: string[];
+  /** A link can carry a value that is not among `values`. */
+  describe: (value: string) => string | undefined;
+}
+
+const CHOICES: Choice[] = [
+  {
+    filter: 'status',
+    label: 'Status',
+    any: 'Any status',
+    values: ['failure', ...STATUSES.map(({ filter }) => filter)],
+    describe: (value) => (value === 'failure' ? 'Any error' : STATUSES.find(({ filter }) => filter === value)?.label),
+  },
+  { filter: 'httpStatus', label: 'HTTP status', any: 'Any HTTP', values: HTTP_CLASSES, describe: (it) => `HTTP ${it}` },
+  {
+    filter: 'cold',
+    label: 'Start',
+    any: 'Cold or warm',
+    values: ['true', 'false'],
+    describe: (value) => ({ true: 'Cold starts', false: 'Warm starts' })[value],
+  },
+  {
+    filter: 'minDuration',
+    label: 'Duration',
+    any: 'Any duration',
+    values: ['100', '1000', '10000'],
+    describe: (value) => (Number(value) ? `${formatDuration(Number(value))} or more` : undefined),
+  },
 ];
 
 function titleColumn(header: string, text: (record: ActivationSummary) => string): Column<ActivationSummary> {
@@ -57,8 +83,9 @@ const NAME = titleColumn('Name', (record) => [nameOf(record), appWorkOf(record)]
 const APP_WORK = titleColumn('Request or task', (record) => appWorkOf(record) ?? 'Request');
 const COLUMNS: Column<ActivationSummary>[] = [
   { header: 'Status', width: 156, narrowWidth: 140, cell: (record) => <StatusBadge record={record} /> },
+  { header: 'HTTP', width: 60, secondary: true, cell: httpStatusOf },
   { header: 'Started', width: 190, narrowWidth: 94, cell: (record) => <Timestamp ms={record.start} /> },
-  { header: 'Kind', width: 130, secondary: true, cell: (record) => <span className="muted">{kindOf(record)}</span> },
+  { header: 'Kind', width: 110, secondary: true, cell: (record) => <span className="muted">{kindOf(record)}</span> },
   {
     // IDs begin with a timestamp, so only their ends differ.
     header: 'ID',
@@ -84,16 +111,20 @@ const COLUMNS: Column<ActivationSummary>[] = [
 export function ActivationList({ action, isApp }: { action?: string; isApp?: boolean }) {
   const { query } = useRoute();
   const chosen = Object.fromEntries(Object.keys(NO_FILTERS).map((name) => [name, query.get(name) ?? ''])) as Filters;
-  const isFiltered = Object.values(chosen).some(Boolean);
+  const period = usePeriod();
+  const isFiltered = period !== undefined || Object.values(chosen).some(Boolean);
   const [isLive, setLive] = useState(true);
-  const { search, dropOlder } = useActivationSearch({ ...chosen, name: action ?? chosen.name }, isLive);
+  const { search, dropOlder } = useActivationSearch({ ...chosen, name: action ?? chosen.name }, period, isLive);
   const rows = useMemo(() => search.data?.pages.flatMap((page) => page.activations) ?? [], [search.data]);
   const searchedSince = search.data?.pages.at(-1)?.scannedSince;
+  const isIgnored =
+    (chosen.status === 'failure' || chosen.httpStatus !== '') && search.data?.pages.some((page) => !page.filters);
 
   function onLiveChange(next: boolean) {
     if (next) dropOlder();
     setLive(next);
   }
+  const clearFilters = () => setQueryParams({ ...NO_FILTERS, ...ANY_TIME });
   function loadOlder() {
     setLive(false);
     void search.fetchNextPage();
@@ -109,15 +140,17 @@ export function ActivationList({ action, isApp }: { action?: string; isApp?: boo
   ) : isFiltered || search.hasNextPage ? (
     <EmptyState
       title="No activations match"
-      action={isFiltered && <Button onPress={() => setQueryParams(NO_FILTERS)}>Clear filters</Button>}
-    />
+      action={isFiltered && <Button onPress={clearFilters}>Clear filters</Button>}
+    >
+      {NOT_ALL_RECORDED}
+    </EmptyState>
   ) : (
     <EmptyState
       icon="activation"
-      title="No activations yet"
+      title="No activations are recorded"
       action={!isApp && <Command>{`whisp action invoke ${shellWord(action ?? 'NAME')} --result`}</Command>}
     >
-      They appear here as soon as they finish.
+      {NOT_ALL_RECORDED}
     </EmptyState>
   );
   return (
@@ -135,20 +168,25 @@ export function ActivationList({ action, isApp }: { action?: string; isApp?: boo
             <span className="truncate">{chosen.name}</span>
           </Button>
         )}
-        {CHOICES.map(([filter, label, options]) => (
+        {CHOICES.map(({ filter, label, any, values, describe }) => (
           <Select
             key={filter}
             label={label}
             hideLabel
-            options={optionList(options)}
+            options={[...new Set(['', ...values, chosen[filter]])].map((value) => ({
+              value,
+              label: value ? (describe(value) ?? value) : any,
+            }))}
             value={chosen[filter]}
             onChange={(value) => setQueryParams({ [filter]: value })}
           />
         ))}
+        <PeriodFilter />
         <span className="push">
           <Switch label="Live" value={isLive} onChange={onLiveChange} />
         </span>
       </div>
+      {isIgnored && <Notice tone="warning">An older node answered, which cannot filter by this status.</Notice>}
       <Loaded query={search}>
         {() => (
           <Table
@@ -174,11 +212,4 @@ export function ActivationList({ action, isApp }: { action?: string; isApp?: boo
       )}
     </Card>
   );
-}
-
-/** The empty value comes first. An object alone would order numeric keys before it. */
-function optionList(options: Record<string, string>) {
-  return Object.entries(options)
-    .map(([value, label]) => ({ value, label }))
-    .sort((a, b) => Number(b.value === '') - Number(a.value === ''));
 }

@@ -7,9 +7,10 @@ import { Card, Copyable, Facts, JsonView, LinkButton, Loaded, Page, Stat, Stats,
 import { formatDateTime, formatDuration, MISSING } from '../../format';
 import { links } from '../../links';
 import { Attempts } from '../dead-letters/letter';
+import { usePageOf } from '../references';
 import { Logs } from './Logs';
 import { activationQuery } from './query';
-import { entityLink, hasSteps, isTrigger, kindOf, nameOf, StatusBadge, timeAnnotation } from './record';
+import { hasSteps, httpStatusOf, isTrigger, kindOf, nameOf, StatusBadge, timeAnnotation } from './record';
 import { RuleOutcomes } from './RuleOutcomes';
 import { StreamStats } from '../streams/StreamStats';
 import { Unrecorded } from './Unrecorded';
@@ -22,7 +23,6 @@ export function useActivation(id: string) {
 export function ActivationPage({ id }: { id: string }) {
   const query = useActivation(id);
   const record = query.data;
-  const entity = record && entityLink(record);
   return (
     <Page
       title={record ? nameOf(record) : 'Activation'}
@@ -37,11 +37,7 @@ export function ActivationPage({ id }: { id: string }) {
                 Parent activation
               </LinkButton>
             )}
-            {entity && (
-              <LinkButton icon={isTrigger(record) ? 'trigger' : 'action'} href={entity}>
-                {isTrigger(record) ? 'Open trigger' : 'Open action'}
-              </LinkButton>
-            )}
+            <OpenEntity record={record} />
           </>
         )
       }
@@ -73,6 +69,17 @@ export function ActivationPage({ id }: { id: string }) {
   );
 }
 
+function OpenEntity({ record }: { record: Activation }) {
+  const kind = isTrigger(record) ? 'trigger' : 'action';
+  const page = usePageOf({ kind, name: nameOf(record) });
+  if (!page) return null;
+  return (
+    <LinkButton icon={kind} href={page}>
+      Open {kind}
+    </LinkButton>
+  );
+}
+
 function Summary({ record }: { record: Activation }) {
   const refusal = useRefusal('invoker');
   const result = (
@@ -101,6 +108,7 @@ function Summary({ record }: { record: Activation }) {
     );
   }
   const initTime = timeAnnotation(record, 'initTime');
+  const httpStatus = httpStatusOf(record);
   const limits = annotation(record, 'limits') as { memory: number; timeout: number } | undefined;
   return (
     <>
@@ -111,6 +119,7 @@ function Summary({ record }: { record: Activation }) {
           value={formatDuration(record.duration)}
           hint={hasSteps(record) ? 'Sum of the steps' : limits && `Limit ${formatDuration(limits.timeout)}`}
         />
+        {httpStatus && <Stat label="HTTP status" value={httpStatus} />}
         <Stat label="Waited" value={formatDuration(timeAnnotation(record, 'waitTime'))} hint="Before it started" />
         {!hasSteps(record) && (
           <Stat

@@ -4,6 +4,7 @@ import { annotation } from '../../api/entities';
 import type { Activation } from '../../api/types';
 import { Badge, Card, Table, type Column, type Tone } from '../../components';
 import { links } from '../../links';
+import { EntityLink } from '../references';
 import { activationQuery } from './query';
 import { StatusBadge } from './record';
 
@@ -31,7 +32,7 @@ interface Outcome {
 }
 
 const COLUMNS: Column<Outcome>[] = [
-  { header: 'Rule', cell: ({ rule }) => <a href={links.rule(rule.split('/').at(-1) ?? '')}>{rule}</a> },
+  { header: 'Rule', cell: ({ rule }) => <EntityLink kind="rule" name={rule.split('/').at(-1) ?? ''} text={rule} /> },
   { header: 'Action', cell: ({ action }) => action, secondary: true },
   { header: 'Outcome', width: 140, narrowWidth: 116, cell: (outcome) => <WorstResult outcomes={[outcome]} /> },
   {

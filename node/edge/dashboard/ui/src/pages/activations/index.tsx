@@ -38,7 +38,7 @@ export function ActivationsSection() {
   return (
     <Page
       title="Activations"
-      description="Every run of an action and every fired trigger, newest first."
+      description="The records of calls and fired triggers, newest first."
       actions={
         <>
           <LinkButton href={links.orderingKeys()}>Ordering keys</LinkButton>

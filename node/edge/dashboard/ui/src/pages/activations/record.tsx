@@ -2,7 +2,6 @@
 import { annotation, nameWithin, textAnnotation } from '../../api/entities';
 import type { Activation, ActivationSummary } from '../../api/types';
 import { Badge, type Tone } from '../../components';
-import { links } from '../../links';
 
 /** By status code. */
 export const STATUSES: { filter: string; text: string; label: string; tone: Tone }[] = [
@@ -23,8 +22,10 @@ export function statusOf(record: ActivationSummary | Activation): { label: strin
     'response' in record
       ? STATUSES.find(({ text }) => text === record.response.status)
       : STATUSES[record.statusCode ?? 0];
-  const request = requestOf(record);
-  if (request && found) return { label: `HTTP ${request.statusCode}`, tone: found.tone };
+  const http = httpStatusOf(record) ?? 0;
+  const isServerError = http >= 500 && found?.tone === 'success';
+  if (isServerError) return { label: `HTTP ${http}`, tone: 'danger' };
+  if (requestOf(record) && found) return { label: `HTTP ${http}`, tone: found.tone };
   if (!isTrigger(record)) return found ?? { label: 'Unknown', tone: 'neutral' };
   // A feed reports lost events as a failed fire, which only the full record shows.
   return found?.tone === 'success' ? { label: 'Fired', tone: 'neutral' } : { label: 'Failed', tone: 'danger' };
@@ -53,6 +54,12 @@ export function requestOf(record: ActivationSummary) {
   return annotation(record, 'request') as { method: string; path: string; statusCode: number } | undefined;
 }
 
+/** What a call through the web, the gateway or an app's host answered. */
+export function httpStatusOf(record: ActivationSummary): number | undefined {
+  const status = annotation(record, 'httpStatus');
+  return typeof status === 'number' ? status : requestOf(record)?.statusCode;
+}
+
 /** What an app did: `GET /cart`, or `Task schedule.report`. */
 export function appWorkOf(record: ActivationSummary): string | undefined {
   const request = requestOf(record);
@@ -62,6 +69,7 @@ export function appWorkOf(record: ActivationSummary): string | undefined {
 
 export function kindOf(record: ActivationSummary): string {
   if (isTrigger(record)) return 'trigger';
+  if (appWorkOf(record)) return 'app';
   return annotation(record, 'conductor') === true ? 'composition' : (textAnnotation(record, 'kind') ?? 'unknown');
 }
 
@@ -75,11 +83,4 @@ export function nameOf(record: ActivationSummary): string {
   const binding = textAnnotation(record, 'binding');
   const path = binding ? `${binding}/${record.name}` : textAnnotation(record, 'path');
   return path ? (nameWithin(record.namespace, path) ?? `/${path}`) : record.name;
-}
-
-/** The page of the action or trigger, unless it belongs to another namespace. */
-export function entityLink(record: ActivationSummary): string | undefined {
-  const name = nameOf(record);
-  if (name.startsWith('/')) return undefined;
-  return isTrigger(record) ? links.trigger(name) : links.action(name);
 }

@@ -4,24 +4,25 @@ import { useEffect, useState } from 'react';
 import { apiPath, request } from '../../api/http';
 import { queryClient } from '../../api/queries';
 import type { ActivationPage } from '../../api/types';
-import { RANGES } from '../overview/range';
+import { boundsOf, type Period } from '../stats/period';
 
 const PAGE_SIZE = 100;
 const RELOAD_MS = 2000;
 const TYPING_PAUSE_MS = 250;
 
 /** Each is a parameter of the page's URL, and empty if unset. */
-export type Filters = Record<'name' | 'q' | 'status' | 'cold' | 'minDuration' | 'range', string>;
+export type Filters = Record<'name' | 'q' | 'status' | 'httpStatus' | 'cold' | 'minDuration', string>;
 
 /** The newest records that match. While `isLive`, they are reloaded; otherwise older ones can be appended. */
-export function useActivationSearch(filters: Filters, isLive: boolean) {
-  const { range, ...query } = { ...filters, q: useDebounced(filters.q.trim()) };
-  const queryKey = ['activations', query, range];
+export function useActivationSearch(filters: Filters, period: Period | undefined, isLive: boolean) {
+  // As in the plots, a call that answered 5xx is an error too.
+  const errors = filters.status === 'failure' && { status: '', errors: true };
+  const query = { ...filters, ...errors, q: useDebounced(filters.q.trim()) };
+  const queryKey = ['activations', query, period];
   const search = useInfiniteQuery({
     queryKey,
     queryFn: ({ pageParam: cursor, signal }) => {
-      const span = RANGES.find(({ value }) => value === range)?.span;
-      const options = { query: { ...query, since: span && Date.now() - span, limit: PAGE_SIZE, cursor }, signal };
+      const options = { query: { ...query, ...boundsOf(period), limit: PAGE_SIZE, cursor }, signal };
       return request<ActivationPage>('GET', apiPath('activationsearch'), options);
     },
     initialPageParam: '',

@@ -19,7 +19,7 @@ import {
   type Column,
 } from '../../components';
 import { MISSING } from '../../format';
-import { links } from '../../links';
+import { EntityLink } from '../references';
 import { manage, operationUrl, splitOperation, useSwagger, type Api, type Operation } from './api';
 import { OperationDialog } from './OperationDialog';
 import { apiLimits, describeCredential, policyOf, type Credential, type Policy } from './policies';
@@ -145,7 +145,7 @@ function lines(texts: string[], empty?: string) {
 
 function Target({ action }: { action: string | null }) {
   const name = nameWithin(useNamespace(), action ?? '');
-  return name ? <a href={links.action(name)}>{name}</a> : (action ?? MISSING);
+  return name ? <EntityLink kind="action" name={name} /> : (action ?? MISSING);
 }
 
 function Access({ alternatives }: { alternatives: Credential[][] }) {

@@ -28,15 +28,15 @@ import { href, navigate, useQueryParam } from '../../router';
 import { Settings } from '../actions/Settings';
 import { Versions } from '../actions/Versions';
 import { ActivationList } from '../activations/ActivationList';
-import { FailedWorkNotices } from '../attention/incidents';
+import { FailedWorkNotices, FailingCallsNotice } from '../attention/incidents';
 import { BuildList } from '../builds/BuildList';
 import { LogPanel } from '../logs/LogPanel';
+import { Traffic } from '../stats/Traffic';
 import { Access } from './Access';
-import { RELOAD_MS, useAppStats, WITH_STATUS, type App } from './api';
+import { RELOAD_MS, WITH_STATUS, type App } from './api';
 import { HostLink, Hosts } from './Hosts';
 import { Processes } from './Processes';
 import { HealthBadge, HealthNotice, MissingNodes, RolloutNotice, Status } from './Status';
-import { Traffic } from './Traffic';
 
 export function AppPage({ name }: { name: string }) {
   const query = useApi<App>(apiPath('apps', name), WITH_STATUS);
@@ -97,6 +97,7 @@ export function AppPage({ name }: { name: string }) {
               </div>
             )}
             <HealthNotice app={app} />
+            <FailingCallsNotice name={name} />
             <FailedWorkNotices names={[name]} />
             <RolloutNotice app={app} />
             <Tabs
@@ -106,7 +107,7 @@ export function AppPage({ name }: { name: string }) {
                 ...(hasProcesses ? [{ id: 'processes', label: 'Processes', content: <Processes app={app} /> }] : []),
                 { id: 'logs', label: 'Logs', content: <AppLogs app={app} action={action.data} /> },
                 { id: 'records', label: 'Records', content: <AppRecords name={name} /> },
-                { id: 'versions', label: 'Versions', content: <AppVersions name={name} /> },
+                { id: 'versions', label: 'Versions', content: <Versions name={name} isApp /> },
                 { id: 'builds', label: 'Builds', content: <BuildList name={name} /> },
                 {
                   id: 'settings',
@@ -129,12 +130,11 @@ export function AppPage({ name }: { name: string }) {
 }
 
 function Overview({ app }: { app: App }) {
-  const stats = useAppStats(app.name).data;
   return (
     <>
-      <MissingNodes names={[app.status, stats, stats?.timeline].flatMap((part) => part?.missingNodes ?? [])} />
+      <MissingNodes names={app.status?.missingNodes} />
       <Status app={app} />
-      <Traffic name={app.name} />
+      <Traffic scope={{ name: app.name, type: 'app' }} />
       <Hosts app={app} />
       {app.rollout !== undefined && <Access name={app.name} />}
     </>
@@ -156,10 +156,9 @@ function AppLogs({ app, action }: { app: App; action?: Action }) {
   return (
     <>
       {action?.limits.logs === 0 && <Notice>The app's log limit is 0, so its output is not kept.</Notice>}
-      <div className="row">
+      <LogPanel selection={{ name: app.name, source: 'apps', process }} empty={empty}>
         <Select label="Process" hideLabel options={options} value={process} onChange={setProcess} />
-      </div>
-      <LogPanel key={process} selection={{ name: app.name, source: 'apps', process }} empty={empty} />
+      </LogPanel>
     </>
   );
 }
@@ -170,23 +169,6 @@ export function AppRecords({ name }: { name: string }) {
       <Notice>Only failed requests and a sample of the others get a record, so this list is incomplete.</Notice>
       <ActivationList action={name} isApp />
     </>
-  );
-}
-
-function AppVersions({ name }: { name: string }) {
-  const { data, error } = useAppStats(name);
-  const figures = data?.versions.map(({ version, requests, statuses, p50Ms, p99Ms }) => ({
-    version,
-    count: requests,
-    failures: statuses['5xx'] ?? 0,
-    p50: p50Ms,
-    p99: p99Ms,
-  }));
-  return (
-    <Versions name={name} unit="requests" figures={figures} error={error}>
-      <MissingNodes names={data?.missingNodes} />
-      <p className="muted">Requests, errors and latency are those of the last hour.</p>
-    </Versions>
   );
 }
 

@@ -7,7 +7,7 @@ import { Badge, Button, Card, ConfirmDialog, Notice, Stat, Stats, Time, type Ton
 import { formatCount, MISSING } from '../../format';
 import { parseAnsi } from '../activations/ansi';
 import { Line } from '../activations/Logs';
-import type { App, AppStatus } from './api';
+import { useOpenStreams, type App, type AppStatus } from './api';
 
 const TONES: Record<AppStatus['health'], Tone> = {
   deploying: 'info',
@@ -85,6 +85,7 @@ export function RolloutNotice({ app: { name, rollout, serving } }: { app: App })
 
 export function Status({ app }: { app: App }) {
   const { status, rollout, candidate, weight } = app;
+  const openStreams = useOpenStreams(app.name);
   if (!status) return null;
   const { lastError, restarts } = status;
   const progress = isActive(rollout) ? rollout?.state : `a canary at ${weight}%`;
@@ -94,10 +95,11 @@ export function Status({ app }: { app: App }) {
         <Stat label="Version" value={app.serving ?? MISSING} hint={candidate && `${candidate} is ${progress}`} />
         <Stat label="Containers" value={formatCount(status.containers)} hint="Servers, workers and tasks" />
         <Stat label="Memory" value={`${formatCount(status.memoryMb)} MB`} hint="Reserved for the containers" />
+        <Stat label="Open streams" value={formatCount(openStreams)} hint="Including WebSockets" />
         <Stat
           label="Restarts"
           value={formatCount(restarts)}
-          hint="Crashes and hangs of this version"
+          hint="Of this version"
           tone={restarts > 0 ? 'warning' : undefined}
         />
       </Stats>

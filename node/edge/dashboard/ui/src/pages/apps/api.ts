@@ -1,11 +1,11 @@
-/** The JSON of apps, their hosts, status and statistics. */
+/** The JSON of apps, their hosts and status. */
 import { apiPath } from '../../api/http';
 import { useApi } from '../../api/queries';
 import type { Rollout } from '../../api/rollouts';
 
 export const RELOAD_MS = 5000;
 /** Listing apps reads all actions, so the page that stays open repeats it less often. */
-export const OVERVIEW_RELOAD_MS = 30_000;
+const OVERVIEW_RELOAD_MS = 30_000;
 export const WITH_STATUS = { query: { status: true }, refetchInterval: RELOAD_MS };
 
 export interface Host {
@@ -76,37 +76,11 @@ export interface AppTask {
   exitCode?: number;
 }
 
-export interface MinuteFigures {
-  start: number;
-  requests: number;
-  errors: number;
-  p50Ms: number | null;
-  p99Ms: number | null;
-}
-
-export interface VersionFigures {
-  version: string;
-  requests: number;
-  /** By class, such as `2xx`. */
-  statuses: Record<string, number>;
-  coldStarts: number;
-  p50Ms: number | null;
-  p99Ms: number | null;
-}
-
-export interface AppStats {
-  missingNodes: string[];
-  versions: VersionFigures[];
-  containers: number;
-  openStreams: number;
-  timeline?: { missingNodes: string[]; minutes: MinuteFigures[] };
-}
-
 export function useAppsWithStatus() {
   return useApi<App[]>(apiPath('apps'), { ...WITH_STATUS, refetchInterval: OVERVIEW_RELOAD_MS });
 }
 
-/** The requests of the last hour. */
-export function useAppStats(name: string, refetchInterval = RELOAD_MS) {
-  return useApi<AppStats>(apiPath('appstats', name), { refetchInterval });
+export function useOpenStreams(name: string): number | undefined {
+  const { data, error } = useApi<{ openStreams: number }>(apiPath('appstats', name), { refetchInterval: RELOAD_MS });
+  return error ? undefined : data?.openStreams;
 }

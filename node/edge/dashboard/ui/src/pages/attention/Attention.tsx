@@ -3,10 +3,11 @@ import { useState } from 'react';
 import { apiPath, request } from '../../api/http';
 import { useApi } from '../../api/queries';
 import { useRefusal, useRole } from '../../api/role';
-import { Badge, Button, Card, FormDialog, Item, Items, Notice, Time } from '../../components';
+import { Badge, Button, Card, FormDialog, Item, Items, LinkButton, Notice, Time } from '../../components';
 import { formatCount } from '../../format';
 import { useAppsWithStatus } from '../apps/api';
 import { MissingNodes } from '../apps/Status';
+import { useCalledLinks } from '../references';
 import { useSchedules } from '../schedules/api';
 import { useFeeds } from '../triggers/feeds';
 import { useFailedCalls } from './failedCalls';
@@ -61,14 +62,15 @@ function ProblemList({ problems }: { problems: Problem[] }) {
   const [showsAll, setShowsAll] = useState(false);
   const [dismissed, setDismissed] = useState<string>();
   const shown = showsAll ? problems : problems.slice(0, SHOWN_AT_FIRST);
+  const linkTo = useCalledLinks(shown.filter(({ subject }) => subject === 'Function').map(({ name }) => name));
   return (
     <Card title="Needs attention" flush>
       <Items label="Needs attention">
-        {shown.map(({ tone, subject, name, href, summary, error, time, activationId, incident }, index) => (
+        {shown.map(({ tone, subject, name, href, callsHref, summary, error, time, activationId, incident }, index) => (
           <Item
             key={index}
             title={name}
-            href={href}
+            href={subject === 'Function' ? linkTo(name) : href}
             badges={
               <>
                 <Badge tone={tone} dot>
@@ -79,8 +81,9 @@ function ProblemList({ problems }: { problems: Problem[] }) {
             }
             error={error}
             actions={
-              (activationId ?? incident) && (
+              (callsHref ?? activationId ?? incident) && (
                 <>
+                  {callsHref && <LinkButton href={callsHref}>Failed calls</LinkButton>}
                   {activationId && <LastFailure id={activationId} />}
                   {incident && (
                     <Button needs="deployer" aria-label={`Dismiss ${name}`} onPress={() => setDismissed(incident)}>
@@ -110,7 +113,7 @@ function Dismiss({ name, onClose }: { name: string; onClose: () => void }) {
   return (
     <FormDialog title={`Dismiss the failures of ${name}?`} submitLabel="Dismiss" onSubmit={dismiss} onClose={onClose}>
       <p>
-        This closes its open incidents for everyone, and another failure opens a new one. Failed calls of the last hour
+        This closes its open incidents for everyone, and further failures open a new one. Failed calls of the last hour
         stay listed as a warning.
       </p>
     </FormDialog>

@@ -1,56 +1,46 @@
-/** Functions whose calls have failed lately. Blocking and web calls open no incident, so this reads their records. */
+/** Functions whose calls have failed lately, even if too few of them to open an incident. */
 import { useQuery } from '@tanstack/react-query';
 
-import { annotation } from '../../api/entities';
-import { apiPath, hasStatus, request } from '../../api/http';
-import type { Action, ActivationPage, ActivationSummary } from '../../api/types';
-import { isTrigger, nameOf } from '../activations/record';
+import { lookUp } from '../references';
+import { entriesOf, errorsOf, isOfApp, readStats, type Entry } from '../stats/api';
+import { LAST_HOUR } from '../stats/period';
 
-const HOUR_MS = 3_600_000;
 const RELOAD_MS = 15_000;
-const MAX_RECORDS = 200;
 const MAX_FUNCTIONS = 20;
-/** Apps report their own health, and a cancelled or retried call has not failed for good. */
-const IGNORED_ANNOTATIONS = ['request', 'task', 'cancelled', 'nextAttempt'];
 
 export interface FailedCalls {
   name: string;
-  count: number;
-  /** Whether older records of the hour were not read. */
-  isPartial: boolean;
-  latest: ActivationSummary;
+  errors: number;
+  calls: number;
+  /** Set if the function was updated within the hour. Only this version's calls count then, so that a fix clears them. */
+  version?: string;
+  isFromRecords: boolean;
 }
 
-/** Counts the last hour's failures since each function's last update, so that a fix clears them. */
 export function useFailedCalls() {
   return useQuery({ queryKey: ['failed calls'], queryFn: ({ signal }) => read(signal), refetchInterval: RELOAD_MS });
 }
 
 async function read(signal: AbortSignal): Promise<FailedCalls[]> {
-  const query = { status: 'failure', since: Date.now() - HOUR_MS, limit: MAX_RECORDS };
-  const page = await request<ActivationPage>('GET', apiPath('activationsearch'), { query, signal });
-  const records = page.activations.filter(isOwnCall);
-  const names = [...new Set(records.map(nameOf))].slice(0, MAX_FUNCTIONS);
-  const counted = names.map(async (name) => {
-    const updated = await lastUpdate(name, signal);
-    const failures = records.filter((record) => nameOf(record) === name && record.start >= updated);
-    const [latest] = failures;
-    return latest ? [{ name, count: failures.length, isPartial: page.next !== null, latest }] : [];
-  });
-  return (await Promise.all(counted)).flat();
-}
-
-function isOwnCall(record: ActivationSummary): boolean {
-  const isIgnored = IGNORED_ANNOTATIONS.some((key) => annotation(record, key));
-  return !isIgnored && !isTrigger(record) && !nameOf(record).startsWith('/');
-}
-
-/** Infinity if the function is deleted, or its package is no longer shared. */
-async function lastUpdate(name: string, signal: AbortSignal): Promise<number> {
-  try {
-    return (await request<Action>('GET', apiPath('actions', name), { query: { code: false }, signal })).updated;
-  } catch (error) {
-    if (hasStatus(error, 404) || hasStatus(error, 403)) return Infinity;
-    throw error;
+  const stats = await readStats({ since: Date.now() - LAST_HOUR.span, step: LAST_HOUR.step }, signal);
+  // Apps report their own health.
+  const failing = entriesOf(stats).filter((entry) => errorsOf(entry) > 0 && !isOfApp(entry));
+  const isFromRecords = stats.source !== 'counts';
+  const found: FailedCalls[] = [];
+  // One at a time, because a node computes few statistics at once.
+  for (const entry of failing.slice(0, MAX_FUNCTIONS)) {
+    const figures = await sinceUpdate(entry, stats.since, signal);
+    if (!figures || errorsOf(figures) === 0) continue;
+    const version = 'version' in figures ? figures.version : undefined;
+    found.push({ name: entry.name, errors: errorsOf(figures), calls: figures.activations, version, isFromRecords });
   }
+  return found;
+}
+
+async function sinceUpdate(entry: Entry, since: number, signal: AbortSignal) {
+  const action = await lookUp({ kind: 'action', name: entry.name }, signal);
+  if (!action) return undefined;
+  if (action.updated < since) return entry;
+  const { versions } = await readStats({ name: entry.name, since: action.updated, step: LAST_HOUR.step }, signal);
+  return versions?.find(({ version }) => version === action.version);
 }

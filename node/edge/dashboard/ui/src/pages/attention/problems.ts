@@ -1,5 +1,5 @@
 /** Decides what needs attention. Several sources can report one problem, which is then listed once. */
-import { plural } from '../../format';
+import { formatCount, formatDateTime, plural } from '../../format';
 import { links } from '../../links';
 import { href } from '../../router';
 import type { App } from '../apps/api';
@@ -8,15 +8,18 @@ import { processOf, type Schedule } from '../schedules/api';
 import { stallReason } from '../triggers/feedStatus';
 import type { Feed } from '../triggers/types';
 import type { FailedCalls } from './failedCalls';
-import type { OpenIncident } from './incidents';
+import { failedCallsOf, type OpenIncident } from './incidents';
 
 export interface Problem {
   /** The same for all reports of one problem. */
   key: string;
   tone: 'danger' | 'warning';
-  subject: 'App' | 'Schedule' | 'Feed' | 'Function' | 'Work' | 'Notification';
+  subject: 'App' | 'Schedule' | 'Feed' | 'Function' | 'Rule' | 'Work' | 'Notification';
   name: string;
+  /** A function has none here, because its name may have no page. */
   href?: string;
+  /** The list of the calls that failed. */
+  callsHref?: string;
   summary: string;
   error?: string | null;
   time?: number | null;
@@ -43,7 +46,7 @@ export function findProblems(sources: Sources): Problem[] {
     apps.flatMap(ofHealth),
     [...(feeds?.values() ?? [])].flatMap(ofFeed),
     schedules.flatMap((schedule) => ofSchedule(schedule, incidents)),
-    incidents.map(ofIncident).sort((a, b) => a.key.localeCompare(b.key)),
+    incidents.map((incident) => ofIncident(incident, apps)).sort((a, b) => a.key.localeCompare(b.key)),
     calls.map(ofCalls),
     ofDeadLetters(deadLetters),
   ];
@@ -61,8 +64,7 @@ const aboutFeed = (name: string) =>
   ({ key: `feed:${name}`, subject: 'Feed', name, href: links.trigger(name) }) as const;
 const aboutSchedule = (name: string) =>
   ({ ...aboutFeed(name), subject: 'Schedule', href: links.schedules(name) }) as const;
-const aboutFunction = (name: string) =>
-  ({ key: workKey(name), subject: 'Function', name, href: links.action(name, { tab: 'activations' }) }) as const;
+const aboutFunction = (name: string) => ({ key: workKey(name), subject: 'Function', name }) as const;
 
 function ofHealth({ name, status }: App): Problem[] {
   if (!status?.reason) return [];
@@ -94,7 +96,8 @@ function ofSchedule(schedule: Schedule, incidents: OpenIncident[]): Problem[] {
   return [{ ...about, key, tone: 'danger', summary, error, time: lastRun.end, activationId: lastRun.id }];
 }
 
-function ofIncident({ kind, name, process, summary, count, last, message, activationId }: OpenIncident): Problem {
+function ofIncident(incident: OpenIncident, apps: App[]): Problem {
+  const { kind, name, process, summary, count, last, message, activationId } = incident;
   const details = { tone: 'danger', error: message, time: last, activationId, incident: name } as const;
   const processes = { ...details, ...aboutApp(name), href: links.app(name, { tab: 'processes' }) };
   switch (kind) {
@@ -102,6 +105,15 @@ function ofIncident({ kind, name, process, summary, count, last, message, activa
       return process
         ? { ...processes, key: workKey(name, process), summary: `The task ${process} failed ${plural(count, 'time')}.` }
         : { ...details, ...aboutFunction(name), summary: `${plural(count, 'background call')} failed.` };
+    case 'calls': {
+      const about = apps.some((app) => app.name === name) ? aboutApp(name) : aboutFunction(name);
+      const summary = `Its calls have been failing since ${formatDateTime(incident.since)}.`;
+      return { ...details, ...about, summary, callsHref: failedCallsOf(incident) };
+    }
+    case 'rule': {
+      const about = { key: `rule:${name}`, subject: 'Rule', name, href: links.rule(name) } as const;
+      return { ...details, ...about, summary: 'Its action is gone, so it runs nothing.' };
+    }
     case 'feed':
       if (process === 'signature') return { ...details, ...aboutFeed(name), summary: 'It has refused a signature.' };
       // Any other process is the feed of an app's schedule.
@@ -118,9 +130,12 @@ function ofIncident({ kind, name, process, summary, count, last, message, activa
   }
 }
 
-function ofCalls({ name, count, isPartial, latest }: FailedCalls): Problem {
-  const summary = `${isPartial ? 'At least ' : ''}${plural(count, 'call')} failed in the last hour.`;
-  return { ...aboutFunction(name), tone: 'warning', summary, time: latest.start, activationId: latest.activationId };
+function ofCalls({ name, errors, calls, version, isFromRecords }: FailedCalls): Problem {
+  const share = isFromRecords
+    ? `At least ${plural(errors, 'call')}`
+    : `${formatCount(errors)} of ${plural(calls, 'call')}`;
+  const summary = `${share}${version ? ` of version ${version}` : ''} failed in the last hour.`;
+  return { ...aboutFunction(name), tone: 'warning', summary, callsHref: links.failedCalls({ name, range: '1h' }) };
 }
 
 function ofDeadLetters(count: number): Problem[] {

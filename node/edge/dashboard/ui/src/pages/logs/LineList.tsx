@@ -63,8 +63,9 @@ function plainOf({ time, stream, text, process }: LogLine): string {
 const Row = memo(function Row({ line, day, showsName }: { line: LogLine; day: string; showsName: boolean }) {
   const { time, stream, text, name, node, version, process, activationId } = line;
   const title = activationId ? `Activation ${activationId}` : `Version ${version} on ${node}`;
+  const target = activationId ? links.activation(activationId) : links.logs({ name });
   const origin = showsName ? (
-    <a className="log-origin" title={title} href={activationId ? links.activation(activationId) : links.app(name)}>
+    <a className="log-origin" title={title} href={target}>
       {process ? `${name}[${process}]` : name}
     </a>
   ) : (

@@ -1,36 +1,55 @@
-/** Live lines, which give way to the matches of a search. */
+/** Live lines, which give way to the matches of a search or a period. */
 import { useMemo, useState, type ReactNode } from 'react';
 
 import { Button, Card, EmptyState, Loaded, Notice, SearchField, Switch } from '../../components';
 import { formatDateTime, plural } from '../../format';
 import { useQueryParam } from '../../router';
 import { useDebounced } from '../activations/search';
+import { PeriodFilter, usePeriod, type Period } from '../stats/period';
 import { useLiveLogs, useLogSearch, type Selection } from './api';
 import { LineList } from './LineList';
 
-/** `empty` says what would appear while nothing has. */
-export function LogPanel({ selection, empty }: { selection: Selection; empty: ReactNode }) {
+interface LogPanelProps {
+  selection: Selection;
+  /** Says what would appear while nothing has. */
+  empty: ReactNode;
+  /** The controls that change `selection`. */
+  children?: ReactNode;
+}
+
+export function LogPanel({ selection, empty, children }: LogPanelProps) {
   const [search, setSearch] = useQueryParam('text');
   const text = useDebounced(search.trim());
   const [isLive, setLive] = useState(true);
-  const live = useLiveLogs(selection, isLive && !text);
+  const period = usePeriod();
+  const isSearch = Boolean(text || period);
   return (
     <Card flush>
       <div className="toolbar">
         <SearchField label="Search logs" value={search} onChange={setSearch} />
-        {!text && (
+        {children}
+        <PeriodFilter />
+        {!isSearch && (
           <span className="push">
             <Switch label="Live" value={isLive} onChange={setLive} />
           </span>
         )}
       </div>
-      {text ? (
-        <Matches selection={selection} text={text} />
-      ) : (
-        <LiveLines live={live} showsNames={!selection.name} empty={empty} />
-      )}
+      {isSearch && <Matches selection={selection} text={text} period={period} />}
+      <Tail key={JSON.stringify(selection)} selection={selection} empty={empty} isLive={isLive} isHidden={isSearch} />
     </Card>
   );
+}
+
+/** A name links to its call, so only the lines of a single app do without. */
+const showsNames = ({ name, source }: Selection) => !name || source !== 'apps';
+
+/** Keeps its lines and its place while it is hidden. */
+function Tail({ selection, empty, isLive, isHidden }: LogPanelProps & { isLive: boolean; isHidden: boolean }) {
+  const live = useLiveLogs(selection, isLive && !isHidden);
+  if (isHidden) return null;
+  if (!isLive && !live.data) return <EmptyState icon="pause" title="Turn on Live to see the newest lines" />;
+  return <LiveLines live={live} showsNames={showsNames(selection)} empty={empty} />;
 }
 
 interface LiveLinesProps {
@@ -53,25 +72,34 @@ export function LiveLines({ live, showsNames, empty }: LiveLinesProps) {
   );
 }
 
-function Matches({ selection, text }: { selection: Selection; text: string }) {
-  const search = useLogSearch(selection, text);
-  const lines = useMemo(() => search.data?.pages.flatMap((page) => page.lines) ?? [], [search.data]);
+function Matches({ selection, text, period }: { selection: Selection; text: string; period?: Period }) {
+  const search = useLogSearch(selection, text, period);
+  // Without a text, neighboring lines belong together, as those of a stack trace do.
+  const order = text ? 'newest first' : 'oldest first';
+  const lines = useMemo(() => {
+    const found = search.data?.pages.flatMap((page) => page.lines) ?? [];
+    return order === 'newest first' ? found : found.reverse();
+  }, [search.data, order]);
   return (
     <Loaded query={search}>
       {({ pages }) => {
         const since = pages.at(-1)?.searchedSince;
+        const everything = period ? 'the whole period' : 'all stored logs';
         return (
           <>
             <Warnings warnings={pages.flatMap((page) => page.warnings)} />
             {lines.length > 0 ? (
-              <LineList lines={lines} showsNames={!selection.name} />
+              <LineList lines={lines} showsNames={showsNames(selection)} />
             ) : (
-              <EmptyState title="No line contains this text" />
+              <EmptyState title={text ? 'No line contains this text' : 'No lines in this period'}>
+                {selection.source !== 'apps' &&
+                  "A function's lines are kept with its record, and not every call has one."}
+              </EmptyState>
             )}
             <div className="card-footer row between">
               <span role="status">
-                {plural(lines.length, 'line')}, newest first. Searched{' '}
-                {since == null ? 'all stored logs' : `back to ${formatDateTime(since)}`}.
+                {plural(lines.length, 'line')}, {order}. Searched{' '}
+                {since == null ? everything : `back to ${formatDateTime(since)}`}.
               </span>
               {search.hasNextPage && (
                 <Button isPending={search.isFetchingNextPage} onPress={() => void search.fetchNextPage()}>

@@ -3,6 +3,7 @@ import { useInfiniteQuery } from '@tanstack/react-query';
 import { useEffect, useRef, useState } from 'react';
 
 import { apiPath, request } from '../../api/http';
+import { boundsOf, type Period } from '../stats/period';
 
 const POLL_INTERVAL_MS = 500;
 /** The pause before a page that is already waiting, which leaves the browser time for input. */
@@ -31,7 +32,7 @@ export interface LogLine {
 /** Which lines of the namespace to read. */
 export interface Selection {
   name?: string;
-  source?: 'apps';
+  source?: 'apps' | 'activations';
   process?: string;
   activation?: string;
 }
@@ -56,12 +57,13 @@ export function useLiveLogs({ name, source, process, activation }: Selection, is
     if (!isLive) return;
     const controller = new AbortController();
     const { signal } = controller;
-    let recordsDue = source || activation ? Infinity : 0;
+    let recordsDue = source === 'apps' || activation ? Infinity : 0;
     async function readRecords(): Promise<LogLine[]> {
       if (performance.now() < recordsDue) return [];
       recordsDue = performance.now() + RECORDS_INTERVAL_MS;
-      const { lines } = await request<Lines>('GET', apiPath('logsearch'), { query: { name, limit: TAIL }, signal });
-      return lines.filter((line) => line.activationId).reverse();
+      const query = { name, source: 'activations', limit: TAIL };
+      const { lines } = await request<Lines>('GET', apiPath('logsearch'), { query, signal });
+      return lines.reverse();
     }
     async function read(): Promise<number> {
       const start = cursor.current ? { cursor: cursor.current } : { tail: TAIL };
@@ -117,13 +119,13 @@ function addRecorded(live: Live, recorded: LogLine[]): Live {
   return append({ ...live, lines: [] }, { ...live, lines });
 }
 
-/** The lines that contain `text`, in pages from the newest. */
-export function useLogSearch({ name, source, process }: Selection, text: string) {
+/** The lines of `period` that contain `text`, in pages from the newest. */
+export function useLogSearch({ name, source, process }: Selection, text: string, period?: Period) {
   return useInfiniteQuery({
-    queryKey: ['logsearch', name, source, process, text],
+    queryKey: ['logsearch', name, source, process, text, period],
     queryFn: ({ pageParam: cursor, signal }) =>
       request<Lines & { next: string | null; searchedSince: number | null }>('GET', apiPath('logsearch'), {
-        query: { name, source, process, q: text, limit: MATCHES_PER_PAGE, cursor },
+        query: { name, source, process, q: text, ...boundsOf(period), limit: MATCHES_PER_PAGE, cursor },
         signal,
       }),
     initialPageParam: '',

@@ -16,6 +16,7 @@ import {
 import { formatBytes, formatCount, formatDateTime, formatDuration } from '../../format';
 import { links } from '../../links';
 import { idLink } from '../dead-letters/letter';
+import { EntityLink } from '../references';
 import { hasEnded, POLL_MS, Progress, StateBadge, timeLeft, useShortName, type MapStatus } from './map';
 import { MapButtons } from './MapButtons';
 import { Results } from './Results';
@@ -97,5 +98,5 @@ function Details({ map }: { map: MapStatus }) {
 
 function ActionLink({ path }: { path: string }) {
   const name = useShortName()(path);
-  return name.startsWith('/') ? name : <a href={links.action(name)}>{name}</a>;
+  return <EntityLink kind="action" name={name} />;
 }

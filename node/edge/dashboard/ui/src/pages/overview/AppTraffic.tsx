@@ -1,46 +1,45 @@
-import { Card, LinkButton, Table, type Column } from '../../components';
-import { formatCount, MISSING } from '../../format';
+import { Card, LinkButton, Notice, Table, type Column } from '../../components';
+import { formatCount } from '../../format';
 import { links } from '../../links';
-import { href } from '../../router';
-import { OVERVIEW_RELOAD_MS, useAppStats, type App, type VersionFigures } from '../apps/api';
+import { href, useQueryParam } from '../../router';
+import type { App } from '../apps/api';
 import { HealthBadge } from '../apps/Status';
+import { entriesOf, useStats, type Figures } from '../stats/api';
+import { figureColumns, secondary } from '../stats/columns';
 
-/** Each row asks every node for its figures. */
 const MAX_SHOWN = 10;
 
-type Figure = (version: VersionFigures) => number;
+type Row = App & { figures?: Figures };
 
-function total(header: string, figure: Figure): Column<App> {
-  return { header, width: 120, narrowWidth: 76, align: 'end', cell: (app) => <Total app={app} figure={figure} /> };
-}
-
-const COLUMNS: Column<App>[] = [
+const { calls, errors, errorRate, p50, p99 } = figureColumns((row: Row) => row.figures);
+const COLUMNS: Column<Row>[] = [
   { header: 'App', narrowWidth: 100, cell: ({ name }) => name },
   { header: 'Health', width: 120, narrowWidth: 100, cell: ({ status }) => <HealthBadge status={status} /> },
-  total('Requests', ({ requests }) => requests),
-  total('Failed', ({ statuses }) => statuses['5xx'] ?? 0),
+  calls('Requests'),
+  errors,
+  ...secondary(errorRate, p50, p99),
 ];
 
-/** The requests to the apps that were updated last. */
+/** The apps with the most errors and requests, and then those without any. */
 export function AppTraffic({ apps }: { apps: App[] }) {
-  const rows = [...apps].sort((a, b) => b.updated - a.updated).slice(0, MAX_SHOWN);
+  const [range] = useQueryParam('range');
+  const { data, error } = useStats({ type: 'app' }, { enabled: apps.length > 0 });
+  if (apps.length === 0) return null;
+  const entries = data ? entriesOf(data) : [];
+  const ranks = new Map(entries.map(({ name }, index) => [name, index]));
+  const rank = ({ name }: App) => ranks.get(name) ?? entries.length;
+  const shown = [...apps].sort((a, b) => rank(a) - rank(b)).slice(0, MAX_SHOWN);
   const all = <LinkButton href={href(['apps'])}>All {formatCount(apps.length)} apps</LinkButton>;
   return (
-    <Card title="Apps in the last hour" flush actions={rows.length < apps.length && all}>
+    <Card title="Busiest apps" flush actions={shown.length < apps.length && all}>
+      {error && <Notice tone="warning">Their requests could not be loaded. {error.message}</Notice>}
       <Table
-        label="Apps in the last hour"
+        label="Busiest apps"
         columns={COLUMNS}
-        rows={rows}
+        rows={shown.map((app) => ({ ...app, figures: entries[rank(app)] }))}
         rowKey={({ name }) => name}
-        rowHref={({ name }) => links.app(name)}
+        rowHref={({ name }) => links.app(name, { range })}
       />
-      <div className="card-footer">The figures below count functions, tasks and a sample of these requests.</div>
     </Card>
   );
-}
-
-function Total({ app, figure }: { app: App; figure: Figure }) {
-  const { data, error } = useAppStats(app.name, OVERVIEW_RELOAD_MS);
-  if (!data || error) return <span title={error?.message}>{MISSING}</span>;
-  return formatCount(data.versions.reduce((sum, version) => sum + figure(version), 0));
 }

@@ -1,72 +1,38 @@
 import { apiPath } from '../../api/http';
 import { useApi } from '../../api/queries';
-import type { ActivationStats } from '../../api/types';
-import { Card, Command, EmptyState, LinkButton, Loaded, Notice, Page, Table, type Column } from '../../components';
-import { formatCount, formatDuration, formatNumber } from '../../format';
+import { Card, Command, EmptyState, LinkButton, Loaded, Notice, Page } from '../../components';
 import { links } from '../../links';
 import { useAppsWithStatus } from '../apps/api';
 import { Attention } from '../attention/Attention';
 import { isUnsupported, useSize } from '../state/api';
 import { SizeStats } from '../state/SizeStats';
+import { useStats } from '../stats/api';
+import { Coverage } from '../stats/Coverage';
+import { Metrics } from '../stats/Metrics';
+import { RangePicker, useRange } from '../stats/period';
+import { ActionTraffic } from './ActionTraffic';
 import { AppTraffic } from './AppTraffic';
-import { Metrics } from './Metrics';
-import { RangePicker, useRange, useStats } from './range';
-
-type Row = ActivationStats['actions'][number];
-
-function figure(
-  header: string,
-  value: (row: Row) => number | undefined,
-  format: (value?: number) => string,
-): Column<Row> {
-  return { header, width: 120, align: 'end', cell: (row) => format(value(row)), sortBy: (row) => value(row) ?? 0 };
-}
-
-const COLUMNS: Column<Row>[] = [
-  { header: 'Action', cell: (row) => row.name, sortBy: (row) => row.name },
-  figure('Activations', (row) => row.activations, formatCount),
-  {
-    ...figure('Failed', (row) => row.failures, formatCount),
-    width: 84,
-    cell: (row) => (
-      <span className={row.failures > 0 ? 'toned tone-danger' : undefined}>{formatCount(row.failures)}</span>
-    ),
-  },
-  { ...figure('p50', (row) => row.duration?.p50, formatDuration), secondary: true },
-  { ...figure('p99', (row) => row.duration?.p99, formatDuration), secondary: true },
-  { ...figure('Cold starts', (row) => row.coldStarts, formatCount), secondary: true },
-  { ...figure('GB-seconds', (row) => row.gbSeconds, formatNumber), secondary: true },
-];
 
 export function OverviewSection() {
   const stats = useStats();
-  const { range } = useRange();
+  const range = useRange();
   const apps = useAppsWithStatus().data ?? [];
   return (
-    <Page title="Overview">
+    <Page title="Overview" actions={<RangePicker />}>
       <Attention />
-      {apps.length > 0 && <AppTraffic apps={apps} />}
-      <div className="row">
-        <RangePicker />
-      </div>
+      <Coverage stats={stats.data} />
       <Loaded query={stats}>
         {(data) =>
-          data.total.activations === 0 && data.storesAllRecords ? (
-            <Idle period={range.label} />
-          ) : (
+          data.total.activations === 0 ? (
             <>
-              <Metrics stats={data} />
-              <Card title="Busiest actions" flush>
-                <Table
-                  label="Busiest actions"
-                  columns={COLUMNS}
-                  rows={data.actions.filter((row) => !apps.some(({ name }) => name === row.name))}
-                  rowKey={(row) => row.name}
-                  rowHref={(row) => links.action(row.name, { tab: 'metrics', range: range.value })}
-                  empty={<EmptyState icon="activation" title="No stored activations in this period" />}
-                />
-              </Card>
+              <AppTraffic apps={apps} />
+              <Idle period={range.label} />
             </>
+          ) : (
+            <Metrics stats={data} scope={{}}>
+              <ActionTraffic stats={data} />
+              <AppTraffic apps={apps} />
+            </Metrics>
           )
         }
       </Loaded>
@@ -104,7 +70,7 @@ function Idle({ period }: { period: string }) {
           ) : (
             <EmptyState
               icon="activation"
-              title={`No activations in the last ${period}`}
+              title={`No calls in the last ${period}`}
               action={<LinkButton href="#/actions">Go to actions</LinkButton>}
             >
               Invoke an action or choose a longer period to see rate, latency, errors, cold starts and cost.

@@ -7,6 +7,7 @@ import { Button, Card, EmptyState, Loaded, Page, SearchField, Table, Time, type 
 import { MISSING, plural } from '../../format';
 import { links } from '../../links';
 import { href, useQueryParam } from '../../router';
+import { EntityLink } from '../references';
 import { NewRuleDialog } from './NewRuleDialog';
 import { ActionLink, RuleOrder, RuleSwitch } from './rules';
 import type { Rule, RuleSummary } from './types';
@@ -15,7 +16,7 @@ const COLUMNS: Column<RuleSummary>[] = [
   { header: 'Name', cell: (rule) => rule.name, sortBy: (rule) => rule.name },
   {
     header: 'Trigger',
-    cell: ({ trigger }) => <a href={links.trigger(trigger.name)}>{trigger.name}</a>,
+    cell: ({ trigger }) => <EntityLink kind="trigger" name={trigger.name} />,
     sortBy: (rule) => rule.trigger.name,
   },
   {

@@ -16,9 +16,9 @@ import {
   Time,
   toast,
 } from '../../components';
-import { links } from '../../links';
 import { href, navigate } from '../../router';
 import { FailedWorkNotices, useFailedWork } from '../attention/incidents';
+import { EntityLink, usePageOf } from '../references';
 import { RecentFires } from './fires';
 import { ActionLink, RuleOrder, RuleSwitch } from './rules';
 import { ActionFails, actionName } from './TriggerState';
@@ -85,22 +85,22 @@ function RuleState({ rule }: { rule: Rule }) {
 
 function Details({ rule }: { rule: Rule }) {
   const trigger = rule.trigger.name;
+  const action = actionName(rule.action);
+  const isActionGone = usePageOf({ kind: 'action', name: action }) === null && !action.startsWith('/');
   const isOrphan = hasStatus(useApi(apiPath('triggers', trigger)).error, 404);
   return (
     <>
       {isOrphan && (
         <Notice tone="warning">The trigger {trigger} no longer exists. Create it again, then enable this rule.</Notice>
       )}
-      <FailedWorkNotices names={[actionName(rule.action)]} />
+      {isActionGone && (
+        <Notice tone="danger">The action {action} no longer exists. Create it again, or delete this rule.</Notice>
+      )}
+      <FailedWorkNotices names={[action]} />
       <Card title="Rule">
         <Facts
           items={[
-            [
-              'Trigger',
-              <a key="trigger" href={links.trigger(trigger)}>
-                {trigger}
-              </a>,
-            ],
+            ['Trigger', <EntityLink key="trigger" kind="trigger" name={trigger} />],
             ['Action', <ActionLink key="action" action={rule.action} />],
             ['Order', <RuleOrder key="order" rule={rule} />],
             ['Active', <RuleSwitch key="status" name={rule.name} status={rule.status} />],

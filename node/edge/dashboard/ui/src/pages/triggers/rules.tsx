@@ -6,13 +6,14 @@ import { useRefusal } from '../../api/role';
 import { useNamespace } from '../../api/session';
 import { Switch, toast } from '../../components';
 import { links } from '../../links';
+import { EntityLink } from '../references';
 import type { Reference, RuleStatus, RuleSummary } from './types';
 
 /** An action of another namespace has no page, so it is plain text. */
 export function ActionLink({ action }: { action: Reference }) {
   const qualified = `/${action.path}/${action.name}`;
   const name = nameWithin(useNamespace(), qualified);
-  return name ? <a href={links.action(name)}>{name}</a> : qualified;
+  return name ? <EntityLink kind="action" name={name} /> : qualified;
 }
 
 export function RuleOrder({ rule }: { rule: RuleSummary }) {
