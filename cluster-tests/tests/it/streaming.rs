@@ -138,6 +138,7 @@ impl<'a> Viewer<'a> {
         let record = self.record(&id, status, ended);
         assert!(record["response"]["result"]["error"].to_string().contains(error), "{record}");
         assert_eq!(stream(&record)["bytes"], "partial".len());
+        assert_eq!(annotation(&record, "httpStatus"), Some(&json!(200)), "the status was sent before the failure");
         record
     }
 

@@ -102,7 +102,7 @@ use whisp_invoke::{
 };
 
 pub(crate) use self::tls::{Handshakes, TlsListener};
-pub(crate) use self::web::unsendable;
+pub(crate) use self::web::responder_for_peer;
 pub(crate) use self::{
     activation_stats::ActivationStats,
     active::CancellationMetrics,

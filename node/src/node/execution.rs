@@ -214,7 +214,7 @@ async fn start_invoker(
         app_logs: Some(app_logs.map_err(NodeError::io("cannot open the directory `logs` of the data directory"))?),
         tracer: telemetry::start_tracing(config, registry).await?,
         grants: Some(grants.clone()),
-        check_web_result: crate::api::unsendable,
+        new_responder: Some(crate::api::responder_for_peer),
     });
     Ok(invoker)
 }

@@ -19,6 +19,8 @@ const HOLDS_KEY: &str = "ordered";
 const DEPTH: &str = "depth";
 /// The prefix of the element with [`CallChain::map_depth`].
 const MAP_DEPTH: &str = "maps";
+/// The prefix of the element with [`CallChain::accepted_web_call`].
+const WEB_CALL: &str = "web";
 /// A longer chain forgets its outermost holders.
 const MAX_HOLDERS: usize = 16;
 
@@ -33,6 +35,8 @@ pub struct CallChain {
     pub(crate) depth: u8,
     /// The number of maps whose items have led to the call.
     pub(crate) map_depth: u8,
+    /// The activation whose visitor got 202 while it was queued. Its retries and redrives have other IDs, and no visitor.
+    pub(crate) accepted_web_call: Option<ActivationId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +66,7 @@ impl CallChain {
             holds_key: text.split('.').any(|element| element == HOLDS_KEY),
             depth: number(DEPTH).unwrap_or(0),
             map_depth: number(MAP_DEPTH).unwrap_or(0),
+            accepted_web_call: text.split('.').find_map(|element| element.strip_prefix(WEB_CALL)?.parse().ok()),
         }
     }
 
@@ -69,13 +74,14 @@ impl CallChain {
         let holders = self.holders.iter().map(|Holder { id, until_ms }| format!("{id}-{until_ms}"));
         let depth = (self.depth > 0).then(|| format!("{DEPTH}{}", self.depth));
         let map_depth = (self.map_depth > 0).then(|| format!("{MAP_DEPTH}{}", self.map_depth));
-        let elements: Vec<String> =
-            holders.chain(self.holds_key.then(|| HOLDS_KEY.to_owned())).chain(depth).chain(map_depth).collect();
+        let holds_key = self.holds_key.then(|| HOLDS_KEY.to_owned());
+        let web_call = self.accepted_web_call.map(|id| format!("{WEB_CALL}{id}"));
+        let elements: Vec<String> = holders.chain(holds_key).chain(depth).chain(map_depth).chain(web_call).collect();
         elements.join(".")
     }
 
     pub fn is_empty(&self) -> bool {
-        self.holders.is_empty() && !self.holds_key && self.depth == 0 && self.map_depth == 0
+        *self == Self::default()
     }
 
     pub(crate) fn has_holders(&self) -> bool {

@@ -22,7 +22,7 @@ impl Invoker {
             tracer: None,
             app_logs: None,
             grants: None,
-            check_web_result: |_, _| None,
+            new_responder: None,
         })
     }
 

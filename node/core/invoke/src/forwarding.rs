@@ -6,6 +6,7 @@
 mod activations;
 mod router;
 pub(crate) mod support;
+pub(crate) mod web_call;
 
 use std::{
     borrow::Cow,

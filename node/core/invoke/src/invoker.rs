@@ -90,6 +90,7 @@ use crate::{
     grants::Grants,
     job::{Answered, Job},
     launch::Launcher,
+    lineage::Lineage,
     logs::{AppLogs, RunningLogs},
     maps::{MapSettings, Maps},
     open_streams::OpenStreams,
@@ -99,6 +100,7 @@ use crate::{
     telemetry::tracer::Tracer,
     throttle::{Permit, Throttle},
     usage::Meter,
+    web::{Extension, NewResponder, Responder},
     workers::Workers,
 };
 
@@ -146,7 +148,8 @@ pub struct Setup {
     pub tracer: Option<Tracer>,
     pub app_logs: Option<AppLogs>,
     pub grants: Option<Grants>,
-    pub check_web_result: crate::web::Check,
+    /// `None` if the node serves no web actions.
+    pub new_responder: Option<NewResponder>,
 }
 
 struct Inner {
@@ -159,7 +162,7 @@ struct Inner {
     streams: Arc<OpenStreams>,
     warming_candidates: Arc<WarmingCandidates>,
     running_logs: RunningLogs,
-    check_web_result: crate::web::Check,
+    new_responder: Option<NewResponder>,
 }
 
 impl Inner {
@@ -169,25 +172,16 @@ impl Inner {
     }
 }
 
-/// Who sent an invocation.
-enum Sender {
-    KeyHolder,
-    /// The caller of a web action, who always waits. It has a sink if the result is to become an HTTP response.
-    Visitor(Option<Sink>),
-}
-
-impl Sender {
-    fn into_stream(self) -> Option<Sink> {
-        match self {
-            Self::KeyHolder => None,
-            Self::Visitor(stream) => stream,
-        }
-    }
+/// The caller of a web action, who always waits.
+struct Visitor {
+    responder: Arc<dyn Responder>,
+    /// Set if the response can be a stream.
+    stream: Option<Sink>,
 }
 
 impl Invoker {
     #[doc(hidden)]
-    pub fn start(Setup { parts, config, dead_letters, tracer, app_logs, grants, check_web_result }: Setup) -> Self {
+    pub fn start(Setup { parts, config, dead_letters, tracer, app_logs, grants, new_responder }: Setup) -> Self {
         let Parts { groups, entities, keys, pools, remote, records, metrics, background, .. } = parts;
         let Remote { members, draining } = remote;
         let throttle = Throttle::start(groups.clone(), entities.clone(), members.clone(), &background);
@@ -234,7 +228,7 @@ impl Invoker {
             streams,
             warming_candidates: Arc::default(),
             running_logs: RunningLogs::default(),
-            check_web_result,
+            new_responder,
         })))
     }
 
@@ -246,30 +240,22 @@ impl Invoker {
         invocation: Invocation,
         permit: Option<Permit>,
     ) -> impl Future<Output = Result<Invoked, InvocationError>> {
-        self.invoke_with_permit(invocation, permit, Sender::KeyHolder)
+        self.invoke_with_permit(invocation, permit, None)
     }
 
-    /// Like [`Self::invoke_admitted`], for a web request.
+    /// Like [`Self::invoke_admitted`], for a web request. With the extension `.http`, it returns a streamed body as it
+    /// is produced instead of collecting it. Dropping this future or the stream cancels the stream.
     #[doc(hidden)]
-    pub fn invoke_web(
+    pub async fn invoke_web(
         &self,
         invocation: Invocation,
         permit: Option<Permit>,
-    ) -> impl Future<Output = Result<Invoked, InvocationError>> {
-        self.invoke_with_permit(invocation, permit, Sender::Visitor(None))
-    }
-
-    /// Like [`Self::invoke_web`], but returns a streamed body as it is produced instead of collecting it. Dropping
-    /// this future or the stream cancels the stream.
-    #[doc(hidden)]
-    pub async fn invoke_streaming(
-        &self,
-        invocation: Invocation,
-        permit: Option<Permit>,
+        responder: Arc<dyn Responder>,
     ) -> Result<Answered, InvocationError> {
-        let (sink, opening) = stream::sink();
-        let sender = Sender::Visitor(Some(sink));
-        match opening.race(std::pin::pin!(self.invoke_with_permit(invocation, permit, sender))).await {
+        let (stream, opening) = (responder.request().extension == Extension::Http).then(stream::sink).unzip();
+        let call = std::pin::pin!(self.invoke_with_permit(invocation, permit, Some(Visitor { responder, stream })));
+        let Some(opening) = opening else { return call.await.map(Answered::Whole) };
+        match opening.race(call).await {
             First::Outcome(outcome) => outcome.map(Answered::Whole),
             First::Stream(opened, _) => Ok(Answered::Stream(opened)),
         }
@@ -279,12 +265,12 @@ impl Invoker {
         &self,
         invocation: Invocation,
         permit: Option<Permit>,
-        sender: Sender,
+        visitor: Option<Visitor>,
     ) -> Result<Invoked, InvocationError> {
-        let Some(permit) = permit else { return self.route(invocation, sender).await };
+        let Some(permit) = permit else { return self.route(invocation, visitor).await };
         let invoker = self.clone();
         let invoke = async move {
-            let outcome = invoker.route(invocation, sender).await;
+            let outcome = invoker.route(invocation, visitor).await;
             if matches!(outcome, Ok(Invoked::Done(_))) {
                 permit.release();
             }
@@ -294,22 +280,26 @@ impl Invoker {
     }
 
     /// Sends `invocation` down its path. Only a blocking call of a primitive action may open a stream.
-    async fn route(&self, invocation: Invocation, sender: Sender) -> Result<Invoked, InvocationError> {
+    async fn route(&self, invocation: Invocation, visitor: Option<Visitor>) -> Result<Invoked, InvocationError> {
         let context = &self.0.context;
         let _under_way = context.enter()?;
         let deadline = invocation.blocking.map(|wait| Instant::now() + wait);
         let (work, action) = self.new_work(invocation);
         match (action.action_type, deadline) {
             (ActionType::Primitive, Some(deadline)) => {
-                let stream = sender.into_stream();
-                self.run_for_caller(Box::new(Job { stream, ..Job::new(work, None) }), action, deadline).await
+                let mut job = Box::new(Job::new(work, None));
+                if let Some(Visitor { responder, stream }) = visitor {
+                    (job.responder, job.stream) = (Some(responder), stream);
+                }
+                self.run_for_caller(job, action, deadline).await
             }
             (ActionType::Primitive, None) => {
                 let permit = context.reserve_arguments(&work)?;
                 DetachOnDrop::new(self.accept(Job::new(work, None), action, permit), &context.tasks).await
             }
             (_, Some(deadline)) => {
-                DetachOnDrop::new(self.clone().run_flow(work, action, deadline, sender), &context.tasks).await
+                let responder = visitor.map(|visitor| visitor.responder);
+                DetachOnDrop::new(self.clone().run_flow(work, action, deadline, responder), &context.tasks).await
             }
             (_, None) => {
                 DetachOnDrop::new(Arc::clone(&self.0.backlog).accept_flow(work, action, None), &context.tasks).await
@@ -352,10 +342,14 @@ impl Invoker {
     /// Accepts `job`, which has no idempotency key. `permit` covers the arguments' memory.
     fn accept(
         &self,
-        job: Job,
+        mut job: Job,
         action: Arc<ResolvedAction>,
         permit: Option<OwnedSemaphorePermit>,
     ) -> impl Future<Output = Result<Invoked, InvocationError>> + use<> {
+        if job.responder.take().is_some() {
+            let id = job.work.activation_id;
+            Lineage::update(&mut job.work, |lineage| lineage.chain.accepted_web_call = Some(id));
+        }
         Arc::clone(&self.0.backlog).accept(job, Some(action), permit, None)
     }
 

@@ -26,6 +26,7 @@ use crate::{
     lineage::Lineage,
     stream::{Opened, Sink},
     telemetry::Transaction,
+    web::{HttpOutcome, Responder},
 };
 
 /// A validated request to run an action.
@@ -67,6 +68,8 @@ pub(crate) struct Job {
     pub work: AcceptedWork,
     /// The position of the sequence or composition that it is a step of.
     pub flow: Option<Arc<Flow>>,
+    /// Set while the visitor of a web action waits for this job itself, and not for a flow around it.
+    pub responder: Option<Arc<dyn Responder>>,
     /// Set if the caller accepts a streamed body.
     pub stream: Option<Sink>,
     /// Set if the job is a command in an app instead of an invocation.
@@ -88,6 +91,7 @@ impl Job {
         Self {
             work,
             flow,
+            responder: None,
             stream: None,
             task: None,
             ordering: None,
@@ -101,6 +105,17 @@ impl Job {
     /// The version that the job would run now, if there is one.
     pub async fn action(&self, entities: &Entities) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
         action_of(entities, &self.work, self.task.as_ref()).await
+    }
+
+    /// `record` with what the job's visitor gets, if it has one. `at_deadline` is set if the visitor's wait has ended.
+    pub fn with_http_status(&self, mut record: Activation, at_deadline: Option<HttpOutcome>) -> Activation {
+        let Some(responder) = &self.responder else { return record };
+        let outcome = match self.stream.as_ref().and_then(Sink::head) {
+            Some(head) => responder.respond_to_stream(&head),
+            None => at_deadline.unwrap_or_else(|| responder.respond(&record.response)),
+        };
+        outcome.annotate(&mut record);
+        record
     }
 
     /// Whether this step stands for an action that its flow could not resolve.

@@ -11,6 +11,7 @@
 //! | `error` | why an invocation is refused |
 //! | `chunk` | reading from a connection without keeping a buffer |
 //! | `media_type` | the media types of bodies |
+//! | `web` | the rules for the results of web actions |
 //! | `large_payloads` | the budgets for large payloads |
 //! | `call_chain` | the callers of a nested call |
 //! | `lineage` | the trace and the call chain that work carries |
@@ -24,7 +25,6 @@
 //! | `built` | what a built version offers to its containers |
 //! | `api_key` | an app's API key, which selects its pool |
 //! | `job` | one activation as the layers pass it on |
-//! | `web` | the rules for the results of web actions |
 //! | `flow` | the next step of a sequence or composition |
 //! | `context` | what all layers share: shutdown, memory and disk budgets, records, usage and traces |
 //! | `open_streams` | the count of each app's WebSockets and event streams |

@@ -56,6 +56,12 @@ impl<'a> Lineage<'a> {
         work.transaction_id = lineage.encode().into_owned();
     }
 
+    /// Whether `work` is a web call whose visitor got 202 while it was queued.
+    pub(crate) fn is_accepted_web_call(work: &AcceptedWork) -> bool {
+        // The search spares most calls the decoding.
+        work.transaction_id.contains('~') && Lineage::of(work).chain.accepted_web_call == Some(work.activation_id)
+    }
+
     pub fn with_chain(self, chain: CallChain) -> Self {
         Self { chain, ..self }
     }
@@ -95,7 +101,8 @@ pub(crate) fn scheduled_id(task: ActivationId, time: &str) -> String {
 mod tests {
     use super::*;
 
-    const CHAIN: &str = "~whisp~0123456789abcdef0123456789abcdef-7.ordered.depth2.maps1";
+    const CHAIN: &str =
+        "~whisp~0123456789abcdef0123456789abcdef-7.ordered.depth2.maps1.web0123456789abcdef0123456789abcdef";
     const TRACE: &str = "\n00-00000000000000000000000000000005-0000000000000006-01";
 
     #[test]

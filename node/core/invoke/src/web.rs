@@ -1,11 +1,11 @@
-//! What invocation knows of web actions: the annotation [`STRICT`], and the record of a result that cannot be sent.
+//! What invocation knows of web actions: the annotation [`STRICT`], and what a record says about the response.
+
+use std::{fmt::Debug, sync::Arc};
 
 use jiff::Timestamp;
-use protocol::{Activation, ActivationStatus, RawJson, activation::Response, entity::Action};
+use protocol::{Activation, ActivationStatus, RawJson, activation::Response, call_stats::HTTP_STATUS, entity::Action};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
-use whisp_entities::resolved::{ActionType, ResolvedAction};
-
-use crate::job::failure;
 
 /// The annotation that selects [`Rules::Strict`]. Only the JSON value `true` counts.
 pub const STRICT: &str = protocol::annotations::WEB_STRICT;
@@ -33,33 +33,71 @@ impl Rules {
     }
 }
 
-/// Why a result is no HTTP response.
-#[derive(Debug)]
-pub struct Unsendable {
-    /// What the caller gets instead.
-    pub status: u16,
-    /// A clause for the action's author.
-    pub reason: String,
+/// How the result becomes a response. Peers receive it, so new variants go last.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Extension {
+    #[default]
+    Http,
+    Json,
+    Html,
+    Svg,
+    Text,
 }
 
-/// Checks a result as the API will when it responds. The record cannot wait for that: it may be written by a peer.
-pub type Check = fn(&Response, Rules) -> Option<Unsendable>;
+/// What the response depends on in a web request.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct WebRequest {
+    pub extension: Extension,
+    /// The media ranges of its `Accept` headers, separated by commas.
+    pub accept: String,
+}
 
-/// Adds to the `record` of a call with the extension `.http` why its result cannot be sent, if so.
-pub(crate) fn explain(record: &mut Activation, action: &ResolvedAction, check: Check) {
-    let rules = Rules::of(&action.action);
-    let Some(Unsendable { status, reason }) = check(&record.response, rules) else { return };
-    let text = format!("The web request was answered with {status}, because {reason}.");
-    // The logs of a flow are the IDs of its steps.
-    if action.action_type == ActionType::Primitive {
-        let time = Timestamp::from_millisecond(record.end_ms.unwrap_or(record.start_ms) as i64).unwrap_or_default();
-        record.logs.push(format!("{time:.9} stderr: {text}"));
-    }
-    if status < 400 {
-        return;
-    }
-    record.annotations.set("webError", RawJson::from(json!({ "status": status, "reason": reason })));
-    if rules == Rules::Strict && record.response.status == ActivationStatus::Success {
-        record.response = failure(ActivationStatus::ApplicationError, &text);
+/// Decides the response to one web request. The API implements it, and the node that ends the call asks it, because
+/// the record cannot wait until the response is sent.
+pub trait Responder: Debug + Send + Sync {
+    fn request(&self) -> &WebRequest;
+
+    fn respond(&self, response: &Response) -> HttpOutcome;
+
+    /// `head` is the result without the body, which is streamed.
+    fn respond_to_stream(&self, head: &str) -> HttpOutcome;
+}
+
+/// Creates the responder of a request that a peer has received.
+pub type NewResponder = fn(WebRequest, Rules) -> Arc<dyn Responder>;
+
+/// What a visitor gets.
+#[derive(Debug)]
+pub struct HttpOutcome {
+    pub status: u16,
+    /// Why the result is not sent, as a clause for the action's author.
+    pub flaw: Option<String>,
+}
+
+impl HttpOutcome {
+    /// The call has outlasted its visitor's wait, and continues as accepted work.
+    pub(crate) const ACCEPTED: Self = Self { status: 202, flaw: None };
+    /// For [`InvocationError::FinalParameter`](crate::InvocationError::FinalParameter).
+    pub(crate) const FINAL_PARAMETER: Self = Self { status: 400, flaw: None };
+    /// For [`InvocationError::StillRunning`](crate::InvocationError::StillRunning).
+    pub(crate) const STILL_RUNNING: Self = Self { status: 503, flaw: None };
+
+    /// Adds the status to `record`, and why its result was not sent, if so.
+    pub(crate) fn annotate(self, record: &mut Activation) {
+        record.annotations.set(HTTP_STATUS, u64::from(self.status));
+        let Self { status, flaw: Some(reason) } = self else { return };
+        let text = format!("The web request was answered with {status}, because {reason}.");
+        // The logs of a flow are the IDs of its steps.
+        if record.annotations.get("kind") != Some(&RawJson::string("sequence")) {
+            let time = Timestamp::from_millisecond(record.end_ms.unwrap_or(record.start_ms) as i64).unwrap_or_default();
+            record.logs.push(format!("{time:.9} stderr: {text}"));
+        }
+        if status >= 400 {
+            record.annotations.set("webError", RawJson::from(json!({ "status": status, "reason": reason })));
+        }
+        // Only the strict rules blame the action for a flaw.
+        if status >= 500 && record.response.status == ActivationStatus::Success {
+            record.response = Response::failure(ActivationStatus::ApplicationError, &text);
+        }
     }
 }

@@ -1,8 +1,6 @@
 //! Why a result is no valid response for the extension `.http`.
 
-use super::output::OutputError;
-
-/// The texts are for the action's author, in the record. The caller gets an [`OutputError`].
+/// The texts are for the action's author, in the record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Flaw {
     #[error("the result is not an object")]
@@ -27,17 +25,20 @@ pub enum Flaw {
     NoString(String),
 }
 
-impl From<Flaw> for OutputError {
-    fn from(flaw: Flaw) -> Self {
-        match flaw {
-            Flaw::NoObject
-            | Flaw::Status
-            | Flaw::Headers
-            | Flaw::HeaderName(_)
-            | Flaw::HeaderValue(_)
-            | Flaw::HeadersTooLarge(_) => Self::Invalid("message/http"),
-            Flaw::ContentType => Self::UnknownType,
-            Flaw::NotBase64(_) | Flaw::EncodedText(_) | Flaw::NoString(_) => Self::TypeMismatch,
+impl Flaw {
+    /// OpenWhisk's text for the caller.
+    pub fn public_text(&self) -> &'static str {
+        match self {
+            Self::NoObject
+            | Self::Status
+            | Self::Headers
+            | Self::HeaderName(_)
+            | Self::HeaderValue(_)
+            | Self::HeadersTooLarge(_) => "Response is not valid 'message/http'.",
+            Self::ContentType => "Response did not specify a known content-type.",
+            Self::NotBase64(_) | Self::EncodedText(_) | Self::NoString(_) => {
+                "Response type in header did not match generated content type."
+            }
         }
     }
 }

@@ -1,11 +1,9 @@
 //! What the API gateway changes in a request before a web action gets it.
 
 use whisp_gateway::{Backend, ResponseType, policy::is_identity_header};
+use whisp_invoke::web::Extension;
 
-use super::{
-    target::SECRET_HEADER,
-    url::{Extension, WebUrl},
-};
+use super::{target::SECRET_HEADER, url::WebUrl};
 use crate::api::headers::{folded_name, has_name};
 
 pub struct Forwarded<'a> {

@@ -20,8 +20,7 @@ use whisp_invoke::{media_type::MediaType, web::Rules};
 
 use super::{
     flaw::Flaw,
-    output::{Entity, HTML, JSON, Reply, string},
-    pretty::pretty,
+    output::{Entity, HTML, Indent, JSON, Reply, string},
 };
 use crate::api::respond::{ACTIVATION_ID, REQUEST_ID, STALE};
 
@@ -45,15 +44,8 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 
 /// # Errors
 /// `result` is not a valid response, or its body does not fit its content type.
-pub fn transcode(result: &str, rules: Rules) -> Result<Reply, Flaw> {
-    reply(result, |members, headers| Ok(content(members, headers, rules)?.map(Content::into_entity)))
-}
-
-/// The status or the error of [`transcode`], without the work of indenting a body.
-pub fn check(result: &str, rules: Rules) -> Result<StatusCode, Flaw> {
-    let empty = || Entity { content_type: HTML.into(), body: Bytes::new() };
-    let reply = reply(result, |members, headers| Ok(content(members, headers, rules)?.map(|_| empty())))?;
-    Ok(reply.status)
+pub fn transcode(result: &str, rules: Rules, indent: Indent) -> Result<Reply, Flaw> {
+    reply(result, |members, headers| Ok(content(members, headers, rules)?.map(|content| content.into_entity(indent))))
 }
 
 /// Whether `result` has members, but none that a response is made from.
@@ -83,7 +75,7 @@ fn reply(
     let status = status.unwrap_or(if entity.is_some() { StatusCode::OK } else { StatusCode::NO_CONTENT });
     // actix-http would send the body without a length, and the client would read it as the next response.
     let forbids_body = matches!(status, StatusCode::NO_CONTENT | StatusCode::RESET_CONTENT | StatusCode::NOT_MODIFIED);
-    Ok(Reply { status, headers: headers.lines, entity: entity.filter(|_| !forbids_body) })
+    Ok(Reply { status, headers: headers.lines, entity: entity.filter(|_| !forbids_body), discards_result: false })
 }
 
 /// A whole number, or a string of digits.
@@ -170,10 +162,10 @@ enum Content<'a> {
 }
 
 impl Content<'_> {
-    fn into_entity(self) -> Entity {
+    fn into_entity(self, indent: Indent) -> Entity {
         match self {
             Self::Bytes(content_type, body) => Entity { content_type, body },
-            Self::Json(content_type, json) => Entity { content_type, body: pretty(json).into() },
+            Self::Json(content_type, json) => Entity { content_type, body: indent(json).into() },
         }
     }
 }

@@ -2,15 +2,20 @@
 
 use actix_web::http::header::{ACCEPT, HeaderMap};
 
-/// Whether the request's `Accept` headers allow `content_type`. The most specific matching range decides, and refuses
+/// The media ranges of a request's `Accept` headers, separated by commas.
+pub fn ranges(request: &HeaderMap) -> String {
+    request.get_all(ACCEPT).filter_map(|value| value.to_str().ok()).flat_map(|value| [",", value]).skip(1).collect()
+}
+
+/// Whether a request's [`ranges`] allow `content_type`. The most specific matching range decides, and refuses
 /// with `q=0`. Invalid ranges are ignored.
-pub fn is_accepted(request: &HeaderMap, content_type: &str) -> bool {
+pub fn is_accepted(ranges: &str, content_type: &str) -> bool {
     let essence = content_type.split(';').next().unwrap_or_default();
     let kind = essence.split('/').next().unwrap_or_default();
     let mut has_ranges = false;
     // The specificity of the best match, and whether it accepts.
     let mut best = None;
-    for range in request.get_all(ACCEPT).filter_map(|value| value.to_str().ok()).flat_map(|value| value.split(',')) {
+    for range in ranges.split(',') {
         let mut parts = range.split(';').map(str::trim);
         let range = parts.next().map_or("", |range| if range == "*" { "*/*" } else { range });
         let Some((range_kind, range_subtype)) = range.split_once('/') else { continue };
@@ -38,7 +43,7 @@ mod tests {
         let accepts = |values: &[&'static str]| {
             let mut headers = HeaderMap::new();
             values.iter().for_each(|value| headers.append(ACCEPT, HeaderValue::from_static(value)));
-            is_accepted(&headers, "text/html; charset=UTF-8")
+            is_accepted(&ranges(&headers), "text/html; charset=UTF-8")
         };
         assert!(accepts(&[]) && accepts(&["image/png", "text/html"]));
         for value in ["", "nonsense", "*", "*/*", "TEXT/*", "a/b, text/html;level=1;q=0.1", "*/*;q=0, text/html"] {

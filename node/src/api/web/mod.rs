@@ -7,6 +7,7 @@
 //! - `target`: the owner, the action and its web annotations.
 //! - `input`: the request as the action's arguments.
 //! - `output`, `http_result`: the action's result as a response. `flaw`: why it is none.
+//! - `responder`: decides that response once, for the visitor and for the record.
 //! - `stream`: a body that the action is still producing.
 //! - `media`, `encoding`, `pretty`: content negotiation, compression and indented JSON.
 //!
@@ -20,11 +21,12 @@ mod input;
 mod media;
 mod output;
 mod pretty;
+mod responder;
 mod stream;
 mod target;
 mod url;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use actix_web::{
     HttpRequest, HttpResponse,
@@ -37,24 +39,28 @@ use actix_web::{
         },
     },
 };
-use protocol::{Activation, ByteSize, ErrorCode, TransactionId, error::ErrorBody, level::Feature, messages};
+use protocol::{ActivationId, ByteSize, ErrorCode, TransactionId, error::ErrorBody, level::Feature, messages};
 use whisp_entities::{
     arguments::{Arguments, ArgumentsError},
     auth::{Caller, Role},
 };
 use whisp_invoke::{
-    Answered, Invocation, InvocationError, Invoked, large_payloads::MAX_ARGUMENTS, stream::Opened, throttle::Permit,
-    web::Rules,
+    Answered, Invocation, InvocationError, Invoked,
+    large_payloads::MAX_ARGUMENTS,
+    stream::Opened,
+    throttle::Permit,
+    web::{Rules, WebRequest},
 };
 
 pub(super) use self::forwarded::Forwarded;
-pub(crate) use self::output::unsendable;
+pub(crate) use self::responder::responder_for_peer;
 use self::{
     input::{Content, Input},
     output::OutputError,
+    responder::WebResponder,
     stream::StreamedBody,
     target::{SECRET_HEADER, Target},
-    url::{Extension, WebUrl},
+    url::WebUrl,
 };
 use super::{
     ApiState,
@@ -183,14 +189,22 @@ impl WebCall<'_> {
         let arguments = input.arguments(target);
         // Free the body now: the call may wait for a minute.
         drop(received);
+        let request = WebRequest { extension: url.extension, accept: media::ranges(self.request.headers()) };
+        let responder = Arc::new(WebResponder::new(request, target.rules));
         let response = match arguments {
-            Ok(arguments) => match self.invoke(target, arguments, url.extension, permit).await {
+            Ok(arguments) => match self.invoke(target, arguments, Arc::clone(&responder), permit).await {
                 Ok(Answered::Whole(Invoked::Done(record))) => {
-                    let response = self.result(&record, url.extension, target.rules)?;
+                    let response = responder.take_reply(&record.response).map(|reply| reply.into_response(None));
+                    let response = self.of_activation(&record.activation_id, response, target.rules)?;
                     let admitted = body.budget().results.admit(&target.owner.namespace, response);
                     admitted.unwrap_or_else(|error| self.refusal(&error))
                 }
-                Ok(Answered::Stream(opened)) => self.streamed(opened, target.rules)?,
+                Ok(Answered::Stream(Opened { activation_id, head, body })) => {
+                    // A response without this body cancels the stream.
+                    let body = StreamedBody::new(body, self.request);
+                    let response = responder.reply_to_stream(&head).map(|reply| reply.into_response(Some(body)));
+                    self.of_activation(&activation_id, response, target.rules)?
+                }
                 Ok(Answered::Whole(Invoked::Accepted(id))) => {
                     let mut response = indented(self.error_shaped(StatusCode::ACCEPTED, NOT_READY));
                     respond::name_activation(&mut response, &id);
@@ -247,7 +261,7 @@ impl WebCall<'_> {
         &self,
         target: &Target,
         arguments: Arguments,
-        extension: Extension,
+        responder: Arc<WebResponder>,
         permit: &mut Option<Permit>,
     ) -> Result<Answered, ApiError> {
         let kind = target.action.action.exec.kind();
@@ -276,37 +290,29 @@ impl WebCall<'_> {
             received_ms: self.received_ms,
             extra_logging: extract::extra_logging(self.request),
         };
-        let (invoker, permit) = (&self.state.invoker, permit.take());
-        let answered = match extension {
-            Extension::Http => invoker.invoke_streaming(invocation, permit).await,
-            _ => invoker.invoke_web(invocation, permit).await.map(Answered::Whole),
-        };
+        let answered = self.state.invoker.invoke_web(invocation, permit.take(), responder).await;
         answered.map_err(|error| match error {
             InvocationError::Overloaded | InvocationError::NoMemory(_) => ApiError::default_of(ErrorCode::Unavailable),
             error => error.into(),
         })
     }
 
-    /// The response for a finished activation.
+    /// The response of the activation `id`, or the error in its place.
     ///
     /// # Errors
     /// 406 if the client does not accept its content type.
-    fn result(&self, record: &Activation, extension: Extension, rules: Rules) -> Result<HttpResponse, ApiError> {
-        let mut response = match output::transcode(&record.response, extension, rules) {
-            Ok(reply) => reply.negotiate(self.request.headers(), None)?,
+    fn of_activation(
+        &self,
+        id: &ActivationId,
+        response: Result<HttpResponse, OutputError>,
+        rules: Rules,
+    ) -> Result<HttpResponse, ApiError> {
+        let mut response = match response {
+            Ok(response) => response,
+            Err(error @ OutputError::NotAcceptable(_)) => return Err(error.refusal(rules)),
             Err(error) => self.refusal(&error.refusal(rules)),
         };
-        respond::name_activation(&mut response, &record.activation_id);
-        Ok(response)
-    }
-
-    /// Like [`Self::result`] for an activation that has opened a stream. A response without that body cancels it.
-    fn streamed(&self, Opened { activation_id, head, body }: Opened, rules: Rules) -> Result<HttpResponse, ApiError> {
-        let mut response = match http_result::transcode_head(&head) {
-            Ok(reply) => reply.negotiate(self.request.headers(), Some(StreamedBody::new(body, self.request)))?,
-            Err(flaw) => self.refusal(&OutputError::from(flaw).refusal(rules)),
-        };
-        respond::name_activation(&mut response, &activation_id);
+        respond::name_activation(&mut response, id);
         Ok(response)
     }
 

@@ -6,14 +6,14 @@ use actix_web::{
     HttpResponse,
     http::{
         StatusCode,
-        header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue},
+        header::{CONTENT_TYPE, HeaderName, HeaderValue},
     },
     web::Bytes,
 };
 use protocol::{ActivationStatus, ErrorCode, activation::Response, json::Members};
-use whisp_invoke::web::{Rules, Unsendable};
+use whisp_invoke::web::{Extension, Rules};
 
-use super::{http_result, media, pretty::pretty, stream::StreamedBody, url::Extension};
+use super::{flaw::Flaw, http_result, media, stream::StreamedBody};
 use crate::api::error::ApiError;
 
 pub const JSON: &str = "application/json";
@@ -21,14 +21,20 @@ pub const HTML: &str = "text/html; charset=UTF-8";
 const TEXT: &str = "text/plain; charset=UTF-8";
 const SVG: &str = "image/svg+xml";
 const HINT: HeaderName = HeaderName::from_static("x-whisp-hint");
-const NO_BODY: &str = "the result has no `body`; return {\"body\": ...}, or add .json to the action's name in the URL";
+pub const NO_BODY: &str =
+    "the result has no `body`; return {\"body\": ...}, or add .json to the action's name in the URL";
 
-/// An action's response, before content negotiation.
+/// Formats a body that is JSON.
+pub type Indent = fn(&str) -> String;
+
+/// An action's response.
 #[derive(Debug)]
 pub struct Reply {
     pub status: StatusCode,
     pub headers: Vec<(HeaderName, HeaderValue)>,
     pub entity: Option<Entity>,
+    /// Whether the action returned data, and its caller gets none of it. Deployed actions rely on that 204.
+    pub discards_result: bool,
 }
 
 /// A body with its content type.
@@ -38,8 +44,15 @@ pub struct Entity {
     pub body: Bytes,
 }
 
+/// Whether an [`Entity`] holds its body, or a stream follows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Framing {
+    Whole,
+    Streamed,
+}
+
 /// Why a result cannot be sent. The texts are OpenWhisk's, and reveal nothing of the result.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OutputError {
     #[error("There was an error processing your request.")]
     ActionFailed,
@@ -48,16 +61,18 @@ pub enum OutputError {
     /// The result does not have the form that this media type needs.
     #[error("Response is not valid '{0}'.")]
     Invalid(&'static str),
-    #[error("Response type in header did not match generated content type.")]
-    TypeMismatch,
-    #[error("Response did not specify a known content-type.")]
-    UnknownType,
+    #[error("{}", .0.public_text())]
+    Flawed(#[from] Flaw),
+    /// The request does not accept this content type.
+    #[error("Resource representation is only available with these types:\n{0}")]
+    NotAcceptable(Cow<'static, str>),
 }
 
 impl OutputError {
     /// What the caller gets.
-    pub fn refusal(self, rules: Rules) -> ApiError {
+    pub fn refusal(&self, rules: Rules) -> ApiError {
         match (rules, self) {
+            (_, Self::NotAcceptable(_)) => ApiError::new(ErrorCode::NotAcceptable, self.to_string()),
             (Rules::Strict, _) => ApiError::new(ErrorCode::Internal, Self::ActionFailed.to_string()),
             (Rules::OpenWhisk, Self::MissingProperty) => ApiError::new(ErrorCode::NotFound, self.to_string()),
             (Rules::OpenWhisk, _) => ApiError::bad_request(self.to_string()),
@@ -69,53 +84,34 @@ impl OutputError {
 ///
 /// # Errors
 /// [`OutputError`]
-pub fn transcode(response: &Response, extension: Extension, rules: Rules) -> Result<Reply, OutputError> {
+pub fn transcode(
+    response: &Response,
+    extension: Extension,
+    rules: Rules,
+    indent: Indent,
+) -> Result<Reply, OutputError> {
     let value = value(response, rules)?;
     // The other extensions would send an error with the status 200.
     let is_strict_error = rules == Rules::Strict && response.status != ActivationStatus::Success;
     let (content_type, body) = match if is_strict_error { Extension::Http } else { extension } {
         Extension::Http => {
-            let mut reply = http_result::transcode(value, rules)?;
-            if is_discarded(response, value, reply.status) {
-                reply.headers.push((HINT, HeaderValue::from_static(NO_BODY)));
-            }
+            let mut reply = http_result::transcode(value, rules, indent)?;
+            reply.discards_result = reply.status == StatusCode::NO_CONTENT
+                && response.status == ActivationStatus::Success
+                && http_result::is_plain_data(value);
             return Ok(reply);
         }
-        Extension::Json if value.starts_with(['{', '[']) => (JSON, pretty(value)),
+        Extension::Json if value.starts_with(['{', '[']) => (JSON, indent(value)),
         Extension::Json => return Err(OutputError::Invalid(JSON)),
         Extension::Html => (HTML, content(value, "html").and_then(string).ok_or(OutputError::Invalid("text/html"))?),
         Extension::Svg => (SVG, content(value, "svg").and_then(string).ok_or(OutputError::Invalid(SVG))?),
         Extension::Text => {
             let text = content(value, "text").ok_or(OutputError::MissingProperty)?;
-            (TEXT, string(text).unwrap_or_else(|| pretty(text)))
+            (TEXT, string(text).unwrap_or_else(|| indent(text)))
         }
     };
     let entity = Entity { content_type: content_type.into(), body: body.into() };
-    Ok(Reply { status: StatusCode::OK, headers: Vec::new(), entity: Some(entity) })
-}
-
-/// Whether the action returned data, and its caller gets none of it. Deployed actions rely on that 204.
-fn is_discarded(response: &Response, value: &str, status: StatusCode) -> bool {
-    status == StatusCode::NO_CONTENT
-        && response.status == ActivationStatus::Success
-        && http_result::is_plain_data(value)
-}
-
-/// Why [`transcode`] fails or discards the result for `.http`, unless the record says so already.
-pub fn unsendable(response: &Response, rules: Rules) -> Option<Unsendable> {
-    let value = value(response, rules).ok()?;
-    if response.status != ActivationStatus::Success && !value.starts_with('{') {
-        return None;
-    }
-    let reason = match http_result::check(value, rules) {
-        Ok(status) => {
-            let hint = || Unsendable { status: status.as_u16(), reason: NO_BODY.to_owned() };
-            return is_discarded(response, value, status).then(hint);
-        }
-        Err(flaw) => flaw.to_string(),
-    };
-    let status = if rules == Rules::Strict { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::BAD_REQUEST };
-    Some(Unsendable { status: status.as_u16(), reason })
+    Ok(Reply { status: StatusCode::OK, headers: Vec::new(), entity: Some(entity), discards_result: false })
 }
 
 /// The JSON that the response is made from.
@@ -158,29 +154,33 @@ pub fn string(json: &str) -> Option<String> {
 }
 
 impl Reply {
-    /// The response for a request with the headers `request`. Errors and empty bodies are sent whatever it accepts.
-    /// `stream` takes the place of the entity's body.
+    /// Checks the content type against the media ranges in `accept`. Errors and empty bodies are always sent.
     ///
     /// # Errors
-    /// 406
-    pub fn negotiate(self, request: &HeaderMap, stream: Option<StreamedBody>) -> Result<HttpResponse, ApiError> {
+    /// [`OutputError`]
+    pub fn negotiate(mut self, accept: &str, framing: Framing) -> Result<Self, OutputError> {
+        let Some(Entity { content_type, body }) = &self.entity else { return Ok(self) };
+        let is_empty = body.is_empty() && framing == Framing::Whole;
+        if self.status.as_u16() < 400 && !is_empty && !media::is_accepted(accept, content_type) {
+            return Err(OutputError::NotAcceptable(content_type.clone()));
+        }
+        let content_type = HeaderValue::from_bytes(content_type.as_bytes()).map_err(|_| Flaw::ContentType)?;
+        self.headers.push((CONTENT_TYPE, content_type));
+        Ok(self)
+    }
+
+    /// `stream` takes the place of the entity's body.
+    pub fn into_response(self, stream: Option<StreamedBody>) -> HttpResponse {
         let mut response = HttpResponse::new(self.status);
-        for (name, value) in self.headers {
+        let hint = self.discards_result.then(|| (HINT, HeaderValue::from_static(NO_BODY)));
+        for (name, value) in self.headers.into_iter().chain(hint) {
             response.headers_mut().append(name, value);
         }
-        let Some(Entity { content_type, body }) = self.entity else { return Ok(response) };
-        let is_empty = body.is_empty() && stream.is_none();
-        if self.status.as_u16() < 400 && !is_empty && !media::is_accepted(request, &content_type) {
-            let text = format!("Resource representation is only available with these types:\n{content_type}");
-            return Err(ApiError::new(ErrorCode::NotAcceptable, text));
+        match (self.entity, stream) {
+            (None, _) => response,
+            (Some(_), Some(stream)) => response.set_body(stream).map_into_boxed_body(),
+            (Some(entity), None) => response.set_body(entity.body).map_into_boxed_body(),
         }
-        let content_type = HeaderValue::from_bytes(content_type.as_bytes())
-            .map_err(|_| ApiError::bad_request(OutputError::UnknownType.to_string()))?;
-        response.headers_mut().insert(CONTENT_TYPE, content_type);
-        Ok(match stream {
-            Some(stream) => response.set_body(stream).map_into_boxed_body(),
-            None => response.set_body(body).map_into_boxed_body(),
-        })
     }
 }
 
@@ -192,7 +192,7 @@ mod tests {
 
     fn body(status: ActivationStatus, result: &str, extension: Extension) -> Result<Bytes, OutputError> {
         let response = Response { status, result: Some(RawJson::checked(result)), size: None };
-        transcode(&response, extension, Rules::OpenWhisk).map(|reply| reply.entity.unwrap().body)
+        transcode(&response, extension, Rules::OpenWhisk, str::to_owned).map(|reply| reply.entity.unwrap().body)
     }
 
     #[test]

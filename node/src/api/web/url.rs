@@ -1,6 +1,7 @@
 //! The parts of a web action's URL.
 
 use protocol::{EntityName, EntityPath, FullyQualifiedName};
+use whisp_invoke::web::Extension;
 
 use crate::api::extract::percent_decoded;
 
@@ -13,16 +14,6 @@ pub struct WebUrl<'a> {
     pub extension: Extension,
     /// The path after the action, undecoded: empty, or beginning with a slash.
     pub rest: &'a str,
-}
-
-/// How the result becomes a response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Extension {
-    Http,
-    Json,
-    Html,
-    Svg,
-    Text,
 }
 
 impl<'a> WebUrl<'a> {

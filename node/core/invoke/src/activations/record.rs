@@ -7,10 +7,13 @@ use std::sync::Arc;
 use protocol::{
     Activation, RawJson,
     activation::Response,
+    call_stats::HTTP_STATUS,
     command::AcceptedWork,
     entity::{Parameter, Parameters, SemVer},
 };
 use whisp_entities::resolved::{ResolvedAction, filter_name};
+
+use crate::{lineage::Lineage, web::HttpOutcome};
 
 /// When things happened in one activation; milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -52,6 +55,7 @@ pub fn record(work: &AcceptedWork, action: &ResolvedAction, response: Response, 
     annotations.extend(action.version_annotation());
     annotations.extend(action.task.as_ref().map(|task| task.annotation()));
     annotations.extend(caused_by(work));
+    annotations.extend(accepted_status(work));
     Activation {
         namespace: work.namespace.clone(),
         name: stored.name.clone(),
@@ -77,6 +81,7 @@ pub fn fallback(work: &AcceptedWork, version: Option<SemVer>, response: Response
         Parameter::new("kind", RawJson::string("unknown")),
     ];
     annotations.extend(caused_by(work));
+    annotations.extend(accepted_status(work));
     let package = work.action.path.package.as_ref();
     Activation {
         namespace: work.namespace.clone(),
@@ -100,6 +105,11 @@ pub fn fallback(work: &AcceptedWork, version: Option<SemVer>, response: Response
 pub(crate) fn caused_by(work: &AcceptedWork) -> Option<Parameter> {
     let kind = if protocol::map::is_map(work.cause?) { "map" } else { "sequence" };
     Some(Parameter::new("causedBy", RawJson::string(kind)))
+}
+
+/// The HTTP status of a web call that outlasted its visitor's wait in a queue.
+fn accepted_status(work: &AcceptedWork) -> Option<Parameter> {
+    Lineage::is_accepted_web_call(work).then(|| Parameter::new(HTTP_STATUS, u64::from(HttpOutcome::ACCEPTED.status)))
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use protocol::{
     ActivationId, ActivationStatus, RawJson,
+    call_stats::HTTP_STATUS,
     flow::{Awaiting, Flow, Frame, Progress},
     retry::{DeadLetter, annotation},
 };
@@ -39,6 +40,7 @@ pub(crate) fn reopen(ended: Flow, letter: &DeadLetter, now_ms: u64) -> Option<Fl
     }
     outermost.set("topmost", true);
     outermost.remove("causedBy");
+    outermost.remove(HTTP_STATUS);
     outermost.remove(annotation::UNCONFIRMED);
     outermost.set(annotation::REDRIVE_OF, RawJson::string(&letter.id.to_string()));
     Some(Flow { top: frames.pop()?, outer: frames, steps: ended.steps, blocking: false })

@@ -3,7 +3,8 @@
 use std::{collections::HashSet, sync::Arc};
 
 use protocol::{
-    EntityName, FullyQualifiedName, RawJson,
+    Activation, EntityName, FullyQualifiedName, RawJson,
+    call_stats::http_status,
     entity::Exec,
     flow::{Flow, Frame, Progress},
     retry::{
@@ -16,6 +17,8 @@ use whisp_entities::{
     resolved::{ActionType, ResolvedAction},
     retry_policy,
 };
+
+use crate::web::HttpOutcome;
 
 /// The search for a retryable component gives up after this many actions, and assumes that there is one.
 const MAX_SEARCHED: usize = 1000;
@@ -43,9 +46,18 @@ pub(super) fn inherit(flow: &mut Flow, inherited: Option<RetryPolicy>) {
     }
 }
 
-pub(crate) fn mark_unconfirmed(flow: &mut Arc<Flow>, unconfirmed: Unconfirmed) {
+/// [`Flow::outermost`], to be annotated.
+pub(crate) fn outermost_mut(flow: &mut Arc<Flow>) -> &mut Activation {
     let Flow { outer, top, .. } = Arc::make_mut(flow);
-    let annotations = &mut outer.first_mut().unwrap_or(top).record.annotations;
+    &mut outer.first_mut().unwrap_or(top).record
+}
+
+pub(crate) fn mark_unconfirmed(flow: &mut Arc<Flow>, unconfirmed: Unconfirmed) {
+    let record = outermost_mut(flow);
+    if http_status(record).is_some() {
+        HttpOutcome::STILL_RUNNING.annotate(record);
+    }
+    let annotations = &mut record.annotations;
     annotations.set(UNCONFIRMED, true);
     if unconfirmed == Unconfirmed::WithoutRetries {
         annotations.set(UNRETRIED, true);

@@ -16,7 +16,7 @@ use whisp_base::task::boxed;
 use whisp_cluster::sessions::lifecycle::Waiting;
 use whisp_entities::resolved::ResolvedAction;
 
-use super::{Forwardable, Forwarder, PeerReply, REPLY_GRACE};
+use super::{Forwardable, Forwarder, PeerReply, REPLY_GRACE, web_call::WebCall};
 use crate::{
     InvocationError, Invoked,
     job::{Job, never_ran},
@@ -72,8 +72,9 @@ impl Forwardable<Result<Invoked, InvocationError>> for BlockingCall<'_> {
             Err(SendError::Unreachable) => return PeerReply::Unreachable,
             Err(SendError::ContactLost) => {
                 let (context, work) = (&self.forwarder.context, &self.job.work);
+                let record = never_ran(work, self.action, context.lost_with(node));
                 // This has no effect on a record that the peer has already written.
-                Ok(context.end_without_run(work, never_ran(work, self.action, context.lost_with(node))))
+                Ok(context.end_without_run(work, self.job.with_http_status(record, None)))
             }
         })
     }
@@ -150,10 +151,12 @@ impl BlockingCall<'_> {
             accepted: accepted.map(|waiting| (waiting.shard, waiting.attempt)),
         };
         let (peers, within) = (groups.peers(), wait + REPLY_GRACE);
-        let answer = match (&job.task, &job.flow, &job.stream) {
+        let answer = match (&job.task, &job.flow, &job.responder) {
             (Some(task), ..) => peers.call(node, &RunTask { run, task: Task::clone(task) }, within).await,
             (None, None, None) => peers.call(node, &run, within).await,
-            (None, None, Some(sink)) => sink.forward(peers, node, run, within).await,
+            (None, None, Some(responder)) => {
+                WebCall(run, responder.request().clone()).forward(peers, node, job.stream.as_ref(), within).await
+            }
             (None, Some(flow), _) => peers.call(node, &RunStep { run, flow: Flow::clone(flow) }, within).await,
         };
         let id = job.work.activation_id;

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use protocol::{ActivationStatus, activation::Response, command::AcceptedWork, messages};
+use protocol::{Activation, ActivationStatus, activation::Response, command::AcceptedWork, messages};
 use tokio::{
     sync::{OwnedSemaphorePermit, oneshot},
     time::sleep_until,
@@ -37,7 +37,7 @@ use crate::{
     shortage::no_container,
     start::{self, Facts, Verdict, Visibility},
     telemetry::in_this_transaction,
-    web,
+    web::HttpOutcome,
 };
 
 /// A call that has queued for this long is decided again. A container's own start does not count, or an action that is
@@ -178,16 +178,12 @@ impl Invoker {
             }
         };
 
-        let (ran, acceptance) = self.run_until(&job, &action, lease, deadline, early).await;
+        let (ran, acceptance, at_deadline) = self.run_until(&job, &action, lease, deadline, early).await;
         let (mut record, used) = ran.into_record(context, &job.work, &action);
         if !matches!(acceptance, Acceptance::None) {
             large_result::fail_if_unstorable(&mut record);
         }
-        // Only web calls with the extension `.http` accept a stream. One that became accepted work got 202 or a stream.
-        if job.stream.is_some() && matches!(acceptance, Acceptance::None) {
-            web::explain(&mut record, &action, self.0.check_web_result);
-        }
-        let record = Arc::new(record);
+        let record = Arc::new(job.with_http_status(record, at_deadline));
         let store = context.stores(context.config.store_blocking, &job.work, &record);
         context.meter.calls.count(&record);
         // Respond first; logs, record and container are handled in the background.
@@ -220,15 +216,19 @@ impl Invoker {
         match start::decide(job, facts) {
             Verdict::Run(action) => Ok(action),
             Verdict::Reject(rejection) => Err(match rejection.visibility {
-                Visibility::Normal => self.0.context.end_without_run(&job.work, rejection.record),
+                Visibility::Normal => self.end_without_run(job, rejection.record),
                 Visibility::Hidden => Invoked::Done(Arc::new(rejection.record)),
             }),
             // Only work from the backlog is stored without parameters, which a flow needs.
             Verdict::Expand(action) => {
                 let response = failure(ActivationStatus::WhiskError, messages::ACTION_VERSION_MISMATCH);
-                Err(self.0.context.end_without_run(&job.work, never_ran(&job.work, &action, response)))
+                Err(self.end_without_run(job, never_ran(&job.work, &action, response)))
             }
         }
+    }
+
+    fn end_without_run(&self, job: &Job, record: Activation) -> Invoked {
+        self.0.context.end_without_run(&job.work, job.with_http_status(record, None))
     }
 
     /// Waits for a container, or runs `job` on a peer. `action` is replaced if it changes while the call is queued.
@@ -299,7 +299,7 @@ impl Invoker {
         if active.is_interrupted() {
             return Err(InvocationError::Stopping);
         }
-        Ok(self.0.context.end_without_run(&job.work, never_ran(&job.work, action, Response::cancelled())))
+        Ok(self.end_without_run(job, never_ran(&job.work, action, Response::cancelled())))
     }
 
     fn without_container(&self, job: &Job, action: &ResolvedAction, error: AcquireError, is_own_call: bool) -> NotHere {
@@ -312,7 +312,7 @@ impl Invoker {
         }
         let record =
             no_container(shortages, &job.work, action, &error).map(|response| never_ran(&job.work, action, response));
-        let ended = record.map(|record| context.end_without_run(&job.work, record));
+        let ended = record.map(|record| self.end_without_run(job, record));
         NotHere::Ended(ended.ok_or_else(|| self.refusal(job, action, error)))
     }
 
@@ -346,10 +346,11 @@ impl Invoker {
                 return Ok(());
             }
         };
-        Err(NotHere::Ended(Ok(self.0.context.end_without_run(&job.work, never_ran(&job.work, action, response)))))
+        Err(NotHere::Ended(Ok(self.end_without_run(job, never_ran(&job.work, action, response)))))
     }
 
     /// Runs `job` on `lease` to its end. At `deadline` it is accepted as started, and `early` gets the outcome of that.
+    /// In that case, also returns what a visitor got.
     async fn run_until(
         &self,
         job: &Job,
@@ -357,12 +358,12 @@ impl Invoker {
         lease: Lease,
         deadline: Instant,
         early: oneshot::Sender<Outcome>,
-    ) -> (Ran, Acceptance) {
+    ) -> (Ran, Acceptance, Option<HttpOutcome>) {
         let start_ms = clock::unix_ms();
         let mut running = std::pin::pin!(run::run(&self.0.context, &self.0.scheduler.shortages, job, action, lease));
         tokio::select! {
             biased;
-            ran = &mut running => return (ran, Acceptance::None),
+            ran = &mut running => return (ran, Acceptance::None, None),
             () = sleep_until(deadline.into()) => {}
         }
         let can_propose = !self.0.context.space().is_short();
@@ -378,14 +379,17 @@ impl Invoker {
         if job.flow.is_some() {
             // The position may be in the shard from now on, so the caller's node must not continue the flow as well.
             let (ran, accepted) = tokio::join!(running, accepting);
-            return (ran, Acceptance::Detached(accepted));
+            return (ran, Acceptance::Detached(accepted), None);
         }
-        let ran = tokio::select! {
+        let (ran, at_deadline) = tokio::select! {
             biased;
-            ran = &mut running => ran,
-            _ = accepting => running.await,
+            ran = &mut running => (ran, None),
+            accepted = accepting => {
+                let outcome = if accepted.is_ok() { HttpOutcome::ACCEPTED } else { HttpOutcome::STILL_RUNNING };
+                (running.await, Some(outcome))
+            }
         };
-        (ran, if can_propose { Acceptance::Proposed } else { Acceptance::None })
+        (ran, if can_propose { Acceptance::Proposed } else { Acceptance::None }, at_deadline)
     }
 }
 

@@ -6,15 +6,15 @@ use std::{sync::Arc, time::Instant};
 use protocol::{command::AcceptedWork, flow::Flow};
 use whisp_entities::resolved::ResolvedAction;
 
-use super::{Invoker, Sender};
+use super::Invoker;
 use crate::{
     InvocationError, Invoked,
     flow::{
         self, Mode, Next, NextStep, OutsideNames,
-        retries::{Unconfirmed, mark_unconfirmed},
+        retries::{Unconfirmed, mark_unconfirmed, outermost_mut},
     },
     job::{Job, by_same_caller},
-    web,
+    web::{HttpOutcome, Responder},
 };
 
 const LOG_TARGET: &str = "node::invoke::flow::blocking";
@@ -26,17 +26,23 @@ impl Invoker {
         work: AcceptedWork,
         action: Arc<ResolvedAction>,
         deadline: Instant,
-        sender: Sender,
+        responder: Option<Arc<dyn Responder>>,
     ) -> Result<Invoked, InvocationError> {
         let (context, id) = (&self.0.context, work.activation_id);
         // Steps register themselves. This entry keeps the flow listed between them.
         let _active = context.active.register(&work, None, &action);
-        let outside = match sender {
-            Sender::KeyHolder => OutsideNames::default(),
-            Sender::Visitor(_) => OutsideNames::of_request(&work.arguments),
+        let outside = match responder {
+            None => OutsideNames::default(),
+            Some(_) => OutsideNames::of_request(&work.arguments),
         };
-        let check = sender.into_stream().map(|_| self.0.check_web_result);
         let mut transition = flow::begin(&context.entities, &work, &action, outside, Mode::Blocking).await;
+        // This status stays only if the flow continues as accepted work.
+        if responder.is_some()
+            && let Next::Step(step) = &mut transition.next
+            && let Some(position) = &mut step.job.flow
+        {
+            HttpOutcome::ACCEPTED.annotate(outermost_mut(position));
+        }
         // Free the payload.
         let work = by_same_caller(&{ work }, &action);
         loop {
@@ -45,12 +51,15 @@ impl Invoker {
             }
             let (job, action) = match transition.next {
                 Next::End(mut record) => {
-                    if let Some(check) = check {
-                        web::explain(&mut record, &action, check);
+                    if let Some(responder) = &responder {
+                        responder.respond(&record.response).annotate(&mut record);
                     }
                     return Ok(context.end_without_run(&work, *record));
                 }
-                Next::Refused(record) => {
+                Next::Refused(mut record) => {
+                    if responder.is_some() {
+                        HttpOutcome::FINAL_PARAMETER.annotate(&mut record);
+                    }
                     context.end_without_run(&work, *record);
                     return Err(InvocationError::FinalParameter);
                 }

@@ -23,9 +23,11 @@ use whisp_transport::liveness::Conditions;
 use super::Invoker;
 use crate::{
     InvocationError, Invoked,
+    forwarding::web_call::WebCall,
     job::{Job, action_of, pool_id, transaction},
     stream::Sink,
     telemetry::in_transaction,
+    web::{Rules, WebRequest},
 };
 
 /// How long the receiver waits to reach the sender's applied index.
@@ -37,6 +39,7 @@ const LOAD_REPORT_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Default)]
 pub(super) struct JobParts {
     pub flow: Option<Arc<Flow>>,
+    pub request: Option<WebRequest>,
     pub stream: Option<Sink>,
     pub task: Option<Arc<Task>>,
 }
@@ -48,6 +51,10 @@ impl Invoker {
         let invoker = self.clone();
         peers
             .serve(runtime, move |caller, call: RunHere| invoker.clone().serve(caller.node, call, JobParts::default()));
+        let invoker = self.clone();
+        peers.serve(runtime, move |caller, WebCall(call, request): WebCall<RunHere>| {
+            invoker.clone().serve(caller.node, call, JobParts { request: Some(request), ..JobParts::default() })
+        });
         self.stream_for_others();
         let invoker = self.clone();
         peers.serve(runtime, move |caller, call: RunStep| {
@@ -95,7 +102,7 @@ impl Invoker {
         sender: Option<NodeId>,
         call: RunHere,
         action: Arc<ResolvedAction>,
-        JobParts { flow, stream, task }: JobParts,
+        JobParts { flow, request, stream, task }: JobParts,
     ) -> RunOutcome {
         let RunHere { work, wait_ms, must_stay, accepted, .. } = call;
         let own = self.with_accepted(self.0.scheduler.forwarder.own_load(&work, &action));
@@ -103,7 +110,8 @@ impl Invoker {
             return RunOutcome::Elsewhere;
         }
         let (id, deadline) = (work.activation_id, Instant::now() + Duration::from_millis(wait_ms));
-        let job = Job { stream, task, ..Job::new(work, flow) };
+        let responder = self.0.new_responder.zip(request).map(|(new, request)| new(request, Rules::of(&action.action)));
+        let job = Job { responder, stream, task, ..Job::new(work, flow) };
         if let Some((shard, attempt)) = accepted {
             return self.0.backlog.start_for_owner(sender, Waiting { id, shard, attempt }, job, action, deadline).await;
         }

@@ -12,9 +12,13 @@ use tokio::{
 };
 
 use super::{Invoker, serve::JobParts};
-use crate::stream::{
-    self, First, Opened, Opening, Reader,
-    calls::{Began, PULL_INTERVAL, Pull, Pulled, RunStreaming, Want},
+use crate::{
+    forwarding::web_call::WebCall,
+    stream::{
+        self, First, Opened, Opening, Reader,
+        calls::{Began, PULL_INTERVAL, Pull, Pulled, RunStreaming, Want},
+    },
+    web::WebRequest,
 };
 
 /// A stream that is not pulled for this long is cancelled, because the node with its client has failed.
@@ -32,10 +36,16 @@ impl Invoker {
         let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
         let streams = Streams::default();
         let (invoker, of_runs) = (self.clone(), streams.clone());
-        peers.serve(runtime, move |caller, RunStreaming(call)| {
+        let begin = move |sender, RunStreaming(call), request| {
             let (sink, opening) = stream::sink();
-            let run = invoker.clone().serve(caller.node, call, JobParts { stream: Some(sink), ..JobParts::default() });
-            of_runs.clone().begin(invoker.clone(), opening, run)
+            let parts = JobParts { request: Some(request), stream: Some(sink), ..JobParts::default() };
+            of_runs.clone().begin(invoker.clone(), opening, invoker.clone().serve(sender, call, parts))
+        };
+        let begin_for_older = begin.clone();
+        peers.serve(runtime, move |caller, call: WebCall<RunStreaming>| begin(caller.node, call.0, call.1));
+        // Release 0.5.0 sends no request.
+        peers.serve(runtime, move |caller, call: RunStreaming| {
+            begin_for_older(caller.node, call, WebRequest::default())
         });
         peers.serve(runtime, move |_, pull: Pull| streams.clone().pull(pull));
     }

@@ -5,6 +5,7 @@ mod backpressure;
 mod failures;
 mod shutdown;
 mod updates;
+mod web_calls;
 
 use std::{
     path::{Path, PathBuf},

@@ -19,7 +19,14 @@ const MAX_PIECE: usize = 64 << 10;
 
 /// Where an activation may open a stream, once. The queue is allocated only then.
 #[derive(Debug, Clone)]
-pub(crate) struct Sink(Arc<Mutex<Option<oneshot::Sender<Opened>>>>);
+pub(crate) struct Sink(Arc<Mutex<SinkState>>);
+
+#[derive(Debug)]
+struct SinkState {
+    /// `None` once the caller has had its answer.
+    caller: Option<oneshot::Sender<Opened>>,
+    head: Option<String>,
+}
 
 /// The caller's end of a [`Sink`].
 pub(crate) struct Opening {
@@ -63,19 +70,26 @@ pub struct Broken;
 
 pub(crate) fn sink() -> (Sink, Opening) {
     let (sender, opened) = oneshot::channel();
-    let sink = Sink(Arc::new(Mutex::new(Some(sender))));
+    let sink = Sink(Arc::new(Mutex::new(SinkState { caller: Some(sender), head: None })));
     (sink.clone(), Opening { sink, opened })
 }
 
 impl Sink {
     /// Whether the caller has had its answer, such as the start of a stream.
     pub fn is_answered(&self) -> bool {
-        self.0.lock().is_none()
+        self.0.lock().caller.is_none()
+    }
+
+    /// The [`Opened::head`] of the stream, if one was opened.
+    pub fn head(&self) -> Option<String> {
+        self.0.lock().head.clone()
     }
 
     /// `None` if the caller has had another answer. If the caller has gone, the writer is closed from the start.
     pub(super) fn open(&self, activation_id: ActivationId, head: String) -> Option<Writer> {
-        let caller = self.0.lock().take()?;
+        let mut state = self.0.lock();
+        let caller = state.caller.take()?;
+        state.head = Some(head.clone());
         let (sender, receiver) = mpsc::channel(CAPACITY);
         let is_complete = Arc::new(AtomicBool::new(false));
         let body = Reader { pieces: receiver, is_complete: Arc::clone(&is_complete) };
@@ -93,7 +107,7 @@ impl Opening {
             Ok(opened) = &mut self.opened => return First::Stream(opened, None),
         };
         // An activation that outlasts its caller's wait must not open a stream that nobody reads.
-        self.sink.0.lock().take();
+        self.sink.0.lock().caller.take();
         match self.opened.try_recv() {
             Ok(opened) => First::Stream(opened, Some(outcome)),
             Err(_) => First::Outcome(outcome),

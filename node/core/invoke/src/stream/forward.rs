@@ -1,17 +1,14 @@
-//! Forwards an activation whose caller accepts a stream, and pulls that stream from the peer.
+//! Pulls the stream of a forwarded activation from its peer.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::{
-    ActivationId, NodeId,
-    peer::invoke::{RanHere, RunHere},
-};
+use protocol::{ActivationId, NodeId, peer::invoke::RanHere};
 use tokio::time::timeout;
 use whisp_transport::peers::{PeerError, Peers};
 
 use super::{
-    calls::{Began, PULL_INTERVAL, Pull, Pulled, RunStreaming, Want},
+    calls::{Began, PULL_INTERVAL, Pull, Pulled, Want},
     channel::{Sink, Writer},
 };
 
@@ -19,19 +16,18 @@ use super::{
 const PULL_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Sink {
-    /// Like calling `node` with `run`, but passes a stream to this sink. `within` limits the wait for its beginning.
+    /// Passes the stream that `node` has opened, if any, to this sink, and returns the outcome of the activation.
     ///
     /// # Errors
-    /// [`PeerError`]. Once a stream has begun that is always `Lost`, so the activation is not run again.
-    pub async fn forward(
+    /// [`PeerError`], but never one that lets the activation run again.
+    pub async fn receive(
         &self,
         peers: &Peers,
         node: NodeId,
-        run: RunHere,
-        within: Duration,
+        activation_id: ActivationId,
+        began: Began,
     ) -> Result<RanHere, PeerError> {
-        let activation_id = run.work.activation_id;
-        match peers.call(node, &RunStreaming(run), within).await? {
+        match began {
             Began::Ran(ran) => Ok(ran),
             Began::Opened { head, data } => {
                 let source = Source { peers, node, activation_id };
