@@ -38,6 +38,7 @@ mod guides;
 mod helm;
 mod hostile;
 mod hosts;
+mod http_status;
 mod idempotency;
 mod images;
 mod ipv6;

@@ -1,7 +1,13 @@
 //! `GET …/activationsearch`: lists records with filters that have no index. Not in OpenWhisk.
 
+use std::{ops::RangeInclusive, str::FromStr};
+
 use actix_web::HttpResponse;
-use protocol::{Activation, ActivationId, ActivationStatus, EntityName, activation::ActivationSummary};
+use protocol::{
+    Activation, ActivationId, ActivationStatus, EntityName,
+    activation::ActivationSummary,
+    call_stats::{HTTP_STATUS, http_status, is_error},
+};
 use serde::Serialize;
 use whisp_invoke::activations::scan::{Cursor, PAGE_RECORDS, Scan};
 
@@ -14,6 +20,8 @@ use super::{
 
 /// One request examines at most this many records.
 const MAX_SCANNED: usize = 10_000;
+/// The parameters of [`Filter`].
+const FILTERS: &[&str] = &["q", "status", "errors", "httpStatus", "cold", "minDuration", "cause"];
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -24,16 +32,23 @@ struct Document<'a> {
     scanned: usize,
     /// The start of the oldest record examined.
     scanned_since: Option<u64>,
+    /// Unknown parameters are ignored, so a client must be told which filters this release applies.
+    filters: &'static [&'static str],
 }
 
 struct Filter {
     /// A part of the name, in lower case.
     text: Option<String>,
     statuses: Option<&'static [ActivationStatus]>,
+    errors: Option<bool>,
+    http_statuses: Option<HttpStatuses>,
     cold: Option<bool>,
     min_duration_ms: Option<u64>,
     cause: Option<ActivationId>,
 }
+
+/// One status such as `503`, or a class such as `5xx`.
+struct HttpStatuses(RangeInclusive<u16>);
 
 /// 200 newest start first · 400 · 403 not the caller's · 503.
 pub(super) async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
@@ -57,7 +72,7 @@ pub(super) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
             }
             (scanned, last) = (scanned + 1, Some(Cursor::of(&record)));
             if filter.matches(&record) {
-                found.push(record);
+                found.push(with_http_status(record));
             }
         }
         if scan.is_finished() {
@@ -70,7 +85,29 @@ pub(super) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
         next: last.filter(|_| has_more).map(|cursor| cursor.to_string()),
         scanned,
         scanned_since: last.map(Cursor::start_ms),
+        filters: FILTERS,
     }))
+}
+
+/// The records of apps from before 0.6.0 have their status only in another annotation.
+fn with_http_status(mut record: Activation) -> Activation {
+    if let Some(status) = http_status(&record).filter(|_| record.annotations.get(HTTP_STATUS).is_none()) {
+        record.annotations.set(HTTP_STATUS, u64::from(status));
+    }
+    record
+}
+
+impl FromStr for HttpStatuses {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let text = text.to_ascii_lowercase();
+        let bound = |digits| text.replace("xx", digits).parse().map_err(drop);
+        match text.as_bytes() {
+            [b'1'..=b'5', _, _] => Ok(Self(bound("00")?..=bound("99")?)),
+            _ => Err(()),
+        }
+    }
 }
 
 impl Filter {
@@ -86,17 +123,23 @@ impl Filter {
             Some("internal_error") => Some(&[WhiskError]),
             Some(_) => return Err(ApiError::query("status", EXPECTED)),
         };
+        let boolean = |name| query.get(name).map(|_| query.boolean(name, false)).transpose();
         Ok(Self {
             text: query.get("q").map(str::to_lowercase),
             statuses,
-            cold: query.get("cold").map(|_| query.boolean("cold", false)).transpose()?,
+            errors: boolean("errors")?,
+            http_statuses: query.parsed("httpStatus", "a status such as 503, or a class such as 5xx")?,
+            cold: boolean("cold")?,
             min_duration_ms: query.parsed("minDuration", "a number of milliseconds")?,
             cause: query.parsed("cause", "an activation ID")?,
         })
     }
 
     fn matches(&self, record: &Activation) -> bool {
+        let is_among = |wanted: &HttpStatuses| http_status(record).is_some_and(|status| wanted.0.contains(&status));
         self.statuses.is_none_or(|statuses| statuses.contains(&record.response.status))
+            && self.errors.is_none_or(|errors| errors == is_error(record))
+            && self.http_statuses.as_ref().is_none_or(is_among)
             && self.cold.is_none_or(|cold| cold == record.annotations.get("initTime").is_some())
             && record.duration_ms >= self.min_duration_ms
             && self.cause.is_none_or(|cause| record.cause == Some(cause))

@@ -47,6 +47,21 @@ fn an_ordered_rule_is_not_sent_to_a_host_that_would_ignore_the_order() {
 }
 
 #[test]
+fn a_filter_that_the_host_ignores_is_an_error() {
+    let older = ("200 OK", r#"{"activations": [{"activationId": "a"}], "next": null}"#);
+    let newer = ("200 OK", r#"{"activations": [], "next": "1", "filters": ["errors"]}"#);
+    for (flags, responses, error) in [
+        ("--cold --http-status 503", &[older][..], "--http-status needs a newer release"),
+        ("--errors", &[newer, older], "--errors needs a newer release"),
+        ("--min-duration 1s", &[("404 Not Found", "{}")], "--min-duration needs a Whisp host"),
+    ] {
+        let (finished, _) = run(&format!("activation list {flags}"), responses);
+        assert!(finished.code == 1 && finished.stdout.is_empty() && finished.stderr.contains(error), "{finished:?}");
+    }
+    assert_eq!(run("activation list --cold --min-duration 1s", &[older]).0.code, 0);
+}
+
+#[test]
 fn redirects_and_pages_of_other_servers_give_one_line() {
     for (status, code, message) in [
         ("302 Found", 46, "redirects are not followed"),

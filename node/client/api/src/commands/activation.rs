@@ -75,15 +75,14 @@ pub struct List {
     /// Print whole records, with logs and results
     #[arg(short, long)]
     full: bool,
-    /// Only activations with this outcome; failure stands for all three errors
-    #[arg(long, value_parser = search::STATUSES)]
-    status: Option<String>,
-    /// Only activations that started at this time or later: an age such as 2h, a time in RFC 3339, or milliseconds
-    /// since the epoch
+    #[command(flatten)]
+    filters: search::Filters,
+    /// Only activations that started at this time or later: an age such as 2h, a local time such as
+    /// "2030-01-31 12:00", a time in RFC 3339, or milliseconds since the epoch
     #[arg(long, value_name = "TIME", value_parser = time::parse_time)]
     since: Option<u64>,
     /// Only activations that started at this time or earlier, written as for --since
-    #[arg(long, value_name = "TIME", value_parser = time::parse_time)]
+    #[arg(long, visible_alias = "until", value_name = "TIME", value_parser = time::parse_end)]
     upto: Option<u64>,
     #[command(flatten)]
     connection: Connection,
@@ -160,7 +159,8 @@ pub(crate) fn name_filter(text: Option<&str>) -> Result<Option<String>, Error> {
 
 impl List {
     fn run(self) -> Result<(), Error> {
-        let mut route = self.status.as_deref().map_or_else(record::route, search::route);
+        let is_search = !self.filters.is_empty();
+        let mut route = if is_search { self.filters.route() } else { record::route() };
         let name = name_filter(self.name.as_deref())?;
         if let Some(name) = &name {
             route = route.query("name", name);
@@ -170,13 +170,15 @@ impl List {
                 route = route.query(key, time);
             }
         }
-        if self.full && self.status.is_none() {
+        if self.full && !is_search {
             route = route.query("docs", true);
         }
         let client = self.connection.client()?;
         // As with wsk, 0 means one page, not a namespace's whole history.
         let records: Result<Vec<Box<RawValue>>, _> = match self.limit {
-            limit if self.status.is_some() => search::list(&client, &route, self.skip, limit)
+            limit if is_search => self
+                .filters
+                .list(&client, &route, self.skip, limit)
                 .and_then(|found| if self.full { search::records(&client, &found) } else { Ok(found) }),
             0 => client.get_as(&route.query("limit", 0).query("skip", self.skip)),
             limit => client.list(&route, self.skip, limit),
@@ -190,19 +192,32 @@ impl List {
             suggest::warn_of_filter(&client, &name);
         }
         if !self.full {
-            return if is_interactive() { print_list(&activations) } else { output::line(&table(&activations)) };
+            return if is_interactive() { self.print(&activations) } else { output::line(&table(&activations)) };
         }
         output::line(&output::bold("activations"))?;
         activations.iter().try_for_each(|activation| output::line(&activation.pretty()))
     }
+
+    fn print(&self, activations: &[Activation]) -> Result<(), Error> {
+        if !activations.is_empty() {
+            return print_list(activations);
+        }
+        output::line(match (self.since, self.upto) {
+            (Some(since), Some(upto @ 1..)) if upto < since => {
+                "No activation can match, because --upto is before --since."
+            }
+            (None, None) if self.filters.is_empty() => {
+                "No finished activations were found. `whisp activation active` lists the unfinished ones."
+            }
+            _ => "No recorded activation matches.",
+        })
+    }
 }
 
 fn print_list(activations: &[Activation]) -> Result<(), Error> {
-    if activations.is_empty() {
-        return output::line(
-            "No finished activations were found. `whisp activation active` lists the unfinished ones.",
-        );
-    }
+    const COLUMNS: [&str; 7] = ["STARTED", "ID", "NAME", "VERSION", "STATUS", "HTTP", "DURATION"];
+    let has_http = activations.iter().any(|activation| activation.http_status().is_some());
+    let is_shown = |column: &&str| has_http || *column != "HTTP";
     let row = |activation: &Activation| {
         let duration = time::duration(activation.duration);
         // The record of a trigger says nothing about the actions that it started.
@@ -212,10 +227,14 @@ fn print_list(activations: &[Activation]) -> Result<(), Error> {
             None => (activation.short_status(), duration),
         };
         let Activation { start, activation_id, version, .. } = activation;
-        let cells: [&str; 6] = [&time::local(*start), activation_id, activation.path(), version, status, &duration];
-        cells.map(|cell| output::clean(cell).into_owned()).to_vec()
+        let http = activation.http_status().map_or_else(|| "-".to_owned(), |status| status.to_string());
+        let cells: [&str; 7] =
+            [&time::local(*start), activation_id, activation.path(), version, status, &http, &duration];
+        let shown = COLUMNS.iter().zip(cells).filter(|(column, _)| is_shown(column));
+        shown.map(|(_, cell)| output::clean(cell).into_owned()).collect()
     };
-    print_table(&["STARTED", "ID", "NAME", "VERSION", "STATUS", "DURATION"], activations.iter().map(row))
+    let columns: Vec<&str> = COLUMNS.into_iter().filter(is_shown).collect();
+    print_table(&columns, activations.iter().map(row))
 }
 
 /// The columns of `wsk`, which scripts cut by position. Without activations it prints an empty line.

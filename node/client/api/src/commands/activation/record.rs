@@ -115,6 +115,12 @@ impl Activation {
         self.annotation(protocol::error_cause::ANNOTATION)?.as_str()
     }
 
+    /// What the visitor of a web action or app got. Before 0.6.0, only apps recorded it, with their request.
+    pub(crate) fn http_status(&self) -> Option<u64> {
+        let of_request = || self.annotation("request")?.get("statusCode");
+        self.annotation(protocol::call_stats::HTTP_STATUS).or_else(of_request)?.as_u64()
+    }
+
     /// Such as `nodejs:20` or `sequence`; `None` for a trigger.
     pub fn kind(&self) -> Option<&str> {
         self.annotation("kind")?.as_str()

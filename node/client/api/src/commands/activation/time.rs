@@ -1,6 +1,6 @@
 //! Times and durations in output and flags.
 
-use std::{env, fs, sync::LazyLock};
+use std::{env, fs, ops::RangeInclusive, sync::LazyLock};
 
 use jiff::{Span, SpanRelativeTo, Timestamp, tz::TimeZone};
 
@@ -40,13 +40,31 @@ pub fn parse_duration(text: &str) -> Result<u64, &'static str> {
     duration.and_then(|it| u64::try_from(it.as_millis()).ok()).ok_or("expected a duration such as 30s, 10m, 2h or 1d")
 }
 
-/// Parses milliseconds since the epoch, a duration before now, or a time in RFC 3339, into the first of these.
+/// Parses milliseconds since the epoch, a duration before now, a time in RFC 3339 or a local time, into the first of these.
 pub(crate) fn parse_time(text: &str) -> Result<u64, &'static str> {
     let timestamp = || u64::try_from(text.parse::<Timestamp>().ok()?.as_millisecond()).ok();
     // 0 would mean that the flag is absent.
     let before_now = || parse_duration(text).ok().map(|ms| ago(ms).max(1));
-    let unix_ms = text.parse().ok().or_else(before_now).or_else(timestamp);
-    unix_ms.ok_or("expected an age such as 10m, a time such as 2030-01-31T12:00:00Z, or milliseconds since the epoch")
+    let local = || Some(*local_period(text, &LOCAL)?.start());
+    text.parse().ok().or_else(before_now).or_else(timestamp).or_else(local).ok_or(
+        "expected an age such as 10m, a local time such as \"2030-01-31 12:00\", a time such as \
+         2030-01-31T12:00:00Z, or milliseconds since the epoch",
+    )
+}
+
+/// [`parse_time`] for the end of a range, which includes the whole second, minute or day of a local time.
+pub(crate) fn parse_end(text: &str) -> Result<u64, &'static str> {
+    local_period(text, &LOCAL).map_or_else(|| parse_time(text), |period| Ok(*period.end()))
+}
+
+/// The milliseconds of a time that is written as [`local`] prints it, or without its seconds or its time of day.
+fn local_period(text: &str, zone: &TimeZone) -> Option<RangeInclusive<u64>> {
+    let completed = |template: &str| {
+        let rest = template.get(text.len()..).filter(|rest| rest.starts_with([' ', ':', '.']))?;
+        let time = zone.to_timestamp([text, rest].concat().parse().ok()?).ok()?;
+        u64::try_from(time.as_millisecond()).ok()
+    };
+    Some(completed("YYYY-MM-DD 00:00:00.000")?..=completed("YYYY-MM-DD 23:59:59.999")?)
 }
 
 /// A duration as Go prints it: `0s`, `12ms`, `1.5s` or `1m0.25s`.
@@ -63,6 +81,17 @@ pub fn duration(ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_local_time_stands_for_its_whole_last_unit() {
+        let period = |text| local_period(text, &TimeZone::posix("CET-1").unwrap());
+        assert_eq!(period("1970-01-01 01:00:02"), Some(2000..=2999));
+        assert_eq!(period("1970-01-01T01:01"), Some(60_000..=119_999));
+        assert_eq!(period("1970-01-02"), Some(23 * 3_600_000..=47 * 3_600_000 - 1));
+        for other in ["", "2030", "2030-01-3", "2030-02-30", "2030-01-31T12:00:00Z", "1893456000000", "12:00"] {
+            assert_eq!(period(other), None, "{other}");
+        }
+    }
 
     #[test]
     fn durations_are_printed_and_parsed() {
