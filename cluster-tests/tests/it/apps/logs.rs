@@ -81,6 +81,8 @@ fn a_running_activation_is_followed_and_its_lines_are_printed_once() {
 
     assert!(whisp.ok(&["logs", "alone"]).ends_with(&format!(" alone {} running\n  early one\n  early two\n", ids[1])));
     assert_eq!(whisp.ok(&["logs", "alone", "--json"]), "");
+    let until = |age| whisp.run(&["logs", "alone", "--strip", "--until", age]).stdout;
+    assert_eq!([until("0s"), until("1h")], ["early one\nearly two\n", ""]);
     let line: Value =
         serde_json::from_str(whisp.ok(&["logs", "alone", "--json", "--live"]).lines().next().unwrap()).unwrap();
     assert_eq!((&line["text"], &line["activationId"]), (&json!("early one"), &json!(ids[1])));
@@ -94,6 +96,37 @@ fn a_running_activation_is_followed_and_its_lines_are_printed_once() {
     });
     assert_eq!(follow.output().matches("early").count(), 8, "{}", follow.output());
     assert_eq!(client::logs(&api.record(&ids[1], TIMEOUT)).len(), 3);
+}
+
+#[test]
+fn logs_are_filtered_by_source_and_time() {
+    let node = TestNode::start(program(), Options::default());
+    let (api, whisp) = (node.api(), ClientCommand::new(&node));
+    apps::deploy(&api, "shop", &logging_app());
+    put_job(&api, "job", "nodejs:default", "function main({ n }) { console.log(`call${n}`); return {}; }", json!({}));
+    let now = || jiff::Timestamp::now().as_millisecond();
+    // The time after each round.
+    let [first, second, _] = [1, 2, 3].map(|n| {
+        api.invoke_to_record("job", &json!({ "n": n }));
+        Visitor::new(node.address(), "shop").json(&format!("/say?text=app{n}"));
+        wait_for_lines(&api, "/livelogs?name=shop", n);
+        let end = now() + 1;
+        wait::until(TIMEOUT, "a later millisecond", || now() > end);
+        end
+    });
+    for (line, expected) in [
+        ("logs --source apps".to_owned(), "app1\napp2\napp3\n"),
+        (format!("logs --source activations --since {first}"), "call2\ncall3\n"),
+        (format!("logs --source activations --until {first}"), "call1\n"),
+        (format!("logs --since {first} --until {second}"), "call2\napp2\n"),
+        (format!("logs --tail 1 --until {second}"), "call2\napp2\n"),
+        (format!("logs --search a --source activations --until {second}"), "call1\ncall2\n"),
+        (format!("app logs shop --since 1h --until {second}"), "app1\napp2\n"),
+    ] {
+        assert_eq!(whisp.ok(&line.split(' ').chain(["--strip"]).collect::<Vec<_>>()), expected, "{line}");
+    }
+    assert!(whisp.fails(2, &["logs", "--since", "1h", "--until", "2h"]).contains("is before --since"));
+    assert!(whisp.fails(2, &["logs", "--since", "15"]).contains("needs a unit"));
 }
 
 #[test]

@@ -149,6 +149,18 @@ fn limits_take_units_in_flags_and_manifests() {
 }
 
 #[test]
+fn the_http_status_of_a_call_is_shown_only_on_a_terminal() {
+    let (node, user) = start();
+    user.ok(&words("action create site echo.js --web true"));
+    assert_eq!(node.api().get("//api/v1/web/tester/default/site?statusCode=503").status, 503);
+    wait::until(TIMEOUT, "the record", || node.api().all_activations().len() == 1);
+    let shown = on_terminal(&user, "whisp activation list; whisp logs");
+    assert_has(&shown, &[" STATUS HTTP DURATION\n", " site 0.0.1 success 503 ", ", HTTP 503\n"]);
+    let plain = on_terminal(&user, "whisp activation list | cat; whisp logs | cat; wsk activation list");
+    assert!(plain.matches("success").count() == 3 && !plain.contains("HTTP"), "{plain}");
+}
+
+#[test]
 fn a_failed_sequence_names_its_step_and_shows_its_logs() {
     let (_node, user) = start_with(Options::default());
     user.write("charge.js", "function main() { console.log('card\\x1b[2J expired'); return {error: 'declined'} }");

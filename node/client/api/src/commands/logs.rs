@@ -14,9 +14,10 @@ pub use self::follower::Follower;
 #[doc(hidden)]
 pub use self::live::LiveLogs;
 use self::{
-    line::{Format, Selection, explain},
+    line::{Format, Selection, Source, explain},
     live::Start,
     search::Search,
+    window::Range,
 };
 pub use super::activation::record::{Activation, Response};
 use super::{
@@ -29,15 +30,20 @@ use crate::{Client, Connection, DEFAULT_NAMESPACE, Error, Route, contexts::hints
 const DEFAULT_TAIL: u32 = 10;
 /// Most activations that `--tail` can ask for. The rest of the window is reserved for following.
 const MAX_TAIL: i64 = 10_000;
+/// A smaller number is far more likely an age without its unit than a time before 1973.
+const MIN_UNIX_MS: u64 = 100_000_000_000;
 const SHOW_LIVE: &str = "show the output of apps and running activations";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Apps and long activations are shown while they run. With --json, each line is one whole activation record,
-unless --live or --search asks for single log lines.")]
+unless --live, --search or --source apps asks for single log lines.")]
 pub struct Arguments {
     /// Only this action, app or trigger [default: the whole namespace]
     action: Option<String>,
+    /// Only the output of calls, or only that of apps and of functions between their calls
+    #[arg(long, value_enum)]
+    source: Option<Source>,
     /// With --json, also print the lines of apps and of running activations
     #[arg(long, requires = "json", conflicts_with = "search")]
     live: bool,
@@ -71,9 +77,12 @@ struct Options {
     /// Begin with the newest N records or lines [default: 10], or find N lines [default: 100]
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u32).range(..=MAX_TAIL))]
     tail: Option<u32>,
-    /// Begin this long ago, such as 10m or 2h
-    #[arg(long, value_name = "DURATION", value_parser = time::parse_duration, conflicts_with = "tail")]
+    /// Begin at this time: an age such as 10m, a local time such as "2030-01-31 12:00", or a time in RFC 3339
+    #[arg(long, value_name = "TIME", value_parser = parse_since, conflicts_with = "tail")]
     since: Option<u64>,
+    /// End at this time, written as for --since
+    #[arg(long, visible_alias = "upto", value_name = "TIME", value_parser = parse_until, conflicts_with = "follow")]
+    until: Option<u64>,
     /// Print only the lines that contain TEXT, in any letter case
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new(), allow_hyphen_values = true, conflicts_with = "follow")]
     search: Option<String>,
@@ -88,13 +97,17 @@ struct Options {
 }
 
 pub fn run(arguments: Arguments) -> Result<(), Error> {
-    let Arguments { action, live: asks_for_live, options } = arguments;
+    let Arguments { action, source, live: asks_for_live, options } = arguments;
+    let period = options.period()?;
     let (client, name) = (options.connection.client()?, name_filter(action.as_deref())?);
-    let selection = Selection { name: name.clone(), ..Selection::default() };
+    let selection = Selection { name: name.clone(), source, ..Selection::default() };
+    if source == Some(Source::Apps) {
+        return options.print_apps(&client, selection);
+    }
     if let Some(text) = &options.search {
         return options.search(&client, selection, text);
     }
-    let (name, tail) = (name.as_deref(), options.tail.unwrap_or(DEFAULT_TAIL) as usize);
+    let (name, limit) = (name.as_deref(), options.limit(window::CAPACITY));
     let (mut live, mut count) = (options.live_logs(selection), 0);
     // Without a name, the steps of a sequence are printed in their own right.
     let shows_steps = name.is_some() && options.format() == Format::Text;
@@ -107,17 +120,17 @@ pub fn run(arguments: Arguments) -> Result<(), Error> {
         show(&mut live, activation)
     };
     let mut follower = match options.since {
-        Some(ms) => Some(Follower::since(name, time::ago(ms))),
-        None if options.follow => Some(Follower::with_tail(&client, name, tail)?),
-        None => None,
+        Some(unix_ms) if options.until.is_none() => Some(Follower::since(name, unix_ms)),
+        None if options.follow => Some(Follower::with_tail(&client, name, limit)?),
+        _ => None,
     };
     match &mut follower {
         Some(follower) => follower.poll(&client, &mut print)?,
-        None => follower::visit_newest(&client, name, tail, &mut print)?,
+        None => follower::visit_newest(&client, name, &period, limit, &mut print)?,
     }
 
     let mut shows_live = asks_for_live || !options.connection.json;
-    match shows_live.then(|| live.poll(&client)) {
+    match shows_live.then(|| options.print_first(&mut live, &client, period)) {
         Some(Err(error)) if error.is_not_found() && !asks_for_live => {
             shows_live = false;
             if options.follow {
@@ -136,7 +149,7 @@ pub fn run(arguments: Arguments) -> Result<(), Error> {
             let polled = if shows_live { poll_again(&mut live, &client) } else { Ok(()) };
             follower.poll(&client, |activation| show(&mut live, activation)).and(polled)
         }),
-        None => report_if_none(count + live.count, "activations", name),
+        None => options.report_if_none(count + live.count, "activations", name),
     }
 }
 
@@ -146,9 +159,6 @@ impl AppArguments {
         let Self { name, process, task, options } = self;
         let (client, name) = (options.connection.client()?, name_filter(Some(&name))?);
         let app = name.as_deref().unwrap_or_default();
-        if options.search.is_none() && options.tail.is_some_and(|tail| tail > live::MAX_TAIL) {
-            return Err(Error::Usage(format!("--tail shows at most {} lines; use --since for more", live::MAX_TAIL)));
-        }
         if client
             .find(&Route::new(["namespaces", DEFAULT_NAMESPACE, "apps"].into_iter().chain(app.split('/'))))?
             .is_none()
@@ -157,16 +167,7 @@ impl AppArguments {
             let advice = question.as_deref().unwrap_or("see `whisp app list`, or `whisp logs` for an action");
             output::warning(format_args!("no app is named '{app}'; {advice}"));
         }
-        let selection = Selection { name: name.clone(), only_apps: true, process, task };
-        if let Some(text) = &options.search {
-            return options.search(&client, selection, text);
-        }
-        let mut live = options.live_logs(selection);
-        live.poll(&client).map_err(|error| explain(error, SHOW_LIVE))?;
-        if options.follow {
-            return follower::repeat(None, || poll_again(&mut live, &client));
-        }
-        report_if_none(live.count, "log lines", name.as_deref())
+        options.print_apps(&client, Selection { name, source: Some(Source::Apps), process, task })
     }
 }
 
@@ -187,9 +188,48 @@ impl Options {
         }
     }
 
+    fn period(&self) -> Result<Range, Error> {
+        let (since, until) = (self.since.unwrap_or(0), self.until.unwrap_or(u64::MAX));
+        if until < since {
+            let (since, until) = (time::local(since), time::local(until));
+            return Err(Error::Usage(format!("--until ({until}) is before --since ({since})")));
+        }
+        Ok(since..=until)
+    }
+
+    /// How many records or lines to begin with. `--since` asks for `all`.
+    fn limit(&self, all: usize) -> usize {
+        if self.since.is_some() { all } else { self.tail.unwrap_or(DEFAULT_TAIL) as usize }
+    }
+
+    /// Runs the command for a `selection` that has no records.
+    fn print_apps(&self, client: &Client, selection: Selection) -> Result<(), Error> {
+        if let Some(text) = &self.search {
+            return self.search(client, selection, text);
+        }
+        if self.tail.is_some_and(|tail| tail > live::MAX_TAIL) {
+            return Err(Error::Usage(format!("--tail shows at most {} lines; use --since for more", live::MAX_TAIL)));
+        }
+        let period = self.period()?;
+        let mut live = self.live_logs(selection.clone());
+        self.print_first(&mut live, client, period).map_err(|error| explain(error, SHOW_LIVE))?;
+        if self.follow {
+            return follower::repeat(None, || poll_again(&mut live, client));
+        }
+        self.report_if_none(live.count, "log lines", selection.name.as_deref())
+    }
+
+    /// Prints the lines that exist already and are not in records.
+    fn print_first(&self, live: &mut LiveLogs, client: &Client, period: Range) -> Result<(), Error> {
+        match self.until {
+            Some(_) => live.print_period(client, period, self.limit(usize::MAX)),
+            None => live.poll(client),
+        }
+    }
+
     fn live_logs(&self, selection: Selection) -> LiveLogs {
         let tail = Start::Tail(self.tail.unwrap_or(DEFAULT_TAIL).min(live::MAX_TAIL));
-        LiveLogs::new(selection, self.since.map_or(tail, |ms| Start::Since(time::ago(ms))), self.format())
+        LiveLogs::new(selection, self.since.map_or(tail, Start::Since), self.format())
     }
 
     fn search(&self, client: &Client, selection: Selection, text: &str) -> Result<(), Error> {
@@ -197,18 +237,35 @@ impl Options {
         if limit == 0 {
             return Err(Error::Usage("--search finds no lines with --tail 0; give at least 1".to_owned()));
         }
-        let (since_ms, cursor) = (self.since.map(time::ago), self.cursor.clone());
-        Search { selection, text, since_ms, limit, cursor }.run(client, self.format())
+        let (period, cursor) = (self.period()?, self.cursor.clone());
+        Search { selection, text, period, limit, cursor }.run(client, self.format())
+    }
+
+    fn report_if_none(&self, count: usize, what: &str, name: Option<&str>) -> Result<(), Error> {
+        if count == 0 {
+            let of = name.map_or_else(String::new, |name| format!(" of '{}'", output::clean(name)));
+            let place =
+                hints::implicit_context().map(|context| format!(" in the context {context}")).unwrap_or_default();
+            let advice = if self.until.is_some() { " in that period" } else { "; add --follow to wait for them" };
+            output::stderr_line(&format!("No {what}{of} found{place}{advice}"));
+        }
+        Ok(())
     }
 }
 
-fn report_if_none(count: usize, what: &str, name: Option<&str>) -> Result<(), Error> {
-    if count == 0 {
-        let of = name.map_or_else(String::new, |name| format!(" of '{}'", output::clean(name)));
-        let place = hints::implicit_context().map(|context| format!(" in the context {context}")).unwrap_or_default();
-        output::stderr_line(&format!("No {what}{of} found{place}; add --follow to wait for them"));
+fn parse_since(text: &str) -> Result<u64, &'static str> {
+    require_unit(text).and_then(time::parse_time)
+}
+
+fn parse_until(text: &str) -> Result<u64, &'static str> {
+    require_unit(text).and_then(time::parse_end)
+}
+
+fn require_unit(text: &str) -> Result<&str, &'static str> {
+    match text.parse() {
+        Ok(..MIN_UNIX_MS) => Err("an age needs a unit, as in 30s, 10m, 2h or 1d"),
+        _ => Ok(text),
     }
-    Ok(())
 }
 
 /// Prints a heading with the outcome, the log lines, and the result if the activation failed.
@@ -232,7 +289,9 @@ fn print_record(activation: &Activation, lines: &[String], format: Format) -> Re
         None if activation.end == 0 => "fired".to_owned(),
         _ => format!("{} in {}", response.status, time::duration(*duration)),
     };
-    output::line(&output::bold(&format!("{} {} {id} {outcome}", time::local(*start), activation.path())))?;
+    let http = activation.http_status().filter(|_| is_interactive());
+    let http = http.map(|status| format!(", HTTP {status}")).unwrap_or_default();
+    output::line(&output::bold(&format!("{} {} {id} {outcome}{http}", time::local(*start), activation.path())))?;
     texts.try_for_each(print_indented)?;
     let trace = exception::lines(activation);
     // Whisp's launcher logs the trace itself.

@@ -98,14 +98,18 @@ fn is_transient(error: &Error) -> bool {
     matches!(error.root(), Error::Unreachable(_)) || matches!(error.status(), Some(429 | 500..))
 }
 
-/// Calls `visit` for the newest `count` activations, the oldest first.
+/// Calls `visit` for the newest `count` activations that started in `range`, the oldest first.
 pub(super) fn visit_newest(
     client: &Client,
     name: Option<&str>,
+    range: &Range,
     count: usize,
     visit: impl FnMut(&Activation) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let keys = Vec::from_iter(window::newest(&Listing { client, name }, &(0..=u64::MAX), count)?);
+    let keys = Vec::from_iter(window::newest(&Listing { client, name }, range, count)?);
+    if keys.len() == CAPACITY {
+        output::warning(format_args!("only the newest {CAPACITY} activations are shown; choose a shorter period"));
+    }
     fetch_each(client, &keys, visit, |_| {})
 }
 

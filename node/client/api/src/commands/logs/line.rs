@@ -15,12 +15,18 @@ pub(super) enum Format {
     Json,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Source {
+    Activations,
+    Apps,
+}
+
 /// Which lines of the key's namespace to read.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Selection {
     /// `[package/]name`.
     pub name: Option<String>,
-    pub only_apps: bool,
+    pub source: Option<Source>,
     pub process: Option<String>,
     pub task: Option<String>,
 }
@@ -31,7 +37,11 @@ impl Selection {
         let route = self.name.iter().fold(route, |route, name| route.query("name", name));
         let route = self.process.iter().fold(route, |route, process| route.query("process", process));
         let route = self.task.iter().fold(route, |route, task| route.query("task", task));
-        if self.only_apps { route.query("source", "apps") } else { route }
+        match self.source {
+            Some(Source::Activations) => route.query("source", "activations"),
+            Some(Source::Apps) => route.query("source", "apps"),
+            None => route,
+        }
     }
 
     /// Fails if `lines` are from a host that has ignored the filter. Such a host names no processes.
@@ -69,9 +79,13 @@ impl Line {
         self.stream == NOTE_STREAM
     }
 
-    pub fn local_time(&self) -> String {
+    pub fn unix_ms(&self) -> u64 {
         let unix_ms = self.time.parse::<jiff::Timestamp>().map_or(0, |time| time.as_millisecond());
-        time::local(unix_ms.try_into().unwrap_or(0))
+        unix_ms.try_into().unwrap_or(0)
+    }
+
+    pub fn local_time(&self) -> String {
+        time::local(self.unix_ms())
     }
 
     /// Prints it on one line. As text, that begins with its time and its origin.

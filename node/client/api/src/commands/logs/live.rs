@@ -9,13 +9,18 @@ use serde::Deserialize;
 
 use super::{
     Activation,
-    line::{Format, Line, Selection},
-    print_record, written_lines,
+    line::{Format, Line, Selection, Source},
+    print_record,
+    search::Search,
+    window::Range,
+    written_lines,
 };
 use crate::{Client, Error, commands::activation::record::strip_prefix, output};
 
 /// The most lines of apps that a host returns as a tail.
 pub(super) const MAX_TAIL: u32 = 1000;
+/// The most pages of apps' lines that are read for a past period. All are in memory before the first is printed.
+const MAX_PAGES: usize = 100;
 /// Activations whose printed lines are remembered until their record arrives, which it may never do.
 const MAX_REMEMBERED: usize = 100_000;
 
@@ -49,6 +54,8 @@ struct Printed {
 pub struct LiveLogs {
     selection: Selection,
     start: Start,
+    /// Lines that were written at other times are left out.
+    period: Range,
     format: Format,
     /// By activation ID.
     printed: BTreeMap<String, Printed>,
@@ -81,6 +88,7 @@ impl LiveLogs {
         Self {
             selection,
             start,
+            period: 0..=u64::MAX,
             format,
             printed: BTreeMap::new(),
             heading: None,
@@ -112,8 +120,25 @@ impl LiveLogs {
         }
     }
 
+    /// Prints the newest `limit` lines that apps wrote in `period`, and what running activations wrote in it.
+    pub(super) fn print_period(&mut self, client: &Client, period: Range, limit: usize) -> Result<(), Error> {
+        if self.selection.source != Some(Source::Activations) && limit > 0 {
+            let selection = Selection { source: Some(Source::Apps), ..self.selection.clone() };
+            let search = Search { selection, text: "", period: period.clone(), limit, cursor: None };
+            let found = search.fetch(client, MAX_PAGES)?;
+            found.lines.iter().rev().try_for_each(|line| self.print_line(line))?;
+            found.warnings.iter().for_each(output::warning);
+            if found.next.is_some() && found.lines.len() < limit {
+                output::warning("the earlier lines of apps are left out; choose a shorter period");
+            }
+            self.warnings = found.warnings;
+        }
+        (self.start, self.period) = (Start::Tail(0), period);
+        self.poll(client)
+    }
+
     fn print_line(&mut self, line: &Line) -> Result<(), Error> {
-        if self.hides(line.process.as_deref()) {
+        if self.hides(line.process.as_deref()) || !self.period.contains(&line.unix_ms()) {
             return Ok(());
         }
         self.count += 1;

@@ -2,7 +2,10 @@
 
 use serde::Deserialize;
 
-use super::line::{Format, Line, Selection, explain};
+use super::{
+    line::{Format, Line, Selection, explain},
+    window::Range,
+};
 use crate::{Client, Error, commands::activation::time, output};
 
 pub(super) const DEFAULT_MATCHES: u32 = 100;
@@ -12,44 +15,53 @@ const MAX_REQUESTS: usize = 10;
 
 pub(super) struct Search<'a> {
     pub selection: Selection,
+    /// Every line contains the empty text.
     pub text: &'a str,
-    pub since_ms: Option<u64>,
+    pub period: Range,
     pub limit: usize,
     pub cursor: Option<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Page {
-    lines: Vec<Line>,
-    warnings: Vec<String>,
-    next: Option<String>,
+pub(super) struct Page {
+    /// The newest first.
+    pub lines: Vec<Line>,
+    pub warnings: Vec<String>,
+    pub next: Option<String>,
     searched_since: Option<u64>,
 }
 
 impl Search<'_> {
-    /// Prints the matches, the oldest first.
-    pub fn run(self, client: &Client, format: Format) -> Result<(), Error> {
-        let route = self.selection.route("logsearch").query("q", self.text);
-        let route = self.since_ms.into_iter().fold(route, |route, ms| route.query("since", ms));
-        let (mut lines, mut warnings, mut cursor, mut stopped_at) = (Vec::new(), Vec::new(), self.cursor, None);
-        for _ in 0..MAX_REQUESTS {
-            let route = route.clone().query("limit", MAX_PAGE.min(self.limit - lines.len()));
-            let route = cursor.iter().fold(route, |route, cursor| route.query("cursor", cursor));
-            let page: Page = client.get_as(&route).map_err(|error| explain(error, "search logs"))?;
+    /// Reads up to `max_pages` pages, and returns them as one.
+    pub fn fetch(&self, client: &Client, max_pages: usize) -> Result<Page, Error> {
+        let route = self.selection.route("logsearch").query("q", self.text).query("since", self.period.start());
+        let route = i64::try_from(*self.period.end()).into_iter().fold(route, |route, ms| route.query("upto", ms));
+        let mut found = Page { next: self.cursor.clone(), ..Page::default() };
+        for _ in 0..max_pages {
+            let route = route.clone().query("limit", MAX_PAGE.min(self.limit - found.lines.len()));
+            let route = found.next.iter().fold(route, |route, cursor| route.query("cursor", cursor));
+            let page: Page = client.get_as(&route)?;
             self.selection.check_filtered(&page.lines)?;
-            lines.extend(page.lines);
-            warnings.extend(page.warnings);
-            (cursor, stopped_at) = (page.next, page.searched_since);
-            if cursor.is_none() || lines.len() >= self.limit {
+            found.lines.extend(page.lines);
+            found.warnings.extend(page.warnings);
+            (found.next, found.searched_since) = (page.next, page.searched_since);
+            if found.next.is_none() || found.lines.len() >= self.limit {
                 break;
             }
         }
+        found.warnings.sort();
+        found.warnings.dedup();
+        Ok(found)
+    }
+
+    /// Prints the matches, the oldest first.
+    pub fn run(self, client: &Client, format: Format) -> Result<(), Error> {
+        let found = self.fetch(client, MAX_REQUESTS).map_err(|error| explain(error, "search logs"))?;
+        let Page { lines, warnings, next, searched_since } = found;
         lines.iter().rev().try_for_each(|line| line.print(format))?;
-        warnings.sort();
-        warnings.dedup();
         warnings.iter().for_each(output::warning);
-        if let Some((cursor, unix_ms)) = cursor.zip(stopped_at) {
+        if let Some((cursor, unix_ms)) = next.zip(searched_since) {
             let (time, cursor) = (time::local(unix_ms), output::clean(&cursor).into_owned());
             output::stderr_line(&format!("Searched back to {time}; add --cursor {cursor} to search older lines"));
         } else if lines.is_empty() {
