@@ -1,15 +1,42 @@
-//! `POST /limits/set`. A limit outside the system's range is stored with a warning, because that range can change.
+//! `POST /limits/set` and `/limits/get`. A limit outside the system's range is stored and shown with a warning, because
+//! that range can change.
 
-use actix_web::web::{Data, Json};
+use actix_web::web::{Data, Json, Query};
 use protocol::{
     ByteSize,
     limits::{Bounds, CONCURRENCY, LOGS, LimitNames, MEMORY, SystemLimits, TIMEOUT},
     size::SizeText,
 };
-use whisp_admin_api::{LimitsStored, LimitsUpdate, SetLimits};
+use serde::{Deserialize, Serialize};
+use whisp_admin_api::{LimitsStored, LimitsUpdate, OfNamespace, SetLimits};
 use whisp_entities::auth::LimitReview;
 
 use super::{AdminState, Answer};
+
+#[derive(Deserialize)]
+pub(super) struct Wanted {
+    /// Earlier clients refuse a response with this member.
+    #[serde(default)]
+    warnings: bool,
+}
+
+#[derive(Serialize)]
+pub(super) struct Reviewed {
+    #[serde(flatten)]
+    limits: LimitsUpdate,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warnings: Option<Vec<String>>,
+}
+
+pub(super) async fn get(
+    admin: Data<AdminState>,
+    wanted: Query<Wanted>,
+    request: Json<OfNamespace>,
+) -> Answer<Reviewed> {
+    let limits = admin.users.limits(&request.namespace).await?;
+    let warnings = wanted.warnings.then(|| warnings(&limits, &admin.diagnosis.settings.current().limits));
+    Ok(Json(Reviewed { limits, warnings }))
+}
 
 pub(super) async fn set(admin: Data<AdminState>, request: Json<SetLimits>) -> Answer<LimitsStored> {
     admin.users.set_limits(&request.namespace, &request.limits).await?;

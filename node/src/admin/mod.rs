@@ -21,7 +21,7 @@
 //! | `POST /backup` [`TakeBackup`], optionally with `toolchains` | a self-delimiting backup stream ([`crate::backup`]) |
 //! | `POST /cluster/verify` [`CompareReplicas`] | list of [`Compared`] |
 //! | `GET /cluster/finalize`, `POST /cluster/finalize` | what finalizing would change; `{}` after doing it |
-//! | `POST /limits/get` [`OfNamespace`] | [`LimitsUpdate`] |
+//! | `POST /limits/get` [`OfNamespace`] | [`whisp_admin_api::LimitsUpdate`], plus `warnings` with `?warnings=true` |
 //! | `POST /limits/set` [`SetLimits`], `POST /limits/delete` [`OfNamespace`] | `{}`, plus `warnings` if a limit cannot apply |
 //! | `GET /audit` | see `trail.rs` |
 //! | `/notifications` | see `notifications.rs` |
@@ -75,7 +75,7 @@ pub use whisp_admin_api::{
 use whisp_admin_api::{BackupSelection, CreatedUser, FullStatus, RemovalAccepted, RemoveNode, RotateKey, RunningTask};
 use whisp_base::task;
 use whisp_cluster::raft::consistency::Compared;
-use whisp_entities::auth::{IdentityEntry, LimitsUpdate, NamespaceCredentials, NewUser, Users};
+use whisp_entities::auth::{IdentityEntry, NamespaceCredentials, NewUser, Users};
 use whisp_invoke::usage::Reports;
 
 use self::error::AdminError;
@@ -165,7 +165,7 @@ fn app(
         .route("/nodes/remove", post().to(remove_node))
         .route("/cluster/verify", post().to(verify))
         .route("/backup", post().to(take_backup))
-        .route("/limits/get", post().to(limits))
+        .route("/limits/get", post().to(limits::get))
         .route("/limits/set", post().to(limits::set))
         .route("/limits/delete", post().to(delete_limits))
         .configure(cluster_token::routes)
@@ -296,10 +296,6 @@ async fn whois(admin: Data<AdminState>, query: Json<Whois>) -> Answer<IdentityEn
 
 async fn list(admin: Data<AdminState>, query: Json<ListUsers>) -> Answer<Vec<IdentityEntry>> {
     Ok(Json(admin.users.list(&query.namespace, query.pick).await?))
-}
-
-async fn limits(admin: Data<AdminState>, query: Json<OfNamespace>) -> Answer<LimitsUpdate> {
-    Ok(Json(admin.users.limits(&query.namespace).await?))
 }
 
 async fn delete_limits(admin: Data<AdminState>, query: Json<OfNamespace>) -> Answer<Done> {

@@ -124,6 +124,15 @@ impl Set {
     }
 }
 
+/// A node before 0.6 sends no warnings.
+#[derive(serde::Deserialize)]
+struct Reviewed {
+    #[serde(flatten)]
+    limits: LimitsUpdate,
+    #[serde(default)]
+    warnings: Vec<String>,
+}
+
 pub fn run(command: Command) -> Result<(), CliError> {
     match command {
         Command::Set(set) => {
@@ -143,7 +152,11 @@ pub fn run(command: Command) -> Result<(), CliError> {
             print(target, &format!("Limits successfully set for \"{}\"", set.namespace), &request)
         }
         Command::Get { namespace, target } => {
-            let limits: LimitsUpdate = client::post(&target, "/limits/get", &OfNamespace { namespace })?;
+            let Reviewed { limits, warnings } =
+                client::post(&target, "/limits/get?warnings=true", &OfNamespace { namespace })?;
+            for warning in warnings {
+                eprintln!("whisp: warning: {warning}");
+            }
             print(&target, &limits.to_string(), &limits)
         }
         Command::Delete { namespace, target } => {

@@ -185,6 +185,7 @@ fn limits_are_set_shown_and_deleted() {
     ] {
         let (code, _, warning) = lines(&["limits", "set", "guest", flag, value]);
         let expected = format!("whisp: warning: {} {value} {effect} while the cluster's setting {setting}", &flag[2..]);
+        assert!(lines(&["limits", "get", "guest"]).2.contains(&expected), "{expected}");
         assert_eq!((code, warning), (0, expected));
     }
     for [command, flag] in [["set", "--maxActionLogs"], ["quota", "--entities"]] {
