@@ -8,10 +8,12 @@ mod connection;
 mod events;
 mod host_lists;
 mod maps;
+mod messages;
 mod other_hosts;
 mod packages;
 mod shell;
 mod sources;
+mod stats;
 mod usability;
 
 use cluster_tests::{

@@ -59,8 +59,8 @@ fn actions_are_created_shown_changed_and_deleted() {
     user.write("broken.json", "{\"password\": hunter2}");
     user.write("notes.txt", "x");
     for (code, line, message) in [
-        (153, "action create one echo.js", "error: Unable to create action 'one': resource already exists (code "),
-        (148, "action get none", "error: Unable to get action 'none': The requested resource does not exist."),
+        (153, "action create one echo.js", "error: Unable to create action 'one': the action 'one' already exists"),
+        (148, "action get none", "error: Unable to get action 'none': the action 'none' does not exist"),
         (148, "action invoke none -r", "Unable to invoke action 'none'"),
         (144, "action create two echo.js --kind cobol:1", "cobol:1"),
         (149, "action create two echo.js --kind a --docker b", "--kind and --docker"),

@@ -14,7 +14,7 @@ use serde_json::json;
 use super::{start, start_with, words};
 
 /// What Bash prints for `script` on a terminal, with single spaces between the columns.
-fn on_terminal(user: &ClientCommand, script: &str) -> String {
+pub(super) fn on_terminal(user: &ClientCommand, script: &str) -> String {
     let programs = tempfile::tempdir().unwrap();
     for name in ["whisp", "wsk"] {
         symlink(program(), programs.path().join(name)).unwrap();
@@ -29,7 +29,7 @@ fn on_terminal(user: &ClientCommand, script: &str) -> String {
 }
 
 #[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
+pub(super) fn assert_has(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "no {part:?} in:\n{text}");
     }

@@ -57,7 +57,14 @@ fn a_stage_reaches_only_its_own_cluster_from_a_laptop_and_from_ci() {
         "{packages: {p: {actions: {a: {code: x, runtime: nodejs, secrets: [DB]}}}}, stages: {staging: {}}}",
     );
     refuses(&laptop, "deploy --stage staging -m secret.yaml", "`whisp secret set DB --context staging`");
-    assert!(laptop.run(&["secret", "put", "DB", "--stage", "staging"]).stderr.contains("`--context NAME`"));
+    assert!(laptop.run(&["secret", "put", "DB", "--env", "staging"]).stderr.contains("`--context NAME`"));
+    let host_of = |stage| laptop.json(&["whoami", "--stage", stage])["apihost"].clone();
+    for (stages, expected) in [("", &production_url), (", stages: {production: {context: staging}}", &staging_url)] {
+        laptop.write("manifest.yaml", format!("{{packages: {{p: }}{stages}}}"));
+        assert_eq!(host_of("production"), *expected);
+    }
+    refuses(&laptop, "whoami --stage staging", "has no stage `staging`");
+    laptop.write("manifest.yaml", manifest.to_string());
     assert_eq!(laptop.run(&["trigger", "create", "t"]).stderr, "using the context production\n");
     laptop.ok(&["undeploy", "--stage", "production"]);
 

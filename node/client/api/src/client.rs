@@ -3,6 +3,7 @@
 pub(crate) mod hosts;
 mod invocation;
 pub(crate) mod large_code;
+pub(crate) mod refusal;
 mod reply;
 mod route;
 pub(crate) mod transport;
@@ -25,6 +26,7 @@ use serde_json::Value;
 
 use self::{
     hosts::{ApiHost, HostList, Repeat},
+    refusal::{Explainer, Request},
     transport::{NoResponse, Tls},
 };
 pub use self::{
@@ -68,10 +70,12 @@ pub(crate) struct Options {
     pub api_version: String,
     pub verbose: bool,
     pub progress: bool,
+    pub explainer: Option<Explainer>,
 }
 
 /// A response whose body need not be text.
 pub(crate) struct RawReply {
+    pub request: Request,
     pub status: u16,
     pub headers: HeaderMap,
     pub body: Vec<u8>,
@@ -80,8 +84,7 @@ pub(crate) struct RawReply {
 /// A response whose body has not been read.
 pub(crate) struct OpenResponse {
     pub response: blocking::Response,
-    /// The method and the URL. Queries, headers and bodies may hold secrets.
-    pub request: String,
+    pub request: Request,
     pub started: Instant,
 }
 
@@ -112,6 +115,7 @@ impl Client {
             api_version: "v1".to_owned(),
             verbose: false,
             progress: true,
+            explainer: refusal::explainer(),
         };
         Ok(Self::with_options(HostList::new(host, &Tls::default())?, options))
     }
@@ -325,7 +329,9 @@ impl Client {
         let sent =
             if streams && !builds { transport::send_within(&host.url, request, timeout)? } else { request.send() };
         let response = sent.map_err(|error| NoResponse::of_request(&host.url, error))?;
-        Ok(OpenResponse { response, request: format!("{method} {}", url.split('?').next().unwrap_or(&url)), started })
+        let url = url.split('?').next().unwrap_or(&url).to_owned();
+        let request = Request { method, url, json: upload.map(|upload| Arc::clone(&upload.json)) };
+        Ok(OpenResponse { response, request, started })
     }
 
     pub(crate) fn read_body(&self, open: OpenResponse) -> Result<RawReply, Error> {
@@ -339,16 +345,17 @@ impl Client {
         let mut bytes = Vec::new();
         let read = response.take(MAX_RESPONSE_BYTES + 1).read_to_end(&mut bytes);
         read.map_err(|error| NoResponse::interrupted(&host.url, &transport::root_cause(&error)))?;
-        let raw = RawReply { status, headers, body: bytes };
-        self.trace(&request, started, &raw);
+        let raw = RawReply { request, status, headers, body: bytes };
+        self.trace(started, &raw);
         Ok(raw)
     }
 
     /// Prints the line of `--verbose`.
-    pub(crate) fn trace(&self, request: &str, started: Instant, RawReply { status, body, .. }: &RawReply) {
+    pub(crate) fn trace(&self, started: Instant, RawReply { request, status, body, .. }: &RawReply) {
         if self.options.verbose {
             let elapsed = started.elapsed().as_millis();
-            output::stderr_line(&format!("{request}: {status}, {} bytes, {elapsed} ms", body.len()));
+            let Request { method, url, .. } = request;
+            output::stderr_line(&format!("{method} {url}: {status}, {} bytes, {elapsed} ms", body.len()));
         }
     }
 
@@ -356,7 +363,8 @@ impl Client {
         NoResponse::interrupted(&self.hosts.current().url, cause).into()
     }
 
-    pub(crate) fn reply(&self, RawReply { status, headers, body }: RawReply) -> Reply {
+    pub(crate) fn reply(&self, RawReply { request, status, headers, body }: RawReply) -> Reply {
+        let explanation = self.explain(&request, status, &body).map(Box::new);
         let hint = match status {
             401 => Some(self.options.key_hint.clone()),
             300..=399 if headers.contains_key(LOCATION) => {
@@ -366,7 +374,14 @@ impl Client {
         };
         let text = String::from_utf8(body).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into());
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
-        Reply { status, text, hint, activation_id: header(ACTIVATION_ID), wait_reason: header(WAIT_REASON) }
+        Reply {
+            status,
+            text,
+            hint,
+            explanation,
+            activation_id: header(ACTIVATION_ID),
+            wait_reason: header(WAIT_REASON),
+        }
     }
 }
 

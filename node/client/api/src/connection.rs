@@ -7,7 +7,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use crate::{
     Client, Error, HostList, Properties,
     client::{
-        Options,
+        Options, refusal,
         transport::{self, Tls},
     },
     contexts, output,
@@ -104,7 +104,8 @@ impl Connection {
 
     fn client_with(&self, settings: &Settings, (key, key_hint): (String, String)) -> Result<Client, Error> {
         let (api_version, verbose) = (settings.api_version.clone(), self.verbose || self.debug);
-        let options = Options { key, key_hint, api_version, verbose, progress: !self.json };
+        let options =
+            Options { key, key_hint, api_version, verbose, progress: !self.json, explainer: refusal::explainer() };
         Ok(Client::with_options(HostList::new(settings.host(), &settings.tls)?, options))
     }
 

@@ -38,7 +38,7 @@ pub enum Error {
 #[error("{message}{}{}", wrap(" (code ", .code, ")"), wrap("; ", .hint, ""))]
 pub struct ApiError {
     pub status: u16,
-    /// The host's own text, without control characters.
+    /// The host's own text, without control characters. Only the program `whisp` rewords it.
     pub message: String,
     /// The transaction id, for finding the request in the host's log.
     pub code: Option<String>,

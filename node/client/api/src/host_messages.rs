@@ -1,10 +1,14 @@
 //! Recognizes a host's messages, for the cases that have no status of their own.
 //!
-//! The host may be OpenWhisk or any release of Whisp. No other module of the client looks at the wording of its errors.
+//! The host may be OpenWhisk or any release of Whisp. Only this module acts on the wording of its errors, and only
+//! `commands::explain` changes it.
 
 use protocol::messages::{self, phrases};
 
-use crate::{ApiError, Collection, Name};
+use crate::ApiError;
+
+/// What `whisp` says for [`messages::NO_SUCH_RESOURCE`].
+pub(crate) const UNKNOWN_ROUTE: &str = "the host does not support this request";
 
 /// Whether a 429 concerns one ordering key instead of the namespace.
 pub(crate) fn is_key_refusal(error: &ApiError) -> bool {
@@ -18,25 +22,12 @@ pub fn is_execute_only(error: &ApiError) -> bool {
 
 /// Whether a 404 has no message of its own, as for a route that the host's release lacks.
 pub fn is_unknown_route(error: &ApiError) -> bool {
-    error.message == messages::NO_SUCH_RESOURCE
+    matches!(error.message.as_str(), messages::NO_SUCH_RESOURCE | UNKNOWN_ROUTE)
 }
 
 /// Whether a built-in feed action says that the trigger has no feed.
 pub fn is_missing_feed(error: &ApiError) -> bool {
     error.message.contains(phrases::NO_FEED)
-}
-
-/// The part of a rule or the step of a sequence that the host says is missing.
-pub(crate) fn missing_reference(error: &ApiError) -> Option<(Collection, Name)> {
-    let forms = [
-        (Collection::Actions, phrases::NO_STEP, "'"),
-        (Collection::Actions, "action ", phrases::DOES_NOT_EXIST),
-        (Collection::Triggers, "trigger ", phrases::DOES_NOT_EXIST),
-    ];
-    forms.into_iter().find_map(|(collection, before, after)| {
-        let (name, _) = error.message.split_once(before)?.1.split_once(after)?;
-        Some((collection, Name::parse(name).ok()?))
-    })
 }
 
 /// Whether the `error` of an activation says that its result is too large.

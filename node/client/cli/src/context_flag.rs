@@ -1,4 +1,4 @@
-//! `--context`, which every command with a host and a key takes.
+//! `--context` and its alias `--stage`, which every command with a host and a key takes.
 
 use std::ffi::OsString;
 
@@ -9,6 +9,8 @@ use clap::{
 use whisp_client::contexts::{self, SelectedBy};
 
 const FLAG: &str = "context";
+/// The ID of `--stage` where it only selects a context.
+pub(super) const STAGE_ALIAS: &str = "stage_context";
 
 /// Adds the flag at and below `command`.
 pub(super) fn add(command: Command) -> Command {
@@ -18,6 +20,24 @@ pub(super) fn add(command: Command) -> Command {
     }
     let help = "Use the host and key that `whisp context add` saved under this name [default: WHISP_CONTEXT]";
     command.arg(Arg::new(FLAG).long(FLAG).value_name("NAME").help(help).help_heading("Connection"))
+}
+
+/// Adds `--stage` to each command that takes `--context` and has no such flag of its own.
+pub(super) fn add_stage_alias(command: Command) -> Command {
+    let command = command.mut_subcommands(add_stage_alias);
+    let has = |flag| command.get_arguments().any(|argument| argument.get_long() == Some(flag));
+    if !has(FLAG) || has("stage") {
+        return command;
+    }
+    let help = "Same as --context; in a project with stages, use the context of this stage";
+    let flag = Arg::new(STAGE_ALIAS).long("stage").value_name("NAME").conflicts_with(FLAG);
+    command.arg(flag.help(help).help_heading("Connection"))
+}
+
+/// The value of that alias.
+pub(super) fn stage(matches: &ArgMatches) -> Option<String> {
+    let own = matches.try_get_one::<String>(STAGE_ALIAS).ok().flatten().cloned();
+    own.or_else(|| stage(matches.subcommand()?.1))
 }
 
 /// Selects the context that the command line names.
@@ -45,9 +65,9 @@ pub(super) fn suggest(error: &mut clap::Error, words: &[OsString]) {
     }
 }
 
-/// Whether the command that `words` begin with has the long `flag`.
+/// Whether the command that `words` begin with has the flag with the ID `flag`.
 fn takes(words: &[&str], flag: &str) -> bool {
     let root = super::grammar("whisp");
     let command = words.iter().fold(&root, |command, word| command.find_subcommand(word).unwrap_or(command));
-    command.get_arguments().any(|argument| argument.get_long() == Some(flag))
+    command.get_arguments().any(|argument| argument.get_id() == flag)
 }

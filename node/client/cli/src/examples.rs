@@ -64,6 +64,7 @@ const EXAMPLES: &[&str] = &[
     "rule create welcome signup mail/send",
     "rule disable welcome",
     "rule list --name-sort",
+    "map start resize images.jsonl --param width 200",
     "map results 01a33c5e9f107b2c8d41e07a5c3f9b62 --follow",
     "map rerun 01a33c5e9f107b2c8d41e07a5c3f9b62 --retries 3",
     "dlq list --limit 10",

@@ -21,6 +21,7 @@ mod domains;
 mod examples;
 mod help;
 mod images;
+mod kebab_case;
 pub mod lenient;
 mod limits;
 mod name_completion;
@@ -64,20 +65,33 @@ struct Cli {
 /// The whole grammar, for a program called `name`.
 pub fn grammar(name: &'static str) -> clap::Command {
     let root = help::apply(wskdeploy::add_flags(context_flag::add(Cli::command().name(name))));
-    let root = if name == "wsk" { root } else { examples::add(verbs::add_synonyms(root)) };
+    let root = if name == "wsk" { hide_map_start(root) } else { examples::add(add_aliases(root)) };
     if server::installed().is_some() { root } else { client_only::add_notes(root) }
+}
+
+fn add_aliases(root: clap::Command) -> clap::Command {
+    kebab_case::add_aliases(context_flag::add_stage_alias(verbs::add_synonyms(root)))
+}
+
+fn hide_map_start(root: clap::Command) -> clap::Command {
+    root.mut_subcommand("map", |map| map.mut_subcommand("start", |start| start.hide(true)))
 }
 
 /// A command line that follows [`grammar`].
 struct Parsed {
     cli: Cli,
+    stage: Option<String>,
     namespace: Option<ExpectedNamespace>,
 }
 
 impl FromArgMatches for Parsed {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         context_flag::apply(matches);
-        Ok(Self { cli: Cli::from_arg_matches(matches)?, namespace: ExpectedNamespace::find(matches)? })
+        Ok(Self {
+            cli: Cli::from_arg_matches(matches)?,
+            stage: context_flag::stage(matches),
+            namespace: ExpectedNamespace::find(matches)?,
+        })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -104,7 +118,7 @@ enum Command {
     /// Read and write the namespace's key-value store
     #[command(subcommand)]
     State(Box<whisp_client::commands::state::Command>),
-    /// Follow, cancel and rerun the maps that `whisp action map` starts
+    /// Start, follow, cancel and rerun maps, which run an action on many inputs
     #[command(subcommand)]
     Map(Box<whisp_client::commands::map::Command>),
     /// Show the calls, errors and latency of functions, sequences and apps
@@ -140,6 +154,9 @@ enum Command {
     #[command(subcommand)]
     Limits(limits::Command),
     /// Report activations, run time and cost by day, namespace and action
+    ///
+    /// An operator gets all namespaces, from the node on this machine or with --url. Anyone else gets the namespace of
+    /// their key.
     Usage(usage::Arguments),
     /// Manage namespaces' custom domains and the host names of apps
     #[command(subcommand)]
@@ -252,7 +269,7 @@ fn parse_and_run(arguments: Vec<OsString>) -> ExitCode {
     if let Some(refusal) = refusal.filter(|_| !is_help) {
         return refusal.report().into();
     }
-    let Parsed { cli, namespace } = match parsed {
+    let Parsed { cli, stage, namespace } = match parsed {
         Ok(parsed) => parsed,
         Err(mut error) => {
             if error.kind() == ErrorKind::InvalidSubcommand {
@@ -270,6 +287,13 @@ fn parse_and_run(arguments: Vec<OsString>) -> ExitCode {
             return ExitCode::from(if is_wsk && error.use_stderr() { 1 } else { error.exit_code() as u8 });
         }
     };
+    if name == "whisp" {
+        whisp_client::commands::explain::install();
+    }
+    if let Some(Err(error)) = stage.as_deref().map(whisp_project::select_stage_context) {
+        error.report();
+        return error.exit_code().into();
+    }
     if let Some(Err(error)) = namespace.map(|expected| expected.check()) {
         error.report();
         return error.exit_code().into();
@@ -367,6 +391,24 @@ mod tests {
     fn the_help_begins_with_what_whisp_is() {
         let help = grammar("whisp").render_help().to_string();
         assert!(help.starts_with("A clustered serverless platform that speaks OpenWhisk\n"), "{help}");
+    }
+
+    #[test]
+    fn every_command_has_its_aliases_except_as_wsk() {
+        fn check(command: &clap::Command) {
+            let takes = |flag| command.get_arguments().any(|argument| argument.get_long() == Some(flag));
+            assert_eq!(takes("context"), takes("stage"), "{}", command.get_name());
+            for flag in command.get_arguments().filter(|argument| argument.get_long().is_some()) {
+                let mut names = flag.get_long().into_iter().chain(flag.get_all_aliases().unwrap_or_default());
+                assert!(names.any(|name| !name.contains(|c: char| c.is_uppercase() || c == '_')), "{}", flag.get_id());
+            }
+            command.get_subcommands().for_each(check);
+        }
+        check(&grammar("whisp"));
+        for line in ["- limits set a --max-action-memory 1", "- logs --stage live"] {
+            let parses = ["whisp", "wsk"].map(|name| grammar(name).try_get_matches_from(line.split(' ')).is_ok());
+            assert_eq!(parses, [true, false], "{line}");
+        }
     }
 
     /// Help is for people: every command and every argument that is shown says what it is.

@@ -1,12 +1,15 @@
 //! `whisp usage`: activations, time and cost by day, namespace and action, and each namespace's stored state.
 
+mod source;
+
 use whisp_admin_api::UsageReport;
 
-use super::{CliError, Target, client, print, table};
+use self::source::Source;
+use super::{CliError, print_text, table};
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// The namespace to report on [default: all]
+    /// The namespace to report on [default: all, or that of the key]
     namespace: Option<String>,
     /// First UTC day [default: the first day of the last day's month]
     #[arg(long, value_name = "YYYY-MM-DD")]
@@ -21,20 +24,20 @@ pub struct Arguments {
     #[arg(long, conflicts_with = "json")]
     csv: bool,
     #[command(flatten)]
-    target: Target,
+    source: Source,
 }
 
 pub fn run(arguments: Arguments) -> Result<(), CliError> {
-    let Arguments { namespace, from, to, by, csv, target } = arguments;
-    let parameters = [("namespace", namespace), ("from", from), ("to", to), ("by", Some(by))];
-    let given = parameters.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    let query = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(given).finish();
-    let report: UsageReport = client::get(&target, &format!("/usage?{query}"))?;
+    let Arguments { namespace, from, to, by, csv, source } = arguments;
+    let parameters = [("from", from), ("to", to), ("by", Some(by))];
+    let given: Vec<_> = parameters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    let report = source.report(namespace.as_deref(), &given)?;
     let text = match csv {
         true => report.csv().map_err(anyhow::Error::from)?.replace("\r\n", "\n"),
+        false if source.wants_json() => serde_json::to_string_pretty(&report).map_err(anyhow::Error::from)?,
         false => render(&report),
     };
-    print(&target, &text, &report)
+    print_text(text.trim_end())
 }
 
 fn render(report: &UsageReport) -> String {

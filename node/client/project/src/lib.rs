@@ -36,6 +36,7 @@ mod rolled_back;
 mod schedule;
 mod secret;
 mod stage;
+mod stage_context;
 mod swagger;
 mod yaml;
 
@@ -46,6 +47,7 @@ pub use self::{
     init::MANIFEST_SCHEMA,
     schedule::ScheduleCommand,
     secret::SecretCommand,
+    stage_context::select_stage_context,
 };
 pub use self::{
     deploy::{Change, Deployer, Endpoint, Operation, Report},

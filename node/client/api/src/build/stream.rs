@@ -60,8 +60,13 @@ pub(super) fn receive(client: &Client, open: OpenResponse, echo: Echo) -> Result
     let mut warnings = Vec::new();
     let result =
         follow(open.response, IDLE_TIMEOUT, echo, &mut warnings).map_err(|cause| client.interrupted(&cause))?;
-    let raw = RawReply { status: result.status, headers: HeaderMap::new(), body: result.body.get().into() };
-    client.trace(&open.request, open.started, &raw);
+    let raw = RawReply {
+        request: open.request,
+        status: result.status,
+        headers: HeaderMap::new(),
+        body: result.body.get().into(),
+    };
+    client.trace(open.started, &raw);
     let reply = client.reply(raw);
     if echo == Echo::OnFailure {
         show_failure(&reply);

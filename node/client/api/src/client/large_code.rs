@@ -16,7 +16,8 @@ use whisp_plan::large_code::{BULK_FILE, FileList, ZipJoiner};
 use zip::ZipArchive;
 
 use super::{
-    Client, MIN_UPLOAD_RATE, Method, OpenResponse, Reply, Route, TIMEOUT, hosts::Repeat, transport::NoResponse,
+    Client, MIN_UPLOAD_RATE, Method, OpenResponse, Reply, Route, TIMEOUT, hosts::Repeat, refusal::Request,
+    transport::NoResponse,
 };
 use crate::{
     DEFAULT_NAMESPACE, Error,
@@ -145,7 +146,8 @@ impl LargeCode<'_> {
             let sent = request.header(CONTENT_TYPE, "application/octet-stream").body(chunk.to_vec()).send();
             let response = sent.map_err(|error| NoResponse::of_request(&host.url, error))?;
             let status = response.status();
-            Ok((status, client.receive(host, OpenResponse { response, request: format!("PUT {url}"), started })?))
+            let request = Request { method: Method::PUT, url, json: None };
+            Ok((status, client.receive(host, OpenResponse { response, request, started })?))
         })?;
         client.reply(raw).success().map(drop)
     }

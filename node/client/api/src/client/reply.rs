@@ -3,6 +3,7 @@
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
+use super::refusal::Explanation;
 use crate::{ApiError, Error, output};
 
 /// The most characters of a host's message that an error shows.
@@ -16,6 +17,8 @@ pub struct Reply {
     pub text: String,
     /// The next step if the status is an error.
     pub(super) hint: Option<String>,
+    /// Replaces the host's text in the error.
+    pub(super) explanation: Option<Box<Explanation>>,
     /// From the header of an invocation's response.
     pub(super) activation_id: Option<String>,
     /// Why a blocking invocation that has timed out gets no memory.
@@ -58,6 +61,10 @@ impl Reply {
             code: Value,
             response: Value,
         }
+        if let Some(Explanation { cause, remedy }) = self.explanation.as_deref() {
+            let hint = remedy.as_deref().map(one_line).or_else(|| self.hint.clone());
+            return ApiError { status: self.status, message: one_line(cause), code: None, hint }.into();
+        }
         let body: Body = self.json().unwrap_or_default();
         let mut error = if body.error.is_null() { &body.response["result"]["error"] } else { &body.error };
         // Feed actions nest the text, as in {"error": {"error": "...", "statusCode": 400}}.
@@ -73,12 +80,15 @@ impl Reply {
 }
 
 fn shown(value: &Value) -> Option<String> {
-    let text = match value {
-        Value::Null => return None,
-        Value::String(text) => text.replace('\n', " "),
-        other => other.to_string(),
-    };
-    Some(output::clean(&text).chars().take(MAX_MESSAGE).collect())
+    match value {
+        Value::Null => None,
+        Value::String(text) => Some(one_line(text)),
+        other => Some(one_line(&other.to_string())),
+    }
+}
+
+fn one_line(text: &str) -> String {
+    output::clean(&text.replace('\n', " ")).chars().take(MAX_MESSAGE).collect()
 }
 
 #[cfg(test)]
@@ -95,9 +105,16 @@ mod tests {
             ("<html>\n</html>", "The host answered 502 Bad Gateway"),
         ] {
             assert_eq!(
-                Reply { status: 502, text: text.to_owned(), hint: None, activation_id: None, wait_reason: None }
-                    .error()
-                    .to_string(),
+                Reply {
+                    status: 502,
+                    text: text.to_owned(),
+                    hint: None,
+                    explanation: None,
+                    activation_id: None,
+                    wait_reason: None
+                }
+                .error()
+                .to_string(),
                 message
             );
         }

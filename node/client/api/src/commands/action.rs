@@ -6,6 +6,7 @@ mod check;
 mod get;
 mod history;
 mod invoke;
+mod limits;
 mod parameters;
 mod put;
 mod restart;

@@ -1,10 +1,11 @@
 //! What actions, packages, triggers and rules have in common.
 
-use protocol::{annotations::ORDERED, ordering::rule::KeyPointer};
+use protocol::{annotations::ORDERED, entity::SemVer, ordering::rule::KeyPointer};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     suggest,
+    table::is_interactive,
     values::{Pair, Values},
 };
 use crate::{
@@ -14,6 +15,7 @@ use crate::{
         Layout::{self, Always, Fields, Sorted},
         bold,
     },
+    platform,
 };
 
 /// The members of an entity that the commands read.
@@ -165,6 +167,31 @@ impl Target {
     pub fn delete(&self) -> Result<(), Error> {
         let reply = self.client.delete(&self.name.route(self.collection)).map_err(self.unable("delete"))?;
         self.done("delete", &reply)
+    }
+
+    /// [`Self::done`] for a PUT. Scripts parse the line of `wsk`, so they get "updated" even for a new entity.
+    pub fn written(&self, write: Write, reply: &Reply) -> Result<(), Error> {
+        #[derive(Deserialize)]
+        struct Stored {
+            version: String,
+        }
+        let is_new = || reply.json().is_ok_and(|Stored { version }| version == SemVer::FIRST.to_string());
+        if write == Write::Create || !is_new() {
+            return self.done(write.verb(), reply);
+        }
+        self.warn_of_creation();
+        self.done(if is_interactive() { "create" } else { "update" }, reply)
+    }
+
+    /// Says that an update has created the entity, whose name may be mistyped.
+    pub fn warn_of_creation(&self) {
+        if platform::is_wsk() {
+            return;
+        }
+        let (noun, name) = (self.collection.singular(), self.name.relative());
+        let meant = suggest::other_than(&self.client, self.collection, &self.name);
+        let question = meant.map(|meant| format!("; {}", suggest::question(&meant))).unwrap_or_default();
+        output::warning(format_args!("the {noun} '{name}' did not exist, so it was created{question}"));
     }
 
     /// Prints `ok: created action NAME` for the verb `create`. With `--json` it prints the entity, without its code.

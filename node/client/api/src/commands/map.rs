@@ -36,6 +36,8 @@ const UNFINISHED: u8 = 202;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
+    /// Run an action on each of many inputs; the same as `whisp action map`
+    Start(Box<Start>),
     /// List the maps, newest first
     List {
         /// List at most N; 0 lists all
@@ -80,6 +82,7 @@ pub struct Selected {
 
 pub fn run(command: Command) -> Result<(), Error> {
     match command {
+        Command::Start(start) => start.run(),
         Command::List { limit, connection } => list(&connection, limit),
         Command::Status(map) => show(&map),
         Command::Results { selection, map } => {

@@ -2,6 +2,7 @@
 //!
 //! `values` parses `--param` and its relatives. `entity`, `listing` and `summary` print what the nouns have in common.
 //! Scripts parse that output, so its wording and spacing are those of `wsk`, except on a terminal.
+//! `explain` rewords the host's refusals, and `suggest` finds what a mistyped name was meant for.
 
 mod action;
 pub mod activation;
@@ -10,6 +11,8 @@ pub mod api;
 pub mod context;
 mod dlq;
 mod entity;
+#[doc(hidden)]
+pub mod explain;
 #[doc(hidden)]
 pub mod key;
 mod listing;

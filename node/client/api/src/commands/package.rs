@@ -137,7 +137,7 @@ impl Put {
         let definition = Definition { publish, ..self.contents.definition()? };
         let reply = target.put(write, &definition)?;
         warn_of_feeds(&target, &definition, &reply);
-        target.done(write.verb(), &reply)
+        target.written(write, &reply)
     }
 }
 

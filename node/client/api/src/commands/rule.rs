@@ -128,7 +128,7 @@ impl Put {
         let target = self.rule.target()?;
         let (trigger, action) = (Name::parse(&self.trigger)?.to_string(), Name::parse(&self.action)?.to_string());
         let annotations = self.new_annotations(&target, write)?.map(values::pairs);
-        target.done(write.verb(), &target.put(write, &Definition { trigger, action, annotations })?)
+        target.written(write, &target.put(write, &Definition { trigger, action, annotations })?)
     }
 
     /// The annotations that replace the stored ones. `--ordered` keeps the others, and `--annotation` keeps the ordering.

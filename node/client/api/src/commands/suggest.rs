@@ -9,7 +9,7 @@ use super::{
     entity::Entity,
     property::program,
 };
-use crate::{Client, Collection, DEFAULT_NAMESPACE, Error, Name, Route, host_messages, output};
+use crate::{Client, Collection, DEFAULT_NAMESPACE, Error, Name, Route, output};
 
 /// The namespace of the built-in packages.
 const SYSTEM: &str = "whisk.system";
@@ -26,7 +26,7 @@ pub fn add_to(error: Error, meant: impl FnOnce() -> Option<String>) -> Error {
 fn with_hint(error: Error, hint: impl FnOnce() -> Option<String>) -> Error {
     match error {
         Error::Api(mut error) if matches!(error.status, 400 | 403 | 404) && program() != "wsk" => {
-            error.hint = error.hint.or_else(hint);
+            error.hint = hint().or(error.hint);
             error.into()
         }
         other => other,
@@ -37,11 +37,10 @@ pub fn question(meant: &str) -> String {
     format!("did you mean `{meant}`?")
 }
 
-/// [`add_to`] for a request about the entity `name`, or about another one that it refers to.
+/// [`add_to`] for a request about the entity `name`.
 pub(super) fn explain(error: Error, client: &Client, collection: Collection, name: Option<&Name>) -> Error {
-    let own = name.filter(|_| error.status() != Some(400)).map(|name| (collection, name.clone()));
-    match error.api().and_then(host_messages::missing_reference).or(own) {
-        Some((collection, name)) => add_to(error, || entity(client, collection, &name)),
+    match name.filter(|_| error.status() != Some(400)) {
+        Some(name) => add_to(error, || entity(client, collection, name)),
         None => error,
     }
 }
@@ -69,6 +68,22 @@ pub fn entity(client: &Client, collection: Collection, name: &Name) -> Option<St
         Collection::Actions => in_packages(client, name, name.package.as_deref()?, |_| None),
         _ => None,
     })
+}
+
+/// Another entity whose name resembles that of the new entity `name`.
+pub(super) fn other_than(client: &Client, collection: Collection, name: &Name) -> Option<String> {
+    let own = name.relative();
+    let mut others = names(client, collection, &name.namespace);
+    others.retain(|other| *other != own);
+    closest(&own, &others)
+}
+
+/// [`add_to`] for the app `name`, which was requested as an action.
+pub fn explain_app(error: Error, client: &Client, name: &str) -> Error {
+    // The route of apps refuses with the right noun.
+    let route = Route::new(["namespaces", DEFAULT_NAMESPACE, "apps"].into_iter().chain(name.split('/')));
+    let as_app = (error.is_not_found() && program() != "wsk").then(|| client.get(&route).err()).flatten();
+    add_to(as_app.filter(Error::is_not_found).unwrap_or(error), || among(client, "apps", name))
 }
 
 /// Like [`entity`] for a feed action, for which the name of its package is hint enough.
@@ -136,7 +151,7 @@ pub fn names(client: &Client, collection: Collection, namespace: &str) -> Vec<St
     names
 }
 
-fn exists(client: &Client, collection: Collection, name: &Name) -> bool {
+pub(super) fn exists(client: &Client, collection: Collection, name: &Name) -> bool {
     client.get(&name.route(collection).query("code", false)).is_ok()
 }
 

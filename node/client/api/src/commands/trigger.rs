@@ -157,7 +157,9 @@ impl Put {
 
     fn update(&self) -> Result<(), Error> {
         let target = self.trigger.target()?;
-        let Some(stored) = target.find()? else { return self.create(&target, None) };
+        let Some(stored) = target.find()? else {
+            return self.create(&target, None).inspect(|()| target.warn_of_creation());
+        };
         let feed = feed_of(&stored);
         let (mut definition, for_feed) = self.split(feed.as_ref())?;
         let annotations = self.annotations.read_for(Annotated::Trigger)?;

@@ -51,8 +51,7 @@ impl Target {
         let host = Host::open(&self.connection)?;
         let name = own_name(&host, &self.name)?;
         let route = host::route("actions", &host.own(&name)).query("code", false);
-        let meant = || suggest::among(&host.client, "apps", &name);
-        let found = host.client.get_as(&route).map_err(|error| suggest::add_to(error, meant));
+        let found = host.client.get_as(&route).map_err(|error| suggest::explain_app(error, &host.client, &name));
         let stored: Stored = found.map_err(|error| error.context(format_args!("cannot get app {name}")))?;
         if !is_app(&stored) {
             return Err(Error::Failed(format!("`{name}` is a plain action, not an app; use `whisp action` for it")));

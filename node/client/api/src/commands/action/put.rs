@@ -4,17 +4,18 @@ use std::path::Path;
 
 use protocol::annotations::{FINAL, RAW_HTTP, REQUIRE_WHISK_AUTH, SECRETS, WEB_EXPORT};
 
-use super::{build, check::CheckFlags, parameters};
+use super::{build, check::CheckFlags, limits, parameters};
 use crate::{
     Collection, Connection, Error, Name,
     annotations::Annotated,
     build::{BuildFlags, BuildRequest},
     commands::{
         entity::{Definition, Entity, Exec, Target, Write},
+        suggest,
         values::{Annotations, Assignments, Pair, Parameters, Values, pairs, raw},
     },
     image::{FILES_ANNOTATION, ImageFlags, ImageSource, UNBUILT_IMAGE},
-    output, secrets,
+    output, platform, secrets,
     source::{self, NATIVE_IMAGE},
 };
 
@@ -188,7 +189,11 @@ impl Put {
         let stored = self.checking.put(&target, &route, &definition, request.as_ref(), &mut warnings);
         warnings.extend(removal.filter(|_| stored.is_ok()));
         warnings.iter().for_each(output::warning);
-        target.done(write.verb(), &stored.map_err(target.unable(write.verb()))?)
+        let stored = stored.map_err(target.unable(write.verb()))?;
+        if write == Write::Update && !platform::is_wsk() {
+            limits::warn_if_excluded(&target, &stored);
+        }
+        target.written(write, &stored)
     }
 
     /// The image to upload, which from here on counts as `--docker`. A Dockerfile takes SOURCE as its context.
@@ -253,6 +258,7 @@ fn copy(target: &Target, original: &str, definition: &mut Definition, annotation
     let original: Entity = crate::LargeCode(&target.client)
         .get(&name.route(Collection::Actions))
         .and_then(|reply| reply.json())
+        .map_err(|error| suggest::explain(error, &target.client, Collection::Actions, Some(&name)))
         .map_err(|error| error.context(format!("Unable to get action '{}'", name.relative())))?;
     definition.exec = Some(original.exec);
     let mut parameters = original.parameters;

@@ -6,8 +6,9 @@ use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use serde_json::{Value, json};
 
 use crate::{
-    ApiError, Collection, Connection, DEFAULT_NAMESPACE, Error, Route,
+    ApiError, Collection, Connection, DEFAULT_NAMESPACE, Error, Method, Route,
     client::ACTIVATION_ID,
+    client::refusal::{Explanation, Request},
     client::web::{WebRequest, WebResponse},
     commands::{
         entity::Target,
@@ -17,6 +18,7 @@ use crate::{
 };
 
 const READ_SIZE: usize = 64 << 10;
+const BAD_REQUEST: u16 = 400;
 
 #[derive(Debug, clap::Args)]
 pub struct Stream {
@@ -44,8 +46,12 @@ impl Stream {
             json: parameters.map(|parameters| serde_json::to_vec(&parameters).expect("parameters are JSON")),
             sends_key: self.send_key,
         };
+        // The platform refuses a parameter as it does for an invocation.
+        let url = target.client.url(&target.name.route(Collection::Actions));
+        let invocation = Request { method: Method::POST, url, json: request.json.clone().map(Into::into) };
+        let explain = |body: &[u8]| target.client.explain(&invocation, BAD_REQUEST, body);
         let response = target.client.call_web(request);
-        response.and_then(|response| print(response, target.json)).map_err(target.unable("stream"))
+        response.and_then(|response| print(response, target.json, explain)).map_err(target.unable("stream"))
     }
 }
 
@@ -62,16 +68,24 @@ fn route(Target { client, name, .. }: &Target) -> Result<Route, Error> {
 }
 
 /// Prints the body as it arrives, whatever the status.
-fn print(mut response: WebResponse, as_json: bool) -> Result<(), Error> {
+fn print(
+    mut response: WebResponse,
+    as_json: bool,
+    explain: impl Fn(&[u8]) -> Option<Explanation>,
+) -> Result<(), Error> {
     let (status, id) = (response.status(), response.header(ACTIVATION_ID).map(str::to_owned));
     if as_json {
         json_line(&json!({ "activationId": id, "contentType": response.header("content-type"), "status": status }))?;
     }
     let is_raw = !as_json && !io::stdout().is_terminal();
     let (mut buffer, mut text) = (vec![0; READ_SIZE], TextDecoder::default());
+    let mut refusal = Vec::new();
     let ended = loop {
         let read = response.read(&mut buffer);
         let bytes = &buffer[..*read.as_ref().unwrap_or(&0)];
+        if status == BAD_REQUEST && id.is_none() && refusal.len() < READ_SIZE {
+            refusal.extend_from_slice(bytes);
+        }
         if is_raw {
             write(bytes)?;
         } else {
@@ -91,6 +105,9 @@ fn print(mut response: WebResponse, as_json: bool) -> Result<(), Error> {
             Err(Error::Failed(format!("The response broke off ({cause}){step}")))
         }
         Ok(_) if status >= 400 => {
+            if let Some(Explanation { cause, remedy }) = explain(&refusal) {
+                return Err(ApiError { status, message: cause, code: None, hint: remedy }.into());
+            }
             let hint = record.or_else(|| (status == 404).then(|| "check that it exists and has --web true".to_owned()));
             Err(ApiError { status, message: format!("The response has the status {status}"), code: None, hint }.into())
         }

@@ -10,7 +10,9 @@ use serde_json::{Value, json};
 
 use super::management::{self, Selection, check_path, general, join, parse_verb};
 use crate::{
-    Client, Collection, Connection, DEFAULT_NAMESPACE, Error, Method, Name, Route, output,
+    Client, Collection, Connection, DEFAULT_NAMESPACE, Error, Method, Name, Route,
+    commands::suggest,
+    output,
     swagger::{self, path_parameters},
     text,
 };
@@ -166,6 +168,7 @@ fn print_created(path: &str, verb: &str, action: &str, url: &str) -> Result<(), 
 /// Checks that `name` is a web action or an app.
 fn target(client: &Client, name: &Name) -> Result<Target, Error> {
     let action = client.get(&name.route(Collection::Actions).query("code", false));
+    let action = action.map_err(|error| suggest::explain(error, client, Collection::Actions, Some(name)));
     let action = action.map_err(|error| general(format!("Unable to get action '{name}'"), error))?;
     let annotation = |key: &str| {
         let found = action["annotations"].as_array()?.iter().find(|annotation| annotation["key"] == key)?;
