@@ -89,12 +89,6 @@ impl Scope {
     }
 }
 
-/// `name` as one word of a suggested command.
-pub(crate) fn shell_word(name: &str) -> String {
-    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "_-./@".contains(c));
-    if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
-}
-
 /// The segments of `text`, beginning with the namespace.
 fn segments(text: &str) -> Option<Vec<&str>> {
     let mut segments: Vec<&str> = text.strip_prefix('/').unwrap_or(text).split('/').collect();

@@ -14,8 +14,9 @@ use crate::{Error, ProjectFiles, manifest::Purpose, stage::StageChoice};
 /// # Errors
 /// If the project's stages cannot be read, none has this name, or its context is for another host.
 pub fn select_stage_context(name: &str) -> Result<(), Error> {
-    let has_stages = ProjectFiles::default().manifest_path().is_ok() && !matches!(choose(None)?, StageChoice::Unstaged);
-    let choice = if has_stages { choose(Some(name))? } else { StageChoice::Unstaged };
+    let files = ProjectFiles::default().or_enclosing();
+    let has_stages = files.manifest_path().is_ok() && !matches!(choose(files.clone(), None)?, StageChoice::Unstaged);
+    let choice = if has_stages { choose(files, Some(name))? } else { StageChoice::Unstaged };
     let context = match &choice {
         StageChoice::Unstaged => name,
         StageChoice::Chosen(stage) => &stage.context,
@@ -25,8 +26,7 @@ pub fn select_stage_context(name: &str) -> Result<(), Error> {
     choice.check(&Destination::of(&Connection::default())?)
 }
 
-fn choose(stage: Option<&str>) -> Result<StageChoice, Error> {
-    let mut files = ProjectFiles::default();
+fn choose(mut files: ProjectFiles, stage: Option<&str>) -> Result<StageChoice, Error> {
     files.stage = stage.map(str::to_owned);
     // For this purpose, no code is loaded.
     Ok(files.read(Purpose::Undeploy, &mut Vec::new())?.project.stage)

@@ -13,6 +13,7 @@ use protocol::{
     spelling,
 };
 use serde_json::Value;
+use whisp_plan::shell::quote;
 
 use self::subject::Subject;
 use super::suggest;
@@ -22,7 +23,6 @@ use crate::{
     DEFAULT_NAMESPACE, Method, Name,
     client::refusal::{self, Explanation, Request},
     host_messages::UNKNOWN_ROUTE,
-    name::shell_word,
 };
 
 /// Stands for the variable part of a text.
@@ -83,7 +83,8 @@ impl Refusal<'_> {
     /// The texts about the entity in the request's path.
     fn of_entity(&self) -> Option<Explanation> {
         let Subject { noun, name, .. } = self.subject.as_ref()?;
-        let (shown, word) = (typed(name), shell_word(&typed(name)));
+        let shown = typed(name);
+        let word = quote(&shown);
         let is_put = self.request.method == Method::PUT;
         let package = name.package.clone().map(|entity| Name { package: None, entity, ..name.clone() });
         match self.text {
@@ -115,7 +116,7 @@ impl Refusal<'_> {
             messages::ILLEGAL_ENTITY_NAME => say(format!("'{shown}' is not a valid name"), NAME_RULE),
             messages::NOT_ON_BINDING => {
                 let binding = typed(&package?);
-                let origin = format!("`whisp package get {} binding`", shell_word(&binding));
+                let origin = format!("`whisp package get {} binding`", quote(&binding));
                 let cause = format!("'{binding}' is a binding, which has no actions of its own");
                 say(cause, format!("use the package that {origin} shows"))
             }
@@ -155,7 +156,7 @@ impl Refusal<'_> {
             messages::BINDING_TO_MISSING | messages::BINDING_TO_NON_PACKAGE => self.missing(Packages, &self.bound()?),
             messages::BINDING_TO_BINDING => {
                 let binding = typed(&self.bound()?);
-                let origin = format!("`whisp package get {} binding`", shell_word(&binding));
+                let origin = format!("`whisp package get {} binding`", quote(&binding));
                 say(format!("'{binding}' is itself a binding"), format!("bind the package that {origin} shows"))
             }
             // A new map names its action in the body.
@@ -260,7 +261,7 @@ impl Refusal<'_> {
             let keys = given.as_object()?.keys().filter(|key| is_refused(key));
             keys.map(|key| format!("'{key}'")).reduce(|all, key| format!("{all}, {key}"))
         };
-        let word = shell_word(&typed(&name));
+        let word = quote(&typed(&name));
         if let Some(keys) = quoted(&|key| is_final && is_set(key)) {
             let cause = format!("a call cannot override {keys}, because the action's parameters are final");
             let command = format!("`whisp action update {word} -a final false`");
@@ -295,7 +296,7 @@ impl Refusal<'_> {
         let article = |noun: &str| if noun.starts_with('a') { "an" } else { "a" };
         let shown = typed(name);
         let cause = format!("'{shown}' is {} {actual}, not {} {expected}", article(actual), article(expected));
-        say(cause, format!("use another name, or see `whisp {actual} get {}`", shell_word(&shown)))
+        say(cause, format!("use another name, or see `whisp {actual} get {}`", quote(&shown)))
             .filter(|_| actual != expected)
     }
 

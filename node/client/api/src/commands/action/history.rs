@@ -94,6 +94,9 @@ pub(super) fn with_stats(target: &Target, since_ms: u64) -> Result<Vec<Value>, E
         output::warning(format_args!("activations are not counted: {error}"));
         Value::Null
     });
+    if stats.get("records").is_some() && stats["source"] != "counts" {
+        output::warning("figures of this period come from stored records, and miss the calls that have none");
+    }
     if stats["truncated"] == true {
         output::warning(format_args!("only activations since {} are counted", time_cell(&stats["completeSince"])));
     }
@@ -105,17 +108,28 @@ pub(super) fn with_stats(target: &Target, since_ms: u64) -> Result<Vec<Value>, E
     Ok(versions)
 }
 
-/// The response of `activationstats`. Only failures and a sample of an app's requests have records, so an app's
-/// counters take their place.
+/// The response of `activationstats`. An app's `failures` include its 5xx responses.
 fn stats(target: &Target, since_ms: u64) -> Result<Value, Error> {
     let action: Entity = target.client.get_as(&target.name.route(Collection::Actions).query("code", false))?;
+    let route = Route::new(["namespaces", target.name.namespace.as_str(), "activationstats"]);
+    let route = route.query("name", target.name.relative()).query("since", since_ms);
     if !action.annotations.iter().any(|pair| pair.key == ANNOTATION) {
-        let stats = Route::new(["namespaces", target.name.namespace.as_str(), "activationstats"]);
-        return target.client.get(&stats.query("name", target.name.relative()).query("since", since_ms));
+        return target.client.get(&route);
     }
+    let counted = target.client.get(&route.query("type", "app")).ok().filter(|stats| stats["source"] == "counts");
+    let Some(mut stats) = counted else { return recent_requests(target, since_ms) };
+    for version in stats["versions"].as_array_mut().into_iter().flatten().filter(|version| version.is_object()) {
+        version["failures"] = version["errors"].clone();
+    }
+    Ok(stats)
+}
+
+/// For a period without counts. Only failures and a sample of an app's requests have records, so the counters in the
+/// nodes' memory take their place.
+fn recent_requests(target: &Target, since_ms: u64) -> Result<Value, Error> {
     let stats = target.client.get(&route(target, "appstats"))?;
     if since_ms.abs_diff(time::ago(APP_PERIOD_MS)) > 60_000 {
-        output::warning("an app's figures always cover the last hour");
+        output::warning("the host has no counts for this period, so the app's figures cover the last hour");
     }
     if stats["missingNodes"].as_array().is_some_and(|nodes| !nodes.is_empty()) {
         output::warning(format_args!("the figures lack the nodes {}", cell(&stats["missingNodes"])));
@@ -142,7 +156,8 @@ pub(super) fn print(versions: &[Value]) -> Result<(), Error> {
             cell(&version["codeSha256"]).chars().take(8).collect(),
             format!("{}%", cell(&version["weight"])),
         ];
-        let figures = [&stats["activations"], &stats["failures"], &stats["duration"]["p50"], &stats["duration"]["p99"]];
+        let errors = stats.get("errors").unwrap_or(&stats["failures"]);
+        let figures = [&stats["activations"], errors, &stats["duration"]["p50"], &stats["duration"]["p99"]];
         cells.extend(figures.map(cell));
         cells
     };

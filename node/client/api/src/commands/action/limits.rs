@@ -1,8 +1,9 @@
 //! Stored limits that the namespace no longer allows. As in OpenWhisk, a host checks only those that an update names.
 
 use serde_json::Value;
+use whisp_plan::shell::quote;
 
-use crate::{Reply, Route, commands::entity::Target, name::shell_word, output};
+use crate::{Reply, Route, commands::entity::Target, output};
 
 /// The member of an action's limits, the namespace's limit without `min` or `max`, the flag and the unit.
 const LIMITS: [(&str, &str, &str, &str); 4] = [
@@ -18,7 +19,7 @@ pub(super) fn warn_if_excluded(target: &Target, updated: &Reply) {
         return;
     };
     let Ok(allowed) = target.client.get(&Route::new(["namespaces", &target.name.namespace, "limits"])) else { return };
-    let name = shell_word(&target.name.relative());
+    let name = quote(&target.name.relative());
     for (member, bound, flag, unit) in LIMITS {
         let [min, max] = ["min", "max"].map(|side| allowed[format!("{side}{bound}")].as_u64());
         let (Some(value), Some(min), Some(max)) = (action["limits"][member].as_u64(), min, max) else { continue };

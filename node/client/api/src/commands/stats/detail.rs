@@ -1,9 +1,10 @@
 //! The figures of one function, sequence or app.
 
+use whisp_plan::shell::quote;
+
 use super::document::{Bucket, Figures, Percentiles, Stats, Version, count, latency, share};
 use crate::{
     commands::{activation::time, table},
-    name::shell_word,
     output::{self, bold, clean},
 };
 
@@ -20,18 +21,18 @@ pub fn paragraphs(stats: &Stats, name: &str, period_flags: &str) -> Vec<String> 
     paragraphs.extend(error_periods(stats));
     if stats.total.errors() > 0 {
         let filter = if stats.knows_http_statuses() { "--errors" } else { "--status failure" };
-        let command = format!("whisp activation list {} {filter} {period_flags}", shell_word(name));
+        let command = format!("whisp activation list {} {filter} {period_flags}", quote(name));
         paragraphs.push(output::advice(format_args!("To list the errors that have a record, run `{command}`.")));
     }
     paragraphs
 }
 
 fn summary(total: &Figures) -> String {
-    let causes = [
+    let outcomes = [
+        ("success", total.activations.saturating_sub(total.failures)),
         ("application error", total.application_errors),
         ("developer error", total.developer_errors),
         ("internal error", total.internal_errors),
-        ("returned 5xx", total.errors().saturating_sub(total.failures)),
     ];
     let statuses = total.http_statuses.iter().map(|(class, calls)| (class.as_str(), *calls));
     let cpu = total.cpu.map(|it| format!("mean {:.1}ms, from {}", it.mean_ms, count(it.samples, "sample")));
@@ -41,7 +42,7 @@ fn summary(total: &Figures) -> String {
     let rows = [
         ("Calls", Some(total.activations.to_string())),
         ("Errors", Some(share(total.errors(), total.activations))),
-        ("Causes", breakdown(causes)),
+        ("Outcomes", breakdown(outcomes)),
         ("HTTP", breakdown(statuses)),
         ("Duration", total.duration.map(percentiles)),
         ("Waiting", total.wait.map(percentiles)),

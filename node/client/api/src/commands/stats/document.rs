@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use protocol::call_stats::OTHER;
 use serde::Deserialize;
 
 use crate::commands::activation::time;
@@ -15,6 +16,8 @@ pub struct Stats {
     source: Option<String>,
     counted_since: Option<u64>,
     truncated: bool,
+    #[serde(default)]
+    overflowed: bool,
     complete_since: u64,
     pub total: Figures,
     pub buckets: Vec<Bucket>,
@@ -111,6 +114,9 @@ impl Stats {
         }
         if !self.knows_http_statuses() {
             lines.push("The host is older than Whisp 0.6, so it does not count a 5xx response as an error.".to_owned());
+        }
+        if self.overflowed {
+            lines.push(format!("Too many functions were called to count each, so some calls are under {OTHER}."));
         }
         if self.truncated {
             let since = time::local(self.complete_since);

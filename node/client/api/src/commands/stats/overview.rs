@@ -2,8 +2,11 @@
 
 use std::cmp::Reverse;
 
+use protocol::call_stats::OTHER;
+use whisp_plan::shell::quote;
+
 use super::document::{Entry, Figures, Stats, count};
-use crate::{commands::table, name::shell_word, output};
+use crate::{commands::table, output};
 
 /// Lists every entry with errors, and `limit` others.
 pub fn paragraphs(stats: &Stats, limit: usize, period_flags: &str) -> Vec<String> {
@@ -30,8 +33,8 @@ pub fn paragraphs(stats: &Stats, limit: usize, period_flags: &str) -> Vec<String
         Some([]) => {}
         Some(_) => notes.push("The total counts the steps of a sequence, and not the sequence itself.".to_owned()),
     }
-    if failing > 0 {
-        let name = shell_word(&entries[0].name);
+    if let Some(worst) = entries[..failing].iter().find(|entry| entry.name != OTHER) {
+        let name = quote(&worst.name);
         notes.push(output::advice(format_args!("For details, run `whisp stats {name} {period_flags}`.")));
     }
     paragraphs.extend((!notes.is_empty()).then(|| notes.join("\n")));

@@ -38,14 +38,17 @@ fn adjacent_steps_with_errors_are_one_period() {
     let stats = stats(&json!({ "buckets": [bucket(0, 1), bucket(1, 1), bucket(2, 0), bucket(3, 1)] }));
     let [a, b, c, d] = [0, 120_000, 180_000, 230_000].map(time::local);
     let periods = format!("{a} {b} 50 2 (4.0%) {c} {d} 25 1 (4.0%)");
-    assert_has(&detail::paragraphs(&stats, "f", "--since 1"), &[&periods, "returned 5xx: 2", "f --errors --since 1`"]);
+    assert_has(&detail::paragraphs(&stats, "f", "--since 1"), &[&periods, "Errors 3 (3.0%)", "f --errors --since 1`"]);
 }
 
 #[test]
 fn figures_from_records_say_so() {
     assert_eq!(stats(&json!({ "source": "counts", "countedSince": 0 })).caveats(), None);
-    let mixed = stats(&json!({ "source": "mixed", "countedSince": 60_000 }));
-    assert_has(mixed.caveats().as_slice(), &[&format!("before {} come from stored records", time::local(60_000))]);
+    let mixed = stats(&json!({ "source": "mixed", "countedSince": 60_000, "overflowed": true }));
+    assert_has(
+        mixed.caveats().as_slice(),
+        &["(other)", &format!("before {} come from stored records", time::local(60_000))],
+    );
 
     let old = stats(&json!({ "total": { "activations": 4, "failures": 1 }, "truncated": true }));
     assert_has(old.caveats().as_slice(), &["These figures come from stored records", "5xx", "truncated"]);
