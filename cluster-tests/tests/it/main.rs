@@ -80,6 +80,7 @@ mod sso;
 mod startup;
 mod state;
 mod state_imports;
+mod statistics;
 mod streaming;
 mod systemd;
 mod throttling;

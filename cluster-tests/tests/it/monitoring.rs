@@ -38,7 +38,9 @@ fn alerts_and_panels_read_what_a_node_exports() {
     let Some(directory) = servers::installed("prometheus") else { return };
     let arguments = vec!["--tls-addr".to_owned(), "127.0.0.1:0".to_owned()];
     let backups = tempfile::tempdir().unwrap();
-    let mut node = TestNode::start(program(), Options { arguments, ..with_backups(backups.path()) });
+    let mut options = Options { arguments, ..with_backups(backups.path()) };
+    options.config.push_str("\n[metrics]\nmax_functions = 10");
+    let mut node = TestNode::start(program(), options);
     wait::until(TIMEOUT, "a backup", || node.metric("whisp_backup_last_success_timestamp_seconds") > 0.0);
     // Some series exist only after the first activation and gateway call.
     let annotations = Some(json!([{ "key": "web-export", "value": true }]));
@@ -46,6 +48,7 @@ fn alerts_and_panels_read_what_a_node_exports() {
     gateway::add(&node.api(), "/shop", "get /items", "echo", "json").expect(200);
     node.api().get("//api/tester/shop/items").expect(200);
     wait::until(TIMEOUT, "the call to be counted", || node.metric("whisp_gateway_calls_total") > 0.0);
+    wait::until(TIMEOUT, "the function's series", || node.metric("whisp_function_calls_total") > 0.0);
 
     let mut prometheus = Prometheus::start(&directory, &[node.address()], &read("alerts.yml"));
     prometheus.pin_time();
@@ -72,6 +75,36 @@ fn alerts_and_panels_read_what_a_node_exports() {
     wait::until(TIMEOUT, "the stopped node to be noticed", || !prometheus.query(&down).is_empty());
 }
 
+#[test]
+fn prometheus_scrapes_a_namespace_with_a_viewers_key_as_the_guide_says() {
+    let Some(directory) = servers::installed("prometheus") else { return };
+    let node = TestNode::start(program(), with_config(""));
+    let api = node.api();
+    api.put_action("echo", "nodejs:20", "echo", ActionOptions::default());
+    api.invoke("echo", &json!({ "simulate": { "after_ms": 70 } })).expect(200);
+    api.invoke("echo", &json!({ "simulate": { "after_ms": 70 }, "error": "no" })).expect(502);
+
+    let guide = read("../../docs/functions/statistics.md");
+    let block = |language: &str| guide.split("```").find_map(|block| block.strip_prefix(language)).unwrap();
+    let key = api.create_key("prometheus", "viewer");
+    let (uuid, secret) = key.split_once(':').unwrap();
+    let config = block("yaml").replace("https", "http").replace("whisp.example.com", &node.address().to_string());
+    let config = config.replace("UUID", uuid).replace("SECRET", secret) + "global: {scrape_interval: 1s}";
+    let prometheus = Prometheus::with_config(&directory, &config, "");
+
+    wait::until(TIMEOUT, "two scrapes", || prometheus.query(block("promql")) == [json!({ "function": "echo" })]);
+    for (series, expected) in [
+        (r#"calls_total{namespace="tester", function="echo", outcome="application_error"}"#, "1"),
+        ("errors_total", "1"),
+        (r#"duration_seconds_bucket{le="0.064"}"#, "0"),
+        (r#"duration_seconds_bucket{le="262.144"}"#, "2"),
+        (r#"duration_seconds_bucket{le="+Inf"}"#, "2"),
+    ] {
+        let samples = prometheus.samples(&format!("last_over_time(whisp_function_{series}[5m])"));
+        assert_eq!(samples[0]["value"][1], expected, "{series}");
+    }
+}
+
 /// The recipient is the example in the documentation of age.
 fn with_backups(directory: &Path) -> Options {
     let recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
@@ -89,7 +122,9 @@ fn check_dashboard(prometheus: &Prometheus) {
         let (selector, label) = arguments.rsplit_once(", ").unwrap();
         assert!(prometheus.query(&expand(selector)).iter().any(|labels| labels[label].is_string()), "{variable}");
     }
-    let panels: Vec<&Value> = items(&dashboard["panels"]).filter(|panel| panel["type"] != "row").collect();
+    let collapsed = items(&dashboard["panels"]).filter_map(|row| row["panels"].as_array()).flatten();
+    let panels: Vec<&Value> =
+        items(&dashboard["panels"]).chain(collapsed).filter(|panel| panel["type"] != "row").collect();
     assert!(!panels.is_empty());
     for target in panels.iter().flat_map(|panel| items(&panel["targets"])) {
         let query = expand(text(&target["expr"]));
@@ -113,11 +148,15 @@ struct Prometheus {
 impl Prometheus {
     /// Starts the server in `directory` with the shipped configuration, at shorter intervals.
     fn start(directory: &Path, targets: &[SocketAddr], alerts: &str) -> Self {
-        let (mut process, address) = (ServerProcess::new("prometheus"), free_address());
         let config = read("prometheus.yml");
         assert!(config.contains("127.0.0.1:3233"));
         let targets = targets.iter().map(ToString::to_string).collect::<Vec<_>>().join(r#"", ""#);
-        process.write("prometheus.yml", config.replace("127.0.0.1:3233", &targets).replace("15s", "1s"));
+        Self::with_config(directory, &config.replace("127.0.0.1:3233", &targets).replace("15s", "1s"), alerts)
+    }
+
+    fn with_config(directory: &Path, config: &str, alerts: &str) -> Self {
+        let (mut process, address) = (ServerProcess::new("prometheus"), free_address());
+        process.write("prometheus.yml", config);
         process.write("alerts.yml", alerts);
         process.spawn(
             Command::new(directory.join("prometheus"))

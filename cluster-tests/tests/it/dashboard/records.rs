@@ -76,6 +76,8 @@ fn statistics_agree_with_the_usage_report_and_searches_with_the_list() {
 
     for (route, cause) in [
         ("stats?step=1", "1 to 500 buckets"),
+        ("stats?limit=5001", "at most 5000"),
+        ("stats?type=rule", "function, sequence"),
         ("stats?step=-1", "'step' was malformed"),
         ("stats?since=2&upto=1", "`since` is after `upto`"),
         ("search?status=bad", "must be success, failure"),
@@ -115,7 +117,7 @@ mod slow {
         let records = 1 + CALLERS * CALLS * (STEPS + 1);
         wait_for_records(&api, records);
 
-        let stats = api.get(&format!("/activationstats?since={}", failed["start"])).expect(200);
+        let stats = api.get(&format!("/activationstats?step=2000&since={}", failed["start"])).expect(200);
         assert!(stats["truncated"] == true && stats["records"] == 50_000 && stats["total"]["failures"] == 0, "{stats}");
         assert!(stats["buckets"][0]["start"].as_u64() >= stats["completeSince"].as_u64());
 

@@ -111,6 +111,22 @@ fn an_incident_stays_open() {
     }
 }
 
+#[test]
+fn statistics_come_from_records_until_the_cluster_is_finalized() {
+    let node = Fixture::of_level(LEVEL).opened_with(options()).start_on_data_dir();
+    let api = node.api();
+    api.put_action("counted", "nodejs:default", "function main() { return {} }", ActionOptions::default());
+    let call_and_read = || {
+        api.invoke_to_record("counted", &json!({}));
+        let stats = api.get("/activationstats?name=counted").expect(200);
+        json!([stats["source"], stats["records"], stats["total"]["activations"]])
+    };
+    assert_eq!(call_and_read(), json!(["records", 1, 1]));
+    assert!(api.get("/metrics").json()["error"].as_str().unwrap().contains("finalize"));
+    finalize(&node);
+    assert_eq!(call_and_read(), json!(["mixed", 1, 2]));
+}
+
 mod slow {
     use super::*;
 

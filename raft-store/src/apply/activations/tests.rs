@@ -1,6 +1,7 @@
 //! Tests of the shard state machine, on an in-memory state.
 
 mod api_usage;
+mod call_stats;
 mod cancel;
 mod departed;
 mod disputed;
