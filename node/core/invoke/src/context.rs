@@ -13,7 +13,8 @@ use std::sync::{
 };
 
 use protocol::{
-    Activation, ActivationStatus, NodeId, RawJson, activation::Response, command::AcceptedWork, task::Task,
+    Activation, ActivationStatus, NodeId, RawJson, activation::Response, call_stats::is_error, command::AcceptedWork,
+    task::Task,
 };
 use raft_store::Space;
 use tokio::{
@@ -190,8 +191,15 @@ impl Context {
             tracer.activation(&Lineage::of(work), record);
         }
         let response = &record.response;
+        let status = match response.status {
+            // A web action has returned a 5xx.
+            ActivationStatus::Success if level == StoreLevel::StoreFailures && is_error(record) => {
+                ActivationStatus::ApplicationError
+            }
+            status => status,
+        };
         // A rollout or a client waits for the outcome of a task.
-        let stores = self.wants_record(level, work, response.status) || Task::of(record).is_some();
+        let stores = self.wants_record(level, work, status) || Task::of(record).is_some();
         if !stores {
             self.meter.add(record);
         }
