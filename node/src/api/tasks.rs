@@ -41,7 +41,7 @@ struct TaskRequest {
 
 impl TaskRequest {
     /// The error is a clause.
-    fn into_spec(self) -> Result<TaskSpec, String> {
+    fn into_spec(self, is_interactive: bool) -> Result<TaskSpec, String> {
         check_command(&self.command)?;
         self.timeout_ms.map_or(Ok(()), check_task_timeout)?;
         Ok(TaskSpec {
@@ -49,6 +49,7 @@ impl TaskRequest {
             command: self.command,
             timeout: self.timeout_ms.map(Duration::from_millis),
             retries: tasks::retry_policy(self.retries)?,
+            is_interactive,
         })
     }
 }
@@ -71,7 +72,7 @@ pub(super) async fn route(
     }
 }
 
-/// `POST`: 202 · 400 · 404 · 409 no version serves · 422 the idempotency key had another body · 429.
+/// `POST ?interactive=`: 202 · 400 · 404 · 409 no version serves · 422 the idempotency key had another body · 429.
 async fn submit(call: &Call, body: &mut Body) -> Result<HttpResponse, ApiError> {
     let (invoker, namespace) = (&call.state.invoker, &call.caller.namespace);
     call.state.groups.require_level(FeatureLevel::OPERATIONS, "Tasks need")?;
@@ -81,8 +82,10 @@ async fn submit(call: &Call, body: &mut Body) -> Result<HttpResponse, ApiError> 
     let body = body.json(namespace, MAX_BODY).await?;
     let request: TaskRequest = serde_json::from_str(body.text()?).map_err(ApiError::malformed)?;
     let name = app_name(call, &request.app)?;
-    let spec =
-        request.into_spec().map_err(|cause| ApiError::bad_request(format!("The task is not valid: {cause}.")))?;
+    let is_interactive = call.query.parsed("interactive", "true or false")?.unwrap_or(false);
+    let spec = request
+        .into_spec(is_interactive)
+        .map_err(|cause| ApiError::bad_request(format!("The task is not valid: {cause}.")))?;
     let keyed = KeyedRequest::of(call, "tasks", &name, body.text()?)?;
     if let Some(keyed) = &keyed
         && let Some(earlier) = keyed.earlier().await?

@@ -16,6 +16,7 @@ use crate::call_chain::CallChain;
 
 const CHAIN_SEPARATOR: &str = "~whisp~";
 const TIME_SEPARATOR: char = '@';
+const INTERACTIVE_SUFFIX: &str = "-interactive";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Lineage<'a> {
@@ -90,6 +91,16 @@ impl<'a> Lineage<'a> {
     pub(crate) fn scheduled_time(&self) -> Option<&'a str> {
         Some(self.id.split_once(TIME_SEPARATOR)?.1)
     }
+
+    /// Whether a task has an [`interactive_id`].
+    pub(crate) fn is_interactive(&self) -> bool {
+        self.id.ends_with(INTERACTIVE_SUFFIX)
+    }
+}
+
+/// The transaction ID of a task whose client follows its output.
+pub(crate) fn interactive_id(task: ActivationId) -> String {
+    format!("{task}{INTERACTIVE_SUFFIX}")
 }
 
 /// The transaction ID of a schedule's run.

@@ -38,6 +38,8 @@ pub struct TaskSpec {
     /// `None` for the app's own time limit for tasks.
     pub timeout: Option<Duration>,
     pub retries: Option<RetryPolicy>,
+    /// Its client follows the output, and so sees a failure unless it leaves first.
+    pub is_interactive: bool,
 }
 
 /// The policy of a task that runs again up to `retries` times.

@@ -109,7 +109,9 @@ impl Run {
 
         let command = shell_command(&self.command);
         let body = json!({ "app": name, "command": command, "timeoutMs": self.timeout, "retries": self.retries });
-        let reply = host.client.post(&route(host), &body).map_err(|error| match error {
+        // Earlier releases refuse an unknown member of the body.
+        let route = route(host).query("interactive", !self.detach);
+        let reply = host.client.post(&route, &body).map_err(|error| match error {
             whisp_client::Error::Unreachable(_) => {
                 error.context(format_args!("the task may have started, so check `whisp app tasks {}`", quote(name)))
             }

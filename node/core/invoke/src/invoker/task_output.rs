@@ -59,6 +59,10 @@ impl Invoker {
                 return Ok(Some((task, page)));
             }
             tokio::time::sleep(FULL_PAUSE).await;
+            // The task's node takes each read as a sign that the client is still there.
+            if task.node.is_some() {
+                return Ok(Some((task, page)));
+            }
         }
     }
 

@@ -24,6 +24,7 @@ use crate::{
     InvocationError,
     context::DetachOnDrop,
     job::Job,
+    lineage::interactive_id,
     tasks::{TaskSpec, TaskSummary},
 };
 
@@ -78,7 +79,13 @@ impl Invoker {
         if known.map_err(|error| InvocationError::NotRecorded(error.to_string()))?.is_some() {
             return Ok(());
         }
-        let spec = TaskSpec { process: RELEASE.to_owned(), command: command.to_owned(), timeout: None, retries: None };
+        let spec = TaskSpec {
+            process: RELEASE.to_owned(),
+            command: command.to_owned(),
+            timeout: None,
+            retries: None,
+            is_interactive: false,
+        };
         let NewTask { job, app, .. } = self.new_task(caller, app, id, spec);
         DetachOnDrop::new(Arc::clone(&self.0.backlog).accept_repeatable(job, app), &self.0.context.tasks).await
     }
@@ -99,7 +106,7 @@ impl Invoker {
     }
 
     fn new_task(&self, caller: &Identity, app: &ResolvedAction, id: ActivationId, spec: TaskSpec) -> NewTask {
-        let TaskSpec { process, command, timeout, retries } = spec;
+        let TaskSpec { process, command, timeout, retries, is_interactive } = spec;
         let timeout_ms = timeout.unwrap_or_else(|| app.processes.task_timeout()).as_millis() as u64;
         let task = Arc::new(Task { process, command, timeout_ms });
         let work = AcceptedWork {
@@ -110,7 +117,7 @@ impl Invoker {
             subject: caller.subject.clone(),
             namespace: caller.namespace.clone(),
             key_uuid: caller.uuid.clone(),
-            transaction_id: id.to_string(),
+            transaction_id: if is_interactive { interactive_id(id) } else { id.to_string() },
             arguments: String::new(),
             init_env: Vec::new(),
             cause: None,

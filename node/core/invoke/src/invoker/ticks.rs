@@ -74,6 +74,7 @@ impl Invoker {
         };
         let incarnation = Incarnation::read(&context.entities, name).await.map_err(refusal)?;
         let task = TaskSpec {
+            is_interactive: false,
             process: schedule.process(),
             command: schedule.settings.command.clone(),
             timeout: schedule.settings.timeout_ms.map(Duration::from_millis),

@@ -22,6 +22,8 @@ const CAPACITY: usize = 8 << 20;
 const MAX_LAG: usize = 1 << 20;
 /// A follower that has not read for this long no longer slows the command down.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// A follower asks every 2 s, so one that has not for this long will not see the end of its task.
+const ATTENDANCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The memory that a chunk takes besides its bytes.
 const CHUNK_OVERHEAD: usize = 96;
 /// A write is appended to the previous chunk while that is smaller and younger than this.
@@ -128,6 +130,15 @@ impl TaskOutput {
     /// Waits until a follower has all the output so far.
     pub async fn delivered(&self) {
         self.until(|buffer| buffer.read == buffer.written).await;
+    }
+
+    /// Ends the output, and returns whether a follower then asks for more. A read in progress proves nothing, because
+    /// its client may have left.
+    pub async fn close_and_await_follower(&self) -> bool {
+        let last_read = self.read_at();
+        self.close();
+        let next_read = self.until(|buffer| buffer.read_at > last_read);
+        tokio::time::timeout_at(last_read + ATTENDANCE_TIMEOUT, next_read).await.is_ok()
     }
 
     /// Calls `hold` with true when the follower falls behind, and with false when it has caught up or left.

@@ -92,7 +92,10 @@ pub(crate) async fn run(
     let (output, app_deleted) = (registration.output.clone(), registration.app_deleted.clone());
     let run = TaskRun { context, launcher, tasks, job, task, app, active, output, app_deleted };
     let outcome = run.supervise(lease).await;
-    let record = run.record(&outcome, start_ms).await;
+    let mut record = run.record(&outcome, start_ms).await;
+    if run.is_attended_failure(&record.response).await {
+        record.annotations.set(annotation::ATTENDED, true);
+    }
     if let Some(logs) = &launcher.context.logs {
         logs.flush(context.space().was_short()).await;
     }
@@ -189,6 +192,19 @@ impl TaskRun<'_> {
             if matches!(standing, Ok(Standing::Blocked | Standing::Deleted)) {
                 return StopReason::UserRemoved;
             }
+        }
+    }
+
+    /// Whether the task has failed, and its client is there to see that.
+    async fn is_attended_failure(&self, response: &Response) -> bool {
+        let has_failed = response.status != ActivationStatus::Success && !response.is_cancelled();
+        if !has_failed || !Lineage::of(&self.job.work).is_interactive() {
+            return false;
+        }
+        tokio::select! {
+            biased;
+            is_followed = self.output.close_and_await_follower() => is_followed,
+            _ = self.tasks.shutdown_deadline() => false,
         }
     }
 

@@ -72,3 +72,21 @@ fn a_record_has_the_last_lines_and_says_if_they_are_not_the_whole_output() {
     output.write(Stream::Stdout, b"\xff");
     assert!(recorded(&output, 1000).has_gap);
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_read_after_the_end_shows_that_the_follower_is_still_there() {
+    for reads_again in [false, true] {
+        let output = TaskOutput::open();
+        let follower = async {
+            output.read(OutputRead { offset: 0, sets_pace: true }, Duration::from_secs(2)).await;
+            if reads_again {
+                read(&output, 0).await;
+            }
+        };
+        let end = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            output.close_and_await_follower().await
+        };
+        assert_eq!(tokio::join!(follower, end).1, reads_again);
+    }
+}
