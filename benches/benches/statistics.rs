@@ -78,7 +78,12 @@ async fn fill(groups: &Groups, namespace: &EntityName, now_ms: u64) -> anyhow::R
             (key, calls(length_ms / MINUTE_MS * CALLS_PER_MINUTE, age_ms + function as u64))
         };
         batch.sequence += 1;
-        let op = ShardOp::AddCalls(Arc::new(AddCalls { session, batch, rows: (0..FUNCTIONS).map(row).collect() }));
+        let op = ShardOp::AddCalls(Arc::new(AddCalls {
+            session,
+            batch,
+            rows: (0..FUNCTIONS).map(row).collect(),
+            direct: Vec::new(),
+        }));
         let reply = groups.propose_shard(groups.shard_of(namespace), op).await?;
         ensure!(reply == ShardReply::Accepted, "the shard replied {reply:?}");
         age_ms += length_ms;

@@ -1,4 +1,4 @@
-//! Turns failures into [incidents](protocol::incident) and notices (decision 0054). Shards count failed work by
+//! Turns failures into [incidents](protocol::incident) and notices (decision 0054). Shards count failed work and calls by
 //! themselves. `notifications.rs` and the feed of incidents deliver the notices.
 //!
 //! | module | job |
@@ -6,6 +6,7 @@
 //! | `assessment` | says whether a subject is failing |
 //! | `problems` | maps the cluster's problems to incidents |
 //! | `survey` | on every node, opens incidents for what looks wrong there |
+//! | `rules` | finds the rules that cannot invoke their action |
 //! | `signatures` | opens and ends the incidents of webhooks that refuse their senders |
 //! | `announcer` | on a shard's leader, ends incidents and has them announced |
 //! | `flapping` | recognizes a short problem that keeps returning |
@@ -16,6 +17,7 @@ mod assessment;
 mod flapping;
 mod mask;
 mod problems;
+mod rules;
 mod signatures;
 mod survey;
 

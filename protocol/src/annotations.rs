@@ -31,6 +31,9 @@ pub const FEED: &str = "feed";
 pub const EXEC: &str = "exec";
 /// Action: its retry policy.
 pub const RETRY: &str = "retry";
+/// Action: how many of its calls must fail to open an incident. See [`crate::incident::threshold`].
+#[doc(hidden)]
+pub const FAILURE_ALERT: &str = "failure-alert";
 /// Action: how many earlier versions are kept.
 pub const KEEP_VERSIONS: &str = "keep-versions";
 /// Action: how many initialized containers the cluster keeps for it.

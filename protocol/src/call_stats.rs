@@ -18,6 +18,7 @@ pub use self::{
 use crate::{
     Activation, ActivationStatus, EntityName, SessionId,
     entity::SemVer,
+    incident::window::DirectCalls,
     level::FeatureLevel,
     task::annotation::{SKIPPED, TASK},
     usage::BatchId,
@@ -156,6 +157,7 @@ pub struct AddCalls {
     pub batch: BatchId,
     /// By minute.
     pub rows: Vec<(CallKey, CallCounts)>,
+    pub direct: Vec<DirectCalls>,
 }
 
 /// The status that the visitor got, if `record` is of a web request.

@@ -6,10 +6,12 @@
 pub mod error_text;
 #[cfg(test)]
 mod tests;
+pub mod threshold;
+pub mod window;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ActivationId, EntityName};
+use crate::{ActivationId, EntityName, FullyQualifiedName, level::FeatureLevel};
 
 /// Per namespace. Further subjects share one incident of their kind, named [`OVERFLOW`].
 pub const MAX_INCIDENTS: u32 = 500;
@@ -41,6 +43,10 @@ pub enum IncidentKind {
     Worker,
     Notification,
     Cluster,
+    /// From feature level 6, like the next.
+    Rule,
+    /// The calls whose callers wait for the result. See [`window`].
+    Calls,
 }
 
 /// The subject of an incident.
@@ -140,13 +146,44 @@ pub enum IncidentOp {
 
 impl IncidentKind {
     /// By their numbers in stored keys.
-    pub const ALL: [Self; 7] =
-        [Self::Work, Self::Rollout, Self::Feed, Self::App, Self::Worker, Self::Notification, Self::Cluster];
+    pub const ALL: [Self; 9] = [
+        Self::Work,
+        Self::Rollout,
+        Self::Feed,
+        Self::App,
+        Self::Worker,
+        Self::Notification,
+        Self::Cluster,
+        Self::Rule,
+        Self::Calls,
+    ];
+
+    pub fn required_level(self) -> FeatureLevel {
+        if self < Self::Rule { FeatureLevel::INCARNATIONS } else { FeatureLevel::RELEASE_0_6 }
+    }
+
+    /// Whether the subject is an action, and the message a part of its result.
+    pub fn is_about_activations(self) -> bool {
+        matches!(self, Self::Work | Self::Calls)
+    }
+}
+
+impl IncidentOp {
+    pub fn required_level(&self) -> FeatureLevel {
+        let (Self::Observe { key, .. } | Self::Advance { key, .. }) = self;
+        key.kind.required_level()
+    }
 }
 
 impl IncidentKey {
     pub fn new(namespace: &EntityName, kind: IncidentKind, name: &str) -> Self {
         Self { namespace: namespace.clone(), kind, name: name.to_owned(), process: None }
+    }
+
+    /// The entity that has the name.
+    pub fn entity(&self) -> Option<FullyQualifiedName> {
+        let own = format!("{}/{}", self.namespace, self.name);
+        FullyQualifiedName::parse(self.name.strip_prefix('/').unwrap_or(&own)).ok()
     }
 
     /// Reads `namespace/name`, which `#process` may follow.
@@ -174,6 +211,11 @@ impl Finding {
 impl Incident {
     pub fn is_open(&self) -> bool {
         self.count > 0 && self.ended_ms.is_none()
+    }
+
+    /// Whether its people were told of a failure, and not yet of the recovery.
+    pub fn is_announced(&self) -> bool {
+        self.announced_ms.is_some()
     }
 
     /// Whether it has failures that will be announced even if it ends now.

@@ -241,7 +241,8 @@ impl ShardOp {
             Self::Keyed(_) | Self::Withdraw { .. } | Self::ExpireKeys => Feature::IdempotencyKeys.required_level(),
             Self::Cancel(_) => Feature::Cancellation.required_level(),
             Self::ForgetSessions(_) | Self::AddCalls(_) => FeatureLevel::RELEASE_0_6,
-            Self::Incident(_) | Self::Map(_) => FeatureLevel::INCARNATIONS,
+            Self::Incident(op) => op.required_level(),
+            Self::Map(_) => FeatureLevel::INCARNATIONS,
             Self::Purge(_) | Self::Kv(_) => FeatureLevel::APPLICATIONS,
             Self::Fire(_) | Self::AcceptStep(_) | Self::Advance(_) => FeatureLevel::PROGRAMMING_MODEL,
         }

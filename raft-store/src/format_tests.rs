@@ -19,9 +19,9 @@ use crate::{
         encode_entry,
     },
     key_spaces::{
-        ByName, ByStart, CountKey, Counts, DeadLetterOrdering, Fences, Holders, IncidentSummaries, IncidentSummary,
-        Incidents, KeySpace, List, ListKey, LogParts, MapExpiries, MapFailures, MapInputs, MapItem, MapItems,
-        MapOutcomes, MapTemplates, MapUsages, Maps, Notices, OrderEntries, OrderEntry, OrderLinks, OrderList,
+        ByName, ByStart, CallWindows, CountKey, Counts, DeadLetterOrdering, Fences, Holders, IncidentSummaries,
+        IncidentSummary, Incidents, KeySpace, List, ListKey, LogParts, MapExpiries, MapFailures, MapInputs, MapItem,
+        MapItems, MapOutcomes, MapTemplates, MapUsages, Maps, Notices, OrderEntries, OrderEntry, OrderLinks, OrderList,
         OrderLists, PackageList, RecordValue, Records, Replies, SessionRecord, Sessions, StoredValue, UnfinishedSpace,
         UnfinishedTasks, UnfinishedValue, Values, current_generation_key, generation_prefix, log_key,
     },
@@ -237,6 +237,7 @@ fn keys() {
     key::<DeadLetterOrdering>(id(), "5230313233343536373839616263646566");
     let incident = IncidentKey::parse(IncidentKind::Worker, "ns/a#p").unwrap();
     key::<Incidents>(incident, "5800026e7304000161000170");
+    key::<CallWindows>(IncidentKey::parse(IncidentKind::Calls, "ns/a").unwrap(), "7800026e73080001610000");
     key::<Notices>((name("ns"), 7), "5900026e730000000000000007");
     key::<IncidentSummaries>(name("ns"), "5a6e73");
     key::<Maps>((name("ns"), id()), "6000026e73cfcecdcccbcac9c8c7c69e9d9c9b9a99");

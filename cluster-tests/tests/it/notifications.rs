@@ -1,5 +1,7 @@
 //! Failures reach a webhook and the feed of incidents.
 
+mod calls;
+
 use std::net::Ipv4Addr;
 
 use cluster_tests::{
@@ -25,6 +27,39 @@ fn add_receiver(api: &Api) -> NotificationReceiver {
 
 fn wait_for_refusal(api: &Api) {
     wait::until(TIMEOUT, "a refused delivery", || api.get("/notifications").json()[0]["error"].is_string());
+}
+
+/// `expected` has the kind, the name and the count of each open incident, in order.
+#[track_caller]
+fn wait_for_incidents(api: &Api, expected: &[&str]) {
+    wait::eventually(TIMEOUT, &format!("the incidents {expected:?}"), || {
+        let listed = api.get("/incidents").json();
+        let label = |incident: &Value| format!("{} {}", label_of(incident), incident["count"]);
+        let mut open: Vec<String> = listed.as_array().ok_or(listed.clone())?.iter().map(label).collect();
+        open.sort();
+        if open == expected { Ok(()) } else { Err(listed) }
+    });
+}
+
+#[test]
+fn a_rule_whose_action_is_gone_is_an_incident_until_either_is_mended() {
+    let node = start("");
+    let api = node.api();
+    put(&api, "mail", Value::Null, json!({}));
+    api.put("/triggers/orders", &json!({})).expect(200);
+    for rule in ["deleted", "disabled", "kept"] {
+        api.put_rule(rule, "orders", "mail");
+    }
+    api.delete("/actions/mail").expect(200);
+    wait_for_incidents(&api, &["rule deleted 1", "rule disabled 1", "rule kept 1"]);
+    let message = "The action /tester/mail does not exist. The rule drops the events of the trigger orders.";
+    assert_eq!(api.get("/incidents").expect(200)[0]["message"], message);
+
+    api.delete("/rules/deleted").expect(200);
+    assert_eq!(api.post("/rules/disabled", &json!({ "status": "inactive" })).status, 200);
+    wait_for_incidents(&api, &["rule kept 1"]);
+    put(&api, "mail", Value::Null, json!({}));
+    wait_for_incidents(&api, &[]);
 }
 
 #[test]
@@ -67,7 +102,9 @@ fn final_failures_arrive_once_without_secrets_and_a_failing_handler_causes_no_lo
         assert!(!shown.contains(URL_TOKEN), "{shown}");
     }
     api.delete(&format!("/actions/{HANDLER}")).expect(200);
-    wait::until(TIMEOUT, "a deleted action's incident to end", || api.get("/incidents").json() == json!([]));
+    let has_failed_work =
+        || api.get("/incidents").expect(200).as_array().unwrap().iter().any(|it| it["kind"] == "work");
+    wait::until(TIMEOUT, "a deleted action's incident to end", || !has_failed_work());
 }
 
 #[test]

@@ -1,10 +1,7 @@
 //! `…/incidents` and `…/notifications`: what is failing, and who is told. Not in OpenWhisk.
 
 use actix_web::{HttpResponse, http::Method};
-use protocol::{
-    ByteSize, EntityName, ErrorCode,
-    incident::{Finding, IncidentKind},
-};
+use protocol::{ByteSize, EntityName, ErrorCode, incident::Finding};
 use whisp_entities::{EntityError, auth::Role};
 use whisp_feeds::sources::incidents::incident_json;
 
@@ -29,9 +26,9 @@ pub async fn incidents(call: &Call, namespace: EntityName) -> Result<HttpRespons
             incidents::observe(groups, key, Finding::Dismissed).await?;
         }
     }
-    // The message of failed work is part of its result.
+    // Viewers may not read results.
     for (_, incident) in
-        open.iter_mut().filter(|(key, _)| key.kind == IncidentKind::Work && call.access.role < Role::Invoker)
+        open.iter_mut().filter(|(key, _)| key.kind.is_about_activations() && call.access.role < Role::Invoker)
     {
         incident.message.clear();
     }

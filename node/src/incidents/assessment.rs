@@ -3,10 +3,10 @@
 use protocol::{
     ErrorCode, FullyQualifiedName,
     app::processes::SCHEDULE,
-    incident::{Finding, IncidentKey, IncidentKind, OVERFLOW, RETENTION_MS},
+    incident::{Finding, IncidentKey, IncidentKind, OVERFLOW, RETENTION_MS, threshold::FailureThreshold},
 };
 use whisp_admin_api::Problem;
-use whisp_base::clock;
+use whisp_base::{background, clock};
 use whisp_cluster::raft::Groups;
 use whisp_entities::{
     Entities, EntityError,
@@ -15,7 +15,7 @@ use whisp_entities::{
 use whisp_feeds::Feeds;
 use whisp_invoke::apps::Apps;
 
-use super::problems;
+use super::{problems, rules};
 use crate::{admin::problems::Diagnosis, notifications::Notifier};
 
 /// The parts of the node that know what is failing.
@@ -32,7 +32,7 @@ pub(crate) struct IncidentSources {
 impl IncidentSources {
     /// The findings about `key`, oldest first. There are none if its state is unknown.
     pub(super) async fn assess(&self, key: &IncidentKey) -> Result<Vec<Finding>, EntityError> {
-        let finding = match (key.kind, entity_of(key)) {
+        let finding = match (key.kind, key.entity()) {
             _ if key.name == OVERFLOW => None,
             (IncidentKind::Feed, _) => self.feeds.assess(key).await?,
             (IncidentKind::Notification, _) => Some(self.notifier.assess(key).await?),
@@ -41,6 +41,8 @@ impl IncidentSources {
             (IncidentKind::Rollout, Some(app)) => return self.rollouts(&app).await,
             (IncidentKind::App, Some(app)) => self.apps.assess_server(&app).await?,
             (IncidentKind::Worker, Some(app)) => Some(self.apps.assess_workers(&app).await?),
+            (IncidentKind::Rule, Some(rule)) => Some(rules::assess(&self.entities, rule).await?),
+            (IncidentKind::Calls, Some(action)) => self.calls(key, &action).await?,
             (_, None) => None,
         };
         Ok(Vec::from_iter(finding))
@@ -64,6 +66,18 @@ impl IncidentSources {
         Ok(self.feeds.app_schedules(action).await?.iter().all(|status| status.schedule.name != name))
     }
 
+    /// Only the shard's leader asks, because the shard opens these incidents itself.
+    async fn calls(&self, key: &IncidentKey, action: &FullyQualifiedName) -> Result<Option<Finding>, EntityError> {
+        let threshold = match self.entities.resolve(&key.namespace, action).await {
+            Err(EntityError::Refused(..)) => None,
+            current => FailureThreshold::of(&current?.action.annotations),
+        };
+        let Some(threshold) = threshold else { return Ok(Some(Finding::Dismissed)) };
+        let (shard, key) = (self.groups.store().shard(self.groups.shard_of(&key.namespace)), key.clone());
+        let window = background::blocking(move || shard.call_window(&key)).await?;
+        Ok(window.has_recovered(threshold, clock::unix_ms()).then_some(Finding::Healthy))
+    }
+
     async fn rollouts(&self, app: &FullyQualifiedName) -> Result<Vec<Finding>, EntityError> {
         let rollouts = self.entities.rollouts(app).await?;
         if rollouts.is_empty() {
@@ -85,9 +99,4 @@ impl IncidentSources {
         }
         Ok(findings)
     }
-}
-
-pub(super) fn entity_of(key: &IncidentKey) -> Option<FullyQualifiedName> {
-    let own = format!("{}/{}", key.namespace, key.name);
-    FullyQualifiedName::parse(key.name.strip_prefix('/').unwrap_or(&own)).ok()
 }

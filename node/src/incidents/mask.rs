@@ -14,8 +14,6 @@ use whisp_entities::{
     secrets::{SecretName, sensitive_values},
 };
 
-use super::assessment::entity_of;
-
 const MAX_SHOWN_BYTES: usize = 400;
 /// A longer run of letters and digits may be a key. An activation's ID has this many.
 const MAX_WORD_BYTES: usize = 32;
@@ -52,7 +50,7 @@ async fn current_values(entities: &Entities, key: &IncidentKey) -> Result<Vec<St
     };
     let mut values = background::blocking(read).await?;
 
-    let Some(name) = entity_of(key) else { return Ok(values) };
+    let Some(name) = key.entity() else { return Ok(values) };
     let action = match entities.resolve(&key.namespace, &name).await {
         Err(EntityError::Refused(..)) => return Ok(values),
         action => action?,

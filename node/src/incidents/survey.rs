@@ -18,7 +18,7 @@ use whisp_base::background::{self, Changes, PassError, WorkQueue, loops::INCIDEN
 use whisp_cluster::raft::Groups;
 use whisp_entities::{EntityError, scales::Scale};
 
-use super::{CONCURRENT_CHECKS, IncidentSources, LEVEL, observe, operators, problems};
+use super::{CONCURRENT_CHECKS, IncidentSources, LEVEL, observe, operators, problems, rules::RuleWatch};
 
 const INTERVAL: Duration = Duration::from_secs(3);
 /// An outage is reported again, so that its incident has the latest cause.
@@ -29,8 +29,9 @@ pub(super) struct Survey {
     /// When each suspect is assessed next.
     suspects: BTreeMap<IncidentKey, Instant>,
     changed_rollouts: WorkQueue<IncidentKey>,
-    /// A change waits here until this node leads its shard, so a failover loses no failed rollout.
-    unreported_rollouts: BTreeSet<IncidentKey>,
+    rules: RuleWatch,
+    /// A changed rollout or rule waits here until this node leads its shard, so a failover loses no failure.
+    unreported: BTreeSet<IncidentKey>,
 }
 
 impl Survey {
@@ -39,7 +40,8 @@ impl Survey {
             MetaKey::Document(Table::APP_ROLLOUTS, app) => IncidentKey::parse(IncidentKind::Rollout, app),
             _ => None,
         });
-        Self { sources, suspects: BTreeMap::new(), changed_rollouts, unreported_rollouts: BTreeSet::new() }
+        let rules = RuleWatch::new(&sources.groups);
+        Self { sources, suspects: BTreeMap::new(), changed_rollouts, rules, unreported: BTreeSet::new() }
     }
 
     pub async fn run(&mut self) {
@@ -49,6 +51,7 @@ impl Survey {
             if Instant::now() >= next_full_pass {
                 // This also forgets deleted apps.
                 self.changed_rollouts.request_full_pass();
+                self.rules.request_full_pass();
                 next_full_pass = Instant::now() + background::FULL_PASS_INTERVAL;
             }
             if self.sources.groups.has_level(LEVEL) {
@@ -60,21 +63,23 @@ impl Survey {
     async fn pass(&mut self) {
         let sources = &self.sources;
         match self.changed_rollouts.take() {
-            Changes::Keys(keys) => self.unreported_rollouts.extend(keys),
+            Changes::Keys(keys) => self.unreported.extend(keys),
             Changes::Unknown => {
-                self.unreported_rollouts = INCIDENT_SURVEY.retry(|| all_rollouts(&sources.groups)).await
+                self.unreported.retain(|key| key.kind != IncidentKind::Rollout);
+                self.unreported.extend(INCIDENT_SURVEY.retry(|| all_rollouts(&sources.groups)).await);
             }
         }
+        self.unreported.extend(self.rules.take(&sources.groups, &sources.entities).await);
         let found = INCIDENT_SURVEY.retry(|| find_suspects(sources)).await;
         self.suspects.retain(|key, _| found.contains(key));
 
         let now = Instant::now();
         let outages = self.suspects.iter().filter(|(_, next)| **next <= now).map(|(key, _)| key);
-        let rollouts = self.unreported_rollouts.iter().filter(|key| leads(&sources.groups, &key.namespace));
-        let checks: Vec<_> = outages.chain(rollouts).map(|key| report(sources, key.clone())).collect();
+        let changed = self.unreported.iter().filter(|key| leads(&sources.groups, &key.namespace));
+        let checks: Vec<_> = outages.chain(changed).map(|key| report(sources, key.clone())).collect();
         let reported: Vec<_> = stream::iter(checks).buffer_unordered(CONCURRENT_CHECKS).collect().await;
         for key in reported.into_iter().flatten() {
-            if !self.unreported_rollouts.remove(&key) {
+            if !self.unreported.remove(&key) {
                 self.suspects.insert(key, now + REPEAT_INTERVAL);
             }
         }

@@ -2,7 +2,7 @@
 
 use protocol::{
     EntityName,
-    incident::{IncidentKind, Notice, NoticePage, NoticeStatus, shorten},
+    incident::{IncidentKey, IncidentKind, Notice, NoticePage, NoticeStatus, OVERFLOW, shorten},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -154,13 +154,29 @@ fn lines(Notice { status, key, incident, .. }: &Notice) -> String {
         let advice = if key.kind == IncidentKind::Work { NOT_REPEATED } else { "" };
         return format!("\nRECOVERED: {summary}{advice}");
     }
-    let details = incident.activation.map(|id| format!("\n  whisp activation get {id}")).unwrap_or_default();
-    format!("\nFAILING: {summary}\n  {}{details}", incident.message)
+    let mut lines = format!("\nFAILING: {summary}\n  {}", incident.message);
+    lines.extend(incident.activation.map(|id| format!("\n  whisp activation get {id}")));
+    lines.extend(commands(key).iter().map(|command| format!("\n  {command}")));
+    lines
+}
+
+/// The commands that say more about the subject.
+fn commands(key: &IncidentKey) -> Vec<String> {
+    // Another namespace's action is listed without that namespace.
+    let name = key.name.strip_prefix('/').and_then(|path| path.split_once('/')).map_or(&*key.name, |(_, name)| name);
+    // Of the characters that a name can have, a shell interprets only these.
+    let name = if name.contains([' ', '&']) { format!("\"{name}\"") } else { name.to_owned() };
+    match key.kind {
+        _ if key.name == OVERFLOW => Vec::new(),
+        IncidentKind::Calls => vec![format!("whisp activation list {name} --errors"), format!("whisp stats {name}")],
+        IncidentKind::Rule => vec![format!("whisp rule get {name}")],
+        _ => Vec::new(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use protocol::incident::{Incident, IncidentKey};
+    use protocol::incident::Incident;
 
     use super::{MessageFormat::*, *};
 
@@ -202,6 +218,13 @@ mod tests {
         let both = body_for(&page, Webhook, "https://example.logic.azure.com");
         assert_eq!((&both["attachments"], &both["events"][0]["name"]), (attachments, &json!("mail")));
         assert_eq!(body(&page, Webhook).get("attachments"), None);
+    }
+
+    #[test]
+    fn a_name_is_one_word_of_its_command() {
+        let last = |path| commands(&IncidentKey::parse(IncidentKind::Calls, path).unwrap()).pop().unwrap_or_default();
+        let shown = ["shop/a&b c", "shop//bank/cards/pay", "shop/*"].map(last);
+        assert_eq!(shown, [r#"whisp stats "a&b c""#, "whisp stats cards/pay", ""]);
     }
 
     #[test]

@@ -4,7 +4,10 @@ use protocol::{
     app::processes::AppProcesses,
     built::BuildRecord,
     command::{ShardOp, ShardReply},
-    incident::{IncidentKind, NoticeStatus},
+    incident::{
+        IncidentKind, NoticeStatus,
+        window::{CallWindow, DirectCalls},
+    },
     map::{MapChange, MapRefusal, MapState, query::MapQuery},
     peer::leader::{Found, Query},
 };
@@ -27,6 +30,8 @@ fn maps_are_frozen() {
 fn incidents_are_frozen() {
     assert_sample::<Vec<ShardOp>>("incident-ops");
     assert_sample::<Vec<IncidentKind>>("incident-kinds");
+    assert_sample::<DirectCalls>("direct-calls");
+    assert_sample::<CallWindow>("call-window");
     assert_sample::<Vec<NoticeStatus>>("notice-statuses");
     assert_sample::<Vec<Query>>("incident-queries");
     assert_sample::<Vec<Found>>("incident-answers");

@@ -1,7 +1,7 @@
 //! The incidents of a shard's namespaces, and their logs of notices.
 
 use protocol::{
-    incident::{Incident, IncidentKey, IncidentKind, Notice},
+    incident::{Incident, IncidentKey, IncidentKind, Notice, window::CallWindow},
     names::EntityName,
 };
 use serde::{Deserialize, Serialize};
@@ -26,6 +26,9 @@ key_space!(
     /// Exists from a namespace's first incident until its purge.
     IncidentSummaries = 0x5a: EntityName => IncidentSummary,
     |key, out| out.rest(key.as_str()), |from| EntityName::new(from.rest()?).ok());
+key_space!(
+    /// The recent direct calls of each action, under the key of the incident that they would open.
+    CallWindows = 0x78: IncidentKey => CallWindow, |key, out| write_key(key, out), |from| read_key(from));
 
 fn write_key(key: &IncidentKey, out: &mut KeyWriter) {
     out.text(key.namespace.as_str()).u8(key.kind as u8).text(&key.name);

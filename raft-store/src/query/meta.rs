@@ -1,6 +1,7 @@
 //! Reads of the group `meta`.
 
 use std::{
+    collections::BTreeSet,
     ops::ControlFlow,
     sync::{Arc, atomic::Ordering},
 };
@@ -99,6 +100,18 @@ impl MetaReader {
     ) -> Result<u64, StoreError> {
         let key = CountKey { namespace: namespace.clone(), collection, package: package.cloned() };
         Ok(apply::get::<Counts>(&self.frozen(), &key)?.unwrap_or(0))
+    }
+
+    /// The namespaces that have entities in `collection`.
+    #[doc(hidden)]
+    pub fn namespaces_with(&self, collection: Collection) -> Result<BTreeSet<EntityName>, StoreError> {
+        let mut namespaces = BTreeSet::new();
+        scan_prefix(&self.frozen(), &[Counts::NUMBER], &mut |key, _| {
+            let key = apply::key::<Counts>(key)?;
+            namespaces.extend((key.collection == collection).then_some(key.namespace));
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(namespaces)
     }
 
     /// Visits all subjects by name.

@@ -16,7 +16,7 @@ use protocol::{
     cancel::{Active, ActiveQuery, ActiveState},
     feed::{FeedId, FeedState},
     idempotency::{Binding, KeyDigest, Outcome},
-    incident::{Incident, IncidentKey, NoticePage},
+    incident::{Incident, IncidentKey, NoticePage, window::CallWindow},
     kv,
     level::FeatureLevel,
     map::{
@@ -39,9 +39,9 @@ use crate::{
     },
     error::StoreError,
     key_spaces::{
-        Backlog, ByName, ByStart, CountByHour, CountByName, DAYS, DaySpace, DeferredEvents, FeedStates, Fences,
-        FireInputs, Forgotten, IdempotencyKeys, KeyCounts, KeySpace, KvHeads, LogParts, OrderEntries, RecordValue,
-        Records, UnfinishedSpace, UnfinishedValue, Work, day_prefix,
+        Backlog, ByName, ByStart, CallWindows, CountByHour, CountByName, DAYS, DaySpace, DeferredEvents, FeedStates,
+        Fences, FireInputs, Forgotten, IdempotencyKeys, KeyCounts, KeySpace, KvHeads, LogParts, OrderEntries,
+        RecordValue, Records, UnfinishedSpace, UnfinishedValue, Work, day_prefix,
     },
     keys::{KeyReader, KeyWriter},
     store::{Group, Inner},
@@ -383,6 +383,12 @@ impl ShardReader {
     #[doc(hidden)]
     pub fn remainder(&self, namespace: &EntityName) -> Result<Remainder, StoreError> {
         purge::remainder(&self.frozen(), namespace)
+    }
+
+    /// The recent calls of the subject of `key`.
+    #[doc(hidden)]
+    pub fn call_window(&self, key: &IncidentKey) -> Result<CallWindow, StoreError> {
+        Ok(apply::get::<CallWindows>(&self.frozen(), key)?.unwrap_or_default())
     }
 
     /// The incidents of `namespace`, or of all namespaces, including those that have ended recently.

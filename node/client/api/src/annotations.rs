@@ -3,8 +3,8 @@
 
 use protocol::{
     annotations::{
-        CONDUCTOR, FEED, FINAL, KEEP_VERSIONS, MIN_WARM, ORDERED, PROVIDE_API_KEY, PROVIDE_STATE, RAW_HTTP,
-        REQUIRE_WHISK_AUTH, RETRY, SECRETS, WEB_CUSTOM_OPTIONS, WEB_EXPORT, WEB_STRICT,
+        CONDUCTOR, FAILURE_ALERT, FEED, FINAL, KEEP_VERSIONS, MIN_WARM, ORDERED, PROVIDE_API_KEY, PROVIDE_STATE,
+        RAW_HTTP, REQUIRE_WHISK_AUTH, RETRY, SECRETS, WEB_CUSTOM_OPTIONS, WEB_EXPORT, WEB_STRICT,
     },
     spelling::{letters, resembles, shown},
 };
@@ -23,8 +23,9 @@ pub enum Annotated {
 }
 
 /// The annotations that users set, each with the [`letters`] of other names that they try.
-const SETTINGS: [(&str, &[&str]); 15] = [
+const SETTINGS: [(&str, &[&str]); 16] = [
     (CONDUCTOR, &[]),
+    (FAILURE_ALERT, &["alert", "alerts", "erroralert", "errorrate", "failurerate"]),
     (FEED, &[]),
     (FINAL, &[]),
     (KEEP_VERSIONS, &["maxversions"]),

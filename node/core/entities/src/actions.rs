@@ -16,10 +16,12 @@ mod put;
 use bytes::Bytes;
 use protocol::{
     EntityName, FullyQualifiedName,
+    annotations::FAILURE_ALERT,
     annotations::SECRETS,
     built::BuildRecord,
     command::{Condition, MetaKey, MetaOp, MetaTxn},
     entity::{Action, Collection, Entity, Parameters},
+    incident::threshold::FailureThreshold,
     level::Feature,
     messages,
 };
@@ -148,6 +150,9 @@ impl Entities {
                 .is_some()
         {
             self.0.groups.require(Feature::Retries)?;
+        }
+        if let Some(Err(cause)) = put.content.annotations.as_ref().map(FailureThreshold::checked) {
+            return Err(EntityError::bad_request(format!("The annotation '{FAILURE_ALERT}' {cause}.")));
         }
         if let (Some(annotations), Some(zip)) = (&mut put.content.annotations, &parts.layer) {
             split_layer(self, annotations, zip.clone()).await;

@@ -52,7 +52,7 @@ use crate::{
     lineage::Lineage,
     logs::AppLogs,
     telemetry::{in_this_transaction, tracer::Tracer},
-    usage::Meter,
+    usage::{CallOutcome, CalledAction, EndedCall, Meter, maskable},
 };
 
 const LOG_TARGET: &str = "node::invoke";
@@ -191,15 +191,8 @@ impl Context {
             tracer.activation(&Lineage::of(work), record);
         }
         let response = &record.response;
-        let status = match response.status {
-            // A web action has returned a 5xx.
-            ActivationStatus::Success if level == StoreLevel::StoreFailures && is_error(record) => {
-                ActivationStatus::ApplicationError
-            }
-            status => status,
-        };
         // A rollout or a client waits for the outcome of a task.
-        let stores = self.wants_record(level, work, status) || Task::of(record).is_some();
+        let stores = self.wants_record(level, work, status_for(level, record)) || Task::of(record).is_some();
         if !stores {
             self.meter.add(record);
         }
@@ -230,7 +223,34 @@ impl Context {
     /// Returns the outcome of a blocking call that never ran, and stores its record in the background.
     pub fn end_without_run(&self, work: &AcceptedWork, record: Activation) -> Invoked {
         self.meter.calls.count(&record);
+        self.count_direct(
+            work,
+            &EndedCall {
+                record: &record,
+                failed_step: None,
+                action: None,
+                arguments: maskable(work.arguments.as_str()),
+            },
+        );
         self.end_counted(work, record)
+    }
+
+    /// Counts a blocking call towards the failure rate of its action, unless it is a step of a flow.
+    pub fn count_direct(&self, work: &AcceptedWork, call: &EndedCall<'_>) {
+        let record = call.record;
+        if record.cause.is_some() {
+            return;
+        }
+        let is_stored = || {
+            let level = self.config.store_blocking;
+            self.wants_record(level, work, status_for(level, record))
+        };
+        let failure = match CallOutcome::of(record) {
+            CallOutcome::Ignored => return,
+            CallOutcome::Succeeded => None,
+            CallOutcome::Failed => Some(call.failure(is_stored())),
+        };
+        self.meter.calls.count_direct(CalledAction::of_work(work, &record.filter_name), failure);
     }
 
     /// [`Self::end_without_run`] for a call that the statistics already have.
@@ -264,5 +284,16 @@ impl Context {
     fn name_of(&self, node: NodeId) -> String {
         let table = self.groups.node_table().map(|table| table.value.0).unwrap_or_default();
         table.into_iter().find(|entry| entry.node == node).map(|entry| entry.name).unwrap_or_default()
+    }
+}
+
+/// The status by which `level` decides whether to store `record`.
+fn status_for(level: StoreLevel, record: &Activation) -> ActivationStatus {
+    match record.response.status {
+        // A web action has returned a 5xx.
+        ActivationStatus::Success if level == StoreLevel::StoreFailures && is_error(record) => {
+            ActivationStatus::ApplicationError
+        }
+        status => status,
     }
 }

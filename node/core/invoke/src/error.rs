@@ -58,6 +58,17 @@ pub enum InvocationError {
     FinalParameter,
 }
 
+impl InvocationError {
+    /// The text for the action's owner, if the call got 503 because the cluster lacked something to run it.
+    pub(crate) fn shortage(&self) -> Option<String> {
+        match self {
+            Self::Overloaded | Self::NoMemory(_) | Self::NoSpace | Self::RecordsWait => Some(self.to_string()),
+            Self::NotRecorded(_) => Some(messages::NOT_RECORDED.to_owned()),
+            _ => None,
+        }
+    }
+}
+
 impl From<AcquireError> for InvocationError {
     fn from(error: AcquireError) -> Self {
         match error {

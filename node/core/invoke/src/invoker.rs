@@ -99,7 +99,7 @@ use crate::{
     stream::{self, First, Sink},
     telemetry::tracer::Tracer,
     throttle::{Permit, Throttle},
-    usage::Meter,
+    usage::{CalledAction, FailedCall, Meter},
     web::{Extension, NewResponder, Responder},
     workers::Workers,
 };
@@ -189,7 +189,7 @@ impl Invoker {
             loops::APP_LOGS.spawn(&background, (logs.clone(), groups.clone()), |(logs, groups)| logs.run(groups));
         }
         let context = Arc::new(Context {
-            meter: Meter::start(&groups, &background),
+            meter: Meter::start(&groups, &entities, &background),
             active: ActiveTable::default(),
             callers: ContainerChains::default(),
             logs: app_logs,
@@ -285,7 +285,8 @@ impl Invoker {
         let _under_way = context.enter()?;
         let deadline = invocation.blocking.map(|wait| Instant::now() + wait);
         let (work, action) = self.new_work(invocation);
-        match (action.action_type, deadline) {
+        let direct = deadline.map(|_| CalledAction::new(&work.namespace, &action));
+        let outcome = match (action.action_type, deadline) {
             (ActionType::Primitive, Some(deadline)) => {
                 let mut job = Box::new(Job::new(work, None));
                 if let Some(Visitor { responder, stream }) = visitor {
@@ -304,7 +305,14 @@ impl Invoker {
             (_, None) => {
                 DetachOnDrop::new(Arc::clone(&self.0.backlog).accept_flow(work, action, None), &context.tasks).await
             }
+        };
+        // A refused call has no record, so nothing else counts it.
+        if let (Some(action), Err(error)) = (direct, &outcome)
+            && let Some(cause) = error.shortage()
+        {
+            context.meter.calls.count_direct(action, Some(FailedCall::new(&format!("HTTP 503, {cause}"), None)));
         }
+        outcome
     }
 
     /// The caller of work that a feed or web action starts as `user`. From feature level 4, such work belongs to the

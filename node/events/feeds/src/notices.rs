@@ -6,7 +6,7 @@ use protocol::{
     EntityName, codec,
     command::MetaKey,
     entity::Entity,
-    incident::{IncidentKind, Notice, NoticePage},
+    incident::{Notice, NoticePage},
 };
 
 use crate::{
@@ -51,7 +51,8 @@ pub(crate) async fn follow(
         let namespace = namespace.clone();
         let handlers = context.read(move |context| handlers(context, &namespace)).await?;
         // Telling a handler of a handler's failure could go on forever.
-        let is_fired = |notice: &&Notice| notice.key.kind != IncidentKind::Work || !handlers.contains(&notice.key.name);
+        let is_fired =
+            |notice: &&Notice| !notice.key.kind.is_about_activations() || !handlers.contains(&notice.key.name);
         let mut events = Vec::from_iter((missed > 0).then(|| Event::Gap(describe_missed(missed))));
         events.extend(notices.iter().filter(is_fired).map(|notice| Event::Fire(notice_json(notice).into())));
         cursor.offer(Batch { events, position })?;

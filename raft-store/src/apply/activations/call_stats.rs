@@ -9,7 +9,7 @@ use protocol::{
     level::FeatureLevel,
 };
 
-use super::{level, usage};
+use super::{call_windows, level, usage};
 use crate::{
     apply::{self, State, after_prefix, has_prefix, scan_prefix},
     error::StoreError,
@@ -28,11 +28,12 @@ pub fn begin(state: &mut impl State, now_ms: u64, new_level: FeatureLevel) -> Re
     Ok(())
 }
 
-pub fn add(state: &mut impl State, add: &AddCalls) -> Result<ShardReply, StoreError> {
+pub fn add(state: &mut impl State, now_ms: u64, add: &AddCalls) -> Result<ShardReply, StoreError> {
     if !usage::admit_batch(state, add.session.node, add.batch)? {
         return Ok(ShardReply::Duplicate);
     }
     add.rows.iter().try_for_each(|(key, counts)| increase(state, key, counts))?;
+    add.direct.iter().try_for_each(|calls| call_windows::add(state, now_ms, calls))?;
     Ok(ShardReply::Accepted)
 }
 

@@ -12,14 +12,17 @@ use protocol::{
     },
     level::FeatureLevel,
     retry::annotation::WITHDRAWN,
-    task::{Task, annotation::SKIPPED},
+    task::{
+        Task,
+        annotation::{ATTENDED, SKIPPED},
+    },
 };
 
 use super::{Batch, level, maps::ItemEnd};
 use crate::{
-    apply::{self, ReadState, State, after_prefix, scan_prefix},
+    apply::{self, ReadState, State, after_prefix, has_prefix, scan_prefix},
     error::StoreError,
-    key_spaces::{IncidentSummaries, IncidentSummary, Incidents, KeySpace, Notices},
+    key_spaces::{CallWindows, IncidentSummaries, IncidentSummary, Incidents, KeySpace, Notices},
     keys::KeyWriter,
 };
 
@@ -71,6 +74,9 @@ impl FinalOutcome<'_> {
         if is_dropped || record.response.is_cancelled() || task.as_ref().is_some_and(Task::is_release) {
             return Ok(());
         }
+        if record.annotations.get(ATTENDED).is_some() && level(state)? >= FeatureLevel::RELEASE_0_6 {
+            return Ok(());
+        }
         let finding = if has_succeeded {
             Finding::Healthy
         } else {
@@ -108,20 +114,29 @@ pub(super) fn observe(
     key: &IncidentKey,
     finding: &Finding,
 ) -> Result<(), StoreError> {
+    if !finding.is_failure() && apply::get::<Incidents>(state, key)?.is_none() {
+        return Ok(());
+    }
+    update(state, key, |incident| incident.observe(finding, now_ms))
+}
+
+/// Changes the incident `key`, which is created if need be.
+pub(super) fn update(
+    state: &mut impl State,
+    key: &IncidentKey,
+    change: impl FnOnce(&mut Incident),
+) -> Result<(), StoreError> {
     let stored = apply::get::<Incidents>(state, key)?;
     if stored.is_none() {
-        if !finding.is_failure() {
-            return Ok(());
-        }
         let mut summary = summary(state, &key.namespace)?;
         if summary.incidents >= MAX_INCIDENTS && key.name != OVERFLOW {
-            return observe(state, now_ms, &IncidentKey::new(&key.namespace, key.kind, OVERFLOW), finding);
+            return update(state, &IncidentKey::new(&key.namespace, key.kind, OVERFLOW), change);
         }
         summary.incidents += 1;
         apply::put::<IncidentSummaries>(state, &key.namespace, &summary);
     }
     let mut incident = stored.clone().unwrap_or_default();
-    incident.observe(finding, now_ms);
+    change(&mut incident);
     if stored.as_ref() != Some(&incident) {
         apply::put::<Incidents>(state, key, &incident);
     }
@@ -153,6 +168,10 @@ fn advance(state: &mut impl State, now_ms: u64, key: &IncidentKey, masked: &str)
 }
 
 pub fn purge(state: &mut impl State, namespace: &EntityName) -> Result<(), StoreError> {
+    let windows = prefix(CallWindows::NUMBER, Some(namespace));
+    if has_prefix(state, &windows)? {
+        state.delete_range(windows.clone(), after_prefix(&windows));
+    }
     if super::retries::take::<IncidentSummaries>(state, namespace)?.is_some() {
         for prefix in [Incidents::NUMBER, Notices::NUMBER].map(|space| prefix(space, Some(namespace))) {
             state.delete_range(prefix.clone(), after_prefix(&prefix));

@@ -3,6 +3,7 @@
 mod accepted;
 mod api_usage;
 mod call_stats;
+mod call_windows;
 mod cancel;
 pub(crate) mod dead_letters;
 mod departed;
@@ -210,6 +211,7 @@ fn apply_checked(
         ShardOp::DropBefore { day } => {
             let day = disputed::first_kept_day(state, now_ms, *day, batch)?;
             call_stats::expire(state, now_ms)?;
+            call_windows::expire(state, now_ms)?;
             retention::drop_before(state, day)
         }
         ShardOp::LogPart { session, namespace: _, id, part, lines } => {
@@ -222,7 +224,7 @@ fn apply_checked(
         ShardOp::AcceptStep(accept) => steps::accept(state, now_ms, accept, batch),
         ShardOp::Feed(op) => feeds::apply(state, now_ms, op, batch),
         ShardOp::AddUsage(add) => usage::add(state, add),
-        ShardOp::AddCalls(add) => call_stats::add(state, add),
+        ShardOp::AddCalls(add) => call_stats::add(state, now_ms, add),
         ShardOp::Advance(advance) => steps::advance(state, now_ms, advance, batch),
         ShardOp::Retry(op) => retries::apply(state, now_ms, op, batch),
         ShardOp::AddApiCalls(calls) => api_usage::add(state, calls),

@@ -3,7 +3,8 @@
 use std::collections::{BTreeSet, HashMap};
 
 use protocol::{
-    annotations::{KEEP_VERSIONS, MIN_WARM, SECRETS},
+    annotations::{FAILURE_ALERT, KEEP_VERSIONS, MIN_WARM, SECRETS},
+    incident::threshold::FailureThreshold,
     size::SizeText,
 };
 use serde::Deserialize;
@@ -123,6 +124,9 @@ impl<'a> Planner<'a> {
             Spec::Sequence(_) => 0,
             _ => return,
         };
+        if let Some(Err(cause)) = entity.annotations.get(FAILURE_ALERT).map(FailureThreshold::parse) {
+            self.problems.push(entity.at.problem(format!("the annotation `{FAILURE_ALERT}` {cause}")));
+        }
         for (key, max) in [(MIN_WARM, max_warm), (KEEP_VERSIONS, MAX_KEPT_VERSIONS)] {
             if entity.annotations.get(key).is_some_and(|value| value.as_u64().is_none_or(|count| count > max)) {
                 self.problems.push(entity.at.problem(match entity.spec {

@@ -26,7 +26,10 @@ use super::{
     Apps, Failure, FailureKind, Target,
     stats::{CLASSES, Sample, class},
 };
-use crate::activations::record::{Times, record};
+use crate::{
+    activations::record::{Times, record},
+    usage::{CalledAction, FailedCall},
+};
 
 /// A record keeps this many characters of the path, and never the query, which may hold secrets.
 const MAX_PATH: usize = 256;
@@ -113,10 +116,11 @@ impl Apps {
             is_failure: Some(is_failure),
             is_success,
         };
-        if served.status >= 500 {
-            let message = format!("{} ({} {})", served.error().unwrap_or_default(), served.method, served.path);
-            self.0.launcher.events.request_failed(&target.action, &message, served.failure);
+        let message = served.error().map(|error| format!("{error} ({} {})", served.method, served.path));
+        if let Some(message) = message.as_ref().filter(|_| served.status >= 500) {
+            self.0.launcher.events.request_failed(&target.action, message, served.failure);
         }
+        self.count_direct(target, served.status, message);
         let duration_ms = served.duration_ms();
         let billed_ms = served.busy.map_or(0, |_| duration_ms.div_ceil(BILLING_UNIT_MS).max(1) * BILLING_UNIT_MS);
         let totals = Totals {
@@ -140,6 +144,9 @@ impl Apps {
         let now_ms = clock::unix_ms();
         // A file says nothing about the app's server.
         let is_success = target.app.form == Form::Static && status < 500;
+        if target.app.form == Form::Static {
+            self.count_direct(target, status, (status >= 500).then(|| format!("A file was answered with {status}.")));
+        }
         self.count(target, &Sample { status, latency, is_cold: false, is_failure: None, is_success }, now_ms);
         let totals = Totals { activations: 1, failures: (status >= 500).into(), ..Totals::default() };
         self.count_call(target, &Served { status, latency, ..Served::default() }, &totals, now_ms);
@@ -160,6 +167,18 @@ impl Apps {
             // The server's sampler adds the CPU time.
             counts.cpu_samples += u64::from(served.busy.is_some());
         });
+    }
+
+    /// Counts a request towards the app's failure rate, unless its visitor made a mistake or left.
+    fn count_direct(&self, target: &Target, status: u16, error: Option<String>) {
+        if !(400..500).contains(&status) {
+            let failure = error.map(|error| FailedCall::new(&error, Some(&target.action)));
+            self.0
+                .context
+                .meter
+                .calls
+                .count_direct(CalledAction::new(&target.owner.namespace, &target.action), failure);
+        }
     }
 
     /// Returns whether the request gets a record.

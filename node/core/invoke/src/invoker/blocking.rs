@@ -37,6 +37,7 @@ use crate::{
     shortage::no_container,
     start::{self, Facts, Verdict, Visibility},
     telemetry::in_this_transaction,
+    usage::{EndedCall, maskable},
     web::HttpOutcome,
 };
 
@@ -186,6 +187,13 @@ impl Invoker {
         let record = Arc::new(job.with_http_status(record, at_deadline));
         let store = context.stores(context.config.store_blocking, &job.work, &record);
         context.meter.calls.count(&record);
+        if matches!(acceptance, Acceptance::None) {
+            let arguments = maskable(job.work.arguments.as_str());
+            context.count_direct(
+                &job.work,
+                &EndedCall { record: &record, failed_step: None, action: Some(&action), arguments },
+            );
+        }
         // Respond first; logs, record and container are handled in the background.
         let invoker = self.clone();
         let free = |lease: Option<Lease>| lease.into_iter().for_each(Lease::release);

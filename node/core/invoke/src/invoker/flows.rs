@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use protocol::{command::AcceptedWork, flow::Flow};
+use protocol::{Activation, ActivationStatus, command::AcceptedWork, flow::Flow};
 use whisp_entities::resolved::ResolvedAction;
 
 use super::Invoker;
@@ -14,6 +14,7 @@ use crate::{
         retries::{Unconfirmed, mark_unconfirmed, outermost_mut},
     },
     job::{Job, by_same_caller},
+    usage::{EndedCall, maskable},
     web::{HttpOutcome, Responder},
 };
 
@@ -43,8 +44,9 @@ impl Invoker {
         {
             HttpOutcome::ACCEPTED.annotate(outermost_mut(position));
         }
-        // Free the payload.
-        let work = by_same_caller(&{ work }, &action);
+        // Free the payload, unless it is small. An incident must not show its values.
+        let (work, arguments) = (by_same_caller(&work, &action), maskable({ work }.arguments));
+        let mut failed: Option<(Arc<Activation>, Arc<ResolvedAction>)> = None;
         loop {
             for record in transition.finished {
                 context.end_without_run(&work, record);
@@ -54,20 +56,36 @@ impl Invoker {
                     if let Some(responder) = &responder {
                         responder.respond(&record.response).annotate(&mut record);
                     }
-                    return Ok(context.end_without_run(&work, *record));
+                    let (failed_step, action) =
+                        failed.as_ref().map_or((None, &action), |(step, action)| (Some(&**step), action));
+                    context.count_direct(
+                        &work,
+                        &EndedCall {
+                            record: &record,
+                            failed_step,
+                            action: Some(action),
+                            arguments: arguments.as_deref(),
+                        },
+                    );
+                    context.meter.calls.count(&record);
+                    return Ok(context.end_counted(&work, *record));
                 }
                 Next::Refused(mut record) => {
                     if responder.is_some() {
                         HttpOutcome::FINAL_PARAMETER.annotate(&mut record);
                     }
-                    context.end_without_run(&work, *record);
+                    // The visitor's mistake is no failure of the action.
+                    context.meter.calls.count(&record);
+                    context.end_counted(&work, *record);
                     return Err(InvocationError::FinalParameter);
                 }
                 Next::Step(NextStep { job, action }) => (job, action),
             };
             let (position, action) = job.flow.clone().zip(action).expect("a blocking flow has only resolved steps");
-            transition = match self.run_step(job, action, &position, deadline).await {
+            transition = match self.run_step(job, Arc::clone(&action), &position, deadline).await {
                 Ok(Invoked::Done(record)) => {
+                    failed =
+                        (record.response.status != ActivationStatus::Success).then(|| (Arc::clone(&record), action));
                     flow::resume(&context.entities, &work, Arc::unwrap_or_clone(position), &record, Mode::Blocking)
                         .await
                 }

@@ -11,13 +11,18 @@ use protocol::{
 use tokio::{runtime::Handle, sync::Notify};
 use whisp_base::{background::loops, task};
 use whisp_cluster::raft::Groups;
-use whisp_entities::resolved::ResolvedAction;
+use whisp_entities::{Entities, resolved::ResolvedAction};
 
-use super::{batches::BatchSender, node_series::NodeSeries};
+use super::{
+    batches::BatchSender,
+    direct_calls::{CalledAction, PendingDirectCalls},
+    failed_call::FailedCall,
+    node_series::NodeSeries,
+};
 
 /// How long calls are summed before they are committed, and so how many a crash can lose. Readers need not wait for it.
 const FLUSH_DELAY: Duration = Duration::from_secs(5);
-/// A row is at most 5 KiB, so a batch fits into a log entry.
+/// A row is at most 5 KiB, and one of direct calls 2 KiB, so a batch fits into a log entry.
 const BATCH_ROWS: usize = 256;
 /// Beyond this many uncommitted rows in a shard, further calls lose their name and their minute.
 const MAX_PENDING_ROWS: usize = 20_000;
@@ -34,6 +39,8 @@ pub(crate) struct CallMeter {
 struct PendingCalls {
     groups: Groups,
     rows: Mutex<HashMap<CallKey, CallCounts>>,
+    direct: Mutex<PendingDirectCalls>,
+    entities: Entities,
     added: Notify,
     sender: Arc<tokio::sync::Mutex<BatchSender>>,
     series: NodeSeries,
@@ -41,12 +48,19 @@ struct PendingCalls {
 
 impl CallMeter {
     /// `senders` has one for each shard.
-    pub(super) fn start(groups: &Groups, senders: &[Arc<tokio::sync::Mutex<BatchSender>>], runtime: &Handle) -> Self {
+    pub(super) fn start(
+        groups: &Groups,
+        entities: &Entities,
+        senders: &[Arc<tokio::sync::Mutex<BatchSender>>],
+        runtime: &Handle,
+    ) -> Self {
         let series = NodeSeries::default();
         let start = |sender| {
             let pending = Arc::new(PendingCalls {
                 groups: groups.clone(),
                 rows: Mutex::default(),
+                direct: Mutex::default(),
+                entities: entities.clone(),
                 added: Notify::new(),
                 sender: Arc::clone(sender),
                 series: series.clone(),
@@ -94,6 +108,19 @@ impl CallMeter {
         self.update(key, change);
     }
 
+    /// Counts a direct call towards the failure rate of its action.
+    pub fn count_direct(&self, action: CalledAction, failure: Option<FailedCall>) {
+        if !self.groups.has_level(LEVEL) {
+            return;
+        }
+        let pending = &self.shards[usize::from(self.groups.shard_of(&action.namespace).0)];
+        let mut direct = pending.direct.lock();
+        if direct.is_empty() {
+            pending.added.notify_one();
+        }
+        direct.add(action, failure);
+    }
+
     fn update(&self, mut key: CallKey, change: impl FnOnce(&mut CallCounts)) {
         if !self.groups.has_level(LEVEL) {
             return;
@@ -135,8 +162,14 @@ impl PendingCalls {
         let mut rows = Vec::from_iter(taken);
         rows.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         self.series.add(&rows);
-        for rows in rows.chunks(BATCH_ROWS) {
-            let op = |session, batch| ShardOp::AddCalls(Arc::new(AddCalls { session, batch, rows: rows.to_vec() }));
+        let direct = std::mem::take(&mut *self.direct.lock());
+        let direct = direct.into_rows(&self.entities).await;
+        let (mut rows, mut direct) = (rows.chunks(BATCH_ROWS), direct.chunks(BATCH_ROWS));
+        for _ in 0..rows.len().max(direct.len()) {
+            let (rows, direct) = (rows.next().unwrap_or_default(), direct.next().unwrap_or_default());
+            let op = |session, batch| {
+                ShardOp::AddCalls(Arc::new(AddCalls { session, batch, rows: rows.to_vec(), direct: direct.to_vec() }))
+            };
             sender.commit(op).await;
         }
     }

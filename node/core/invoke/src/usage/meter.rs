@@ -19,6 +19,7 @@ use protocol::{
 use tokio::{runtime::Handle, sync::Notify};
 use whisp_base::{background::loops, clock};
 use whisp_cluster::raft::Groups;
+use whisp_entities::Entities;
 
 use super::{batches::BatchSender, calls::CallMeter};
 
@@ -51,7 +52,7 @@ struct ShardMeter {
 }
 
 impl Meter {
-    pub fn start(groups: &Groups, runtime: &Handle) -> Self {
+    pub fn start(groups: &Groups, entities: &Entities, runtime: &Handle) -> Self {
         let senders: Vec<_> = groups.shards().map(|shard| Arc::new(BatchSender::new(groups, shard).into())).collect();
         let start = |sender| {
             let meter = Arc::new(ShardMeter {
@@ -68,7 +69,7 @@ impl Meter {
         Self {
             groups: groups.clone(),
             shards: senders.iter().map(start).collect(),
-            calls: CallMeter::start(groups, &senders, runtime),
+            calls: CallMeter::start(groups, entities, &senders, runtime),
         }
     }
 

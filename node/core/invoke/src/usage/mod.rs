@@ -4,6 +4,8 @@
 //! | --- | --- |
 //! | `meter` | adds the activations whose records are not stored; `apply` counts the others |
 //! | `calls` | counts every call for the statistics |
+//! | `direct_calls` | sums the calls whose failure rate can open an incident |
+//! | `failed_call` | says whether such a call has failed, and why |
 //! | `node_series` | keeps those counts for this node's metrics |
 //! | `batches` | commits usage and counts exactly once |
 //! | `request` | parses what a report covers |
@@ -11,12 +13,19 @@
 
 mod batches;
 mod calls;
+mod direct_calls;
+mod failed_call;
 mod meter;
 mod node_series;
 mod report;
 mod request;
 
-pub(crate) use self::{calls::CallMeter, meter::Meter};
+pub(crate) use self::{
+    calls::CallMeter,
+    direct_calls::CalledAction,
+    failed_call::{CallOutcome, EndedCall, FailedCall, maskable},
+    meter::Meter,
+};
 pub use self::{
     node_series::{NodeSeries, SeriesKey},
     report::{Reports, UsageError},

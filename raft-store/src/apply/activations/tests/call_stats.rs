@@ -29,7 +29,12 @@ fn batch(sequence: u64, calls: impl IntoIterator<Item = Activation>) -> ShardOp 
         (CallKey::of(&record).unwrap(), counts)
     };
     let rows = calls.into_iter().map(row).collect();
-    ShardOp::AddCalls(Arc::new(AddCalls { session: session(1, 1), batch: BatchId { process: 7, sequence }, rows }))
+    ShardOp::AddCalls(Arc::new(AddCalls {
+        session: session(1, 1),
+        batch: BatchId { process: 7, sequence },
+        rows,
+        direct: Vec::new(),
+    }))
 }
 
 fn finalized() -> Shard {

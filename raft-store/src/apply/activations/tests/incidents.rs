@@ -3,12 +3,18 @@
 use std::sync::Arc;
 
 use protocol::{
-    incident::{Finding, IncidentKey, IncidentKind, IncidentOp, MAX_INCIDENTS, MAX_NOTICES, OVERFLOW, RETENTION_MS},
+    call_stats::AddCalls,
+    incident::{
+        Finding, IncidentKey, IncidentKind, IncidentOp, MAX_INCIDENTS, MAX_NOTICES, OVERFLOW, RETENTION_MS,
+        window::{CallFailures, DirectCalls},
+    },
     level::FeatureLevel,
     purge::PurgeOp,
+    usage::BatchId,
 };
 
 use super::{super::incidents, *};
+use crate::key_spaces::CallWindows;
 
 const ME: SessionId = SessionId { node: NodeId(1), incarnation: 1 };
 
@@ -116,4 +122,94 @@ fn incidents_and_notices_are_bounded_and_purged() {
     shard.run(&ShardOp::Purge(Arc::new(PurgeOp::Remainder { namespace: namespace() })));
     assert!(open(&shard).is_empty());
     assert_eq!(incidents::notices(&shard.state, &namespace(), 0).unwrap(), Default::default());
+}
+
+#[test]
+fn an_attended_task_opens_no_incident_from_level_6() {
+    for (level, expected) in [(FeatureLevel::INCARNATIONS, 1), (FeatureLevel::RELEASE_0_6, 0)] {
+        let (mut shard, mut record) = (at_level(level), Activation { response: declined(), ..record(id(1)) });
+        record.annotations.set(protocol::task::annotation::ATTENDED, true);
+        shard.run(&ShardOp::Finish(Arc::new(Finish {
+            session: ME,
+            record: Arc::new(record),
+            log_parts: 0,
+            store: true,
+        })));
+        assert_eq!(open(&shard).len(), expected);
+    }
+}
+
+fn shop(kind: IncidentKind) -> IncidentKey {
+    IncidentKey::new(&namespace(), kind, "shop")
+}
+
+fn observe(kind: IncidentKind, finding: Finding) -> ShardOp {
+    ShardOp::Incident(Arc::new(IncidentOp::Observe { key: shop(kind), finding }))
+}
+
+fn down(kind: IncidentKind) -> ShardOp {
+    observe(kind, Finding::Down { message: "down".to_owned(), count: 1 })
+}
+
+fn failed_calls(sequence: u64, count: u64) -> ShardOp {
+    let failures = CallFailures {
+        count,
+        first_ms: NOW,
+        earlier_successes: 0,
+        later_successes: 0,
+        cause: "no".to_owned(),
+        activation: None,
+        threshold: Default::default(),
+    };
+    let direct = vec![DirectCalls { key: shop(IncidentKind::Calls), calls: count, failures: Some(failures) }];
+    ShardOp::AddCalls(Arc::new(AddCalls {
+        session: ME,
+        batch: BatchId { process: 1, sequence },
+        rows: Vec::new(),
+        direct,
+    }))
+}
+
+#[test]
+fn the_incident_of_a_rule_needs_level_6() {
+    assert_eq!(at_level(FeatureLevel::INCARNATIONS).run(&down(IncidentKind::Rule)), ShardReply::LevelTooLow);
+}
+
+#[test]
+fn failed_calls_count_once_and_towards_one_incident() {
+    let mut shard = at_level(FeatureLevel::RELEASE_0_6);
+    for sequence in [1, 1, 2] {
+        shard.run(&failed_calls(sequence, 3));
+    }
+    assert_eq!(open(&shard), ["shop 6 6 of 6 calls failed within 5 minutes. The latest: no"]);
+    shard.run(&observe(IncidentKind::Calls, Finding::Dismissed));
+    shard.run(&failed_calls(3, 4));
+    assert!(open(&shard).is_empty());
+}
+
+#[test]
+fn only_an_announced_outage_of_an_app_covers_its_failed_requests() {
+    for (elapsed_ms, expected) in [(0, 2), (HOUR, 1)] {
+        let mut shard = at_level(FeatureLevel::RELEASE_0_6);
+        shard.run(&down(IncidentKind::App));
+        let advance = IncidentOp::Advance { key: shop(IncidentKind::App), masked: String::new() };
+        shard.at(NOW + elapsed_ms, &ShardOp::Incident(Arc::new(advance)));
+        shard.at(NOW + elapsed_ms, &failed_calls(1, 5));
+        assert_eq!(open(&shard).len(), expected);
+    }
+}
+
+#[test]
+fn a_window_expires_unless_it_has_an_incident_and_is_purged() {
+    let has_window =
+        |shard: &Shard| crate::apply::get::<CallWindows>(&shard.state, &shop(IncidentKind::Calls)).unwrap().is_some();
+    for (failures, elapsed_ms, is_kept) in [(4, 0, true), (4, HOUR, false), (5, HOUR, true)] {
+        let mut shard = Shard::default();
+        shard.run(&ShardOp::RaiseLevel(FeatureLevel::RELEASE_0_6));
+        shard.run(&failed_calls(1, failures));
+        shard.at(NOW + elapsed_ms, &ShardOp::DropBefore { day: 1 });
+        assert_eq!(has_window(&shard), is_kept);
+        shard.run(&ShardOp::Purge(Arc::new(PurgeOp::Remainder { namespace: namespace() })));
+        assert!(!has_window(&shard));
+    }
 }

@@ -1,0 +1,104 @@
+//! The incidents of calls whose callers wait.
+
+use super::*;
+
+/// Stores a web action that returns its arguments.
+fn put_web(api: &Api, name: &str, alert: Value) -> u16 {
+    let annotations = json!([{ "key": "web-export", "value": true }, { "key": "failure-alert", "value": alert }]);
+    let action = json!({ "exec": { "kind": "nodejs:20", "code": "echo" }, "annotations": annotations });
+    api.put(&format!("/actions/{name}?overwrite=true"), &action).status
+}
+
+#[track_caller]
+fn visit(api: &Api, name: &str, times: usize, result: Value, status: u16) {
+    for _ in 0..times {
+        assert_eq!(api.post(&format!("//api/v1/web/tester/default/{name}"), &result).status, status);
+    }
+}
+
+#[test]
+fn failing_calls_are_announced_without_secrets_until_they_recover() {
+    let node = start("");
+    let api = node.api();
+    let receiver = add_receiver(&api);
+    let alerts = [json!(true), json!(true), json!(false), json!({ "failures": 2 })];
+    for (name, alert) in ["pay", "find", "muted", "touchy"].into_iter().zip(alerts) {
+        assert_eq!(put_web(&api, name, alert), 200);
+    }
+    assert_eq!(put_web(&api, "pay", json!({ "percent": 200 })), 400);
+    put(&api, "charge", Value::Null, json!({ "key": "a-bound-key" }));
+    api.put_sequence("order", &["charge"]);
+
+    visit(&api, "find", 5, json!({ "statusCode": 404 }), 404);
+    visit(&api, "find", 5, json!({ "error": { "statusCode": 404 } }), 404);
+    visit(&api, "muted", 5, json!({ "statusCode": 503 }), 503);
+    visit(&api, "touchy", 1, json!({ "error": { "statusCode": 404, "stack": "at" } }), 404);
+    visit(&api, "touchy", 1, json!({ "error": { "message": "no prices" } }), 204);
+    visit(&api, "pay", 3, json!({ "body": "paid" }), 200);
+    visit(&api, "pay", 5, json!({ "statusCode": 503 }), 503);
+    for _ in 0..5 {
+        api.invoke("order", &json!({ "error": "a-bound-key refused an-argument", "card": "an-argument" })).expect(502);
+    }
+    for (name, rate, cause) in [
+        ("pay", "5 of 8", "HTTP 503"),
+        ("touchy", "2 of 2", "HTTP 204, no prices"),
+        ("order", "5 of 5", "step charge, *** refused ***"),
+    ] {
+        let notice = receiver.wait_for(&format!("failing calls {name}"));
+        assert_eq!(notice["message"], format!("{rate} calls failed within 5 minutes. The latest: {cause}"));
+        assert_eq!(api.record(notice["activationId"].as_str().unwrap(), TIMEOUT)["name"], name);
+    }
+    let viewer = Api::new(node.address(), &api.create_key("reader", "viewer"));
+    assert_eq!(viewer.get("/incidents").expect(200)[0]["message"], "");
+
+    visit(&api, "pay", 3, json!({ "body": "paid" }), 200);
+    assert_eq!(put_web(&api, "touchy", json!(false)), 200);
+    api.delete("/actions/order").expect(200);
+    assert_eq!(receiver.wait_for("recovered calls pay")["count"], 5);
+    wait_for_incidents(&api, &[]);
+    assert_eq!(receiver.events().len(), 4);
+}
+
+#[test]
+fn an_app_reports_its_5xx_and_the_failed_tasks_that_nobody_saw() {
+    let node = TestNode::start(program(), Options::default());
+    let (api, client) = (node.api(), ClientCommand::new(&node));
+    apps::deploy(&api, "shop", &apps::server(&[]));
+    client.fails(127, &["app", "run", "shop", "--", "mirgate"]);
+    assert_eq!(api.get("/incidents").expect(200), json!([]));
+
+    client.ok(&["app", "run", "shop", "--detach", "--", "mirgate"]);
+    // Nobody follows this one, as after Ctrl-C.
+    api.post("/tasks?interactive=true", &json!({ "app": "shop", "command": "mirgate" })).expect(202);
+    let visitor = apps::Visitor::new(node.address(), "shop");
+    for status in [404, 500, 200].repeat(5) {
+        assert_eq!(visitor.get(&format!("/status?code={status}")).status(), status);
+    }
+    wait_for_incidents(&api, &["calls shop 5", "work shop 2"]);
+}
+
+mod slow {
+    mod cluster {
+        use super::super::*;
+
+        #[test]
+        fn the_rate_covers_all_nodes_without_records_and_survives_a_failover() {
+            let config = "[activations]\nstore_blocking_result_level = 'STORE_FAILURES_NOT_APPLICATION_ERRORS'\n";
+            let mut cluster = Cluster::start_like(program(), 3, options(config));
+            put_failing(&cluster.nodes[0].api(), "pay", Value::Null);
+            let fail = |node: &TestNode| node.api().invoke("pay", &json!({})).expect(502);
+            cluster.nodes.iter().for_each(|node| drop(fail(node)));
+            let shard = cluster.shard_of("tester");
+            let leader = wait::eventually(TIMEOUT, "a leader", || cluster.leader_of(&shard).ok_or("none"));
+            cluster.nodes[leader].stop();
+
+            let others = [1, 2].map(|offset| &cluster.nodes[(leader + offset) % 3]);
+            others.iter().for_each(|node| drop(fail(node)));
+            let api = others[0].api();
+            wait_for_incidents(&api, &["calls pay 5"]);
+            let incident = api.get("/incidents").expect(200)[0].take();
+            assert_eq!(incident["message"], "5 of 5 calls failed within 5 minutes. The latest: application error");
+            assert_eq!(incident.get("activationId"), None);
+        }
+    }
+}
