@@ -94,6 +94,12 @@ fn a_script_keeps_flags_on_request_and_is_otherwise_warned_of_each() {
     assert!(user.ok(&[&DEPLOY[..], &["--keep-flags", "--dry-run"]].concat()).contains("release: true"));
     assert_eq!(deploy("--keep-flags").0, json!([true, { "release": "true", "workers": { "mail": "true" } }]));
 
+    user.write("site/index.html", "home");
+    for (folder, is_due_to_flags) in [("site", true), ("absent", false)] {
+        let error = refusal(&user, &["app", "deploy", "shop", folder, "--keep-flags"]);
+        assert_eq!(error.contains("--drop-flags"), is_due_to_flags, "{error}");
+    }
+
     let (settings, warnings) = deploy("");
     assert_eq!((settings, warnings.matches("the previous version").count()), (json!([null, null]), 3), "{warnings}");
     assert!(flags.iter().all(|flag| warnings.contains(&format!("had {flag} and"))), "{warnings}");

@@ -273,9 +273,12 @@ impl Arguments {
         if !self.omission.keeps(&self.name, &omitted)? {
             return Ok(Draft { bundle: self.bundle(&source).map_err(failed)?, settings: source.settings, omitted });
         }
-        let with_remedy = |cause| failed(format!("{cause} (--drop-flags deploys without the kept flags)"));
-        let source = source.with_flags(&omitted).map_err(with_remedy)?;
-        Ok(Draft { bundle: self.bundle(&source).map_err(with_remedy)?, settings: source.settings, omitted })
+        let with_remedy = |cause| match self.bundle(&source) {
+            Ok(_) => failed(format!("{cause} (--drop-flags deploys without the kept flags)")),
+            Err(_) => failed(cause),
+        };
+        let complete = source.clone().with_flags(&omitted).map_err(with_remedy)?;
+        Ok(Draft { bundle: self.bundle(&complete).map_err(with_remedy)?, settings: complete.settings, omitted })
     }
 
     fn bundle(&self, source: &AppSource) -> Result<Bundle, String> {
