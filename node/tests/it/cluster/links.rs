@@ -1,6 +1,7 @@
 //! Three nodes in this process, whose links are cut and healed.
 
 use std::{
+    cell::Cell,
     net::SocketAddr,
     thread,
     time::{Duration, Instant},
@@ -141,6 +142,17 @@ fn a_follower_that_hears_no_leader_disturbs_nobody_who_does() {
     let before = cluster.leader(0).expect("it has written");
     let (leader, bridge, cut) = (before.0, (before.0 + 1) % 3, (before.0 + 2) % 3);
 
+    // Once the leader knows of the broken link, it hands over to the node that reaches both ends. An election by the
+    // follower would take a term of its own.
+    let assert_undisturbed = |node| {
+        let known = Cell::new(None);
+        until("a leader", || {
+            known.set(cluster.leader(node));
+            known.get().is_some()
+        });
+        assert!([Some(before), Some((bridge, before.1 + 1))].contains(&known.get()), "{known:?} after {before:?}");
+    };
+
     // Each of them still talks with the third.
     cluster.cut(leader, cut, true);
     let began = Instant::now();
@@ -151,10 +163,10 @@ fn a_follower_that_hears_no_leader_disturbs_nobody_who_does() {
         }
         thread::sleep(HEARTBEAT);
     }
-    assert_eq!(cluster.leader(leader), Some(before));
-    assert_eq!(cluster.leader(bridge), Some(before));
+    assert_undisturbed(leader);
+    assert_undisturbed(bridge);
 
     cluster.cut(leader, cut, false);
     until("it to catch up", || cluster.read(cut, "meanwhile-0") == Some(true));
-    assert_eq!(cluster.leader(leader), Some(before));
+    assert_undisturbed(leader);
 }
