@@ -35,6 +35,7 @@ use protocol::app::{App, processes::AppProcesses};
 use tokio::{net::TcpStream, runtime::Handle, sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 use whisp_base::task;
+use whisp_sandbox::ResourceGauges;
 
 pub(crate) use self::exit::KILLED;
 pub use self::{exit::ProcessExit, silence::Silence};
@@ -42,6 +43,7 @@ use self::{gunicorn::Heartbeats, idle::IdleConnections, output::AppOutput, pacin
 pub use crate::logs::OutputSink;
 use crate::{
     built::BuildOffer,
+    cpu_meter::CpuMeter,
     footprint::Footprint,
     logs::LogMask,
     provision::{BinaryCode, CreateError, PreparedCode},
@@ -90,6 +92,11 @@ pub(crate) trait AppProcess: Send + Sync + 'static {
 
     /// The ID of the container's first process, if the node can see it.
     async fn root_pid(&self) -> Option<i32> {
+        None
+    }
+
+    /// `None` if the node cannot measure the container.
+    async fn gauges(&self) -> Option<ResourceGauges> {
         None
     }
 
@@ -331,6 +338,18 @@ impl AppServer {
     /// Keeps a connection of the current runtime for another request.
     pub fn put_idle(&self, connection: TcpStream) {
         self.idle.put(connection);
+    }
+
+    /// A new meter for the running process, if the node can see it. Admission does not count what it measures.
+    #[doc(hidden)]
+    pub async fn cpu_meter(&self) -> Option<CpuMeter> {
+        Some(CpuMeter::new(vec![self.process.root_pid().await?], None))
+    }
+
+    /// The most memory that the container has used, in bytes.
+    #[doc(hidden)]
+    pub async fn peak_memory(&self) -> Option<u64> {
+        self.process.gauges().await?.peak_memory()
     }
 
     pub(crate) async fn footprint(&self) -> io::Result<Footprint> {

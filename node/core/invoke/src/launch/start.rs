@@ -75,7 +75,7 @@ impl Launcher {
         if Box::pin(is_replaced(context, &key)).await {
             context.pools.set_obsolete(&key, true);
         }
-        let sampler = ServerSampler::new(context.meter.calls.clone(), work.namespace.clone(), lease);
+        let sampler = ServerSampler::new(context.meter.calls.clone(), work.namespace.clone());
         self.watch_exit(action, key, server, sampler);
         lease.start_took += began.elapsed();
         lease.set_initialized();
@@ -159,7 +159,7 @@ impl Launcher {
             let ended = async {
                 tokio::select! {
                     exit = server.ended() => exit,
-                    never = sampler.run(&action) => match never {},
+                    never = sampler.run(&action, &server) => match never {},
                 }
             };
             let exit = match meter {

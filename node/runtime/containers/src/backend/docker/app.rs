@@ -12,6 +12,7 @@ use protocol::app::{DEFAULT_PORT, NATIVE_IMAGE};
 use tokio::{net::TcpStream, sync::Mutex};
 use whisp_base::task::{self, boxed};
 use whisp_images::ExposedPort;
+use whisp_sandbox::ResourceGauges;
 
 use super::{
     Shared,
@@ -175,6 +176,10 @@ impl AppProcess for DockerApp {
 
     async fn root_pid(&self) -> Option<i32> {
         self.container.lock().await.as_ref()?.root_pid
+    }
+
+    async fn gauges(&self) -> Option<ResourceGauges> {
+        self.container.lock().await.as_ref()?.gauges()
     }
 
     async fn listeners(&self) -> Vec<SocketAddr> {

@@ -26,7 +26,7 @@ use tokio::{
 };
 use whisp_base::task::{self, boxed};
 use whisp_images::ExposedPort;
-use whisp_sandbox::{CODE_DIR, DirectCommand, ImageProcess, ImageStartError, Payload, Sandbox};
+use whisp_sandbox::{CODE_DIR, DirectCommand, ImageProcess, ImageStartError, Payload, ResourceGauges, Sandbox};
 
 use self::command::{Host, SpawnPlan};
 use super::{
@@ -350,6 +350,10 @@ impl AppProcess for SandboxedApp {
 
     async fn root_pid(&self) -> Option<i32> {
         self.sandbox.read().await.as_ref()?.root_pid()
+    }
+
+    async fn gauges(&self) -> Option<ResourceGauges> {
+        Some(self.sandbox.read().await.as_ref()?.gauges())
     }
 
     fn addresses(&self) -> &'static [IpAddr] {
