@@ -10,7 +10,7 @@ use whisp_base::{background, clock};
 use whisp_cluster::raft::Groups;
 use whisp_entities::{
     Entities, EntityError,
-    rollouts::{CANCELLED, machine::RolloutState},
+    rollouts::{is_aborted, machine::RolloutState},
 };
 use whisp_feeds::Feeds;
 use whisp_invoke::apps::Apps;
@@ -87,7 +87,7 @@ impl IncidentSources {
         for rollout in rollouts.into_iter().rev() {
             match rollout.state {
                 RolloutState::Succeeded { .. } => findings.push(Finding::Healthy),
-                RolloutState::Failed { cause, .. } if cause.starts_with(CANCELLED) => {}
+                RolloutState::Failed { cause, .. } if is_aborted(&cause) => {}
                 // The shard may have forgotten that it has counted this one.
                 RolloutState::Failed { .. } if rollout.started_ms + RETENTION_MS < clock::unix_ms() => findings.clear(),
                 RolloutState::Failed { cause, .. } => {

@@ -41,6 +41,12 @@ use crate::{Entities, EntityError, Source, resolved::ResolvedAction};
 
 /// The cause of a rollout that a user has aborted.
 pub const CANCELLED: &str = "The rollout was cancelled.";
+pub(crate) const CANARY_ABORTED: &str = "The canary was aborted.";
+
+/// Whether the `cause` of a failed rollout is that a user has ended it.
+pub fn is_aborted(cause: &str) -> bool {
+    [CANCELLED, CANARY_ABORTED].iter().any(|text| cause.starts_with(text))
+}
 
 /// What lists show of an app's versions.
 #[derive(Debug, Clone, Default, Serialize)]

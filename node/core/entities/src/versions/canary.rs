@@ -134,7 +134,11 @@ impl Entities {
     #[doc(hidden)]
     pub async fn abort_canary(&self, name: FullyQualifiedName) -> Result<RolledBack, EntityError> {
         self.write_versions(name, DiskUse::Shrinks, |entities, versions| {
-            entities.plan_abort(versions, RolloutState::failed("The canary was aborted.".to_owned(), Vec::new()), false)
+            entities.plan_abort(
+                versions,
+                RolloutState::failed(crate::rollouts::CANARY_ABORTED.to_owned(), Vec::new()),
+                false,
+            )
         })
         .await
     }
