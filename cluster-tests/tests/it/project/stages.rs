@@ -82,6 +82,8 @@ fn a_stage_reaches_only_its_own_cluster_from_a_laptop_and_from_ci() {
     refuses(&ci, "deploy --stage production -m another.yaml", "is for the namespace `another`");
     assert_eq!(modes(), json!(["test", null]));
     ci.ok(&["deploy", "--stage", "production"]);
+    ci.ok(&["stats", "--stage", "production"]);
+    refuses(&ci, &format!("stats --stage production --apihost {staging_url}"), "from --apihost");
     assert_eq!(modes(), json!(["test", "live"]));
 }
 
@@ -111,6 +113,15 @@ fn stages_on_one_cluster_get_their_own_host_names() {
     declare("new: {source: site}, old: {source: site}", "");
     assert_eq!(deploy("staging"), json!(["new-staging", "old"]));
     assert_eq!(deploy("production"), json!(["new-production", "old-production"]));
+
+    println!("stages that inherit the same names are warned");
+    for (staging, is_warned) in [("", true), ("apps: {www: {hosts: test}}", false)] {
+        declare("www: {source: site, hosts: www}", staging);
+        for (stage, other) in [("staging", "production"), ("production", "staging")] {
+            let warnings = user.json(&["deploy", "--stage", stage, "--dry-run"])["warnings"].to_string();
+            assert_eq!(warnings.contains(&format!("`{other}` is on the same cluster")), is_warned, "{warnings}");
+        }
+    }
 
     println!("with another URL for staging, only a name that is taken gets the suffix");
     node.api().put("/hosts/taken", &json!({ "action": "a" })).expect(200);

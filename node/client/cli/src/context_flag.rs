@@ -6,7 +6,10 @@ use clap::{
     Arg, ArgMatches, Command,
     error::{ContextKind, ContextValue},
 };
-use whisp_client::contexts::{self, SelectedBy};
+use whisp_client::{
+    Connection,
+    contexts::{self, SelectedBy},
+};
 
 const FLAG: &str = "context";
 /// The ID of `--stage` where it only selects a context.
@@ -34,9 +37,11 @@ pub(super) fn add_stage_alias(command: Command) -> Command {
     command.arg(flag.help(help).help_heading("Connection"))
 }
 
-/// The value of that alias.
-pub(super) fn stage(matches: &ArgMatches) -> Option<String> {
-    let own = matches.try_get_one::<String>(STAGE_ALIAS).ok().flatten().cloned();
+/// The value of that alias, and the flags that must agree with the stage.
+pub(super) fn stage(matches: &ArgMatches) -> Option<(String, Connection)> {
+    let text = |id| matches.try_get_one::<String>(id).ok().flatten().cloned();
+    let connection = || Connection { apihost: text("apihost"), auth: text("auth"), ..Connection::default() };
+    let own = text(STAGE_ALIAS).map(|name| (name, connection()));
     own.or_else(|| stage(matches.subcommand()?.1))
 }
 

@@ -80,7 +80,7 @@ fn hide_map_start(root: clap::Command) -> clap::Command {
 /// A command line that follows [`grammar`].
 struct Parsed {
     cli: Cli,
-    stage: Option<String>,
+    stage: Option<(String, whisp_client::Connection)>,
     namespace: Option<ExpectedNamespace>,
 }
 
@@ -290,7 +290,7 @@ fn parse_and_run(arguments: Vec<OsString>) -> ExitCode {
     if name == "whisp" {
         whisp_client::commands::explain::install();
     }
-    if let Some(Err(error)) = stage.as_deref().map(whisp_project::select_stage_context) {
+    if let Some(Err(error)) = stage.map(|(name, connection)| whisp_project::select_stage_context(&name, &connection)) {
         error.report();
         return error.exit_code().into();
     }

@@ -1,5 +1,7 @@
 //! The stage of a deployment, and the check that keeps it from any other cluster.
 
+use std::collections::BTreeSet;
+
 use whisp_client::{
     Connection,
     contexts::{self, SelectedBy},
@@ -25,13 +27,17 @@ pub(crate) struct Stage {
     pub context: String,
     /// Without them, only the context identifies the cluster.
     pub hosts: Option<ApiHosts>,
+    /// The apps whose `hosts` it sets.
+    pub renamed_apps: BTreeSet<String>,
     pub others: Vec<OtherStage>,
 }
 
 /// What the manifest says about the cluster of a stage that is not chosen.
 pub(crate) struct OtherStage {
+    pub name: String,
     pub context: String,
     pub hosts: Option<ApiHosts>,
+    pub renamed_apps: BTreeSet<String>,
 }
 
 /// The `declared` hosts of a stage, or else those of its `context` on this machine.
@@ -77,15 +83,16 @@ impl StageChoice {
 }
 
 impl Stage {
-    /// Whether another stage is known to be on the same cluster.
-    pub fn shares_host(&self) -> Result<bool, whisp_client::Error> {
-        let Some(own) = known_hosts(self.hosts.as_ref(), &self.context)? else { return Ok(false) };
+    /// The other stages that are known to be on the same cluster.
+    pub fn neighbours(&self) -> Result<Vec<&OtherStage>, whisp_client::Error> {
+        let mut found = Vec::new();
+        let Some(own) = known_hosts(self.hosts.as_ref(), &self.context)? else { return Ok(found) };
         for other in &self.others {
             if known_hosts(other.hosts.as_ref(), &other.context)?.is_some_and(|hosts| own.overlaps(&hosts)) {
-                return Ok(true);
+                found.push(other);
             }
         }
-        Ok(false)
+        Ok(found)
     }
 
     /// Why `actual` is refused. `saved` is the destination of the stage's context.
@@ -132,6 +139,7 @@ mod tests {
             at: Location::whole("m"),
             context: "live".to_owned(),
             hosts,
+            renamed_apps: BTreeSet::new(),
             others: Vec::new(),
         }
     }

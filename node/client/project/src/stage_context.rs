@@ -3,7 +3,6 @@
 use whisp_client::{
     Connection,
     contexts::{self, SelectedBy},
-    destination::Destination,
 };
 
 use crate::{Error, ProjectFiles, manifest::Purpose, stage::StageChoice};
@@ -12,18 +11,18 @@ use crate::{Error, ProjectFiles, manifest::Purpose, stage::StageChoice};
 /// may have another name, so that the flag means one cluster for all commands.
 ///
 /// # Errors
-/// If the project's stages cannot be read, none has this name, or its context is for another host.
-pub fn select_stage_context(name: &str) -> Result<(), Error> {
+/// If the project's stages cannot be read, none has this name, or `connection` leads to another host.
+pub fn select_stage_context(name: &str, connection: &Connection) -> Result<(), Error> {
     let files = ProjectFiles::default().or_enclosing();
     let has_stages = files.manifest_path().is_ok() && !matches!(choose(files.clone(), None)?, StageChoice::Unstaged);
     let choice = if has_stages { choose(files, Some(name))? } else { StageChoice::Unstaged };
-    let context = match &choice {
-        StageChoice::Unstaged => name,
-        StageChoice::Chosen(stage) => &stage.context,
-        StageChoice::Refused(problems) => return Err(Error::invalid(problems.clone())),
-    };
-    contexts::select(context, SelectedBy::Flag);
-    choice.check(&Destination::of(&Connection::default())?)
+    match choice {
+        StageChoice::Unstaged => {
+            contexts::select(name, SelectedBy::Flag);
+            Ok(())
+        }
+        choice => choice.select(connection),
+    }
 }
 
 fn choose(mut files: ProjectFiles, stage: Option<&str>) -> Result<StageChoice, Error> {

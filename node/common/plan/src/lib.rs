@@ -62,6 +62,7 @@ pub use self::{
     },
     other_languages::is_unbuilt_language_warning,
     ports::may_use_port_variable,
+    procfile::procfile_declares,
     providers::actions::{COMPILED_LAUNCHER, LAUNCHER_DIR, builds_executable, first_error},
     server_signs::check_detected_site,
     settings::PlanSettings,

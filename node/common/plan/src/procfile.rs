@@ -22,6 +22,12 @@ pub(crate) fn other_processes(tree: &FileTree) -> Vec<DeclaredProcess> {
     processes.filter(|process| process.name != WEB).collect()
 }
 
+/// Whether the Procfile has a release command or a worker of this `name`.
+#[doc(hidden)]
+pub fn procfile_declares(tree: &FileTree, name: &str) -> bool {
+    other_processes(tree).iter().any(|process| process.name == name)
+}
+
 pub(crate) fn name_unused_lines(tree: &FileTree, plan: &mut BuildPlan) {
     let lines = match lines(tree) {
         Ok(lines) => lines,

@@ -267,9 +267,11 @@ impl Arguments {
     }
 
     /// Bundles `source` with those flags of the `stored` app that the user keeps.
-    fn draft(&self, host: &Host, source: AppSource, stored: Option<&Stored>) -> Result<Draft, Error> {
+    fn draft(&self, host: &Host, mut source: AppSource, stored: Option<&Stored>) -> Result<Draft, Error> {
         let previous = stored.map(|stored| version_flags::of_version(host, stored, &source)).transpose()?;
-        let omitted = source.omitted(previous.unwrap_or_default());
+        let previous = previous.unwrap_or_default();
+        let omitted = source.omitted(previous.clone());
+        source.forget_ended_processes(&previous);
         if !self.omission.keeps(&self.name, &omitted)? {
             return Ok(Draft { bundle: self.bundle(&source).map_err(failed)?, settings: source.settings, omitted });
         }

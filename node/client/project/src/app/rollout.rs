@@ -68,6 +68,8 @@ impl RolloutError {
     pub(super) fn of_request(error: Error, app: &str) -> Self {
         match may_have_taken_effect(&error) {
             true => Self::unknown(error, app),
+            // The explanation of a conflict names the app and what is in the way.
+            false if error.status() == Some(409) && !whisp_client::platform::is_wsk() => Self::Failed(error),
             false => Self::Failed(error.context("nothing was stored")),
         }
     }

@@ -11,9 +11,10 @@ mod tests;
 
 use std::fmt;
 
+use protocol::app::processes::RELEASE;
 use serde_json::{Value, json};
 use whisp_client::image::ImageSource;
-use whisp_plan::{paths::INDEX, shell};
+use whisp_plan::{FileTree, paths::INDEX, procfile_declares, shell};
 
 pub(crate) use self::recorded::ANNOTATION;
 pub(super) use self::{
@@ -161,6 +162,19 @@ impl AppSource {
         previous.retain(|flag| !origin.iter().any(|name| flag.definition.replaced_by.contains(name)));
         previous.retain(|flag| !given.iter().any(|given| given.replaces(flag)));
         previous
+    }
+
+    /// Forgets a `--no-worker` or `--no-release` that only ends one of the `previous` flags, and leaves out no line of
+    /// the Procfile. It would otherwise be a flag to keep.
+    pub(super) fn forget_ended_processes(&mut self, previous: &[VersionFlag]) {
+        // Only a folder's Procfile can be read here.
+        if !self.path.is_dir() {
+            return;
+        }
+        let tree = FileTree::folder(&self.path);
+        let had = |flag: &str, subject: Option<&str>| previous.iter().any(|it| it.is(flag, subject));
+        self.settings.no_workers.retain(|name| !had("worker", Some(name)) || procfile_declares(&tree, name));
+        self.settings.no_release &= !had("release", None) || procfile_declares(&tree, RELEASE);
     }
 
     /// Adds `flags` as if they had been typed.

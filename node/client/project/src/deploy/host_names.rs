@@ -6,7 +6,7 @@ use super::plan::Planner;
 use crate::{
     app::hosts::{self, Availability, Hosts},
     project::{App, Entity},
-    stage::StageChoice,
+    stage::{OtherStage, StageChoice},
 };
 
 impl Planner<'_> {
@@ -21,6 +21,9 @@ impl Planner<'_> {
             Vec::new()
         });
         claims.iter().try_for_each(|claim| self.check_claim(entity, claim))?;
+        if let Some(claim) = claims.first().filter(|_| wanted.is_some()) {
+            self.warn_of_rival_stage(name, claim)?;
+        }
         if let Some(wanted) = app.hosts.as_ref().filter(|wanted| !wanted.is_empty()) {
             for claim in hosts.of(name).filter(|claim| !wanted.iter().any(|name| claim.is(name))) {
                 let other = &claim.host;
@@ -35,8 +38,22 @@ impl Planner<'_> {
         let StageChoice::Chosen(stage) = &self.project.stage else { return Ok(plain) };
         // Another stage may reach this cluster under another URL, or through a context that this machine lacks.
         let is_shared = !stage.others.is_empty()
-            && (stage.shares_host()? || matches!(hosts::availability(self.host, &plain)?, Availability::Refused(_)));
+            && (!stage.neighbours()?.is_empty()
+                || matches!(hosts::availability(self.host, &plain)?, Availability::Refused(_)));
         Ok(if is_shared { hosts::stage_label(app, &stage.name) } else { plain })
+    }
+
+    /// Of the stages on one cluster that inherit the `hosts` of `app`, the first to be deployed takes them.
+    fn warn_of_rival_stage(&mut self, app: &str, claim: &str) -> Result<(), Error> {
+        let StageChoice::Chosen(stage) = &self.project.stage else { return Ok(()) };
+        let rival = stage.neighbours()?.into_iter().find(|other| !other.renamed_apps.contains(app));
+        if let Some(OtherStage { name, .. }) = rival.filter(|_| !stage.renamed_apps.contains(app)) {
+            self.warnings.push(format!(
+                "the stage `{name}` is on the same cluster and also wants the host name {claim}; \
+                 set the `hosts` of the app {app} in each stage"
+            ));
+        }
+        Ok(())
     }
 
     fn check_claim(&mut self, entity: &Entity, name: &str) -> Result<(), Error> {

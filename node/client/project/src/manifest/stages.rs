@@ -1,5 +1,7 @@
 //! `stages`: chooses one, and reads its cluster. `overrides` applies its values.
 
+use std::collections::BTreeSet;
+
 use whisp_client::{
     contexts::{NAME_RULE, is_valid_name},
     destination::ApiHosts,
@@ -8,8 +10,9 @@ use whisp_client::{
 use super::{Reader, fields::Fields, keys::STAGE_KEYS, overrides::Entities};
 use crate::{
     problem::{Location, suggestion},
+    project::{DEFAULT_PACKAGE, in_package},
     stage::{OtherStage, Stage, StageChoice},
-    yaml::{Entry, Node},
+    yaml::{Content, Entry, Node},
 };
 
 type Declared<'n> = (&'n Entry, Fields<'n>);
@@ -82,12 +85,18 @@ impl Reader<'_> {
         });
         let name = entry.key.clone();
         let others = all.iter().filter(|(other, _)| other.key != name).map(|other| self.other_stage(other)).collect();
-        Stage { context: context.unwrap_or_else(|| name.clone()), name, at: entry.at.clone(), hosts, others }
+        let (context, renamed_apps) = (context.unwrap_or_else(|| name.clone()), renamed_apps(fields));
+        Stage { context, name, at: entry.at.clone(), hosts, renamed_apps, others }
     }
 
     fn other_stage(&mut self, (entry, fields): &Declared<'_>) -> OtherStage {
         let context = self.known_text(fields, "context").unwrap_or_else(|| entry.key.clone());
-        OtherStage { context, hosts: self.known_hosts(fields) }
+        OtherStage {
+            name: entry.key.clone(),
+            context,
+            hosts: self.known_hosts(fields),
+            renamed_apps: renamed_apps(fields),
+        }
     }
 
     /// On a shared cluster, only the namespace tells one stage's key from another's.
@@ -110,4 +119,21 @@ impl Reader<'_> {
     fn known_text(&mut self, fields: &Fields<'_>, key: &str) -> Option<String> {
         self.expand(fields.get(key)?.text()?).ok()?.as_str().map(str::to_owned)
     }
+}
+
+/// The apps whose `hosts` a stage sets. It reports nothing, because a stage's values are checked when it is chosen.
+fn renamed_apps(stage: &Fields<'_>) -> BTreeSet<String> {
+    fn entries(node: Option<&Node>) -> &[Entry] {
+        if let Some(Node { content: Content::Map(entries), .. }) = node { entries } else { &[] }
+    }
+    fn member<'n>(entry: &'n Entry, key: &str) -> Option<&'n Node> {
+        entries(Some(&entry.value)).iter().find(|member| member.key == key).map(|member| &member.value)
+    }
+    let packages = entries(stage.get("packages")).iter().map(|package| (package.key.as_str(), member(package, "apps")));
+    let mut names = BTreeSet::new();
+    for (package, apps) in packages.chain([(DEFAULT_PACKAGE, stage.get("apps"))]) {
+        let renamed = entries(apps).iter().filter(|app| member(app, "hosts").is_some());
+        names.extend(renamed.map(|app| in_package(package, &app.key)));
+    }
+    names
 }

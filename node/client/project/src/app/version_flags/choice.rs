@@ -5,7 +5,7 @@ use std::{
     io::{self, IsTerminal},
 };
 
-use whisp_client::output;
+use whisp_client::{output, platform};
 
 use super::VersionFlag;
 use crate::{Error, problem::one_line};
@@ -49,7 +49,7 @@ impl OmissionFlags {
 /// Some CI services give their jobs a terminal, at which nobody would answer.
 fn can_ask() -> bool {
     let is_ci = env::var("CI").is_ok_and(|value| !matches!(value.as_str(), "" | "0" | "false"));
-    io::stdin().is_terminal() && io::stderr().is_terminal() && !is_ci
+    io::stdin().is_terminal() && io::stderr().is_terminal() && !is_ci && !platform::is_wsk()
 }
 
 fn ask(app: &str, omitted: &[VersionFlag]) -> Result<bool, Error> {

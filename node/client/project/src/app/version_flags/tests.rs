@@ -121,3 +121,12 @@ fn a_changed_procfile_is_not_taken_for_omitted_flags() {
     let now = folder(&[("b.js", SERVER), ("Procfile", "web: node b.js\nrelease: c\nclock: d")]);
     assert_eq!(inferred(before.path(), "--probe /up", now.path()), "--probe /up");
 }
+
+#[test]
+fn a_flag_that_only_ends_another_is_forgotten() {
+    let folder = folder(&[("Procfile", "mail: true")]);
+    let previous = source(folder.path(), "--worker mail=a --worker jobs=b --release c").version_flags();
+    let mut next = source(folder.path(), "--no-worker mail --no-worker jobs --no-worker typo --no-release");
+    next.forget_ended_processes(&previous);
+    assert_eq!(typed(&next.version_flags()), "--no-worker mail --no-worker typo");
+}
