@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use actix_web::HttpResponse;
-use prometheus_client::registry::Registry;
 use protocol::{
     EntityName, ErrorCode,
     call_stats::{LEVEL, MAX_SERIES, SummaryQuery},
@@ -26,7 +25,7 @@ use whisp_invoke::{
 
 use super::{activations::activation_query, body::blocking, error::ApiError, exposition, extract::Call, respond};
 use crate::config::{NodeConfig, StoreLevel};
-use crate::metrics::functions::FunctionMetrics;
+use crate::metrics::functions;
 use crate::shared_settings::SharedSettings;
 
 const DEFAULT_RANGE_MS: u64 = 3_600_000;
@@ -101,7 +100,7 @@ pub(super) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
     Ok(respond::ok(&Document { stats, prices: &service.prices, stores_all_records }))
 }
 
-/// `GET …/metrics?format=`: 200 · 400 · 403 not the caller's · 429 too many at once · 503, also until finalize.
+/// `GET …/metrics?format=`: 200 · 400, also until finalize · 403 not the caller's · 429 too many at once · 503.
 pub(super) async fn scrape(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     let service = &call.state.services()?.activation_stats;
@@ -111,13 +110,8 @@ pub(super) async fn scrape(call: &Call, namespace: EntityName) -> Result<HttpRes
 
     let _permit = service.acquire_permit().await?;
     let totals = service.counts.totals(&namespace).await?;
-    let render = move || {
-        let series = totals.into_iter().map(|(callee, counts)| ((Some(namespace.clone()), callee), counts));
-        let mut registry = Registry::default();
-        registry.register_collector(Box::new(FunctionMetrics(series.collect())));
-        format.render(&registry)
-    };
-    Ok(format.respond(blocking(render).await??))
+    let series = totals.into_iter().map(|(callee, counts)| ((Some(namespace.clone()), callee), counts));
+    Ok(format.stream(functions::in_parts(series.collect())))
 }
 
 struct StatsRequest {

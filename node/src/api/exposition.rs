@@ -1,23 +1,25 @@
 //! `GET /metrics` in either text format, and the listener that serves nothing else.
 
-use std::{io, net::TcpListener, sync::Arc};
+use std::{io, mem, net::TcpListener, sync::Arc};
 
 use actix_web::{
     App, HttpRequest, HttpResponse, HttpServer,
     dev::Server,
     http::{
         KeepAlive, Method,
-        header::{ACCEPT, HeaderValue, VARY},
+        header::{ACCEPT, CONTENT_TYPE, HeaderValue, VARY},
     },
-    web::{self, Data},
+    web::{self, Bytes, Data},
 };
+use futures_util::{StreamExt, stream};
 use prometheus_client::registry::Registry;
 use protocol::ErrorCode;
 
-use super::{error::ApiError, extract::transaction_id, respond};
+use super::{error::ApiError, extract::transaction_id};
 use crate::metrics::{self, classic};
 
 const CLASSIC_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+const END: &str = "# EOF\n";
 /// Of the metrics listener.
 const MAX_CONNECTIONS: usize = 64;
 
@@ -30,11 +32,36 @@ pub(super) enum Format {
 /// 200 · 400 unknown `format`.
 pub(super) fn get(request: &HttpRequest, registry: &Registry) -> Result<HttpResponse, ApiError> {
     let format = format(request)?;
-    Ok(format.respond(format.render(registry)?))
+    Ok(format.with_headers(HttpResponse::Ok().body(format.render(registry)?)))
 }
 
 impl Format {
-    pub fn render(self, registry: &Registry) -> Result<String, ApiError> {
+    /// Sends `parts` as one text, and renders each only when the client has read the one before.
+    pub fn stream(self, parts: impl Iterator<Item = Registry> + 'static) -> HttpResponse {
+        let body = stream::iter(self.join(parts)).then(|text| async {
+            // This HTTP worker also drives invocations.
+            tokio::task::yield_now().await;
+            text.map(Bytes::from).map_err(|_| io::Error::other("failed to encode metrics"))
+        });
+        self.with_headers(HttpResponse::Ok().streaming(body))
+    }
+
+    /// A part has one family, and continues the part before it if that has the same.
+    fn join(self, parts: impl Iterator<Item = Registry>) -> impl Iterator<Item = Result<String, ApiError>> {
+        let mut previous = String::new();
+        let texts = parts.map(move |part| {
+            let text = self.render(&part)?;
+            let text = text.strip_suffix(END).unwrap_or(&text);
+            let comments = text.split_inclusive('\n').take_while(|line| line.starts_with('#'));
+            let (header, samples) = text.split_at(comments.map(str::len).sum());
+            let continues = mem::replace(&mut previous, header.to_owned()) == header;
+            Ok(if continues { samples } else { text }.to_owned())
+        });
+        let end = (self == Self::OpenMetrics).then(|| Ok(END.to_owned()));
+        texts.filter(|text| !text.as_ref().is_ok_and(String::is_empty)).chain(end)
+    }
+
+    fn render(self, registry: &Registry) -> Result<String, ApiError> {
         let text = metrics::render(registry).map_err(|error| {
             tracing::error!(%error, "failed to encode metrics");
             ApiError::default_of(ErrorCode::Internal)
@@ -45,12 +72,12 @@ impl Format {
         })
     }
 
-    pub fn respond(self, text: String) -> HttpResponse {
+    fn with_headers(self, mut response: HttpResponse) -> HttpResponse {
         let content_type = match self {
             Self::OpenMetrics => metrics::CONTENT_TYPE,
             Self::Classic => CLASSIC_CONTENT_TYPE,
         };
-        let mut response = respond::with_type(content_type, text);
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
         response
     }
@@ -104,8 +131,28 @@ fn quality(accept: &str, media_type: &str) -> f32 {
 #[cfg(test)]
 mod tests {
     use actix_web::test::TestRequest;
+    use protocol::call_stats::{CallCounts, CallType, Callee};
 
     use super::*;
+
+    #[test]
+    fn the_parts_of_a_scrape_have_each_family_once_and_every_function() {
+        let series = |number| {
+            let callee = Callee { name: format!("f{number}").into(), call_type: CallType::Function };
+            ((None, callee), CallCounts { errors: number, ..CallCounts::default() })
+        };
+        for (format, count) in [(Format::OpenMetrics, 0), (Format::OpenMetrics, 40), (Format::Classic, 40)] {
+            let parts = format.join(metrics::functions::in_parts((0..count).map(series).collect()));
+            let parts: Vec<String> = parts.map(|part| part.ok().unwrap()).collect();
+            assert!(parts.iter().all(|part| (1..40_000).contains(&part.len())));
+            let text = parts.concat();
+            let errors = text.lines().filter(|line| line.starts_with("whisp_function_errors_total{"));
+            let errors: Vec<u64> = errors.map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).collect();
+            assert_eq!(errors, Vec::from_iter(0..count));
+            assert_eq!(text.matches("# TYPE ").count(), metrics::list::functions::ALL.len());
+            assert_eq!(text.find(END), (format == Format::OpenMetrics).then(|| text.len() - END.len()));
+        }
+    }
 
     #[test]
     fn the_classic_format_is_served_only_if_it_is_preferred() {
