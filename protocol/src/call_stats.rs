@@ -4,6 +4,7 @@ mod counts;
 mod histogram;
 mod periods;
 mod query;
+mod verdict;
 
 use std::{str::FromStr, sync::Arc};
 
@@ -14,9 +15,10 @@ pub use self::{
     histogram::TimeHistogram,
     periods::{MINUTE_MS, Period, Resolution},
     query::{CallAnswer, CallQuery, CallSummary, SummaryPage, SummaryQuery},
+    verdict::{CallVerdict, is_error},
 };
 use crate::{
-    Activation, ActivationStatus, EntityName, SessionId,
+    Activation, EntityName, SessionId,
     entity::SemVer,
     incident::window::DirectCalls,
     level::FeatureLevel,
@@ -31,6 +33,8 @@ pub const MAX_SERIES: u64 = 5000;
 pub const OTHER: &str = "(other)";
 /// The annotation with the status that a web request got.
 pub const HTTP_STATUS: &str = "httpStatus";
+/// The annotation that says why a visitor did not get the result.
+pub const WEB_ERROR: &str = "webError";
 /// The annotation with the method, the path and the status of a request to an app.
 pub const APP_REQUEST: &str = "request";
 
@@ -171,13 +175,5 @@ pub fn http_status(record: &Activation) -> Option<u16> {
     match record.annotations.get(HTTP_STATUS) {
         Some(status) => status.as_str().parse().ok(),
         None => record.annotations.get(APP_REQUEST)?.read().ok().map(|request: Request| request.status_code),
-    }
-}
-
-/// Whether the call failed or answered 5xx. A cancellation or a skipped tick is no error.
-pub fn is_error(record: &Activation) -> bool {
-    match record.response.status {
-        ActivationStatus::Success => http_status(record) >= Some(500),
-        _ => !record.response.is_cancelled() && record.annotations.get(SKIPPED).is_none(),
     }
 }

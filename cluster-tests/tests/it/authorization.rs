@@ -164,6 +164,7 @@ fn api_table() -> Vec<Row> {
         ("GET", "~/tasks/{activationId}", none(), owner(404)),
         ("GET", "~/tasks/{activationId}/output", none(), owner(404)),
         ("GET", "~/hosts", none(), OWNER),
+        ("GET", "~/hosts/{host}", none(), OWNER),
         ("PUT DELETE", "~/hosts/{host}", json!({ "action": "a" }), OWNER),
 
         ("POST", "~/app-trials", json!({ "secrets": { "A": "a" } }), OWNER),

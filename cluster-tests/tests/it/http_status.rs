@@ -83,8 +83,10 @@ fn a_web_call_is_recorded_with_its_status_and_found_by_it() {
         records.as_array().unwrap().iter().map(|record| annotation(record, "httpStatus").cloned()).collect()
     };
     assert_eq!(found("--http-status 503"), json!([503]));
-    assert_eq!(found("--http-status 5XX --status success"), json!([502, 500, 503]));
-    assert_eq!(found("plain --errors --since 1h --full"), json!([404, 503]));
+    assert_eq!(found("--http-status 5XX --status success"), json!([502, 503]));
+    assert_eq!(found("plain --errors --since 1h --full"), json!([400, 503]));
+    let piped = whisp.ok(&["activation", "list", "--http-status", "503"]);
+    assert!(piped.contains(" HTTP ") && piped.contains(" 503 "), "{piped}");
     assert_eq!(found("--name-contains STRI --min-duration 1ms"), json!([500, 500, 500]));
     assert_eq!(found("--min-duration 1h"), json!([]));
     assert_eq!([found("--http-status 503 --cold"), found("--http-status 503 --warm")], [json!([503]), json!([])]);

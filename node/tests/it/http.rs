@@ -115,6 +115,7 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("GET", "appstats/a", true),
     ("GET", "appstats/p/a", true),
     ("GET", "hosts", true),
+    ("GET", "hosts/h", true),
     ("PUT", "hosts/h", true),
     ("DELETE", "hosts/h", true),
     ("GET", "incidents", true),

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{LEVEL, TimeHistogram, http_status, is_error};
 use crate::{
-    Activation,
+    Activation, ActivationStatus,
     usage::{Totals, usage_at},
 };
 
@@ -53,6 +53,15 @@ impl CallCounts {
         }
         if let Some((_, usage)) = usage_at(LEVEL, record) {
             self.add_usage(&usage);
+        }
+    }
+
+    /// Adds a call that got 503 before it became an activation. It has no times.
+    pub fn add_refusal(&mut self, http_status: Option<u16>) {
+        self.outcomes[usize::from(ActivationStatus::WhiskError.code())] += 1;
+        self.errors += 1;
+        if let Some(status) = http_status {
+            self.add_http_status(status);
         }
     }
 

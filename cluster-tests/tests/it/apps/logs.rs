@@ -126,7 +126,8 @@ fn logs_are_filtered_by_source_and_time() {
         assert_eq!(whisp.ok(&line.split(' ').chain(["--strip"]).collect::<Vec<_>>()), expected, "{line}");
     }
     assert!(whisp.fails(2, &["logs", "--since", "1h", "--until", "2h"]).contains("is before --since"));
-    assert!(whisp.fails(2, &["logs", "--since", "15"]).contains("needs a unit"));
+    let refused = whisp.run(&["logs", "--since", "15"]);
+    assert!(refused.code == 1 && refused.stderr.contains("needs a unit"), "{refused:#?}");
 }
 
 #[test]

@@ -60,11 +60,33 @@ fn failing_calls_are_announced_without_secrets_until_they_recover() {
 }
 
 #[test]
+fn a_notice_shows_no_result_of_an_earlier_step_but_names_a_missing_one() {
+    let node = start("");
+    let api = node.api();
+    let receiver = add_receiver(&api);
+    put(&api, "login", Value::Null, json!({ "token": "a-fresh-token" }));
+    put_failing(&api, "use", Value::Null);
+    let answer = json!({ "status": 200, "body": { "error": "nobody knows a-fresh-token" } });
+    let script = json!({ "run": { "then": { "answer": answer } } }).to_string();
+    api.put_action("refuse", "nodejs:20", &script, cluster_tests::client::ActionOptions::default());
+    api.put_sequence("leaky", &["login", "refuse"]);
+    api.put_sequence("broken", &["use"]);
+    api.delete("/actions/use").expect(200);
+    for _ in 0..5 {
+        api.invoke("leaky", &json!({})).expect(502);
+        api.invoke("broken", &json!({}));
+    }
+    let message = |name: &str| receiver.wait_for(&format!("failing calls {name}"))["message"].to_string();
+    assert!(message("broken").contains("/tester/use"), "{}", message("broken"));
+    assert!(message("leaky").contains("step refuse, nobody knows ***"), "{}", message("leaky"));
+}
+
+#[test]
 fn an_app_reports_its_5xx_and_the_failed_tasks_that_nobody_saw() {
     let node = TestNode::start(program(), Options::default());
     let (api, client) = (node.api(), ClientCommand::new(&node));
     apps::deploy(&api, "shop", &apps::server(&[]));
-    client.fails(127, &["app", "run", "shop", "--", "mirgate"]);
+    assert_eq!(client.run(&["app", "run", "shop", "--", "mirgate"]).code, 127);
     assert_eq!(api.get("/incidents").expect(200), json!([]));
 
     client.ok(&["app", "run", "shop", "--detach", "--", "mirgate"]);

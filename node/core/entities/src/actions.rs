@@ -42,6 +42,9 @@ use super::{
     versions::HistoryEdit,
 };
 
+/// The parameter in which a sequence shows its components.
+pub(crate) const COMPONENTS_PARAMETER: &str = "_actions";
+
 const LOG_TARGET: &str = "node::entities::actions";
 
 /// Maximum attempts for a write whose package, or the voter set that stored its code, changes before it is applied.

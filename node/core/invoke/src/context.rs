@@ -13,7 +13,10 @@ use std::sync::{
 };
 
 use protocol::{
-    Activation, ActivationStatus, NodeId, RawJson, activation::Response, call_stats::is_error, command::AcceptedWork,
+    Activation, ActivationStatus, NodeId, RawJson,
+    activation::Response,
+    call_stats::{CallVerdict, is_error},
+    command::AcceptedWork,
     task::Task,
 };
 use raft_store::Space;
@@ -52,7 +55,7 @@ use crate::{
     lineage::Lineage,
     logs::AppLogs,
     telemetry::{in_this_transaction, tracer::Tracer},
-    usage::{CallOutcome, CalledAction, EndedCall, Meter, maskable},
+    usage::{CalledAction, EndedCall, Meter, maskable},
 };
 
 const LOG_TARGET: &str = "node::invoke";
@@ -245,10 +248,10 @@ impl Context {
             let level = self.config.store_blocking;
             self.wants_record(level, work, status_for(level, record))
         };
-        let failure = match CallOutcome::of(record) {
-            CallOutcome::Ignored => return,
-            CallOutcome::Succeeded => None,
-            CallOutcome::Failed => Some(call.failure(is_stored())),
+        let failure = match CallVerdict::of(record) {
+            CallVerdict::Ignored => return,
+            CallVerdict::Succeeded => None,
+            CallVerdict::Failed => Some(call.failure(is_stored())),
         };
         self.meter.calls.count_direct(CalledAction::of_work(work, &record.filter_name), failure);
     }
@@ -290,7 +293,7 @@ impl Context {
 /// The status by which `level` decides whether to store `record`.
 fn status_for(level: StoreLevel, record: &Activation) -> ActivationStatus {
     match record.response.status {
-        // A web action has returned a 5xx.
+        // A visitor got a 5xx, or no result.
         ActivationStatus::Success if level == StoreLevel::StoreFailures && is_error(record) => {
             ActivationStatus::ApplicationError
         }

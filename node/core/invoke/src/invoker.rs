@@ -53,6 +53,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::TryFutureExt;
 use prometheus_client::registry::Registry;
 use protocol::{ActivationId, EntityName, command::AcceptedWork, identity::Identity, level::FeatureLevel};
 use raft_store::mistakes::{self, Regression};
@@ -99,7 +100,7 @@ use crate::{
     stream::{self, First, Sink},
     telemetry::tracer::Tracer,
     throttle::{Permit, Throttle},
-    usage::{CalledAction, FailedCall, Meter},
+    usage::Meter,
     web::{Extension, NewResponder, Responder},
     workers::Workers,
 };
@@ -285,7 +286,7 @@ impl Invoker {
         let _under_way = context.enter()?;
         let deadline = invocation.blocking.map(|wait| Instant::now() + wait);
         let (work, action) = self.new_work(invocation);
-        let direct = deadline.map(|_| CalledAction::new(&work.namespace, &action));
+        let direct = deadline.map(|_| (work.namespace.clone(), Arc::clone(&action), visitor.is_some()));
         let outcome = match (action.action_type, deadline) {
             (ActionType::Primitive, Some(deadline)) => {
                 let mut job = Box::new(Job::new(work, None));
@@ -307,10 +308,10 @@ impl Invoker {
             }
         };
         // A refused call has no record, so nothing else counts it.
-        if let (Some(action), Err(error)) = (direct, &outcome)
+        if let (Some((caller, action, is_web)), Err(error)) = (direct, &outcome)
             && let Some(cause) = error.shortage()
         {
-            context.meter.calls.count_direct(action, Some(FailedCall::new(&format!("HTTP 503, {cause}"), None)));
+            context.meter.calls.count_refusal(&caller, &action, is_web.then_some(503), &cause);
         }
         outcome
     }
@@ -354,11 +355,16 @@ impl Invoker {
         action: Arc<ResolvedAction>,
         permit: Option<OwnedSemaphorePermit>,
     ) -> impl Future<Output = Result<Invoked, InvocationError>> + use<> {
-        if job.responder.take().is_some() {
+        let late = job.responder.take().map(|_| {
             let id = job.work.activation_id;
             Lineage::update(&mut job.work, |lineage| lineage.chain.accepted_web_call = Some(id));
-        }
-        Arc::clone(&self.0.backlog).accept(job, Some(action), permit, None)
+            (self.0.context.meter.calls.clone(), job.work.namespace.clone(), Arc::clone(&action))
+        });
+        Arc::clone(&self.0.backlog).accept(job, Some(action), permit, None).inspect_ok(move |_| {
+            if let Some((calls, caller, action)) = late {
+                calls.count_late_response(&caller, &action);
+            }
+        })
     }
 
     /// Starts the service for maps. Call it once.

@@ -3,7 +3,12 @@
 use std::{fmt::Debug, sync::Arc};
 
 use jiff::Timestamp;
-use protocol::{Activation, ActivationStatus, RawJson, activation::Response, call_stats::HTTP_STATUS, entity::Action};
+use protocol::{
+    Activation, ActivationStatus, RawJson,
+    activation::Response,
+    call_stats::{HTTP_STATUS, WEB_ERROR},
+    entity::Action,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -17,6 +22,9 @@ pub const CONTEXT_ARGUMENTS: [&str; 6] =
 
 /// Tells Whisp's launchers that the action has [`Rules::Strict`].
 pub(crate) const STRICT_VARIABLE: &str = "__WHISP_WEB_STRICT";
+
+/// Why a visitor gets 202.
+pub(crate) const TOO_LATE: &str = "the call had not ended when the request timed out";
 
 /// How results become responses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,16 +83,21 @@ pub struct HttpOutcome {
 }
 
 impl HttpOutcome {
-    /// The call has outlasted its visitor's wait, and continues as accepted work.
-    pub(crate) const ACCEPTED: Self = Self { status: 202, flaw: None };
     /// For [`InvocationError::FinalParameter`](crate::InvocationError::FinalParameter).
     pub(crate) const FINAL_PARAMETER: Self = Self { status: 400, flaw: None };
     /// For [`InvocationError::StillRunning`](crate::InvocationError::StillRunning).
     pub(crate) const STILL_RUNNING: Self = Self { status: 503, flaw: None };
 
+    /// The call has outlasted its visitor's wait, and continues as accepted work.
+    pub(crate) fn accepted() -> Self {
+        Self { status: 202, flaw: Some(TOO_LATE.to_owned()) }
+    }
+
     /// Adds the status to `record`, and why its result was not sent, if so.
     pub(crate) fn annotate(self, record: &mut Activation) {
         record.annotations.set(HTTP_STATUS, u64::from(self.status));
+        // A flow begins with the outcome that it has if it is late.
+        record.annotations.remove(WEB_ERROR);
         let Self { status, flaw: Some(reason) } = self else { return };
         let text = format!("The web request was answered with {status}, because {reason}.");
         // The logs of a flow are the IDs of its steps.
@@ -92,8 +105,9 @@ impl HttpOutcome {
             let time = Timestamp::from_millisecond(record.end_ms.unwrap_or(record.start_ms) as i64).unwrap_or_default();
             record.logs.push(format!("{time:.9} stderr: {text}"));
         }
-        if status >= 400 {
-            record.annotations.set("webError", RawJson::from(json!({ "status": status, "reason": reason })));
+        // Deployed actions rely on the 204 for a result without a body.
+        if status != 204 {
+            record.annotations.set(WEB_ERROR, RawJson::from(json!({ "status": status, "reason": reason })));
         }
         // Only the strict rules blame the action for a flaw.
         if status >= 500 && record.response.status == ActivationStatus::Success {

@@ -58,6 +58,12 @@ impl WebResponder {
             // An error that is only a text was never meant as a response.
             Err(OutputError::Flawed(Flaw::NoObject)) if ended != ActivationStatus::Success => None,
             Err(OutputError::Flawed(flaw)) if self.request.extension == Extension::Http => Some(flaw.to_string()),
+            // A 4xx blames the visitor's choice of the extension instead.
+            Err(OutputError::Invalid(_) | OutputError::MissingProperty)
+                if ended == ActivationStatus::Success && status.is_server_error() =>
+            {
+                Some("the result does not suit the extension in the URL".to_owned())
+            }
             _ => None,
         };
         HttpOutcome { status: status.as_u16(), flaw }

@@ -46,7 +46,10 @@ fn every_failure_is_a_500_that_reveals_nothing() {
         let meant = call(&site, &action, json!({"error": {"statusCode": 404, "body": {"message": "no tea"}}}));
         assert_eq!((meant.status, meant.json()), (404, json!({"message": "no tea"})));
     }
-    assert_eq!(call(&site, "strict.text", json!({"other": 1})).status, 500);
+    let unsuited = call(&site, "strict.text", json!({"other": 1}));
+    assert_eq!(unsuited.status, 500);
+    let reason = "the result does not suit the extension in the URL";
+    assert_eq!(web_error(&record(&site, &unsuited)).unwrap()["reason"], reason);
     assert_eq!(call(&site, "echo", json!({ "error": exception })).status, 204);
 }
 

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 
 use protocol::{
     Activation, ActivationStatus, EntityName, SessionId,
+    call_stats::HTTP_STATUS,
     command::ShardReply,
     incident::{
         Finding, Incident, IncidentKey, IncidentKind, IncidentOp, IncidentStep, MAX_INCIDENTS, MAX_NOTICES, Notice,
@@ -74,7 +75,9 @@ impl FinalOutcome<'_> {
         if is_dropped || record.response.is_cancelled() || task.as_ref().is_some_and(Task::is_release) {
             return Ok(());
         }
-        if record.annotations.get(ATTENDED).is_some() && level(state)? >= FeatureLevel::RELEASE_0_6 {
+        // The user of a task has seen its failure. A web call that outlasted its request counts in the rate of failures.
+        let is_reported = record.annotations.get(ATTENDED).is_some() || work.annotations.get(HTTP_STATUS).is_some();
+        if is_reported && level(state)? >= FeatureLevel::RELEASE_0_6 {
             return Ok(());
         }
         let finding = if has_succeeded {

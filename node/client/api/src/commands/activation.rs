@@ -192,7 +192,8 @@ impl List {
             suggest::warn_of_filter(&client, &name);
         }
         if !self.full {
-            return if is_interactive() { self.print(&activations) } else { output::line(&table(&activations)) };
+            let has_table = is_interactive() || (self.filters.concern_http() && !activations.is_empty());
+            return if has_table { self.print(&activations) } else { output::line(&table(&activations)) };
         }
         output::line(&output::bold("activations"))?;
         activations.iter().try_for_each(|activation| output::line(&activation.pretty()))

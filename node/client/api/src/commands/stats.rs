@@ -6,9 +6,11 @@ mod overview;
 #[cfg(test)]
 mod tests;
 
+use protocol::call_stats::CallType;
+
 use self::document::Stats;
 use super::{activation::time, entity::Target};
-use crate::{Collection, Connection, DEFAULT_NAMESPACE, Error, Method, Name, Reply, Route, output};
+use crate::{Client, Collection, Connection, DEFAULT_NAMESPACE, Error, Method, Name, Reply, Route, output};
 
 /// The most that a host lists. It lists the busiest first, and a failing function may be the least busy.
 const MAX_ENTRIES: usize = 5000;
@@ -22,8 +24,11 @@ pub struct Arguments {
     #[arg(long, value_name = "TIME", value_parser = time::parse_time)]
     since: Option<u64>,
     /// End of the period, written as for --since [default: now]
-    #[arg(long, alias = "until", value_name = "TIME", value_parser = time::parse_time)]
+    #[arg(long, visible_alias = "until", value_name = "TIME", value_parser = time::parse_end)]
     upto: Option<u64>,
+    /// Only calls of this type [default: all; with NAME, the requests of an app, or the whole runs of a composition]
+    #[arg(long = "type", value_name = "TYPE", value_parser = CallType::ALL.map(CallType::as_str))]
+    call_type: Option<String>,
     /// List at most N without errors, after all with errors; 0 lists all
     #[arg(short, long, value_name = "N", default_value_t = 20, conflicts_with_all = ["name", "json"])]
     limit: usize,
@@ -38,9 +43,13 @@ impl Arguments {
         }
         let name = self.name.as_deref().map(Name::parse).transpose()?;
         let client = self.connection.client()?;
-        let reply = client.send(Method::GET, &self.route(name.as_ref()), None).and_then(Reply::success);
-        let reply = reply.map_err(|error| error.context("Unable to get the statistics"))?;
-        let stats: Stats = reply.json()?;
+        let (mut reply, mut stats) = self.fetch(&client, name.as_ref(), self.call_type.as_deref())?;
+        let period = self.period_flags(&stats);
+        let mut other_types = None;
+        if let Some((name, main)) = name.as_ref().zip(detail::main_type(&stats)).filter(|_| self.call_type.is_none()) {
+            other_types = detail::other_types(&stats, main, &name.relative(), &period);
+            (reply, stats) = self.fetch(&client, Some(name), Some(main.as_str()))?;
+        }
         // A deleted function keeps its figures, so only a name without calls must exist.
         if let Some(name) = name.clone().filter(|_| stats.total.activations == 0) {
             Target { client, collection: Collection::Actions, name, json: false }.get_to("get the statistics of")?;
@@ -48,13 +57,24 @@ impl Arguments {
         if self.connection.json {
             return output::line(&output::pretty(&reply.text));
         }
-        let period = self.period_flags(&stats);
         let mut paragraphs = match name {
             Some(name) => detail::paragraphs(&stats, &name.relative(), &period),
             None => overview::paragraphs(&stats, self.limit, &period),
         };
+        paragraphs.extend(other_types);
         paragraphs.extend(stats.caveats());
         output::line(&paragraphs.join("\n\n"))
+    }
+
+    fn fetch(&self, client: &Client, name: Option<&Name>, call_type: Option<&str>) -> Result<(Reply, Stats), Error> {
+        let route = call_type.into_iter().fold(self.route(name), |route, it| route.query("type", it));
+        let reply = client.send(Method::GET, &route, None).and_then(Reply::success);
+        let reply = reply.map_err(|error| error.context("Unable to get the statistics"))?;
+        let stats: Stats = reply.json()?;
+        if call_type.is_some() && !stats.knows_http_statuses() {
+            return Err(Error::Failed("--type needs a newer release of Whisp on the host".to_owned()));
+        }
+        Ok((reply, stats))
     }
 
     fn route(&self, name: Option<&Name>) -> Route {

@@ -356,7 +356,7 @@ fn merge(
         // A sequence has no parameters of its own, and shows its components in their place.
         (Exec::Sequence { components }, ..) => {
             let names: serde_json::Value = components.iter().map(|name| format!("/{name}")).collect();
-            Parameters(vec![Parameter::new("_actions", names)])
+            Parameters(vec![Parameter::new(super::COMPONENTS_PARAMETER, names)])
         }
         (_, Some(parameters), _) => parameters,
         (_, None, Some(stored)) if !matches!(stored.exec, Exec::Sequence { .. }) => stored.parameters.clone(),

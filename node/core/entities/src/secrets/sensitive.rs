@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::{encryption::Keyring, resolved::ResolvedAction};
+use crate::{actions::COMPONENTS_PARAMETER, encryption::Keyring, resolved::ResolvedAction};
 
 /// A shorter parameter is more likely a word of the message than a password.
 const MIN_PARAMETER_BYTES: usize = 8;
@@ -11,7 +11,8 @@ const MIN_PARAMETER_BYTES: usize = 8;
 pub fn sensitive_values(action: &ResolvedAction, keyring: &Keyring) -> Vec<String> {
     let secrets = action.secrets.iter().flat_map(|secrets| secrets.variables.iter().flatten());
     let mut values: Vec<String> = secrets.map(|(_, value)| value.clone()).collect();
-    for value in action.parameters.0.iter().flat_map(|parameter| keyring.unlock(parameter)) {
+    let parameters = action.parameters.0.iter().filter(|parameter| parameter.key != COMPONENTS_PARAMETER);
+    for value in parameters.flat_map(|parameter| keyring.unlock(parameter)) {
         add_strings(value.read().unwrap_or_default(), &mut values);
     }
     values

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use protocol::{
     Activation, RawJson,
     activation::Response,
-    call_stats::HTTP_STATUS,
     command::AcceptedWork,
     entity::{Parameter, Parameters, SemVer},
 };
@@ -55,8 +54,7 @@ pub fn record(work: &AcceptedWork, action: &ResolvedAction, response: Response, 
     annotations.extend(action.version_annotation());
     annotations.extend(action.task.as_ref().map(|task| task.annotation()));
     annotations.extend(caused_by(work));
-    annotations.extend(accepted_status(work));
-    Activation {
+    let record = Activation {
         namespace: work.namespace.clone(),
         name: stored.name.clone(),
         version: stored.version,
@@ -71,7 +69,8 @@ pub fn record(work: &AcceptedWork, action: &ResolvedAction, response: Response, 
         annotations: Parameters(annotations),
         publish: false,
         filter_name: Arc::clone(&recorded.filter_name),
-    }
+    };
+    with_late_response(record, work)
 }
 
 /// The record for `work` whose action was deleted, is unreadable or may not run. `version` is the action's, if known.
@@ -81,9 +80,8 @@ pub fn fallback(work: &AcceptedWork, version: Option<SemVer>, response: Response
         Parameter::new("kind", RawJson::string("unknown")),
     ];
     annotations.extend(caused_by(work));
-    annotations.extend(accepted_status(work));
     let package = work.action.path.package.as_ref();
-    Activation {
+    let record = Activation {
         namespace: work.namespace.clone(),
         name: work.action.name.clone(),
         version: version.unwrap_or(SemVer::FIRST),
@@ -98,7 +96,8 @@ pub fn fallback(work: &AcceptedWork, version: Option<SemVer>, response: Response
         annotations: Parameters(annotations),
         publish: false,
         filter_name: filter_name(package, work.binding.as_ref(), &work.action.name),
-    }
+    };
+    with_late_response(record, work)
 }
 
 /// The `causedBy` annotation, if `work` has a parent activation or a map.
@@ -107,9 +106,12 @@ pub(crate) fn caused_by(work: &AcceptedWork) -> Option<Parameter> {
     Some(Parameter::new("causedBy", RawJson::string(kind)))
 }
 
-/// The HTTP status of a web call that outlasted its visitor's wait in a queue.
-fn accepted_status(work: &AcceptedWork) -> Option<Parameter> {
-    Lineage::is_accepted_web_call(work).then(|| Parameter::new(HTTP_STATUS, u64::from(HttpOutcome::ACCEPTED.status)))
+/// Adds what the visitor got, if `work` is a web call that outlasted the visitor's wait in a queue.
+fn with_late_response(mut record: Activation, work: &AcceptedWork) -> Activation {
+    if Lineage::is_accepted_web_call(work) {
+        HttpOutcome::accepted().annotate(&mut record);
+    }
+    record
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 mod figures;
 mod range;
 
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+use std::{cmp::Reverse, sync::Arc};
 
 use protocol::{
     Activation,
@@ -189,18 +189,13 @@ impl Aggregator {
     }
 }
 
-/// One entry for each name. An app with tasks has the type of its requests.
-fn busiest(callees: Vec<(Callee, CallCounts)>, limit: usize, prices: &Prices) -> Vec<ActionFigures> {
-    let mut by_name = BTreeMap::<Arc<str>, (CallType, CallCounts)>::new();
+fn busiest(mut callees: Vec<(Callee, CallCounts)>, limit: usize, prices: &Prices) -> Vec<ActionFigures> {
     // An idle app's server has samples, but no calls.
-    for (Callee { name, call_type }, counts) in callees.into_iter().filter(|(_, counts)| counts.calls() > 0) {
-        by_name.entry(name).and_modify(|(_, sum)| sum.add(&counts)).or_insert((call_type, counts));
-    }
-    let mut entries = Vec::from_iter(by_name);
-    entries.sort_by_key(|(_, (_, counts))| Reverse(counts.calls()));
+    callees.retain(|(_, counts)| counts.calls() > 0);
+    callees.sort_by_key(|(_, counts)| Reverse(counts.calls()));
     let figures =
-        |(name, (call_type, counts))| ActionFigures { name, call_type, figures: Figures::of(&counts, prices) };
-    entries.into_iter().take(limit).map(figures).collect()
+        |(Callee { name, call_type }, counts)| ActionFigures { name, call_type, figures: Figures::of(&counts, prices) };
+    callees.into_iter().take(limit).map(figures).collect()
 }
 
 #[cfg(test)]
@@ -269,6 +264,42 @@ mod tests {
         let stats = stats(&records, aggregator(None, 3));
         assert_eq!((&stats["truncated"], &stats["completeSince"]), (&json!(true), &json!(2001)));
         assert_eq!((counts(&stats), &stats["total"]["activations"]), (json!([[3000, 2]]), &json!(3)));
+    }
+
+    #[test]
+    fn the_tasks_of_an_app_are_apart_from_its_requests() {
+        let (mut request, mut task) = (record(0, 3000, 1), record(1, 3000, 900));
+        request.annotations.set("request", json!({ "statusCode": 200 }));
+        task.annotations.set("task", json!({}));
+        let stats = stats(&[request, task], aggregator(None, 9));
+        let entry = |it: &Value| json!([it["name"], it["type"], it["duration"]["max"]]);
+        let entries: Value = stats["actions"].as_array().unwrap().iter().map(entry).collect();
+        assert_eq!(entries, json!([["a", "app", 1], ["a", "task", 900]]));
+    }
+
+    #[test]
+    fn only_a_deliberate_4xx_of_a_web_call_is_no_error() {
+        let chosen = json!({ "error": { "statusCode": 404 } });
+        let thrown = json!({ "error": { "statusCode": 404, "stack": "at" } });
+        for (error, annotations, errors) in [
+            (None, json!({ "httpStatus": 404 }), 0),
+            (None, json!({ "httpStatus": 202 }), 0),
+            (None, json!({ "httpStatus": 202, "webError": {} }), 1),
+            (None, json!({ "httpStatus": 400, "webError": {} }), 1),
+            (Some(&chosen), json!({ "httpStatus": 404 }), 0),
+            (Some(&chosen), json!({}), 1),
+            (Some(&thrown), json!({ "httpStatus": 404 }), 1),
+        ] {
+            let mut record = record(0, 3000, 1);
+            if let Some(error) = error {
+                record.response.status = protocol::ActivationStatus::ApplicationError;
+                record.response.result = Some(error.clone().into());
+            }
+            for (key, value) in annotations.as_object().unwrap() {
+                record.annotations.set(key.clone(), value.clone());
+            }
+            assert_eq!(stats(&[record], aggregator(None, 9))["total"]["errors"], errors, "{error:?} {annotations}");
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use protocol::{
     ActivationId, ActivationStatus, RawJson,
-    call_stats::HTTP_STATUS,
+    call_stats::{HTTP_STATUS, WEB_ERROR},
     flow::{Awaiting, Flow, Frame, Progress},
     retry::{DeadLetter, annotation},
 };
@@ -41,6 +41,7 @@ pub(crate) fn reopen(ended: Flow, letter: &DeadLetter, now_ms: u64) -> Option<Fl
     outermost.set("topmost", true);
     outermost.remove("causedBy");
     outermost.remove(HTTP_STATUS);
+    outermost.remove(WEB_ERROR);
     outermost.remove(annotation::UNCONFIRMED);
     outermost.set(annotation::REDRIVE_OF, RawJson::string(&letter.id.to_string()));
     Some(Flow { top: frames.pop()?, outer: frames, steps: ended.steps, blocking: false })

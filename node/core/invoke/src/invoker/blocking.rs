@@ -393,7 +393,10 @@ impl Invoker {
             biased;
             ran = &mut running => (ran, None),
             accepted = accepting => {
-                let outcome = if accepted.is_ok() { HttpOutcome::ACCEPTED } else { HttpOutcome::STILL_RUNNING };
+                if accepted.is_ok() && job.responder.is_some() {
+                    self.0.context.meter.calls.count_late_response(&job.work.namespace, action);
+                }
+                let outcome = if accepted.is_ok() { HttpOutcome::accepted() } else { HttpOutcome::STILL_RUNNING };
                 (running.await, Some(outcome))
             }
         };

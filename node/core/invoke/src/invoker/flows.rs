@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use protocol::{Activation, ActivationStatus, command::AcceptedWork, flow::Flow};
+use protocol::{ActivationStatus, command::AcceptedWork, flow::Flow};
 use whisp_entities::resolved::ResolvedAction;
 
 use super::Invoker;
@@ -14,7 +14,7 @@ use crate::{
         retries::{Unconfirmed, mark_unconfirmed, outermost_mut},
     },
     job::{Job, by_same_caller},
-    usage::{EndedCall, maskable},
+    usage::{EndedCall, FailedStep, maskable},
     web::{HttpOutcome, Responder},
 };
 
@@ -42,31 +42,23 @@ impl Invoker {
             && let Next::Step(step) = &mut transition.next
             && let Some(position) = &mut step.job.flow
         {
-            HttpOutcome::ACCEPTED.annotate(outermost_mut(position));
+            HttpOutcome::accepted().annotate(outermost_mut(position));
         }
         // Free the payload, unless it is small. An incident must not show its values.
         let (work, arguments) = (by_same_caller(&work, &action), maskable({ work }.arguments));
-        let mut failed: Option<(Arc<Activation>, Arc<ResolvedAction>)> = None;
+        let mut failed: Option<FailedStep> = None;
         loop {
             for record in transition.finished {
                 context.end_without_run(&work, record);
             }
-            let (job, action) = match transition.next {
+            let (job, step) = match transition.next {
                 Next::End(mut record) => {
                     if let Some(responder) = &responder {
                         responder.respond(&record.response).annotate(&mut record);
                     }
-                    let (failed_step, action) =
-                        failed.as_ref().map_or((None, &action), |(step, action)| (Some(&**step), action));
-                    context.count_direct(
-                        &work,
-                        &EndedCall {
-                            record: &record,
-                            failed_step,
-                            action: Some(action),
-                            arguments: arguments.as_deref(),
-                        },
-                    );
+                    let (failed_step, arguments) = (failed.as_ref(), arguments.as_deref());
+                    let call = EndedCall { record: &record, action: Some(&action), arguments, failed_step };
+                    context.count_direct(&work, &call);
                     context.meter.calls.count(&record);
                     return Ok(context.end_counted(&work, *record));
                 }
@@ -81,15 +73,22 @@ impl Invoker {
                 }
                 Next::Step(NextStep { job, action }) => (job, action),
             };
-            let (position, action) = job.flow.clone().zip(action).expect("a blocking flow has only resolved steps");
-            transition = match self.run_step(job, Arc::clone(&action), &position, deadline).await {
+            let (position, step) = job.flow.clone().zip(step).expect("a blocking flow has only resolved steps");
+            let step_arguments = maskable(&job.work.arguments).cloned();
+            transition = match self.run_step(job, Arc::clone(&step), &position, deadline).await {
                 Ok(Invoked::Done(record)) => {
-                    failed =
-                        (record.response.status != ActivationStatus::Success).then(|| (Arc::clone(&record), action));
+                    let failure =
+                        || FailedStep { record: Arc::clone(&record), action: step, arguments: step_arguments };
+                    failed = (record.response.status != ActivationStatus::Success).then(failure);
                     flow::resume(&context.entities, &work, Arc::unwrap_or_clone(position), &record, Mode::Blocking)
                         .await
                 }
-                Ok(Invoked::Accepted(_)) => return Ok(Invoked::Accepted(id)),
+                Ok(Invoked::Accepted(_)) => {
+                    if responder.is_some() {
+                        context.meter.calls.count_late_response(&work.namespace, &action);
+                    }
+                    return Ok(Invoked::Accepted(id));
+                }
                 Err(InvocationError::StillRunning(_)) => return Err(InvocationError::StillRunning(id)),
                 // Nothing has run, so the caller can safely retry.
                 Err(error) if position.steps == 1 => return Err(error),

@@ -9,9 +9,12 @@ use protocol::{
     command::ShardOp,
 };
 use tokio::{runtime::Handle, sync::Notify};
-use whisp_base::{background::loops, task};
+use whisp_base::{background::loops, clock, task};
 use whisp_cluster::raft::Groups;
-use whisp_entities::{Entities, resolved::ResolvedAction};
+use whisp_entities::{
+    Entities,
+    resolved::{ActionType, ResolvedAction},
+};
 
 use super::{
     batches::BatchSender,
@@ -19,6 +22,7 @@ use super::{
     failed_call::FailedCall,
     node_series::NodeSeries,
 };
+use crate::web::TOO_LATE;
 
 /// How long calls are summed before they are committed, and so how many a crash can lose. Readers need not wait for it.
 const FLUSH_DELAY: Duration = Duration::from_secs(5);
@@ -99,13 +103,25 @@ impl CallMeter {
         start_ms: u64,
         change: impl FnOnce(&mut CallCounts),
     ) {
-        let key = CallKey {
-            period: Resolution::MINUTE.period_at(start_ms),
-            namespace: namespace.clone(),
-            callee: Callee { name: Arc::clone(&app.recorded.filter_name), call_type: CallType::App },
-            version: app.action.version,
+        self.update(key_of(namespace, app, CallType::App, start_ms), change);
+    }
+
+    /// Counts a direct call that got 503 for a lack of capacity, and so has no record.
+    pub fn count_refusal(&self, caller: &EntityName, action: &ResolvedAction, http_status: Option<u16>, cause: &str) {
+        let call_type = match action.action_type {
+            ActionType::Primitive => CallType::Function,
+            ActionType::Sequence => CallType::Sequence,
+            ActionType::Conductor => CallType::Composition,
         };
-        self.update(key, change);
+        self.update(key_of(caller, action, call_type, clock::unix_ms()), |counts| counts.add_refusal(http_status));
+        let failure = FailedCall::new(&format!("HTTP 503, {cause}"), None);
+        self.count_direct(CalledAction::new(caller, action), Some(failure));
+    }
+
+    /// Counts the failure of a web call whose visitor gets 202. The statistics get the call once it has ended.
+    pub fn count_late_response(&self, caller: &EntityName, action: &ResolvedAction) {
+        let failure = FailedCall::new(&format!("HTTP 202, {TOO_LATE}"), None);
+        self.count_direct(CalledAction::new(caller, action), Some(failure));
     }
 
     /// Counts a direct call towards the failure rate of its action.
@@ -144,6 +160,15 @@ impl CallMeter {
         let flush = self.groups.stopped().run_until_cancelled_owned(async move { pending.flush(&mut sender).await });
         // The task fails only if the node stops.
         let _ = task::spawn_on(&self.runtime, async move { _ = flush.await }).await;
+    }
+}
+
+fn key_of(caller: &EntityName, action: &ResolvedAction, call_type: CallType, start_ms: u64) -> CallKey {
+    CallKey {
+        period: Resolution::MINUTE.period_at(start_ms),
+        namespace: caller.clone(),
+        callee: Callee { name: Arc::clone(&action.recorded.filter_name), call_type },
+        version: action.action.version,
     }
 }
 

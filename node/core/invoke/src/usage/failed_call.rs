@@ -1,13 +1,12 @@
-//! Says whether a direct call has failed, and why. Masking is costly, so only the last failure of a batch is masked.
+//! Says why a direct call has failed. Masking is costly, so only the last failure of a batch is masked.
 
 use std::sync::Arc;
 
 use protocol::{
     Activation, ActivationId, ActivationStatus,
-    call_stats::http_status,
+    call_stats::{WEB_ERROR, http_status},
     error_cause,
     incident::{MAX_MESSAGE_BYTES, error_text, shorten},
-    json::Members,
 };
 use serde_json::Value;
 use whisp_base::background;
@@ -20,25 +19,24 @@ use whisp_entities::{
 
 /// Larger arguments are not kept for masking, so the text of their call's error is left out.
 const MAX_ARGUMENT_BYTES: usize = 32 << 10;
-const WEB_ERROR: &str = "webError";
 
 /// A direct call that has a record, whether or not that is stored.
 pub(crate) struct EndedCall<'a> {
     pub record: &'a Activation,
-    /// The step that failed last, if the call was a flow.
-    pub failed_step: Option<&'a Activation>,
-    /// The version that ran, or that of the step, with the secrets that it had.
+    /// The version that ran, with the secrets that it had.
     pub action: Option<&'a Arc<ResolvedAction>>,
     /// From [`maskable`].
     pub arguments: Option<&'a str>,
+    /// The step that failed last, if the call was a flow.
+    pub failed_step: Option<&'a FailedStep>,
 }
 
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum CallOutcome {
-    Succeeded,
-    Failed,
-    /// A cancellation or a deliberate 4xx, which says nothing about the action's health.
-    Ignored,
+/// A step's error can quote its own arguments, which are the result of the step before it.
+pub(crate) struct FailedStep {
+    pub record: Arc<Activation>,
+    pub action: Arc<ResolvedAction>,
+    /// From [`maskable`].
+    pub arguments: Option<String>,
 }
 
 /// The cause of a failure, and the values that it must not show.
@@ -46,7 +44,7 @@ pub(crate) struct FailedCall {
     pub activation: Option<ActivationId>,
     cause: String,
     action: Option<Arc<ResolvedAction>>,
-    arguments: String,
+    arguments: Vec<String>,
 }
 
 /// `arguments`, unless they are too large to keep.
@@ -54,43 +52,27 @@ pub(crate) fn maskable<T: AsRef<str>>(arguments: T) -> Option<T> {
     Some(arguments).filter(|arguments| arguments.as_ref().len() <= MAX_ARGUMENT_BYTES)
 }
 
-impl CallOutcome {
-    pub fn of(record: &Activation) -> Self {
-        let response = &record.response;
-        match (response.status, http_status(record)) {
-            (ActivationStatus::Success, None | Some(..400)) => Self::Succeeded,
-            _ if response.is_cancelled() => Self::Ignored,
-            (_, Some(500..)) => Self::Failed,
-            // OpenWhisk's rules answer an invalid result with 400.
-            _ if record.annotations.get(WEB_ERROR).is_some() => Self::Failed,
-            (ActivationStatus::Success, _) => Self::Ignored,
-            (ActivationStatus::ApplicationError, _) if matches!(chosen_status(record), Some(300..500)) => Self::Ignored,
-            _ => Self::Failed,
-        }
-    }
-}
-
-/// The status in an error that the action meant as its response. The exceptions of HTTP clients have one too.
-fn chosen_status(record: &Activation) -> Option<u16> {
-    let error = Members::parse(record.response.result.as_ref()?.as_str()).ok()?.get("error")?;
-    let members = Members::parse(error.get()).ok().filter(|members| members.get("stack").is_none())?;
-    members.get("statusCode")?.get().trim_matches('"').parse().ok()
-}
-
 impl EndedCall<'_> {
     /// Unless the record `is_stored`, nothing of its result may be kept.
     pub fn failure(&self, is_stored: bool) -> FailedCall {
-        let source = self.failed_step.unwrap_or(self.record);
-        let arguments = self.arguments.filter(|_| is_stored);
-        let error = arguments.and_then(|_| full_error(source)).or_else(|| kind_of_error(source));
+        let source = self.failed_step.map_or(self.record, |step| &step.record);
+        let action = self.failed_step.map(|step| &step.action).or(self.action);
+        let arguments = self.all_arguments().filter(|_| is_stored);
+        let error = arguments.as_ref().and_then(|_| full_error(source)).or_else(|| kind_of_error(source));
         let status = http_status(self.record).map(|status| format!("HTTP {status}"));
-        let step = self.failed_step.map(|step| format!("step {}", step.filter_name));
+        let step = self.failed_step.map(|step| format!("step {}", step.record.filter_name));
         let parts: Vec<String> = [status, step, error].into_iter().flatten().collect();
         FailedCall {
             activation: is_stored.then_some(self.record.activation_id),
-            arguments: arguments.unwrap_or_default().to_owned(),
-            ..FailedCall::new(&parts.join(", "), self.action)
+            arguments: arguments.unwrap_or_default(),
+            ..FailedCall::new(&parts.join(", "), action)
         }
+    }
+
+    /// Those of the call and of its failed step, unless either were too large to keep.
+    fn all_arguments(&self) -> Option<Vec<String>> {
+        let of_step = self.failed_step.map(|step| step.arguments.as_deref());
+        [self.arguments].into_iter().chain(of_step).map(|arguments| arguments.map(str::to_owned)).collect()
     }
 }
 
@@ -109,14 +91,15 @@ fn kind_of_error(record: &Activation) -> Option<String> {
 impl FailedCall {
     pub fn new(cause: &str, action: Option<&Arc<ResolvedAction>>) -> Self {
         let cause = shorten(cause, MAX_MESSAGE_BYTES);
-        Self { activation: None, cause, action: action.cloned(), arguments: String::new() }
+        Self { activation: None, cause, action: action.cloned(), arguments: Vec::new() }
     }
 
     pub(super) async fn into_masked(self, keyring: &Keyring) -> String {
         let Self { cause, action, arguments, .. } = self;
         let mut values = action.map(|action| sensitive_values(&action, keyring)).unwrap_or_default();
         let mask = move || {
-            values.extend(sensitive_arguments(&arguments).iter().map(|value| shorten(value, cause.len())));
+            let strings = arguments.iter().flat_map(|arguments| sensitive_arguments(arguments));
+            values.extend(strings.map(|value| shorten(&value, cause.len())));
             LogMask::new(Some(Arc::new(SecretPatterns::new(values))), &[]).apply_to_shortened(&cause)
         };
         shorten(&background::blocking(mask).await, MAX_MESSAGE_BYTES)

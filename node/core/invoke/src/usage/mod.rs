@@ -5,7 +5,7 @@
 //! | `meter` | adds the activations whose records are not stored; `apply` counts the others |
 //! | `calls` | counts every call for the statistics |
 //! | `direct_calls` | sums the calls whose failure rate can open an incident |
-//! | `failed_call` | says whether such a call has failed, and why |
+//! | `failed_call` | says why such a call has failed |
 //! | `node_series` | keeps those counts for this node's metrics |
 //! | `batches` | commits usage and counts exactly once |
 //! | `request` | parses what a report covers |
@@ -23,7 +23,7 @@ mod request;
 pub(crate) use self::{
     calls::CallMeter,
     direct_calls::CalledAction,
-    failed_call::{CallOutcome, EndedCall, FailedCall, maskable},
+    failed_call::{EndedCall, FailedCall, FailedStep, maskable},
     meter::Meter,
 };
 pub use self::{

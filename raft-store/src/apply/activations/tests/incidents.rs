@@ -125,10 +125,12 @@ fn incidents_and_notices_are_bounded_and_purged() {
 }
 
 #[test]
-fn an_attended_task_opens_no_incident_from_level_6() {
-    for (level, expected) in [(FeatureLevel::INCARNATIONS, 1), (FeatureLevel::RELEASE_0_6, 0)] {
+fn an_attended_task_or_a_late_web_call_opens_no_incident_from_level_6() {
+    let (attended, web) = (protocol::task::annotation::ATTENDED, protocol::call_stats::HTTP_STATUS);
+    let (old, new) = (FeatureLevel::INCARNATIONS, FeatureLevel::RELEASE_0_6);
+    for (mark, level, expected) in [(attended, old, 1), (attended, new, 0), (web, old, 1), (web, new, 0)] {
         let (mut shard, mut record) = (at_level(level), Activation { response: declined(), ..record(id(1)) });
-        record.annotations.set(protocol::task::annotation::ATTENDED, true);
+        record.annotations.set(mark, true);
         shard.run(&ShardOp::Finish(Arc::new(Finish {
             session: ME,
             record: Arc::new(record),

@@ -61,6 +61,11 @@ impl Filters {
         self.chosen().next().is_none()
     }
 
+    /// Whether a match can be a "success" that only its HTTP status explains. The columns of `wsk` lack that.
+    pub fn concern_http(&self) -> bool {
+        self.errors || self.http_status.is_some()
+    }
+
     /// The search, to which the parameters of a listing can be added.
     pub fn route(&self) -> Route {
         let route = Route::new(["namespaces", DEFAULT_NAMESPACE, "activationsearch"]);

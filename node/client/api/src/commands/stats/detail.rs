@@ -1,8 +1,12 @@
 //! The figures of one function, sequence or app.
 
+use protocol::call_stats::CallType;
 use whisp_plan::shell::quote;
 
-use super::document::{Bucket, Figures, Percentiles, Stats, Version, count, latency, share};
+use super::{
+    document::{Bucket, Entry, Figures, Percentiles, Stats, Version, count, latency, share},
+    overview::calls_and_errors,
+};
 use crate::{
     commands::{activation::time, table},
     output::{self, bold, clean},
@@ -25,6 +29,25 @@ pub fn paragraphs(stats: &Stats, name: &str, period_flags: &str) -> Vec<String> 
         paragraphs.push(output::advice(format_args!("To list the errors that have a record, run `{command}`.")));
     }
     paragraphs
+}
+
+/// What the callers of a name see, if its `total` is not just that. An app's includes its tasks, and a composition's has
+/// only the runs of its conductor.
+pub fn main_type(stats: &Stats) -> Option<CallType> {
+    let has = |wanted: &CallType| stats.entries().any(|entry| entry.r#type.as_deref() == Some(wanted.as_str()));
+    let is_mixed = |main: &CallType| *main == CallType::Composition || stats.entries().count() > 1;
+    [CallType::Composition, CallType::App].into_iter().find(has).filter(is_mixed)
+}
+
+/// A line for each type of calls that the figures of `main` leave out.
+pub fn other_types(stats: &Stats, main: CallType, name: &str, period_flags: &str) -> Option<String> {
+    let line = |entry: &Entry| {
+        let call_type = clean(entry.r#type.as_deref().filter(|it| *it != main.as_str())?);
+        let calls = calls_and_errors(entry.figures.activations, entry.figures.errors());
+        let command = format!("whisp stats {} --type {call_type} {period_flags}", quote(name));
+        Some(output::advice(format_args!("The type {call_type} is left out. For its {calls}, run `{command}`.")))
+    };
+    stats.entries().filter_map(line).reduce(|lines, line| format!("{lines}\n{line}"))
 }
 
 fn summary(total: &Figures) -> String {

@@ -93,6 +93,10 @@ impl Stats {
         format!("from {} to {}", time::local(self.since), time::local(self.upto))
     }
 
+    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.actions.iter().chain(self.sequences.iter().flatten())
+    }
+
     /// The last millisecond that the figures can cover. Counts are not divided within a step.
     pub fn end(&self) -> u64 {
         let last = self.buckets.last().filter(|_| self.counted_since.is_some());

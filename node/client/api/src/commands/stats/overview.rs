@@ -10,7 +10,7 @@ use crate::{commands::table, output};
 
 /// Lists every entry with errors, and `limit` others.
 pub fn paragraphs(stats: &Stats, limit: usize, period_flags: &str) -> Vec<String> {
-    let mut entries: Vec<&Entry> = stats.actions.iter().chain(stats.sequences.iter().flatten()).collect();
+    let mut entries: Vec<&Entry> = stats.entries().collect();
     if entries.is_empty() {
         return vec![format!("No calls {}. For a longer period, use --since.", stats.period())];
     }
@@ -35,7 +35,10 @@ pub fn paragraphs(stats: &Stats, limit: usize, period_flags: &str) -> Vec<String
     }
     if let Some(worst) = entries[..failing].iter().find(|entry| entry.name != OTHER) {
         let name = quote(&worst.name);
-        notes.push(output::advice(format_args!("For details, run `whisp stats {name} {period_flags}`.")));
+        let is_ambiguous = entries.iter().filter(|entry| entry.name == worst.name).count() > 1;
+        let call_type = worst.r#type.as_ref().filter(|_| is_ambiguous).map(|it| format!(" --type {it}"));
+        let flags = format!("{} {period_flags}", call_type.unwrap_or_default());
+        notes.push(output::advice(format_args!("For details, run `whisp stats {name}{flags}`.")));
     }
     paragraphs.extend((!notes.is_empty()).then(|| notes.join("\n")));
     paragraphs
@@ -56,6 +59,6 @@ fn unlisted(stats: &Stats) -> Option<String> {
     (calls > 0).then(|| format!("The host lists only the {} busiest. The others had {others}.", stats.actions.len()))
 }
 
-fn calls_and_errors(calls: u64, errors: u64) -> String {
+pub fn calls_and_errors(calls: u64, errors: u64) -> String {
     format!("{} and {}", count(calls, "call"), count(errors, "error"))
 }

@@ -60,3 +60,17 @@ fn a_share_is_not_rounded_to_none_or_all() {
     let shares = [0, 1, 99_999, 100_000].map(|part| share(part, 100_000));
     assert_eq!(shares, ["0", "1 (<0.1%)", "99999 (99.9%)", "100000 (100%)"]);
 }
+
+#[test]
+fn a_name_leads_with_what_its_callers_see() {
+    let entry = |call_type: &str| json!({ "name": "f", "type": call_type, "activations": 3, "errors": 2 });
+    let app = stats(&json!({ "actions": [entry("task"), entry("app")] }));
+    let composition = stats(&json!({ "actions": [entry("function")], "sequences": [entry("composition")] }));
+    let plain = stats(&json!({ "actions": [entry("app")] }));
+    let main = [&app, &composition, &plain].map(detail::main_type);
+    assert_eq!(main, [Some(CallType::App), Some(CallType::Composition), None]);
+    let expected =
+        "The type task is left out. For its 3 calls and 2 errors, run `whisp stats f --type task --since 1`.";
+    assert_eq!(detail::other_types(&app, CallType::App, "f", "--since 1").unwrap(), expected);
+    assert_has(&overview::paragraphs(&app, 1, "--since 1"), &["`whisp stats f --type task --since 1`"]);
+}

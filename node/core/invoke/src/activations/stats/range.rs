@@ -56,8 +56,10 @@ impl Range {
     pub fn counted_periods(&self, now_ms: u64) -> Option<(Period, Period)> {
         let resolution = Resolution::for_step(self.step)?;
         let first = resolution.period_at(self.since).max(resolution.oldest_kept(now_ms));
+        // Adjacent ranges share the millisecond between them, but must not share a period.
+        let upto = self.upto.saturating_sub(1).max(self.since);
         // Another node's clock may be in the next period already.
-        let last = resolution.period_at(self.upto.min(now_ms + resolution.length_ms));
+        let last = resolution.period_at(upto.min(now_ms + resolution.length_ms));
         (first <= last).then_some((first, last))
     }
 
@@ -106,6 +108,13 @@ mod tests {
             assert_eq!((range.step, range.counted_periods(NOW).unwrap().0.start_ms()), (step, range.since), "{age}");
             assert!(range.upto == NOW || (range.upto + 1).is_multiple_of(step), "{range:?}");
         }
+    }
+
+    #[test]
+    fn a_range_that_ends_where_a_period_begins_leaves_that_period_out() {
+        let hour = NOW - NOW % HOUR;
+        let range = Range::for_counts(hour - HOUR, hour, None, NOW).unwrap();
+        assert_eq!((range.upto, range.counted_periods(NOW).unwrap().1.start_ms()), (hour, hour - MINUTE));
     }
 
     #[test]

@@ -1,6 +1,10 @@
 //! The record of a web call has its visitor's status, also if the visitor got no result of a run.
 
-use protocol::{activation::Response, call_stats::http_status};
+use protocol::{
+    activation::Response,
+    call_stats::{http_status, is_error},
+    peer::leader::{Found, Query},
+};
 
 use super::*;
 use crate::web::{HttpOutcome, WebRequest};
@@ -39,7 +43,7 @@ async fn a_web_call_that_never_ran_has_its_status() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_web_call_that_outlasts_the_wait_has_202_whether_it_ran_or_was_queued() {
+async fn a_web_call_that_outlasts_the_wait_has_202_and_is_an_error_whether_it_ran_or_was_queued() {
     let rig = Rig::start(1).await;
     let action = rig.gated_action().await;
     for _ in 0..2 {
@@ -49,7 +53,40 @@ async fn a_web_call_that_outlasts_the_wait_has_202_whether_it_ran_or_was_queued(
     rig.open_gate();
     rig.until("all records", async |rig| rig.records().await.len() == 3).await;
     for record in rig.records().await {
-        assert_eq!(http_status(&record), (record.activation_id != with_key).then_some(202), "{record:?}");
+        let is_late = record.activation_id != with_key;
+        assert_eq!((http_status(&record), is_error(&record)), (is_late.then_some(202), is_late), "{record:?}");
     }
+    rig.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn visitors_who_get_no_result_are_errors_in_the_counts_and_open_an_incident() {
+    let rig = Rig::start(1).await;
+    let (action, groups) = (rig.gated_action().await, &rig.context().groups);
+    for _ in 0..3 {
+        assert!(matches!(visit(&rig, &action, Duration::from_millis(100)).await, Invoked::Accepted(_)));
+    }
+    let room = &rig.context().arguments;
+    let taken = Arc::clone(room).try_acquire_many_owned(room.available_permits() as u32).unwrap();
+    for _ in 0..2 {
+        let mut call = rig.invocation(&action, Some(WAIT_TIMEOUT));
+        call.arguments = RawJson::from(json!({ "text": "x".repeat(100 << 10) }));
+        let refused = rig.invoker.invoke_web(call, None, Arc::new(Teapot::default())).await;
+        assert!(matches!(refused, Err(InvocationError::Overloaded)));
+    }
+    drop(taken);
+
+    let reader = CallCountReader::start(&rig.invoker);
+    rig.open_gate();
+    rig.until("all counts", async |_| {
+        reader.flush_cluster(&guest()).await;
+        reader.totals(&guest()).await.unwrap().first().is_some_and(|(_, counts)| counts.calls() == 5)
+    })
+    .await;
+    let (_, counts) = reader.totals(&guest()).await.unwrap().remove(0);
+    assert_eq!((counts.errors, counts.http_statuses), (5, [0, 3, 0, 0, 2]));
+    let found = groups.query(groups.shard_of(&guest()), Query::Incidents { namespace: guest() }).await.unwrap();
+    let Found::Incidents(incidents) = found else { panic!("{found:?}") };
+    assert!(incidents[0].1.message.starts_with("5 of 5 calls failed"), "{incidents:?}");
     rig.stop().await;
 }

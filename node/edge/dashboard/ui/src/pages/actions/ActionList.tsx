@@ -27,13 +27,14 @@ import { useStats, type ActivationStats, type Entry } from '../stats/api';
 import { figureColumns, secondary } from '../stats/columns';
 import { Coverage } from '../stats/Coverage';
 import { RangePicker } from '../stats/period';
-import { isApp, isWeb, kindOf, Traits } from './traits';
+import { callTypeOf, isApp, isWeb, kindOf, Traits } from './traits';
 
 function columnsWith(stats?: ActivationStats, requests?: ActivationStats): Column<ActionSummary>[] {
   const byName = (entries?: Entry[]) => new Map(entries?.map((entry) => [entry.name, entry]));
   const [functions, sequences, apps] = [byName(stats?.actions), byName(stats?.sequences), byName(requests?.actions)];
   const { calls, errorRate, p50, p99 } = figureColumns((action: ActionSummary) => {
-    const entries = isApp(action) ? apps : kindOf(action) === 'sequence' ? sequences : functions;
+    const isFlow = kindOf(action) === 'sequence' || callTypeOf(action) === 'composition';
+    const entries = isApp(action) ? apps : isFlow ? sequences : functions;
     return entries.get(relativeName(action));
   });
   return [

@@ -34,7 +34,7 @@ import { Code } from './Code';
 import { useDraft } from './drafts';
 import { Invoke } from './Invoke';
 import { Settings } from './Settings';
-import { isApp, isWeb, Traits } from './traits';
+import { callTypeOf, isApp, isWeb, Traits } from './traits';
 import { Versions } from './Versions';
 
 /** How soon a change by someone else is noticed. */
@@ -157,7 +157,7 @@ function WebUrl({ action, path }: { action: Action; path: string[] }) {
 function ActionMetrics({ name, action }: { name: string; action: Action }) {
   if (isApp(action)) return <Traffic scope={{ name, type: 'app' }} />;
   const open = <LinkButton href={links.action(name, { tab: 'code' })}>View and test it</LinkButton>;
-  return <Traffic scope={{ name }} idleAction={open} />;
+  return <Traffic scope={{ name, type: callTypeOf(action) }} idleAction={open} />;
 }
 
 function Logs({ name }: { name: string }) {

@@ -22,6 +22,12 @@ export function isApp(action: Annotated): boolean {
   return annotation(action, 'whisp-app') != null;
 }
 
+/** The calls that the action's callers see, where those under its name include others. */
+export function callTypeOf(action: Annotated): 'app' | 'composition' | undefined {
+  if (isApp(action)) return 'app';
+  return annotation(action, 'conductor') ? 'composition' : undefined;
+}
+
 /** As `whisp action update --web` sets them. `final` keeps callers from overriding the action's parameters. */
 export function webAnnotations(isOn: boolean): KeyValue[] {
   return [

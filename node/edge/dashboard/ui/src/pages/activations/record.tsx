@@ -23,9 +23,11 @@ export function statusOf(record: ActivationSummary | Activation): { label: strin
       ? STATUSES.find(({ text }) => text === record.response.status)
       : STATUSES[record.statusCode ?? 0];
   const http = httpStatusOf(record) ?? 0;
-  const isServerError = http >= 500 && found?.tone === 'success';
-  if (isServerError) return { label: `HTTP ${http}`, tone: 'danger' };
-  if (requestOf(record) && found) return { label: `HTTP ${http}`, tone: found.tone };
+  const isUnsent = http >= 500 || annotation(record, 'webError') !== undefined;
+  if (isUnsent && found?.tone === 'success') return { label: `HTTP ${http}`, tone: 'danger' };
+  // A failed request with a good status was cut off, so its outcome says more.
+  const isCutOff = http < 400 && found?.tone !== 'success';
+  if (requestOf(record) && found && !isCutOff) return { label: `HTTP ${http}`, tone: found.tone };
   if (!isTrigger(record)) return found ?? { label: 'Unknown', tone: 'neutral' };
   // A feed reports lost events as a failed fire, which only the full record shows.
   return found?.tone === 'success' ? { label: 'Fired', tone: 'neutral' } : { label: 'Failed', tone: 'danger' };

@@ -41,6 +41,7 @@ async function sinceUpdate(entry: Entry, since: number, signal: AbortSignal) {
   const action = await lookUp({ kind: 'action', name: entry.name }, signal);
   if (!action) return undefined;
   if (action.updated < since) return entry;
-  const { versions } = await readStats({ name: entry.name, since: action.updated, step: LAST_HOUR.step }, signal);
+  const { name, type } = entry;
+  const { versions } = await readStats({ name, type, since: action.updated, step: LAST_HOUR.step }, signal);
   return versions?.find(({ version }) => version === action.version);
 }

@@ -58,7 +58,7 @@ export interface ActivationStats {
   prices: { perGbSecond: number; perMillionActivations: number; currency: string };
   total: Figures;
   buckets: Bucket[];
-  /** An app's entry includes its tasks, unless the scope has a type. */
+  /** One entry for each name and type. */
   actions: Entry[];
   sequences?: Entry[];
   versions?: VersionFigures[];
@@ -95,8 +95,9 @@ export function errorRate(figures?: Figures): number | undefined {
 
 /** Those with the most errors first, and then the busiest. */
 export function entriesOf({ actions, sequences = [] }: ActivationStats): Entry[] {
-  // A composition has the name of its conductor, which is listed.
-  const entries = [...actions, ...sequences].filter(({ type }) => type !== 'composition');
+  // A composition stands for the runs of its conductor, which have the same name.
+  const compositions = new Set(sequences.filter(({ type }) => type === 'composition').map(({ name }) => name));
+  const entries = [...actions.filter(({ name, type }) => type !== 'function' || !compositions.has(name)), ...sequences];
   return entries.sort((a, b) => errorsOf(b) - errorsOf(a) || b.activations - a.activations);
 }
 

@@ -30,7 +30,7 @@ export function figureColumns<Row>(figuresOf: (row: Row) => Figures | undefined)
     errors: alarming(column('Errors', errorsOf)),
     errorRate: alarming(column('Error rate', errorRate, formatPercent)),
     p50: column('p50', (it) => it.duration?.p50, formatLatency),
-    p99: column('p99', (it) => it.duration?.p99, formatLatency),
+    p99: { ...column('p99', (it) => it.duration?.p99, formatLatency), narrowWidth: 84 },
   };
 }
 

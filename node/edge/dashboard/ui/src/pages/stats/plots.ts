@@ -20,10 +20,12 @@ const measure =
 const [bars, area, line] = [measure('bars'), measure('area'), measure('line')];
 
 const ERRORS = bars('Errors', 'danger', errorsOf);
+/** `applicationErrors` includes deliberate 4xx responses, which are no errors. */
+const applicationErrorsOf = (it: Figures) => Math.min(it.applicationErrors, errorsOf(it) - it.internalErrors);
 const ERROR_KINDS = [
-  bars('Application', 'warning', (it) => it.applicationErrors),
+  bars('Application', 'warning', applicationErrorsOf),
   // `developerErrors` would include cancellations, which are no errors.
-  bars('Developer or 5xx', 'danger', (it) => errorsOf(it) - it.applicationErrors - it.internalErrors),
+  bars('Developer or 5xx', 'danger', (it) => errorsOf(it) - applicationErrorsOf(it) - it.internalErrors),
   bars('Internal', 'neutral', (it) => it.internalErrors),
 ];
 const HTTP_TONES = { '1xx': 'neutral', '2xx': 'success', '3xx': 'info', '4xx': 'warning', '5xx': 'danger' } as const;
