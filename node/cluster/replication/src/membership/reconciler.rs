@@ -93,8 +93,14 @@ pub async fn run_with<P>(
     P: Future<Output = bool> + Send,
 {
     let absences = Absences::new(groups.clone(), evict_after);
-    let reconciler =
-        Reconciler { groups, absences, may_lead: Box::new(may_lead), started: Instant::now(), since: BTreeMap::new() };
+    let reconciler = Reconciler {
+        groups,
+        absences,
+        may_lead: Box::new(may_lead),
+        started: Instant::now(),
+        since: BTreeMap::new(),
+        early_leaders: BTreeSet::new(),
+    };
     reconcile(reconciler, &|node| Box::pin(prepare(node))).await;
 }
 
@@ -136,6 +142,8 @@ struct Reconciler {
     started: Instant,
     /// Since when this node leads each group, and in which term.
     since: BTreeMap<GroupId, (u64, Instant)>,
+    /// The other nodes that have led each group in this process's first [`FORMING`].
+    early_leaders: BTreeSet<(GroupId, u64)>,
 }
 
 impl Reconciler {
@@ -143,6 +151,11 @@ impl Reconciler {
     fn is_forming(&self) -> bool {
         let is_new = |sessions: Vec<NewestSession>| sessions.iter().all(|newest| newest.session.incarnation == 1);
         self.started.elapsed() < FORMING && self.groups.store().meta().sessions().is_ok_and(is_new)
+    }
+
+    /// A node that has led `group` has given it up for a reason, which may not have reached this node yet.
+    fn yields_at_once(&self, group: GroupId, node: u64) -> bool {
+        self.is_forming() && !self.early_leaders.contains(&(group, node))
     }
 
     fn may_succeed(&self, node: NodeId) -> bool {
@@ -166,6 +179,8 @@ impl Reconciler {
             };
             if leader != Some(here) {
                 self.since.remove(&group);
+                let early_leader = leader.filter(|_| self.started.elapsed() < FORMING);
+                self.early_leaders.extend(early_leader.map(|leader| (group, leader)));
                 continue;
             }
             let since = self.since.entry(group).or_insert_with(|| (term, Instant::now()));
@@ -294,7 +309,7 @@ impl Reconciler {
         let best = wanted.voters[0];
         let belongs_elsewhere = group != GroupId::Meta
             && best != progress.here
-            && (progress.led_for > SETTLED || self.is_forming())
+            && (progress.led_for > SETTLED || self.yields_at_once(group, best))
             && progress.has_caught_up(best)
             && self.groups.health().uplink(NodeId(best)) == LinkState::Working
             && self.may_succeed(NodeId(best));
