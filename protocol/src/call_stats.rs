@@ -35,6 +35,8 @@ pub const OTHER: &str = "(other)";
 pub const HTTP_STATUS: &str = "httpStatus";
 /// The annotation that says why a visitor did not get the result.
 pub const WEB_ERROR: &str = "webError";
+/// The annotation of a web call whose `error` was the 3xx or 4xx response that its action meant to send.
+pub const DELIBERATE_STATUS: &str = "deliberateStatus";
 /// The annotation with the method, the path and the status of a request to an app.
 pub const APP_REQUEST: &str = "request";
 

@@ -6,8 +6,9 @@ use jiff::Timestamp;
 use protocol::{
     Activation, ActivationStatus, RawJson,
     activation::Response,
-    call_stats::{HTTP_STATUS, WEB_ERROR},
+    call_stats::{DELIBERATE_STATUS, HTTP_STATUS, WEB_ERROR},
     entity::Action,
+    json::Members,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -96,6 +97,9 @@ impl HttpOutcome {
     /// Adds the status to `record`, and why its result was not sent, if so.
     pub(crate) fn annotate(self, record: &mut Activation) {
         record.annotations.set(HTTP_STATUS, u64::from(self.status));
+        if matches!(chosen_status(&record.response), Some(300..500)) {
+            record.annotations.set(DELIBERATE_STATUS, true);
+        }
         // A flow begins with the outcome that it has if it is late.
         record.annotations.remove(WEB_ERROR);
         let Self { status, flaw: Some(reason) } = self else { return };
@@ -114,4 +118,12 @@ impl HttpOutcome {
             record.response = Response::failure(ActivationStatus::ApplicationError, &text);
         }
     }
+}
+
+/// The status in an error that the action meant as its response. The exceptions of HTTP clients have one too.
+fn chosen_status(response: &Response) -> Option<u16> {
+    let result = response.result.as_ref().filter(|_| response.status == ActivationStatus::ApplicationError)?;
+    let error = Members::parse(result.as_str()).ok()?.get("error")?;
+    let members = Members::parse(error.get()).ok().filter(|members| members.get("stack").is_none())?;
+    members.get("statusCode")?.get().trim_matches('"').parse().ok()
 }

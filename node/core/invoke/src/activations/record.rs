@@ -79,6 +79,7 @@ pub fn fallback(work: &AcceptedWork, version: Option<SemVer>, response: Response
         Parameter::new("path", RawJson::string(&work.action.to_string())),
         Parameter::new("kind", RawJson::string("unknown")),
     ];
+    annotations.extend(protocol::cancel::annotation(&response));
     annotations.extend(caused_by(work));
     let package = work.action.path.package.as_ref();
     let record = Activation {

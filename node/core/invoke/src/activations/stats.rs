@@ -279,26 +279,22 @@ mod tests {
 
     #[test]
     fn only_a_deliberate_4xx_of_a_web_call_is_no_error() {
-        let chosen = json!({ "error": { "statusCode": 404 } });
-        let thrown = json!({ "error": { "statusCode": 404, "stack": "at" } });
-        for (error, annotations, errors) in [
-            (None, json!({ "httpStatus": 404 }), 0),
-            (None, json!({ "httpStatus": 202 }), 0),
-            (None, json!({ "httpStatus": 202, "webError": {} }), 1),
-            (None, json!({ "httpStatus": 400, "webError": {} }), 1),
-            (Some(&chosen), json!({ "httpStatus": 404 }), 0),
-            (Some(&chosen), json!({}), 1),
-            (Some(&thrown), json!({ "httpStatus": 404 }), 1),
+        use protocol::ActivationStatus::{ApplicationError, DeveloperError, Success};
+        for (status, annotations, errors) in [
+            (Success, json!({ "httpStatus": 404 }), 0),
+            (Success, json!({ "httpStatus": 202 }), 0),
+            (Success, json!({ "httpStatus": 202, "webError": {} }), 1),
+            (Success, json!({ "httpStatus": 400, "webError": {} }), 1),
+            (ApplicationError, json!({ "httpStatus": 404, "deliberateStatus": true }), 0),
+            (ApplicationError, json!({ "httpStatus": 404 }), 1),
+            (DeveloperError, json!({ "cancelled": true }), 0),
         ] {
             let mut record = record(0, 3000, 1);
-            if let Some(error) = error {
-                record.response.status = protocol::ActivationStatus::ApplicationError;
-                record.response.result = Some(error.clone().into());
-            }
+            record.response.status = status;
             for (key, value) in annotations.as_object().unwrap() {
                 record.annotations.set(key.clone(), value.clone());
             }
-            assert_eq!(stats(&[record], aggregator(None, 9))["total"]["errors"], errors, "{error:?} {annotations}");
+            assert_eq!(stats(&[record], aggregator(None, 9))["total"]["errors"], errors, "{status:?} {annotations}");
         }
     }
 
