@@ -1,4 +1,4 @@
-//! Upgrades. `level_1` to `level_5` open data that those releases wrote, and `slow` runs the previous release's binary.
+//! Upgrades. `level_1` to `level_6` open data that those releases wrote, and `slow` runs the previous release's binary.
 
 mod deployments;
 pub(crate) mod fixture;
@@ -8,6 +8,7 @@ mod level_2;
 pub(crate) mod level_3;
 mod level_4;
 mod level_5;
+mod level_6;
 mod load;
 mod maps;
 mod processes;

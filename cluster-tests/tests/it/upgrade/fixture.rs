@@ -12,6 +12,7 @@ use std::{
 use cluster_tests::{
     archive::Zip,
     client::Api,
+    clock::FakeClock,
     cluster::{Cluster, with_config},
     node::{Options, TestNode},
 };
@@ -66,6 +67,14 @@ impl Fixture {
             program: current(),
             options: options(),
         }
+    }
+
+    /// The fixture of `level`, for nodes whose clock shows `age_seconds` after it was written. Keep the clock while they run.
+    pub fn at_age(level: u32, options: Options, age_seconds: i64) -> (Self, FakeClock) {
+        let fixture = Self::of_level(level);
+        let written = fixture.expected["written"].as_i64().expect("a time");
+        let clock = FakeClock::new(written + age_seconds - jiff::Timestamp::now().as_second());
+        (fixture.opened_with(Options { environment: clock.variables(), ..options }), clock)
     }
 
     /// Takes a backup of `node`, kills it and copies its data directory.

@@ -6,13 +6,13 @@
 
 mod app;
 mod feeds;
-mod large_files;
+pub(super) mod large_files;
 mod map;
 mod notifications;
 
 use std::env::consts::ARCH;
 
-use cluster_tests::{clock::FakeClock, node::Options};
+use cluster_tests::node::Options;
 use whisp_testkit::channel::Channel;
 
 use super::*;
@@ -82,14 +82,6 @@ fn assert_keeps_its_limits(api: &Api) {
     assert_eq!([&limits["maxActionMemory"], &limits["maxActionTimeout"]], [2048, 3_600_000]);
 }
 
-/// The committed fixture, for nodes whose clock shows `age_seconds` after it was written.
-fn at_age(age_seconds: i64) -> (Fixture, FakeClock) {
-    let fixture = Fixture::of_level(LEVEL);
-    let written = fixture.expected["written"].as_i64().expect("a time");
-    let clock = FakeClock::new(written + age_seconds - jiff::Timestamp::now().as_second());
-    (fixture.opened_with(Options { environment: clock.variables(), ..options() }), clock)
-}
-
 #[test]
 fn a_data_directory_opens_whole() {
     let fixture = Fixture::of_level(LEVEL).opened_with(options());
@@ -105,7 +97,7 @@ fn a_backup_opens_whole() {
 
 #[test]
 fn an_incident_stays_open() {
-    let (fixture, _clock) = at_age(60);
+    let (fixture, _clock) = Fixture::at_age(LEVEL, options(), 60);
     for start in STARTS {
         notifications::assert_incident_is_open(&start(&fixture), &fixture.expected["notifications"]);
     }
@@ -140,7 +132,7 @@ mod slow {
 
     #[test]
     fn the_fixture_opens_whole_after_ten_years() {
-        let (fixture, _clock) = at_age(10 * 365 * 24 * 3600);
+        let (fixture, _clock) = Fixture::at_age(LEVEL, options(), 10 * 365 * 24 * 3600);
         for start in STARTS {
             assert_is_whole(&fixture, &start(&fixture));
         }
