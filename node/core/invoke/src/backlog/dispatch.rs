@@ -232,7 +232,7 @@ impl Dispatcher {
         };
         let gate = backlog.gate(self.owned.waiting.shard);
         let Some(facts) = gate.await_leader(&mut self.held, read).await else { return Event::Gone };
-        let verdict = match self.decided.take() {
+        let verdict = match self.decided.take_if(|_| mistakes::has(Regression::KeepsFirstDecision)) {
             Some(first) => Verdict::Run(first),
             None => start::decide(&mut self.job, facts),
         };
