@@ -140,12 +140,14 @@ fn the_dev_token_opens_only_the_admin_pages_routes_and_only_locally() {
 
     let developer = bearer(&anyone, DEV_TOKEN);
     developer.with_header("host", "localhost:1").get(OVERVIEW).expect(200);
+    developer.get("//_admin/v1/usage?by=day").expect(200);
     developer.post("//_admin/v1/nodes/drain", &json!({ "on": true })).expect(200);
     assert_eq!(developer.get(OVERVIEW).expect(200)["nodes"][0]["state"], "draining");
     assert!(node.log().contains("who=dev from=127.0.0.1"), "{}", node.log());
 
     anyone.get(OVERVIEW).expect(401);
     developer.get("//_admin/v1/token").expect(401);
+    developer.get("//_admin/v1/token?/usage").expect(401);
     developer.post("//_admin/v1/users/get", &json!({ "subject": "tester" })).expect(401);
     bearer(&Api::new(node.address(), ""), DEV_TOKEN).get(OVERVIEW).expect(401);
     for (name, value, status) in [("host", "rebound.test", 401), ("X-Forwarded-For", "192.0.2.1", 403)] {

@@ -38,10 +38,11 @@ pub(super) fn credentials(request: &HttpRequest, state: &ApiState) -> Option<Cre
     Some(Credentials { key: state.keys.own_credentials_of(uuid)?, admin_token: ADMIN_TOKEN })
 }
 
-/// The caller, if the stand-in token admits `request` to the admin route `route`.
+/// The caller, if the stand-in token admits `request` to the admin route `route`, which may have a query.
 pub(super) fn admin(request: &HttpRequest, route: &str) -> Option<Caller> {
+    let path = route.split_once('?').map_or(route, |(path, _)| path);
     let is_open = matches!(
-        (request.method(), route),
+        (request.method(), path),
         (&Method::GET, "/overview" | "/images" | "/usage")
             | (&Method::POST, "/nodes/drain" | "/images/pull" | "/images/remove")
     );
