@@ -13,7 +13,7 @@ use crate::incidents::operators;
 
 /// Discord's limit of 2,000 characters is the lowest.
 const MAX_TEXT_BYTES: usize = 1900;
-const NOT_REPEATED: &str = "\n  Failed work does not run again by itself; whisp dlq list shows what can be redriven.";
+const NOT_REPEATED: &str = "\n  Any work that is still in whisp dlq list runs again only if you redrive it.";
 const JSON: &str = "application/json";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

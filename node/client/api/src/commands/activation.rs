@@ -302,7 +302,7 @@ impl Which {
                     Some(map) => format!(
                         "it is an item of a map, and only some that fail have records; see `whisp map status {map}`"
                     ),
-                    None => "it may still be running; `whisp activation list` shows finished ones".to_owned(),
+                    None => "it may still be running; `whisp activation active` lists the unfinished ones".to_owned(),
                 });
             }
             error.context(format!("Unable to get {part}activation '{id}'"))
