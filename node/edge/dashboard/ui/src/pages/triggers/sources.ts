@@ -1,4 +1,4 @@
-/** The built-in feeds that the New trigger dialog has fields for. docs/events/ lists all their parameters. */
+/** The built-in feeds that the New trigger dialog has fields for. docs/reference/events.md lists their parameters. */
 
 export interface SourceField {
   parameter: string;
