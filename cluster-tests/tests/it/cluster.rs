@@ -1,7 +1,7 @@
 //! Three nodes as one: any answers, and the loss of one costs the others nothing.
 
 mod clocks;
-mod fixture;
+pub(crate) mod fixture;
 mod kinds;
 mod leases;
 mod leaving;

@@ -8,7 +8,7 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use cluster_tests::{client::Api, node::TestNode};
 use protocol::large_file::{ANNOTATION, CHUNK_SIZE, ChunkHash, CodeFile, CodeFiles, LargeFile};
-use serde_json::json;
+use serde_json::{Value, json};
 use zip::{CompressionMethod, ZipWriter, write::SimpleFileOptions};
 
 const MAIN: &str = "exports.main = () => {
@@ -40,12 +40,17 @@ fn write_image(node: &TestNode) {
     let architecture = if ARCH == "aarch64" { "arm64" } else { "amd64" };
     let rootfs = json!({ "type": "layers", "diff_ids": [format!("sha256:{}", ChunkHash::of(&EMPTY_TAR))] });
     let config = json!({ "architecture": architecture, "os": "linux", "config": {}, "rootfs": rootfs }).to_string();
-    let image = format!("uploaded.invalid/{architecture}:{}", ChunkHash::of(config.as_bytes()));
-    let config = upload(node, ".whisp-image/config.json", config.as_bytes());
-    let layer = upload(node, ".whisp-image/layers/0", &EMPTY_TAR);
-    let annotations = json!([{ "key": ANNOTATION, "value": { "files": [config, layer] } }]);
-    let action = json!({ "exec": { "kind": "blackbox", "image": image }, "annotations": annotations });
+    let action = upload_image(node, architecture, config.as_bytes(), &EMPTY_TAR);
     node.api().put("/actions/image", &action).expect(200);
+}
+
+/// Uploads an image with one layer, and returns the definition of an action that runs it.
+pub fn upload_image(node: &TestNode, architecture: &str, config: &[u8], layer: &[u8]) -> Value {
+    let image = format!("uploaded.invalid/{architecture}:{}", ChunkHash::of(config));
+    let config = upload(node, ".whisp-image/config.json", config);
+    let layer = upload(node, ".whisp-image/layers/0", layer);
+    let annotations = json!([{ "key": ANNOTATION, "value": { "files": [config, layer] } }]);
+    json!({ "exec": { "kind": "blackbox", "image": image }, "annotations": annotations })
 }
 
 fn upload(node: &TestNode, path: &str, bytes: &[u8]) -> CodeFile {
