@@ -16,6 +16,7 @@
 //! | `map_parameters` | caches the parameters that the items of a map share |
 //! | `start_cooldowns` | the maps whose items have just failed to start here |
 //! | `advance` | finishes a step of a flow and accepts the next |
+//! | `first_decisions` | a regression that the model test injects |
 //!
 //! The owner queues only ids and reads the payload back from the shard when it schedules the activation.
 
@@ -23,6 +24,7 @@ mod acceptance;
 mod advance;
 mod dispatch;
 mod execution;
+mod first_decisions;
 mod in_doubt;
 mod in_flight;
 mod items;

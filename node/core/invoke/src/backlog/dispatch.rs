@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Instant};
 
 use protocol::{NodeId, activation::Response, peer::invoke::RunOutcome, retry::RetryPolicy};
-use raft_store::mistakes::{self, Regression};
 use whisp_base::clock;
 use whisp_cluster::{
     raft::PROPOSE_TIMEOUT,
@@ -51,8 +50,6 @@ pub(super) struct Dispatcher {
     /// A container for the work. It is released during a long wait, as there is without a leader.
     held: Option<ReservedContainer>,
     answer: Option<QueueAnswer>,
-    /// The action of the last decision. Set only under the injected [`Regression::KeepsFirstDecision`].
-    decided: Option<Arc<ResolvedAction>>,
 }
 
 /// What the queue of `pool` has given the work instead of a container. It applies only while the work resolves to that pool.
@@ -163,7 +160,7 @@ impl Dispatcher {
         job: Job,
         held: Option<ReservedContainer>,
     ) -> Self {
-        Self { backlog: Arc::clone(backlog), machine, owned, job, policy: None, held, answer: None, decided: None }
+        Self { backlog: Arc::clone(backlog), machine, owned, job, policy: None, held, answer: None }
     }
 
     pub fn with_policy(self, policy: Option<RetryPolicy>) -> Self {
@@ -232,10 +229,8 @@ impl Dispatcher {
         };
         let gate = backlog.gate(self.owned.waiting.shard);
         let Some(facts) = gate.await_leader(&mut self.held, read).await else { return Event::Gone };
-        let verdict = match self.decided.take_if(|_| mistakes::has(Regression::KeepsFirstDecision)) {
-            Some(first) => Verdict::Run(first),
-            None => start::decide(&mut self.job, facts),
-        };
+        let verdict = start::decide(&mut self.job, facts);
+        let verdict = super::first_decisions::of(&self.job).map_or(verdict, Verdict::Run);
         let needs_start = match &verdict {
             Verdict::Run(_) => self.held.as_ref().is_some_and(|held| !held.lease.initialized),
             Verdict::Expand(_) | Verdict::Reject(_) => true,
@@ -245,7 +240,6 @@ impl Dispatcher {
             release(self.held.take());
             return Event::Decided { verdict, has_container: false };
         };
-        self.decided = mistakes::has(Regression::KeepsFirstDecision).then(|| Arc::clone(action));
         let has_container = self.held.as_ref().is_some_and(|held| held.pool == pool_id(&self.job.work, action));
         if let Some(held) = self.held.as_ref().filter(|_| !has_container) {
             held.lease.report_outdated();

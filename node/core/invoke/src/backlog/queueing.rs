@@ -119,6 +119,7 @@ impl Backlog {
         if self.cannot_start(&owned) {
             return self.dispatch_in_turn(owned, None);
         }
+        super::first_decisions::note(job, action);
         let entry =
             Entry { since: owned.since, is_returned, ..accepted_entry(job, owned.waiting, owned.lane, Origin::Shard) };
         let request = self.scheduler.forwarder.queue_request(&job.work, action, entry);
