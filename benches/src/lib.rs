@@ -12,10 +12,12 @@
 //! - [`machine`], [`process`]: facts about the machine and its disk, and child processes
 //! - [`report`]: tables with ratios and targets, and the same as JSON
 //! - [`plot`], [`capacity`]: the picture and the capacity model, both made from a [`saved`] report
+//! - `page`: the tables and plots of the manual's performance page
 //!
 //! `docs/internals/benchmarks.md` describes the method. The program uses one thread, which leaves the other cores to
 //! the measured systems.
 
+mod canvas;
 pub mod capacity;
 pub mod chunked;
 pub mod cluster;
@@ -28,6 +30,8 @@ pub mod http;
 pub mod kafka;
 pub mod load;
 pub mod machine;
+#[doc(hidden)]
+pub mod page;
 pub mod peers;
 pub mod plot;
 pub mod process;

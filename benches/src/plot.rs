@@ -3,33 +3,22 @@
 use anyhow::ensure;
 
 use crate::{
+    canvas::{AXIS, BAR_WIDTH, BLUE, Canvas, GREY, LINE, MARGIN, VERMILION},
     report::{clients, number},
     saved::{Budget, Report, Row},
 };
 
-const WIDTH: f64 = 1040.0;
-const MARGIN: f64 = 20.0;
-const LINE: f64 = 20.0;
-const BAR_HEIGHT: f64 = 13.0;
-/// Labels end here, and bars begin.
-const AXIS: f64 = 470.0;
-const BAR_WIDTH: f64 = 320.0;
 /// The target panel shows figures up to this factor better or worse than their target.
 const MAX_FACTOR: f64 = 8.0;
-
-// Okabe and Ito's palette, which readers with colour blindness can tell apart.
-const BLUE: &str = "#0072b2";
-const VERMILION: &str = "#d55e00";
-const GREY: &str = "#999999";
 
 /// # Errors
 /// If the report has nothing to draw.
 pub fn render(report: &Report) -> anyhow::Result<String> {
-    let mut canvas = Canvas { elements: Vec::new(), y: MARGIN };
+    let mut canvas = Canvas::new();
     warm_panel(&mut canvas, report, "Warm no-op, 1 client: p50 in µs (lower is better)", 1, |row| row.p50_us);
     warm_panel(&mut canvas, report, "Warm no-op, 32 clients: calls per second", 32, |row| row.per_second);
     target_panel(&mut canvas, report);
-    ensure!(!canvas.elements.is_empty(), "the report has neither warm calls nor targets");
+    ensure!(!canvas.is_empty(), "the report has neither warm calls nor targets");
     for note in [report.machine.to_string().as_str()].into_iter().chain(report.caveat()) {
         canvas.text(MARGIN, r##"fill="#555555""##, note);
         canvas.y += LINE;
@@ -90,56 +79,6 @@ fn factor_over_target(budget: &Budget) -> f64 {
     let Some(measured) = budget.measured else { return 1.0 };
     let ratio = measured.max(0.0) / budget.limit;
     (if budget.at_least { ratio } else { ratio.recip() }).clamp(MAX_FACTOR.recip(), MAX_FACTOR)
-}
-
-/// SVG elements, added line by line from the top.
-struct Canvas {
-    elements: Vec<String>,
-    /// The middle of the current line.
-    y: f64,
-}
-
-impl Canvas {
-    fn heading(&mut self, text: &str) {
-        self.text(MARGIN, r#"font-size="14" font-weight="bold""#, text);
-        self.y += LINE * 1.2;
-    }
-
-    fn label(&mut self, text: &str) {
-        self.text(AXIS - 8.0, r#"text-anchor="end""#, text);
-    }
-
-    fn text(&mut self, x: f64, attributes: &str, text: &str) {
-        let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-        self.elements.push(format!(r#"<text x="{x:.1}" y="{:.1}" {attributes}>{text}</text>"#, self.y + 4.0));
-    }
-
-    fn bar(&mut self, from: f64, to: f64, colour: &str) {
-        self.rectangle(from.min(to), (to - from).abs(), BAR_HEIGHT, colour);
-    }
-
-    fn gridline(&mut self, x: f64, colour: &str) {
-        self.rectangle(x - 0.5, 1.0, LINE, colour);
-    }
-
-    fn rectangle(&mut self, x: f64, width: f64, height: f64, colour: &str) {
-        let y = self.y - height / 2.0;
-        self.elements
-            .push(format!(r#"<rect x="{x:.1}" y="{y:.1}" width="{width:.1}" height="{height}" fill="{colour}"/>"#));
-    }
-
-    /// The background is opaque so that the text is readable on a dark page.
-    fn finish(self) -> String {
-        let (height, elements) = (self.y.ceil(), self.elements.join("\n"));
-        format!(
-            r#"<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}" font-family="Helvetica, Arial, sans-serif" font-size="12">
-<title>Whisp benchmark results</title>
-<rect width="100%" height="100%" fill="white"/>
-{elements}
-</svg>
-"#
-        )
-    }
 }
 
 #[cfg(test)]

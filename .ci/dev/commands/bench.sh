@@ -7,7 +7,10 @@ source .ci/dev/servers.sh
 main() {
   local extra_arguments=() isolation=()
   require_toolchain
-  if [[ ${1:-} == plot || " $* " =~ \ (-h|--help)\  ]]; then
+  if [[ ${1:-} == publish && ! " $* " =~ \ (-h|--help)\  ]]; then
+    publish "${@:2}"
+    return
+  elif [[ ${1:-} =~ ^(plot|page)$ || " $* " =~ \ (-h|--help)\  ]]; then
     : # These need neither a node nor peers.
   elif [[ ${1:-} == capacity ]]; then
     simulate_placement
@@ -31,6 +34,21 @@ main() {
   program=$(realpath "${CARGO_TARGET_DIR:-target}/release/load")
   cd "$caller_directory" || exit # Paths in ARGS are relative to it.
   "${isolation[@]}" "$program" "$@" "${extra_arguments[@]}" 9>&-
+}
+
+# Measures what benches/src/page/figures.rs names, and rewrites the performance page.
+publish() {
+  (($# == 0)) || fail "bench publish measures the release build, and takes no arguments"
+  ((EUID == 0)) || fail "bench publish needs root to create network namespaces"
+  local reports=$root/target/published
+  mkdir -p "$reports"
+  ./dev bench warm durable cold image wake density app-density memory scaling cluster idle deploy forks \
+    --json "$reports/bench.json"
+  # With `map`, the benchmarks run in a network namespace. It has no firewall rules, which would slow down nginx.
+  ./dev bench ingress map --json "$reports/isolated.json"
+  ./dev chaos --nodes 3 --kills 20 --seconds 0 --slow-kills 0 --without-single-node --without-quorum-loss \
+    --figures "$reports/chaos.json"
+  ./dev bench page "$root/docs/reference/performance.md" "$reports"/{bench,isolated,chaos}.json
 }
 
 prepare_peers() { # ARGS...

@@ -12,7 +12,7 @@ use anyhow::{Context, ensure};
 use benches::{
     capacity,
     machine::Machine,
-    plot,
+    page, plot,
     profile::Profiler,
     report::{Report, Section},
     saved,
@@ -91,6 +91,14 @@ enum Command {
         #[arg(long, value_name = "FILE")]
         simulation: PathBuf,
     },
+    /// Rewrite the tables and plots of the performance page from saved reports; `./dev bench publish` measures them first
+    Page {
+        /// The page's Markdown file
+        page: PathBuf,
+        /// If several have a benchmark, the last one counts
+        #[arg(required = true)]
+        reports: Vec<PathBuf>,
+    },
 }
 
 impl Arguments {
@@ -133,6 +141,10 @@ fn render(command: Command) -> anyhow::Result<()> {
         Command::Plot { report } => plot::render(&read_report(report)?)?,
         Command::Capacity { report, simulation } => {
             capacity::render(&read_report(report)?, &saved::read::<Vec<_>>(&simulation)?)?
+        }
+        Command::Page { page, reports } => {
+            page::rewrite(&page, &reports)?;
+            format!("rewrote {}\n", page.display())
         }
     };
     Ok(std::io::stdout().write_all(text.as_bytes())?)

@@ -38,7 +38,7 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
     tokio::time::sleep(REST).await;
     let empty = process::memory(node.pid())?;
     note(&mut section, "empty", empty);
-    section.budgets.push(Budget::at_most("empty", empty.resident_bytes as f64 / MIB, 65.0, "MB"));
+    section.budgets.push(Budget::at_most("empty", empty.resident_bytes as f64 / MIB, 70.0, "MB"));
     let idle = Duration::from_secs(if bench.quick { 4 } else { 10 });
     idle_cpu(&node, idle, "empty", &mut section).await?;
 

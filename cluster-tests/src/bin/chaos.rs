@@ -21,6 +21,7 @@ use cluster_tests::{
     network::Network,
     node::Options,
 };
+use serde_json::{Value, json};
 
 /// How long after a fault accepted work has its record at the latest, beside its run.
 const RECORDED_WITHIN: Duration = Duration::from_secs(5);
@@ -104,6 +105,26 @@ struct Arguments {
     /// The program under test [default: beside this one]
     #[arg(long)]
     whisp: Option<PathBuf>,
+    /// Save the times of failovers, recoveries and restarts for `./dev bench page`, if nothing was wrong
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["operator", "zones", "partial"], value_parser = |path: &str| std::path::absolute(path))]
+    figures: Option<PathBuf>,
+}
+
+/// Times that the performance page publishes, as facts of a benchmark's report.
+#[derive(Default)]
+struct PublishedTimes(Vec<Value>);
+
+impl PublishedTimes {
+    fn add(&mut self, nodes: usize, what: &str, time: Option<Duration>) {
+        let seconds = time.as_ref().map(Duration::as_secs_f64);
+        self.0.push(json!({ "what": format!("{nodes} nodes, {what}"), "value": seconds, "unit": "s" }));
+    }
+
+    fn save(&self, path: &Path) -> bool {
+        let report = json!({ "sections": [{ "name": "chaos", "facts": self.0 }] });
+        let written = std::fs::write(path, report.to_string());
+        written.inspect_err(|error| eprintln!("chaos: cannot write {}: {error}", path.display())).is_ok()
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -189,7 +210,8 @@ fn run(arguments: &Arguments, program: &Path) -> bool {
     }
     let mut is_well = arguments.operator || arguments.without_single_node || single_node(program);
     is_well &= arguments.operator || arguments.skips_operator() || zone_loss(arguments, program);
-    arguments.nodes.iter().fold(is_well, |is_well, nodes| {
+    let mut times = PublishedTimes::default();
+    let is_well = arguments.nodes.iter().fold(is_well, |is_well, nodes| {
         println!("{nodes} nodes");
         let nodes = usize::from(*nodes);
         if arguments.operator {
@@ -197,12 +219,13 @@ fn run(arguments: &Arguments, program: &Path) -> bool {
         }
         // Each tells more, whatever the other said.
         is_well
-            & leaders_go(arguments, program, nodes)
+            & leaders_go(arguments, program, nodes, &mut times)
             & slow_hardware(arguments, program, nodes)
             & random_faults(arguments, program, nodes)
             & partial_faults(arguments, program, nodes)
             & operator_schedule(arguments, program, nodes)
-    })
+    });
+    is_well && arguments.figures.as_ref().is_none_or(|path| times.save(path))
 }
 
 /// Slow disks, slow links, then both.
@@ -247,7 +270,7 @@ fn single_node(program: &Path) -> bool {
 }
 
 /// Restarts in order, then kills, each with what clients saw.
-fn leaders_go(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
+fn leaders_go(arguments: &Arguments, program: &Path, nodes: usize, times: &mut PublishedTimes) -> bool {
     if arguments.kills == 0 && arguments.requests == 0 && arguments.losses == 0 && arguments.without_quorum_loss {
         return true;
     }
@@ -259,6 +282,7 @@ fn leaders_go(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
         let seen =
             rolling::restart_all_with(&mut cluster, arguments.rate.into(), arguments.requests, STALE, arguments.mix());
         println!("{seen}");
+        times.add(nodes, "slowest request", seen.answered.iter().max().copied());
         is_well &= seen.wrong.is_empty();
     }
     let mut median = None;
@@ -266,18 +290,20 @@ fn leaders_go(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
         println!("  leaders are killed");
         let seen = failover::kill_leaders(&mut cluster, arguments.kills);
         is_well &= are_hardly_missed(&seen, arguments.profile);
+        times.add(nodes, "failover", seen.writes.median());
         median = seen.writes.median().max(seen.accepted.median());
     }
     if arguments.losses > 0 {
         println!("  nodes are lost with accepted work");
         let seen = takeover::lose_nodes(&mut cluster, arguments.losses, RECORDED_WITHIN);
         println!("{seen}");
+        times.add(nodes, "recovery", seen.recorded.0.iter().max().copied());
         is_well &= seen.wrong.is_empty();
     }
     if arguments.losses > 0 && nodes >= 5 {
         println!("  nodes are lost with accepted work while the leader loses packets");
-        let times = arguments.losses.div_ceil(2);
-        let seen = takeover::lose_nodes_under_lossy_leader(&mut cluster, &network, times, RECORDED_WITHIN);
+        let losses = arguments.losses.div_ceil(2);
+        let seen = takeover::lose_nodes_under_lossy_leader(&mut cluster, &network, losses, RECORDED_WITHIN);
         println!("{seen}");
         is_well &= seen.wrong.is_empty();
     }
@@ -289,7 +315,7 @@ fn leaders_go(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
     }
     drop(cluster);
     if let Some(median) = median {
-        is_well &= arguments.without_etcd || beats_etcd(&network, arguments.kills.min(20), median);
+        is_well &= arguments.without_etcd || beats_etcd(&network, arguments.kills.min(20), median, times);
     }
     is_well
 }
@@ -316,13 +342,14 @@ fn are_hardly_missed(seen: &failover::Failover, profile: Profile) -> bool {
 }
 
 /// Kills etcd's leaders on the same hosts, and compares its median failover time with Whisp's.
-fn beats_etcd(network: &Network, kills: usize, median: Duration) -> bool {
+fn beats_etcd(network: &Network, kills: usize, median: Duration, published: &mut PublishedTimes) -> bool {
     let Some(mut etcd) = Etcd::start(network.hosts()) else {
         println!("  NOTHING TO COMPARE WITH: there is no etcd here (--without-etcd does without)");
         return false;
     };
     let times = etcd.kill_leaders(kills);
     println!("  etcd's first write: {times}");
+    published.add(network.hosts().len(), "failover of etcd", times.median());
     let is_faster = times.median() > Some(median);
     if !is_faster {
         println!("  TOO LATE: etcd's median is lower");
