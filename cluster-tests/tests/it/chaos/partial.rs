@@ -44,10 +44,13 @@ fn a_node_with_a_full_or_hanging_disk_loses_its_work_and_counts_for_no_quorum() 
     endure([case(Kind::FullDisk, WorkerHolder), case(Kind::HangingDisk, MetaLeader)]);
 }
 
+/// No case can follow this one, because a congested leader may get its shards back only after five minutes.
+#[test]
+fn work_continues_while_a_leader_is_congested() {
+    endure([case(Kind::Congestion, ShardLeader)]);
+}
+
 #[test]
 fn a_node_catches_up_over_a_narrow_link_and_another_can_then_stop() {
-    endure([
-        case(Kind::Congestion, ShardLeader),
-        Case { step: Some(Step::Stop), ..case(Kind::Bandwidth, ShardLeader) },
-    ]);
+    endure([Case { step: Some(Step::Stop), ..case(Kind::Bandwidth, ShardLeader) }]);
 }
