@@ -126,7 +126,12 @@ impl Accepted {
                 times.0.push(took);
             }
             if took > within {
-                wrong.timing.push(format!("{id} was accepted by n{} and has its record after {took:?}", work.by + 1));
+                let start = record["start"].as_u64().unwrap_or(0);
+                let queued = Duration::from_millis(start.saturating_sub(work.asked_ms));
+                wrong.timing.push(format!(
+                    "{id} was accepted by n{}, started after {queued:?} and has its record after {took:?}",
+                    work.by + 1
+                ));
             }
         }
         times
@@ -143,10 +148,11 @@ fn counted_from(under_way: Range<Instant>, hits: &[Hit], time: Duration) -> Inst
 }
 
 /// When it was as bad as `hit` made it. Two nodes at once may be two of the three that hold a shard, which then waits for one of them.
+/// A node that loses packets has not failed, and delays the commits of the groups that it leads for as long as that lasts.
 fn bad_from(hit: &Hit, hits: &[Hit]) -> Instant {
     let is_beside = |other: &Hit| other.time.start < hit.time.end && hit.time.start < other.time.end;
     let has_company = hits.iter().any(|other| other.victim != hit.victim && is_beside(other));
-    if has_company { hit.time.end } else { hit.time.start }
+    if has_company || hit.fault == Fault::Loss { hit.time.end } else { hit.time.start }
 }
 
 /// Only that excuses a failure: the node that ran it was in trouble while it was `under_way`, and did not just stop in order.
@@ -169,5 +175,16 @@ mod tests {
         let hits = [3, 7, 20].map(|second| Hit { victim: 0, fault: Fault::Kill, time: at(second)..at(second + 1) });
         let from = |seen| counted_from(at(0)..at(seen), &hits, Duration::from_secs(5));
         assert_eq!([2, 6, 9, 21].map(from), [0, 3, 7, 7].map(at));
+    }
+
+    #[test]
+    fn the_time_counts_from_the_start_of_a_failure_and_from_the_end_of_packet_loss() {
+        let began = Instant::now();
+        let at = |second| began + Duration::from_secs(second);
+        let from = |fault| {
+            let hits = [Hit { victim: 0, fault, time: at(1)..at(6) }];
+            counted_from(at(0)..at(7), &hits, Duration::from_secs(5))
+        };
+        assert_eq!([Fault::Mute, Fault::Loss].map(from), [1, 6].map(at));
     }
 }
