@@ -89,7 +89,8 @@ pub fn lose_nodes(cluster: &mut Cluster, times: usize, within: Duration) -> Take
 }
 
 /// Like [`lose_nodes`] on five nodes, of which one is lost just as the leader of `meta` begins to lose 10 to 30% of its
-/// packets. The other three must keep their sessions.
+/// packets. The other three must keep their sessions. Only the median must be `within`: the guarantee excludes this second
+/// failure, and TCP's backoff gives single cases a long tail.
 ///
 /// # Panics
 /// As [`lose_nodes`].
@@ -99,7 +100,7 @@ pub fn lose_nodes_under_lossy_leader(
     times: usize,
     within: Duration,
 ) -> TakeOver {
-    repeat(cluster, times, |seen, cluster, number| {
+    let mut seen = repeat(cluster, times, |seen, cluster, number| {
         let has_recovered = |node: &TestNode| node.status()["problems"].as_array().is_none_or(Vec::is_empty);
         wait::until(EVER, "the packet loss to be forgotten", || cluster.nodes.iter().all(has_recovered));
         let (leader, shard) = (victims(cluster, Role::Meta)[0], cluster.shard_of("tester"));
@@ -114,11 +115,15 @@ pub fn lose_nodes_under_lossy_leader(
         };
         let before = sessions(cluster);
         let loss = Loss { network, node: leader, share: [0.3, 0.2, 0.1][number % 3] };
-        seen.lose(cluster, Case { role: Role::Neither, ..Case::of(number) }, &[victim], Some(loss), within);
+        seen.lose(cluster, Case { role: Role::Neither, ..Case::of(number) }, &[victim], Some(loss), EVER);
         if sessions(cluster) != before {
             seen.wrong.timing.push(format!("the session of a healthy node expired at {} packet loss", loss.share));
         }
-    })
+    });
+    if seen.recorded.median() > Some(within) {
+        seen.wrong.timing.push(format!("the median exceeds {within:?}"));
+    }
+    seen
 }
 
 /// Packet loss on all links of the node at this place in the cluster.
