@@ -114,9 +114,15 @@ impl Truth {
             if left.len() - unusable < quorum {
                 return Some(false);
             }
-            is_certain &= left.iter().filter(|voter| !self.doubtful.contains(voter)).count() >= quorum;
+            is_certain &= left.iter().filter(|voter| !self.is_doubtful(group, ***voter)).count() >= quorum;
         }
         is_certain.then_some(true)
+    }
+
+    /// A leader with a narrow link makes its followers lag, and the tolerance counts only voters that have caught up.
+    fn is_doubtful(&self, group: &Group, voter: usize) -> bool {
+        let is_led_by_victim = group.leader.is_some_and(|leader| self.victims.contains(&leader));
+        self.doubtful.contains(&voter) || (is_led_by_victim && self.kind.is_some_and(Kind::is_narrow))
     }
 }
 
@@ -163,5 +169,16 @@ mod tests {
         assert!(!link.is_named(&problem("packet_loss", "n1 loses packets")));
         assert!(link.check_blame(&problem("node_down", "n3 is down")).is_err());
         assert!(Truth::default().check_blame(&right).is_err());
+    }
+
+    #[test]
+    fn the_followers_of_a_congested_leader_are_doubtful_until_another_node_leads() {
+        let survives_victim = |kind, leader| {
+            let group = Group { leader: Some(leader), voters: vec![0, 1, 2], ..Group::default() };
+            truth(kind, &[0]).survives(&[group], &[0])
+        };
+        assert_eq!(survives_victim(Kind::Congestion, 0), None);
+        assert_eq!(survives_victim(Kind::Congestion, 1), Some(true));
+        assert_eq!(survives_victim(Kind::FullDisk, 0), Some(true));
     }
 }
