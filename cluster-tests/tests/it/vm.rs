@@ -32,8 +32,9 @@ StandardInput=tty
 TTYPath=/dev/ttyS1
 ";
 
-/// The second disk is a tar archive of the files under test.
-const UNPACK: &str = "mount -t devtmpfs none /dev; tar -xf /dev/nvme0n2 -C /";
+/// The second disk is a tar archive of the files under test. It has another driver than the root disk, because the kernel numbers
+/// NVMe disks in the order in which their scans finish.
+const UNPACK: &str = "mount -t devtmpfs none /dev; modprobe -a virtio_pci virtio_blk; tar -xf /dev/vda -C /";
 
 struct Machine {
     /// A directory in `WHISP_VM_IMAGE`.
@@ -123,7 +124,7 @@ impl Vm {
             .args(["-kernel", "vmlinuz", "-append", &command_line, "-serial", "file:console", "-serial", "stdio"])
             .args(["-device", "nvme,serial=disks"])
             .args(["-drive", "id=root,file=root.ext4,format=raw,if=none,snapshot=on", "-device", "nvme-ns,drive=root"])
-            .args(["-drive", "id=files,file=files.tar,format=raw,if=none", "-device", "nvme-ns,drive=files"])
+            .args(["-drive", "id=files,file=files.tar,format=raw,if=none", "-device", "virtio-blk-pci,drive=files"])
             .args(["-netdev", &format!("user,id=net,restrict=on,ipv6=off,hostfwd=tcp:{api_address}-10.0.2.15:3233")])
             .args(["-device", "virtio-net-pci,netdev=net,romfile="])
             .current_dir(folder.path())
