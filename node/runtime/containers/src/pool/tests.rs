@@ -573,7 +573,8 @@ async fn unpooled_containers_overtake_the_queue_and_are_bounded() {
     assert!(matches!(refused, Err(AcquireError::Deadline)), "{refused:?}");
     assert_eq!((pools.leases(), pools.in_use()), (1, 2));
     leases.into_iter().for_each(release);
-    assert_eq!(fake.counts.alive.load(SeqCst), 1, "they end with their leases");
+    // The refused request may still take a free permit, and have a container for a moment.
+    until(&pools, "the end of the containers with their leases", |_| fake.counts.alive.load(SeqCst) == 1).await;
     acquire(&pools, &feed).await.release();
 
     release(busy);
