@@ -1,6 +1,6 @@
 # The binary of the previous release, which the upgrade tests run next to the current one.
 
-previous_commit=5432f6799bc9f9af9615d2d6f90ee128d9231e80
+previous_commit=b5ad9464f2bd607ccd330f475f4d17ced2b2bb08
 previous_binary=$cache/previous/${previous_commit:0:12}/whisp
 
 # Needs ROCKSDB_LIB_DIR. Much faster once the tests are built in CARGO_TARGET_DIR.

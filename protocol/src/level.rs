@@ -38,8 +38,11 @@ impl FeatureLevel {
     /// sessions of departed nodes are forgotten, and maps halve batches and follow current limits.
     #[doc(hidden)]
     pub const RELEASE_0_6: Self = Self(6);
+    /// The level of release 0.7.0.
+    #[doc(hidden)]
+    pub const RELEASE_0_7: Self = Self(7);
     /// The highest level that this build supports, and the level of a new cluster.
-    pub const NEWEST: Self = Self::RELEASE_0_6;
+    pub const NEWEST: Self = Self::RELEASE_0_7;
 
     /// The setting of `meta` that holds the cluster's level.
     pub const SETTING: &str = "feature-level";
