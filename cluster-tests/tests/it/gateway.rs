@@ -4,6 +4,7 @@ mod cluster;
 mod domains;
 mod management;
 mod policies;
+mod protection;
 mod routing;
 mod usage;
 

@@ -8,6 +8,7 @@ mod token;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+pub(crate) use self::swagger::LIMIT_FIELDS;
 pub use self::token::{Issuer, TokenPolicy, check_url};
 
 /// Tells the action which key was used.
@@ -47,8 +48,12 @@ impl OperationPolicy {
     /// Whether it can reject a request.
     #[doc(hidden)]
     pub fn restricts(&self) -> bool {
+        !self.limits.is_empty() || self.requires_credentials()
+    }
+
+    pub(crate) fn requires_credentials(&self) -> bool {
         let is_open = |required: &Requirement| required.key.is_none() && required.token.is_none();
-        !self.limits.is_empty() || !(self.requirements.is_empty() || self.requirements.iter().any(is_open))
+        !self.requirements.is_empty() && !self.requirements.iter().any(is_open)
     }
 }
 
@@ -93,6 +98,11 @@ impl ApiPolicy {
     pub fn operation(&self, path: &str, method: &str) -> Arc<OperationPolicy> {
         let own = self.overrides.get(&(path.to_owned(), method.to_ascii_lowercase()));
         Arc::clone(own.unwrap_or(&self.default))
+    }
+
+    /// The policy of an operation that states none.
+    pub(crate) fn inherited(&self) -> &OperationPolicy {
+        &self.default
     }
 
     /// Whether any operation accepts a key.

@@ -7,6 +7,7 @@
 //! - `spellings`: paths that an app may read as another operation's.
 //! - `cors`: the CORS setting.
 //! - `edit`: adding and removing single operations.
+//! - `protection`: which policies outlast a change, and the warnings about those that end.
 //!
 //! Errors are texts for the document's author. They quote no header values, which may be secrets.
 
@@ -16,6 +17,8 @@ pub mod edit;
 pub mod import;
 mod openapi;
 pub mod paths;
+#[doc(hidden)]
+pub mod protection;
 mod spellings;
 pub(crate) mod target;
 #[cfg(test)]

@@ -15,6 +15,7 @@
 //!
 //! Source: apache/openwhisk `core/routemgmt`, apache/openwhisk-apigateway.
 
+mod compat;
 pub mod domains;
 mod error;
 mod gateway;

@@ -15,7 +15,7 @@ use whisp_api_spec::{
     request::Form,
     swagger::{
         edit::{self, Endpoint},
-        import, paths, storable,
+        import, paths, protection, storable,
     },
 };
 use whisp_base::{clock, task::boxed};
@@ -81,12 +81,17 @@ impl Gateway {
         Ok(Turn { caller: caller.clone(), _lock: lock.lock_owned().await })
     }
 
-    /// Creates, extends or replaces an API of the caller's namespace, and returns it.
+    /// Creates, extends or replaces an API of the caller's namespace. Returns it, and warnings about policies that ended.
     ///
     /// # Errors
     /// [`GatewayError`]; the API stays as it was, unless the outcome of a proposal is unknown.
+    #[doc(hidden)]
     #[boxed]
-    pub async fn create(&self, turn: Turn, Creation(form): Creation) -> Result<Exported, GatewayError> {
+    pub async fn create_api(
+        &self,
+        turn: Turn,
+        Creation(form): Creation,
+    ) -> Result<(Exported, Vec<String>), GatewayError> {
         let caller = &turn.caller;
         self.0.groups.require(Feature::Apis)?;
         if caller.namespace.as_str() == RESERVED_NAMESPACE {
@@ -98,19 +103,24 @@ impl Gateway {
         }
     }
 
-    async fn import(&self, caller: &Identity, mut swagger: Value, origin: String) -> Result<Exported, GatewayError> {
+    async fn import(
+        &self,
+        caller: &Identity,
+        mut swagger: Value,
+        origin: String,
+    ) -> Result<(Exported, Vec<String>), GatewayError> {
         let namespace = caller.namespace.clone();
         let prepared = blocking(move || {
             let definition = import::prepare(&mut swagger, &namespace, &origin)?;
             Ok((swagger, definition))
         });
-        let (swagger, Definition { base_path, policy, .. }) = prepared.await?;
-        self.policies().verify(&policy).await.map_err(|error| error.to_string())?;
+        let (swagger, definition) = prepared.await?;
+        self.policies().verify(&definition.policy).await.map_err(|error| error.to_string())?;
         self.change(caller, move |gateway, apis| {
-            Ok((
-                apis.put(gateway, &swagger)?,
-                Exported { base_path: base_path.to_string(), swagger: swagger.to_string() },
-            ))
+            let replaced = apis.definition(gateway, &definition.base_path);
+            let warnings = replaced.map(|replaced| protection::replacement_warnings(&replaced, &definition));
+            let api = Exported { base_path: definition.base_path.to_string(), swagger: swagger.to_string() };
+            Ok((apis.put(gateway, &swagger)?, (api, warnings.unwrap_or_default())))
         })
         .await
     }
@@ -121,7 +131,7 @@ impl Gateway {
         api: String,
         title: Option<String>,
         endpoint: Box<Endpoint>,
-    ) -> Result<Exported, GatewayError> {
+    ) -> Result<(Exported, Vec<String>), GatewayError> {
         self.change(caller, move |gateway, apis| {
             let (base_path, mut swagger) = match apis.find(&api)? {
                 Some((key, stored)) => (split_key(key).1.to_owned(), stored.value.swagger(key, &gateway.0.key)?),
@@ -132,28 +142,29 @@ impl Gateway {
                 }
             };
             edit::add(&mut swagger, &endpoint);
-            Ok((apis.put(gateway, &swagger)?, Exported { base_path, swagger: swagger.to_string() }))
+            let txn = apis.put(gateway, &swagger)?;
+            let definitions =
+                apis.definition(gateway, &base_path).zip(Definition::compile(&swagger, &apis.namespace).ok());
+            let warnings = definitions.map(|(before, after)| protection::replacement_warnings(&before, &after));
+            Ok((txn, (Exported { base_path, swagger: swagger.to_string() }, warnings.unwrap_or_default())))
         })
         .await
     }
 
-    /// Deletes an API, a path or an operation of the caller's namespace. An API goes with its last path.
+    /// Deletes an API, a path or an operation of the caller's namespace. An API ends with its last operation, unless it has
+    /// keys, shares or policies. Returns warnings about such an API, and about policies that ended.
     ///
     /// # Errors
     /// As [`Self::create`].
+    #[doc(hidden)]
     #[boxed]
-    pub async fn delete(&self, turn: Turn, removal: Removal) -> Result<(), GatewayError> {
+    pub async fn delete_api(&self, turn: Turn, removal: Removal) -> Result<Vec<String>, GatewayError> {
         self.change(&turn.caller, move |gateway, apis| {
-            let (key, stored) =
-                apis.find(&removal.api)?.ok_or_else(|| format!("API '{}' does not exist.", removal.api))?;
-            if let Some(path) = &removal.path {
-                let mut swagger = stored.value.swagger(key, &gateway.0.key)?;
-                edit::remove(&mut swagger, path, removal.method.as_deref())?;
-                if swagger["paths"].as_object().is_some_and(|paths| !paths.is_empty()) {
-                    return Ok((apis.put(gateway, &swagger)?, ()));
-                }
+            let entry = apis.find(&removal.api)?.ok_or_else(|| format!("API '{}' does not exist.", removal.api))?;
+            match &removal.path {
+                Some(path) => apis.delete_operations(gateway, entry, path, removal.method.as_deref()),
+                None => Ok((apis.delete(&gateway.0.groups, &entry.0, &entry.1.value)?, Vec::new())),
             }
-            Ok((apis.delete(&gateway.0.groups, key, &stored.value)?, ()))
         })
         .await
     }
@@ -278,6 +289,12 @@ impl StoredApis {
         }
     }
 
+    /// `None` if there is no such API, or if its document is unreadable or invalid, which must not prevent a replacement.
+    fn definition(&self, gateway: &Gateway, base_path: &str) -> Option<Definition> {
+        let (key, stored) = self.entries.iter().find(|(key, _)| split_key(key).1 == base_path)?;
+        Definition::compile(&stored.value.swagger(key, &gateway.0.key).ok()?, &self.namespace).ok()
+    }
+
     /// Validates `swagger` and stores it under its base path.
     fn put(&self, gateway: &Gateway, swagger: &Value) -> Result<MetaTxn, GatewayError> {
         let (json, Definition { base_path, title, segments, needs_level_3, .. }) = storable(swagger, &self.namespace)?;
@@ -316,6 +333,38 @@ impl StoredApis {
         let mut txn = self.recount(all().count());
         txn.ops.push(api.put(&key));
         Ok(txn)
+    }
+
+    /// Deletes one operation of `path`, or all of them. Also returns the warnings for the caller.
+    fn delete_operations(
+        &self,
+        gateway: &Gateway,
+        (key, stored): &Entry,
+        path: &str,
+        method: Option<&str>,
+    ) -> Result<(MetaTxn, Vec<String>), GatewayError> {
+        let (groups, id) = (&gateway.0.groups, ApiId::new(&self.namespace, &stored.value.id));
+        let before = stored.value.swagger(key, &gateway.0.key)?;
+        let mut after = before.clone();
+        edit::remove(&mut after, path, method)?;
+        let mut warnings = Vec::new();
+        // Only an API with a key policy can gain a key or a share, so none can appear in an API that is deleted here.
+        let txn = if protection::has_operations(&after) {
+            protection::check_remaining(&before, &after)?;
+            self.put(gateway, &after)?
+        } else if protection::has_api_policies(&after) || policy::has_keys_or_shares(groups, &id)? {
+            protection::keep_credentials(&before, &mut after);
+            let base_path = split_key(key).1;
+            warnings.push(format!(
+                "The API {base_path} has no operations left, but keeps its keys and policies. To end those too, run \
+                 `whisp api delete {base_path}`."
+            ));
+            self.put(gateway, &after)?
+        } else {
+            self.delete(groups, key, &stored.value)?
+        };
+        warnings.extend(protection::deletion_warning(&before, &after));
+        Ok((txn, warnings))
     }
 
     /// Deletes an API with its keys.

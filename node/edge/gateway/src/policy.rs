@@ -23,6 +23,7 @@ use whisp_egress::Egress;
 use whisp_oidc::Issuers;
 use whisp_transport::liveness::Members;
 
+pub(crate) use self::keys::has_keys_or_shares;
 pub use self::{
     admission::{Admitted, Rejection},
     keys::{IssuedKey, KeyError, KeyId, KeyInfo, SharedApi, Sharing, Target, namespace_removal, removal},

@@ -162,10 +162,10 @@ async fn create(call: &GatewayCall<'_>, caller: &Identity, received: ReadBody) -
     let (apidoc, response_type, url) = (arguments.take("apidoc"), arguments.text("responsetype"), origin.clone());
     let creation = blocking(move || Creation::parse(apidoc, response_type.as_deref(), &namespace, &url));
     let creation = creation.await?.map_err(Failure::Refused)?;
-    let api = call.gateway.create(turn, creation).await.map_err(failed)?;
-    // The warnings come from the routing table. The API exists, so a node that lags only loses them.
+    let (api, mut warnings) = call.gateway.create_api(turn, creation).await.map_err(failed)?;
+    // Further warnings come from the routing table. The API exists, so a node that lags only loses them.
     call.state.groups.knows_all(whisp_cluster::raft::PROPOSE_TIMEOUT).await;
-    let warnings = call.gateway.bypass_warnings(&caller.namespace, |_, base_path| base_path == api.base_path);
+    warnings.extend(call.gateway.bypass_warnings(&caller.namespace, |_, base_path| base_path == api.base_path));
     Ok(respond::json_text(StatusCode::OK, described(&api, caller, &origin, &warnings)))
 }
 
@@ -205,8 +205,10 @@ async fn delete(gateway: &Gateway, caller: &Identity, arguments: &Arguments) -> 
         return refused("When specifying an operation, the path is required.");
     }
     let failed = |error| Failure::of("API deletion failure: ", error);
-    gateway.delete(gateway.turn(caller).await.map_err(failed)?, removal).await.map_err(failed)?;
-    Ok(respond::json_text(StatusCode::OK, "{}"))
+    let turn = gateway.turn(caller).await.map_err(failed)?;
+    let warnings = gateway.delete_api(turn, removal).await.map_err(failed)?;
+    let body = if warnings.is_empty() { json!({}) } else { json!({ "warnings": warnings }) };
+    Ok(respond::json_text(StatusCode::OK, body.to_string()))
 }
 
 fn described(api: &Exported, caller: &Identity, origin: &str, warnings: &[String]) -> String {

@@ -101,8 +101,10 @@ impl Get {
 impl Delete {
     fn run(self) -> Result<(), Error> {
         let selection = Selection::new(Some(&self.api), self.path.as_deref(), self.verb.as_deref())?;
-        management::call(&self.connection.client()?, Method::DELETE, "deleteApi", &selection.query(), None)
-            .map_err(|error| general("Unable to delete API", error))?;
+        let deleted =
+            management::call(&self.connection.client()?, Method::DELETE, "deleteApi", &selection.query(), None)
+                .map_err(|error| general("Unable to delete API", error))?;
+        deleted["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).for_each(output::warning);
         let (api, Selection { path, verb, .. }) = (&self.api, selection);
         if self.connection.json {
             return output::json(&json!({ "deleted": { "api": api, "path": path, "verb": verb } }));

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use protocol::annotations::EXEC;
-use whisp_client::Error;
+use serde_json::Value;
+use whisp_api_spec::swagger::protection::has_api_policies;
+use whisp_client::{Error, Route};
 
 use super::{
     Operation, Plan,
@@ -120,9 +122,10 @@ impl Remover<'_> {
                 self.add(EntityKind::Api, &base_path, vec![Request::Delete(delete)]);
                 continue;
             }
-            if self.declared.contains_key(&("apis", base_path)) {
+            if self.declared.contains_key(&("apis", base_path.clone())) {
                 continue;
             }
+            let first_step = self.plan.steps.len();
             for operation in swagger::operations(&api.document) {
                 let action = operation.action_in(&self.host.namespace);
                 let annotations = action.as_ref().and_then(|name| actions.get(name)).map(Stored::annotation_map);
@@ -142,8 +145,29 @@ impl Remover<'_> {
                 let delete = delete.clone().query("relpath", operation.path).query("operation", operation.method);
                 self.add(EntityKind::Route, &operation.name, vec![Request::Delete(delete)]);
             }
+            let takes_all_routes = self.plan.steps.len() - first_step == swagger::operations(&api.document).count();
+            let is_own =
+                api_owner.is_none_or(|owner| self.project.declared_name.as_deref().is_none_or(|own| own == owner));
+            if is_undeploy && has_routes && takes_all_routes && is_own {
+                self.whole_api(&base_path, &api.document, first_step, delete);
+            }
         }
         Ok(())
+    }
+
+    /// Lets the steps from `first_step`, which delete all routes of an API, `delete` it as a whole instead. Otherwise the
+    /// gateway would keep its keys and policies.
+    fn whole_api(&mut self, base_path: &str, document: &Value, first_step: usize, delete: Route) {
+        let Some((first, others)) = self.plan.steps[first_step..].split_first_mut() else {
+            return self.add(EntityKind::Api, base_path, vec![Request::Delete(delete)]);
+        };
+        first.requests = vec![Request::Delete(delete)];
+        others.iter_mut().for_each(|step| step.requests.clear());
+        if has_api_policies(document) {
+            self.plan
+                .warnings
+                .push(format!("the API {base_path} ends with its routes, and so do its keys and policies"));
+        }
     }
 
     fn add(&mut self, kind: EntityKind, name: &str, requests: Vec<Request>) {

@@ -169,15 +169,7 @@ impl Step {
                 warnings.extend(of_build.into_iter().map(|text| naming(name, text)));
             }
             Request::Post(route, body) => {
-                // Only the gateway's reply is JSON.
-                let reply: Value = client.post(route, body)?.json().unwrap_or_default();
-                let texts = reply["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
-                for text in texts {
-                    // Each route of an API repeats its warnings.
-                    if !warnings.iter().any(|earlier| earlier == text) {
-                        warnings.push(text.to_owned());
-                    }
-                }
+                add_gateway_warnings(&client.post(route, body)?.text, warnings);
             }
             Request::App { release, claims } => {
                 let mut of_build = Vec::new();
@@ -192,6 +184,7 @@ impl Step {
             }
             Request::Ingress(change) => warnings.extend(ingress::apply(host, name, *change)?.warnings),
             Request::Delete(route) => match client.delete(route) {
+                Ok(reply) if self.change.entity == EntityKind::Route => add_gateway_warnings(&reply.text, warnings),
                 Err(error) if !error.is_not_found() => return Err(error),
                 _ => {}
             },
@@ -231,6 +224,16 @@ impl Request {
             // The status of a feed action that has failed.
             Some(502) => matches!(self, Self::StartFeed(..) | Self::UpdateFeed(..)),
             _ => false,
+        }
+    }
+}
+
+/// Only the gateway's `reply` is JSON with warnings. Each route of an API repeats them, so duplicates are left out.
+fn add_gateway_warnings(reply: &str, warnings: &mut Vec<String>) {
+    let reply: Value = serde_json::from_str(reply).unwrap_or_default();
+    for text in reply["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        if !warnings.iter().any(|earlier| earlier == text) {
+            warnings.push(text.to_owned());
         }
     }
 }

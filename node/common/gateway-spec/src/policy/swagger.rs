@@ -13,6 +13,7 @@ use self::{limits::DeclaredLimit, security::Definitions};
 use super::{ApiPolicy, Limit, OperationPolicy, PolicyError, Requirement};
 use crate::swagger::operation_method;
 
+pub(crate) const LIMIT_FIELDS: [&str; 2] = limits::FIELDS;
 const POLICY_FIELDS: [&str; 3] = ["security", limits::FIELDS[0], limits::FIELDS[1]];
 
 impl ApiPolicy {

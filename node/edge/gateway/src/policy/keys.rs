@@ -20,6 +20,7 @@ use tokio::sync::{Mutex, MutexGuard};
 use whisp_base::{clock, task::boxed};
 use whisp_cluster::raft::{Groups, ProposeError};
 
+pub(crate) use self::cleanup::has_keys_or_shares;
 use self::{
     cache::{ApiKeys, Cache},
     stored::{Access, Record, StoredKey, document_key},

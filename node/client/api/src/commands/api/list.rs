@@ -1,5 +1,7 @@
 //! `api list`.
 
+use serde_json::Value;
+
 use super::management::{self, Operation, Selection, general};
 use crate::{Connection, Error, commands::table, output};
 
@@ -40,6 +42,7 @@ impl Arguments {
         };
         let apis = management::get(&self.connection.client()?, &query);
         let apis = apis.map_err(|error| general("Unable to obtain the API list", error))?;
+        apis.iter().for_each(mention_if_empty);
         let mut operations: Vec<_> = apis.iter().flat_map(|api| selection.operations(api)).collect();
         if self.name_sort {
             operations.sort_by_cached_key(|it| format!("{}{}{}", it.base_path, it.path, it.verb).to_lowercase());
@@ -52,6 +55,15 @@ impl Arguments {
         }
         output::ok("APIs")?;
         if self.full { print_full(&operations) } else { print_table(&operations) }
+    }
+}
+
+/// The list has a row for each operation, so it would hide an API that is kept only for its keys or policies.
+fn mention_if_empty(api: &Value) {
+    if let Some(base_path) = api["apidoc"]["basePath"].as_str()
+        && Selection::default().operations(api).is_empty()
+    {
+        output::warning(format!("the API {base_path} has no operations; `whisp api delete {base_path}` deletes it"));
     }
 }
 

@@ -86,3 +86,15 @@ pub(super) fn resolve(declared: &[DeclaredLimit], place: &str, accepts_keys: boo
     }
     Ok(limits)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nodes name a limit's counter by its ID.
+    #[test]
+    fn the_id_of_a_limit_is_frozen() {
+        let declared = [DeclaredLimit { rate: 5, window: Duration::from_secs(60), per_key: None }];
+        assert_eq!(resolve(&declared, "", true).unwrap()[0].id, 0x7a43_d072_831f_85ee);
+    }
+}

@@ -1,4 +1,4 @@
-//! What other transactions add to delete keys along with their API or their namespace. Both functions read the store.
+//! What other transactions add to delete keys along with their API or their namespace. All functions read the store.
 
 use std::ops::ControlFlow;
 
@@ -9,8 +9,19 @@ use protocol::{
 };
 use whisp_cluster::{documents::DocumentError, raft::Groups};
 
-use super::stored::{Record, Sharing};
+use super::stored::{Record, Sharing, split_document_key};
 use crate::policy::ApiId;
+
+/// Whether `api` has a key or is shared.
+pub(crate) fn has_keys_or_shares(groups: &Groups, api: &ApiId) -> Result<bool, DocumentError> {
+    let mut is_found = false;
+    groups.visit_documents::<Record>(&api.id, |key, document| {
+        is_found = split_document_key(&key).0 == &*api.id
+            && !matches!(document.value, Record::Access(access) if access.sharing == Sharing::Private);
+        if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    Ok(is_found)
+}
 
 /// Deletes the keys and the sharing of `api`. The condition fails if a key was issued in between.
 ///

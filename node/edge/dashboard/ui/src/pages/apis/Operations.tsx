@@ -61,7 +61,7 @@ export function Operations({ api, domains }: { api: Api; domains: string[] }) {
       cell: (row) => (
         <>
           <CopyButton text={operationUrl(api, row)} label={`Copy the URL of ${row.operation}`} />
-          {/* The API would go with its last operation, and its keys with it. */}
+          {/* An API without keys or policies would end with its last operation. */}
           {api.operations.length > 1 && (
             <IconButton icon="trash" label={`Delete ${row.operation}`} onPress={() => setDeleting(row.operation)} />
           )}
