@@ -1,7 +1,5 @@
 //! The health routes. Load balancers check with GET, HEAD or OPTIONS, so all three get the same status.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-
 use actix_web::{
     HttpRequest, HttpResponse,
     http::{
@@ -9,6 +7,7 @@ use actix_web::{
         header::{ACCESS_CONTROL_REQUEST_METHOD, USER_AGENT},
     },
 };
+use whisp_base::stable_hash::StableHasher;
 use whisp_cluster::membership::tolerance;
 
 use super::{ApiState, error::ApiError, operations, pollers::PollerId, proxies::peer_address, respond};
@@ -73,11 +72,10 @@ fn needs_quorum(query: &str) -> Result<bool, ApiError> {
 }
 
 fn poller(request: &HttpRequest) -> PollerId {
-    let hasher = BuildHasherDefault::<DefaultHasher>::new();
     PollerId {
         address: peer_address(request),
         method: request.method().clone(),
-        user_agent: request.headers().get(USER_AGENT).map(|agent| hasher.hash_one(agent.as_bytes())),
+        user_agent: request.headers().get(USER_AGENT).map(|agent| StableHasher::new().bytes(agent.as_bytes()).finish()),
         is_http_10: request.version() == Version::HTTP_10,
     }
 }

@@ -3,12 +3,7 @@
 
 mod serve;
 
-use std::{
-    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
-    io,
-    net::IpAddr,
-    time::Duration,
-};
+use std::{io, net::IpAddr, time::Duration};
 
 use actix_web::{
     HttpMessage, HttpResponse,
@@ -17,10 +12,11 @@ use actix_web::{
 };
 use futures_util::stream;
 use protocol::{
-    NodeId,
+    EntityName, NodeId,
     peer::{Lane, PeerCall},
 };
 use serde::{Deserialize, Serialize};
+use whisp_base::stable_hash::StableHasher;
 use whisp_transport::peers::Peers;
 
 pub(super) use self::serve::serve;
@@ -99,10 +95,13 @@ pub(super) fn targets(call: &Call, path: &[&str]) -> Option<Vec<NodeId>> {
     let (live, kinds) = (members.live(), members.peer_kinds());
     let willing = live.iter().filter(|peer| peer.load.takes_work() && kinds.knows(peer.node));
     let mut peers: Vec<NodeId> = willing.map(|peer| peer.node).filter(|node| is_fit(*node)).collect();
-    // A namespace keeps to one peer, which has its build cache.
-    peers
-        .sort_by_cached_key(|node| BuildHasherDefault::<DefaultHasher>::new().hash_one((&call.caller.namespace, node)));
+    sort_by_preference(&mut peers, &call.caller.namespace);
     (!peers.is_empty()).then_some(peers)
+}
+
+/// Every node orders the peers alike, so a namespace keeps to the one that has its build cache.
+fn sort_by_preference(peers: &mut [NodeId], namespace: &EntityName) {
+    peers.sort_by_cached_key(|node| StableHasher::new().str(namespace.as_str()).u64(node.0).finish());
 }
 
 /// Tries the next of `targets` only if the request has certainly not arrived.
@@ -161,6 +160,15 @@ fn end_to_end(headers: &HeaderMap) -> Headers {
 
 #[cfg(test)]
 mod tests {
+    use protocol::{EntityName, NodeId};
+
+    #[test]
+    fn the_order_of_peers_is_frozen() {
+        let mut peers = [1, 2, 3, 4, 5, 6, 7, 8].map(NodeId);
+        super::sort_by_preference(&mut peers, &EntityName::new("guest").unwrap());
+        assert_eq!(peers, [5, 6, 4, 8, 2, 7, 1, 3].map(NodeId));
+    }
+
     #[test]
     fn messages_are_frozen() {
         whisp_testkit::frozen::assert_call::<super::RelayedRequest>();

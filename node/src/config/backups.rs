@@ -226,4 +226,10 @@ pub(crate) mod tests {
             assert!(error.contains(expected) && !error.contains("KEY-1X"), "{text}: {error}");
         }
     }
+
+    #[test]
+    fn the_fingerprint_is_frozen() {
+        let frozen = "ddab329d889ef4fc8ebb06429dbb45a231268599080ea0a5b1b6eff1db55ebfe";
+        assert_eq!(hex::encode(in_directory("/backups").fingerprint()), frozen);
+    }
 }

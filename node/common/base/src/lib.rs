@@ -19,6 +19,8 @@ pub mod live;
 pub mod mapped;
 pub mod metrics;
 #[doc(hidden)]
+pub mod stable_hash;
+#[doc(hidden)]
 pub mod task;
 #[doc(hidden)]
 pub mod test_hooks;

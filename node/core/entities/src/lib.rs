@@ -34,6 +34,7 @@ mod compat;
 #[doc(hidden)]
 pub mod credentials;
 pub mod encryption;
+mod environment_hash;
 #[doc(hidden)]
 pub mod holds;
 #[doc(hidden)]

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    hash::{DefaultHasher, Hash, Hasher},
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
@@ -22,6 +21,7 @@ use serde_json::json;
 use whisp_plan::uploaded_image::UploadedImage;
 
 use super::{
+    environment_hash,
     requirements::NodeRequirements,
     secrets::ActionSecrets,
     versions::{AssetSource, Role},
@@ -209,7 +209,7 @@ impl ResolvedAction {
             inline_code,
             binding,
             places: parameters.0.iter().enumerate().map(|(place, entry)| (entry.key.to_string(), place)).collect(),
-            environment: environment(&parameters),
+            environment: environment_hash::of_parameters(&parameters),
             has_locked: parameters.0.iter().any(|parameter| parameter.encryption.is_some()),
             parameters,
             provides_api_key: annotations::provides_api_key(&action.annotations),
@@ -257,9 +257,8 @@ impl ResolvedAction {
         if self.binding.is_some() && self.state_namespace.as_ref() != Some(home) {
             // The decision differs from that of a direct call, so it needs other containers. A container's credential
             // depends on the binding that allowed it.
-            let mut hasher = DefaultHasher::new();
-            (self.environment, self.binding.as_ref().filter(|_| is_provided || namespace == home)).hash(&mut hasher);
-            self.environment = hasher.finish();
+            let binding = self.binding.as_ref().filter(|_| is_provided || namespace == home);
+            self.environment = environment_hash::with_binding(self.environment, binding);
         }
     }
 
@@ -298,14 +297,6 @@ impl ResolvedAction {
             + 1536
             + stable
     }
-}
-
-fn environment(parameters: &Parameters) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    for parameter in parameters.0.iter().filter(|parameter| parameter.init) {
-        (&*parameter.key, parameter.value.as_str()).hash(&mut hasher);
-    }
-    hasher.finish()
 }
 
 impl Recorded {

@@ -1,9 +1,8 @@
 //! The API key of an app. A server reads it only at its start, so the key selects the pool, as a secret does: after a
 //! rotation, a user's departure or the first key with a lower role, requests go to new containers.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
-
 use protocol::identity::Identity;
+use whisp_base::stable_hash::StableHasher;
 use whisp_entities::{auth::Authenticator, resolved::ResolvedAction};
 
 /// The `init_env` of work that stands for a request to `action`, if that is an app. The container starts with this very
@@ -20,7 +19,20 @@ pub(crate) fn pool_environment(action: &ResolvedAction, init_env: &[(String, Str
     if action.app.is_none() || init_env.is_empty() {
         return action.environment;
     }
-    let mut hasher = DefaultHasher::new();
-    (action.environment, init_env).hash(&mut hasher);
-    hasher.finish()
+    with_variables(action.environment, init_env)
+}
+
+/// Gossip names a pool by a hash that includes this one, so all releases must compute the same values.
+fn with_variables(environment: u64, variables: &[(String, String)]) -> u64 {
+    let hasher = StableHasher::new().u64(environment).u64(variables.len() as u64);
+    variables.iter().fold(hasher, |hasher, (name, value)| hasher.str(name).str(value)).finish()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_hash_of_the_key_is_frozen() {
+        let variables = [("__OW_API_KEY".to_owned(), "id:secret".to_owned())];
+        assert_eq!(super::with_variables(9, &variables), 0x657c_50bd_dcbc_8786);
+    }
 }

@@ -2,12 +2,12 @@
 
 use std::{
     fs,
-    hash::{DefaultHasher, Hasher},
     io::Write,
     path::{Path, PathBuf},
 };
 
 use flate2::{Compression, write::GzEncoder};
+use siphasher::sip::SipHasher13;
 
 use crate::{Error, at, entries, remove_directory};
 
@@ -25,9 +25,8 @@ pub fn write_table(dist: &Path, out: &Path) -> Result<(), Error> {
         let gzip = encoder.write_all(&content).and_then(|()| encoder.finish()).map_err(at(file))?;
         fs::write(compressed.join(number.to_string()), gzip).map_err(at(&compressed))?;
 
-        let mut hasher = DefaultHasher::new();
-        hasher.write(&content);
-        let etag = format!("W/\"{:016x}\"", hasher.finish());
+        // Nodes behind one balancer must give a file the same tag, whichever compiler has built them.
+        let etag = format!("W/\"{:016x}\"", SipHasher13::new().hash(&content));
         let (path, content_type) = (file.strip_prefix(dist).unwrap_or(file).to_string_lossy(), content_type(file)?);
         table += &format!(
             "File {{ path: {path:?}, content_type: {content_type:?}, etag: {etag:?}, \

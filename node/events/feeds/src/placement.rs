@@ -51,4 +51,11 @@ mod tests {
         assert_eq!(Placement::new(nodes(&[4]), |_| false).owner("a/b"), Some(NodeId(4)));
         assert_eq!(Placement::new(Vec::new(), |_| true).owner("a/b"), None);
     }
+
+    #[test]
+    fn the_owners_are_frozen() {
+        let placement = Placement::new(nodes(&[1, 2, 3, 4, 5, 6, 7, 8]), |_| true);
+        let owners = ["guest/a", "guest/b", "shop/orders"].map(|key| placement.owner(key).unwrap().0);
+        assert_eq!(owners, [8, 6, 1]);
+    }
 }

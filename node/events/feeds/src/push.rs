@@ -201,3 +201,11 @@ async fn fire(
 fn hash(delivery_id: &str) -> DeliveryId {
     DeliveryId(Sha256::digest(delivery_id).iter().take(16).fold(0, |hash, byte| hash << 8 | u128::from(*byte)))
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_hash_of_a_delivery_is_frozen() {
+        assert_eq!(super::hash("delivery-1").0, 0x0b22_0df1_9691_1513_9ffe_bb33_7981_298d);
+    }
+}

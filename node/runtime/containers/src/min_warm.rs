@@ -3,7 +3,6 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BinaryHeap, VecDeque},
-    hash::{DefaultHasher, Hash, Hasher},
 };
 
 use protocol::{
@@ -11,6 +10,7 @@ use protocol::{
     app::processes::{self, AppProcesses},
     entity::{Action, Exec},
 };
+use whisp_base::stable_hash::StableHasher;
 
 /// The annotation's key. Its value is the number of initialized containers in the whole cluster.
 pub const ANNOTATION: &str = "min-warm";
@@ -47,13 +47,33 @@ pub fn of(action: &Action) -> Result<usize, InvalidMinWarm> {
 /// The part of the `count` containers of `action` that `node` keeps. The `nodes` get equal parts, and rendezvous
 /// hashing assigns the remainder, so few containers move when a node joins or leaves.
 pub fn share(action: &FullyQualifiedName, count: usize, node: NodeId, nodes: &[NodeId]) -> usize {
-    share_of(action, count, node, nodes, |_| None)
+    share_of(ShareKey::action(action), count, node, nodes, |_| None)
+}
+
+/// Identifies the containers that the nodes divide. Each node computes only its own share, so the shares add up only if
+/// all releases rank the nodes alike.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct ShareKey(StableHasher);
+
+impl ShareKey {
+    pub fn action(action: &FullyQualifiedName) -> Self {
+        Self(StableHasher::new().name(action))
+    }
+
+    pub fn workers(app: &FullyQualifiedName, worker_type: &str) -> Self {
+        Self(StableHasher::new().name(app).str(worker_type))
+    }
+
+    fn score(self, node: NodeId) -> u64 {
+        self.0.u64(node.0).finish()
+    }
 }
 
 /// [`share`] for containers that any `key` identifies. The remainder goes to the nodes' zones in turn.
 #[doc(hidden)]
 pub fn share_of<'z>(
-    key: &impl Hash,
+    key: ShareKey,
     count: usize,
     node: NodeId,
     nodes: &[NodeId],
@@ -62,15 +82,8 @@ pub fn share_of<'z>(
     if !nodes.contains(&node) {
         return 0;
     }
-    let mut hasher = DefaultHasher::new();
-    key.hash(&mut hasher);
-    let score = |node: NodeId| {
-        let mut hasher = hasher.clone();
-        node.0.hash(&mut hasher);
-        (hasher.finish(), node.0)
-    };
     let mut ranked = nodes.to_vec();
-    ranked.sort_by_cached_key(|node| Reverse(score(*node)));
+    ranked.sort_by_cached_key(|node| Reverse((key.score(*node), node.0)));
     let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
     let mut place_in = |zone| *seen.entry(zone).and_modify(|place| *place += 1).or_default();
     let mut turns: Vec<(usize, NodeId)> =
@@ -131,11 +144,25 @@ mod tests {
     }
 
     #[test]
+    fn the_order_in_which_nodes_get_containers_is_frozen() {
+        let nodes: Vec<NodeId> = (1..=8).map(NodeId).collect();
+        for (key, frozen) in [
+            (ShareKey::action(&name("guest/hello")), [4, 5, 8, 2, 6, 3, 1, 7]),
+            (ShareKey::action(&name("guest/shop/order")), [7, 2, 5, 6, 8, 4, 1, 3]),
+            (ShareKey::workers(&name("guest/shop"), "mailer"), [4, 5, 8, 3, 2, 7, 1, 6]),
+        ] {
+            let first_count = |node| (1..=8).find(|count| share_of(key, *count, NodeId(node), &nodes, |_| None) == 1);
+            assert_eq!(frozen.map(first_count), [1, 2, 3, 4, 5, 6, 7, 8].map(Some), "{frozen:?}");
+        }
+    }
+
+    #[test]
     fn shares_cover_as_many_zones_as_there_are_containers() {
         let nodes: Vec<NodeId> = (0..8).map(NodeId).collect();
         let zone_of = |node: NodeId| "aaaaaabc".get(node.0 as usize..=node.0 as usize);
-        for (key, count) in (0..50).zip((1..10).cycle()) {
-            let share = |node: &NodeId| share_of(&key, count, *node, &nodes, zone_of);
+        for (index, count) in (0..50).zip((1..10).cycle()) {
+            let key = ShareKey::action(&name(&format!("guest/a{index}")));
+            let share = |node: &NodeId| share_of(key, count, *node, &nodes, zone_of);
             let mut zones: Vec<_> = nodes.iter().filter(|node| share(node) > 0).map(|node| zone_of(*node)).collect();
             zones.dedup();
             assert_eq!((nodes.iter().map(share).sum(), zones.len()), (count, count.min(3)));

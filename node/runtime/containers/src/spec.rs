@@ -1,8 +1,7 @@
 //! Describes a pool of containers, and the terms on which a node admits its work.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
-
 use protocol::{ByteSize, EntityName, FullyQualifiedName, Revision};
+use whisp_base::stable_hash::StableHasher;
 
 use crate::workload::Workload;
 
@@ -22,12 +21,17 @@ pub struct PoolId {
 impl PoolId {
     /// The hash by which gossip names the pool, which all releases compute alike. A collision affects only performance.
     pub fn hash32(&self) -> u32 {
-        let mut hasher = DefaultHasher::new();
-        (self.namespace.as_str(), self.action.to_string(), self.revision.0, self.environment).hash(&mut hasher);
-        if self.workload.is_command() {
-            // An app's idle server is of no use to its tasks and workers.
-            self.workload.hash(&mut hasher);
-        }
+        let hasher = StableHasher::new()
+            .str(self.namespace.as_str())
+            .str(&self.action.to_string())
+            .u64(self.revision.0)
+            .u64(self.environment);
+        // An app's idle server is of no use to its tasks and workers.
+        let hasher = match self.workload {
+            Workload::Function | Workload::Server => hasher,
+            Workload::Task => hasher.u64(2),
+            Workload::Worker => hasher.u64(3),
+        };
         hasher.finish() as u32
     }
 }
@@ -133,7 +137,29 @@ pub(crate) fn container_name(node: u64, counter: u64, owner: &str, what: &str) -
 
 #[cfg(test)]
 mod tests {
-    use super::container_name;
+    use super::*;
+
+    #[test]
+    fn the_hash_of_a_pool_is_frozen() {
+        let (namespace, action) =
+            (EntityName::new("caller").unwrap(), FullyQualifiedName::parse("guest/shop/order").unwrap());
+        let mut pool = PoolId {
+            namespace,
+            action,
+            revision: Revision(7),
+            environment: 9,
+            workload: Workload::Function,
+        };
+        for (workload, frozen) in [
+            (Workload::Function, 0x1bf6_16f5),
+            (Workload::Server, 0x1bf6_16f5),
+            (Workload::Task, 0x8409_10e9),
+            (Workload::Worker, 0x53ae_0e01),
+        ] {
+            pool.workload = workload;
+            assert_eq!(pool.hash32(), frozen, "{workload:?}");
+        }
+    }
 
     #[test]
     fn names_keep_letters_digits_and_underscores() {

@@ -3,7 +3,7 @@
 //! The cookie holds a bucket from 0 to 99 instead of a version, and the stored weight decides which buckets get the
 //! candidate. So the cookie needs no signature, and the apps behind one gateway host can share it.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::IpAddr;
 
 use actix_web::{
     HttpRequest, HttpResponse,
@@ -12,6 +12,7 @@ use actix_web::{
         header::{HeaderMap, HeaderValue, SET_COOKIE, USER_AGENT},
     },
 };
+use whisp_base::stable_hash::StableHasher;
 use whisp_invoke::sites::AssetPath;
 
 use super::{caching::make_private, cookies, files::other_versions};
@@ -70,8 +71,13 @@ fn draw_bucket(request: &HttpRequest) -> u8 {
     if !is_from_page {
         return rand::random_range(0..BUCKETS);
     }
-    let mut hasher = DefaultHasher::new();
-    (proxies::client_address(request), request.headers().get(USER_AGENT)).hash(&mut hasher);
+    client_bucket(proxies::client_address(request), request.headers().get(USER_AGENT).map(HeaderValue::as_bytes))
+}
+
+/// A page's requests may reach nodes of different releases, which must all compute the same bucket.
+fn client_bucket(address: IpAddr, user_agent: Option<&[u8]>) -> u8 {
+    // The zero stands for the header's flag `is_sensitive`, which earlier releases hashed too.
+    let hasher = StableHasher::new().address(address).option(user_agent, |hasher, agent| hasher.bytes(agent).raw(&[0]));
     (hasher.finish() % u64::from(BUCKETS)) as u8
 }
 
@@ -80,6 +86,13 @@ mod tests {
     use actix_web::http::header::{CACHE_CONTROL, COOKIE};
 
     use super::*;
+
+    #[test]
+    fn the_bucket_of_a_client_is_frozen() {
+        let agent = Some(&b"Mozilla/5.0"[..]);
+        let clients = [("192.0.2.1", agent), ("192.0.2.1", None), ("2001:db8::1", agent)];
+        assert_eq!(clients.map(|(address, agent)| client_bucket(address.parse().unwrap(), agent)), [62, 19, 5]);
+    }
 
     #[test]
     fn only_a_number_below_100_is_a_bucket() {

@@ -144,3 +144,9 @@ fn a_new_cluster_raises_only_the_maximums_that_no_node_sets() {
         }
     }
 }
+
+#[test]
+fn the_fingerprint_of_a_compared_key_is_frozen() {
+    let written = WrittenKeys::of(&toml::from_str("sso = { b = [2, ' x '], a = true, c = false }").unwrap());
+    assert_eq!(written.fingerprints["sso"], "fingerprint 72c837ff");
+}

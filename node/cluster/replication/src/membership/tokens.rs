@@ -41,3 +41,12 @@ pub(crate) fn accepts_configured(tokens: &Tokens, configured: &str) -> bool {
     }
     is_retired || tokens.secondary.as_deref() == Some(configured)
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_fingerprint_is_frozen() {
+        let frozen = "ffe0c85b6bcae6488c88c7db56902748655305564c079c38d34da9aac2e9b671";
+        assert_eq!(hex::encode(super::fingerprint("token")), frozen);
+    }
+}

@@ -144,4 +144,11 @@ mod tests {
         assert_eq!(datagram.len(), noise.len() + 2 + NONCE + TAG);
         assert_eq!(opened(&seal, &datagram), Some(noise));
     }
+
+    #[test]
+    fn the_derivation_of_the_key_is_frozen() {
+        let sealed = [56, 71, 249, 139, 71, 85, 78, 233, 160, 93, 47, 36, 92, 29, 244, 223, 223, 177];
+        let datagram = [&[PLAIN, 152][..], &[0; NONCE], &sealed].concat();
+        assert_eq!(opened(&Seal::new("token"), &datagram), Some(b"hi".to_vec()));
+    }
 }

@@ -283,4 +283,9 @@ mod tests {
         }
         assert!(warning_limiter.0.lock().len() <= MAX_TRACKED_ADDRESSES);
     }
+
+    #[test]
+    fn the_derivation_of_the_key_is_frozen() {
+        assert_eq!(Key::of("token").0[..8], [51, 254, 14, 43, 53, 15, 167, 199]);
+    }
 }

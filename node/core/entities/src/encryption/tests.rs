@@ -121,3 +121,11 @@ fn keys_that_are_none_are_refused_and_never_shown() {
     let shown = format!("{:?}", keyring("aes-128", &[("aes-128", KEY_128)]).unwrap());
     assert_eq!(shown, r#"Keyring { current: Some("aes-128"), keys: ["aes-128"] }"#);
 }
+
+#[test]
+fn the_fingerprints_of_keys_are_frozen() {
+    for (id, key, frozen) in [("aes-128", KEY_128, "f5397852e7f6e03e"), ("aes-256", KEY_256, "b423bb9af225454f")] {
+        let ring = keyring(id, &[(id, key)]).unwrap();
+        assert_eq!(ring.fingerprints().collect::<Vec<_>>(), [(id, frozen.to_owned())]);
+    }
+}

@@ -1,12 +1,7 @@
 //! Gives an action the secrets that its annotation names. They come from the namespace that stores the action, whoever
 //! invokes it.
 
-use std::{
-    collections::BTreeSet,
-    fmt,
-    hash::{DefaultHasher, Hash, Hasher},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use protocol::{
     EntityName, FullyQualifiedName, Revision,
@@ -18,7 +13,7 @@ use raft_store::mistakes::{self, Regression};
 use whisp_containers::logs::{LogMask, SecretPatterns};
 
 use super::{ProposedVariables, SecretName, dependency};
-use crate::{Entities, EntityError, Source, resolved::ResolvedAction};
+use crate::{Entities, EntityError, Source, environment_hash, resolved::ResolvedAction};
 
 const MAX_PER_ACTION: usize = 64;
 /// The environment reaches a sandbox in one message.
@@ -124,11 +119,9 @@ impl Entities {
             Err(error) => return Err(error),
         };
         // Another hash selects another pool, so containers with earlier values get no more work.
-        let mut hasher = DefaultHasher::new();
-        action.environment.hash(&mut hasher);
-        values.iter().flat_map(|values| &values.revisions).for_each(|revision| revision.0.hash(&mut hasher));
+        let revisions = values.as_ref().map(|values| values.revisions.as_slice()).unwrap_or_default();
         if !mistakes::has(Regression::KeepsOldSecrets) {
-            action.environment = hasher.finish();
+            action.environment = environment_hash::with_secrets(action.environment, revisions);
         }
         action.secrets = Some(Arc::new(ActionSecrets::new(values.map(|values| values.variables))));
         Ok(())

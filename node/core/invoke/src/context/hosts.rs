@@ -202,7 +202,8 @@ impl ActionHosts<'_> {
     /// The cap is divided like `min-warm`, so a node's warm containers are within its share.
     fn share(&self, cap: usize, node: NodeId, nodes: &[NodeId]) -> usize {
         let roster = self.context.groups.roster();
-        min_warm::share_of(&self.action.action.fqn(), cap, node, nodes, |node| roster.zone(node))
+        let key = min_warm::ShareKey::action(&self.action.action.fqn());
+        min_warm::share_of(key, cap, node, nodes, |node| roster.zone(node))
     }
 
     /// The nodes that divide the cap. Nodes that take no work count only if there are no others.

@@ -63,7 +63,7 @@ fn surplus(claims: &[Option<SessionId>], held: usize) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use whisp_containers::min_warm::share_of;
+    use whisp_containers::min_warm::{ShareKey, share_of};
 
     use super::*;
 
@@ -85,11 +85,13 @@ mod tests {
     fn settle(claims: &mut Claims, rooms: &[(u64, usize)]) -> usize {
         let open = rooms.iter().map(|(node, _)| session(*node)).collect();
         let nodes: Vec<NodeId> = rooms.iter().map(|(node, _)| NodeId(*node)).collect();
+        let key =
+            ShareKey::workers(&protocol::FullyQualifiedName::parse("guest/shop").unwrap(), &claims.len().to_string());
         let mut starts = 0;
         for round in 0..100 {
             let before = starts;
             for &(node, room) in rooms {
-                let share = Some(share_of(&claims.len(), claims.len(), NodeId(node), &nodes, zone_of));
+                let share = Some(share_of(key, claims.len(), NodeId(node), &nodes, zone_of));
                 let adds_zone = adds_second_zone(claims, NodeId(node), zone_of);
                 let mut free = held(claims, node)..room;
                 let claimant =

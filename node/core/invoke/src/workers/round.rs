@@ -131,9 +131,9 @@ impl Round<'_> {
         nodes.push(session.node);
         let roster = context.groups.roster();
         for (worker_type, claims) in scale.workers.iter_mut().filter(|(name, _)| app.command(name).is_some()) {
-            let key = (&app.spec.work.action, worker_type);
+            let key = min_warm::ShareKey::workers(&app.spec.work.action, worker_type);
             let share = has_share
-                .then(|| min_warm::share_of(&key, claims.len(), session.node, &nodes, |node| roster.zone(node)));
+                .then(|| min_warm::share_of(key, claims.len(), session.node, &nodes, |node| roster.zone(node)));
             let adds_zone = adds_second_zone(claims, session.node, |node| roster.zone(node));
             Claimant { session, open, share, takes_leftovers, adds_zone }
                 .claim(claims, || app.reserve(&mut self.claimed));

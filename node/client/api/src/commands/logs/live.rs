@@ -1,11 +1,9 @@
 //! Prints the output of apps and of running activations, and leaves it out of the records that follow.
 
-use std::{
-    collections::BTreeMap,
-    hash::{DefaultHasher, Hash, Hasher},
-};
+use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use whisp_base::stable_hash::StableHasher;
 
 use super::{
     Activation,
@@ -45,7 +43,7 @@ struct Page {
 #[derive(Debug, Default)]
 struct Printed {
     count: usize,
-    texts: DefaultHasher,
+    texts: StableHasher,
 }
 
 /// Follows the lines of the key's namespace that are not in records yet, or never will be.
@@ -161,7 +159,7 @@ impl LiveLogs {
         }
         let printed = self.printed.entry(id.to_owned()).or_default();
         printed.count += 1;
-        text.hash(&mut printed.texts);
+        printed.texts = printed.texts.str(text);
     }
 
     /// Prints `activation` without the lines that were printed while it ran. In JSON, the record is whole.
@@ -184,8 +182,7 @@ impl LiveLogs {
             (written_lines(activation), self.printed.remove(&activation.activation_id).unwrap_or_default());
         let Some((first, rest)) = lines.split_at_checked(printed.count) else { return lines };
         // The record begins otherwise if the activation moved to another container, or was lost with its node.
-        let mut texts = DefaultHasher::new();
-        first.iter().for_each(|line| strip_prefix(line).hash(&mut texts));
+        let texts = first.iter().fold(StableHasher::new(), |texts, line| texts.str(strip_prefix(line)));
         if texts.finish() == printed.texts.finish() { rest } else { lines }
     }
 }

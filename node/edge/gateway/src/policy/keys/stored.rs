@@ -145,4 +145,9 @@ mod tests {
             assert_eq!(KeyId::in_secret(other), None, "{other}");
         }
     }
+
+    #[test]
+    fn the_hash_of_a_secret_is_frozen() {
+        assert_eq!(hex::encode(hash("secret")), "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b");
+    }
 }

@@ -187,3 +187,11 @@ fn wire_bytes_are_frozen() {
     frozen(codec::encode(&Some(Grant { permits: 9, progress })), "01 01 09000000 06000000 0700000000000000 08000000");
     assert_eq!(TakePermits::ID, 140);
 }
+
+#[test]
+fn the_order_of_homes_is_frozen() {
+    let counter = Counter { api: "b".into(), limit: 2, key: Some(KeyId(3)) };
+    let mut nodes = [1, 2, 3, 4, 5, 6, 7, 8];
+    nodes.sort_by_key(|node| rank(&counter, NodeId(*node)));
+    assert_eq!(nodes, [6, 1, 4, 7, 5, 3, 8, 2]);
+}
