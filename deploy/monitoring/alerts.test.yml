@@ -212,6 +212,8 @@ tests:
         values: 0 1x10
       - series: whisp_problems{job="whisp", instance="a", kind="scratch_in_memory"}
         values: 0 1x10
+      - series: whisp_problems{job="whisp", instance="a", kind="limits_unenforced"}
+        values: 0 1x10
       - series: whisp_problems{job="whisp", instance="a", kind="loop_panicked"}
         values: 0 1x10
       - series: whisp_problems{job="whisp", instance="b", kind="packet_loss"}
@@ -266,6 +268,14 @@ tests:
             exp_annotations:
               summary: Node a keeps temporary files in memory
               description: They count against memory limits. `whisp status` on that node names the cause.
+      - { alertname: WhispLimitsUnenforced, eval_time: 5m }
+      - alertname: WhispLimitsUnenforced
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp, instance: a, kind: limits_unenforced }
+            exp_annotations:
+              summary: Node a cannot enforce the limits of its containers
+              description: One action can starve the others. `whisp status` on that node names the limits.
       - { alertname: WhispLoopPanicked, eval_time: 5m }
       - alertname: WhispLoopPanicked
         eval_time: 6m

@@ -321,6 +321,15 @@ groups:
           summary: Node {{ $labels.instance }} keeps temporary files in memory
           description: They count against memory limits. `whisp status` on that node names the cause.
 
+      - alert: WhispLimitsUnenforced
+        expr: whisp_problems{kind="limits_unenforced"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} cannot enforce the limits of its containers
+          description: One action can starve the others. `whisp status` on that node names the limits.
+
       - alert: WhispLoopPanicked
         expr: whisp_problems{kind="loop_panicked"} > 0
         for: 5m

@@ -26,6 +26,7 @@ mod dashboard;
 mod dev_script;
 mod disk;
 mod docker;
+mod engine_limits;
 mod escapes;
 mod examples;
 mod feeds;

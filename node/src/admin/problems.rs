@@ -50,13 +50,14 @@ const REMOVAL_PENDING: &str = "removal_pending";
 const MEMORY_SHORT: &str = "memory_short";
 const STATE_LIMITED: &str = "state_limited";
 const SCRATCH_IN_MEMORY: &str = "scratch_in_memory";
+const LIMITS_UNENFORCED: &str = "limits_unenforced";
 const LOOP_PANICKED: &str = "loop_panicked";
 const CLOCK_OFFSET: &str = "clock_offset";
 const SETTINGS_DIFFER: &str = "settings_differ";
 const UNPLACEABLE: &str = "unplaceable";
 const ZONES: &str = "zones";
 /// The kinds of a node that serves, and so has metrics.
-const KINDS: [&str; 23] = [
+const KINDS: [&str; 24] = [
     NO_QUORUM,
     NO_LEADER,
     NODE_DOWN,
@@ -75,6 +76,7 @@ const KINDS: [&str; 23] = [
     MEMORY_SHORT,
     STATE_LIMITED,
     SCRATCH_IN_MEMORY,
+    LIMITS_UNENFORCED,
     LOOP_PANICKED,
     CLOCK_OFFSET,
     SETTINGS_DIFFER,

@@ -349,6 +349,12 @@ impl Pools {
     pub fn scratch_problem(&self) -> Option<String> {
         self.inner.backend.scratch_problem()
     }
+
+    /// Says which limits of containers the backend cannot enforce, if there are any. Cheap.
+    #[doc(hidden)]
+    pub fn unenforced_limits(&self) -> Option<String> {
+        self.inner.backend.unenforced_limits()
+    }
 }
 
 fn in_use(admission: &NodeAdmission) -> usize {

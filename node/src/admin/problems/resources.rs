@@ -1,5 +1,5 @@
-//! The problems of a node that still serves, but lacks memory, disk space, the right time or a place for its work, or has
-//! had a panic.
+//! The problems of a node that still serves, but lacks memory, disk space, limits for its containers, the right time or a
+//! place for its work, or has had a panic.
 
 use whisp_admin_api::{Audience, Problem, Severity};
 use whisp_base::background;
@@ -9,8 +9,8 @@ use whisp_invoke::NodeDemand;
 use whisp_transport::liveness::Conditions;
 
 use super::{
-    CLOCK_OFFSET, Diagnosis, LOOP_PANICKED, MEMORY_SHORT, SCRATCH_IN_MEMORY, STATE_LIMITED, UNPLACEABLE,
-    disagreements::span,
+    CLOCK_OFFSET, Diagnosis, LIMITS_UNENFORCED, LOOP_PANICKED, MEMORY_SHORT, SCRATCH_IN_MEMORY, STATE_LIMITED,
+    UNPLACEABLE, disagreements::span,
 };
 
 /// The details that a node knows only about itself.
@@ -19,6 +19,7 @@ pub(super) struct Causes {
     memory: Option<String>,
     state: Option<String>,
     scratch: Option<String>,
+    limits: Option<String>,
     panics: Option<String>,
     clock: Option<String>,
     placement: Option<String>,
@@ -33,6 +34,7 @@ impl Causes {
             memory: shortage.map(|shortage| format!("{} {}", shortage.action, shortage.cause(Audience::Operator))),
             state: Some(format!("{} MB are free, and state needs {} MB", free >> 20, needed >> 20)),
             scratch: node.pools.scratch_problem(),
+            limits: node.pools.unenforced_limits(),
             panics: background::recent_panics(),
             clock: match node.clocks.verdict() {
                 ClockVerdict::Wrong { ahead_ms } => Some(format!(
@@ -65,6 +67,10 @@ impl Causes {
         if conditions.is_scratch_in_memory {
             let fix = "correct the cause; until then, these files count against their containers' memory limits";
             add(SCRATCH_IN_MEMORY, "keeps temporary files in memory", self.scratch.as_deref(), fix);
+        }
+        if conditions.has_unenforced_limits {
+            let fix = "enable the cgroup controllers that `docker info` misses, and restart the engine and the node";
+            add(LIMITS_UNENFORCED, "cannot enforce the limits of its containers", self.limits.as_deref(), fix);
         }
         if conditions.has_wrong_clock {
             let fix = "synchronize its clock; until then it uses the cluster's time, and other nodes take its work";

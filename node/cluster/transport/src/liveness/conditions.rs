@@ -20,12 +20,13 @@ pub struct Conditions {
     pub is_scratch_in_memory: bool,
     pub has_loop_panicked: bool,
     pub has_unplaceable_work: bool,
+    pub has_unenforced_limits: bool,
     /// It leads a Raft group, so a peer without a link to it is unhealthy.
     pub leads: bool,
 }
 
 impl Conditions {
-    fn by_name(&mut self) -> [(&'static str, &mut bool); 12] {
+    fn by_name(&mut self) -> [(&'static str, &mut bool); 13] {
         [
             ("drained", &mut self.is_drained),
             ("disk", &mut self.is_disk_short),
@@ -39,6 +40,7 @@ impl Conditions {
             ("unplaceable", &mut self.has_unplaceable_work),
             ("unhealthy", &mut self.is_unhealthy),
             ("leader", &mut self.leads),
+            ("limits", &mut self.has_unenforced_limits),
         ]
     }
 
@@ -75,13 +77,14 @@ mod tests {
             has_loop_panicked: true,
             is_unhealthy: true,
             leads: true,
+            has_unenforced_limits: true,
         };
         assert_eq!(
             (KEY, all.encode().as_str()),
             (
                 "conditions.1",
                 "drained\ndisk\ncontainers\npacket-loss\nmemory\nstate\nscratch\nloop-panic\nclock\nunplaceable\n\
-                 unhealthy\nleader"
+                 unhealthy\nleader\nlimits"
             )
         );
         assert_eq!(Conditions::decode(&all.encode()), all);

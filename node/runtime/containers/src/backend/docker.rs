@@ -9,6 +9,7 @@
 //! | `docker/credentials.rs` | registry credentials |
 //! | `docker/arguments.rs` | container creation arguments |
 //! | `docker/extra.rs` | the operator's extra arguments |
+//! | `docker/limits.rs` | the limits that the engine cannot enforce |
 //! | `docker/network.rs` | the container network |
 //! | `docker/firewall.rs` | blocking of metadata services and denied networks |
 //! | `docker/container.rs` | one container |
@@ -33,6 +34,7 @@ mod extra;
 mod firewall;
 pub(super) mod images;
 mod large_files;
+mod limits;
 pub(super) mod loads;
 mod log_file;
 mod log_queue;
@@ -70,6 +72,7 @@ use self::{
     extra::Extra,
     firewall::Firewall,
     images::{Image, Pulls},
+    limits::Needs,
     loads::Loads,
     logs::Logs,
     network::Network,
@@ -213,6 +216,8 @@ struct Shared {
     common: Common,
     large_files: LargeFiles,
     log_capacity: ByteSize,
+    /// Which limits the engine could not enforce when the node started.
+    unenforced_limits: Option<String>,
     /// Container name prefix, unique across nodes and restarts.
     instance: String,
 }
@@ -250,9 +255,20 @@ impl DockerBackend {
         if version.is_podman {
             return Err(engine.unsupported("it is Podman, which cannot isolate containers from each other").into());
         }
-        if engine.is_rootless().await {
+        // A rootless engine that does not answer here is recognized later, by its network.
+        let info = engine.info().await;
+        let mut security_options = info.iter().flat_map(|info| info.security_options.iter().flatten());
+        if security_options.any(|option| option == "name=rootless") {
             return Err(engine.unsupported("it is rootless, so the node cannot reach its containers").into());
         }
+        let needs = Needs { has_swap: limits::host_has_swap(), sets_cpu_quota: config.cpus.is_some() };
+        let unenforced_limits = match info {
+            Ok(info) => limits::unenforced(&info, needs),
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, %error, "failed to ask the Docker engine which limits it enforces");
+                Some(limits::UNKNOWN.to_owned())
+            }
+        };
         let (removal, sweeper) = Removal::start(engine.clone(), ownership.clone()).await;
         let reserve = ByteSize(DiskLevels::new(options.min_free_disk.map_or(0, ByteSize::bytes)).writes);
         let state_dir = config.data_dir.join("containers");
@@ -287,6 +303,7 @@ impl DockerBackend {
             common,
             large_files,
             log_capacity: config.log_capacity,
+            unenforced_limits,
             instance: hex::encode(rand::random::<[u8; 4]>()),
         };
         Ok(Self { shared: Arc::new(shared), sweeper })
@@ -483,7 +500,12 @@ impl Backend for DockerBackend {
     }
 
     fn warnings(&self) -> Vec<String> {
-        [self.shared.network.warnings(), self.shared.firewall.warnings()].concat()
+        let limits = Vec::from_iter(self.shared.unenforced_limits.as_deref().map(limits::warning));
+        [limits, self.shared.network.warnings(), self.shared.firewall.warnings()].concat()
+    }
+
+    fn unenforced_limits(&self) -> Option<String> {
+        self.shared.unenforced_limits.clone()
     }
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {

@@ -130,6 +130,12 @@ pub trait Backend: Send + Sync + 'static {
         self.scratch_disks()?.problem()
     }
 
+    /// Says which limits of its containers nothing enforces, if there are any.
+    #[doc(hidden)]
+    fn unenforced_limits(&self) -> Option<String> {
+        None
+    }
+
     /// Whether its containers support [`Container::set_memory_limit`].
     #[doc(hidden)]
     fn can_shrink(&self) -> bool {

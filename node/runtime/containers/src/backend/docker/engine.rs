@@ -213,10 +213,9 @@ impl Engine {
         version.await
     }
 
-    /// Whether the engine says that it is rootless. One that does not answer is recognized later, by its network.
-    pub async fn is_rootless(&self) -> bool {
-        let options = self.call(Call::Version, |docker| async move { Ok(docker.info().await?.security_options) });
-        options.await.is_ok_and(|options| options.iter().flatten().any(|option| option == "name=rootless"))
+    /// What the engine says about its features.
+    pub async fn info(&self) -> Result<bollard::models::SystemInfo, EngineError> {
+        self.call(Call::Version, |docker| async move { docker.info().await }).await
     }
 
     /// The error for an engine that the back end cannot use. It is not a refusal, so `--backend auto` falls back.
