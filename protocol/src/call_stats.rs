@@ -18,10 +18,11 @@ pub use self::{
     verdict::{CallVerdict, is_error},
 };
 use crate::{
-    Activation, EntityName, SessionId,
+    Activation, ActivationStatus, EntityName, SessionId,
     entity::SemVer,
     incident::window::DirectCalls,
     level::FeatureLevel,
+    rule_log,
     task::annotation::{SKIPPED, TASK},
     usage::BatchId,
 };
@@ -35,7 +36,8 @@ pub const OTHER: &str = "(other)";
 pub const HTTP_STATUS: &str = "httpStatus";
 /// The annotation that says why a visitor did not get the result.
 pub const WEB_ERROR: &str = "webError";
-/// The annotation of a web call whose `error` was the 3xx or 4xx response that its action meant to send.
+/// The annotation of a web call, or of one of its steps, whose `error` was the 3xx or 4xx response that its action
+/// meant to send.
 pub const DELIBERATE_STATUS: &str = "deliberateStatus";
 /// The annotation with the method, the path and the status of a request to an app.
 pub const APP_REQUEST: &str = "request";
@@ -52,11 +54,14 @@ pub enum CallType {
     Task,
     /// The runs of its conductor count as a function of the same name.
     Composition,
+    /// An event that an active rule has dropped, under the name of its trigger. It needs feature level 7.
+    Trigger,
 }
 
 impl CallType {
     /// In the order of their numbers in stored keys.
-    pub const ALL: [Self; 5] = [Self::Function, Self::Sequence, Self::App, Self::Task, Self::Composition];
+    pub const ALL: [Self; 6] =
+        [Self::Function, Self::Sequence, Self::App, Self::Task, Self::Composition, Self::Trigger];
 
     pub fn as_str(self) -> &'static str {
         match self {
@@ -65,6 +70,7 @@ impl CallType {
             Self::App => "app",
             Self::Task => "task",
             Self::Composition => "composition",
+            Self::Trigger => "trigger",
         }
     }
 
@@ -120,12 +126,16 @@ impl CallKey {
     /// The minute of `record`. `None` if it is no call, but a trigger or a skipped tick.
     pub fn of(record: &Activation) -> Option<Self> {
         let is_call = record.duration_ms.is_some() && record.annotations.get(SKIPPED).is_none();
-        is_call.then(|| Self {
+        is_call.then(|| Self::new(record, CallType::of(record)))
+    }
+
+    fn new(record: &Activation, call_type: CallType) -> Self {
+        Self {
             period: Resolution::MINUTE.period_at(record.start_ms),
             namespace: record.namespace.clone(),
-            callee: Callee { name: Arc::clone(&record.filter_name), call_type: CallType::of(record) },
+            callee: Callee { name: Arc::clone(&record.filter_name), call_type },
             version: record.version,
-        })
+        }
     }
 
     /// What this counts as beyond a limit.
@@ -164,6 +174,15 @@ pub struct AddCalls {
     /// By minute.
     pub rows: Vec<(CallKey, CallCounts)>,
     pub direct: Vec<DirectCalls>,
+}
+
+/// One error for each active rule that has dropped the event in the trigger's `record`, if any has. They have no times
+/// and no usage.
+pub fn refused_rules(record: &Activation) -> Option<(CallKey, CallCounts)> {
+    let errors = Some(rule_log::refusal_count(record)).filter(|count| *count > 0)?;
+    let mut counts = CallCounts { errors, ..CallCounts::default() };
+    counts.outcomes[usize::from(ActivationStatus::ApplicationError.code())] = errors;
+    Some((CallKey::new(record, CallType::Trigger), counts))
 }
 
 /// The status that the visitor got, if `record` is of a web request.

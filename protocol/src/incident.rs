@@ -223,6 +223,36 @@ impl Incident {
         self.pending_ms.is_some() && !self.is_outage
     }
 
+    /// Whether it reports a state, which a check can find over, and not single failures.
+    pub fn is_outage(&self) -> bool {
+        self.is_outage
+    }
+
+    /// For the incident of a rule: whether the rule has dropped an event and has not invoked its action since.
+    pub fn is_dropping_events(&self) -> bool {
+        self.is_open() && !self.is_outage
+    }
+
+    /// Counts an event that a rule has dropped. An outage of that rule continues as an incident of single failures.
+    pub fn observe_dropped_event(&mut self, message: String, fire: Option<ActivationId>, now_ms: u64) {
+        if std::mem::take(&mut self.is_outage) {
+            self.count = 0;
+        }
+        self.observe(&Finding::Failed { message, activation: fire, serial: None }, now_ms);
+    }
+
+    /// [`Self::observe`] for the check of a rule's action. That check cannot foresee a throttle or a payload, so it
+    /// neither ends an incident of dropped events, nor turns it into an outage, whose end would cancel its notice.
+    pub fn observe_rule_check(&mut self, finding: &Finding, now_ms: u64) {
+        match finding {
+            Finding::Healthy if self.is_dropping_events() => {}
+            Finding::Down { message, .. } if self.is_dropping_events() || self.has_unannounced_failures() => {
+                self.open(message, now_ms);
+            }
+            finding => self.observe(finding, now_ms),
+        }
+    }
+
     pub fn observe(&mut self, finding: &Finding, now_ms: u64) {
         match finding {
             Finding::Failed { serial: serial @ Some(_), .. } if *serial <= self.serial => {}

@@ -58,6 +58,8 @@ pub mod peer;
 #[doc(hidden)]
 pub mod purge;
 pub mod retry;
+#[doc(hidden)]
+pub mod rule_log;
 pub mod size;
 #[doc(hidden)]
 pub mod spelling;

@@ -7,6 +7,8 @@ use protocol::{
     Activation, ActivationId, ActivationStatus, EntityName,
     activation::ActivationSummary,
     call_stats::{HTTP_STATUS, http_status, is_error},
+    retry::annotation::RETRY_OF,
+    rule_log,
 };
 use serde::Serialize;
 use whisp_invoke::activations::scan::{Cursor, PAGE_RECORDS, Scan};
@@ -44,7 +46,14 @@ struct Filter {
     http_statuses: Option<HttpStatuses>,
     cold: Option<bool>,
     min_duration_ms: Option<u64>,
-    cause: Option<ActivationId>,
+    cause: Option<Cause>,
+}
+
+/// An activation, and those that it has caused without being their `cause`.
+struct Cause {
+    id: ActivationId,
+    /// If it is a fire, the activations of its rules. As in OpenWhisk, their records do not name the fire.
+    of_rules: Vec<ActivationId>,
 }
 
 /// One status such as `503`, or a class such as `5xx`.
@@ -57,8 +66,12 @@ pub(super) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
     if paging.count || paging.skip > 0 {
         return Err(ApiError::bad_request("A search supports neither `count` nor `skip`; page with `cursor`."));
     }
-    let (filter, shard) = (Filter::parse(&call.query)?, call.state.groups.shard_of(&namespace));
+    let (mut filter, shard) = (Filter::parse(&call.query)?, call.state.groups.shard_of(&namespace));
     let after = call.query.parsed("cursor", "the `next` of an earlier response")?;
+    if let Some(cause) = &mut filter.cause {
+        let record = call.bodies.limit_read(Some(shard), call.state.activations.get(&namespace, cause.id)).await?;
+        cause.of_rules = record.as_ref().map(activations_of_rules).unwrap_or_default();
+    }
     let mut scan = Scan::new(namespace, activation_query(&call.query)?, after);
 
     let (mut found, mut scanned, mut last) = (Vec::new(), 0, None);
@@ -97,6 +110,19 @@ fn with_http_status(mut record: Activation) -> Activation {
     record
 }
 
+/// Only the record of a trigger has no end. The log of any other can hold whatever its action has printed.
+fn activations_of_rules(record: &Activation) -> Vec<ActivationId> {
+    let logs = if record.end_ms.is_none() { &record.logs[..] } else { &[] };
+    rule_log::read(logs).filter_map(|line| line.activation_id).collect()
+}
+
+impl Cause {
+    fn has_caused(&self, record: &Activation) -> bool {
+        let first_attempt = record.annotations.get(RETRY_OF).and_then(|id| id.read().ok());
+        record.cause == Some(self.id) || self.of_rules.contains(&first_attempt.unwrap_or(record.activation_id))
+    }
+}
+
 impl FromStr for HttpStatuses {
     type Err = ();
 
@@ -131,7 +157,7 @@ impl Filter {
             http_statuses: query.parsed("httpStatus", "a status such as 503, or a class such as 5xx")?,
             cold: boolean("cold")?,
             min_duration_ms: query.parsed("minDuration", "a number of milliseconds")?,
-            cause: query.parsed("cause", "an activation ID")?,
+            cause: query.parsed("cause", "an activation ID")?.map(|id| Cause { id, of_rules: Vec::new() }),
         })
     }
 
@@ -142,7 +168,7 @@ impl Filter {
             && self.http_statuses.as_ref().is_none_or(is_among)
             && self.cold.is_none_or(|cold| cold == record.annotations.get("initTime").is_some())
             && record.duration_ms >= self.min_duration_ms
-            && self.cause.is_none_or(|cause| record.cause == Some(cause))
+            && self.cause.as_ref().is_none_or(|cause| cause.has_caused(record))
             && self.text.as_deref().is_none_or(|text| record.filter_name.to_lowercase().contains(text))
     }
 }

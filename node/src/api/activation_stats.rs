@@ -5,8 +5,9 @@ use std::time::Duration;
 use actix_web::HttpResponse;
 use protocol::{
     EntityName, ErrorCode,
-    call_stats::{LEVEL, MAX_SERIES, SummaryQuery},
+    call_stats::{CallType, LEVEL, MAX_SERIES, SummaryQuery},
     peer::leader::Which,
+    rule_log,
 };
 use serde::Serialize;
 use tokio::{
@@ -131,7 +132,10 @@ impl StatsRequest {
             false => Range::new(since, upto, step),
         };
         let range = range.map_err(|error| ApiError::bad_request(error.to_string()))?;
-        let call_type = call.query.parsed("type", "function, sequence, composition, app or task")?;
+        let call_type = call.query.parsed("type", "function, sequence, composition, app, task or trigger")?;
+        if call_type == Some(CallType::Trigger) {
+            call.state.groups.require_level(rule_log::LEVEL, "The statistics of triggers need")?;
+        }
         let limit = call.query.parsed("limit", "a number")?.unwrap_or(DEFAULT_ACTIONS);
         if limit > MAX_SERIES {
             return Err(ApiError::bad_request(format!("`limit` must be at most {MAX_SERIES}")));

@@ -76,6 +76,8 @@ async fn end_if_over(
         key.kind == IncidentKind::Cluster && matches!(next_step, Some(IncidentStep::Announce(_)));
     match sources.assess(key).await?.pop() {
         Some(Finding::Healthy) if is_unannounced_problem && short.record(key, Instant::now()) => Ok(()),
+        // The fire that next invokes the rule's action ends such an incident.
+        Some(Finding::Healthy) if key.kind == IncidentKind::Rule && incident.is_dropping_events() => Ok(()),
         Some(Finding::Dismissed) if incident.has_unannounced_failures() => Ok(()),
         Some(finding) if !finding.is_failure() => observe(&sources.groups, key, finding).await,
         _ => Ok(()),

@@ -1,4 +1,5 @@
-//! Finds the active rules that cannot invoke their action. Their triggers still fire, so the events would be lost unseen.
+//! Finds the active rules that cannot invoke their action, before an event is lost. A shard adds the events that a rule
+//! does drop to the same incident.
 
 use std::collections::BTreeSet;
 

@@ -41,7 +41,7 @@ impl SummaryQuery {
             _ if self.call_type.is_some() => true,
             CallType::Sequence => self.name.is_some(),
             CallType::Composition => false,
-            CallType::Function | CallType::App | CallType::Task => true,
+            CallType::Function | CallType::App | CallType::Task | CallType::Trigger => true,
         }
     }
 }

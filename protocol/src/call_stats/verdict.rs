@@ -1,7 +1,7 @@
 //! The one definition of an error, for statistics, searches, store levels and incidents.
 
 use super::{DELIBERATE_STATUS, WEB_ERROR, http_status};
-use crate::{Activation, ActivationStatus, cancel, task::annotation::SKIPPED};
+use crate::{Activation, ActivationStatus, cancel, rule_log::REFUSED_RULES, task::annotation::SKIPPED};
 
 /// What a call says about the health of its function. `apply` uses it, so a change needs a feature level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,6 +17,8 @@ impl CallVerdict {
     pub fn of(record: &Activation) -> Self {
         let has = |annotation: &str| record.annotations.get(annotation).is_some();
         match (record.response.status, http_status(record)) {
+            // A fire keeps its status when a rule drops its event, as in OpenWhisk.
+            (ActivationStatus::Success, None) if has(REFUSED_RULES) => Self::Failed,
             (ActivationStatus::Success, None) => Self::Succeeded,
             _ if has(cancel::ANNOTATION) || has(SKIPPED) => Self::Ignored,
             (_, Some(500..)) => Self::Failed,

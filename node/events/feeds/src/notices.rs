@@ -6,7 +6,7 @@ use protocol::{
     EntityName, codec,
     command::MetaKey,
     entity::Entity,
-    incident::{Notice, NoticePage},
+    incident::{IncidentKind, Notice, NoticePage},
 };
 
 use crate::{
@@ -51,8 +51,7 @@ pub(crate) async fn follow(
         let namespace = namespace.clone();
         let handlers = context.read(move |context| handlers(context, &namespace)).await?;
         // Telling a handler of a handler's failure could go on forever.
-        let is_fired =
-            |notice: &&Notice| !notice.key.kind.is_about_activations() || !handlers.contains(&notice.key.name);
+        let is_fired = |notice: &&Notice| !handlers.have_caused(notice);
         let mut events = Vec::from_iter((missed > 0).then(|| Event::Gap(describe_missed(missed))));
         events.extend(notices.iter().filter(is_fired).map(|notice| Event::Fire(notice_json(notice).into())));
         cursor.offer(Batch { events, position })?;
@@ -60,15 +59,33 @@ pub(crate) async fn follow(
     }
 }
 
-/// The actions that the namespace's feeds of incidents run, named as in incidents. Blocking.
-fn handlers(context: &Context, namespace: &EntityName) -> Result<BTreeSet<String>, Unavailable> {
-    let (prefix, mut handlers) = (format!("{namespace}/"), BTreeSet::new());
+/// The rules and actions that a namespace's feeds of incidents run, named as in incidents.
+#[derive(Default)]
+struct Handlers {
+    rules: BTreeSet<String>,
+    actions: BTreeSet<String>,
+}
+
+impl Handlers {
+    fn have_caused(&self, Notice { key, incident, .. }: &Notice) -> bool {
+        match key.kind {
+            IncidentKind::Rule => !incident.is_outage() && self.rules.contains(&key.name),
+            kind => kind.is_about_activations() && self.actions.contains(&key.name),
+        }
+    }
+}
+
+/// Blocking.
+fn handlers(context: &Context, namespace: &EntityName) -> Result<Handlers, Unavailable> {
+    let (prefix, mut handlers) = (format!("{namespace}/"), Handlers::default());
     let feeds = context.groups.documents::<Subscription>(&prefix)?.into_iter().map(|(_, feed)| feed.value.spec);
     for spec in feeds.filter(|spec| spec.source == IncidentSource.name()) {
         let stored = context.groups.store().meta().get(&MetaKey::Entity(spec.trigger))?;
         let Some(Ok(Entity::Trigger(trigger))) = stored.map(|stored| codec::decode(&stored.value)) else { continue };
-        for action in trigger.rules.iter().flatten().map(|rule| rule.action.to_string()) {
-            handlers.insert(action.strip_prefix(&prefix).map_or_else(|| format!("/{action}"), str::to_owned));
+        for link in trigger.links() {
+            let action = link.action.to_string();
+            handlers.rules.insert(link.rule.name.to_string());
+            handlers.actions.insert(action.strip_prefix(&prefix).map_or_else(|| format!("/{action}"), str::to_owned));
         }
     }
     Ok(handlers)

@@ -4,6 +4,7 @@
 //! taking the place of its start. The page ends where either scan reaches its bound.
 
 use std::{
+    borrow::Cow,
     collections::VecDeque,
     fmt,
     str::FromStr,
@@ -11,7 +12,8 @@ use std::{
 };
 
 use actix_web::HttpResponse;
-use protocol::{Activation, EntityName, task::Task};
+use jiff::Timestamp;
+use protocol::{Activation, EntityName, rule_log, task::Task};
 use serde::Serialize;
 use whisp_invoke::{
     activations::scan::{Cursor, Scan},
@@ -147,10 +149,20 @@ async fn search_records(
     }
 }
 
-/// The logs of triggers and sequences only name other activations.
+/// The logs of triggers and sequences only name other activations, unless a rule has dropped an event.
 fn has_output(record: &Activation) -> bool {
     let kind = record.annotations.get("kind").and_then(|kind| kind.read::<String>().ok());
-    kind.is_some_and(|kind| kind != "sequence")
+    kind.is_some_and(|kind| kind != "sequence") || rule_log::refusal_count(record) > 0
+}
+
+/// The lines of a record that [`has_output`].
+fn output(record: &Activation) -> Cow<'_, [String]> {
+    if rule_log::refusal_count(record) == 0 {
+        return Cow::Borrowed(&record.logs);
+    }
+    let time = Timestamp::from_millisecond(record.start_ms as i64).unwrap_or_default();
+    let reasons = rule_log::refusals(&record.logs).map(|line| line.explain(record.name.as_str()));
+    reasons.map(|reason| format!("{time:.9} stderr: {reason}")).collect()
 }
 
 fn stamp_of(unix_ms: u64) -> u64 {
@@ -183,10 +195,11 @@ impl Page {
 
     /// Searches the first `count` lines of `record`, from the last one. Returns the bytes that were read for it.
     fn add_record(&mut self, record: &Activation, count: usize) -> usize {
-        let mut left = count.min(record.logs.len());
+        let output = output(record);
+        let mut left = count.min(output.len());
         while left > 0 && !self.is_full() {
             left -= 1;
-            let line = Line::of_activation(&record.logs[left], &record.filter_name, record.activation_id);
+            let line = Line::of_activation(&output[left], &record.filter_name, record.activation_id);
             if contains(&line.text, &self.text) {
                 self.add(String::new(), line);
             }

@@ -84,7 +84,7 @@ pub fn purge_totals(state: &mut impl State, namespace: &EntityName) -> Result<()
     Ok(())
 }
 
-fn increase(state: &mut impl State, minute: &CallKey, counts: &CallCounts) -> Result<(), StoreError> {
+pub(super) fn increase(state: &mut impl State, minute: &CallKey, counts: &CallCounts) -> Result<(), StoreError> {
     let namespace = &minute.namespace;
     for resolution in Resolution::ALL {
         let period = resolution.period_at(minute.period.start_ms());

@@ -9,7 +9,7 @@ use protocol::{
     kv::watch::Watch,
 };
 
-use super::{Batch, ID_RANGE_MS, accepted, dead_letters, fires, ordering, records, watches};
+use super::{Batch, ID_RANGE_MS, accepted, dead_letters, fires, ordering, records, refused_rules, watches};
 use crate::{
     apply::{self, State, after_prefix, scan_prefix},
     error::StoreError,
@@ -152,6 +152,12 @@ fn commit(
     }
     for failure in &commit.failures {
         records::finish(state, failure, batch)?;
+    }
+    // The IDs have the order of the events, so a rule's incident stays open only if it has dropped the last one.
+    let mut in_order: Vec<_> = triggers().collect();
+    in_order.sort_by_key(|trigger| trigger.record.activation_id);
+    for trigger in in_order {
+        refused_rules::report(state, now_ms, trigger)?;
     }
     match &change.guard {
         Guard::Position { progress, .. } => {

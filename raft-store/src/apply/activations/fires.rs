@@ -6,7 +6,7 @@ use protocol::{
     work::{Fire, FireInput},
 };
 
-use super::{Batch, accepted, dead_letters, ordering, records};
+use super::{Batch, accepted, dead_letters, ordering, records, refused_rules};
 use crate::{
     apply::{self, State},
     error::StoreError,
@@ -26,6 +26,7 @@ pub fn fire(state: &mut impl State, now_ms: u64, fire: &Fire, batch: &mut Batch)
         return Ok(refusal);
     }
     accept(state, fire, batch)?;
+    refused_rules::report(state, now_ms, &fire.trigger)?;
     Ok(ShardReply::Accepted)
 }
 

@@ -13,6 +13,7 @@ use protocol::{
     },
     level::FeatureLevel,
     retry::annotation::WITHDRAWN,
+    rule_log,
     task::{
         Task,
         annotation::{ATTENDED, SKIPPED},
@@ -34,6 +35,11 @@ const MAX_PAGE: u64 = 50;
 
 pub fn apply(state: &mut impl State, now_ms: u64, op: &IncidentOp) -> Result<ShardReply, StoreError> {
     match op {
+        IncidentOp::Observe { key, finding } if key.kind == IncidentKind::Rule && level(state)? >= rule_log::LEVEL => {
+            if finding.is_failure() || apply::get::<Incidents>(state, key)?.is_some() {
+                update(state, key, |incident| incident.observe_rule_check(finding, now_ms))?;
+            }
+        }
         IncidentOp::Observe { key, finding } => observe(state, now_ms, key, finding)?,
         IncidentOp::Advance { key, masked } => advance(state, now_ms, key, masked)?,
     }
@@ -70,13 +76,15 @@ impl FinalOutcome<'_> {
         let Self { record, enclosing, is_stored } = self;
         let (status, work) = (record.response.status, enclosing.last().unwrap_or(record));
         let has_succeeded = status == ActivationStatus::Success;
-        if level(state)? < FeatureLevel::INCARNATIONS
-            || has_succeeded && summary(state, &work.namespace)?.incidents == 0
-        {
+        if level(state)? < FeatureLevel::INCARNATIONS || has_succeeded && !has_any(state, &work.namespace)? {
             return Ok(());
         }
         let task = Task::of(work);
-        let is_dropped = [WITHDRAWN, SKIPPED].into_iter().any(|mark| record.annotations.get(mark).is_some());
+        // A flow that refuses an event for a final parameter is withdrawn only to prevent its retries. Other withdrawn
+        // work has an internal error, and was never acknowledged.
+        let is_refused = status == ActivationStatus::ApplicationError && level(state)? >= rule_log::LEVEL;
+        let has = |mark: &str| record.annotations.get(mark).is_some();
+        let is_dropped = has(SKIPPED) || has(WITHDRAWN) && !is_refused;
         // A failed release command is its rollout's incident.
         if is_dropped || record.response.is_cancelled() || task.as_ref().is_some_and(Task::is_release) {
             return Ok(());
@@ -211,6 +219,11 @@ pub fn notices(state: &impl ReadState, namespace: &EntityName, after: u64) -> Re
         notices.extend(apply::get::<Notices>(state, &(namespace.clone(), number))?);
     }
     Ok(NoticePage { notices, missed: dropped.saturating_sub(after), newest })
+}
+
+/// Whether `namespace` has an incident, which may have ended.
+pub(super) fn has_any(state: &impl ReadState, namespace: &EntityName) -> Result<bool, StoreError> {
+    Ok(summary(state, namespace)?.incidents > 0)
 }
 
 fn summary(state: &impl ReadState, namespace: &EntityName) -> Result<IncidentSummary, StoreError> {

@@ -19,6 +19,7 @@ pub(crate) mod ordering;
 pub(crate) mod payloads;
 pub(crate) mod purge;
 mod records;
+mod refused_rules;
 
 #[doc(hidden)]
 pub use disputed::apply_disputed;

@@ -15,6 +15,7 @@ mod maps;
 mod ordering;
 mod ordering_status;
 mod purge;
+mod refused_rules;
 mod retries;
 mod tasks;
 mod usage;

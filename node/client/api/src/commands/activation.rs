@@ -3,6 +3,7 @@
 mod active;
 mod cancel;
 pub(crate) mod exception;
+pub(crate) mod fire;
 mod ordering_keys;
 pub(crate) mod record;
 mod retry;
@@ -14,6 +15,7 @@ pub mod time;
 use std::time::Duration;
 
 use clap::Subcommand;
+use protocol::rule_log::REFUSED_RULES;
 use serde_json::{json, value::RawValue};
 
 use self::record::{Activation, strip_prefix};
@@ -223,6 +225,7 @@ fn print_list(activations: &[Activation]) -> Result<(), Error> {
         let duration = time::duration(activation.duration);
         // The record of a trigger says nothing about the actions that it started.
         let (status, duration) = match activation.annotation("initTime") {
+            _ if activation.annotation(REFUSED_RULES).is_some() => ("event dropped", "-".to_owned()),
             _ if activation.end == 0 && activation.status_code == 0 => ("fired", "-".to_owned()),
             Some(_) => (activation.short_status(), format!("{duration} (cold)")),
             None => (activation.short_status(), duration),
@@ -333,6 +336,7 @@ fn get(which: &Which, field: Option<&str>, summary: bool, logs: bool) -> Result<
             output::line(&output::clean(&format!("activation result for '/{namespace}/{name}' ({status} at {time})")))?;
             output::line(&output::pretty(activation.result_json()))?;
             steps::report_failure(&client, &activation);
+            fire::explain(&activation);
             Ok(())
         }
         _ if logs => print_logs(&client, &activation, true, json),
@@ -345,7 +349,9 @@ fn get(which: &Which, field: Option<&str>, summary: bool, logs: bool) -> Result<
         None if json => output::line(&output::pretty(&activation.json)),
         None => {
             output::ok(format_args!("got activation {id}"))?;
-            output::line(&activation.pretty())
+            output::line(&activation.pretty())?;
+            fire::explain(&activation);
+            Ok(())
         }
     }
 }

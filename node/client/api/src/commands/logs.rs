@@ -21,7 +21,7 @@ use self::{
 };
 pub use super::activation::record::{Activation, Response};
 use super::{
-    activation::{exception, name_filter, record::strip_prefix, steps, time},
+    activation::{exception, fire, name_filter, record::strip_prefix, steps, time},
     suggest,
     table::is_interactive,
 };
@@ -281,7 +281,10 @@ fn print_record(activation: &Activation, lines: &[String], format: Format) -> Re
     let mut texts = lines.iter().map(|line| strip_prefix(line));
     match format {
         Format::Json => return print_json(activation),
-        Format::Stripped => return texts.try_for_each(|text| output::line(&output::stdout_log_text(text))),
+        Format::Stripped => {
+            fire::refusals(activation).iter().for_each(output::warning);
+            return texts.try_for_each(|text| output::line(&output::stdout_log_text(text)));
+        }
         Format::Text => {}
     }
     let Activation { activation_id: id, response, start, duration, .. } = activation;
@@ -293,6 +296,9 @@ fn print_record(activation: &Activation, lines: &[String], format: Format) -> Re
     let http = http.map(|status| format!(", HTTP {status}")).unwrap_or_default();
     output::line(&output::bold(&format!("{} {} {id} {outcome}{http}", time::local(*start), activation.path())))?;
     texts.try_for_each(print_indented)?;
+    for reason in fire::refusals(activation) {
+        if is_interactive() { print_indented(&reason)? } else { output::warning(reason) }
+    }
     let trace = exception::lines(activation);
     // Whisp's launcher logs the trace itself.
     let is_logged = activation.logs.iter().any(|line| trace.get(1).is_some_and(|frame| frame == strip_prefix(line)));

@@ -6,6 +6,7 @@ use protocol::annotations::FEED;
 use serde_json::{Value, json, value::RawValue};
 
 use super::{
+    activation::fire::warn_of_refusals,
     entity::{Definition, Entity, Target, Write},
     listing::List,
     property::program,
@@ -219,7 +220,11 @@ fn fire(target: &Target, parameters: &Values) -> Result<(), Error> {
     let name = bold(&target.name.to_string());
     match fired["activationId"].as_str() {
         None if program() != "wsk" => output::ok(format_args!("triggered {name}")),
-        id => output::ok(format_args!("triggered {name} with id {}", bold(id.unwrap_or_default()))),
+        id => {
+            output::ok(format_args!("triggered {name} with id {}", bold(id.unwrap_or_default())))?;
+            id.into_iter().for_each(|id| warn_of_refusals(&target.client, id));
+            Ok(())
+        }
     }
 }
 

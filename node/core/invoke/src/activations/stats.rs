@@ -7,7 +7,7 @@ use std::{cmp::Reverse, sync::Arc};
 
 use protocol::{
     Activation,
-    call_stats::{CallCounts, CallKey, CallSummary, CallType, Callee, SummaryQuery},
+    call_stats::{CallCounts, CallKey, CallSummary, CallType, Callee, SummaryQuery, refused_rules},
     entity::SemVer,
     peer::leader::Which,
 };
@@ -32,7 +32,7 @@ impl CountCoverage {
     }
 
     fn includes(self, record: &Activation) -> bool {
-        record.start_ms >= self.started_since_ms && record.end_ms >= Some(self.ended_since_ms)
+        record.start_ms >= self.started_since_ms && record.end_ms.unwrap_or(record.start_ms) >= self.ended_since_ms
     }
 }
 
@@ -142,8 +142,12 @@ impl Aggregator {
             return;
         }
         self.records += 1;
-        let is_counted = self.coverage.is_some_and(|coverage| coverage.includes(record));
-        if let Some(key) = CallKey::of(record).filter(|_| !is_counted) {
+        if self.coverage.is_some_and(|coverage| coverage.includes(record)) {
+            return;
+        }
+        if let Some((key, counts)) = refused_rules(record) {
+            self.summary.add(&self.query, record.start_ms, key, &counts);
+        } else if let Some(key) = CallKey::of(record) {
             let mut counts = CallCounts::default();
             counts.add_record(record);
             self.summary.add(&self.query, record.start_ms, key, &counts);
@@ -256,6 +260,20 @@ mod tests {
             stats(&times.map(|(start, end)| Activation { end_ms: Some(end), ..record(0, start, 1) }), aggregator);
         assert_eq!(counts(&stats), json!([[1000, 1], [2000, 1], [3000, 0]]));
         assert_eq!((&stats["source"], &stats["countedSince"]), (&json!("mixed"), &json!(2500)));
+    }
+
+    #[test]
+    fn the_refusals_of_a_fire_come_from_its_record_only_if_they_were_not_counted() {
+        let mut aggregator = aggregator(None, 9);
+        aggregator.set_counts(CallSummary::default(), CountCoverage { started_since_ms: 2000, ended_since_ms: 0 });
+        let fires = [2000, 1999].map(|start_ms| {
+            let mut fire = Activation { end_ms: None, duration_ms: None, ..record(0, start_ms, 0) };
+            fire.annotations.set(protocol::rule_log::REFUSED_RULES, 2_u64);
+            fire
+        });
+        let stats = stats(&fires, aggregator);
+        assert_eq!((&stats["total"]["errors"], &stats["total"]["cost"]), (&json!(2), &json!(0.0)));
+        assert_eq!(stats["actions"][0]["type"], "trigger");
     }
 
     #[test]

@@ -84,7 +84,9 @@ pub fn summary(key: &IncidentKey, count: u64, status: NoticeStatus) -> String {
             None => (format!("A task of the app {name}"), &failed, &succeeded),
         },
         (IncidentKind::Calls, _) => (format!("Calls to {name}"), &failed, &succeeded),
-        (IncidentKind::Rule, _) => (format!("The rule {name}"), "cannot invoke its action", "has its action again"),
+        (IncidentKind::Rule, _) => {
+            (format!("The rule {name}"), "cannot invoke its action", "can invoke its action again")
+        }
         (IncidentKind::Rollout, _) => (format!("The rollout of the app {name}"), &failed, &succeeded),
         (IncidentKind::Feed, None) => (format!("The feed of the trigger {name}"), "has stalled", "runs again"),
         (IncidentKind::Feed, Some(SIGNATURE)) => {

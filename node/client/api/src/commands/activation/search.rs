@@ -34,7 +34,7 @@ pub(super) struct Filters {
     /// Leave out cold starts
     #[arg(long, conflicts_with = "cold")]
     warm: bool,
-    /// Only activations that this one caused, such as the steps of a sequence
+    /// Only activations that this one caused, such as the steps of a sequence or the actions of a fire
     #[arg(long, value_name = "ID")]
     cause: Option<ActivationId>,
     /// Only activations whose name or package contains TEXT, in any letter case

@@ -68,7 +68,8 @@ export function RuleOutcomes({ record }: { record: Activation }) {
 /** What became of the work that a trigger's fire started. */
 export function FireOutcome({ record }: { record: Activation }) {
   const outcomes = record.logs.flatMap(parse).filter(({ error }) => !INACTIVE_RULE.test(String(error)));
-  return outcomes.length > 0 ? <WorstResult outcomes={outcomes} /> : <StatusBadge record={record} />;
+  if (outcomes.length === 0 || !record.response.success) return <StatusBadge record={record} />;
+  return <WorstResult outcomes={outcomes} />;
 }
 
 function WorstResult({ outcomes }: { outcomes: Outcome[] }) {

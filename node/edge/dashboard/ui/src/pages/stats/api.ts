@@ -12,7 +12,7 @@ export const OTHER = '(other)';
 /** A response with more entries, or one that was summed from more records, is reloaded less often. */
 const LARGE = { entries: 100, records: 5000, reload: 30_000 };
 
-export type CallType = 'function' | 'sequence' | 'composition' | 'app' | 'task';
+export type CallType = 'function' | 'sequence' | 'composition' | 'app' | 'task' | 'trigger';
 
 /** Whose calls to count. Without a name, those of the namespace. */
 export interface Scope {
