@@ -87,6 +87,9 @@ impl Table {
     /// The unused uploads of each namespace, at the key `{namespace}/`.
     #[doc(hidden)]
     pub const UPLOADS: Self = Self(38);
+    /// The latest purge of each namespace, by its name.
+    #[doc(hidden)]
+    pub const PURGES: Self = Self(39);
 
     pub(crate) const fn required_level(self) -> FeatureLevel {
         match self {
@@ -108,6 +111,7 @@ impl Table {
             | Self::VERSION_HOLDS
             | Self::APP_SCHEDULE_SETS
             | Self::APP_INCARNATIONS => FeatureLevel::INCARNATIONS,
+            Self::PURGES => FeatureLevel::RELEASE_0_7,
             _ => FeatureLevel::PROGRAMMING_MODEL,
         }
     }

@@ -5,7 +5,22 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ActivationId, EntityName};
+use crate::{
+    ActivationId, EntityName,
+    document::{Document, Table},
+};
+
+/// Tells every node, including one that was away, that a namespace was purged. It is never removed.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PurgeMarker {
+    /// The revision at which the namespace had lost its last user. What nodes hold of earlier generations is void.
+    pub generation: u64,
+}
+
+impl Document for PurgeMarker {
+    const TABLE: Table = Table::PURGES;
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PurgeOp {

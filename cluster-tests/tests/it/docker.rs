@@ -26,13 +26,17 @@ fn node(nodejs: &Image, backend: &'static str, more: &str) -> (TestNode, tempfil
 
 /// The same with stem cells.
 fn node_with_cells(nodejs: &Image, backend: &'static str, more: &str, cells: usize) -> (TestNode, tempfile::TempDir) {
+    let (config, folder) = config_with(nodejs, more, cells);
+    (TestNode::start(program(), Options { backend, config, ..Options::default() }), folder)
+}
+
+/// The configuration of that node, and the folder of its runtimes manifest.
+pub(crate) fn config_with(nodejs: &Image, more: &str, cells: usize) -> (String, tempfile::TempDir) {
     let manifest = json!({"runtimes": {"nodejs": [
         {"kind": "nodejs:20", "default": true, "image": manifest_image(nodejs)}
     ]}});
     let prewarm = format!("prewarm = [{{ kind = \"nodejs:20\", count = {cells} }}]");
-    let (config, folder) = config_of(&manifest, &format!("{prewarm}\n[containers.docker]\n{more}"));
-    let options = Options { backend, config, ..Options::default() };
-    (TestNode::start(program(), options), folder)
+    config_of(&manifest, &format!("{prewarm}\n[containers.docker]\n{more}"))
 }
 
 /// `image` as a runtimes manifest names it.

@@ -1,6 +1,7 @@
 //! Failures reach a webhook and the feed of incidents.
 
 mod calls;
+mod dropped_events;
 
 use std::net::Ipv4Addr;
 

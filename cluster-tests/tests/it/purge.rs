@@ -1,5 +1,7 @@
 //! `whisp user purge`, and the warning about what a name inherits.
 
+pub(crate) mod containers;
+
 use std::time::Duration;
 
 use cluster_tests::{
@@ -198,7 +200,8 @@ mod slow {
         cluster.nodes[down].start_again();
         cluster.settle();
         let node = &cluster.nodes[up];
-        assert_eq!(node.command(&["user", "purge", "alice", "--yes"]), "Purged alice: 1 app log");
+        wait::until(TIMEOUT, "the node to delete the log", || holder(&cluster, "alice").is_none());
+        assert_eq!(node.command(&["user", "purge", "alice", "--yes"]), "The namespace alice has nothing to purge");
         assert_eq!(node.different_copies(), [Value::Null; 0]);
         assert_eq!(["alice", "alice2"].map(|name| holder(&cluster, name).is_some()), [false, true]);
         assert!(neighbour.all_records() == neighbours_records);

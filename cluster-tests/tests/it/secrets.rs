@@ -1,5 +1,6 @@
 //! Parameters that are encrypted at rest: what lies on the disk does not hold them, keys are changed, and a wrong one is told.
 
+mod causes;
 mod exceptions;
 mod masking;
 mod named;

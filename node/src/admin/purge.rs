@@ -5,6 +5,8 @@
 //! | `GET /users/leftovers?namespace=NAME` | [`Leftovers`] |
 //! | `POST /users/purge` [`OfNamespace`] | the [`Leftovers`] after about 10 s of work; repeat while some are removable |
 
+mod containers;
+mod markers;
 mod nodes;
 mod removal;
 mod survey;
@@ -13,11 +15,11 @@ use std::time::Duration;
 
 use actix_web::web::{Data, Json, Query, ReqData, ServiceConfig, get, post};
 use protocol::{EntityName, names::NameError};
+use tokio::runtime::Handle;
 use whisp_admin_api::Leftovers;
 use whisp_cluster::raft::ProposeError;
 use whisp_entities::auth::{NewUser, UserError};
 
-pub(crate) use self::nodes::serve_peers;
 use super::{AdminState, Answer, OfNamespace, audit::Caller, error::AdminError};
 
 const SYSTEM_NAMESPACE: &str = "whisk.system";
@@ -26,6 +28,13 @@ const SHARD_WAIT: Duration = Duration::from_secs(2);
 
 pub(super) fn routes(config: &mut ServiceConfig) {
     config.route("/users/leftovers", get().to(show)).route("/users/purge", post().to(purge));
+}
+
+/// Lets this node take part in purges, including those that it has missed.
+pub(crate) fn start(admin: &AdminState, runtime: &Handle) {
+    nodes::serve_peers(admin, runtime);
+    containers::serve_peers(admin, runtime);
+    markers::follow(admin, runtime);
 }
 
 async fn show(admin: Data<AdminState>, request: Query<OfNamespace>) -> Answer<Leftovers> {

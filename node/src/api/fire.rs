@@ -43,6 +43,7 @@ pub async fn fire(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Res
         return Ok(HttpResponse::NoContent().finish());
     }
 
+    let payload = call.state.keys.admit_json(payload);
     let (parameters, headers) = (parameters_json(&trigger), headers_json(call.headers(), call.access.is_withheld));
     let input = rule_payload(&parameters, &headers, &payload)?;
     let mut permits = Vec::new();

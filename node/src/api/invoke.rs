@@ -74,17 +74,14 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
         }
     };
     super::roles::check_action(call, &action.action)?;
-    let arguments = match super::roles::with_key_for_actions(call, payload)? {
-        Some(payload) => merge(call, &action, payload.as_str())?,
-        None => merge(call, &action, payload)?,
-    };
+    let arguments = call.state.keys.admit_text(payload).try_map(|payload| merge(call, &action, &payload))?;
     // Free the body now: the call may wait for a minute.
     drop(body);
     check_runnable(call, &action).await?;
     let invoker = &call.state.invoker;
     let transaction_id =
         ordered_calls::with_call_chain(invoker, call.request(), &call.transaction, call.received_ms, wanted.wait);
-    let invocation = Invocation {
+    let invocation = arguments.map(|arguments| Invocation {
         identity: call.caller.clone(),
         action,
         arguments: arguments.run,
@@ -93,7 +90,7 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
         transaction_id,
         received_ms: call.received_ms,
         extra_logging: call.extra_logging,
-    };
+    });
     let bound = match (ordering_key, &keyed) {
         (None, None) => {
             let response = wanted.render(call, invoker.invoke_admitted(invocation, permit).await?);

@@ -12,9 +12,9 @@ use actix_web::{
 use protocol::{
     ActivationId, EntityName, ErrorCode, FullyQualifiedName,
     level::FeatureLevel,
-    map::query::{MapReport, PageQuery, ResultQuery},
+    map::query::{MapReport, PageEntry, PageQuery, ResultQuery},
 };
-use whisp_entities::{EntityError, resolve::invoked_name};
+use whisp_entities::{EntityError, auth::Role, resolve::invoked_name};
 use whisp_invoke::{
     InvocationError,
     maps::{
@@ -26,7 +26,7 @@ use whisp_invoke::{
 
 use super::{
     body::Body, collections, error::ApiError, extract::Call, idempotency::KeyedRequest, invoke, large, ordered_calls,
-    respond, roles,
+    respond, roles, visible,
 };
 
 const DEFAULT_LIST: u32 = 30;
@@ -34,6 +34,8 @@ const MAX_LIST: u32 = 200;
 const DEFAULT_RESULTS: u32 = 1000;
 const MAX_RESULTS: u32 = 10_000;
 const MAX_WAIT_MS: u32 = 30_000;
+const NOT_THE_CREATOR: &str =
+    "Another key has created this map, so uploading to it or starting it needs the role 'deployer'.";
 
 /// A request about the maps of the caller's namespace.
 struct MapCall<'a> {
@@ -118,20 +120,22 @@ impl<'a> MapCall<'a> {
         })
     }
 
-    /// 200 · 409 a gap, or other content · 413.
+    /// 200 · 403 · 409 a gap, or other content · 413.
     async fn upload(&self, id: ActivationId, body: &mut Body) -> Result<HttpResponse, ApiError> {
         let body = body.json(self.namespace, MAX_REQUEST).await?;
-        let (change, _permit) = body.decode(|body| Ok(request::upload(body.text()?)?)).await?;
-        Ok(ok(self.maps.advance(self.namespace, id, change).await?))
+        let (upload, _permit) = body.decode(|body| Ok(request::upload(body.text()?)?)).await?;
+        self.check_creator(id).await?;
+        Ok(ok(self.maps.upload(self.namespace, id, upload).await?))
     }
 
-    /// 202 · 409 another total.
+    /// 202 · 403 · 409 another total.
     async fn start(&self, id: ActivationId, body: &mut Body) -> Result<HttpResponse, ApiError> {
-        let change = request::start(body.json(self.namespace, MAX_REQUEST).await?.text()?)?;
-        Ok(accepted(self.maps.advance(self.namespace, id, change).await?))
+        let total = request::start(body.json(self.namespace, MAX_REQUEST).await?.text()?)?;
+        self.check_creator(id).await?;
+        Ok(accepted(self.maps.start(self.namespace, id, total).await?))
     }
 
-    /// 202 · 409 running, or nothing left · 429 · 508.
+    /// 202 · 403 the stored parameters would go elsewhere · 409 running, or nothing left · 429 · 508.
     async fn rerun(&self, id: ActivationId, body: &mut Body) -> Result<HttpResponse, ApiError> {
         let request = RerunRequest::parse(body.json(self.namespace, MAX_REQUEST).await?.text()?, self.namespace)?;
         if request.needs_level_6() {
@@ -156,10 +160,29 @@ impl<'a> MapCall<'a> {
         let wait = Duration::from_millis(self.number("wait", 0..=MAX_WAIT_MS)?.unwrap_or(0).into());
         self.maps.await_results(self.namespace, &query, wait).await?;
         large::whole(self.call, self.call.state.groups.shard_of(self.namespace), async || {
-            let page = self.maps.results(self.namespace, query.clone()).await?;
+            let mut page = self.maps.results(self.namespace, query.clone()).await?;
+            for PageEntry { outcome, input, .. } in &mut page.entries {
+                for json in outcome.iter_mut().map(|outcome| &mut outcome.result).chain(input) {
+                    if let Some(shown) = visible::without_keys(self.call.access.role, json) {
+                        *json = shown;
+                    }
+                }
+            }
             serde_json::to_string(&ResultsDocument::from(page)).map_err(respond::json_error)
         })
         .await
+    }
+
+    /// Inputs run with the key and the parameters of the map's creator, so another invoker must not add or start them.
+    async fn check_creator(&self, id: ActivationId) -> Result<(), ApiError> {
+        let Call { access, caller, state, .. } = self.call;
+        if access.role >= Role::Deployer {
+            return Ok(());
+        }
+        match state.groups.map_caller(self.namespace, id).await? {
+            Some(creator) if creator != caller.uuid => Err(ApiError::new(ErrorCode::Forbidden, NOT_THE_CREATOR)),
+            _ => Ok(()),
+        }
     }
 
     /// A run is admitted like one invocation of its actions.
@@ -185,7 +208,12 @@ impl<'a> MapCall<'a> {
             call.received_ms,
             Some(Duration::ZERO),
         );
-        let requester = Requester { identity: call.caller.clone(), transaction_id, extra_logging: call.extra_logging };
+        let requester = Requester {
+            identity: call.caller.clone(),
+            role: call.access.role,
+            transaction_id,
+            extra_logging: call.extra_logging,
+        };
         if requester.map_depth() >= MAX_DEPTH {
             return Err(ApiError::loop_detected(format!("Maps can be nested only {MAX_DEPTH} deep.")));
         }

@@ -14,6 +14,7 @@ use protocol::{
     level::FeatureLevel,
     ordering::{self, MAX_KEY_BYTES},
 };
+use whisp_entities::auth::AdmittedInput;
 use whisp_invoke::{Invocation, InvocationError, Invoker, lineage::Lineage};
 
 use super::{
@@ -44,7 +45,7 @@ pub(super) fn key_of(call: &Call) -> Result<Option<&str>, ApiError> {
 /// 409 if the key's holder waits for this call · 429 the key is full · the errors of any accepted work.
 pub(super) async fn accept(
     call: &Call,
-    invocation: Invocation,
+    invocation: AdmittedInput<Invocation>,
     key: &str,
     keyed: Option<&KeyedRequest<'_>>,
 ) -> Result<Bound, ApiError> {

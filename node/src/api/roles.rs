@@ -1,16 +1,10 @@
 //! The role that each route needs.
 
 use actix_web::http::Method;
-use protocol::{EntityName, ErrorCode, RawJson, annotations, json::Members};
-use whisp_entities::{
-    arguments::overlay,
-    auth::{Access, Role},
-};
+use protocol::{EntityName, ErrorCode, annotations};
+use whisp_entities::auth::{Access, Role};
 
 use super::{error::ApiError, extract::Call};
-
-/// The argument in which clients pass their key to a feed action.
-const AUTH_KEY: &str = "authKey";
 
 /// The lowest role that may call `path`, which follows the namespace. What is not listed is for owners.
 pub(super) fn needed(method: &Method, path: &[&str]) -> Role {
@@ -77,24 +71,6 @@ pub(super) async fn feed_action_refusal(call: &Call, namespace: EntityName, path
     };
     let action = call.state.entities.resolve(&call.caller.namespace, &name).await.ok()?;
     check_action(call, &action.action).err()
-}
-
-/// `payload` with the key for actions as its `authKey`, if that was the caller's own key and must be withheld.
-///
-/// # Errors
-/// 400 if `payload` is not an object.
-pub(super) fn with_key_for_actions(call: &Call, payload: &str) -> Result<Option<RawJson>, ApiError> {
-    if !call.access.is_withheld || !payload.contains(AUTH_KEY) {
-        return Ok(None);
-    }
-    let members = Members::parse(payload)?;
-    let given = members.get(AUTH_KEY).and_then(|value| serde_json::from_str::<String>(value.get()).ok());
-    if given.as_deref().and_then(|given| given.split_once(':')).is_none_or(|(uuid, _)| uuid != call.caller.uuid) {
-        return Ok(None);
-    }
-    // Empty if the key was revoked just now.
-    let key = RawJson::string(&call.state.keys.credentials_of(&call.caller.uuid).unwrap_or_default());
-    Ok(Some(overlay(&members.to_json(payload), &RawJson::object([(AUTH_KEY, &key)]))?))
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! What keys with a low role do not see: values of parameters below deployer, and results below invoker.
+//! What keys with a low role do not see: values of parameters and the keys that callers have passed below
+//! deployer, and results below invoker.
 //! No key sees an encrypted value, but a deployer can compare it by its digest.
 
 use std::borrow::Cow;
@@ -10,7 +11,10 @@ use protocol::{
 };
 use serde_json::Value;
 use sha2::{Digest, Sha256};
-use whisp_entities::{auth::Role, encryption::Keyring};
+use whisp_entities::{
+    auth::{Role, passed_keys},
+    encryption::Keyring,
+};
 
 const HIDDEN: &str = "(hidden)";
 /// The annotation of `whisp deploy`.
@@ -69,12 +73,28 @@ pub(super) fn listed(role: Role, entity: &Entity) -> Cow<'_, Entity> {
     Cow::Owned(entity)
 }
 
+/// A stored input or result without the keys in it, if it has any that `role` may not see. Another caller has passed
+/// them, so they can be a deployer's.
+pub(super) fn without_keys(role: Role, json: &RawJson) -> Option<RawJson> {
+    if role >= Role::Deployer {
+        return None;
+    }
+    let (text, mut shown, mut position) = (json.as_str(), String::new(), 0);
+    for key in passed_keys(text) {
+        shown.extend([&text[position..key.start], HIDDEN]);
+        position = key.end;
+    }
+    (position > 0).then(|| RawJson::checked(&(shown + &text[position..])))
+}
+
 /// Results repeat parameters: that of a trigger is its payload, and that of a feed action has a webhook's URL.
 pub(super) fn record(role: Role, record: &Activation) -> Cow<'_, Activation> {
-    if role >= Role::Invoker {
-        return Cow::Borrowed(record);
-    }
+    let replacement = match role {
+        Role::Viewer => Some(RawJson::object([("hidden", &RawJson::string("Results need the role 'invoker'."))])),
+        _ => record.response.result.as_ref().and_then(|result| without_keys(role, result)),
+    };
+    let Some(result) = replacement else { return Cow::Borrowed(record) };
     let mut record = record.clone();
-    record.response.result = Some(RawJson::object([("hidden", &RawJson::string("Results need the role 'invoker'."))]));
+    record.response.result = Some(result);
     Cow::Owned(record)
 }

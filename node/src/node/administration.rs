@@ -54,7 +54,7 @@ pub(super) fn start(
         gateway: Some(features.gateway.clone()),
         disk_meter: Some(features.disk_meter.clone()),
     };
-    admin::purge::serve_peers(&admin, work);
+    admin::purge::start(&admin, work);
     Reporter::new(&admin).serve_peers(work);
     let admin_server = admin::start_server(&config.data_dir, admin.clone())
         .map_err(NodeError::io("cannot create the admin socket"))?;

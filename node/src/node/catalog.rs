@@ -47,8 +47,7 @@ impl Lifecycle {
     fn actor(&self, action: &str, namespace: &EntityName, parameters: &Map<String, Value>) -> Actor {
         let text = |name| parameters.get(name).and_then(Value::as_str).unwrap_or_default();
         let (from, request) = ("invocation".to_owned(), format!("{} {action}", text("lifecycleEvent")));
-        let caller =
-            text("authKey").split_once(':').and_then(|(uuid, key)| self.keys.verify(uuid, key, clock::unix_ms()).ok());
+        let caller = self.keys.holder_of(text("authKey"), clock::unix_ms());
         match caller.filter(|caller| caller.identity.namespace == *namespace) {
             Some(caller) => self.keys.actor(&caller.identity, from, request),
             None => Actor { namespace: Some(namespace.clone()), who: "unknown".to_owned(), key: None, from, request },

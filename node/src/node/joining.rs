@@ -33,7 +33,7 @@ use whisp_cluster::{
 };
 use whisp_entities::{
     EntityCaches,
-    auth::{DataKey, Directory},
+    auth::{DataKey, Directory, Generations},
 };
 use whisp_invoke::activations::store::Records;
 use whisp_transport::liveness::{Members, Myself};
@@ -198,7 +198,8 @@ pub(super) async fn join(
         }
     };
 
-    let (records, inbox) = (Records::new(groups.clone()), Inbox::default());
+    let records = Records::new(groups.clone()).with_generations(Generations::new(Arc::clone(&directory)));
+    let inbox = Inbox::default();
     let own_code = Arc::default();
     reporter.observe(&groups);
     let begun = {

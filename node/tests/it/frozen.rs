@@ -31,6 +31,8 @@ fn maps_are_frozen() {
     assert_sample::<Query>("map-query");
     assert_sample::<Vec<MapQuery>>("map-queries");
     assert_sample::<Vec<Found>>("map-answers");
+    assert_sample::<MapQuery>("map-caller-query");
+    assert_sample::<protocol::map::query::MapAnswer>("map-caller-answer");
 }
 
 #[test]
@@ -64,4 +66,15 @@ fn the_roster_is_frozen() {
 fn the_additions_to_annotations_are_frozen() {
     assert_sample::<BuildRecord>("build-record-5");
     assert_sample::<AppProcesses>("app-processes-5");
+}
+
+#[test]
+fn the_shard_of_a_namespace_is_frozen() {
+    let shard = |namespace| protocol::ShardId::of(&protocol::EntityName::new(namespace).unwrap(), 64).0;
+    assert_eq!(["guest", "tester", "shop"].map(shard), [1, 12, 61]);
+}
+
+#[test]
+fn the_hash_in_a_long_ordering_key_is_frozen() {
+    assert_eq!(protocol::ordering::shortened(&"k".repeat(50), 36), "kkk#57ad00375dbb045d84d6d45938599fd4");
 }

@@ -12,7 +12,12 @@ pub const MASK: &str = "***";
 
 /// A conductor can end its composition with an error in `params`.
 pub fn unmasked(record: &Activation) -> Option<String> {
-    let result = record.response.result.as_ref()?.as_str();
+    of_result(record.response.result.as_ref()?.as_str())
+}
+
+/// The text of the error in a `result`, or in the arguments that a flow has made from it.
+#[doc(hidden)]
+pub fn of_result(result: &str) -> Option<String> {
     let error = member(result, "error").or_else(|| member(member(result, "params")?, "error"))?;
     let json = member(error, "message").unwrap_or(error);
     Some(RawJson::checked(json).read().unwrap_or_else(|_| json.to_owned()))

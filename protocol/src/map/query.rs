@@ -32,6 +32,9 @@ pub enum MapQuery {
         run: u32,
     },
     Running,
+    /// The uuid of the key that the current run belongs to. It needs feature level 7.
+    #[doc(hidden)]
+    Caller(ActivationId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +57,8 @@ pub enum MapAnswer {
     Page(Option<Box<OutcomePage>>),
     Parameters(Option<SharedParameters>),
     Running(Vec<ActivationId>),
+    #[doc(hidden)]
+    Caller(Option<String>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

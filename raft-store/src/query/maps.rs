@@ -59,6 +59,10 @@ pub(crate) fn read(state: &impl ReadState, namespace: &EntityName, query: MapQue
                 unfinished_of(state, namespace, &usage)?.into_iter().filter(|it| it.state == MapState::Running);
             MapAnswer::Running(running.map(|map| map.id).collect())
         }
+        MapQuery::Caller(id) => {
+            let template = find(id)?.map(|_| apply::get::<MapTemplates>(state, &id)).transpose()?.flatten();
+            MapAnswer::Caller(template.map(|template| template.item.work.caller.key_uuid))
+        }
     })
 }
 

@@ -3,6 +3,7 @@
 use cluster_tests::{
     client::{self, Api},
     feeds::dev_options,
+    maps,
     node::{Options, TestNode, program},
 };
 use serde_json::{Value, json};
@@ -62,6 +63,7 @@ fn no_route_redirects_a_bound_credential() {
     check_routes(&api, &invoker, &own, &other);
     check_secrets(&api, &invoker, &own, &other);
     check_trigger_parameters(&api, &invoker, &own, &other);
+    check_map_parameters(&api, &invoker, &own, &other);
 
     let (address, port) = (other.server.address, other.server.address.port());
     let account = json!({ "url": own.url, "user": "u", "username": "u", "password": "p" });
@@ -133,6 +135,32 @@ fn check_routes(api: &Api, invoker: &Api, own: &Slack, other: &Slack) {
     // A deployer can read the token anyway.
     api.invoke("slack/post", &other.message()).expect(200);
     assert_eq!(other.tokens(), ["bound"]);
+}
+
+fn check_map_parameters(api: &Api, invoker: &Api, own: &Slack, other: &Slack) {
+    // The input fails without a text, so the map can be rerun.
+    let parameters = json!({ "url": own.url, "token": "stored" });
+    let creation = json!({ "action": "/whisk.system/slack/post", "parameters": parameters });
+    // The start names a wrong total, so that nothing runs.
+    for (creator, statuses) in [(api, [403, 403]), (invoker, [200, 409])] {
+        let uploading = creator.post("/maps", &creation).expect(202)["id"].take();
+        let path = format!("/maps/{}", uploading.as_str().unwrap());
+        invoker.post(&format!("{path}/inputs"), &json!({ "from": 0, "inputs": [other.message()] })).expect(statuses[0]);
+        invoker.post(&format!("{path}/start"), &json!({ "total": 2 })).expect(statuses[1]);
+    }
+    let map =
+        maps::start(api, &json!({ "action": "/whisk.system/slack/post", "inputs": [{}], "parameters": parameters }));
+    assert_eq!(maps::wait_for_end(api, &map)["failed"], 1);
+    let rerun = |request: Value| invoker.post(&format!("/maps/{map}/rerun"), &request);
+    let echo = "/whisk.system/utils/echo";
+    assert!(rerun(json!({ "parameters": other.message() })).expect(403).to_string().contains(REFUSAL));
+    rerun(json!({ "then": echo, "parameters": { "url": own.url } })).expect(403);
+
+    rerun(json!({ "parameters": { "text": "hi" } })).expect(202);
+    assert_eq!(maps::wait_for_end(api, &map)["succeeded"], 1);
+    assert_eq!((own.tokens(), other.tokens()), (vec!["stored".to_owned()], vec![]));
+    // Nothing that was stored is left for the new reducer.
+    rerun(json!({ "then": echo, "parameters": { "url": "", "token": "", "text": "" } })).expect(202);
 }
 
 fn check_secrets(api: &Api, invoker: &Api, own: &Slack, other: &Slack) {

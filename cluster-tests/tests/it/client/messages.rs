@@ -9,6 +9,28 @@ use super::{
 };
 
 #[test]
+fn a_terminal_shows_why_a_rule_has_dropped_an_event_and_where_the_others_ran() {
+    let (_node, user) = start();
+    for line in [
+        "action create greet echo.js --web true -p name stranger",
+        "action create audit echo.js",
+        "trigger create signup",
+        "rule create welcome signup greet",
+        "rule create record signup audit",
+    ] {
+        user.ok(&words(line));
+    }
+    let reason = "The rule welcome did not run /tester/greet for an event of the trigger signup: Request defines";
+    assert_has(&on_terminal(&user, "whisp trigger fire signup -p name you"), &[reason]);
+    assert_has(&on_terminal(&user, "whisp logs signup 2>/dev/null"), &[reason]);
+    assert_has(&on_terminal(&user, "whisp activation list signup"), &["event dropped"]);
+    let id = user.json(&words("activation list signup"))[0]["activationId"].as_str().unwrap().to_owned();
+    let shown = on_terminal(&user, &format!("whisp activation get {id}"));
+    assert_has(&shown, &[reason, &format!("whisp activation list --cause {id}")]);
+    assert!(!on_terminal(&user, "wsk trigger fire signup -p name you").contains(reason));
+}
+
+#[test]
 fn refusals_name_the_thing_and_the_remedy() {
     let (_node, user) = start();
     user.write("site/index.html", "home");

@@ -81,6 +81,16 @@ fn all_work_goes_to_the_node_that_runs_its_kind() {
     assert_eq!(result(api.invoke("steps", &one).expect(200)), json!({ "n": 5 }));
     assert_eq!(result(api.record(&api.fire("steps", &one), TIMEOUT)), json!({ "n": 5 }));
 
+    // A peer knows that its step is part of a web call.
+    let code = "def main(args):\n    return {'error': {'statusCode': 401}}\n";
+    api.put_action("guard", RARE, code, ActionOptions::default());
+    let (exec, web) =
+        (json!({ "kind": "sequence", "components": ["/_/guard"] }), json!({ "key": "web-export", "value": true }));
+    api.put("/actions/site", &json!({ "exec": exec, "annotations": [web] })).expect(200);
+    assert_eq!(api.get("//api/v1/web/tester/default/site").status, 401);
+    let total = api.get("/activationstats?name=guard").expect(200)["total"].take();
+    assert_eq!([&total["failures"], &total["errors"]], [1, 0]);
+
     api.put("/triggers/event", &json!({})).expect(200);
     api.put_rule("rule", "event", "increment");
     let fired = rule_activations(&api.record(&api.fire_trigger("event", &one), TIMEOUT));

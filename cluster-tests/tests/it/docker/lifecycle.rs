@@ -43,3 +43,22 @@ fn exits_idle_output_limits_and_sigterm() {
     let record = api.invoke_to_record("b", &json!({ "how": "leak" }));
     assert!(logs(&record).join("\n").contains("of its 300 file descriptors"), "{record:#}");
 }
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_purge_removes_the_containers_of_its_namespace() {
+        let Some(engine) = Engine::find() else { return };
+        let image = Image::nodejs(engine);
+        let (node, _folder) = node(&image, "docker", "");
+        let api = Api::new(node.address(), &node.create_user("team-a"));
+        api.put_action("a", "nodejs:20", CODE, ActionOptions::default());
+        api.invoke_to_record("a", &json!({}));
+        assert_eq!(containers(engine, &node.data_dir()).len(), 1);
+
+        node.command(&["user", "delete", "team-a"]);
+        node.command(&["user", "purge", "team-a", "--yes"]);
+        assert_eq!(containers(engine, &node.data_dir()), [Value::Null; 0]);
+    }
+}

@@ -35,6 +35,10 @@ pub(super) fn post(url: &str, headers: &[(&str, &str)], body: &str) -> Reply {
     send("POST", url, headers, body)
 }
 
+pub(crate) fn post_json(url: &str, body: &str) -> Reply {
+    post(url, &[JSON], body)
+}
+
 pub(super) fn sign(secret: &str, text: &str) -> String {
     hex::encode(Hmac::<Sha256>::new_from_slice(secret.as_bytes()).unwrap().chain_update(text).finalize().into_bytes())
 }

@@ -17,6 +17,32 @@ fn visit(api: &Api, name: &str, times: usize, result: Value, status: u16) {
 }
 
 #[test]
+fn a_deliberate_status_of_a_step_is_an_error_only_without_a_visitor() {
+    let node = start("");
+    let api = node.api();
+    put(&api, "guard", Value::Null, json!({}));
+    api.put_sequence("inner", &["guard"]);
+    let web = json!({ "key": "web-export", "value": true });
+    let sequence = json!({ "exec": { "kind": "sequence", "components": ["/_/inner"] }, "annotations": [web] });
+    api.put("/actions/site", &sequence).expect(200);
+    let annotations = json!([web, { "key": "conductor", "value": true }]);
+    let conductor = json!({ "exec": { "kind": "nodejs:20", "code": "echo" }, "annotations": annotations });
+    api.put("/actions/portal", &conductor).expect(200);
+    let errors =
+        |call_type: &str| api.get(&format!("/activationstats?type={call_type}")).expect(200)["total"]["errors"].take();
+
+    let login = json!({ "error": { "statusCode": 401 } });
+    visit(&api, "site", 1, login.clone(), 401);
+    visit(&api, "site", 1, json!({ "error": { "statusCode": 304 } }), 304);
+    visit(&api, "portal", 1, json!({ "action": "inner", "params": login }), 401);
+    assert_eq!(["function", "sequence", "composition"].map(errors), [0, 0, 0]);
+
+    visit(&api, "site", 1, json!({ "error": { "statusCode": 503 } }), 503);
+    api.invoke("site", &login).expect(502);
+    assert_eq!(["function", "sequence"].map(errors), [2, 4]);
+}
+
+#[test]
 fn failing_calls_are_announced_without_secrets_until_they_recover() {
     let node = start("");
     let api = node.api();

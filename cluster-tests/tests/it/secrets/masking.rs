@@ -33,6 +33,38 @@ fn assert_masked(log: &str) {
 }
 
 #[test]
+fn a_container_is_replaced_when_its_mask_has_too_many_keys() {
+    const MAX_KEYS: usize = 128;
+    let node = TestNode::start(program(), Options::default());
+    let api = node.api();
+    let code = "const keys = [];
+        function main({ inputs }) {
+            keys.push(...inputs.map((input) => input.authKey));
+            console.log(keys.join(' '));
+            return { count: keys.length };
+        }";
+    api.put_action("collect", "nodejs:20", code, Default::default());
+    // A namespace has at most 100 keys.
+    let neighbour = cluster_tests::client::Api::new(node.address(), &node.create_user("neighbour"));
+    let create = |index: usize| [&api, &neighbour][index % 2].create_key(&format!("key-{index}"), "invoker");
+    let keys: Vec<String> = (0..MAX_KEYS).map(create).collect();
+    let call = |keys: &[String]| {
+        let inputs = Vec::from_iter(keys.iter().map(|key| json!({ "authKey": key })));
+        let record = api.invoke_to_record("collect", &json!({ "inputs": inputs }));
+        (record["response"]["result"]["count"].as_u64().unwrap() as usize, logs(&record).join("\n"))
+    };
+
+    // Texts that are no keys do not count.
+    let invented = Vec::from_iter((0..MAX_KEYS).map(|index| format!("{index}:{index:064}")));
+    assert_eq!(call(&invented).0, MAX_KEYS);
+    assert_eq!(call(&keys[..100]).0, MAX_KEYS + 100);
+    let (count, log) = call(&keys[100..]);
+    assert_eq!((count, log.matches(":***").count()), (2 * MAX_KEYS, MAX_KEYS));
+    assert!(log.contains("The container is replaced, because it has had 128 different keys."), "{log}");
+    assert_eq!(call(&keys[..1]).0, 1);
+}
+
+#[test]
 fn escaped_and_split_secrets_and_tokens_reach_no_log() {
     let config = "containers.prewarm = []\n".to_owned();
     let node = TestNode::start(program(), Options { config, ..Options::default() });

@@ -1,6 +1,6 @@
 //! Opens `fixtures/level-6.zip`, which version 0.6.0 wrote with [`write`]. Each module writes and checks one feature.
 //!
-//! Regenerate it only to add content: `UPDATE_FIXTURES=1 ./dev test level_6::slow::what_this_build_writes`.
+//! Regenerate it only to add content: `UPDATE_FIXTURES=1 ./dev test upgrade::slow::fresh_data`.
 //! Counts of calls and incidents expire, so the one test that reads them sets the node's clock to the time of writing.
 
 mod calls;
@@ -80,10 +80,6 @@ mod slow {
     #[test]
     fn what_this_build_writes_opens_whole() {
         let fixture = write(|options| TestNode::start(current(), options));
-        if std::env::var_os("UPDATE_FIXTURES").is_some() {
-            assert_eq!(NEWEST, LEVEL, "only a build of that level writes its fixture");
-            fixture.commit_as_level(LEVEL);
-        }
         for start in STARTS {
             assert_is_whole(&fixture, &start(&fixture));
         }

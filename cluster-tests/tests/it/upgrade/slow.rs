@@ -4,6 +4,7 @@ mod built_apps;
 mod data_work;
 mod jobs;
 mod ordered_calls;
+mod purge;
 
 use cluster_tests::{client::annotation, cluster::RELAXED, node::Options};
 use protocol::{codec, command::MetaKey};
@@ -11,8 +12,8 @@ use protocol::{codec, command::MetaKey};
 use super::{load::Load, *};
 
 /// The level and the version of the previous release.
-const PREVIOUS: u32 = 5;
-const PREVIOUS_VERSION: &str = "0.5.0";
+const PREVIOUS: u32 = 6;
+const PREVIOUS_VERSION: &str = "0.6.0";
 /// Requests that each of three nodes serves in each of the eleven phases of the rolling upgrade.
 const REQUESTS_PER_PHASE: usize = 305;
 
@@ -54,7 +55,7 @@ fn assert_locked_out(node: &mut TestNode, previous: &Path) {
 #[test]
 fn fresh_data_of_the_previous_release_is_upgraded() {
     let Some(previous) = previous() else { return };
-    let fixture = level_5::write(|options| TestNode::start(previous, options));
+    let fixture = level_6::write(|options| TestNode::start(previous, options));
     if std::env::var_os("UPDATE_FIXTURES").is_some() {
         fixture.commit_as_level(PREVIOUS);
     }
@@ -63,7 +64,7 @@ fn fresh_data_of_the_previous_release_is_upgraded() {
     assert_eq!(upgrade["members"][0]["data_version"], PREVIOUS, "rollback must still work");
     finalize(&node);
     wait_for_stage(&node, NEWEST, "none");
-    level_5::assert_is_whole(&fixture, &node);
+    level_6::assert_is_whole(&fixture, &node);
 }
 
 /// A node of this build at the level of the previous release.
@@ -78,11 +79,13 @@ fn the_previous_release_runs_the_work_in_a_data_directory_and_a_backup_of_this_b
     let Some(previous) = previous() else { return };
     let work = level_3::write(upgraded_node(&previous, fixture::options())).opened_by(previous.clone());
     let apps = level_4::write(|options| upgraded_node(&previous, options)).opened_by(previous.clone());
-    let data_work = level_5::write(|options| upgraded_node(&previous, options)).opened_by(previous);
+    let data_work = level_5::write(|options| upgraded_node(&previous, options)).opened_by(previous.clone());
+    let calls = level_6::write(|options| upgraded_node(&previous, options)).opened_by(previous);
     for start in [Fixture::start_on_data_dir, Fixture::start_on_backup] {
         level_3::assert_is_whole(&work, &start(&work));
         level_4::assert_is_whole(&apps, &start(&apps));
         level_5::assert_is_whole(&data_work, &start(&data_work));
+        level_6::assert_is_whole(&calls, &start(&calls));
     }
 }
 
@@ -106,6 +109,32 @@ fn the_previous_release_redrives_a_step_that_this_build_could_not_resolve() {
     work::put(&api, "second", json!({}), json!({}));
     let record = work::redrive(&api, &letters[0]);
     assert_eq!((&record["name"], &record["response"]["result"]), (&json!("flow"), &arguments));
+}
+
+#[test]
+fn the_previous_release_keeps_the_keys_of_an_api_that_this_build_has_emptied() {
+    let Some(previous) = previous() else { return };
+    let mut node = upgraded_node(&previous, with_config(""));
+    let (api, apimgmt) = (node.api(), "//api/v1/web/whisk.system/apimgmt");
+    put_annotated(&api, "page", "web-export", json!(true));
+    let swagger = json!({
+        "basePath": "/shop",
+        "info": {},
+        "securityDefinitions": { "key": { "type": "apiKey" } },
+        "security": [],
+        "paths": { "/items": { "get": { "security": [{ "key": [] }] } } },
+    });
+    api.post(&format!("{apimgmt}/createApi"), &json!({ "apidoc": { "namespace": "_", "swagger": swagger } }))
+        .expect(200);
+    let key = api.post("/apikeys?api=/shop", &json!({ "name": "test" })).expect(200)["key"].take();
+    api.delete(&format!("{apimgmt}/deleteApi?basepath=/shop&relpath=/items")).expect(200);
+
+    restart_as(&mut node, &previous);
+    let api = node.api();
+    assert_eq!(api.get("/apis").expect(200)["apis"][0]["usesKeys"], true);
+    crate::gateway::add(&api, "/shop", "GET /items", "page", "json").expect(200);
+    let call = |key| Api::new(node.address(), "").with_header("x-api-key", key).get("//api/tester/shop/items").status;
+    assert_eq!([call("wrong"), call(key.as_str().expect("a key"))], [401, 200]);
 }
 
 #[track_caller]

@@ -4,9 +4,11 @@
 use std::collections::HashSet;
 
 use protocol::{
-    EntityName, ErrorCode, FullyQualifiedName, annotations,
+    EntityName, ErrorCode, FullyQualifiedName, Revision, annotations,
+    document::Document,
     entity::{Entity, Package, Parameters},
     messages,
+    purge::PurgeMarker,
 };
 
 use super::{EntityError, Source};
@@ -91,9 +93,11 @@ pub(super) fn reach(
     caller: &EntityName,
     name: &FullyQualifiedName,
 ) -> Result<Reached, Unreachable> {
-    let package = match (source.entity(name)?, name.path.namespace == *caller) {
-        (Some((_, Entity::Package(package))), true) => package,
-        (Some((_, Entity::Package(package))), false) if package.publish && package.binding.is_none() => package,
+    let (revision, package) = match (source.entity(name)?, name.path.namespace == *caller) {
+        (Some((revision, Entity::Package(package))), true) => (revision, package),
+        (Some((revision, Entity::Package(package))), false) if package.publish && package.binding.is_none() => {
+            (revision, package)
+        }
         (_, false) => return Err(Unreachable::Forbidden),
         (Some(_), true) => return Err(Unreachable::NotAPackage),
         (None, true) => return Err(Unreachable::Missing),
@@ -101,6 +105,10 @@ pub(super) fn reach(
     let provider = match &package.binding {
         None => None,
         Some(binding) if binding.fqn() == *name => return Err(Unreachable::Circular),
+        // The name may belong to somebody else by now, who must not get the binding's parameters.
+        Some(binding) if binding.namespace != *caller && was_purged_since(source, &binding.namespace, revision)? => {
+            return Err(Unreachable::Forbidden);
+        }
         // Follow only one level. A provider that was recreated as a binding counts as missing, because following it
         // could loop.
         Some(binding) => match (source.entity(&binding.fqn())?, binding.namespace == *caller) {
@@ -112,6 +120,12 @@ pub(super) fn reach(
         },
     };
     Ok(Reached { package, provider })
+}
+
+/// Whether `namespace` was purged after `revision`. Purges are known from feature level 7.
+fn was_purged_since(source: &impl Source, namespace: &EntityName, revision: Revision) -> Result<bool, EntityError> {
+    let marker = source.stored(&PurgeMarker::meta_key(namespace.as_str()))?;
+    Ok(marker.is_some_and(|marker| revision < marker.revision))
 }
 
 impl Unreachable {

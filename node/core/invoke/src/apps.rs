@@ -107,6 +107,8 @@ pub struct Target {
     pub owner: Arc<Identity>,
     pub action: Arc<ResolvedAction>,
     pub app: Arc<App>,
+    /// That of the app's namespace.
+    generation: u64,
     /// From [`api_key::variables`].
     init_env: Vec<(String, String)>,
 }
@@ -213,7 +215,8 @@ impl Apps {
         // Through a binding, another namespace's app would run as its provider.
         let app = action.app.clone().filter(|_| action.binding.is_none()).ok_or_else(not_found)?;
         let init_env = api_key::variables(&self.0.context.keys, &owner, &action);
-        Ok(Target { owner, action, app, init_env })
+        let generation = self.0.context.generations.current(&owner.namespace).number;
+        Ok(Target { owner, action, app, generation, init_env })
     }
 }
 

@@ -72,10 +72,12 @@ impl<'a> BuildHistory<'a> {
 
     /// Readers find the build once this returns, unless the store reports a problem with the disk.
     pub async fn add(&self, mut summary: BuildSummary, output: &Tail) {
+        // A build can outlast its namespace's last user, and the name may have another by now.
+        let Some(key) = self.invoker.log_key_since(self.namespace, BUILD_LOG, summary.start) else { return };
         summary.error = summary.error.map(|error| error.chars().take(MAX_ERROR_CHARS).collect());
         let line = serde_json::to_string(&summary).expect("a summary has only text and numbers");
-        self.write(SUMMARY, summary.id, &line);
-        self.write(OUTPUT, summary.id, &last_page(output));
+        self.write(&key, SUMMARY, summary.id, &line);
+        self.write(&key, OUTPUT, summary.id, &last_page(output));
         self.invoker.flush_logs().await;
     }
 
@@ -98,10 +100,10 @@ impl<'a> BuildHistory<'a> {
         FoundBuilds { builds, warnings }
     }
 
-    fn write(&self, process: &str, id: ActivationId, text: &str) {
+    fn write(&self, key: &str, process: &str, id: ActivationId, text: &str) {
         let Some(logs) = self.invoker.app_logs() else { return };
         let label = ProcessLabel { version: "build", process, task: Some(id) };
-        let mut sink = logs.sink_of(format!("{}/{BUILD_LOG}", self.namespace), label, MAX_SIZE);
+        let mut sink = logs.sink_of(key.to_owned(), label, MAX_SIZE);
         sink(Stream::Stdout, text.as_bytes());
     }
 

@@ -31,7 +31,7 @@ impl Invoker {
     /// # Errors
     /// [`InvokeError`]. A failed *activation* is no error: it is [`Invoked::Done`].
     pub async fn invoke(&self, invocation: Invocation) -> Result<Invoked, InvokeError> {
-        Ok(self.invoke_admitted(invocation, None).await?)
+        Ok(self.invoke_admitted(self.admit(invocation), None).await?)
     }
 }
 

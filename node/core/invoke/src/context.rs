@@ -5,6 +5,7 @@ mod affected;
 mod detach;
 mod hosts;
 mod members;
+mod pools;
 mod traces;
 
 use std::sync::{
@@ -17,6 +18,7 @@ use protocol::{
     activation::Response,
     call_stats::{CallVerdict, is_error},
     command::AcceptedWork,
+    level::FeatureLevel,
     task::Task,
 };
 use raft_store::Space;
@@ -34,7 +36,11 @@ use whisp_containers::{
     AcquireError, Lease, Pools,
     queue::{Lane, Origin, Request},
 };
-use whisp_entities::{Entities, auth::Authenticator, resolved::ResolvedAction};
+use whisp_entities::{
+    Entities,
+    auth::{Authenticator, Generations},
+    resolved::ResolvedAction,
+};
 use whisp_transport::liveness::Members;
 
 pub(crate) use self::active::ListActive;
@@ -51,12 +57,12 @@ use crate::{
     call_chain::ContainerChains,
     config::{InvokeConfig, StoreLevel},
     grants::Grants,
-    job::{entry_of, failure, pool_spec},
+    job::{entry_of, failure},
     large_payloads::is_large,
     lineage::Lineage,
     logs::AppLogs,
     telemetry::{in_this_transaction, tracer::Tracer},
-    usage::{CalledAction, EndedCall, Meter, maskable},
+    usage::{CalledAction, EndedCall, Meter},
 };
 
 const LOG_TARGET: &str = "node::invoke";
@@ -74,6 +80,7 @@ pub(crate) struct Context {
     pub members: Members,
     pub entities: Entities,
     pub keys: Arc<Authenticator>,
+    pub generations: Generations,
     pub pools: Pools,
     pub records: Records,
     pub metrics: ActivationMetrics,
@@ -180,7 +187,7 @@ impl Context {
     ) -> Result<Lease, AcquireError> {
         let entry = entry_of(work, Lane::Recovered, Origin::Local);
         loop {
-            let (spec, terms) = (pool_spec(&self.pools, work, action), self.hosts(action).terms());
+            let (spec, terms) = (self.pool_spec(work, action), self.hosts(action).terms());
             match self.pools.enqueue(Request { spec, terms, entry, router: None }).wait_here(None).await {
                 Err(AcquireError::Full) => tokio::time::sleep(FULL_PAUSE).await,
                 acquired => return acquired,
@@ -227,15 +234,7 @@ impl Context {
     /// Returns the outcome of a blocking call that never ran, and stores its record in the background.
     pub fn end_without_run(&self, work: &AcceptedWork, record: Activation) -> Invoked {
         self.meter.calls.count(&record);
-        self.count_direct(
-            work,
-            &EndedCall {
-                record: &record,
-                failed_step: None,
-                action: None,
-                arguments: maskable(work.arguments.as_str()),
-            },
-        );
+        self.count_direct(work, &EndedCall { record: &record, action: None, flow: None });
         self.end_counted(work, record)
     }
 
@@ -252,9 +251,17 @@ impl Context {
         let failure = match CallVerdict::of(record) {
             CallVerdict::Ignored => return,
             CallVerdict::Succeeded => None,
-            CallVerdict::Failed => Some(call.failure(is_stored())),
+            CallVerdict::Failed => {
+                Some(call.failure(is_stored(), call.last_step().is_none_or(|step| self.is_masked(step))))
+            }
         };
         self.meter.calls.count_direct(CalledAction::of_work(work, &record.filter_name), failure);
+    }
+
+    /// Whether the node that ran the blocking `step` has masked its failure. One of release 0.6.0 does not.
+    fn is_masked(&self, step: &Activation) -> bool {
+        let is_own = |node: &RawJson| self.node_name() == Some(node);
+        self.groups.has_level(FeatureLevel::RELEASE_0_7) || step.annotations.get("node").is_none_or(is_own)
     }
 
     /// [`Self::end_without_run`] for a call that the statistics already have.

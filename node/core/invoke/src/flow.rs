@@ -7,8 +7,10 @@
 //! Source: apache/openwhisk `SequenceActions.scala`, `PrimitiveActions.scala`.
 
 mod conductor;
+mod connections;
 mod frame;
 mod outside;
+mod passed_error;
 mod redrive;
 pub(crate) mod retries;
 
@@ -33,8 +35,10 @@ use whisp_entities::{
 use self::conductor::Continuation;
 pub(crate) use self::{
     conductor::action_name,
+    connections::connecting_first_steps,
     frame::state_bytes,
     outside::OutsideNames,
+    passed_error::PassedError,
     redrive::{reopen, reroute_conductor},
 };
 use crate::job::{self, Job, by_same_caller, failure};
@@ -102,7 +106,9 @@ pub(crate) async fn begin(
     mode: Mode,
 ) -> Transition {
     let flow = Flow { top: frame::open(work, action), outer: Vec::new(), steps: 0, blocking: mode == Mode::Blocking };
-    let mut interpreter = Interpreter { entities, caller: work, flow, outside, mode, reused_id: None, failure: None };
+    let error = PassedError::default();
+    let mut interpreter =
+        Interpreter { entities, caller: work, flow, outside, error, mode, reused_id: None, failure: None };
     let first = interpreter.start(RawJson::checked(&work.arguments));
     interpreter.run(first).await
 }
@@ -122,6 +128,7 @@ pub(crate) async fn repeat(
     Interpreter {
         entities,
         caller: work,
+        error: PassedError::of_step(&flow, &work.arguments).unwrap_or_default(),
         flow,
         outside,
         mode: Mode::Accepted(policy),
@@ -153,7 +160,10 @@ pub(crate) async fn resume(
     let of_step = OutsideNames::take(&mut flow);
     // A conductor may pass its input on, whereas the result of a component is trusted.
     let outside = if awaits_conductor(&flow) { of_step } else { OutsideNames::default() };
-    let mut interpreter = Interpreter { entities, caller: work, flow, outside, mode, reused_id: None, failure: None };
+    let may_pass_error = record.response.status != ActivationStatus::Success || awaits_conductor(&flow);
+    let error = if may_pass_error { PassedError::of_record(record) } else { PassedError::default() };
+    let mut interpreter =
+        Interpreter { entities, caller: work, flow, outside, error, mode, reused_id: None, failure: None };
     let next = interpreter.receive(record.response.clone());
     interpreter.run(next).await
 }
@@ -258,6 +268,7 @@ struct Interpreter<'a> {
     caller: &'a AcceptedWork,
     flow: Flow,
     outside: OutsideNames,
+    error: PassedError,
     mode: Mode,
     /// The id of a step that is replaced, for the frame that takes its place. The previous attempt names it.
     reused_id: Option<ActivationId>,
@@ -307,12 +318,16 @@ impl Interpreter<'_> {
                                 Instruction::Return(response)
                             }
                             // A sequence fails, and a composition tells its conductor.
-                            response => self.receive(response),
+                            response => {
+                                self.error = response.result.as_ref().map(PassedError::of_flow).unwrap_or_default();
+                                self.receive(response)
+                            }
                         },
                     }
                 }
                 Instruction::Fail(response) => {
                     self.note_failure(&response);
+                    self.error = response.result.as_ref().map(PassedError::of_flow).unwrap_or_default();
                     Instruction::Return(response)
                 }
                 Instruction::Return(response) => {
@@ -355,6 +370,7 @@ impl Interpreter<'_> {
         let work = self.component(work, None);
         self.flow.steps += 1;
         self.outside.save(&mut self.flow);
+        self.error.save(&mut self.flow, &work.arguments);
         let job = Box::new(Job::new(work, Some(Arc::new(self.flow))));
         Transition { finished, next: Next::Step(NextStep { job, action }), failure: self.failure }
     }
@@ -443,7 +459,9 @@ impl Interpreter<'_> {
 
     /// Gives the conductor an error in place of a component's result.
     fn report(&mut self, error: &str) -> Instruction {
-        self.conduct(&RawJson::object([("error", &RawJson::string(error))]))
+        let result = RawJson::object([("error", &RawJson::string(error))]);
+        self.error = PassedError::of_flow(&result);
+        self.conduct(&result)
     }
 
     fn limit(&self) -> u32 {

@@ -28,7 +28,6 @@ pub(crate) use self::activations::{BlockingCall, OwnedWork};
 use crate::{
     FULL_PAUSE,
     context::Context,
-    job::pool_id,
     large_payloads::{KeyedBudget, MAX_ARGUMENTS},
 };
 
@@ -161,7 +160,7 @@ impl Forwarder {
 
     /// This node's load as it concerns `work`, without the accepted work for which no container has been requested.
     pub fn own_load(&self, work: &AcceptedWork, action: &ResolvedAction) -> NodeLoad {
-        self.node_load(self.context.pools.load_of(&pool_id(work, action)))
+        self.node_load(self.context.pools.load_of(&self.context.pool_id(work, action)))
     }
 
     /// Completes the load of the `pools` with the state of the node.
@@ -176,7 +175,7 @@ impl Forwarder {
 
     fn placement_request(&self, work: &AcceptedWork, action: &ResolvedAction) -> PlacementRequest {
         PlacementRequest {
-            pool_hash: pool_id(work, action).hash32(),
+            pool_hash: self.context.pool_id(work, action).hash32(),
             memory_mb: action.action.limits.memory_mb,
             has_followers: false,
             is_brief: self.is_brief(action),

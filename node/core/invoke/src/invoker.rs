@@ -12,7 +12,7 @@
 //! | `logs` | follow and search logs on all nodes |
 //! | `load_check` | initialize a function before it is stored |
 //! | `prefetch` | unpack new versions before their first call |
-//! | `purge` | flush or delete what this node holds of a namespace |
+//! | `purge` | flush, end or delete what this node holds of a namespace |
 //! | `serve`, `serve_streams` | run what peers forward |
 //! | `kinds`, `min_warm`, `workers` | background tasks for this node's kinds, warm containers and workers |
 
@@ -64,7 +64,7 @@ use whisp_cluster::{raft::Groups, sessions::recovery::Inbox};
 use whisp_containers::Pools;
 use whisp_entities::{
     Entities, EntityError,
-    auth::Authenticator,
+    auth::{AdmittedInput, Authenticator},
     resolved::{ActionType, ResolvedAction},
 };
 use whisp_transport::liveness::Members;
@@ -77,6 +77,7 @@ pub use self::{
     fire::{FireError, Firing},
     obsolete::ObsoleteContainers,
     prefetch::Prefetcher,
+    purge::NodePurges,
     redrive::RedriveError,
     restart::{ActionRestarts, Restarted},
     rules::{RuleOutcome, has_active_rule, parameters_json},
@@ -190,9 +191,10 @@ impl Invoker {
             loops::APP_LOGS.spawn(&background, (logs.clone(), groups.clone()), |(logs, groups)| logs.run(groups));
         }
         let context = Arc::new(Context {
-            meter: Meter::start(&groups, &entities, &background),
+            meter: Meter::start(&groups, &entities, &keys.generations(), &background),
             active: ActiveTable::default(),
             callers: ContainerChains::default(),
+            generations: keys.generations(),
             logs: app_logs,
             affected_pools: groups.changed_keys(crate::context::AffectedPools::by),
             node_name: std::sync::OnceLock::new(),
@@ -213,7 +215,8 @@ impl Invoker {
             draining,
         });
         let streams = Arc::new(OpenStreams::default());
-        let shortages = Arc::new(Shortages::new(context.pools.clone(), Arc::clone(&streams)));
+        let shortages =
+            Arc::new(Shortages::new(context.pools.clone(), context.generations.clone(), Arc::clone(&streams)));
         let scheduler = Arc::new(Scheduler::new(Arc::clone(&context), shortages));
         let launcher = Arc::new(Launcher::new(Arc::clone(&context)));
         let workers = Arc::new(Workers::new(Arc::clone(&scheduler), Arc::clone(&launcher)));
@@ -238,7 +241,7 @@ impl Invoker {
     #[doc(hidden)]
     pub fn invoke_admitted(
         &self,
-        invocation: Invocation,
+        invocation: AdmittedInput<Invocation>,
         permit: Option<Permit>,
     ) -> impl Future<Output = Result<Invoked, InvocationError>> {
         self.invoke_with_permit(invocation, permit, None)
@@ -249,7 +252,7 @@ impl Invoker {
     #[doc(hidden)]
     pub async fn invoke_web(
         &self,
-        invocation: Invocation,
+        invocation: AdmittedInput<Invocation>,
         permit: Option<Permit>,
         responder: Arc<dyn Responder>,
     ) -> Result<Answered, InvocationError> {
@@ -264,7 +267,7 @@ impl Invoker {
 
     async fn invoke_with_permit(
         &self,
-        invocation: Invocation,
+        invocation: AdmittedInput<Invocation>,
         permit: Option<Permit>,
         visitor: Option<Visitor>,
     ) -> Result<Invoked, InvocationError> {
@@ -281,7 +284,11 @@ impl Invoker {
     }
 
     /// Sends `invocation` down its path. Only a blocking call of a primitive action may open a stream.
-    async fn route(&self, invocation: Invocation, visitor: Option<Visitor>) -> Result<Invoked, InvocationError> {
+    async fn route(
+        &self,
+        invocation: AdmittedInput<Invocation>,
+        visitor: Option<Visitor>,
+    ) -> Result<Invoked, InvocationError> {
         let context = &self.0.context;
         let _under_way = context.enter()?;
         let deadline = invocation.blocking.map(|wait| Instant::now() + wait);
@@ -326,10 +333,16 @@ impl Invoker {
         Arc::new(if outlives_user { context.keys.namespace_identity(user) } else { user.clone() })
     }
 
+    /// Admits the arguments of an `invocation` that has not come through the API.
+    pub(crate) fn admit(&self, invocation: Invocation) -> AdmittedInput<Invocation> {
+        let arguments = self.0.context.keys.admit_json(invocation.arguments.clone());
+        arguments.map(|arguments| Invocation { arguments, ..invocation })
+    }
+
     /// Gives `invocation` its activation id.
-    fn new_work(&self, invocation: Invocation) -> (AcceptedWork, Arc<ResolvedAction>) {
+    fn new_work(&self, invocation: AdmittedInput<Invocation>) -> (AcceptedWork, Arc<ResolvedAction>) {
         let Invocation { identity, action, arguments, init_env, transaction_id, received_ms, extra_logging, .. } =
-            invocation;
+            invocation.into_inner();
         let work = AcceptedWork {
             activation_id: ActivationId::new(clock::unix_ms()),
             action: action.action.fqn(),

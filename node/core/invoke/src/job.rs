@@ -17,7 +17,7 @@ use whisp_containers::{
     PoolId, PoolSpec, Pools, Workload,
     queue::{Entry, Lane, Origin},
 };
-use whisp_entities::{Entities, EntityError, incarnation::Incarnation, resolved::ResolvedAction};
+use whisp_entities::{Entities, EntityError, auth::Generations, incarnation::Incarnation, resolved::ResolvedAction};
 
 use self::unmerged::Unmerged;
 use crate::{
@@ -229,14 +229,19 @@ pub(crate) fn unresolved(work: &AcceptedWork, name: FullyQualifiedName) -> Accep
 }
 
 /// The pool that runs `work`.
-pub(crate) fn pool_spec(pools: &Pools, work: &AcceptedWork, action: &ResolvedAction) -> PoolSpec {
+pub(crate) fn pool_spec(
+    pools: &Pools,
+    generations: &Generations,
+    work: &AcceptedWork,
+    action: &ResolvedAction,
+) -> PoolSpec {
     let image = match &action.action.exec {
         protocol::entity::Exec::Blackbox { image, .. } => {
             Some(action.image_descriptor.as_ref().unwrap_or(image).clone())
         }
         _ => None,
     };
-    let (id, kind, limits) = (pool_id(work, action), action.action.exec.kind(), &action.action.limits);
+    let (id, kind, limits) = (pool_id(generations, work, action), action.action.exec.kind(), &action.action.limits);
     let has_own_runtime =
         action.build.as_ref().is_some_and(|record| whisp_containers::built::has_own_runtime(record, kind));
     let slots = match id.workload {
@@ -262,11 +267,12 @@ pub(crate) fn transaction(work: &AcceptedWork) -> Transaction {
     Transaction { id: TransactionId(work.transaction_id.as_str().into()), extra_logging: work.extra_logging }
 }
 
-/// Containers are shared by one revision of an action, with the same stored init parameters, and one invoking namespace
-/// only.
-pub(crate) fn pool_id(work: &AcceptedWork, action: &ResolvedAction) -> PoolId {
+/// Containers are shared by one revision of an action, with the same stored init parameters, and one generation of
+/// one invoking namespace only.
+pub(crate) fn pool_id(generations: &Generations, work: &AcceptedWork, action: &ResolvedAction) -> PoolId {
     PoolId {
         namespace: work.namespace.clone(),
+        generation: generations.current(&work.namespace).number,
         action: action.action.fqn(),
         revision: action.revision.unpinned(),
         environment: api_key::pool_environment(action, &work.init_env),

@@ -42,6 +42,7 @@ pub(crate) use self::{
     cursor::Position,
     running::{RunningLog, RunningLogs},
     scan::{Scan, Scanned},
+    store::log_key,
 };
 
 /// The most lines of apps that one search or tail returns.

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `request` | validates options and inputs |
 //! | `plan` | decides the version, the caller and the parameters of a run |
+//! | `stored_parameters` | keeps the parameters of earlier runs from those who may not read them |
 //! | `limits` | reads the limits of a namespace's maps |
 //! | `document` | shows maps and results |
 //! | `waits` | finds out what a running map and its oldest items wait for |
@@ -13,6 +14,7 @@ pub mod document;
 mod limits;
 mod plan;
 pub mod request;
+mod stored_parameters;
 mod upkeep;
 mod waits;
 
@@ -41,7 +43,7 @@ use self::{
     document::{LimitsDocument, MapDocument},
     limits::MapLimitSource,
     plan::Planner,
-    request::{MapRequest, RerunRequest},
+    request::{MapRequest, RerunRequest, Upload},
     waits::NodeView,
 };
 use crate::{
@@ -96,11 +98,10 @@ impl Maps {
         let (groups, namespace) = (&self.context.groups, &requester.identity.namespace);
         let id = map::new_id(clock::unix_ms());
         let first = Box::new(self.planner.first_run(requester, id, &request).await?);
+        let inputs = request.inputs.map(|inputs| inputs.admit(&self.context.keys));
         let change = match groups.has_level(FeatureLevel::RELEASE_0_6) {
-            true => MapChange::Submit { first, inputs: request.inputs },
-            false => {
-                MapChange::Create { plan: Box::new(first.plan), parameters: first.parameters, inputs: request.inputs }
-            }
+            true => MapChange::Submit { first, inputs },
+            false => MapChange::Create { plan: Box::new(first.plan), parameters: first.parameters, inputs },
         };
         let create = op(namespace, id, change);
         match groups.propose_shard(groups.shard_of(namespace), with_key(create, id, key.as_ref())).await? {
@@ -109,9 +110,24 @@ impl Maps {
         }
     }
 
-    /// Uploads inputs, or starts the map.
     #[boxed]
-    pub async fn advance(
+    pub async fn upload(
+        &self,
+        namespace: &EntityName,
+        id: ActivationId,
+        upload: Upload,
+    ) -> Result<MapReport, EntityError> {
+        let inputs = upload.inputs.admit(&self.context.keys);
+        self.advance(namespace, id, MapChange::Append { from: upload.from, inputs }).await
+    }
+
+    /// Starts a map whose `total` inputs are uploaded.
+    #[boxed]
+    pub async fn start(&self, namespace: &EntityName, id: ActivationId, total: u32) -> Result<MapReport, EntityError> {
+        self.advance(namespace, id, MapChange::Start { total }).await
+    }
+
+    async fn advance(
         &self,
         namespace: &EntityName,
         id: ActivationId,

@@ -1,22 +1,24 @@
 //! Runs one activation on a leased container: `/init` if needed (`init`), then `/run`, both sent by `call`. After the
 //! response, `end` collects logs, releases the container and writes the record. `care` looks after the container
-//! between its calls.
+//! between its calls, and `error_secrets` masks a failure.
 
 mod call;
 mod care;
 mod end;
+pub(crate) mod error_secrets;
 mod forks;
 mod init;
 
 use std::{
     panic::AssertUnwindSafe,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use futures_util::FutureExt;
 use protocol::{
-    Activation, ActivationStatus, ByteSize, RawJson, action_proxy::Run, activation::Response, command::AcceptedWork,
-    entity::Parameter, error_cause, messages,
+    Activation, ActivationStatus, ByteSize, action_proxy::Run, activation::Response, command::AcceptedWork,
+    entity::Parameter, messages,
 };
 use whisp_base::clock;
 use whisp_containers::{
@@ -28,7 +30,11 @@ use whisp_containers::{
         proxy_client::{AnswerLimits, CallOutcome, Endpoint, Observed, ProxyConnection},
     },
 };
-use whisp_entities::{EntityError, encryption::UnlockError, resolved::ResolvedAction};
+use whisp_entities::{
+    EntityError,
+    encryption::UnlockError,
+    resolved::{ActionType, ResolvedAction},
+};
 
 use self::{call::call, init::Start};
 pub(crate) use self::{
@@ -36,14 +42,19 @@ pub(crate) use self::{
     init::{InitFailure, load, warm_up},
 };
 use crate::{
-    activations::record::{self, Times},
+    activations::{
+        large_result,
+        record::{self, Times},
+    },
     call_chain::CallChain,
     context::{ActiveGuard, Context},
     grants::Running,
     job::{Job, failure},
     lineage::Lineage,
+    logs::mask::mask_call_keys,
     shortage::{Shortages, no_container},
     stream::{Relay, Summary},
+    web,
 };
 
 const LOG_TARGET: &str = "node::invoke::run";
@@ -61,18 +72,41 @@ pub(crate) struct Ran {
     pub used: Used,
 }
 
+/// Who gets the result of a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Recipient {
+    /// A waiting caller gets all of it, whatever its record keeps.
+    Caller,
+    /// The record is its only copy.
+    Record,
+}
+
 impl Ran {
-    /// The record of `work`, without its logs, and the container that is still to be released.
-    pub fn into_record(self, context: &Context, work: &AcceptedWork, action: &ResolvedAction) -> (Activation, Used) {
+    /// The record of `job`, without its logs, and the container that is still to be released. Every run of a function
+    /// ends here, so this is where its failure is masked.
+    pub async fn into_record(
+        self,
+        context: &Context,
+        job: &Job,
+        action: &Arc<ResolvedAction>,
+        recipient: Recipient,
+    ) -> (Activation, Used) {
         let Self { response, times, mut used } = self;
-        let mut record = record::record(work, action, response, &times);
+        let mut record = record::record(&job.work, action, response, &times);
         let annotations = &mut record.annotations.0;
         annotations.extend(context.node_name().map(|name| Parameter::new("node", name.clone())));
         let peak =
             used.lease.as_ref().and_then(|lease| lease.vitals.as_ref()?.peak_memory(lease.was_quick(), Instant::now()));
         annotations.extend(peak.map(|bytes| Parameter::new("peakMemory", bytes.div_ceil(1 << 20))));
         let cause = used.findings.cause.take().filter(|_| record.response.status != ActivationStatus::Success);
-        annotations.extend(cause.map(|cause| Parameter::new(error_cause::ANNOTATION, RawJson::string(&cause))));
+        if recipient == Recipient::Record {
+            large_result::fail_if_unstorable(&mut record);
+        }
+        web::annotate_step(job.flow.as_deref(), &mut record);
+        // A conductor succeeds when it ends its composition with an error.
+        if record.response.status != ActivationStatus::Success || action.action_type == ActionType::Conductor {
+            error_secrets::attach(&mut record, cause, job, action, &context.entities).await;
+        }
         (record, used)
     }
 }
@@ -82,7 +116,7 @@ impl Ran {
 pub(crate) struct Findings {
     /// Set if the result's body was a stream.
     stream: Option<Summary>,
-    /// See [`error_cause`].
+    /// See [`protocol::error_cause`]. It may hold parameters and arguments.
     cause: Option<String>,
     /// Lines for the activation's log.
     notes: Vec<String>,
@@ -308,6 +342,7 @@ async fn attempt(
     }
 
     findings.is_starting = false;
+    mask_call_keys(lease, &context.keys, api_key.as_deref(), &arguments);
     let _running = Running::begin(lease, work);
     let run_began_ms = clock::unix_ms();
     tracing::debug!(

@@ -5,13 +5,13 @@ use protocol::{
     Activation, ActivationId, ActivationStatus, EntityName, FullyQualifiedName,
     cancel::{ActiveQuery, ActiveState},
     idempotency::Outcome,
-    messages,
+    incident::error_text,
     peer::leader::Which,
     retry::annotation::{ATTEMPT, NEXT_ATTEMPT, REDRIVE_OF, RETRY_OF},
+    rule_log,
     task::Task,
 };
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::Serialize;
 use whisp_base::task::boxed;
 use whisp_cluster::raft::ProposeError;
 use whisp_feeds::{
@@ -39,6 +39,9 @@ pub struct Run {
     end: Option<u64>,
     attempt: Option<u32>,
     pub error: Option<String>,
+    /// The error without the parameters and arguments that it quotes.
+    #[serde(skip)]
+    pub masked_error: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -55,22 +58,6 @@ enum RunState {
 pub struct OutdatedRun {
     id: ActivationId,
     is_waiting_retry: bool,
-}
-
-/// A line in the log of a trigger's record.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct RuleLine {
-    activation_id: Option<ActivationId>,
-    error: Option<String>,
-    rule: String,
-    action: String,
-}
-
-impl RuleLine {
-    fn is_inactive(&self) -> bool {
-        self.error == Some(messages::rule_inactive(&self.rule, &self.action))
-    }
 }
 
 pub struct ScheduleRuns {
@@ -115,13 +102,14 @@ impl ScheduleRuns {
             return Ok(Run::without_record(id, RunState::Unknown));
         };
         let mut runs = Vec::new();
-        for line in fire.logs.iter().filter_map(|line| serde_json::from_str::<RuleLine>(line).ok()) {
+        for line in rule_log::read(&fire.logs) {
             if let Some(id) = line.activation_id {
                 runs.push(self.of_activation(id).await?);
-            } else if !line.is_inactive() {
+            } else if line.is_refusal() {
                 let error =
                     Some(format!("The action /{} was not invoked. {}", line.action, line.error.unwrap_or_default()));
-                runs.push(Run { state: RunState::Attempt(TaskState::Failed), error, ..Run::ended(&fire) });
+                let state = RunState::Attempt(TaskState::Failed);
+                runs.push(Run { state, masked_error: error.clone(), error, ..Run::ended(&fire) });
             }
         }
         let worst = runs.into_iter().max_by_key(|run| run.state.severity());
@@ -191,7 +179,7 @@ impl ScheduleRuns {
 
 impl Run {
     fn without_record(id: ActivationId, state: RunState) -> Self {
-        Self { id, state, start: id.unix_ms(), end: None, attempt: None, error: None }
+        Self { id, state, start: id.unix_ms(), end: None, attempt: None, error: None, masked_error: None }
     }
 
     fn ended(record: &Activation) -> Self {
@@ -201,7 +189,8 @@ impl Run {
             start: record.start_ms,
             end: record.end_ms,
             attempt: annotated(record, ATTEMPT),
-            error: error_of(record),
+            error: error_of(record, error_text::unmasked),
+            masked_error: error_of(record, error_text::masked),
         }
     }
 }
@@ -218,10 +207,7 @@ impl RunState {
     }
 }
 
-fn error_of(record: &Activation) -> Option<String> {
-    let result = record.response.result.as_ref().filter(|_| record.response.status != ActivationStatus::Success)?;
-    let result: Value = result.read().ok()?;
-    let error = result.get("error")?;
-    let text = error.as_str().or(error["message"].as_str()).map_or_else(|| error.to_string(), str::to_owned);
+fn error_of(record: &Activation, text_of: fn(&Activation) -> Option<String>) -> Option<String> {
+    let text = Some(record).filter(|_| record.response.status != ActivationStatus::Success).and_then(text_of)?;
     Some(text.chars().take(MAX_ERROR_CHARACTERS).collect())
 }

@@ -16,7 +16,7 @@ use whisp_entities::resolved::ResolvedAction;
 use crate::{
     context::Context,
     forwarding::{Forwardable, Forwarder},
-    job::{Job, is_unchanged, pool_id},
+    job::{Job, is_unchanged},
     shortage::Shortages,
 };
 
@@ -53,7 +53,7 @@ impl Scheduler {
         let (context, pools) = (&self.context, &self.context.pools);
         let is_new_caller = entry.lane == Lane::Callers && !entry.is_returned;
         let may_join = is_new_caller && context.hosts(action).has_warm_path() && !context.is_draining();
-        let joined = may_join.then(|| pools.join_short_calls(&pool_id(work, action), entry)).flatten();
+        let joined = may_join.then(|| pools.join_short_calls(&context.pool_id(work, action), entry)).flatten();
         let queued = joined.unwrap_or_else(|| pools.enqueue(self.forwarder.queue_request(work, action, entry)));
         queued.wait(Some(deadline)).await
     }

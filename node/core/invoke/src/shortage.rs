@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use protocol::{ActivationId, ByteSize, FullyQualifiedName};
 use whisp_admin_api::{Audience, MemoryUsage};
 use whisp_containers::{AcquireError, PoolSpec, Pools, spec::WaitCause};
+use whisp_entities::auth::Generations;
 
 pub(crate) use self::response::no_container;
 pub use self::wait_reasons::WaitReasons;
@@ -146,6 +147,7 @@ impl Snapshot {
 /// Finds out why this node's pools wait or refuse.
 pub(crate) struct Shortages {
     pools: Pools,
+    generations: Generations,
     streams: Arc<OpenStreams>,
     snapshot: Mutex<Option<Arc<Snapshot>>>,
     latest: LatestShortage,
@@ -154,9 +156,10 @@ pub(crate) struct Shortages {
 }
 
 impl Shortages {
-    pub fn new(pools: Pools, streams: Arc<OpenStreams>) -> Self {
+    pub fn new(pools: Pools, generations: Generations, streams: Arc<OpenStreams>) -> Self {
         Self {
             pools,
+            generations,
             streams,
             snapshot: Mutex::default(),
             latest: LatestShortage::default(),

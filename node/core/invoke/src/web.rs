@@ -8,6 +8,7 @@ use protocol::{
     activation::Response,
     call_stats::{DELIBERATE_STATUS, HTTP_STATUS, WEB_ERROR},
     entity::Action,
+    flow::Flow,
     json::Members,
 };
 use serde::{Deserialize, Serialize};
@@ -97,9 +98,7 @@ impl HttpOutcome {
     /// Adds the status to `record`, and why its result was not sent, if so.
     pub(crate) fn annotate(self, record: &mut Activation) {
         record.annotations.set(HTTP_STATUS, u64::from(self.status));
-        if matches!(chosen_status(&record.response), Some(300..500)) {
-            record.annotations.set(DELIBERATE_STATUS, true);
-        }
+        mark_deliberate_status(record);
         // A flow begins with the outcome that it has if it is late.
         record.annotations.remove(WEB_ERROR);
         let Self { status, flaw: Some(reason) } = self else { return };
@@ -117,6 +116,20 @@ impl HttpOutcome {
         if status >= 500 && record.response.status == ActivationStatus::Success {
             record.response = Response::failure(ActivationStatus::ApplicationError, &text);
         }
+    }
+}
+
+/// Marks `record`, of a step or a nested flow in `flow`, if a visitor has called the flow and the record's error is a
+/// deliberate response. The outermost frame has an HTTP status from its start, and takes it to peers and to the shard.
+pub(crate) fn annotate_step(flow: Option<&Flow>, record: &mut Activation) {
+    if flow.is_some_and(|flow| flow.outermost().annotations.get(HTTP_STATUS).is_some()) {
+        mark_deliberate_status(record);
+    }
+}
+
+fn mark_deliberate_status(record: &mut Activation) {
+    if matches!(chosen_status(&record.response), Some(300..500)) {
+        record.annotations.set(DELIBERATE_STATUS, true);
     }
 }
 

@@ -25,13 +25,14 @@ use prometheus_client::{
 };
 use protocol::{
     EntityName, ShardId,
-    api_usage::{CallBatchId, CallTotals, LoggedResponse, MINUTE_MS, MINUTES_PER_DAY},
+    api_usage::{ApiCalls, CallBatchId, CallTotals, LoggedResponse, MINUTE_MS, MINUTES_PER_DAY},
     command::{ShardOp, ShardReply},
+    purge::PurgeMarker,
 };
 use tokio::{runtime::Handle, sync::watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use whisp_base::{background::loops, clock, metrics::list};
-use whisp_cluster::raft::Groups;
+use whisp_cluster::raft::{Groups, ProposeError};
 
 use self::pending::Pending;
 
@@ -39,6 +40,7 @@ const LOG_TARGET: &str = "node::gateway::usage";
 
 /// How long calls are collected before they are stored. A crash loses this much usage.
 const FLUSH_DELAY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long a stopping node waits for its last batches.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -64,6 +66,8 @@ struct Inner {
 #[derive(Default)]
 struct Buffer {
     calls: Pending,
+    /// The index that this node's `meta` had applied at each namespace's first call.
+    began_at: HashMap<EntityName, u64>,
     /// Dropped once these calls, and so all earlier ones, are stored.
     stored: watch::Sender<()>,
 }
@@ -99,6 +103,9 @@ impl Recorder {
             is_first = true;
             Buffer::default()
         });
+        if !of_shard.began_at.contains_key(namespace) {
+            of_shard.began_at.insert(namespace.clone(), inner.groups.store().meta().applied());
+        }
         let is_counted = of_shard.calls.add(namespace, response);
         drop(pending);
         if !is_counted {
@@ -135,10 +142,10 @@ impl Inner {
     async fn flush(&self, shard: ShardId) {
         loop {
             self.stopping.run_until_cancelled(tokio::time::sleep(FLUSH_DELAY)).await;
-            let Some(Buffer { calls: pending, stored: _stored }) = self.take(shard) else { return };
+            let Some(Buffer { calls: pending, began_at, stored: _stored }) = self.take(shard) else { return };
             for calls in pending.into_batches(|| self.next_id()) {
                 let count = calls.totals.iter().map(|(.., totals)| totals).map(CallTotals::calls).sum();
-                match self.groups.insist_shard(shard, ShardOp::AddApiCalls(Arc::new(calls))).await {
+                match self.commit(shard, calls, &began_at).await {
                     Ok(ShardReply::Accepted | ShardReply::Duplicate) => {}
                     outcome => {
                         tracing::warn!(target: LOG_TARGET, %shard, ?outcome, "failed to store API usage");
@@ -147,6 +154,33 @@ impl Inner {
                 }
             }
         }
+    }
+
+    /// Repeats the batch until its outcome is known. If this node is away meanwhile, a purge cannot wait for the batch, so
+    /// each attempt leaves out the namespaces that have been purged since their calls.
+    async fn commit(
+        &self,
+        shard: ShardId,
+        mut calls: ApiCalls,
+        began_at: &HashMap<EntityName, u64>,
+    ) -> Result<ShardReply, ProposeError> {
+        loop {
+            self.groups.learn_of_purges().await;
+            for (namespace, _) in began_at.iter().filter(|(namespace, index)| self.was_purged_after(namespace, **index))
+            {
+                calls.totals.retain(|(other, ..)| other != namespace);
+                calls.responses.retain(|(other, _)| other != namespace);
+            }
+            match self.groups.deliver_shard(shard, ShardOp::AddApiCalls(Arc::new(calls.clone()))).await {
+                Err(error) if error.may_pass() => tokio::time::sleep(RETRY_DELAY).await,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn was_purged_after(&self, namespace: &EntityName, index: u64) -> bool {
+        let marker = self.groups.document::<PurgeMarker>(namespace.as_str());
+        marker.is_ok_and(|marker| marker.is_some_and(|marker| index < marker.value.generation))
     }
 
     /// Takes the calls of `shard`. If there are none, removes its entry, so that the next call starts a new task.

@@ -134,6 +134,10 @@ impl Backend for Catalog {
         self.inner.overlaps_with_own_runtime(kind)
     }
 
+    fn unenforced_limits(&self) -> Option<String> {
+        self.inner.unenforced_limits()
+    }
+
     fn warnings(&self) -> Vec<String> {
         self.inner.warnings()
     }

@@ -93,6 +93,7 @@ fn function(number: usize, count: usize, random: &mut Random) -> Function {
         namespace: EntityName::new("guest").expect("a legal name"),
         action: FullyQualifiedName::parse(&format!("guest/{number}")).expect("a legal name"),
         revision: Revision(1),
+        generation: 0,
         environment: 0,
         workload: Workload::Function,
     };

@@ -16,6 +16,7 @@ use self::forks::Ancestry;
 pub use crate::compat::pools::Task;
 use crate::{
     backend::{Backend, Container, ContainerRequest, ContainerSpec, CreateError},
+    census::CensusEntry,
     held::{ContainerId, Idle, Share},
     queue::PoolHandle,
     runtime::{Endpoint, error_mask::ErrorMask, proxy_client::ProxyConnection},
@@ -64,6 +65,8 @@ pub struct Live {
     pub phase: Phase,
     /// Held until `/init` has succeeded, because the runtime takes CPU time until then.
     pub(crate) boot_permit: Option<DropGuard>,
+    /// Set by its first lease.
+    pub(crate) census_entry: Option<Arc<CensusEntry>>,
     /// The action's memory limit, while the container's may be lower.
     full_limit: Option<u64>,
     /// Set if the container is shared; `container` is then a handle to it.
@@ -108,6 +111,7 @@ impl Live {
             attachment: None,
             error_mask: None,
             boot_permit: None,
+            census_entry: None,
             full_limit: None,
             common: None,
             ancestry: Ancestry::None,
@@ -248,6 +252,7 @@ impl Share for Live {
             vitals,
             phase,
             boot_permit,
+            census_entry,
             full_limit,
             common,
             // Only containers with one slot fork.
@@ -268,6 +273,7 @@ impl Share for Live {
             vitals: vitals.clone(),
             phase,
             boot_permit,
+            census_entry: census_entry.clone(),
             full_limit,
             common: Some(common.clone()),
             ancestry: Ancestry::None,
@@ -285,6 +291,7 @@ impl Share for Live {
         self.start_took = self.start_took.max(other.start_took);
         self.attachment = self.attachment.or(other.attachment);
         self.error_mask = self.error_mask.or(other.error_mask);
+        self.census_entry = self.census_entry.or(other.census_entry);
         self.phase = self.phase.max(other.phase);
         if let (Some(common), Some(connection)) = (&self.common, other.connection) {
             common.leave_connection(connection);

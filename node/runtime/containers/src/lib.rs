@@ -29,6 +29,7 @@
 //! | `shrink` | lowering the memory limit of a paused container |
 //! | `shared` | a container that runs several activations at once |
 //! | `template` | the container of which a pool's others are forks |
+//! | `census` | the containers that have been used and still run |
 //! | `queue` | the queue of each action |
 //! | [`container`] | operating a live container |
 //! | [`placement`] | comparing this node with its peers |
@@ -43,6 +44,7 @@ pub mod app;
 pub mod backend;
 #[doc(hidden)]
 pub mod built;
+mod census;
 mod compat;
 pub mod config;
 pub mod container;

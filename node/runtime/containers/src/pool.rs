@@ -8,7 +8,7 @@
 //! | `effects` | performs what queues and admission have decided |
 //! | `destructions` | stops containers within their grace periods |
 //! | `monitor` | samples the containers in use |
-//! | `apps`, `reclaim`, `unpooled` | the requests of apps, of the disk's owner and of built-in actions |
+//! | `apps`, `reclaim`, `purge`, `unpooled` | the requests of apps, of the disk's owner, of a purge and of built-in actions |
 
 mod actor;
 mod apps;
@@ -17,6 +17,7 @@ mod destructions;
 mod effects;
 mod lease;
 mod monitor;
+mod purge;
 mod reclaim;
 mod unpooled;
 mod waiting;
@@ -46,6 +47,7 @@ pub use crate::compat::pools::Reply;
 use crate::{
     admission::{Admission, MemoryReport},
     backend::{Backend, CreateError},
+    census::Census,
     config::Limits,
     container::Live,
     metrics::PoolMetrics,
@@ -111,6 +113,7 @@ pub(crate) struct Inner {
     destructions: Destructions,
     addresses: SourceAddresses,
     templates: Templates,
+    census: Census,
     /// `None` if paused containers keep their limits.
     pub capacity: Option<Capacity>,
     /// One permit per unpooled container.
@@ -161,6 +164,7 @@ impl Pools {
         let inner = Inner {
             addresses: SourceAddresses::default(),
             templates: Templates::default(),
+            census: Census::default(),
             capacity,
             counters: Arc::clone(admission.counters()),
             admission: Mutex::new(admission),

@@ -10,6 +10,9 @@ use crate::workload::Workload;
 pub struct PoolId {
     /// The namespace that invokes, which need not be the action's own.
     pub namespace: EntityName,
+    /// Changes whenever that namespace loses its last user, so that no later user of the name gets these containers.
+    /// It is not part of [`Self::hash32`].
+    pub generation: u64,
     /// The action as stored, with its provider's path.
     pub action: FullyQualifiedName,
     pub revision: Revision,
@@ -147,6 +150,7 @@ mod tests {
             namespace,
             action,
             revision: Revision(7),
+            generation: 0,
             environment: 9,
             workload: Workload::Function,
         };

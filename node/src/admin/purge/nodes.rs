@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use whisp_base::task;
 use whisp_cluster::raft::ProposeError;
-use whisp_invoke::MemberAnswer;
+use whisp_invoke::{MemberAnswer, NodePurges};
 
 use super::require_no_user;
 use crate::admin::AdminState;
@@ -55,7 +55,7 @@ pub(super) async fn everywhere(
     asked.await.map_err(ProposeError::Fatal)
 }
 
-pub(crate) fn serve_peers(admin: &AdminState, runtime: &Handle) {
+pub(super) fn serve_peers(admin: &AdminState, runtime: &Handle) {
     let state = admin.clone();
     admin.nodes.groups.peers().serve(runtime, move |_, call| here(state.clone(), call));
 }
@@ -87,12 +87,18 @@ async fn flush(admin: &AdminState, namespace: &EntityName) -> Result<(), String>
 async fn remove(admin: &AdminState, namespace: EntityName) -> Result<(), String> {
     // The call may have been delayed.
     require_no_user(admin, &namespace).await.map_err(|error| error.to_string())?;
-    if let Some(apps) = &admin.apps {
-        apps.purge_stats(&namespace);
-    }
+    delete_statistics(admin, &namespace);
     let invoker = admin.nodes.invoker.clone();
     let removed = task::blocking(move || invoker.purge_app_logs(&namespace)).await;
     removed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+}
+
+/// Deletes the statistics of apps and the metric series of functions.
+pub(super) fn delete_statistics(admin: &AdminState, namespace: &EntityName) {
+    if let Some(apps) = &admin.apps {
+        apps.purge_stats(namespace);
+    }
+    NodePurges(&admin.nodes.invoker).delete_series(namespace);
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use whisp_gateway::hosts::{self, HostError};
 use whisp_invoke::activations::query::Activations;
 
 use super::{
+    containers, markers,
     nodes::{self, Step},
     require_no_user,
     survey::{self, COLLECTIONS, PLAIN_TABLES},
@@ -84,8 +85,13 @@ pub(super) async fn run(admin: &AdminState, namespace: &EntityName, who: &str) -
             return Ok(());
         }
     }
+    // Nothing can start a container any more. They go before the logs and the usage, to which they add until they end.
+    markers::write(admin, namespace).await?;
+    let ending = Instant::now();
+    containers::end(admin, namespace).await?;
+    let deadline = began + WORK_TIME + ending.elapsed();
     if groups.has_level(FeatureLevel::APPLICATIONS) {
-        remove_activity(admin, namespace, began + WORK_TIME).await?;
+        remove_activity(admin, namespace, deadline).await?;
     }
     Ok(())
 }

@@ -19,9 +19,10 @@ use whisp_base::{clock, task};
 use whisp_cluster::raft::ProposeError;
 use whisp_entities::{EntityError, quotas::WorkerQuota};
 use whisp_gateway::{domains, hosts};
-use whisp_invoke::activations::query::Activations;
+use whisp_invoke::{MemberAnswer, activations::query::Activations};
 
 use super::{
+    containers,
     nodes::{self, Counts, Step},
     unexpected,
 };
@@ -61,6 +62,9 @@ pub(super) struct Survey {
 
 pub(super) async fn everything(admin: &AdminState, namespace: &EntityName) -> Result<Leftovers, AdminError> {
     let mut survey = of_meta(admin, namespace).await?;
+    // They are counted before the flush, so that it includes whatever the ended ones have added.
+    let containers = survey.answers(Box::pin(containers::count(admin, namespace)).await?);
+    survey.removable("containers", containers.iter().sum());
     if admin.nodes.groups.has_level(FeatureLevel::APPLICATIONS) {
         Box::pin(survey.ask_nodes(admin, Step::Flush)).await?;
     }
@@ -202,16 +206,21 @@ impl Survey {
         Ok(())
     }
 
-    /// Returns the nodes' answers, and notes those that gave none.
     async fn ask_nodes(&mut self, admin: &AdminState, step: Step) -> Result<Vec<Counts>, ProposeError> {
+        let members = nodes::everywhere(admin, &self.leftovers.namespace, step).await?;
+        Ok(self.answers(members))
+    }
+
+    /// Returns the nodes' answers, and notes those that gave none.
+    fn answers<T>(&mut self, members: Vec<MemberAnswer<T>>) -> Vec<T> {
         let mut answers = Vec::new();
-        for member in nodes::everywhere(admin, &self.leftovers.namespace, step).await? {
+        for member in members {
             match member.answer {
                 Ok(counts) => answers.push(counts),
                 Err(reason) => drop(self.leftovers.missing_nodes.insert(member.name, reason)),
             }
         }
-        Ok(answers)
+        answers
     }
 
     /// False if there is only what an operator may have prepared for the namespace's first user.

@@ -59,10 +59,12 @@ async fn list(call: &Call, schedules: &Schedules, runs: &ScheduleRuns) -> Result
     Ok(respond::ok(&listed))
 }
 
-/// An error is part of a result, which viewers may not read.
+/// An error is part of a result, which viewers may not read. It can quote parameters, which need a deployer.
 fn visible(call: &Call, mut run: Run) -> Run {
-    if call.access.role < Role::Invoker {
-        run.error = None;
+    match call.access.role {
+        Role::Viewer => run.error = None,
+        Role::Invoker => run.error = run.masked_error.take(),
+        Role::Deployer | Role::Owner => {}
     }
     run
 }

@@ -9,8 +9,9 @@ pub enum Flaw {
     Status,
     #[error("`headers` is not an object")]
     Headers,
-    #[error("{0:.64} is not a valid header name")]
-    HeaderName(String),
+    /// The name is left out, because viewers read the text, and a misplaced value can be a credential.
+    #[error("a header name is empty or has a character that is not allowed, such as a space or a colon")]
+    HeaderName,
     #[error("the header {0:.64} is not a string, number, boolean or array of these, or has a control character")]
     HeaderValue(String),
     #[error("the headers exceed {0} bytes")]
@@ -32,7 +33,7 @@ impl Flaw {
             Self::NoObject
             | Self::Status
             | Self::Headers
-            | Self::HeaderName(_)
+            | Self::HeaderName
             | Self::HeaderValue(_)
             | Self::HeadersTooLarge(_) => "Response is not valid 'message/http'.",
             Self::ContentType => "Response did not specify a known content-type.",

@@ -102,7 +102,7 @@ impl Headers {
     fn parse(json: &str) -> Result<Self, Flaw> {
         let mut headers = Self::default();
         for (name, value) in Members::parse(json).map_err(|_| Flaw::Headers)?.iter() {
-            let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| Flaw::HeaderName(format!("{name:?}")))?;
+            let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| Flaw::HeaderName)?;
             match value.get() {
                 // The text, as parsing would round long numbers.
                 number if number.starts_with(|first: char| first == '-' || first.is_ascii_digit()) => {

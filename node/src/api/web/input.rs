@@ -17,6 +17,7 @@ use protocol::{
 };
 use whisp_entities::{
     arguments::{Arguments, ArgumentsError},
+    auth::{AdmittedInput, Authenticator},
     resolved::ResolvedAction,
 };
 use whisp_invoke::{media_type::MediaType, web::CONTEXT_ARGUMENTS};
@@ -98,7 +99,7 @@ impl Input<'_> {
     ///
     /// # Errors
     /// Malformed JSON, or a reserved or final name in the query or body. Neither applies in raw mode.
-    pub fn arguments(&self, target: &Target) -> Result<Arguments, ArgumentsError> {
+    pub fn arguments(&self, target: &Target, keys: &Authenticator) -> Result<AdmittedInput<Arguments>, ArgumentsError> {
         let content = match self.content {
             Content::Absent if !self.body.is_empty() => &Content::Unknown,
             content => content,
@@ -112,7 +113,7 @@ impl Input<'_> {
             self.write_parameters(&mut payload, content, &target.action)?;
         }
         // `final` restricts only the caller's parameters, not the context.
-        target.action.arguments_unchecked(&payload.finish())
+        keys.admit_text(&payload.finish()).try_map(|payload| target.action.arguments_unchecked(&payload))
     }
 
     fn write_context(&self, payload: &mut ObjectWriter, content: &Content) {

@@ -42,7 +42,7 @@ use actix_web::{
 use protocol::{ActivationId, ByteSize, ErrorCode, TransactionId, error::ErrorBody, level::Feature, messages};
 use whisp_entities::{
     arguments::{Arguments, ArgumentsError},
-    auth::{Caller, Role},
+    auth::{AdmittedInput, Caller, Role},
 };
 use whisp_invoke::{
     Answered, Invocation, InvocationError, Invoked,
@@ -186,7 +186,7 @@ impl WebCall<'_> {
             content: &content,
             body: received.as_ref().map_or(&[], |received| &received.bytes[..]),
         };
-        let arguments = input.arguments(target);
+        let arguments = input.arguments(target, &self.state.keys);
         // Free the body now: the call may wait for a minute.
         drop(received);
         let request = WebRequest { extension: url.extension, accept: media::ranges(self.request.headers()) };
@@ -260,7 +260,7 @@ impl WebCall<'_> {
     async fn invoke(
         &self,
         target: &Target,
-        arguments: Arguments,
+        arguments: AdmittedInput<Arguments>,
         responder: Arc<WebResponder>,
         permit: &mut Option<Permit>,
     ) -> Result<Answered, ApiError> {
@@ -280,7 +280,7 @@ impl WebCall<'_> {
             self.received_ms,
             Some(MAX_WAIT),
         );
-        let invocation = Invocation {
+        let invocation = arguments.map(|arguments| Invocation {
             identity: self.state.invoker.namespace_caller(&target.owner),
             action: target.action.clone(),
             arguments: arguments.run,
@@ -289,7 +289,7 @@ impl WebCall<'_> {
             transaction_id,
             received_ms: self.received_ms,
             extra_logging: extract::extra_logging(self.request),
-        };
+        });
         let answered = self.state.invoker.invoke_web(invocation, permit.take(), responder).await;
         answered.map_err(|error| match error {
             InvocationError::Overloaded | InvocationError::NoMemory(_) => ApiError::default_of(ErrorCode::Unavailable),

@@ -78,7 +78,7 @@ fn the_record_says_why_a_result_was_not_sent() {
         (typed("image/png", json!({"type": "Buffer", "data": [1]})), "must be a string or a stream"),
         (typed("png", json!("x")), "Content-Type is not of the form"),
         (json!({"statusCode": 99}), "`statusCode` is not"),
-        (json!({"headers": {"a b": "c"}}), r#""a b" is not a valid header name"#),
+        (json!({"headers": {"a b": "c"}}), "a header name is empty or has a character that is not allowed"),
         (json!({"headers": {"x-a": null}}), "the header x-a is not"),
         (json!({"headers": []}), "`headers` is not an object"),
     ] {

@@ -93,6 +93,17 @@ impl Groups {
         }
     }
 
+    /// The uuid of the key that the map runs for. `None` if there is no such map, and below level 7.
+    pub async fn map_caller(&self, namespace: &EntityName, id: ActivationId) -> Result<Option<String>, ProposeError> {
+        if !self.has_level(FeatureLevel::RELEASE_0_7) {
+            return Ok(None);
+        }
+        match self.query_maps(namespace, MapQuery::Caller(id)).await? {
+            MapAnswer::Caller(uuid) => Ok(uuid),
+            _ => Err(unexpected()),
+        }
+    }
+
     /// None below level 6.
     pub async fn running_maps(&self, namespace: &EntityName) -> Result<Vec<ActivationId>, ProposeError> {
         if !self.has_level(FeatureLevel::RELEASE_0_6) {

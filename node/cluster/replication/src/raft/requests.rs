@@ -298,6 +298,16 @@ impl Groups {
         self.has_lease() || self.up_to_date(within).await.is_ok()
     }
 
+    /// Catches up with the purges that this node may have missed, before it commits what it has buffered. It gives up after a
+    /// short time, because a shard must not depend on a leader of `meta`.
+    #[doc(hidden)]
+    pub async fn learn_of_purges(&self) {
+        const TIMEOUT: Duration = Duration::from_secs(2);
+        if self.has_level(protocol::level::FeatureLevel::RELEASE_0_7) {
+            self.knows_all(TIMEOUT).await;
+        }
+    }
+
     /// For how long this node has had no read lease. Unlike [`Self::fresh`], it causes no traffic.
     #[doc(hidden)]
     pub fn isolated_for(&self) -> Duration {

@@ -84,6 +84,7 @@ loops! {
     MAPS: Node "maps";
     KEY_USES: Node "key-uses";
     GATEWAY_USAGE: Node "gateway-usage";
+    PURGES: Node "purges";
     BACKUPS: Node "backups";
     CERTIFICATES: Node "certificates";
     CERTIFICATE_FILES: Node "certificate-files";

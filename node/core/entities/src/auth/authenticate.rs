@@ -163,6 +163,13 @@ impl Authenticator {
         Ok(Caller { identity: credential.identity, access: Access { role, is_withheld, account } })
     }
 
+    /// [`Self::verify`] for a key in an argument, which has the form `uuid:key`.
+    #[doc(hidden)]
+    pub fn holder_of(&self, credentials: &str, now_ms: u64) -> Option<Caller> {
+        let (uuid, key) = credentials.split_once(':')?;
+        self.verify(uuid, key, now_ms).ok()
+    }
+
     /// A second secret for the uuid of the key with `mac`, with at most the role of a deployer. It changes with the key.
     fn secret_for_actions(&self, mac: &[u8; 32]) -> String {
         hex::encode(self.key.mac(&format!("whisp key for actions {}", hex::encode(mac))))
@@ -187,6 +194,10 @@ impl Authenticator {
     #[doc(hidden)]
     pub fn owner(&self, namespace: &EntityName) -> Result<Option<Arc<Identity>>, AuthError> {
         self.directory.owner(namespace).map_err(|_| AuthError::Unavailable)
+    }
+
+    pub(super) fn shared_directory(&self) -> Arc<Directory> {
+        Arc::clone(&self.directory)
     }
 
     #[doc(hidden)]

@@ -8,15 +8,17 @@ use std::{
 
 use parking_lot::RwLock;
 use protocol::{
-    EntityName, Revision, codec,
+    EntityName, codec,
     command::{AcceptedWork, MetaKey},
     document::Table,
     identity::{Identity, Subject, UserDeletion},
 };
 use raft_store::{MetaChange, MetaReader, StoreError};
+use whisp_base::clock;
 
 use super::{
     Principal, Role, Standing,
+    generations::GenerationIndex,
     role_keys::index::{Index, NamedKey},
 };
 
@@ -36,12 +38,13 @@ struct State {
     named: Index,
     /// Blocked subjects, by name: an accepted activation may carry a key that no longer exists.
     blocked: HashSet<Arc<str>>,
+    /// The subject of each key of a blocked subject, by uuid.
+    suspended: HashMap<String, Arc<str>>,
     /// The identities of each subject in `credentials`.
     identities: HashMap<Arc<str>, Vec<Arc<Identity>>>,
     /// The identities in `credentials` by namespace and subject. Sorted, so that every node picks the same owner.
     owners: HashMap<EntityName, BTreeMap<Arc<str>, Arc<Identity>>>,
-    /// The revision at which a namespace most recently lost its last user.
-    generations: HashMap<EntityName, Revision>,
+    generations: GenerationIndex,
     /// A reload failed: what is here may be wrong.
     unusable: bool,
 }
@@ -99,7 +102,10 @@ impl Directory {
         // Most writes are about entities: do not take the lock for them.
         let relevant = |change: &&MetaChange| match change {
             MetaChange::Put { key, .. } | MetaChange::Deleted(key) => {
-                matches!(key, MetaKey::Subject(_) | MetaKey::Document(Table::ROLE_KEYS | Table::DELETED_USERS, _))
+                matches!(
+                    key,
+                    MetaKey::Subject(_) | MetaKey::Document(Table::ROLE_KEYS | Table::DELETED_USERS | Table::PURGES, _)
+                )
             }
             MetaChange::Reset => true,
             _ => false,
@@ -114,14 +120,20 @@ impl Directory {
                 MetaChange::Put { key: MetaKey::Subject(name), value, .. } => state.put_subject(name, value),
                 MetaChange::Deleted(MetaKey::Subject(name)) => state.remove_subject(name),
                 MetaChange::Put { key: MetaKey::Document(Table::DELETED_USERS, key), revision, .. } => {
-                    state.note_deletion(key, *revision)
+                    state.generations.put_deletion(key, *revision, clock::unix_ms())
+                }
+                MetaChange::Put { key: MetaKey::Document(Table::PURGES, key), value, .. } => {
+                    state.generations.put_marker(key, value)
                 }
                 MetaChange::Put { key: MetaKey::Document(Table::ROLE_KEYS, path), revision, value } => {
                     state.named.put(path, *revision, value)
                 }
                 MetaChange::Deleted(MetaKey::Document(Table::ROLE_KEYS, path)) => state.named.remove(path),
                 MetaChange::Reset => match read(&self.reader) {
-                    Ok(read) => *state = read,
+                    Ok(mut read) => {
+                        read.generations.keep_times(&state.generations, clock::unix_ms());
+                        *state = read;
+                    }
                     Err(error) => {
                         tracing::error!(
                             target: LOG_TARGET,
@@ -134,6 +146,12 @@ impl Directory {
                 _ => {}
             }
         }
+    }
+
+    /// Whether `uuid` is that of a blocked user's own key, or of a named key that such a user has created.
+    pub(super) fn is_suspended(&self, uuid: &str) -> bool {
+        let state = self.state.read();
+        state.suspended.contains_key(uuid) || state.named.get(uuid).is_some() && state.credential(uuid).is_none()
     }
 
     pub(super) fn is_blocked(&self, subject: &str) -> bool {
@@ -159,6 +177,10 @@ impl Directory {
     /// See [`Principal::Namespace`].
     pub(super) fn generation(&self, namespace: &EntityName) -> u64 {
         self.state.read().generation(namespace)
+    }
+
+    pub(super) fn with_generations<T>(&self, read: impl FnOnce(&GenerationIndex) -> T) -> T {
+        read(&self.state.read().generations)
     }
 
     /// `preferred` if that is an unblocked user of `namespace`, and otherwise the first one by name.
@@ -234,13 +256,7 @@ impl State {
     }
 
     fn generation(&self, namespace: &EntityName) -> u64 {
-        self.generations.get(namespace).map_or(0, |revision| revision.0)
-    }
-
-    fn note_deletion(&mut self, key: &str, revision: Revision) {
-        if let Some(namespace) = UserDeletion::emptied_namespace(key) {
-            self.generations.insert(namespace, revision);
-        }
+        self.generations.current(namespace).number
     }
 
     fn put_subject(&mut self, name: &str, value: &[u8]) {
@@ -257,6 +273,7 @@ impl State {
     fn add_subject(&mut self, subject: Subject) {
         let name: Arc<str> = subject.subject.as_str().into();
         if subject.blocked {
+            self.suspended.extend(subject.namespaces.into_iter().map(|key| (key.uuid, Arc::clone(&name))));
             self.blocked.insert(name);
             return;
         }
@@ -271,7 +288,9 @@ impl State {
     }
 
     fn remove_subject(&mut self, name: &str) {
-        self.blocked.remove(name);
+        if self.blocked.remove(name) {
+            self.suspended.retain(|_, subject| &**subject != name);
+        }
         for identity in self.identities.remove(name).unwrap_or_default() {
             self.credentials.remove(identity.uuid.as_str());
             if let Some(subjects) = self.owners.get_mut(&identity.namespace) {
@@ -295,7 +314,13 @@ fn read(reader: &MetaReader) -> Result<State, StoreError> {
         ControlFlow::Continue(())
     })?;
     reader.visit_documents(Table::DELETED_USERS, "", &mut |key, stored| {
-        state.note_deletion(&key, stored.revision);
+        // When an earlier process learned of the deletion is not stored, and the deletion's own time comes closest.
+        let deleted_ms = codec::decode(&stored.value).map_or(0, |deletion: UserDeletion| deletion.deleted_ms);
+        state.generations.put_deletion(&key, stored.revision, deleted_ms);
+        ControlFlow::Continue(())
+    })?;
+    reader.visit_documents(Table::PURGES, "", &mut |key, stored| {
+        state.generations.put_marker(&key, &stored.value);
         ControlFlow::Continue(())
     })?;
     Ok(state)

@@ -9,11 +9,13 @@
 
 mod actor;
 mod admin_tokens;
+mod admitted;
 mod authenticate;
 mod departure;
 mod directory;
 mod error;
 mod failures;
+mod generations;
 mod guest;
 mod holder;
 mod limit_review;
@@ -31,8 +33,10 @@ pub use whisp_cluster::data_key::{DataKey, DataKeyError};
 #[doc(hidden)]
 pub use self::{
     admin_tokens::{AdminTokenError, AdminTokens},
+    admitted::{AUTH_KEY, AdmittedInput, keys_in_forms, passed_keys},
     authenticate::Refusal,
     failures::{AddressCounts, FailedLogins},
+    generations::{Generation, Generations},
     holder::KeyHolder,
     limit_review::LimitReview,
     principal::{FeedAccess, Principal},

@@ -2,7 +2,6 @@
 
 #[doc(hidden)]
 pub mod dead_letters;
-pub(crate) mod error_secrets;
 pub(crate) mod large_result;
 pub mod metrics;
 #[doc(hidden)]

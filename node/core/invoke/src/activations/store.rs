@@ -30,6 +30,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use whisp_base::{background::loops, task};
 use whisp_cluster::raft::{Groups, ProposeError};
+use whisp_entities::auth::Generations;
 
 const LOG_TARGET: &str = "node::activations::store";
 
@@ -68,6 +69,7 @@ pub struct Records {
     /// Guards to drop once their outbox record is sent.
     until: Arc<Mutex<HashMap<ActivationId, Box<dyn Send>>>>,
     dropped: Counter,
+    generations: Option<Generations>,
 }
 
 /// The state of one shard's on-disk outbox.
@@ -111,7 +113,25 @@ impl Records {
             kept,
             until: Arc::default(),
             dropped: Counter::default(),
+            generations: None,
         }
+    }
+
+    /// Discards the records of blocking calls whose namespace has been purged since they started.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_generations(self, generations: Generations) -> Self {
+        Self { generations: Some(generations), ..self }
+    }
+
+    /// The shard itself rejects the late record of accepted work, which the purge has ended there.
+    fn is_purged(&self, record: &Activation, accepted: bool) -> bool {
+        let is_older = |generations: &Generations| record.start_ms < generations.oldest(&record.namespace).since_ms;
+        let is_purged = !accepted && self.generations.as_ref().is_some_and(is_older);
+        if is_purged {
+            tracing::info!(target: LOG_TARGET, activation_id = %record.activation_id, "discarding the record of a purged namespace");
+        }
+        is_purged
     }
 
     /// Counts records dropped for lack of space.
@@ -189,6 +209,9 @@ impl Records {
                 self.wait(permits(&record)).await
             }
         };
+        if self.is_purged(&record, promised) {
+            return;
+        }
         let place = (place, Box::new(until) as Box<dyn Send>);
         let Some(session) = self.groups.session() else { return };
         let shard = self.groups.shard_of(&record.namespace);
@@ -252,7 +275,7 @@ impl Records {
                 tokio::time::sleep(LAST_PATIENCE).await;
             };
             tokio::select! {
-                () = self.write_until_answered(shard, &finish) => {}
+                () = self.write_until_answered(shard, &finish, promised) => {}
                 () = gives_up => {
                     if self.keep(shard, &finish, promised, until).await.is_err() {
                         lost(&id, &ProposeError::Timeout);
@@ -265,9 +288,9 @@ impl Records {
     }
 
     /// Writes a record that does not fit into the outbox.
-    async fn write_until_answered(&self, shard: ShardId, finish: &Finish) {
+    async fn write_until_answered(&self, shard: ShardId, finish: &Finish, accepted: bool) {
         let id = &finish.record.activation_id;
-        loop {
+        while !self.is_purged(&finish.record, accepted) {
             match self.write(shard, finish).await {
                 Err(error) if error.may_pass() => {}
                 // The next session sends it.
@@ -425,18 +448,25 @@ impl Records {
         let store = self.groups.store().clone();
         let kept = task::blocking(move || {
             // Records of accepted activations go first.
-            let mut kept = store.kept_for_later(shard, true, SEND_BATCH)?;
-            kept.extend(store.kept_for_later(shard, false, SEND_BATCH)?);
+            let mut kept = Vec::new();
+            for accepted in [true, false] {
+                kept.extend(store.kept_for_later(shard, accepted, SEND_BATCH)?.into_iter().map(|it| (it, accepted)));
+            }
             Ok::<_, StoreError>(kept)
         });
         let kept = kept.await.map_err(|_| ProposeError::Stopped)??;
         let count = kept.len();
-        let sent = kept.into_iter().map(|finish| async move {
+        if kept.iter().any(|(_, accepted)| !accepted) {
+            self.groups.learn_of_purges().await;
+        }
+        let sent = kept.into_iter().map(|(finish, accepted)| async move {
             let id = finish.record.activation_id;
-            match self.write(shard, &finish).await? {
-                // The next session sends it.
-                ShardReply::SessionFenced if finish.store => return Err(ProposeError::Stopped.into()),
-                reply => note(&id, &reply),
+            if !self.is_purged(&finish.record, accepted) {
+                match self.write(shard, &finish).await? {
+                    // The next session sends it.
+                    ShardReply::SessionFenced if finish.store => return Err(ProposeError::Stopped.into()),
+                    reply => note(&id, &reply),
+                }
             }
             self.groups.store().sent(shard, &id)?;
             self.until.lock().remove(&id);

@@ -30,7 +30,7 @@ use super::{
 use crate::{
     api_key,
     forwarding::{Forwardable, PeerReply, is_over, support::Attempts},
-    job::{entry_of, pool_spec},
+    job::entry_of,
     launch::start_timeout,
     scheduler::Scheduled,
 };
@@ -85,6 +85,7 @@ impl Target {
     pub(super) fn pool_id(&self) -> PoolId {
         PoolId {
             namespace: self.owner.namespace.clone(),
+            generation: self.generation,
             action: self.action.action.fqn(),
             revision: self.action.revision.unpinned(),
             environment: api_key::pool_environment(&self.action, &self.init_env),
@@ -237,7 +238,7 @@ impl Apps {
             return Ok(lease);
         }
         let work = target.work();
-        let acquired = pools.lease_here(pool_spec(pools, &work, &target.action), hosts.terms(), Some(deadline));
+        let acquired = pools.lease_here(self.0.context.pool_spec(&work, &target.action), hosts.terms(), Some(deadline));
         self.reporting_wait(target, acquired).await
     }
 
@@ -373,7 +374,7 @@ impl Forwardable<Result<Tunnel, Failure>> for AppRequest<'_> {
 }
 
 fn no_container(apps: &Apps, target: &Target, error: AcquireError) -> Failure {
-    let spec = pool_spec(&apps.0.context.pools, &target.work(), &target.action);
+    let spec = apps.0.context.pool_spec(&target.work(), &target.action);
     if let Some(shortage) = apps.0.scheduler.shortages.memory_refusal(&spec, &error) {
         return Failure::unavailable(shortage.explain("The app", Audience::Tenant(&target.owner.namespace)));
     }

@@ -6,7 +6,7 @@ use protocol::FullyQualifiedName;
 use tokio::time::Instant;
 
 use super::{Admission, Apps, Failure, FailureKind, Location, Target, sticky::StreamPlacement};
-use crate::{job::pool_id, launch::replaced::is_replaced};
+use crate::launch::replaced::is_replaced;
 
 /// How often a stream checks whether it must end.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -104,7 +104,7 @@ impl Apps {
 
     /// Whether new requests no longer reach the servers of `target`.
     async fn is_superseded(&self, target: &Target) -> bool {
-        is_replaced(&self.0.context, &pool_id(&target.work(), &target.action)).await
+        is_replaced(&self.0.context, &target.pool_id()).await
     }
 }
 

@@ -30,7 +30,7 @@ use crate::{
         OwnedWork,
         support::{self, Attempts, Support},
     },
-    job::{Job, never_ran, pool_id, transaction},
+    job::{Job, never_ran, transaction},
     scheduler::Scheduled,
     shortage::no_container,
     start::{self, Facts, Verdict},
@@ -101,7 +101,9 @@ impl Backlog {
         let lane = if waiting.attempt > 0 && !holds_key(&job) { Lane::Recovered } else { Lane::Accepted };
         let entry = accepted_entry(&job, waiting, lane, Origin::Peer);
         let held = match self.scheduler.wait(&job.work, &action, entry, deadline).await {
-            Assignment::Container(lease) => ReservedContainer { pool: pool_id(&job.work, &action), lease },
+            Assignment::Container(lease) => {
+                ReservedContainer { pool: self.context.pool_of(&lease, &job.work, &action), lease }
+            }
             // An owner that does not run the action cannot reproduce the failure, and would offer the work forever.
             Assignment::Refused(error) if owner.is_some_and(|owner| self.context.hosts(&action).exclude(owner)) => {
                 let Some(response) = no_container(&self.scheduler.shortages, &job.work, &action, &error) else {
@@ -180,7 +182,10 @@ impl Dispatcher {
             let event = match effect {
                 Effect::Decide => self.decide().await,
                 Effect::Place(action) => {
-                    let answer = self.answer.take().filter(|answer| answer.pool == pool_id(&self.job.work, &action));
+                    let answer = self
+                        .answer
+                        .take()
+                        .filter(|answer| answer.pool == self.backlog.context.pool_id(&self.job.work, &action));
                     let is_returned = answer.is_some();
                     match Box::pin(self.follow(&action, answer)).await {
                         Some(event) => event,
@@ -240,7 +245,8 @@ impl Dispatcher {
             release(self.held.take());
             return Event::Decided { verdict, has_container: false };
         };
-        let has_container = self.held.as_ref().is_some_and(|held| held.pool == pool_id(&self.job.work, action));
+        let has_container =
+            self.held.as_ref().is_some_and(|held| held.pool == self.backlog.context.pool_id(&self.job.work, action));
         if let Some(held) = self.held.as_ref().filter(|_| !has_container) {
             held.lease.report_outdated();
         }
@@ -289,7 +295,7 @@ impl Dispatcher {
         let work = &self.job.work;
         match acquired.map_err(|error| no_container(&self.backlog.scheduler.shortages, work, action, &error)) {
             Ok(lease) => {
-                self.held = Some(ReservedContainer { pool: pool_id(work, action), lease });
+                self.held = Some(ReservedContainer { pool: self.backlog.context.pool_of(&lease, work, action), lease });
                 Event::Waited
             }
             // The failure of a version that has been replaced, such as an aborted candidate, is not this work's.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use protocol::{Activation, ActivationStatus, task};
 use whisp_containers::{Lease, PoolId};
-use whisp_entities::resolved::{ActionType, ResolvedAction};
+use whisp_entities::resolved::ResolvedAction;
 
 use super::{
     Backlog, Session,
@@ -14,10 +14,9 @@ use super::{
     successor::OrderedSuccessor,
 };
 use crate::{
-    activations::{error_secrets, large_result},
     job::{Job, transaction},
     lineage::Lineage,
-    run::{self, Ending, Used},
+    run::{self, Ending, Recipient, Used, error_secrets},
     start::{Rejection, Visibility},
     tasks,
     telemetry::in_transaction,
@@ -55,7 +54,9 @@ impl Backlog {
             let ReservedContainer { pool, lease } = held;
             let (mut record, used) = match &job.task {
                 Some(task) => {
-                    (tasks::run(&self.launcher, &self.tasks, &job, task, &action, lease).await, Used::NOTHING)
+                    let mut record = tasks::run(&self.launcher, &self.tasks, &job, task, &action, lease).await;
+                    error_secrets::attach(&mut record, None, &job, &action, &self.context.entities).await;
+                    (record, Used::NOTHING)
                 }
                 None => {
                     let ran = tokio::select! {
@@ -63,18 +64,11 @@ impl Backlog {
                         ran = run::run(&self.context, &self.scheduler.shortages, &job, &action, lease) => ran,
                         never = items::cancel_when_stopped(&self.context, &job) => match never {},
                     };
-                    ran.into_record(&self.context, &job.work, &action)
+                    ran.into_record(&self.context, &job, &action, Recipient::Record).await
                 }
             };
-            large_result::fail_if_unstorable(&mut record);
             if used.has_failed_to_start() {
                 items::mark_failed_start(self, &job, Some(&action), &mut record);
-            }
-            let may_fail =
-                record.response.status != ActivationStatus::Success || action.action_type == ActionType::Conductor;
-            // An item makes no incident.
-            if may_fail && !items::is_item_or_step(&job) {
-                error_secrets::mark(&mut record, &job.work.arguments, &action, self.context.entities.keyring()).await;
             }
             let ended = Ended { record, visibility: Visibility::Normal, used };
             self.end_run(job, ended, pool, claim, &session).await;

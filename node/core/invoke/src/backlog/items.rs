@@ -9,7 +9,9 @@ use std::{
 use protocol::{
     Activation, ActivationId, ActivationStatus, RawJson,
     command::AcceptedWork,
+    error_cause,
     flow::{Awaiting, Flow, Progress},
+    incident::{error_text, shorten},
     level::FeatureLevel,
     map::{ENDS_MAP, FAILED_TO_START, RETURNED, is_map, share::ItemRates},
     messages,
@@ -141,6 +143,13 @@ pub(super) fn mark_failed_start(
     let takers = live.iter().filter(|peer| peer.load.takes_work());
     let other_hosts = action.map_or(0, |action| context.hosts(action).among(takers).len());
     record.annotations.set(FAILED_TO_START, 1 + other_hosts as u64);
+    // Without a cause, the map's status would show viewers the error itself.
+    if error_cause::of(record).is_none()
+        && record.annotations.get(error_text::SECRETS_IN_ERROR).is_some()
+        && let Some(masked) = error_text::masked(record)
+    {
+        record.annotations.set(error_cause::ANNOTATION, RawJson::string(&shorten(&masked, error_cause::MAX_BYTES)));
+    }
     backlog.start_cooldowns.begin(map);
 }
 

@@ -18,7 +18,7 @@ use whisp_containers::{
 use whisp_entities::resolved::{ActionType, ResolvedAction};
 
 use super::{Backlog, OwnedActivation, dispatch::QueueAnswer, items};
-use crate::job::{Job, action_of, entry_of, pool_id};
+use crate::job::{Job, action_of, entry_of};
 
 /// A container that accepted work holds until it runs.
 pub(crate) struct ReservedContainer {
@@ -103,7 +103,7 @@ impl Backlog {
         if context.is_draining() || context.space().was_short() {
             return None;
         }
-        let pool = pool_id(work, action);
+        let pool = context.pool_id(work, action);
         Some(ReservedContainer { lease: context.hosts(action).lease_warm(&pool, lane)?, pool })
     }
 

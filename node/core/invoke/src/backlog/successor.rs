@@ -20,10 +20,7 @@ use super::{
     payload::Loaded,
     queueing::{ReservedContainer, release},
 };
-use crate::{
-    job::pool_id,
-    start::{self, Facts, Verdict},
-};
+use crate::start::{self, Facts, Verdict};
 
 /// The predecessor's record waits at most this long for reads that are not cached.
 const READ_TIMEOUT: Duration = Duration::from_millis(2);
@@ -51,7 +48,7 @@ impl OrderedSuccessor {
         };
         let (facts, mut loaded) = tokio::time::timeout(READ_TIMEOUT, read).await.ok()??;
         let Verdict::Run(action) = start::decide(&mut loaded.job, facts) else { return None };
-        let fits = pool_id(&loaded.job.work, &action) == *container;
+        let fits = context.pool_id(&loaded.job.work, &action) == *container;
         fits.then(|| Box::new(Self { waiting, loaded, predecessor_ended: CancellationToken::new() }))
     }
 

@@ -6,6 +6,7 @@
 
 use std::{
     collections::HashMap,
+    ops::RangeInclusive,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -155,11 +156,16 @@ impl ActiveTable {
         found
     }
 
-    /// The logs of the activations of `namespace` that `selection` names and that started by `started_by_ms`.
-    pub fn logs(&self, namespace: &EntityName, selection: &Selection, started_by_ms: u64) -> Vec<Arc<RunningLog>> {
+    /// The logs of the activations of `namespace` that `selection` names and that started within `started_ms`.
+    pub fn logs(
+        &self,
+        namespace: &EntityName,
+        selection: &Selection,
+        started_ms: RangeInclusive<u64>,
+    ) -> Vec<Arc<RunningLog>> {
         let is_selected = |entry: &&Arc<Entry>| {
             entry.namespace == *namespace
-                && entry.start_ms.load(Ordering::Relaxed) <= started_by_ms
+                && started_ms.contains(&entry.start_ms.load(Ordering::Relaxed))
                 && selection.name.as_deref().is_none_or(|name| *entry.current.name == *name)
                 && selection.activation.is_none_or(|id| entry.current.id == id || entry.root.id == id)
         };
@@ -183,6 +189,15 @@ impl ActiveTable {
             found = true;
         }
         found
+    }
+
+    /// Signals the running activations that started before the time that `cutoff_ms` returns for their namespace.
+    pub fn cancel_started_before(&self, cutoff_ms: impl Fn(&EntityName) -> u64) {
+        let is_older =
+            |entry: &&Arc<Entry>| (1..cutoff_ms(&entry.namespace)).contains(&entry.start_ms.load(Ordering::Relaxed));
+        for stripe in &self.0 {
+            stripe.0.lock().entries.iter().filter(is_older).for_each(|entry| entry.cancellation.cancel());
+        }
     }
 
     /// Signals every activation, including those that arrive later.

@@ -9,12 +9,21 @@ use whisp_transport::peers::PeerError;
 
 use super::Context;
 
+const UNSERVED: &str = "is starting or runs an older version";
+
 #[doc(hidden)]
 pub struct MemberAnswer<T> {
     pub node: NodeId,
     pub name: String,
     /// The error continues "Node 'name' ".
     pub answer: Result<T, String>,
+}
+
+impl<T> MemberAnswer<T> {
+    /// Whether the node was reached, but does not know the call.
+    pub fn is_unserved(&self) -> bool {
+        self.answer.as_ref().is_err_and(|reason| reason == UNSERVED)
+    }
 }
 
 impl Context {
@@ -38,7 +47,7 @@ impl Context {
                 tokio::time::timeout(timeout, here(call(node))).await.map_err(|_| silent)
             } else if live.contains(&node) {
                 groups.peers().call(node, &call(node), timeout).await.map_err(|error| match error {
-                    PeerError::Unserved(_) => "is starting or runs an older version".to_owned(),
+                    PeerError::Unserved(_) => UNSERVED.to_owned(),
                     _ => silent,
                 })
             } else {

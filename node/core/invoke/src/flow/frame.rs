@@ -18,8 +18,8 @@ use whisp_entities::{
     retry_policy,
 };
 
-use super::outside;
-use crate::{activations::record::caused_by, job::failure};
+use super::{outside, passed_error};
+use crate::{activations::record::caused_by, job::failure, web};
 
 /// The frame of `work`, an invocation of the sequence or conductor `action`.
 pub(super) fn open(work: &AcceptedWork, action: &ResolvedAction) -> Frame {
@@ -73,6 +73,7 @@ pub(super) fn open(work: &AcceptedWork, action: &ResolvedAction) -> Frame {
 pub(super) fn close(frame: Frame, response: Response) -> Activation {
     let mut record = frame.record;
     record.annotations.remove(outside::ANNOTATION);
+    record.annotations.remove(passed_error::ANNOTATION);
     if let Some(memory_mb) = frame.max_memory_mb {
         record.annotations.set("limits", limits_annotation(&ActionLimits { memory_mb, ..frame.limits }));
     }
@@ -87,7 +88,9 @@ pub(super) fn pop(flow: &mut Flow, response: &Response) -> Option<Activation> {
     let ended = std::mem::replace(&mut flow.top, parent);
     flow.top.max_memory_mb = flow.top.max_memory_mb.max(ended.max_memory_mb);
     add_duration(&mut flow.top, &ended.record);
-    Some(close(ended, response.clone()))
+    let mut record = close(ended, response.clone());
+    web::annotate_step(Some(flow), &mut record);
+    Some(record)
 }
 
 pub(super) fn add_duration(frame: &mut Frame, component: &Activation) {

@@ -13,7 +13,7 @@ use whisp_containers::{
 use whisp_entities::resolved::ResolvedAction;
 
 use super::{Forwarder, peer_load};
-use crate::job::{action_of, pool_id, pool_spec, without_arguments};
+use crate::job::{action_of, without_arguments};
 
 struct PoolRouter {
     /// Weak, because the forwarder's pools hold this.
@@ -26,7 +26,7 @@ struct PoolRouter {
 impl Forwarder {
     /// The request that queues `work` as `entry`, with a router for its pool.
     pub fn queue_request(self: &Arc<Self>, work: &AcceptedWork, action: &Arc<ResolvedAction>, entry: Entry) -> Request {
-        let spec = pool_spec(&self.context.pools, work, action);
+        let spec = self.context.pool_spec(work, action);
         let (forwarder, workload) = (Arc::downgrade(self), spec.id.workload);
         let router = PoolRouter { forwarder, work: without_arguments(work), action: Arc::clone(action), workload };
         Request { spec, terms: self.context.hosts(action).terms(), entry, router: Some(Arc::new(router)) }
@@ -95,6 +95,7 @@ impl Router for PoolRouter {
                 .await
                 .unwrap_or_else(|_| Some(Arc::clone(&self.action)))?,
         };
-        (pool_id(&self.work, &current) == pool_id(&self.work, &self.action)).then(|| context.hosts(&current).terms())
+        (context.pool_id(&self.work, &current) == context.pool_id(&self.work, &self.action))
+            .then(|| context.hosts(&current).terms())
     }
 }

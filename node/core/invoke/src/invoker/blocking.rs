@@ -24,20 +24,19 @@ use whisp_entities::resolved::ResolvedAction;
 use super::Invoker;
 use crate::{
     InvocationError, Invoked,
-    activations::large_result,
     context::{ActiveGuard, DetachOnDrop},
     flow::retries::{Unconfirmed, mark_unconfirmed},
     forwarding::{
         BlockingCall, is_over,
         support::{Attempts, Support, unplaceable, unsupported},
     },
-    job::{Job, entry_of, failure, never_ran, pool_id, pool_spec},
-    run::{self, Ending, Ran},
+    job::{Job, entry_of, failure, never_ran},
+    run::{self, Ending, Ran, Recipient},
     scheduler::Scheduled,
     shortage::no_container,
     start::{self, Facts, Verdict, Visibility},
     telemetry::in_this_transaction,
-    usage::{EndedCall, maskable},
+    usage::EndedCall,
     web::HttpOutcome,
 };
 
@@ -162,7 +161,7 @@ impl Invoker {
         };
         let may_stay = !anywhere || !self.0.scheduler.forwarder.prefers_peer(&job.work, &action);
         let warm = if may_stay {
-            context.hosts(&action).lease_warm(&pool_id(&job.work, &action), Lane::Callers)
+            context.hosts(&action).lease_warm(&context.pool_id(&job.work, &action), Lane::Callers)
         } else {
             None
         };
@@ -180,19 +179,13 @@ impl Invoker {
         };
 
         let (ran, acceptance, at_deadline) = self.run_until(&job, &action, lease, deadline, early).await;
-        let (mut record, used) = ran.into_record(context, &job.work, &action);
-        if !matches!(acceptance, Acceptance::None) {
-            large_result::fail_if_unstorable(&mut record);
-        }
+        let recipient = if matches!(acceptance, Acceptance::None) { Recipient::Caller } else { Recipient::Record };
+        let (record, used) = ran.into_record(context, &job, &action, recipient).await;
         let record = Arc::new(job.with_http_status(record, at_deadline));
         let store = context.stores(context.config.store_blocking, &job.work, &record);
         context.meter.calls.count(&record);
-        if matches!(acceptance, Acceptance::None) {
-            let arguments = maskable(job.work.arguments.as_str());
-            context.count_direct(
-                &job.work,
-                &EndedCall { record: &record, failed_step: None, action: Some(&action), arguments },
-            );
+        if recipient == Recipient::Caller {
+            context.count_direct(&job.work, &EndedCall { record: &record, action: Some(&action), flow: None });
         }
         // Respond first; logs, record and container are handled in the background.
         let invoker = self.clone();
@@ -282,9 +275,9 @@ impl Invoker {
                 Scheduled::Here(Err(error)) => return Err(self.without_container(job, action, error, anywhere)),
             };
             // Peers refuse a revision that was replaced after the call arrived.
-            let (pool, facts) = (pool_id(&job.work, action), Box::pin(Facts::read(context, job)).await);
+            let (pool, facts) = (context.pool_id(&job.work, action), Box::pin(Facts::read(context, job)).await);
             let decided = self.decide(job, facts).map(|current| *action = current);
-            let is_same_pool = decided.is_ok() && pool == pool_id(&job.work, action);
+            let is_same_pool = decided.is_ok() && pool == context.pool_id(&job.work, action);
             match lease {
                 Some(lease) if is_same_pool => return Ok(lease),
                 Some(lease) => lease.release(),
@@ -313,7 +306,7 @@ impl Invoker {
     fn without_container(&self, job: &Job, action: &ResolvedAction, error: AcquireError, is_own_call: bool) -> NotHere {
         let (context, shortages) = (&self.0.context, &self.0.scheduler.shortages);
         if is_own_call && matches!(error, AcquireError::Deadline) {
-            if let Some(shortage) = shortages.memory_refusal(&pool_spec(&context.pools, &job.work, action), &error) {
+            if let Some(shortage) = shortages.memory_refusal(&context.pool_spec(&job.work, action), &error) {
                 shortages.add_timeout(job.work.activation_id, shortage);
             }
             return NotHere::Accept;
@@ -326,7 +319,7 @@ impl Invoker {
 
     fn refusal(&self, job: &Job, action: &ResolvedAction, error: AcquireError) -> InvocationError {
         let (context, shortages) = (&self.0.context, &self.0.scheduler.shortages);
-        match shortages.memory_refusal(&pool_spec(&context.pools, &job.work, action), &error) {
+        match shortages.memory_refusal(&context.pool_spec(&job.work, action), &error) {
             Some(shortage) => {
                 InvocationError::NoMemory(shortage.explain("The action", Audience::Tenant(&job.work.namespace)))
             }

@@ -12,7 +12,7 @@ use protocol::{
     messages,
 };
 use whisp_base::{clock, task::boxed};
-use whisp_entities::auth::Role;
+use whisp_entities::auth::{Authenticator, Role};
 use whisp_entities::{EntityError, arguments::rule_payload, secrets::SecretName};
 use whisp_feeds::{
     Unavailable,
@@ -52,8 +52,7 @@ impl Host for FeedHost {
     }
 
     fn deployer(&self, credentials: &str, namespace: &EntityName) -> Option<String> {
-        let (uuid, key) = credentials.split_once(':')?;
-        let caller = self.0.0.context.keys.verify(uuid, key, clock::unix_ms()).ok()?;
+        let caller = self.0.0.context.keys.holder_of(credentials, clock::unix_ms())?;
         let may_deploy = caller.access.role >= Role::Deployer && caller.identity.namespace == *namespace;
         may_deploy.then(|| caller.identity.subject.clone())
     }
@@ -158,7 +157,9 @@ impl Invoker {
         let invocations = template.rules.iter().filter(|(_, rule)| matches!(rule, RuleOutcome::Invoke(_))).count();
         let (allowed, is_active) = (self.0.context.config.backlog_limit, has_active_rule(&trigger));
         let room = allowed.saturating_sub(backlog) as usize;
-        let max_fires = room.div_ceil(invocations.max(1)).min(self.fires_per_entry(&template, events));
+        // A failed event has a log line for each rule too, so it takes the room of a fire.
+        let events = &events[..events.len().min(self.fires_per_entry(&template, events))];
+        let max_fires = room.div_ceil(invocations.max(1)).min(events.len());
         let fits = |payload: &RawJson| payload.as_str().len() as u64 <= max_payload;
         let fires: Vec<&Event> =
             events.iter().filter(|event| event.payload().is_some_and(fits)).take(max_fires).collect();
@@ -199,7 +200,13 @@ impl Invoker {
                         Err(_) => break,
                     }
                     counts.fired += 1;
-                    let mut firing = with_payload(&template, &resolved, payload, transaction_of(source, payload));
+                    let mut firing = with_payload(
+                        &self.0.context.keys,
+                        &template,
+                        &resolved,
+                        payload,
+                        transaction_of(source, payload),
+                    );
                     firing.source_keys = source_keys.next().flatten();
                     records.push(FeedRecord::Fire(Box::new(firing)));
                 }
@@ -226,7 +233,7 @@ impl Invoker {
             version: trigger.version,
             parameters: parameters_json(trigger),
             headers: RawJson::empty_object(),
-            payload: RawJson::empty_object(),
+            payload: self.0.context.keys.admit_json(RawJson::empty_object()),
             source_keys: None,
             rules,
             transaction_id: new_transaction_id(),
@@ -247,6 +254,7 @@ impl Invoker {
 }
 
 fn with_payload(
+    keys: &Authenticator,
     template: &Firing,
     resolved: &[ResolvedRule],
     payload: &RawJson,
@@ -259,7 +267,7 @@ fn with_payload(
         trigger: template.trigger.clone(),
         parameters: template.parameters.clone(),
         headers,
-        payload,
+        payload: keys.admit_json(payload),
         source_keys: None,
         rules: template.rules.iter().zip(resolved).map(|((link, _), rule)| (link.clone(), rule.routed())).collect(),
         transaction_id,

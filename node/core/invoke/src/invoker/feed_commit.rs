@@ -7,8 +7,10 @@ use std::{sync::Arc, time::Duration};
 use protocol::{
     Activation, ActivationId, ActivationStatus, EntityName, SessionId,
     command::{AcceptedWork, Finish, ShardOp, ShardReply},
+    entity::RuleStatus,
     feed::{FeedChange, FeedCommit, FeedOp, FeedReply},
     messages,
+    rule_log::RuleLine,
     work::Fire,
 };
 use whisp_base::{clock, task::boxed};
@@ -29,6 +31,9 @@ use crate::{
 
 /// How often a paused feed tries again while its namespace has too many dead letters. Each try is a commit.
 const DEAD_LETTERS_RETRY: Duration = Duration::from_secs(2);
+/// Why the rules miss an event that has failed or is lost. The feed's own text may quote the event, so only the result
+/// has it.
+const UNDELIVERED: &str = "The feed could not deliver it. The result of the trigger's record says why.";
 
 pub(super) struct FeedBatch {
     pub invoker: Invoker,
@@ -92,7 +97,9 @@ impl FeedBatch {
 
     fn failed_record(&self, id: ActivationId, text: &str, session: SessionId) -> Finish {
         let response = failure(ActivationStatus::ApplicationError, text);
-        let record = Activation { response, ..trigger_record(id, &self.template, Vec::new()) };
+        let active = self.template.rules.iter().filter(|(link, _)| link.status == RuleStatus::Active);
+        let lines: Vec<_> = active.map(|(link, _)| RuleLine::not_invoked(link, response.status, UNDELIVERED)).collect();
+        let record = Activation { response, ..trigger_record(id, &self.template, &lines) };
         let level = self.invoker.0.context.config.store_accepted;
         let store = self.invoker.0.context.stores(level, &invocation(id, &self.template), &record);
         Finish { session, record: Arc::new(record), log_parts: 0, store }

@@ -11,13 +11,13 @@ use protocol::{
     envelope::{Envelope, Input, Work},
     idempotency::KeyClaim,
     identity::Identity,
-    json::ObjectWriter,
     messages,
     ordering::OrderingKeys,
+    rule_log::{self, RuleLine},
     work::{Fire, NewWork},
 };
 use whisp_base::clock;
-use whisp_entities::resolved::ResolvedAction;
+use whisp_entities::{auth::AdmittedInput, resolved::ResolvedAction};
 
 use super::{Invoker, RuleOutcome, rules::Invoke};
 use crate::{
@@ -40,7 +40,7 @@ pub struct Firing {
     /// The trigger's parameters, the value of `__ow_headers` and the request's body: each a JSON object.
     pub parameters: RawJson,
     pub headers: RawJson,
-    pub payload: RawJson,
+    pub payload: AdmittedInput<RawJson>,
     /// The ordering keys that a feed's source gave the event.
     pub source_keys: Option<OrderingKeys>,
     /// All rules of the trigger, in order.
@@ -151,10 +151,10 @@ impl Invoker {
             transaction_id: self.0.context.with_trace(&firing.transaction_id),
             ..invocation(id, firing)
         };
-        let (mut activations, mut logs) = (Vec::new(), Vec::new());
+        let (mut activations, mut lines) = (Vec::new(), Vec::new());
         for (link, outcome) in &firing.rules {
             let activation_id = ActivationId::new(clock::unix_ms());
-            logs.push(log_line(link, outcome, activation_id));
+            lines.push(log_line(link, outcome, activation_id));
             let RuleOutcome::Invoke(Invoke { action, may_retry_steps, .. }) = outcome else { continue };
             let transaction_id = Lineage::of(&fire).below(id).encode().into_owned();
             let work = AcceptedWork { activation_id, transaction_id, ..by_same_caller(&fire, action) };
@@ -171,7 +171,7 @@ impl Invoker {
         }
         Draft {
             fire,
-            record: Arc::new(trigger_record(id, firing, logs)),
+            record: Arc::new(trigger_record(id, firing, &lines)),
             parameters: firing.parameters.clone(),
             sealed_headers: self.0.backlog.seal(id, firing.headers.as_str()),
             activations,
@@ -223,8 +223,9 @@ pub(super) fn invocation(id: ActivationId, firing: &Firing) -> AcceptedWork {
     }
 }
 
-pub(super) fn trigger_record(id: ActivationId, firing: &Firing, logs: Vec<String>) -> Activation {
-    Activation {
+/// Every event gets its record here. The shard reports the refusals among `lines` when it commits that record.
+pub(super) fn trigger_record(id: ActivationId, firing: &Firing, lines: &[RuleLine]) -> Activation {
+    let mut record = Activation {
         namespace: firing.identity.namespace.clone(),
         name: firing.trigger.name.clone(),
         version: firing.version,
@@ -234,26 +235,25 @@ pub(super) fn trigger_record(id: ActivationId, firing: &Firing, logs: Vec<String
         start_ms: firing.received_ms,
         end_ms: None,
         duration_ms: None,
-        response: Response { status: ActivationStatus::Success, result: Some(firing.payload.clone()), size: None },
-        logs,
+        response: Response {
+            status: ActivationStatus::Success,
+            result: Some(RawJson::clone(&firing.payload)),
+            size: None,
+        },
+        logs: Vec::new(),
         annotations: Parameters::default(),
         publish: false,
         filter_name: firing.trigger.name.as_str().into(),
-    }
+    };
+    rule_log::write(&mut record, lines);
+    record
 }
 
-/// The JSON line about one rule in the trigger's record. `id` is used only if the rule's action is invoked.
-fn log_line(link: &RuleLink, outcome: &RuleOutcome, id: ActivationId) -> String {
-    let (status, key, text) = match outcome {
-        RuleOutcome::Invoke(_) => (ActivationStatus::Success, "activationId", id.to_string()),
-        RuleOutcome::Rejected(text) => (ActivationStatus::ApplicationError, "error", text.clone()),
-        RuleOutcome::Failed(text) => (ActivationStatus::WhiskError, "error", text.clone()),
-    };
-    let mut line = ObjectWriter::new(String::new());
-    line.raw("statusCode", &status.code().to_string());
-    line.raw("success", if status == ActivationStatus::Success { "true" } else { "false" });
-    line.string(key, &text);
-    line.string("rule", &link.rule.to_string());
-    line.string("action", &link.action.to_string());
-    line.finish()
+/// `id` is used only if the rule's action is invoked.
+fn log_line(link: &RuleLink, outcome: &RuleOutcome, id: ActivationId) -> RuleLine {
+    match outcome {
+        RuleOutcome::Invoke(_) => RuleLine::invoked(link, id),
+        RuleOutcome::Rejected(text) => RuleLine::not_invoked(link, ActivationStatus::ApplicationError, text),
+        RuleOutcome::Failed(text) => RuleLine::not_invoked(link, ActivationStatus::WhiskError, text),
+    }
 }

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use protocol::{ActivationStatus, command::AcceptedWork, flow::Flow};
+use protocol::{command::AcceptedWork, flow::Flow};
 use whisp_entities::resolved::ResolvedAction;
 
 use super::Invoker;
@@ -14,7 +14,7 @@ use crate::{
         retries::{Unconfirmed, mark_unconfirmed, outermost_mut},
     },
     job::{Job, by_same_caller},
-    usage::{EndedCall, FailedStep, maskable},
+    usage::{EndedCall, FlowHistory},
     web::{HttpOutcome, Responder},
 };
 
@@ -45,8 +45,7 @@ impl Invoker {
             HttpOutcome::accepted().annotate(outermost_mut(position));
         }
         // Free the payload, unless it is small. An incident must not show its values.
-        let (work, arguments) = (by_same_caller(&work, &action), maskable({ work }.arguments));
-        let mut failed: Option<FailedStep> = None;
+        let (work, mut history) = (by_same_caller(&work, &action), FlowHistory::new({ work }.arguments));
         loop {
             for record in transition.finished {
                 context.end_without_run(&work, record);
@@ -56,9 +55,10 @@ impl Invoker {
                     if let Some(responder) = &responder {
                         responder.respond(&record.response).annotate(&mut record);
                     }
-                    let (failed_step, arguments) = (failed.as_ref(), arguments.as_deref());
-                    let call = EndedCall { record: &record, action: Some(&action), arguments, failed_step };
-                    context.count_direct(&work, &call);
+                    context.count_direct(
+                        &work,
+                        &EndedCall { record: &record, action: Some(&action), flow: Some(&history) },
+                    );
                     context.meter.calls.count(&record);
                     return Ok(context.end_counted(&work, *record));
                 }
@@ -73,15 +73,13 @@ impl Invoker {
                 }
                 Next::Step(NextStep { job, action }) => (job, action),
             };
+            // The previous result may be large, and the job has its own copy.
+            history.last_step = None;
             let (position, step) = job.flow.clone().zip(step).expect("a blocking flow has only resolved steps");
-            let step_arguments = maskable(&job.work.arguments).cloned();
-            transition = match self.run_step(job, Arc::clone(&step), &position, deadline).await {
+            transition = match self.run_step(job, step, &position, deadline).await {
                 Ok(Invoked::Done(record)) => {
-                    let failure =
-                        || FailedStep { record: Arc::clone(&record), action: step, arguments: step_arguments };
-                    failed = (record.response.status != ActivationStatus::Success).then(failure);
-                    flow::resume(&context.entities, &work, Arc::unwrap_or_clone(position), &record, Mode::Blocking)
-                        .await
+                    let record = history.last_step.insert(record);
+                    flow::resume(&context.entities, &work, Arc::unwrap_or_clone(position), record, Mode::Blocking).await
                 }
                 Ok(Invoked::Accepted(_)) => {
                     if responder.is_some() {

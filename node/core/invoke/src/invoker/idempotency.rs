@@ -7,7 +7,7 @@ use protocol::{
     ActivationId, EntityName,
     idempotency::{KeyClaim, Outcome},
 };
-use whisp_entities::resolved::ActionType;
+use whisp_entities::{auth::AdmittedInput, resolved::ActionType};
 
 use super::Invoker;
 use crate::{
@@ -20,7 +20,11 @@ impl Invoker {
     /// # Errors
     /// [`InvocationError`], which is [`InvocationError::Key`] if another request has the key.
     #[doc(hidden)]
-    pub async fn accept_keyed(&self, invocation: Invocation, key: KeyClaim) -> Result<ActivationId, InvocationError> {
+    pub async fn accept_keyed(
+        &self,
+        invocation: AdmittedInput<Invocation>,
+        key: KeyClaim,
+    ) -> Result<ActivationId, InvocationError> {
         let (context, backlog) = (&self.0.context, Arc::clone(&self.0.backlog));
         let (tasks, _under_way) = (&context.tasks, context.enter()?);
         let (work, action) = self.new_work(invocation);

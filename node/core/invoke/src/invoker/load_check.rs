@@ -14,10 +14,7 @@ use whisp_containers::{
 use whisp_entities::resolved::ResolvedAction;
 
 use super::Invoker;
-use crate::{
-    job::pool_spec,
-    run::{self, InitFailure},
-};
+use crate::run::{self, InitFailure};
 
 const LOG_TARGET: &str = "node::invoke::load_check";
 /// For a container that has been admitted. It may have to pull an image.
@@ -125,7 +122,7 @@ impl LoadCheck<'_> {
 
     async fn acquire(&self, work: &AcceptedWork, queue_timeout: Duration) -> Result<Lease, AcquireError> {
         let context = &self.invoker.0.context;
-        let mut spec = pool_spec(&context.pools, work, self.action);
+        let mut spec = context.pool_spec(work, self.action);
         // Versions that are not stored have the same revision, and must not share a pool.
         spec.id.environment = rand::random::<u32>().into();
         spec.slots = 1;

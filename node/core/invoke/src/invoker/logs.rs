@@ -12,7 +12,7 @@ use whisp_base::{clock, task};
 use super::Invoker;
 use crate::{
     MemberAnswer,
-    logs::{AppLogs, Gathered, Line, LiveCursor, Position, ProcessFilter, Scan, Scanned, Selection},
+    logs::{AppLogs, Gathered, Line, LiveCursor, Position, ProcessFilter, Scan, Scanned, Selection, log_key},
 };
 
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(2);
@@ -70,6 +70,23 @@ impl PeerCall for Filtered<SearchLogs> {
     type Answer = Result<Scanned, String>;
 }
 
+/// A call for a namespace that was purged, with its oldest generation since. The receiver may not know of the purge yet.
+/// It needs feature level 7.
+#[derive(Serialize, Deserialize)]
+struct AfterPurge<C>(C, ProcessFilter, u64);
+
+impl PeerCall for AfterPurge<FollowLogs> {
+    const ID: u16 = 227;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = Result<Followed, String>;
+}
+
+impl PeerCall for AfterPurge<SearchLogs> {
+    const ID: u16 = 228;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = Result<Scanned, String>;
+}
+
 impl Invoker {
     /// The lines that follow `cursor`, which it advances, and whether more are waiting. With `tail`, the apps' lines are
     /// the newest instead. Apps come first, by time; then each activation's lines in their order.
@@ -88,7 +105,7 @@ impl Invoker {
             after: cursor.position(node),
             tail,
         };
-        let (mut gathered, answers) = self.gather(FOLLOW_TIMEOUT, processes, call, Self::follow_here).await;
+        let (mut gathered, answers) = self.gather(FOLLOW_TIMEOUT, namespace, processes, call, Self::follow_here).await;
         let mut has_more = false;
         for (node, name, followed) in answers {
             cursor.advance(node, followed.position);
@@ -113,10 +130,19 @@ impl Invoker {
         stamps: std::ops::RangeInclusive<u64>,
         limit: usize,
     ) -> (Gathered, Option<u64>) {
-        let (namespace, name, (from, upto)) = (namespace.to_string(), name.map(str::to_owned), stamps.into_inner());
-        let scan = Scan { namespace, name, from, upto, newest_first: true, text: text.to_owned(), limit };
+        let (name, text, (from, upto)) = (name.map(str::to_owned), text.to_owned(), stamps.into_inner());
+        let scan = Scan {
+            namespace: namespace.to_string(),
+            name,
+            from,
+            upto,
+            newest_first: true,
+            text,
+            limit,
+            oldest_generation: 0,
+        };
         let (mut gathered, answers) =
-            self.gather(SEARCH_TIMEOUT, processes, |_| SearchLogs(scan.clone()), Self::search_here).await;
+            self.gather(SEARCH_TIMEOUT, namespace, processes, |_| SearchLogs(scan.clone()), Self::search_here).await;
         let unread = answers.iter().filter_map(|(_, _, scanned)| scanned.unread).max();
         for (_, name, scanned) in answers {
             add(&mut gathered, &name, scanned.lines, scanned.warnings);
@@ -130,19 +156,25 @@ impl Invoker {
     async fn gather<C, T, F>(
         &self,
         timeout: Duration,
+        namespace: &EntityName,
         processes: &ProcessFilter,
         call: impl Fn(NodeId) -> C,
-        here: impl Fn(Self, C, ProcessFilter) -> F,
+        here: impl Fn(Self, C, ProcessFilter, u64) -> F,
     ) -> (Gathered, Vec<(NodeId, String, T)>)
     where
         C: PeerCall<Answer = Result<T, String>>,
         Filtered<C>: PeerCall<Answer = Result<T, String>>,
+        AfterPurge<C>: PeerCall<Answer = Result<T, String>>,
         F: Future<Output = Result<T, String>>,
     {
         let (mut gathered, mut answers) = (Gathered::default(), Vec::new());
         let failure = "cannot read its logs";
-        let here = |invoker, call: C| here(invoker, call, processes.clone());
-        let asked = if processes.selects_all() {
+        let oldest = self.0.context.generations.oldest(namespace).number;
+        let here = |invoker, call: C| here(invoker, call, processes.clone(), oldest);
+        let asked = if oldest > 0 {
+            let after_purge = |node| AfterPurge(call(node), processes.clone(), oldest);
+            self.ask_members(timeout, failure, after_purge, |invoker, call: AfterPurge<C>| here(invoker, call.0)).await
+        } else if processes.selects_all() {
             self.ask_members(timeout, failure, call, here).await
         } else {
             let filtered = |node| Filtered(call(node), processes.clone());
@@ -184,7 +216,12 @@ impl Invoker {
         Ok(answers.into_iter().map(flatten).collect())
     }
 
-    async fn follow_here(self, call: FollowLogs, processes: ProcessFilter) -> Result<Followed, String> {
+    async fn follow_here(
+        self,
+        call: FollowLogs,
+        processes: ProcessFilter,
+        oldest_generation: u64,
+    ) -> Result<Followed, String> {
         let FollowLogs { namespace, selection, after, tail } = call;
         let mut followed = Followed { lines: Vec::new(), position: after, has_more: false, warnings: Vec::new() };
         if selection.apps {
@@ -196,9 +233,10 @@ impl Invoker {
                 newest_first: tail.is_some(),
                 text: String::new(),
                 limit: tail.unwrap_or(usize::MAX),
+                oldest_generation,
             };
             let Scanned { lines, unread, written, warnings } =
-                self.clone().search_here(SearchLogs(scan), processes).await?;
+                self.clone().search_here(SearchLogs(scan), processes, oldest_generation).await?;
             (followed.lines, followed.warnings, followed.has_more) =
                 (lines, warnings, tail.is_none() && unread.is_some());
             followed.position.apps = match tail {
@@ -206,10 +244,15 @@ impl Invoker {
                 None => unread.map_or(written.max(after.apps), |unread| unread - 1),
             };
         }
-        if selection.activations {
+        // A node that does not know the oldest generation yet runs only the activations of purged ones.
+        let generation = self.0.context.generations.current(&namespace);
+        if selection.activations && generation.number >= oldest_generation {
+            let started_from = if oldest_generation > 0 { generation.since_ms } else { 0 };
             let read = task::blocking(move || {
                 let (context, started_by) = (&self.0.context, clock::unix_ms().saturating_sub(MIN_AGE_MS));
-                self.0.running_logs.read(after.activations, || context.active.logs(&namespace, &selection, started_by))
+                self.0
+                    .running_logs
+                    .read(after.activations, || context.active.logs(&namespace, &selection, started_from..=started_by))
             });
             let (lines, position, has_more) = read.await.map_err(|error| error.to_string())?;
             followed.lines.extend(lines);
@@ -219,9 +262,14 @@ impl Invoker {
         Ok(followed)
     }
 
-    async fn search_here(self, call: SearchLogs, processes: ProcessFilter) -> Result<Scanned, String> {
+    async fn search_here(
+        self,
+        call: SearchLogs,
+        processes: ProcessFilter,
+        oldest_generation: u64,
+    ) -> Result<Scanned, String> {
         let Some(logs) = &self.0.context.logs else { return Ok(Scanned::default()) };
-        logs.scan(call.0, processes).await.map_err(|error| error.to_string())
+        logs.scan(Scan { oldest_generation, ..call.0 }, processes).await.map_err(|error| error.to_string())
     }
 
     /// Registers the handlers for other nodes' readers.
@@ -229,13 +277,26 @@ impl Invoker {
     pub fn serve_logs(&self) {
         let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
         let invoker = self.clone();
-        peers.serve(runtime, move |_, call: FollowLogs| invoker.clone().follow_here(call, ProcessFilter::default()));
+        peers.serve(runtime, move |_, call: FollowLogs| invoker.clone().follow_here(call, ProcessFilter::default(), 0));
         let invoker = self.clone();
-        peers.serve(runtime, move |_, call: SearchLogs| invoker.clone().search_here(call, ProcessFilter::default()));
+        peers.serve(runtime, move |_, call: SearchLogs| invoker.clone().search_here(call, ProcessFilter::default(), 0));
         let invoker = self.clone();
-        peers.serve(runtime, move |_, call: Filtered<FollowLogs>| invoker.clone().follow_here(call.0, call.1));
+        peers.serve(runtime, move |_, call: Filtered<FollowLogs>| invoker.clone().follow_here(call.0, call.1, 0));
         let invoker = self.clone();
-        peers.serve(runtime, move |_, call: Filtered<SearchLogs>| invoker.clone().search_here(call.0, call.1));
+        peers.serve(runtime, move |_, call: Filtered<SearchLogs>| invoker.clone().search_here(call.0, call.1, 0));
+        let invoker = self.clone();
+        peers
+            .serve(runtime, move |_, call: AfterPurge<FollowLogs>| invoker.clone().follow_here(call.0, call.1, call.2));
+        let invoker = self.clone();
+        peers
+            .serve(runtime, move |_, call: AfterPurge<SearchLogs>| invoker.clone().search_here(call.0, call.1, call.2));
+    }
+
+    /// The key of the log `name` for something that began on this node at `start_ms`. `None` if its generation has ended.
+    pub(crate) fn log_key_since(&self, namespace: &EntityName, name: &str, start_ms: u64) -> Option<String> {
+        let context = &self.0.context;
+        let generation = context.generations.current(namespace);
+        (start_ms >= generation.since_ms).then(|| log_key(&context.groups, namespace, generation.number, name))
     }
 
     pub(crate) fn app_logs(&self) -> Option<&AppLogs> {
@@ -264,5 +325,7 @@ mod tests {
     fn filtered_calls_are_frozen() {
         assert_eq!([Filtered::<FollowLogs>::ID, Filtered::<SearchLogs>::ID], [223, 224]);
         whisp_testkit::frozen::assert_sample::<Filtered<u8>>("filtered");
+        assert_eq!([AfterPurge::<FollowLogs>::ID, AfterPurge::<SearchLogs>::ID], [227, 228]);
+        whisp_testkit::frozen::assert_sample::<AfterPurge<u8>>("after-purge");
     }
 }

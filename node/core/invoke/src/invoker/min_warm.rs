@@ -26,7 +26,7 @@ use whisp_containers::{
 use whisp_entities::{check_action_limits, resolved::ResolvedAction};
 
 use super::{Inner, Invoker};
-use crate::{api_key, job::pool_spec, run};
+use crate::{api_key, run};
 
 const LOG_TARGET: &str = "node::invoke::min_warm";
 
@@ -189,7 +189,7 @@ impl Reconciler {
         // The share is that of the newest version, and the version in service may have other requirements.
         let is_allowed = context.hosts(&action).is_allowed_on(context.groups.node());
         let work = self.invoker.warm_up_work(&action).filter(|_| is_allowed)?;
-        let pool = pool_spec(&context.pools, &work, &action);
+        let pool = context.pool_spec(&work, &action);
         let warm_up = WarmUp { invoker: Arc::downgrade(&self.invoker.0), action, init_env: work.init_env };
         Some(Target { pool, count, initializer: Arc::new(warm_up) })
     }

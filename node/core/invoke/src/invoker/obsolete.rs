@@ -12,7 +12,7 @@ use whisp_containers::{PoolSpec, Workload};
 use whisp_entities::{EntityError, holds::VersionHolds, versions::Selector};
 
 use super::Invoker;
-use crate::{context::AffectedPools, job::pool_id, launch::replaced::is_replaced};
+use crate::{context::AffectedPools, launch::replaced::is_replaced};
 
 /// Lets requests that were routed before a change reach their containers, and batches changes.
 const DELAY: Duration = Duration::from_millis(250);
@@ -82,7 +82,7 @@ impl ObsoleteContainers {
         let bound = pool.binding.clone().map(|binding| AcceptedWork { binding: Some(binding), ..direct.clone() });
         for work in bound.into_iter().chain([direct]) {
             match context.entities.action_for(&work).await {
-                Ok(Some(action)) if pool_id(&work, &action) == *id => return Ok(true),
+                Ok(Some(action)) if context.pool_id(&work, &action) == *id => return Ok(true),
                 Ok(_) | Err(EntityError::Refused(..)) => {}
                 Err(error) => return Err(error),
             }

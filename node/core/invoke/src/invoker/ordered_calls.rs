@@ -8,7 +8,7 @@ use protocol::{
     ordering::{OrderingKeys, OrderingTerms, status::KeyQuery},
 };
 use whisp_cluster::raft::ProposeError;
-use whisp_entities::EntityError;
+use whisp_entities::{EntityError, auth::AdmittedInput};
 
 use super::Invoker;
 use crate::{
@@ -35,7 +35,7 @@ impl Invoker {
     #[doc(hidden)]
     pub async fn accept_ordered(
         &self,
-        invocation: Invocation,
+        invocation: AdmittedInput<Invocation>,
         terms: OrderingTerms,
         claim: Option<KeyClaim>,
     ) -> Result<ActivationId, InvocationError> {

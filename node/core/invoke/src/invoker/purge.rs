@@ -1,11 +1,72 @@
 //! This node's part in the purge of a namespace.
 
-use std::{io, sync::Arc};
+use std::{collections::HashMap, io, sync::Arc, time::Duration};
 
 use protocol::{EntityName, command::ShardOp, purge::PurgeOp};
+use whisp_base::task::{self, boxed};
 use whisp_cluster::raft::ProposeError;
+use whisp_containers::PoolId;
+use whisp_entities::auth::{Generation, Generations};
 
 use super::Invoker;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Ends what runs on this node for namespaces that are purged.
+pub struct NodePurges<'a>(pub &'a Invoker);
+
+impl NodePurges<'_> {
+    pub fn generations(&self) -> &Generations {
+        &self.0.0.context.generations
+    }
+
+    /// Counts the containers that hold data or code of `namespace`.
+    pub fn count_containers(&self, namespace: &EntityName) -> usize {
+        self.0.0.context.pools.count_containers(|pool| concerns(pool, namespace))
+    }
+
+    /// Returns once those containers are gone. `namespace` must have no user in `generation`. Cancel safe.
+    #[boxed]
+    pub async fn end_containers(&self, namespace: &EntityName, generation: u64) {
+        let context = &self.0.0.context;
+        // A user that is created meanwhile keeps their containers.
+        let is_unused = || {
+            !matches!(context.keys.owner(namespace), Ok(Some(_)))
+                && self.generations().current(namespace).number == generation
+        };
+        while is_unused() && self.count_containers(namespace) > 0 {
+            context.pools.purge(|pool| concerns(pool, namespace));
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Ends the calls and containers, and deletes the logs, of the generations before each namespace's `oldest`.
+    ///
+    /// # Errors
+    /// If a file cannot be deleted.
+    #[boxed]
+    pub async fn discard_before(&self, oldest: HashMap<EntityName, Generation>) -> io::Result<()> {
+        let context = &self.0.0.context;
+        let oldest_of = |namespace: &EntityName| oldest.get(namespace).copied().unwrap_or_default();
+        context.active.cancel_started_before(|namespace| oldest_of(namespace).since_ms);
+        context.pools.purge(|pool| pool.generation < oldest_of(&pool.namespace).number);
+        let Some(logs) = context.logs.clone() else { return Ok(()) };
+        let delete = move || {
+            oldest.iter().try_for_each(|(namespace, oldest)| logs.purge_before(namespace.as_str(), oldest.number))
+        };
+        task::blocking(delete).await?
+    }
+
+    /// Deletes this node's metric series of the functions of `namespace`.
+    pub fn delete_series(&self, namespace: &EntityName) {
+        self.0.0.context.meter.calls.series.purge(namespace);
+    }
+}
+
+/// Whether `namespace` has called the containers of `pool`, or owns their action.
+fn concerns(pool: &PoolId, namespace: &EntityName) -> bool {
+    pool.namespace == *namespace || pool.action.path.namespace == *namespace
+}
 
 #[doc(hidden)]
 impl Invoker {

@@ -2,16 +2,16 @@
 //!
 //! Source: apache/openwhisk `Triggers.scala`.
 
-use std::{collections::HashSet, sync::Arc};
+use std::sync::Arc;
 
 use protocol::{
     EntityName, RawJson,
-    entity::{Exec, RuleLink, RuleStatus, Trigger},
+    entity::{RuleLink, RuleStatus, Trigger},
     json::ObjectWriter,
     messages,
     ordering::{OrderingKeys, OrderingTerms, rule::RuleOrdering},
 };
-use whisp_entities::{Entities, EntityError, resolved::ResolvedAction};
+use whisp_entities::{EntityError, resolved::ResolvedAction};
 
 use super::Invoker;
 use crate::flow;
@@ -174,35 +174,12 @@ impl Invoker {
             Ok(()) => RuleOutcome::Invoke(Invoke {
                 action: Arc::clone(action),
                 may_retry_steps: flow::retries::may_retry_steps(entities, caller, action).await,
-                connecting: connecting_first_steps(entities, caller, action).await,
+                connecting: flow::connecting_first_steps(entities, caller, action).await,
                 ordering,
             }),
             Err(error) => RuleOutcome::of_error(link, error),
         }
     }
-}
-
-/// The built-in actions with credentials that `action` is or begins with. A canary among nested sequences can make that
-/// more than one.
-async fn connecting_first_steps(
-    entities: &Entities,
-    caller: &EntityName,
-    action: &Arc<ResolvedAction>,
-) -> Vec<Arc<ResolvedAction>> {
-    let (mut pending, mut seen, mut found) = (vec![Arc::clone(action)], HashSet::new(), Vec::new());
-    while let Some(action) = pending.pop() {
-        if action.connection().is_some() {
-            found.push(action);
-        } else if let Exec::Sequence { components } = &action.action.exec
-            && let Some(first) = components.first()
-            && seen.insert(first.clone())
-            && let Ok(first) = entities.resolve(caller, first).await
-        {
-            pending.extend(first.stable_version().cloned());
-            pending.push(first);
-        }
-    }
-    found
 }
 
 #[doc(hidden)]

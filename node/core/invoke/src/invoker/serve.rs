@@ -24,7 +24,7 @@ use super::Invoker;
 use crate::{
     InvocationError, Invoked,
     forwarding::web_call::WebCall,
-    job::{Job, action_of, pool_id, transaction},
+    job::{Job, action_of, transaction},
     stream::Sink,
     telemetry::in_transaction,
     web::{Rules, WebRequest},
@@ -74,7 +74,7 @@ impl Invoker {
         // Register the task before checking for shutdown, so that a drain cannot miss it.
         let _under_way = self.0.context.tasks.token();
         let action = if self.0.context.is_stopping() { None } else { self.forwarded_action(&call, &parts).await };
-        let key = action.as_ref().map(|action| pool_id(&call.work, action));
+        let key = action.as_ref().map(|action| self.0.context.pool_id(&call.work, action));
         let outcome = match action {
             Some(action) => in_transaction(transaction(&call.work), self.run_for(sender, call, action, parts)).await,
             None => RunOutcome::Bounced,

@@ -19,7 +19,6 @@ use whisp_entities::{EntityError, scales::Scale};
 use super::Invoker;
 use crate::{
     context::Context,
-    job::pool_spec,
     workers::{
         Worker, WorkerSpec, WorkerState,
         budget::WorkerBudget,
@@ -115,7 +114,7 @@ impl Reconciler {
         let Some(action) = context.entities.serving_app(name).await? else { return Ok(None) };
         let action = Arc::new(action.for_worker());
         let Some(work) = self.invoker.warm_up_work(&action) else { return Ok(None) };
-        let pool = pool_spec(&context.pools, &work, &action);
+        let pool = context.pool_spec(&work, &action);
         Ok(Some(WorkerSpec { action, work, pool }))
     }
 

@@ -19,6 +19,9 @@ pub(crate) async fn is_replaced(context: &Context, key: &PoolId) -> bool {
         Ok(None) => return true,
         Err(_) => return false,
     };
+    if key.generation != context.generations.current(&key.namespace).number {
+        return true;
+    }
     let newest = match context.entities.action(&key.action, None).await {
         Ok(Some(newest)) => newest,
         // After a conflict, the name is that of another type of entity.

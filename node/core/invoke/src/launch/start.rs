@@ -27,7 +27,7 @@ use super::{
 use crate::{
     built,
     context::{Context, managed_kind},
-    job::pool_id,
+    logs::log_key,
 };
 
 const NOT_AN_APP: &str = "This node's backend cannot run apps.";
@@ -54,8 +54,8 @@ impl Launcher {
         let context = &self.context;
         let began = Instant::now();
         let server = server_of(lease)?;
+        let key = context.pool_of(lease, work, action);
         let started = self.launch_server(work, action, lease, &server);
-        let key = pool_id(work, action);
         let started = tokio::select! {
             started = started => started,
             () = Box::pin(abandoned(context, &key)) => {
@@ -144,7 +144,11 @@ impl Launcher {
         let launch =
             Launch { app, name: action.action.name.to_string(), concurrency: action.action.limits.concurrency, env };
         let output: OutputSink = match &context.logs {
-            Some(logs) => logs.sink(&work.namespace, action, process, task),
+            Some(logs) => {
+                let generation = context.pool_of(lease, work, action).generation;
+                let key = log_key(&context.groups, &work.namespace, generation, &action.recorded.filter_name);
+                logs.sink(key, action, process, task)
+            }
             None => Box::new(|_, _| {}),
         };
         Ok((launch, output))

@@ -26,6 +26,9 @@ pub(crate) struct Scan {
     /// In lower case. Every line contains the empty text.
     pub text: String,
     pub limit: usize,
+    /// The logs of earlier generations were purged. The node that reads sets it.
+    #[serde(skip)]
+    pub oldest_generation: u64,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -64,6 +67,7 @@ impl Store {
         let written = self.written.load(Ordering::SeqCst);
         let upto = scan.upto.min(written);
         let mut logs = self.select(&scan.namespace, scan.name.as_deref());
+        logs.retain(|log| log.generation() >= scan.oldest_generation);
         // Fewer roles may read builds than the output of apps.
         logs.retain(|log| scan.name.is_some() || log.names().1 != BUILD_LOG);
         // Each with the first rank that it can hold. The segments of different apps overlap.

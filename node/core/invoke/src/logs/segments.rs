@@ -1,7 +1,8 @@
 //! The files of one app's log.
 //!
 //! A segment is a text file named `STAMP.log` after its first line. Its header is `1 AFTER NAMESPACE/NAME`: the format's
-//! version, the stamp of the app's previous line or 0, and the app. Each further line is `STAMP STREAM LABEL TEXT`.
+//! version, the stamp of the app's previous line or 0, and the app. From feature level 7, `#GENERATION` may follow.
+//! Each further line is `STAMP STREAM LABEL TEXT`.
 //! Nothing is synced, so the end of a file can be missing after a power failure.
 
 use std::{

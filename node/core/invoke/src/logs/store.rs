@@ -3,6 +3,8 @@
 //! Containers only queue lines. One task writes them, and removes the oldest of an app that exceeds its `limits.logs`.
 //! When the store is full, the namespace that uses the most gives way, so none loses lines while it is within an equal
 //! share. Like records, the lines outlive their app and its user until they expire or are purged.
+//!
+//! Each generation of a namespace has its own logs, so that a purge hides exactly the earlier ones, whenever they are written.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +20,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use protocol::{ActivationId, ByteSize, EntityName};
+use protocol::{ActivationId, ByteSize, EntityName, level::FeatureLevel};
 use tokio::sync::{Notify, Semaphore};
 use whisp_base::{live::LiveSetting, task};
 use whisp_cluster::raft::Groups;
@@ -57,7 +59,7 @@ pub(super) struct Store {
     pub dir: PathBuf,
     limits: LiveSetting<StoreLimits>,
     stamps: Stamps,
-    /// By `NAMESPACE/NAME`. Never locked during I/O.
+    /// By their [`log_key`]. Never locked during I/O.
     logs: Mutex<BTreeMap<String, Arc<AppLog>>>,
     /// No line up to this stamp is still queued, so readers stop here.
     pub written: AtomicU64,
@@ -70,7 +72,7 @@ pub(super) struct Store {
 
 #[derive(Debug)]
 pub(super) struct AppLog {
-    /// `NAMESPACE/NAME`.
+    /// Its [`log_key`].
     app: String,
     /// `limits.logs` of the version that started last, in bytes.
     limit: AtomicU64,
@@ -81,7 +83,25 @@ pub(super) struct AppLog {
 impl AppLog {
     /// The namespace and `[package/]name`.
     pub fn names(&self) -> (&str, &str) {
-        self.app.split_once('/').unwrap_or_default()
+        self.split_generation().0.split_once('/').unwrap_or_default()
+    }
+
+    pub fn generation(&self) -> u64 {
+        self.split_generation().1
+    }
+
+    fn split_generation(&self) -> (&str, u64) {
+        let split = self.app.rsplit_once('#').and_then(|(names, number)| Some((names, number.parse().ok()?)));
+        split.unwrap_or((&self.app, 0))
+    }
+}
+
+/// `NAMESPACE/NAME`, followed by `#GENERATION` unless that is 0. The key is stored, so the generation needs feature level 7.
+pub(crate) fn log_key(groups: &Groups, namespace: &EntityName, generation: u64, name: &str) -> String {
+    if generation > 0 && groups.has_level(FeatureLevel::RELEASE_0_7) {
+        format!("{namespace}/{name}#{generation}")
+    } else {
+        format!("{namespace}/{name}")
     }
 }
 
@@ -115,17 +135,17 @@ impl AppLogs {
         Ok(Self(Arc::new(store)))
     }
 
-    /// The sink for a container that runs `process` of `action`. `namespace` gets the lines as it gets the records.
+    /// The sink for a container that runs `process` of `action`, and writes to the log `key`.
     pub(crate) fn sink(
         &self,
-        namespace: &EntityName,
+        key: String,
         action: &ResolvedAction,
         process: &str,
         task: Option<ActivationId>,
     ) -> OutputSink {
         let limit = ByteSize::mib(action.action.limits.logs_mb.into());
         let label = ProcessLabel { version: &action.version, process, task };
-        self.sink_of(format!("{namespace}/{}", action.recorded.filter_name), label, limit)
+        self.sink_of(key, label, limit)
     }
 
     pub(crate) fn sink_of(&self, app: String, label: ProcessLabel<'_>, limit: ByteSize) -> OutputSink {
@@ -146,9 +166,14 @@ impl AppLogs {
 
     /// Deletes the logs of `namespace`, and discards what its running containers still write. Blocks.
     pub(crate) fn purge(&self, namespace: &str) -> io::Result<()> {
+        self.purge_before(namespace, u64::MAX)
+    }
+
+    /// [`Self::purge`] for the generations before `generation`.
+    pub(crate) fn purge_before(&self, namespace: &str, generation: u64) -> io::Result<()> {
         let store = &self.0;
         let _no_writes = store.flushing.lock();
-        for log in store.select(namespace, None) {
+        for log in store.select(namespace, None).into_iter().filter(|log| log.generation() < generation) {
             while !log.segments.lock().list.is_empty() {
                 log.segments.lock().remove_oldest(&store.dir)?;
             }

@@ -32,7 +32,16 @@ fn numbered(numbers: std::ops::Range<usize>) -> String {
 
 fn everything(namespace: &str) -> Scan {
     let (namespace, text) = (namespace.to_owned(), String::new());
-    Scan { namespace, name: None, from: 0, upto: u64::MAX, newest_first: false, text, limit: usize::MAX }
+    Scan {
+        namespace,
+        name: None,
+        from: 0,
+        upto: u64::MAX,
+        newest_first: false,
+        text,
+        limit: usize::MAX,
+        oldest_generation: 0,
+    }
 }
 
 /// Continues `scan` to its end. Returns the texts and the number of pages.
@@ -174,6 +183,24 @@ fn a_purge_removes_one_namespace_with_the_later_output_of_its_containers() {
         assert_eq!(texts(&logs, "ns"), ["successor"]);
         assert_eq!(["n", "ns2"].map(|namespace| texts(&logs, namespace).len()), [300; 2]);
     }
+}
+
+#[test]
+fn the_logs_of_purged_generations_are_hidden_and_then_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let logs = open(dir.path(), LIMITS);
+    for key in ["ns/a", "ns/a#5", "ns/#builds#5", "ns/a#12", "ns/#builds#12", "ns2/a"] {
+        write(&logs, key, TEN_MB, &format!("{key}\n"));
+    }
+    let logs = open(dir.path(), LIMITS);
+    let of = |name: &str, oldest_generation| {
+        read(&logs, Scan { name: Some(name.to_owned()), oldest_generation, ..everything("ns") }, usize::MAX).0
+    };
+    assert_eq!(of("a", 0), ["ns/a", "ns/a#5", "ns/a#12"]);
+    assert_eq!([of("a", 12), of(BUILD_LOG, 12)], [["ns/a#12"], ["ns/#builds#12"]]);
+    logs.purge_before("ns", 12).unwrap();
+    assert_eq!([texts(&logs, "ns"), texts(&logs, "ns2")], [["ns/a#12"], ["ns2/a"]]);
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 3);
 }
 
 #[test]

@@ -16,6 +16,7 @@ use whisp_base::clock;
 use whisp_entities::{
     EntityError,
     arguments::overlay,
+    auth::Role,
     check_action_limits,
     holds::VersionHolds,
     resolve::invoked_name,
@@ -26,6 +27,7 @@ use whisp_entities::{
 use super::{
     limits::MapLimitSource,
     request::{MAX_PARALLEL, MapRequest, RerunRequest},
+    stored_parameters::ParameterReuse,
 };
 use crate::{
     backlog::{Backlog, record_if_lost},
@@ -44,6 +46,7 @@ const NO_RETRIES: RetryPolicy = RetryPolicy { max: 0, backoff_ms: 1000 };
 /// Who asks for a run.
 pub struct Requester {
     pub identity: Arc<Identity>,
+    pub role: Role,
     /// With the request's call chain.
     pub transaction_id: TransactionId,
     pub extra_logging: bool,
@@ -114,10 +117,15 @@ impl Planner {
         request: RerunRequest,
     ) -> Result<NewRun, EntityError> {
         let name = invoked_name(&map.held.action, map.held.binding.as_ref());
+        let is_changed = request.then.is_some() || request.parameters.is_some();
+        let stored = if is_changed { self.stored_parameters(map).await? } else { None };
+        if let Some(stored) = stored.as_ref().filter(|_| requester.role < Role::Deployer) {
+            ParameterReuse { map, stored, request: &request }.check(&self.context.entities).await?;
+        }
         let then = request.then.or_else(|| map.options.then.clone());
-        let parameters = match &request.parameters {
-            Some(changed) => Some(self.changed_parameters(map, changed).await?),
-            None => None,
+        let parameters = match (request.parameters, stored) {
+            (Some(changed), Some(stored)) => Some(overlay(&stored, &changed).map_err(|_| corrupted())?),
+            (changed, _) => changed,
         };
         self.check_parameters(requester, [&name].into_iter().chain(&then), parameters.as_ref()).await?;
         let (held, action) = self.hold(requester, map.id, &name).await?;
@@ -125,14 +133,9 @@ impl Planner {
         self.plan(requester, map.id, (held, &action), options, parameters.as_ref()).await
     }
 
-    /// `changed` over the parameters of `map`.
-    async fn changed_parameters(&self, map: &Map, changed: &RawJson) -> Result<RawJson, EntityError> {
-        let Some(stored) = self.context.groups.map_parameters(&map.namespace, map.id, map.run).await? else {
-            return Ok(changed.clone());
-        };
-        let earlier = self.backlog.unseal_parameters(map.id, &stored.sealed);
-        let merged = earlier.and_then(|earlier| overlay(&earlier, changed).ok());
-        merged.ok_or_else(|| EntityError::Corrupted(messages::CORRUPTED.to_owned()))
+    async fn stored_parameters(&self, map: &Map) -> Result<Option<RawJson>, EntityError> {
+        let stored = self.context.groups.map_parameters(&map.namespace, map.id, map.run).await?;
+        stored.map(|stored| self.backlog.unseal_parameters(map.id, &stored.sealed).ok_or_else(corrupted)).transpose()
     }
 
     async fn check_parameters(
@@ -180,6 +183,7 @@ impl Planner {
         };
         let namespace = &requester.identity.namespace;
         let seal = |text: &str| SharedParameters { sealed: self.backlog.seal(id, text), bytes: text.len() as u64 };
+        let parameters = parameters.map(|parameters| self.context.keys.admit_json(parameters.clone()));
         Ok(NewRun {
             plan: RunPlan { held, options, limits: self.limits.of_run(namespace).await?, item, then },
             limits: self.limits.shared(namespace).await?,
@@ -205,6 +209,10 @@ impl Planner {
         let others: u32 = self.context.members.live().iter().map(|peer| u32::from(peer.load.cores)).sum();
         ((own + others) * DEFAULT_PARALLEL_PER_CORE).clamp(MIN_DEFAULT_PARALLEL, MAX_PARALLEL)
     }
+}
+
+fn corrupted() -> EntityError {
+    EntityError::Corrupted(messages::CORRUPTED.to_owned())
 }
 
 fn template(call: &AcceptedWork, action: &ResolvedAction, terms: Option<RetryTerms>) -> WorkTemplate {

@@ -5,12 +5,12 @@ use std::ops::{Range, RangeInclusive};
 use protocol::{
     ByteSize, EntityName, ErrorCode, FullyQualifiedName, RawJson,
     json::{Members, compact, non_finite_number},
-    map::{MapChange, MapOptions},
+    map::MapOptions,
     messages,
     retry::RetryPolicy,
 };
 use serde::{Deserialize, de::DeserializeOwned};
-use whisp_entities::EntityError;
+use whisp_entities::{EntityError, auth::Authenticator};
 
 use crate::flow::action_name;
 
@@ -28,9 +28,26 @@ pub struct MapRequest {
     pub action: FullyQualifiedName,
     pub then: Option<FullyQualifiedName>,
     /// `None` if they will be uploaded.
-    pub(super) inputs: Option<Vec<RawJson>>,
+    pub(super) inputs: Option<SentInputs>,
     pub(super) parameters: Option<RawJson>,
     pub(super) settings: RunSettings,
+}
+
+/// A part of a map's inputs, whose first has the index `from`.
+#[derive(Debug)]
+pub struct Upload {
+    pub(super) from: u32,
+    pub(super) inputs: SentInputs,
+}
+
+/// Inputs as a client has sent them. Only their admission gives them out.
+#[derive(Debug)]
+pub(super) struct SentInputs(Vec<RawJson>);
+
+impl SentInputs {
+    pub fn admit(self, keys: &Authenticator) -> Vec<RawJson> {
+        self.0.into_iter().map(|input| keys.admit_json(input).into_inner()).collect()
+    }
 }
 
 /// A request for a further run. What it does not set stays as it was.
@@ -143,13 +160,14 @@ impl RunSettings {
     }
 }
 
-pub fn upload(text: &str) -> Result<MapChange, EntityError> {
+pub fn upload(text: &str) -> Result<Upload, EntityError> {
     let UploadBody { from, inputs } = parse(text)?;
-    Ok(MapChange::Append { from, inputs: as_objects(from, &inputs)? })
+    Ok(Upload { from, inputs: as_objects(from, &inputs)? })
 }
 
-pub fn start(text: &str) -> Result<MapChange, EntityError> {
-    parse(text).map(|StartBody { total }| MapChange::Start { total })
+/// Returns the total of the inputs.
+pub fn start(text: &str) -> Result<u32, EntityError> {
+    parse(text).map(|StartBody { total }| total)
 }
 
 /// Reads ranges of indexes, such as `3,10-19,50-`. `Err` says what is expected.
@@ -183,7 +201,7 @@ fn parse<T: DeserializeOwned>(text: &str) -> Result<T, EntityError> {
 }
 
 /// `inputs`, whose first has the index `from`, as compact objects.
-fn as_objects(from: u32, inputs: &[RawJson]) -> Result<Vec<RawJson>, EntityError> {
+fn as_objects(from: u32, inputs: &[RawJson]) -> Result<SentInputs, EntityError> {
     if inputs.len() > MAX_REQUEST_INPUTS {
         let text = format!("A request can have at most {MAX_REQUEST_INPUTS} inputs. Upload them in parts.");
         return Err(EntityError::refused(ErrorCode::TooLarge, text));
@@ -195,7 +213,7 @@ fn as_objects(from: u32, inputs: &[RawJson]) -> Result<Vec<RawJson>, EntityError
         Members::parse(object.as_str()).map_err(|error| malformed(format!("input {index}: {error}")))?;
         objects.push(object);
     }
-    Ok(objects)
+    Ok(SentInputs(objects))
 }
 
 /// `None` if there are none.
@@ -226,7 +244,7 @@ mod tests {
     #[test]
     fn inputs_become_compact_objects_and_keep_their_numbers() {
         let request = request(r#""inputs": [{"a": 1.10}, null, [1, 2], "{"]"#).unwrap();
-        let inputs: Vec<&str> = request.inputs.iter().flatten().map(RawJson::as_str).collect();
+        let inputs: Vec<&str> = request.inputs.iter().flat_map(|inputs| &inputs.0).map(RawJson::as_str).collect();
         assert_eq!(inputs, [r#"{"a":1.10}"#, r#"{"value":null}"#, r#"{"value":[1,2]}"#, r#"{"value":"{"}"#]);
         assert_eq!(request.action.to_string(), "ns/p/a");
     }

@@ -8,7 +8,7 @@ use whisp_entities::resolved::ResolvedAction;
 
 use crate::{
     context::{AffectedPools, Context},
-    logs::ProcessLabel,
+    logs::{ProcessLabel, log_key},
 };
 
 const LOG_TARGET: &str = "node::invoke::run::care";
@@ -21,17 +21,19 @@ pub(super) async fn begin(context: &Context, work: &AcceptedWork, action: &Resol
     if lease.is_unpooled() {
         return;
     }
-    lease.watch_idle(idle_output(context, work, action)).await;
+    let generation = context.pool_of(lease, work, action).generation;
+    lease.watch_idle(idle_output(context, work, action, generation)).await;
     // The version may have been replaced before it had a pool.
     context.affected_pools.extend([AffectedPools::Action(action.action.fqn())]);
 }
 
 /// Opens the action's log with the first line, because most containers write none.
-fn idle_output(context: &Context, work: &AcceptedWork, action: &ResolvedAction) -> OutputSink {
+fn idle_output(context: &Context, work: &AcceptedWork, action: &ResolvedAction, generation: u64) -> OutputSink {
     let Some(logs) = context.logs.clone() else { return Box::new(|_, _| {}) };
-    let entities = context.entities.clone();
+    let (entities, generations) = (context.entities.clone(), context.generations.clone());
     let (keys, namespace) = (Arc::clone(&context.keys), work.namespace.clone());
-    let (name, version) = (format!("{namespace}/{}", action.recorded.filter_name), action.version.clone());
+    let key = log_key(&context.groups, &namespace, generation, &action.recorded.filter_name);
+    let version = action.version.clone();
     let limit = ByteSize::mib(action.action.limits.logs_mb.into());
     let mut sink: Option<OutputSink> = None;
     Box::new(move |stream, bytes| {
@@ -39,10 +41,12 @@ fn idle_output(context: &Context, work: &AcceptedWork, action: &ResolvedAction) 
         if entities.limits_in_effect(&namespace).store_activations == Some(false) {
             return;
         }
-        // The logs of a deleted user may have been purged already.
-        if sink.is_none() && !matches!(keys.owner(&namespace), Ok(None)) {
+        // The logs of a deleted user may have been purged already, and the name may have another user.
+        let has_user =
+            || !matches!(keys.owner(&namespace), Ok(None)) && generations.current(&namespace).number == generation;
+        if sink.is_none() && has_user() {
             let label = ProcessLabel { version: &version, process: IDLE_PROCESS, task: None };
-            sink = Some(logs.sink_of(name.clone(), label, limit));
+            sink = Some(logs.sink_of(key.clone(), label, limit));
         }
         sink.iter_mut().for_each(|sink| sink(stream, bytes));
     })

@@ -10,7 +10,7 @@ use whisp_containers::{
 };
 
 use super::{Used, care, forks};
-use crate::context::Context;
+use crate::{context::Context, logs::mask::check_key_limit};
 
 /// What is left to do with the record.
 #[derive(Debug, Clone, Copy)]
@@ -96,7 +96,8 @@ async fn collect_logs<F: FnOnce(Option<Lease>)>(
     if let Some(lease) = &used.lease {
         forks::end_call(lease, &record.response, used.reusable, &mut notes);
     }
-    if let Some(note) = used.lease.as_ref().and_then(|lease| care::check_limits(lease, &record)) {
+    let reason_to_replace = |lease| care::check_limits(lease, &record).or_else(|| check_key_limit(lease));
+    if let Some(note) = used.lease.as_ref().and_then(reason_to_replace) {
         used.reusable = false;
         notes.push(note);
     }

@@ -28,8 +28,14 @@ use super::{
     Attempt, Findings, api_key, call::call, care, forks, loss, not_started, out_of_memory, refused, unreadable,
 };
 use crate::{
-    activations::record::Times, built, context::Context, job::failure, launch::Launcher, lineage::Lineage,
-    logs::mask::mask_output, web,
+    activations::record::Times,
+    built,
+    context::Context,
+    job::failure,
+    launch::Launcher,
+    lineage::Lineage,
+    logs::mask::{mask_call_keys, mask_output},
+    web,
 };
 
 const LOG_TARGET: &str = "node::invoke::run::init";
@@ -64,6 +70,7 @@ impl Start<'_> {
             }
         }
         if lease.is_fork() {
+            mask_call_keys(lease, &self.context.keys, self.api_key, "");
             let body = body(self.work, self.action, Code::None, Vec::from_iter(self.api_key_variable()));
             self.send(lease, &body, None, &mut times, findings).await?;
         }

@@ -21,7 +21,8 @@ pub(crate) fn no_container(
         AcquireError::Full | AcquireError::Deadline | AcquireError::ShuttingDown => return None,
         AcquireError::Create(CreateError::Developer(text)) => (ActivationStatus::DeveloperError, text.as_str()),
         AcquireError::TooLarge { .. } => {
-            let shortage = shortages.memory_refusal(&pool_spec(&shortages.pools, work, action), error)?;
+            let shortage =
+                shortages.memory_refusal(&pool_spec(&shortages.pools, &shortages.generations, work, action), error)?;
             let text = format!(
                 "{} {}",
                 messages::RESOURCE_PROVISION_ERROR,

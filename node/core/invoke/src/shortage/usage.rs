@@ -60,6 +60,7 @@ mod tests {
             namespace: action.path.namespace.clone(),
             action,
             revision: Revision(1),
+            generation: 0,
             environment: 0,
             workload: Workload::Function,
         }

@@ -27,12 +27,18 @@ impl BatchSender {
     /// Waits until the shard has the batch that `op` builds.
     pub async fn commit(&mut self, op: impl Fn(SessionId, BatchId) -> ShardOp) {
         self.last.sequence += 1;
+        let mut was_away = false;
         loop {
-            if let Some(session) = self.groups.session() {
+            let session = self.groups.session();
+            was_away |= session.is_none();
+            if let Some(session) = session {
+                if was_away {
+                    self.groups.learn_of_purges().await;
+                }
                 match self.groups.insist_shard(self.shard, op(session, self.last)).await {
                     Ok(ShardReply::Accepted | ShardReply::Duplicate) => return,
-                    // The next session repeats the batch.
-                    Ok(ShardReply::SessionFenced) => {}
+                    // The next session repeats the batch, without the namespaces that were purged while the node was away.
+                    Ok(ShardReply::SessionFenced) => was_away = true,
                     outcome => {
                         return tracing::error!(target: LOG_TARGET, shard = %self.shard, ?outcome, "failed to commit usage");
                     }

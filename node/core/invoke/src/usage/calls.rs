@@ -13,6 +13,7 @@ use whisp_base::{background::loops, clock, task};
 use whisp_cluster::raft::Groups;
 use whisp_entities::{
     Entities,
+    auth::Generations,
     resolved::{ActionType, ResolvedAction},
 };
 
@@ -21,6 +22,7 @@ use super::{
     direct_calls::{CalledAction, PendingDirectCalls},
     failed_call::FailedCall,
     node_series::NodeSeries,
+    pending::{PendingSum, was_ended_by_purge},
 };
 use crate::web::TOO_LATE;
 
@@ -34,6 +36,7 @@ const MAX_PENDING_ROWS: usize = 20_000;
 #[derive(Clone)]
 pub(crate) struct CallMeter {
     groups: Groups,
+    generations: Generations,
     runtime: Handle,
     shards: Arc<[Arc<PendingCalls>]>,
     pub series: NodeSeries,
@@ -42,7 +45,8 @@ pub(crate) struct CallMeter {
 /// The uncommitted counts of one shard.
 struct PendingCalls {
     groups: Groups,
-    rows: Mutex<HashMap<CallKey, CallCounts>>,
+    generations: Generations,
+    rows: Mutex<HashMap<CallKey, PendingSum<CallCounts>>>,
     direct: Mutex<PendingDirectCalls>,
     entities: Entities,
     added: Notify,
@@ -55,6 +59,7 @@ impl CallMeter {
     pub(super) fn start(
         groups: &Groups,
         entities: &Entities,
+        generations: &Generations,
         senders: &[Arc<tokio::sync::Mutex<BatchSender>>],
         runtime: &Handle,
     ) -> Self {
@@ -62,6 +67,7 @@ impl CallMeter {
         let start = |sender| {
             let pending = Arc::new(PendingCalls {
                 groups: groups.clone(),
+                generations: generations.clone(),
                 rows: Mutex::default(),
                 direct: Mutex::default(),
                 entities: entities.clone(),
@@ -75,24 +81,28 @@ impl CallMeter {
             pending
         };
         let shards = senders.iter().map(start).collect();
-        Self { groups: groups.clone(), runtime: runtime.clone(), shards, series }
+        Self { groups: groups.clone(), generations: generations.clone(), runtime: runtime.clone(), shards, series }
     }
 
     /// Call it once for each activation that ends, whether or not its record is stored.
     pub fn count(&self, record: &Activation) {
-        if let Some(key) = CallKey::of(record) {
+        if let Some(key) = self.key_of_record(record) {
             self.update(key, |counts| counts.add_record(record));
         }
     }
 
     /// The CPU time is measured after the response, and so after the call was counted.
     pub fn add_cpu_time(&self, record: &Activation, lap: whisp_containers::cpu_meter::CpuLap) {
-        if let Some(key) = CallKey::of(record) {
+        if let Some(key) = self.key_of_record(record) {
             self.update(key, |counts| {
                 counts.cpu_samples += u64::from(lap.calls);
                 counts.cpu_us += lap.used.as_micros() as u64;
             });
         }
+    }
+
+    fn key_of_record(&self, record: &Activation) -> Option<CallKey> {
+        CallKey::of(record).filter(|_| !was_ended_by_purge(&self.generations, record))
     }
 
     /// Changes the counts of the requests to `app` that started at `start_ms`.
@@ -134,7 +144,7 @@ impl CallMeter {
         if direct.is_empty() {
             pending.added.notify_one();
         }
-        direct.add(action, failure);
+        direct.add(&self.generations, action, failure);
     }
 
     fn update(&self, mut key: CallKey, change: impl FnOnce(&mut CallCounts)) {
@@ -149,7 +159,8 @@ impl CallMeter {
             let start_ms = Resolution::COARSEST.period_at(key.period.start_ms()).start_ms();
             key = CallKey { period: Resolution::MINUTE.period_at(start_ms), ..key.other() };
         }
-        change(rows.entry(key).or_default());
+        let sum = rows.entry(key).or_insert_with_key(|key| PendingSum::begin(&self.generations, &key.namespace));
+        change(&mut sum.value);
     }
 
     /// Waits until `shard` has all calls that were counted before. Cancel safe.
@@ -182,18 +193,28 @@ impl PendingCalls {
         }
     }
 
+    fn unpurged(&self, rows: &[(CallKey, PendingSum<CallCounts>)]) -> Vec<(CallKey, CallCounts)> {
+        let kept = |(key, sum): &(CallKey, PendingSum<CallCounts>)| {
+            Some((key.clone(), sum.unless_purged(&self.generations, &key.namespace)?.clone()))
+        };
+        rows.iter().filter_map(kept).collect()
+    }
+
     async fn flush(&self, sender: &mut BatchSender) {
         let taken = std::mem::take(&mut *self.rows.lock());
         let mut rows = Vec::from_iter(taken);
         rows.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-        self.series.add(&rows);
+        self.series.add(&self.unpurged(&rows));
         let direct = std::mem::take(&mut *self.direct.lock());
         let direct = direct.into_rows(&self.entities).await;
         let (mut rows, mut direct) = (rows.chunks(BATCH_ROWS), direct.chunks(BATCH_ROWS));
         for _ in 0..rows.len().max(direct.len()) {
             let (rows, direct) = (rows.next().unwrap_or_default(), direct.next().unwrap_or_default());
             let op = |session, batch| {
-                ShardOp::AddCalls(Arc::new(AddCalls { session, batch, rows: rows.to_vec(), direct: direct.to_vec() }))
+                let direct =
+                    direct.iter().filter_map(|sum| sum.unless_purged(&self.generations, &sum.value.key.namespace));
+                let (rows, direct) = (self.unpurged(rows), direct.cloned().collect());
+                ShardOp::AddCalls(Arc::new(AddCalls { session, batch, rows, direct }))
             };
             sender.commit(op).await;
         }

@@ -12,9 +12,9 @@ use protocol::{
     },
 };
 use whisp_base::clock;
-use whisp_entities::{Entities, EntityError, resolved::ResolvedAction};
+use whisp_entities::{Entities, EntityError, auth::Generations, resolved::ResolvedAction};
 
-use super::failed_call::FailedCall;
+use super::{failed_call::FailedCall, pending::PendingSum};
 
 /// Beyond this many actions with uncommitted calls in a shard, the calls of further ones are left out.
 const MAX_PENDING: usize = 5000;
@@ -27,7 +27,7 @@ pub(crate) struct CalledAction {
 }
 
 #[derive(Default)]
-pub(super) struct PendingDirectCalls(HashMap<CalledAction, Tally>);
+pub(super) struct PendingDirectCalls(HashMap<CalledAction, PendingSum<Tally>>);
 
 #[derive(Default)]
 struct Tally {
@@ -58,11 +58,12 @@ impl PendingDirectCalls {
         self.0.is_empty()
     }
 
-    pub fn add(&mut self, action: CalledAction, failure: Option<FailedCall>) {
+    pub fn add(&mut self, generations: &Generations, action: CalledAction, failure: Option<FailedCall>) {
         if self.0.len() >= MAX_PENDING && !self.0.contains_key(&action) {
             return;
         }
-        let tally = self.0.entry(action).or_default();
+        let tally =
+            &mut self.0.entry(action).or_insert_with_key(|it| PendingSum::begin(generations, &it.namespace)).value;
         tally.calls += 1;
         if failure.is_none() {
             tally.later_successes += 1;
@@ -75,11 +76,12 @@ impl PendingDirectCalls {
         (tally.later_successes, tally.latest) = (0, failure);
     }
 
-    pub async fn into_rows(self, entities: &Entities) -> Vec<DirectCalls> {
+    pub async fn into_rows(self, entities: &Entities) -> Vec<PendingSum<DirectCalls>> {
         let mut rows = Vec::new();
-        for (action, tally) in self.0 {
+        for (action, mut tally) in self.0 {
             let key = IncidentKey::new(&action.namespace, IncidentKind::Calls, &action.name);
-            rows.extend(tally.into_row(key, entities).await);
+            let row = std::mem::take(&mut tally.value).into_row(key, entities).await;
+            rows.extend(row.map(|row| tally.with(row)));
         }
         rows
     }

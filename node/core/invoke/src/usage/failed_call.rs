@@ -1,4 +1,4 @@
-//! Says why a direct call has failed. Masking is costly, so only the last failure of a batch is masked.
+//! Says why a direct call has failed.
 
 use std::sync::Arc;
 
@@ -10,75 +10,71 @@ use protocol::{
 };
 use serde_json::Value;
 use whisp_base::background;
-use whisp_containers::logs::{LogMask, SecretPatterns};
+use whisp_containers::logs::LogMask;
 use whisp_entities::{
     encryption::Keyring,
     resolved::ResolvedAction,
     secrets::{sensitive_arguments, sensitive_values},
 };
 
-/// Larger arguments are not kept for masking, so the text of their call's error is left out.
+/// Larger arguments of a flow are not kept for masking, so the text of its error is left out.
 const MAX_ARGUMENT_BYTES: usize = 32 << 10;
 
 /// A direct call that has a record, whether or not that is stored.
 pub(crate) struct EndedCall<'a> {
     pub record: &'a Activation,
-    /// The version that ran, with the secrets that it had.
     pub action: Option<&'a Arc<ResolvedAction>>,
-    /// From [`maskable`].
-    pub arguments: Option<&'a str>,
-    /// The step that failed last, if the call was a flow.
-    pub failed_step: Option<&'a FailedStep>,
+    pub flow: Option<&'a FlowHistory>,
 }
 
-/// A step's error can quote its own arguments, which are the result of the step before it.
-pub(crate) struct FailedStep {
-    pub record: Arc<Activation>,
-    pub action: Arc<ResolvedAction>,
-    /// From [`maskable`].
-    pub arguments: Option<String>,
+/// What the incident of a flow needs beside its record.
+pub(crate) struct FlowHistory {
+    /// A step can quote a part of them that it did not get as a value of its own. `None` if they were too large.
+    arguments: Option<String>,
+    pub last_step: Option<Arc<Activation>>,
 }
 
-/// The cause of a failure, and the values that it must not show.
+/// The cause of a failure. A run has masked its own values in it. Those that remain belong to a flow around that run, to
+/// an app, or to a run that succeeded with an invalid response.
 pub(crate) struct FailedCall {
     pub activation: Option<ActivationId>,
     cause: String,
     action: Option<Arc<ResolvedAction>>,
-    arguments: Vec<String>,
+    arguments: String,
 }
 
-/// `arguments`, unless they are too large to keep.
-pub(crate) fn maskable<T: AsRef<str>>(arguments: T) -> Option<T> {
-    Some(arguments).filter(|arguments| arguments.as_ref().len() <= MAX_ARGUMENT_BYTES)
+impl FlowHistory {
+    pub fn new(arguments: String) -> Self {
+        Self { arguments: (arguments.len() <= MAX_ARGUMENT_BYTES).then_some(arguments), last_step: None }
+    }
 }
 
 impl EndedCall<'_> {
-    /// Unless the record `is_stored`, nothing of its result may be kept.
-    pub fn failure(&self, is_stored: bool) -> FailedCall {
-        let source = self.failed_step.map_or(self.record, |step| &step.record);
-        let action = self.failed_step.map(|step| &step.action).or(self.action);
-        let arguments = self.all_arguments().filter(|_| is_stored);
-        let error = arguments.as_ref().and_then(|_| full_error(source)).or_else(|| kind_of_error(source));
+    pub fn last_step(&self) -> Option<&Activation> {
+        self.flow?.last_step.as_deref()
+    }
+
+    /// Unless the record `is_stored`, nothing of its result may be kept. The same holds unless its error `is_masked`.
+    pub fn failure(&self, is_stored: bool, is_masked: bool) -> FailedCall {
+        let failed_step = self.last_step().filter(|step| step.response.status != ActivationStatus::Success);
+        let source = failed_step.unwrap_or(self.record);
+        let arguments = self.flow.map_or(Some(""), |flow| flow.arguments.as_deref());
+        let full_error = arguments.filter(|_| is_stored && is_masked).and_then(|_| self.full_error(source));
+        let error = full_error.or_else(|| kind_of_error(source));
         let status = http_status(self.record).map(|status| format!("HTTP {status}"));
-        let step = self.failed_step.map(|step| format!("step {}", step.record.filter_name));
+        let step = failed_step.map(|step| format!("step {}", step.filter_name));
         let parts: Vec<String> = [status, step, error].into_iter().flatten().collect();
-        FailedCall {
-            activation: is_stored.then_some(self.record.activation_id),
-            arguments: arguments.unwrap_or_default(),
-            ..FailedCall::new(&parts.join(", "), action)
-        }
+        let activation = is_stored.then_some(self.record.activation_id);
+        let arguments = arguments.unwrap_or_default().to_owned();
+        FailedCall { activation, arguments, ..FailedCall::new(&parts.join(", "), self.action) }
     }
 
-    /// Those of the call and of its failed step, unless either were too large to keep.
-    fn all_arguments(&self) -> Option<Vec<String>> {
-        let of_step = self.failed_step.map(|step| step.arguments.as_deref());
-        [self.arguments].into_iter().chain(of_step).map(|arguments| arguments.map(str::to_owned)).collect()
+    fn full_error(&self, source: &Activation) -> Option<String> {
+        // A conductor's last run has the marks for the error with which it has ended its composition.
+        let marked = self.last_step().filter(|step| error_text::unmasked(step) == error_text::unmasked(source));
+        let flaw = || Some(source.annotations.get(WEB_ERROR)?.read::<Value>().ok()?["reason"].as_str()?.to_owned());
+        error_cause::of(source).or_else(|| error_text::masked(marked.unwrap_or(source))).or_else(flaw)
     }
-}
-
-fn full_error(record: &Activation) -> Option<String> {
-    let flaw = || Some(record.annotations.get(WEB_ERROR)?.read::<Value>().ok()?["reason"].as_str()?.to_owned());
-    error_cause::of(record).or_else(|| error_text::unmasked(record)).or_else(flaw)
 }
 
 /// It holds none of the user's data.
@@ -91,16 +87,16 @@ fn kind_of_error(record: &Activation) -> Option<String> {
 impl FailedCall {
     pub fn new(cause: &str, action: Option<&Arc<ResolvedAction>>) -> Self {
         let cause = shorten(cause, MAX_MESSAGE_BYTES);
-        Self { activation: None, cause, action: action.cloned(), arguments: Vec::new() }
+        Self { activation: None, cause, action: action.cloned(), arguments: String::new() }
     }
 
+    /// Only the last failure of a batch is kept, so the remaining values are masked this late.
     pub(super) async fn into_masked(self, keyring: &Keyring) -> String {
         let Self { cause, action, arguments, .. } = self;
         let mut values = action.map(|action| sensitive_values(&action, keyring)).unwrap_or_default();
         let mask = move || {
-            let strings = arguments.iter().flat_map(|arguments| sensitive_arguments(arguments));
-            values.extend(strings.map(|value| shorten(&value, cause.len())));
-            LogMask::new(Some(Arc::new(SecretPatterns::new(values))), &[]).apply_to_shortened(&cause)
+            values.extend(sensitive_arguments(&arguments, &[], Some("error")));
+            LogMask::for_texts(&values, &[&cause]).apply_to_shortened(&cause)
         };
         shorten(&background::blocking(mask).await, MAX_MESSAGE_BYTES)
     }

@@ -19,9 +19,13 @@ use protocol::{
 use tokio::{runtime::Handle, sync::Notify};
 use whisp_base::{background::loops, clock};
 use whisp_cluster::raft::Groups;
-use whisp_entities::Entities;
+use whisp_entities::{Entities, auth::Generations};
 
-use super::{batches::BatchSender, calls::CallMeter};
+use super::{
+    batches::BatchSender,
+    calls::CallMeter,
+    pending::{PendingSum, was_ended_by_purge},
+};
 
 const LOG_TARGET: &str = "node::usage::meter";
 
@@ -40,23 +44,26 @@ const OTHER: &str = "(other)";
 #[derive(Clone)]
 pub(crate) struct Meter {
     groups: Groups,
+    generations: Generations,
     shards: Vec<Arc<ShardMeter>>,
     pub calls: CallMeter,
 }
 
 struct ShardMeter {
     groups: Groups,
-    pending: Mutex<BTreeMap<UsageKey, Totals>>,
+    generations: Generations,
+    pending: Mutex<BTreeMap<UsageKey, PendingSum<Totals>>>,
     added: Notify,
     sender: Arc<tokio::sync::Mutex<BatchSender>>,
 }
 
 impl Meter {
-    pub fn start(groups: &Groups, entities: &Entities, runtime: &Handle) -> Self {
+    pub fn start(groups: &Groups, entities: &Entities, generations: &Generations, runtime: &Handle) -> Self {
         let senders: Vec<_> = groups.shards().map(|shard| Arc::new(BatchSender::new(groups, shard).into())).collect();
         let start = |sender| {
             let meter = Arc::new(ShardMeter {
                 groups: groups.clone(),
+                generations: generations.clone(),
                 pending: Mutex::default(),
                 added: Notify::new(),
                 sender: Arc::clone(sender),
@@ -68,13 +75,16 @@ impl Meter {
         };
         Self {
             groups: groups.clone(),
+            generations: generations.clone(),
             shards: senders.iter().map(start).collect(),
-            calls: CallMeter::start(groups, entities, &senders, runtime),
+            calls: CallMeter::start(groups, entities, generations, &senders, runtime),
         }
     }
 
     pub fn add(&self, record: &Activation) {
-        if let Some((key, totals)) = usage_at(self.groups.feature_level(), record) {
+        if let Some((key, totals)) = usage_at(self.groups.feature_level(), record)
+            && !was_ended_by_purge(&self.generations, record)
+        {
             self.add_totals(key, &totals);
         }
     }
@@ -90,7 +100,8 @@ impl Meter {
         } else if pending.len() >= MAX_PENDING_ROWS && !pending.contains_key(&key) {
             OTHER.clone_into(&mut key.action);
         }
-        pending.entry(key).or_default().add(totals);
+        let sum = pending.entry(key).or_insert_with_key(|key| PendingSum::begin(&self.generations, &key.namespace));
+        sum.value.add(totals);
     }
 
     /// Bills one container of `app` until `run` has ended, and adds the time as it passes.
@@ -143,7 +154,12 @@ impl ShardMeter {
         let mut sender = self.sender.lock().await;
         let pending: Vec<_> = std::mem::take(&mut *self.pending.lock()).into_iter().collect();
         for rows in pending.chunks(BATCH_ROWS) {
-            let op = |session, batch| ShardOp::AddUsage(Arc::new(AddUsage { session, batch, rows: rows.to_vec() }));
+            let kept = |(key, sum): &(UsageKey, PendingSum<Totals>)| {
+                Some((key.clone(), *sum.unless_purged(&self.generations, &key.namespace)?))
+            };
+            let op = |session, batch| {
+                ShardOp::AddUsage(Arc::new(AddUsage { session, batch, rows: rows.iter().filter_map(kept).collect() }))
+            };
             sender.commit(op).await;
         }
     }

@@ -7,6 +7,7 @@
 //! | `direct_calls` | sums the calls whose failure rate can open an incident |
 //! | `failed_call` | says why such a call has failed |
 //! | `node_series` | keeps those counts for this node's metrics |
+//! | `pending` | leaves out the sums of namespaces that were purged |
 //! | `batches` | commits usage and counts exactly once |
 //! | `request` | parses what a report covers |
 //! | `report` | groups and prices the totals |
@@ -17,13 +18,14 @@ mod direct_calls;
 mod failed_call;
 mod meter;
 mod node_series;
+mod pending;
 mod report;
 mod request;
 
 pub(crate) use self::{
     calls::CallMeter,
     direct_calls::CalledAction,
-    failed_call::{EndedCall, FailedCall, FailedStep, maskable},
+    failed_call::{EndedCall, FailedCall, FlowHistory},
     meter::Meter,
 };
 pub use self::{

@@ -44,6 +44,10 @@ impl NodeSeries {
         }
     }
 
+    pub(crate) fn purge(&self, namespace: &EntityName) {
+        self.0.lock().rows.retain(|(owner, _), _| owner.as_ref() != Some(namespace));
+    }
+
     /// Also drops the idle series, once they have been read.
     pub fn read(&self, now_ms: u64) -> Vec<(SeriesKey, CallCounts)> {
         let rows = &mut self.0.lock().rows;

@@ -70,6 +70,7 @@ fn spec(rank: usize) -> PoolSpec {
         namespace: EntityName::new("guest").expect("a legal name"),
         action: name.expect("a legal name"),
         revision: Revision(1),
+        generation: 0,
         environment: 0,
         workload: Workload::Function,
     };

@@ -27,7 +27,7 @@ impl PoolKey {
 
     pub(super) fn id(&self) -> PoolId {
         let Self { namespace, action, revision, environment } = self.clone();
-        PoolId { namespace, action, revision, environment, workload: Workload::Function }
+        PoolId { namespace, action, revision, generation: 0, environment, workload: Workload::Function }
     }
 }
 

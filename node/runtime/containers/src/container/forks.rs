@@ -56,6 +56,7 @@ impl Live {
             if let Some(mut fork) = Self::fork(template, self.container.name()).await {
                 fork.start_took += saved;
                 fork.boot_permit = self.boot_permit.take();
+                fork.census_entry = self.census_entry.take();
                 fork.runtime = self.runtime.clone();
                 if let Ancestry::Fork { saved: own, .. } = &mut fork.ancestry {
                     *own = saved;

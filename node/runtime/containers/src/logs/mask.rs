@@ -10,6 +10,7 @@ use std::{
 
 use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use memchr::{memmem, memrchr};
+use parking_lot::RwLock;
 
 use super::SENTINEL;
 
@@ -43,8 +44,9 @@ impl SecretPatterns {
 /// What the output of one container must not show.
 pub struct LogMask {
     secrets: Option<Arc<SecretPatterns>>,
-    /// The container's own tokens, which have no characters to escape.
-    tokens: Vec<memmem::Finder<'static>>,
+    /// The container's own tokens and the keys of its calls, which have no characters to escape. None is ever removed,
+    /// because the code can keep a key and print it later.
+    tokens: RwLock<Vec<memmem::Finder<'static>>>,
 }
 
 impl fmt::Debug for LogMask {
@@ -55,8 +57,36 @@ impl fmt::Debug for LogMask {
 
 impl LogMask {
     pub fn new(secrets: Option<Arc<SecretPatterns>>, tokens: &[&str]) -> Self {
-        let tokens = tokens.iter().filter(|token| token.len() >= MIN_LENGTH);
-        Self { secrets, tokens: tokens.map(|token| memmem::Finder::new(token.as_bytes()).into_owned()).collect() }
+        let mask = Self { secrets, tokens: RwLock::default() };
+        tokens.iter().for_each(|token| mask.add_token(token));
+        mask
+    }
+
+    /// The mask of `values` for `texts` alone. It leaves out the values that cannot occur in them, and so is cheap to
+    /// build even for large arguments.
+    #[doc(hidden)]
+    pub fn for_texts(values: &[String], texts: &[&str]) -> Self {
+        let may_occur = |line: &String| texts.iter().any(|text| forms::may_occur(line, text));
+        let lines: Vec<String> = forms::lines(values).into_iter().filter(may_occur).collect();
+        Self::new((!lines.is_empty()).then(|| Arc::new(SecretPatterns::new(lines))), &[])
+    }
+
+    /// Masks `token` in all further output of the containers that have this mask.
+    #[doc(hidden)]
+    pub fn add_token(&self, token: &str) {
+        let is_token = |known: &memmem::Finder<'_>| known.needle() == token.as_bytes();
+        if token.len() < MIN_LENGTH || self.tokens.read().iter().any(is_token) {
+            return;
+        }
+        let mut tokens = self.tokens.write();
+        if !tokens.iter().any(is_token) {
+            tokens.push(memmem::Finder::new(token.as_bytes()).into_owned());
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn token_count(&self) -> usize {
+        self.tokens.read().len()
     }
 
     /// Masks a text that has not been cut.
@@ -89,7 +119,7 @@ impl LogMask {
     /// The beginnings of secrets that end at an ellipsis.
     fn find_cut(&self, text: &str) -> Vec<Range<usize>> {
         let mut patterns = self.secrets.as_ref().map(|secrets| forms::of(&secrets.values)).unwrap_or_default();
-        patterns.extend(self.tokens.iter().map(|token| String::from_utf8_lossy(token.needle()).into_owned()));
+        patterns.extend(self.tokens.read().iter().map(|token| String::from_utf8_lossy(token.needle()).into_owned()));
         let begins_secret = |part: &str| {
             let next = patterns.range::<str, _>((Bound::Included(part), Bound::Unbounded)).next();
             part.len() >= MIN_LENGTH && next.is_some_and(|pattern| pattern.starts_with(part))
@@ -133,7 +163,7 @@ impl LogMask {
             }
             found.push(range);
         }
-        for token in &self.tokens {
+        for token in self.tokens.read().iter() {
             found.extend(token.find_iter(text).map(|start| start..start + token.needle().len()));
         }
         found
@@ -142,7 +172,7 @@ impl LogMask {
     /// How many bytes on each side decide whether a byte is masked.
     fn context(&self) -> usize {
         let secrets = self.secrets.iter().map(|secrets| secrets.searcher().max_pattern_len());
-        let tokens = self.tokens.iter().map(|token| token.needle().len());
+        let tokens = self.tokens.read().iter().map(|token| token.needle().len()).max();
         secrets.chain(tokens).max().unwrap_or(0) + SENTINEL.len()
     }
 }

@@ -244,19 +244,22 @@ impl Pools {
                 warn!(target: LOG_TARGET, container = name, %error, "failed to restore a stopping container's memory limit");
             }
             let (template, has_failed) = (held.container.template().cloned(), held.container.phase != Phase::Idle);
+            let census_entry = held.container.census_entry.clone();
             let mut victim = pools.inner.destructions.destroy(held.container, evicted).await;
             if let Some(template) = template {
                 if template.has_leftovers() {
                     pools.replace_template(&template);
                 }
                 if has_failed && !evicted && victim.is_none() && pools.inner.templates.is_current(&template.slot) {
-                    victim = pools.inner.destructions.keep_template(&template).await;
+                    let purged = census_entry.as_ref().map(|entry| entry.purged.clone()).unwrap_or_default();
+                    let kept = pools.inner.destructions.keep_template(&template);
+                    victim = purged.run_until_cancelled(kept).await.flatten();
                 }
                 template.release().await;
             }
             info!(target: LOG_TARGET, container = name, evicted, "container destroyed");
             drop(memory_guard);
-            drop((victim, token));
+            drop((victim, token, census_entry));
         });
     }
 

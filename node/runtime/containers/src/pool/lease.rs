@@ -59,6 +59,14 @@ impl Slot {
         Held { id: self.id, bytes: self.bytes, start, container }
     }
 
+    /// Enters a container into the census at its first use.
+    fn register(&self, live: &mut Live) {
+        if live.census_entry.is_none() {
+            let spec = Arc::clone(&self.pool.lock().spec);
+            live.census_entry = Some(self.pools.inner.census.register(spec, live.container.app()));
+        }
+    }
+
     /// Tells the pool what the start has cost, and where the container's calls come from.
     fn initialized(&self, live: &Live) {
         if let Some(address) = live.container.source_address() {
@@ -91,8 +99,10 @@ impl Lease {
         let Held { id, bytes, start, container } = held;
         let (since, is_shared) = (Some((Instant::now(), container.start_took)), pool.lock().spec.slots > 1);
         // A concurrent action's container is always reached through a shared handle, whose owner task reads its output.
-        let live = if is_shared { container.split().1 } else { container };
-        Self { start, owner: Owner::WarmUp(Slot { pools, pool, id, bytes, since }), live: Some(live) }
+        let mut live = if is_shared { container.split().1 } else { container };
+        let slot = Slot { pools, pool, id, bytes, since };
+        slot.register(&mut live);
+        Self { start, owner: Owner::WarmUp(slot), live: Some(live) }
     }
 
     /// Returns the container of a successful [`Lease::warm_up`] to its pool.
@@ -113,11 +123,12 @@ impl Lease {
     /// Tells the pool that the task which will use the container has received it. Only the first call counts.
     #[doc(hidden)]
     pub fn begin(&mut self) {
-        if let (Owner::Pool(slot), Some(live)) = (&mut self.owner, &self.live)
+        if let (Owner::Pool(slot), Some(live)) = (&mut self.owner, &mut self.live)
             && slot.since.is_none()
         {
             let now = Instant::now();
             slot.since = Some((now, live.start_took));
+            slot.register(live);
             slot.pool.lock().lease_began(slot.id, live.container.cpu_meter(), now);
             slot.pools.inner.metrics.handed_out(self.start);
         }
@@ -154,6 +165,13 @@ impl Lease {
         if let (Owner::Pool(slot), Some(template)) = (&self.owner, self.template()) {
             slot.pools.replace_template(template);
         }
+    }
+
+    /// The [generation](crate::PoolId::generation) of its pool, if it has one.
+    #[doc(hidden)]
+    pub fn generation(&self) -> Option<u64> {
+        let (Owner::Pool(slot) | Owner::WarmUp(slot)) = &self.owner else { return None };
+        Some(slot.pool.lock().spec.id.generation)
     }
 
     /// Whether the container ends with the lease.

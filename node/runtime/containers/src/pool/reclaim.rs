@@ -46,7 +46,7 @@ impl Pools {
         }
     }
 
-    fn restart_pools(&self, is_wanted: impl Fn(&PoolId) -> bool) -> usize {
+    pub(super) fn restart_pools(&self, is_wanted: impl Fn(&PoolId) -> bool) -> usize {
         // In this order, no container that is spared can be a fork of an old template.
         self.inner.templates.retire(&is_wanted);
         self.decide(|admission| admission.restart(is_wanted))

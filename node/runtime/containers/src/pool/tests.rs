@@ -33,6 +33,7 @@ fn spec(action: &str, memory_mb: u64) -> PoolSpec {
         namespace: name("guest"),
         action,
         revision: Revision(1),
+        generation: 0,
         environment: 0,
         workload: Workload::Function,
     };

@@ -122,7 +122,8 @@ impl<C, W> Pool<C, W> {
     /// The queue has matched the namespace and the action already.
     pub(super) fn has_id(&self, id: &PoolId) -> bool {
         let own = &self.spec.id;
-        (own.revision, own.environment, own.workload) == (id.revision, id.environment, id.workload)
+        (own.generation, own.revision, own.environment, own.workload)
+            == (id.generation, id.revision, id.environment, id.workload)
     }
 
     pub fn reference(&self) -> PoolRef<C, W> {

@@ -45,7 +45,7 @@ impl ErrorMask {
         Self { mask, marks_exceptions }
     }
 
-    pub(crate) fn log_mask(&self) -> &Arc<LogMask> {
+    pub fn log_mask(&self) -> &Arc<LogMask> {
         &self.mask
     }
 

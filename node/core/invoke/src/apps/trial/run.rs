@@ -12,7 +12,6 @@ use whisp_entities::{EntityError, check_action_limits, resolved::ResolvedAction}
 use super::{Process, Trial, Trials};
 use crate::{
     apps::{Failure, FailureKind, Inner},
-    job::pool_spec,
     launch::{AppCommand, probe, replaced::abandoned, server_of, start_timeout},
 };
 
@@ -118,7 +117,7 @@ impl TrialRun<'_> {
     async fn acquire(&self, subject: &str) -> Result<Lease, Failure> {
         let Self { apps, work, action } = self;
         let context = &apps.context;
-        let mut spec = pool_spec(&context.pools, work, action);
+        let mut spec = context.pool_spec(work, action);
         (spec.id.workload, spec.slots) = (Workload::Task, 1);
         let _announcement = apps.workers.announce_trial(&work.namespace);
         let deadline = Instant::now() + memory_timeout(action);

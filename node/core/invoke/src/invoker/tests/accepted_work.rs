@@ -106,7 +106,7 @@ async fn work_whose_start_is_committed_gets_a_container_on_low_disk_space() {
 
     // The work has no container, as after an update of its action during the commit.
     let action = rig.context().entities.resolve(&guest(), &name).await.unwrap();
-    let (work, action) = rig.invoker.new_work(rig.invocation(&action, None));
+    let (work, action) = rig.invoker.new_work(rig.invoker.admit(rig.invocation(&action, None)));
     let if_lost = record_if_lost(&work, Some(&action), work.received_ms);
     let mut candidate = backlog.candidate(Job::new(work, None), Some(action));
     candidate.started = true;
@@ -152,7 +152,7 @@ async fn what_an_ended_session_had_accepted_is_left_to_who_gets_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn work_with_a_fixed_id_runs_once_however_often_it_is_accepted() {
     let rig = Rig::start(4).await;
-    let (work, action) = rig.invoker.new_work(rig.invocation(&rig.gated_action().await, None));
+    let (work, action) = rig.invoker.new_work(rig.invoker.admit(rig.invocation(&rig.gated_action().await, None)));
     let accept = async || {
         let (job, backlog) = (Job::new(work.clone(), None), Arc::clone(&rig.invoker.0.backlog));
         backlog.accept_repeatable(job, ResolvedAction::clone(&action)).await.expect("it is accepted");
@@ -177,7 +177,7 @@ async fn ordered_work_runs_if_its_start_overtakes_the_record_of_its_predecessor(
         let arguments = RawJson::from(json!({ "simulate": simulate }));
         let call = Invocation { arguments, ..rig.invocation(&action, None) };
         let terms = rig.invoker.call_ordering(&call, "key").await.unwrap();
-        rig.invoker.accept_ordered(call, terms, None).await.unwrap()
+        rig.invoker.accept_ordered(rig.invoker.admit(call), terms, None).await.unwrap()
     };
     // An activation that fails starts no successor, so that only the start below can.
     let failure = json!({ "answer": { "status": 200, "body": { "error": "no" } } });
@@ -193,8 +193,11 @@ async fn ordered_work_runs_if_its_start_overtakes_the_record_of_its_predecessor(
     rig.invoker.invoke(rig.invocation(&action, Some(WAIT_TIMEOUT))).await.unwrap();
     rig.until("an idle container", async |rig| rig.context().pools.leases() == 1).await;
 
-    let work = AcceptedWork { activation_id: first, ..rig.invoker.new_work(rig.invocation(&action, None)).0 };
-    let pool = crate::job::pool_id(&work, &action);
+    let work = AcceptedWork {
+        activation_id: first,
+        ..rig.invoker.new_work(rig.invoker.admit(rig.invocation(&action, None))).0
+    };
+    let pool = rig.context().pool_id(&work, &action);
     // The search gives up if a read takes more than a few milliseconds.
     let deadline = Instant::now() + WAIT_TIMEOUT;
     let successor = loop {

@@ -28,7 +28,11 @@ impl Responder for Teapot {
 }
 
 async fn visit(rig: &Rig, action: &Arc<ResolvedAction>, wait: Duration) -> Invoked {
-    let call = rig.invoker.invoke_web(rig.invocation(action, Some(wait)), None, Arc::new(Teapot::default()));
+    let call = rig.invoker.invoke_web(
+        rig.invoker.admit(rig.invocation(action, Some(wait))),
+        None,
+        Arc::new(Teapot::default()),
+    );
     let Answered::Whole(invoked) = call.await.expect("it is not refused") else { panic!("it is no stream") };
     invoked
 }
@@ -60,6 +64,33 @@ async fn a_web_call_that_outlasts_the_wait_has_202_and_is_an_error_whether_it_ra
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deliberate_status_is_no_error_of_a_step_after_its_flow_has_outlasted_the_request() {
+    let rig = Rig::start(2).await;
+    let answer = json!({ "status": 200, "body": { "error": { "statusCode": 401 } } });
+    let guard = rig.script("guard", json!({ "run": { "then": { "answer": answer } } })).await;
+    let inner = put_sequence(&rig, "inner", &[&guard]).await;
+    let site = put_sequence(&rig, "site", &[&rig.gated_action().await, &inner]).await;
+    assert!(matches!(visit(&rig, &site, Duration::from_millis(100)).await, Invoked::Accepted(_)));
+    rig.open_gate();
+    rig.until("all records", async |rig| rig.records().await.len() == 4).await;
+    for record in rig.records().await {
+        let name = record.name.as_str();
+        assert_eq!(record.response.status == ActivationStatus::Success, name == "gated", "{record:?}");
+        assert_eq!(is_error(&record), name == "site", "only the visitor's 202 is an error: {record:?}");
+    }
+    rig.stop().await;
+}
+
+async fn put_sequence(rig: &Rig, name: &str, steps: &[&Arc<ResolvedAction>]) -> Arc<ResolvedAction> {
+    let exec = ExecBody::Sequence { components: steps.iter().map(|step| step.action.fqn()).collect() };
+    let content = ActionContent { exec: Some(exec), ..ActionContent::default() };
+    let put = PutAction { overwrite: true, content, settings: Default::default() };
+    let name = FullyQualifiedName::parse(&format!("guest/{name}")).unwrap();
+    rig.context().entities.put_action(name.clone(), put).await.unwrap();
+    rig.context().entities.resolve(&guest(), &name).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn visitors_who_get_no_result_are_errors_in_the_counts_and_open_an_incident() {
     let rig = Rig::start(1).await;
     let (action, groups) = (rig.gated_action().await, &rig.context().groups);
@@ -71,7 +102,7 @@ async fn visitors_who_get_no_result_are_errors_in_the_counts_and_open_an_inciden
     for _ in 0..2 {
         let mut call = rig.invocation(&action, Some(WAIT_TIMEOUT));
         call.arguments = RawJson::from(json!({ "text": "x".repeat(100 << 10) }));
-        let refused = rig.invoker.invoke_web(call, None, Arc::new(Teapot::default())).await;
+        let refused = rig.invoker.invoke_web(rig.invoker.admit(call), None, Arc::new(Teapot::default())).await;
         assert!(matches!(refused, Err(InvocationError::Overloaded)));
     }
     drop(taken);

@@ -103,7 +103,14 @@ impl Program {
     pub fn function(name: &str, memory_mb: u64, steps: impl Into<Vec<Step>>) -> Self {
         let action = FullyQualifiedName::parse(name).unwrap();
         let namespace = action.path.namespace.clone();
-        let id = PoolId { namespace, action, revision: Revision(1), environment: 0, workload: Class::Function };
+        let id = PoolId {
+            namespace,
+            action,
+            revision: Revision(1),
+            generation: 0,
+            environment: 0,
+            workload: Class::Function,
+        };
         let spec = PoolSpec::new(id, "python", ByteSize::mib(memory_mb));
         let terms = AdmissionTerms::default();
         Self { spec, terms, start: Step::Compute(30), steps: steps.into(), timeout_ms: u64::MAX, repeats: false }

@@ -63,15 +63,26 @@ enum Escape {
     FormField(&'static str),
 }
 
-/// The texts to mask. Programs indent and prefix the lines that they print, so each line of a value counts by itself.
-pub(super) fn of(values: &[String]) -> BTreeSet<String> {
+/// The parts of `values` to mask. Programs indent and prefix the lines that they print, so each line counts by itself.
+pub(super) fn lines(values: &[String]) -> BTreeSet<String> {
     let members: Vec<String> = values.iter().flat_map(|value| serde_json::from_str(value)).flat_map(members).collect();
     let lines = values.iter().chain(&members).flat_map(|value| value.lines()).map(str::trim);
-    let lines: BTreeSet<&str> = lines.filter(|line| line.len() >= MIN_LENGTH).collect();
+    lines.filter(|line| line.len() >= MIN_LENGTH).map(str::to_owned).collect()
+}
+
+/// Whether `text` may hold a form of `line`, or the beginning of one. No form escapes letters or digits.
+pub(super) fn may_occur(line: &str, text: &str) -> bool {
+    let unescaped = line.bytes().take(MIN_LENGTH).take_while(u8::is_ascii_alphanumeric).count();
+    text.contains(&line[..unescaped])
+}
+
+/// The texts to mask.
+pub(super) fn of(values: &[String]) -> BTreeSet<String> {
+    let lines = lines(values);
     let (mut texts, mut total) = (BTreeSet::new(), 0);
     for form in FORMS {
-        for &line in &lines {
-            let text = form.iter().fold(line.to_owned(), |text, escape| escape.apply(&text));
+        for line in &lines {
+            let text = form.iter().fold(line.clone(), |text, escape| escape.apply(&text));
             let length = text.len();
             if total + length <= MAX_TOTAL_BYTES && texts.insert(text) {
                 total += length;

@@ -27,6 +27,33 @@ fn no_part_of_a_value_is_left() {
 }
 
 #[test]
+fn a_token_that_is_added_is_masked_in_a_line_that_has_begun() {
+    let (mask, mut output) = (mask(&[]), Vec::new());
+    let mut filter = MaskFilter { mask: Some(Arc::clone(&mask)), ..MaskFilter::default() };
+    filter.write("x".repeat(500).as_bytes(), &mut |bytes| output.extend_from_slice(bytes));
+    let key = "k".repeat(64);
+    (0..2).for_each(|_| mask.add_token(&key));
+    for piece in format!(" {key} 0123.4567\n").as_bytes().chunks(7) {
+        filter.write(piece, &mut |bytes| output.extend_from_slice(bytes));
+    }
+    assert_eq!(String::from_utf8(output).unwrap(), format!("{} *** ***\n", "x".repeat(500)));
+    assert_eq!(mask.token_count(), 2);
+}
+
+proptest! {
+    #[test]
+    fn a_mask_for_one_text_hides_what_the_whole_mask_hides(
+        values in prop::collection::vec("[ab\"/é \n]{0,9}", 1..4),
+        cut in 0..40usize,
+    ) {
+        let quoted = serde_json::to_string(&values[0]).unwrap();
+        let text: String = format!("{quoted} {}", values.join("b")).chars().take(cut).chain([ELLIPSIS]).collect();
+        let whole = LogMask::new(Some(Arc::new(SecretPatterns::new(values.clone()))), &[]);
+        prop_assert_eq!(LogMask::for_texts(&values, &[&text]).apply_to_shortened(&text), whole.apply_to_shortened(&text));
+    }
+}
+
+#[test]
 fn secrets_that_are_too_short_mask_nothing() {
     assert_eq!(mask(&["", "abc"]).apply("abc abc"), "abc abc");
 }

@@ -1,0 +1,81 @@
+//! The markers in `meta` through which a purge reaches the nodes that were away.
+//!
+//! Pools and logs are keyed by generation, so a later user is safe before a node acts on a marker. Acting on it stops the
+//! code that still runs, and deletes the data.
+
+use std::collections::HashMap;
+
+use parking_lot::Mutex;
+use protocol::{
+    EntityName, Revision,
+    command::MetaKey,
+    document::{Document, Table},
+    identity::UserDeletion,
+    level::FeatureLevel,
+    purge::PurgeMarker,
+};
+use tokio::runtime::Handle;
+use whisp_base::{
+    background::{Controller, PassError, loops::PURGES},
+    task,
+};
+use whisp_entities::auth::Generation;
+use whisp_invoke::NodePurges;
+
+use super::{nodes, require_no_user};
+use crate::admin::{AdminState, error::AdminError};
+
+/// Marks the generations before the current one as purged. Does nothing below feature level 7.
+pub(super) async fn write(admin: &AdminState, namespace: &EntityName) -> Result<(), AdminError> {
+    let (groups, purges) = (&admin.nodes.groups, NodePurges(&admin.nodes.invoker));
+    require_no_user(admin, namespace).await?;
+    let generation = purges.generations().current(namespace).number;
+    if groups.has_level(FeatureLevel::RELEASE_0_7) && purges.generations().oldest(namespace).number < generation {
+        // A user that is created meanwhile belongs to this generation, and so loses nothing.
+        let is_current = UserDeletion::unchanged(&UserDeletion::last_user_key(namespace), Some(Revision(generation)));
+        groups.write_if(vec![is_current], vec![PurgeMarker { generation }.put(namespace.as_str())]).await?;
+    }
+    Ok(())
+}
+
+/// Acts on the markers until the node stops.
+pub(super) fn follow(admin: &AdminState, runtime: &Handle) {
+    let groups = admin.nodes.groups.clone();
+    let queue = groups.changed_keys(|key| match key {
+        MetaKey::Document(Table::PURGES, namespace) => EntityName::new(namespace).ok(),
+        _ => None,
+    });
+    let seen = Mutex::new(NodePurges(&admin.nodes.invoker).generations().purged());
+    let follower = MarkerFollower { admin: admin.clone(), seen };
+    task::spawn_on(runtime, async move {
+        groups.stopped().run_until_cancelled(PURGES.supervise(|| PURGES.control(&follower, &queue))).await;
+    });
+}
+
+struct MarkerFollower {
+    admin: AdminState,
+    /// Statistics have no generation, so each marker deletes them only once.
+    seen: Mutex<HashMap<EntityName, Generation>>,
+}
+
+impl Controller for MarkerFollower {
+    type Key = EntityName;
+
+    async fn full_pass(&self) -> Result<Vec<EntityName>, PassError> {
+        Ok(NodePurges(&self.admin.nodes.invoker).generations().purged().into_keys().collect())
+    }
+
+    async fn reconcile(&self, namespaces: &[EntityName]) -> Result<(), PassError> {
+        let purges = NodePurges(&self.admin.nodes.invoker);
+        let mut oldest = HashMap::new();
+        for namespace in namespaces {
+            let generation = purges.generations().oldest(namespace);
+            let previous = self.seen.lock().insert(namespace.clone(), generation).unwrap_or_default();
+            if previous.number < generation.number {
+                nodes::delete_statistics(&self.admin, namespace);
+            }
+            oldest.insert(namespace.clone(), generation);
+        }
+        Ok(purges.discard_before(oldest).await?)
+    }
+}
