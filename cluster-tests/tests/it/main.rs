@@ -53,6 +53,7 @@ mod loops;
 mod map_failover;
 mod map_versions;
 mod maps;
+mod matrix;
 mod min_warm;
 mod missing_code;
 mod monitoring;
