@@ -63,7 +63,7 @@ pub use self::{
     other_languages::is_unbuilt_language_warning,
     ports::may_use_port_variable,
     procfile::procfile_declares,
-    providers::actions::{COMPILED_LAUNCHER, LAUNCHER_DIR, builds_executable, first_error},
+    providers::actions::{COMPILED_LAUNCHER, LAUNCHER_DIR, builds_executable, first_error, reports_failed_download},
     server_signs::check_detected_site,
     settings::PlanSettings,
     tree::FileTree,

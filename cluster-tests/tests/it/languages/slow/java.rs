@@ -136,3 +136,37 @@ fn classes_come_from_an_archive_that_has_no_state() {
     assert_ne!(archived[0], plain[0]);
     assert_eq!(archived[1], plain[1], "the archive has changed where resources are found");
 }
+
+#[test]
+fn a_failed_download_is_not_blamed_on_the_jdk() {
+    let Some(_) = servers::program("mvn") else { return };
+    let config = format!("{NO_PREWARM}maven_repository_url = \"http://{}/\"\n", refusing_repository());
+    let developer = Developer::of(TestNode::start(program(), Options { config, ..Options::default() }));
+    let project = zip(&[("pom.xml", POM), ("src/main/java/example/Hello.java", SOURCE)]);
+    let gson = "cannot download Gson";
+    for (kind, code, cause) in [(KIND, SOURCE, gson), ("java:17", SOURCE, gson), (KIND, &project, "mvn")] {
+        let refusal = developer.put(kind, None, code).expect(400);
+        let error = refusal["error"].as_str().unwrap();
+        assert!(error.contains(cause) && !error.contains("needs Java"), "{kind}: {refusal}");
+    }
+}
+
+/// The address of a server that closes every connection at once.
+fn refusing_repository() -> std::net::SocketAddr {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    address
+}
+
+#[test]
+fn an_archive_of_release_0_6_is_not_used() {
+    let Some(developer) = Developer::with("mvn") else { return };
+    let user = ClientCommand::new(&developer.node);
+    user.write("p/Hello.java", SOURCE);
+    let build = r#"{"command": "mkdir -p .whisp-action && touch .whisp-action/start.zip"}"#;
+    let variable = "JAVA_TOOL_OPTIONS=-verbose:class";
+    user.ok(&["action", "create", "a", "p", "--kind", "java:17", "-a", "whisp-build", build, "--env", variable]);
+    let record = developer.call();
+    assert!(logs(&record).iter().any(|logged| logged.contains(" example.Hello source: file:")), "{record}");
+}

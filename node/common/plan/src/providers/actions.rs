@@ -31,13 +31,21 @@ pub fn builds_executable(kind: &str) -> bool {
     languages.iter().any(|language| kind.split(':').next() == Some(language.family()))
 }
 
-/// The first error of a compiler in a build's output.
+/// The first error of a compiler, or of a check that the plan adds, in a build's output.
 pub fn first_error(lines: &[String]) -> Option<&str> {
     let located = pattern!(
         r"(?x) \.swift:\d+:\d+:\ error:\ | \.java:\d+:\ error:\ | ^\[ERROR\]\ .*\.java:\[ | ^\S+\.go:\d+:\d+:\ | ^go\.mod:\d+:
-        | ^PHP\ (Parse|Fatal)\ error: | \.rb:\d+:\ .*(syntax\ error|SyntaxError|unterminated) | ^error:\ (--main|composer\.json)\x20"
+        | ^PHP\ (Parse|Fatal)\ error: | \.rb:\d+:\ .*(syntax\ error|SyntaxError|unterminated) | ^error:\ (--main|composer\.json)\x20
+        | ^error:\ the\ build\ cannot\ download\x20"
     );
     lines.iter().map(|line| line.trim()).find(|line| located.is_match(line))
+}
+
+/// Whether a build's output says that Maven could not download something, which no other release of Java would change.
+#[doc(hidden)]
+pub fn reports_failed_download(lines: &[String]) -> bool {
+    let failure = pattern!(r"^error: the build cannot download |\[ERROR\] .*(Could not transfer|No plugin found) ");
+    lines.iter().any(|line| failure.is_match(line.trim()))
 }
 
 pub(crate) struct ActionLanguage {

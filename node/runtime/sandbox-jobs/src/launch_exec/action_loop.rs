@@ -36,6 +36,9 @@ const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The longest that a resumed process gets to handle what happened during its pause, and how often it is checked.
 const SETTLE_TIMEOUT: Duration = Duration::from_millis(100);
 const SETTLE_POLL: Duration = Duration::from_micros(100);
+/// This file in [`LAUNCHER_DIR`] marks a class archive of release 0.6.0, which hides a Java function's files from its code
+/// source. Such a version starts without its archive.
+const FAULTY_CLASS_ARCHIVE: &str = "start.zip";
 
 pub(super) struct ActionLoop {
     child: Child,
@@ -111,6 +114,9 @@ impl ActionLoop {
             command.env("__OW_WAIT_FOR_ACK", "1");
         }
         command.envs(variables);
+        if Path::new(LAUNCHER_DIR).join(FAULTY_CLASS_ARCHIVE).exists() {
+            command.env("WHISP_COMPILE_CACHE", "0");
+        }
         let answers_fd = answers.as_raw_fd();
         // SAFETY: `dup2` and `fcntl` are async-signal-safe. A copy has no close-on-exec flag; should the pipe itself be
         // descriptor 3, its flag is cleared instead.

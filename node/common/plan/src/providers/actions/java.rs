@@ -15,6 +15,8 @@ const SOURCE_DEPTH: usize = 16;
 /// What `launchers/actions/gson.xml` makes Maven download.
 const GSON: &str = "com/google/code/gson/gson/2.10.1/gson-2.10.1.jar";
 const GSON_SHA256: &str = "4241c14a7727c34feea6507ec801318a3d4a90f070e4525681079fb94ee4c593";
+const GSON_FAILURE: &str = "error: the build cannot download Gson, which the action lacks; include Gson in the action, \
+                            or check the node setting containers.maven_repository_url";
 /// The JVM cannot see the container's limit, and needs memory beside its heap. Java 8 does not know `--add-opens`, with
 /// which the launcher sets variables.
 const JVM_OPTIONS: &str = "-Xmx$((__WHISP_MEMORY_MB * 3 / 4 - 32))m -Xms8m -XX:+UseSerialGC -XX:-UsePerfData \
@@ -72,8 +74,7 @@ fn add_steps(build: &mut ActionBuild<'_>) -> Result<(), PlanRefusal> {
     }
     let launcher = format!("WhispLauncher {} {}", quote(&class), quote(&method));
     build.run(format!("java -cp {classpath} {launcher} --check"), "a wrong --main should fail the update");
-    let archive =
-        format!("java -XX:TieredStopAtLevel=1 -cp {classpath} WhispClassArchive {LAUNCHER_DIR} {}", quote(&class));
+    let archive = format!("java -XX:TieredStopAtLevel=1 -cp {classpath} WhispClassArchive {}", quote(&class));
     build.run(archive, ARCHIVE_REASON);
     // With an archive, that step has written a script which replaces the options.
     let settings = format!("{LAUNCHER_DIR}/start.sh");
@@ -184,7 +185,8 @@ fn provide_gson(build: &mut ActionBuild<'_>) {
     let download = format!(
         r#"mvn -B -q -Dmaven.repo.local="$HOME/repository" validate &&
 cp "$HOME/repository/{GSON}" gson.jar &&
-echo '{GSON_SHA256}  gson.jar' | sha256sum --check --quiet"#
+echo '{GSON_SHA256}  gson.jar' | sha256sum --check --quiet ||
+{{ echo '{GSON_FAILURE}' >&2; exit 1; }}"#
     );
     build.plan.install.steps.extend([
         BuildStep::new(StepOperation::Write { path: format!("{dir}/{POM}"), text, executable: false }, reason),

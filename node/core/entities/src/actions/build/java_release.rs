@@ -5,7 +5,7 @@
 
 use protocol::toolchain::{PinnedToolchain, Tool};
 use whisp_containers::backend::process::builds::{BuildError, BuildLog, BuildRequest, PreparedBuild};
-use whisp_plan::{first_error, version::components};
+use whisp_plan::{first_error, reports_failed_download, version::components};
 
 /// The attempts of one build. Other languages get a single one.
 pub(super) struct JavaRelease {
@@ -98,7 +98,9 @@ impl Failure {
             (Some(first_release), BuildError::Failed { cause: first, .. }) if first != *cause => {
                 format!("with Java {first_release}: {first}; with Java {release}: {cause}")
             }
-            (_, BuildError::Toolchain(lack)) => format!("with Java {release}: {cause}. {lack}"),
+            (_, BuildError::Toolchain(lack)) if !reports_failed_download(output) => {
+                format!("with Java {release}: {cause}. {lack}")
+            }
             _ => cause.clone(),
         };
         BuildError::Failed { cause, output: output.clone() }
