@@ -2,6 +2,9 @@
 //!
 //! A function may fill a resource on purpose, for example with a model. Its new container would do the same, so after a
 //! success only growth since the first call counts.
+//!
+//! A check takes about ten system calls, so frequent calls skip most of them. The faster a resource grows and the less of it is
+//! free, the fewer are skipped.
 
 use std::{
     fmt,
@@ -11,8 +14,10 @@ use std::{
 use parking_lot::Mutex;
 use whisp_sandbox::{Level, ResourceGauges, ResourceLevels};
 
-/// The shortest time between two checks that follow successes.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// No check is skipped this long after the last one. It bounds how long a leak that begins late goes unnoticed.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The calls between two checks may use up this fraction of what is free, at the recent rate.
+const STEP_DIVISOR: u64 = 4;
 /// The peak is read at most this often, which keeps it off the path of frequent calls.
 const PEAK_INTERVAL: Duration = Duration::from_millis(10);
 /// That interval after a quick call.
@@ -64,10 +69,23 @@ pub struct Vitals {
 
 #[derive(Debug, Default)]
 struct Readings {
-    last_check: Option<Instant>,
-    /// The levels after the first call.
-    baseline: Option<ResourceLevels>,
+    /// Exists from the end of the first call.
+    trend: Option<Trend>,
     peak: Option<(Instant, Option<u64>)>,
+}
+
+/// How a container's resources have grown. The arrays are in the order of [`Resource::ALL`].
+#[derive(Debug)]
+struct Trend {
+    /// The levels after the first call.
+    baseline: ResourceLevels,
+    latest: ResourceLevels,
+    checked: Instant,
+    /// The calls since the latest check, and their number at which the next is due.
+    calls: u64,
+    due_calls: u64,
+    /// The recent growth per call. It decays instead of dropping, because a gauge may lag.
+    rates: [u64; Resource::ALL.len()],
 }
 
 impl Vitals {
@@ -87,21 +105,60 @@ impl Vitals {
 
     /// What the container has nearly used up. `error` is that of its call.
     pub fn exhausted(&self, error: Option<&str>, now: Instant) -> Option<Exhaustion> {
-        let mut state = self.state.lock();
-        if error.is_none() && state.last_check.is_some_and(|last| now < last + CHECK_INTERVAL) {
+        let trend = &mut self.state.lock().trend;
+        let is_due = trend.as_mut().is_none_or(|trend| trend.count_call(now));
+        if error.is_none() && !is_due {
             return None;
         }
-        state.last_check = Some(now);
         let mut levels = self.gauges.levels();
         levels.threads = error.and_then(|_| self.gauges.shared_threads()).or(levels.threads);
-        find_exhausted(&levels, state.baseline.get_or_insert(levels), error)
+        trend.get_or_insert_with(|| Trend::new(levels, now)).check(levels, error, now)
     }
 }
 
-fn find_exhausted(levels: &ResourceLevels, baseline: &ResourceLevels, error: Option<&str>) -> Option<Exhaustion> {
-    let free = |level: Level| level.limit.saturating_sub(level.used);
-    let near = Resource::ALL.into_iter().find_map(|resource| {
-        let level = resource.level(levels).filter(|level| free(*level) <= level.limit / NEAR_DIVISOR)?;
+impl Trend {
+    fn new(levels: ResourceLevels, now: Instant) -> Self {
+        Self { baseline: levels, latest: levels, checked: now, calls: 0, due_calls: 0, rates: Default::default() }
+    }
+
+    /// Returns whether a check is due.
+    fn count_call(&mut self, now: Instant) -> bool {
+        self.calls += 1;
+        self.calls >= self.due_calls || now >= self.checked + CHECK_INTERVAL
+    }
+
+    /// Also plans the next check. The distance at most doubles, so a new container is checked often.
+    fn check(&mut self, levels: ResourceLevels, error: Option<&str>, now: Instant) -> Option<Exhaustion> {
+        let mut leaks = [0; Resource::ALL.len()];
+        self.due_calls = 2 * self.calls;
+        for ((resource, rate), leak) in Resource::ALL.into_iter().zip(&mut self.rates).zip(&mut leaks) {
+            let Some((level, before)) = resource.level(&levels).zip(resource.level(&self.latest)) else { continue };
+            let growth = level.used.saturating_sub(before.used).div_ceil(self.calls.max(1));
+            // One step, such as a lazily loaded model, is no leak.
+            *leak = growth.min(*rate);
+            *rate = growth.max(*rate / 2);
+            self.due_calls = self.due_calls.min(free(level).checked_div(*rate * STEP_DIVISOR).unwrap_or(u64::MAX));
+        }
+        (self.latest, self.checked, self.calls) = (levels, now, 0);
+        find_exhausted(&levels, &self.baseline, leaks, error)
+    }
+}
+
+fn free(level: Level) -> u64 {
+    level.limit.saturating_sub(level.used)
+}
+
+/// `leaks` has the steady growth of each resource per call.
+fn find_exhausted(
+    levels: &ResourceLevels,
+    baseline: &ResourceLevels,
+    leaks: [u64; Resource::ALL.len()],
+    error: Option<&str>,
+) -> Option<Exhaustion> {
+    let near = Resource::ALL.into_iter().zip(leaks).find_map(|(resource, leak)| {
+        // A large leak would step over the last tenth.
+        let is_near = |level: &Level| free(*level) <= (level.limit / NEAR_DIVISOR).max(leak + leak / 2);
+        let level = resource.level(levels).filter(is_near)?;
         let has_grown = resource.level(baseline).is_none_or(|first| free(level) <= free(first) / 2);
         // A lack of memory does not fail a call: it kills the process.
         let may_be_cause = error.is_some() && resource != Resource::Memory;
@@ -145,6 +202,33 @@ mod tests {
         Some(Level { used: used << 20, limit: 100 << 20 })
     }
 
+    /// Runs 2,000 calls of `call_ms` each, after which `used` MB are in use. Returns the use at the replacement, if there is
+    /// one, and the number of checks.
+    fn replacement(call_ms: u64, used: impl Fn(u64) -> u64) -> (Option<u64>, u32) {
+        let levels = |call| ResourceLevels { memory: megabytes(used(call)), ..ResourceLevels::default() };
+        let start = Instant::now();
+        let (mut trend, mut checks) = (Trend::new(levels(0), start), 0);
+        let found = (1..2000).find(|call| {
+            let now = start + Duration::from_millis(call * call_ms);
+            let is_due = trend.count_call(now);
+            checks += u32::from(is_due);
+            is_due && trend.check(levels(*call), None, now).is_some()
+        });
+        (found.map(&used), checks)
+    }
+
+    #[test]
+    fn a_leak_is_caught_below_the_limit_and_steady_calls_skip_most_checks() {
+        for (call_ms, leak, first_call) in [(10, 2, 0), (0, 1, 0), (0, 7, 0), (1, 19, 0), (10, 2, 1000)] {
+            let (used, _) = replacement(call_ms, |call| 10 + call.saturating_sub(first_call) * leak);
+            assert!(used.is_some_and(|used| (70..100).contains(&used)), "{leak} MB per call: {used:?}");
+        }
+        let (used, _) = replacement(10, |call| 10 + call / 5 * 8);
+        assert!(used.is_some_and(|used| used < 100), "a gauge that lags: {used:?}");
+        let (used, checks) = replacement(1, |call| if call == 0 { 10 } else { 80 });
+        assert!(used.is_none() && checks < 40, "{used:?} after {checks} checks");
+    }
+
     #[test]
     fn growth_to_a_limit_counts_and_a_full_start_only_after_a_failure() {
         let (failed, no_space) = (Some("KeyError"), Some("[Errno 28] No space left on device"));
@@ -162,7 +246,7 @@ mod tests {
             let scratch = |used| ResourceLevels { scratch_bytes: megabytes(used), ..ResourceLevels::default() };
             let memory = |used| ResourceLevels { memory: megabytes(used), ..ResourceLevels::default() };
             let expected = |is_exhausted: bool, what| is_exhausted.then(|| format!("{now} of 100 MB of its {what}"));
-            let found = |now, first| find_exhausted(&now, &first, error).map(|it| it.to_string());
+            let found = |now, first| find_exhausted(&now, &first, Default::default(), error).map(|it| it.to_string());
             assert_eq!(found(scratch(now), scratch(first)), expected(of_scratch, "scratch space"));
             assert_eq!(found(memory(now), memory(first)), expected(of_memory, "memory"));
         }
