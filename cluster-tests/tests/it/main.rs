@@ -51,6 +51,7 @@ mod lifecycle;
 mod load;
 mod loops;
 mod map_failover;
+mod map_isolation;
 mod map_versions;
 mod maps;
 mod matrix;

@@ -18,8 +18,10 @@ const MAX_BACKOFF_ITEMS: u32 = 1000;
 const MAX_BACKOFF_INPUTS: u32 = 50_000;
 const MIN_SPLIT_BUDGET: u32 = 32;
 const MAX_SPLIT_BUDGET: u32 = 1000;
-/// Without a budget, large batches are still halved now and then, in case each has only a few bad inputs. The intervals
-/// double up to this.
+/// From level 7, the budget lasts while at least one input in ten succeeds.
+const UNITS_PER_SUCCESS: u32 = 9;
+/// Below level 7 and without a budget, large batches are still halved now and then, in case each has only a few bad
+/// inputs. The intervals double up to this.
 const PROBE_INTERVAL: u32 = 32;
 /// The failed starts on each node that end a map without retries.
 const MAX_START_FAILURES: u32 = 3;
@@ -73,7 +75,7 @@ pub enum MapWait {
     StartFailures,
 }
 
-/// Batches are halved while it lasts. An input that fails alone takes one unit, and a call that succeeds adds one.
+/// Batches are halved while it lasts. An input that fails alone takes one unit, and a call that succeeds adds some.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SplitBudget {
     units: u32,
@@ -145,6 +147,17 @@ impl SplitBudget {
 
     pub fn earn(&mut self) {
         *self = Self { units: (self.units + 1).min(MAX_SPLIT_BUDGET), denied: 0 };
+    }
+
+    /// Replaces [`Self::earn`] from level 7, for a call that has succeeded with `count` inputs.
+    #[doc(hidden)]
+    pub fn earn_for_inputs(&mut self, count: u32) {
+        *self = Self { units: (self.units + count * UNITS_PER_SUCCESS).min(MAX_SPLIT_BUDGET), denied: 0 };
+    }
+
+    #[doc(hidden)]
+    pub const fn is_spent(&self) -> bool {
+        self.units == 0
     }
 }
 

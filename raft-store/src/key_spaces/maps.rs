@@ -2,7 +2,10 @@
 
 use protocol::{
     ActivationId, EntityName, RawJson,
-    map::{Map, MapUsage, SharedParameters, WorkTemplate, outcome::InputOutcome, run::RunState, share::MapShare},
+    map::{
+        Map, MapUsage, SharedParameters, WorkTemplate, isolation::Isolation, outcome::InputOutcome, run::RunState,
+        share::MapShare,
+    },
 };
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +40,19 @@ pub struct WindowItem {
     pub item: MapItem,
     /// What it counts against the quota.
     pub bytes: u64,
+}
+
+/// How far the search for the cause of an item's failure has come.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Diagnosis {
+    /// The isolation in which the item runs.
+    pub isolation: Option<Isolation>,
+    /// The isolation that the current attempt, or one of its steps, has asked for.
+    pub requested: Option<Isolation>,
+    /// If the item is a probe, the other inputs of its batch. They wait for its end.
+    pub waiting: Vec<u32>,
+    /// The probes of the item's batch that have failed.
+    pub failed_probes: u32,
 }
 
 key_space!(
@@ -95,6 +111,10 @@ key_space!(
 key_space!(
     /// The map of the latest reducer of each map, by the reducer's first activation.
     MapReducers = 0x6e: ActivationId => ActivationId, |key, out| { out.id(key); }, |from| from.id());
+key_space!(
+    /// From level 7, the diagnosis of each running or deferred item that has one, by map and first input.
+    MapDiagnoses = 0x6f: (ActivationId, u32) => Diagnosis,
+    |key, out| { out.id(&key.0).u32(key.1); }, |from| Some((from.id()?, from.u32()?)));
 
 /// See [`MapDeferred`].
 pub(crate) const HALVES: u64 = 0;

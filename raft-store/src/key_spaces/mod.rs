@@ -27,7 +27,7 @@
 //! | `kv.rs` | 0x40–0x47 | |
 //! | `ordering.rs` | 0x50–0x52 | |
 //! | `incidents.rs` | 0x58–0x5a, 0x78 | |
-//! | `maps.rs` | 0x60–0x6e | |
+//! | `maps.rs` | 0x60–0x6f | |
 //!
 //! `meta.rs` has the spaces of the `meta` group (0x10–0x16), and `log.rs` those of the `log` family.
 

@@ -11,7 +11,7 @@
 use std::{collections::HashMap, net::IpAddr};
 
 use parking_lot::RwLock;
-use protocol::ActivationId;
+use protocol::{ActivationId, map::isolation::Isolation};
 
 /// The element that stands for [`CallChain::holds_key`].
 const HOLDS_KEY: &str = "ordered";
@@ -37,6 +37,8 @@ pub struct CallChain {
     pub(crate) map_depth: u8,
     /// The activation whose visitor got 202 while it was queued. Its retries and redrives have other IDs, and no visitor.
     pub(crate) accepted_web_call: Option<ActivationId>,
+    /// Set by the shard for an item of a map that runs again alone. Its steps inherit it, and its requests do not.
+    pub(crate) isolation: Option<Isolation>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +69,9 @@ impl CallChain {
             depth: number(DEPTH).unwrap_or(0),
             map_depth: number(MAP_DEPTH).unwrap_or(0),
             accepted_web_call: text.split('.').find_map(|element| element.strip_prefix(WEB_CALL)?.parse().ok()),
+            isolation: text
+                .split('.')
+                .find_map(|element| Isolation::ALL.into_iter().find(|it| it.element() == element)),
         }
     }
 
@@ -76,7 +81,9 @@ impl CallChain {
         let map_depth = (self.map_depth > 0).then(|| format!("{MAP_DEPTH}{}", self.map_depth));
         let holds_key = self.holds_key.then(|| HOLDS_KEY.to_owned());
         let web_call = self.accepted_web_call.map(|id| format!("{WEB_CALL}{id}"));
-        let elements: Vec<String> = holders.chain(holds_key).chain(depth).chain(map_depth).chain(web_call).collect();
+        let isolation = self.isolation.map(|isolation| isolation.element().to_owned());
+        let elements: Vec<String> =
+            holders.chain(holds_key).chain(depth).chain(map_depth).chain(web_call).chain(isolation).collect();
         elements.join(".")
     }
 
@@ -171,6 +178,6 @@ mod tests {
         assert_eq!(chain.holders.len(), MAX_HOLDERS);
         chain.detach();
         assert_eq!(chain.encode(), "ordered");
-        assert!(CallChain::decode("ordered.depth3.x-1..-").for_blocking_call(0, 1).is_empty());
+        assert!(CallChain::decode("ordered.depth3.alone.x-1..-").for_blocking_call(0, 1).is_empty());
     }
 }

@@ -12,7 +12,7 @@ use protocol::{
     command::AcceptedWork, envelope::UNRESOLVED, flow::Flow, identity::Identity, json::Members, map::share::ItemRates,
     ordering::OrderingTerms, task::Task,
 };
-use whisp_base::clock;
+use whisp_base::{clock, stable_hash::StableHasher};
 use whisp_containers::{
     PoolId, PoolSpec, Pools, Workload,
     queue::{Entry, Lane, Origin},
@@ -244,7 +244,9 @@ pub(crate) fn pool_spec(
     let (id, kind, limits) = (pool_id(generations, work, action), action.action.exec.kind(), &action.action.limits);
     let has_own_runtime =
         action.build.as_ref().is_some_and(|record| whisp_containers::built::has_own_runtime(record, kind));
+    let is_isolated = Lineage::isolation(work).is_some();
     let slots = match id.workload {
+        Workload::Function if is_isolated => 1,
         Workload::Function if has_own_runtime => pools.slots_with_own_runtime(kind, limits.concurrency),
         Workload::Function => pools.slots(kind, limits.concurrency),
         Workload::Server => limits.concurrency.max(1) as usize,
@@ -253,7 +255,8 @@ pub(crate) fn pool_spec(
     let has_large_files = id.workload == Workload::Function && crate::built::mounts_large_files(&action.action);
     let memory = protocol::ByteSize::mib(limits.memory_mb.into());
     let binding = work.binding.clone();
-    let forks = id.workload == Workload::Function && action.forks;
+    // The forks of a template share its sandbox.
+    let forks = id.workload == Workload::Function && action.forks && !is_isolated;
     PoolSpec { id, binding, kind: kind.to_owned(), image, has_own_runtime, has_large_files, forks, memory, slots }
 }
 
@@ -268,14 +271,19 @@ pub(crate) fn transaction(work: &AcceptedWork) -> Transaction {
 }
 
 /// Containers are shared by one revision of an action, with the same stored init parameters, and one generation of
-/// one invoking namespace only.
+/// one invoking namespace only. The isolated items of maps have pools of their own.
 pub(crate) fn pool_id(generations: &Generations, work: &AcceptedWork, action: &ResolvedAction) -> PoolId {
+    let environment = api_key::pool_environment(action, &work.init_env);
+    let environment = match Lineage::isolation(work).filter(|_| action.app.is_none()) {
+        Some(isolation) => StableHasher::new().u64(environment).str(isolation.element()).finish(),
+        None => environment,
+    };
     PoolId {
         namespace: work.namespace.clone(),
         generation: generations.current(&work.namespace).number,
         action: action.action.fqn(),
         revision: action.revision.unpinned(),
-        environment: api_key::pool_environment(action, &work.init_env),
+        environment,
         workload: workload(action),
     }
 }

@@ -9,12 +9,12 @@ use protocol::{
     ActivationId,
     command::AcceptedWork,
     kv::watch,
+    map::isolation::{CHAIN_SEPARATOR, ELEMENT_PREFIX, Isolation},
     trace::{self, TraceContext},
 };
 
 use crate::call_chain::CallChain;
 
-const CHAIN_SEPARATOR: &str = "~whisp~";
 const TIME_SEPARATOR: char = '@';
 const INTERACTIVE_SUFFIX: &str = "-interactive";
 
@@ -61,6 +61,13 @@ impl<'a> Lineage<'a> {
     pub(crate) fn is_accepted_web_call(work: &AcceptedWork) -> bool {
         // The search spares most calls the decoding.
         work.transaction_id.contains('~') && Lineage::of(work).chain.accepted_web_call == Some(work.activation_id)
+    }
+
+    /// Set if `work` is an item of a map that runs again alone, or a step of one.
+    pub(crate) fn isolation(work: &AcceptedWork) -> Option<Isolation> {
+        // The searches spare most calls the decoding.
+        let may_have_one = work.transaction_id.contains('~') && work.transaction_id.contains(ELEMENT_PREFIX);
+        may_have_one.then(|| Lineage::of(work).chain.isolation)?
     }
 
     pub fn with_chain(self, chain: CallChain) -> Self {
@@ -115,6 +122,21 @@ mod tests {
     const CHAIN: &str =
         "~whisp~0123456789abcdef0123456789abcdef-7.ordered.depth2.maps1.web0123456789abcdef0123456789abcdef";
     const TRACE: &str = "\n00-00000000000000000000000000000005-0000000000000006-01";
+
+    #[test]
+    fn a_node_reads_the_isolation_that_the_shard_adds() {
+        for (id, map_depth) in [("alone", 0), ("id~whisp~maps2", 2)] {
+            let mut work = AcceptedWork { transaction_id: id.to_owned(), ..crate::job::fixtures::work() };
+            assert_eq!(Lineage::isolation(&work), None);
+            for isolation in Isolation::ALL {
+                work.transaction_id = id.to_owned();
+                isolation.append_to(&mut work.transaction_id);
+                assert_eq!(Lineage::isolation(&work), Some(isolation));
+                assert_eq!(Lineage::of(&work).chain.map_depth, map_depth);
+                assert_eq!(Lineage::of(&work).encode(), work.transaction_id);
+            }
+        }
+    }
 
     #[test]
     fn the_encoding_is_frozen() {

@@ -8,6 +8,7 @@ mod end;
 pub(crate) mod error_secrets;
 mod forks;
 mod init;
+mod isolation;
 
 use std::{
     panic::AssertUnwindSafe,
@@ -36,7 +37,7 @@ use whisp_entities::{
     resolved::{ActionType, ResolvedAction},
 };
 
-use self::{call::call, init::Start};
+use self::{call::call, init::Start, isolation::ItemContainer};
 pub(crate) use self::{
     end::{Ending, end, end_step},
     init::{InitFailure, load, warm_up},
@@ -145,6 +146,7 @@ pub(crate) struct Used {
     /// The action was stopped in mid-run, so its logs end without their sentinels.
     is_killed: bool,
     has_timed_out: bool,
+    item_container: Option<ItemContainer>,
 }
 
 impl Used {
@@ -156,6 +158,7 @@ impl Used {
         log_limit: ByteSize(0),
         is_killed: false,
         has_timed_out: false,
+        item_container: None,
     };
 
     /// Whether the activation has failed before the action got its arguments.
@@ -214,7 +217,15 @@ async fn run_somewhere(
                 let (reusable, log_limit) =
                     (reusable && !is_killed, ByteSize::mib(action.action.limits.logs_mb.into()));
                 let has_timed_out = times.timed_out;
-                let used = Used { lease: Some(lease), reusable, findings, log_limit, is_killed, has_timed_out };
+                let used = Used {
+                    lease: Some(lease),
+                    reusable,
+                    findings,
+                    log_limit,
+                    is_killed,
+                    has_timed_out,
+                    item_container: None,
+                };
                 return Ran { response, times, used };
             }
             Attempt::NotStarted { reason, was_dead } => (reason, !was_dead || lease.start != StartKind::Warm),

@@ -6,10 +6,12 @@
 //! | `window` | decides when the next item starts, and which |
 //! | `items` | notices that the work of an item has ended |
 //! | `settling` | turns that end into outcomes, halves or a retry |
+//! | `diagnosis` | isolates, halves or probes an item that has failed |
 //! | `quota` | counts bytes |
 //! | `ending` | ends a run, and follows its reducer |
 //! | `level_5` | `window` and `settling` for a run that began at feature level 5 |
 
+mod diagnosis;
 mod ending;
 mod items;
 mod level_5;
@@ -33,7 +35,7 @@ use protocol::{
 pub(crate) use self::ending::end_held_after;
 pub(super) use self::{
     ending::track_reducer,
-    items::{ItemEnd, is_step_of_item, limit_record, settle_ended, track_step},
+    items::{ItemEnd, is_step_of_item, note_record, settle_ended, track_step},
     window::wake,
 };
 use super::{Batch, accepted, records};

@@ -83,7 +83,7 @@ pub fn finish(
     let Some(unfinished) = unfinished else { return records::finish(state, finish, batch) };
     let record = &finish.record;
     let mut finish = finish.clone();
-    maps::limit_record(state, record, &mut finish)?;
+    maps::note_record(state, record, &mut finish)?;
     if let Outcome::Final(enclosing) = end_attempt(state, now_ms, &unfinished, &mut finish.record, batch)? {
         let outcome = FinalOutcome { record: &finish.record, enclosing: &enclosing, is_stored: finish.store };
         outcome.report(state, now_ms, unfinished.holder(), batch)?;

@@ -65,7 +65,7 @@ pub fn advance(
     let mut finished = advance.finished.clone();
     if let Some(outermost) = current.as_ref().and(outermost_flow(advance)) {
         for finish in &mut finished {
-            maps::limit_record(state, outermost, finish)?;
+            maps::note_record(state, outermost, finish)?;
         }
     }
     match (current, finished.first_mut().filter(|step| step.record.activation_id == advance.current)) {

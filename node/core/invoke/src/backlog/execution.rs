@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use protocol::{Activation, ActivationStatus, task};
+use protocol::{Activation, ActivationStatus, level::FeatureLevel, task};
 use whisp_containers::{Lease, PoolId};
 use whisp_entities::resolved::ResolvedAction;
 
@@ -52,7 +52,7 @@ impl Backlog {
         let (id, transaction) = (job.work.activation_id, transaction(&job.work));
         let run = async {
             let ReservedContainer { pool, lease } = held;
-            let (mut record, used) = match &job.task {
+            let (mut record, mut used) = match &job.task {
                 Some(task) => {
                     let mut record = tasks::run(&self.launcher, &self.tasks, &job, task, &action, lease).await;
                     error_secrets::attach(&mut record, None, &job, &action, &self.context.entities).await;
@@ -69,6 +69,9 @@ impl Backlog {
             };
             if used.has_failed_to_start() {
                 items::mark_failed_start(self, &job, Some(&action), &mut record);
+            }
+            if items::is_item_or_step(&job) && self.context.groups.has_level(FeatureLevel::RELEASE_0_7) {
+                used.note_item(&job.work);
             }
             let ended = Ended { record, visibility: Visibility::Normal, used };
             self.end_run(job, ended, pool, claim, &session).await;

@@ -9,7 +9,7 @@ use whisp_containers::{
     logs::node_line,
 };
 
-use super::{Used, care, forks};
+use super::{Used, care, forks, isolation};
 use crate::{context::Context, logs::mask::check_key_limit};
 
 /// What is left to do with the record.
@@ -101,6 +101,7 @@ async fn collect_logs<F: FnOnce(Option<Lease>)>(
         used.reusable = false;
         notes.push(note);
     }
+    isolation::end_call(&mut used, &mut record);
     if let Some(cpu_time) = cpu_until_timeout {
         notes.push(format!("The action got {} milliseconds of CPU time before its time limit.", cpu_time.as_millis()));
     }

@@ -122,7 +122,7 @@ impl<S: State> MapEditor<'_, S> {
         let run = (!self.is_level_5).then(|| self.run.clone());
         for (key, item) in deferred(&*self.state, self.map.id, run.as_ref())? {
             apply::delete::<MapDeferred>(self.state, &key);
-            self.mark_for_rerun(&item.inputs);
+            self.skip(&item)?;
         }
         for (id, WindowItem { item, bytes }) in window(&*self.state, &self.map, run.as_ref())? {
             if self.is_level_5 {
@@ -131,7 +131,7 @@ impl<S: State> MapEditor<'_, S> {
                 apply::delete::<MapWindows>(self.state, &(self.map.id, id));
                 self.share.remove_item(bytes);
             }
-            self.mark_for_rerun(&item.inputs);
+            self.skip(&item)?;
             let op = Cancel { namespace: self.map.namespace.clone(), id: item.step.unwrap_or(id), store: false };
             cancel::cancel(self.state, self.now_ms, &op, self.batch)?;
         }

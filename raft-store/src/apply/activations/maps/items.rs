@@ -7,7 +7,7 @@ use protocol::{
     map::{ENDS_MAP, FAILED_TO_START, MAX_RECORDS, RETURNED, map_of},
 };
 
-use super::MapEditor;
+use super::{MapEditor, diagnosis};
 use crate::{
     apply::{
         self, State,
@@ -94,16 +94,27 @@ pub fn track_step(state: &mut impl State, enclosing: &[Activation], step: Activa
     Ok(())
 }
 
+/// Takes note of `finish`, if `outermost` is the record of an item. It is that record itself, or that of a step.
+pub fn note_record(state: &mut impl State, outermost: &Activation, finish: &mut Finish) -> Result<(), StoreError> {
+    let needs_isolation = diagnosis::note_request(state, outermost, &finish.record)?;
+    limit_record(state, outermost, finish, needs_isolation)
+}
+
 /// If `outermost` is the record of an item, counts that of `finish` against its map's, or reduces it to its usage if the run
 /// has enough. Attempts that others follow get only half of them, so that final failures have logs too.
-pub fn limit_record(state: &mut impl State, outermost: &Activation, finish: &mut Finish) -> Result<(), StoreError> {
+fn limit_record(
+    state: &mut impl State,
+    outermost: &Activation,
+    finish: &mut Finish,
+    needs_isolation: bool,
+) -> Result<(), StoreError> {
     let Some(id) = map_of(outermost).filter(|_| finish.store) else { return Ok(()) };
     let key = (outermost.namespace.clone(), id);
     let item = (id, outermost.activation_id);
     let (retries, is_repeated) = match apply::get::<MapWindows>(state, &item)? {
         Some(entry) => {
             let has_failed_to_start = finish.record.annotations.get(FAILED_TO_START).is_some();
-            (entry.item.retries, entry.item.inputs.len() > 1 || has_failed_to_start)
+            (entry.item.retries, entry.item.inputs.len() > 1 || has_failed_to_start || needs_isolation)
         }
         None => (apply::get::<MapItems>(state, &item)?.map_or(0, |item| item.retries), false),
     };

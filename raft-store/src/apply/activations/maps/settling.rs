@@ -3,6 +3,7 @@
 use protocol::{
     ActivationStatus, error_cause,
     incident::shorten,
+    level::FeatureLevel,
     map::{
         MAX_LOSSES, MapRefusal,
         outcome::{self, InputOutcome, ItemResults, charged_bytes},
@@ -12,10 +13,9 @@ use protocol::{
 
 use super::{MapEditor, items::ItemEnd};
 use crate::{
-    apply::{self, State},
+    apply::{self, State, activations::level},
     error::StoreError,
-    key_spaces::{MapFailures, MapItem, MapOutcomes, WindowItem},
-    mistakes::{self, Regression},
+    key_spaces::{Diagnosis, MapFailures, MapItem, MapOutcomes, WindowItem},
 };
 
 /// The wait after a failure of the platform. It doubles with each further one.
@@ -45,30 +45,34 @@ impl<S: State> MapEditor<'_, S> {
         self.free_slot(ended.bytes);
         let item = MapItem { step: None, ..ended.item };
         if end.map_error.is_some() {
-            self.mark_for_rerun(&item.inputs);
+            self.skip(&item)?;
             return self.stop(end.map_error);
         }
+        let diagnosis = self.take_diagnosis(&item)?;
         // A failure of the platform may pass, so it first uses up the item's losses.
         let is_loss = end.response.status == ActivationStatus::WhiskError;
         if let Some(hosts) = end.failed_start_hosts.filter(|_| !is_loss || item.losses >= MAX_LOSSES) {
             self.count_start_failure(&end, hosts);
-            return self.take_back(item);
+            return self.take_back(item, diagnosis);
         }
         if end.is_returned {
-            return self.take_back(item);
+            return self.take_back(item, diagnosis);
         }
 
         let results = ItemResults::of(&end.response, self.map.options.batch.map(|_| item.inputs.len()));
         if !is_loss && !end.response.is_cancelled() {
             self.run.start_failures = StartFailures::default();
-            if self.should_halve(&item, &results) {
-                self.push_halves(item);
+            if self.runs_again(&item, &diagnosis, &results)? {
                 return self.proceed(end.holder);
             }
             end.cause = explained_cause(&item, &end, &results);
+        } else {
+            self.resume_batch(&item, diagnosis.waiting);
         }
         let (retry, refusal) = self.store_outcomes(&item, &end, results)?;
         if let Some((next, due_ms)) = retry {
+            // A retry stays isolated, so that a bad input does not fail other calls again.
+            self.keep_diagnosis(&next, Diagnosis { isolation: diagnosis.isolation, ..Diagnosis::default() });
             self.defer(next, due_ms);
         }
         match refusal {
@@ -77,14 +81,25 @@ impl<S: State> MapEditor<'_, S> {
         }
     }
 
-    /// Also updates the budget, for an `item` that the action has run.
+    /// Whether the inputs of an `item` that the action has run go into new items instead of getting the `results`.
+    fn runs_again(&mut self, item: &MapItem, diagnosis: &Diagnosis, results: &ItemResults) -> Result<bool, StoreError> {
+        if level(&*self.state)? >= FeatureLevel::RELEASE_0_7 {
+            return Ok(self.diagnose(item, diagnosis, results));
+        }
+        let should_halve = self.should_halve(item, results);
+        if should_halve {
+            self.push_halves(item.clone());
+        }
+        Ok(should_halve)
+    }
+
+    /// The rule of level 6. It also updates the budget.
     fn should_halve(&mut self, item: &MapItem, results: &ItemResults) -> bool {
         let budget = &mut self.run.split_budget;
         match (results, item.inputs.len()) {
             (ItemResults::Each(_), _) => budget.earn(),
             (ItemResults::Failed(..), 1) if item.retries == 0 => budget.spend(),
             (ItemResults::Failed(..), 1) => {}
-            (ItemResults::Failed(..), 2) if mistakes::has(Regression::KeepsPairsTogether) => {}
             (ItemResults::Failed(..), count) => {
                 return budget.request(count as u32 >= self.map.options.batch.unwrap_or(1) / 2);
             }
@@ -103,8 +118,9 @@ impl<S: State> MapEditor<'_, S> {
     }
 
     /// Defers an `item` that has not run. Its slot stays free meanwhile, because the next item would fare no better.
-    fn take_back(&mut self, item: MapItem) -> Result<(), StoreError> {
+    fn take_back(&mut self, item: MapItem, diagnosis: Diagnosis) -> Result<(), StoreError> {
         let due_ms = self.now_ms + RETURN_DELAY_MS;
+        self.keep_diagnosis(&item, diagnosis);
         self.defer(item, due_ms);
         if self.cannot_start() {
             return self.stop_for_start_failures();

@@ -8,6 +8,7 @@ use protocol::{
     envelope::Input,
     map::{
         ItemTerms, MapState,
+        isolation::Isolation,
         run::{ITEM_OVERHEAD_BYTES, MAX_WINDOW_BYTES, MapWait},
     },
 };
@@ -85,8 +86,9 @@ impl<S: State> MapEditor<'_, S> {
                 break None;
             }
             let (item, inputs) = self.take_item(next)?;
+            let isolation = if matches!(next, NextItem::NewInputs) { None } else { self.isolation_of(&item)? };
             spent += fill_cost(&inputs);
-            self.start_item(item, &inputs, owner.take())?;
+            self.start_item(item, &inputs, isolation, owner.take())?;
         };
         if let Some(due_ms) = self.run.next_due_ms.filter(|due_ms| *due_ms > self.now_ms) {
             self.wake_at(due_ms);
@@ -165,13 +167,23 @@ impl<S: State> MapEditor<'_, S> {
         Ok((item, inputs))
     }
 
-    fn start_item(&mut self, item: MapItem, inputs: &[RawJson], owner: Option<SessionId>) -> Result<(), StoreError> {
+    fn start_item(
+        &mut self,
+        item: MapItem,
+        inputs: &[RawJson],
+        isolation: Option<Isolation>,
+        owner: Option<SessionId>,
+    ) -> Result<(), StoreError> {
         let (arguments, parameter_bytes) = (self.arguments(inputs), self.run.parameter_bytes);
         let copied_bytes = if self.run.copies_parameters { parameter_bytes } else { 0 };
         let bytes = ITEM_OVERHEAD_BYTES + arguments.len() as u64 + copied_bytes;
         let terms = ItemTerms { run: self.map.run, parameter_bytes, rates: self.share.limits().rates };
         let delivery = Delivery { owner: self.next_owner(owner), due_ms: 0, attempt: item.losses };
-        let id = self.accept(self.template.item.clone(), Input::Item { terms, arguments }, delivery)?;
+        let mut template = self.template.item.clone();
+        if let Some(isolation) = isolation {
+            isolation.append_to(&mut template.work.transaction_id);
+        }
+        let id = self.accept(template, Input::Item { terms, arguments }, delivery)?;
         apply::put::<MapWindows>(self.state, &(self.map.id, id), &WindowItem { item, bytes });
         self.map.progress.active += 1;
         self.run.window_bytes += bytes;
@@ -194,10 +206,14 @@ impl<S: State> MapEditor<'_, S> {
     /// The newest half starts first, so a batch in which every input fails spends the budget before all of it has run again.
     pub(super) fn push_halves(&mut self, mut first: MapItem) {
         let inputs = first.inputs.split_off(first.inputs.len() / 2);
-        for half in [MapItem { inputs, ..first.clone() }, first] {
-            apply::put::<MapDeferred>(self.state, &(self.map.id, HALVES, self.run.halves), &half);
-            self.run.halves += 1;
-        }
+        self.push(&MapItem { inputs, ..first.clone() });
+        self.push(&first);
+    }
+
+    /// Makes `item` the next one to start. It goes onto the stack of halves.
+    pub(super) fn push(&mut self, item: &MapItem) {
+        apply::put::<MapDeferred>(self.state, &(self.map.id, HALVES, self.run.halves), item);
+        self.run.halves += 1;
     }
 
     /// Keeps `item` from starting before `due_ms`.

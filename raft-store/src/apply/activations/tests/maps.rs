@@ -2,6 +2,7 @@
 
 mod fixture;
 mod level_6;
+mod level_7;
 
 use std::sync::Arc;
 

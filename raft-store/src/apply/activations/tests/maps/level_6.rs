@@ -8,6 +8,7 @@ use protocol::{
     command::ShardOp,
     map::{
         FAILED_TO_START, MAP_OVERHEAD_BYTES, MapChange, MapRefusal, MapState, RETURNED, SharedParameters,
+        isolation::Isolation,
         query::{MapAnswer, MapQuery, PageQuery, ResultQuery},
         run::{ITEM_OVERHEAD_BYTES, MAX_WINDOW_BYTES, MapWait, RETURN_DELAY_MS, START_COOLDOWN_MS},
         share::{ItemRates, ShareLimits},
@@ -20,13 +21,13 @@ use super::{
 };
 use crate::{
     apply,
-    key_spaces::{KeySpace, MapOutcomes, MapReducers, Maps},
+    key_spaces::{KeySpace, MapDiagnoses, MapOutcomes, Maps},
     query::maps,
 };
 
 impl TestMap {
     /// Ends the item with the input `index`, as an action does that throws if any input `is_bad`.
-    fn run_batch(&mut self, index: u32, is_bad: impl Fn(u32) -> bool) {
+    pub(super) fn run_batch(&mut self, index: u32, is_bad: impl Fn(u32) -> bool) {
         let inputs = self.window().into_iter().find(|inputs| inputs.contains(&index)).unwrap();
         match inputs.iter().copied().any(is_bad) {
             true => self.fail(index),
@@ -35,7 +36,7 @@ impl TestMap {
     }
 
     /// Returns the number of calls.
-    fn run_batches(&mut self, is_bad: impl Fn(u32) -> bool) -> usize {
+    pub(super) fn run_batches(&mut self, is_bad: impl Fn(u32) -> bool) -> usize {
         let mut calls = 0;
         while let Some(oldest) = self.window().first() {
             self.run_batch(oldest[0], &is_bad);
@@ -70,8 +71,8 @@ impl TestMap {
         report.0.run.unwrap().wait
     }
 
-    fn has_no_map_rows(&self) -> bool {
-        !self.shard.state.0.keys().any(|key| (Maps::NUMBER..=MapReducers::NUMBER).contains(&key[0]))
+    pub(super) fn has_no_map_rows(&self) -> bool {
+        !self.shard.state.0.keys().any(|key| (Maps::NUMBER..=MapDiagnoses::NUMBER).contains(&key[0]))
     }
 }
 
@@ -313,7 +314,7 @@ fn a_run_from_level_5_ends_by_its_rules_and_its_rerun_has_the_new_ones() {
 proptest! {
     #[test]
     fn no_map_stalls_or_exceeds_a_limit_and_deletion_leaves_nothing(
-        events in prop::collection::vec((0..10u8, 0..3u32, 0..3usize), 0..80),
+        events in prop::collection::vec((0..13u8, 0..3u32, 0..3usize), 0..80),
     ) {
         let mut map = TestMap::submit(12, |map| {
             let options = &mut map.plan.options;
@@ -332,6 +333,8 @@ proptest! {
                 (5, _) => map.cancel(),
                 (6, _) => map.set_rates([None, Some(0), Some(60)][choice], Some(6)),
                 (7, _) => _ = map.rerun(),
+                (8 | 9, Some(index)) => map.fail_asking(index, Isolation::ALL[choice % 2]),
+                (10, _) => map.finalize_level_7(),
                 _ => map.wait(700),
             }
             let active = map.active([0, 1, 2]);
