@@ -21,6 +21,7 @@ from typing import Any
 import whisp_fork_check as checks
 import whisp_fork_files as files
 import whisp_fork_reset as resets
+import whisp_fork_trial as trials
 
 # A fork's connection and the pipe for its exit code. Its stdout and stderr follow, unless it keeps the template's.
 MAX_DESCRIPTORS = 4
@@ -55,17 +56,25 @@ class Template:
         gc.unfreeze()
         gc.collect()
         self.output = files.OutputDescriptors()
-        obstacle = checks.obstacle(self.opened_files)
+        obstacle = checks.obstacle(self.opened_files) or self.prepare_clones()
         if obstacle is not None:
             log(f"whisp: The function starts without a fork, because {obstacle}.")
             return False
-        opened = self.opened_files()
-        for warning in checks.warnings(opened):
+        warning = checks.warning(self.opened_files())
+        if warning is not None:
             log(f"whisp: All forks of the function share {warning}.")
-        self.cloned = resets.ClonedState(opened)
+        return True
+
+    def prepare_clones(self) -> str | None:
+        """Collects what each fork resets. If the forks would share too much, it undoes that and returns the reason."""
+        self.cloned = resets.ClonedState(self.opened_files())
         # A collection in a fork would otherwise copy every page that has an object.
         gc.freeze()
-        return True
+        obstacle = trials.Trial(self.opened_files, self.cloned.reset, fork_with_strict_hooks).obstacle()
+        if obstacle is not None:
+            gc.unfreeze()
+            self.cloned.start_timers()
+        return obstacle
 
     def opened_files(self) -> dict[int, str]:
         """What the top level has opened, apart from copies of stdout and stderr."""

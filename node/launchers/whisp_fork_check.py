@@ -7,18 +7,20 @@ from __future__ import annotations
 
 import _thread
 import os
-import socket
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 
 import whisp_fork_files as files
+import whisp_fork_helpers as helpers
 import whisp_fork_threads as native
 
 # The time that threads get to finish.
 THREAD_TIMEOUT = 0.2
 # The time that the threads of a pool get to stop spinning, which takes long on busy cores.
 SPIN_TIMEOUT = 2.0
+TRACKER_TIMEOUT = 5
 POLL_INTERVAL = 0.002
 LATER = "create them in the first call"
 # A message that one fork writes to these could reach another.
@@ -31,9 +33,14 @@ def obstacle(opened_files: Callable[[], dict[int, str]]) -> str | None:
     if not within_timeout(lambda: _thread._count() == 0):
         names = [thread.name for thread in threading.enumerate() if thread is not threading.main_thread()]
         return f"its top level has left threads running ({listed(names or ['unnamed'])}); {LATER}"
-    if has_children():
+    with suppress(OSError):
+        helpers.stop_unused_fork_server()
+    tracker = helpers.ResourceTracker()
+    if has_children() and not tracker.is_only_child():
         return f"its top level has left processes running; {LATER}"
-    targets = opened_files().values()
+    if not within_timeout(tracker.has_started, TRACKER_TIMEOUT):
+        return f"the resource tracker of multiprocessing has not started within {TRACKER_TIMEOUT} s"
+    targets = [target for descriptor, target in opened_files().items() if descriptor != tracker.pipe]
     if "anon_inode:[eventpoll]" in targets:
         return "its top level has left an event loop open; close that loop, or create it in the first call"
     if any(target.startswith(CHANNELS) for target in targets):
@@ -49,15 +56,12 @@ def obstacle(opened_files: Callable[[], dict[int, str]]) -> str | None:
     return None
 
 
-def warnings(opened: dict[int, str]) -> list[str]:
-    """What the forks share at their own risk, as the object of "share"."""
-    sockets = [address_of(descriptor) for descriptor, target in opened.items() if target.startswith("socket:")]
-    written = [path for descriptor, path in opened.items() if files.can_overwrite(descriptor)]
-    risks = [
-        (sockets, "the sockets that its top level has opened ({}), so their messages can mix. Connect in a call"),
-        (written, "the files that its top level has opened for writing ({}). Open them in a call, or read-only"),
-    ]
-    return [text.format(listed(names)) for names, text in risks if names]
+def warning(opened: dict[int, str]) -> str | None:
+    """What the forks use differently than an ordinary container does, as the object of "share"."""
+    paths = [path for descriptor, path in opened.items() if files.becomes_appended(descriptor)]
+    if not paths:
+        return None
+    return f"the files that its top level has opened for writing ({listed(paths)}), and append to them"
 
 
 def within_timeout(condition: Callable[[], bool], timeout: float = THREAD_TIMEOUT) -> bool:
@@ -87,18 +91,3 @@ def has_children() -> bool:
     except ChildProcessError:
         return False
     return True
-
-
-def address_of(descriptor: int) -> str:
-    # With a default timeout, `socket.socket` would make the function's socket non-blocking.
-    timeout = socket.getdefaulttimeout()
-    socket.setdefaulttimeout(None)
-    opened = socket.socket(fileno=descriptor)
-    try:
-        address = opened.getpeername()
-    except OSError:
-        address = opened.getsockname()
-    finally:
-        opened.detach()
-        socket.setdefaulttimeout(timeout)
-    return f"{address[0]}:{address[1]}" if isinstance(address, tuple) else str(address or "unnamed")

@@ -53,14 +53,23 @@ def is_regular(descriptor: int) -> bool:
     return stat.S_ISREG(os.fstat(descriptor).st_mode)
 
 
-def can_overwrite(descriptor: int) -> bool:
-    flags = fcntl.fcntl(descriptor, fcntl.F_GETFL)
-    return is_regular(descriptor) and flags & os.O_ACCMODE != os.O_RDONLY and not flags & os.O_APPEND
+def access_mode(descriptor: int) -> int:
+    return fcntl.fcntl(descriptor, fcntl.F_GETFL) & (os.O_ACCMODE | os.O_APPEND)
+
+
+def can_overwrite(descriptor: int, path: str) -> bool:
+    """The shared values of `multiprocessing` do not count, because they are made for several processes."""
+    is_shared_value = os.path.basename(path).startswith("pym-") and path.endswith(" (deleted)")
+    return is_regular(descriptor) and access_mode(descriptor) == os.O_RDWR and not is_shared_value
+
+
+def becomes_appended(descriptor: int) -> bool:
+    return is_regular(descriptor) and access_mode(descriptor) == os.O_WRONLY
 
 
 def reopen(descriptor: int) -> None:
     """The forks would otherwise share its position and its `flock`. If they can only write it, they append to it."""
-    flags = fcntl.fcntl(descriptor, fcntl.F_GETFL) & (os.O_ACCMODE | os.O_APPEND)
+    flags = access_mode(descriptor)
     if flags == os.O_WRONLY:
         flags |= os.O_APPEND
     own = os.open(f"/proc/self/fd/{descriptor}", flags)

@@ -42,7 +42,9 @@ class ClonedState:
         apply_to_each(self.bit_generators, reseed_bit_generator, equal_numbers)
         apply_to_each(self.legacy_generators, drop_cached_variate, equal_numbers)
         apply_to_each(self.torch_generators, lambda generator: generator.manual_seed(new_seed()), equal_numbers)
-        apply_to_each(self.files, files.reopen, "share their position in a file")
+        # A `before` hook may have closed some.
+        still_open = [descriptor for descriptor in self.files if os.path.isfile(f"/proc/self/fd/{descriptor}")]
+        apply_to_each(still_open, files.reopen, "share their position in a file")
 
     def start_timers(self) -> None:
         for timer, setting in self.timers.items():

@@ -1,12 +1,13 @@
 """Stops the thread pools of native libraries before a fork, and names the threads that a fork would miss.
 
-Imported by `whisp_fork_check.py`. Must run on Python 3.8.
+Imported by `whisp_fork_check.py` and `whisp_fork_trial.py`. Must run on Python 3.8.
 """
 
 from __future__ import annotations
 
 import ctypes
 import os
+from contextlib import suppress
 from typing import NamedTuple
 
 # The runtimes of GCC, LLVM and Intel. Wheels add a hash to these names.
@@ -44,12 +45,19 @@ def stop_pools() -> None:
             pause = getattr(ctypes.CDLL(path), "omp_pause_resource_all", None)
             if pause is not None:
                 pause(OMP_PAUSE_HARD)
-    # Unlike `os.fork`, this runs only the hooks of native libraries.
-    child = ctypes.PyDLL(None).fork()
-    if child == 0:
-        os._exit(0)
-    if child > 0:
+    with suppress(OSError):
+        child = fork_without_python_hooks()
+        if child == 0:
+            os._exit(0)
         os.waitpid(child, 0)
+
+
+def fork_without_python_hooks() -> int:
+    """Unlike `os.fork`, this runs only the hooks of native libraries."""
+    child: int = ctypes.PyDLL(None, use_errno=True).fork()
+    if child < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return child
 
 
 def unsafe_threads() -> list[str]:

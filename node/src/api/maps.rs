@@ -207,7 +207,8 @@ impl<'a> MapCall<'a> {
             &call.transaction,
             call.received_ms,
             Some(Duration::ZERO),
-        );
+        )
+        .await;
         let requester = Requester {
             identity: call.caller.clone(),
             role: call.access.role,

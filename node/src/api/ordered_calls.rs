@@ -1,6 +1,6 @@
 //! The header `x-whisp-ordering-key` of invocations.
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
 use actix_web::{
     HttpRequest,
@@ -74,7 +74,7 @@ pub(super) async fn accept(
 }
 
 /// The transaction ID `id` of a call, with the call chain of the action that sent `request`, if any.
-pub(super) fn with_call_chain(
+pub(super) async fn with_call_chain(
     invoker: &Invoker,
     request: &HttpRequest,
     id: &TransactionId,
@@ -82,7 +82,8 @@ pub(super) fn with_call_chain(
     wait: Option<Duration>,
 ) -> TransactionId {
     let from_header = || Some(Lineage::decode(request.headers().get(REQUEST_ID)?.to_str().ok()?).chain);
-    let chain = invoker.chain_of_request(peer_address(request), from_header, received_ms, wait);
+    let peer = SocketAddr::new(peer_address(request), request.peer_addr().map_or(0, |peer| peer.port()));
+    let chain = invoker.chain_of_request(peer, from_header, received_ms, wait).await;
     if chain.is_empty() { id.clone() } else { TransactionId(Lineage::decode(&id.0).with_chain(chain).encode().into()) }
 }
 

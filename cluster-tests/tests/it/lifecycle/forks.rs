@@ -1,5 +1,7 @@
 //! Python functions whose containers are forks of one template.
 
+mod ownership;
+
 use cluster_tests::proc;
 
 use super::*;
@@ -7,7 +9,8 @@ use super::*;
 const NOBODY: u32 = 65_534;
 
 /// Holds 100 MB from its top level. `load` differs each time that the top level runs.
-const MODEL: &str = "import ctypes, os, random, subprocess, time, uuid
+const MODEL: &str = "import ctypes, mmap, os, random, subprocess, time, uuid
+met = mmap.mmap(-1, 1 << 16)
 load, model = uuid.uuid4().hex, b'm' * (100 << 20)
 own_generator = random.Random()
 source = open(__file__, 'rb', buffering=0)
@@ -19,9 +22,11 @@ def main(args):
     print('call', name, os.environ.get('TOKEN'))
     open('/dev/stdout', 'w').close()
     if 'meet' in args:
-        open('/tmp/met-' + name, 'w').close()
-        while not all(os.path.exists('/tmp/met-' + other) for other in args['meet']):
+        met[int(name, 36)] = 1
+        while not all(met[int(other, 36)] for other in args['meet']):
             time.sleep(0.01)
+    if 'child' in args:
+        subprocess.run(['python3', '-c', 'b\"c\" * (%d << 20)' % args['child']])
     if 'orphan' in args:
         subprocess.Popen(['sleep', args['orphan']])
     if 'crash' in args:
@@ -178,10 +183,11 @@ fn a_function_that_cannot_fork_starts_normally_and_the_check_says_why() {
         ("import subprocess; kept = subprocess.Popen(['sleep', '1000'])", "processes running", false),
         ("import asyncio; kept = asyncio.new_event_loop()", "event loop", false),
         ("import multiprocessing; kept = multiprocessing.Queue()", "pipes open", false),
-        ("import tempfile; kept = tempfile.TemporaryFile()", "opened for writing", true),
+        ("import tempfile; kept = tempfile.TemporaryFile()", "writable files (/tmp/", false),
+        ("kept = open('/tmp/rows', 'w')", "(/tmp/rows), and append", true),
         (native, "a library has left threads", false),
         ("kept = b'x' * (236 << 20)", "raise its memory", false),
-        (&connect, &peer.address.to_string(), true),
+        (&connect, &peer.address.to_string(), false),
     ];
     let mut manifest = "packages:\n  default:\n    actions:\n".to_owned();
     for (index, (top_level, ..)) in cases.iter().enumerate() {

@@ -115,7 +115,7 @@ impl<'a> GuestNode<'a> {
     }
 
     /// The response in the activation's record.
-    fn respond(&self, name: &str, arguments: &Value) -> Value {
+    pub fn respond(&self, name: &str, arguments: &Value) -> Value {
         let mut record = self.api.invoke(name, arguments).json();
         assert!(record["response"].is_object(), "{name}: {record}");
         record["response"].take()

@@ -2,7 +2,10 @@
 
 use serde_json::json;
 
-use super::guest::{GuestNode, START};
+use super::{
+    forks::{DOWNLOAD, assert_forks_keep_their_limits},
+    guest::{GuestNode, START},
+};
 use crate::vm::Vm;
 
 const SERVICE: &str = "/sys/fs/cgroup/system.slice/whisp.service";
@@ -35,6 +38,17 @@ fn the_shipped_unit_runs_actions_within_kernel_limits() {
         vm.run("systemctl daemon-reload");
         node.assert_kernel_limits_below(SERVICE);
         assert_stop_waits_for_an_activation(&vm, &node);
+        stop_service(&vm, node);
+    }
+}
+
+#[test]
+fn forks_keep_their_limits_with_and_without_root() {
+    let Some(vm) = Vm::boot("") else { return };
+    // Without root, files count as memory.
+    for (user, prelude) in [("root", DOWNLOAD), ("whisp", "")] {
+        let node = start_service(&vm, user, "/deploy/whisp.service", "");
+        assert_forks_keep_their_limits(&vm, &node, prelude);
         stop_service(&vm, node);
     }
 }

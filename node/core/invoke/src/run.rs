@@ -216,6 +216,9 @@ async fn run_somewhere(
                 }
                 let (reusable, log_limit) =
                     (reusable && !is_killed, ByteSize::mib(action.action.limits.logs_mb.into()));
+                if !reusable {
+                    findings.notes.extend(forks::drop_left_files(&lease));
+                }
                 let has_timed_out = times.timed_out;
                 let used = Used {
                     lease: Some(lease),

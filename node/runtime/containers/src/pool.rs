@@ -8,6 +8,7 @@
 //! | `effects` | performs what queues and admission have decided |
 //! | `destructions` | stops containers within their grace periods |
 //! | `monitor` | samples the containers in use |
+//! | `sources` | finds the container that a request comes from |
 //! | `apps`, `reclaim`, `purge`, `unpooled` | the requests of apps, of the disk's owner, of a purge and of built-in actions |
 
 mod actor;
@@ -19,6 +20,7 @@ mod lease;
 mod monitor;
 mod purge;
 mod reclaim;
+mod sources;
 mod unpooled;
 mod waiting;
 
@@ -42,7 +44,7 @@ pub use self::{
     lease::Lease,
     waiting::{Assignment, Detour, QueuedCall, StoredBacklog, StoredWork},
 };
-use self::{creation_health::CreationHealth, destructions::Destructions, monitor::SourceAddresses, waiting::Responder};
+use self::{creation_health::CreationHealth, destructions::Destructions, sources::SourceAddresses, waiting::Responder};
 pub use crate::compat::pools::Reply;
 use crate::{
     admission::{Admission, MemoryReport},

@@ -123,6 +123,11 @@ impl Template {
         self.source.has_leftovers()
     }
 
+    /// A fork that has failed may have left them half written, or left a lock file.
+    pub fn has_new_files(&self) -> bool {
+        self.source.has_new_files()
+    }
+
     /// Returns once it has a fork.
     pub async fn wait_for_fork(&self) {
         // The sender is in `self`.

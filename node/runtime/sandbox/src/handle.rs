@@ -1,5 +1,7 @@
 //! The process backend's handle to one container's sandbox.
 
+mod fork_files;
+mod fork_sockets;
 mod forks;
 mod observe;
 mod pause;
@@ -16,6 +18,7 @@ use base64::Engine;
 use tokio::task::spawn_blocking;
 
 pub use self::{
+    fork_sockets::ForkSockets,
     forks::{Fork, ForkHost, ForkPermit},
     observe::PayloadExit,
     pause::Usage,

@@ -32,7 +32,7 @@
 //! | relays to DNS servers, the host's loopback and a proxy | `dns.rs`, `loopback.rs`, `proxy.rs` |
 //! | scratch space on disk | `disk.rs` |
 //! | prepared sandboxes, containers, host | `prepared.rs`, `handle.rs`, `host.rs` |
-//! | the forks of a payload | `handle/forks.rs` |
+//! | the forks of a payload | `handle/forks.rs`, `handle/fork_files.rs`, `handle/fork_sockets.rs` |
 //! | names on the host, cleanup after a crash | `identity.rs`, `reaper.rs` |
 //! | the use of limited resources | `gauges.rs` |
 //! | who gets the stop signal | `termination.rs` |
@@ -97,7 +97,7 @@ pub use firewall::BridgeFirewall;
 pub use gauges::{Level, ResourceGauges, ResourceLevels};
 pub use handle::Sandbox;
 #[doc(hidden)]
-pub use handle::{Fork, ForkHost, ForkPermit, PayloadExit, Usage};
+pub use handle::{Fork, ForkHost, ForkPermit, ForkSockets, PayloadExit, Usage};
 pub use host::{SandboxHost, remove_cgroups};
 #[doc(hidden)]
 pub use identity::stored_token;

@@ -279,7 +279,8 @@ impl WebCall<'_> {
             self.transaction,
             self.received_ms,
             Some(MAX_WAIT),
-        );
+        )
+        .await;
         let invocation = arguments.map(|arguments| Invocation {
             identity: self.state.invoker.namespace_caller(&target.owner),
             action: target.action.clone(),

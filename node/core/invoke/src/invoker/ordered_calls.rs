@@ -1,6 +1,6 @@
 //! Direct calls with an ordering key. Each is accepted work, even if its caller waits.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use protocol::{
     ActivationId, EntityName,
@@ -73,26 +73,25 @@ impl Invoker {
         Ok(status.filter(|status| chain.contains(status.head.current.id)).map(|status| status.head.root.id))
     }
 
-    /// The chain of a call from `address`, whose caller may `wait` for it. Unless one of this node's containers has that
-    /// address, the holders are those that the request has `sent`.
+    /// The chain of a call from `peer`, whose caller may `wait` for it. Unless that is one of this node's containers,
+    /// the holders are those that the request has `sent`.
     #[doc(hidden)]
-    pub fn chain_of_request(
+    pub async fn chain_of_request(
         &self,
-        address: IpAddr,
+        peer: SocketAddr,
         sent: impl FnOnce() -> Option<CallChain>,
         received_ms: u64,
         wait: Option<Duration>,
     ) -> CallChain {
         let context = &self.0.context;
+        let caller = if peer.ip().is_loopback() { None } else { Some(context.pools.note_call_from(peer).await) };
         let mut chain = CallChain::default();
         if let Some(wait) = wait
-            && let Some(holders) = context.callers.get(address).or_else(sent)
+            && let Some(holders) = caller.and_then(|(source, _)| context.callers.get(source)).or_else(sent)
         {
             chain = holders.for_blocking_call(received_ms, wait.as_millis() as u64);
         }
-        if !address.is_loopback() {
-            chain.depth = context.pools.note_call_from(address);
-        }
+        chain.depth = caller.map_or(0, |(_, depth)| depth);
         chain
     }
 

@@ -58,8 +58,19 @@ pub(super) fn advice(lease: &Lease, action: &ResolvedAction, elapsed: Duration) 
     }
 }
 
-/// Replaces the template if its forks keep failing, because they may have inherited the cause, such as a closed
-/// connection. Adds the lines for the log of the call to `notes`.
+/// Replaces the template if the failed container of `lease` is a fork that may have left files. Returns the line for the log.
+///
+/// The fork's destruction checks this too, but the caller's next call could arrive before that.
+pub(super) fn drop_left_files(lease: &Lease) -> Option<String> {
+    if !lease.shares_new_files() {
+        return None;
+    }
+    lease.replace_template();
+    Some("The top level runs again, because the failed fork may have left files.".to_owned())
+}
+
+/// Replaces the template if its forks keep failing, because they may have inherited the cause. Adds the lines for the log
+/// of the call to `notes`.
 pub(super) fn end_call(lease: &Lease, response: &Response, is_reusable: bool, notes: &mut Vec<String>) {
     let Some(failed_forks) = lease.failed_forks() else { return };
     if response.status == ActivationStatus::Success {

@@ -18,8 +18,11 @@ pub trait ForkSource: Send + Sync {
     /// The bytes that count against the limit of each fork, and exist only once.
     fn shared_memory(&self) -> u64;
 
-    /// Whether ended forks have left so much memory behind that the template must be replaced.
+    /// Whether ended forks have left so much behind that the template must be replaced.
     fn has_leftovers(&self) -> bool;
+
+    /// Whether the forks have any files that the top level did not leave.
+    fn has_new_files(&self) -> bool;
 }
 
 /// The result of [`Container::become_template`].

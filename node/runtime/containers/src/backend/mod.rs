@@ -21,7 +21,7 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 use protocol::{ActivationId, ActivationStatus, ByteSize};
 #[doc(hidden)]
-pub use whisp_sandbox::{ResourceGauges, ScratchDisks};
+pub use whisp_sandbox::{ForkSockets, ResourceGauges, ScratchDisks};
 
 #[doc(hidden)]
 pub use self::{
@@ -215,9 +215,15 @@ const OUT_OF_MEMORY: &str = "The process exceeded its memory limit";
 pub trait Container: Send + Sync {
     fn name(&self) -> &str;
 
-    /// The source address of its connections to the node, if no other container shares it.
+    /// The source address of its connections to the node, if no other container shares it. A fork has an alias.
     #[doc(hidden)]
     fn source_address(&self) -> Option<std::net::IpAddr> {
+        None
+    }
+
+    /// What tells its connections from those of the other forks, if it is a fork and they have an address of their own.
+    #[doc(hidden)]
+    fn fork_sockets(&self) -> Option<&Arc<ForkSockets>> {
         None
     }
 

@@ -24,6 +24,8 @@ pub(super) enum Ancestry {
         share: TemplateShare,
         /// The part of `start_took` that a further fork would not need.
         saved: Duration,
+        /// It ends because of its last call, and not for being idle or in the way.
+        is_discarded: bool,
     },
 }
 
@@ -36,7 +38,7 @@ impl Live {
         if let Some(error_mask) = &error_mask {
             container.mask_logs(error_mask.log_mask()).await;
         }
-        let ancestry = Ancestry::Fork { share, saved: Duration::ZERO };
+        let ancestry = Ancestry::Fork { share, saved: Duration::ZERO, is_discarded: false };
         Some(Self { attachment, error_mask, ancestry, ..Self::new(container, began) })
     }
 
@@ -80,7 +82,7 @@ impl Live {
         self.connection = None;
         let inheritance = Inheritance { attachment: self.attachment.clone(), error_mask: self.error_mask.clone() };
         let share = permit.publish(std::mem::replace(&mut self.container, container), source, inheritance);
-        self.ancestry = Ancestry::Fork { share, saved };
+        self.ancestry = Ancestry::Fork { share, saved, is_discarded: false };
         Ok(())
     }
 
@@ -94,6 +96,24 @@ impl Live {
     #[doc(hidden)]
     pub fn failed_forks(&self) -> Option<&std::sync::atomic::AtomicU32> {
         self.template().map(|template| &template.failed_forks)
+    }
+
+    /// Whether it is a fork, and its sandbox has files that the top level did not leave.
+    #[doc(hidden)]
+    pub fn shares_new_files(&self) -> bool {
+        self.template().is_some_and(|template| template.has_new_files())
+    }
+
+    /// Notes that its lease has ended without a release.
+    pub(crate) fn note_discard(&mut self) {
+        if let Ancestry::Fork { is_discarded, .. } = &mut self.ancestry {
+            *is_discarded = true;
+        }
+    }
+
+    /// Whether it is a fork that ends because of its last call. The function then probably needs another.
+    pub(crate) fn is_discarded_fork(&self) -> bool {
+        matches!(self.ancestry, Ancestry::Fork { is_discarded: true, .. })
     }
 
     pub(crate) fn template(&self) -> Option<&Arc<Template>> {

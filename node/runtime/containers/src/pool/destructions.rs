@@ -16,7 +16,7 @@ const FUNCTION_GRACE: Duration = Duration::from_secs(2);
 const APP_EVICTION_GRACE: Duration = Duration::from_secs(2);
 /// The longest that a shutdown waits for containers to stop by themselves.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
-/// A template outlives a last fork that has failed by this long, so that a crash does not repeat the top level.
+/// A template outlives a last fork that was discarded by this long, so that a crash or a leak does not repeat the top level.
 const TEMPLATE_GRACE: Duration = Duration::from_secs(60);
 
 /// The right to be killed next for memory.

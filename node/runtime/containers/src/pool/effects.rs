@@ -13,7 +13,7 @@ use whisp_base::task;
 use super::{AcquireError, Assignment, Detour, Effect, Lease, NodeAdmission, Pools, creation_health::trial_kind};
 use crate::{
     backend::{ALLOW_CONCURRENT, ContainerRequest, ContainerSpec},
-    container::{Live, Operation, Outcome, Phase},
+    container::{Live, Operation, Outcome},
     held::{ContainerId, Held},
     prewarm::{CellId, StemCell},
     queue::Refusal,
@@ -243,14 +243,15 @@ impl Pools {
             {
                 warn!(target: LOG_TARGET, container = name, %error, "failed to restore a stopping container's memory limit");
             }
-            let (template, has_failed) = (held.container.template().cloned(), held.container.phase != Phase::Idle);
+            let template = held.container.template().cloned();
+            let is_discarded = held.container.is_discarded_fork();
             let census_entry = held.container.census_entry.clone();
             let mut victim = pools.inner.destructions.destroy(held.container, evicted).await;
             if let Some(template) = template {
-                if template.has_leftovers() {
+                if template.has_leftovers() || is_discarded && template.has_new_files() {
                     pools.replace_template(&template);
                 }
-                if has_failed && !evicted && victim.is_none() && pools.inner.templates.is_current(&template.slot) {
+                if is_discarded && !evicted && victim.is_none() && pools.inner.templates.is_current(&template.slot) {
                     let purged = census_entry.as_ref().map(|entry| entry.purged.clone()).unwrap_or_default();
                     let kept = pools.inner.destructions.keep_template(&template);
                     victim = purged.run_until_cancelled(kept).await.flatten();

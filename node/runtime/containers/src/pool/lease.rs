@@ -69,9 +69,7 @@ impl Slot {
 
     /// Tells the pool what the start has cost, and where the container's calls come from.
     fn initialized(&self, live: &Live) {
-        if let Some(address) = live.container.source_address() {
-            self.pools.inner.addresses.insert(address, &self.pool, self.id);
-        }
+        self.pools.inner.addresses.insert(&*live.container, &self.pool, self.id);
         if let Some(meter) = live.container.cpu_meter() {
             let used = meter.initialization_lap(self.since.map_or(Duration::ZERO, |(began, _)| began.elapsed()));
             let mut pool = self.pool.lock();
@@ -274,7 +272,8 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let Some(live) = self.live.take() else { return };
+        let Some(mut live) = self.live.take() else { return };
+        live.note_discard();
         match &self.owner {
             Owner::Pool(slot) => {
                 let end = LeaseEnd { began: slot.since.map(|(began, _)| began), ..LeaseEnd::default() };

@@ -1,33 +1,17 @@
-//! Feeds the admission policy with what it cannot see by itself: CPU use, and which activation makes a call.
+//! Feeds the admission policy with what it cannot see by itself: CPU use.
 
 use std::{
-    collections::HashMap,
-    net::IpAddr,
     sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
-use parking_lot::RwLock;
 use whisp_base::{background, thread_safe::ThreadSafe};
 
-use super::{ActionQueue, Inner, NodeAdmission, PoolRef, Pools};
-use crate::{cpu_meter::SAMPLE_INTERVAL, held::ContainerId, queue::PoolHandle, spec::PoolId};
+use super::{Inner, NodeAdmission, Pools};
+use crate::{cpu_meter::SAMPLE_INTERVAL, spec::PoolId};
 
 /// The monitor sleeps this many times as long as a review has taken, which bounds its cost when thousands of pools wait.
 const SLEEP_FACTOR: u32 = 9;
-
-/// The container that has had each source address last. The containers' subnet bounds its size.
-#[derive(Default)]
-pub(super) struct SourceAddresses(RwLock<HashMap<IpAddr, WeakContainer>>);
-
-/// Finds a container without keeping its queue alive.
-type WeakContainer = (Weak<ActionQueue>, PoolHandle, ContainerId);
-
-impl SourceAddresses {
-    pub fn insert(&self, address: IpAddr, pool: &PoolRef, id: ContainerId) {
-        self.0.write().insert(address, (Arc::downgrade(&pool.queue), pool.handle, id));
-    }
-}
 
 impl Pools {
     /// Reviews the requests until the pools close or are dropped. It sleeps while the node is idle.
@@ -59,15 +43,6 @@ impl Pools {
             admission.review(samples, taken);
             began.elapsed()
         }))
-    }
-
-    /// Notes that an invocation has arrived from `address`. Returns the number of activations above it.
-    #[doc(hidden)]
-    pub fn note_call_from(&self, address: IpAddr) -> u8 {
-        let caller = self.inner.addresses.0.read().get(&address).cloned();
-        let depth = caller
-            .and_then(|(queue, handle, id)| PoolRef { queue: queue.upgrade()?, handle }.try_lock()?.called_action(id));
-        depth.unwrap_or(0)
     }
 
     /// Whether work waits that only the stop of a worker of the pool `id` would let start.

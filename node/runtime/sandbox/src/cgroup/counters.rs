@@ -37,11 +37,18 @@ impl Counters {
 
     /// The memory that the kernel cannot reclaim without swap: anonymous pages, and files in memory.
     pub fn memory(&self) -> Option<u64> {
-        let Controller { version, folder } = self.memory.as_ref()?;
-        let anonymous = if *version == Version::V1 { "rss" } else { "anon" };
-        let stat = fs::read_to_string(folder.join("memory.stat")).ok()?;
+        let anonymous = if self.memory.as_ref()?.version == Version::V1 { "rss" } else { "anon" };
+        self.sum_of_statistics(&[anonymous, "shmem"])
+    }
+
+    pub fn files_in_memory(&self) -> Option<u64> {
+        self.sum_of_statistics(&["shmem"])
+    }
+
+    fn sum_of_statistics(&self, names: &[&str]) -> Option<u64> {
+        let stat = fs::read_to_string(self.memory.as_ref()?.folder.join("memory.stat")).ok()?;
         let fields = stat.lines().filter_map(|line| line.split_once(' '));
-        let wanted = fields.filter(|(name, _)| [anonymous, "shmem"].contains(name));
+        let wanted = fields.filter(|(name, _)| names.contains(name));
         wanted.map(|(_, bytes)| bytes.parse::<u64>().ok()).sum()
     }
 

@@ -79,8 +79,7 @@ impl Cgroup {
         let bytes = usage.cache.saturating_sub(CACHE_SLACK);
         // Either request fails if the kernel frees less, and what remains is then charged.
         match version {
-            // The file exists from Linux 5.19.
-            Version::V2 => drop(write(&folder.join("memory.reclaim"), bytes)),
+            Version::V2 => reclaim_v2(folder, bytes)?,
             Version::V1 => {
                 let file = folder.join(V1_LIMIT);
                 let limit = number(&file)?;
@@ -140,6 +139,17 @@ impl Cgroup {
     }
 }
 
+/// Before Linux 5.19, `memory.reclaim` is absent. A lower `memory.high` reclaims too, and unlike `memory.max` never kills.
+fn reclaim_v2(folder: &Path, bytes: u64) -> io::Result<()> {
+    if !write(&folder.join("memory.reclaim"), bytes).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+        return Ok(());
+    }
+    let file = folder.join("memory.high");
+    let target = number(&folder.join("memory.current"))?.saturating_sub(bytes);
+    let _ = fs::write(&file, target.to_string());
+    fs::write(&file, "max")
+}
+
 fn number(file: &Path) -> io::Result<u64> {
     fs::read_to_string(file)?.trim().parse().map_err(io::Error::other)
 }
@@ -165,5 +175,27 @@ mod tests {
             let usage = MemoryUsage::parse(version, 200, stat);
             assert_eq!((usage.cache, usage.charge()), (65, 205));
         }
+    }
+
+    #[test]
+    fn without_memory_reclaim_the_high_limit_is_lowered_and_lifted_again() {
+        use std::io::Read;
+
+        let folder = std::env::temp_dir().join(format!("whisp-reclaim-{}", std::process::id()));
+        fs::create_dir(&folder).unwrap();
+        fs::write(folder.join("memory.current"), "500\n").unwrap();
+        // A FIFO keeps each value that is written.
+        let high = folder.join("memory.high");
+        rustix::fs::mkfifoat(rustix::fs::CWD, &high, rustix::fs::Mode::RWXU).unwrap();
+        let mut reader = fs::OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(&high).unwrap();
+        reclaim_v2(&folder, 200).unwrap();
+        fs::write(folder.join("memory.reclaim"), "").unwrap();
+        reclaim_v2(&folder, 100).unwrap();
+
+        let mut written = String::new();
+        reader.read_to_string(&mut written).unwrap();
+        let reclaimed = number(&folder.join("memory.reclaim")).unwrap();
+        fs::remove_dir_all(&folder).unwrap();
+        assert_eq!((written.as_str(), reclaimed), ("300max", 100));
     }
 }

@@ -5,6 +5,7 @@
 
 use std::{
     io,
+    net::IpAddr,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
     sync::{
         Arc, Weak,
@@ -18,7 +19,8 @@ use rustix::process::{Gid, Pid, Signal, Uid, kill_process_group, pidfd_send_sign
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::{
-    Kind, PayloadExit, Sandbox,
+    ForkSockets, Kind, PayloadExit, Sandbox,
+    fork_files::SharedFiles,
     pause::{Usage, measure_paused, signal_all},
 };
 use crate::{
@@ -39,7 +41,7 @@ const COPIED_PAGES: u64 = 4 << 20;
 const PAGE_TABLE_DIVISOR: u64 = 256;
 /// A fork needs at least this much memory of its own.
 const MIN_OWN_MEMORY: u64 = 16 << 20;
-/// Ended forks may leave files in memory up to the memory limit divided by this.
+/// Ended forks may leave files up to the memory limit or the free scratch space, divided by this.
 const LEFTOVER_DIVISOR: u64 = 8;
 /// The longest wait for the processes of a killed fork.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,11 +52,13 @@ pub struct ForkHost {
     shared: Arc<Shared>,
     slot: u64,
     cgroup: Cgroup,
+    /// The sandbox's [`Sandbox::source_address`].
+    address: Option<IpAddr>,
     /// The processes from which the forks descend.
     roots: Vec<i32>,
     /// The user to give the forks' pipes, unless it is the node's.
     owner: Option<User>,
-    scratch: Weak<OwnedFd>,
+    files: SharedFiles,
     watched: Weak<Watched>,
     memory: u64,
     cpu_shares: Option<u32>,
@@ -67,7 +71,7 @@ pub struct ForkHost {
     /// The forks that exist or are about to.
     permits: Mutex<u64>,
     next_fork: AtomicU64,
-    /// The memory that has stayed charged to the cgroups of ended forks.
+    /// The bytes of the files that ended forks have left in memory.
     leftovers: AtomicU64,
 }
 
@@ -85,8 +89,8 @@ pub struct Fork {
 }
 
 #[derive(Debug, Clone)]
-struct ForkProcesses {
-    pid: i32,
+pub(super) struct ForkProcesses {
+    pub pid: i32,
     pidfd: Arc<OwnedFd>,
     cgroup: Cgroup,
 }
@@ -101,6 +105,8 @@ impl Sandbox {
         let Some(Kind::Prepared(sandbox)) = &self.kind else { return Err(io::ErrorKind::Unsupported.into()) };
         let (cgroup, memory) = (sandbox.cgroup.clone(), self.memory);
         let (shared_memory, overhead) = if self.shared.cgroups.limits_memory() {
+            // The kernel cannot drop dirty pages.
+            self.flush_scratch().await?;
             let cgroup = cgroup.clone();
             let used = spawn_blocking(move || cgroup.trim_cache(memory)).await??;
             (used + TEMPLATE_SLACK, COPIED_PAGES + used / PAGE_TABLE_DIVISOR)
@@ -117,9 +123,10 @@ impl Sandbox {
             shared: Arc::clone(&self.shared),
             slot: sandbox.slot,
             cgroup,
+            address: self.source_address(),
             roots: self.root_processes(),
             owner: self.shared.privileges.switches_user().then_some(sandbox.user()),
-            scratch: self.gauges().scratch,
+            files: SharedFiles::new(self.gauges().scratch, sandbox.pid),
             watched: self.watched.as_ref().map_or_else(Weak::new, Arc::downgrade),
             memory,
             cpu_shares: self.cpu_shares,
@@ -141,9 +148,15 @@ impl ForkHost {
         self.shared_memory
     }
 
-    /// Whether ended forks have left so much in memory that the sandbox must go. No fork's limit covers that memory.
+    /// Whether ended forks have left so much that the sandbox must go. No fork's limit covers their files in memory.
     pub fn has_leftovers(&self) -> bool {
         self.leftovers.load(Ordering::Relaxed) > self.memory / LEFTOVER_DIVISOR
+            || self.files.exceed_fraction(LEFTOVER_DIVISOR)
+    }
+
+    /// Whether the forks have any files that the top level did not leave.
+    pub fn has_new_files(&self) -> bool {
+        self.files.have_grown()
     }
 
     /// Take a permit before asking the template to fork.
@@ -260,6 +273,11 @@ impl Fork {
         self.processes.pid
     }
 
+    /// `None` if the sandbox has no address of its own.
+    pub fn sockets(&self) -> Option<ForkSockets> {
+        Some(ForkSockets { address: self.permit.0.address?, processes: self.processes.clone() })
+    }
+
     /// Only one task may wait for it.
     pub fn exit(&self) -> PayloadExit {
         PayloadExit::sharing(&self.processes.pidfd)
@@ -280,7 +298,7 @@ impl Fork {
         ResourceGauges {
             counters: self.processes.cgroup.counters(),
             roots: vec![self.processes.pid],
-            scratch: host.scratch.clone(),
+            scratch: host.files.scratch.clone(),
             watched: self.watched.as_ref().map_or_else(Weak::new, Arc::downgrade),
             memory_limit: host.memory,
             base_memory: host.base_memory(),
@@ -351,12 +369,12 @@ impl Drop for Fork {
 }
 
 impl ForkProcesses {
-    fn list(&self) -> Vec<i32> {
+    pub fn list(&self) -> Vec<i32> {
         let tree = || if ended_within(&self.pidfd, Duration::ZERO) { Vec::new() } else { descendants(self.pid) };
         self.cgroup.counters().processes().unwrap_or_else(tree)
     }
 
-    /// Kills the processes and removes their cgroups. Returns the memory that is still charged to those. Blocks.
+    /// Kills the processes and removes their cgroups. Returns the size of the files that they leave in memory. Blocks.
     fn remove(&self) -> u64 {
         let counters = self.cgroup.counters();
         if counters.processes().is_some() {
@@ -372,7 +390,8 @@ impl ForkProcesses {
         while !self.list().is_empty() && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(1));
         }
-        let leftovers = counters.memory().unwrap_or(0);
+        // The kernel may free the other pages of a killed process only after it has left its cgroup.
+        let leftovers = counters.files_in_memory().unwrap_or(0);
         self.cgroup.remove();
         leftovers
     }

@@ -33,11 +33,18 @@ impl Sandbox {
         self.set_frozen(true).await?;
         let Some(scratch) = self.scratch().filter(|scratch| scratch.can_release()) else { return Ok(()) };
         // What it has written must be missing from the free space before others can reserve that.
+        self.flush_scratch().await?;
+        scratch.release();
+        Ok(())
+    }
+
+    /// Writes the container's files to its scratch disk, unless few pages are dirty.
+    pub(super) async fn flush_scratch(&self) -> io::Result<()> {
+        let Some(scratch) = self.scratch() else { return Ok(()) };
         let memory = self.cgroup().and_then(|cgroup| cgroup.memory_usage().ok());
         if memory.is_none_or(|memory| memory.dirty > MAX_UNFLUSHED) {
             scratch.flush().await?;
         }
-        scratch.release();
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! `--check` and `--no-check` of `whisp action create` and `update`.
 
+use protocol::annotations::FORK;
 use whisp_plan::BuildNeed;
 
 use crate::{
@@ -33,8 +34,11 @@ impl CheckFlags {
         warnings: &mut Vec<String>,
     ) -> Result<Reply, Error> {
         let client = &target.client;
+        // Only the top level shows whether a function can fork.
+        let forks = body.annotations.iter().any(|pair| pair.key == FORK && pair.value.get() == "true");
+        let tries_fork = forks && !self.no_check && !platform::is_wsk();
         let build = match build {
-            None if !self.check => return client.put(route, body),
+            None if !self.check && !tries_fork => return client.put(route, body),
             Some(build) if self.no_check || platform::is_wsk() && !self.check => {
                 return build.put(client, route, body, warnings);
             }
@@ -42,9 +46,28 @@ impl CheckFlags {
         };
         let code = body.exec.as_ref().and_then(|exec| exec.code.as_deref());
         let update = FunctionUpdate { client, name: &target.name, body, code, build: &build, waits: true };
-        let preparation = if self.check { check(&update)? } else { Preparation::None };
+        let preparation = if self.check {
+            check(&update)?
+        } else if tries_fork && BuildSupport::of(client)?.checks {
+            try_fork(&FunctionUpdate { waits: false, ..update })?
+        } else {
+            Preparation::None
+        };
         update.store(route, &preparation, warnings)
     }
+}
+
+/// Says why the function would start without a fork. Unlike `--check`, it lets one that cannot load be stored.
+fn try_fork(update: &FunctionUpdate<'_, Definition>) -> Result<Preparation, Error> {
+    let (outcome, preparation) = update.check()?;
+    if let Outcome::Failed(failure) = &outcome {
+        output::warning(format_args!("the function cannot load: {}", output::clean(&failure.summary())));
+    }
+    if let Some(reason) = outcome.skip_reason() {
+        output::warning(format_args!("the function is not checked for obstacles to forks. {reason}"));
+    }
+    outcome.warnings().iter().for_each(output::warning);
+    Ok(preparation)
 }
 
 fn check(update: &FunctionUpdate<'_, Definition>) -> Result<Preparation, Error> {

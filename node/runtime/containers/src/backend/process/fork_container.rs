@@ -11,7 +11,7 @@ use std::{
 use protocol::{ActivationId, ActivationStatus};
 use tokio::{io::AsyncReadExt, net::unix::pipe};
 use whisp_base::task::boxed;
-use whisp_sandbox::Fork;
+use whisp_sandbox::{Fork, ForkSockets};
 
 use super::{
     container::{killed_for_memory, note_memory_kill, python_exit},
@@ -44,6 +44,7 @@ pub(super) struct ForkContainer {
     connection: UnixStream,
     exit_code: ExitCode,
     cpu_meter: Arc<CpuMeter>,
+    sockets: Option<Arc<ForkSockets>>,
     output: Output,
     supervision: Option<Supervision>,
 }
@@ -72,7 +73,8 @@ impl ForkContainer {
     pub fn new(name: String, process: ForkedProcess, output: Output) -> Self {
         let ForkedProcess { fork, connection, exit_code } = process;
         let cpu_meter = Arc::new(CpuMeter::new(vec![fork.pid()], None));
-        Self { name, fork, connection, exit_code: ExitCode::Unread(exit_code), cpu_meter, output, supervision: None }
+        let (exit_code, sockets) = (ExitCode::Unread(exit_code), fork.sockets().map(Arc::new));
+        Self { name, fork, connection, exit_code, cpu_meter, sockets, output, supervision: None }
     }
 }
 
@@ -80,6 +82,14 @@ impl ForkContainer {
 impl Container for ForkContainer {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn source_address(&self) -> Option<std::net::IpAddr> {
+        self.sockets.as_deref().map(ForkSockets::alias)
+    }
+
+    fn fork_sockets(&self) -> Option<&Arc<ForkSockets>> {
+        self.sockets.as_ref()
     }
 
     fn cpu_meter(&self) -> Option<&Arc<CpuMeter>> {

@@ -101,4 +101,8 @@ impl ForkSource for ForkServer {
     fn has_leftovers(&self) -> bool {
         self.host.has_leftovers()
     }
+
+    fn has_new_files(&self) -> bool {
+        self.host.has_new_files()
+    }
 }
