@@ -502,6 +502,8 @@ pub(crate) fn stop_immediately(nodes: &mut [TestNode]) {
             let _ = child.signal(Signal::CONT);
         }
         std::thread::sleep(Duration::from_millis(20));
+        // The node waits for its sandboxes, which cannot end while this process has a zombie of theirs.
+        proc::reap_adopted();
         running.retain_mut(|child| child.exit_status().is_none());
     }
 }
