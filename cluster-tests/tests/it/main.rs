@@ -66,6 +66,7 @@ mod outbound_proxy;
 mod overlap;
 mod overload;
 mod packages;
+mod parity;
 mod project;
 mod prometheus;
 mod public_url;
