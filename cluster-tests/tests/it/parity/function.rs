@@ -59,7 +59,7 @@ impl Function {
         let uses_cache = matches!(optimization, Some(Optimization::CompileCache | Optimization::ClassArchive));
         let mut variables = vec![("GREETING", "hello"), ("WHISP_COMPILE_CACHE", if uses_cache { "1" } else { "0" })];
         let mut annotations = vec![("provide-api-key", json!(true))];
-        annotations.extend((optimization == Some(Optimization::Fork)).then(|| ("fork", json!(true))));
+        annotations.extend((optimization == Some(Optimization::Fork)).then_some(("fork", json!(true))));
         match self {
             Self::NodeJs | Self::Python | Self::Java => {}
             Self::BuiltNodeJs => {
