@@ -49,6 +49,7 @@ public class Probes {
         probes.put("resources", () -> Collections.list(Probes.class.getClassLoader().getResources("data.txt")).toString());
         probes.put("resources at the code source", () -> Library.readAtCodeSource("data.txt"));
         probes.put("code sources", () -> List.of(codeSource(Probes.class), codeSource(Library.class), codeSource(Gson.class)));
+        probes.put("class path", () -> System.getProperty("java.class.path"));
         probes.put("plug-ins", Probes::scanCodeSource);
         probes.put("services", () -> ServiceLoader.load(Supplier.class).findFirst().get().get());
         probes.put("stack trace", () -> new Exception().getStackTrace()[0].toString());

@@ -42,7 +42,7 @@ import java.util.zip.ZipOutputStream;
 public final class WhispClassArchive {
     private static final String SELF = "WhispClassArchive";
     private static final String LAUNCHER = "WhispLauncher";
-    /** The original class path includes every `*.jar` of this directory, so the jars written here have another extension. */
+    /** The original class path gets every `*.jar` of this directory, so the jars written here have another extension. */
     private static final String DIRECTORY = ".whisp-action";
     private static final String ORIGINAL_PATH = "whisp.class.path";
     /** What {@link #restoreClassPath} needs. */

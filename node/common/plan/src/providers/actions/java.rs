@@ -65,7 +65,10 @@ fn add_steps(build: &mut ActionBuild<'_>) -> Result<(), PlanRefusal> {
         classpath.extend(jars);
     }
 
-    let classpath = quote(&classpath.join(":"));
+    let classpath_file = format!("{LAUNCHER_DIR}/classpath");
+    build
+        .run(expand_wildcards(&classpath, &classpath_file), "the order of the jars must not depend on the file system");
+    let classpath = format!(r#""$(cat {classpath_file})""#);
     let compile =
         format!("mkdir -p {LAUNCHER_DIR}/classes && {JAVAC} -cp {classpath} -d {LAUNCHER_DIR}/classes {sources}");
     build.run(compile, "the action is written in Java");
@@ -79,10 +82,18 @@ fn add_steps(build: &mut ActionBuild<'_>) -> Result<(), PlanRefusal> {
     // With an archive, that step has written a script which replaces the options.
     let settings = format!("{LAUNCHER_DIR}/start.sh");
     build.write_start_script(&format!(
-        "set -- -cp {classpath}\n[ ! -f {settings} ] || [ \"$WHISP_COMPILE_CACHE\" = 0 ] || . ./{settings}\n\
+        "IFS= read -r classpath <{classpath_file}\nset -- -cp \"$classpath\"\n\
+         [ ! -f {settings} ] || [ \"$WHISP_COMPILE_CACHE\" = 0 ] || . ./{settings}\n\
          exec java {JVM_OPTIONS} \"$@\" {launcher}"
     ));
     Ok(())
+}
+
+/// The command that writes `classpath` to `file`, with the sorted jars of each `DIRECTORY/*`.
+fn expand_wildcards(classpath: &[String], file: &str) -> String {
+    let word = |entry: &String| if entry.ends_with("/*") { format!("{entry}.jar") } else { quote(entry) };
+    let words: Vec<String> = classpath.iter().map(word).collect();
+    format!(r"printf '%s\n' {} | grep -av '/[*][.]jar$' | paste -sd : >{file}", words.join(" "))
 }
 
 /// The class and the method of `Class#method`. Without `--main`, the only class that has an action's `main`.
