@@ -18,6 +18,8 @@ use whisp_sandbox::{Level, ResourceGauges, ResourceLevels};
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The calls between two checks may use up this fraction of what is free, at the recent rate.
 const STEP_DIVISOR: u64 = 4;
+/// Growth is a leak once this many checks in a row have seen about the same. A few lazily loaded models are none.
+const STEADY_CHECKS: u32 = 4;
 /// The peak is read at most this often, which keeps it off the path of frequent calls.
 const PEAK_INTERVAL: Duration = Duration::from_millis(10);
 /// That interval after a quick call.
@@ -84,8 +86,25 @@ struct Trend {
     /// The calls since the latest check, and their number at which the next is due.
     calls: u64,
     due_calls: u64,
+    growths: [Growth; Resource::ALL.len()],
+}
+
+#[derive(Debug, Default)]
+struct Growth {
     /// The recent growth per call. It decays instead of dropping, because a gauge may lag.
-    rates: [u64; Resource::ALL.len()],
+    rate: u64,
+    /// The checks in a row that have seen about that rate.
+    steady_checks: u32,
+}
+
+impl Growth {
+    /// Adds the `growth` per call since the last check. Returns it if it is a leak, and otherwise 0.
+    fn observe(&mut self, growth: u64) -> u64 {
+        let is_steady = growth.max(self.rate) <= 2 * growth.min(self.rate);
+        self.steady_checks = if is_steady { self.steady_checks.saturating_add(1) } else { 1 };
+        self.rate = growth.max(self.rate / 2);
+        if self.steady_checks >= STEADY_CHECKS { growth } else { 0 }
+    }
 }
 
 impl Vitals {
@@ -118,7 +137,7 @@ impl Vitals {
 
 impl Trend {
     fn new(levels: ResourceLevels, now: Instant) -> Self {
-        Self { baseline: levels, latest: levels, checked: now, calls: 0, due_calls: 0, rates: Default::default() }
+        Self { baseline: levels, latest: levels, checked: now, calls: 0, due_calls: 0, growths: Default::default() }
     }
 
     /// Returns whether a check is due.
@@ -131,13 +150,11 @@ impl Trend {
     fn check(&mut self, levels: ResourceLevels, error: Option<&str>, now: Instant) -> Option<Exhaustion> {
         let mut leaks = [0; Resource::ALL.len()];
         self.due_calls = 2 * self.calls;
-        for ((resource, rate), leak) in Resource::ALL.into_iter().zip(&mut self.rates).zip(&mut leaks) {
+        for ((resource, growth), leak) in Resource::ALL.into_iter().zip(&mut self.growths).zip(&mut leaks) {
             let Some((level, before)) = resource.level(&levels).zip(resource.level(&self.latest)) else { continue };
-            let growth = level.used.saturating_sub(before.used).div_ceil(self.calls.max(1));
-            // One step, such as a lazily loaded model, is no leak.
-            *leak = growth.min(*rate);
-            *rate = growth.max(*rate / 2);
-            self.due_calls = self.due_calls.min(free(level).checked_div(*rate * STEP_DIVISOR).unwrap_or(u64::MAX));
+            *leak = growth.observe(level.used.saturating_sub(before.used).div_ceil(self.calls.max(1)));
+            let safe_calls = free(level).checked_div(growth.rate * STEP_DIVISOR).unwrap_or(u64::MAX);
+            self.due_calls = self.due_calls.min(safe_calls);
         }
         (self.latest, self.checked, self.calls) = (levels, now, 0);
         find_exhausted(&levels, &self.baseline, leaks, error)
@@ -225,6 +242,7 @@ mod tests {
         }
         let (used, _) = replacement(10, |call| 10 + call / 5 * 8);
         assert!(used.is_some_and(|used| used < 100), "a gauge that lags: {used:?}");
+        assert_eq!(replacement(10, |call| 30 + call.min(2) * 24).0, None, "three models");
         let (used, checks) = replacement(1, |call| if call == 0 { 10 } else { 80 });
         assert!(used.is_none() && checks < 40, "{used:?} after {checks} checks");
     }
