@@ -191,8 +191,10 @@ class Launcher:
 
     def start(self, root, main):
         """The part of /init that follows a restart of the interpreter, if there is one."""
-        if os.environ.pop("__WHISP_FORK", None):
-            self.template = import_own("whisp_fork", os.path.dirname(self.script)).Template(self.begin_fork)
+        memory_mb = os.environ.pop("__WHISP_FORK", "")
+        if memory_mb.isdecimal():
+            forks = import_own("whisp_fork", os.path.dirname(self.script))
+            self.template = forks.Template(self.begin_fork, int(memory_mb) << 20)
         compiled = self.attempt(NO_BINARY, lambda: self.prepare(root))
         self.main = self.attempt(CANNOT_START, lambda: self.load(compiled, main))
         self.argument_count = contexts.argument_count(self.main)

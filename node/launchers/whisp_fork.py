@@ -32,8 +32,9 @@ SERIAL_TOKENIZERS = ("TOKENIZERS_PARALLELISM", "false")
 class Template:
     """`on_fork` gets the connection of a new fork. It runs before the function's own `os.register_at_fork` hooks."""
 
-    def __init__(self, on_fork: Callable[[socket.socket], None]) -> None:
+    def __init__(self, on_fork: Callable[[socket.socket], None], memory_limit: int) -> None:
         self.on_fork = on_fork
+        self.memory_limit = memory_limit
         self.has_serial_tokenizers = SERIAL_TOKENIZERS[0] not in os.environ
         os.environ.setdefault(*SERIAL_TOKENIZERS)
         self.cloned: resets.ClonedState | None = None
@@ -41,6 +42,8 @@ class Template:
         self.output = files.OutputDescriptors()
         # The descriptor of the connection, while a fork is being made for the node.
         self.pending: int | None = None
+        # The function's sockets at that time, with their targets.
+        self.sockets: dict[int, str] = {}
         # The pipe for the exit code of each fork, by its process ID.
         self.exit_pipes: dict[int, int] = {}
         # The template's other descriptors, which no fork keeps.
@@ -70,7 +73,8 @@ class Template:
         self.cloned = resets.ClonedState(self.opened_files())
         # A collection in a fork would otherwise copy every page that has an object.
         gc.freeze()
-        obstacle = trials.Trial(self.opened_files, self.cloned.reset, fork_with_strict_hooks).obstacle()
+        trial = trials.Trial(self.opened_files, self.cloned.reset, fork_with_strict_hooks, self.memory_limit)
+        obstacle = trial.obstacle()
         if obstacle is not None:
             gc.unfreeze()
             self.cloned.start_timers()
@@ -135,6 +139,9 @@ class Template:
 
     def fork(self, connection: int, exit_pipe: int, *output: int) -> bool:
         """Returns true in the fork. Its log also gets what the template's hooks print."""
+        opened = self.opened_files().items()
+        received = (connection, *output)
+        self.sockets = {it: target for it, target in opened if target.startswith("socket:") and it not in received}
         own_output = [os.dup(target) for target, _ in enumerate(output, 1)]
         self.output.redirect(output)
         self.pending = connection
@@ -161,6 +168,10 @@ class Template:
         if connection is None:
             return  # The function itself has forked.
         os.setsid()
+        if self.sockets:
+            # The hooks see what they saw in the trial. A pool would otherwise reuse a connection that still works.
+            for descriptor, _ in self.sockets.items() & files.open_files().items():
+                files.disconnect(descriptor)
         self.stop_serving()
         self.on_fork(socket.socket(fileno=connection))
         if self.cloned is not None:

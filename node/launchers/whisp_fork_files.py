@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import socket
 import stat
 import sys
 from collections.abc import Sequence
@@ -60,11 +61,18 @@ def access_mode(descriptor: int) -> int:
 def can_overwrite(descriptor: int, path: str) -> bool:
     """The shared values of `multiprocessing` do not count, because they are made for several processes."""
     is_shared_value = os.path.basename(path).startswith("pym-") and path.endswith(" (deleted)")
-    return is_regular(descriptor) and access_mode(descriptor) == os.O_RDWR and not is_shared_value
+    return is_regular(descriptor) and access_mode(descriptor) & os.O_ACCMODE == os.O_RDWR and not is_shared_value
 
 
 def becomes_appended(descriptor: int) -> bool:
     return is_regular(descriptor) and access_mode(descriptor) == os.O_WRONLY
+
+
+def disconnect(descriptor: int) -> None:
+    """Replaces a socket by one whose peer has hung up."""
+    own, peer = socket.socketpair()
+    with own, peer:
+        os.dup2(own.fileno(), descriptor, inheritable=False)
 
 
 def reopen(descriptor: int) -> None:

@@ -25,8 +25,15 @@ STACK_BYTES = 4096
 class Mapping(NamedTuple):
     start: int
     end: int
-    is_code: bool
+    permissions: str
     path: str
+
+    def is_code(self) -> bool:
+        return "x" in self.permissions
+
+    def is_shared_buffer(self) -> bool:
+        """Whether it is anonymous memory that a fork would write to as well."""
+        return self.permissions == "rw-s" and self.path == "/dev/zero (deleted)"
 
 
 def thread_ids() -> list[int]:
@@ -79,7 +86,7 @@ def waiting_library(thread: int, mapped: list[Mapping]) -> str | None:
     if len(fields) < 3:
         return None  # It is running.
     stack_pointer, program_counter = (int(field, 16) for field in fields[-2:])
-    libraries = [it for it in mapped if it.is_code and not os.path.basename(it.path).startswith(SYSTEM_LIBRARIES)]
+    libraries = [it for it in mapped if it.is_code() and not os.path.basename(it.path).startswith(SYSTEM_LIBRARIES)]
     try:
         # Unlike a pointer, this cannot crash if the thread has just ended.
         with open("/proc/self/mem", "rb", buffering=0) as memory:
@@ -100,7 +107,7 @@ def mappings() -> list[Mapping]:
     found = []
     for addresses, permissions, *_, path in rows:
         start, end = (int(address, 16) for address in addresses.split("-"))
-        found.append(Mapping(start, end, "x" in permissions, path))
+        found.append(Mapping(start, end, permissions, path))
     return found
 
 

@@ -7,11 +7,14 @@ use cluster_tests::{
 };
 use serde_json::{Value, json};
 
-/// An input can end the process, block it, exhaust its memory, or succeed and leave it broken for the next call.
+/// An input can end the process, block it, or exhaust its memory. It can also leave it broken for later calls, and
+/// succeed or throw.
 const ROW: &str = "const pause = () => new Promise(done => setTimeout(done, 30));
-let isBroken = false;
+let isBroken = false, isInTransaction = false;
 async function main({does}) {
     if (isBroken) process.exit(2);
+    isInTransaction ||= does === 'throw';
+    if (isInTransaction) throw new Error('aborted');
     await pause();
     if (does === 'exit') process.exit(1);
     while (does === 'spin');
@@ -43,6 +46,14 @@ fn failures(api: &Api, action: &str, does: &str, parallel: u32) -> Vec<u64> {
 fn a_crash_in_a_shared_container_fails_only_its_input() {
     let (_node, api) = node_with_row(&json!({ "concurrency": 20, "memory": 128 }));
     assert_eq!(failures(&api, "row", "exit", 20), [5]);
+}
+
+#[test]
+fn an_exception_that_breaks_its_container_fails_only_its_input() {
+    let (node, api) = node_with_row(&json!({ "memory": 128 }));
+    assert_eq!(failures(&api, "row", "throw", 1), [5]);
+    // The broken container is replaced, and inputs 5 and 6 each run alone.
+    assert_eq!(node.metric(r#"node_container_starts_total{start="cold"}"#), 4.0);
 }
 
 mod slow {

@@ -9,8 +9,8 @@ use super::*;
 const NOBODY: u32 = 65_534;
 
 /// Holds 100 MB from its top level. `load` differs each time that the top level runs.
-const MODEL: &str = "import ctypes, mmap, os, random, subprocess, time, uuid
-met = mmap.mmap(-1, 1 << 16)
+const MODEL: &str = "import ctypes, multiprocessing, os, random, subprocess, time, uuid
+met = multiprocessing.RawArray('b', 1 << 16)
 load, model = uuid.uuid4().hex, b'm' * (100 << 20)
 own_generator = random.Random()
 source = open(__file__, 'rb', buffering=0)
@@ -185,6 +185,8 @@ fn a_function_that_cannot_fork_starts_normally_and_the_check_says_why() {
         ("import multiprocessing; kept = multiprocessing.Queue()", "pipes open", false),
         ("import tempfile; kept = tempfile.TemporaryFile()", "writable files (/tmp/", false),
         ("kept = open('/tmp/rows', 'w')", "(/tmp/rows), and append", true),
+        ("kept = open('/tmp/rows', 'a+')", "writable files (/tmp/rows", false),
+        ("import mmap; kept = mmap.mmap(-1, 8)", "MAP_PRIVATE", false),
         (native, "a library has left threads", false),
         ("kept = b'x' * (236 << 20)", "raise its memory", false),
         (&connect, &peer.address.to_string(), false),

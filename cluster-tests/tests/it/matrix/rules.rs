@@ -85,9 +85,12 @@ pub fn fail_for_three_callers(tenant: &mut Tenant<'_>) {
         tenant.await_records((index + 1) * tenant.way.attempts());
         await_end(tenant);
     }
+    // An item that throws in a fork or in a shared container has its last run alone.
+    let ends_alone = tenant.way == Way::MapItem && matches!(tenant.setup, Setup::Forks | Setup::SharedContainers);
+    assert!(!ends_alone || tenant.repeated_runs() >= CALLERS.len());
     for (record, received) in tenant.records().iter().zip(tenant.received()) {
-        assert_eq!(received.is_fork, tenant.setup == Setup::Forks, "{record}");
-        assert_eq!(received.is_shared, tenant.setup == Setup::SharedContainers, "{record}");
+        assert_eq!(received.is_fork, tenant.setup == Setup::Forks && !ends_alone, "{record}");
+        assert_eq!(received.is_shared, tenant.setup == Setup::SharedContainers && !ends_alone, "{record}");
         let node = &tenant.nodes.last().unwrap().status()["node_name"];
         assert_eq!(annotation(record, "node"), Some(node), "{record}");
     }
@@ -150,7 +153,8 @@ fn incident_count(tenant: &Tenant<'_>, (kind, name): (&str, &str)) -> u64 {
 
 fn failures_are_counted(tenant: &Tenant<'_>) {
     let runs = (CALLERS.len() * tenant.way.attempts()) as u64;
-    Counts { calls: runs, errors: runs, listed_errors: runs, usage: runs }.expect(tenant);
+    let calls = runs + tenant.repeated_runs() as u64;
+    Counts { calls, errors: calls, listed_errors: calls, usage: calls }.expect(tenant);
     // An attempt that is retried is no final failure, whereas one that is redriven was.
     let final_failures = if tenant.way == Way::Retry { CALLERS.len() as u64 } else { runs };
     wait::eventually(TIMEOUT, &format!("an incident with {final_failures} failures"), || {

@@ -97,9 +97,16 @@ impl<'a> Tenant<'a> {
 
     /// The records of the function, the oldest first.
     pub fn records(&self) -> Vec<Value> {
-        let mut records = self.list(&format!("/activations?name={WORK}&docs=true&limit=200"));
-        records.reverse();
-        records
+        self.all_records().into_iter().rev().filter(|record| !runs_again_alone(record)).collect()
+    }
+
+    /// The failures that [`Self::records`] leaves out, because their item of a map has run again alone.
+    pub fn repeated_runs(&self) -> usize {
+        self.all_records().iter().filter(|record| runs_again_alone(record)).count()
+    }
+
+    fn all_records(&self) -> Vec<Value> {
+        self.list(&format!("/activations?name={WORK}&docs=true&limit=200"))
     }
 
     pub fn await_records(&self, count: usize) -> Vec<Value> {
@@ -117,4 +124,8 @@ impl<'a> Tenant<'a> {
     pub fn list(&self, path: &str) -> Vec<Value> {
         serde_json::from_value(self.owner().get(path).expect(200)).unwrap()
     }
+}
+
+fn runs_again_alone(record: &Value) -> bool {
+    cluster_tests::client::annotation(record, "needsIsolation").is_some()
 }

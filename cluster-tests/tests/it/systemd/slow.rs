@@ -45,7 +45,8 @@ fn the_shipped_unit_runs_actions_within_kernel_limits() {
 #[test]
 fn forks_keep_their_limits_with_and_without_root() {
     let Some(vm) = Vm::boot("") else { return };
-    // Without root, files count as memory.
+    // Files count as memory without root, or without these devices for scratch disks.
+    vm.run("modprobe loop");
     for (user, prelude) in [("root", DOWNLOAD), ("whisp", "")] {
         let node = start_service(&vm, user, "/deploy/whisp.service", "");
         assert_forks_keep_their_limits(&vm, &node, prelude);

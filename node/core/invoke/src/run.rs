@@ -119,6 +119,8 @@ pub(crate) struct Findings {
     stream: Option<Summary>,
     /// See [`protocol::error_cause`]. It may hold parameters and arguments.
     cause: Option<String>,
+    /// The function has thrown an exception, which its launcher has turned into an application error.
+    has_thrown: bool,
     /// Lines for the activation's log.
     notes: Vec<String>,
     /// Set from the beginning of an attempt until the action is sent its arguments.
@@ -154,7 +156,7 @@ impl Used {
     pub const NOTHING: Self = Self {
         lease: None,
         reusable: false,
-        findings: Findings { stream: None, cause: None, notes: Vec::new(), is_starting: false },
+        findings: Findings { stream: None, cause: None, has_thrown: false, notes: Vec::new(), is_starting: false },
         log_limit: ByteSize(0),
         is_killed: false,
         has_timed_out: false,
@@ -217,7 +219,7 @@ async fn run_somewhere(
                 let (reusable, log_limit) =
                     (reusable && !is_killed, ByteSize::mib(action.action.limits.logs_mb.into()));
                 if !reusable {
-                    findings.notes.extend(forks::drop_left_files(&lease));
+                    findings.notes.extend(forks::replace_damaged_template(&lease));
                 }
                 let has_timed_out = times.timed_out;
                 let used = Used {
@@ -404,6 +406,7 @@ async fn attempt(
     }
     if let Some(error_mask) = &lease.error_mask {
         findings.cause = error_mask.apply(&mut called).map(|cause| lease.container.complete_cause(cause));
+        findings.has_thrown = findings.cause.is_some();
     }
     // Init and run count, the gap between them does not.
     times.end_ms = run_began_ms + called.elapsed.as_millis() as u64;

@@ -63,6 +63,9 @@ pub struct Live {
     pub vitals: Option<Arc<Vitals>>,
     #[doc(hidden)]
     pub phase: Phase,
+    /// Whether the last item of a map that it ran has thrown an exception.
+    #[doc(hidden)]
+    pub has_thrown: bool,
     /// Held until `/init` has succeeded, because the runtime takes CPU time until then.
     pub(crate) boot_permit: Option<DropGuard>,
     /// Set by its first lease.
@@ -104,6 +107,7 @@ impl Live {
         Self {
             vitals: container.gauges().map(Vitals::new).map(Arc::new),
             phase: Phase::Idle,
+            has_thrown: false,
             container,
             connection: None,
             initialized: false,
@@ -258,6 +262,7 @@ impl Share for Live {
             // Only containers with one slot fork.
             ancestry: _,
             runtime,
+            has_thrown,
         } = self;
         let common = common.unwrap_or_else(|| Common::new(container, &runtime));
         if let Some(connection) = connection {
@@ -271,6 +276,7 @@ impl Share for Live {
             attachment: attachment.clone(),
             error_mask: error_mask.clone(),
             vitals: vitals.clone(),
+            has_thrown,
             phase,
             boot_permit,
             census_entry: census_entry.clone(),

@@ -128,6 +128,10 @@ impl Template {
         self.source.has_new_files()
     }
 
+    pub fn has_locks(&self) -> bool {
+        self.source.has_locks()
+    }
+
     /// Returns once it has a fork.
     pub async fn wait_for_fork(&self) {
         // The sender is in `self`.

@@ -32,6 +32,30 @@ connect()
 kept.executescript('pragma journal_mode = wal; create table rows (number)')
 ";
 
+/// Leaves the connection to the garbage collector, as redis-py does.
+const ABANDON: &str = "kept.cycle = kept
+def abandon():
+    connect()
+";
+
+/// Only the second fork would share a connection.
+const RENEW_IN_PARENT: &str = "kept.close()
+import tempfile
+other = tempfile.TemporaryFile()
+os.register_at_fork(before=other.close, after_in_parent=connect)
+";
+
+/// Reuses a connection that still works, as a pool does. `use` then fails.
+const RENEW_IF_CLOSED: &str = "import select
+inherited = os.fstat(kept.sock.fileno()).st_ino
+def renew_if_closed():
+    if select.select([kept.sock], [], [], 0)[0]:
+        kept.close()
+        connect()
+def use():
+    assert os.fstat(kept.sock.fileno()).st_ino != inherited
+";
+
 #[test]
 fn a_function_forks_only_if_its_hooks_leave_no_shared_connection_or_database() {
     let peer = Peer::start();
@@ -48,6 +72,10 @@ fn a_function_forks_only_if_its_hooks_leave_no_shared_connection_or_database() {
         (&http, hook("kept.sock.shutdown(socket.SHUT_RDWR)"), Some(&address)),
         (&http, "os.register_at_fork(before=lambda: kept.sock.shutdown(socket.SHUT_RDWR))".to_owned(), Some(&address)),
         (&http, hook("1 / 0"), Some("hooks have failed")),
+        (&http, "os.register_at_fork(before=lambda: kept.close(), after_in_child=connect)".to_owned(), None),
+        (&http, format!("{ABANDON}{}", hook("abandon()")), None),
+        (&http, RENEW_IN_PARENT.to_owned(), Some(&address)),
+        (&http, format!("{RENEW_IF_CLOSED}{}", hook("renew_if_closed()")), None),
         (SQLITE, String::new(), Some("/tmp/db")),
         (SQLITE, renew.clone(), None),
         (SQLITE, "os.register_at_fork(before=kept.close, after_in_child=connect)".to_owned(), None),
@@ -67,6 +95,11 @@ fn a_function_forks_only_if_its_hooks_leave_no_shared_connection_or_database() {
             }
         }
     }
+
+    let uncommitted = format!("{}kept.execute('begin'); use()\n{renew}{IS_FORK}", SQLITE.replace("wal", "delete"));
+    site.deploy("uncommitted.py", &uncommitted, &["--fork"]);
+    let record = site.api.invoke_to_record("uncommitted.py", &json!({}));
+    assert!(result(&record)["isFork"] == false && record.to_string().contains("commit it"), "{record}");
 
     // Without `--check`, a function that cannot load is still stored.
     site.user.write("broken.py", "1 / 0");
@@ -99,8 +132,8 @@ use()";
 }
 
 /// Two calls meet, and then each calls the function with the ordering key `asks`.
-const CALLER: &str = "import base64, mmap, os, time, urllib.error, urllib.request
-met = mmap.mmap(-1, 4)
+const CALLER: &str = "import base64, multiprocessing, os, time, urllib.error, urllib.request
+met = multiprocessing.RawArray('b', 4)
 def meet(index):
     met[index] = 1
     while not met[index ^ 1]:
@@ -156,6 +189,23 @@ def main(args):
         site.call("lock.py", &json!({ "lock": failure["lock"] }));
         assert!(logs(&failed).join("\n").contains("may have left files"), "{failed}");
     }
+}
+
+#[test]
+fn a_lock_that_a_dead_fork_holds_fails_no_later_call() {
+    let site = Site::start("");
+    let source = "import multiprocessing, os
+lock = multiprocessing.Lock()
+def main(args):
+    assert lock.acquire(False)
+    if 'crash' in args:
+        os.abort()
+    lock.release()
+    return {}
+";
+    site.deploy("lock.py", source, &["--fork"]);
+    site.api.invoke("lock.py", &json!({ "crash": true })).expect(502);
+    site.call("lock.py", &json!({}));
 }
 
 #[test]

@@ -17,7 +17,7 @@ use whisp_containers::{
 };
 use whisp_entities::resolved::ResolvedAction;
 
-/// The variable of `/init` that asks the launcher to prepare for forks.
+/// The variable of `/init` that asks the launcher to prepare for forks. Its value is the memory limit in MB.
 pub(super) const VARIABLE: &str = "__WHISP_FORK";
 
 const ADVICE: &str = "With `--fork`, or `fork: true` in its manifest, that runs once per node.";
@@ -58,15 +58,16 @@ pub(super) fn advice(lease: &Lease, action: &ResolvedAction, elapsed: Duration) 
     }
 }
 
-/// Replaces the template if the failed container of `lease` is a fork that may have left files. Returns the line for the log.
+/// Replaces the template if the failed container of `lease` is a fork that may have left files or a held lock. Returns
+/// the line for the log.
 ///
-/// The fork's destruction checks this too, but the caller's next call could arrive before that.
-pub(super) fn drop_left_files(lease: &Lease) -> Option<String> {
-    if !lease.shares_new_files() {
+/// The fork's destruction checks the files too, but the caller's next call could arrive before that.
+pub(super) fn replace_damaged_template(lease: &Lease) -> Option<String> {
+    if !lease.may_leave_shared_state() {
         return None;
     }
     lease.replace_template();
-    Some("The top level runs again, because the failed fork may have left files.".to_owned())
+    Some("The top level runs again, because the failed fork may have left files or a held lock.".to_owned())
 }
 
 /// Replaces the template if its forks keep failing, because they may have inherited the cause. Adds the lines for the log

@@ -102,7 +102,7 @@ impl Start<'_> {
             grants.issue(lease, work, action, &mut env);
         }
         env.extend(self.api_key_variable());
-        env.extend(may_fork.then(|| (forks::VARIABLE.to_owned(), "true".to_owned())));
+        env.extend(may_fork.then(|| (forks::VARIABLE.to_owned(), action.action.limits.memory_mb.to_string())));
         findings.notes.extend(ignored_variables(lease, action, &env));
         let mask = mask_output(lease, action, &env).await;
         let code = match Box::pin(code(context, work, action, lease, &mut env)).await {

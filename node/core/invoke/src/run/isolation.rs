@@ -16,8 +16,10 @@ use crate::lineage::Lineage;
 /// The terms for the container of an item or step.
 #[derive(Clone, Copy)]
 pub(super) enum ItemContainer {
-    /// It may have served other calls. A failure that ends it asks for this isolation.
+    /// It may have served other calls. An exception, or a failure that ends it, asks for this isolation.
     Used(Isolation),
+    /// It has served no other call, so its failure is final.
+    New,
     /// It must serve no other call.
     SingleUse,
 }
@@ -31,7 +33,7 @@ impl Used {
             _ if self.is_killed || self.has_failed_to_start() => None,
             _ if lease.is_shared() => Some(ItemContainer::Used(Isolation::Unshared)),
             _ if lease.start == StartKind::Warm || lease.is_fork() => Some(ItemContainer::Used(Isolation::Fresh)),
-            _ => None,
+            _ => Some(ItemContainer::New),
         };
     }
 }
@@ -41,11 +43,18 @@ impl Used {
 pub(super) fn end_call(used: &mut Used, record: &mut Arc<Activation>) {
     let has_failed =
         matches!(record.response.status, ActivationStatus::DeveloperError | ActivationStatus::ApplicationError);
-    match used.item_container {
-        Some(ItemContainer::SingleUse) => used.reusable = false,
-        Some(ItemContainer::Used(isolation)) if has_failed && !used.reusable => {
+    let has_thrown = has_failed && used.findings.has_thrown;
+    let Some(terms) = used.item_container else { return };
+    // The first exception may have broken the container, for example by leaving a transaction open.
+    let had_thrown = used.lease.as_mut().is_some_and(|lease| std::mem::replace(&mut lease.has_thrown, has_thrown));
+    if had_thrown && has_thrown {
+        used.reusable = false;
+    }
+    match terms {
+        ItemContainer::SingleUse => used.reusable = false,
+        ItemContainer::Used(isolation) if has_thrown || has_failed && !used.reusable => {
             Arc::make_mut(record).annotations.set(NEEDS_ISOLATION, isolation.annotation());
         }
-        Some(ItemContainer::Used(_)) | None => {}
+        ItemContainer::Used(_) | ItemContainer::New => {}
     }
 }

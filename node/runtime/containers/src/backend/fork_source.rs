@@ -23,6 +23,9 @@ pub trait ForkSource: Send + Sync {
 
     /// Whether the forks have any files that the top level did not leave.
     fn has_new_files(&self) -> bool;
+
+    /// Whether the forks share a lock, which one that dies may still hold.
+    fn has_locks(&self) -> bool;
 }
 
 /// The result of [`Container::become_template`].

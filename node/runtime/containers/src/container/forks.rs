@@ -98,10 +98,10 @@ impl Live {
         self.template().map(|template| &template.failed_forks)
     }
 
-    /// Whether it is a fork, and its sandbox has files that the top level did not leave.
+    /// Whether it is a fork, and its death could leave files or a held lock to the other forks.
     #[doc(hidden)]
-    pub fn shares_new_files(&self) -> bool {
-        self.template().is_some_and(|template| template.has_new_files())
+    pub fn may_leave_shared_state(&self) -> bool {
+        self.template().is_some_and(|template| template.has_new_files() || template.has_locks())
     }
 
     /// Notes that its lease has ended without a release.

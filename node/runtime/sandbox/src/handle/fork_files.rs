@@ -7,6 +7,8 @@ use std::{
 
 use rustix::fs::{Mode, OFlags};
 
+use crate::watch::descendants;
+
 /// The writable file systems of a template, and what its top level has left free of them.
 #[derive(Debug)]
 pub(super) struct SharedFiles {
@@ -16,6 +18,8 @@ pub(super) struct SharedFiles {
     /// `/dev/shm`, which is another file system if the sandbox has a scratch disk.
     shm: Option<OwnedFd>,
     initial_shm: Option<FreeSpace>,
+    /// Whether the top level has created a semaphore, which is a file in `/dev/shm`.
+    pub has_locks: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -25,13 +29,15 @@ struct FreeSpace {
 }
 
 impl SharedFiles {
-    /// `init` is the sandbox's first process. The sandbox cannot redirect the path below it, because `/dev` is read-only.
-    pub fn new(scratch: Weak<OwnedFd>, init: i32) -> Self {
+    /// `init` is the sandbox's first process, and all others descend from the `roots`.
+    pub fn new(scratch: Weak<OwnedFd>, init: i32, roots: &[i32]) -> Self {
+        // The sandbox cannot redirect this path, because its `/dev` is read-only.
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let shm = rustix::fs::open(format!("/proc/{init}/root/dev/shm"), flags, Mode::empty()).ok();
         let initial_scratch = FreeSpace::of(scratch.upgrade().as_deref());
         let initial_shm = FreeSpace::of(shm.as_ref());
-        Self { scratch, initial_scratch, shm, initial_shm }
+        let has_locks = roots.iter().copied().flat_map(descendants).any(maps_semaphore);
+        Self { scratch, initial_scratch, shm, initial_shm, has_locks }
     }
 
     /// Whether there are more files or bytes than after the top level. Nothing tells which fork wrote them.
@@ -60,6 +66,11 @@ impl FreeSpace {
         let stat = rustix::fs::fstatvfs(directory?).ok()?;
         Some(Self { blocks: stat.f_bavail, files: stat.f_ffree })
     }
+}
+
+fn maps_semaphore(pid: i32) -> bool {
+    let maps = std::fs::read(format!("/proc/{pid}/maps")).unwrap_or_default();
+    String::from_utf8_lossy(&maps).contains(" /dev/shm/sem.")
 }
 
 fn is_below(space: Option<FreeSpace>, minimum: Option<FreeSpace>) -> bool {

@@ -126,7 +126,7 @@ impl Sandbox {
             address: self.source_address(),
             roots: self.root_processes(),
             owner: self.shared.privileges.switches_user().then_some(sandbox.user()),
-            files: SharedFiles::new(self.gauges().scratch, sandbox.pid),
+            files: SharedFiles::new(self.gauges().scratch, sandbox.pid, &self.root_processes()),
             watched: self.watched.as_ref().map_or_else(Weak::new, Arc::downgrade),
             memory,
             cpu_shares: self.cpu_shares,
@@ -157,6 +157,11 @@ impl ForkHost {
     /// Whether the forks have any files that the top level did not leave.
     pub fn has_new_files(&self) -> bool {
         self.files.have_grown()
+    }
+
+    /// Whether the forks share a lock, which one that dies may still hold.
+    pub fn has_locks(&self) -> bool {
+        self.files.has_locks
     }
 
     /// Take a permit before asking the template to fork.

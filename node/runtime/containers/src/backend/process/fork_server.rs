@@ -105,4 +105,8 @@ impl ForkSource for ForkServer {
     fn has_new_files(&self) -> bool {
         self.host.has_new_files()
     }
+
+    fn has_locks(&self) -> bool {
+        self.host.has_locks()
+    }
 }
