@@ -5,14 +5,17 @@
 //   --install COMMAND   fills the DIRECTORY, if the project has no esbuild of its own
 //   --unexported        finds the function even if the file does not export it
 //   --shown-as NAME     names the FILE in errors and in the source map
+//   --loader STEM       writes the second file as STEM.mjs, and bundles all of the project's own packages
+//   --directory PATH    becomes the working directory of the function
 //   --set-main          makes the result the `main` of package.json
 //
-// `NAME.ts` and its relative imports become one file with a source map. A second file, `NAME.mjs`, turns source maps on,
-// which must happen before the first is loaded, and exports the entry function.
+// `NAME.ts` and the project's files that it imports become one file with a source map. A second file, `NAME.mjs`, turns
+// source maps on, which must happen before the first is loaded, and exports the entry function.
 const { execSync } = require('child_process');
 const fs = require('fs');
 const { createRequire } = require('module');
 const path = require('path');
+const { externalPackages } = require('./build-packages.js');
 
 // Bundled CommonJS files call `require`, which an ES module lacks.
 const REQUIRE = "import { createRequire as __whispCreateRequire } from 'module'; const require = __whispCreateRequire(import.meta.url);";
@@ -35,16 +38,17 @@ async function main() {
     const compile = () => bundle(esbuild, file, stem, values('--formats')[0].split(','));
     if (process.argv.includes('--unexported')) {
         // With the appended line, an unclosed bracket would be reported beyond the end of the file.
-        await esbuild.transform(fs.readFileSync(file, 'utf8'), { loader: 'ts' }).catch(compile);
-        fs.appendFileSync(file, `\n;if (typeof ${name} === 'function') (globalThis as any).__whispEntry = ${name};\n`);
+        await esbuild.transform(fs.readFileSync(file, 'utf8'), { loader: file.endsWith('x') ? 'tsx' : 'ts' }).catch(compile);
+        fs.appendFileSync(file, `\n;if (typeof ${name} === 'function') globalThis.__whispEntry = ${name};\n`);
     }
     const compiled = await compile();
+    const [loaderStem = stem] = values('--loader');
     // Launchers would prefer the leftovers of an earlier compilation.
-    for (const extension of ['.js', '.mjs', '.cjs']) fs.rmSync(stem + extension, { force: true });
-    fs.writeFileSync(`${stem}.mjs`, loader(compiled, name));
+    for (const extension of ['.js', '.mjs', '.cjs']) fs.rmSync(loaderStem + extension, { force: true });
+    fs.writeFileSync(`${loaderStem}.mjs`, loader(path.relative(path.dirname(loaderStem), compiled), name));
     if (process.argv.includes('--set-main')) {
         const text = fs.existsSync('package.json') ? fs.readFileSync('package.json', 'utf8').replace(/^\uFEFF/, '') : '{}';
-        fs.writeFileSync('package.json', JSON.stringify({ ...JSON.parse(text), main: `${stem}.mjs` }, null, 2));
+        fs.writeFileSync('package.json', JSON.stringify({ ...JSON.parse(text), main: `${loaderStem}.mjs` }, null, 2));
     }
 }
 
@@ -80,7 +84,9 @@ async function bundle(esbuild, file, stem, [format, ...others]) {
             outfile,
             format,
             bundle: true,
-            packages: 'external',
+            plugins: [externalPackages({ outfile, format, bundlesMembers: values('--loader').length > 0 })],
+            // Without any, esbuild would also apply `module`, which Node.js does not.
+            conditions: ['node'],
             platform: 'node',
             target: `node${process.versions.node}`,
             sourcemap: 'linked',
@@ -100,7 +106,7 @@ async function bundle(esbuild, file, stem, [format, ...others]) {
             if (location?.file === file) location.file = shown;
         }
         console.error((await esbuild.formatMessages(errors.slice(0, 10), { kind: 'error' })).join('').trimEnd());
-        throw new Error(`esbuild cannot compile ${shown}`);
+        process.exit(1);
     }
 }
 
@@ -117,15 +123,17 @@ function renameInSourceMap(mapFile, file) {
 }
 
 /**
- * @param {string} compiled
+ * @param {string} compiled relative to the module
  * @param {string} name
  * @returns {string} an ES module that exports `name` of `compiled`
  */
 function loader(compiled, name) {
-    const [specifier, key] = [`./${encodeURIComponent(path.basename(compiled))}`, name].map((text) => JSON.stringify(text));
+    const url = compiled.split('/').map(encodeURIComponent).join('/');
+    const enter = values('--directory').map((directory) => `process.chdir(${JSON.stringify(directory)});\n`).join('');
+    const [specifier, key] = [`./${url}`, name].map((text) => JSON.stringify(text));
     const isCommonJs = compiled.endsWith('.cjs');
     const fallback = name === 'default' ? 'loaded' : `loaded.default?.[${key}]`;
-    return `process.setSourceMapsEnabled(true);
+    return `${enter}process.setSourceMapsEnabled(true);
 const loaded = (await import(${specifier}))${isCommonJs ? '.default' : ''};
 const entry = loaded[${key}] ?? globalThis.__whispEntry ?? ${fallback};
 export { entry as ${key} };

@@ -94,6 +94,7 @@ async function init(message, connection) {
         if (binary && !prepared) await unpackArchive(code);
         if (needsRestart && !IS_RESTARTED) restart(message.value, prepared || process.cwd(), connection);
         const inspect = MAY_INSPECT && env.__WHISP_INSPECT ? require('./inspect.js') : undefined;
+        if (binary) inspect?.mapSources(prepared || process.cwd(), env.__WHISP_INSPECT);
         const loaded = await (binary ? loadDirectory(prepared || process.cwd(), main) : loadText(code, main, inspect));
         if (typeof loaded !== 'function') throw `Action entrypoint '${main}' is not a function.`;
         const entry = withContext(loaded);

@@ -13,30 +13,32 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import whisp_app as app
+import whisp_background as background
 
 
 def guard(application: Any) -> Callable[..., Awaitable[None]]:
-    """Answers 502 if `application` raises before it has responded."""
+    """Answers 502 if `application` raises before it has responded, and reports its work after a response."""
 
     async def guarded(scope: dict[str, Any], receive: object, send: Callable[[object], Awaitable[None]]) -> None:
         if scope["type"] != "http":
             await application(scope, receive, send)
             return
-        has_begun = False
-
-        def observe(message: object) -> Awaitable[None]:
-            nonlocal has_begun
-            has_begun = True
-            return send(message)
-
+        call_id = background.awaited_id(scope)
+        if call_id is not None:
+            await background.answer(call_id, send)
+            return
+        response = background.Response(send)
+        background.current.set(response)
         try:
-            await application(scope, receive, observe)
+            await application(scope, receive, response.send)
         except Exception:
-            if has_begun:
+            if response.has_begun:
                 raise
             app.report(scope["method"], scope["path"])
             await send({"type": "http.response.start", "status": 502, "headers": [(b"content-type", b"text/plain")]})
             await send({"type": "http.response.body", "body": app.BAD_GATEWAY})
+        finally:
+            await response.finish()
 
     return guarded
 
@@ -59,6 +61,7 @@ def main(entry: str) -> None:
     # A project may pin a version that lacks some of them.
     known = settings.keys() & inspect.signature(uvicorn.Config).parameters.keys()
     application = guard(app.load_application(entry, ("scope", "receive", "send")))
+    background.watch_starlette()
     uvicorn.run(application, **{name: settings[name] for name in known})
 
 

@@ -23,6 +23,8 @@ pub mod cancel;
 pub mod cluster;
 pub mod codec;
 pub mod command;
+#[doc(hidden)]
+pub mod deployment;
 pub mod document;
 pub mod entity;
 #[doc(hidden)]

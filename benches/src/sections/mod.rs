@@ -37,6 +37,7 @@ mod queueing;
 mod redeploy;
 mod retries;
 mod round_trip;
+mod save;
 pub(crate) mod scaling;
 mod secrets;
 mod soak;
@@ -140,6 +141,8 @@ pub enum Question {
     WakeFrameworks,
     /// Disk space after 50 one-line deployments, against one; downloads packages, so runs only if named
     Redeploy,
+    /// From saving a file in `whisp dev` to its new answer, against `wrangler dev`; downloads packages, so runs only if named
+    Save,
     /// A checked deployment of 50 functions, against an unchecked one and their cold starts; runs only if named
     CheckedDeploy,
     /// CPU time per retry while 9,000 others wait, against none
@@ -267,6 +270,7 @@ impl Question {
             Question::Deploy => deploy::measure(bench).await,
             Question::FirstCall => first_call::measure(bench).await,
             Question::CheckedDeploy => checked_deploy::measure(bench).await,
+            Question::Save => save::measure(bench).await,
             Question::Redeploy => redeploy::measure(bench).await,
             Question::Uploads => apps::uploads::measure(bench).await,
             Question::Ingress => apps::ingress::measure(bench, options).await,

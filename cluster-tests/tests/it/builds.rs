@@ -2,6 +2,7 @@
 
 mod compile_cache;
 mod history;
+mod imports;
 mod layers;
 mod registry;
 mod slow;

@@ -6,6 +6,8 @@ mod compatibility;
 mod deploy;
 mod dev;
 mod export;
+mod feeds;
+mod history;
 mod init;
 mod restore;
 mod schedules;

@@ -62,6 +62,7 @@ mod pollers;
 mod proxies;
 mod relay;
 mod remote_admin;
+mod request_log;
 mod respond;
 mod restarts;
 mod roles;
@@ -150,6 +151,7 @@ async fn answer(
     let mut request_body = Body::new(&request, payload.into_inner(), bodies.clone());
     let (transaction, extra_logging) = (transaction_id(&request), extract::extra_logging(&request));
     let span = counting.invoker.tracer().and_then(|tracer| traces::begin(tracer, &request, &transaction));
+    let visit = request_log::Visit::of(&request, &state);
     let answered = answer_as(transaction.clone(), request, &mut request_body, state, bodies);
     let id = match &span {
         Some(span) => TransactionId(Lineage::decode(&transaction.0).with_trace(span.context).encode().into()),
@@ -164,6 +166,9 @@ async fn answer(
     if counting.serving.is_stopping() {
         // A client that is told to close cannot send a request just as the node closes the idle connection.
         response.head_mut().set_connection_type(ConnectionType::Close);
+    }
+    if let Some(visit) = visit {
+        visit.log(response.status(), began.elapsed());
     }
     counting.metrics.answered(&method, response.status(), began.elapsed());
     if request_body.has_more() {

@@ -18,7 +18,7 @@ use whisp_entities::{
 
 const HIDDEN: &str = "(hidden)";
 /// The annotation of `whisp deploy`.
-const PROJECT: &str = "whisp-project";
+const PROJECT: &str = protocol::deployment::ANNOTATION;
 
 pub(super) fn hide_values(role: Role, parameters: &mut Parameters) {
     if role < Role::Deployer {

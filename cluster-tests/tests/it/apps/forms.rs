@@ -299,6 +299,22 @@ mod slow {
     }
 
     #[test]
+    fn a_background_task_keeps_an_asgi_container_busy() {
+        let (node, api) = start("idle_timeout = \"3s\"\npause_grace = \"1s\"\n");
+        let files = [("main.py", &*input_text("forms/background.py")), ("requirements.txt", "starlette")];
+        let visitor = build_and_serve(&node, "tasks", &project(PYTHON, "asgi", "main:app", files));
+        for kind in ["async", "blocking", "raw"] {
+            let response = visitor.get(&format!("/{kind}"));
+            assert!(!response.headers().contains_key("x-whisp-wait-until"));
+            assert_eq!(response.text().unwrap(), "accepted");
+            // Reading the state does not wake the container.
+            wait::until(TIMEOUT, "the task to finish", || api.get(&format!("/state/{kind}")).status == 200);
+        }
+        let containers = || api.get("/appstats/tasks").expect(200)["containers"].take();
+        wait::until(TIMEOUT, "the app to stop", || containers() == 0);
+    }
+
+    #[test]
     fn wait_until_keeps_a_container_busy() {
         let (node, api) = start("idle_timeout = \"3s\"\npause_grace = \"1s\"\n");
         let containers = |name: &str| api.get(&format!("/appstats/{name}")).expect(200)["containers"].take();

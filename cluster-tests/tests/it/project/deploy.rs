@@ -248,7 +248,7 @@ fn problems_in_the_manifest_and_on_the_host_are_reported_together() {
 }
 
 #[test]
-fn a_feed_restarts_only_when_its_inputs_change() {
+fn a_feed_is_updated_only_when_its_inputs_change() {
     let (node, user) = start(dev_options());
     let api = node.api();
     user.write(
@@ -275,7 +275,7 @@ fn a_feed_restarts_only_when_its_inputs_change() {
 
     edit(&user, "feb", "jan");
     edit(&user, "note: a", "note: b");
-    assert_eq!(changes(&user, &["deploy"]), ["update trigger hook (annotation note)", "update feed tick (restart)"]);
+    assert_eq!(changes(&user, &["deploy"]), ["update trigger hook (annotation note)", "update feed tick (inputs)"]);
     assert_eq!((url(&api), cron(&api)), (first_url, json!("0 0 1 jan *")));
 
     // A rejected change leaves the old schedule running.
@@ -410,7 +410,7 @@ fn a_missing_or_changed_feed_is_repaired_and_an_ended_one_is_not() {
     tick.succeeds("DELETE", &json!({}));
     assert_eq!(changes(&user, &["deploy"]), ["create feed tick (/whisk.system/alarms/alarm)"]);
     tick.succeeds("UPDATE", &json!({ "cron": "0 0 1 feb *" }));
-    assert_eq!(changes(&user, &["deploy"]), ["update feed tick (restart)"]);
+    assert_eq!(changes(&user, &["deploy"]), ["update feed tick (inputs)"]);
     assert_eq!(tick.read()["config"]["cron"], "0 0 1 jan *");
     assert_eq!(changes(&user, &["deploy"]), [""; 0]);
 }

@@ -41,6 +41,16 @@ fn every_kind_of_save_is_deployed_and_mistakes_can_be_fixed() {
         assert_eq!(dev.greet("Ada"), format!("Hello, Ada{mark}"));
     }
 
+    println!("an imported file, and a line for each request");
+    let names = developer.read("lib/names.js");
+    developer.save("lib/names.js", &names.replace("world", "stranger"));
+    assert!(dev.deployed().contains("updated action hello/greet"));
+    assert_eq!(dev.greet(""), "Hello, stranger.");
+    dev.api().get("//api/v1/web/guest/hello/greet").expect(200);
+    dev.api().get("//api/v1/web/guest/hello/nothing?token=hidden").expect(404);
+    let printed = dev.process.wait_for("GET /api/v1/web/guest/hello/nothing 404 in ");
+    assert!(printed.contains("/api/v1/web/guest/hello/greet 200 in "), "{printed}");
+
     println!("a syntax error");
     let working = developer.read("actions/greet.js");
     developer.save("actions/greet.js", "function main( {");
@@ -51,18 +61,18 @@ fn every_kind_of_save_is_deployed_and_mistakes_can_be_fixed() {
 
     println!("an action whose folder does not exist yet, in a manifest with a BOM, CRLF and another namespace");
     let extended =
-        format!("{manifest}        count:\n          function: lib/count\n          runtime: nodejs:default\n");
+        format!("{manifest}        count:\n          function: folders/count\n          runtime: nodejs:default\n");
     let extended = extended.replace("  packages:", "  namespace: production\n  packages:");
     developer.save("manifest.yaml", &format!("\u{feff}{}", extended.replace('\n', "\r\n")));
-    assert!(dev.process.wait_for("Waiting for a fix").contains("lib/count"));
+    assert!(dev.process.wait_for("Waiting for a fix").contains("folders/count"));
     assert_eq!(dev.greet("Ada"), "Hello, Ada.");
     let count = "exports.main = () => ({ files: require('fs').readdirSync(__dirname).sort() });";
     developer.client.write("staged/count/index.js", count);
-    fs::rename(developer.client.home().join("staged"), developer.path("lib")).unwrap();
+    fs::rename(developer.client.home().join("staged"), developer.path("folders")).unwrap();
     assert!(dev.deployed().contains("created action hello/count"));
 
     println!("a new file in that folder");
-    developer.save("lib/count/new.js", "");
+    developer.save("folders/count/new.js", "");
     dev.deployed();
     assert_eq!(dev.invoke("hello/count", &json!({})), json!({ "files": ["index.js", "new.js"] }));
 

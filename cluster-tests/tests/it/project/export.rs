@@ -116,7 +116,7 @@ fn an_export_deploys_to_the_same_entities_in_another_namespace() {
     assert_eq!((&report["exported"], &report["warnings"]), (&counts, &json!([])));
     for request in finished.stderr.lines() {
         let path = request.split_once("/api/v1/").unwrap().1;
-        let is_entity = ["packages", "actions", "versions", "triggers", "rules"]
+        let is_entity = ["packages", "actions", "versions", "triggers", "feeds", "rules"]
             .contains(&path.split(['/', ':']).nth(2).unwrap_or_default());
         assert!(
             is_entity || path.starts_with("namespaces:") || path.starts_with("web/whisk.system/apimgmt/getApi"),

@@ -76,6 +76,7 @@ fn it_writes_a_project_and_never_overwrites() {
     let files = [
         "existing/manifest.yaml",
         "existing/actions/greet.js",
+        "existing/lib/names.js",
         "existing/tests/greet.test.js",
         "existing/tests/whisp-state.cjs",
         "existing/.manifest.schema.json",

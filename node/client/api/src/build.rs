@@ -3,6 +3,7 @@
 pub mod check;
 mod flags;
 mod imports;
+mod printer;
 mod stream;
 
 use std::{collections::BTreeMap, path::Path};
@@ -13,7 +14,11 @@ use serde::{Deserialize, Serialize};
 pub use whisp_plan::settings::{ANNOTATION as PLAN_ANNOTATION, BUILD_ANNOTATION};
 use whisp_plan::{BuildNeed, FileTree, PlanSettings, programs::Programs};
 
-pub use self::flags::{BuildFlags, NOTHING_TO_BUILD, programs_in, secrets_in};
+use self::printer::{BuildPrinter, Echo};
+pub use self::{
+    flags::{BuildFlags, NOTHING_TO_BUILD, programs_in, secrets_in},
+    printer::BuildOutput,
+};
 use crate::{Client, Error, Method, Reply, Route, output};
 
 const NOT_BUILT: &str =
@@ -152,7 +157,7 @@ impl BuildRequest {
         body: &impl Serialize,
         warnings: &mut Vec<String>,
     ) -> Result<Reply, Error> {
-        let sent = self.send(client, route, body, stream::Echo::Always, warnings)?;
+        let sent = self.send(client, route, body, Echo::Always, warnings)?;
         if !sent.has_failed_installation {
             return sent.reply.success();
         }
@@ -164,7 +169,7 @@ impl BuildRequest {
         client: &Client,
         route: &Route,
         body: &impl Serialize,
-        echo: stream::Echo,
+        echo: Echo,
         warnings: &mut Vec<String>,
     ) -> Result<Sent, Error> {
         // A node also builds unasked, as for a kind whose interpreter it must download.
@@ -187,7 +192,8 @@ impl BuildRequest {
                 building = building.query(option, true);
             }
         }
-        let (reply, of_host) = stream::receive(client, client.start_put(&building, body)?, echo)?;
+        let (reply, of_host) =
+            stream::receive(client, client.start_put(&building, body)?, BuildPrinter::new(client, route, echo))?;
         new_warnings.retain(|warning| !of_host.contains(warning));
         new_warnings.extend(of_host);
         new_warnings.retain(|warning| !self.shown_warnings.contains(warning) && !warnings.contains(warning));

@@ -1,5 +1,6 @@
 //! Requests to the OpenWhisk API.
 
+mod builtin_feeds;
 pub(crate) mod hosts;
 mod invocation;
 pub(crate) mod large_code;
@@ -34,7 +35,7 @@ pub use self::{
     reply::Reply,
     route::{Collection, Route},
 };
-use crate::{Error, output, progress::Progress};
+use crate::{Error, build::BuildOutput, output, progress::Progress};
 
 /// Longer than the minute for which a host holds a blocking invocation.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -60,6 +61,7 @@ pub struct Client {
     options: Options,
     idempotency_key: Option<String>,
     ordering_key: Option<String>,
+    build_output: BuildOutput,
 }
 
 #[derive(Clone)]
@@ -121,13 +123,24 @@ impl Client {
     }
 
     pub(crate) fn with_options(hosts: HostList, options: Options) -> Self {
-        Self { hosts, options, idempotency_key: None, ordering_key: None }
+        Self { hosts, options, idempotency_key: None, ordering_key: None, build_output: BuildOutput::Steps }
     }
 
     /// Sends `key` as the `Idempotency-Key` of this client's invocations and fires.
     #[must_use]
     pub fn with_idempotency_key(self, key: Option<String>) -> Self {
         Self { idempotency_key: key, ..self }
+    }
+
+    /// Chooses how much of a build's output is printed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_build_output(self, build_output: BuildOutput) -> Self {
+        Self { build_output, ..self }
+    }
+
+    pub(crate) fn build_output(&self) -> BuildOutput {
+        if self.options.verbose { BuildOutput::All } else { self.build_output }
     }
 
     /// Sends `key` as the ordering key of this client's invocations.

@@ -24,11 +24,6 @@ pub(crate) fn is_source_error(line: &str) -> bool {
     !line.contains("JSON") && SOURCE_ERRORS.iter().any(|sign| line.contains(sign))
 }
 
-/// Whether `line` says that Node.js has not found a module with a relative path.
-pub fn lacks_own_module(line: &str) -> bool {
-    line.contains("Cannot find module '.")
-}
-
 /// Whether `text` says that the code imports a stock library that the node lacks.
 pub fn lacks_stock_library(text: &str) -> bool {
     text.contains(INSTALL_LIBRARIES)

@@ -24,6 +24,15 @@
 //!
 //! The client works with any OpenWhisk host, so entities stay JSON instead of becoming the node's types.
 
+/// Declares regular expressions that are compiled once. The caller imports `LazyLock` and `Regex`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! patterns {
+    ($($name:ident = $text:expr;)*) => {
+        $(static $name: LazyLock<Regex> = LazyLock::new(|| Regex::new($text).expect("the pattern is valid"));)*
+    };
+}
+
 #[doc(hidden)]
 pub mod annotations;
 #[doc(hidden)]

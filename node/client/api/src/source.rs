@@ -6,7 +6,13 @@ mod archive;
 mod git_index;
 #[doc(hidden)]
 pub mod native;
+#[doc(hidden)]
+pub mod private;
+#[doc(hidden)]
+pub mod project;
 mod script;
+#[doc(hidden)]
+pub mod tokens;
 
 use std::{
     fs::File,
@@ -145,6 +151,15 @@ pub(crate) fn is_project(path: &Path) -> bool {
 pub fn trace_name(path: &Path) -> Option<&str> {
     let is_script = matches!(kind_of(path), Some("nodejs:default" | "python:default")) && !path.is_dir();
     path.file_name()?.to_str().filter(|_| is_script)
+}
+
+/// The kind that [`load`] would find for a file or a folder.
+#[doc(hidden)]
+pub fn expected_kind(path: &Path) -> Option<&'static str> {
+    if !path.is_dir() {
+        return kind_of(path);
+    }
+    ENTRY_POINTS.iter().find(|(file, _)| path.join(file).exists()).map(|(_, kind)| *kind)
 }
 
 /// The default kind for a file's extension.

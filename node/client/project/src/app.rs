@@ -21,7 +21,7 @@
 
 pub(crate) mod bundle;
 pub(crate) mod certificates;
-mod commit;
+pub(crate) mod commit;
 mod deploy;
 mod describe;
 mod env_command;
@@ -48,6 +48,7 @@ mod tests;
 pub(crate) mod upload;
 pub(crate) mod version_flags;
 mod versions;
+mod workspace;
 
 use protocol::app::ANNOTATION;
 use whisp_client::{Connection, DEFAULT_NAMESPACE, Name, Route, commands::logs};

@@ -24,6 +24,7 @@ mod builds;
 mod check;
 pub(crate) mod command;
 mod compare;
+mod hidden;
 mod host_names;
 mod images;
 mod ingress;
@@ -35,6 +36,7 @@ mod report;
 mod restore;
 mod runtimes;
 mod schedules;
+mod stamp;
 mod step;
 mod triggers;
 

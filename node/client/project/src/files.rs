@@ -191,6 +191,7 @@ impl ProjectFiles {
         let mut reading = manifest::read(&manifest_node, deployment.as_ref(), context);
         let real_root = root.canonicalize().unwrap_or_default();
         reading.project.directory_name = real_root.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        reading.project.directory = real_root;
         reading.project.deployment_file = deployment_file;
         reading.project.warnings.splice(0..0, difference);
         match purpose {

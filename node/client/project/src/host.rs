@@ -21,6 +21,8 @@ pub(crate) struct Host {
     pub namespace: String,
     /// Whether it can leave out inherited parameters, which came in the same release as roles.
     pub shows_own_parameters: bool,
+    /// Whether the key's role gets [`HIDDEN`] for inputs.
+    pub hides_values: bool,
     /// How long a rollout is watched without a response. The node of `whisp dev` never returns, so that gets no time.
     pub reconnect_timeout: Duration,
     /// OpenWhisk's gateway needs some token, and Whisp ignores it.
@@ -194,6 +196,7 @@ impl Host {
             client,
             namespace,
             shows_own_parameters: role.is_some(),
+            hides_values: matches!(role.as_deref(), Some("viewer" | "invoker")),
             reconnect_timeout: Duration::ZERO,
             gateway_token: "DUMMY TOKEN".to_owned(),
         })

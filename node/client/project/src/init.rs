@@ -6,14 +6,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use whisp_client::{output, platform};
+use whisp_client::{output, platform, source::private::SCHEMA_FILE};
 
 use crate::{Error, project::DEFAULT_PACKAGE};
 
 /// The JSON Schema of a manifest, for editors.
 pub static MANIFEST_SCHEMA: &str = include_str!("../../../../docs/schemas/manifest.json");
-/// The project's copy of the schema, which the first line of each template's manifest names.
-pub(crate) const SCHEMA_FILE: &str = ".manifest.schema.json";
 /// `whisp deploy` also reads a manifest by this name, which the new one would hide.
 const OTHER_MANIFEST: &str = "manifest.yml";
 /// What stands for the project's name in a template.
@@ -72,18 +70,24 @@ macro_rules! files {
 impl Template {
     fn files(self) -> &'static [File] {
         match self {
-            Self::Nodejs => files!("nodejs": "manifest.yaml", "actions/greet.js", "tests/greet.test.js"; NODEJS_STATE),
+            Self::Nodejs => {
+                files!("nodejs": "manifest.yaml", "actions/greet.js", "lib/names.js", "tests/greet.test.js"; NODEJS_STATE)
+            }
             Self::Typescript => files!(
-                "typescript": "manifest.yaml", "package.json", "tsconfig.json", "actions/greet.ts", "tests/greet.test.ts";
+                "typescript": "manifest.yaml", "package.json", "tsconfig.json", "actions/greet.ts", "lib/names.ts",
+                "tests/greet.test.ts";
                 NODEJS_STATE, STATE_TYPES
             ),
-            Self::Python => files!("python": "manifest.yaml", "actions/greet.py", "tests/test_greet.py"; PYTHON_STATE),
+            Self::Python => {
+                files!("python": "manifest.yaml", "actions/greet.py", "lib/names.py", "tests/test_greet.py"; PYTHON_STATE)
+            }
             Self::Hono => files!(
-                "hono": "manifest.yaml", "package.json", "tsconfig.json", "src/index.ts", "tests/app.test.ts";
+                "hono": "manifest.yaml", "package.json", "tsconfig.json", "src/index.ts", "src/names.ts",
+                "tests/app.test.ts";
                 NODEJS_STATE, STATE_TYPES
             ),
             Self::Fastapi => {
-                files!("fastapi": "manifest.yaml", "requirements.txt", "main.py", "tests/test_main.py"; PYTHON_STATE)
+                files!("fastapi": "manifest.yaml", "requirements.txt", "main.py", "names.py", "tests/test_main.py"; PYTHON_STATE)
             }
             Self::Go => files!("go": "manifest.yaml", "go.mod", "main.go", "main_test.go"),
             Self::Static => {

@@ -120,13 +120,21 @@ struct Reader<'a> {
     /// The inputs of the project and of the current package, which are variables too.
     scope: BTreeMap<String, Value>,
     expanded_bytes: usize,
+    imports: whisp_imports::Resolver,
     reading: Reading,
 }
 
 impl<'a> Reader<'a> {
     fn new(context: Context<'a>) -> Self {
         let (overrides, reading) = (Overrides::default(), Reading::default());
-        Self { context, overrides, scope: BTreeMap::new(), expanded_bytes: 0, reading }
+        Self {
+            context,
+            overrides,
+            scope: BTreeMap::new(),
+            expanded_bytes: 0,
+            imports: whisp_imports::Resolver::default(),
+            reading,
+        }
     }
 
     fn manifest(&mut self, manifest: &Node, deployment: Option<&Node>) {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use sha2::Sha256;
 
-pub(crate) const MARKER: &str = "whisp-project";
+pub(crate) const MARKER: &str = protocol::deployment::ANNOTATION;
 /// The same member in a Swagger document.
 pub(crate) const SWAGGER_MARKER: &str = "x-whisp-project";
 /// wskdeploy's annotation, with the member `projectName`.

@@ -26,6 +26,8 @@ pub(crate) const DEFAULT_PACKAGE: &str = "default";
 pub struct Project {
     /// `project.name`, which marks the entities as this project's.
     pub(crate) declared_name: Option<String>,
+    /// The manifest's.
+    pub(crate) directory: std::path::PathBuf,
     pub(crate) directory_name: String,
     /// The deployment file that applies.
     pub(crate) deployment_file: Option<String>,

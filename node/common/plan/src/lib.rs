@@ -24,6 +24,7 @@ macro_rules! refuse {
 mod action;
 mod app;
 mod frameworks;
+mod function_layout;
 #[doc(hidden)]
 pub mod large_code;
 pub mod model;
@@ -44,6 +45,7 @@ pub mod settings;
 pub mod shell;
 mod site;
 pub mod sqlite;
+pub mod stock;
 #[cfg(test)]
 mod tests;
 pub mod text;
@@ -56,6 +58,7 @@ mod without_web;
 pub use self::{
     action::{BuildNeed, action_need, can_build, missing_at_start, plan_action, source_file_name},
     app::{plan_app, plan_archive, plan_image, plan_single_file},
+    function_layout::FunctionLayout,
     model::{
         BuildPlan, BuildStep, DeclaredProcess, IfUnmet, InstallPhase, LocalBuild, PlanRefusal, RefusalKind,
         StepOperation, ToolchainNeed,
@@ -64,6 +67,7 @@ pub use self::{
     ports::may_use_port_variable,
     procfile::procfile_declares,
     providers::actions::{COMPILED_LAUNCHER, LAUNCHER_DIR, builds_executable, first_error, reports_failed_download},
+    providers::{javascript::survey as javascript, python::survey as python},
     server_signs::check_detected_site,
     settings::PlanSettings,
     tree::FileTree,

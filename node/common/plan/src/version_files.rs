@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::{BuildPlan, FileTree, PlanRefusal, PlanSettings, VersionRange};
 
 /// The first that names a tool wins.
-const FILES: [&str; 6] =
+pub(crate) const FILES: [&str; 6] =
     [".mise.toml", "mise.toml", "mise/config.toml", ".config/mise.toml", ".config/mise/config.toml", ASDF];
 const ASDF: &str = ".tool-versions";
 

@@ -51,6 +51,11 @@ pub struct Request<'a> {
     pub now_ms: u64,
 }
 
+/// Whether an UPDATE with these `parameters` resets what it omits.
+pub(crate) fn asks_to_replace(parameters: &Parameters) -> bool {
+    parameters.get("replace") == Some(&Value::Bool(true))
+}
+
 /// Which OpenWhisk provider's results and errors a source's feed actions return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {

@@ -26,7 +26,27 @@ impl Feeds {
     /// [`Unavailable`].
     #[boxed]
     pub async fn list(&self, namespace: &EntityName, skip: usize, limit: usize) -> Result<Vec<Value>, Unavailable> {
-        let prefix = format!("{namespace}/");
+        self.list_with_prefix(namespace, format!("{namespace}/"), skip, limit).await
+    }
+
+    /// The entry of [`Self::list`] for `trigger`, if it has a feed.
+    ///
+    /// # Errors
+    /// [`Unavailable`].
+    #[doc(hidden)]
+    pub async fn find(&self, namespace: &EntityName, trigger: &str) -> Result<Option<Value>, Unavailable> {
+        // A name comes before all that begin with it.
+        let first = self.list_with_prefix(namespace, format!("{namespace}/{trigger}"), 0, 1).await?.pop();
+        Ok(first.filter(|feed| feed["name"] == trigger))
+    }
+
+    async fn list_with_prefix(
+        &self,
+        namespace: &EntityName,
+        prefix: String,
+        skip: usize,
+        limit: usize,
+    ) -> Result<Vec<Value>, Unavailable> {
         let read = move |context: &Context| {
             let (mut page, mut skipped) = (Vec::new(), 0);
             context.groups.visit_documents::<Subscription>(&prefix, |_, stored| {
@@ -44,7 +64,11 @@ impl Feeds {
         };
         let page = self.context.read(read).await?;
         let statuses = statuses(&self.context, namespace, page.clone()).await?;
-        let entry = |(Subscription { spec, .. }, status): (Subscription, Value)| json!({ "namespace": namespace, "name": spec.trigger.name, "source": spec.source, "status": status });
+        let entry = |(Subscription { spec, .. }, status): (Subscription, Value)| {
+            let source = crate::sources::ALL.iter().find(|source| source.name() == spec.source);
+            let action = source.map(|source| format!("/whisk.system/{}", source.actions()[0]));
+            json!({ "namespace": namespace, "name": spec.trigger.name, "source": spec.source, "action": action, "status": status })
+        };
         Ok(page.into_iter().zip(statuses).map(entry).collect())
     }
 }

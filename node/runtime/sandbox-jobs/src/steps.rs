@@ -14,6 +14,11 @@ use crate::{
     files,
 };
 
+/// The node's own scripts, whose command lines would tell a user nothing, and what an error calls them.
+const OWN_STEPS: [(&str, &str); 2] = [
+    ("$WHISP_LAUNCHERS/build-typescript.js", "the compilation with esbuild"),
+    ("$WHISP_LAUNCHERS/python_install.py", "the installation of Python packages"),
+];
 /// The control sequence with which a step ends the last line of the previous one, if that has no line break.
 #[doc(hidden)]
 pub const NEXT_LINE: &str = "\x1b[E";
@@ -70,10 +75,12 @@ impl<'a> Executor<'a> {
             .stderr(io::stdout())
             .status()
             .map_err(|error| io::Error::other(format!("`{shown}` did not start in `{dir}`: {error}")))?;
+        let own_step = OWN_STEPS.iter().find(|(script, _)| command.contains(script));
+        let step = own_step.map_or_else(|| format!("`{shown}`"), |(_, name)| (*name).to_owned());
         match status.code() {
             Some(0) => Ok(()),
-            Some(code) => Err(io::Error::other(format!("`{shown}` failed with exit code {code}"))),
-            None => Err(io::Error::other(format!("`{shown}` failed with signal {}", status.signal().unwrap_or(0)))),
+            Some(code) => Err(io::Error::other(format!("{step} failed with exit code {code}"))),
+            None => Err(io::Error::other(format!("{step} failed with signal {}", status.signal().unwrap_or(0)))),
         }
     }
 }

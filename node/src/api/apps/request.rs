@@ -20,7 +20,7 @@ use super::cookies;
 use crate::api::compression::original_condition;
 use crate::api::headers::{folded_name, has_name, has_token};
 
-/// The fetch launcher's header for work that continues after a response.
+/// The fetch and ASGI launchers' header for work that continues after a response.
 pub(super) const WAIT_UNTIL: &str = "x-whisp-wait-until";
 
 /// What follows the head.
@@ -161,7 +161,7 @@ fn put(head: &mut Vec<u8>, name: &str, parts: &[impl AsRef<[u8]>]) {
     head.extend_from_slice(b"\r\n");
 }
 
-/// Asks the fetch launcher to answer once the work `id` is done.
+/// Asks the launcher to answer once the work `id` is done.
 pub(super) fn wait_until(id: &str) -> Bytes {
     format!("GET / HTTP/1.1\r\nhost: localhost\r\n{WAIT_UNTIL}: {id}\r\n\r\n").into()
 }

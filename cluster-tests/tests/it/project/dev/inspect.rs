@@ -12,7 +12,7 @@ use serde_json::json;
 use super::developer::{Dev, Developer};
 
 /// The line of the template's `console.log`.
-const LINE: usize = 7;
+const LINE: usize = 10;
 
 #[test]
 fn a_debugger_stops_at_a_breakpoint_reads_a_variable_and_resumes() {
@@ -45,6 +45,8 @@ fn a_debugger_stops_at_a_breakpoint_reads_a_variable_and_resumes() {
     println!("saving resumes the paused activation, and the new code can be debugged, here as an ES module");
     let code = developer.read("actions/greet.js");
     let module = code.replace("function main", "export function main").replace("exports.main = main;", "");
+    let module = module
+        .replace("const { displayName } = require('../lib/names.js')", "import { displayName } from '../lib/names.js'");
     developer.save("actions/greet.js", &module);
     assert_eq!(dev.api().record(&paused, TIMEOUT)["response"]["success"], true);
     let mut debugger = attach(&mut dev, "greet.js", LINE);
@@ -66,7 +68,7 @@ fn a_debugger_stops_at_a_breakpoint_reads_a_variable_and_resumes() {
     dev.process.wait_for("a debugger can attach");
     dev.api().post("/actions/hello/greet?blocking=true", &json!({ "crash": true })).expect(502);
     let mut debugger = attach(&mut dev, "index.js", LINE);
-    let paused = stop_at_breakpoint(&dev, &mut debugger, "folder", &format!("/action/1/index.js:{LINE}"));
+    let paused = stop_at_breakpoint(&dev, &mut debugger, "folder", &format!("hello/folder/index.js:{LINE}"));
     resume(&mut dev, &mut debugger, &paused);
 }
 
@@ -99,7 +101,7 @@ fn attach(dev: &mut Dev, script: &str, line: usize) -> Background {
     // The prompt appears before the debugger knows the scripts; the answer to this comes after them.
     evaluate(&mut debugger, "6 * 7", "42");
     debugger.type_line(&format!("setBreakpoint('{script}', {line})"));
-    debugger.wait_for(&format!("> {line} "));
+    debugger.wait_for(&format!(">{line:>2} "));
     debugger
 }
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use whisp_plan::BuildNeed;
 
-use super::{BuildRequest, BuildSupport, imports, put_unbuilt, stream::Echo, zip_tree};
+use super::{BuildRequest, BuildSupport, imports, printer::Echo, put_unbuilt, zip_tree};
 use crate::{
     Client, Error, Name, Reply, Route, host_messages,
     launcher_output::{has_stand_in, is_runtime_frame, is_source_error, without_error_prefix},

@@ -11,10 +11,10 @@ use reqwest::header::{CONTENT_TYPE, HeaderMap};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::printer::BuildPrinter;
 use crate::{
     Client, Error, Reply,
     client::{OpenResponse, RawReply},
-    output,
 };
 
 /// A node sends a heartbeat every 5 s.
@@ -36,30 +36,21 @@ struct PutResult {
     body: Box<RawValue>,
 }
 
-#[derive(Deserialize)]
-struct BuildFailure {
-    output: Vec<String>,
-}
-
-/// When the build's output is printed.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Echo {
-    Always,
-    /// A check has shown the same build.
-    OnFailure,
-}
-
 /// Prints the build's output, and returns the outcome with the host's warnings.
-pub(super) fn receive(client: &Client, open: OpenResponse, echo: Echo) -> Result<(Reply, Vec<String>), Error> {
+pub(super) fn receive(
+    client: &Client,
+    open: OpenResponse,
+    mut printer: BuildPrinter,
+) -> Result<(Reply, Vec<String>), Error> {
     let content_type = open.response.headers().get(CONTENT_TYPE);
     if !content_type.is_some_and(|it| it.as_bytes().starts_with(b"application/x-ndjson")) {
         let reply = client.reply(client.read_body(open)?);
-        show_failure(&reply);
+        printer.finish(&reply);
         return Ok((reply, Vec::new()));
     }
     let mut warnings = Vec::new();
-    let result =
-        follow(open.response, IDLE_TIMEOUT, echo, &mut warnings).map_err(|cause| client.interrupted(&cause))?;
+    let result = follow(open.response, IDLE_TIMEOUT, &mut |line| printer.line(line), &mut warnings)
+        .map_err(|cause| client.interrupted(&cause))?;
     let raw = RawReply {
         request: open.request,
         status: result.status,
@@ -68,22 +59,14 @@ pub(super) fn receive(client: &Client, open: OpenResponse, echo: Echo) -> Result
     };
     client.trace(open.started, &raw);
     let reply = client.reply(raw);
-    if echo == Echo::OnFailure {
-        show_failure(&reply);
-    }
+    printer.finish(&reply);
     Ok((reply, warnings))
-}
-
-fn show_failure(reply: &Reply) {
-    if !reply.is_success() {
-        reply.json::<BuildFailure>().iter().flat_map(|failure| &failure.output).for_each(|line| show(line));
-    }
 }
 
 fn follow(
     body: impl Read + Send + 'static,
     timeout: Duration,
-    echo: Echo,
+    print: &mut dyn FnMut(&str),
     warnings: &mut Vec<String>,
 ) -> Result<PutResult, String> {
     let lines = lines(body).map_err(|error| error.to_string())?;
@@ -94,7 +77,7 @@ fn follow(
         })?;
         let event: BuildEvent =
             serde_json::from_slice(&line).map_err(|_| "the build's output is malformed or cut off")?;
-        event.output.as_deref().filter(|_| echo == Echo::Always).into_iter().for_each(show);
+        event.output.as_deref().into_iter().for_each(&mut *print);
         if warnings.len() < MAX_WARNINGS {
             warnings.extend(event.warning);
         }
@@ -120,10 +103,6 @@ fn lines(body: impl Read + Send + 'static) -> io::Result<Receiver<Vec<u8>>> {
     Ok(lines)
 }
 
-fn show(line: &str) {
-    output::stderr_line(&format!("  {}", output::stderr_log_text(line)));
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -134,11 +113,11 @@ mod tests {
     #[test]
     fn only_a_complete_result_is_an_outcome() {
         let mut warnings = Vec::new();
-        let result = follow(STREAM.as_bytes(), IDLE_TIMEOUT, Echo::Always, &mut warnings).unwrap();
+        let result = follow(STREAM.as_bytes(), IDLE_TIMEOUT, &mut |_| {}, &mut warnings).unwrap();
         assert_eq!((result.status, result.body.get(), warnings), (400, "{\"a\":1.10}", vec!["old".to_owned()]));
         for length in 0..STREAM.len() {
             assert!(
-                follow(&STREAM.as_bytes()[..length], IDLE_TIMEOUT, Echo::Always, &mut Vec::new()).is_err(),
+                follow(&STREAM.as_bytes()[..length], IDLE_TIMEOUT, &mut |_| {}, &mut Vec::new()).is_err(),
                 "{length}"
             );
         }
@@ -147,6 +126,6 @@ mod tests {
     #[test]
     fn a_silent_host_is_given_up() {
         let (reader, _writer) = io::pipe().unwrap();
-        assert!(follow(reader, Duration::ZERO, Echo::Always, &mut Vec::new()).unwrap_err().contains("sent nothing"));
+        assert!(follow(reader, Duration::ZERO, &mut |_| {}, &mut Vec::new()).unwrap_err().contains("sent nothing"));
     }
 }

@@ -285,7 +285,7 @@ fn print_record(activation: &Activation, lines: &[String], format: Format) -> Re
             fire::refusals(activation).iter().for_each(output::warning);
             return texts.try_for_each(|text| output::line(&output::stdout_log_text(text)));
         }
-        Format::Text => {}
+        Format::Text | Format::Development => {}
     }
     let Activation { activation_id: id, response, start, duration, .. } = activation;
     let outcome = match activation.kind() {
@@ -302,6 +302,14 @@ fn print_record(activation: &Activation, lines: &[String], format: Format) -> Re
     let trace = exception::lines(activation);
     // Whisp's launcher logs the trace itself.
     let is_logged = activation.logs.iter().any(|line| trace.get(1).is_some_and(|frame| frame == strip_prefix(line)));
+    let message =
+        trace.first().map(|line| line.trim_start_matches("An error has occurred: ")).filter(|it| !it.is_empty());
+    let has_cause = activation.annotation(protocol::error_cause::ANNOTATION).is_some();
+    let is_exception =
+        is_logged || has_cause && message.is_some_and(|it| activation.logs.iter().any(|line| line.ends_with(it)));
+    if is_exception && (is_interactive() || format == Format::Development) {
+        return Ok(());
+    }
     if trace.len() > 1 && is_interactive() && !is_logged {
         trace.iter().map(String::as_str).try_for_each(print_indented)?;
     } else if !response.success && response.result.is_some() {

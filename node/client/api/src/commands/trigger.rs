@@ -161,12 +161,12 @@ impl Put {
         let Some(stored) = target.find()? else {
             return self.create(&target, None).inspect(|()| target.warn_of_creation());
         };
-        let feed = feed_of(&stored);
+        let feed = running_feed(&target, &stored)?;
         let (mut definition, for_feed) = self.split(feed.as_ref())?;
         let annotations = self.annotations.read_for(Annotated::Trigger)?;
         if !annotations.is_empty() {
             // The host replaces all annotations, and a trigger without this one could not stop its feed.
-            definition.annotations = pairs(with_feed(annotations, feed.as_ref()));
+            definition.annotations = pairs(with_feed(annotations, feed_of(&stored).as_ref()));
         }
         let changes_trigger = !definition.parameters.is_empty() || !definition.annotations.is_empty();
         // The feed goes first because it is the likelier to refuse, and then nothing has changed.
@@ -192,6 +192,11 @@ fn with_feed(mut annotations: Values, feed: Option<&Name>) -> Values {
 
 fn feed_of(trigger: &Entity) -> Option<Name> {
     Name::parse(&trigger.annotation::<String>(FEED)?).ok()
+}
+
+/// The feed in the annotation, or else the built-in one that the host runs for the trigger.
+fn running_feed(target: &Target, trigger: &Entity) -> Result<Option<Name>, Error> {
+    feed_of(trigger).map_or_else(|| target.client.builtin_feed_of(&target.name), |feed| Ok(Some(feed)))
 }
 
 /// Removes a new trigger whose feed failed with `error`.
@@ -230,7 +235,13 @@ fn fire(target: &Target, parameters: &Values) -> Result<(), Error> {
 
 fn get(target: &Target, field: Option<&str>) -> Result<(), Error> {
     let (field, reply) = (target.field(field)?, target.get()?);
-    let Some(feed) = feed_of(&reply.json()?).filter(|_| field.is_none()) else { return target.show(&reply, field) };
+    if field.is_some() {
+        return target.show(&reply, field);
+    }
+    // A feed that the host cannot list is no reason to withhold the trigger.
+    let feed = running_feed(target, &reply.json()?)
+        .inspect_err(|error| output::warning(format_args!("unable to look for a feed: {error}")));
+    let Ok(Some(feed)) = feed else { return target.show(&reply, None) };
     match target.client.feed(&feed, &target.name, Lifecycle::Read, &Values::new()) {
         Ok(invocation) if target.json => {
             let mut members: Values = reply.json()?;

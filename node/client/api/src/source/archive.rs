@@ -124,9 +124,15 @@ impl Archive {
     /// # Errors
     /// If something is unreadable or a limit is exceeded.
     pub fn add(&mut self, path: &Path, name: &str) -> Result<(), Error> {
+        self.add_without(path, name, None)
+    }
+
+    /// Like [`Self::add`], without the folder's entry `omitted`.
+    pub(super) fn add_without(&mut self, path: &Path, name: &str, omitted: Option<&str>) -> Result<(), Error> {
         let is_swift_package = path.join("Package.swift").is_file() && !path.join("exec").exists();
         self.add_selected(path, name, &mut |name, _, rule| {
             Ok(match rule {
+                _ if Some(name) == omitted => false,
                 IgnoreRule::None => !(is_swift_package && name == ".build"),
                 IgnoreRule::ExcludedByDefault | IgnoreRule::Excluded => false,
                 IgnoreRule::IncludedWithAll | IgnoreRule::IncludedByName => true,
@@ -138,6 +144,16 @@ impl Archive {
     #[doc(hidden)]
     pub fn add_text(&mut self, name: &str, text: String) -> Result<(), Error> {
         self.insert(name.to_owned(), Entry::Text(text))
+    }
+
+    /// Adds or replaces the link `name`. Its `target` is a name in the archive too.
+    pub(super) fn add_link(&mut self, name: &str, target: &str) -> Result<(), Error> {
+        self.insert(name.to_owned(), Entry::link(name, target))
+    }
+
+    pub(super) fn move_into(&mut self, directory: &str) {
+        let entries = std::mem::take(&mut self.entries).into_iter();
+        self.entries = entries.map(|(name, entry)| (paths::join(directory, &name), entry)).collect();
     }
 
     /// Like [`Self::add`], but `select` has the last word on each entry of a folder.
@@ -189,7 +205,7 @@ impl Archive {
     /// # Errors
     /// If there is no file, one is unreadable, or the archive is too large for an action.
     pub fn finish(self) -> Result<Code, Error> {
-        if !self.entries.values().any(|entry| matches!(entry, Entry::File(_))) {
+        if !self.entries.values().any(|entry| matches!(entry, Entry::File(_) | Entry::Text(_))) {
             return Err(Error::Usage(format!("The folder has no files; check the path and its {IGNORE_FILE}")));
         }
         let zip = self.undivided()?.map_or_else(|| self.divided(), Ok)?;

@@ -26,6 +26,7 @@ use super::{
     settings::Settings,
     site_rules,
     upload::{self, Upload, UploadScope},
+    workspace::{AppImports, PackedApp},
 };
 use crate::{host::Stored, manifest::UsedFiles};
 
@@ -68,6 +69,8 @@ pub(crate) struct Bundle {
     pub sent_settings: Option<PlanSettings>,
     /// The files in the zip, unless the user made it.
     pub files: Vec<String>,
+    /// The paths that its imports were found at or looked for at.
+    pub imported: Vec<PathBuf>,
     /// The names that `.gitignore` left out, as text.
     pub ignored: String,
     pub warnings: Vec<String>,
@@ -116,13 +119,24 @@ impl AppSource {
         let draft = self.draft()?;
         let mut upload = self.select(&draft)?;
         add_files(&draft, &mut upload)?;
+        let mut imports =
+            if self.image.is_none() { AppImports::resolve(&self.path, &draft)? } else { AppImports::default() };
         let code = upload.zip()?;
         upload.check_needed(&draft.needed)?;
-        let mut bundle = match draft.needs_build() {
-            true => self.plan_as_node(draft, &upload.tree())?,
-            false => Bundle::new(self, draft, &folder),
+        // The entry at the top of such an upload is not the one that was given.
+        let mut in_project = self.clone();
+        (in_project.settings.entry, in_project.settings.kind) =
+            (None, self.settings.kind.clone().or(Some(draft.language.clone())));
+        let mut bundle = match imports.pack(&upload, &draft, &in_project.settings)? {
+            Some(PackedApp { code, tree, plan }) => {
+                Bundle { code: Some(code), ..Bundle::new(&in_project, plan, &tree) }
+            }
+            None if draft.needs_build() => self.plan_as_node(draft, &upload.tree())?,
+            None => Bundle::new(self, draft, &folder),
         };
-        bundle.code = Some(code);
+        bundle.code.get_or_insert(code);
+        bundle.warnings.extend(imports.warnings);
+        bundle.imported = imports.watched;
         bundle.files = upload.files.into_keys().collect();
         bundle.ignored = upload::some(upload.ignored);
         bundle.warnings.extend(upload.warnings);
@@ -270,6 +284,7 @@ impl Bundle {
             build: plan.build_command.clone().or_else(|| has_script.then(|| NO_BUILD.to_owned())),
             sent_settings: needs_build.then(|| PlanSettings { for_old_nodes: false, ..source.settings.clone() }),
             files: Vec::new(),
+            imported: Vec::new(),
             ignored: String::new(),
             warnings: plan.warnings.clone(),
             plan,

@@ -6,20 +6,30 @@ use std::{
 };
 
 const DIRTY: &str = "-dirty";
+/// In characters.
+const MAX_AUTHOR: usize = 100;
 
 /// The commit of the files in `folder`, marked if they differ from it. `None` unless Git tracks one of them.
-pub(super) fn of(folder: &Path) -> Option<String> {
-    let git = |arguments: &[&str]| {
-        let mut command = Command::new("git");
-        // A refreshed index would look like a saved file to `whisp dev`.
-        command.args(["--no-optional-locks", "-c", "core.fsmonitor=false"]).args(arguments);
-        let finished = command.current_dir(folder).stdin(Stdio::null()).output().ok()?;
-        finished.status.success().then(|| String::from_utf8_lossy(&finished.stdout).trim().to_owned())
-    };
+pub(crate) fn of(folder: &Path) -> Option<String> {
+    let git = |arguments: &[&str]| git(folder, arguments);
     git(&["ls-tree", "HEAD"]).filter(|tracked| !tracked.is_empty())?;
     let head = git(&["rev-parse", "HEAD"])?;
     let changes = git(&["status", "--porcelain", "--untracked-files=normal", "--", "."])?;
     parse(&if changes.is_empty() { head } else { head + DIRTY }).ok()
+}
+
+/// The name of the author of the last commit.
+pub(crate) fn author(folder: &Path) -> Option<String> {
+    let name = git(folder, &["-c", "log.showSignature=false", "log", "-1", "--format=%an"])?;
+    Some(name.chars().take(MAX_AUTHOR).collect())
+}
+
+fn git(folder: &Path, arguments: &[&str]) -> Option<String> {
+    let mut command = Command::new("git");
+    // A refreshed index would look like a saved file to `whisp dev`.
+    command.args(["--no-optional-locks", "-c", "core.fsmonitor=false"]).args(arguments);
+    let finished = command.current_dir(folder).stdin(Stdio::null()).output().ok()?;
+    finished.status.success().then(|| String::from_utf8_lossy(&finished.stdout).trim().to_owned())
 }
 
 pub(super) fn parse(text: &str) -> Result<String, &'static str> {

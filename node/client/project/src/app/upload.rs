@@ -3,19 +3,11 @@
 //! `walk` judges each entry with `git_rules` and `private`, and `tokens` edits the configuration of registries.
 //! `site` then removes what visitors must not get, which `content` helps to recognize.
 
-macro_rules! patterns {
-    ($($name:ident = $text:expr;)*) => {
-        $(static $name: LazyLock<Regex> = LazyLock::new(|| Regex::new($text).expect("the pattern is valid"));)*
-    };
-}
-
 mod content;
 mod git_rules;
-mod private;
 mod site;
 #[cfg(test)]
 mod tests;
-mod tokens;
 mod walk;
 
 use std::{
@@ -25,7 +17,11 @@ use std::{
 
 use whisp_client::{
     Error,
-    source::{Archive, IGNORE_FILE},
+    source::{
+        Archive, IGNORE_FILE,
+        private::{self, is_hidden},
+        tokens::{self, RegistryFile},
+    },
     text,
 };
 use whisp_plan::{
@@ -34,7 +30,7 @@ use whisp_plan::{
 };
 
 pub(super) use self::site::archive_warning;
-use self::{site::Site, tokens::RegistryFile, walk::Walk};
+use self::{site::Site, walk::Walk};
 use crate::manifest::FileUse;
 
 /// Begins the warning that names files such as `.env`.
@@ -43,7 +39,6 @@ const LACKS_VARIABLE_FILES: &str = "files with variables stay on this machine, s
 const MAX_NAMED: usize = 5;
 /// As many as an archive can have.
 const MAX_LINKED_FILES: usize = 100_000;
-const MAX_REGISTRY_FILE_BYTES: u64 = 32 << 20;
 /// Of a file that is searched for the names of keys.
 const MAX_SOURCE_BYTES: u64 = 4 << 20;
 
@@ -172,6 +167,10 @@ impl Upload {
         self.archive.clone().finish().map(|code| code.text).map_err(|error| error.to_string())
     }
 
+    pub fn archive(&self) -> Archive {
+        self.archive.clone()
+    }
+
     /// The fewest large dot entries without which the zip fits into one request.
     fn dispensable(&self) -> Vec<(String, u64)> {
         let mut hidden = self.large_entries();
@@ -228,21 +227,16 @@ impl Upload {
             self.files.keys().filter_map(|name| Some((name.clone(), RegistryFile::of(name)?))).collect();
         let (mut edited, mut with_passwords) = (Vec::new(), Vec::new());
         for (name, format) in files {
-            let bytes =
-                text::read_bytes(&self.root.join(&name), MAX_REGISTRY_FILE_BYTES).map_err(|error| error.to_string())?;
-            let lossy = || String::from_utf8_lossy(&bytes).into_owned();
-            // UTF-16 without a byte order mark would hide a token between NULs.
-            let text = text::decode(bytes.clone()).unwrap_or_else(lossy).replace('\0', "");
-            let cleaned = format.without_tokens(&text);
+            let (cleaned, had_tokens) =
+                format.read_cleaned(&self.root.join(&name)).map_err(|error| error.to_string())?;
             with_passwords.extend(tokens::has_url_password(&cleaned).then(|| name.clone()));
-            if cleaned != text {
+            if had_tokens {
                 self.add_text(&name, cleaned)?;
                 edited.push(name);
             }
         }
-        let next_step = "refer to a variable there, such as ${TOKEN}, and pass it with --build-secret";
-        self.warn(edited, "registry tokens stay on this machine, and are left out of", next_step);
-        self.warn(with_passwords, "a URL with a password is uploaded in", next_step);
+        self.warn(edited, tokens::LEFT_OUT, tokens::NEXT_STEP);
+        self.warn(with_passwords, "a URL with a password is uploaded in", tokens::NEXT_STEP);
         Ok(())
     }
 
@@ -299,11 +293,6 @@ pub(crate) fn some(mut names: Vec<String>) -> String {
     let more = names.len().saturating_sub(MAX_NAMED);
     names.truncate(MAX_NAMED);
     names.join(", ") + &if more == 0 { String::new() } else { format!(" and {more} more") }
-}
-
-/// Whether `name` is a dotfile or below a dot directory.
-fn is_hidden(name: &str) -> bool {
-    name.split('/').any(|segment| segment.starts_with('.') && segment != ".well-known")
 }
 
 fn is_within(name: &str, directory: &str) -> bool {

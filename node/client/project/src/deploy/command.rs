@@ -93,6 +93,9 @@ pub(crate) fn deploy(
         }
         let mut plan = Plan::deployment(host, &project, &options)?;
         plan.warnings.extend(advice::warnings(host, &project, &plan)?);
+        if is_applied && !whisp_client::platform::is_wsk() {
+            super::stamp::add(&project, &mut plan.steps);
+        }
         Ok(plan)
     })?;
     let interruption = Interruption::default();

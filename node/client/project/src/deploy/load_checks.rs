@@ -11,7 +11,7 @@ use whisp_client::{
         BuildRequest, BuildSupport,
         check::{FunctionUpdate, LoadFailure, Outcome, Preparation},
     },
-    launcher_output, output,
+    output,
 };
 use whisp_plan::BuildNeed;
 
@@ -307,9 +307,6 @@ pub(super) fn refusal(failures: &[Failure], consequence: &str) -> Error {
     for failure in failures {
         lines.extend((failures.len() > 1).then(|| format!("{}:", failure.name)));
         lines.extend_from_slice(&failure.lines);
-    }
-    if lines.iter().any(|line| launcher_output::lacks_own_module(line)) {
-        lines.push("If `function` names a file, only that is uploaded. Name a folder to include others.".to_owned());
     }
     lines.push("--no-check skips this check.".to_owned());
     Error::Failed(lines.join("\n"))

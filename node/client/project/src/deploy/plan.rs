@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use whisp_client::{Error, Name, build::PLAN_ANNOTATION};
 
 use super::{
-    Operation, app_variables, compare,
+    Operation, app_variables, compare, hidden,
     runtimes::Runtimes,
     step::{Request, Step},
 };
@@ -252,7 +252,11 @@ impl<'a> Planner<'a> {
             let message = format!("another kind of entity on the host is named `{}`, and {cause}", entity.name);
             self.problems.push(entity.at.problem(format!("{message}; rename this one or delete that")));
         }
-        Ok(lookup.found())
+        let mut stored = lookup.found();
+        let warning =
+            stored.as_mut().filter(|_| self.host.hides_values).and_then(|it| hidden::assume_unchanged(entity, it));
+        self.warnings.extend(warning.filter(|warning| !self.warnings.contains(warning)));
+        Ok(stored)
     }
 
     pub fn marker(&self, entity: &Entity) -> Marker {

@@ -41,6 +41,10 @@ impl Planner<'_> {
             stored.as_ref().and_then(|stored| stored.feed(&self.host.namespace)),
             feed.map(|feed| self.resolve(&feed.action)),
         );
+        let old_feed = match (old_feed, &new_feed) {
+            (None, Some(new)) if stored.is_some() => self.is_unannotated_feed(entity, new)?.then(|| new.clone()),
+            (old_feed, _) => old_feed,
+        };
         let mut annotations = entity.annotations.clone();
         annotations.extend(feed.map(|feed| (FEED.to_owned(), feed.action.to_string().into())));
         let marker = self.marker(entity);
@@ -108,6 +112,12 @@ impl Planner<'_> {
         step.warnings.extend(warning.map(|warning| format!("feed {}: {warning}", entity.name)));
         steps.push(step);
         Ok(steps)
+    }
+
+    /// Whether a built-in feed of the package of `feed` fires the trigger, although no annotation says so.
+    fn is_unannotated_feed(&self, entity: &Entity, feed: &Name) -> Result<bool, Error> {
+        let running = self.host.client.builtin_feed_of(&self.host.own(&entity.name))?;
+        Ok(running.is_some_and(|running| running.namespace == feed.namespace && running.package == feed.package))
     }
 
     /// `deployed_ms` is the marker's date, which releases before 0.4.0 did not write.

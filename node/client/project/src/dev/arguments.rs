@@ -16,7 +16,7 @@ const INSPECT_PORT_VARIABLE: &str = "WHISP_DEV_INSPECT_PORT";
 #[command(
     mut_arg("debug", |argument| argument.short(None)),
     mut_arg("json", |argument| argument.hide(true)),
-    mut_arg("verbose", |argument| argument.help("Print the node's whole log, or with --remote each request"))
+    mut_arg("verbose", |argument| argument.help("Print the output of builds and the node's whole log, or with --remote each request"))
 )]
 pub struct Arguments {
     #[command(flatten)]

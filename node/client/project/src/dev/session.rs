@@ -9,6 +9,7 @@ use std::{
 use protocol::app::processes::RELEASE;
 use serde_json::json;
 use whisp_client::{
+    build::BuildOutput,
     commands::logs::{Activation, Follower, LiveLogs},
     output, secrets,
 };
@@ -85,7 +86,9 @@ struct Retry {
 }
 
 impl<T: Target> Session<T> {
-    pub fn new(host: Host, target: T, arguments: &Arguments) -> Self {
+    pub fn new(mut host: Host, target: T, arguments: &Arguments) -> Self {
+        let detail = if arguments.connection.verbose { BuildOutput::All } else { BuildOutput::Summary };
+        host.client = host.client.with_build_output(detail);
         Self {
             deployer: Deployer::with_safety(host.client.clone(), arguments.safety()),
             host,

@@ -28,7 +28,10 @@ impl Exporter<'_> {
                 continue;
             }
             let (owner, mut trigger) = (format!("trigger {name}"), Mapping::default());
-            let has_feed = match stored.feed(&self.host.namespace) {
+            let feed = stored
+                .feed(&self.host.namespace)
+                .map_or_else(|| self.unannotated_feed(&name), |feed| Ok(Some(feed)))?;
+            let has_feed = match feed {
                 Some(feed) => self.feed(&mut trigger, &name, &feed)?,
                 None => {
                     if stored.annotation_map().contains_key(FEED) {
@@ -44,6 +47,21 @@ impl Exporter<'_> {
             self.add(EntityKind::Trigger, DEFAULT_PACKAGE, &name, trigger);
         }
         Ok(())
+    }
+
+    /// The action that would create the built-in feed of a trigger without the annotation.
+    fn unannotated_feed(&self, trigger: &str) -> Result<Option<Name>, Error> {
+        let Some(mut feed) = self.host.client.builtin_feed_of(&self.host.own(trigger))? else { return Ok(None) };
+        // Each kind of alarm has its own action. The export reports a feed that cannot be read.
+        if feed.package.as_deref() == Some("alarms")
+            && let Ok(Some(running)) = RunningFeed::read(self.host, &feed, &Stored::default(), trigger)
+            && let Some((_, action)) = [("minutes", "interval"), ("date", "once")]
+                .iter()
+                .find(|(input, _)| running.inputs.contains_key(*input))
+        {
+            (*action).clone_into(&mut feed.entity);
+        }
+        Ok(Some(feed))
     }
 
     /// Adds `feed` and its inputs, unless deploying those would fail or start a feed that has ended.

@@ -126,6 +126,7 @@ impl Reader<'_> {
         let mut entity = Entity { parameters, annotations, ..Entity::new(name, &entry.at, spec) };
         if let Some(bundle) = bundle {
             self.report_bundle(entry, &bundle);
+            self.reading.paths.extend(bundle.imported.iter().cloned());
             let secrets: Vec<&str> = secrets_in(&entity.annotations).collect();
             for note in bundle.recipe_notes(&|name| entity.parameters.contains_key(name) || secrets.contains(&name)) {
                 // The quoted commands keep their own flags.

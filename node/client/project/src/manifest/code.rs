@@ -3,9 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use whisp_client::{
+    Error,
+    build::BUILD_ANNOTATION,
     image::{ImageSource, UNBUILT_IMAGE},
-    source::{self, Code, NATIVE_IMAGE},
+    source::{self, Code, NATIVE_IMAGE, project},
 };
+use whisp_imports::{FunctionSource, Resolution};
 
 use super::{FileUse, Purpose, Reader, fields::Fields};
 use crate::{
@@ -122,7 +125,7 @@ impl Reader<'_> {
             }
             return None;
         }
-        let loaded = if path.is_dir() { self.folder(fields, path) } else { source::load(path) };
+        let loaded = self.load(fields, node, path);
         let code = loaded.map_err(|error| self.error(&node.at, error.to_string())).ok()?;
         for target in &code.outside {
             self.warn(&node.at, format!("a link leads out of the folder, so `{}` is uploaded too", target.display()));
@@ -133,6 +136,44 @@ impl Reader<'_> {
         }
         Some(code)
     }
+
+    /// The code at `path`, with what it imports from its project.
+    fn load(&mut self, fields: &Fields<'_>, node: &Node, path: &Path) -> Result<Code, Error> {
+        let Resolution { upload, mut warnings, watched } = self.resolve_imports(fields, path)?;
+        self.reading.paths.extend(watched);
+        let mut archive = project::own_files(path, upload.as_ref())?;
+        if path.is_dir() {
+            archive = self.folder(fields, path, archive);
+        }
+        let code = match upload {
+            Some(upload) => project::pack(archive, upload, &mut warnings),
+            None if path.is_dir() => archive.finish(),
+            None => source::load(path),
+        };
+        warnings.into_iter().for_each(|warning| self.warn(&node.at, warning));
+        code
+    }
+
+    fn resolve_imports(&mut self, fields: &Fields<'_>, path: &Path) -> Result<Resolution, Error> {
+        // The caller reports what is wrong with these values.
+        let (problems, warnings) = (self.reading.problems.len(), self.reading.project.warnings.len());
+        let (runtime, main) = (self.string(fields.get("runtime")), self.string(fields.get("main")));
+        self.reading.problems.truncate(problems);
+        self.reading.project.warnings.truncate(warnings);
+        let kind = runtime.map(|text| kind(&text)).or_else(|| source::expected_kind(path).map(str::to_owned));
+        let has_image = fields.has_own_image() || fields.get("docker").or(fields.get("native")).is_some();
+        let Some(kind) = kind.filter(|_| !has_image) else { return Ok(Resolution::default()) };
+        let main = main.as_deref().filter(|main| !main.is_empty());
+        let source = FunctionSource { path, kind: &kind, main, entry: None, base: self.context.root };
+        // These expect the folder at the top, and may supply what the code imports.
+        let is_self_contained = fields.get("include").is_some() || has_build_command(fields);
+        project::resolve(&mut self.imports, source, is_self_contained)
+    }
+}
+
+fn has_build_command(fields: &Fields<'_>) -> bool {
+    let annotations = fields.get("annotations").map(Node::to_json).unwrap_or_default();
+    annotations.get(BUILD_ANNOTATION).is_some()
 }
 
 /// As in wskdeploy, a family without a version stands for its default.

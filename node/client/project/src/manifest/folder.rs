@@ -8,10 +8,7 @@ use std::{
 };
 
 use glob::{MatchOptions, Pattern};
-use whisp_client::{
-    platform,
-    source::{Archive, Code},
-};
+use whisp_client::{platform, source::Archive};
 use whisp_plan::paths::IGNORES_CASE;
 
 use super::{Reader, fields::Fields};
@@ -22,9 +19,8 @@ const WILDCARDS: [char; 3] = ['*', '?', '['];
 const MAX_MATCHES: usize = 100_000;
 
 impl Reader<'_> {
-    pub(super) fn folder(&mut self, fields: &Fields<'_>, folder: &Path) -> Result<Code, whisp_client::Error> {
-        let mut archive = Archive::default();
-        archive.add(folder, "")?;
+    /// `archive` has the files of `folder`.
+    pub(super) fn folder(&mut self, fields: &Fields<'_>, folder: &Path, mut archive: Archive) -> Archive {
         let mut excluded = HashSet::new();
         for item in Self::items(fields.get("exclude")) {
             excluded.extend(self.exclusions(item, folder).iter().map(|name| comparable(name)));
@@ -37,7 +33,7 @@ impl Reader<'_> {
                 }
             }
         }
-        archive.finish()
+        archive
     }
 
     /// The names in the archive that `item` matches.

@@ -2,7 +2,8 @@
 //!
 //! `project` reads the packages, `manager` chooses what installs them, and `scripts` finds what a command runs.
 //! `detect` chooses the app, from `start`, `entry`, `framework`, `targets` and `wrangler`. `app` and `action` assemble
-//! the plan, from `node_version`, `install`, `runtime_packages` and `typescript`.
+//! the plan, from `node_version`, `install`, `runtime_packages` and `typescript`. `survey` answers the client's questions about a
+//! project.
 
 mod action;
 mod app;
@@ -13,6 +14,7 @@ mod front_end;
 mod install;
 mod lockfile;
 mod manager;
+mod members;
 mod node_version;
 mod port;
 mod project;
@@ -21,6 +23,7 @@ mod scripts;
 mod source;
 mod start;
 mod steps;
+pub mod survey;
 mod targets;
 #[cfg(test)]
 mod tests;

@@ -2,7 +2,7 @@
 //!
 //! `detection` finds the app among the `modules`. `dependencies` reads what the `project` lists, through one module for
 //! each package manager, and `interpreter` chooses the version. `environment` turns both into the steps that fill a
-//! virtual environment, above which the `hooks` run.
+//! virtual environment, above which the `hooks` run. `survey` answers the client's questions about a project.
 
 mod compatibility;
 mod database;
@@ -21,6 +21,7 @@ mod poetry;
 mod project;
 mod pyproject;
 mod steps;
+pub mod survey;
 #[cfg(test)]
 mod tests;
 mod unlisted;
@@ -30,9 +31,10 @@ use protocol::{app::Form, toolchain::Tool};
 
 use self::{dependencies::Dependencies, project::Project};
 use crate::{
-    BuildNeed, BuildPlan, FileTree, PlanRefusal, PlanSettings,
+    BuildNeed, BuildPlan, BuildStep, FileTree, FunctionLayout, PlanRefusal, PlanSettings,
     paths::has_extension,
     provider::{ActionProvider, Detection, Provider},
+    shell,
 };
 
 const NAME: &str = "python";
@@ -127,6 +129,8 @@ impl ActionProvider for Python {
         let (project, mut plan) = (Project::of_action(tree)?, BuildPlan::action(NAME));
         plan_environment(&project, settings, &mut plan)?;
         hooks::finish(&project, settings, &mut plan);
+        let unlisted = FunctionLayout::read(tree)?.unwrap_or_default().unlisted_imports;
+        plan.build.extend(unlisted.iter().map(|(module, position)| check_import(module, position)));
         Ok(plan)
     }
 
@@ -139,6 +143,14 @@ impl ActionProvider for Python {
         plan.toolchains.push(interpreter::of_kind());
         Some(plan)
     }
+}
+
+/// The step that warns unless the installed packages have `module`, which the code imports at `position`.
+fn check_import(module: &str, position: &str) -> BuildStep {
+    let script = "import importlib.util, sys; sys.exit(not importlib.util.find_spec(sys.argv[1]))";
+    let command = format!("python -I -c {} {}", shell::quote(script), shell::quote(module));
+    let warning = format!("{position}: {}", survey::unresolved_import(module));
+    BuildStep::run(steps::or_warn(&command, &warning), "no listed package has the name of this import")
 }
 
 /// A warning of a site beside the app that none of the app's modules refers to.

@@ -340,6 +340,7 @@ fn merge(
                 _ => !gone.contains(key),
             };
             kept.0.retain(|annotation| is_kept(&annotation.key));
+            protocol::deployment::DeploymentStamp::remove_from(&mut kept);
             kept.overlaid_by(&given)
         }
     };

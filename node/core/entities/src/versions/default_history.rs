@@ -18,7 +18,7 @@ use super::Versions;
 use crate::{Entities, EntityError, rollouts::is_app};
 
 /// The annotation of `whisp deploy`, and its member that asks for history.
-const MARKER: &str = "whisp-project";
+const MARKER: &str = protocol::deployment::ANNOTATION;
 const HISTORY: &str = "history";
 
 pub(super) fn applies_to(action: &Action) -> bool {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use protocol::{
     FullyQualifiedName,
+    deployment::DeploymentStamp,
     entity::{Action, SemVer, history::VersionId},
 };
 use serde::Serialize;
@@ -38,6 +39,9 @@ pub struct VersionSummary {
     /// Who made this version of an app, and how.
     #[serde(skip_serializing_if = "Option::is_none")]
     rollout: Option<Value>,
+    /// Which `whisp deploy` has written this version of a function.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deployment: Option<DeploymentStamp>,
 }
 
 impl VersionSummary {
@@ -56,6 +60,7 @@ impl VersionSummary {
             encryption_keys: action.parameters.0.iter().filter_map(|parameter| parameter.encryption.clone()).collect(),
             keep_versions: None,
             rollout: log.of(action).map(Rollout::to_json),
+            deployment: DeploymentStamp::of(&action.annotations),
         }
     }
 }

@@ -25,7 +25,7 @@ const ORIGINS: [(&str, &[&str]); 8] = [
 
 impl Call<'_> {
     pub(super) fn replaces(&self) -> bool {
-        self.parameters.get("replace") == Some(&Value::Bool(true))
+        crate::source::asks_to_replace(self.parameters)
     }
 
     /// The member `replace` of READ.
@@ -57,11 +57,19 @@ impl Call<'_> {
         if let Some(token) = current.feed.config.pointer("/endpoint/token") {
             parameters.entry("token").or_insert_with(|| token.clone());
         }
-        self.configure(current.spec().id, &parameters, None, now_ms).await
+        // An alarm needs its current dates, which may have passed.
+        self.configure(current.spec().id, &parameters, Some(current).filter(|_| self.is_schedule()), now_ms).await
+    }
+
+    fn is_schedule(&self) -> bool {
+        matches!(self.source.delivery(), Delivery::Schedule(_))
     }
 
     /// Why `feed` cannot continue from the position of `current`.
     fn obstacle(&self, current: &Loaded, feed: &Feed) -> Option<String> {
+        if self.is_schedule() {
+            return None;
+        }
         let Some((_, origin)) = ORIGINS.iter().find(|(source, _)| *source == self.source.name()) else {
             return Some("its source does not support `replace`".to_owned());
         };

@@ -21,6 +21,7 @@ use whisp_cron::CronDialect;
 use self::timing::{Kind, Ticks, Timing};
 use crate::source::{
     Connector, Delivery, Dialect, End, Event, Feed, Invalid, MAX_PAYLOAD, Parameters, Request, Schedule, Source,
+    asks_to_replace,
 };
 
 /// The number of `nextFires` in the results of CREATE and UPDATE.
@@ -54,18 +55,20 @@ impl Source for Alarms {
     }
 
     fn configure(&self, request: &Request<'_>) -> Result<Value, Invalid> {
-        let timing = match request.current {
-            None => parameters::create(request)?,
-            Some(current) => parameters::update(request, timing_of(current).map_err(Invalid)?)?,
+        let stored = request.current.map(timing_of).transpose().map_err(Invalid)?;
+        let kept = request.current.filter(|_| !asks_to_replace(request.parameters));
+        let timing = match stored {
+            Some(stored) if kept.is_some() => parameters::update(request, stored)?,
+            replaced => parameters::create(request, replaced.as_ref())?,
         };
-        let payload = match (parameters::payload(request)?, request.current) {
+        let payload = match (parameters::payload(request)?, kept) {
             (Some(payload), _) => payload,
             (None, Some(current)) => current["payload"].clone(),
             // OpenWhisk's package binds an empty `trigger_payload`.
             (None, None) => json!({ "payload": "" }),
         };
         let mut config = json!({ "payload": payload, "timing": timing });
-        if parameters::include_time(request)?.unwrap_or_else(|| request.current.is_some_and(includes_time)) {
+        if parameters::include_time(request)?.unwrap_or_else(|| kept.is_some_and(includes_time)) {
             config[INCLUDE_TIME] = true.into();
             if payload_at(&config, request.now_ms).as_str().len() > MAX_PAYLOAD {
                 return Err(Invalid(format!(

@@ -69,7 +69,8 @@ pub fn run(command: Command) -> Result<(), Error> {
         }
         Command::Abort(action) => {
             let target = action.target()?;
-            history::print_rollback(&target, &decide(&target, "abort")?)
+            let before = super::deployment::history_of(&target);
+            history::print_rollback(&target, &before, &decide(&target, "abort")?)
         }
     }
 }

@@ -3,6 +3,7 @@
 use protocol::app::ANNOTATION;
 use serde_json::{Value, json};
 
+use super::deployment;
 use crate::{
     Collection, Connection, Error, Route,
     commands::{
@@ -68,8 +69,9 @@ impl Rollback {
     pub fn run(self) -> Result<(), Error> {
         let target = Target::new(&self.connection, Collection::Actions, &self.name)?;
         let body = json!({ "version": self.to, "force": self.force });
+        let history = deployment::history_of(&target);
         let reply = target.client.post(&route(&target, "versions"), &body).map_err(target.unable("roll back"))?;
-        print_rollback(&target, &reply.json()?)
+        print_rollback(&target, &history, &reply.json()?)
     }
 }
 
@@ -146,6 +148,7 @@ fn recent_requests(target: &Target, since_ms: u64) -> Result<Value, Error> {
 }
 
 pub(super) fn print(versions: &[Value]) -> Result<(), Error> {
+    let has_commits = versions.iter().filter_map(deployment::stamp_of).any(|stamp| stamp.commit.is_some());
     let row = |version: &Value| {
         let stats = &version["stats"];
         let mut cells = vec![
@@ -159,9 +162,11 @@ pub(super) fn print(versions: &[Value]) -> Result<(), Error> {
         let errors = stats.get("errors").unwrap_or(&stats["failures"]);
         let figures = [&stats["activations"], errors, &stats["duration"]["p50"], &stats["duration"]["p99"]];
         cells.extend(figures.map(cell));
+        cells.extend(deployment::cells(version).into_iter().filter(|_| has_commits));
         cells
     };
     let header = ["VERSION", "REVISION", "UPDATED", "KIND", "CODE", "TRAFFIC", "RUNS", "ERRORS", "P50 MS", "P99 MS"];
+    let header = [&header[..], if has_commits { &["COMMIT", "AUTHOR"] } else { &[] }].concat();
     print_table(&header, versions.iter().map(row))
 }
 
@@ -179,7 +184,9 @@ pub(super) fn warn_if_off(target: &Target, versions: &[Value]) {
     }
 }
 
-pub(super) fn print_rollback(target: &Target, outcome: &Value) -> Result<(), Error> {
+/// `history` is from before the rollback.
+pub(super) fn print_rollback(target: &Target, history: &[Value], outcome: &Value) -> Result<(), Error> {
+    deployment::warn_of_remaining_changes(target, history, outcome);
     if target.json {
         return output::json(outcome);
     }

@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use protocol::annotations::{FINAL, RAW_HTTP, REQUIRE_WHISK_AUTH, SECRETS, WEB_EXPORT};
+use whisp_imports::{FunctionSource, Resolution, Resolver};
 
 use super::{build, check::CheckFlags, limits, parameters};
 use crate::{
     Collection, Connection, Error, Name,
     annotations::Annotated,
-    build::{BuildFlags, BuildRequest},
+    build::{BUILD_ANNOTATION, BuildFlags, BuildRequest},
     commands::{
         entity::{Definition, Entity, Exec, Target, Write},
         suggest,
@@ -16,7 +17,7 @@ use crate::{
     },
     image::{FILES_ANNOTATION, ImageFlags, ImageSource, UNBUILT_IMAGE},
     output, platform, secrets,
-    source::{self, NATIVE_IMAGE},
+    source::{self, Code, NATIVE_IMAGE, project},
 };
 
 /// The largest integer that JavaScript represents exactly.
@@ -134,7 +135,7 @@ impl Put {
                     output::warning("--kind, --main and --native have no effect without a source");
                 }
             }
-            source => definition.exec = Some(self.exec(source.map(Path::new))?),
+            source => definition.exec = Some(self.exec(source.map(Path::new), &target, write, &annotations)?),
         }
         if self.fork {
             check_fork(&target, definition.exec.as_ref())?;
@@ -236,8 +237,37 @@ impl Put {
         .collect()
     }
 
-    fn exec(&self, path: Option<&Path>) -> Result<Exec, Error> {
-        let code = path.map(source::load).transpose()?;
+    /// The code at `path`, with what it imports from its project. `has_build_command` asks the host.
+    fn code(&self, path: &Path, has_build_command: impl Fn() -> Result<bool, Error>) -> Result<Code, Error> {
+        let kind = self.kind.as_deref().or(source::expected_kind(path));
+        let Some(kind) = kind.filter(|_| path.exists() && self.docker.is_none() && !self.native) else {
+            return source::load(path);
+        };
+        let source = FunctionSource { path, kind, main: self.main.as_deref(), entry: None, base: Path::new(".") };
+        let mut resolver = Resolver::default();
+        let mut resolution = project::resolve(&mut resolver, source, false)?;
+        // A build command expects the folder at the top, and may write what the code imports.
+        if (resolution.upload.is_some() || !resolution.warnings.is_empty()) && has_build_command()? {
+            resolution = project::resolve(&mut resolver, source, true)?;
+        }
+        let Resolution { upload, mut warnings, .. } = resolution;
+        let code = match upload {
+            Some(upload) => project::pack(project::own_files(path, Some(&upload))?, upload, &mut warnings),
+            None => source::load(path),
+        };
+        warnings.iter().for_each(|warning| output::warning(output::clean(warning)));
+        code
+    }
+
+    fn exec(&self, path: Option<&Path>, target: &Target, write: Write, annotations: &Values) -> Result<Exec, Error> {
+        let is_stored =
+            || Ok(target.find()?.is_some_and(|stored| stored.annotations.iter().any(|it| it.key == BUILD_ANNOTATION)));
+        let has_build_command = || match write {
+            _ if annotations.contains_key(BUILD_ANNOTATION) => Ok(true),
+            Write::Update => is_stored(),
+            Write::Create => Ok(false),
+        };
+        let code = path.map(|path| self.code(path, has_build_command)).transpose()?;
         for target in code.iter().flat_map(|code| &code.outside) {
             output::warning(format_args!("the archive includes '{}', which a link points to", target.display()));
         }

@@ -110,6 +110,13 @@ impl Activation {
         self.annotations.iter().find(|annotation| annotation.key == key).map(|annotation| &annotation.value)
     }
 
+    /// Whether it is the record of a request that an app has answered itself.
+    #[doc(hidden)]
+    pub fn is_response_of_app(&self) -> bool {
+        let has_answered = self.response.success || self.response.status == "application error";
+        has_answered && self.annotation(protocol::call_stats::APP_REQUEST).is_some()
+    }
+
     /// Why it has failed, if the host knows more than its result says.
     pub(crate) fn error_cause(&self) -> Option<&str> {
         self.annotation(protocol::error_cause::ANNOTATION)?.as_str()

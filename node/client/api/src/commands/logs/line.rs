@@ -10,6 +10,8 @@ const NOTE_STREAM: &str = "whisp";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
     Text,
+    /// Text for a person even without a terminal, so it does not repeat an exception.
+    Development,
     /// Only what the action or app wrote.
     Stripped,
     Json,
@@ -98,7 +100,7 @@ impl Line {
                 Ok(())
             }
             Format::Stripped => output::line(&text),
-            Format::Text => {
+            Format::Text | Format::Development => {
                 let origin = self.activation_id.as_deref().or(self.node.as_deref()).unwrap_or_default();
                 let process = self.process.as_ref().map_or_else(String::new, |process| format!("[{process}]"));
                 let prefix = format!("{} {}{process} {origin} |", self.local_time(), self.name);

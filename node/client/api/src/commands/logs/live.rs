@@ -69,7 +69,7 @@ pub struct LiveLogs {
 impl LiveLogs {
     /// Prints what apps write from now on, as text.
     pub fn from_now() -> Self {
-        Self::new(Selection::default(), Start::Since(crate::commands::activation::time::ago(0)), Format::Text)
+        Self::new(Selection::default(), Start::Since(crate::commands::activation::time::ago(0)), Format::Development)
     }
 
     /// Leaves out the lines and records of the apps' process `name`.
@@ -143,7 +143,7 @@ impl LiveLogs {
         let previous = self.heading.take();
         let Some(id) = line.activation_id.as_ref().filter(|_| !line.is_note()) else { return line.print(self.format) };
         self.remember(id, &line.text);
-        if self.format != Format::Text {
+        if !matches!(self.format, Format::Text | Format::Development) {
             return line.print(self.format);
         }
         if previous.as_ref() != Some(id) {

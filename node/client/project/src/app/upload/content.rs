@@ -16,7 +16,7 @@ const PAGE_EXTENSIONS: &[&str] = &[
     "astro", "map",
 ];
 
-patterns! {
+whisp_client::patterns! {
     PROJECT_KEY = r#"(?m)(?:^|[{,])\s*["']?(?:project|packages|apps)["']?\s*:"#;
     PROJECT_WITH_VALUES = r"(?ms)^(?:project|packages|apps):.*^\s+(?:inputs|env):";
     PRIVATE_KEY = r"PRIVATE KEY(?: BLOCK)?-----(?:\s|\\[rn])+(?:[A-Za-z0-9+/]{40}|[A-Za-z-]+: )";

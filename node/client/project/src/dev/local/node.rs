@@ -67,6 +67,8 @@ struct LogLine {
     is_problem: bool,
     text: String,
     is_ready: bool,
+    /// Set if it reports a visitor's request.
+    request: Option<String>,
 }
 
 /// A command that runs this program. It has none of the user's `WHISP_` variables, which could point it to a real
@@ -142,7 +144,7 @@ impl Node {
         Ok(Access { host, key, dashboard })
     }
 
-    /// Prints the problems that the node has logged. Fails if it has exited.
+    /// Prints the requests and problems that the node has logged. Fails if it has exited.
     pub fn check(&mut self) -> Result<(), Error> {
         // In this order, the log is complete if the node has exited.
         let exited = self.supervisor.try_wait().unwrap_or(None);
@@ -152,7 +154,9 @@ impl Node {
                 Ok(fields) => {
                     let line = LogLine::from_json(fields);
                     // Warnings at startup are about running untrusted code in production, such as a missing cgroup.
-                    if self.verbose || (line.is_problem && self.is_ready && !self.is_stopping()) {
+                    if let Some(request) = &line.request {
+                        output::line(&output::clean(request))?;
+                    } else if self.verbose || (line.is_problem && self.is_ready && !self.is_stopping()) {
                         output::stderr_line(&output::clean(&line.text));
                     }
                     self.is_ready |= line.is_ready;
@@ -206,9 +210,12 @@ impl LogLine {
     fn from_json(mut line: Map<String, Value>) -> Self {
         let plain = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let mut take = |name: &str| line.remove(name).as_ref().map(plain).unwrap_or_default();
-        let [level, message, _, _] = ["level", "message", "timestamp", "target"].map(&mut take);
+        let [level, message, _, target] = ["level", "message", "timestamp", "target"].map(&mut take);
         let fields: String = line.iter().map(|(name, value)| format!(" {name}={}", plain(value))).collect();
+        let field = |name: &str| line.get(name).map(plain).unwrap_or_default();
+        let request = || format!("{} {} {} in {}ms", field("method"), field("path"), field("status"), field("ms"));
         Self {
+            request: (target == "node::requests").then(request),
             is_problem: level == "WARN" || level == "ERROR",
             is_ready: message == "ready",
             text: format!("node {}: {message}{fields}", level.to_lowercase()),

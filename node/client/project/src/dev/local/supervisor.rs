@@ -18,6 +18,8 @@ use crate::{
     dev::{ReadState, signals},
 };
 
+/// The node's default, and a line for each request.
+const LOG_FILTER: &str = "info,openraft=error,actix_server=warn,actix_http::h1=off,node::requests=debug";
 /// How long the node may take to stop before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const RUNNING_POLL: Duration = Duration::from_millis(100);
@@ -88,7 +90,7 @@ fn stop_requests() -> io::Result<Receiver<()>> {
 fn start_node(scratch: &Scratch) -> io::Result<Command> {
     let mut command = whisp()?;
     command.args(["start", "--config"]).arg(scratch.config()).arg("--data-dir").arg(scratch.data_dir());
-    command.stdout(Stdio::null());
+    command.env("WHISP_LOG", LOG_FILTER).stdout(Stdio::null());
     // SAFETY: the closure makes one system call, which is allowed between fork and exec.
     unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
     Ok(command)

@@ -80,6 +80,10 @@ impl Target for LocalTarget<'_> {
         {
             return Ok(());
         }
+        // The node's line for the request says all that the record of an app's own response would.
+        if activation.is_response_of_app() {
+            return Ok(());
+        }
         live.print(activation)?;
         let mut texts = activation.logs.iter().map(String::as_str).chain([result]);
         if !activation.response.success && texts.any(lacks_stock_library) {

@@ -1,5 +1,7 @@
 import { state } from '@whisp/state';
 
+import { displayName } from '../lib/names.js';
+
 /** The inputs from manifest.yaml and the caller's arguments. */
 interface Params {
   salutation: string;
@@ -7,7 +9,8 @@ interface Params {
 }
 
 /** Over HTTP, `body` becomes the response. */
-export async function main({ salutation, name = 'world' }: Params) {
+export async function main({ salutation, name: given }: Params) {
+  const name = displayName(given);
   console.log(`greeting ${name}`);
   const visits = await state.increment('visits');
   return { body: { greeting: `${salutation}, ${name}!`, visits } };

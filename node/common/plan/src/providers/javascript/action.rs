@@ -8,14 +8,14 @@ use super::{
     COMPILED_EXTENSIONS, JavaScript, LANGUAGE,
     install::{self, Installation},
     manager::InstallScope,
-    node_version,
+    members, node_version,
     project::{Package, Project, pairs},
     scripts,
     steps::{self, TOOLS_DIR},
     typescript::CompiledEntry,
 };
 use crate::{
-    BuildNeed, BuildPlan, BuildStep, FileTree, PlanRefusal, PlanSettings, paths::has_extension,
+    BuildNeed, BuildPlan, BuildStep, FileTree, FunctionLayout, PlanRefusal, PlanSettings, paths::has_extension,
     provider::ActionProvider,
 };
 
@@ -37,11 +37,13 @@ impl ActionProvider for JavaScript {
                 tree.entries(".").iter().any(|file| has_extension(&file.to_lowercase(), COMPILED_EXTENSIONS));
             return if is_typescript { BuildNeed::Compilation } else { BuildNeed::Nothing };
         }
+        let installs =
+            FunctionLayout::read(tree).is_ok_and(|layout| layout.is_some_and(|it| it.installation.is_some()));
         let tree = tree.subtree(&project_dir(tree));
         let manifest = Package::read(&tree, ".").map(|package| package.manifest).unwrap_or_default();
         match compiled_entry(&tree, &manifest, settings) {
             Some(_) => BuildNeed::Compilation,
-            None if lacks_packages(&tree, &manifest) => BuildNeed::Dependencies,
+            None if installs || lacks_packages(&tree, &manifest) => BuildNeed::Dependencies,
             None => BuildNeed::Nothing,
         }
     }
@@ -53,13 +55,24 @@ impl ActionProvider for JavaScript {
         }
         let dir = project_dir(tree);
         let project = Project::read(&tree.subtree(&dir))?;
+        let layout = FunctionLayout::read(tree)?.unwrap_or_default();
+        let nested_dir = layout.installation.as_deref().filter(|dir| *dir != ".");
+        let nested = nested_dir.map(|dir| Project::read(&tree.subtree(dir))).transpose()?;
+        let installed = nested.as_ref().unwrap_or(&project);
         let mut plan = BuildPlan::action(LANGUAGE);
-        node_version::add_node(&project, settings, &mut plan)?;
-        let scope = if settings.build.is_some() { InstallScope::All } else { InstallScope::Production };
-        let installation = (!has_node_modules(&project.tree)).then(|| Installation::new(&project, scope));
+        node_version::add_node(installed, settings, &mut plan)?;
+        let needs_all = settings.build.is_some() || !layout.development_packages.is_empty();
+        let scope = if needs_all { InstallScope::All } else { InstallScope::Production };
+        let mut installation = (!has_node_modules(&installed.tree)).then(|| Installation::new(installed, scope));
+        let kept = BTreeSet::from_iter(layout.development_packages);
         if let Some(installation) = &installation {
             installation
-                .add_to(&mut plan, &scripts::calls(&project, ".", settings.build.as_deref().unwrap_or_default()))?;
+                .add_to(&mut plan, &scripts::calls(installed, ".", settings.build.as_deref().unwrap_or_default()))?;
+        }
+        // The other steps run at the top.
+        if let Some(nested_dir) = nested_dir {
+            installation.take().inspect(|installation| installation.add_pruning(&kept, &mut plan));
+            steps::move_into(nested_dir, &mut plan);
         }
         if let Some(command) = &settings.build {
             plan.path.push("node_modules/.bin".to_owned());
@@ -69,7 +82,7 @@ impl ActionProvider for JavaScript {
             entry.add_to(&project, &mut plan);
         }
         if let Some(installation) = &installation {
-            installation.add_pruning(&BTreeSet::new(), &mut plan);
+            installation.add_pruning(&kept, &mut plan);
         }
         if !plan.build.is_empty() || !plan.path.is_empty() {
             let unused = [install::caches(&project), vec![TOOLS_DIR.to_owned()]].concat();
@@ -86,9 +99,11 @@ impl ActionProvider for JavaScript {
 
     /// It installs as OpenWhisk's runtime does: with npm, which tolerates an outdated lockfile.
     fn missing_at_start(&self, tree: &FileTree, _settings: &PlanSettings) -> Option<BuildPlan> {
-        let dir = project_dir(tree);
+        let dir = FunctionLayout::installation_in(tree).unwrap_or_else(|| project_dir(tree));
         let tree = tree.subtree(&dir);
-        if !lacks_packages(&tree, &Package::read(&tree, ".").ok()?.manifest) {
+        let manifest = Package::read(&tree, ".").ok()?.manifest;
+        let fetches_member = || Project::read(&tree).is_ok_and(|project| members::check_links(&project, true).is_err());
+        if !lacks_packages(&tree, &manifest) || !manifest["workspaces"].is_null() && fetches_member() {
             return None;
         }
         // An invocation is waiting.
@@ -111,13 +126,21 @@ fn main(settings: &PlanSettings) -> &str {
     settings.main.as_deref().filter(|main| !main.is_empty()).unwrap_or("main")
 }
 
+/// The modules in which a launcher looks for `main`, best first.
+pub(super) fn entry_modules<'a>(manifest: &'a Value, main: &'a str) -> Vec<&'a str> {
+    match main.split_once('.') {
+        Some((module, _)) => vec![module],
+        None => manifest["main"].as_str().into_iter().chain(["index", "src/index"]).collect(),
+    }
+}
+
 fn compiled_entry(tree: &FileTree, manifest: &Value, settings: &PlanSettings) -> Option<CompiledEntry> {
+    let modules = entry_modules(manifest, main(settings));
     let mut parts = main(settings).split('.');
     let first = parts.next()?;
     if let Some(export) = parts.next() {
-        return CompiledEntry::find(tree, &[first], export);
+        return CompiledEntry::find(tree, &modules, export);
     }
-    let modules: Vec<&str> = manifest["main"].as_str().into_iter().chain(["index", "src/index"]).collect();
     let mut entry = CompiledEntry::find(tree, &modules, first)?;
     entry.options =
         if settings.is_single_file && first != "default" { &["--set-main", "--unexported"] } else { &["--set-main"] };

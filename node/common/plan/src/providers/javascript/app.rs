@@ -18,7 +18,7 @@ use super::{
     typescript::{self, CompiledEntry},
 };
 use crate::{
-    BuildPlan, BuildStep, PlanRefusal, PlanSettings, VersionRange,
+    BuildPlan, BuildStep, FunctionLayout, PlanRefusal, PlanSettings, VersionRange,
     frameworks::javascript::NEST_SERVER,
     paths::{join, parent, resolve},
     shell::quote_path,
@@ -127,7 +127,10 @@ impl AppPlanner<'_> {
         let Self { project, settings, candidate, .. } = self;
         let build = settings.build_or(self.own_build(plan));
         let build_calls = scripts::calls(project, ".", build.as_deref().unwrap_or_default());
-        let runtime = runtime_packages::find(project, &self.runtime_calls, candidate.compiled_server.as_slice());
+        let mut runtime = runtime_packages::find(project, &self.runtime_calls, candidate.compiled_server.as_slice());
+        if let (RuntimePackages::Imported(names), Some(layout)) = (&mut runtime, FunctionLayout::read(&project.tree)?) {
+            names.extend(layout.development_packages);
+        }
         let needs_all = build.is_some() || !matches!(&runtime, RuntimePackages::Imported(names) if names.is_empty());
         let mut installation =
             Installation::new(project, if needs_all { InstallScope::All } else { InstallScope::Production });

@@ -10,7 +10,7 @@ use protocol::toolchain::Tool;
 use super::{
     lockfile::{LockState, Lockfile},
     manager::{InstallScope, ManagerKind, YARN_SETTINGS},
-    node_version,
+    members, node_version,
     project::{PNPM_WORKSPACE, Package, Project, npmrc_enables, pairs},
     scripts::{self, ProgramCall},
     steps::{self, RegistryTool, launcher, owned},
@@ -25,7 +25,7 @@ use crate::{
 const HOOKS: [&str; 6] = ["pnpm:devPreinstall", "preinstall", "install", "postinstall", "prepublish", "prepare"];
 /// These hooks must run during the installation.
 const EARLY_HOOKS: &[&str] = HOOKS.split_at(3).0;
-const SETTINGS: [&str; 8] = [
+pub(super) const SETTINGS: [&str; 8] = [
     ".npmrc",
     ".yarnrc",
     YARN_SETTINGS,
@@ -118,6 +118,7 @@ impl<'a> Installation<'a> {
         if !installs {
             return Ok(());
         }
+        plan.warnings.extend(members::check_links(self.project, plan.app.is_none())?);
         if let Some(Lockfile { file, state: LockState::Invalid(cause), .. }) = &manager.lockfile {
             refuse!("{file} is not valid JSON: {cause}; run `npm install` to repair it");
         }

@@ -13,7 +13,7 @@ pub(super) const MANAGERS: [&str; 4] = ["npm", "pnpm", "yarn", "bun"];
 pub(super) const YARN_SETTINGS: &str = ".yarnrc.yml";
 
 /// In order of precedence.
-const LOCKFILES: [(&str, &str); 6] = [
+pub(super) const LOCKFILES: [(&str, &str); 6] = [
     ("npm", "npm-shrinkwrap.json"),
     ("npm", "package-lock.json"),
     ("pnpm", "pnpm-lock.yaml"),

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{BuildPlan, IfUnmet, PlanRefusal, PlanSettings, ToolchainNeed, VersionRange, frameworks, version_files};
 
+pub(super) const NODE_FILES: [&str; 2] = [".nvmrc", ".node-version"];
 /// The names of the releases with long-term support, from version 4 in steps of two.
 const LTS_NAMES: [&str; 12] = [
     "argon", "boron", "carbon", "dubnium", "erbium", "fermium", "gallium", "hydrogen", "iron", "jod", "krypton",
@@ -71,7 +72,7 @@ impl Requirement {
 }
 
 pub(super) fn add_node(project: &Project, settings: &PlanSettings, plan: &mut BuildPlan) -> Result<(), PlanRefusal> {
-    let mut declared = declarations(project, Tool::NodeJs, "node", &[".nvmrc", ".node-version"], &mut plan.warnings)?;
+    let mut declared = declarations(project, Tool::NodeJs, "node", &NODE_FILES, &mut plan.warnings)?;
     let kind = settings.kind_version().and_then(VersionRange::prefix);
     let is_fixed = kind.is_some() || plan.app.is_none();
     let oldest =

@@ -48,10 +48,7 @@ impl Project {
     pub fn read(tree: &FileTree) -> Result<Self, PlanRefusal> {
         let root = Package::read(tree, ".")?;
         let pnpm_workspace = tree.yaml(PNPM_WORKSPACE)?;
-        let workspaces = &root.manifest["workspaces"];
-        let patterns: Vec<&str> =
-            [&pnpm_workspace["packages"], workspaces, &workspaces["packages"]].into_iter().flat_map(strings).collect();
-        let members = in_dependency_order(read_members(tree, &patterns)?);
+        let members = in_dependency_order(members_of(tree, &root, &pnpm_workspace)?);
         let manager = PackageManager::choose(tree, &root, &members, &pnpm_workspace)?;
         Ok(Self { tree: tree.clone(), root, members, pnpm_workspace, manager })
     }
@@ -146,7 +143,10 @@ impl Package {
     }
 }
 
-fn read_members(tree: &FileTree, patterns: &[&str]) -> Result<Vec<Package>, PlanRefusal> {
+pub(super) fn members_of(tree: &FileTree, root: &Package, pnpm_workspace: &Value) -> Result<Vec<Package>, PlanRefusal> {
+    let workspaces = &root.manifest["workspaces"];
+    let patterns: Vec<&str> =
+        [&pnpm_workspace["packages"], workspaces, &workspaces["packages"]].into_iter().flat_map(strings).collect();
     if patterns.is_empty() {
         return Ok(Vec::new());
     }

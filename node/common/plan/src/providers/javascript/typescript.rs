@@ -6,7 +6,7 @@ use super::{
     source::{candidates, stem},
     steps::{RegistryTool, launcher},
 };
-use crate::{BuildPlan, BuildStep, FileTree, paths::has_extension, shell::quote_path};
+use crate::{BuildPlan, BuildStep, FileTree, FunctionLayout, paths::has_extension, shell::quote_path};
 
 const ESBUILD_VERSION: &str = "0.28.2";
 
@@ -35,26 +35,46 @@ impl CompiledEntry {
 
     /// Appends the compilation, which follows the project's own steps.
     pub fn add_to(&self, project: &Project, plan: &mut BuildPlan) {
-        let reason = format!("Node.js cannot load {}", self.file);
+        let layout = FunctionLayout::read(&project.tree).ok().flatten();
+        let file = layout.as_ref().map_or(&self.file, |layout| &layout.entry);
+        let reason = format!("Node.js cannot load {file}");
         let esbuild = esbuild();
         let esbuild_dir = esbuild.package_dir();
         let install = esbuild.install_command(&project.tree);
-        let format = if is_module(&project.root, &self.file) { "esm" } else { "cjs,esm" };
+        let is_module = layout.as_ref().map_or_else(|| is_module(&project.root, file), |layout| layout.is_module);
+        let format = if is_module { "esm" } else { "cjs,esm" };
         let mut arguments =
-            vec![self.file.as_str(), "--export", &self.export, "--formats", format, "--esbuild", &esbuild_dir];
+            vec![file.as_str(), "--export", &self.export, "--formats", format, "--esbuild", &esbuild_dir];
+        if let Some(layout) = &layout {
+            arguments.extend(["--loader", stem(&self.file)]);
+            match &layout.folder {
+                Some(folder) => arguments.extend(["--directory", folder]),
+                None if is_declarable(&self.export) => arguments.push("--unexported"),
+                None => {}
+            }
+        }
         arguments.extend(self.options);
         arguments.extend(self.shown_name.iter().flat_map(|name| ["--shown-as", name.as_str()]));
         let may_be_built = !plan.build.is_empty() && !self.preferred.is_empty();
         if may_be_built {
             arguments.extend(self.preferred.iter().flat_map(|file| ["--unless", file]));
         }
-        if may_be_built || project.root.uses("esbuild") || project.tree.is_dir("node_modules/esbuild") {
+        // An upload with a layout gets no `devDependencies` that it does not import.
+        if may_be_built
+            || layout.is_none() && project.root.uses("esbuild")
+            || project.tree.is_dir("node_modules/esbuild")
+        {
             arguments.extend(["--install", &install]);
         } else {
             esbuild.add_to(plan, &project.tree, &reason);
         }
         plan.build.push(BuildStep::run(launcher("build-typescript.js", arguments), reason));
     }
+}
+
+/// Whether a file can declare a function of this name without exporting it.
+pub(super) fn is_declarable(name: &str) -> bool {
+    pattern!(r"^[\w$&&\D][\w$]*$").is_match(name) && !matches!(name, "default" | "delete")
 }
 
 pub(super) fn esbuild() -> RegistryTool {

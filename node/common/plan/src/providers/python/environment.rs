@@ -32,7 +32,7 @@ pub(super) fn fill(project: &Project<'_>, dependencies: &Dependencies, settings:
         let step = BuildStep::run(installer(&format!("missing {}", quote_all(&added))), "the app needs them to start");
         if local.is_empty() { cached.push(step) } else { local.push(step) }
     }
-    if !dependencies.installs_project && !is_bundled {
+    if !dependencies.installs_project && !is_bundled && !project.is_partial() {
         local.extend(pyproject::project_step(project));
     }
     let installs_packages = !cached.is_empty() || !local.is_empty();

@@ -9,7 +9,7 @@ use super::{
     steps::LEGACY_PACKAGES,
 };
 use crate::{
-    BuildPlan, FileTree, PlanRefusal,
+    BuildPlan, FileTree, FunctionLayout, PlanRefusal,
     paths::{file_name, has_extension, join, parent},
     shell,
 };
@@ -56,9 +56,19 @@ impl<'a> Project<'a> {
         Self::unread_action(tree).with_pyproject()
     }
 
-    /// Finds the action's directory as its launcher does, and parses nothing.
+    pub fn in_directory(tree: &'a FileTree, dir: &str) -> Result<Self, PlanRefusal> {
+        Self::unread(tree, dir).with_pyproject()
+    }
+
+    /// Whether the upload has only the files that a function imports, so that its own packages cannot be built.
+    pub fn is_partial(&self) -> bool {
+        self.is_action && self.tree.has(FunctionLayout::FILE)
+    }
+
+    /// Finds the action's directory as its launcher does, and parses no manifest.
     pub fn unread_action(tree: &'a FileTree) -> Self {
-        let wrapper = tree.only_directory().filter(|_| !tree.has_any(&ACTION_FILES));
+        let wrapper = FunctionLayout::installation_in(tree)
+            .or_else(|| tree.only_directory().filter(|_| !tree.has_any(&ACTION_FILES)));
         Self { is_action: true, ..Self::unread(tree, wrapper.as_deref().unwrap_or(".")) }
     }
 

@@ -30,7 +30,9 @@ pub(super) fn locked(project: &Project<'_>, lockfile: &Lockfile) -> Result<Depen
         }
     }
 
-    let selection = selection(project, is_whole_workspace(project, lockfile));
+    let selection = selection(project, is_whole_workspace(project, lockfile) || project.is_partial());
+    let members: Vec<&str> =
+        strings(&lockfile.document["manifest"]["members"]).filter(|_| project.is_partial()).collect();
     let step = |omitted: &[&str], reason: String| {
         let omitted = omitted.iter().copied().chain(project.pyproject["project"]["name"].as_str());
         let command = |operation: &str, option: &str| {
@@ -41,8 +43,8 @@ pub(super) fn locked(project: &Project<'_>, lockfile: &Lockfile) -> Result<Depen
         // The other index may be a mirror that only the author reaches, so the node's own comes first.
         BuildStep::run_in(&project.dir, if has_other_index { or_else(&export, &sync) } else { export }, reason)
     };
-    let local =
-        (!local_packages.is_empty()).then(|| step(&[], format!("{} has packages in the folder", lockfile.path)));
+    let has_local = local_packages.iter().any(|name| !members.contains(name));
+    let local = has_local.then(|| step(&members, format!("{} has packages in the folder", lockfile.path)));
     Ok(Dependencies {
         inputs,
         cached: vec![step(&local_packages, format!("{} locks the packages", lockfile.path))],
@@ -62,6 +64,9 @@ pub(super) fn has_own_resolution(project: &Project<'_>) -> bool {
 
 /// The command that resolves and installs a project without a lockfile.
 pub(super) fn unlocked_command(project: &Project<'_>) -> String {
+    if project.is_partial() {
+        return installer(&format!("uv-sync {} --no-install-workspace", selection(project, true)));
+    }
     let is_only_workspace = project.pyproject["project"].is_null();
     let own = if is_only_workspace { "" } else { "--no-install-project" };
     installer(&format!("uv-sync {} {own}", selection(project, is_only_workspace)))

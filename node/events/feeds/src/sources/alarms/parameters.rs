@@ -15,21 +15,30 @@ const DEFAULT_DELAY_MS: u64 = MINUTE_MS / 2;
 /// Ten years.
 const MAX_MINUTES: u64 = 5_256_000;
 
-pub(super) fn create(request: &Request<'_>) -> Result<Timing, Invalid> {
+/// With the timing that it `replaces`, an interval keeps its rhythm, the start may have passed, and so may another date that
+/// is unchanged.
+pub(super) fn create(request: &Request<'_>, replaces: Option<&Timing>) -> Result<Timing, Invalid> {
+    let unchanged =
+        |value: &Value, date: Option<&Date>| Date::parse(value).filter(|new| date.is_some_and(|it| it.ms == new.ms));
     let required = |name, feed| {
         given(request, name).ok_or_else(|| Invalid(format!("{feed} trigger feed is missing the {name} parameter")))
     };
     let timing = |kind| Timing { kind, start: None, stop: None, strict: false, configured_ms: request.now_ms };
     let mut timing = match request.action {
         "alarms/once" => {
-            let date = future_date(request, "date", required("date", "alarms once")?)?;
+            let value = required("date", "alarms once")?;
+            let kept = replaces.and_then(|old| {
+                if let Kind::Once { date, .. } = &old.kind { unchanged(value, Some(date)) } else { None }
+            });
+            let date = kept.map_or_else(|| future_date(request, "date", value), Ok)?;
             let delete = given(request, "deleteAfterFire").map(delete_after_fire).transpose()?;
             return Ok(timing(Kind::Once { date, delete }));
         }
         "alarms/interval" => {
             let minutes = minutes(required("minutes", "interval")?)?;
             let ms = request.now_ms + DEFAULT_DELAY_MS;
-            Timing { start: Some(Date { given: json!(ms), ms }), ..timing(Kind::Interval { minutes }) }
+            let kept = replaces.and_then(|old| old.start.clone()).filter(|start| start.ms <= ms);
+            Timing { start: kept.or(Some(Date { given: json!(ms), ms })), ..timing(Kind::Interval { minutes }) }
         }
         _ => {
             let (pattern, shorthand) = expanded(required("cron", "alarms")?);
@@ -42,7 +51,8 @@ pub(super) fn create(request: &Request<'_>) -> Result<Timing, Invalid> {
         }
     };
     if let Some(start) = given(request, "startDate") {
-        timing.start = Some(future_date(request, "startDate", start)?);
+        let passed = replaces.and_then(|_| Date::parse(start));
+        timing.start = Some(passed.map_or_else(|| future_date(request, "startDate", start), Ok)?);
     }
     if let Some(stop) = given(request, "stopDate") {
         if given(request, "maxTriggers").is_some() {
@@ -50,6 +60,10 @@ pub(super) fn create(request: &Request<'_>) -> Result<Timing, Invalid> {
                 Kind::Interval { .. } => "maxTriggers is not supported for the interval trigger feed",
                 _ => "maxTriggers is not allowed when the stopDate parameter is specified",
             }));
+        }
+        let is_after_start = |stop: &Date| timing.start.as_ref().is_none_or(|start| start.ms < stop.ms);
+        if let Some(kept) = replaces.and_then(|old| unchanged(stop, old.stop.as_ref())).filter(is_after_start) {
+            return Ok(Timing { stop: Some(kept), ..timing });
         }
         timing.stop = Some(stop_date(request, stop, timing.start.as_ref())?);
         if Ticks::of(&timing)?.after(request.now_ms).is_none() {

@@ -58,6 +58,24 @@ fn disabled(reason: &str) -> Result<u64, End> {
     Err(End::Disable(format!("Automatically disabled after {reason}")))
 }
 
+#[test]
+fn a_replacement_resets_what_it_omits_but_keeps_the_rhythm_and_accepts_dates_that_have_passed() {
+    let replace = |action: &str, feed: &Feed, mut parameters: Value| {
+        parameters["replace"] = true.into();
+        configure(action, Some(feed), &parameters, "2030-02-01")
+    };
+    let daily = create("interval", json!({ "minutes": 1440, "trigger_payload": { "a": 1 }, "stopDate": "2031-01-01" }));
+    let replaced = replace("interval", &daily, json!({ "minutes": 1440 })).unwrap();
+    assert_eq!(Alarms.next(&replaced, ms("2032-01-01")), Ok(ms("2032-01-01") + MINUTE_MS / 2));
+    assert_eq!(read(&replaced)["payload"], json!({ "payload": "" }));
+
+    let dates = json!({ "cron": "0 0 * * *", "startDate": "2030-01-02", "stopDate": "2030-01-09" });
+    assert!(replace("alarm", &create("alarm", dates.clone()), dates).is_ok());
+    let once = create("once", json!({ "date": "2030-01-02" }));
+    assert!(replace("once", &once, json!({ "date": "2030-01-02" })).is_ok());
+    assert!(replace("once", &once, json!({ "date": "2030-01-03" })).is_err_and(|it| it.contains("in the future")));
+}
+
 /// The expected times were computed with `cron` 1.8.2.
 #[test]
 fn patterns_mean_what_they_mean_in_openwhisk() {

@@ -15,6 +15,7 @@ use super::{StartError, launch, modules};
 const JOB_SCRIPTS: &[(&str, &str)] = &[
     ("build-hide-hooks.js", include_str!("../../../../../launchers/build-hide-hooks.js")),
     ("build-compile.js", include_str!("../../../../../launchers/build-compile.js")),
+    ("build-packages.js", include_str!("../../../../../launchers/build-packages.js")),
     ("build-prune.js", include_str!("../../../../../launchers/build-prune.js")),
     ("build-typescript.js", include_str!("../../../../../launchers/build-typescript.js")),
     ("django_build.py", include_str!("../../../../../launchers/django_build.py")),

@@ -42,6 +42,7 @@ pub(super) const FILES: &[(&str, &str)] = &[
     ("lambda-event.js", include_str!("../../../../../launchers/lambda-event.js")),
     ("whisp_app.py", include_str!("../../../../../launchers/whisp_app.py")),
     ("whisp_asgi.py", include_str!("../../../../../launchers/whisp_asgi.py")),
+    ("whisp_background.py", include_str!("../../../../../launchers/whisp_background.py")),
     ("whisp_wsgi.py", include_str!("../../../../../launchers/whisp_wsgi.py")),
     ("whisp_http.py", include_str!("../../../../../launchers/whisp_http.py")),
     ("whisp_lambda.py", include_str!("../../../../../launchers/whisp_lambda.py")),

@@ -12,6 +12,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use whisp_plan::stock::{NODE_PACKAGES, PYTHON_IMPORTS};
 
 use crate::backend::interpreters::{Found, Language};
 
@@ -27,8 +28,7 @@ const PYTHON_PINS: [(&str, &str); 2] = [
     ("optional.txt", include_str!("../../../../libraries/python/optional.txt")),
 ];
 
-/// The packages that OpenWhisk's images install by name. Their dependencies are installed too.
-const NODE_PACKAGES: [&str; 5] = ["express", "openwhisk", "redis", "serialize-error", "uuid"];
+/// The packages that OpenWhisk's image installs by name. Their dependencies are installed too.
 const PYTHON_PACKAGES: [&str; 13] = [
     "beautifulsoup4",
     "httplib2",
@@ -44,10 +44,6 @@ const PYTHON_PACKAGES: [&str; 13] = [
     "twisted",
     "virtualenv",
 ];
-/// Import names of [`PYTHON_PACKAGES`], and of the dependencies that actions commonly import themselves.
-const PYTHON_IMPORTS: &str = "bs4,httplib2,kafka,lxml,netifaces,dateutil,requests,scrapy,setuptools,simplejson,six,\
-                              twisted,virtualenv,attr,attrs,certifi,cffi,cryptography,idna,jmespath,OpenSSL,packaging,\
-                              parsel,pkg_resources,pyparsing,typing_extensions,urllib3";
 
 /// The stock libraries of one kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -1,13 +1,20 @@
 //! Removes literal credentials from the configuration of package managers. It edits the text instead of parsing it, so
 //! that tokens in comments and in malformed files are removed too, and all other lines arrive as they were written.
 
-use std::sync::LazyLock;
+use std::{path::Path, sync::LazyLock};
 
 use regex::{Captures, Regex};
+use whisp_plan::paths::file_name;
 
-use super::file_name;
+use crate::{Error, text};
 
-patterns! {
+const MAX_FILE_BYTES: u64 = 32 << 20;
+/// What to do about a token that is left out.
+pub const NEXT_STEP: &str = "refer to a variable there, such as ${TOKEN}, and pass it with --build-secret";
+/// Begins the warning that names the files.
+pub const LEFT_OUT: &str = "registry tokens stay on this machine, and are left out of";
+
+crate::patterns! {
     REFERENCE = r"(?:^|:)(?:\$\{[\w.]+(?:\?|:?-)?\}|\$[A-Za-z_]\w*)$";
     DEFAULT_VALUE = r"(\$\{\w+:?-)[^}]+\}";
     URL = r#"(https?://)([^/\s"'<>]+)@"#;
@@ -21,7 +28,7 @@ patterns! {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RegistryFile {
+pub enum RegistryFile {
     Ini,
     /// YAML or TOML.
     Structured,
@@ -49,7 +56,21 @@ impl RegistryFile {
         })
     }
 
-    pub fn without_tokens(self, text: &str) -> String {
+    /// The text of the file at `path` without its tokens, and whether it had any.
+    ///
+    /// # Errors
+    /// If it is unreadable or too large.
+    pub fn read_cleaned(self, path: &Path) -> Result<(String, bool), Error> {
+        let bytes = text::read_bytes(path, MAX_FILE_BYTES)?;
+        let lossy = || String::from_utf8_lossy(&bytes).into_owned();
+        // UTF-16 without a byte order mark would hide a token between NULs.
+        let text = text::decode(bytes.clone()).unwrap_or_else(lossy).replace('\0', "");
+        let cleaned = self.without_tokens(&text);
+        let had_tokens = cleaned != text;
+        Ok((cleaned, had_tokens))
+    }
+
+    fn without_tokens(self, text: &str) -> String {
         match self {
             Self::Ini => without_url_credentials(&INI_SETTING.replace_all(text, ini_setting)),
             Self::Structured => without_url_credentials(&SETTING.replace_all(text, structured_setting)),
@@ -64,7 +85,7 @@ impl RegistryFile {
     }
 }
 
-pub(super) fn has_url_password(text: &str) -> bool {
+pub fn has_url_password(text: &str) -> bool {
     URL.captures_iter(text).any(|found| found[2].contains(':') && is_literal(&found[2]))
 }
 

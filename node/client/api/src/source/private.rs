@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
-use whisp_client::text;
+use whisp_plan::paths::file_name;
 
-use super::file_name;
-use crate::init::SCHEMA_FILE;
+use crate::text;
 
+/// The project's copy of the manifest's schema, which the first line of each template's manifest names.
+pub const SCHEMA_FILE: &str = ".manifest.schema.json";
 const CREDENTIALS: &[&str] = &[
     ".aws",
     ".azure",
@@ -92,30 +93,35 @@ const TOOL_STATE: &[&str] = &[
 const MAX_KEY_BYTES: u64 = 64 << 10;
 
 /// Whether `path` holds version control data, or what the host installs or compiles for itself.
-pub(super) fn is_never_uploaded(path: &Path) -> bool {
+pub fn is_never_uploaded(path: &Path) -> bool {
     let names = ["node_modules", "__pycache__", ".git", ".hg", ".jj", ".svn"];
     names.iter().any(|name| path.ends_with(name)) || path.join("pyvenv.cfg").is_file()
 }
 
+/// Whether `name` is a dotfile or below a dot directory.
+pub fn is_hidden(name: &str) -> bool {
+    name.split('/').any(|segment| segment.starts_with('.') && segment != ".well-known")
+}
+
 /// A cache, a local build's output or an editor's file.
-pub(super) fn is_tool_state(name: &str) -> bool {
+pub fn is_tool_state(name: &str) -> bool {
     let base = file_name(name);
     let is_temporary = base.starts_with('.') && [".swp", ".swo", "~", "_history"].iter().any(|end| base.ends_with(end));
     is_temporary || base.starts_with(".#") || base.starts_with("._") || is_listed(name, TOOL_STATE)
 }
 
 /// Such as `.env.example`, which has names without values.
-pub(super) fn is_example(name: &str) -> bool {
+pub fn is_example(name: &str) -> bool {
     ["example", "sample", "template"].iter().any(|word| file_name(name).split(['.', '-', '_']).any(|it| it == *word))
 }
 
-pub(super) fn has_variables(name: &str) -> bool {
+pub fn has_variables(name: &str) -> bool {
     let base = file_name(name).to_lowercase();
     (base.starts_with(".env") || base.starts_with(".dev.vars") || base.ends_with(".env")) && !is_example(name)
 }
 
-pub(super) fn is_secret(name: &str, path: &Path) -> bool {
-    let is_marked = super::is_hidden(name) && has_secret_word(name) && !is_example(name);
+pub fn is_secret(name: &str, path: &Path) -> bool {
+    let is_marked = is_hidden(name) && has_secret_word(name) && !is_example(name);
     is_marked
         || has_variables(name)
         || is_listed(&name.to_lowercase(), CREDENTIALS)
@@ -123,12 +129,12 @@ pub(super) fn is_secret(name: &str, path: &Path) -> bool {
 }
 
 /// Whether a `.gitignore` is more likely to list such a file because it is private than because a build writes it.
-pub(super) fn is_sensitive(name: &str) -> bool {
+pub fn is_sensitive(name: &str) -> bool {
     has_secret_word(name) || ["pem", "log", "bak", "sql", "tfstate"].contains(&extension(name).as_str())
 }
 
 /// Whether a data file that Git both tracks and ignores was probably committed by mistake, such as `secrets.json`.
-pub(super) fn is_named_like_secret(name: &str) -> bool {
+pub fn is_named_like_secret(name: &str) -> bool {
     let extension = extension(name);
     let is_data = ["", "cfg", "conf", "ini", "json", "properties", "toml", "txt", "yaml", "yml"].contains(&&*extension);
     extension == "tfstate" || is_data && has_secret_word(name) && !is_example(name)

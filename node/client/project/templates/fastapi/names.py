@@ -1,0 +1,2 @@
+def display_name(name: str) -> str:
+    return name.strip() or "world"
