@@ -308,7 +308,8 @@ mod slow {
             assert!(!response.headers().contains_key("x-whisp-wait-until"));
             assert_eq!(response.text().unwrap(), "accepted");
             // Reading the state does not wake the container.
-            wait::until(TIMEOUT, "the task to finish", || api.get(&format!("/state/{kind}")).status == 200);
+            let path = format!("//api/v1/state/containers/_/data/{kind}");
+            wait::until(TIMEOUT, "the task to finish", || api.get(&path).status == 200);
         }
         let containers = || api.get("/appstats/tasks").expect(200)["containers"].take();
         wait::until(TIMEOUT, "the app to stop", || containers() == 0);

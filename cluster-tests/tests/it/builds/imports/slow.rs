@@ -10,7 +10,7 @@ const WORKSPACE: &str = r#"pnpm-workspace.yaml: packages: ['packages/*', 'functi
     packages/shared/src/index.ts: import ms from 'ms';\nexport const day = (): number => ms('1d');\nexport { version } from 'ms/package.json';
     functions/orders/index.ts: import { day, version } from '@shop/shared'; export const main = () => ({ day: day(), version });
     functions/orders/late.js: exports.main = async () => ({ day: (await import('@shop/shared')).day() });
-    functions/site/index.ts: import { day } from '@shop/shared'; export default { fetch: () => Response.json(day()) };"#;
+    functions/site/index.ts: import { day } from '@shop/shared';\nexport default { fetch: () => Response.json(day()) };"#;
 
 #[track_caller]
 fn shell(user: &ClientCommand, script: &str) {

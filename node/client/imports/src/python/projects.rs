@@ -30,6 +30,16 @@ impl Installation {
     pub fn members(&self) -> impl Iterator<Item = PathBuf> {
         self.listed.members.values().map(|dir| paths::join(&self.top, dir))
     }
+
+    /// Whether this workspace installs for `inner`, which is below it. A list that is not a member's stands alone only if it
+    /// names packages, and no member among them.
+    fn includes(&self, inner: &Self) -> bool {
+        let (names, members) = (&inner.listed.names, &self.listed.members);
+        let is_inside_member = self.members().any(|member| inner.dir.starts_with(member));
+        self.members().any(|member| member == inner.dir)
+            || names.is_empty() && is_inside_member
+            || names.iter().any(|name| members.contains_key(name) && inner.listed.members.is_empty())
+    }
 }
 
 impl Projects {
@@ -45,7 +55,7 @@ impl Projects {
         Ok(installation)
     }
 
-    /// The workspace whose member has `dir`, or else the nearest project.
+    /// The nearest project of `dir`, or the workspace that includes it.
     pub(super) fn installation_of(&mut self, dir: &Path) -> Result<Option<Rc<Installation>>, String> {
         let mut nearest: Option<Rc<Installation>> = None;
         for above in paths::enclosing(dir) {
@@ -55,7 +65,7 @@ impl Projects {
             };
             // What is wrong with a project further up does not concern the function.
             let outer = above.join("pyproject.toml").exists().then(|| self.at(above).ok().flatten()).flatten();
-            if let Some(workspace) = outer.filter(|outer| outer.members().any(|member| member == inner.dir)) {
+            if let Some(workspace) = outer.filter(|outer| outer.includes(inner)) {
                 return Ok(Some(workspace));
             }
         }

@@ -54,3 +54,19 @@ fn a_member_of_a_workspace_is_uploaded_as_source() {
     assert_eq!(project.uploaded("functions/orders"), expected);
     assert_eq!(Resolver::default().member_outside(&project.path("functions/orders")).unwrap().name, "shared");
 }
+
+#[test]
+fn a_list_inside_a_workspace_stands_alone_only_with_packages_of_its_own() {
+    for (list, has_member) in [("", true), ("shared", true), ("idna", false)] {
+        let project = Project::new(&format!(
+            r#"pyproject.toml: [tool.uv.workspace]\nmembers = ["packages/*"]
+            packages/shared/pyproject.toml: [project]\nname = "shared"\nversion = "1"
+            packages/shared/src/shared/__init__.py:
+            packages/api/pyproject.toml: [project]\nname = "api"\nversion = "1"
+            packages/api/orders/requirements.txt: {list}
+            packages/api/orders/main.py: import shared, idna"#
+        ));
+        let uploaded = project.uploaded("packages/api/orders/main.py");
+        assert_eq!(uploaded.contains("shared/__init__.py"), has_member, "`{list}`: {uploaded}");
+    }
+}

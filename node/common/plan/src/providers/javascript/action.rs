@@ -39,12 +39,14 @@ impl ActionProvider for JavaScript {
         }
         let installs =
             FunctionLayout::read(tree).is_ok_and(|layout| layout.is_some_and(|it| it.installation.is_some()));
-        let tree = tree.subtree(&project_dir(tree));
-        let manifest = Package::read(&tree, ".").map(|package| package.manifest).unwrap_or_default();
-        match compiled_entry(&tree, &manifest, settings) {
+        let project = tree.subtree(&project_dir(tree));
+        let manifest = Package::read(&project, ".").map(|package| package.manifest).unwrap_or_default();
+        match compiled_entry(&project, &manifest, settings) {
             Some(_) => BuildNeed::Compilation,
-            None if installs || lacks_packages(&tree, &manifest) => BuildNeed::Dependencies,
-            None => BuildNeed::Nothing,
+            None if !installs && !lacks_packages(&project, &manifest) => BuildNeed::Nothing,
+            // A node would not install it at the first start either, so the build's refusal must be final.
+            None if fetches_member(&tree.subtree(&installation_dir(tree))) => BuildNeed::Compilation,
+            None => BuildNeed::Dependencies,
         }
     }
 
@@ -99,11 +101,10 @@ impl ActionProvider for JavaScript {
 
     /// It installs as OpenWhisk's runtime does: with npm, which tolerates an outdated lockfile.
     fn missing_at_start(&self, tree: &FileTree, _settings: &PlanSettings) -> Option<BuildPlan> {
-        let dir = FunctionLayout::installation_in(tree).unwrap_or_else(|| project_dir(tree));
+        let dir = installation_dir(tree);
         let tree = tree.subtree(&dir);
         let manifest = Package::read(&tree, ".").ok()?.manifest;
-        let fetches_member = || Project::read(&tree).is_ok_and(|project| members::check_links(&project, true).is_err());
-        if !lacks_packages(&tree, &manifest) || !manifest["workspaces"].is_null() && fetches_member() {
+        if !lacks_packages(&tree, &manifest) || fetches_member(&tree) {
             return None;
         }
         // An invocation is waiting.
@@ -120,6 +121,15 @@ fn project_dir(tree: &FileTree) -> String {
     // `src/index.ts` is the entry of the directory above.
     let is_project = |dir: &String| tree.subtree(dir).has_any(if dir == "src" { &TOP_FILES[..2] } else { &TOP_FILES });
     tree.only_directory().filter(|dir| !tree.has_any(&TOP_FILES) && is_project(dir)).unwrap_or_else(|| ".".to_owned())
+}
+
+fn installation_dir(tree: &FileTree) -> String {
+    FunctionLayout::installation_in(tree).unwrap_or_else(|| project_dir(tree))
+}
+
+/// Whether `tree` is a workspace whose installation would take one of its members from a registry.
+fn fetches_member(tree: &FileTree) -> bool {
+    Project::read(tree).is_ok_and(|project| members::check_links(&project, true).is_err())
 }
 
 fn main(settings: &PlanSettings) -> &str {

@@ -128,7 +128,9 @@ impl<'a> Installation<'a> {
                 local.specifier
             ));
         }
+        // The client adds the members that a fetch app imports, once this plan has shown it to be one.
         if self.project.members.is_empty()
+            && plan.form() != Some(protocol::app::Form::Fetch)
             && let Some((name, _)) = self.project.root.dependencies().find(|(_, range)| range.starts_with("workspace:"))
             && manager.lockfile.is_none()
         {
