@@ -42,7 +42,7 @@ def obstacle(opened_files: Callable[[], dict[int, str]]) -> str | None:
         return f"the resource tracker of multiprocessing has not started within {TRACKER_TIMEOUT} s"
     targets = [target for descriptor, target in opened_files().items() if descriptor != tracker.pipe]
     if any(mapping.is_shared_buffer() for mapping in native.mappings()):
-        return "its top level has left a shared `mmap`; give it `flags=mmap.MAP_PRIVATE`, or create it in the first call"
+        return "its top level has left a shared `mmap`; use `flags=mmap.MAP_PRIVATE`, or create it in the first call"
     if "anon_inode:[eventpoll]" in targets:
         return "its top level has left an event loop open; close that loop, or create it in the first call"
     if any(target.startswith(CHANNELS) for target in targets):

@@ -1,4 +1,4 @@
-"""An ASGI app that works on after its response, for longer than its container may be idle, and then says so in the state."""
+"""An ASGI app that works on after its response, for longer than its container may be idle, and then sets a state."""
 
 import asyncio
 import time
@@ -12,7 +12,7 @@ SECONDS = 5
 
 async def work(kind):
     if kind == "blocking":
-        time.sleep(SECONDS)  # noqa: ASYNC251
+        time.sleep(SECONDS)
     else:
         await asyncio.sleep(SECONDS)
     state.put(kind, "done")
