@@ -26,6 +26,14 @@ fn add_receiver(api: &Api) -> NotificationReceiver {
     receiver
 }
 
+/// A step that fails with `message`. In a sequence, an echo would not do, because its argument `error` is masked as an input.
+fn put_failing_step(api: &Api, name: &str, message: &str) {
+    let script = json!({ "run": { "then": { "answer": { "status": 200, "body": { "error": message } } } } });
+    let exec = json!({ "kind": "nodejs:20", "code": script.to_string() });
+    let parameters = json!([{ "key": "key", "value": "a-bound-key" }]);
+    api.put(&format!("/actions/{name}"), &json!({ "exec": exec, "parameters": parameters })).expect(200);
+}
+
 fn wait_for_refusal(api: &Api) {
     wait::until(TIMEOUT, "a refused delivery", || api.get("/notifications").json()[0]["error"].is_string());
 }
@@ -74,11 +82,13 @@ fn final_failures_arrive_once_without_secrets_and_a_failing_handler_causes_no_lo
     put_failing(&api, HANDLER, Value::Null);
     api.put("/secrets/DB", &json!({ "value": "hunter2" })).expect(200);
     put(&api, "charge", json!({ "max": 1, "backoff": "10ms" }), json!({ "key": "a-bound-key" }));
-    api.put_sequence("nightly", &["charge"]);
+    put_failing_step(&api, "bill", "hunter2 and a-bound-key were declined");
+    api.put_sequence("nightly", &["bill"]);
 
     let failure = json!({ "error": "hunter2 and a-bound-key were declined" });
     api.invoke("charge", &failure).expect(502);
-    let calls = ["charge", "charge", "charge", "nightly"].map(|name| api.fire(name, &failure));
+    let input_of = |name| if name == "nightly" { json!({}) } else { failure.clone() };
+    let calls = ["charge", "charge", "charge", "nightly"].map(|name| api.fire(name, &input_of(name)));
     assert_eq!(calls.map(|id| attempts(&api, &id).len()), [2, 2, 2, 1]);
     for name in ["charge", "nightly"] {
         assert_eq!(receiver.wait_for(&format!("failing work {name}"))["message"], "*** and *** were declined");
@@ -120,7 +130,8 @@ fn values_that_change_between_a_failure_and_its_notice_stay_masked() {
     for name in ["deleted", "updated"] {
         put(&api, name, Value::Null, json!({ "key": "a-bound-key" }));
     }
-    api.put_sequence("sequence", &["deleted"]);
+    put_failing_step(&api, "step", "a-bound-key was declined for an-argument");
+    api.put_sequence("sequence", &["step"]);
     api.put("/secrets/DB", &json!({ "value": "a-bound-key" })).expect(200);
     let exec = json!({ "kind": "nodejs:20", "code": "echo" });
     let annotations = json!([{ "key": "whisp-secrets", "value": ["DB"] }]);
@@ -128,11 +139,14 @@ fn values_that_change_between_a_failure_and_its_notice_stay_masked() {
 
     let names = ["deleted", "updated", "sequence", "rotated", "bound/unshared"];
     let failure = json!({ "error": "a-bound-key was declined for an-argument", "card": "an-argument" });
-    for id in names.map(|name| api.fire(name, &failure)) {
+    let input_of = |name| if name == "sequence" { json!({ "card": "an-argument" }) } else { failure.clone() };
+    for id in names.map(|name| api.fire(name, &input_of(name))) {
         api.record(&id, TIMEOUT);
     }
     api.put("/secrets/DB", &json!({ "value": "another-key" })).expect(200);
-    api.delete("/actions/deleted").expect(200);
+    for name in ["deleted", "step"] {
+        api.delete(&format!("/actions/{name}")).expect(200);
+    }
     put(&api, "updated", Value::Null, json!({ "key": "another-key" }));
     provider.put("/packages/shared?overwrite=true", &json!({ "publish": false })).expect(200);
 

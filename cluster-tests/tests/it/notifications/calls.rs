@@ -52,7 +52,7 @@ fn failing_calls_are_announced_without_secrets_until_they_recover() {
         assert_eq!(put_web(&api, name, alert), 200);
     }
     assert_eq!(put_web(&api, "pay", json!({ "percent": 200 })), 400);
-    put(&api, "charge", Value::Null, json!({ "key": "a-bound-key" }));
+    super::put_failing_step(&api, "charge", "a-bound-key refused an-argument");
     api.put_sequence("order", &["charge"]);
 
     visit(&api, "find", 5, json!({ "statusCode": 404 }), 404);
@@ -63,7 +63,7 @@ fn failing_calls_are_announced_without_secrets_until_they_recover() {
     visit(&api, "pay", 3, json!({ "body": "paid" }), 200);
     visit(&api, "pay", 5, json!({ "statusCode": 503 }), 503);
     for _ in 0..5 {
-        api.invoke("order", &json!({ "error": "a-bound-key refused an-argument", "card": "an-argument" })).expect(502);
+        api.invoke("order", &json!({ "card": "an-argument" })).expect(502);
     }
     for (name, rate, cause) in [
         ("pay", "5 of 8", "HTTP 503"),

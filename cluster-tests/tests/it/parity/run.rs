@@ -47,13 +47,14 @@ impl Run {
             wait::until(TIMEOUT, "the prewarmed containers", || prewarmed() == CALLERS);
         }
         let first = call_at_once(&api, "first", 0);
+        // A call of the second round may arrive before a container is released, and take a new prewarmed one.
+        let prewarmed_starts = node.metric(r#"node_container_starts_total{start="prewarmed"}"#) as usize;
         if optimization == Some(Optimization::Pause) {
             wait::until(TIMEOUT, "the pauses", || paused_containers(&node) == CALLERS);
         }
         let paused_between_rounds = paused_containers(&node);
         // A container that has come near its memory limit may be replaced, so only the last round allocates.
         let second = call_at_once(&api, "second", function.spare_megabytes());
-        let prewarmed_starts = node.metric(r#"node_container_starts_total{start="prewarmed"}"#) as usize;
         Self { rounds: [first, second], prewarmed_starts, paused_between_rounds }
     }
 
