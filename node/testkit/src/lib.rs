@@ -14,6 +14,7 @@
 //! | [`cache`] | fixtures built once per machine |
 //! | [`channel`] | a local conda channel with a tiny toolchain |
 //! | [`frozen`] | samples of released formats |
+//! | [`full_node`] | the workloads of a full node, for its simulation and its benchmark |
 //! | [`generated`] | keeps the generated references up to date |
 //! | [`node_process`] | starts, awaits and stops a node |
 //! | [`images`] | Docker images built from local files, and a minimal engine client |
@@ -24,6 +25,8 @@ pub mod cache;
 pub mod channel;
 #[doc(hidden)]
 pub mod frozen;
+#[doc(hidden)]
+pub mod full_node;
 #[doc(hidden)]
 pub mod generated;
 #[doc(hidden)]

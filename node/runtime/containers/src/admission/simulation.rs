@@ -7,11 +7,13 @@
 //! | `invoker`, `router` | the part of `whisp-invoke`: queueing and forwarding work; naming a peer |
 //! | `node` | one [`StandaloneScheduler`](super::StandaloneScheduler), and its containers on shared cores |
 //! | `statistics`, `order` | waits, shares and broken rules; who overtakes whom |
+//! | `full_node` | the workloads that the `full-node` benchmark runs too, and a lower bound on their cold starts |
 //! | `report` | a table for comparing schedulers |
 //!
 //! `WHISP_SIMULATION_SEEDS` sets the number of seeds for each kind of mix.
 
 mod cluster;
+mod full_node;
 mod invoker;
 mod network;
 mod node;

@@ -9,12 +9,12 @@ use super::{
     network::{Host, Message, Outcome},
     node::{Ended, Event, LeaseId, Rules, STEP_MS, SimulatedNode},
     statistics::{Fault, Statistics},
-    workload::{Demand, Job, JobId, Lane, Program, Submission, Workload},
+    workload::{Demand, Job, JobId, Lane, Program, RandomClient, Submission, Workload},
 };
 use crate::{spec::WaitCause, workload::Workload as Class};
 
 /// Work that has not ended by then starves.
-const DEADLINE_MS: u64 = 180_000;
+const DEADLINE_MS: u64 = 300_000;
 /// One in this many items of a map goes round robin, and not to the node that ended the previous item.
 const REBALANCE_INTERVAL: usize = 64;
 
@@ -45,6 +45,7 @@ struct Map {
 /// Who waits for the end of a blocking call.
 enum Caller {
     Client { node: usize, calls_left: usize },
+    Random(Box<RandomClient>),
     Parent { node: usize, lease: LeaseId },
 }
 
@@ -80,6 +81,10 @@ impl Cluster {
             cluster.members.push(Member { host, invoker: Invoker::default() });
         }
         workload.submissions.iter().for_each(|submission| cluster.plan(submission));
+        for client in &workload.clients {
+            cluster.unfinished += 1;
+            cluster.call_at_random(Box::new(client.clone()));
+        }
         cluster
     }
 
@@ -126,6 +131,12 @@ impl Cluster {
             let node = if job.is_item() { (node + index) % self.members.len() } else { node };
             self.send_job(node, job, 0);
         }
+    }
+
+    fn call_at_random(&mut self, mut client: Box<RandomClient>) {
+        let job = self.new_job(&client.programs[client.choices.next_function()], Lane::Caller, self.now_ms);
+        self.callers.insert(job.id, Caller::Random(client));
+        self.send_job(0, job, 0);
     }
 
     fn new_job(&mut self, program: &Rc<Program>, lane: Lane, at_ms: u64) -> Job {
@@ -264,7 +275,8 @@ impl Cluster {
                 self.callers.insert(next.id, Caller::Client { node, calls_left: calls_left - 1 });
                 self.send_job(node, next, 0);
             }
-            Some(Caller::Client { .. }) | None => {}
+            Some(Caller::Random(client)) if self.now_ms < client.until_ms => return self.call_at_random(client),
+            Some(Caller::Client { .. } | Caller::Random(_)) | None => {}
         }
         if let Lane::Map(map) = job.lane {
             self.feed_map(map, runner);

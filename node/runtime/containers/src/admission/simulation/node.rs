@@ -1,7 +1,7 @@
 //! Performs the effects of a [`StandaloneScheduler`], and runs jobs in its containers on shared cores.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     rc::Rc,
     sync::Arc,
     task::{Context, Poll, Waker},
@@ -28,7 +28,6 @@ use crate::{
 /// The resolution of the clock. A container operation, a message and a commit each take one step.
 pub(super) const STEP_MS: u64 = 5;
 const TIMER_INTERVAL_MS: u64 = 100;
-const PAUSED_BYTES: u64 = 20 << 20;
 
 /// A waiting job, and the class of its work, which its pool does not know under [`Rules::MemoryOnly`].
 type Waiter = (JobId, Class);
@@ -72,6 +71,8 @@ pub(super) struct Ended {
     pub lease: LeaseId,
     /// When its own steps began, after any commit and initialization.
     pub code_began_ms: u64,
+    /// Whether it has run the top level of its code.
+    pub has_loaded: bool,
     /// What a worker that was stopped has left to do.
     pub remainder: Option<Program>,
 }
@@ -88,9 +89,17 @@ struct Lease {
 struct Run {
     job: Job,
     code_began_ms: u64,
+    has_loaded: bool,
     steps: VecDeque<Step>,
     /// The CPU time of the call or initialization so far.
     used: Duration,
+}
+
+/// What the forks of one pool share. It ends with the last of them.
+struct Template {
+    loaded_at_ms: u64,
+    load_ms: u64,
+    forks: BTreeSet<ContainerId>,
 }
 
 pub(super) struct SimulatedNode {
@@ -104,6 +113,8 @@ pub(super) struct SimulatedNode {
     running: BTreeMap<LeaseId, Run>,
     /// How long each container took to create and initialize.
     start_times_ms: BTreeMap<ContainerId, u64>,
+    paused_bytes: BTreeMap<ContainerId, u64>,
+    templates: BTreeMap<PoolHandle, Template>,
     /// They complete in the next step.
     operations: Effects,
     pub events: VecDeque<Event>,
@@ -125,6 +136,8 @@ impl SimulatedNode {
             leases: BTreeMap::new(),
             running: BTreeMap::new(),
             start_times_ms: BTreeMap::new(),
+            paused_bytes: BTreeMap::new(),
+            templates: BTreeMap::new(),
             operations: Vec::new(),
             events: VecDeque::new(),
             cold_starts: 0,
@@ -172,22 +185,37 @@ impl SimulatedNode {
             steps.push_back(Step::Sleep(STEP_MS));
             code_began_ms += STEP_MS;
         }
+        let mut has_loaded = false;
         if self.leases[&id].held.start != StartKind::Warm {
-            steps.extend([job.program.start.clone(), Step::FinishInitialization]);
+            let fork_ms = self.fork(id, &job.program);
+            has_loaded = fork_ms.is_none();
+            steps.extend([fork_ms.map_or(job.program.start.clone(), Step::Sleep), Step::FinishInitialization]);
+            self.paused_bytes.insert(self.leases[&id].held.id, job.program.paused_mb << 20);
         }
         steps.extend(job.program.steps.iter().filter_map(|step| match *step {
             Step::SleepSometimes { period, ms } => job.id.is_multiple_of(period).then_some(Step::Sleep(ms)),
             _ => Some(step.clone()),
         }));
         self.events.push_back(Event::Started(job.clone()));
-        self.running.insert(id, Run { job, code_began_ms, steps, used: Duration::ZERO });
+        self.running.insert(id, Run { job, code_began_ms, has_loaded, steps, used: Duration::ZERO });
+    }
+
+    /// How long the new container of the lease takes to become a fork. `None` if it must run the top level itself.
+    fn fork(&mut self, id: LeaseId, program: &Program) -> Option<u64> {
+        let (true, &Step::Sleep(load_ms)) = (program.spec.forks, &program.start) else { return None };
+        let (lease, loaded_at_ms) = (&self.leases[&id], self.now_ms + load_ms);
+        let new = || Template { loaded_at_ms, load_ms, forks: BTreeSet::new() };
+        let template = self.templates.entry(lease.pool).or_insert_with(new);
+        template.forks.insert(lease.held.id);
+        (template.forks.len() > 1).then(|| template.loaded_at_ms.saturating_sub(self.now_ms) + STEP_MS)
     }
 
     pub fn release(&mut self, id: LeaseId) {
         let Lease { pool, held, class, began_ms, initialization_ms } = self.leases.remove(&id).unwrap();
+        let template = self.templates.get(&pool);
         let observation = (!class.is_command()).then(|| Observation {
             run: Duration::from_millis(self.now_ms - began_ms - initialization_ms),
-            start: Duration::from_millis(self.start_times_ms[&held.id]),
+            start: Duration::from_millis(template.map_or(self.start_times_ms[&held.id], |_| 2 * STEP_MS)),
         });
         let end = LeaseEnd { began: Some(self.at(began_ms)), observation, thread: None };
         self.scheduler.admission.pool(pool).lock().lease_ended(held.id, end, self.now());
@@ -255,14 +283,21 @@ impl SimulatedNode {
     }
 
     pub fn complete_operations(&mut self) {
-        for operation in std::mem::take(&mut self.operations) {
+        for mut operation in std::mem::take(&mut self.operations) {
             self.cold_starts += usize::from(matches!(operation, Effect::Start { .. }));
+            match &mut operation {
+                Effect::Pause { idle, .. } => {
+                    idle.held.bytes = self.paused_bytes.get(&idle.held.id).copied().unwrap_or(idle.held.bytes);
+                }
+                Effect::Destroy { held, .. } => self.templates.retain(|_, template| {
+                    template.forks.remove(&held.id);
+                    !template.forks.is_empty()
+                }),
+                _ => {}
+            }
             self.decide(|admission| match operation {
                 Effect::Start { pool, id, .. } => admission.started(pool, id, id.0),
-                Effect::Pause { pool, mut idle, .. } => {
-                    idle.held.bytes = PAUSED_BYTES;
-                    admission.paused(pool, idle);
-                }
+                Effect::Pause { pool, idle, .. } => admission.paused(pool, idle),
                 Effect::Resume { pool, idle, .. } => admission.resumed(pool, idle.held),
                 Effect::Destroy { held, .. } => admission.destroyed(held.bytes),
                 _ => unreachable!("the node has no stem cells"),
@@ -376,11 +411,11 @@ impl SimulatedNode {
     }
 
     fn end(&mut self, id: LeaseId, remainder: Option<Program>) {
-        let Run { job, code_began_ms, used, .. } = self.running.remove(&id).unwrap();
+        let Run { job, code_began_ms, has_loaded, used, .. } = self.running.remove(&id).unwrap();
         let lease = &self.leases[&id];
         let cost = CallCost { used, blocks: None };
         self.scheduler.admission.pool(lease.pool).lock().call_ended(lease.held.id, cost, self.now());
-        self.events.push_back(Event::Ended(Ended { job, lease: id, code_began_ms, remainder }));
+        self.events.push_back(Event::Ended(Ended { job, lease: id, code_began_ms, has_loaded, remainder }));
     }
 
     fn review(&mut self) {

@@ -47,6 +47,15 @@ pub(super) struct NamespaceTotals {
     pub contended_ms: BTreeMap<usize, u64>,
 }
 
+/// A job that has ended.
+pub(super) struct Completion {
+    pub job: Job,
+    /// When it got its container.
+    pub began_ms: u64,
+    pub ended_ms: u64,
+    pub has_loaded: bool,
+}
+
 struct Running {
     job: Job,
     node: usize,
@@ -68,6 +77,7 @@ pub(super) struct Statistics {
     pub namespaces: BTreeMap<String, NamespaceTotals>,
     /// For each job that has ended, the time from its arrival until its code began. That includes any initialization.
     pub waits_ms: Vec<(Lane, u64)>,
+    pub completions: Vec<Completion>,
     pub cold_starts: usize,
     /// Messages that offered a job to a peer, whether it took the job or not.
     pub forwards: usize,
@@ -122,11 +132,13 @@ impl Statistics {
         }
     }
 
-    pub fn ended(&mut self, Ended { job, code_began_ms, .. }: &Ended) {
+    pub fn ended(&mut self, Ended { job, code_began_ms, has_loaded, .. }: &Ended) {
         let run = self.running.remove(&job.id).expect("a job ends once");
         self.namespace(job).running -= 1;
         self.waits_ms.push((job.lane, code_began_ms - job.arrived_ms));
-        if self.end_ms - run.began_ms > job.program.timeout_ms {
+        let (began_ms, has_loaded) = (run.began_ms, *has_loaded);
+        self.completions.push(Completion { job: run.job, began_ms, ended_ms: self.end_ms, has_loaded });
+        if self.end_ms - began_ms > job.program.timeout_ms {
             self.report(Fault::Timeout, job.program.name().to_owned());
         }
     }

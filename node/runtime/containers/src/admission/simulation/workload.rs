@@ -5,6 +5,7 @@ pub(super) mod scenarios;
 use std::rc::Rc;
 
 use protocol::{ByteSize, FullyQualifiedName, Revision};
+use whisp_testkit::full_node;
 
 use crate::{
     spec::{AdmissionTerms, PoolId, PoolSpec},
@@ -16,6 +17,15 @@ pub(super) struct Workload {
     pub submissions: Vec<Submission>,
     /// When each of these programs becomes the current version of its action.
     pub updates: Vec<(u64, Program)>,
+    pub clients: Vec<RandomClient>,
+}
+
+/// A client of the first node that chooses each call anew, and makes its last one before `until_ms`.
+#[derive(Clone)]
+pub(super) struct RandomClient {
+    pub choices: full_node::Client,
+    pub programs: Rc<[Rc<Program>]>,
+    pub until_ms: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -53,7 +63,7 @@ pub(super) enum Demand {
 
 impl Workload {
     pub fn new(nodes: &[NodeSize]) -> Self {
-        Self { nodes: nodes.to_vec(), submissions: Vec::new(), updates: Vec::new() }
+        Self { nodes: nodes.to_vec(), submissions: Vec::new(), updates: Vec::new(), clients: Vec::new() }
     }
 
     pub fn on_one_node(memory_mb: u64, cores: usize) -> Self {
@@ -94,6 +104,8 @@ pub(super) struct Program {
     /// The initialization of a new container.
     pub start: Step,
     pub steps: Vec<Step>,
+    /// What a paused container is charged.
+    pub paused_mb: u64,
     pub timeout_ms: u64,
     /// It is submitted again whenever it ends.
     pub repeats: bool,
@@ -113,7 +125,8 @@ impl Program {
         };
         let spec = PoolSpec::new(id, "python", ByteSize::mib(memory_mb));
         let terms = AdmissionTerms::default();
-        Self { spec, terms, start: Step::Compute(30), steps: steps.into(), timeout_ms: u64::MAX, repeats: false }
+        let (start, steps) = (Step::Compute(30), steps.into());
+        Self { spec, terms, start, steps, paused_mb: 20, timeout_ms: u64::MAX, repeats: false }
     }
 
     pub fn parent(name: &str, delay_ms: u64, child: Self) -> Self {
