@@ -47,6 +47,9 @@ pub enum IncidentKind {
     Rule,
     /// The calls whose callers wait for the result. See [`window`].
     Calls,
+    /// From feature level 7: the containers that a function keeps without calls.
+    #[serde(rename = "min-warm")]
+    MinWarm,
 }
 
 /// The subject of an incident.
@@ -146,7 +149,7 @@ pub enum IncidentOp {
 
 impl IncidentKind {
     /// By their numbers in stored keys.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Work,
         Self::Rollout,
         Self::Feed,
@@ -156,10 +159,15 @@ impl IncidentKind {
         Self::Cluster,
         Self::Rule,
         Self::Calls,
+        Self::MinWarm,
     ];
 
     pub fn required_level(self) -> FeatureLevel {
-        if self < Self::Rule { FeatureLevel::INCARNATIONS } else { FeatureLevel::RELEASE_0_6 }
+        match self {
+            Self::MinWarm => FeatureLevel::RELEASE_0_7,
+            Self::Rule | Self::Calls => FeatureLevel::RELEASE_0_6,
+            _ => FeatureLevel::INCARNATIONS,
+        }
     }
 
     /// Whether the subject is an action, and the message a part of its result.

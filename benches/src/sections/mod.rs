@@ -21,6 +21,7 @@ mod entities;
 mod executed;
 mod first_call;
 mod forks;
+mod full_node;
 mod gateway;
 mod history;
 mod idle;
@@ -165,6 +166,8 @@ pub enum Question {
     Forks,
     /// Cold starts with TypeScript's compiler and with Jackson; needs --baseline; runs only if named
     Libraries,
+    /// Goodput and cold starts with too little memory, and a call beside a recursion; also against --baseline; runs only if named
+    FullNode,
 }
 
 impl Question {
@@ -286,6 +289,7 @@ impl Question {
             Question::RoundTrip => round_trip::measure(bench, options).await,
             Question::Forks => forks::measure(bench).await,
             Question::Libraries => libraries::measure(bench, options).await,
+            Question::FullNode => full_node::measure(bench, options).await,
             Question::Retries => retries::measure(bench).await,
             Question::AfterWrite => after_write::measure(bench).await,
             Question::Soak => soak::measure(bench, options).await,

@@ -1,5 +1,7 @@
 //! Functions wait for cores, for instances and for a large enough node, and parents leave room for their children.
 
+mod full_node;
+
 use std::{fs, os::unix::fs::PermissionsExt};
 
 use cluster_tests::{

@@ -237,6 +237,9 @@ impl From<InvocationError> for ApiError {
             InvocationError::BacklogFull { .. } => ErrorCode::TooManyRequests,
             InvocationError::DeadLettersFull { .. } | InvocationError::Ordering(_) => ErrorCode::TooManyRequests,
             InvocationError::FinalParameter => ErrorCode::BadRequest,
+            InvocationError::Recursion | InvocationError::TooDeep { .. } => {
+                return Self::loop_detected(error.to_string());
+            }
             InvocationError::TooLarge => ErrorCode::TooLarge,
             InvocationError::Key(KeyRefusal::Repeated(_)) => ErrorCode::Conflict,
             InvocationError::Key(KeyRefusal::Mismatch(_)) => ErrorCode::Unprocessable,

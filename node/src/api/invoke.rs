@@ -80,7 +80,8 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
     check_runnable(call, &action).await?;
     let invoker = &call.state.invoker;
     let transaction_id =
-        ordered_calls::with_call_chain(invoker, call.request(), &call.transaction, call.received_ms, wanted.wait).await;
+        ordered_calls::with_call_chain(invoker, call.request(), &call.transaction, call.received_ms, wanted.wait)
+            .await?;
     let invocation = arguments.map(|arguments| Invocation {
         identity: call.caller.clone(),
         action,

@@ -208,7 +208,7 @@ impl<'a> MapCall<'a> {
             call.received_ms,
             Some(Duration::ZERO),
         )
-        .await;
+        .await?;
         let requester = Requester {
             identity: call.caller.clone(),
             role: call.access.role,

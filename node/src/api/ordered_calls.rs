@@ -80,11 +80,14 @@ pub(super) async fn with_call_chain(
     id: &TransactionId,
     received_ms: u64,
     wait: Option<Duration>,
-) -> TransactionId {
+) -> Result<TransactionId, InvocationError> {
     let from_header = || Some(Lineage::decode(request.headers().get(REQUEST_ID)?.to_str().ok()?).chain);
     let peer = SocketAddr::new(peer_address(request), request.peer_addr().map_or(0, |peer| peer.port()));
-    let chain = invoker.chain_of_request(peer, from_header, received_ms, wait).await;
-    if chain.is_empty() { id.clone() } else { TransactionId(Lineage::decode(&id.0).with_chain(chain).encode().into()) }
+    let chain = invoker.chain_of_request(peer, from_header, received_ms, wait).await?;
+    if chain.is_empty() {
+        return Ok(id.clone());
+    }
+    Ok(TransactionId(Lineage::decode(&id.0).with_chain(chain).encode().into()))
 }
 
 /// Refuses a key on the routes that start work, other than invocations. `path` follows the namespace.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use whisp_invoke::config::{Activations, StoreLevel};
+use whisp_invoke::config::{Activations, DEFAULT_MAX_CALL_DEPTH, StoreLevel};
 
 use super::{ConfigError, HumanDuration};
 
@@ -15,12 +15,20 @@ pub(super) struct Raw {
     store_blocking_result_level: StoreLevel,
     store_non_blocking_result_level: StoreLevel,
     log_unstored: bool,
+    max_call_depth: Option<u32>,
 }
 
 const DAY: Duration = Duration::from_secs(86_400);
 pub(super) const DEFAULT_RETENTION: Duration = DAY.saturating_mul(7);
 
 impl Raw {
+    pub fn max_call_depth(&self) -> Result<u32, ConfigError> {
+        match self.max_call_depth.unwrap_or(DEFAULT_MAX_CALL_DEPTH) {
+            depth @ 1..=10_000 => Ok(depth),
+            _ => Err(ConfigError::invalid("activations.max_call_depth", "must be from 1 to 10000")),
+        }
+    }
+
     pub fn checked(self) -> Result<Activations, ConfigError> {
         let retention = self.retention.map_or(DEFAULT_RETENTION, Duration::from);
         if retention < DAY {

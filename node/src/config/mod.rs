@@ -108,6 +108,9 @@ pub(crate) struct NodeConfig {
     pub limits: SystemLimits,
     pub implied_maximums: maximums::ImpliedMaximums,
     pub activations: Activations,
+    /// `activations.max_call_depth`.
+    #[doc(hidden)]
+    pub max_call_depth: u32,
     pub logs: whisp_invoke::logs::StoreLimits,
     pub idempotency: idempotency::KeyLimits,
     pub parameter_storage: Keyring,
@@ -244,6 +247,7 @@ impl Raw {
         if let (Some(callback_url), Some(tls)) = (&sso.callback_url, &mut tls) {
             callback_url.certify(tls);
         }
+        let max_call_depth = self.activations.max_call_depth()?;
         let activations = self.activations.checked()?;
         let (limits, implied_maximums) = self.limits.checked()?;
         let mut config = NodeConfig {
@@ -275,6 +279,7 @@ impl Raw {
             logs: self.logs.checked(activations.retention)?,
             idempotency: self.idempotency.checked(activations.retention)?,
             activations,
+            max_call_depth,
             parameter_storage: self.parameter_storage.checked()?,
             auth: self.auth.checked(),
             sso,

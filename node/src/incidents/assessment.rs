@@ -13,7 +13,7 @@ use whisp_entities::{
     rollouts::{is_aborted, machine::RolloutState},
 };
 use whisp_feeds::Feeds;
-use whisp_invoke::apps::Apps;
+use whisp_invoke::{MinWarmHealth, apps::Apps};
 
 use super::{problems, rules};
 use crate::{admin::problems::Diagnosis, notifications::Notifier};
@@ -25,6 +25,7 @@ pub(crate) struct IncidentSources {
     pub entities: Entities,
     pub feeds: Feeds,
     pub apps: Apps,
+    pub min_warm: MinWarmHealth,
     pub diagnosis: Diagnosis,
     pub notifier: Notifier,
 }
@@ -43,6 +44,7 @@ impl IncidentSources {
             (IncidentKind::Worker, Some(app)) => Some(self.apps.assess_workers(&app).await?),
             (IncidentKind::Rule, Some(rule)) => Some(rules::assess(&self.entities, rule).await?),
             (IncidentKind::Calls, Some(action)) => self.calls(key, &action).await?,
+            (IncidentKind::MinWarm, Some(action)) => Some(self.min_warm.assess(&action).await?),
             (_, None) => None,
         };
         Ok(Vec::from_iter(finding))

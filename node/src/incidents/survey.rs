@@ -111,8 +111,10 @@ async fn find_suspects(sources: &IncidentSources) -> Result<BTreeSet<IncidentKey
     let groups = &sources.groups;
     let mut suspects = BTreeSet::from_iter(sources.feeds.stalled_here());
     let (servers, workers) = (sources.apps.down_here(), sources.apps.with_workers_down_here());
-    for (kind, apps) in [(IncidentKind::App, servers), (IncidentKind::Worker, workers)] {
-        suspects.extend(apps.iter().filter_map(|app| IncidentKey::parse(kind, &app.to_string())));
+    let minimums = sources.min_warm.failing_here();
+    let found = [(IncidentKind::App, servers), (IncidentKind::Worker, workers), (IncidentKind::MinWarm, minimums)];
+    for (kind, names) in found.into_iter().filter(|(kind, _)| groups.has_level(kind.required_level())) {
+        suspects.extend(names.iter().filter_map(|name| IncidentKey::parse(kind, &name.to_string())));
     }
     if !groups.shards().any(|shard| groups.leads(shard)) {
         return Ok(suspects);

@@ -211,6 +211,7 @@ async fn start_invoker(
         parts,
         config: settings.follow(|config| InvokeConfig::new(&config.activations)),
         dead_letters: DeadLetters::register(groups.clone(), settings.follow(|config| config.dead_letters), registry),
+        max_call_depth: settings.follow(|config| config.max_call_depth),
         app_logs: Some(app_logs.map_err(NodeError::io("cannot open the directory `logs` of the data directory"))?),
         tracer: telemetry::start_tracing(config, registry).await?,
         grants: Some(grants.clone()),

@@ -167,6 +167,7 @@ fn start_incidents(shared: &Shared<'_>, execution: &Execution, features: &Featur
         entities: execution.entities.clone(),
         feeds: features.feeds.clone(),
         apps: features.apps.apps.clone(),
+        min_warm: whisp_invoke::MinWarmHealth(execution.invoker.clone()),
         diagnosis: features.diagnosis.clone(),
         notifier: features.notifier.clone(),
     };

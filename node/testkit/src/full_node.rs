@@ -38,7 +38,7 @@ pub struct Client {
     /// The functions that it calls, the most popular first.
     functions: Vec<usize>,
     popularity: WeightedIndex<f64>,
-    random: StdRng,
+    random: Box<StdRng>,
 }
 
 #[derive(Debug, Clone)]
@@ -53,7 +53,7 @@ impl Client {
     fn new(functions: Vec<usize>, skew: f64, seed: u64) -> Self {
         let weights = (1..=functions.len()).map(|rank| (rank as f64).powf(-skew));
         let popularity = WeightedIndex::new(weights).expect("a client has a function");
-        Self { functions, popularity, random: StdRng::seed_from_u64(seed) }
+        Self { functions, popularity, random: Box::new(StdRng::seed_from_u64(seed)) }
     }
 
     pub fn next_function(&mut self) -> usize {

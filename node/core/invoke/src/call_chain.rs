@@ -1,6 +1,6 @@
 //! Tracks which holders of ordering keys wait for a call, so that a call that would wait for one of them is refused.
-//! A chain also has the depth of a call, with which admission lets children go before their parents, and the
-//! number of maps around it.
+//! A chain also has the parentage of a call, with which admission lets children go before their parents and ends
+//! recursions, and the number of maps around it.
 //!
 //! The chain is a part of the [lineage](crate::lineage), which steps, retries and peers inherit.
 //! An action gets it in `__OW_TRANSACTION_ID`, and OpenWhisk's client returns that as `X-Request-ID`. For other clients,
@@ -12,11 +12,15 @@ use std::{collections::HashMap, net::IpAddr};
 
 use parking_lot::RwLock;
 use protocol::{ActivationId, map::isolation::Isolation};
+use whisp_containers::queue::{MAX_WAITING_ACTIONS, Parentage};
 
 /// The element that stands for [`CallChain::holds_key`].
 const HOLDS_KEY: &str = "ordered";
-/// The prefix of the element with [`CallChain::depth`].
+/// The prefixes of the elements with the parts of [`CallChain::parentage`]. There is one for each waiting action.
 const DEPTH: &str = "depth";
+const PARENT: &str = "parent";
+const WAITING: &str = "waiting";
+const WAITING_ACTION: &str = "in";
 /// The prefix of the element with [`CallChain::map_depth`].
 const MAP_DEPTH: &str = "maps";
 /// The prefix of the element with [`CallChain::accepted_web_call`].
@@ -31,8 +35,8 @@ pub struct CallChain {
     holders: Vec<Holder>,
     /// Whether the called work has an ordering key itself, or is a step of a flow that has one.
     pub(crate) holds_key: bool,
-    /// The number of activations above the call. Only a node sets it, and actions do not see it.
-    pub(crate) depth: u8,
+    /// The activations above the call. Only a node sets it, and actions do not see it.
+    pub(crate) parentage: Parentage,
     /// The number of maps whose items have led to the call.
     pub(crate) map_depth: u8,
     /// The activation whose visitor got 202 while it was queued. Its retries and redrives have other IDs, and no visitor.
@@ -61,13 +65,17 @@ impl CallChain {
             let (id, until_ms) = element.split_once('-')?;
             Some(Holder { id: id.parse().ok()?, until_ms: until_ms.parse().ok()? })
         };
-        let number =
-            |prefix: &str| text.split('.').find_map(|element| element.strip_prefix(prefix)?.parse::<u8>().ok());
+        let parentage = Parentage {
+            depth: numbers(text, DEPTH).next().unwrap_or(0),
+            parent: numbers(text, PARENT).next(),
+            waiting: numbers(text, WAITING).next().unwrap_or(0),
+            waiting_actions: numbers(text, WAITING_ACTION).take(MAX_WAITING_ACTIONS).collect(),
+        };
         Self {
             holders: text.split('.').filter_map(parse).take(MAX_HOLDERS).collect(),
             holds_key: text.split('.').any(|element| element == HOLDS_KEY),
-            depth: number(DEPTH).unwrap_or(0),
-            map_depth: number(MAP_DEPTH).unwrap_or(0),
+            parentage,
+            map_depth: numbers(text, MAP_DEPTH).next().unwrap_or(0),
             accepted_web_call: text.split('.').find_map(|element| element.strip_prefix(WEB_CALL)?.parse().ok()),
             isolation: text
                 .split('.')
@@ -77,13 +85,18 @@ impl CallChain {
 
     pub(crate) fn encode(&self) -> String {
         let holders = self.holders.iter().map(|Holder { id, until_ms }| format!("{id}-{until_ms}"));
-        let depth = (self.depth > 0).then(|| format!("{DEPTH}{}", self.depth));
+        let Parentage { depth, parent, waiting, waiting_actions } = &self.parentage;
+        let depth = (*depth > 0).then(|| format!("{DEPTH}{depth}"));
+        let parent = parent.map(|parent| format!("{PARENT}{parent}"));
+        let waiting = (*waiting > 0).then(|| format!("{WAITING}{waiting}"));
+        let waiting_actions = waiting_actions.iter().map(|hash| format!("{WAITING_ACTION}{hash}"));
+        let parentage = depth.into_iter().chain(parent).chain(waiting).chain(waiting_actions);
         let map_depth = (self.map_depth > 0).then(|| format!("{MAP_DEPTH}{}", self.map_depth));
         let holds_key = self.holds_key.then(|| HOLDS_KEY.to_owned());
         let web_call = self.accepted_web_call.map(|id| format!("{WEB_CALL}{id}"));
         let isolation = self.isolation.map(|isolation| isolation.element().to_owned());
         let elements: Vec<String> =
-            holders.chain(holds_key).chain(depth).chain(map_depth).chain(web_call).chain(isolation).collect();
+            holders.chain(holds_key).chain(parentage).chain(map_depth).chain(web_call).chain(isolation).collect();
         elements.join(".")
     }
 
@@ -115,11 +128,17 @@ impl CallChain {
     /// Notes that no caller waits any longer.
     pub(crate) fn detach(&mut self) {
         self.holders.clear();
+        self.parentage.detach();
     }
 
     pub(crate) fn contains(&self, id: ActivationId) -> bool {
         self.holders.iter().any(|holder| holder.id == id)
     }
+}
+
+/// The numbers in the elements of `text` that begin with `prefix`.
+fn numbers<T: std::str::FromStr>(text: &str, prefix: &str) -> impl Iterator<Item = T> {
+    text.split('.').filter_map(move |element| element.strip_prefix(prefix)?.parse().ok())
 }
 
 /// The chains of this node's running activations, by the source address of their containers.
@@ -178,6 +197,8 @@ mod tests {
         assert_eq!(chain.holders.len(), MAX_HOLDERS);
         chain.detach();
         assert_eq!(chain.encode(), "ordered");
-        assert!(CallChain::decode("ordered.depth3.alone.x-1..-").for_blocking_call(0, 1).is_empty());
+        assert!(
+            CallChain::decode("ordered.depth3.parent7.waiting2.in9.alone.x-1..-").for_blocking_call(0, 1).is_empty()
+        );
     }
 }

@@ -19,6 +19,7 @@ impl Invoker {
             config: parts.config.clone().into(),
             parts,
             dead_letters,
+            max_call_depth: crate::config::DEFAULT_MAX_CALL_DEPTH.into(),
             tracer: None,
             app_logs: None,
             grants: None,
@@ -75,7 +76,9 @@ impl From<InvocationError> for InvokeError {
                 Self::BacklogFull { count: clamp(size.count), allowed: clamp(limit.count) }
             }
             InvocationError::Ordering(refusal) => Self::NotRecorded(refusal.to_string()),
-            InvocationError::FinalParameter => Self::NotRecorded(error.to_string()),
+            InvocationError::FinalParameter | InvocationError::Recursion | InvocationError::TooDeep { .. } => {
+                Self::NotRecorded(error.to_string())
+            }
             InvocationError::Key(refusal) => Self::NotRecorded(refusal.to_string()),
         }
     }

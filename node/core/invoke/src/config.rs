@@ -10,6 +10,10 @@ use url::Url;
 #[doc(hidden)]
 pub const DEFAULT_DEAD_LETTERS: DeadLetterSize = DeadLetterSize { count: 1000, bytes: ByteSize::mib(64).bytes() };
 
+/// How many activations may wait for a blocking call by default, each for the next.
+#[doc(hidden)]
+pub const DEFAULT_MAX_CALL_DEPTH: u32 = 128;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Activations {
     /// How long records are kept; whole UTC days are dropped. At least one day. Default 7 days.

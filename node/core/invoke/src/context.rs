@@ -4,6 +4,7 @@ mod active;
 mod affected;
 mod detach;
 mod hosts;
+mod loans;
 mod members;
 mod pools;
 mod traces;
@@ -50,6 +51,7 @@ pub(crate) use self::{
     affected::AffectedPools,
     detach::DetachOnDrop,
     hosts::managed_kind,
+    loans::{Caps, Loan, LoanLedger, LoanList},
 };
 use crate::{
     FULL_PAUSE, InvocationError, Invoked,
@@ -88,6 +90,8 @@ pub(crate) struct Context {
     pub tracer: Option<Tracer>,
     pub active: ActiveTable,
     pub callers: ContainerChains,
+    pub max_call_depth: LiveSetting<u32>,
+    pub loans: LoanLedger,
     /// `None` in a program that has no data directory.
     pub logs: Option<AppLogs>,
     /// The pools that may have become obsolete.

@@ -3,6 +3,10 @@
 use protocol::{ActivationId, messages};
 use whisp_containers::AcquireError;
 
+/// Why a call that is in a deadlock with callers of its own action does not run.
+pub(crate) const RECURSION: &str = "The call is part of a recursion that cannot finish: its action is among its own \
+    callers, which wait for it and hold the memory or the instances that it needs.";
+
 /// Why an invocation has neither a result nor was accepted.
 #[derive(Debug, Clone, thiserror::Error)]
 #[doc(hidden)]
@@ -56,6 +60,15 @@ pub enum InvocationError {
     /// No component ran, because a web request overrides a final parameter inside its flow.
     #[error("{}", messages::FINAL_PARAMETERS)]
     FinalParameter,
+    /// Nothing ran.
+    #[error("{RECURSION}")]
+    Recursion,
+    /// Nothing ran.
+    #[error(
+        "The call is nested more than {allowed} blocking calls deep, so it is probably an endless recursion. An operator \
+         can raise activations.max_call_depth."
+    )]
+    TooDeep { allowed: u32 },
 }
 
 impl InvocationError {

@@ -4,6 +4,7 @@
 //! its current load, so [`Forwarder::forward`] goes on to the next best node if the work comes back.
 
 mod activations;
+pub(crate) mod loans;
 mod router;
 pub(crate) mod support;
 pub(crate) mod web_call;
@@ -124,8 +125,7 @@ impl Forwarder {
         let willing = peers.iter().filter(|peer| !peer.load.draining).map(|peer| peer.node);
         let takes_work = self.runs_here(action) && !self.context.is_draining();
         let nodes: Vec<NodeId> = willing.chain(takes_work.then(|| self.context.groups.node())).collect();
-        let name = action.action.fqn();
-        nodes.iter().copied().find(|node| whisp_containers::min_warm::share(&name, 1, *node, &nodes) == 1)
+        self.context.hosts(action).home_among(&nodes)
     }
 
     /// Another node, none of the `unable`, that is better for `request` than this one with the load `own`.

@@ -75,6 +75,7 @@ pub use self::{
     demand::NodeDemand,
     feed_admission::FeedHost,
     fire::{FireError, Firing},
+    min_warm::MinWarmHealth,
     obsolete::ObsoleteContainers,
     prefetch::Prefetcher,
     purge::NodePurges,
@@ -146,6 +147,7 @@ pub struct Setup {
     /// Replaces [`Parts::config`].
     pub config: LiveSetting<InvokeConfig>,
     pub dead_letters: DeadLetters,
+    pub max_call_depth: LiveSetting<u32>,
     /// `None` if tracing is off.
     pub tracer: Option<Tracer>,
     pub app_logs: Option<AppLogs>,
@@ -163,6 +165,8 @@ struct Inner {
     workers: Arc<Workers>,
     streams: Arc<OpenStreams>,
     warming_candidates: Arc<WarmingCandidates>,
+    /// The functions whose `min-warm` containers keep failing on this node.
+    failing_minimums: parking_lot::Mutex<Vec<protocol::FullyQualifiedName>>,
     running_logs: RunningLogs,
     new_responder: Option<NewResponder>,
 }
@@ -183,7 +187,8 @@ struct Visitor {
 
 impl Invoker {
     #[doc(hidden)]
-    pub fn start(Setup { parts, config, dead_letters, tracer, app_logs, grants, new_responder }: Setup) -> Self {
+    pub fn start(setup: Setup) -> Self {
+        let Setup { parts, config, dead_letters, max_call_depth, tracer, app_logs, grants, new_responder } = setup;
         let Parts { groups, entities, keys, pools, remote, records, metrics, background, .. } = parts;
         let Remote { members, draining } = remote;
         let throttle = Throttle::start(groups.clone(), entities.clone(), members.clone(), &background);
@@ -194,6 +199,8 @@ impl Invoker {
             meter: Meter::start(&groups, &entities, &keys.generations(), &background),
             active: ActiveTable::default(),
             callers: ContainerChains::default(),
+            loans: crate::context::LoanLedger::default(),
+            max_call_depth,
             generations: keys.generations(),
             logs: app_logs,
             affected_pools: groups.changed_keys(crate::context::AffectedPools::by),
@@ -231,6 +238,7 @@ impl Invoker {
             workers,
             streams,
             warming_candidates: Arc::default(),
+            failing_minimums: parking_lot::Mutex::default(),
             running_logs: RunningLogs::default(),
             new_responder,
         })))

@@ -262,7 +262,12 @@ pub(crate) fn pool_spec(
 
 /// The queue entry of `work` in `lane`, as of now.
 pub(crate) fn entry_of(work: &AcceptedWork, lane: Lane, origin: Origin) -> Entry {
-    Entry { depth: Lineage::of(work).chain.depth, ..Entry::new(lane, origin, Instant::now()) }
+    let parentage = Lineage::of(work).chain.parentage;
+    Entry {
+        depth: parentage.depth,
+        parent: parentage.link_to(&work.action),
+        ..Entry::new(lane, origin, Instant::now())
+    }
 }
 
 /// The logging context of `work`.

@@ -119,9 +119,9 @@ pub use self::{
     context::MemberAnswer,
     error::InvocationError,
     invoker::{
-        ActionRestarts, CallCountReader, Cancellation, FeedHost, FireError, Firing, NodeDemand, NodePurges,
-        ObsoleteContainers, Prefetcher, RedriveError, Restarted, RuleOutcome, Setup, has_active_rule, load_check,
-        parameters_json,
+        ActionRestarts, CallCountReader, Cancellation, FeedHost, FireError, Firing, MinWarmHealth, NodeDemand,
+        NodePurges, ObsoleteContainers, Prefetcher, RedriveError, Restarted, RuleOutcome, Setup, has_active_rule,
+        load_check, parameters_json,
     },
     job::Answered,
 };

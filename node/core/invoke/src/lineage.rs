@@ -145,10 +145,12 @@ mod tests {
             let lineage = Lineage::decode(&text);
             assert_eq!((lineage.id, lineage.encode().as_ref()), ("id", text.as_str()));
         }
+        let text = "id~whisp~depth2.parent18446744073709551615.waiting2.in7.in4294967295";
+        assert_eq!(Lineage::decode(text).encode(), text);
         let text = ["state_depth_3_a@noon", CHAIN, TRACE].concat();
         let lineage = Lineage::decode(&text);
         assert_eq!((lineage.watch_depth(), lineage.scheduled_time()), (3, Some("noon")));
-        assert_eq!((lineage.chain.holds_key, lineage.chain.depth, lineage.chain.map_depth), (true, 2, 1));
+        assert_eq!((lineage.chain.holds_key, lineage.chain.parentage.depth, lineage.chain.map_depth), (true, 2, 1));
         assert_eq!(lineage.trace, Some(TraceContext { trace: 5, span: 6, sampled: true }));
     }
 }

@@ -371,7 +371,11 @@ async fn attempt(
         "activation started"
     );
     let deadline_ms = run_began_ms + u64::from(limits.timeout_ms);
-    let lineage = Lineage::of(work).inside(work.activation_id, deadline_ms);
+    let mut lineage = Lineage::of(work);
+    if lineage.chain.parentage.depth > 0 {
+        lease.begin_child(std::mem::take(&mut lineage.chain.parentage));
+    }
+    let lineage = lineage.inside(work.activation_id, deadline_ms);
     // Concurrent activations share their address and their environment, so their requests cannot be told apart.
     let lineage = if lease.is_shared() { lineage.with_chain(CallChain::default()) } else { lineage };
     // The arguments may be large, so they are sent in place instead of being copied into the body.

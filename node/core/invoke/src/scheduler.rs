@@ -9,12 +9,13 @@ use whisp_containers::{
     AcquireError, Lease,
     backend::CreateError,
     pool::Assignment,
-    queue::{Entry, Lane, Redirect},
+    queue::{Entry, Redirect},
 };
 use whisp_entities::resolved::ResolvedAction;
 
 use crate::{
     context::Context,
+    error::RECURSION,
     forwarding::{Forwardable, Forwarder},
     job::{Job, is_unchanged},
     shortage::Shortages,
@@ -50,11 +51,7 @@ impl Scheduler {
         entry: Entry,
         deadline: Instant,
     ) -> Assignment {
-        let (context, pools) = (&self.context, &self.context.pools);
-        let is_new_caller = entry.lane == Lane::Callers && !entry.is_returned;
-        let may_join = is_new_caller && context.hosts(action).has_warm_path() && !context.is_draining();
-        let joined = may_join.then(|| pools.join_short_calls(&context.pool_id(work, action), entry)).flatten();
-        let queued = joined.unwrap_or_else(|| pools.enqueue(self.forwarder.queue_request(work, action, entry)));
+        let queued = self.context.pools.enqueue(self.forwarder.queue_request(work, action, entry));
         queued.wait(Some(deadline)).await
     }
 
@@ -76,6 +73,8 @@ impl Scheduler {
                 (None, Scheduled::Here(Err(error)))
             }
             Assignment::Refused(error) => return Scheduled::Here(Err(error)),
+            // The work ends like that of an action whose container cannot start through the user's fault.
+            Assignment::Recursion => return Scheduled::Here(Err(CreateError::Developer(RECURSION.to_owned()).into())),
         };
         self.forwarder.forward(call, peer, Vec::new()).await.map_or(otherwise, Scheduled::Forwarded)
     }

@@ -7,8 +7,11 @@
 //! | `pass` | who may overtake a request that lacks memory |
 //! | `supply` | which container a request gets |
 //! | `reclaim`, `eviction` | what is paused or evicted to make room for it |
+//! | `wait_or_evict` | whether a request evicts, or waits for the containers in use |
 //! | `events` | what follows when a container has started, paused or been released |
 //! | `warm_ups`, `stem_cells` | which containers start before any call needs them |
+//! | `recursion` | which call is refused when a recursion has filled the node |
+//! | `loans` | whether the node can spare one of an action's instances for a peer |
 //! | `review` | when containers are sampled |
 //!
 //! A request is for a container, and reserves no work. Each method leaves its work as [`Effect`]s.
@@ -19,10 +22,12 @@ mod events;
 mod eviction;
 mod fair_queue;
 mod limiters;
+mod loans;
 mod pass;
 #[cfg(test)]
 mod random_tests;
 mod reclaim;
+mod recursion;
 mod report;
 mod review;
 #[cfg(test)]
@@ -32,6 +37,7 @@ mod stem_cells;
 mod supply;
 #[cfg(test)]
 mod tests;
+mod wait_or_evict;
 mod warm_ups;
 
 use std::{
@@ -42,7 +48,7 @@ use std::{
 
 pub(crate) use self::warm_ups::Initialization;
 use self::{
-    eviction::{EvictionDelay, LazyOrder},
+    eviction::LazyOrder,
     fair_queue::{FairQueue, Starts},
     limiters::EvictedServers,
     pass::{Blocked, Scope},
@@ -99,7 +105,8 @@ struct Resources<C, W, E> {
     pausing_bytes: u64,
     pause_order: LazyOrder<Instant>,
     eviction_order: LazyOrder<Rank>,
-    eviction_delay: EvictionDelay,
+    /// For how long pools without a container have waited to spare others, less the cost of the evictions since.
+    earlier_waits: Duration,
     evicted_servers: EvictedServers,
     /// Since when each obsolete pool has been so.
     obsolete: BTreeMap<PoolHandle, Instant>,
@@ -126,7 +133,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
             pausing_bytes: 0,
             pause_order: LazyOrder::new(),
             eviction_order: LazyOrder::new(),
-            eviction_delay: EvictionDelay::default(),
+            earlier_waits: Duration::ZERO,
             evicted_servers: EvictedServers::default(),
             obsolete: BTreeMap::new(),
             effects: Vec::new(),

@@ -9,10 +9,6 @@ use parking_lot::Mutex;
 
 /// The shortest interval between two samples of a container. A sample costs a few hundred microseconds.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(25);
-/// The context switches are first counted after this many calls, when the runtime has settled.
-const FIRST_COUNT: u32 = 8;
-/// They are then counted less and less often, down to once in this many calls, which costs less than a microsecond per call.
-const MAX_CALLS_PER_COUNT: u32 = 1024;
 /// Quick calls share a lap, up to this many of them and for at most this long.
 const MAX_CALLS_PER_LAP: u32 = 16;
 const MAX_LAP: Duration = Duration::from_millis(250);
@@ -29,26 +25,11 @@ pub(crate) struct CpuSample {
     pub used: Duration,
 }
 
-/// What a call has taken.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct CallCost {
-    pub used: Duration,
-    /// `None` unless they were counted after this call.
-    pub blocks: Option<BlockCount>,
-}
-
 /// The CPU time of consecutive calls.
 #[derive(Debug, Clone, Copy)]
 pub struct CpuLap {
     pub calls: u32,
     pub used: Duration,
-}
-
-/// How often a container's threads have blocked since the previous count. Unlike a time, this does not grow on busy cores.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct BlockCount {
-    pub calls: u32,
-    pub per_call: f32,
 }
 
 #[derive(Debug, Default)]
@@ -72,8 +53,6 @@ struct Readings {
     last_lap: Option<Instant>,
     /// The mean of the last lap that had only quick calls.
     quick_call: Duration,
-    /// The number of calls and of voluntary context switches at the last count.
-    counted: Option<(u32, u64)>,
 }
 
 #[derive(Debug, Default)]
@@ -121,15 +100,13 @@ impl CpuMeter {
     }
 
     /// Measures a call that has ended, together with the quick calls before it. A call that `is_quick` itself may be left to
-    /// a later lap. The cost includes the blocks if their count is due, or if the caller `wants_count`.
-    pub(crate) fn end_call(&self, is_quick: bool, wants_count: bool, now: Instant) -> Option<(CpuLap, CallCost)> {
+    /// a later lap. Returns the lap, and this call's part of it.
+    pub(crate) fn end_call(&self, is_quick: bool, now: Instant) -> Option<(CpuLap, Duration)> {
         let mut state = self.state.lock();
         state.calls = state.calls.wrapping_add(1);
         state.unmeasured += 1;
-        let calls = state.calls;
-        let is_due = calls >= FIRST_COUNT && (calls.is_power_of_two() || calls.is_multiple_of(MAX_CALLS_PER_COUNT));
         let has_room = state.unmeasured < MAX_CALLS_PER_LAP && state.last_lap.is_some_and(|last| now < last + MAX_LAP);
-        if is_quick && has_room && calls > MAX_CALLS_PER_LAP && !is_due && !wants_count {
+        if is_quick && has_room && state.calls > MAX_CALLS_PER_LAP {
             return None;
         }
         state.last_lap = Some(now);
@@ -138,8 +115,7 @@ impl CpuMeter {
             state.quick_call = lap.used / lap.calls;
         }
         let used = lap.used.saturating_sub(state.quick_call * (lap.calls - 1));
-        let blocks = (is_due || wants_count).then(|| state.count_blocks()).flatten();
-        Some((lap, CallCost { used, blocks }))
+        Some((lap, used))
     }
 
     /// Whether the last call was left to a later lap. Other readings can then wait as well.
@@ -171,15 +147,6 @@ impl Readings {
         let total = total.unwrap_or(self.lap_start);
         total.saturating_sub(std::mem::replace(&mut self.lap_start, total))
     }
-
-    /// The blocks since the previous count.
-    fn count_blocks(&mut self) -> Option<BlockCount> {
-        let blocks = self.tree.voluntary_switches()?;
-        let (calls_then, blocks_then) = self.counted.replace((self.calls, blocks))?;
-        // The total falls when a thread exits.
-        let (calls, blocks) = (self.calls.wrapping_sub(calls_then), blocks.checked_sub(blocks_then)?);
-        Some(BlockCount { calls, per_call: blocks as f32 / calls as f32 })
-    }
 }
 
 impl ProcessTree {
@@ -207,14 +174,6 @@ impl ProcessTree {
         tree
     }
 
-    /// How often all threads have blocked. `None` if one cannot be read.
-    fn voluntary_switches(&self) -> Option<u64> {
-        let threads = self.pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten());
-        let counts =
-            threads.take(MAX_THREADS).map(|thread| parse_switches(&fs::read(thread.ok()?.path().join("status")).ok()?));
-        counts.sum::<Option<u64>>().filter(|total| *total > 0)
-    }
-
     /// `None` if the tree must be read again.
     fn cpu_time(&self) -> Option<Duration> {
         let own: Duration = self.pids.iter().copied().map(process_time).sum::<Option<Duration>>()?;
@@ -228,12 +187,6 @@ fn parse_stat(stat: &str) -> Option<(bool, Duration)> {
     let child_times = fields.split(' ').skip(CHILD_TIME_FIELD).take(2);
     let ticks: u64 = child_times.map(|field| field.parse::<u64>().ok()).sum::<Option<u64>>()?;
     Some((fields.starts_with('R'), Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second())))
-}
-
-fn parse_switches(status: &[u8]) -> Option<u64> {
-    let status = String::from_utf8_lossy(status);
-    let (_, rest) = status.rsplit_once("\nvoluntary_ctxt_switches:")?;
-    rest.split_whitespace().next()?.parse().ok()
 }
 
 fn process_time(pid: i32) -> Option<Duration> {
@@ -261,36 +214,9 @@ mod tests {
     }
 
     #[test]
-    fn a_handler_that_waits_blocks_more_than_once_per_call() {
-        for (handler, waits) in [(":", false), ("sleep 0.01", true)] {
-            let mut command = Command::new("sh");
-            command.args(["-c", &format!("while read line; do {handler}; echo; done")]);
-            let mut shell = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-            let mut lines = BufReader::new(shell.stdout.take().unwrap()).lines();
-            let meter = CpuMeter::new(vec![shell.id() as i32], None);
-            let costs = (0..2 * FIRST_COUNT + 3).map(|call| {
-                // The shell must be waiting when the request arrives.
-                std::thread::sleep(Duration::from_millis(10));
-                writeln!(shell.stdin.as_ref().unwrap()).unwrap();
-                lines.next();
-                meter.end_call(false, call == 2 * FIRST_COUNT + 2, Instant::now()).unwrap().1.blocks
-            });
-            let counts: Vec<BlockCount> = costs.flatten().collect();
-            let [due, wanted] = counts[..] else { panic!("{handler}: {counts:?}") };
-            assert_eq!(
-                (due.calls, due.per_call > 1.25, wanted.calls),
-                (FIRST_COUNT, waits, 3),
-                "{handler}: {counts:?}"
-            );
-            drop(shell.stdin.take());
-            shell.wait().unwrap();
-        }
-    }
-
-    #[test]
     fn quick_calls_share_a_lap_and_each_call_is_in_one() {
         let (meter, now) = (CpuMeter::new(vec![std::process::id() as i32], None), Instant::now());
-        let end = |is_quick, now| meter.end_call(is_quick, false, now).map(|(lap, _)| lap.calls);
+        let end = |is_quick, now| meter.end_call(is_quick, now).map(|(lap, _)| lap.calls);
         let laps = Vec::from_iter((0..50).filter_map(|_| end(true, now)));
         assert_eq!(laps, [vec![1; 16], vec![16; 2]].concat());
         assert!(meter.has_skipped_call());

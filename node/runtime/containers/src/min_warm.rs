@@ -79,9 +79,48 @@ pub fn share_of<'z>(
     nodes: &[NodeId],
     zone_of: impl Fn(NodeId) -> Option<&'z str>,
 ) -> usize {
-    if !nodes.contains(&node) {
-        return 0;
+    let rank = ranked(key, nodes, zone_of).iter().position(|other| *other == node);
+    rank.map_or(0, |rank| count / nodes.len() + usize::from(rank < count % nodes.len()))
+}
+
+/// [`share_of`] for nodes that differ in the number of such containers for which they have `room`.
+///
+/// The containers are dealt out one by one, in proportion to the room. No node gets more than half of its room, which is what
+/// minimums may use, while another has less; and likewise for all of its room. A larger `count` takes no container from any
+/// node, so a node's part of `min-warm` is within its part of `instances`. Equal nodes get the shares of [`share_of`].
+///
+/// Source: the divisor methods in "Fair Representation" (Balinski and Young, 1982).
+#[doc(hidden)]
+pub fn share_by_room<'z>(
+    key: ShareKey,
+    count: usize,
+    node: NodeId,
+    nodes: &[NodeId],
+    zone_of: impl Fn(NodeId) -> Option<&'z str>,
+    room: impl Fn(NodeId) -> u64,
+) -> usize {
+    let ranked = ranked(key, nodes, zone_of);
+    let Some(own) = ranked.iter().position(|other| *other == node) else { return 0 };
+    let rooms: Vec<u64> = ranked.iter().map(|node| room(*node).max(1)).collect();
+    let (count, size, total) = (count as u64, rooms.len() as u64, rooms.iter().sum::<u64>());
+    // No share is this far below its quota, so dealing can begin here.
+    let mut shares: Vec<u64> =
+        rooms.iter().map(|room| (count.saturating_sub(3 * size) * room / total).saturating_sub(1)).collect();
+    for _ in shares.iter().sum::<u64>()..count {
+        let place = |rank: usize| {
+            let (share, room) = (shares[rank], rooms[rank]);
+            let fill = (share as f64 + (rank as f64 + 0.5) / size as f64) / room as f64;
+            // Positive numbers are in the order of their bits.
+            (share >= room, share >= room / 2, fill.to_bits())
+        };
+        let next = (0..rooms.len()).min_by_key(|rank| place(*rank)).expect("the node itself is among them");
+        shares[next] += 1;
     }
+    shares[own] as usize
+}
+
+/// The order in which `nodes` get containers: by their hashes, with the zones in turn.
+fn ranked<'z>(key: ShareKey, nodes: &[NodeId], zone_of: impl Fn(NodeId) -> Option<&'z str>) -> Vec<NodeId> {
     let mut ranked = nodes.to_vec();
     ranked.sort_by_cached_key(|node| Reverse((key.score(*node), node.0)));
     let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
@@ -89,8 +128,7 @@ pub fn share_of<'z>(
     let mut turns: Vec<(usize, NodeId)> =
         ranked.into_iter().map(|node| (zone_of(node).map_or(0, &mut place_in), node)).collect();
     turns.sort_by_key(|(turn, _)| *turn);
-    let rank = turns.iter().take_while(|(_, other)| *other != node).count();
-    count / nodes.len() + usize::from(rank < count % nodes.len())
+    turns.into_iter().map(|(_, node)| node).collect()
 }
 
 /// One action's share on one node.
@@ -195,7 +233,37 @@ mod tests {
         assert!(counts.iter().all(|count| (240..360).contains(count)), "{counts:?}");
     }
 
+    fn shares_by_room(action: &str, count: usize, rooms: &[u64]) -> Vec<usize> {
+        let (key, nodes) = (ShareKey::action(&name(action)), Vec::from_iter((0..rooms.len() as u64).map(NodeId)));
+        let room = |node: NodeId| rooms[node.0 as usize];
+        nodes.iter().map(|node| share_by_room(key, count, *node, &nodes, |_| None, room)).collect()
+    }
+
+    #[test]
+    fn the_shares_of_unequal_nodes_are_frozen_and_fit_their_memory() {
+        let shares = [1, 3, 5, 9, 11, 110].map(|count| shares_by_room("guest/hello", count, &[1, 2, 8]));
+        assert_eq!(shares, [[0, 0, 1], [0, 0, 3], [0, 1, 4], [1, 1, 7], [1, 2, 8], [10, 20, 80]]);
+    }
+
     proptest! {
+        #[test]
+        fn shares_by_room_add_up_and_only_grow(
+            action in "ns/[a-z]{1,8}",
+            count in 0usize..400,
+            rooms in prop::collection::vec(1u64..70, 1..8),
+        ) {
+            let [shares, next] = [count, count + 1].map(|count| shares_by_room(&action, count, &rooms));
+            prop_assert_eq!(shares.iter().sum::<usize>(), count);
+            prop_assert!(shares.iter().zip(&next).all(|(share, next)| share <= next), "{shares:?} {next:?}");
+            for divisor in [1, 2] {
+                let fits = shares.iter().zip(&rooms).all(|(share, room)| *share as u64 <= room / divisor);
+                prop_assert_eq!(fits, count as u64 <= rooms.iter().map(|room| room / divisor).sum());
+            }
+            let nodes = Vec::from_iter((0..rooms.len() as u64).map(NodeId));
+            let equal = Vec::from_iter(nodes.iter().map(|node| share(&name(&action), count, *node, &nodes)));
+            prop_assert_eq!(shares_by_room(&action, count, &vec![rooms[0]; rooms.len()]), equal);
+        }
+
         #[test]
         fn shares_are_even_and_add_up(action in "[a-z]{1,8}", count in 0..=MAX, size in 1u64..12) {
             let (action, nodes) = (name(&format!("ns/{action}")), (1..=size).map(NodeId).collect::<Vec<_>>());

@@ -17,6 +17,7 @@ mod creation_health;
 mod destructions;
 mod effects;
 mod lease;
+mod loans;
 mod monitor;
 mod purge;
 mod reclaim;

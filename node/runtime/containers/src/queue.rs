@@ -3,9 +3,11 @@
 //! | module | decides |
 //! | --- | --- |
 //! | `lanes` | which waiting work is next |
+//! | `parents` | whether a call counts as the child of a running activation |
 //! | `scaling` | whether the work waits, gets another container, or goes to a peer |
 //! | `dispatch` | nothing: it describes a pool to `scaling`, and performs the decision |
 //! | `warm_path` | whether a container can change hands without node-wide admission |
+//! | `turn` | for how long a container may keep its memory for the work that waits for it |
 //! | `pool`, `containers` | what a pool has and lacks |
 //! | `history`, `cpu_use` | what the pool's calls and starts cost |
 //! | `counters` | the totals over all queues |
@@ -19,9 +21,11 @@ mod dispatch;
 mod effect;
 mod history;
 mod lanes;
+mod parents;
 mod pool;
 mod router;
 mod scaling;
+mod turn;
 mod warm_path;
 
 use std::{
@@ -36,16 +40,18 @@ use protocol::EntityName;
 pub(crate) use self::{
     containers::{Claim, Container, Left, Sharing, WarmUp},
     counters::{Counters, Total},
-    cpu_use::{CpuLoad, OVERDUE},
+    cpu_use::CpuLoad,
     history::HoldTime,
-    lanes::MAX_DEPTH,
+    parents::MAX_DEPTH,
     pool::{Pool, Rank},
+    turn::{MAX_TURN, Turn},
     warm_path::{LeaseEnd, Released},
 };
 pub use self::{
     effect::{Effect, Redirect, Refusal},
     history::Observation,
     lanes::{Entry, Lane, Origin, Ticket},
+    parents::{MAX_WAITING_ACTIONS, ParentId, ParentLink, Parentage},
     pool::PoolHandle,
     router::{LocalState, Offer, Router},
 };

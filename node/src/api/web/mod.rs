@@ -280,7 +280,7 @@ impl WebCall<'_> {
             self.received_ms,
             Some(MAX_WAIT),
         )
-        .await;
+        .await?;
         let invocation = arguments.map(|arguments| Invocation {
             identity: self.state.invoker.namespace_caller(&target.owner),
             action: target.action.clone(),

@@ -56,6 +56,7 @@ macro_rules! bounds {
 pub(super) const LIVE: &[AdoptableKey] = &[
     field!(RETENTION, activations.retention),
     field!("activations.backlog", activations.backlog),
+    field!("activations.max_call_depth", max_call_depth),
     field!("activations.store_blocking_result_level", activations.store_blocking_result_level),
     field!("activations.store_non_blocking_result_level", activations.store_non_blocking_result_level),
     field!("apps.max_body", apps.max_body),

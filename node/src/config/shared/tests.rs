@@ -74,7 +74,8 @@ fn cluster<const N: usize>(files: [&str; N]) -> (Roster, [NodeConfig; N]) {
 #[test]
 fn a_node_without_a_file_gets_every_adoptable_value() {
     let file = "
-        activations = { retention = '36h', backlog = 1, store_blocking_result_level = 'STORE_FAILURES', \
+        activations = { retention = '36h', backlog = 1, max_call_depth = 9, \
+            store_blocking_result_level = 'STORE_FAILURES', \
             store_non_blocking_result_level = 'STORE_FAILURES_NOT_APPLICATION_ERRORS' }
         apps.max_body = '1025KB'
         catalog.install = false

@@ -48,6 +48,7 @@ loops! {
     LOAD_REPORTS: Node "load-reports";
     KINDS: Node "kinds";
     MIN_WARM: Node "min-warm";
+    INSTANCE_LOANS: Node "instance-loans";
     PREWARM: Node "prewarm";
     PREFETCH: Node "prefetch";
     CREATION_TRIALS: Node "creation-trials";

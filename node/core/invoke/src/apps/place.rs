@@ -106,7 +106,7 @@ impl Apps {
         let permits = self.permits()?;
         let mut warm = None;
         if !context.is_draining() && !target.app.sticky {
-            warm = context.hosts(&target.action).lease_warm(&target.pool_id(), Lane::Callers).map(Slot::new);
+            warm = context.hosts(&target.action).lease_warm(&target.pool_id()).map(Slot::new);
             let idle = warm.as_ref().zip(reuse.max_idle()).and_then(|(slot, max_idle)| slot.take_idle(max_idle));
             if let Some(stream) = idle
                 && let Some(slot) = warm.take()
@@ -234,7 +234,7 @@ impl Apps {
     /// A container of this node, which may not be started yet.
     pub(super) async fn acquire_here(&self, target: &Target, deadline: Instant) -> Result<Lease, AcquireError> {
         let (pools, hosts) = (&self.0.context.pools, self.0.context.hosts(&target.action));
-        if let Some(lease) = hosts.lease_warm(&target.pool_id(), Lane::Callers) {
+        if let Some(lease) = hosts.lease_warm(&target.pool_id()) {
             return Ok(lease);
         }
         let work = target.work();

@@ -16,7 +16,6 @@ use whisp_cluster::{
     raft::{PROPOSE_TIMEOUT, ProposeError},
     sessions::lifecycle::Waiting,
 };
-use whisp_containers::queue::Lane;
 use whisp_entities::{
     EntityError,
     resolved::{ActionType, ResolvedAction},
@@ -200,7 +199,7 @@ impl Backlog {
                 && job.task.is_none()
                 && job.ordering.is_none()
         };
-        let held = action.as_deref().filter(may_start).and_then(|action| self.lease_warm(work, action, Lane::Accepted));
+        let held = action.as_deref().filter(may_start).and_then(|action| self.lease_warm(work, action));
         Candidate { started: held.is_some(), owned: self.claim(work), job, action, held }
     }
 

@@ -116,7 +116,7 @@ impl Backlog {
             }
             // Only the owner can move the work to another node.
             Assignment::Redirect(Redirect::Peer(_)) => return RunOutcome::Elsewhere,
-            Assignment::Redirect(_) | Assignment::Refused(_) => return RunOutcome::Bounced,
+            Assignment::Redirect(_) | Assignment::Refused(_) | Assignment::Recursion => return RunOutcome::Bounced,
         };
         let owned = OwnedActivation::new(waiting, claim);
         // If the work has ended here, the shard denies the owner a start.

@@ -76,8 +76,7 @@ impl Backlog {
     /// Starts work that its shard has delivered on an idle container, as new work would at its acceptance, or else queues it.
     pub(super) async fn start_or_enqueue(self: &Arc<Self>, job: &Job, owned: OwnedActivation) {
         let action = self.expected_action(job).await.filter(|action| is_plain_function(job, action));
-        let lane = items::map_of(job).map_or(owned.lane, Lane::Map);
-        match action.as_ref().and_then(|action| self.lease_warm(&job.work, action, lane)) {
+        match action.as_ref().and_then(|action| self.lease_warm(&job.work, action)) {
             Some(held) => {
                 let backlog = Arc::clone(self);
                 self.context
@@ -93,18 +92,13 @@ impl Backlog {
     }
 
     /// Reserves an idle container for `work`, unless it would overtake queued work or this node takes none.
-    pub(crate) fn lease_warm(
-        &self,
-        work: &AcceptedWork,
-        action: &ResolvedAction,
-        lane: Lane,
-    ) -> Option<ReservedContainer> {
+    pub(crate) fn lease_warm(&self, work: &AcceptedWork, action: &ResolvedAction) -> Option<ReservedContainer> {
         let context = &self.context;
         if context.is_draining() || context.space().was_short() {
             return None;
         }
         let pool = context.pool_id(work, action);
-        Some(ReservedContainer { lease: context.hosts(action).lease_warm(&pool, lane)?, pool })
+        Some(ReservedContainer { lease: context.hosts(action).lease_warm(&pool)?, pool })
     }
 
     /// Queues `job`, which needs a container of `action`. It `is_returned` if it has left that queue without getting one.
@@ -175,7 +169,7 @@ impl StoredWork for QueuedActivation {
         let context = Arc::clone(&backlog.context);
         match assignment {
             Assignment::Refused(AcquireError::ShuttingDown) => {}
-            Assignment::Refused(_) => {
+            Assignment::Refused(_) | Assignment::Recursion => {
                 // A lack of disk space may be why the container did not start, and is no reason to fail the work.
                 let answer = (!context.space().was_short()).then_some(QueueAnswer { pool, assignment, could_create });
                 backlog.dispatch_in_turn(owned, answer);

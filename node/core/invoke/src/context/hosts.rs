@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use protocol::{ByteSize, NodeId, entity::Exec, level::FeatureLevel};
 use whisp_admin_api::enumerate;
 use whisp_cluster::roster::Roster;
-use whisp_containers::{Lease, PoolId, kinds::BUILTIN, min_warm, queue::Lane, spec::AdmissionTerms};
+use whisp_containers::{Lease, PoolId, kinds::BUILTIN, min_warm, spec::AdmissionTerms};
 use whisp_entities::{requirements::NodeRequirement, resolved::ResolvedAction};
 use whisp_transport::liveness::Member;
 
@@ -37,7 +37,8 @@ impl ActionHosts<'_> {
 
     /// Whether the peer `node` is known not to run the action.
     pub fn exclude(&self, node: NodeId) -> bool {
-        self.is_unable(node) || self.cap().is_some_and(|cap| self.share(cap, node, &self.sharing_nodes()) == 0)
+        self.is_unable(node)
+            || self.cap().is_some_and(|cap| self.share_with_loans(cap, node, &self.sharing_nodes()) == 0)
     }
 
     /// Those of the live `peers` that the action may be sent to.
@@ -45,7 +46,7 @@ impl ActionHosts<'_> {
         let mut hosts = self.able(peers);
         if let Some(cap) = self.cap() {
             let nodes = self.sharing_nodes();
-            hosts.retain(|peer| self.share(cap, peer.node, &nodes) > 0);
+            hosts.retain(|peer| self.share_with_loans(cap, peer.node, &nodes) > 0);
         }
         // A detour around a faulty link is worth taking only if there is no other way to run the action.
         let health = self.context.groups.health();
@@ -61,8 +62,8 @@ impl ActionHosts<'_> {
         self.cap().is_none() && self.suits_preference(self.context.groups.node())
     }
 
-    pub fn lease_warm(&self, id: &PoolId, lane: Lane) -> Option<Lease> {
-        self.has_warm_path().then(|| self.context.pools.lease_warm(id, lane))?
+    pub fn lease_warm(&self, id: &PoolId) -> Option<Lease> {
+        self.has_warm_path().then(|| self.context.pools.lease_warm(id))?
     }
 
     /// This node's part of a `min-warm` of `count`.
@@ -107,11 +108,12 @@ impl ActionHosts<'_> {
 
     /// The terms on which this node admits work of the action.
     pub fn terms(&self) -> AdmissionTerms {
-        let (action, share) = (self.action, self.own_share());
+        let (action, share) = (self.action, self.allotted_share());
+        let must_leave = !self.is_able_here() || share.map(|share| self.with_own_loans(share)) == Some(0);
         AdmissionTerms {
-            must_leave: !self.is_able_here() || share == Some(0),
-            // Work whose start is committed must run here even if the share has moved.
-            max_containers: share.map(|share| share.max(1)),
+            must_leave,
+            // Work whose start is committed must run here even if the share has moved. The pool adds the loans itself.
+            max_containers: share.map(|share| share.max(must_leave.into())),
             may_call: action.provides_api_key && action.app.is_none() && action.action.exec.kind() != BUILTIN,
             server_memory: action.server_memory_mb.map(|memory_mb| ByteSize::mib(memory_mb.into())),
         }
@@ -195,15 +197,52 @@ impl ActionHosts<'_> {
         self.context.groups.has_level(FeatureLevel::INCARNATIONS).then_some(cap as usize)
     }
 
-    fn own_share(&self) -> Option<usize> {
+    /// This node's share of the cap, without what it has borrowed or lent.
+    pub fn allotted_share(&self) -> Option<usize> {
         Some(self.share(self.cap()?, self.context.groups.node(), &self.sharing_nodes()))
     }
 
-    /// The cap is divided like `min-warm`, so a node's warm containers are within its share.
+    /// The peer with the most memory to spare, if that is enough for a container.
+    pub fn borrower(&self) -> Option<NodeId> {
+        let (live, health) = (self.context.members.live(), self.context.groups.health());
+        let spare_mb = |peer: &Member| u64::from(peer.load.memory_free_mb + peer.load.memory_reclaimable_mb);
+        let peers = self.able(live.iter()).into_iter().filter(|it| it.load.takes_work() && health.is_linked(it.node));
+        let best = peers.max_by_key(|peer| spare_mb(peer))?;
+        (spare_mb(best) >= self.memory_mb()).then_some(best.node)
+    }
+
+    /// The one of `nodes` that would keep a minimum of one container.
+    pub fn home_among(&self, nodes: &[NodeId]) -> Option<NodeId> {
+        nodes.iter().copied().find(|node| self.share(1, *node, nodes) == 1)
+    }
+
+    fn own_share(&self) -> Option<usize> {
+        Some(self.with_own_loans(self.allotted_share()?))
+    }
+
+    fn with_own_loans(&self, share: usize) -> usize {
+        share.saturating_add_signed(self.context.pools.borrowed_instances(&self.action.action.fqn()))
+    }
+
+    /// The share of a peer, as far as this node has heard of its loans.
+    fn share_with_loans(&self, cap: usize, peer: NodeId, nodes: &[NodeId]) -> usize {
+        let borrowed = self.context.loans.borrowed_by(peer, &self.action.action.fqn());
+        self.share(cap, peer, nodes).saturating_add_signed(borrowed)
+    }
+
+    /// The cap is divided like `min-warm`, so a node's warm containers are within its share. All nodes must divide alike, so
+    /// they read the sizes from the roster, and only once no older release can be among them.
     fn share(&self, cap: usize, node: NodeId, nodes: &[NodeId]) -> usize {
         let roster = self.context.groups.roster();
         let key = min_warm::ShareKey::action(&self.action.action.fqn());
-        min_warm::share_of(key, cap, node, nodes, |node| roster.zone(node))
+        let zone_of = |node| roster.zone(node);
+        let room = |node| roster.profiles.get(&node).map(|profile| profile.memory_mb / self.memory_mb().max(1));
+        let knows_sizes = nodes.iter().all(|node| room(*node).is_some());
+        if knows_sizes && self.context.groups.has_level(FeatureLevel::RELEASE_0_7) {
+            min_warm::share_by_room(key, cap, node, nodes, zone_of, |node| room(node).unwrap_or(0))
+        } else {
+            min_warm::share_of(key, cap, node, nodes, zone_of)
+        }
     }
 
     /// The nodes that divide the cap. Nodes that take no work count only if there are no others.

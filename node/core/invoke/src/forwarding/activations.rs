@@ -21,6 +21,7 @@ use crate::{
     InvocationError, Invoked,
     job::{Job, never_ran},
     large_payloads::is_large,
+    lineage::Lineage,
 };
 
 const LOG_TARGET: &str = "node::invoke::remote";
@@ -141,9 +142,15 @@ impl BlockingCall<'_> {
             return Ok(RunOutcome::Bounced);
         }
         let wait = deadline.saturating_duration_since(Instant::now());
+        // Accepted work runs the latest revision, which may not be the one that it was accepted for.
+        let mut work = AcceptedWork { revision: action.revision, ..job.work.clone() };
+        let parentage = Lineage::of(&work).chain.parentage;
+        if accepted.is_some() && parentage.depth > 0 && !forwarder.context.pools.runs_parent(parentage.parent) {
+            // The peer cannot tell that the work is no longer a child.
+            Lineage::update(&mut work, |lineage| lineage.chain.parentage.depth = 0);
+        }
         let run = RunHere {
-            // Accepted work runs the latest revision, which may not be the one that it was accepted for.
-            work: AcceptedWork { revision: action.revision, ..job.work.clone() },
+            work,
             // A revision is readable shortly before its index counts as applied.
             applied: groups.store().meta().applied().max(action.revision.unpinned().0),
             wait_ms: wait.as_millis() as u64,

@@ -12,7 +12,7 @@ use whisp_containers::{
 };
 use whisp_entities::resolved::ResolvedAction;
 
-use super::{Forwarder, peer_load};
+use super::{Forwarder, loans, peer_load};
 use crate::job::{action_of, without_arguments};
 
 struct PoolRouter {
@@ -83,6 +83,12 @@ impl Router for PoolRouter {
 
     fn is_pinned(&self) -> bool {
         self.work.revision.is_pinned()
+    }
+
+    async fn lend_instance(&self) {
+        if let Some(context) = self.forwarder.upgrade().map(|forwarder| Arc::clone(&forwarder.context)) {
+            loans::lend(&context, &self.action).await;
+        }
     }
 
     async fn current_terms(&self) -> Option<AdmissionTerms> {

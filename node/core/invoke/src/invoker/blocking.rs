@@ -160,11 +160,8 @@ impl Invoker {
             Err(rejected) => return Ok(rejected),
         };
         let may_stay = !anywhere || !self.0.scheduler.forwarder.prefers_peer(&job.work, &action);
-        let warm = if may_stay {
-            context.hosts(&action).lease_warm(&context.pool_id(&job.work, &action), Lane::Callers)
-        } else {
-            None
-        };
+        let warm =
+            if may_stay { context.hosts(&action).lease_warm(&context.pool_id(&job.work, &action)) } else { None };
         // A call that gets a warm container is registered only by its run.
         let active = warm.is_none().then(|| context.active.register(&job.work, job.flow.as_deref(), &action));
         let lease = match warm {
@@ -243,7 +240,7 @@ impl Invoker {
     ) -> Result<Lease, NotHere> {
         let (context, scheduler) = (&self.0.context, &self.0.scheduler);
         let mut entry = entry_of(&job.work, Lane::Callers, if anywhere { Origin::Client } else { Origin::Peer });
-        let (attempts, could_create) = (Attempts(entry.since), !context.pools.cannot_create());
+        let (mut attempts, could_create) = (Attempts(entry.since), !context.pools.cannot_create());
         job.first_action = Some(Arc::clone(action));
         loop {
             let began = Instant::now();
@@ -252,8 +249,13 @@ impl Invoker {
                 outcome = self.cancelled(job, action, active) => return Err(NotHere::Ended(outcome)),
                 assignment = scheduler.wait(&job.work, action, entry, deadline) => assignment,
             };
+            if began.elapsed() >= STALE {
+                // No peer has refused the call while it was queued here, for a share of `instances` that may have moved.
+                attempts = Attempts::new();
+            }
             let scheduled = match assignment {
                 Assignment::Container(lease) => Scheduled::Here(Ok(lease)),
+                Assignment::Recursion => return Err(NotHere::Ended(Err(InvocationError::Recursion))),
                 // Forwarded work can only go back to its sender, so no chains form.
                 Assignment::Redirect(Redirect::Peer(_)) if !anywhere => {
                     return Err(NotHere::Ended(Err(InvocationError::SentBack)));

@@ -3,6 +3,7 @@
 //! Every node derives its share from the stored actions and the live nodes, so the nodes need not coordinate.
 //! [`whisp_containers::min_warm`] has the rules.
 
+mod health;
 mod index;
 
 use std::{
@@ -11,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+pub use health::MinWarmHealth;
 use index::Index;
 use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},
@@ -113,6 +115,7 @@ impl Reconciler {
             let pools = &self.invoker.0.context.pools;
             let warm = self.targets.iter().map(|(key, target)| pools.warm_count(key).min(target.count)).sum();
             self.set_gauge("warm", warm);
+            MinWarmHealth(self.invoker.clone()).observe(self.targets.keys());
             tokio::time::sleep(INTERVAL).await;
         }
     }

@@ -75,6 +75,9 @@ impl Invoker {
 
     /// The chain of a call from `peer`, whose caller may `wait` for it. Unless that is one of this node's containers,
     /// the holders are those that the request has `sent`.
+    ///
+    /// # Errors
+    /// If too many activations wait for the call.
     #[doc(hidden)]
     pub async fn chain_of_request(
         &self,
@@ -82,17 +85,26 @@ impl Invoker {
         sent: impl FnOnce() -> Option<CallChain>,
         received_ms: u64,
         wait: Option<Duration>,
-    ) -> CallChain {
+    ) -> Result<CallChain, InvocationError> {
         let context = &self.0.context;
         let caller = if peer.ip().is_loopback() { None } else { Some(context.pools.note_call_from(peer).await) };
         let mut chain = CallChain::default();
         if let Some(wait) = wait
-            && let Some(holders) = caller.and_then(|(source, _)| context.callers.get(source)).or_else(sent)
+            && let Some(holders) = caller.as_ref().and_then(|(source, _)| context.callers.get(*source)).or_else(sent)
         {
             chain = holders.for_blocking_call(received_ms, wait.as_millis() as u64);
         }
-        chain.depth = caller.map_or(0, |(_, depth)| depth);
-        chain
+        chain.parentage = caller.map(|(_, parentage)| parentage).unwrap_or_default();
+        if wait.is_none_or(|wait| wait.is_zero()) {
+            chain.parentage.detach();
+        }
+        if chain.parentage.waiting > 0 {
+            let allowed = *context.max_call_depth;
+            if u32::from(chain.parentage.waiting) > allowed {
+                return Err(InvocationError::TooDeep { allowed });
+            }
+        }
+        Ok(chain)
     }
 
     /// Whether the accepted work of `namespace` gets a stored record however it ends.

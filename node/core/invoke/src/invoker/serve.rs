@@ -68,6 +68,8 @@ impl Invoker {
         });
         self.serve_task_reads();
         self.serve_wait_explanations();
+        crate::forwarding::loans::start(&self.0.context);
+        super::min_warm::MinWarmHealth(self.clone()).serve();
     }
 
     pub(super) async fn serve(self, sender: Option<NodeId>, call: RunHere, parts: JobParts) -> RanHere {

@@ -66,6 +66,9 @@ impl Requester {
 
     /// A call of `action` from within `depth` maps. It has the id of its `map`, to which the sealed parameters are bound.
     fn call(&self, map: ActivationId, action: &ResolvedAction, depth: u8) -> AcceptedWork {
+        let lineage = Lineage::decode(&self.transaction_id.0);
+        let mut chain = CallChain::in_maps(depth);
+        chain.parentage.clone_from(&lineage.chain.parentage);
         AcceptedWork {
             activation_id: map,
             action: action.action.fqn(),
@@ -74,10 +77,7 @@ impl Requester {
             subject: self.identity.subject.clone(),
             namespace: self.identity.namespace.clone(),
             key_uuid: self.identity.uuid.clone(),
-            transaction_id: Lineage::decode(&self.transaction_id.0)
-                .with_chain(CallChain::in_maps(depth))
-                .encode()
-                .into_owned(),
+            transaction_id: lineage.with_chain(chain).encode().into_owned(),
             arguments: String::new(),
             init_env: Vec::new(),
             cause: None,

@@ -97,6 +97,7 @@ pub fn summary(key: &IncidentKey, count: u64, status: NoticeStatus) -> String {
         (IncidentKind::Worker, _) => {
             (format!("The app {name}"), "has workers that are down", "has all its workers again")
         }
+        (IncidentKind::MinWarm, _) => (format!("The action {name}"), "cannot stay warm", "stays warm again"),
         (IncidentKind::Notification, _) => (format!("Notifications to {name}"), "are failing", "arrive again"),
         (IncidentKind::Cluster, Some(node)) => (format!("The problem {name} of {node}"), "needs attention", "is over"),
         (IncidentKind::Cluster, None) => (format!("The cluster's problem {name}"), "needs attention", "is over"),

@@ -90,7 +90,7 @@ impl Host {
     pub fn run(&mut self, arrived: Arrived, spec: &PoolSpec, now: f64) {
         self.load.take();
         let at = self.instant(now);
-        match self.pools.take_warm(&spec.id, Lane::Callers, at) {
+        match self.pools.take_warm(&spec.id, at) {
             Some((pool, held)) => self.begin(arrived, pool, held, now),
             None => {
                 let entry = Entry::new(Lane::Callers, Origin::Local, at);

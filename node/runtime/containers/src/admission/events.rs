@@ -6,7 +6,7 @@ use super::{Admission, Resources};
 use crate::{
     held::{ContainerId, Held, Idle, Share, StartKind},
     memory::SharedMemory,
-    queue::{Claim, Container, Effect, Lane, Left, Pool, PoolHandle, Refusal},
+    queue::{Claim, Container, Effect, Left, Pool, PoolHandle, Refusal},
 };
 
 impl<C: Share, W, E> Admission<C, W, E> {
@@ -66,20 +66,20 @@ impl<C: Share, W, E> Admission<C, W, E> {
     /// Ends a lease whose container can be reused. During its turn, the container goes on to the pool's next work.
     pub fn release(&mut self, handle: PoolHandle, held: Held<C>) {
         let is_in_turn = self.is_in_turn(handle, held.id);
-        let turn_began = self.with_pool(handle, |node, pool| {
-            let turn_began = pool.containers.leased_mut(held.id).map(|leased| leased.turn_began);
+        let turn = self.with_pool(handle, |node, pool| {
+            let turn = pool.containers.leased_mut(held.id).map(|leased| leased.turn);
             pool.add_waiting_cost(node.now);
             match pool.leave(held, false) {
                 Left::Free(held) => node.make_idle(pool, held),
                 Left::InUse => {}
                 Left::Condemned(held) => node.lose(pool, Some(held)),
             }
-            turn_began.filter(|_| is_in_turn && pool.lanes.heads().any(|(entry, _)| entry.lane != Lane::Callers))
+            turn.filter(|_| is_in_turn && !pool.lanes.is_empty())
         });
-        let turn_began = turn_began.filter(|_| self.check_limiters(handle, &mut None).is_ok());
+        let turn = turn.filter(|_| self.check_limiters(handle, &mut None).is_ok());
         self.update(handle, |node, pool| {
-            if let Some(turn_began) = turn_began.filter(|_| pool.accepts_work() && pool.has_room_in_hot_set(node.now)) {
-                node.lend_ready(pool, turn_began);
+            if let Some(turn) = turn.filter(|_| pool.accepts_work()) {
+                node.lend_ready(pool, turn);
             }
         });
     }

@@ -4,8 +4,8 @@
 //! first, and occupied before its limit is restored.
 
 use std::{
-    collections::BTreeSet,
-    mem,
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     held::{Idle, Share},
-    queue::{Container, Effect, Pool, PoolHandle, Rank, Total},
+    queue::{Container, Effect, Pool, PoolHandle, Rank},
 };
 
 /// A container that was used this recently is not paused while another has been unused for [`STALE`]. Otherwise busy
@@ -26,14 +26,8 @@ const HOT: Duration = Duration::from_millis(100);
 const STALE: Duration = Duration::from_secs(600);
 /// Eviction ahead of need keeps this fraction of the memory free, which is about what a paused container is charged.
 const RESERVE_DIVISOR: u64 = 64;
-/// A shortage is over if an interval passes without one. Most requests to apps end sooner.
-const DELAY_INTERVAL: Duration = Duration::from_millis(100);
-/// Eviction is delayed for at most this many consecutive intervals, which is about the time that an app needs to start.
-const MAX_DELAY_INTERVALS: u32 = 10;
-/// A request that lacks less than this fraction of its memory evicts at once, since it displaces few containers.
-const SMALL_DEFICIT_DIVISOR: u64 = 4;
-/// A single paused app costs no more to restart than the delay does.
-const MIN_PAUSED_APPS: usize = 2;
+/// A minimum evicts only containers that have been idle for this long, so that it never displaces those in regular use.
+const UNUSED_AFTER: Duration = Duration::from_secs(10);
 
 /// The pools that may have a candidate, each with a lower bound of its candidates' keys.
 ///
@@ -61,45 +55,74 @@ impl<K: Ord + Copy> LazyOrder<K> {
     }
 }
 
-/// Keeps a brief overlap of requests from evicting the paused apps of a small node. One running container takes the memory
-/// of a dozen paused ones, so a request first waits for a running container to become idle.
-#[derive(Debug, Default)]
-pub(super) struct EvictionDelay {
-    /// The consecutive intervals that have had a shortage.
-    intervals: u32,
-    /// Whether the current interval has had one.
-    is_short: bool,
-    is_timer_running: bool,
+/// A container that could be evicted.
+#[derive(Debug)]
+pub(super) struct Victim {
+    pool: PoolHandle,
+    pub rank: Rank,
+    pub charge: u64,
+    /// The memory that it needs to run.
+    pub bytes: u64,
+    /// The time that another container would take to replace it.
+    pub restart: Duration,
+    /// The usual time between the calls of its pool, if it has had several.
+    pub gap: Option<Duration>,
+    /// Its pool has no other container.
+    pub is_last: bool,
 }
 
 impl<C: Share, W, E> Admission<C, W, E> {
-    /// Evicts the container with the lowest rank, if `may_evict` allows that. The gate must be closed.
-    pub(super) fn evict(&mut self, purpose: Purpose, may_evict: impl Fn(Rank) -> bool) -> bool {
-        let mut spared = BTreeSet::new();
-        while let Some(&(bound, handle)) = self.node.eviction_order.0.iter().find(|(_, it)| !spared.contains(it)) {
-            let verdict = self.with_pool(handle, |node, pool| {
-                if purpose == Purpose::Command && pool.containers.existing() <= 1 && pool.has_traffic(node.now) {
-                    spared.insert(handle);
-                    return None;
-                }
-                // If the bound is out of date, `with_pool` enters the pool again at its true rank.
-                node.eviction_order.remove(handle, &mut pool.eviction_bound);
-                let is_allowed = (pool.lowest_rank() == Some(bound)).then(|| may_evict(bound))?;
-                // A warm-up goes before the pool's other containers, which are ready for calls.
-                if is_allowed
-                    && !node.evict_warm_up(pool)
-                    && let Some(held) = take_least_recently_used(pool)
-                {
-                    pool.keep_request();
-                    node.destroy_unused(held, true);
-                }
-                Some(is_allowed)
-            });
-            if let Some(has_evicted) = verdict {
-                return has_evicted;
+    /// The lowest ranked containers that together are charged `deficit`, among those that `may_evict` allows. `None` if they
+    /// are too few. The gate must be closed.
+    pub(super) fn victims(
+        &mut self,
+        deficit: u64,
+        purpose: Purpose,
+        may_evict: impl Fn(&Victim) -> bool,
+    ) -> Option<Vec<Victim>> {
+        let (mut victims, mut freed) = (Vec::new(), 0);
+        // The containers of the visited pools, by their rank and the order of their discovery.
+        let (mut candidates, mut discovered) = (BTreeMap::new(), 0..);
+        let mut visited = Bound::Unbounded;
+        while freed < deficit {
+            let next_pool = self.node.eviction_order.0.range((visited, Bound::Unbounded)).next().copied();
+            let is_lowest = |rank: Rank| next_pool.is_none_or(|(bound, _)| rank <= bound);
+            if let Some(lowest) =
+                candidates.first_entry().filter(|entry| matches!(entry.key(), (rank, _) if is_lowest(*rank)))
+            {
+                let victim: Victim = lowest.remove();
+                freed += victim.charge;
+                victims.push(victim);
+                continue;
             }
+            let (bound, handle) = next_pool?;
+            visited = Bound::Excluded((bound, handle));
+            let found = self.with_pool(handle, |node, pool| {
+                // If the bound is out of date, `with_pool` enters the pool again at its true rank, which comes later.
+                node.eviction_order.remove(handle, &mut pool.eviction_bound);
+                if pool.lowest_rank() <= Some(bound) { node.victims_of(pool, purpose) } else { Vec::new() }
+            });
+            candidates.extend(found.into_iter().filter(&may_evict).map(|it| ((it.rank, discovered.next()), it)));
         }
-        false
+        Some(victims)
+    }
+
+    pub(super) fn evict(&mut self, victim: &Victim) {
+        self.with_pool(victim.pool, |node, pool| {
+            // A warm-up goes before the pool's other containers, which are ready for calls.
+            if !node.evict_warm_up(pool)
+                && let Some(held) = take_least_recently_used(pool)
+            {
+                pool.keep_request();
+                node.destroy_unused(held, true);
+            }
+        });
+    }
+
+    /// Evicts the container with the lowest rank, if `may_evict` allows that. The gate must be closed.
+    fn evict_lowest(&mut self, purpose: Purpose, may_evict: impl Fn(&Victim) -> bool) -> bool {
+        let lowest = self.victims(1, purpose, |_| true).and_then(|mut victims| victims.pop());
+        lowest.filter(may_evict).map(|victim| self.evict(&victim)).is_some()
     }
 
     /// Evicts one paused container from each of the `count` lowest ranked pools that have one beyond their minimum.
@@ -135,7 +158,9 @@ impl<C: Share, W, E> Admission<C, W, E> {
         node.memory.gate().close();
         // Other requests need their pools' containers more.
         if self.requests.len() == 1 && self.next_to_pause().is_none() {
-            while !self.node.memory.fits(reserve) && self.evict(purpose, |rank| !rank.is_reserved) {}
+            let now = self.node.now;
+            let is_spare = |victim: &Victim| !victim.rank.is_reserved && !victim.is_in_steady_use(now);
+            while !self.node.memory.fits(reserve) && self.evict_lowest(purpose, is_spare) {}
         }
     }
 
@@ -145,8 +170,8 @@ impl<C: Share, W, E> Admission<C, W, E> {
             && let Some((last_used, handle)) = self.next_to_pause()
         {
             let now = self.node.now;
-            let is_stale = |rank: Rank| !rank.is_reserved && rank.last_used + STALE <= now;
-            if now >= last_used + HOT || !self.evict(purpose, is_stale) {
+            let is_stale = |Victim { rank, .. }: &Victim| !rank.is_reserved && rank.last_used + STALE <= now;
+            if now >= last_used + HOT || !self.evict_lowest(purpose, is_stale) {
                 self.with_pool(handle, Resources::pause_least_recently_used);
             }
         }
@@ -178,21 +203,6 @@ impl<C: Share, W, E> Admission<C, W, E> {
             }
         }
     }
-
-    /// The time after which the caller must call [`Self::delay_elapsed`], if a timer has to start now.
-    pub(crate) fn take_delay_timer(&mut self) -> Option<Duration> {
-        let delay = &mut self.node.eviction_delay;
-        let is_needed = delay.is_short || delay.intervals > 0;
-        (is_needed && !mem::replace(&mut delay.is_timer_running, true)).then_some(DELAY_INTERVAL)
-    }
-
-    pub(crate) fn delay_elapsed(&mut self) {
-        let ended = mem::take(&mut self.node.eviction_delay);
-        if ended.is_short {
-            self.node.eviction_delay.intervals = ended.intervals.saturating_add(1);
-        }
-        self.finish();
-    }
 }
 
 impl<C: Share, W, E> Resources<C, W, E> {
@@ -203,20 +213,22 @@ impl<C: Share, W, E> Resources<C, W, E> {
         self.pause_order.lower(pool.handle, &mut pool.pause_bound, last_used);
     }
 
-    /// Whether a request that needs `bytes` beyond its `own_charge` should wait instead of evicting.
-    pub(super) fn delays_eviction(&mut self, bytes: u64, own_charge: u64) -> bool {
-        let (memory, counters) = (&self.memory, &self.counters);
-        let deficit = (memory.committed() + bytes).saturating_sub(memory.capacity());
-        let is_costly =
-            deficit > bytes / SMALL_DEFICIT_DIVISOR && counters.total(Total::PausedServers) >= MIN_PAUSED_APPS;
-        // Tasks and workers do not end soon.
-        let lasting = own_charge + counters.total(Total::CommandBytes) as u64;
-        let running = (memory.committed() - memory.evictable()).saturating_sub(lasting);
-        if !self.can_shrink || !is_costly || running < deficit {
-            return false;
-        }
-        self.eviction_delay.is_short = true;
-        self.eviction_delay.intervals < MAX_DELAY_INTERVALS
+    /// The containers of `pool` that `purpose` may evict, in the order in which they would go.
+    fn victims_of(&self, pool: &Pool<C, W>, purpose: Purpose) -> Vec<Victim> {
+        let mut evictable: Vec<(Instant, u64)> = pool.evictable().collect();
+        evictable.sort_unstable();
+        let victims = evictable.into_iter().enumerate().map(|(gone, (last_used, charge))| {
+            let existing = pool.containers.existing().saturating_sub(gone);
+            let (rank, is_last) = (pool.rank_among(existing, last_used), existing <= 1);
+            let restart = pool.history.restart(is_last);
+            Victim { pool: pool.handle, rank, charge, bytes: pool.bytes(), restart, gap: pool.history.gap, is_last }
+        });
+        let is_allowed = |victim: &Victim| match purpose {
+            Purpose::Call => true,
+            Purpose::Command => !victim.is_last || !pool.has_traffic(self.now),
+            Purpose::Minimum => !victim.rank.is_reserved && victim.rank.last_used + UNUSED_AFTER <= self.now,
+        };
+        victims.take_while(is_allowed).collect()
     }
 
     fn pause_least_recently_used(&mut self, pool: &mut Pool<C, W>) {

@@ -25,7 +25,7 @@ use protocol::EntityName;
 
 use self::{
     children::{ChildReserve, ParentMemory},
-    cpu::CpuLimiter,
+    cpu::{CpuLimiter, MAX_SHORT_WAIT},
     instances::InstanceLimiter,
     memory::MemoryHolders,
     servers::{ServerClaim, ServerReserve},
@@ -34,7 +34,7 @@ pub(super) use self::{memory::Window, servers::EvictedServers};
 use super::Admission;
 use crate::{
     held::Share,
-    queue::{CpuLoad, HoldTime, Lane, Pool, PoolHandle, PoolRef, Sharing},
+    queue::{CpuLoad, HoldTime, Pool, PoolHandle, PoolRef, Sharing},
     spec::{PoolId, PoolSpec, WaitCause},
     workload::Workload,
 };
@@ -142,7 +142,7 @@ impl PoolUsage {
             handle: pool.handle,
             spec: Arc::clone(&pool.spec),
             hold_times: ages.map(|age| pool.history.hold_time(pool.workload(), age)).collect(),
-            max_containers: pool.terms.max_containers,
+            max_containers: pool.cap(),
             parents: pool.terms.may_call.then(|| ParentMemory::of(pool, now)),
             is_capped: pool.cause() == Some(WaitCause::Instances),
             is_deadlocked: pool.cause() == Some(WaitCause::Deadlock),
@@ -184,6 +184,8 @@ pub(super) struct PoolRequest {
     waited: Duration,
     is_batch: bool,
     needs_core: bool,
+    /// The call may be short, and no other call of the pool has begun lately.
+    may_be_short: bool,
     /// The work would get a free slot of a container in use, so only the cap can hold it.
     joins_container: bool,
     is_in_turn: bool,
@@ -202,28 +204,28 @@ impl PoolRequest {
     pub fn of<C, W>(pool: &Pool<C, W>, can_shrink: bool, now: Instant) -> Self {
         let (depth, waited) = next_in_line(pool, now);
         let needs_core = pool.cpu.needs_permit() || pool.cpu.has_costly_start() && pool.unused().next().is_none();
+        let has_recent_call =
+            pool.containers.pending() > 0 || pool.containers.leased().any(|leased| leased.age(now) < MAX_SHORT_WAIT);
         Self {
             pool: PoolUsage::of(pool, can_shrink, now),
             depth,
             waited,
             is_batch: servers::is_batch(pool),
             needs_core,
+            may_be_short: pool.may_be_short() && !has_recent_call,
             joins_container: pool.shared_slots(Sharing::Open) > 0,
             is_in_turn: pool.containers.leased().any(|leased| pool.is_in_turn(leased.id, now)),
         }
     }
 }
 
-/// The depth and the wait of the work that another container of `pool` would serve. A pool that has a child among its callers
-/// counts as a child, whichever work is before it.
+/// The depth and the wait of the work that another container of `pool` would serve. A pool that has queued a child counts as a
+/// child, whichever work is before it.
 pub(super) fn next_in_line<C, W>(pool: &Pool<C, W>, now: Instant) -> (u8, Duration) {
     let served = if pool.terms.may_call { pool.pending_slots() } else { 0 };
-    let (depth, since) = match pool.lanes.children().get(served) {
-        Some(child) => (child.depth, Some(child.since)),
-        None => {
-            let next = pool.lanes.next(false, now).filter(|(_, entry)| entry.lane != Lane::Callers);
-            (next.map_or(0, |(_, entry)| entry.depth), pool.oldest_entry().map(|(since, _)| since))
-        }
+    let (depth, since) = match pool.lanes.children().nth(served) {
+        Some((_, child)) => (child.depth, Some(child.since)),
+        None => (0, pool.oldest_entry().map(|(since, _)| since)),
     };
     (depth, since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since)))
 }

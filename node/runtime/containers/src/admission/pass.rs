@@ -16,6 +16,7 @@ use protocol::EntityName;
 use super::{
     Admission,
     limiters::{Limiters, PoolRequest, Window, next_in_line},
+    reclaim::Shortage,
 };
 use crate::{
     held::Share,
@@ -68,7 +69,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
     pub(super) fn queue_request(&mut self, handle: PoolHandle) {
         let (reference, now) = (self.pool(handle).clone(), self.node.now);
         let pool = reference.lock();
-        if pool.is_requesting(now) {
+        if pool.is_requesting() {
             // A visitor waits for each request to an app, so a server goes before the actions that were served after it.
             let time = if pool.workload() == Workload::Server { pool.last_admission } else { Some(now) };
             self.requests.join(&reference.queue, time);
@@ -124,7 +125,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
     fn requesting_pools(&self, queue: &Arc<ActionQueue<C, W>>) -> Vec<PoolHandle> {
         let mut requesting = Vec::new();
         queue.for_each_pool(|pool| {
-            if pool.is_registered && pool.is_requesting(self.node.now) {
+            if pool.is_registered && pool.is_requesting() {
                 let has_recovered = pool.lanes.heads().any(|(entry, _)| entry.lane == Lane::Recovered);
                 requesting.push((!has_recovered, pool.last_admission, pool.handle));
             } else {
@@ -136,7 +137,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
     }
 
     fn is_requesting(&self, handle: PoolHandle) -> bool {
-        self.pools.get(&handle).is_some_and(|pool| pool.lock().is_requesting(self.node.now))
+        self.pools.get(&handle).is_some_and(|pool| pool.lock().is_requesting())
     }
 
     /// Returns whether the pool was admitted.
@@ -150,7 +151,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
             pass.blocked.pools.extend(matches!(cause, WaitCause::Memory | WaitCause::Deadlock).then_some(handle));
             return false;
         }
-        reference.lock().last_admission = Some(self.node.now);
+        self.node.note_admission(&mut reference.lock());
         self.requests.end_turn(&reference.queue, self.node.now);
         pass.limiters = None;
         for (namespace, lacking) in pass.lacking.drain(..) {
@@ -173,11 +174,11 @@ impl<C: Share, W, E> Admission<C, W, E> {
         if !hold_time.ends_within(joined.map_or(window, |joined| joined.max(window))) {
             return Err(WaitCause::Memory);
         }
-        if self.supply(handle) {
-            return Ok(());
-        }
-
-        let window = self.limiters(&mut pass.limiters).memory.window(spec.memory.bytes());
+        let window = match self.supply(handle) {
+            Ok(()) => return Ok(()),
+            Err(Shortage::Held) => self.limiters(&mut pass.limiters).memory.window(spec.memory.bytes()),
+            Err(Shortage::Deferred(wait)) => Window::of(wait),
+        };
         let is_idle_memory = window.for_calls == HoldTime::Timed(Duration::ZERO) && !self.node.expects_memory();
         if spec.id.workload.is_command() && is_idle_memory {
             // Only the idle servers that it had to spare are in its way.

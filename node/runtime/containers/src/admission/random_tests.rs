@@ -214,7 +214,7 @@ impl World {
             (Lane::Callers, Origin::Local)
         };
         if self.random.random_bool(0.7)
-            && let Some((pool, held)) = self.scheduler.take_warm(&spec.id, lane, self.now)
+            && let Some((pool, held)) = self.scheduler.take_warm(&spec.id, self.now)
         {
             return self.lease(index, pool, held);
         }
@@ -455,7 +455,7 @@ impl World {
             entries += pool.lanes.len();
             stored += pool.lanes.count(Origin::Shard);
             waiters += pool.waiters();
-            requesting += usize::from(pool.is_requesting(now));
+            requesting += usize::from(pool.is_requesting());
             for container in pool.containers.iter() {
                 match container {
                     Container::Admitted => queued_bytes += pool.bytes(),
@@ -496,7 +496,8 @@ impl World {
         let in_cells: usize = node.cells.counts().map(|(_, _, ready, _)| ready).sum();
         assert_eq!(places.len() + in_cells, self.alive.len(), "no container is lost");
 
-        // Nobody waits in vain: the head needs more than there is, even if all that is idle were evicted.
+        // Nobody waits in vain: the head needs more than there is, even if all that is idle were evicted, or it
+        // waits for a container in use to spare the others.
         let first_in_turn =
             requests.advance(&mut None).and_then(|queue| pools.values().find(|it| it.queue.id == queue.id));
         if let Some(head) = node.blocked.overtaken.first().map(|(_, handle)| &pools[handle]).or(first_in_turn) {
@@ -509,7 +510,8 @@ impl World {
             assert_eq!((pool.containers.count(needs_no_memory), pool.shared_slots(Sharing::Open)), (0, 0));
             let awaits_pause = node.can_shrink && !self.pausing.is_empty();
             let needed = committed - evictable - node.cells.ready_bytes() + pool.bytes();
-            assert!(awaits_pause || !self.cells.is_empty() || needed > limit);
+            let is_deferred = pool.defers_since.is_some() && committed > evictable;
+            assert!(awaits_pause || !self.cells.is_empty() || needed > limit || is_deferred);
         }
         if let Some(handle) = node.starts.front() {
             let is_limited = self.creating.len() + self.cells.len() == self.creations || !node.resumes.is_empty();
@@ -522,7 +524,7 @@ impl World {
         assert!(pool.lowest_rank().is_none_or(is_covered), "eviction finds every idle container in order");
         assert!(pool.next_to_pause().is_none_or(|oldest| pool.pause_bound.is_some_and(|bound| bound <= oldest)));
 
-        let is_requesting = pool.is_requesting(self.now);
+        let is_requesting = pool.is_requesting();
         assert_eq!(pool.cause(), is_requesting.then_some(WaitCause::Memory), "admission has answered each request");
         assert!(pool.lanes.is_empty() || is_requesting || pool.committed() > 0, "work has a container to wait for");
         assert!(!pool.has_excess(), "only waiting work keeps a start or protects a warm-up");
@@ -646,7 +648,7 @@ fn histories_reach_evictions_queues_and_service() {
         deferred += world
             .scheduler
             .admission
-            .collect(|pool| (pool.unserved() > 0 && !pool.is_requesting(world.now)).then_some(()))
+            .collect(|pool| (pool.unserved() > 0 && !pool.is_requesting()).then_some(()))
             .len();
     }
     assert!(world.regrown > 10 && deferred > 10, "{} limits restored, {deferred} deferrals", world.regrown);

@@ -3,8 +3,7 @@
 //! 1. Destroy the containers of replaced and deleted versions.
 //! 2. Destroy prewarmed containers.
 //! 3. Pause idle containers, which lowers their charge.
-//! 4. Wait briefly for running containers, if that saves several paused apps.
-//! 5. Evict idle containers, beginning with the least valuable.
+//! 4. Evict idle containers, beginning with the least valuable, unless a [wait costs less](super::wait_or_evict).
 //!
 //! Containers are also paused and removed when they expire, and on request.
 
@@ -16,12 +15,9 @@ use std::{
 use super::{Admission, Resources};
 use crate::{
     held::{ContainerId, Held, Share},
-    queue::{Container, Effect, Pool, PoolHandle, Rank},
+    queue::{Container, Effect, Pool, PoolHandle},
     spec::PoolId,
 };
-
-/// A minimum evicts only containers that have been idle for this long, so that it never displaces those in regular use.
-const UNUSED_AFTER: Duration = Duration::from_secs(10);
 
 /// What memory is reclaimed for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,38 +25,54 @@ pub(super) enum Purpose {
     Call,
     /// A task or worker, which must not evict the last server of an app with traffic.
     Command,
+    /// A minimum, which must not displace containers in regular use.
     Minimum,
 }
 
+/// Why a request gets no memory now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shortage {
+    /// Containers in use hold it, or a step that frees it is in progress.
+    Held,
+    /// Eviction would cost more than the wait for the containers in use, which is expected to take this long.
+    Deferred(Duration),
+}
+
 impl<C: Share, W, E> Admission<C, W, E> {
-    /// Whether `bytes` fit, if necessary after reclaiming memory. Returns false while a step is in progress, and does nothing
-    /// if all steps together would free too little. `own_charge` is what the container that needs them holds already.
-    pub(super) fn make_room(&mut self, bytes: u64, own_charge: u64, purpose: Purpose) -> bool {
+    /// Makes `bytes` fit, for the request of the pool `requester` if there is one. Does nothing if all steps together would
+    /// free too little.
+    pub(super) fn make_room(
+        &mut self,
+        bytes: u64,
+        purpose: Purpose,
+        requester: Option<PoolHandle>,
+    ) -> Result<(), Shortage> {
         if self.node.memory.fits(bytes) {
-            return true;
+            return Ok(());
         }
         // Close the gate before reading the idle memory, so that no container becomes idle unnoticed.
         self.node.memory.gate().close();
         if !self.node.may_fit(bytes) {
-            return false;
+            return Err(Shortage::Held);
         }
         while !self.node.memory.fits(bytes) && self.remove_next_obsolete() {}
         while !self.node.memory.fits(bytes) && self.node.evict_cell() {}
         if self.node.can_shrink {
             self.pause_for(bytes, purpose);
         }
-        if self.node.memory.fits(bytes) {
-            return true;
+        // A fork frees less than its charge, so one round may not be enough.
+        while !self.node.memory.fits(bytes) {
+            if self.node.expects_memory() {
+                return Err(Shortage::Held);
+            }
+            let deficit = self.node.memory.committed() + bytes - self.node.memory.capacity();
+            let victims = match requester {
+                Some(handle) => self.wait_or_evict(handle, deficit, purpose)?,
+                None => self.victims(deficit, purpose, |_| true).ok_or(Shortage::Held)?,
+            };
+            victims.iter().for_each(|victim| self.evict(victim));
         }
-        if self.node.expects_memory() || self.node.delays_eviction(bytes, own_charge) {
-            return false;
-        }
-        let now = self.node.now;
-        let is_unused = |rank: Rank| !rank.is_reserved && rank.last_used + UNUSED_AFTER <= now;
-        while !self.node.memory.fits(bytes)
-            && self.evict(purpose, |rank| purpose != Purpose::Minimum || is_unused(rank))
-        {}
-        self.node.memory.fits(bytes)
+        Ok(())
     }
 
     /// Destroys containers that are charged `bytes` together, for a use outside the pools. It follows the same order, but
@@ -144,7 +156,13 @@ impl<C: Share, W, E> Admission<C, W, E> {
 
     /// Removes the idle and paused containers of `id` that are dead, even below its minimum.
     pub(crate) fn remove_dead(&mut self, id: &PoolId, is_dead: impl Fn(&Held<C>) -> bool) {
-        self.update_id(id, |node, pool| node.remove_unused_if(pool, is_dead));
+        self.update_id(id, |node, pool| {
+            let before = pool.containers.existing();
+            node.remove_unused_if(pool, is_dead);
+            if pool.minimum > 0 {
+                pool.idle_exits += before - pool.containers.existing();
+            }
+        });
     }
 
     /// Occupies `bytes` more for a shrunk container that is about to stop, if they are free and nothing waits for them.

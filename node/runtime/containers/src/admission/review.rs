@@ -67,6 +67,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
         }
         if !self.requests.is_empty() || !self.node.starts.is_empty() {
             self.serve(Scope::All);
+            self.end_recursion();
         }
     }
 }

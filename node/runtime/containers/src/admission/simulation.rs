@@ -209,3 +209,49 @@ fn a_child_that_cannot_fit_beside_its_parent_is_named_a_deadlock() {
     node.run_until(3000);
     assert_eq!(node.wait_cause(&child), Some(WaitCause::Deadlock));
 }
+
+#[test]
+fn a_function_in_steady_use_stays_warm_beside_a_backlog_and_a_map() {
+    for demand in [Demand::Accepted(100), Demand::Map { inputs: 100, window: 32 }] {
+        let mut work = Workload::on_one_node(1024, 2);
+        work.add(0, 0, demand, &Program::function("a/job", 128, [Sleep(2000)]));
+        let page = Program::function("b/page", 128, [Sleep(5)]).with_start(Sleep(500));
+        (0..10).for_each(|n| work.call(5000 + n * 1500, 1, &page));
+        let completions = simulate(&work).completions;
+        assert_eq!(completions.iter().filter(|it| it.has_loaded && it.job.program.name() == "page").count(), 1);
+    }
+}
+
+#[test]
+fn a_new_or_short_function_waits_a_second_for_the_cores_of_long_jobs() {
+    let job = |name| Program::function(name, 128, [Compute(12_000)]);
+    for (cores, earlier_calls) in [(1, 0), (2, 0), (2, 3)] {
+        let page = Program::function("a/page", 128, [Compute(20)]);
+        let mut work = Workload::on_one_node(4096, cores);
+        (0..earlier_calls).for_each(|n| work.call(n * 200, 1, &page));
+        work.add(1000, 0, Demand::Accepted(cores), &job("a/first"));
+        work.add(1500, 0, Demand::Accepted(1), &job("a/second"));
+        work.call(3000, 5, &page);
+        let wait_ms = simulate(&work).totals["page"].longest_wait_ms;
+        assert!((1000..2000).contains(&wait_ms), "{wait_ms} ms on {cores} cores");
+    }
+}
+
+#[test]
+fn slow_calls_of_a_quick_function_hold_up_its_other_calls_for_a_second() {
+    let function = |name, ms| Program::function(name, 128, [Compute(ms)]);
+    let mut work = Workload::on_one_node(4096, 2);
+    (0..5).for_each(|n| work.call(n * 100, 1, &function("a/search", 5)));
+    work.call(1000, 2, &function("a/search", 20_000));
+    work.call(3000, 3, &function("a/search", 5));
+    assert!(simulate(&work).totals["search"].longest_wait_ms < 2000);
+}
+
+#[test]
+fn new_actions_that_compute_take_at_most_three_times_the_cores() {
+    let mut work = Workload::on_one_node(8192, 2);
+    (0..20).for_each(|n| work.call(0, 1, &Program::function(&format!("a/job{n}"), 128, [Compute(4000)])));
+    let all = simulate(&work).completions;
+    let running_at = |ms| all.iter().filter(|it| (it.began_ms..it.ended_ms).contains(&ms)).count();
+    assert_eq!(all.iter().map(|it| running_at(it.began_ms)).max(), Some(6));
+}

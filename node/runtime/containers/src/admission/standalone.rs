@@ -12,8 +12,7 @@ use super::Admission;
 use crate::{
     held::{Held, Share, StartKind},
     queue::{
-        ActionQueue, Effect, Lane, LeaseEnd, Observation, PoolGuard, PoolHandle, PoolRef, Queued, Released, Request,
-        Ticket,
+        ActionQueue, Effect, LeaseEnd, Observation, PoolGuard, PoolHandle, PoolRef, Queued, Released, Request, Ticket,
     },
     spec::PoolId,
 };
@@ -51,9 +50,9 @@ impl<C: Share, W, E> StandaloneScheduler<C, W, E> {
     }
 
     /// The warm path.
-    pub fn take_warm(&mut self, id: &PoolId, lane: Lane, now: Instant) -> Option<(PoolHandle, Held<C>)> {
+    pub fn take_warm(&mut self, id: &PoolId, now: Instant) -> Option<(PoolHandle, Held<C>)> {
         let mut pool = self.pool(id)?;
-        pool.take_warm(lane, now).map(|held| (pool.handle, held))
+        pool.take_warm(now).map(|held| (pool.handle, held))
     }
 
     /// Queues `request`. It has no ticket if it is refused at once.

@@ -5,19 +5,23 @@
 //! 3. A stem cell of exactly its kind and memory.
 //! 4. A new container, if memory is free or can be reclaimed. A paused container that was shrunk needs memory in the same way.
 
-use std::{sync::Arc, time::Instant};
+use std::sync::Arc;
 
-use super::{Admission, Resources, reclaim::Purpose};
+use super::{
+    Admission, Resources,
+    reclaim::{Purpose, Shortage},
+};
 use crate::{
     held::{Held, Idle, Share, StartKind},
-    queue::{Claim, Container, Effect, Pool, PoolHandle, WarmUp},
+    queue::{Claim, Container, Effect, Pool, PoolHandle, Turn, WarmUp},
 };
 
 impl<C: Share, W, E> Admission<C, W, E> {
-    /// Returns false if the pool lacks memory.
-    pub(super) fn supply(&mut self, handle: PoolHandle) -> bool {
+    /// # Errors
+    /// If the pool gets no memory now.
+    pub(super) fn supply(&mut self, handle: PoolHandle) -> Result<(), Shortage> {
         if self.with_pool(handle, Resources::supply_without_memory) {
-            return true;
+            return Ok(());
         }
         // A shrunk container is outside its pool meanwhile, so that it is not evicted to make room for itself.
         let (shrunk, spec) = self.with_pool(handle, |node, pool| {
@@ -29,7 +33,8 @@ impl<C: Share, W, E> Admission<C, W, E> {
         let charge = shrunk.as_ref().map_or(0, |(_, charge)| *charge);
         let growth = spec.memory.bytes() - charge;
         let purpose = if spec.id.workload.is_command() { Purpose::Command } else { Purpose::Call };
-        let fits = self.make_room(growth, charge, purpose);
+        let room = self.make_room(growth, purpose, Some(handle));
+        let fits = room.is_ok();
         let is_start = shrunk.is_none();
         self.with_pool(handle, |node, pool| {
             node.memory.commit(if fits { growth } else { 0 });
@@ -52,7 +57,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
         if fits && is_start {
             self.evict_ahead(purpose);
         }
-        fits
+        room
     }
 
     /// Begins the admitted resumes whose memory has been vacated.
@@ -95,7 +100,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
 impl<C: Share, W, E> Resources<C, W, E> {
     fn supply_without_memory(&mut self, pool: &mut Pool<C, W>) -> bool {
         // The queue was unlocked since the request was read, so its work may have been served or cancelled.
-        if !pool.is_requesting(self.now) || self.lend_ready(pool, self.now) {
+        if !pool.is_requesting() || self.lend_ready(pool, Turn::new(self.now)) {
             return true;
         }
         let bytes = pool.bytes();
@@ -124,7 +129,7 @@ impl<C: Share, W, E> Resources<C, W, E> {
     }
 
     /// Gives waiting work a container that is running and has a free slot. Returns false if either is missing.
-    pub(super) fn lend_ready(&mut self, pool: &mut Pool<C, W>, turn_began: Instant) -> bool {
+    pub(super) fn lend_ready(&mut self, pool: &mut Pool<C, W>, turn: Turn) -> bool {
         let waiting = pool.lanes.len();
         self.fill_slots(pool);
         if waiting == 0 || pool.lanes.len() < waiting {
@@ -133,7 +138,7 @@ impl<C: Share, W, E> Resources<C, W, E> {
         let Some(at) = pool.preferred_idle() else { return false };
         let held = pool.containers.remove(at).into_idle().held;
         self.memory.not_idle(held.bytes);
-        self.lend(pool, held, turn_began);
+        self.lend(pool, held, turn);
         true
     }
 
@@ -146,12 +151,12 @@ impl<C: Share, W, E> Resources<C, W, E> {
         if pool.lanes.is_empty() {
             self.make_idle(pool, held);
         } else {
-            self.lend(pool, held, self.now);
+            self.lend(pool, held, Turn::new(self.now));
         }
     }
 
-    fn lend(&mut self, pool: &mut Pool<C, W>, held: Held<C>, turn_began: Instant) {
-        let held = pool.lend(held, turn_began);
+    fn lend(&mut self, pool: &mut Pool<C, W>, held: Held<C>, turn: Turn) {
+        let held = pool.lend(held, turn);
         self.effects.push(pool.hand_over(pool.next_ticket(self.now), held));
         self.fill_slots(pool);
     }
@@ -184,7 +189,7 @@ impl<C: Share, W, E> Resources<C, W, E> {
     /// Follows every event. Work that holds a permit takes the first container that is free, and the pool gives up what it
     /// no longer needs.
     pub(super) fn settle(&mut self, pool: &mut Pool<C, W>) {
-        while pool.pending_slots() > 0 && pool.unserved() == 0 && self.lend_ready(pool, self.now) {}
+        while pool.pending_slots() > 0 && pool.unserved() == 0 && self.lend_ready(pool, Turn::new(self.now)) {}
         while pool.has_excess() {
             if !self.cancel_start(pool)
                 && let Some(warm_up) = pool.containers.take_warm_up(|warm_up| warm_up.claim == Claim::Claimed)

@@ -21,10 +21,14 @@ mod endings;
 mod fairness;
 mod minimum;
 mod reclaim;
+mod recursion;
 mod redirects;
 mod scaling;
-mod short_calls;
 mod shrinking;
+mod wait_or_evict;
+
+/// The turn of a container whose start was quick.
+const TURN: Duration = Duration::from_millis(250);
 
 type Scheduler = StandaloneScheduler<&'static str, u32, &'static str>;
 
@@ -173,7 +177,7 @@ impl Node {
     }
 
     fn take_warm(&mut self, spec: &PoolSpec) -> Option<(PoolHandle, Held<&'static str>)> {
-        self.scheduler.take_warm(&spec.id, Lane::Callers, self.now)
+        self.scheduler.take_warm(&spec.id, self.now)
     }
 
     /// Ends the first start.
@@ -383,6 +387,7 @@ fn nobody_overtakes_the_head_of_the_run_buffer() {
     assert_eq!(node.log(), [""; 0]);
     assert!(node.take_warm(&a).is_none(), "not even on the warm path");
     node.acquire(&a);
+    node.now += TURN;
     node.release(2);
     assert_eq!(node.log(), ["evict 0", "evict 1", "a is gone",][..2], "the idle ones make room for the big one");
 }

@@ -32,7 +32,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
         while self.node.is_uncontended()
             && self.node.creating.len() < self.node.counters.limits.creations.div_ceil(2)
             && self.with_pool(handle, |_, pool| pool.containers.planned() < pool.minimum && !pool.is_obsolete)
-            && self.make_room(bytes, 0, Purpose::Minimum)
+            && self.make_room(bytes, Purpose::Minimum, None).is_ok()
             && self.node.memory.has_room(bytes)
         {
             self.with_pool(handle, |node, pool| {

@@ -117,7 +117,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
 
     /// The warm path: leases a container of `key`. `None` if there is none, or if admission must decide.
     pub fn take_warm(&mut self, key: &PoolKey) -> Option<(ActionId, Held<C>)> {
-        self.scheduler.take_warm(&key.id(), Lane::Callers, self.now)
+        self.scheduler.take_warm(&key.id(), self.now)
     }
 
     /// Handles a request that missed the warm path, creating the action's pool if it has none.

@@ -26,7 +26,7 @@ impl Pools {
     /// The warm path: leases an initialized container for `key`. Returns `None` if there is none, or if admission must
     /// decide.
     pub fn take_warm(&self, key: &PoolKey) -> Option<Lease> {
-        self.lease_warm(&key.id(), Lane::Callers)
+        self.lease_warm(&key.id())
     }
 
     /// A container for `need`: idle, resumed, prewarmed or started; waits for one until `deadline` (`None`: without end).
@@ -56,7 +56,7 @@ impl Pools {
         match self.enqueue(request).wait(deadline).await {
             Assignment::Container(lease) => Ok(Placed::Here(lease)),
             Assignment::Redirect(Redirect::Peer(node)) => Ok(Placed::Forward(node)),
-            Assignment::Redirect(_) => self.acquire(need, deadline).await.map(Placed::Here),
+            Assignment::Redirect(_) | Assignment::Recursion => self.acquire(need, deadline).await.map(Placed::Here),
             Assignment::Refused(error) => Err(error),
         }
     }

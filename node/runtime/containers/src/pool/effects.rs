@@ -54,11 +54,7 @@ impl Pools {
         effects.extend(admission.take_effects());
         let is_open = admission.is_open();
         self.inner.destructions.set_awaited(admission.awaits_destruction());
-        let timer = admission.take_delay_timer();
         drop(admission);
-        if let Some(delay) = timer {
-            self.decide_after(delay, NodeAdmission::delay_elapsed);
-        }
         if !is_open {
             self.inner.changed.notify_waiters();
         }
@@ -87,13 +83,16 @@ impl Pools {
                 reply.send(Assignment::Redirect(to), detour.map(|pool| Detour::new(self.clone(), pool)));
             }
             Effect::Refuse { reply, refusal } => {
-                let error = match refusal {
-                    Refusal::Full => AcquireError::Full,
-                    Refusal::TooLarge { needed, largest } => AcquireError::TooLarge { needed, largest },
-                    Refusal::ShuttingDown => AcquireError::ShuttingDown,
-                    Refusal::Create(error) => AcquireError::Create(error),
+                let assignment = match refusal {
+                    Refusal::Full => Assignment::Refused(AcquireError::Full),
+                    Refusal::TooLarge { needed, largest } => {
+                        Assignment::Refused(AcquireError::TooLarge { needed, largest })
+                    }
+                    Refusal::ShuttingDown => Assignment::Refused(AcquireError::ShuttingDown),
+                    Refusal::Create(error) => Assignment::Refused(AcquireError::Create(error)),
+                    Refusal::Recursion => Assignment::Recursion,
                 };
-                reply.send(Assignment::Refused(error), None);
+                reply.send(assignment, None);
             }
             Effect::RefreshTerms { pool, router } => {
                 task::spawn_on(&self.inner.runtime, self.clone().refresh_terms(pool, router));

@@ -16,10 +16,13 @@ use crate::{
     cpu_meter::CpuLap,
     held::{ContainerId, Held, Share, StartKind},
     logs::{IdleLog, OutputSink},
-    queue::{LeaseEnd, OVERDUE, Observation, Pool, Released},
+    queue::{LeaseEnd, Observation, Parentage, Pool, Released},
     runtime::proxy_client::ProxyConnection,
     template::TemplatePermit,
 };
+
+/// A shorter call is too short for a container's resources to change much.
+const QUICK_CALL: Duration = Duration::from_millis(2);
 
 /// One activation's use of a container, which may be shared. Dereferences to [`Live`]; for disjoint borrows write
 /// `let Live { container, connection, .. } = &mut *lease;`.
@@ -192,22 +195,29 @@ impl Lease {
         self.container.watch_idle(watch).await;
     }
 
+    /// Tells the pool that the next call has been made by another activation.
+    #[doc(hidden)]
+    pub fn begin_child(&self, parentage: Parentage) {
+        if let Owner::Pool(Slot { pool, id, since: Some((began, _)), .. }) = &self.owner {
+            pool.lock().child_began(*id, *began, parentage);
+        }
+    }
+
     /// Tells the pool that a call has ended. Returns the container's CPU time since the previous lap, unless it is not
     /// measured or is left to a later call.
     #[doc(hidden)]
     pub fn end_call(&self) -> Option<CpuLap> {
-        let (meter, now) = (self.container.cpu_meter()?, Instant::now());
-        let Owner::Pool(slot) = &self.owner else { return Some(meter.end_call(false, false, now)?.0) };
-        let is_overdue = slot.since.is_some_and(|(began, _)| now >= began + OVERDUE);
-        let measured = meter.end_call(self.was_quick(), is_overdue && slot.pool.lock().wants_block_count(now), now);
-        slot.pool.lock().call_ended(slot.id, measured.map(|(_, cost)| cost), now);
+        let (meter, now) = (self.container.cpu_meter(), Instant::now());
+        let Owner::Pool(slot) = &self.owner else { return Some(meter?.end_call(false, now)?.0) };
+        let measured = meter.and_then(|meter| meter.end_call(self.was_quick(), now));
+        slot.pool.lock().call_ended(slot.id, measured.map(|(_, used)| used), now);
         Some(measured?.0)
     }
 
     /// Whether the container has answered its last call too soon for its resources to have changed much.
     #[doc(hidden)]
     pub fn was_quick(&self) -> bool {
-        self.connection.as_ref().and_then(ProxyConnection::last_run).is_some_and(|took| took < OVERDUE)
+        self.connection.as_ref().and_then(ProxyConnection::last_run).is_some_and(|took| took < QUICK_CALL)
     }
 
     /// Returns a container that is healthy or unused. It goes to the pool's next work, or becomes idle.
@@ -222,11 +232,7 @@ impl Lease {
             let initialization = live.start_took.saturating_sub(start_before);
             Observation { run: (now - began).saturating_sub(initialization), start: live.next_start() }
         });
-        let end = LeaseEnd {
-            began: slot.since.map(|(began, _)| began),
-            observation,
-            thread: Some(std::thread::current().id()),
-        };
+        let end = LeaseEnd { began: slot.since.map(|(began, _)| began), observation, start_took: live.start_took };
         let held = slot.held(if live.initialized { StartKind::Warm } else { self.start }, live);
         let released = slot.pool.lock().release(held, end, now);
         match released {

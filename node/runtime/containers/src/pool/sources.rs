@@ -13,7 +13,7 @@ use super::{ActionQueue, PoolRef, Pools};
 use crate::{
     backend::{Container, ForkSockets},
     held::ContainerId,
-    queue::PoolHandle,
+    queue::{ParentId, Parentage, PoolHandle},
 };
 
 /// The containers that have had each source address last. The containers' subnet bounds its size.
@@ -44,7 +44,7 @@ impl WeakContainer {
             .is_some_and(|pool| pool.try_lock().is_some_and(|mut it| it.containers.leased_mut(self.id).is_some()))
     }
 
-    fn note_call(&self) -> Option<u8> {
+    fn note_call(&self) -> Option<Parentage> {
         self.pool()?.try_lock()?.called_action(self.id)
     }
 }
@@ -86,12 +86,18 @@ impl SourceAddresses {
 
 impl Pools {
     /// Notes that an invocation has arrived from `peer`. Returns the [`Container::source_address`] of its sender, and
-    /// the number of activations above it.
+    /// its parentage as a blocking call.
     #[doc(hidden)]
-    pub async fn note_call_from(&self, peer: SocketAddr) -> (IpAddr, u8) {
+    pub async fn note_call_from(&self, peer: SocketAddr) -> (IpAddr, Parentage) {
         match self.inner.addresses.find(peer).await {
-            Some((source, sender)) => (source, sender.note_call().unwrap_or(0)),
-            None => (peer.ip(), 0),
+            Some((source, sender)) => (source, sender.note_call().unwrap_or_default()),
+            None => (peer.ip(), Parentage::default()),
         }
+    }
+
+    /// Whether the activation `parent` runs on this node.
+    #[doc(hidden)]
+    pub fn runs_parent(&self, parent: Option<ParentId>) -> bool {
+        self.inner.counters.parents.contains(parent)
     }
 }

@@ -111,14 +111,14 @@ fn seeds(count: u64) -> Vec<u64> {
 async fn a_container_is_started_once_and_taken_warm_from_any_thread() {
     let (fake, a) = (Fake::default(), spec("a", 256));
     let pools = start(&fake, limits(1024));
-    assert!(pools.lease_warm(&a.id, Lane::Callers).is_none());
+    assert!(pools.lease_warm(&a.id).is_none());
     let lease = acquire(&pools, &a).await;
     assert_eq!((lease.start, lease.initialized), (StartKind::Cold, false));
     assert_eq!(lease.container.name(), "wsk7_0_guest_a");
     release(lease);
     let (other, id) = (pools.clone(), a.id.clone());
     let thread = std::thread::spawn(move || {
-        let lease = other.lease_warm(&id, Lane::Callers).expect("a warm one");
+        let lease = other.lease_warm(&id).expect("a warm one");
         assert_eq!((lease.start, lease.initialized), (StartKind::Warm, true));
         // Destroyed on a thread without a runtime.
         drop(lease);
@@ -140,7 +140,7 @@ async fn no_wake_up_is_lost_under_contention() {
         let (pools, a) = (pools.clone(), a.clone());
         callers.spawn(async move {
             for _ in 0..100 {
-                let lease = match pools.lease_warm(&a.id, Lane::Callers) {
+                let lease = match pools.lease_warm(&a.id) {
                     Some(lease) => lease,
                     None => acquire(&pools, &a).await,
                 };
@@ -190,7 +190,7 @@ async fn nothing_leaks_and_memory_holds_under_chaos() {
                     let spec = specs[random.random_range(0..specs.len())].clone();
                     let kind = random.random_range(0..10);
                     let patience = Duration::from_micros(random.random_range(0..3000));
-                    let mut lease = match pools.lease_warm(&spec.id, Lane::Callers) {
+                    let mut lease = match pools.lease_warm(&spec.id) {
                         Some(lease) => lease,
                         // Cancelled at some point.
                         None if kind == 0 => match timeout(patience, request(&pools, spec.clone(), None)).await {
@@ -292,7 +292,7 @@ async fn a_deadline_ends_the_wait_and_only_that() {
     assert!(asked.elapsed() >= Duration::from_millis(30));
     assert_eq!(pools.report().run_buffer, 0);
     release(lease);
-    assert!(pools.lease_warm(&a.id, Lane::Callers).is_some(), "nobody waits any more");
+    assert!(pools.lease_warm(&a.id).is_some(), "nobody waits any more");
     shut_down(&pools, &fake).await;
 }
 
@@ -379,7 +379,7 @@ async fn idle_containers_are_paused_and_resumed() {
     let pools = start(&fake, Limits { pause_grace: Some(Duration::from_millis(20)), ..limits(1024) });
     release(acquire(&pools, &a).await);
     until(&pools, "the pause", |report| report.actions.first().is_some_and(|action| action.paused == 1)).await;
-    assert!(pools.lease_warm(&a.id, Lane::Callers).is_none());
+    assert!(pools.lease_warm(&a.id).is_none());
     let lease = acquire(&pools, &a).await;
     assert_eq!((lease.start, lease.initialized), (StartKind::Warm, true));
     assert_eq!((fake.counts.resumed.load(SeqCst), fake.counts.created.load(SeqCst)), (1, 1));
@@ -414,10 +414,10 @@ async fn a_shared_container_lives_and_ends_as_one() {
     let second = waiting.await.expect("no panic");
     assert_eq!((second.start, second.initialized), (StartKind::Warm, true));
     assert_eq!(first.container.name(), second.container.name());
-    assert!(pools.lease_warm(&a.id, Lane::Callers).is_none(), "it is full");
+    assert!(pools.lease_warm(&a.id).is_none(), "it is full");
     first.release();
     assert_eq!(pools.report().actions[0].busy, 1, "one is still in it");
-    let third = pools.lease_warm(&a.id, Lane::Callers).expect("room");
+    let third = pools.lease_warm(&a.id).expect("room");
     second.release();
     third.release();
     until(&pools, "the pause", |report| report.actions.first().is_some_and(|action| action.paused == 1)).await;
@@ -426,7 +426,7 @@ async fn a_shared_container_lives_and_ends_as_one() {
 
     // Unfit for one of them: the other stays, and it is gone afterwards.
     first.destroy();
-    assert!(pools.lease_warm(&a.id, Lane::Callers).is_none(), "it takes nobody any more");
+    assert!(pools.lease_warm(&a.id).is_none(), "it takes nobody any more");
     assert_eq!(fake.counts.alive.load(SeqCst), 1);
     second.release();
     until(&pools, "destruction", |report| report.memory_used == 0).await;
@@ -524,7 +524,7 @@ async fn a_container_keeps_its_code_over_a_pause() {
     call(&mut lease, Endpoint::Init, r#"{"value":{"name":"a","main":"main","code":"echo","binary":false}}"#).await;
     assert_eq!(call(&mut lease, Endpoint::Run, r#"{"value":{"n":1}}"#).await.as_deref(), Some(r#"{"n":1}"#));
     release(lease);
-    let mut lease = pools.lease_warm(&a.id, Lane::Callers).expect("a warm one");
+    let mut lease = pools.lease_warm(&a.id).expect("a warm one");
     assert!(lease.connection.is_some(), "the connection stays open between calls");
     assert_eq!(call(&mut lease, Endpoint::Run, r#"{"value":{"n":2}}"#).await.as_deref(), Some(r#"{"n":2}"#));
     release(lease);

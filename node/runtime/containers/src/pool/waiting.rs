@@ -9,8 +9,8 @@ use whisp_base::task;
 use super::{AcquireError, Effect, Lease, PoolRef, Pools, actor::TakeTurn};
 use crate::{
     container::Live,
-    queue::{Entry, Lane, Origin, Pool, Queued, Redirect, Request, Router, Ticket},
-    spec::{AdmissionTerms, PoolId, PoolSpec},
+    queue::{Entry, Lane, Origin, Pool, PoolGuard, Redirect, Request, Router, Ticket},
+    spec::{AdmissionTerms, PoolId, PoolSpec, WaitCause},
 };
 
 /// The queue's answer to waiting work.
@@ -21,6 +21,8 @@ pub enum Assignment {
     Redirect(Redirect),
     /// Nothing ran, so the work may be placed elsewhere.
     Refused(AcquireError),
+    /// Nothing ran, because the call is in a deadlock with callers of its own action.
+    Recursion,
 }
 
 /// Accepted work, for which no task waits.
@@ -55,37 +57,20 @@ pub(super) enum Responder {
 }
 
 impl Pools {
-    /// The warm path: leases a container of `id` for work of `lane`. `None` if there is none, or if admission must decide.
+    /// The warm path: leases a container of `id`. `None` if there is none, or if admission must decide.
     #[doc(hidden)]
-    pub fn lease_warm(&self, id: &PoolId, lane: Lane) -> Option<Lease> {
-        let taken = self
-            .inner
-            .actors
-            .with_pool(id, |pool| pool.take_warm(lane, Instant::now()).map(|it| (pool.reference(), it)));
+    pub fn lease_warm(&self, id: &PoolId) -> Option<Lease> {
+        let taken =
+            self.inner.actors.with_pool(id, |pool| pool.take_warm(Instant::now()).map(|it| (pool.reference(), it)));
         let (pool, held) = taken??;
         let mut lease = Lease::new(self.clone(), pool, held);
         lease.begin();
         Some(lease)
     }
 
-    /// Queues a caller without the actor, if the calls of `id` are short and its hot containers are busy.
-    #[doc(hidden)]
-    pub fn join_short_calls(&self, id: &PoolId, entry: Entry) -> Option<QueuedCall> {
-        let entry = Entry { thread: Some(std::thread::current().id()), ..entry };
-        let (reply, answer) = oneshot::channel();
-        let joined =
-            self.inner.actors.with_pool(id, |pool| pool.join_short_calls(entry, Responder::Call(reply), entry.since));
-        let Queued { pool, ticket, must_wake } = joined?.ok()?;
-        if must_wake {
-            self.inner.actors.wake(id);
-        }
-        Some(QueuedCall { pools: self.clone(), place: Some((pool, ticket)), answer, since: entry.since })
-    }
-
     /// Queues work for which the current task waits.
     #[doc(hidden)]
-    pub fn enqueue(&self, mut request: Request) -> QueuedCall {
-        request.entry.thread = Some(std::thread::current().id());
+    pub fn enqueue(&self, request: Request) -> QueuedCall {
         let ((reply, answer), since) = (oneshot::channel(), request.entry.since);
         QueuedCall { pools: self.clone(), place: self.submit(request, Responder::Call(reply)), answer, since }
     }
@@ -148,7 +133,7 @@ impl Pools {
         let mut found: Vec<(StoredBacklog, Option<Arc<dyn Router>>)> = Vec::new();
         self.inner.actors.for_each_pool(|pool| {
             if pool.lanes.count(Origin::Shard) + pool.dispatch.detours > 0 {
-                let (spec, max_containers) = (Arc::clone(&pool.spec), pool.terms.max_containers);
+                let (spec, max_containers) = (Arc::clone(&pool.spec), pool.cap());
                 let router = pool.dispatch.router.clone().filter(|_| pool.terms.must_leave);
                 let waiters = if pool.is_registered { pool.waiters() } else { pool.calls() };
                 let unrequested = pool.lanes.len() + pool.dispatch.detours - waiters;
@@ -171,6 +156,10 @@ impl Pools {
     /// Brings the terms of `pool` up to date. Ended work is otherwise dropped when it gets a container, so a pool without one
     /// also checks its next work. If that has ended, the pool has all its work rechecked, and holds up no other pool for it.
     pub(super) async fn refresh_terms(self, pool: PoolRef, router: Arc<dyn Router>) {
+        let lacks_memory = |pool: PoolGuard<'_, _, _>| pool.cap().is_some() && pool.cause() == Some(WaitCause::Memory);
+        if pool.try_lock().is_some_and(lacks_memory) {
+            router.lend_instance().await;
+        }
         let has_ended = pool.try_lock().and_then(|pool| match pool.lanes.first_stored_reply() {
             Some(Responder::Stored(work)) if pool.committed() == 0 => Some(work.has_ended()),
             _ => None,
@@ -218,7 +207,7 @@ impl QueuedCall {
                 metrics.queued_for(self.since.elapsed());
             }
             Assignment::Redirect(_) | Assignment::Refused(AcquireError::Create(_)) => {}
-            Assignment::Refused(_) => _ = metrics.refusals.inc(),
+            Assignment::Refused(_) | Assignment::Recursion => _ = metrics.refusals.inc(),
         }
         assignment
     }
@@ -231,7 +220,7 @@ impl QueuedCall {
         match self.wait(deadline).await {
             Assignment::Container(lease) => Ok(lease),
             Assignment::Refused(error) => Err(error),
-            Assignment::Redirect(_) => unreachable!("local work is never redirected"),
+            Assignment::Redirect(_) | Assignment::Recursion => unreachable!("local work stays until it can run"),
         }
     }
 

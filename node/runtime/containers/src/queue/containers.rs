@@ -13,7 +13,7 @@ use std::{
 
 use tokio_util::sync::CancellationToken;
 
-use super::cpu_use::CpuTrace;
+use super::{Parentage, Turn, cpu_use::CpuTrace, parents::RunningParent};
 use crate::{
     cpu_meter::CpuMeter,
     held::{ContainerId, Held, Idle},
@@ -65,8 +65,7 @@ pub(crate) enum Claim {
 pub(crate) struct Leased<C> {
     pub id: ContainerId,
     pub is_initialized: bool,
-    /// When the container was last idle. See [`Pool::is_in_turn`](super::Pool::is_in_turn).
-    pub turn_began: Instant,
+    pub turn: Turn,
     /// The number of leases, including those that their holders have not received yet.
     pub users: usize,
     /// When the received leases began, the oldest first.
@@ -75,8 +74,10 @@ pub(crate) struct Leased<C> {
     pub shared: Option<(Held<C>, Sharing)>,
     /// The number of activations above its call.
     pub depth: u8,
-    /// Whether its current call has invoked an action.
-    pub has_called: bool,
+    /// Set once its current call has invoked an action.
+    pub as_parent: Option<RunningParent>,
+    /// The parentage of each of its calls that has one, with the time at which that lease began.
+    pub parentages: Vec<(Instant, Parentage)>,
     pub cpu: CpuTrace,
     pub meter: Option<Arc<CpuMeter>>,
 }
@@ -148,6 +149,16 @@ impl<C> Leased<C> {
     /// The age of its oldest lease.
     pub fn age(&self, now: Instant) -> Duration {
         self.began.first().map_or(Duration::ZERO, |began| now.saturating_duration_since(*began))
+    }
+
+    pub fn has_called(&self) -> bool {
+        self.as_parent.is_some()
+    }
+
+    /// The parentage of the call that sends a request. Concurrent calls cannot be told apart, so the shallowest counts.
+    pub fn parentage(&self) -> Option<&Parentage> {
+        let all = self.parentages.iter().map(|(_, parentage)| parentage);
+        all.min_by_key(|parentage| parentage.waiting).filter(|_| self.parentages.len() >= self.users)
     }
 
     /// The slots that are unused while the container is in the state `sharing`.

@@ -1,7 +1,7 @@
 //! What all queues of a node share without a lock: their totals, and what admission allows the warm path.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeSet, HashMap},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -10,10 +10,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use protocol::peer::gossip::NodeLoad;
+use protocol::{FullyQualifiedName, peer::gossip::NodeLoad};
 use tokio::sync::Notify;
 
-use super::{HoldTime, PoolHandle};
+use super::{HoldTime, PoolHandle, parents::RunningParents};
 use crate::{config::Limits, memory::Gate};
 
 /// A sum over all pools. Each is exact, but they are not updated together.
@@ -32,7 +32,8 @@ pub(crate) enum Total {
     ParentBytes,
     /// The memory of tasks and workers.
     CommandBytes,
-    PausedServers,
+    /// The queued calls for which an activation of their own action waits.
+    RecursiveCalls,
 }
 
 /// One pool's part of each [`Total`], in their order.
@@ -48,6 +49,10 @@ pub(crate) struct Counters {
     next_id: AtomicU64,
     /// The pools that are in use, or were recently. No other lock is taken under this one.
     active: Mutex<BTreeSet<PoolHandle>>,
+    pub parents: Arc<RunningParents>,
+    /// The instances that actions have borrowed from peers, less those that they have lent. It changes only under the lock
+    /// of admission, and no other lock is taken under this one.
+    borrowed_instances: Mutex<HashMap<FullyQualifiedName, isize>>,
     /// Notified when a pool becomes active, a request is refused a container, or the node stops.
     pub needs_review: Notify,
     /// Admission publishes the remaining fields.
@@ -70,6 +75,8 @@ impl Counters {
             totals: Default::default(),
             next_id: AtomicU64::new(1),
             active: Mutex::default(),
+            parents: Arc::default(),
+            borrowed_instances: Mutex::default(),
             needs_review: Notify::new(),
             is_open: AtomicBool::new(true),
             is_contended: AtomicBool::new(false),
@@ -102,6 +109,16 @@ impl Counters {
     pub(super) fn has_room_for_parent(&self, bytes: u64) -> bool {
         let (parents, commands) = (self.total(Total::ParentBytes) as u64, self.total(Total::CommandBytes) as u64);
         parents == 0 || 2 * (parents + bytes) + commands <= self.limits.memory.bytes()
+    }
+
+    pub fn borrowed_instances(&self, action: &FullyQualifiedName) -> isize {
+        self.borrowed_instances.lock().get(action).copied().unwrap_or(0)
+    }
+
+    pub fn add_borrowed_instances(&self, action: &FullyQualifiedName, change: isize) {
+        let mut all = self.borrowed_instances.lock();
+        *all.entry(action.clone()).or_default() += change;
+        all.retain(|_, count| *count != 0);
     }
 
     pub fn active(&self) -> Vec<PoolHandle> {

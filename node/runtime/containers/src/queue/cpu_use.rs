@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use super::{Pool, containers::Leased};
-use crate::cpu_meter::{BlockCount, CallCost, CpuSample, SAMPLE_INTERVAL};
+use crate::cpu_meter::{CpuSample, SAMPLE_INTERVAL};
 
 /// A call that computes is sampled at least this often, so that its permit ends soon after it begins to wait.
 const MAX_INTERVAL_RUNNING: Duration = Duration::from_millis(250);
@@ -20,16 +20,8 @@ const SHORT_START: Duration = Duration::from_millis(150);
 const SLEEP_TOLERANCE: Duration = Duration::from_millis(40);
 /// A start that takes longer, as for an image pull, stops counting against other actions.
 const START_TOLERANCE: Duration = Duration::from_secs(1);
-/// A call that takes less CPU time is short: switching between processes adds a large part to its cost.
-const SHORT_CALL_CPU: Duration = Duration::from_millis(1);
-/// A runtime blocks once per call, for the next request. Its helper threads add a little, and a handler that waits adds 1.
-const MAX_BLOCKS_PER_CALL: f32 = 1.25;
-/// A short call is overdue after this long: it has begun to wait or to compute, or its container lacks a core.
-pub(crate) const OVERDUE: Duration = Duration::from_millis(2);
-/// The mean of the blocks remembers this many calls. About twenty calls that wait outweigh them, and a garbage collection does not.
-const BLOCK_MEMORY: u32 = 64;
-/// A count costs more than a short call. After one that shows no waiting, overdue calls cause none for this long.
-const COUNT_PAUSE: Duration = Duration::from_millis(25);
+/// An action is usually short if its calls take less CPU time than this.
+const SHORT_CALL_CPU: Duration = Duration::from_millis(250);
 
 /// The samples of one call, or of a container's initialization.
 #[derive(Debug, Default)]
@@ -53,9 +45,6 @@ pub(crate) struct CpuHistory {
     start: Duration,
     /// A running call has taken much more than `usual`.
     pub is_outdated: bool,
-    /// A moving average over the containers.
-    blocks: BlockCount,
-    next_count: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -148,12 +137,9 @@ impl CpuHistory {
         self.start = used;
     }
 
-    pub fn observe_call(&mut self, trace: &CpuTrace, cost: CallCost, now: Instant) {
+    pub fn observe_call(&mut self, trace: &CpuTrace, used: Duration, now: Instant) {
         let Some(cores) = self.cores else { return };
-        let call = trace.profile(cost.used, cores, now);
-        if let Some(count) = cost.blocks {
-            self.observe_blocks(count, now);
-        }
+        let call = trace.profile(used, cores, now);
         let usual = self.usual.unwrap_or(call);
         let average = |part: fn(CallProfile) -> Duration| (3 * part(usual) + part(call)) / 4;
         self.usual = Some(CallProfile {
@@ -161,15 +147,6 @@ impl CpuHistory {
             asleep: average(|profile| profile.asleep),
             duration: average(|profile| profile.duration),
         });
-    }
-
-    fn observe_blocks(&mut self, count: BlockCount, now: Instant) {
-        self.next_count = (count.per_call <= MAX_BLOCKS_PER_CALL).then(|| now + COUNT_PAUSE);
-        // A call weighs as one that waits once, however often its runtime's helper threads have blocked.
-        let per_call = count.per_call.min(2.0);
-        let calls = self.blocks.calls + count.calls;
-        self.blocks.per_call += (per_call - self.blocks.per_call) * count.calls as f32 / calls as f32;
-        self.blocks.calls = calls.min(BLOCK_MEMORY);
     }
 
     /// Distrusts the history while one of the `running` calls contradicts it.
@@ -195,22 +172,15 @@ impl CpuHistory {
 
     /// Whether a call sleeps in a way that its action's mean demand does not cover.
     fn is_waiting<C>(&self, leased: &Leased<C>) -> bool {
-        let usual = self.current().filter(|_| !leased.has_called).map_or(Duration::ZERO, |usual| usual.asleep);
+        let usual = self.current().filter(|_| !leased.has_called()).map_or(Duration::ZERO, |usual| usual.asleep);
         leased.cpu.is_asleep() && leased.cpu.asleep > 2 * usual + SLEEP_TOLERANCE
     }
 }
 
 impl<C, W> Pool<C, W> {
-    /// Whether the calls are short and never wait, so that more than a few containers per core would only slow them down.
-    pub fn has_short_calls(&self) -> bool {
-        let never_waits = self.cpu.blocks.calls > 0 && self.cpu.blocks.per_call <= MAX_BLOCKS_PER_CALL;
-        self.spec.slots == 1 && never_waits && self.cpu.current().is_some_and(|usual| usual.used < SHORT_CALL_CPU)
-    }
-
-    /// Whether the blocks of an overdue call must be counted. Only they tell whether it has waited or has lacked a core, and
-    /// that matters only while the limit on hot containers holds work back.
-    pub fn wants_block_count(&self, now: Instant) -> bool {
-        !self.lanes.is_empty() && self.cpu.next_count <= Some(now) && self.hot_limit(now).is_some()
+    /// Whether the next call is expected to be short, or is the first of an action that the node does not know.
+    pub fn may_be_short(&self) -> bool {
+        self.cpu.usual.map_or(self.committed() == 0, |usual| usual.used < SHORT_CALL_CPU)
     }
 
     /// The greater of the measured and the expected demand. The expectation covers calls that sleep before they compute.

@@ -12,7 +12,6 @@ use whisp_base::backoff::Backoff;
 use super::{
     Claim, Container, Effect, Entry, Lane, LocalState, Offer, Origin, Pool, Queued, Redirect, Refusal, Router, Sharing,
     Ticket, Total,
-    cpu_use::OVERDUE,
     scaling::{self, BACKLOG_DELAY, Decision, Demand, MAX_DETOURS, RELIEF_DELAY},
 };
 use crate::{
@@ -22,6 +21,8 @@ use crate::{
 
 /// Waiting work asks for its current terms at this interval, so that it adopts a changed limit within twice that time.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// Waiting callers may need another container after a quarter of a start, but the actor decides no more often than this.
+const MIN_DECISION_INTERVAL: Duration = Duration::from_millis(2);
 /// A held pool forwards one entry per interval, which is time for the peer's reply to show its new load.
 const RELIEF_INTERVAL: Duration = Duration::from_millis(20);
 /// The pause after a peer has declined work. It grows, so that work that no peer takes stays long enough to get a container.
@@ -118,6 +119,7 @@ impl<C, W> Pool<C, W> {
         self.adopt(terms);
         if self.lanes.is_empty() {
             self.dispatch.next_refresh = now + REFRESH_INTERVAL;
+            self.defers_since = None;
         }
         let ticket = self.lanes.push(entry, self.counters.next_id(), reply);
         let dispatch = &mut self.dispatch;
@@ -133,7 +135,7 @@ impl<C, W> Pool<C, W> {
         dispatch.router = routers.into_iter().flatten().min_by_key(|router| router.is_pinned());
 
         // Stored work that a release will serve does not need the actor yet.
-        let can_wait = entry.origin == Origin::Shard && self.accepts_work() && !self.has_usable_slot(now);
+        let can_wait = entry.origin == Origin::Shard && self.accepts_work() && !self.has_usable_slot();
         let due = if can_wait && self.containers.busy() > 0 { self.next_decision(now) } else { Some(now) };
         Queued { pool: self.reference(), ticket, must_wake: due.is_some_and(|due| self.wake_by(due)) }
     }
@@ -212,13 +214,13 @@ impl<C, W> Pool<C, W> {
     }
 
     /// Whether it needs a permit: to use a container that it has, or for another one.
-    pub fn is_requesting(&self, now: Instant) -> bool {
-        let can_use_slot = || self.accepts_work() && self.has_usable_slot(now);
+    pub fn is_requesting(&self) -> bool {
+        let can_use_slot = || self.accepts_work() && self.has_usable_slot();
         self.unserved() > 0 && (self.wanted() > self.containers.pending() || can_use_slot())
     }
 
-    fn has_usable_slot(&self, now: Instant) -> bool {
-        self.shared_slots(Sharing::Open) > 0 || self.has_idle() && self.has_room_in_hot_set(now)
+    fn has_usable_slot(&self) -> bool {
+        self.shared_slots(Sharing::Open) > 0 || self.has_idle()
     }
 }
 
@@ -227,6 +229,7 @@ impl<C: Share, W> Pool<C, W> {
     /// Returns whether admission must visit the pool.
     pub(super) fn dispatch<E>(&mut self, now: Instant, effects: &mut Vec<Effect<C, W, E>>) -> bool {
         self.wake_at = None;
+        self.lanes.forget_orphans();
         // An idle pool must not keep its action in memory.
         let is_idle = self.lanes.is_empty() && self.dispatch.detours == 0;
         self.dispatch.router.take_if(|_| is_idle);
@@ -241,9 +244,9 @@ impl<C: Share, W> Pool<C, W> {
 
         let has_new_call = std::mem::take(&mut self.dispatch.has_new_call);
         let is_held = self.wait_cause.is_some();
-        let has_changed_request = if self.is_requesting(now) { !is_held || has_new_call } else { is_held };
+        let has_changed_request = if self.is_requesting() { !is_held || has_new_call } else { is_held };
         // The permit of a pending container also covers one that is free already.
-        let has_permit = self.unserved() == 0 && !self.lanes.is_empty() && self.has_usable_slot(now);
+        let has_permit = self.unserved() == 0 && !self.lanes.is_empty() && self.has_usable_slot();
         let is_over_full = self.calls() > 0 && self.counters.total(Total::Buffered) > self.counters.limits.run_buffer;
         let is_emptied = self.is_registered && self.owns_nothing();
         let has_expired = self.exceeds_cap() || self.next_expiry(now).is_some_and(|due| due <= now);
@@ -263,7 +266,6 @@ impl<C: Share, W> Pool<C, W> {
         while self.dispatch.outdated.pop_front_if(|ticket| is_gone(ticket)).is_some() {}
         if self.lanes.len() > self.dispatch.arrivals.len()
             && self.accepts_work()
-            && self.has_room_in_hot_set(now)
             && let Some(held) = self.lend_ready(now)
         {
             effects.push(self.hand_over(self.next_ticket(now), held));
@@ -356,7 +358,6 @@ impl<C: Share, W> Pool<C, W> {
             newest.since + history.start < last_return && is_progressing
         });
         let outdated = dispatch.outdated.front().and_then(|ticket| self.lanes.get(*ticket));
-        let hot_limit = self.hot_limit(now);
         Demand {
             must_leave: self.terms.must_leave || dispatch.is_draining,
             has_outdated_entry: outdated.is_some_and(|it| it.origin != Origin::Shard || dispatch.detours < MAX_DETOURS),
@@ -375,11 +376,9 @@ impl<C: Share, W> Pool<C, W> {
             slots: self.spec.slots,
             free_slots: idle_slots + self.shared_slots(Sharing::Open) + self.shared_slots(Sharing::Closed),
             busy: containers.busy(),
-            settled: containers.leased().filter(|leased| leased.turn_began + BACKLOG_DELAY <= now).count(),
+            settled: containers.leased().filter(|leased| leased.turn.began + BACKLOG_DELAY <= now).count(),
             pending: containers.pending(),
             spare: containers.count(is_spare),
-            hot_limit,
-            overdue: hot_limit.map_or(0, |_| self.overdue(now)),
             run: history.run,
             start: history.start,
             since_start: now.saturating_duration_since(dispatch.last_start),
@@ -419,15 +418,13 @@ impl<C, W> Pool<C, W> {
     /// When the passing of time may change the decision.
     fn next_decision(&self, now: Instant) -> Option<Instant> {
         let waited = now.saturating_duration_since(self.oldest_entry()?.0);
-        let interval = if self.containers.busy() > 0 && self.hot_limit(now).is_some() {
-            OVERDUE
-        } else if self.dispatch.awaits_relief && now < self.dispatch.next_offer {
+        let interval = if self.dispatch.awaits_relief && now < self.dispatch.next_offer {
             RELIEF_INTERVAL
         } else if self.committed() == 0 && waited >= BACKLOG_DELAY {
             // Thousands of pools can be waiting for admission, so they ask about the peers less and less often.
             (waited / 4).clamp(BACKLOG_DELAY, REFRESH_INTERVAL)
         } else if self.calls() > self.dispatch.wanted && self.unserved() > 0 {
-            (self.history.start / 4).clamp(OVERDUE, BACKLOG_DELAY)
+            (self.history.start / 4).clamp(MIN_DECISION_INTERVAL, BACKLOG_DELAY)
         } else {
             BACKLOG_DELAY.checked_sub(waited).filter(|rest| !rest.is_zero()).unwrap_or(BACKLOG_DELAY)
         };

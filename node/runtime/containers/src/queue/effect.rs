@@ -100,5 +100,7 @@ pub enum Refusal<E> {
         largest: ByteSize,
     },
     ShuttingDown,
+    /// The call is in a deadlock with callers of its own action.
+    Recursion,
     Create(E),
 }

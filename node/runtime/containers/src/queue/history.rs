@@ -65,8 +65,12 @@ pub(crate) struct History {
     pub short_run: Option<Duration>,
     /// The fastest start, because the others competed for CPU.
     pub start: Duration,
+    /// What the first fork has taken, which includes the top level. Zero if the action does not fork.
+    pub template_start: Duration,
     /// When the last lease ended.
     pub last_return: Option<Instant>,
+    /// A moving average of the time between the ends of two leases. `None` until there have been two.
+    pub gap: Option<Duration>,
     /// The number of calls, decayed until `last_return`.
     calls: f32,
     /// The charge of the container that was paused last, in bytes.
@@ -83,7 +87,9 @@ impl History {
         if self.last_return.is_none() || start < self.start {
             self.start = start;
         }
-        let age = self.last_return.replace(now).map_or(Duration::ZERO, |last| now.saturating_duration_since(last));
+        let age = self.last_return.replace(now).map(|last| now.saturating_duration_since(last));
+        self.gap = age.map(|age| self.gap.map_or(age, |average| (3 * average + age) / 4));
+        let age = age.unwrap_or_default();
         self.calls = self.calls * (-age.div_duration_f32(HALF_LIFE)).exp2() + 1.0;
     }
 
@@ -94,6 +100,13 @@ impl History {
             (Workload::Server, HoldTime::Timed(usual)) if age >= STREAM_AGE.max(2 * usual) => HoldTime::Indefinite,
             (_, usual) => usual,
         }
+    }
+
+    /// What is expected to remain of a lease that has this `age`, if it ends by itself. One that is overdue is expected to
+    /// take as long again as it is late.
+    pub fn remaining_time(&self, workload: Workload, age: Duration) -> Option<Duration> {
+        self.hold_time(workload, age).timed()?;
+        Some(self.hold_time(workload, Duration::ZERO).timed()?.abs_diff(age))
     }
 
     /// The hold time of work that would overtake a request which has `waited` so long. The estimate grows with that wait, up to
@@ -112,6 +125,11 @@ impl History {
         }
     }
 
+    /// What it takes to replace a container. The template of a pool ends with its last fork.
+    pub fn restart(&self, is_last: bool) -> Duration {
+        if is_last { self.start.max(self.template_start) } else { self.start }
+    }
+
     /// How much later than under LRU a container of `bytes` is evicted. The order is that of frequency times start cost
     /// over size, in a form that does not change as time passes. Frequency only protects the action's last container,
     /// since the others serve overlapping calls.
@@ -119,7 +137,7 @@ impl History {
     /// Source: "FaasCache" (ASPLOS 2021) for the priority; LRFU (Lee et al., 2001) for the decay.
     pub fn bonus(&self, bytes: u64, is_last: bool) -> Duration {
         let megabytes = (self.paused_bytes.unwrap_or(bytes) >> 20).max(1) as f32;
-        let cost = (self.start.as_secs_f32() * 1e3 / megabytes / CHEAP).max(1.0);
+        let cost = (self.restart(is_last).as_secs_f32() * 1e3 / megabytes / CHEAP).max(1.0);
         let frequency = if is_last { self.calls.max(1.0) } else { 1.0 };
         HALF_LIFE.mul_f32((cost * frequency).log2())
     }

@@ -4,6 +4,8 @@
 //! 2. Callers are next.
 //! 3. Accepted work and each map take turns.
 //!
+//! If the action may call others, its [children](super::parents) go before all of these.
+//!
 //! Each priority leaves every fourth container to the lower ones, so that no lane starves.
 //!
 //! Each lane goes oldest first. Callers that are overloaded alternate between the oldest and the newest (decision 0009).
@@ -11,23 +13,19 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, VecDeque},
-    thread::ThreadId,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use protocol::ActivationId;
 
-/// Calls with more activations above them count as this deep, which bounds the reserves for children.
-pub(crate) const MAX_DEPTH: u8 = 15;
+use super::parents::{MAX_DEPTH, ParentLink, RunningParents};
+
 /// After this many containers for one priority, a lower one gets a container. A caller thus waits for at most one more item
 /// than it must.
 const MAX_IN_A_ROW: u8 = 3;
 /// Callers are overloaded once the oldest has waited this long. A legitimate burst is over sooner.
 const OVERLOAD_WAIT: Duration = Duration::from_secs(1);
-/// A caller on another thread is passed at most this often, which makes the cost of moving a container negligible.
-const MAX_PASSES: u8 = 8;
-/// The search for a caller on the current thread covers this many, which bounds its cost in a long queue.
-const THREAD_SEARCH: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lane {
@@ -41,11 +39,6 @@ pub enum Lane {
 }
 
 impl Lane {
-    /// Whether the work holds its container while its start commits.
-    pub(crate) fn commits_start(self) -> bool {
-        matches!(self, Self::Recovered | Self::Accepted)
-    }
-
     /// 0 is the highest.
     fn priority(self) -> usize {
         match self {
@@ -80,21 +73,20 @@ pub struct Entry {
     pub since: Instant,
     /// The number of activations above it.
     pub depth: u8,
+    pub parent: Option<ParentLink>,
     /// How many owners the work has had before this node.
     pub attempt: u32,
     /// The work was redirected, and has come back.
     pub is_returned: bool,
-    /// The thread that waits for the container, if it is known.
-    pub thread: Option<ThreadId>,
 }
 
 impl Entry {
     pub fn new(lane: Lane, origin: Origin, since: Instant) -> Self {
-        Self { lane, origin, position: 0, since, depth: 0, attempt: 0, is_returned: false, thread: None }
+        Self { lane, origin, position: 0, since, depth: 0, parent: None, attempt: 0, is_returned: false }
     }
 
-    fn is_child(&self) -> bool {
-        self.lane == Lane::Callers && self.depth > 0
+    pub(crate) fn is_recursive(&self) -> bool {
+        self.parent.is_some_and(|parent| parent.is_recursive)
     }
 }
 
@@ -124,19 +116,20 @@ pub(crate) struct Lanes<W> {
     by_origin: [usize; 4],
     /// The entries outside the callers' lane for which a task waits, by arrival. Finding them must not scan a backlog.
     other_calls: BTreeMap<(Instant, u64), Ticket>,
-    /// The number of callers that are activations themselves.
-    children: usize,
+    /// The children, the deepest first. Those whose parents have ended are dropped when they reach the front.
+    children: BTreeMap<(Reverse<u8>, SortKey), Ticket>,
+    parents: Arc<RunningParents>,
+    /// The number of entries that are [recursive](ParentLink::is_recursive).
+    recursive: usize,
     /// For each priority, the containers that it has had since a lower one had any.
     in_a_row: [u8; 3],
     is_newest_next: bool,
-    /// How often the next caller has been passed for one on the current thread.
-    passes: u8,
 }
 
 impl<W> Lanes<W> {
-    pub fn new() -> Self {
-        let (lanes, by_origin, other_calls, in_a_row) = Default::default();
-        Self { lanes, by_origin, other_calls, children: 0, in_a_row, is_newest_next: true, passes: 0 }
+    pub fn new(parents: Arc<RunningParents>) -> Self {
+        let (lanes, by_origin, other_calls, children, in_a_row) = Default::default();
+        Self { lanes, by_origin, other_calls, children, parents, recursive: 0, in_a_row, is_newest_next: true }
     }
 
     pub fn push(&mut self, mut entry: Entry, serial: u64, reply: W) -> Ticket {
@@ -151,15 +144,18 @@ impl<W> Lanes<W> {
             self.other_calls.insert(ticket.arrival(), ticket);
         }
         self.by_origin[entry.origin as usize] += 1;
-        self.children += usize::from(entry.is_child());
+        self.recursive += usize::from(entry.is_recursive());
+        if self.depth_of(&entry) > 0 {
+            self.children.insert((Reverse(entry.depth), ticket.key), ticket);
+        }
         ticket
     }
 
     /// The entry that gets the next container. If the action `is_parent`, its own children go first, the deepest before
     /// the others, because the activations above them hold containers while they wait.
     pub fn next(&self, is_parent: bool, now: Instant) -> Option<(Ticket, &Entry)> {
-        if is_parent && self.children > 0 {
-            return self.entries_of(Lane::Callers).min_by_key(|(_, entry)| Reverse(entry.depth));
+        if is_parent && let Some(child) = self.children().next() {
+            return Some(child);
         }
         let first_of = |lane| self.entries_of(lane).next();
         let in_turn =
@@ -178,17 +174,9 @@ impl<W> Lanes<W> {
         newest.or(Some(oldest))
     }
 
-    /// Replaces the caller `next` by the oldest one that waits on `thread`, a bounded number of times.
-    pub fn prefer_thread(&mut self, next: Ticket, thread: ThreadId) -> Ticket {
-        let may_pass = next.lane == Lane::Callers && self.passes < MAX_PASSES;
-        let local = self.entries_of(Lane::Callers).take(THREAD_SEARCH).find(|(_, entry)| entry.thread == Some(thread));
-        let chosen = local.filter(|_| may_pass).map_or(next, |(ticket, _)| ticket);
-        self.passes = if chosen == next { 0 } else { self.passes + 1 };
-        chosen
-    }
-
     /// Removes an entry that gets a container, which ends the turn of its lane.
     pub fn serve(&mut self, ticket: Ticket) -> Option<(Entry, W)> {
+        self.forget_orphans();
         let priority = ticket.lane.priority();
         self.in_a_row[..priority].fill(0);
         self.in_a_row[priority] = self.in_a_row[priority].saturating_add(1);
@@ -213,7 +201,8 @@ impl<W> Lanes<W> {
         }
         self.other_calls.remove(&ticket.arrival());
         self.by_origin[entry.origin as usize] -= 1;
-        self.children -= usize::from(entry.is_child());
+        self.recursive -= usize::from(entry.is_recursive());
+        self.children.remove(&(Reverse(entry.depth), ticket.key));
         Some((entry, reply))
     }
 
@@ -247,12 +236,31 @@ impl<W> Lanes<W> {
         caller.or_else(|| self.other_calls.values().next_back().copied())
     }
 
-    /// The callers that are activations themselves, the deepest first.
-    pub fn children(&self) -> Vec<&Entry> {
-        let callers = self.entries_of(Lane::Callers).map(|(_, entry)| entry);
-        let mut children: Vec<&Entry> = callers.filter(|entry| entry.is_child()).take(self.children).collect();
-        children.sort_by_key(|entry| Reverse(entry.depth));
-        children
+    /// The children, the deepest first.
+    pub fn children(&self) -> impl Iterator<Item = (Ticket, &Entry)> {
+        let entries = self.children.values().filter_map(|ticket| Some((*ticket, self.get(*ticket)?)));
+        entries.filter(|(_, entry)| self.depth_of(entry) > 0)
+    }
+
+    /// The depth of `entry`, which is 0 once it is no longer a child. Only the sender of forwarded work can tell that.
+    pub fn depth_of(&self, entry: &Entry) -> u8 {
+        let is_child = entry.lane == Lane::Callers
+            || entry.origin == Origin::Peer
+            || self.parents.contains(entry.parent.map(|parent| parent.id));
+        if is_child { entry.depth } else { 0 }
+    }
+
+    /// Spares later searches the former children at the front.
+    pub fn forget_orphans(&mut self) {
+        while let Some((_, ticket)) = self.children.first_key_value()
+            && self.get(*ticket).is_none_or(|entry| self.depth_of(entry) == 0)
+        {
+            self.children.pop_first();
+        }
+    }
+
+    pub fn recursive_calls(&self) -> usize {
+        self.recursive
     }
 
     /// The first entry of each lane, with its serial number.
@@ -302,7 +310,7 @@ mod tests {
 
     /// Queues each letter of each text in its lane, at the position of the letter in the alphabet.
     fn lanes(work: &[(Lane, &str)], now: Instant) -> Lanes<char> {
-        let mut lanes = Lanes::new();
+        let mut lanes = Lanes::new(Arc::default());
         for (lane, name) in work.iter().flat_map(|(lane, names)| names.chars().map(move |name| (*lane, name))) {
             lanes.push(Entry { position: name.into(), ..Entry::new(lane, Origin::Client, now) }, name.into(), name);
         }
@@ -345,7 +353,7 @@ mod tests {
     fn the_children_of_a_parent_go_before_its_other_callers() {
         let now = Instant::now();
         for (is_parent, expected) in [(true, "21a"), (false, "a12")] {
-            let mut lanes = Lanes::new();
+            let mut lanes = Lanes::new(Arc::default());
             for (depth, name) in [(0, 'a'), (1, '1'), (2, '2')] {
                 lanes.push(Entry { depth, ..Entry::new(Lane::Callers, Origin::Client, now) }, depth.into(), name);
             }
@@ -354,17 +362,17 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_on_another_thread_is_passed_a_bounded_number_of_times() {
-        let (now, thread) = (Instant::now(), std::thread::current().id());
-        let mut lanes = Lanes::new();
-        for serial in 0..20 {
-            let entry = Entry::new(Lane::Callers, Origin::Client, now);
-            lanes.push(Entry { thread: (serial > 0).then_some(thread), ..entry }, serial, serial);
+    fn a_non_blocking_child_goes_first_in_every_lane_but_only_while_its_parent_runs() {
+        let (now, parents) = (Instant::now(), Arc::new(RunningParents::default()));
+        for lane in [Lane::Accepted, Lane::Recovered, map(1)] {
+            for (is_running, expected) in [(true, "cb"), (false, "bc")] {
+                let (parent, mut lanes) = (parents.register(), Lanes::new(Arc::clone(&parents)));
+                let link = ParentLink { id: parent.id, is_waiting: false, is_recursive: false };
+                lanes.push(Entry::new(lane, Origin::Shard, now), 0, 'b');
+                lanes.push(Entry { depth: 1, parent: Some(link), ..Entry::new(lane, Origin::Shard, now) }, 1, 'c');
+                let _parent = is_running.then_some(parent);
+                assert_eq!(order(lanes, true, now), expected, "{lane:?}");
+            }
         }
-        let mut served = std::iter::from_fn(|| {
-            let ticket = lanes.prefer_thread(lanes.next(false, now)?.0, thread);
-            lanes.serve(ticket)
-        });
-        assert_eq!(served.position(|(_, serial)| serial == 0), Some(MAX_PASSES.into()));
     }
 }

@@ -9,7 +9,7 @@ use protocol::peer::gossip::NodeLoad;
 use whisp_admin_api::ActionReport;
 
 use super::{
-    ActionQueue, Claim, Container, Counters, Effect, HoldTime, Left, Origin, PoolRef, Sharing, Ticket,
+    ActionQueue, Claim, Container, Counters, Effect, HoldTime, Left, Origin, PoolRef, Sharing, Ticket, Turn,
     containers::{Containers, Leased, Retired},
     counters::Usage,
     cpu_use::{CpuHistory, CpuTrace},
@@ -32,12 +32,6 @@ const SURPLUS_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 const OBSOLETE_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// An app has traffic for this long after a request, which covers a visitor's pause between two pages.
 const TRAFFIC_WINDOW: Duration = Duration::from_secs(30);
-/// A turn lasts this many starts, so that competing actions spend at most a fifth of their time on cold starts.
-const STARTS_PER_TURN: u32 = 4;
-/// The measured start omits the eviction before it, which dominates for a fast runtime.
-const MIN_TURN: Duration = Duration::from_millis(250);
-/// This bounds the wait of another action's caller.
-const MAX_TURN: Duration = Duration::from_secs(5);
 
 /// Identifies a pool while it exists. No later pool has the same handle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -65,15 +59,21 @@ pub(crate) struct Pool<C, W> {
     pub dispatch: Dispatch,
     /// The number of containers to keep without calls.
     pub minimum: usize,
+    /// The containers that have exited while they were unused, since the actor last looked.
+    pub idle_exits: usize,
+    /// How often the containers of the minimum have failed to start or to stay up, since one last did.
+    pub minimum_failures: u32,
     /// Its containers are never paused.
     pub is_always_on: bool,
     /// Its version has been replaced or deleted.
     pub is_obsolete: bool,
     pub retired: Retired,
-    /// Admission knows the pool. It sets this field and the next four.
+    /// Admission knows the pool. It sets this field and the next five.
     pub is_registered: bool,
     pub wait_cause: Option<WaitCause>,
     pub last_admission: Option<Instant>,
+    /// Since when its next work has waited to spare other containers, which it could have evicted.
+    pub defers_since: Option<Instant>,
     /// Lower bounds of its positions in the orders of eviction and pausing.
     pub eviction_bound: Option<Rank>,
     pub pause_bound: Option<Instant>,
@@ -97,18 +97,21 @@ impl<C, W> Pool<C, W> {
             spec: Arc::new(spec),
             handle: PoolHandle(counters.next_id()),
             terms: AdmissionTerms::default(),
-            lanes: Lanes::new(),
+            lanes: Lanes::new(Arc::clone(&counters.parents)),
             containers: Containers::new(),
             history: History::default(),
             cpu: CpuHistory::new(cores.map(|cores| cores as f32)),
             dispatch: Dispatch::new(now),
             minimum: 0,
+            idle_exits: 0,
+            minimum_failures: 0,
             is_always_on: false,
             is_obsolete: false,
             retired: Retired::default(),
             is_registered: false,
             wait_cause: None,
             last_admission: None,
+            defers_since: None,
             eviction_bound: None,
             pause_bound: None,
             wake_at: None,
@@ -187,9 +190,16 @@ impl<C, W> Pool<C, W> {
         self.containers.existing() > self.minimum
     }
 
+    /// How many containers the action may use on this node: its share of `instances`, and what it has borrowed or lent.
+    pub fn cap(&self) -> Option<usize> {
+        let share = self.terms.max_containers?;
+        let borrowed = if self.terms.must_leave { 0 } else { self.counters.borrowed_instances(&self.spec.id.action) };
+        Some(share.saturating_add_signed(borrowed))
+    }
+
     /// Whether an unused container must go, because the cap has been lowered.
     pub fn exceeds_cap(&self) -> bool {
-        let is_above = self.terms.max_containers.is_some_and(|cap| self.containers.existing() > cap.max(self.minimum));
+        let is_above = self.cap().is_some_and(|cap| self.containers.existing() > cap.max(self.minimum));
         is_above && self.unused().next().is_some()
     }
 
@@ -202,12 +212,30 @@ impl<C, W> Pool<C, W> {
         self.terms.max_containers.is_some() || self.workload().is_command() || self.cpu.needs_permit()
     }
 
-    /// Whether the turn of the container `id` lasts. In a turn, it keeps serving stored work while other pools wait for its
-    /// memory, or competing actions would need a cold start for each item.
+    /// Whether the [`Turn`] of the container `id` lasts.
     pub fn is_in_turn(&self, id: ContainerId, now: Instant) -> bool {
-        let length = (STARTS_PER_TURN * self.history.start).clamp(MIN_TURN, MAX_TURN);
-        !self.retired.contains(id)
-            && self.containers.leased().any(|leased| leased.id == id && now < leased.turn_began + length)
+        let lasts = |leased: &Leased<C>| leased.id == id && !leased.turn.remaining(now).is_zero();
+        !self.retired.contains(id) && self.containers.leased().any(lasts)
+    }
+
+    /// How long each container in use is expected to stay so, if it also serves a `backlog` of calls during its turn. Those
+    /// are left out that may never end, or that may be waiting for a call of their own.
+    pub fn times_until_free(&self, backlog: usize, now: Instant) -> impl Iterator<Item = Duration> {
+        let history = &self.history;
+        let start = history.restart(self.containers.existing() <= 1);
+        let remainder = |age| history.remaining_time(self.workload(), age);
+        let backlog = history.run.unwrap_or_default() * backlog as u32;
+        let leased = self.containers.leased().filter(|leased| !leased.has_called()).filter_map(move |leased| {
+            let age = leased.age(now);
+            let initialization = if leased.turn.awaits_start { start } else { Duration::ZERO };
+            let call = initialization.saturating_sub(age) + remainder(age.saturating_sub(initialization))?;
+            Some(call + backlog.min(leased.turn.remaining(now)))
+        });
+        let pending = self.containers.iter().filter(|it| it.is_pending()).filter_map(move |container| {
+            let is_new = matches!(container, Container::Admitted | Container::Creating | Container::WarmUp(_));
+            Some(remainder(Duration::ZERO)? + if is_new { start } else { Duration::ZERO })
+        });
+        leased.chain(pending)
     }
 
     /// The longest that a container with a free slot stays in use anyway.
@@ -245,8 +273,9 @@ impl<C, W> Pool<C, W> {
 /// Leases.
 impl<C: Share, W> Pool<C, W> {
     /// The first lease of a container that nobody uses.
-    pub fn lend(&mut self, held: Held<C>, turn_began: Instant) -> Held<C> {
+    pub fn lend(&mut self, held: Held<C>, mut turn: Turn) -> Held<C> {
         let (id, is_initialized) = (held.id, held.start == StartKind::Warm);
+        turn.awaits_start |= !is_initialized;
         let (shared, given) = if self.spec.slots == 1 {
             (None, held)
         } else {
@@ -261,12 +290,13 @@ impl<C: Share, W> Pool<C, W> {
         self.containers.insert(Container::Leased(Leased {
             id,
             is_initialized,
-            turn_began,
+            turn,
             users: 1,
             began: Vec::new(),
             shared,
             depth: 0,
-            has_called: false,
+            as_parent: None,
+            parentages: Vec::new(),
             cpu: CpuTrace::default(),
             meter: None,
         }));
@@ -333,9 +363,10 @@ impl<C: Share, W> Pool<C, W> {
     pub fn hand_over<E>(&mut self, ticket: Ticket, held: Held<C>) -> Effect<C, W, E> {
         let (entry, reply) = self.lanes.serve(ticket).expect("the entry waits");
         if let Some(leased) = self.containers.leased_mut(held.id) {
-            leased.depth = leased.depth.max(entry.depth);
+            leased.depth = leased.depth.max(self.lanes.depth_of(&entry));
         }
         self.dispatch.declines = 0;
+        self.defers_since = None;
         Effect::HandOver { reply, pool: self.reference(), held }
     }
 }
@@ -344,16 +375,25 @@ impl<C: Share, W> Pool<C, W> {
 impl<C, W> Pool<C, W> {
     /// The rank of the container that eviction would take.
     pub fn lowest_rank(&self) -> Option<Rank> {
-        let evictable = self.containers.iter().filter_map(|container| match container {
-            Container::WarmUp(warm_up) if warm_up.claim == Claim::Unclaimed => Some(warm_up.since),
-            _ => container.unused().map(|idle| idle.last_used),
-        });
-        evictable.min().map(|last_used| self.rank_at(last_used))
+        self.evictable().map(|(last_used, _)| last_used).min().map(|last_used| self.rank_at(last_used))
+    }
+
+    /// The last use and the charge of each container that can be evicted.
+    pub fn evictable(&self) -> impl Iterator<Item = (Instant, u64)> {
+        self.containers.iter().filter_map(|container| match container {
+            Container::WarmUp(warm_up) if warm_up.claim == Claim::Unclaimed => Some((warm_up.since, self.bytes())),
+            _ => container.unused().map(|idle| (idle.last_used, idle.held.bytes)),
+        })
     }
 
     pub(super) fn rank_at(&self, last_used: Instant) -> Rank {
-        let due = last_used + self.history.bonus(self.bytes(), self.containers.existing() <= 1);
-        Rank { is_reserved: !self.has_surplus(), due, last_used }
+        self.rank_among(self.containers.existing(), last_used)
+    }
+
+    /// The rank of one of the pool's containers, if so many were `existing`.
+    pub fn rank_among(&self, existing: usize, last_used: Instant) -> Rank {
+        let due = last_used + self.history.bonus(self.bytes(), existing <= 1);
+        Rank { is_reserved: existing <= self.minimum, due, last_used }
     }
 
     /// When the least recently used container that can be paused was last used.
@@ -414,7 +454,6 @@ impl<C, W> Pool<C, W> {
     pub(super) fn publish_usage(&mut self) {
         let (workload, waiters) = (self.workload(), self.waiters());
         let bytes = self.committed() * self.bytes() as usize;
-        let is_paused = |container: &Container<C>| matches!(container, Container::Paused { .. });
         let usage = [
             if self.spec.slots == 1 {
                 self.containers.busy()
@@ -427,7 +466,7 @@ impl<C, W> Pool<C, W> {
             self.lanes.len() - waiters,
             if self.terms.may_call { bytes } else { 0 },
             if workload.is_command() { bytes } else { 0 },
-            if workload == Workload::Server { self.containers.count(is_paused) } else { 0 },
+            self.lanes.recursive_calls(),
         ];
         self.counters.replace(&self.usage, &usage);
         self.usage = usage;
@@ -467,7 +506,7 @@ impl<C, W> Pool<C, W> {
     /// The node's load for placing work of this pool. Memory that the pool may not use does not count as free.
     pub fn load(&self) -> NodeLoad {
         let load = NodeLoad { idle: Vec::from_iter(self.idle_hash()), ..self.counters.load() };
-        let is_full = self.terms.max_containers.is_some_and(|cap| self.committed() >= cap)
+        let is_full = self.cap().is_some_and(|cap| self.committed() >= cap)
             || self.cause().is_some_and(|cause| !matches!(cause, WaitCause::Memory | WaitCause::Cpu));
         if is_full { NodeLoad { memory_free_mb: 0, memory_reclaimable_mb: 0, ..load } } else { load }
     }

@@ -58,6 +58,9 @@ pub trait Router: Send + Sync {
         false
     }
 
+    /// The work lacks memory here, so a peer may make better use of one of this node's `instances`.
+    async fn lend_instance(&self) {}
+
     /// `None` if the request would now go to another pool, or to none.
     async fn current_terms(&self) -> Option<AdmissionTerms>;
 }

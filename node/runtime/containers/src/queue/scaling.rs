@@ -56,10 +56,6 @@ pub(super) struct Demand {
     pub pending: usize,
     /// The containers that cost less than a start: paused ones and warm-ups.
     pub spare: usize,
-    /// The number of containers that may be in use, if the calls are short.
-    pub hot_limit: Option<usize>,
-    /// The containers whose call should have been short, and is not. Nothing says when they will be free.
-    pub overdue: usize,
 
     /// The usual time of a call and of a start.
     pub run: Option<Duration>,
@@ -133,9 +129,7 @@ impl Demand {
     fn containers_wanted(&self) -> usize {
         let waiting = (self.calls + self.stored).saturating_sub(self.free_slots);
         let slots = (self.slots_for_calls() + self.slots_for_stored()).saturating_sub(self.free_slots);
-        let wanted = slots.div_ceil(self.slots).max(self.spare).min(waiting.div_ceil(self.slots));
-        let room = self.hot_limit.map_or(usize::MAX, |limit| limit.saturating_sub(self.busy + self.free_slots));
-        wanted.min(room)
+        slots.div_ceil(self.slots).max(self.spare).min(waiting.div_ceil(self.slots))
     }
 
     /// A call waits if a busy container will be free before a start could end, but only until such waits add up to a start.
@@ -162,7 +156,7 @@ impl Demand {
     /// How many entries the busy containers will take before a start could end.
     fn served_during_start(&self) -> usize {
         let run = self.run.filter(|run| self.slots == 1 && *run / 2 < self.start);
-        run.map_or(0, |run| (self.start * (self.busy - self.overdue) as u32).div_duration_f32(run) as usize)
+        run.map_or(0, |run| (self.start * self.busy as u32).div_duration_f32(run) as usize)
     }
 }
 
@@ -222,18 +216,6 @@ mod tests {
         assert_eq!(alone(Demand { busy: 4, ..stale(500) }), Wait, "two containers are new");
         assert_eq!(alone(stale(5)), Wait);
         assert_eq!(alone(Demand { since_start: ms(50), ..stale(5) }), Start(2));
-    }
-
-    #[test]
-    fn short_calls_start_no_container_beyond_the_hot_limit() {
-        assert_eq!(alone(Demand { hot_limit: Some(2), ..pool(30, 0) }), Wait);
-        assert_eq!(alone(Demand { hot_limit: Some(3), ..pool(30, 0) }), Start(1));
-    }
-
-    #[test]
-    fn a_short_call_does_not_wait_for_overdue_ones() {
-        assert_eq!(alone(Demand { hot_limit: Some(3), overdue: 1, ..pool(1, 0) }), Wait);
-        assert_eq!(alone(Demand { hot_limit: Some(4), overdue: 2, ..pool(1, 0) }), Start(1));
     }
 
     #[test]

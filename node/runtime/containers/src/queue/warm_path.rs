@@ -5,16 +5,12 @@
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
-    thread::ThreadId,
     time::{Duration, Instant},
 };
 
-use super::{
-    Container, Effect, Entry, Lane, Left, MAX_DEPTH, Observation, Pool, Queued, Sharing,
-    cpu_use::{CpuTrace, OVERDUE},
-};
+use super::{Container, Effect, Left, MAX_DEPTH, Observation, Parentage, Pool, Sharing, Turn, cpu_use::CpuTrace};
 use crate::{
-    cpu_meter::{CallCost, CpuMeter},
+    cpu_meter::CpuMeter,
     held::{ContainerId, Held, Idle, Share, StartKind},
     workload::Workload,
 };
@@ -22,17 +18,14 @@ use crate::{
 /// A thread prefers its own container to one that was used up to this much later. Older ones are left to be paused.
 const AFFINITY: Duration = Duration::from_millis(10);
 
-/// How many short calls may run on each core. With fewer, a worker switches to a container for every call, and both run
-/// with cold caches. With more, the containers' caches and compiled code stay cold.
-const HOT_PER_CORE: usize = 4;
-
 /// What the holder of a lease reports when it ends.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct LeaseEnd {
     /// As passed to [`Pool::lease_began`].
     pub began: Option<Instant>,
     pub observation: Option<Observation>,
-    pub thread: Option<ThreadId>,
+    /// How long the container took to start. For a fork, that includes its wait for the template.
+    pub start_took: Duration,
 }
 
 #[must_use]
@@ -44,21 +37,9 @@ pub(crate) enum Released<C, W, E> {
 }
 
 impl<C: Share, W> Pool<C, W> {
-    /// Leases a container for new work of `lane`, unless other work waits.
-    pub fn take_warm(&mut self, lane: Lane, now: Instant) -> Option<Held<C>> {
-        let may_take = self.lanes.is_empty() && (lane.commits_start() || self.has_room_in_hot_set(now));
-        may_take.then(|| self.lend_ready(now))?
-    }
-
-    /// Queues a short call that has found all hot containers busy. The next release serves it without the actor.
-    pub fn join_short_calls(&mut self, entry: Entry, reply: W, now: Instant) -> Result<Queued<C, W>, W> {
-        let has_room = self.calls() < self.counters.limits.run_buffer;
-        let is_served = self.containers.busy() > 0 && self.accepts_work() && self.may_pass_on();
-        if !has_room || !is_served || self.hot_limit(now).is_none() {
-            return Err(reply);
-        }
-        let ticket = self.lanes.push(entry, self.counters.next_id(), reply);
-        Ok(Queued { pool: self.reference(), ticket, must_wake: self.wake_by(now + OVERDUE) })
+    /// Leases a container for new work, unless other work waits.
+    pub fn take_warm(&mut self, now: Instant) -> Option<Held<C>> {
+        self.lanes.is_empty().then(|| self.lend_ready(now))?
     }
 
     /// Ends the lease of a container that can be reused.
@@ -68,18 +49,14 @@ impl<C: Share, W> Pool<C, W> {
         let Some(leased) = self.containers.leased_mut(held.id).filter(|_| is_reusable) else {
             return Released::NeedsAdmission(held);
         };
-        let (users, turn_began) = (leased.users, leased.turn_began);
+        let (users, turn) = (leased.users, leased.turn);
         let sharing = leased.shared.as_ref().map_or(Sharing::Open, |(_, sharing)| *sharing);
         // If all work has a container pending, admission may have a start to cancel.
         if self.unserved() > 0 && self.spec.slots == 1 && self.accepts_work() && self.may_pass_on() {
-            // The container must leave the hot set before the pool can tell whether that has room.
             let Left::Free(held) = self.leave(held, false) else { unreachable!("the container has one slot") };
-            let has_room = self.has_room_in_hot_set(now);
-            let held = self.lend(held, turn_began);
-            if has_room {
-                return Released::HandedOver(self.pass_on(held, end.thread, now));
-            }
-            return self.make_idle(held, now);
+            let held = self.lend(held, turn);
+            self.add_waiting_cost(now);
+            return Released::HandedOver(self.hand_over(self.next_ticket(now), held));
         }
         match (sharing, users) {
             _ if !self.lanes.is_empty() => Released::NeedsAdmission(held),
@@ -90,15 +67,6 @@ impl<C: Share, W> Pool<C, W> {
             }
             _ => Released::NeedsAdmission(held),
         }
-    }
-
-    fn pass_on<E>(&mut self, held: Held<C>, thread: Option<ThreadId>, now: Instant) -> Effect<C, W, E> {
-        self.add_waiting_cost(now);
-        let mut ticket = self.next_ticket(now);
-        if let Some(thread) = thread.filter(|_| !self.terms.may_call && self.has_short_calls()) {
-            ticket = self.lanes.prefer_thread(ticket, thread);
-        }
-        self.hand_over(ticket, held)
     }
 
     fn make_idle<E>(&mut self, held: Held<C>, now: Instant) -> Released<C, W, E> {
@@ -127,7 +95,7 @@ impl<C: Share, W> Pool<C, W> {
             return None;
         }
         let held = self.containers.remove(at).into_idle().held;
-        Some(self.lend(held, now))
+        Some(self.lend(held, Turn::new(now)))
     }
 
     /// The position of the idle container to use next. Those that still need their code come last.
@@ -157,31 +125,6 @@ impl<C, W> Pool<C, W> {
         !self.terms.may_call || self.counters.has_room_for_parent(self.bytes())
     }
 
-    /// If the calls are short, how many of them may run at once: a few per core. An overdue call does not count. While
-    /// no call ends, each overdue one also makes room for another, so that the pool doubles every few milliseconds.
-    pub(super) fn hot_limit(&self, now: Instant) -> Option<usize> {
-        if !self.has_short_calls() || self.lanes.heads().any(|(entry, _)| entry.lane.commits_start()) {
-            return None;
-        }
-        let overdue = self.overdue(now);
-        // Calls that only lack a core keep ending, and more containers would make more of them overdue.
-        let is_stalled = self.history.last_return.is_none_or(|last| now >= last + OVERDUE);
-        Some(overdue + self.hot_set()?.max(if is_stalled { overdue } else { 0 }))
-    }
-
-    fn hot_set(&self) -> Option<usize> {
-        Some(self.counters.cores? * HOT_PER_CORE)
-    }
-
-    pub(super) fn overdue(&self, now: Instant) -> usize {
-        self.containers.leased().filter(|leased| leased.is_initialized && leased.age(now) >= OVERDUE).count()
-    }
-
-    pub fn has_room_in_hot_set(&self, now: Instant) -> bool {
-        let running = || self.containers.leased().filter(|leased| leased.is_initialized).count();
-        Some(self.containers.busy()) < self.hot_set() || self.hot_limit(now).is_none_or(|limit| running() < limit)
-    }
-
     /// The holder has received its lease. Until now, a delay was that of its thread and not of the call.
     pub fn lease_began(&mut self, id: ContainerId, meter: Option<&Arc<CpuMeter>>, now: Instant) {
         self.cpu.lacks_meter = meter.is_none();
@@ -197,10 +140,18 @@ impl<C, W> Pool<C, W> {
         if let Some(observation) = end.observation {
             self.history.observe(observation, now);
         }
-        if let Some(leased) = self.containers.leased_mut(id)
-            && let Some(at) = leased.began.iter().rposition(|began| Some(*began) == end.began)
-        {
+        if self.spec.forks {
+            self.history.template_start = self.history.template_start.max(end.start_took);
+        }
+        let Some(leased) = self.containers.leased_mut(id) else { return };
+        if let Some(observation) = end.observation {
+            leased.turn.credit_start(end.start_took, now - observation.run);
+        }
+        if let Some(at) = leased.began.iter().rposition(|began| Some(*began) == end.began) {
             leased.began.remove(at);
+        }
+        if let Some(at) = leased.parentages.iter().position(|(began, _)| Some(*began) == end.began) {
+            leased.parentages.remove(at);
         }
     }
 
@@ -213,23 +164,40 @@ impl<C, W> Pool<C, W> {
         }
     }
 
-    /// A call has ended, at a `cost` that may not have been measured. Its lease may go on to another call.
-    pub fn call_ended(&mut self, id: ContainerId, cost: impl Into<Option<CallCost>>, now: Instant) {
+    /// A call has ended. The CPU time that it has `used` may not have been measured. Its lease may go on to another call.
+    pub fn call_ended(&mut self, id: ContainerId, used: Option<Duration>, now: Instant) {
         if let Some(leased) = self.containers.leased_mut(id) {
-            if let Some(cost) = cost.into() {
-                self.cpu.observe_call(&leased.cpu, cost, now);
+            if let Some(used) = used {
+                self.cpu.observe_call(&leased.cpu, used, now);
             }
             leased.cpu = CpuTrace::beginning(now);
-            leased.has_called &= leased.users > 1;
+            if leased.users == 1 {
+                leased.as_parent = None;
+                leased.parentages.clear();
+            }
         }
     }
 
-    /// The container has invoked an action. Returns the depth of that call, if an activation has made it.
-    pub fn called_action(&mut self, id: ContainerId) -> Option<u8> {
+    /// The call whose lease `began` at that time has been made by another activation.
+    pub fn child_began(&mut self, id: ContainerId, began: Instant, parentage: Parentage) {
+        let Some(leased) = self.containers.leased_mut(id) else { return };
+        if parentage.waiting > 0 || self.counters.parents.contains(parentage.parent) {
+            leased.depth = leased.depth.max(parentage.depth.min(MAX_DEPTH));
+        }
+        leased.parentages.push((began, parentage));
+    }
+
+    /// The container has invoked an action. If an activation has made that call, returns the parentage that it has as a
+    /// blocking one.
+    pub fn called_action(&mut self, id: ContainerId) -> Option<Parentage> {
         let is_function = self.workload() == Workload::Function;
         let leased = self.containers.leased_mut(id).filter(|_| is_function)?;
-        leased.has_called = true;
+        let (own, parents) = (leased.parentage().cloned(), &self.counters.parents);
+        if own.as_ref().is_some_and(|own| own.waiting == 0 && !parents.contains(own.parent)) {
+            leased.depth = 0;
+        }
+        let id = leased.as_parent.get_or_insert_with(|| parents.register()).id;
         self.terms.may_call = true;
-        Some((leased.depth + 1).min(MAX_DEPTH))
+        Some(own.unwrap_or_default().of_child(id, &self.spec.id.action, leased.depth))
     }
 }

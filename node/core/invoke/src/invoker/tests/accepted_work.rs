@@ -1,7 +1,6 @@
 //! How accepted work is committed and started.
 
 use whisp_cluster::sessions::recovery;
-use whisp_containers::queue::Lane;
 
 use super::*;
 use crate::backlog::successor::OrderedSuccessor;
@@ -207,7 +206,7 @@ async fn ordered_work_runs_if_its_start_overtakes_the_record_of_its_predecessor(
         }
     };
     let guard = successor.predecessor_guard();
-    successor.start(backlog, backlog.lease_warm(&work, &action, Lane::Accepted).unwrap(), backlog.session().unwrap());
+    successor.start(backlog, backlog.lease_warm(&work, &action).unwrap(), backlog.session().unwrap());
     rig.until("the denied start to release its container", async |rig| rig.context().pools.leases() == 1).await;
     assert_eq!(rig.backend.runs(), 2, "the successor has overtaken its predecessor");
 

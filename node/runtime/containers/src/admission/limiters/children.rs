@@ -29,14 +29,14 @@ pub(super) struct ParentMemory {
 impl ParentMemory {
     pub fn of<C, W>(pool: &Pool<C, W>, now: Instant) -> Self {
         let (leased, pending) = (|| pool.containers.leased(), pool.containers.pending());
-        let next_depths = pool.lanes.children().into_iter().map(|child| child.depth).chain(std::iter::repeat(0));
+        let next_depths = pool.lanes.children().map(|(_, child)| child.depth).chain(std::iter::repeat(0));
         let mut bytes_by_depth = [0; DEPTHS];
         for depth in leased().map(|leased| leased.depth).chain(next_depths.take(pending)) {
             bytes_by_depth[usize::from(depth)] += pool.bytes();
         }
         Self {
             bytes_by_depth,
-            waiting: leased().filter(|leased| leased.has_called && leased.cpu.is_asleep()).count(),
+            waiting: leased().filter(|leased| leased.has_called() && leased.cpu.is_asleep()).count(),
             has_recent_start: pending > 0 || leased().any(|leased| leased.age(now) < STALL_TIMEOUT),
         }
     }

@@ -20,6 +20,12 @@ impl Default for Window {
 }
 
 impl Window {
+    /// The window of a request that expects to `wait` so long for containers that are not parents.
+    pub fn of(wait: Duration) -> Self {
+        let time = HoldTime::Timed(wait.max(Duration::from_micros(1)));
+        Self { for_calls: time, for_children: time }
+    }
+
     pub fn at_depth(self, depth: u8) -> HoldTime {
         if depth == 0 { self.for_calls } else { self.for_children }
     }

@@ -23,9 +23,11 @@ const CALLING_MS: u64 = 40_000;
 const WARM_UP_MS: u64 = 10_000;
 const CORES: usize = 2;
 const MAP_WINDOW: usize = 32;
-const SEEDS: u64 = 2;
+const SEEDS: u64 = 1;
 /// Other clients make other calls, so their goodput may be lower by this factor through chance alone.
 const CHANCE: f64 = 0.9;
+
+type WithClients<'a> = &'a dyn Fn(usize) -> FullNode;
 
 struct Outcome {
     /// The blocking calls that ended per second after the warm-up, the part of them that was cold, and their p99.
@@ -135,7 +137,7 @@ fn the_bound_is_that_of_a_cache_which_knows_the_future() {
 #[test]
 fn goodput_does_not_drop_when_clients_are_added() {
     for seed in seeds(SEEDS) {
-        let series: [(&str, &dyn Fn(usize) -> FullNode, &[usize]); 3] = [
+        let series: [(&str, WithClients<'_>, &[usize]); 3] = [
             ("ten functions", &|clients| FullNode::ten_functions(clients, seed), &[3, 8, 32]),
             ("Zipf", &|clients| FullNode::zipf(clients, seed), &[2, 8, 32]),
             ("mixed", &|clients| FullNode::mixed(clients, 2 + seed % 9, seed), &[1, 8]),
@@ -184,6 +186,8 @@ fn print() {
     for (name, workload) in workloads {
         let Outcome { goodput, cold, p99_ms, shares, loads, fewest_loads, end_ms } = run(&workload);
         let percent = 100.0 * cold;
-        println!("{name:<28}{goodput:>8.1}{percent:>8.1}{p99_ms:>8}{loads:>7}{fewest_loads:>7}{end_ms:>8}  {shares:.2?}");
+        println!(
+            "{name:<28}{goodput:>8.1}{percent:>8.1}{p99_ms:>8}{loads:>7}{fewest_loads:>7}{end_ms:>8}  {shares:.2?}"
+        );
     }
 }

@@ -44,7 +44,7 @@ struct Forwarded {
 impl Invoker {
     pub fn submit(&mut self, host: &mut Host, job: Job) {
         let may_start = job.lane != Lane::Caller || !prefers_peer(host, &job);
-        match may_start.then(|| host.node.take_warm(&job, queue_lane(&job))).flatten() {
+        match may_start.then(|| host.node.take_warm(&job)).flatten() {
             Some(lease) => run_owned(host, lease, job),
             None if job.lane == Lane::Accepted => self.accepting.push(job),
             None => self.queue_owned(host, job),

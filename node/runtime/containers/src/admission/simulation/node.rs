@@ -18,9 +18,9 @@ use super::{
 use crate::{
     admission::{Admission, StandaloneScheduler, worker_uptime_after},
     config::Limits,
-    cpu_meter::{CallCost, CpuSample, SAMPLE_INTERVAL},
+    cpu_meter::{CpuSample, SAMPLE_INTERVAL},
     held::{ContainerId, Held, StartKind},
-    queue::{Effect, Entry, Lane, LeaseEnd, Observation, PoolHandle, PoolRef, Redirect, Request, Ticket, Total},
+    queue::{Effect, Entry, LeaseEnd, Observation, PoolHandle, PoolRef, Redirect, Request, Ticket, Total},
     spec::{AdmissionTerms, PoolSpec, WaitCause},
     workload::Workload as Class,
 };
@@ -98,7 +98,6 @@ struct Run {
 /// What the forks of one pool share. It ends with the last of them.
 struct Template {
     loaded_at_ms: u64,
-    load_ms: u64,
     forks: BTreeSet<ContainerId>,
 }
 
@@ -148,8 +147,8 @@ impl SimulatedNode {
         self.at(self.now_ms)
     }
 
-    pub fn take_warm(&mut self, job: &Job, lane: Lane) -> Option<LeaseId> {
-        let (pool, held) = self.scheduler.take_warm(&self.spec(&job.program).id, lane, self.now())?;
+    pub fn take_warm(&mut self, job: &Job) -> Option<LeaseId> {
+        let (pool, held) = self.scheduler.take_warm(&self.spec(&job.program).id, self.now())?;
         Some(self.lease(pool, held, job.program.class()))
     }
 
@@ -204,7 +203,7 @@ impl SimulatedNode {
     fn fork(&mut self, id: LeaseId, program: &Program) -> Option<u64> {
         let (true, &Step::Sleep(load_ms)) = (program.spec.forks, &program.start) else { return None };
         let (lease, loaded_at_ms) = (&self.leases[&id], self.now_ms + load_ms);
-        let new = || Template { loaded_at_ms, load_ms, forks: BTreeSet::new() };
+        let new = || Template { loaded_at_ms, forks: BTreeSet::new() };
         let template = self.templates.entry(lease.pool).or_insert_with(new);
         template.forks.insert(lease.held.id);
         (template.forks.len() > 1).then(|| template.loaded_at_ms.saturating_sub(self.now_ms) + STEP_MS)
@@ -217,7 +216,8 @@ impl SimulatedNode {
             run: Duration::from_millis(self.now_ms - began_ms - initialization_ms),
             start: Duration::from_millis(template.map_or(self.start_times_ms[&held.id], |_| 2 * STEP_MS)),
         });
-        let end = LeaseEnd { began: Some(self.at(began_ms)), observation, thread: None };
+        let start_took = Duration::from_millis(self.start_times_ms.get(&held.id).copied().unwrap_or(0));
+        let end = LeaseEnd { began: Some(self.at(began_ms)), observation, start_took };
         self.scheduler.admission.pool(pool).lock().lease_ended(held.id, end, self.now());
         if class.is_command() {
             return self.decide(|admission| admission.discard(pool, held));
@@ -318,9 +318,6 @@ impl SimulatedNode {
         for id in self.scheduler.admission.node.creating.clone() {
             self.decide(|admission| admission.booted(id));
         }
-        if self.scheduler.admission.take_delay_timer().is_some() {
-            self.decide(Admission::delay_elapsed);
-        }
         if let Some((&id, run)) = self.running.iter().find(|(id, run)| self.must_yield(**id, &run.job)) {
             let steps = Vec::from_iter(run.steps.back().cloned());
             self.end(id, Some(Program { steps, ..Program::clone(&run.job.program) }));
@@ -400,7 +397,7 @@ impl SimulatedNode {
             Some(Step::Call(child)) => {
                 run.steps.push_front(Step::AwaitChild);
                 let depth = match self.rules {
-                    Rules::Current => pool.lock().called_action(held.id).expect("a function has a depth"),
+                    Rules::Current => pool.lock().called_action(held.id).expect("a function has a depth").depth,
                     Rules::MemoryOnly => 0,
                 };
                 self.events.push_back(Event::Called { parent: id, child, depth });
@@ -413,8 +410,7 @@ impl SimulatedNode {
     fn end(&mut self, id: LeaseId, remainder: Option<Program>) {
         let Run { job, code_began_ms, has_loaded, used, .. } = self.running.remove(&id).unwrap();
         let lease = &self.leases[&id];
-        let cost = CallCost { used, blocks: None };
-        self.scheduler.admission.pool(lease.pool).lock().call_ended(lease.held.id, cost, self.now());
+        self.scheduler.admission.pool(lease.pool).lock().call_ended(lease.held.id, Some(used), self.now());
         self.events.push_back(Event::Ended(Ended { job, lease: id, code_began_ms, has_loaded, remainder }));
     }
 

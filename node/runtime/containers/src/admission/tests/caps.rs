@@ -57,3 +57,22 @@ fn a_turn_ends_early_for_a_namespace_that_the_cap_holds() {
     node.release(1);
     assert_eq!(node.log(), ["start 2 for a"]);
 }
+
+#[test]
+fn an_instance_is_withdrawn_only_while_it_is_not_in_use_and_the_cap_follows_each_loan() {
+    let (capped, mut node) = (spec("capped", 100), Node::new(limits(200)));
+    let withdraw = |node: &mut Node| node.decide(|it| it.withdraw_instance(&capped.id.action, Duration::from_secs(10)));
+    node.acquire(&spec("other", 100));
+    node.started();
+    node.terms.max_containers = Some(2);
+    (0..2).for_each(|_| _ = node.acquire(&capped));
+    node.started();
+    assert_eq!([withdraw(&mut node), withdraw(&mut node)], [true, false], "one runs, and the other lacks memory");
+
+    node.log();
+    node.discard(1);
+    node.end_destructions();
+    assert!(node.starting.is_empty(), "the memory is free, but the instance is lent");
+    node.decide(|admission| admission.change_cap(&capped.id.action, 1));
+    assert_eq!(node.starting.len(), 1);
+}

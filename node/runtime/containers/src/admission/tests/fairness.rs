@@ -1,6 +1,7 @@
 //! Round robin between namespaces.
 
 use super::*;
+use crate::queue::Turn;
 
 fn of(namespace: &str, action: &str, memory_mb: u64) -> PoolSpec {
     let mut spec = spec(action, memory_mb);
@@ -19,11 +20,12 @@ fn settle(node: &mut Node) {
     }
 }
 
-/// Ends the oldest lease `jobs` times, and returns the waiters that had them.
+/// Ends the oldest lease `jobs` times, each together with its turn, and returns the waiters that had them.
 fn run(node: &mut Node, jobs: usize) -> Vec<u32> {
     let next = |_| {
         settle(node);
-        let waiter = node.leases[0].0;
+        let (waiter, pool, Held { id, .. }) = node.leases[0];
+        node.scheduler.admission.pool(pool).lock().containers.leased_mut(id).unwrap().turn = Turn::new(node.now - TURN);
         node.release(waiter);
         waiter
     };

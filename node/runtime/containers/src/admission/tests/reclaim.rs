@@ -15,7 +15,7 @@ fn shrinking(memory_mb: u64, cells: usize) -> Node {
 }
 
 impl Node {
-    fn add_paused(&mut self, spec: &PoolSpec, charge_mb: u64) {
+    pub(super) fn add_paused(&mut self, spec: &PoolSpec, charge_mb: u64) {
         self.warm_up(&[spec]);
         self.tick(spec, PAUSE_GRACE);
         self.paused_with(charge_mb);
@@ -25,25 +25,6 @@ impl Node {
     fn pause_idle(&mut self, cutoff: Instant) -> bool {
         self.decide(|admission| admission.pause_idle(cutoff))
     }
-
-    fn end_delay_interval(&mut self) {
-        assert!(self.scheduler.admission.take_delay_timer().is_some());
-        assert!(self.scheduler.admission.take_delay_timer().is_none(), "one timer runs at a time");
-        self.decide(Admission::delay_elapsed);
-    }
-}
-
-/// A node of 512 MB with ten paused apps. Container 10 serves waiter 11, and waiter 12 needs container 0.
-fn with_overlapping_requests() -> Node {
-    let mut node = shrinking(512, 0);
-    for number in 0..10 {
-        node.add_paused(&app(&format!("paused{number}")), 16);
-    }
-    node.acquire(&app("running"));
-    node.started();
-    node.log();
-    node.acquire(&app("paused0"));
-    node
 }
 
 #[test]
@@ -150,30 +131,6 @@ fn an_evicted_stem_cell_returns_only_when_it_leaves_room_for_another_container()
     node.tick(&large, Duration::from_secs(600));
     node.end_destructions();
     assert_eq!(node.log(), ["destroy 1", "create cell 2", "large is gone"]);
-}
-
-#[test]
-fn a_brief_overlap_evicts_no_paused_app() {
-    let mut node = with_overlapping_requests();
-    node.end_delay_interval();
-    node.release(11);
-    node.paused_with(16);
-    assert_eq!(node.log(), ["pause 10", "resume 0"]);
-    node.end_delay_interval();
-    node.end_delay_interval();
-    assert_eq!(node.scheduler.admission.take_delay_timer(), None);
-}
-
-#[test]
-fn a_shortage_that_lasts_a_second_evicts_paused_apps() {
-    let mut node = with_overlapping_requests();
-    for _ in 0..10 {
-        assert_eq!(node.log(), [""; 0]);
-        node.end_delay_interval();
-    }
-    assert_eq!(node.destroying.len(), 9);
-    node.end_destructions();
-    assert_eq!(node.log().last().unwrap(), "resume 0");
 }
 
 #[test]

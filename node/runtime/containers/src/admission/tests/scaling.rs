@@ -81,8 +81,45 @@ fn brief_calls_pass_a_waiter_only_while_long_activations_hold_its_memory() {
 
     node.release_after(long_call, 1000, 0);
     node.acquire(&brief);
+    node.now += TURN;
     node.release_after(5, 1, 0);
     node.end_destructions();
     let log = node.log();
     assert!(log.contains(&"start 2 for large".to_owned()) && !log.iter().any(|line| line.contains("gets")), "{log:?}");
+}
+
+/// Whether the current thread has used the container last.
+#[derive(Debug)]
+struct Local(bool);
+
+impl Share for Local {
+    fn split(self) -> (Self, Self) {
+        (Self(self.0), self)
+    }
+
+    fn join(self, _: Self) -> Self {
+        self
+    }
+
+    fn is_local(&self) -> bool {
+        self.0
+    }
+}
+
+#[test]
+fn a_thread_takes_its_own_container_only_if_that_is_recent() {
+    let (a, now) = (spec("a", 100), Instant::now());
+    let taken = ["a", "b", "c", "d"].map(|thread| {
+        let mut scheduler = StandaloneScheduler::<_, (), ()>::new(Admission::new(limits(1000), None, Vec::new(), now));
+        let queue = scheduler.queue_or_new(&a.id);
+        let mut pool = queue.pool_or_new(a.clone(), now);
+        assert_eq!(pool.preferred_idle(), None);
+        for (user, ms) in [("a", 0), ("b", 90), ("b", 95), ("c", 100)] {
+            let held = Held { id: ContainerId(ms), bytes: 1, start: StartKind::Warm, container: Local(user == thread) };
+            pool.containers
+                .insert(crate::queue::Container::Idle(Idle { held, last_used: now + Duration::from_millis(ms) }));
+        }
+        pool.preferred_idle()
+    });
+    assert_eq!(taken, [3, 2, 3, 3].map(Some));
 }

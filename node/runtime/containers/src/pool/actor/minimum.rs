@@ -14,6 +14,7 @@ use super::ActionActor;
 use crate::{
     admission::Initialization,
     container::Live,
+    held::Idle,
     pool::{Lease, Pools, Responder},
     spec::{PoolId, PoolSpec},
 };
@@ -22,7 +23,9 @@ const LOG_TARGET: &str = "node::containers::minimum";
 
 /// How often the actor checks for containers that were evicted or destroyed. It is not told about those.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The backoff after a failed start or initialization.
+/// A container that has stayed up for this long ends a series of failures.
+const STABLE_AFTER: Duration = Duration::from_secs(15);
+/// The backoff after a failed start or initialization, and after the exit of a container that was not stable.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
 
 /// Loads an action's code into containers that were started in advance.
@@ -50,6 +53,12 @@ impl Pools {
         });
     }
 
+    /// How often the containers of the minimum of `id` have failed to start or to stay up, since one last did.
+    #[doc(hidden)]
+    pub fn minimum_failures(&self, id: &PoolId) -> u32 {
+        self.inner.actors.with_pool(id, |pool| pool.minimum_failures).unwrap_or(0)
+    }
+
     /// The containers of `id` that are initializing, initialized or in use.
     #[doc(hidden)]
     pub fn warm_count(&self, id: &PoolId) -> usize {
@@ -74,6 +83,8 @@ pub(super) struct Minimum {
     /// Nothing is started or initialized before this time.
     retry_at: Instant,
     next_check: Instant,
+    /// Since when each check has found an initialized container, and no failure.
+    up_since: Option<Instant>,
 }
 
 impl Minimum {
@@ -91,8 +102,13 @@ impl Handler<KeepWarm> for ActionActor {
         }
         let now = Instant::now();
         let (backoff, retry_at) = self.minimums.remove(&id).map_or((BACKOFF, now), |it| (it.backoff, it.retry_at));
+        if count == 0
+            && let Some(mut pool) = self.queue.pool(&id)
+        {
+            (pool.idle_exits, pool.minimum_failures) = (0, 0);
+        }
         if count > 0 {
-            self.minimums.insert(id, Minimum { initializer, backoff, retry_at, next_check: now });
+            self.minimums.insert(id, Minimum { initializer, backoff, retry_at, next_check: now, up_since: None });
         }
         self.take_turn(ctx);
     }
@@ -106,6 +122,9 @@ impl ActionActor {
             (id.clone(), Arc::clone(&minimum.initializer))
         });
         for (id, initializer) in Vec::from_iter(due) {
+            if !self.check_stability(&id, now) {
+                continue;
+            }
             // These checks keep a pool that has its minimum off the node-wide lock.
             let lacks_code = || self.queue.pool(&id).is_some_and(|it| it.warm_containers() < it.containers.existing());
             while lacks_code()
@@ -117,6 +136,25 @@ impl ActionActor {
                 self.pools.decide(|admission| admission.grow(&id));
             }
         }
+    }
+
+    /// Returns false if the pool must back off, because a container has exited soon after its start.
+    fn check_stability(&mut self, id: &PoolId, now: Instant) -> bool {
+        let Some((mut pool, minimum)) = self.queue.pool(id).zip(self.minimums.get_mut(id)) else { return true };
+        let is_stable = minimum.up_since.is_some_and(|since| since + STABLE_AFTER <= now);
+        if is_stable {
+            minimum.backoff.reset();
+            pool.minimum_failures = 0;
+        }
+        let has_exited = std::mem::take(&mut pool.idle_exits) > 0;
+        let is_up = !has_exited && (pool.containers.busy() > 0 || pool.unused().any(Idle::has_code));
+        minimum.up_since = is_up.then(|| minimum.up_since.unwrap_or(now));
+        drop(pool);
+        if has_exited && !is_stable {
+            self.warm_up_failed(id, &"it exited soon after its start");
+            return false;
+        }
+        true
     }
 
     fn initialize(
@@ -132,10 +170,7 @@ impl ActionActor {
         let task = async move { (cancel.run_until_cancelled(initializer.initialize(&mut lease)).await, lease) };
         ctx.spawn(self.pools.inner.runtime.spawn(task).into_actor(self).map(move |ended, actor, ctx| {
             match ended {
-                Ok((Some(Ok(())), lease)) => {
-                    lease.finish_warm_up();
-                    actor.minimums.entry(id).and_modify(|minimum| minimum.backoff.reset());
-                }
+                Ok((Some(Ok(())), lease)) => lease.finish_warm_up(),
                 Ok((Some(Err(reason)), _lease)) => actor.warm_up_failed(&id, &reason),
                 // An eviction is not a failure. The next check replaces the container if there is memory for it.
                 Ok((None, lease)) => lease.destroy(),
@@ -164,6 +199,9 @@ impl ActionActor {
             retry_in = ?delay,
             "failed to warm up a container for the action's minimum"
         );
-        minimum.retry_at = now + delay;
+        (minimum.retry_at, minimum.up_since) = (now + delay, None);
+        if let Some(mut pool) = self.queue.pool(id) {
+            pool.minimum_failures += 1;
+        }
     }
 }

@@ -97,8 +97,7 @@ async fn a_warm_hit_and_the_load_need_no_node_wide_lock() {
         let admission = pools.inner.admission.lock();
         let (pools, (done, finished)) = (pools.clone(), mpsc::channel());
         std::thread::spawn(move || {
-            let leases: Vec<_> =
-                (0..a.slots).map(|_| pools.lease_warm(&a.id, Lane::Callers).expect("a warm container")).collect();
+            let leases: Vec<_> = (0..a.slots).map(|_| pools.lease_warm(&a.id).expect("a warm container")).collect();
             let busy = pools.load_of(&a.id);
             leases.into_iter().for_each(Lease::release);
             pools.publish_pool(&a.id, false);
@@ -118,7 +117,7 @@ async fn a_reply_has_the_published_idle_actions_and_the_current_state_of_its_own
     release(acquire(&pools, &b).await);
     assert!(pools.published_load().idle.is_empty());
     assert_eq!(pools.load(0), pools.published_load());
-    let lease = pools.lease_warm(&a.id, Lane::Callers).expect("a warm container");
+    let lease = pools.lease_warm(&a.id).expect("a warm container");
     pools.publish_pool(&a.id, false);
     let load = pools.published_load();
     assert_eq!((load.idle, load.running, load.memory_reclaimable_mb), (vec![b.id.hash32()], 1, 256));
@@ -214,8 +213,7 @@ async fn warm_hits_that_race_with_admission_lose_no_waiter_and_no_memory() {
             let (pools, large_callers, warm_hits) = (pools.clone(), large_callers.clone(), warm_hits.clone());
             callers.spawn_blocking(move || {
                 while large_callers.load(SeqCst) > 0 {
-                    let warm =
-                        pools.lease_warm(&small.id, Lane::Callers).inspect(|_| _ = warm_hits.fetch_add(1, SeqCst));
+                    let warm = pools.lease_warm(&small.id).inspect(|_| _ = warm_hits.fetch_add(1, SeqCst));
                     let lease = warm.unwrap_or_else(|| Handle::current().block_on(acquire(&pools, &small)));
                     std::thread::yield_now();
                     release(lease);

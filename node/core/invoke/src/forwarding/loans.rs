@@ -1,0 +1,132 @@
+//! Lends a node's share of an action's `instances` to a peer while the node lacks the memory to use it.
+//!
+//! The lender lowers its cap before the borrower raises its own, and the borrower returns only an instance that is not in use,
+//! so the action stays within its cap. The [ledger](crate::context::LoanLedger) has the protocol.
+
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures_util::future::join_all;
+use protocol::{
+    FullyQualifiedName, NodeId,
+    level::FeatureLevel,
+    peer::{Lane, PeerCall},
+};
+use whisp_base::{background::loops::INSTANCE_LOANS, clock};
+use whisp_containers::min_warm;
+use whisp_entities::resolved::ResolvedAction;
+
+use crate::context::{Caps, Context, Loan, LoanList};
+
+const LOG_TARGET: &str = "node::invoke::loans";
+
+/// The interval between two lists, which is also the timeout of each.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The work has reached the borrower after this long, so that the borrower can tell whether it needs the loan.
+const MIN_TERM: Duration = Duration::from_secs(2);
+/// A borrower returns an instance of an action that it has not run for this long.
+const UNUSED_AFTER: Duration = Duration::from_secs(10);
+
+impl PeerCall for LoanList {
+    const ID: u16 = 301;
+    const LANE: Lane = Lane::Invocations;
+    /// The loans to the receiver that are over.
+    type Answer = Vec<u64>;
+}
+
+impl Caps for Context {
+    fn change(&self, action: &FullyQualifiedName, change: isize) {
+        self.pools.change_cap(action, change);
+    }
+
+    fn try_return(&self, action: &FullyQualifiedName, held_for: Duration) -> bool {
+        let unused_for = if self.is_draining() { Duration::ZERO } else { UNUSED_AFTER };
+        held_for >= MIN_TERM && self.pools.withdraw_instance(action, unused_for)
+    }
+}
+
+/// Answers the lists of the peers, and sends this node's own.
+pub(crate) fn start(context: &Arc<Context>) {
+    let served = Arc::clone(context);
+    context.groups.peers().serve(&context.background, move |caller, list: LoanList| {
+        let receive = |lender| served.loans.receive(served.groups.node(), lender, list, &*served, Instant::now());
+        std::future::ready(caller.node.map(receive).unwrap_or_default())
+    });
+    INSTANCE_LOANS.spawn(&context.background, Arc::clone(context), |context| async move {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            context.loans.expire(&*context, Instant::now());
+            if !context.loans.lent().is_empty() {
+                recall_lost_shares(&context).await;
+                announce(&context).await;
+            }
+        }
+    });
+}
+
+/// Lends one instance of `action`, if this node can spare one and a peer has the memory for it.
+pub(super) async fn lend(context: &Context, action: &ResolvedAction) {
+    if !context.groups.has_level(FeatureLevel::RELEASE_0_7) || !context.loans.may_lend() {
+        return;
+    }
+    let sending = context.loans.sending.lock().await;
+    let name = action.action.fqn();
+    let lent = context.loans.lent().iter().filter(|loan| loan.action == name).count();
+    let Some(borrower) = context.hosts(action).borrower().filter(|_| lent < lendable(context, action)) else { return };
+    if context.pools.withdraw_instance(&name, UNUSED_AFTER) {
+        tracing::debug!(target: LOG_TARGET, action = %name, %borrower, "lending an instance for lack of memory");
+        let loan = Loan { id: rand::random(), action: name, borrower, is_recalled: false };
+        context.loans.lend(context.groups.node(), loan, Instant::now());
+        drop(sending);
+        announce(context).await;
+    }
+}
+
+/// The part of this node's share that it does not need for `min-warm`.
+fn lendable(context: &Context, action: &ResolvedAction) -> usize {
+    let hosts = context.hosts(action);
+    let warm = hosts.warm_share(min_warm::of(&action.action).unwrap_or(0));
+    hosts.allotted_share().unwrap_or(0).saturating_sub(warm)
+}
+
+/// A share can shrink while it is lent: the cap is lowered, the action is deleted, or the nodes change.
+async fn recall_lost_shares(context: &Context) {
+    let mut counts: HashMap<FullyQualifiedName, usize> = HashMap::new();
+    for loan in context.loans.lent().into_iter().filter(|loan| !loan.is_recalled) {
+        // An action that cannot be read is checked again in the next round.
+        let Ok(action) = context.entities.action(&loan.action, None).await else { continue };
+        let count = counts.entry(loan.action).or_default();
+        *count += 1;
+        if *count > action.map_or(0, |action| lendable(context, &action)) {
+            context.loans.recall(loan.id);
+        }
+    }
+}
+
+/// Sends this node's list to all peers, and again if their answers have changed it.
+async fn announce(context: &Context) {
+    let _sending = context.loans.sending.lock().await;
+    loop {
+        let (list, live) = (context.loans.next_list(clock::unix_ms()), context.members.live());
+        let (peers, list) = (context.groups.peers(), &list);
+        let ask = |node: NodeId| async move { Some((node, peers.call(node, list, INTERVAL).await.ok()?)) };
+        let calls: Vec<_> = live.iter().map(|peer| ask(peer.node)).collect();
+        let answers: HashMap<NodeId, Vec<u64>> = join_all(calls).await.into_iter().flatten().collect();
+        let returned = context.loans.settle(&answers, Instant::now());
+        if returned.is_empty() {
+            return;
+        }
+        returned.iter().for_each(|action| context.pools.change_cap(action, 1));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<super::LoanList>();
+    }
+}

@@ -1,0 +1,142 @@
+//! Decides whether a request that lacks memory evicts unused containers, or waits for the containers in use.
+//!
+//! The request compares its wait with the cost of the starts that the eviction causes, and evicts if the wait is longer. On a
+//! full node, one running container takes the memory of a dozen paused ones, so a wait of 10 ms can save seconds of starts.
+//!
+//! - **The cost** is the sum of the victims' starts, each weighted by how soon the victim is likely to be called. It is at most
+//!   [`MAX_TURN`].
+//! - **The wait** is the time until the containers in use are expected to free enough memory. If the request has waited for
+//!   longer, that time counts instead, so a wrong estimate delays it by no more than the cost.
+//!
+//! Memory that is taken from rarely used victims stays available to later calls. The waits of earlier requests therefore count
+//! too, and lasting demand gets its memory. A victim in *steady use* soon takes its memory back, so its eviction serves only one
+//! call, and only the time that this call has waited to spare it counts. A backlog that has a container leaves such victims
+//! alone, because it would evict them after each of their calls.
+//!
+//! Source: "Competitive Randomized Algorithms for Nonuniform Problems" (Karlin et al., 1994) for waiting as long as the
+//! alternative costs; "Serverless in the Wild" (ATC 2020) for keeping a function whose next call is near.
+
+use std::time::{Duration, Instant};
+
+use super::{
+    Admission, Resources,
+    eviction::Victim,
+    limiters::next_in_line,
+    reclaim::{Purpose, Shortage},
+};
+use crate::{
+    held::Share,
+    queue::{Lane, MAX_TURN, Pool, PoolHandle},
+};
+
+/// A container that has been unused for this long is not in steady use, however much its start costs.
+const MAX_STEADY_GAP: Duration = Duration::from_secs(30);
+
+impl Victim {
+    /// For how long it is worth keeping unused. By then it has held as much memory over time as another start would, and as
+    /// the `wait` for memory before that start.
+    fn break_even(&self, wait: Duration) -> Duration {
+        let shrinkage = self.bytes as f32 / self.charge.max(1) as f32;
+        (self.restart + wait).min(MAX_STEADY_GAP).mul_f32(shrinkage).min(MAX_STEADY_GAP)
+    }
+
+    fn unused_for(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.rank.last_used)
+    }
+
+    /// The expected time until its next call.
+    fn expected_gap(&self, now: Instant) -> Duration {
+        self.gap.unwrap_or(MAX_STEADY_GAP).max(self.unused_for(now))
+    }
+
+    /// The other containers of a pool only serve overlapping calls.
+    pub(super) fn is_in_steady_use(&self, now: Instant) -> bool {
+        self.is_last && self.expected_gap(now) < self.break_even(Duration::ZERO)
+    }
+
+    /// A function that is evicted after each call never shows a second one, so its last use has to suffice.
+    fn may_be_in_steady_use(&self, wait: Duration, now: Instant) -> bool {
+        self.is_last && self.unused_for(now) < self.break_even(wait)
+    }
+
+    /// Its start, weighted by the chance that a call comes before the break-even.
+    fn cost(&self, now: Instant) -> Duration {
+        let chance = self.break_even(Duration::ZERO).div_duration_f32(self.expected_gap(now));
+        self.restart.mul_f32(chance.min(1.0))
+    }
+}
+
+impl<C: Share, W, E> Admission<C, W, E> {
+    /// The containers that the pool `handle` evicts for the `deficit` of its request.
+    ///
+    /// # Errors
+    /// If it waits instead.
+    pub(super) fn wait_or_evict(
+        &mut self,
+        handle: PoolHandle,
+        deficit: u64,
+        purpose: Purpose,
+    ) -> Result<Vec<Victim>, Shortage> {
+        let now = self.node.now;
+        let Some(expected) = self.time_until_freed(handle, deficit) else {
+            return self.victims(deficit, purpose, |_| true).ok_or(Shortage::Held);
+        };
+        let mut pool = self.pool(handle).lock();
+        let deferred_for = now.saturating_duration_since(*pool.defers_since.get_or_insert(now));
+        let (is_backlog, (_, queued_for)) = (is_served_backlog(&pool, now), next_in_line(&pool, now));
+        drop(pool);
+
+        let is_spared = |victim: &Victim| is_backlog && victim.may_be_in_steady_use(expected, now);
+        let victims = self.victims(deficit, purpose, |victim| !is_spared(victim));
+        let victims = victims.ok_or(if is_backlog { Shortage::Deferred(expected) } else { Shortage::Held })?;
+        let cost = victims.iter().map(|victim| victim.cost(now)).sum::<Duration>().min(MAX_TURN);
+        let has_steady_victim = victims.iter().any(|victim| victim.is_in_steady_use(now));
+        let waited = if has_steady_victim { deferred_for } else { queued_for + self.node.earlier_waits };
+        if expected.max(waited) < cost {
+            return Err(Shortage::Deferred(expected));
+        }
+        self.node.earlier_waits = self.node.earlier_waits.saturating_sub(cost);
+        Ok(victims)
+    }
+
+    /// How long the pool `requester` is expected to wait if it evicts nothing: until one of its own containers is free, or
+    /// until others have been paused that together free `deficit`. `None` if neither is in sight.
+    fn time_until_freed(&self, requester: PoolHandle, deficit: u64) -> Option<Duration> {
+        let mut ends: Vec<(Duration, u64)> = Vec::new();
+        for reference in self.active_pools() {
+            let pool = reference.lock();
+            let (freed, backlog) = if reference.handle == requester {
+                (deficit, 0)
+            } else if self.node.can_shrink && pool.pauses() {
+                (pool.bytes() - pool.history.paused_bytes.unwrap_or(0), pool.unserved())
+            } else {
+                continue;
+            };
+            ends.extend(pool.times_until_free(backlog, self.node.now).map(|time| (time, freed)));
+        }
+        ends.sort_unstable();
+        let mut total = 0;
+        let last = ends.into_iter().find(|(_, freed)| {
+            total += freed;
+            total >= deficit
+        });
+        last.map(|(time, _)| time)
+    }
+}
+
+impl<C, W, E> Resources<C, W, E> {
+    /// Ends the wait of `pool`. If that was for its only container, it counts towards later evictions.
+    pub(super) fn note_admission(&mut self, pool: &mut Pool<C, W>) {
+        pool.last_admission = Some(self.now);
+        if let Some(since) = pool.defers_since.take().filter(|_| pool.committed() <= 1) {
+            self.earlier_waits = (self.earlier_waits + self.now.saturating_duration_since(since)).min(MAX_TURN);
+        }
+    }
+}
+
+/// Whether the pool has a container in use, and nobody waits for the work that it has queued.
+fn is_served_backlog<C, W>(pool: &Pool<C, W>, now: Instant) -> bool {
+    let has_callers = pool.lanes.heads().any(|(entry, _)| entry.lane == Lane::Callers);
+    let is_child = next_in_line(pool, now).0 > 0;
+    pool.committed() > 0 && !has_callers && !is_child
+}
