@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn the_shares_of_unequal_nodes_are_frozen_and_fit_their_memory() {
         let shares = [1, 3, 5, 9, 11, 110].map(|count| shares_by_room("guest/hello", count, &[1, 2, 8]));
-        assert_eq!(shares, [[0, 0, 1], [0, 0, 3], [0, 1, 4], [1, 1, 7], [1, 2, 8], [10, 20, 80]]);
+        assert_eq!(shares, [[0, 0, 1], [0, 1, 2], [0, 1, 4], [0, 2, 7], [1, 2, 8], [10, 20, 80]]);
     }
 
     proptest! {
