@@ -10,7 +10,7 @@ use std::{
 use notify::{Config, Event, EventKindMask, PollWatcher, RecommendedWatcher, RecursiveMode, Watcher};
 
 /// A save is often several operations, such as rename, create and write. It counts as finished after this much silence.
-const QUIET: Duration = Duration::from_millis(50);
+const QUIET: Duration = Duration::from_millis(20);
 /// A file that is written continuously delays a deployment by no more than this.
 const MAX_DEBOUNCE: Duration = Duration::from_millis(400);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
