@@ -80,6 +80,8 @@ pub enum RunOutcome {
     Elsewhere,
     /// Accepted work has started on the receiver, and will have a record.
     Started,
+    /// Nothing ran, because the call is in a deadlock with its own callers. It needs feature level 7.
+    Recursion,
 }
 
 /// Starts or stops draining the receiver. A draining node takes no new work and leads no group.

@@ -154,4 +154,47 @@ mod cluster {
         // The nodes have room again, while the loans last.
         thread::scope(|scope| names.iter().for_each(|name| drop(scope.spawn(|| run(name)))));
     }
+
+    #[test]
+    fn a_node_with_room_borrows_the_instances_of_a_full_one_that_gets_no_work() {
+        let like = Options { config: format!("{RELAXED}[containers]\nprewarm = []\n"), ..options("512MB") };
+        let cluster = Cluster::start_like(program(), 2, like);
+        cluster.settle();
+        let (api, user) = (cluster.nodes[0].api(), ClientCommand::new(&cluster.nodes[0]));
+        api.put_action("job", PYTHON, SLEEP, ActionOptions { memory_mb: Some(512), ..Default::default() });
+        api.put_action("capped", PYTHON, SLEEP, ActionOptions { memory_mb: Some(128), ..Default::default() });
+        user.ok(&["action", "update", "capped", "--instances", "4"]);
+        let forever = json!({ "seconds": 600 });
+        let mut ids = vec![api.fire("job", &forever)];
+        wait::until(TIMEOUT, "the job", || cluster.nodes.iter().any(|node| node.busy("job") == 1));
+
+        let free = cluster.nodes.iter().find(|node| node.busy("job") == 0).unwrap();
+        ids.extend([(); 4].map(|()| free.api().fire("capped", &forever)));
+        wait::until(TIMEOUT, "the whole cap on one node", || free.busy("capped") == 4);
+        ids.iter().for_each(|id| drop(api.post(&format!("/activations/{id}/cancel"), &json!({}))));
+    }
+
+    #[test]
+    fn a_recursion_through_the_instances_of_two_nodes_gets_508() {
+        if !whisp_testkit::host::require_privileges() {
+            return;
+        }
+        let like = Options { config: format!("{RELAXED}[containers]\nprewarm = []\n"), ..options("2GB") };
+        let cluster = Cluster::start_like(program(), 2, like);
+        cluster.settle();
+        let api = cluster.nodes[0].api();
+        // Each action of the ring calls the next. Their instances are almost surely not all on one node.
+        const RING: usize = 7;
+        for number in 0..RING {
+            let code = CALLER.replace("{args['next']}", &format!("ring{}", (number + 1) % RING));
+            let action = json!({
+                "exec": { "kind": PYTHON, "code": code },
+                "limits": { "instances": 1, "memory": 128 },
+                "annotations": [{ "key": "provide-api-key", "value": true }],
+            });
+            api.put(&format!("/actions/ring{number}"), &action).expect(200);
+        }
+        let result = result_of(&api, "ring0", &json!({ "mode": "wait", "left": 100 }));
+        assert_eq!(result["status"], 508, "{result}");
+    }
 }

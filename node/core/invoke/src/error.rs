@@ -1,11 +1,16 @@
 //! The errors of an invocation. A failed activation is not one of them.
 
 use protocol::{ActivationId, messages};
-use whisp_containers::AcquireError;
+use whisp_containers::{AcquireError, backend::CreateError};
 
 /// Why a call that is in a deadlock with callers of its own action does not run.
-pub(crate) const RECURSION: &str = "The call is part of a recursion that cannot finish: its action is among its own \
-    callers, which wait for it and hold the memory or the instances that it needs.";
+const RECURSION: &str = "The call is part of a recursion that cannot finish: its callers \
+    wait for it, and hold the memory or the instances that it needs.";
+
+/// Accepted work in a recursion ends like that of an action whose container cannot start through the user's fault.
+pub(crate) fn recursion_failure() -> AcquireError {
+    CreateError::Developer(RECURSION.to_owned()).into()
+}
 
 /// Why an invocation has neither a result nor was accepted.
 #[derive(Debug, Clone, thiserror::Error)]

@@ -15,7 +15,7 @@ use whisp_entities::resolved::ResolvedAction;
 
 use crate::{
     context::Context,
-    error::RECURSION,
+    error::recursion_failure,
     forwarding::{Forwardable, Forwarder},
     job::{Job, is_unchanged},
     shortage::Shortages,
@@ -73,8 +73,7 @@ impl Scheduler {
                 (None, Scheduled::Here(Err(error)))
             }
             Assignment::Refused(error) => return Scheduled::Here(Err(error)),
-            // The work ends like that of an action whose container cannot start through the user's fault.
-            Assignment::Recursion => return Scheduled::Here(Err(CreateError::Developer(RECURSION.to_owned()).into())),
+            Assignment::Recursion => return Scheduled::Here(Err(recursion_failure())),
         };
         self.forwarder.forward(call, peer, Vec::new()).await.map_or(otherwise, Scheduled::Forwarded)
     }

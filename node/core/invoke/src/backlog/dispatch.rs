@@ -26,6 +26,7 @@ use super::{
 use crate::{
     FULL_PAUSE,
     activations::record,
+    error::recursion_failure,
     forwarding::{
         OwnedWork,
         support::{self, Attempts, Support},
@@ -100,7 +101,11 @@ impl Backlog {
         // The shard also counts the end of a predecessor as an attempt.
         let lane = if waiting.attempt > 0 && !holds_key(&job) { Lane::Recovered } else { Lane::Accepted };
         let entry = accepted_entry(&job, waiting, lane, Origin::Peer);
-        let held = match self.scheduler.wait(&job.work, &action, entry, deadline).await {
+        let assignment = match self.scheduler.wait(&job.work, &action, entry, deadline).await {
+            Assignment::Recursion => Assignment::Refused(recursion_failure()),
+            assignment => assignment,
+        };
+        let held = match assignment {
             Assignment::Container(lease) => {
                 ReservedContainer { pool: self.context.pool_of(&lease, &job.work, &action), lease }
             }

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use protocol::{ByteSize, NodeId, entity::Exec, level::FeatureLevel};
+use protocol::{ByteSize, NodeId, entity::Exec, level::FeatureLevel, peer::gossip::NodeLoad};
 use whisp_admin_api::enumerate;
 use whisp_cluster::roster::Roster;
 use whisp_containers::{Lease, PoolId, kinds::BUILTIN, min_warm, spec::AdmissionTerms};
@@ -205,10 +205,19 @@ impl ActionHosts<'_> {
     /// The peer with the most memory to spare, if that is enough for a container.
     pub fn borrower(&self) -> Option<NodeId> {
         let (live, health) = (self.context.members.live(), self.context.groups.health());
-        let spare_mb = |peer: &Member| u64::from(peer.load.memory_free_mb + peer.load.memory_reclaimable_mb);
         let peers = self.able(live.iter()).into_iter().filter(|it| it.load.takes_work() && health.is_linked(it.node));
-        let best = peers.max_by_key(|peer| spare_mb(peer))?;
-        (spare_mb(best) >= self.memory_mb()).then_some(best.node)
+        let best = peers.max_by_key(|peer| spare_mb(&peer.load))?;
+        self.fits_beside(&best.load).then_some(best.node)
+    }
+
+    /// The peers that have a share, and no memory for another container.
+    pub fn full_peers(&self) -> Vec<NodeId> {
+        let live = self.context.members.live();
+        self.among(live.iter()).into_iter().filter(|peer| !self.fits_beside(&peer.load)).map(|peer| peer.node).collect()
+    }
+
+    pub fn fits_beside(&self, load: &NodeLoad) -> bool {
+        spare_mb(load) >= self.memory_mb()
     }
 
     /// The one of `nodes` that would keep a minimum of one container.
@@ -259,6 +268,10 @@ impl ActionHosts<'_> {
     fn label(&self) -> Option<&str> {
         self.action.built_label.as_deref().or_else(|| managed_kind(self.action))
     }
+}
+
+fn spare_mb(load: &NodeLoad) -> u64 {
+    u64::from(load.memory_free_mb) + u64::from(load.memory_reclaimable_mb)
 }
 
 /// `None` for a blackbox action: every backend offers that kind, and decides by the image. Likewise for a built-in one.

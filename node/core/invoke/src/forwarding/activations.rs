@@ -68,6 +68,7 @@ impl Forwardable<Result<Invoked, InvocationError>> for BlockingCall<'_> {
             }
             Ok(RunOutcome::Accepted(id)) => Ok(Invoked::Accepted(id)),
             Ok(RunOutcome::StillRunning(id)) => Err(InvocationError::StillRunning(id)),
+            Ok(RunOutcome::Recursion) => Err(InvocationError::Recursion),
             Ok(RunOutcome::Elsewhere) => return PeerReply::SentBack,
             Ok(RunOutcome::Bounced | RunOutcome::Started) => return PeerReply::Unable,
             Err(SendError::Unreachable) => return PeerReply::Unreachable,

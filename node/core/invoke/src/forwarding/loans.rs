@@ -15,7 +15,8 @@ use protocol::{
     level::FeatureLevel,
     peer::{Lane, PeerCall},
 };
-use whisp_base::{background::loops::INSTANCE_LOANS, clock};
+use serde::{Deserialize, Serialize};
+use whisp_base::{background::loops::INSTANCE_LOANS, clock, task};
 use whisp_containers::min_warm;
 use whisp_entities::resolved::ResolvedAction;
 
@@ -37,6 +38,16 @@ impl PeerCall for LoanList {
     type Answer = Vec<u64>;
 }
 
+/// Asks a full node for one instance of the action. It needs feature level 7.
+#[derive(Serialize, Deserialize)]
+struct RequestLoan(FullyQualifiedName);
+
+impl PeerCall for RequestLoan {
+    const ID: u16 = 303;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = ();
+}
+
 impl Caps for Context {
     fn change(&self, action: &FullyQualifiedName, change: isize) {
         self.pools.change_cap(action, change);
@@ -55,6 +66,10 @@ pub(crate) fn start(context: &Arc<Context>) {
         let receive = |lender| served.loans.receive(served.groups.node(), lender, list, &*served, Instant::now());
         std::future::ready(caller.node.map(receive).unwrap_or_default())
     });
+    let served = Arc::clone(context);
+    context.groups.peers().serve(&context.background, move |caller, RequestLoan(name): RequestLoan| {
+        serve_request(Arc::clone(&served), caller.node, name)
+    });
     INSTANCE_LOANS.spawn(&context.background, Arc::clone(context), |context| async move {
         loop {
             tokio::time::sleep(INTERVAL).await;
@@ -67,16 +82,45 @@ pub(crate) fn start(context: &Arc<Context>) {
     });
 }
 
-/// Lends one instance of `action`, if this node can spare one and a peer has the memory for it.
-pub(super) async fn lend(context: &Context, action: &ResolvedAction) {
+/// Work of `action` lacks memory here. Lends an instance, if a peer has the memory for it.
+pub(super) async fn offer(context: &Context, action: &ResolvedAction) {
+    if let Some(borrower) = context.hosts(action).borrower() {
+        lend(context, action, borrower).await;
+    }
+}
+
+/// Work of `action` lacks an instance here. No work is sent to a full peer, so that peer would never offer its own.
+pub(super) async fn request(context: &Context, action: &ResolvedAction) {
+    if !context.groups.has_level(FeatureLevel::RELEASE_0_7) || context.is_draining() {
+        return;
+    }
+    let call = RequestLoan(action.action.fqn());
+    let calls = context.hosts(action).full_peers().into_iter();
+    let calls: Vec<_> = calls.map(|node| context.groups.peers().call(node, &call, INTERVAL)).collect();
+    // A loan arrives with its lender's list. Without one, the work asks again in a second.
+    join_all(calls).await;
+}
+
+async fn serve_request(context: Arc<Context>, borrower: Option<NodeId>, name: FullyQualifiedName) {
+    if let Some(borrower) = borrower
+        && let Ok(Some(action)) = context.entities.action(&name, None).await
+        && !context.hosts(&action).fits_beside(&context.pools.published_load())
+    {
+        // The task goes on if the request times out.
+        let background = context.background.clone();
+        task::spawn_on(&background, async move { lend(&context, &action, borrower).await });
+    }
+}
+
+/// Lends one instance of `action`, if this node can spare one.
+async fn lend(context: &Context, action: &ResolvedAction, borrower: NodeId) {
     if !context.groups.has_level(FeatureLevel::RELEASE_0_7) || !context.loans.may_lend() {
         return;
     }
     let sending = context.loans.sending.lock().await;
     let name = action.action.fqn();
     let lent = context.loans.lent().iter().filter(|loan| loan.action == name).count();
-    let Some(borrower) = context.hosts(action).borrower().filter(|_| lent < lendable(context, action)) else { return };
-    if context.pools.withdraw_instance(&name, UNUSED_AFTER) {
+    if lent < lendable(context, action) && context.pools.withdraw_instance(&name, Duration::ZERO) {
         tracing::debug!(target: LOG_TARGET, action = %name, %borrower, "lending an instance for lack of memory");
         let loan = Loan { id: rand::random(), action: name, borrower, is_recalled: false };
         context.loans.lend(context.groups.node(), loan, Instant::now());
@@ -128,5 +172,6 @@ mod tests {
     #[test]
     fn messages_are_frozen() {
         whisp_testkit::frozen::assert_call::<super::LoanList>();
+        whisp_testkit::frozen::assert_call::<super::RequestLoan>();
     }
 }

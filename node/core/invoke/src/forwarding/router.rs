@@ -73,6 +73,10 @@ impl Router for PoolRouter {
         })
     }
 
+    fn is_in_cluster(&self) -> bool {
+        self.forwarder.upgrade().is_some_and(|forwarder| !forwarder.context.members.live().is_empty())
+    }
+
     fn is_draining(&self) -> bool {
         self.forwarder.upgrade().is_some_and(|forwarder| forwarder.context.is_draining())
     }
@@ -87,7 +91,13 @@ impl Router for PoolRouter {
 
     async fn lend_instance(&self) {
         if let Some(context) = self.forwarder.upgrade().map(|forwarder| Arc::clone(&forwarder.context)) {
-            loans::lend(&context, &self.action).await;
+            loans::offer(&context, &self.action).await;
+        }
+    }
+
+    async fn borrow_instance(&self) {
+        if let Some(context) = self.forwarder.upgrade().map(|forwarder| Arc::clone(&forwarder.context)) {
+            loans::request(&context, &self.action).await;
         }
     }
 

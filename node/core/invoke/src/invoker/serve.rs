@@ -8,6 +8,7 @@ use std::{
 use protocol::{
     Activation, ActivationStatus, NodeId,
     flow::Flow,
+    level::FeatureLevel,
     peer::{
         gossip::NodeLoad,
         invoke::{RanHere, RunHere, RunOutcome, RunStep, RunTask},
@@ -122,6 +123,9 @@ impl Invoker {
             Ok(Invoked::Accepted(id)) => RunOutcome::Accepted(id),
             Err(InvocationError::StillRunning(_)) => RunOutcome::StillRunning(id),
             Err(InvocationError::SentBack) => RunOutcome::Elsewhere,
+            Err(InvocationError::Recursion) if self.0.context.groups.has_level(FeatureLevel::RELEASE_0_7) => {
+                RunOutcome::Recursion
+            }
             Err(_) => RunOutcome::Bounced,
         }
     }

@@ -41,7 +41,7 @@ use crate::{
 pub use servers::{server_reserve, worker_uptime_after};
 
 /// A child is reported as deadlocked after this long, by when each waiting parent has been sampled.
-const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A limiter's consent to one more container in use.
 pub(super) struct Permit;

@@ -5,7 +5,8 @@
 //! on. If a recursive call remains, only time limits could end the deadlock, and the recursion would then fill the node again.
 //!
 //! A node cannot see whether a call on a peer, or a stream, will end. Where those are involved, it refuses a recursive call once
-//! the [limiters](super::limiters) have reported a deadlock.
+//! the [limiters](super::limiters) have reported a deadlock. Nor can it tell which call of a shared container has sent a
+//! request, so it refuses nothing while such a container has several calls that are not children.
 //!
 //! Source: "Some Deadlock Properties of Computer Systems" (Holt, 1972), the reduction of a resource graph.
 
@@ -15,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::Admission;
+use super::{Admission, limiters::DEADLOCK_TIMEOUT};
 use crate::{
     held::Share,
     queue::{Effect, Origin, ParentId, ParentLink, Pool, PoolHandle, Refusal, Ticket, Total},
@@ -47,15 +48,16 @@ struct HeldChild {
     parent: ParentLink,
     depth: u8,
     may_refuse: bool,
-    has_peer: bool,
 }
 
 #[derive(Default)]
 struct WaitGraph {
     holders: Vec<Holder>,
     children: Vec<HeldChild>,
-    /// Whether a stream, a task or a worker holds memory.
-    has_open_ended: bool,
+    /// A stream, a task or a worker holds memory, or a parent may be waiting for a peer.
+    is_incomplete: bool,
+    /// A parent's container has several calls that are not children.
+    is_ambiguous: bool,
 }
 
 impl<C: Share, W, E> Admission<C, W, E> {
@@ -67,9 +69,8 @@ impl<C: Share, W, E> Admission<C, W, E> {
         }
         let mut graph = WaitGraph::default();
         self.pools.values().for_each(|pool| graph.add(&pool.lock(), self.node.now));
-        let reported =
-            graph.deepest(|child| child.cause == WaitCause::Deadlock && (child.has_peer || graph.has_open_ended));
-        let reported = reported.filter(|_| !self.may_stop_worker());
+        let reported = graph.deepest(|child| child.cause == WaitCause::Deadlock);
+        let reported = reported.filter(|_| graph.is_incomplete && !graph.is_ambiguous && !self.may_stop_worker());
         graph.reduce(self.node.memory.capacity());
         let Some((handle, ticket)) = graph.deepest(|_| true).or(reported) else { return };
         self.update(handle, |node, pool| {
@@ -98,17 +99,22 @@ impl WaitGraph {
         };
         for leased in pool.containers.leased() {
             let blocking = leased.parentages.iter().filter(|(_, parentage)| parentage.waiting > 0);
-            let awaited_by = blocking.filter_map(|(_, parentage)| parentage.parent).collect();
-            self.holders.push(holder(leased.users, leased.as_parent.as_ref().map(|parent| parent.id), awaited_by));
-            self.has_open_ended |= pool.history.hold_time(pool.workload(), leased.age(now)).timed().is_none();
+            let awaited_by: Vec<ParentId> = blocking.filter_map(|(_, parentage)| parentage.parent).collect();
+            let is_ambiguous = leased.has_called() && leased.users > awaited_by.len() + 1;
+            let id = leased.as_parent.as_ref().map(|parent| parent.id).filter(|_| !is_ambiguous);
+            self.holders.push(holder(leased.users, id, awaited_by));
+            self.is_ambiguous |= is_ambiguous;
+            self.is_incomplete |= pool.history.hold_time(pool.workload(), leased.age(now)).timed().is_none();
         }
         self.holders.extend((0..pool.containers.pending()).map(|_| holder(1, None, Vec::new())));
 
         let Some(cause) = pool.cause() else { return };
-        let has_peer =
-            pool.lanes.recursive_calls() > 0 && pool.dispatch.router.as_ref().is_some_and(|it| it.has_peer());
+        let router = pool.dispatch.router.as_ref().filter(|_| pool.lanes.recursive_calls() > 0);
+        self.is_incomplete |= router.is_some_and(|router| router.is_in_cluster());
+        // A peer that is busy may soon take the call.
+        let patience = if router.is_some_and(|router| router.has_peer()) { DEADLOCK_TIMEOUT } else { SETTLE_TIME };
         for (ticket, entry) in pool.lanes.children().skip(pool.pending_slots()) {
-            if let Some(parent) = entry.parent.filter(|parent| parent.is_waiting && entry.since + SETTLE_TIME <= now) {
+            if let Some(parent) = entry.parent.filter(|parent| parent.is_waiting && entry.since + patience <= now) {
                 self.children.push(HeldChild {
                     pool: pool.handle,
                     ticket,
@@ -119,7 +125,6 @@ impl WaitGraph {
                     depth: entry.depth,
                     // Work whose start is committed must run.
                     may_refuse: parent.is_recursive && entry.origin != Origin::Local,
-                    has_peer,
                 });
             }
         }

@@ -33,11 +33,10 @@ use crate::{
 const MAX_STEADY_GAP: Duration = Duration::from_secs(30);
 
 impl Victim {
-    /// For how long it is worth keeping unused. By then it has held as much memory over time as another start would, and as
-    /// the `wait` for memory before that start.
-    fn break_even(&self, wait: Duration) -> Duration {
+    /// For how long it is worth keeping unused. By then it has held as much memory over time as another start would.
+    fn break_even(&self) -> Duration {
         let shrinkage = self.bytes as f32 / self.charge.max(1) as f32;
-        (self.restart + wait).min(MAX_STEADY_GAP).mul_f32(shrinkage).min(MAX_STEADY_GAP)
+        self.restart.min(MAX_STEADY_GAP).mul_f32(shrinkage).min(MAX_STEADY_GAP)
     }
 
     fn unused_for(&self, now: Instant) -> Duration {
@@ -51,17 +50,17 @@ impl Victim {
 
     /// The other containers of a pool only serve overlapping calls.
     pub(super) fn is_in_steady_use(&self, now: Instant) -> bool {
-        self.is_last && self.expected_gap(now) < self.break_even(Duration::ZERO)
+        self.is_last && self.expected_gap(now) < self.break_even()
     }
 
     /// A function that is evicted after each call never shows a second one, so its last use has to suffice.
-    fn may_be_in_steady_use(&self, wait: Duration, now: Instant) -> bool {
-        self.is_last && self.unused_for(now) < self.break_even(wait)
+    fn may_be_in_steady_use(&self, now: Instant) -> bool {
+        self.is_last && self.unused_for(now) < self.break_even()
     }
 
     /// Its start, weighted by the chance that a call comes before the break-even.
     fn cost(&self, now: Instant) -> Duration {
-        let chance = self.break_even(Duration::ZERO).div_duration_f32(self.expected_gap(now));
+        let chance = self.break_even().div_duration_f32(self.expected_gap(now));
         self.restart.mul_f32(chance.min(1.0))
     }
 }
@@ -86,7 +85,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
         let (is_backlog, (_, queued_for)) = (is_served_backlog(&pool, now), next_in_line(&pool, now));
         drop(pool);
 
-        let is_spared = |victim: &Victim| is_backlog && victim.may_be_in_steady_use(expected, now);
+        let is_spared = |victim: &Victim| is_backlog && victim.may_be_in_steady_use(now);
         let victims = self.victims(deficit, purpose, |victim| !is_spared(victim));
         let victims = victims.ok_or(if is_backlog { Shortage::Deferred(expected) } else { Shortage::Held })?;
         let cost = victims.iter().map(|victim| victim.cost(now)).sum::<Duration>().min(MAX_TURN);

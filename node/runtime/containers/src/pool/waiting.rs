@@ -9,7 +9,7 @@ use whisp_base::task;
 use super::{AcquireError, Effect, Lease, PoolRef, Pools, actor::TakeTurn};
 use crate::{
     container::Live,
-    queue::{Entry, Lane, Origin, Pool, PoolGuard, Redirect, Request, Router, Ticket},
+    queue::{Entry, Lane, Origin, Pool, Redirect, Request, Router, Ticket},
     spec::{AdmissionTerms, PoolId, PoolSpec, WaitCause},
 };
 
@@ -156,9 +156,11 @@ impl Pools {
     /// Brings the terms of `pool` up to date. Ended work is otherwise dropped when it gets a container, so a pool without one
     /// also checks its next work. If that has ended, the pool has all its work rechecked, and holds up no other pool for it.
     pub(super) async fn refresh_terms(self, pool: PoolRef, router: Arc<dyn Router>) {
-        let lacks_memory = |pool: PoolGuard<'_, _, _>| pool.cap().is_some() && pool.cause() == Some(WaitCause::Memory);
-        if pool.try_lock().is_some_and(lacks_memory) {
-            router.lend_instance().await;
+        let capped = pool.try_lock().filter(|pool| pool.cap().is_some());
+        match capped.map(|pool| (pool.cause(), pool.has_memory_for_another())) {
+            Some((Some(WaitCause::Memory), _)) => router.lend_instance().await,
+            Some((Some(WaitCause::Instances), true)) => router.borrow_instance().await,
+            _ => {}
         }
         let has_ended = pool.try_lock().and_then(|pool| match pool.lanes.first_stored_reply() {
             Some(Responder::Stored(work)) if pool.committed() == 0 => Some(work.has_ended()),

@@ -32,7 +32,7 @@ pub(crate) enum Total {
     ParentBytes,
     /// The memory of tasks and workers.
     CommandBytes,
-    /// The queued calls for which an activation of their own action waits.
+    /// The queued calls that are part of a recursion.
     RecursiveCalls,
 }
 

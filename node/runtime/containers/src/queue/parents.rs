@@ -2,7 +2,8 @@
 //!
 //! A parent holds its container while it waits, so its children must go before further parents. A blocking call is always
 //! a child. A non-blocking call is one only while its parent runs, which may be polling for the result. Otherwise an action
-//! that keeps invoking itself would stay ahead of all other work.
+//! that keeps invoking itself would stay ahead of all other work. For the same reason, a chain of such calls is interrupted
+//! at [`MAX_DETACHED_DEPTH`].
 
 use std::{collections::HashSet, num::NonZeroU64, sync::Arc};
 
@@ -12,6 +13,8 @@ use whisp_base::stable_hash::StableHasher;
 
 /// Calls with more activations above them count as this deep, which bounds the reserves for children.
 pub(crate) const MAX_DEPTH: u8 = 15;
+/// A non-blocking call that would be deeper is no child. Its parents overlap, but hardly all wait for each other.
+const MAX_DETACHED_DEPTH: u8 = 8;
 /// A longer cycle of actions is not recognized as a recursion.
 pub const MAX_WAITING_ACTIONS: usize = 16;
 
@@ -35,7 +38,7 @@ pub struct Parentage {
 pub struct ParentLink {
     pub id: ParentId,
     pub is_waiting: bool,
-    /// An activation of the called action waits for the call.
+    /// An action occurs twice among the call and the activations that wait for it.
     pub is_recursive: bool,
 }
 
@@ -44,15 +47,16 @@ impl Parentage {
     pub fn detach(&mut self) {
         self.waiting = 0;
         self.waiting_actions.clear();
+        if self.depth > MAX_DETACHED_DEPTH {
+            *self = Self::default();
+        }
     }
 
     pub fn link_to(&self, called: &FullyQualifiedName) -> Option<ParentLink> {
-        let id = self.parent?;
-        Some(ParentLink {
-            id,
-            is_waiting: self.waiting > 0,
-            is_recursive: self.waiting_actions.contains(&hash(called)),
-        })
+        let (id, actions) = (self.parent?, &self.waiting_actions);
+        let has_repetition = actions.len() < usize::from(self.waiting).min(MAX_WAITING_ACTIONS);
+        let is_recursive = has_repetition || actions.contains(&hash(called));
+        Some(ParentLink { id, is_waiting: self.waiting > 0, is_recursive })
     }
 
     /// The parentage of a blocking call by `parent`, which is an activation of `action` at `depth` and has this parentage.

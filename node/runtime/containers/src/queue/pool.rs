@@ -197,6 +197,10 @@ impl<C, W> Pool<C, W> {
         Some(share.saturating_add_signed(borrowed))
     }
 
+    pub fn has_memory_for_another(&self) -> bool {
+        self.counters.available_bytes() >= self.bytes()
+    }
+
     /// Whether an unused container must go, because the cap has been lowered.
     pub fn exceeds_cap(&self) -> bool {
         let is_above = self.cap().is_some_and(|cap| self.containers.existing() > cap.max(self.minimum));
@@ -498,7 +502,7 @@ impl<C, W> Pool<C, W> {
     /// The hash that announces the pool as idle, if it has a free slot. Paused containers count, because resuming is far
     /// cheaper than starting, unless running containers hold the memory for that.
     pub fn idle_hash(&self) -> Option<u32> {
-        let can_resume = self.unused().next().is_some() && self.counters.available_bytes() >= self.bytes();
+        let can_resume = self.unused().next().is_some() && self.has_memory_for_another();
         let is_held = self.cause().is_some_and(|cause| cause != WaitCause::Memory);
         (!is_held && (can_resume || self.has_idle() || self.shared_slots(Sharing::Open) > 0)).then_some(self.hash)
     }

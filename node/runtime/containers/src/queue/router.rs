@@ -43,6 +43,11 @@ pub trait Router: Send + Sync {
         false
     }
 
+    /// Whether any peer is live, so that the calls of this node's containers may run elsewhere.
+    fn is_in_cluster(&self) -> bool {
+        false
+    }
+
     /// Whether this node should leave its work to the peers.
     fn is_draining(&self) -> bool {
         false
@@ -60,6 +65,9 @@ pub trait Router: Send + Sync {
 
     /// The work lacks memory here, so a peer may make better use of one of this node's `instances`.
     async fn lend_instance(&self) {}
+
+    /// The work has memory here but no instance, and a full peer may have one to spare.
+    async fn borrow_instance(&self) {}
 
     /// `None` if the request would now go to another pool, or to none.
     async fn current_terms(&self) -> Option<AdmissionTerms>;

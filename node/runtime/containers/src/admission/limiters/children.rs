@@ -81,7 +81,9 @@ impl Limiter for ChildReserve {
     fn check(&self, PoolRequest { pool, depth, waited, .. }: &PoolRequest) -> Result<Permit, WaitCause> {
         let at_or_below = self.parent_bytes_from(*depth);
         let is_stalled = *waited >= STALL_TIMEOUT && !self.has_recent_start;
-        if pool.parents.is_none() || at_or_below == 0 || is_stalled && pool.containers() == 0 {
+        // The greatest depth stands for all that follow, so its parents may be this child's own.
+        let is_deepest = at_or_below == 0 || *depth == MAX_DEPTH;
+        if pool.parents.is_none() || is_deepest || is_stalled && pool.containers() == 0 {
             return Ok(Permit);
         }
         let child = pool.bytes().max(MIN_CHILD_BYTES);

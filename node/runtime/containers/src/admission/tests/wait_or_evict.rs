@@ -114,9 +114,9 @@ fn a_burst_of_short_calls_evicts_nobody() {
 fn a_backlog_with_a_container_evicts_only_what_is_not_in_steady_use() {
     let (job, mut node) = (spec("running", 256), full_node(Workload::Function, 60_000, 0));
     node.accept(&job);
-    node.tick(&job, ms(29_000));
-    assert_eq!(node.evictions(), 0);
-    node.review_after(2000);
+    node.tick(&job, ms(3000));
+    assert_eq!(node.evictions(), 0, "each is charged a sixteenth of its memory, which is worth 16 starts");
+    node.review_after(300);
     assert_eq!(node.evictions(), 10);
 }
 
