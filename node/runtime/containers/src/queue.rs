@@ -41,6 +41,7 @@ pub(crate) use self::{
     containers::{Claim, Container, Left, Sharing, WarmUp},
     counters::{Counters, Total},
     cpu_use::CpuLoad,
+    dispatch::LoanNeed,
     history::HoldTime,
     parents::MAX_DEPTH,
     pool::{Pool, Rank},

@@ -9,8 +9,8 @@ use whisp_base::task;
 use super::{AcquireError, Effect, Lease, PoolRef, Pools, actor::TakeTurn};
 use crate::{
     container::Live,
-    queue::{Entry, Lane, Origin, Pool, Redirect, Request, Router, Ticket},
-    spec::{AdmissionTerms, PoolId, PoolSpec, WaitCause},
+    queue::{Entry, Lane, LoanNeed, Origin, Pool, Redirect, Request, Router, Ticket},
+    spec::{AdmissionTerms, PoolId, PoolSpec},
 };
 
 /// The queue's answer to waiting work.
@@ -156,11 +156,10 @@ impl Pools {
     /// Brings the terms of `pool` up to date. Ended work is otherwise dropped when it gets a container, so a pool without one
     /// also checks its next work. If that has ended, the pool has all its work rechecked, and holds up no other pool for it.
     pub(super) async fn refresh_terms(self, pool: PoolRef, router: Arc<dyn Router>) {
-        let capped = pool.try_lock().filter(|pool| pool.cap().is_some());
-        match capped.map(|pool| (pool.cause(), pool.has_memory_for_another())) {
-            Some((Some(WaitCause::Memory), _)) => router.lend_instance().await,
-            Some((Some(WaitCause::Instances), true)) => router.borrow_instance().await,
-            _ => {}
+        match pool.try_lock().and_then(|pool| pool.loan_need(Instant::now())) {
+            Some(LoanNeed::Lend) => router.lend_instance().await,
+            Some(LoanNeed::Borrow) => router.borrow_instance().await,
+            None => {}
         }
         let has_ended = pool.try_lock().and_then(|pool| match pool.lanes.first_stored_reply() {
             Some(Responder::Stored(work)) if pool.committed() == 0 => Some(work.has_ended()),

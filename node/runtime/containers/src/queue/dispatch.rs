@@ -35,6 +35,17 @@ const RETURNS_PER_DELAY: u32 = 3;
 /// Forwarded calls count as consecutive within this time. An empty pool is kept for as long, to remember their number.
 const FORWARD_MEMORY: Duration = Duration::from_secs(1);
 
+/// Capped work waits this long for memory before its node lends an instance. Most waits are for a pause, which ends sooner.
+const LEND_DELAY: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum LoanNeed {
+    /// The pool has an instance, but no memory.
+    Lend,
+    /// It has memory, but no instance.
+    Borrow,
+}
+
 /// The actor's state for one pool.
 #[derive(Debug)]
 pub(crate) struct Dispatch {
@@ -118,8 +129,11 @@ impl<C, W> Pool<C, W> {
     ) -> Queued<C, W> {
         self.adopt(terms);
         if self.lanes.is_empty() {
-            self.dispatch.next_refresh = now + REFRESH_INTERVAL;
             self.defers_since = None;
+            // The refresh of a capped pool also looks for a loan, and work that keeps coming back must not postpone that.
+            if self.terms.max_containers.is_none() {
+                self.dispatch.next_refresh = now + REFRESH_INTERVAL;
+            }
         }
         let ticket = self.lanes.push(entry, self.counters.next_id(), reply);
         let dispatch = &mut self.dispatch;
@@ -217,6 +231,16 @@ impl<C, W> Pool<C, W> {
     pub fn is_requesting(&self) -> bool {
         let can_use_slot = || self.accepts_work() && self.has_usable_slot();
         self.unserved() > 0 && (self.wanted() > self.containers.pending() || can_use_slot())
+    }
+
+    /// Whether the waiting work would gain if an instance changed nodes.
+    pub fn loan_need(&self, now: Instant) -> Option<LoanNeed> {
+        let (cap, (since, _)) = (self.cap()?, self.oldest_entry()?);
+        let is_at_cap = self.committed() >= cap || self.cause() == Some(WaitCause::Instances);
+        if is_at_cap {
+            return self.has_memory_for_another().then_some(LoanNeed::Borrow);
+        }
+        (self.cause() == Some(WaitCause::Memory) && since + LEND_DELAY <= now).then_some(LoanNeed::Lend)
     }
 
     fn has_usable_slot(&self) -> bool {
