@@ -139,10 +139,13 @@ impl Apps {
         if let Some(slot) = warm {
             return self.connect_here(target, slot, reuse, deadline, permits).await;
         }
-        let (mut entry, attempts) = (entry_of(&target.work(), Lane::Callers, Origin::Client), Attempts::new());
+        let (mut entry, mut attempts) = (entry_of(&target.work(), Lane::Callers, Origin::Client), Attempts::new());
         loop {
             let call = AppRequest { apps: self, target: &target, work: target.work(), deadline };
-            match self.schedule(&call, entry).await {
+            let began = Instant::now();
+            let scheduled = self.schedule(&call, entry).await;
+            attempts = self.0.scheduler.forwarder.attempts_after(attempts, began, &target.action);
+            match scheduled {
                 Scheduled::Here(Ok(lease)) => {
                     return self.connect_here(target, Slot::new(lease), reuse, deadline, permits).await;
                 }

@@ -26,8 +26,8 @@ const LOG_TARGET: &str = "node::invoke::loans";
 
 /// The interval between two lists, which is also the timeout of each.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The work has reached the borrower after this long, so that the borrower can tell whether it needs the loan.
-const MIN_TERM: Duration = Duration::from_secs(2);
+/// A borrower keeps a loan at least this long, which is time for the work to reach it and to wait out another action's turn.
+const MIN_TERM: Duration = Duration::from_secs(6);
 /// A borrower returns an instance of an action that it has not run for this long.
 const UNUSED_AFTER: Duration = Duration::from_secs(10);
 

@@ -13,6 +13,8 @@ use crate::{FULL_PAUSE, job::failure};
 
 /// How long to wait for a node of the cluster whose kinds are unknown, before concluding that no node runs a kind.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// A refusal takes less time than this.
+const MIN_QUEUED_TIME: Duration = Duration::from_millis(100);
 /// The longest pause between two attempts to forward, and so the delay until work finds a node that has joined.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
@@ -56,6 +58,13 @@ impl Forwarder {
     /// Those of the live `peers` that `action` may be sent to.
     pub fn candidates<'a>(&self, peers: impl Iterator<Item = &'a Member>, action: &ResolvedAction) -> Vec<&'a Member> {
         self.context.hosts(action).among(peers)
+    }
+
+    /// The `attempts` after one that `began` at that time. Work that has waited in a queue until a share of `instances`
+    /// moved was not refused meanwhile, so its attempts begin again.
+    pub fn attempts_after(&self, attempts: Attempts, began: Instant, action: &ResolvedAction) -> Attempts {
+        let has_waited = began.elapsed() >= MIN_QUEUED_TIME && self.context.hosts(action).cap().is_some();
+        if has_waited { Attempts::new() } else { attempts }
     }
 
     /// Whether a peer runs `action`, which has been refused in all `attempts`.

@@ -249,10 +249,6 @@ impl Invoker {
                 outcome = self.cancelled(job, action, active) => return Err(NotHere::Ended(outcome)),
                 assignment = scheduler.wait(&job.work, action, entry, deadline) => assignment,
             };
-            if began.elapsed() >= STALE {
-                // No peer has refused the call while it was queued here, for a share of `instances` that may have moved.
-                attempts = Attempts::new();
-            }
             let scheduled = match assignment {
                 Assignment::Container(lease) => Scheduled::Here(Ok(lease)),
                 Assignment::Recursion => return Err(NotHere::Ended(Err(InvocationError::Recursion))),
@@ -268,6 +264,7 @@ impl Invoker {
                     Box::pin(scheduler.follow(&call, assignment, anywhere && could_create)).await
                 }
             };
+            attempts = scheduler.forwarder.attempts_after(attempts, began, action);
             let lease = match scheduled {
                 Scheduled::Here(Ok(lease)) if queueing_delay(&lease, began) < STALE => return Ok(lease),
                 Scheduled::Here(Ok(lease)) => Some(lease),
