@@ -112,9 +112,9 @@ impl WaitGraph {
         let router = pool.dispatch.router.as_ref().filter(|_| pool.lanes.recursive_calls() > 0);
         self.is_incomplete |= router.is_some_and(|router| router.is_in_cluster());
         // A peer that is busy may soon take the call.
-        let patience = if router.is_some_and(|router| router.has_peer()) { DEADLOCK_TIMEOUT } else { SETTLE_TIME };
+        let min_wait = if router.is_some_and(|router| router.has_peer()) { DEADLOCK_TIMEOUT } else { SETTLE_TIME };
         for (ticket, entry) in pool.lanes.children().skip(pool.pending_slots()) {
-            if let Some(parent) = entry.parent.filter(|parent| parent.is_waiting && entry.since + patience <= now) {
+            if let Some(parent) = entry.parent.filter(|parent| parent.is_waiting && entry.since + min_wait <= now) {
                 self.children.push(HeldChild {
                     pool: pool.handle,
                     ticket,
