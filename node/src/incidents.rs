@@ -39,7 +39,7 @@ use whisp_entities::EntityError;
 use self::survey::Survey;
 pub(crate) use self::{assessment::IncidentSources, signatures::SignatureReports};
 
-pub(crate) const LEVEL: FeatureLevel = FeatureLevel::INCARNATIONS;
+pub(crate) const LEVEL: FeatureLevel = FeatureLevel::V5;
 /// How many subjects a loop assesses at once.
 const CONCURRENT_CHECKS: usize = 16;
 

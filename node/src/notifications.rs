@@ -115,7 +115,7 @@ impl Notifier {
         let format = MessageFormat::choose(new.format.as_deref(), &url).map_err(EntityError::bad_request)?;
         let targets = self.current(namespace).await?;
         if format == MessageFormat::Teams {
-            self.groups.require_level(FeatureLevel::RELEASE_0_6, "Notifications to Teams need")?;
+            self.groups.require_level(FeatureLevel::V6, "Notifications to Teams need")?;
         }
         let name = new.name.map_or_else(|| Ok(self.default_name(&targets, &url, format)), check_name)?;
         let previous = targets.iter().find(|target| target.id.name == name).map(|target| &target.stored);

@@ -19,7 +19,7 @@ use crate::{
     peer::{blobs::StoreBlobPart, frame::MAX_MESSAGE},
 };
 
-const FIRST_VERSION: u32 = FeatureLevel::ACTIONS.0;
+const FIRST_VERSION: u32 = FeatureLevel::V1.0;
 const NEWEST_VERSION: u32 = FeatureLevel::NEWEST.0;
 const MAGIC: &[u8; 12] = b"whisp-backup";
 /// Size of the header of each part, in bytes.
@@ -80,7 +80,7 @@ pub struct Writer(crc32fast::Hasher);
 impl Writer {
     /// Begins the backup of a cluster at feature level 1. Returns the writer and the first bytes.
     pub fn begin(about: &About) -> (Self, Vec<u8>) {
-        Self::begin_at(FeatureLevel::ACTIONS, about)
+        Self::begin_at(FeatureLevel::V1, about)
     }
 
     /// Begins the backup of a cluster at `level`. Binaries below that level refuse it.
@@ -118,7 +118,7 @@ impl<R: Read> Reader<R> {
     /// # Errors
     /// [`BackupError`], for example if the input is not a backup or has a newer version.
     pub fn open(from: R) -> Result<(About, Self), BackupError> {
-        let mut reader = Self { from, sum: crc32fast::Hasher::new(), bytes: 0, level: FeatureLevel::ACTIONS };
+        let mut reader = Self { from, sum: crc32fast::Hasher::new(), bytes: 0, level: FeatureLevel::V1 };
         let (mut magic, mut version) = ([0; MAGIC.len()], [0; 4]);
         match reader.fill(&mut magic) {
             Err(BackupError::CutOff(_)) => return Err(BackupError::Foreign),

@@ -27,7 +27,7 @@ use crate::{
     usage::BatchId,
 };
 
-pub const LEVEL: FeatureLevel = FeatureLevel::RELEASE_0_6;
+pub const LEVEL: FeatureLevel = FeatureLevel::V6;
 /// A namespace has this many rows in a period, and as many totals. Further functions count as [`OTHER`].
 pub const MAX_SERIES: u64 = 5000;
 /// No action can have this name.

@@ -183,7 +183,7 @@ fn reopening_a_session_has_its_frozen_bytes_and_needs_level_2() {
     let expired = SessionId { node: NodeId(2), incarnation: 3 };
     let reopen = MetaCommand::ReopenSession { expired, node_name: "n".to_owned() };
     assert_eq!(hex::encode(codec::encode(&reopen)), "01040000000200000000000000030000000000000001000000000000006e");
-    assert_eq!(reopen.required_level(), crate::level::FeatureLevel::PROGRAMMING_MODEL);
+    assert_eq!(reopen.required_level(), crate::level::FeatureLevel::V2);
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn forgetting_sessions_has_its_frozen_bytes_and_needs_level_6() {
     let op = ShardOp::ForgetSessions(Arc::new(forgotten));
     let frozen = "01190000000500000000000000010000000000000003000000000000000000000000000000";
     assert_eq!(hex::encode(codec::encode(&op)), frozen);
-    assert_eq!([command.required_level(), op.required_level()], [FeatureLevel::RELEASE_0_6; 2]);
+    assert_eq!([command.required_level(), op.required_level()], [FeatureLevel::V6; 2]);
 }
 
 #[test]

@@ -100,19 +100,19 @@ impl Table {
             | Self::KEY_USES
             | Self::QUOTAS
             | Self::AUDIT
-            | Self::BACKUPS => FeatureLevel::APPLICATIONS,
+            | Self::BACKUPS => FeatureLevel::V3,
             Self::APP_ROLLOUTS
             | Self::APP_SCALES
             | Self::APP_SCHEDULES
             | Self::APP_INGRESS
-            | Self::ACME_RATE_LIMITS => FeatureLevel::OPERATIONS,
+            | Self::ACME_RATE_LIMITS => FeatureLevel::V4,
             Self::UPLOADS
             | Self::NOTIFICATION_TARGETS
             | Self::VERSION_HOLDS
             | Self::APP_SCHEDULE_SETS
-            | Self::APP_INCARNATIONS => FeatureLevel::INCARNATIONS,
-            Self::PURGES => FeatureLevel::RELEASE_0_7,
-            _ => FeatureLevel::PROGRAMMING_MODEL,
+            | Self::APP_INCARNATIONS => FeatureLevel::V5,
+            Self::PURGES => FeatureLevel::V7,
+            _ => FeatureLevel::V2,
         }
     }
 }

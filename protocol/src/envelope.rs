@@ -127,7 +127,7 @@ impl Envelope {
         if self == Self::default() {
             return Vec::new();
         }
-        if level < FeatureLevel::APPLICATIONS
+        if level < FeatureLevel::V3
             && self.ordering.is_none()
             && let Some(bytes) = legacy::encode(&self)
         {

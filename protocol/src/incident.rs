@@ -164,9 +164,9 @@ impl IncidentKind {
 
     pub fn required_level(self) -> FeatureLevel {
         match self {
-            Self::MinWarm => FeatureLevel::RELEASE_0_7,
-            Self::Rule | Self::Calls => FeatureLevel::RELEASE_0_6,
-            _ => FeatureLevel::INCARNATIONS,
+            Self::MinWarm => FeatureLevel::V7,
+            Self::Rule | Self::Calls => FeatureLevel::V6,
+            _ => FeatureLevel::V5,
         }
     }
 

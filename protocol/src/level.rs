@@ -22,27 +22,34 @@ pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
     /// Actions, packages and activations. The level of a cluster or shard that has none stored.
-    pub const ACTIONS: Self = Self(1);
+    #[doc(hidden)]
+    pub const V1: Self = Self(1);
     /// Every [`Feature`], and rolling changes of Raft timers.
-    pub const PROGRAMMING_MODEL: Self = Self(2);
+    #[doc(hidden)]
+    pub const V2: Self = Self(2);
     /// Envelopes for work, the start times of accepted work, a list of deleted users, purges, state, and apps.
     #[doc(hidden)]
-    pub const APPLICATIONS: Self = Self(3);
+    pub const V3: Self = Self(3);
     /// Feeds, their work and apps that belong to a namespace instead of a user.
     #[doc(hidden)]
-    pub const OPERATIONS: Self = Self(4);
+    pub const V4: Self = Self(4);
     /// The incarnations of apps, and redrives that wait for their schedule's unfinished run.
     #[doc(hidden)]
-    pub const INCARNATIONS: Self = Self(5);
-    /// The level of release 0.6.0. Incidents, dead letters and the failures of maps keep the cause of an error, the
-    /// sessions of departed nodes are forgotten, and maps halve batches and follow current limits.
+    pub const V5: Self = Self(5);
+    /// Incidents, dead letters and the failures of maps keep the cause of an error, the sessions of departed nodes are
+    /// forgotten, and maps halve batches and follow current limits.
     #[doc(hidden)]
-    pub const RELEASE_0_6: Self = Self(6);
+    pub const V6: Self = Self(6);
     /// The level of release 0.7.0.
     #[doc(hidden)]
-    pub const RELEASE_0_7: Self = Self(7);
+    pub const V7: Self = Self(7);
     /// The highest level that this build supports, and the level of a new cluster.
-    pub const NEWEST: Self = Self::RELEASE_0_7;
+    pub const NEWEST: Self = Self::V7;
+
+    /// Level 1: actions, packages and activations.
+    pub const ACTIONS: Self = Self::V1;
+    /// Level 2: every [`Feature`], and rolling changes of Raft timers.
+    pub const PROGRAMMING_MODEL: Self = Self::V2;
 
     /// The setting of `meta` that holds the cluster's level.
     pub const SETTING: &str = "feature-level";
@@ -91,7 +98,7 @@ impl Feature {
             | Self::AdminTokens
             | Self::IdempotencyKeys
             | Self::Cancellation
-            | Self::Usage => FeatureLevel::PROGRAMMING_MODEL,
+            | Self::Usage => FeatureLevel::V2,
         }
     }
 
@@ -165,11 +172,11 @@ impl MetaCommand {
         match self {
             Self::Write(txn) => {
                 let conditions = txn.conditions.iter().map(Condition::required_level);
-                conditions.chain(txn.ops.iter().map(MetaOp::required_level)).max().unwrap_or(FeatureLevel::ACTIONS)
+                conditions.chain(txn.ops.iter().map(MetaOp::required_level)).max().unwrap_or(FeatureLevel::V1)
             }
-            Self::OpenSession { .. } | Self::ExpireSession { .. } | Self::Checksum => FeatureLevel::ACTIONS,
-            Self::ForgetSession { .. } => FeatureLevel::RELEASE_0_6,
-            Self::ReopenSession { .. } => FeatureLevel::PROGRAMMING_MODEL,
+            Self::OpenSession { .. } | Self::ExpireSession { .. } | Self::Checksum => FeatureLevel::V1,
+            Self::ForgetSession { .. } => FeatureLevel::V6,
+            Self::ReopenSession { .. } => FeatureLevel::V2,
         }
     }
 }
@@ -178,7 +185,7 @@ impl Condition {
     fn required_level(&self) -> FeatureLevel {
         match self {
             Self::Absent(key) | Self::Exists(key) | Self::At(key, _) => key.required_level(),
-            Self::PackageEmpty(_) | Self::Voters(_) => FeatureLevel::ACTIONS,
+            Self::PackageEmpty(_) | Self::Voters(_) => FeatureLevel::V1,
         }
     }
 }
@@ -188,9 +195,9 @@ impl MetaOp {
         match self {
             Self::Put { key, list: Some(list), .. } => key.required_level().max(list.collection.required_level()),
             Self::Put { key, list: None, .. } | Self::Delete(key) => key.required_level(),
-            Self::DeletePackageContents(_) => FeatureLevel::ACTIONS,
+            Self::DeletePackageContents(_) => FeatureLevel::V1,
             Self::Copy { .. } => Feature::Versions.required_level(),
-            Self::Reinstate { .. } => FeatureLevel::OPERATIONS,
+            Self::Reinstate { .. } => FeatureLevel::V4,
         }
     }
 }
@@ -198,8 +205,8 @@ impl MetaOp {
 impl Collection {
     const fn required_level(self) -> FeatureLevel {
         match self {
-            Self::Actions | Self::Packages => FeatureLevel::ACTIONS,
-            Self::Triggers | Self::Rules => FeatureLevel::PROGRAMMING_MODEL,
+            Self::Actions | Self::Packages => FeatureLevel::V1,
+            Self::Triggers | Self::Rules => FeatureLevel::V2,
         }
     }
 }
@@ -212,8 +219,8 @@ impl MetaKey {
             | Self::Subject(_)
             | Self::AuthKey(_)
             | Self::Limits(_)
-            | Self::Setting(_) => FeatureLevel::ACTIONS,
-            Self::EnforcedRates(_) => FeatureLevel::PROGRAMMING_MODEL,
+            | Self::Setting(_) => FeatureLevel::V1,
+            Self::EnforcedRates(_) => FeatureLevel::V2,
             Self::Document(table, _) => table.required_level(),
         }
     }
@@ -233,22 +240,22 @@ impl ShardOp {
             | Self::DropBefore { .. }
             | Self::LogPart { .. }
             | Self::Checksum
-            | Self::Release { .. } => FeatureLevel::ACTIONS,
+            | Self::Release { .. } => FeatureLevel::V1,
             Self::RaiseLevel(level) => *level,
             Self::AddApiCalls(_) => Feature::Apis.required_level(),
-            Self::Feed(op) if matches!(**op, FeedOp::OpenWatch { .. }) => FeatureLevel::APPLICATIONS,
+            Self::Feed(op) if matches!(**op, FeedOp::OpenWatch { .. }) => FeatureLevel::V3,
             Self::Feed(_) => Feature::Feeds.required_level(),
-            Self::Retry(op) if matches!(**op, RetryOp::WakeEarly { .. }) => FeatureLevel::INCARNATIONS,
+            Self::Retry(op) if matches!(**op, RetryOp::WakeEarly { .. }) => FeatureLevel::V5,
             Self::Retry(_) => Feature::Retries.required_level(),
             Self::AddUsage(_) => Feature::Usage.required_level(),
-            Self::Keyed(keyed) if keyed.op.required_level() >= FeatureLevel::RELEASE_0_6 => keyed.op.required_level(),
+            Self::Keyed(keyed) if keyed.op.required_level() >= FeatureLevel::V6 => keyed.op.required_level(),
             Self::Keyed(_) | Self::Withdraw { .. } | Self::ExpireKeys => Feature::IdempotencyKeys.required_level(),
             Self::Cancel(_) => Feature::Cancellation.required_level(),
-            Self::ForgetSessions(_) | Self::AddCalls(_) => FeatureLevel::RELEASE_0_6,
+            Self::ForgetSessions(_) | Self::AddCalls(_) => FeatureLevel::V6,
             Self::Incident(op) => op.required_level(),
             Self::Map(op) => op.change.required_level(),
-            Self::Purge(_) | Self::Kv(_) => FeatureLevel::APPLICATIONS,
-            Self::Fire(_) | Self::AcceptStep(_) | Self::Advance(_) => FeatureLevel::PROGRAMMING_MODEL,
+            Self::Purge(_) | Self::Kv(_) => FeatureLevel::V3,
+            Self::Fire(_) | Self::AcceptStep(_) | Self::Advance(_) => FeatureLevel::V2,
         }
     }
 }

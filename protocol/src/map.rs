@@ -308,8 +308,8 @@ impl MapChange {
             | Self::Stop { .. }
             | Self::Rerun { .. }
             | Self::Delete
-            | Self::Expire => FeatureLevel::INCARNATIONS,
-            Self::Submit { .. } | Self::Resubmit { .. } | Self::SetLimits(_) => FeatureLevel::RELEASE_0_6,
+            | Self::Expire => FeatureLevel::V5,
+            Self::Submit { .. } | Self::Resubmit { .. } | Self::SetLimits(_) => FeatureLevel::V6,
         }
     }
 }

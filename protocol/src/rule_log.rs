@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Activation, ActivationId, ActivationStatus, entity::RuleLink, level::FeatureLevel, messages};
 
 /// From this level, a shard counts refusals as errors and in incidents.
-pub const LEVEL: FeatureLevel = FeatureLevel::RELEASE_0_7;
+pub const LEVEL: FeatureLevel = FeatureLevel::V7;
 /// The annotation with the number of [refusals] in a record, if it has any. Lists read records without their logs.
 pub const REFUSED_RULES: &str = "refusedRules";
 

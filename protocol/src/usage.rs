@@ -78,7 +78,7 @@ pub fn usage_at(level: FeatureLevel, record: &Activation) -> Option<(UsageKey, T
     let (key, totals) = usage_of(record)?;
     // Only a response that came from a container has a size.
     let never_ran = totals.failures > 0 && totals.duration_ms == 0 && record.response.size.is_none();
-    let is_free = never_ran && level >= FeatureLevel::APPLICATIONS;
+    let is_free = never_ran && level >= FeatureLevel::V3;
     Some((key, if is_free { Totals { billed_ms: 0, billed_mb_ms: 0, ..totals } } else { totals }))
 }
 

@@ -87,7 +87,7 @@ async fn plan(groups: &Groups) -> Result<FinalizePlan, UpgradeError> {
         public_actions = list_actions(groups, is_exported).await?;
     }
     let (mut capped_actions, mut tagged_actions) = Default::default();
-    if level < FeatureLevel::INCARNATIONS {
+    if level < FeatureLevel::V5 {
         capped_actions = list_actions(groups, |action| action.limits.instances.is_some_and(|cap| cap > 0)).await?;
         tagged_actions = list_actions(groups, whisp_entities::requirements::names_tags).await?;
     }

@@ -141,7 +141,7 @@ pub async fn retry(call: &Call, namespace: EntityName, id: &str) -> Result<HttpR
     let id: ActivationId = id.parse().map_err(|error| ApiError::bad_request(format!("{error}")))?;
     call.must_own(&namespace, format_args!("{namespace}/{id}"))?;
     let groups = &call.state.groups;
-    groups.require_level(FeatureLevel::INCARNATIONS, "Early retries need")?;
+    groups.require_level(FeatureLevel::V5, "Early retries need")?;
     let attempt = match call.state.invoker.find_active(&namespace, id).await? {
         Ok(active) => active.current.id,
         Err(Cancellation::NotFound) => return Err(ApiError::missing()),

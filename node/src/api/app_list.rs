@@ -83,7 +83,7 @@ async fn complete(
             Err(error) => return Err(error.into()),
         }
         // The dashboard learns from this member that the cluster has rollouts.
-        if call.state.groups.has_level(FeatureLevel::OPERATIONS) {
+        if call.state.groups.has_level(FeatureLevel::V4) {
             app["rollout"] = json!(summary.rollout);
         }
     }

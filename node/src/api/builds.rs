@@ -74,11 +74,11 @@ pub fn get(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError
     document["maxCodeBytes"] = max_code_size(call).bytes().into();
     document["uploadedImages"] = super::large_code::image_support(call);
     document["streams"] = true.into();
-    document["versionedSchedules"] = call.state.groups.has_level(FeatureLevel::INCARNATIONS).into();
+    document["versionedSchedules"] = call.state.groups.has_level(FeatureLevel::V5).into();
     document["forks"] = true.into();
     document["plans"] = true.into();
     document["programs"] = true.into();
-    document["toolchains"] = call.state.groups.has_level(FeatureLevel::OPERATIONS).into();
+    document["toolchains"] = call.state.groups.has_level(FeatureLevel::V4).into();
     document["checks"] = call.state.services().is_ok_and(|services| !services.builds.is_simulated).into();
     if let Ok(builder) = builder(call) {
         let kinds = call.state.entities.cluster_kinds();

@@ -60,7 +60,7 @@ pub async fn put(call: &Call, namespace: EntityName, path: &[&str], body: &mut B
     let load = LoadCheck { invoker: &call.state.invoker, action: &action };
     let peers = if scope.is_some() { load.better_builders() } else { load.better_nodes() };
     let is_placed = call.request().headers().contains_key(PLACED_HEADER);
-    if !is_placed && !peers.is_empty() && call.state.groups.has_level(FeatureLevel::INCARNATIONS) {
+    if !is_placed && !peers.is_empty() && call.state.groups.has_level(FeatureLevel::V5) {
         return relay::forward_bytes(call, &peers, bytes, Some(PLACED_HEADER)).await;
     }
     if is_placed && scope.is_some() && !builds::can_build(call, action.action.exec.kind()) {

@@ -85,7 +85,7 @@ async fn route(
     // The names of keys may be secrets, such as session ids.
     let reads_size = matches!((call.method(), path), (&Method::GET | &Method::HEAD, []));
     roles::require(&call.access, if reads_size { Role::Viewer } else { Role::Deployer })?;
-    call.state.groups.require_level(FeatureLevel::APPLICATIONS, "State needs")?;
+    call.state.groups.require_level(FeatureLevel::V3, "State needs")?;
     let kv = &call.state.services()?.kv;
     match (call.method(), path) {
         // A client turns the keys `.` and `..` into a trailing slash.

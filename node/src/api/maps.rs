@@ -76,7 +76,7 @@ pub async fn results(call: &Call, id: &str) -> Result<HttpResponse, ApiError> {
 impl<'a> MapCall<'a> {
     fn new(call: &'a Call, namespace: &'a EntityName) -> Result<Self, ApiError> {
         call.must_own(namespace, namespace)?;
-        call.state.groups.require_level(FeatureLevel::INCARNATIONS, "Maps need")?;
+        call.state.groups.require_level(FeatureLevel::V5, "Maps need")?;
         Ok(Self { call, maps: &call.state.services()?.maps, namespace })
     }
 
@@ -140,7 +140,7 @@ impl<'a> MapCall<'a> {
         let request = RerunRequest::parse(body.json(self.namespace, MAX_REQUEST).await?.text()?, self.namespace)?;
         if request.needs_level_6() {
             let what_needs = "A rerun with other parameters, batches or another reducer needs";
-            self.call.state.groups.require_level(FeatureLevel::RELEASE_0_6, what_needs)?;
+            self.call.state.groups.require_level(FeatureLevel::V6, what_needs)?;
         }
         let report = self.maps.get(self.namespace, id).await?;
         let (held, then) = (&report.map.held, request.then.as_ref().or(report.map.options.then.as_ref()));
@@ -223,7 +223,7 @@ impl<'a> MapCall<'a> {
 
     fn indexes(&self) -> Result<Option<Vec<Range<u32>>>, ApiError> {
         let Some(text) = self.call.query.parsed::<String>("indexes", "ranges")? else { return Ok(None) };
-        self.call.state.groups.require_level(FeatureLevel::RELEASE_0_6, "Results by their indexes need")?;
+        self.call.state.groups.require_level(FeatureLevel::V6, "Results by their indexes need")?;
         request::ranges(&text).map(Some).map_err(|expected| ApiError::query("indexes", expected))
     }
 

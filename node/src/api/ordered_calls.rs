@@ -35,7 +35,7 @@ const UNCONFIRMED: &str = "The call was not confirmed in time, and may still run
 /// 400 for a malformed key, or if the cluster's feature level is too low.
 pub(super) fn key_of(call: &Call) -> Result<Option<&str>, ApiError> {
     let Some(key) = parse(call.headers())? else { return Ok(None) };
-    call.state.groups.require_level(FeatureLevel::OPERATIONS, "Ordering keys need")?;
+    call.state.groups.require_level(FeatureLevel::V4, "Ordering keys need")?;
     Ok(Some(key))
 }
 

@@ -38,7 +38,7 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
         return Err(ApiError::query("skip", format!("only the oldest {MAX_LISTED} ordering keys can be listed")));
     }
     // Clients take a 200 to mean that every node keeps the order.
-    call.state.groups.require_level(FeatureLevel::OPERATIONS, "Ordering keys need")?;
+    call.state.groups.require_level(FeatureLevel::V4, "Ordering keys need")?;
     let query = KeyQuery {
         namespace: namespace.clone(),
         action: stored_action_name(call, &namespace).await?,

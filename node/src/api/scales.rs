@@ -37,7 +37,7 @@ pub async fn route(
     match *call.method() {
         Method::GET => {
             let name = owned().await?;
-            call.state.groups.require_level(FeatureLevel::OPERATIONS, "Workers need").map_err(EntityError::from)?;
+            call.state.groups.require_level(FeatureLevel::V4, "Workers need").map_err(EntityError::from)?;
             Ok(respond::ok(&entities.scale(name).await?))
         }
         Method::PUT => {

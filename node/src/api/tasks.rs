@@ -75,7 +75,7 @@ pub(super) async fn route(
 /// `POST ?interactive=`: 202 · 400 · 404 · 409 no version serves · 422 the idempotency key had another body · 429.
 async fn submit(call: &Call, body: &mut Body) -> Result<HttpResponse, ApiError> {
     let (invoker, namespace) = (&call.state.invoker, &call.caller.namespace);
-    call.state.groups.require_level(FeatureLevel::OPERATIONS, "Tasks need")?;
+    call.state.groups.require_level(FeatureLevel::V4, "Tasks need")?;
     if call.state.serving.is_draining() {
         return Err(ApiError::unavailable(messages::NODE_STOPS));
     }

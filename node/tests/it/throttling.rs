@@ -249,7 +249,7 @@ fn rates_stored_before_finalization_hold_only_when_set_again_or_switched_on() {
     // A process never lowers its level, so this takes effect after the restart.
     let groups = &node.node.groups;
     let revision = groups.setting::<FeatureLevel>(FeatureLevel::SETTING).unwrap().map(|level| level.revision);
-    let lowered = groups.change_setting(FeatureLevel::SETTING, revision, &FeatureLevel::ACTIONS);
+    let lowered = groups.change_setting(FeatureLevel::SETTING, revision, &FeatureLevel::V1);
     assert!(node.node.runtime.block_on(lowered).unwrap());
     drop(node);
     let node = Operated::start(&folder, |_| {});

@@ -16,12 +16,12 @@ fn kept(store: &Store, shard: u16, accepted: bool) -> Vec<ActivationId> {
 fn the_data_version_starts_at_1_and_only_rises() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let store = Store::open(dir.path(), Options::default())?;
-    assert_eq!(store.data_version(), FeatureLevel::ACTIONS);
+    assert_eq!(store.data_version(), FeatureLevel::V1);
     let error = store.raise_data_version(FeatureLevel(99)).expect_err("the level is unknown");
     assert!(error.to_string().contains("feature level 99"), "{error}");
-    assert_eq!(store.data_version(), FeatureLevel::ACTIONS);
+    assert_eq!(store.data_version(), FeatureLevel::V1);
     store.raise_data_version(FeatureLevel::NEWEST)?;
-    store.raise_data_version(FeatureLevel::ACTIONS)?;
+    store.raise_data_version(FeatureLevel::V1)?;
     assert_eq!(store.data_version(), FeatureLevel::NEWEST);
     store.close(Duration::from_secs(10))?;
     assert_eq!(Store::open(dir.path(), Options::default())?.data_version(), FeatureLevel::NEWEST);

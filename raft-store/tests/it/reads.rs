@@ -77,8 +77,8 @@ async fn records_with_shared_keys_are_listed_among_others_and_purged_one_by_one(
         Activation { logs, ..named(id(0, n * 7919 % 1009), NOW + n * 13 % 23, filter) }
     }));
     let mut ops = Vec::from_iter(all.iter().map(|record| finish_with(record.clone(), 0)));
-    ops.insert(50, ShardOp::RaiseLevel(FeatureLevel::RELEASE_0_6));
-    ops.insert(20, ShardOp::RaiseLevel(FeatureLevel::INCARNATIONS));
+    ops.insert(50, ShardOp::RaiseLevel(FeatureLevel::V6));
+    ops.insert(20, ShardOp::RaiseLevel(FeatureLevel::V5));
     apply(&mut machine, 1, vec![shard(ops)]).await;
     let times = [None, Some(NOW), Some(NOW + 3), Some(NOW + 7), Some(NOW + 8), Some(NOW + 17)];
     check_lists(&reader, &all, &times)?;

@@ -71,7 +71,7 @@ async fn a_new_cluster_has_what_users_had_and_takes_over_what_nodes_had_under_wa
         finish("ns", ended, session(2, 1)),
         // Of a node that joined when `meta` had been read.
         accept("ns", newer, session(3, 1)),
-        ShardOp::RaiseLevel(protocol::level::FeatureLevel::RELEASE_0_6),
+        ShardOp::RaiseLevel(protocol::level::FeatureLevel::V6),
         ShardOp::ForgetSessions(Arc::new(old.meta().forgotten_sessions()?)),
     ];
     let of_shard = chunks(&old, SHARD, vec![shard(ops)]).await?;

@@ -77,7 +77,7 @@ fn upgrade_single_node(fixture: &Fixture, node: &mut TestNode) {
     let listed: Vec<&str> = listing.lines().filter_map(|line| line.strip_prefix("  ")).collect();
     assert_eq!(listed, PUBLIC_ACTIONS, "{listing}");
     node.stop();
-    assert_eq!(with_store(node, Store::data_version), FeatureLevel::ACTIONS, "rollback must still work");
+    assert_eq!(with_store(node, Store::data_version), FeatureLevel::V1, "rollback must still work");
     node.start_again();
 
     let expected = json!({

@@ -121,7 +121,7 @@ impl Auditor for TrailWriter {
         Box::pin(async move {
             let Some(actor) = current_actor() else { return Ok(()) };
             // Trimming and purging a trail add nothing to it.
-            if txn.ops.iter().all(changes::is_of_trail) || !groups.has_level(FeatureLevel::APPLICATIONS) {
+            if txn.ops.iter().all(changes::is_of_trail) || !groups.has_level(FeatureLevel::V3) {
                 return Ok(());
             }
             let entry = self.entry(groups, &actor, changes::describe(&txn.ops)).await?;
@@ -193,7 +193,7 @@ impl Groups {
             return Err(AuditError::Limit);
         }
         self.up_to_date(PROPOSE_TIMEOUT).await?;
-        self.require_level(FeatureLevel::APPLICATIONS, "The audit trail needs")?;
+        self.require_level(FeatureLevel::V3, "The audit trail needs")?;
         let prefix = match trails {
             Trails::All => String::new(),
             Trails::Operators => prefix(None),

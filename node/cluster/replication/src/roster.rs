@@ -66,7 +66,7 @@ pub(crate) struct NodeRegistry {
 
 impl Roster {
     pub(crate) const SETTING: &str = "roster";
-    pub const LEVEL: FeatureLevel = FeatureLevel::INCARNATIONS;
+    pub const LEVEL: FeatureLevel = FeatureLevel::V5;
 
     pub fn labels(&self, node: NodeId) -> &NodeLabels {
         static NONE: NodeLabels =

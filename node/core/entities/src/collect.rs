@@ -74,7 +74,7 @@ impl BlobCollector {
     }
 
     fn safe_grace(&self) -> Duration {
-        let is_finalized = self.entities.0.groups.has_level(FeatureLevel::APPLICATIONS);
+        let is_finalized = self.entities.0.groups.has_level(FeatureLevel::V3);
         if is_finalized { EarlyCollector::GRACE } else { EarlyCollector::MIXED_CLUSTER_GRACE }
     }
 

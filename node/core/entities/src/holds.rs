@@ -58,7 +58,7 @@ impl VersionHolds {
         name: &FullyQualifiedName,
         map: ActivationId,
     ) -> Result<(HeldVersion, Arc<ResolvedAction>), EntityError> {
-        self.entities.0.groups.require_level(FeatureLevel::INCARNATIONS, "Maps need")?;
+        self.entities.0.groups.require_level(FeatureLevel::V5, "Maps need")?;
         if self.list(format!("{caller}/")).await?.len() >= MAX_HOLDS {
             let text =
                 format!("The namespace has {MAX_HOLDS} unfinished or recently requested maps. Try again in a minute.");

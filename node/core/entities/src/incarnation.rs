@@ -67,7 +67,7 @@ impl Incarnation {
 /// The op that begins an incarnation, if storing `action` in place of `replaced` creates an app.
 pub(crate) fn begin(groups: &Groups, action: &Action, replaced: Option<&Action>) -> Option<MetaOp> {
     let is_new = is_app(action) && !replaced.is_some_and(is_app);
-    (is_new && groups.has_level(FeatureLevel::INCARNATIONS)).then(|| Creation.put(&action.fqn().to_string()))
+    (is_new && groups.has_level(FeatureLevel::V5)).then(|| Creation.put(&action.fqn().to_string()))
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ impl Entities {
     #[boxed]
     pub async fn set_ingress(&self, name: FullyQualifiedName, change: IngressChange) -> Result<Ingress, EntityError> {
         self.up_to_date().await?;
-        self.0.groups.require_level(FeatureLevel::OPERATIONS, "Access rules and HTTPS redirects need")?;
+        self.0.groups.require_level(FeatureLevel::V4, "Access rules and HTTPS redirects need")?;
         // Closing an app must be possible on a full disk.
         self.transact(DiskUse::Shrinks, move |entities| {
             let app_revision = app_revision(&entities.0.meta, &name)?;
@@ -71,11 +71,11 @@ impl Entities {
         txn: &mut MetaTxn,
     ) -> Result<(), EntityError> {
         if restriction != AppAccess::Public {
-            self.0.groups.require_level(FeatureLevel::OPERATIONS, "Access rules need")?;
+            self.0.groups.require_level(FeatureLevel::V4, "Access rules need")?;
         }
         let is_new = is_app(action) && !replaced.is_some_and(is_app);
         let is_affected = is_new || restriction != AppAccess::Public;
-        if !is_affected || !self.0.groups.has_level(FeatureLevel::OPERATIONS) {
+        if !is_affected || !self.0.groups.has_level(FeatureLevel::V4) {
             return Ok(());
         }
         let name = action.fqn();

@@ -153,12 +153,12 @@ impl Entities {
 
     /// `None` unless `action` is an app and the cluster's feature level has rollouts.
     pub(crate) fn rollout_log(&self, source: &impl Source, action: &Action) -> Result<Option<RolloutLog>, EntityError> {
-        let has_log = is_app(action) && self.0.groups.has_level(FeatureLevel::OPERATIONS);
+        let has_log = is_app(action) && self.0.groups.has_level(FeatureLevel::V4);
         has_log.then(|| RolloutLog::read(source, &action.fqn())).transpose()
     }
 
     fn check_rollouts_level(&self) -> Result<(), EntityError> {
-        Ok(self.0.groups.require_level(FeatureLevel::OPERATIONS, "Rollouts need")?)
+        Ok(self.0.groups.require_level(FeatureLevel::V4, "Rollouts need")?)
     }
 }
 

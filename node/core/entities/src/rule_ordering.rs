@@ -35,7 +35,7 @@ impl Entities {
                 self.reading(move |entities| entities.read_rule_ordering(name)).await?
             }
         };
-        Ok(ordering.filter(|_| self.0.groups.has_level(FeatureLevel::OPERATIONS)))
+        Ok(ordering.filter(|_| self.0.groups.has_level(FeatureLevel::V4)))
     }
 
     fn read_rule_ordering(&self, name: FullyQualifiedName) -> Result<Option<RuleOrdering>, EntityError> {
@@ -52,7 +52,7 @@ impl Entities {
         let ordering =
             RuleOrdering::checked(annotations).map_err(|error| EntityError::bad_request(error.to_string()))?;
         if ordering.is_some() {
-            self.0.groups.require_level(FeatureLevel::OPERATIONS, "Ordered rules need")?;
+            self.0.groups.require_level(FeatureLevel::V4, "Ordered rules need")?;
         }
         Ok(())
     }

@@ -238,7 +238,7 @@ impl Entities {
     }
 
     fn check_secrets_level(&self) -> Result<(), EntityError> {
-        Ok(self.0.groups.require_level(FeatureLevel::APPLICATIONS, "Secrets need")?)
+        Ok(self.0.groups.require_level(FeatureLevel::V3, "Secrets need")?)
     }
 }
 

@@ -48,7 +48,7 @@ impl Entities {
             return Ok(false);
         }
         if Kinds::is_built_since_level_5(kind) {
-            self.0.groups.require_level(FeatureLevel::INCARNATIONS, &format!("The kind {kind} needs"))?;
+            self.0.groups.require_level(FeatureLevel::V5, &format!("The kind {kind} needs"))?;
         }
         // Containers of such a kind take executables.
         if self.0.kinds.resolve(kind).is_some() {
@@ -57,7 +57,7 @@ impl Entities {
                 return Ok(false);
             }
         }
-        self.0.groups.require_level(FeatureLevel::OPERATIONS, "Actions that need a toolchain for their kind need")?;
+        self.0.groups.require_level(FeatureLevel::V4, "Actions that need a toolchain for their kind need")?;
         Ok(true)
     }
 

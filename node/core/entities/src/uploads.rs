@@ -33,7 +33,7 @@ use whisp_cluster::{
 
 use crate::{DiskUse, Entities, EntityError};
 
-pub(crate) const LEVEL: FeatureLevel = FeatureLevel::INCARNATIONS;
+pub(crate) const LEVEL: FeatureLevel = FeatureLevel::V5;
 /// How long an unused chunk stays after it was last sent or asked about.
 const RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// Ends the refusals that unused uploads contribute to.

@@ -265,7 +265,7 @@ impl Context {
     /// Whether the node that ran the blocking `step` has masked its failure. One of release 0.6.0 does not.
     fn is_masked(&self, step: &Activation) -> bool {
         let is_own = |node: &RawJson| self.node_name() == Some(node);
-        self.groups.has_level(FeatureLevel::RELEASE_0_7) || step.annotations.get("node").is_none_or(is_own)
+        self.groups.has_level(FeatureLevel::V7) || step.annotations.get("node").is_none_or(is_own)
     }
 
     /// [`Self::end_without_run`] for a call that the statistics already have.

@@ -337,7 +337,7 @@ impl Invoker {
     pub fn namespace_caller(&self, user: &Identity) -> Arc<Identity> {
         let context = &self.0.context;
         let outlives_user =
-            context.groups.has_level(FeatureLevel::OPERATIONS) && !mistakes::has(Regression::TiesFeedWorkToUser);
+            context.groups.has_level(FeatureLevel::V4) && !mistakes::has(Regression::TiesFeedWorkToUser);
         Arc::new(if outlives_user { context.keys.namespace_identity(user) } else { user.clone() })
     }
 

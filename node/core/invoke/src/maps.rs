@@ -99,7 +99,7 @@ impl Maps {
         let id = map::new_id(clock::unix_ms());
         let first = Box::new(self.planner.first_run(requester, id, &request).await?);
         let inputs = request.inputs.map(|inputs| inputs.admit(&self.context.keys));
-        let change = match groups.has_level(FeatureLevel::RELEASE_0_6) {
+        let change = match groups.has_level(FeatureLevel::V6) {
             true => MapChange::Submit { first, inputs },
             false => MapChange::Create { plan: Box::new(first.plan), parameters: first.parameters, inputs },
         };
@@ -153,7 +153,7 @@ impl Maps {
             return Ok(report);
         }
         let next = Box::new(self.planner.next_run(requester, map, request).await?);
-        let change = match groups.has_level(FeatureLevel::RELEASE_0_6) {
+        let change = match groups.has_level(FeatureLevel::V6) {
             true => MapChange::Resubmit { run, next, repeats_reducer },
             false => MapChange::Rerun { run, plan: Box::new(next.plan) },
         };
@@ -224,7 +224,7 @@ impl Maps {
         let groups = &self.context.groups;
         let limits = self.planner.limits.of_run(namespace).await?;
         let usage = groups.map_usage(namespace).await?;
-        Ok(LimitsDocument::new(&limits, &usage, groups.has_level(FeatureLevel::RELEASE_0_6)))
+        Ok(LimitsDocument::new(&limits, &usage, groups.has_level(FeatureLevel::V6)))
     }
 
     fn check_space(&self) -> Result<(), EntityError> {

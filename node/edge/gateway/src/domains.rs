@@ -108,7 +108,7 @@ pub async fn grant_among(
         None => {}
     }
     let mut conditions = vec![Grant::unchanged(domain, None), has_user];
-    if let Some(label) = names.label_of(domain).filter(|_| groups.has_level(FeatureLevel::APPLICATIONS)) {
+    if let Some(label) = names.label_of(domain).filter(|_| groups.has_level(FeatureLevel::V3)) {
         let (reader, key) = (groups.clone(), claim_key(label));
         let claim = blocking(move || Ok(reader.document::<Claim>(&key)?)).await?;
         conditions.push(Claim::unchanged(&claim_key(label), claim.as_ref().map(|claim| claim.revision)));
@@ -150,7 +150,7 @@ pub(crate) fn revoke_all(groups: &Groups, namespace: &EntityName, txn: &mut Meta
 
 /// Deletes a grant with its binding to an app.
 fn removal(groups: &Groups, domain: &str) -> Vec<MetaOp> {
-    let binding = groups.has_level(FeatureLevel::APPLICATIONS).then(|| Claim::delete(&claim_key(domain)));
+    let binding = groups.has_level(FeatureLevel::V3).then(|| Claim::delete(&claim_key(domain)));
     [Grant::delete(domain)].into_iter().chain(binding).collect()
 }
 

@@ -300,11 +300,7 @@ impl StoredApis {
         let (json, Definition { base_path, title, segments, needs_level_3, .. }) = storable(swagger, &self.namespace)?;
         if needs_level_3 {
             let what_needs = "The method ANY, greedy paths and 'x-scope-claim' need";
-            gateway
-                .0
-                .groups
-                .require_level(FeatureLevel::APPLICATIONS, what_needs)
-                .map_err(|error| error.to_string())?;
+            gateway.0.groups.require_level(FeatureLevel::V3, what_needs).map_err(|error| error.to_string())?;
         }
         let key = api_key(&self.namespace, &base_path);
         let old = self.entries.iter().find(|(other, _)| *other == key).map(|(_, stored)| &stored.value);

@@ -161,11 +161,9 @@ impl Certificates {
         if !served.is_label(host) || managed.by_domain.contains_key(host) {
             return served.has_acme.then_some(HostCertificate::Pending);
         }
-        served.orders_labels.then(|| {
-            match groups.require_level(FeatureLevel::OPERATIONS, "Certificates for labels need") {
-                Ok(()) => HostCertificate::Pending,
-                Err(error) => HostCertificate::Delayed { cause: error.to_string() },
-            }
+        served.orders_labels.then(|| match groups.require_level(FeatureLevel::V4, "Certificates for labels need") {
+            Ok(()) => HostCertificate::Pending,
+            Err(error) => HostCertificate::Delayed { cause: error.to_string() },
         })
     }
 

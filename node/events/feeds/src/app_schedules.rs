@@ -112,7 +112,7 @@ impl Feeds {
     ) -> Result<ScheduleStatus, EntityError> {
         let context = &self.context;
         context.groups.up_to_date(PROPOSE_TIMEOUT).await?;
-        context.groups.require_level(FeatureLevel::OPERATIONS, "Schedules need")?;
+        context.groups.require_level(FeatureLevel::V4, "Schedules need")?;
         if context.groups.store().space().is_short() {
             return Err(EntityError::NoSpace);
         }

@@ -133,7 +133,7 @@ impl<'a> Cursor<'a> {
     pub fn offer(&mut self, batch: Batch) -> Result<(), Halt> {
         check_limits(&batch)?;
         // Any node may have to read the deferred events.
-        let batch = if self.context.groups.has_level(FeatureLevel::OPERATIONS) { batch } else { batch.without_keys() };
+        let batch = if self.context.groups.has_level(FeatureLevel::V4) { batch } else { batch.without_keys() };
         self.is_partitioned = false;
         let mut allowed = self.fires_left();
         for event in batch.events {

@@ -57,7 +57,7 @@ impl Owner {
 
 /// Whether a feed continues without its creator.
 pub(crate) fn namespaces_own_feeds(groups: &Groups) -> bool {
-    groups.has_level(FeatureLevel::OPERATIONS)
+    groups.has_level(FeatureLevel::V4)
 }
 
 impl Context {

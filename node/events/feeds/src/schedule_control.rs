@@ -164,7 +164,7 @@ impl Schedules {
         for _ in 0..ATTEMPTS {
             let loaded = self.find(name).await?;
             // An older node would end the pause when it changes the schedule.
-            self.context.groups.require_level(FeatureLevel::INCARNATIONS, "Pausing a schedule needs")?;
+            self.context.groups.require_level(FeatureLevel::V5, "Pausing a schedule needs")?;
             if loaded.subscription.has_ended() {
                 return Err(EntityError::conflict("The schedule has ended. `whisp trigger update` starts it again."));
             }

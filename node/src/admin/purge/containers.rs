@@ -48,7 +48,7 @@ pub(super) async fn count(admin: &AdminState, namespace: &EntityName) -> Result<
 /// Waits for the containers to end, for a limited time. The next survey finds what is left.
 pub(super) async fn end(admin: &AdminState, namespace: &EntityName) -> Result<(), ProposeError> {
     let answers = everywhere(admin, namespace, Step::End).await?;
-    if !admin.nodes.groups.has_level(FeatureLevel::RELEASE_0_7) && answers.iter().any(MemberAnswer::is_unserved) {
+    if !admin.nodes.groups.has_level(FeatureLevel::V7) && answers.iter().any(MemberAnswer::is_unserved) {
         tokio::time::sleep(OLDER_NODES_WAIT).await;
     }
     Ok(())

@@ -30,7 +30,7 @@ pub(super) async fn write(admin: &AdminState, namespace: &EntityName) -> Result<
     let (groups, purges) = (&admin.nodes.groups, NodePurges(&admin.nodes.invoker));
     require_no_user(admin, namespace).await?;
     let generation = purges.generations().current(namespace).number;
-    if groups.has_level(FeatureLevel::RELEASE_0_7) && purges.generations().oldest(namespace).number < generation {
+    if groups.has_level(FeatureLevel::V7) && purges.generations().oldest(namespace).number < generation {
         // A user that is created meanwhile belongs to this generation, and so loses nothing.
         let is_current = UserDeletion::unchanged(&UserDeletion::last_user_key(namespace), Some(Revision(generation)));
         groups.write_if(vec![is_current], vec![PurgeMarker { generation }.put(namespace.as_str())]).await?;

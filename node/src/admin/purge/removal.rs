@@ -90,7 +90,7 @@ pub(super) async fn run(admin: &AdminState, namespace: &EntityName, who: &str) -
     let ending = Instant::now();
     containers::end(admin, namespace).await?;
     let deadline = began + WORK_TIME + ending.elapsed();
-    if groups.has_level(FeatureLevel::APPLICATIONS) {
+    if groups.has_level(FeatureLevel::V3) {
         remove_activity(admin, namespace, deadline).await?;
     }
     Ok(())
@@ -99,7 +99,7 @@ pub(super) async fn run(admin: &AdminState, namespace: &EntityName, who: &str) -
 /// Removes a batch of maps, and returns whether there were any.
 async fn remove_maps(admin: &AdminState, namespace: &EntityName) -> Result<bool, AdminError> {
     let groups = &admin.nodes.groups;
-    if !groups.has_level(FeatureLevel::INCARNATIONS) {
+    if !groups.has_level(FeatureLevel::V5) {
         return Ok(false);
     }
     let maps = groups.maps(namespace, None, BATCH_KEYS as u32).await?;

@@ -65,7 +65,7 @@ pub(super) async fn everything(admin: &AdminState, namespace: &EntityName) -> Re
     // They are counted before the flush, so that it includes whatever the ended ones have added.
     let containers = survey.answers(Box::pin(containers::count(admin, namespace)).await?);
     survey.removable("containers", containers.iter().sum());
-    if admin.nodes.groups.has_level(FeatureLevel::APPLICATIONS) {
+    if admin.nodes.groups.has_level(FeatureLevel::V3) {
         Box::pin(survey.ask_nodes(admin, Step::Flush)).await?;
     }
     Box::pin(survey.add_activity(admin)).await?;
@@ -163,13 +163,13 @@ impl Survey {
             let unfinished = activations.unfinished(all_active(&namespace)).await?;
             self.removable("unfinished_activations", unfinished.len() as u64);
         }
-        if groups.has_level(FeatureLevel::INCARNATIONS) {
+        if groups.has_level(FeatureLevel::V5) {
             self.removable("maps", groups.map_usage(&namespace).await?.maps.into());
         }
         self.removable("dead_letters", invoker.dead_letters().size(&namespace).await?.count);
 
         let records = activations.count(&namespace, Which::default()).await?;
-        if !groups.has_level(FeatureLevel::APPLICATIONS) {
+        if !groups.has_level(FeatureLevel::V3) {
             return self.add_unpurgeable(admin, records).await;
         }
         self.removable("activation_records", records);

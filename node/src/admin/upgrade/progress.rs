@@ -32,7 +32,7 @@ pub(crate) async fn collect(nodes: &Nodes) -> Result<UpgradeProgress, NodesError
                 ..silent
             },
             // Above level 1, a member that does not serve the call can only be restarting.
-            Err(PeerError::Unserved(_)) if level == FeatureLevel::ACTIONS => {
+            Err(PeerError::Unserved(_)) if level == FeatureLevel::V1 => {
                 MemberVersion { highest_level: Some(level), data_version: Some(level), ..silent }
             }
             Err(_) => silent,

@@ -93,7 +93,7 @@ impl Scheduler {
             return Ok(None);
         }
         let groups = &self.source.groups;
-        let Some(session) = groups.session().filter(|_| groups.has_level(FeatureLevel::APPLICATIONS)) else {
+        let Some(session) = groups.session().filter(|_| groups.has_level(FeatureLevel::V3)) else {
             return Ok(None);
         };
         // Sessions are read second, so that they include that of the attempt.

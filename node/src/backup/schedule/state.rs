@@ -78,7 +78,7 @@ pub struct Problem {
 pub fn problem(groups: &Groups, config: &NodeConfig) -> Option<Problem> {
     let config = config.backups.as_ref()?;
     let problem = |summary, next_step: &str| Some(Problem { summary, next_step: next_step.to_owned() });
-    if !groups.has_level(FeatureLevel::APPLICATIONS) {
+    if !groups.has_level(FeatureLevel::V3) {
         let summary = "no backups are taken: [backups] needs feature level 3".to_owned();
         return problem(summary, "upgrade every node, then run `whisp cluster finalize`");
     }

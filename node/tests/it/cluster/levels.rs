@@ -27,7 +27,7 @@ use whisp_cluster::upgrade::FinalizeError;
 use crate::TestNode;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const OLD: FeatureLevel = FeatureLevel::ACTIONS;
+const OLD: FeatureLevel = FeatureLevel::V1;
 const PREVIOUS: FeatureLevel = FeatureLevel(NEW.0 - 1);
 const NEW: FeatureLevel = FeatureLevel::NEWEST;
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cluster-tests/fixtures/level-1.zip");

@@ -76,7 +76,7 @@ impl FinalOutcome<'_> {
         let Self { record, enclosing, is_stored } = self;
         let (status, work) = (record.response.status, enclosing.last().unwrap_or(record));
         let has_succeeded = status == ActivationStatus::Success;
-        if level(state)? < FeatureLevel::INCARNATIONS || has_succeeded && !has_any(state, &work.namespace)? {
+        if level(state)? < FeatureLevel::V5 || has_succeeded && !has_any(state, &work.namespace)? {
             return Ok(());
         }
         let task = Task::of(work);
@@ -91,7 +91,7 @@ impl FinalOutcome<'_> {
         }
         // The user of a task has seen its failure. A web call that outlasted its request counts in the rate of failures.
         let is_reported = record.annotations.get(ATTENDED).is_some() || work.annotations.get(HTTP_STATUS).is_some();
-        if is_reported && level(state)? >= FeatureLevel::RELEASE_0_6 {
+        if is_reported && level(state)? >= FeatureLevel::V6 {
             return Ok(());
         }
         let finding = if has_succeeded {

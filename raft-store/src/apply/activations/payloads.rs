@@ -24,7 +24,7 @@ struct WorkOf<'a> {
 
 /// Stores both under `id`, which must have none.
 pub fn store(state: &mut impl State, id: &ActivationId, work: &[u8], if_lost: &Activation) -> Result<(), StoreError> {
-    if work.len() <= SMALL_PAYLOAD && super::level(state)? >= FeatureLevel::RELEASE_0_6 {
+    if work.len() <= SMALL_PAYLOAD && super::level(state)? >= FeatureLevel::V6 {
         state.put(Work::key(id), codec::encode_compact(&(WorkOf { work }, if_lost)));
     } else {
         apply::put_as::<Work>(state, id, &WorkOf { work });

@@ -97,8 +97,8 @@ pub fn store(
     if session.is_none() {
         call_stats::count(state, &record)?;
     }
-    let is_short = level >= FeatureLevel::APPLICATIONS && has_short_output(&record);
-    let is_compact = level >= FeatureLevel::RELEASE_0_6;
+    let is_short = level >= FeatureLevel::V3 && has_short_output(&record);
+    let is_compact = level >= FeatureLevel::V6;
     let by_start = |start_ms, id| (day, namespace.clone(), start_ms, id);
     if !is_short {
         apply::put_as::<ByStart>(state, &by_start(start_ms, id), &Summary::of(&record));

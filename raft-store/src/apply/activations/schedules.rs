@@ -36,7 +36,7 @@ impl<'a> Schedule<'a> {
 
     /// The schedule whose runs the redrive of `record` must wait for, if any.
     pub fn of_redrive(state: &impl ReadState, record: &'a Activation) -> Result<Option<Self>, StoreError> {
-        Ok(if level(state)? >= FeatureLevel::INCARNATIONS { Self::of(record) } else { None })
+        Ok(if level(state)? >= FeatureLevel::V5 { Self::of(record) } else { None })
     }
 
     pub fn ordering_terms(&self, backlog_limit: u32) -> Result<OrderingTerms, StoreError> {

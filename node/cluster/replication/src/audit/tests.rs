@@ -76,7 +76,7 @@ async fn only_a_committed_write_of_an_actor_has_an_entry() {
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_recorded_before_the_upgrade_is_finalized() {
     let dir = tempfile::tempdir().unwrap();
-    let groups = start(dir.path(), FeatureLevel::PROGRAMMING_MODEL).await;
+    let groups = start(dir.path(), FeatureLevel::V2).await;
     assert!(write(&groups, "a", vec![]).await);
     assert!(keys(&groups, "").is_empty());
     let error = groups.audit_trail(Trails::All, None, 1).await.unwrap_err();

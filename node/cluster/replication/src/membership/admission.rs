@@ -66,11 +66,11 @@ impl Groups {
         let versioned = admit.clone();
         self.peers().serve(&Handle::current(), move |_, request: VersionedJoin| versioned(request.into()));
         self.peers().serve(&Handle::current(), move |_, join: Join| {
-            let admission = admit(VersionedJoin { join, highest: FeatureLevel::ACTIONS }.into());
+            let admission = admit(VersionedJoin { join, highest: FeatureLevel::V1 }.into());
             async move {
                 match admission.await {
                     Admission::Admitted { joined, .. } => Ok(joined),
-                    Admission::TooOld { required } => Err(too_old(required, FeatureLevel::ACTIONS)),
+                    Admission::TooOld { required } => Err(too_old(required, FeatureLevel::V1)),
                     Admission::Failed(cause) => Err(cause),
                 }
             }

@@ -219,7 +219,7 @@ async fn request_admission(
     };
     let highest = match peers.call_address(address, &GetCapabilities, ASK_TIMEOUT).await {
         Ok(capabilities) if capabilities.highest < Roster::LEVEL => capabilities.highest,
-        Err(PeerError::Unserved(_)) if call.profile.labels.role == NodeRole::All => FeatureLevel::ACTIONS,
+        Err(PeerError::Unserved(_)) if call.profile.labels.role == NodeRole::All => FeatureLevel::V1,
         // The member is still starting.
         _ => return Ok(Err(unserved)),
     };
@@ -231,7 +231,7 @@ async fn request_admission(
 async fn request_without_profile(peers: &Peers, address: &str, call: &VersionedJoin) -> Result<Admission, PeerError> {
     match peers.call_address(address, call, JOIN_TIMEOUT).await {
         Err(PeerError::Unserved(_)) => Ok(match peers.call_address(address, &call.join, JOIN_TIMEOUT).await? {
-            Ok(joined) => Admission::Admitted { joined, level: FeatureLevel::ACTIONS },
+            Ok(joined) => Admission::Admitted { joined, level: FeatureLevel::V1 },
             Err(cause) => Admission::Failed(cause),
         }),
         answer => answer,

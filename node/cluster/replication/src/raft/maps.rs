@@ -95,7 +95,7 @@ impl Groups {
 
     /// The uuid of the key that the map runs for. `None` if there is no such map, and below level 7.
     pub async fn map_caller(&self, namespace: &EntityName, id: ActivationId) -> Result<Option<String>, ProposeError> {
-        if !self.has_level(FeatureLevel::RELEASE_0_7) {
+        if !self.has_level(FeatureLevel::V7) {
             return Ok(None);
         }
         match self.query_maps(namespace, MapQuery::Caller(id)).await? {
@@ -106,7 +106,7 @@ impl Groups {
 
     /// None below level 6.
     pub async fn running_maps(&self, namespace: &EntityName) -> Result<Vec<ActivationId>, ProposeError> {
-        if !self.has_level(FeatureLevel::RELEASE_0_6) {
+        if !self.has_level(FeatureLevel::V6) {
             return Ok(Vec::new());
         }
         match self.query_maps(namespace, MapQuery::Running).await? {
@@ -129,12 +129,12 @@ impl Groups {
     }
 
     fn newest_of(&self, level_5: MapQuery, level_6: MapQuery) -> MapQuery {
-        if self.has_level(FeatureLevel::RELEASE_0_6) { level_6 } else { level_5 }
+        if self.has_level(FeatureLevel::V6) { level_6 } else { level_5 }
     }
 
     #[boxed]
     async fn query_maps(&self, namespace: &EntityName, query: MapQuery) -> Result<MapAnswer, ProposeError> {
-        self.check_level(FeatureLevel::INCARNATIONS)?;
+        self.check_level(FeatureLevel::V5)?;
         match self.query(self.shard_of(namespace), Query::Maps { namespace: namespace.clone(), query }).await? {
             Found::Maps(answer) => Ok(answer),
             _ => Err(unexpected()),

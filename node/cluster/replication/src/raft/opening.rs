@@ -156,7 +156,7 @@ impl Opening {
             roster: RwLock::default(),
             incarnation: AtomicU64::new(0),
             sequence: AtomicU64::new(0),
-            feature_level: AtomicU32::new(FeatureLevel::ACTIONS.0),
+            feature_level: AtomicU32::new(FeatureLevel::V1.0),
             cut_off: AtomicU64::new(0),
             counts: Counts::default(),
             auditor,

@@ -153,7 +153,7 @@ impl Groups {
         within: Duration,
     ) -> Result<ShardReply, ProposeError> {
         let (proposer, required) = (self.proposer(shard)?, op.required_level());
-        if required == FeatureLevel::ACTIONS {
+        if required == FeatureLevel::V1 {
             return proposer.propose_within(op, within).await;
         }
         self.check_level(required)?;
@@ -303,7 +303,7 @@ impl Groups {
     #[doc(hidden)]
     pub async fn learn_of_purges(&self) {
         const TIMEOUT: Duration = Duration::from_secs(2);
-        if self.has_level(protocol::level::FeatureLevel::RELEASE_0_7) {
+        if self.has_level(protocol::level::FeatureLevel::V7) {
             self.knows_all(TIMEOUT).await;
         }
     }

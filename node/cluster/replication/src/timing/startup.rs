@@ -30,7 +30,7 @@ use crate::{
 const LOG_TARGET: &str = "node::cluster::timers";
 
 /// From this level on, nodes may run different timers.
-pub(super) const MIXED_TIMERS: FeatureLevel = FeatureLevel::PROGRAMMING_MODEL;
+pub(super) const MIXED_TIMERS: FeatureLevel = FeatureLevel::V2;
 
 /// The timers in a node's configuration.
 #[derive(Debug, Clone, Copy, Default)]

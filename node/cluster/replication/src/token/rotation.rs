@@ -71,7 +71,7 @@ impl Groups {
     #[boxed]
     pub async fn rotate_token(&self, wanted: Option<String>, force: bool) -> Result<RotationProgress, RotateError> {
         self.up_to_date(PROPOSE_TIMEOUT).await?;
-        self.require_level(FeatureLevel::APPLICATIONS, "rotating the token needs")?;
+        self.require_level(FeatureLevel::V3, "rotating the token needs")?;
         let (registry, before, tokens) = (self.registry()?, self.token_rotation()?, self.store().tokens()?);
         let token = choose(wanted, &tokens, before.as_ref().map(|before| before.value))?;
         if before.is_none() && token == tokens.primary {

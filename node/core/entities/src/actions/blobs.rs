@@ -50,9 +50,7 @@ impl Entities {
         new.toolchains = downloaded.filter(|pin| !replaced.toolchains.contains(pin)).cloned().collect();
         if record.layer.is_some() || !new.toolchains.is_empty() {
             // An earlier release would collect these blobs.
-            self.0
-                .groups
-                .require_level(FeatureLevel::OPERATIONS, "Dependency layers and downloaded toolchains need")?;
+            self.0.groups.require_level(FeatureLevel::V4, "Dependency layers and downloaded toolchains need")?;
         }
         let Some(layer) = &record.layer else { return Ok(new) };
         if let Some(file) = layer.chunked() {

@@ -24,10 +24,10 @@ impl Users {
         if is_last {
             self.release_namespace(namespace, txn).await?;
         }
-        let keeps_sign_ins = self.groups.has_level(FeatureLevel::OPERATIONS);
+        let keeps_sign_ins = self.groups.has_level(FeatureLevel::V4);
         let is_own = |key: &RoleKey| key.subject == subject && (key.person.is_none() || !keeps_sign_ins);
         self.revoke_named_keys(namespace, |key| is_last || is_own(key), txn).await?;
-        if self.groups.has_level(FeatureLevel::APPLICATIONS) {
+        if self.groups.has_level(FeatureLevel::V3) {
             txn.ops.push(UserDeletion { deleted_ms: clock::unix_ms() }.put(&UserDeletion::key(namespace, subject)));
         }
         Ok(())
@@ -76,7 +76,7 @@ impl Users {
         let keys = self.named_keys(namespace).await?.all.into_iter();
         let keys = keys.filter(|(.., key)| key.subject == subject && key.person.is_none()).map(|(path, ..)| path);
 
-        let (why_deleted, why_suspended) = if self.groups.has_level(FeatureLevel::OPERATIONS) {
+        let (why_deleted, why_suspended) = if self.groups.has_level(FeatureLevel::V4) {
             ("their namespace has no user left", "their namespace has no unblocked user")
         } else {
             let why = "a feed belongs to the user who created it until the cluster is at feature level 4";

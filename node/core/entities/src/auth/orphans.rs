@@ -40,7 +40,7 @@ impl Users {
     /// Extends `txn`, which deletes the last user of `namespace`. Its APIs and domains are deleted and its labels
     /// retired: they would go public again as soon as anyone got the name. Its feeds and their work end likewise.
     pub(super) async fn release_namespace(&self, namespace: &EntityName, txn: &mut MetaTxn) -> Result<(), UserError> {
-        if self.groups.has_level(FeatureLevel::OPERATIONS) {
+        if self.groups.has_level(FeatureLevel::V4) {
             txn.ops.push(UserDeletion { deleted_ms: clock::unix_ms() }.put(&UserDeletion::last_user_key(namespace)));
         }
         if self.groups.has_level(crate::uploads::LEVEL) {

@@ -151,7 +151,7 @@ impl RoleKeys {
     async fn writable_keys(&self, namespace: &EntityName) -> Result<Keys, KeyError> {
         // Reading catches up with the leader, so the level is current too.
         let (keys, groups) = (self.users.named_keys(namespace).await?, &self.users.groups);
-        groups.require_level(FeatureLevel::APPLICATIONS, "Keys with roles need")?;
+        groups.require_level(FeatureLevel::V3, "Keys with roles need")?;
         Ok(keys)
     }
 
@@ -205,7 +205,7 @@ impl Users {
         txn: &mut MetaTxn,
     ) -> Result<(), UserError> {
         let keys = self.named_keys(namespace).await?;
-        if self.groups.has_level(FeatureLevel::APPLICATIONS) {
+        if self.groups.has_level(FeatureLevel::V3) {
             txn.conditions.push(keys.none_added);
             let revoked = keys.all.iter().filter(|(.., key)| is_revoked(key));
             txn.ops.extend(revoked.flat_map(|(at, _, key)| key.removal(at)));

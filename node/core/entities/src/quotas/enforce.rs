@@ -61,7 +61,7 @@ impl Entities {
     /// The namespace that `txn` adds to, if it has a quota.
     async fn limited_namespace(&self, txn: &MetaTxn) -> Result<Option<EntityName>, EntityError> {
         let written = written_entity(txn).map(|name| name.path.namespace).or_else(|| uploader(txn));
-        let Some(namespace) = written.filter(|_| self.0.groups.has_level(FeatureLevel::APPLICATIONS)) else {
+        let Some(namespace) = written.filter(|_| self.0.groups.has_level(FeatureLevel::V3)) else {
             return Ok(None);
         };
         let is_limited = match has_quota(&CachedSource(&self.0.meta), &namespace) {

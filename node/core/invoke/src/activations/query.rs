@@ -121,7 +121,7 @@ impl Activations {
     #[doc(hidden)]
     pub async fn ordering_keys(&self, query: KeyQuery) -> Result<KeyPage, ProposeError> {
         // There are none below this level, and the leader may not know the query.
-        if !self.0.has_level(FeatureLevel::OPERATIONS) {
+        if !self.0.has_level(FeatureLevel::V4) {
             return Ok(KeyPage::default());
         }
         match self.ask(&query.namespace.clone(), Query::OrderingKeys(query)).await? {
@@ -137,7 +137,7 @@ impl Activations {
         namespace: &EntityName,
         ids: Vec<ActivationId>,
     ) -> Result<Vec<Option<Predecessor>>, ProposeError> {
-        if ids.is_empty() || !self.0.has_level(FeatureLevel::OPERATIONS) {
+        if ids.is_empty() || !self.0.has_level(FeatureLevel::V4) {
             return Ok(vec![None; ids.len()]);
         }
         match self.ask(namespace, Query::Predecessors { namespace: namespace.clone(), ids }).await? {

@@ -220,7 +220,7 @@ impl Apps {
 
     fn new_link(&self, id: u64, node: NodeId) -> Arc<Link> {
         let groups = &self.0.context.groups;
-        let mode = match groups.has_level(FeatureLevel::OPERATIONS) {
+        let mode = match groups.has_level(FeatureLevel::V4) {
             true => Mode::Pipelined(self.0.tunnels.budget.clone()),
             false => Mode::StopAndWait,
         };

@@ -70,7 +70,7 @@ impl Backlog {
             if used.has_failed_to_start() {
                 items::mark_failed_start(self, &job, Some(&action), &mut record);
             }
-            if items::is_item_or_step(&job) && self.context.groups.has_level(FeatureLevel::RELEASE_0_7) {
+            if items::is_item_or_step(&job) && self.context.groups.has_level(FeatureLevel::V7) {
                 used.note_item(&job.work);
             }
             let ended = Ended { record, visibility: Visibility::Normal, used };

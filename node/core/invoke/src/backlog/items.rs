@@ -135,8 +135,7 @@ pub(super) fn mark_failed_start(
 ) {
     let context = &backlog.context;
     let depends_on_input = !job.work.init_env.is_empty() || job.flow.as_deref().is_some_and(is_conducted);
-    let Some(map) = map_of(job).filter(|_| !depends_on_input && context.groups.has_level(FeatureLevel::RELEASE_0_6))
-    else {
+    let Some(map) = map_of(job).filter(|_| !depends_on_input && context.groups.has_level(FeatureLevel::V6)) else {
         return;
     };
     let live = context.members.live();

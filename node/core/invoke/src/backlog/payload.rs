@@ -124,7 +124,7 @@ impl Backlog {
         } else {
             Guarded::Plain(arguments.to_owned())
         };
-        let init_env = if !work.init_env.is_empty() && groups.has_level(FeatureLevel::APPLICATIONS) {
+        let init_env = if !work.init_env.is_empty() && groups.has_level(FeatureLevel::V3) {
             let pairs = serde_json::json!(work.init_env).to_string();
             Guarded::Sealed(self.context.keys.data_key().seal(&init_env_label(work.activation_id), &pairs))
         } else {

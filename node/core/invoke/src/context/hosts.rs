@@ -194,7 +194,7 @@ impl ActionHosts<'_> {
     pub fn cap(&self) -> Option<usize> {
         let cap =
             self.action.action.limits.instances.filter(|cap| *cap > 0 && self.action.server_memory_mb.is_none())?;
-        self.context.groups.has_level(FeatureLevel::INCARNATIONS).then_some(cap as usize)
+        self.context.groups.has_level(FeatureLevel::V5).then_some(cap as usize)
     }
 
     /// This node's share of the cap, without what it has borrowed or lent.
@@ -247,7 +247,7 @@ impl ActionHosts<'_> {
         let zone_of = |node| roster.zone(node);
         let room = |node| roster.profiles.get(&node).map(|profile| profile.memory_mb / self.memory_mb().max(1));
         let knows_sizes = nodes.iter().all(|node| room(*node).is_some());
-        if knows_sizes && self.context.groups.has_level(FeatureLevel::RELEASE_0_7) {
+        if knows_sizes && self.context.groups.has_level(FeatureLevel::V7) {
             min_warm::share_by_room(key, cap, node, nodes, zone_of, |node| room(node).unwrap_or(0))
         } else {
             min_warm::share_of(key, cap, node, nodes, zone_of)

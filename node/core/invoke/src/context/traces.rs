@@ -8,7 +8,7 @@ use crate::{lineage::Lineage, telemetry::current_trace};
 impl Context {
     /// The `transaction_id` of new work: `id` with the trace of the current request, or else with a new trace.
     pub fn with_trace(&self, id: &TransactionId) -> String {
-        match self.tracer.as_ref().filter(|_| self.groups.has_level(FeatureLevel::PROGRAMMING_MODEL)) {
+        match self.tracer.as_ref().filter(|_| self.groups.has_level(FeatureLevel::V2)) {
             Some(tracer) => {
                 let trace = current_trace().unwrap_or_else(|| tracer.new_trace());
                 Lineage::decode(&id.0).with_trace(trace).encode().into_owned()

@@ -85,7 +85,7 @@ impl Invoker {
 /// The labels of `backend` that every node of the cluster understands. May block briefly.
 fn offered_labels(groups: &Groups, backend: &dyn Backend) -> Vec<String> {
     let mut offered = labels_of(backend);
-    if !groups.has_level(FeatureLevel::INCARNATIONS) {
+    if !groups.has_level(FeatureLevel::V5) {
         let without_image = backend.executables_only();
         offered.retain(|kind| !(Kinds::is_built_since_level_5(kind) && without_image.contains(kind)));
     }

@@ -130,7 +130,7 @@ impl Invoker {
 
     /// Below feature level 5, the shard cannot queue a redrive behind the unfinished run of its schedule.
     async fn check_no_overlap(&self, app: &FullyQualifiedName, task: &Task) -> Result<(), RedriveError> {
-        if !task.is_scheduled() || self.0.context.groups.has_level(FeatureLevel::INCARNATIONS) {
+        if !task.is_scheduled() || self.0.context.groups.has_level(FeatureLevel::V5) {
             return Ok(());
         }
         let name = app.to_string().split_once('/').map(|(_, name)| name.to_owned());

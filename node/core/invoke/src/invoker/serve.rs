@@ -123,7 +123,7 @@ impl Invoker {
             Ok(Invoked::Accepted(id)) => RunOutcome::Accepted(id),
             Err(InvocationError::StillRunning(_)) => RunOutcome::StillRunning(id),
             Err(InvocationError::SentBack) => RunOutcome::Elsewhere,
-            Err(InvocationError::Recursion) if self.0.context.groups.has_level(FeatureLevel::RELEASE_0_7) => {
+            Err(InvocationError::Recursion) if self.0.context.groups.has_level(FeatureLevel::V7) => {
                 RunOutcome::Recursion
             }
             Err(_) => RunOutcome::Bounced,

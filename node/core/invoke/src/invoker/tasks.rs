@@ -217,7 +217,7 @@ impl Invoker {
 
     /// Below this level no task exists, and a peer may not understand a question about tasks.
     pub(super) fn has_tasks(&self) -> bool {
-        self.0.context.groups.has_level(FeatureLevel::OPERATIONS)
+        self.0.context.groups.has_level(FeatureLevel::V4)
     }
 
     /// Makes this node's tasks end with a record within `timeout`, because the node shuts down.

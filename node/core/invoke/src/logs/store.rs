@@ -98,7 +98,7 @@ impl AppLog {
 
 /// `NAMESPACE/NAME`, followed by `#GENERATION` unless that is 0. The key is stored, so the generation needs feature level 7.
 pub(crate) fn log_key(groups: &Groups, namespace: &EntityName, generation: u64, name: &str) -> String {
-    if generation > 0 && groups.has_level(FeatureLevel::RELEASE_0_7) {
+    if generation > 0 && groups.has_level(FeatureLevel::V7) {
         format!("{namespace}/{name}#{generation}")
     } else {
         format!("{namespace}/{name}")

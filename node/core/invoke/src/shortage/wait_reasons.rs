@@ -47,7 +47,7 @@ impl WaitReasons {
     pub(crate) async fn collect(context: &Context, shortages: &Shortages, namespace: &EntityName) -> Self {
         let call = ListWaits(namespace.clone());
         let mut reasons = local(shortages, namespace);
-        if context.groups.has_level(FeatureLevel::INCARNATIONS) {
+        if context.groups.has_level(FeatureLevel::V5) {
             let live = context.members.live();
             let mut calls = Vec::new();
             for peer in live

@@ -156,7 +156,7 @@ impl Throttle {
 
     /// The counter by which callers and maps learn of each other's use. It has no limit of its own.
     fn calls(&self, namespace: &EntityName) -> Option<Check<'_>> {
-        let has_counter = self.groups.has_level(FeatureLevel::RELEASE_0_6);
+        let has_counter = self.groups.has_level(FeatureLevel::V6);
         has_counter.then(|| self.check(Counter::Calls(namespace.clone()), u32::MAX))
     }
 

@@ -54,7 +54,7 @@ impl Reports {
             None => self.groups.shards().collect(),
         };
         let mut grouped = BTreeMap::new();
-        let mut state = self.groups.has_level(FeatureLevel::APPLICATIONS).then(Vec::<StoredState>::new);
+        let mut state = self.groups.has_level(FeatureLevel::V3).then(Vec::<StoredState>::new);
         for shard in shards {
             let query = UsageQuery { namespace: namespace.clone(), first_day, last_day, after: None, limit: PAGE_ROWS };
             self.read(shard, query, by, &mut grouped).await?;

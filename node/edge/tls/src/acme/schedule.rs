@@ -46,7 +46,7 @@ impl<'a> Schedule<'a> {
     pub async fn read(cluster: &Cluster, acme: &'a AcmeConfig) -> Result<Self, TlsError> {
         // The names are read before the level, so that no label is ordered without its limits.
         let names = names::wanted(cluster).await?;
-        let has_limits = cluster.groups.has_level(FeatureLevel::OPERATIONS);
+        let has_limits = cluster.groups.has_level(FeatureLevel::V4);
         // The buckets are read before the states, so that no order seems to wait for the token that it holds.
         let buckets = at_ca(&cluster.groups, acme).await?;
         let states = at_ca(&cluster.groups, acme).await?;

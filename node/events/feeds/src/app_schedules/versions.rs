@@ -143,7 +143,7 @@ struct Switch {
 
 impl Switch {
     async fn pending(context: &Arc<Context>, app: &FullyQualifiedName) -> Result<Option<Self>, Unavailable> {
-        if !context.groups.has_level(FeatureLevel::INCARNATIONS) {
+        if !context.groups.has_level(FeatureLevel::V5) {
             return Ok(None);
         }
         let name = app.clone();

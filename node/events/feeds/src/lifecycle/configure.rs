@@ -48,7 +48,7 @@ impl Call<'_> {
             (config.pointer(PREVIOUS_SECRET.pointer).is_some(), "previousSecret needs"),
         ];
         if let Some((_, what_needs)) = additions.into_iter().find(|(is_used, _)| *is_used) {
-            let checked = self.context.groups.require_level(FeatureLevel::INCARNATIONS, what_needs);
+            let checked = self.context.groups.require_level(FeatureLevel::V5, what_needs);
             checked.map_err(|error| Failure::Refused(error.to_string()))?;
         }
         let text = with_references.to_string();
@@ -85,7 +85,7 @@ impl Call<'_> {
     }
 
     fn require_level_3(&self, option: &str) -> Result<(), Failure> {
-        let checked = self.context.groups.require_level(FeatureLevel::APPLICATIONS, &format!("{option} needs"));
+        let checked = self.context.groups.require_level(FeatureLevel::V3, &format!("{option} needs"));
         checked.map_err(|error| Failure::Refused(error.to_string()))
     }
 }

@@ -42,7 +42,7 @@ pub(super) fn note_request(
 ) -> Result<bool, StoreError> {
     let Some(map) = map_of(outermost) else { return Ok(false) };
     let requested = record.annotations.get(NEEDS_ISOLATION).and_then(|value| value.read::<Isolation>().ok());
-    if requested.is_none() || level(state)? < FeatureLevel::RELEASE_0_7 {
+    if requested.is_none() || level(state)? < FeatureLevel::V7 {
         return Ok(false);
     }
     let Some(entry) = apply::get::<MapWindows>(state, &(map, outermost.activation_id))? else { return Ok(false) };

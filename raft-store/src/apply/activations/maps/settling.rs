@@ -83,7 +83,7 @@ impl<S: State> MapEditor<'_, S> {
 
     /// Whether the inputs of an `item` that the action has run go into new items instead of getting the `results`.
     fn runs_again(&mut self, item: &MapItem, diagnosis: &Diagnosis, results: &ItemResults) -> Result<bool, StoreError> {
-        if level(&*self.state)? >= FeatureLevel::RELEASE_0_7 {
+        if level(&*self.state)? >= FeatureLevel::V7 {
             return Ok(self.diagnose(item, diagnosis, results));
         }
         let should_halve = self.should_halve(item, results);

@@ -105,7 +105,7 @@ fn functions_beyond_the_limit_are_counted_without_their_name() {
 
 #[test]
 fn the_shard_counts_only_the_work_that_it_ends_itself_and_only_from_level_6() {
-    for (level, outcomes) in [(FeatureLevel::INCARNATIONS, None), (LEVEL, Some((3, 1)))] {
+    for (level, outcomes) in [(FeatureLevel::V5, None), (LEVEL, Some((3, 1)))] {
         let (mut shard, owner) = (Shard::default(), session(1, 1));
         shard.run(&ShardOp::RaiseLevel(level));
         for n in 1..=4 {

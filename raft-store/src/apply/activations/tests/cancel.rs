@@ -22,7 +22,7 @@ fn step(n: u64) -> Step {
 /// A shard with the queued activation 5, and with the running step 6 of the flow 2 inside the flow 1.
 fn busy() -> Shard {
     let mut shard = Shard::default();
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::PROGRAMMING_MODEL));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V2));
     shard.run(&accept(id(5), ME, false, 9));
     shard.run(&ShardOp::AcceptStep(Arc::new(AcceptStep { owner: ME, step: step(6), backlog_limit: 9 })));
     shard

@@ -30,7 +30,7 @@ fn forget(forgotten: &ForgottenSessions) -> ShardOp {
 /// A shard that has fenced session 2/3, and what `meta` has after forgetting it while node 1 stays.
 fn after_departure() -> (Shard, ForgottenSessions) {
     let (mut shard, departed) = (Shard::default(), session(2, 3));
-    for op in [ShardOp::RaiseLevel(FeatureLevel::RELEASE_0_6), write(departed, 1), usage(departed), fence(departed)] {
+    for op in [ShardOp::RaiseLevel(FeatureLevel::V6), write(departed, 1), usage(departed), fence(departed)] {
         shard.run(&op);
     }
     (shard, ForgottenSessions::default().with(departed, &[NodeId(1)]))

@@ -21,7 +21,7 @@ const YEAR: u64 = 365 * DAY_MS;
 
 fn after_dispute(earliest_ms: u64, ops: &[ShardOp]) -> Shard {
     let mut shard = Shard::default();
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::RELEASE_0_6));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V6));
     apply_disputed(&mut shard.state, earliest_ms, YEAR, ops, &mut shard.batch).unwrap();
     shard
 }

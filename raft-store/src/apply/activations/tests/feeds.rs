@@ -75,7 +75,7 @@ fn committed(backlog: u32) -> ShardReply {
 fn opened() -> Shard {
     let mut shard = Shard::default();
     assert_eq!(shard.run(&open(FEED, 1)), ShardReply::LevelTooLow);
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::PROGRAMMING_MODEL));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V2));
     assert_eq!(shard.run(&open(FEED, 1)), ShardReply::Feed(FeedReply::Opened));
     shard
 }

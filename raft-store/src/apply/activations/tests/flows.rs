@@ -15,7 +15,7 @@ const FLOW: u64 = 100;
 
 fn raised() -> Shard {
     let mut shard = Shard::default();
-    assert_eq!(shard.run(&ShardOp::RaiseLevel(FeatureLevel::PROGRAMMING_MODEL)), ShardReply::LevelRaised);
+    assert_eq!(shard.run(&ShardOp::RaiseLevel(FeatureLevel::V2)), ShardReply::LevelRaised);
     shard
 }
 
@@ -67,11 +67,11 @@ fn a_shard_at_level_1_stores_nothing_of_level_2() {
     for op in [fire(&[1], 9), accept_step(1, false), advance(1, vec![ended(1, None)], None)] {
         assert_eq!(shard.run(&op), ShardReply::LevelTooLow);
     }
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::ACTIONS));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V1));
     assert_eq!(shard.state, MapState::default());
 
     let mut shard = raised();
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::ACTIONS));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V1));
     assert_eq!(shard.run(&fire(&[1], 9)), ShardReply::Accepted, "a level is never lowered");
 }
 

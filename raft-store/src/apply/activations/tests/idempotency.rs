@@ -20,7 +20,7 @@ const TTL: u64 = 1000;
 
 fn raised() -> Shard {
     let mut shard = Shard::default();
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::PROGRAMMING_MODEL));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V2));
     shard
 }
 

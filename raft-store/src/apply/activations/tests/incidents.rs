@@ -45,9 +45,9 @@ fn open(shard: &Shard) -> Vec<String> {
 #[test]
 fn an_incident_names_the_cause_from_level_6_and_only_its_headline_without_a_record() {
     for (level, store, expected) in [
-        (FeatureLevel::INCARNATIONS, true, "declined"),
-        (FeatureLevel::RELEASE_0_6, true, "KeyError: 'card'"),
-        (FeatureLevel::RELEASE_0_6, false, "application error: KeyError"),
+        (FeatureLevel::V5, true, "declined"),
+        (FeatureLevel::V6, true, "KeyError: 'card'"),
+        (FeatureLevel::V6, false, "application error: KeyError"),
     ] {
         let (mut shard, mut record) = (at_level(level), Activation { response: declined(), ..record(id(1)) });
         record.annotations.set(protocol::error_cause::ANNOTATION, protocol::RawJson::string("KeyError: 'card'"));
@@ -71,7 +71,7 @@ fn advance(name: &str) -> ShardOp {
 
 #[test]
 fn accepted_work_counts_once_and_blocking_or_cancelled_calls_do_not() {
-    let mut shard = at_level(FeatureLevel::INCARNATIONS);
+    let mut shard = at_level(FeatureLevel::V5);
     for (n, response) in [(1, declined()), (1, declined()), (2, Response::cancelled()), (9, declined())] {
         shard.run(&end(n, response, true));
     }
@@ -82,7 +82,7 @@ fn accepted_work_counts_once_and_blocking_or_cancelled_calls_do_not() {
 
 #[test]
 fn work_without_a_record_keeps_no_result_and_a_success_ends_the_incident() {
-    let mut shard = at_level(FeatureLevel::INCARNATIONS);
+    let mut shard = at_level(FeatureLevel::V5);
     shard.run(&end(1, declined(), false));
     assert_eq!(open(&shard), ["act 1 application error"]);
     shard.run(&advance("act"));
@@ -97,7 +97,7 @@ fn work_without_a_record_keeps_no_result_and_a_success_ends_the_incident() {
 
 #[test]
 fn an_earlier_level_stores_no_incident() {
-    let mut shard = at_level(FeatureLevel::OPERATIONS);
+    let mut shard = at_level(FeatureLevel::V4);
     shard.run(&end(1, declined(), true));
     assert_eq!(shard.run(&fail("act")), ShardReply::LevelTooLow);
     assert!(open(&shard).is_empty());
@@ -106,7 +106,7 @@ fn an_earlier_level_stores_no_incident() {
 #[test]
 fn incidents_and_notices_are_bounded_and_purged() {
     let mut shard = Shard::default();
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::INCARNATIONS));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V5));
     for n in 0..MAX_INCIDENTS + 2 {
         shard.run(&fail(&n.to_string()));
     }
@@ -127,7 +127,7 @@ fn incidents_and_notices_are_bounded_and_purged() {
 #[test]
 fn an_attended_task_or_a_late_web_call_opens_no_incident_from_level_6() {
     let (attended, web) = (protocol::task::annotation::ATTENDED, protocol::call_stats::HTTP_STATUS);
-    let (old, new) = (FeatureLevel::INCARNATIONS, FeatureLevel::RELEASE_0_6);
+    let (old, new) = (FeatureLevel::V5, FeatureLevel::V6);
     for (mark, level, expected) in [(attended, old, 1), (attended, new, 0), (web, old, 1), (web, new, 0)] {
         let (mut shard, mut record) = (at_level(level), Activation { response: declined(), ..record(id(1)) });
         record.annotations.set(mark, true);
@@ -174,12 +174,12 @@ fn failed_calls(sequence: u64, count: u64) -> ShardOp {
 
 #[test]
 fn the_incident_of_a_rule_needs_level_6() {
-    assert_eq!(at_level(FeatureLevel::INCARNATIONS).run(&down(IncidentKind::Rule)), ShardReply::LevelTooLow);
+    assert_eq!(at_level(FeatureLevel::V5).run(&down(IncidentKind::Rule)), ShardReply::LevelTooLow);
 }
 
 #[test]
 fn failed_calls_count_once_and_towards_one_incident() {
-    let mut shard = at_level(FeatureLevel::RELEASE_0_6);
+    let mut shard = at_level(FeatureLevel::V6);
     for sequence in [1, 1, 2] {
         shard.run(&failed_calls(sequence, 3));
     }
@@ -192,7 +192,7 @@ fn failed_calls_count_once_and_towards_one_incident() {
 #[test]
 fn only_an_announced_outage_of_an_app_covers_its_failed_requests() {
     for (elapsed_ms, expected) in [(0, 2), (HOUR, 1)] {
-        let mut shard = at_level(FeatureLevel::RELEASE_0_6);
+        let mut shard = at_level(FeatureLevel::V6);
         shard.run(&down(IncidentKind::App));
         let advance = IncidentOp::Advance { key: shop(IncidentKind::App), masked: String::new() };
         shard.at(NOW + elapsed_ms, &ShardOp::Incident(Arc::new(advance)));
@@ -207,7 +207,7 @@ fn a_window_expires_unless_it_has_an_incident_and_is_purged() {
         |shard: &Shard| crate::apply::get::<CallWindows>(&shard.state, &shop(IncidentKind::Calls)).unwrap().is_some();
     for (failures, elapsed_ms, is_kept) in [(4, 0, true), (4, HOUR, false), (5, HOUR, true)] {
         let mut shard = Shard::default();
-        shard.run(&ShardOp::RaiseLevel(FeatureLevel::RELEASE_0_6));
+        shard.run(&ShardOp::RaiseLevel(FeatureLevel::V6));
         shard.run(&failed_calls(1, failures));
         shard.at(NOW + elapsed_ms, &ShardOp::DropBefore { day: 1 });
         assert_eq!(has_window(&shard), is_kept);

@@ -25,7 +25,7 @@ fn records_and_accepted_work_take_fewer_keys_and_bytes() {
         let after = size(&shard.state);
         ((after.0 - before.0) / 100, (after.1 - before.1) / 100)
     };
-    let levels = [FeatureLevel::INCARNATIONS, FeatureLevel::RELEASE_0_6];
+    let levels = [FeatureLevel::V5, FeatureLevel::V6];
     let records = levels.map(|level| growth(level, |n| finish(id(n), session(1, 1), true)));
     let accepted = levels.map(|level| growth(level, |n| accept(id(n), session(1, 1), false, 1000)));
     assert_eq!([records.map(|it| it.0), accepted.map(|it| it.0)], [[3, 1], [4, 3]]);
@@ -34,7 +34,7 @@ fn records_and_accepted_work_take_fewer_keys_and_bytes() {
 
 #[test]
 fn the_values_are_frozen() {
-    let (mut shard, owner) = (at_level(FeatureLevel::RELEASE_0_6), session(1, 1));
+    let (mut shard, owner) = (at_level(FeatureLevel::V6), session(1, 1));
     let (id, newest_ms) = (id(1), NOW | 7);
     shard.run(&accept(id, owner, true, 10));
     let payload = hex::encode(&shard.state.0[&Work::key(&id)]);
@@ -54,14 +54,12 @@ fn the_values_are_frozen() {
 #[test]
 fn payloads_of_either_layout_are_read_replaced_and_deleted() {
     let (small, large) = (vec![1; 4 << 10], vec![2; (4 << 10) + 1]);
-    for (level, first, second) in [
-        (FeatureLevel::INCARNATIONS, &small, &small),
-        (FeatureLevel::RELEASE_0_6, &small, &large),
-        (FeatureLevel::RELEASE_0_6, &large, &small),
-    ] {
+    for (level, first, second) in
+        [(FeatureLevel::V5, &small, &small), (FeatureLevel::V6, &small, &large), (FeatureLevel::V6, &large, &small)]
+    {
         let mut shard = at_level(level);
         payloads::store(&mut shard.state, &id(1), first, &record(id(1))).unwrap();
-        shard.run(&ShardOp::RaiseLevel(FeatureLevel::RELEASE_0_6));
+        shard.run(&ShardOp::RaiseLevel(FeatureLevel::V6));
         let state = &mut shard.state;
         let read =
             |state: &MapState| (payloads::work(state, &id(1)).unwrap(), payloads::if_lost(state, &id(1)).unwrap());

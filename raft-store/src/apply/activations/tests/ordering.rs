@@ -30,7 +30,7 @@ const KEY_FULL: OrderingRefusalReason = OrderingRefusalReason::KeyFull { count: 
 /// A shard at the level of ordering keys, with an open feed.
 fn raised() -> Shard {
     let mut shard = Shard::default();
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::OPERATIONS));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V4));
     let progress = Progress { position: String::new(), remaining: 0, deferred: Vec::new() };
     let open = FeedOp::Open { feed: FEED, namespace: namespace(), seen: Revision(1), progress };
     shard.run(&ShardOp::Feed(Arc::new(open)));
@@ -64,7 +64,7 @@ fn new_work(id: ActivationId, ordering: Option<OrderingTerms>, max_retries: Opti
         limit: DeadLetterSize { count: u64::MAX, bytes: u64::MAX },
         when_full: WhenFull::Refuse,
     });
-    let work = Envelope { ordering, terms, work: None }.encode(FeatureLevel::OPERATIONS);
+    let work = Envelope { ordering, terms, work: None }.encode(FeatureLevel::V4);
     NewWork { work, if_lost: record(id), started: false }
 }
 

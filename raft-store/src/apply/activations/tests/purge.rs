@@ -19,7 +19,7 @@ const DONE: ShardReply = ShardReply::Purged { more: false };
 /// A shard in which each namespace has the activations with these numbers, as many days of usage, and an API call.
 fn shard_with(namespaces: &[(&str, std::ops::Range<u64>)]) -> Shard {
     let mut shard = Shard::default();
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::APPLICATIONS));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V3));
     let (mut rows, mut totals, mut responses) = (Vec::new(), Vec::new(), Vec::new());
     for (name, numbers) in namespaces {
         let namespace = || EntityName::new(name).unwrap();
@@ -94,6 +94,6 @@ fn a_delayed_purge_spares_a_namespace_that_is_in_use_again() {
 #[test]
 fn a_purge_needs_level_3() {
     let mut shard = Shard::default();
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::PROGRAMMING_MODEL));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V2));
     assert_eq!(shard.run(&purge_remainder()), ShardReply::LevelTooLow);
 }

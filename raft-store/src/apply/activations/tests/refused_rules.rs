@@ -109,7 +109,7 @@ fn each_active_rule_counts_once_with_or_without_a_record_and_until_a_purge() {
 
 #[test]
 fn a_shard_at_level_6_neither_counts_a_refusal_nor_ends_an_incident() {
-    let mut shard = at_level(FeatureLevel::RELEASE_0_6);
+    let mut shard = at_level(FeatureLevel::V6);
     shard.run(&down("b"));
     shard.run(&fire(1, &[refused("a"), invoked("b")]));
     assert_eq!(open(&shard), ["b 1"]);
@@ -156,7 +156,7 @@ fn the_last_event_of_a_feeds_batch_decides_whether_the_incident_stays_open() {
 #[test]
 fn a_flow_that_refuses_its_event_is_an_incident_from_level_7_unlike_other_withdrawn_work() {
     for (level, status, incidents) in [
-        (FeatureLevel::RELEASE_0_6, ActivationStatus::ApplicationError, 0),
+        (FeatureLevel::V6, ActivationStatus::ApplicationError, 0),
         (LEVEL, ActivationStatus::ApplicationError, 1),
         (LEVEL, ActivationStatus::WhiskError, 0),
     ] {

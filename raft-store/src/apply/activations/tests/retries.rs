@@ -24,7 +24,7 @@ const FLOW: u64 = 100;
 
 fn raised() -> Shard {
     let mut shard = Shard::default();
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::PROGRAMMING_MODEL));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V2));
     shard
 }
 
@@ -312,7 +312,7 @@ fn only_its_namespace_wakes_an_attempt_early_and_only_once() {
     let wake = |namespace| retry_op(RetryOp::WakeEarly { namespace, id: attempt });
     assert_eq!(shard.run(&wake(namespace())), ShardReply::LevelTooLow);
 
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::INCARNATIONS));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V5));
     for (namespace, count) in [(EntityName::new("other").unwrap(), 0), (namespace(), 1), (namespace(), 0)] {
         assert_eq!(shard.run(&wake(namespace)), ShardReply::Retry(RetryReply::Woken { count }));
     }

@@ -23,7 +23,7 @@ const NIGHTLY: &str = "schedule.nightly";
 
 fn raised() -> Shard {
     let mut shard = Shard::default();
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::OPERATIONS));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V4));
     shard
 }
 
@@ -161,7 +161,7 @@ fn redrives_wait_for_the_retries_of_a_tick_and_for_each_other() {
     let mut shard = with_dead_letters();
     shard.run(&tick(4, NIGHTLY, retryable(1)));
     shard.run(&start(id(4), PEER, 0));
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::INCARNATIONS));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V5));
     assert_eq!([1, 2].map(|n| shard.run(&redrive(n))), [ShardReply::Accepted, ShardReply::Accepted]);
     assert!(matches!(shard.run(&redrive(3)), ShardReply::OrderingRefused(_)));
     assert_eq!(shard.unfinished(id(4)).unwrap().started, Some(PEER));
@@ -189,7 +189,7 @@ fn level_4_applies_redrives_as_released_and_level_5_adds_none_to_overlapping_run
         shard.run(&redrive(n));
         assert!(may_start(&shard, 10 + n));
     }
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::INCARNATIONS));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V5));
     assert!(matches!(shard.run(&redrive(3)), ShardReply::OrderingRefused(_)));
     shard.run(&finish_task(11, true));
     assert_eq!(shard.run(&redrive(3)), ShardReply::Accepted);
@@ -200,7 +200,7 @@ fn level_4_applies_redrives_as_released_and_level_5_adds_none_to_overlapping_run
 fn the_run_of_a_deleted_app_skips_no_tick_of_its_successor() {
     let mut shard = raised();
     shard.run(&tick(1, NIGHTLY, vec![1]));
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::INCARNATIONS));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V5));
     for (n, incarnation) in [(2, 7_u64), (3, 7), (4, 8)] {
         let ShardOp::Fire(mut fire) = tick(n, NIGHTLY, vec![1]) else { unreachable!() };
         Arc::make_mut(&mut fire).activations[0].if_lost.annotations.set(annotation::INCARNATION, incarnation);

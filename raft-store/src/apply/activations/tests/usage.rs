@@ -35,7 +35,7 @@ fn batch(session: SessionId, process: u64, sequence: u64, keys: &[UsageKey]) -> 
 
 fn finalized() -> Shard {
     let mut shard = Shard::default();
-    shard.run(&ShardOp::RaiseLevel(FeatureLevel::PROGRAMMING_MODEL));
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V2));
     shard
 }
 
@@ -123,9 +123,7 @@ fn work_that_the_shard_ends_is_billed_from_its_start_and_within_its_timeout_from
         (true, cancel(), 13_000, [13_000, 1000]),
         (false, cancel(), 13_000, [100, 0]),
     ] {
-        for (level, billed_ms) in
-            [FeatureLevel::PROGRAMMING_MODEL, FeatureLevel::APPLICATIONS].into_iter().zip(billed_ms)
-        {
+        for (level, billed_ms) in [FeatureLevel::V2, FeatureLevel::V3].into_iter().zip(billed_ms) {
             let mut shard = Shard::default();
             shard.run(&ShardOp::RaiseLevel(level));
             let mut if_lost = ran(1, "nodejs:20", 0);
@@ -142,7 +140,7 @@ fn work_that_the_shard_ends_is_billed_from_its_start_and_within_its_timeout_from
             if is_started {
                 shard.at(NOW + 12_000, &start(id(1), owner, 0));
             }
-            assert_eq!(start_time(&shard).is_some(), is_started && level == FeatureLevel::APPLICATIONS);
+            assert_eq!(start_time(&shard).is_some(), is_started && level == FeatureLevel::V3);
             shard.at(NOW + after_ms, &end);
             assert_eq!(totals(&shard).map(|totals| (totals.activations, totals.billed_ms)), Some((1, billed_ms)));
             assert_eq!(start_time(&shard), None);

@@ -52,7 +52,7 @@ async fn update_shards(groups: &Groups, in_shards: &ForgottenSessions) -> Result
 
 /// Taking one node at a time bounds the keys that one entry of a shard deletes.
 async fn forget_one(groups: &Groups) -> Result<(), PassError> {
-    if !groups.has_level(FeatureLevel::RELEASE_0_6) {
+    if !groups.has_level(FeatureLevel::V6) {
         return Ok(());
     }
     let sessions = groups.store().meta().sessions()?;

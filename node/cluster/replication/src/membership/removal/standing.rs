@@ -58,7 +58,7 @@ impl GetStanding {
         match peers.call_address(address, self, ASK_TIMEOUT).await {
             Err(unserved @ PeerError::Unserved(_)) => {
                 let highest = peers.call_address(address, &GetCapabilities, ASK_TIMEOUT).await?.highest;
-                if highest < FeatureLevel::RELEASE_0_6 { Ok(Standing::Unknown) } else { Err(unserved) }
+                if highest < FeatureLevel::V6 { Ok(Standing::Unknown) } else { Err(unserved) }
             }
             answer => answer?.map_err(PeerError::Unreachable),
         }

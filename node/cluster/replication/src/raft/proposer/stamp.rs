@@ -15,7 +15,7 @@ use crate::raft::Groups;
 pub(in crate::raft) fn shard_command(groups: &Groups, mut ops: Vec<ShardOp>) -> Command {
     let (now_ms, spread_ms) = clock::unix_ms_with_spread();
     if spread_ms > 0 {
-        if groups.has_level(FeatureLevel::RELEASE_0_6) {
+        if groups.has_level(FeatureLevel::V6) {
             return Command { now_ms, body: CommandBody::DisputedShard { spread_ms, ops } };
         }
         ops.iter_mut().for_each(|op| extend_lifetimes(op, spread_ms));

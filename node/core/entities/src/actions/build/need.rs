@@ -115,7 +115,7 @@ impl Entities {
     /// If the cluster may have a node that does not know built actions.
     #[doc(hidden)]
     pub fn check_build_level(&self) -> Result<(), EntityError> {
-        Ok(self.0.groups.require_level(FeatureLevel::APPLICATIONS, "Builds need")?)
+        Ok(self.0.groups.require_level(FeatureLevel::V3, "Builds need")?)
     }
 
     async fn stored_annotations(&self, name: &FullyQualifiedName) -> Result<Parameters, EntityError> {

@@ -111,8 +111,8 @@ impl Entities {
 
     fn build_request(&self, action: &Action, source: Bytes, scope: BuildScope) -> Result<BuildRequest, EntityError> {
         let mut settings = PlanSettings::of(action).map_err(|refusal| EntityError::bad_request(refusal.message))?;
-        settings.for_old_nodes = !self.0.groups.has_level(FeatureLevel::OPERATIONS);
-        settings.predates_programs = !self.0.groups.has_level(FeatureLevel::INCARNATIONS);
+        settings.for_old_nodes = !self.0.groups.has_level(FeatureLevel::V4);
+        settings.predates_programs = !self.0.groups.has_level(FeatureLevel::V5);
         let kind = action.exec.kind().to_owned();
         let form = match (scope, whisp_plan::source_file_name(&kind)) {
             (BuildScope::InterpreterOnly, _) => None,
@@ -122,7 +122,7 @@ impl Entities {
         Ok(BuildRequest {
             kind,
             source,
-            files: self.0.groups.has_level(FeatureLevel::INCARNATIONS).then(|| large_files::offer(self, action)),
+            files: self.0.groups.has_level(FeatureLevel::V5).then(|| large_files::offer(self, action)),
             form,
             settings,
             variables: Default::default(),

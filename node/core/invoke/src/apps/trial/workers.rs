@@ -67,7 +67,7 @@ impl Trials {
 
     #[boxed]
     async fn plan(&self, target: &Target) -> Result<Plan, Failure> {
-        if target.action.processes.workers.is_empty() || !self.context().groups.has_level(FeatureLevel::INCARNATIONS) {
+        if target.action.processes.workers.is_empty() || !self.context().groups.has_level(FeatureLevel::V5) {
             return Ok(Plan::default());
         }
         let is_first = self.serving(target).await?.is_none();

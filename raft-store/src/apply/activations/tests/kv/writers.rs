@@ -46,7 +46,7 @@ impl Store {
 
 #[test]
 fn a_writers_last_write_is_replayed_and_earlier_ones_are_refused() {
-    let mut store = Store::at_level(FeatureLevel::OPERATIONS);
+    let mut store = Store::at_level(FeatureLevel::V4);
     let sums = [1, 1, 2, 2, 1, 7].map(|number| store.sum_after('a', number));
     assert_eq!(sums, [Ok(1), Ok(1), Ok(2), Ok(2), Err(Refusal::Superseded), Ok(3)]);
     let mut other: Write = store.attempt('a', 7);
@@ -62,7 +62,7 @@ fn a_writers_last_write_is_replayed_and_earlier_ones_are_refused() {
 
 #[test]
 fn a_writer_has_one_receipt_which_outlasts_each_write_by_ten_minutes() {
-    let mut store = Store::at_level(FeatureLevel::OPERATIONS);
+    let mut store = Store::at_level(FeatureLevel::V4);
     for number in 1..=200 {
         store.sweep_at(number * 7000);
         let sum: i64 = store.sum_after('a', number).unwrap();
@@ -79,7 +79,7 @@ fn a_writer_has_one_receipt_which_outlasts_each_write_by_ten_minutes() {
 
 #[test]
 fn a_writers_write_changes_as_many_rows_as_a_plain_one() {
-    let mut store = Store::at_level(FeatureLevel::OPERATIONS);
+    let mut store = Store::at_level(FeatureLevel::V4);
     store.sum_after('a', 1).unwrap();
     store.now_ms = MINUTE_MS;
     let writes: [Write; 2] = [store.proposal(vec![increment(1)]), store.attempt('a', 2)];
@@ -93,7 +93,7 @@ fn a_writers_write_changes_as_many_rows_as_a_plain_one() {
 
 #[test]
 fn the_limit_on_receipts_refuses_only_new_writers() {
-    let mut store = Store::at_level(FeatureLevel::OPERATIONS);
+    let mut store = Store::at_level(FeatureLevel::V4);
     store.sum_after('a', 1).unwrap();
     let mut summary: KvSummary = store.summary();
     summary.size.receipts = MAX_RECEIPTS;
@@ -109,7 +109,7 @@ fn the_limit_on_receipts_refuses_only_new_writers() {
 
 #[test]
 fn a_write_without_room_is_applied_by_a_new_attempt_but_not_by_a_repeated_proposal() {
-    let mut store = Store::at_level(FeatureLevel::OPERATIONS);
+    let mut store = Store::at_level(FeatureLevel::V4);
     store.write(put("other", "x", None)).unwrap();
     let refused: [Write; 2] = [1, 1].map(|number| Write { max_bytes: 100, ..store.attempt('a', number) });
     assert_eq!(refused.each_ref().map(|write| store.apply(write).err()), [Some(Refusal::Full); 2]);
@@ -120,7 +120,7 @@ fn a_write_without_room_is_applied_by_a_new_attempt_but_not_by_a_repeated_propos
 
 #[test]
 fn below_level_four_a_writer_stores_what_other_clients_store() {
-    let [mut marked, mut unmarked] = [FeatureLevel::APPLICATIONS; 2].map(Store::at_level);
+    let [mut marked, mut unmarked] = [FeatureLevel::V3; 2].map(Store::at_level);
     for number in [1, 2, 1, 3] {
         let mut write: Write = marked.attempt('a', number);
         let outcome: Outcome = marked.apply(&write);
@@ -129,14 +129,14 @@ fn below_level_four_a_writer_stores_what_other_clients_store() {
     }
     assert_eq!(marked.state, unmarked.state);
 
-    marked.set_level(FeatureLevel::OPERATIONS);
+    marked.set_level(FeatureLevel::V4);
     assert_eq!([3, 4, 4, 5].map(|number| marked.sum_after('a', number)), [Ok(3), Ok(4), Ok(4), Ok(5)]);
     assert_eq!(marked.summary().size.receipts, 4);
 }
 
 #[test]
 fn a_purge_deletes_only_the_namespaces_own_writers() {
-    let mut store = Store::at_level(FeatureLevel::OPERATIONS);
+    let mut store = Store::at_level(FeatureLevel::V4);
     store.sum_after('a', 5).unwrap();
     let foreign = Write { namespace: EntityName::new("ns2").unwrap(), ..store.attempt('a', 1) };
     store.apply(&foreign).unwrap();
@@ -147,7 +147,7 @@ fn a_purge_deletes_only_the_namespaces_own_writers() {
 
 #[test]
 fn a_writers_receipt_has_its_frozen_bytes() {
-    let mut store = Store::at_level(FeatureLevel::OPERATIONS);
+    let mut store = Store::at_level(FeatureLevel::V4);
     store.sum_after('a', 5).unwrap();
     let head = crate::apply::get::<KvHeads>(&store.state, &(namespace(), "~wa".to_owned())).unwrap().unwrap();
     assert_eq!(head.expires_ms, Some(660_000));
@@ -162,11 +162,11 @@ proptest! {
         steps in prop::collection::vec((0..3_u8, any::<prop::sample::Index>()), 1..60),
         upgrade in 0..30_u64,
     ) {
-        let mut store = Store::at_level(FeatureLevel::APPLICATIONS);
+        let mut store = Store::at_level(FeatureLevel::V3);
         let mut sent: Vec<(Write, Outcome)> = Vec::new();
         for (step, (kind, choice)) in (0_u64..).zip(steps) {
             if step == upgrade {
-                store.set_level(FeatureLevel::OPERATIONS);
+                store.set_level(FeatureLevel::V4);
             }
             store.sweep_at(step * 9000);
             if kind == 0 || sent.is_empty() {

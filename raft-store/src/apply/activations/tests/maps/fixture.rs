@@ -94,13 +94,13 @@ impl TestMap {
         };
         adjust(&mut plan);
         let mut shard = Shard::default();
-        shard.run(&ShardOp::RaiseLevel(FeatureLevel::INCARNATIONS));
+        shard.run(&ShardOp::RaiseLevel(FeatureLevel::V5));
         Self { shard, id: map_id(0), plan, now_ms: NOW, limits: None, parameters: None }
     }
 
     /// Finalizes the upgrade to level 6.
     pub fn finalize(&mut self) {
-        self.shard.run(&ShardOp::RaiseLevel(FeatureLevel::RELEASE_0_6));
+        self.shard.run(&ShardOp::RaiseLevel(FeatureLevel::V6));
         self.limits = Some(ShareLimits { backlog: 1000, max_bytes: 1 << 30, ..ShareLimits::default() });
     }
 

@@ -24,7 +24,7 @@ use crate::{
 
 impl TestMap {
     pub(super) fn finalize_level_7(&mut self) {
-        self.shard.run(&ShardOp::RaiseLevel(FeatureLevel::RELEASE_0_7));
+        self.shard.run(&ShardOp::RaiseLevel(FeatureLevel::V7));
     }
 
     /// Fails the item with the input `index`, with a record that asks for `isolation`.
