@@ -7,8 +7,9 @@ pub mod server_files;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    RawJson,
     annotations::{self, CONDUCTOR, FEED, REQUIRE_WHISK_AUTH, RETRY, WEB_EXPORT},
-    entity::{Action, Exec},
+    entity::{Action, Exec, Parameters},
 };
 
 pub const ANNOTATION: &str = "whisp-app";
@@ -135,7 +136,9 @@ impl App {
             let app: Self = value.read().map_err(|error| error.to_string())?;
             app.check()?;
             app.check_exec(&action.exec)?;
-            check_annotations(action)?;
+            if let Some(name) = unsupported_annotations(&action.annotations).next() {
+                return Err(format!("an app cannot also have the annotation '{name}'"));
+            }
             Ok(Some(app))
         };
         checked().map_err(|cause| format!("The annotation '{ANNOTATION}' is not valid: {cause}."))
@@ -218,20 +221,17 @@ impl App {
     }
 }
 
-/// Refuses the annotations that an app would ignore.
-fn check_annotations(action: &Action) -> Result<(), String> {
-    let given = &action.annotations;
-    let unused = [
+/// The annotations among `given` that would make an action something that an app cannot be.
+#[doc(hidden)]
+pub fn unsupported_annotations(given: &Parameters) -> impl Iterator<Item = &'static str> {
+    let candidates = [
         (WEB_EXPORT, annotations::is_web_exported(given)),
         (REQUIRE_WHISK_AUTH, annotations::required_web_auth(given).is_some()),
-        (CONDUCTOR, action.is_conductor()),
+        (CONDUCTOR, given.get(CONDUCTOR).is_some_and(RawJson::is_truthy)),
         (FEED, annotations::is_feed(given)),
         (RETRY, given.get(RETRY).is_some()),
     ];
-    match unused.into_iter().find(|(_, is_set)| *is_set) {
-        Some((name, _)) => Err(format!("an app cannot also have the annotation '{name}'")),
-        None => Ok(()),
-    }
+    candidates.into_iter().filter_map(|(name, is_set)| is_set.then_some(name))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use whisp_admin_api::{NodeLabels, NodeRole};
-use whisp_entities::requirements::{LABEL_RULE, MAX_TAGS, is_label};
+use whisp_public_api::settings::tags::{LABEL_RULE, MAX_TAGS, is_label};
 
 use super::ConfigError;
 

@@ -66,7 +66,9 @@ pub(super) async fn start(
     };
     let (catalog, backend) = catalog::wrap(backend, shared.egress, shared.config, shared.public_url);
     let kinds = find_kinds(manifest, &*backend);
-    let usable_kinds = kinds.usable(backend.kinds());
+    let mut usable_kinds = kinds.usable(backend.kinds());
+    let can_build = |kind: &String| builds.builder.as_ref().is_ok_and(|builder| builder.obstacle(kind).is_none());
+    usable_kinds.extend(kinds.compiled_defaults().into_iter().filter(can_build));
     let blobs = start_blobs(shared, registry)?;
     backends::connect_store(&*backend, blobs.clone());
     let entities = open_entities(shared, kinds, &blobs);

@@ -34,8 +34,6 @@ macro_rules! patterns {
 }
 
 #[doc(hidden)]
-pub mod annotations;
-#[doc(hidden)]
 pub mod build;
 mod client;
 pub mod commands;

@@ -20,6 +20,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use whisp_public_api::languages::{self, Language, Preparation};
 
 pub use self::archive::{Archive, IGNORE_FILE, IgnoreRule, is_executable};
 pub(crate) use self::archive::{read_chunks, temporary_file};
@@ -31,35 +32,15 @@ const MAX_ARCHIVE_BYTES: u64 = MAX_CODE_BYTES / 4 * 3;
 /// The image that `--native` stands for.
 pub const NATIVE_IMAGE: &str = "openwhisk/dockerskeleton";
 
-/// The file extension and the default kind of each language.
-const LANGUAGES: [(&str, &str); 10] = [
-    ("js", "nodejs:default"),
-    ("py", "python:default"),
-    ("jar", "java:default"),
-    ("java", "java:default"),
-    ("swift", "swift:default"),
-    ("php", "php:default"),
-    ("rb", "ruby:default"),
-    ("rs", "rust:default"),
-    ("go", "go:default"),
-    ("balx", "ballerina:default"),
-];
-/// The files that reveal the kind of a folder, strongest evidence first.
-const ENTRY_POINTS: [(&str, &str); 13] = [
-    ("__main__.py", "python:default"),
-    ("package.json", "nodejs:default"),
-    ("index.js", "nodejs:default"),
-    ("index.php", "php:default"),
-    ("main.rb", "ruby:default"),
-    ("index.ts", "nodejs:default"),
-    ("src/index.ts", "nodejs:default"),
-    ("go.mod", "go:default"),
-    ("main.go", "go:default"),
-    ("Package.swift", "swift:default"),
-    ("main.swift", "swift:default"),
-    ("pom.xml", "java:default"),
-    ("Main.java", "java:default"),
-];
+/// OpenWhisk has a runtime for Ballerina, which is no language of Whisp's.
+const BALLERINA: Language = Language {
+    default_kind: "ballerina:default",
+    extensions: &[],
+    archive_extension: Some("balx"),
+    entry_points: &[],
+    preparation: Preparation::Precompiled,
+    kinds: &[],
+};
 
 /// The code of an action.
 #[derive(Debug, Clone)]
@@ -159,16 +140,18 @@ pub fn expected_kind(path: &Path) -> Option<&'static str> {
     if !path.is_dir() {
         return kind_of(path);
     }
-    ENTRY_POINTS.iter().find(|(file, _)| path.join(file).exists()).map(|(_, kind)| *kind)
+    languages::entry_points().find(|(file, _)| path.join(file).exists()).map(|(_, kind)| kind)
 }
 
 /// The default kind for a file's extension.
 pub fn kind_of(path: &Path) -> Option<&'static str> {
-    let extension = match extension(path).as_str() {
-        "cjs" | "mjs" | "ts" | "cts" | "mts" => "js".to_owned(),
-        other => other.to_owned(),
-    };
-    LANGUAGES.iter().find(|(known, _)| *known == extension).map(|(_, kind)| *kind)
+    let extension = extension(path);
+    let has_extension = |it: &&Language| it.extensions.iter().chain(&it.archive_extension).any(|own| *own == extension);
+    known_languages().find(has_extension).map(|language| language.default_kind)
+}
+
+fn known_languages() -> impl Iterator<Item = &'static Language> {
+    languages::all().map(|(_, language)| language).chain([&BALLERINA])
 }
 
 /// The bytes of a stored `exec.code`, and the extension, with its dot or empty, of a file that [`load`] reads back.
@@ -177,17 +160,15 @@ pub fn kind_of(path: &Path) -> Option<&'static str> {
 /// If binary code is not base64.
 pub fn unpack(kind: &str, code: &str, binary: bool) -> Result<(Vec<u8>, String), Error> {
     let family = kind.split(':').next();
-    let of_family = LANGUAGES.iter().filter(|(_, kind)| kind.split(':').next() == family);
-    let mut known = of_family.map(|(extension, _)| *extension);
-    let is_compiled = |extension: &&str| matches!(*extension, "jar" | "balx");
+    let language = known_languages().find(|language| language.default_kind.split(':').next() == family);
     if !binary {
-        let extension = known.find(|it| !is_compiled(it)).map(|extension| format!(".{extension}"));
+        let extension = language.and_then(|it| it.extensions.first()).map(|extension| format!(".{extension}"));
         return Ok((code.into(), extension.unwrap_or_default()));
     }
     let bytes = STANDARD.decode(code.replace(|c: char| c.is_ascii_whitespace(), ""));
     let bytes = bytes.map_err(|_| Error::Failed("The action's binary code is not valid base64".to_owned()))?;
     let fallback = if bytes.starts_with(&[0x1f, 0x8b]) { "tar.gz" } else { "zip" };
-    Ok((bytes, format!(".{}", known.find(is_compiled).unwrap_or(fallback))))
+    Ok((bytes, format!(".{}", language.and_then(|it| it.archive_extension).unwrap_or(fallback))))
 }
 
 fn extension(path: &Path) -> String {

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use protocol::toolchain::Tool;
 use whisp_admin_api::{
-    TOOLS, ToolchainEntry, ToolchainId, ToolchainOrigin, ToolchainRemoval, ToolchainReport, WantedToolchain,
+    ToolchainEntry, ToolchainId, ToolchainOrigin, ToolchainRemoval, ToolchainReport, WantedToolchain,
 };
+use whisp_public_api::languages::TOOLS;
 
 use super::{CliError, Target, client, images::size, print, table};
 
@@ -57,9 +57,12 @@ pub fn run(command: Command) -> Result<(), CliError> {
 
 fn parse(text: &str) -> Result<WantedToolchain, CliError> {
     let (name, version) = text.split_once([':', '@', '=']).map_or((text, None), |(name, rest)| (name, Some(rest)));
-    match TOOLS.into_iter().find(|tool| name.trim().eq_ignore_ascii_case(tool.as_str())) {
+    match TOOLS.iter().copied().find(|tool| name.trim().eq_ignore_ascii_case(tool.as_str())) {
         Some(tool) => Ok(WantedToolchain { tool, version: version.map(str::to_owned) }),
-        None => Err(CliError::Usage(format!("`{name}` is not one of {}", TOOLS.map(Tool::as_str).join(", ")))),
+        None => Err(CliError::Usage(format!(
+            "`{name}` is not one of {}",
+            TOOLS.iter().map(|tool| tool.as_str()).collect::<Vec<_>>().join(", ")
+        ))),
     }
 }
 

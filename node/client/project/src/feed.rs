@@ -30,7 +30,7 @@ impl RunningFeed {
     fn parse(result: Value, action: &Stored) -> Option<Self> {
         let mut inputs = result["config"].as_object()?.clone();
         inputs.retain(|key, value| !value.is_null() && !BOOKKEEPING.contains(&key.as_str()));
-        let package = action.namespace.strip_prefix("whisk.system/").unwrap_or_default();
+        let package = action.system_package().unwrap_or_default();
         let usual = restore(package, &mut inputs);
         // OpenWhisk and releases before 0.4.0 do not list them.
         let listed = serde_json::from_value(result["credentials"].clone());

@@ -96,6 +96,11 @@ impl Stored {
         self.exec["kind"] == BUILTIN_KIND && self.annotations.iter().any(|annotation| annotation.key == FEED)
     }
 
+    /// The package of this action, if that is in `/whisk.system`.
+    pub fn system_package(&self) -> Option<&str> {
+        self.namespace.strip_prefix("whisk.system/")
+    }
+
     /// The `ifMatch` of a write that must replace exactly this entity.
     pub fn precondition(&self) -> Option<String> {
         Some(format!("{}@{}", self.version.as_str()?, self.updated.as_u64()?))

@@ -35,6 +35,7 @@ mod project;
 mod rolled_back;
 mod schedule;
 mod secret;
+mod settings;
 mod stage;
 mod stage_context;
 mod swagger;

@@ -111,6 +111,9 @@ pub(crate) fn read(manifest: &Node, deployment: Option<&Node>, context: Context<
     reader.report_unused_overrides();
     let mut reading = reader.reading;
     references::link(&mut reading.project, &mut reading.problems);
+    // Linking makes the action of a route a web action, which some settings need.
+    let Project { entities, warnings, .. } = &mut reading.project;
+    warnings.extend(entities.iter().flat_map(crate::settings::warnings));
     reading
 }
 
@@ -174,12 +177,12 @@ impl<'a> Reader<'a> {
         let name = self.name(entry);
         let target = Target::Package(name.clone());
         let parameters = self.scope_inputs(fields.get("inputs"), &target);
-        let annotations = self.annotations(fields.get("annotations"), &target);
+        let (annotations, annotation_lines) = self.annotations(fields.get("annotations"), &target);
         let (public, version) = (self.flag(fields.get("public")), self.version(fields.get("version")));
         self.namespace(fields.get("namespace"));
         if name != DEFAULT_PACKAGE {
             let package = Entity::new(name.clone(), &entry.at, Spec::Package { public });
-            self.add(Entity { parameters, annotations, version, ..package });
+            self.add(Entity { parameters, annotations, annotation_lines, version, ..package });
         } else if public || !annotations.is_empty() {
             self.warn(&entry.at, "the default package is not stored, so its `public` and `annotations` have no effect");
         }
@@ -210,7 +213,7 @@ impl<'a> Reader<'a> {
         let name = self.name(entry);
         let target = Target::Package(name.clone());
         let parameters = self.inputs(fields.get("inputs"), &target);
-        let annotations = self.annotations(fields.get("annotations"), &target);
+        let (annotations, annotation_lines) = self.annotations(fields.get("annotations"), &target);
         if name == DEFAULT_PACKAGE {
             self.error(&entry.at, "the name `default` is reserved; give the dependency another one");
         }
@@ -219,7 +222,7 @@ impl<'a> Reader<'a> {
         let provider = Reference::parse(&location, DEFAULT_PACKAGE, &node.at);
         match provider.filter(|provider| location.starts_with('/') && !provider.name.contains('/')) {
             Some(provider) => {
-                self.add(Entity { parameters, annotations, ..Entity::new(name, &entry.at, Spec::Binding(provider)) });
+                self.add(Entity { parameters, annotations, annotation_lines, ..Entity::new(name, &entry.at, Spec::Binding(provider)) });
             }
             None if location.contains("github") => self.error(
                 &node.at,

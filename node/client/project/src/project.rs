@@ -133,6 +133,9 @@ pub(crate) struct Entity {
     pub at: Location,
     pub parameters: Inputs,
     pub annotations: Map<String, Value>,
+    /// Where those annotations are written that no other key has set.
+    #[serde(skip)]
+    pub annotation_lines: Lines,
     pub version: Option<String>,
     pub spec: Spec,
 }
@@ -151,7 +154,15 @@ pub(crate) enum Spec {
 
 impl Entity {
     pub fn new(name: String, at: &Location, spec: Spec) -> Self {
-        Self { name, at: at.clone(), parameters: Inputs::new(), annotations: Map::new(), version: None, spec }
+        Self {
+            name,
+            at: at.clone(),
+            parameters: Inputs::new(),
+            annotations: Map::new(),
+            annotation_lines: Lines::new(),
+            version: None,
+            spec,
+        }
     }
 
     pub fn kind(&self) -> EntityKind {
@@ -205,6 +216,7 @@ impl Entity {
     }
 }
 
+pub(crate) type Lines = BTreeMap<String, Location>;
 pub(crate) type Inputs = BTreeMap<String, Input>;
 
 #[derive(Debug, Clone, PartialEq, Serialize)]

@@ -53,9 +53,7 @@ pub use self::{
     status::{DiskUsage, FullStatus},
     tls::{Authority, Renew, TlsStatus},
     tolerance::{FaultTolerance, LostShard},
-    toolchains::{
-        TOOLS, ToolchainEntry, ToolchainId, ToolchainOrigin, ToolchainRemoval, ToolchainReport, WantedToolchain,
-    },
+    toolchains::{ToolchainEntry, ToolchainId, ToolchainOrigin, ToolchainRemoval, ToolchainReport, WantedToolchain},
     upgrade::{AffectedActions, Confirmation, FinalizePlan, MemberVersion, NextStep, UpgradeProgress},
     usage::{Grouping, Prices, StoredState, UsageFigures, UsageReport, UsageRow},
     users::{CreatedUser, Departed, RotateKey},

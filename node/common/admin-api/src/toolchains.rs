@@ -3,11 +3,6 @@
 use protocol::toolchain::Tool;
 use serde::{Deserialize, Serialize};
 
-pub const TOOLS: [Tool; 11] = {
-    use Tool::{Bun, Go, Java, Maven, NodeJs, Php, Python, Ruby, Rust, Swift, Uv};
-    [NodeJs, Bun, Python, Uv, Go, Java, Maven, Rust, Swift, Php, Ruby]
-};
-
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct ToolchainReport {
     /// Whether the node uses the channel.

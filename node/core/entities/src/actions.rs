@@ -16,16 +16,15 @@ mod put;
 use bytes::Bytes;
 use protocol::{
     EntityName, FullyQualifiedName,
-    annotations::FAILURE_ALERT,
     annotations::SECRETS,
     built::BuildRecord,
     command::{Condition, MetaKey, MetaOp, MetaTxn},
     entity::{Action, Collection, Entity, Parameters},
-    incident::threshold::FailureThreshold,
     level::Feature,
     messages,
 };
 use whisp_cluster::audit::current_actor;
+use whisp_public_api::settings::retry;
 
 pub(super) use self::apps::check_app;
 pub use self::put::PutAction;
@@ -146,16 +145,9 @@ impl Entities {
         // Check early: large code is stored before the transaction.
         self.check_disk_space()?;
         let limits = self.limits(&name.path.namespace).await?;
-        put::check_content(&put, &limits, &self.0.limits)?;
-        if let Some(given) = &put.content.annotations
-            && crate::retry_policy::checked(given)
-                .map_err(|error| EntityError::bad_request(error.to_string()))?
-                .is_some()
-        {
+        put::check_content(&put, &limits, &self.0.limits, self.0.groups.feature_level())?;
+        if put.content.annotations.as_ref().and_then(retry::of).is_some() {
             self.0.groups.require(Feature::Retries)?;
-        }
-        if let Some(Err(cause)) = put.content.annotations.as_ref().map(FailureThreshold::checked) {
-            return Err(EntityError::bad_request(format!("The annotation '{FAILURE_ALERT}' {cause}.")));
         }
         if let (Some(annotations), Some(zip)) = (&mut put.content.annotations, &parts.layer) {
             split_layer(self, annotations, zip.clone()).await;

@@ -55,8 +55,6 @@ pub mod requirements;
 pub mod resolve;
 pub mod resolved;
 #[doc(hidden)]
-pub mod retry_policy;
-#[doc(hidden)]
 pub mod rollouts;
 mod rule_ordering;
 mod rules;
@@ -97,6 +95,8 @@ use whisp_cluster::{
     raft::{Groups, PROPOSE_TIMEOUT},
 };
 use whisp_containers::kinds::Kinds;
+#[doc(hidden)]
+pub use whisp_public_api::settings::retry as retry_policy;
 use whisp_transport::liveness::Members;
 
 use self::{

@@ -11,6 +11,7 @@ use protocol::{
     messages,
 };
 use whisp_base::clock;
+use whisp_public_api::settings::{self, Annotated, Subject};
 
 use super::{
     DiskUse, Entities, EntityError, Source,
@@ -303,6 +304,8 @@ fn plan_put(
         }
     };
     conditions.insert(0, own);
+    let entity = if package.binding.is_some() { Annotated::Binding } else { Annotated::Package };
+    settings::check(&Subject::new(entity, &package.annotations)).map_err(EntityError::bad_request)?;
     package.parameters = keyring.try_lock(package.parameters)?;
     package.annotations.remove(BINDING);
     if let Some(binding) = &package.binding {

@@ -1,11 +1,9 @@
 //! What a node must have to run an action, apart from its kind and memory. No I/O.
-//!
-//! Source of the annotations: apache/openwhisk `ContainerManager.scala`, `schedule`.
 
 use std::{collections::BTreeSet, fmt};
 
 use protocol::{
-    NodeId, RawJson,
+    NodeId,
     built::BuildRecord,
     entity::{Action, Exec, Parameters},
 };
@@ -13,22 +11,7 @@ pub use whisp_cluster::roster::KEY_SETTING;
 use whisp_cluster::roster::Roster;
 use whisp_containers::kinds::BUILTIN;
 use whisp_plan::uploaded_image::UploadedImage;
-
-const TAGS: &str = "invoker-resources";
-const STRICT_POLICY: &str = "invoker-resources-strict-policy";
-/// Begins a list of tags that was stored at feature level 5 or later. Earlier releases ignored the annotation, and stored
-/// it without white space.
-const ACTIVATED: &str = "[ ";
-
-/// For one node or action.
-pub const MAX_TAGS: usize = 16;
-const MAX_LABEL: usize = 63;
-pub const LABEL_RULE: &str = "1 to 63 letters, digits and characters of ._-:/=";
-
-/// Whether `text` can be a tag or a zone.
-pub fn is_label(text: &str) -> bool {
-    (1..=MAX_LABEL).contains(&text.len()) && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-:/=".contains(c))
-}
+use whisp_public_api::settings::{Annotated, tags::StoredTags};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NodeRequirement {
@@ -73,9 +56,9 @@ impl NodeRequirements {
     /// `parameters` includes those of the action's package and binding.
     pub(crate) fn of(action: &Action, parameters: &Parameters) -> Self {
         let mut strict = Vec::from_iter((action.exec.kind() != BUILTIN).then_some(NodeRequirement::RunsCode));
-        let mut preferred: Vec<_> = tags_of(action).unwrap_or_default().into_iter().map(NodeRequirement::Tag).collect();
-        let is_activated = action.annotations.get(TAGS).is_some_and(|tags| tags.as_str().starts_with(ACTIVATED));
-        if is_activated && is_strict(action) == Ok(true) {
+        let StoredTags { tags, are_required } = StoredTags::of(&action.annotations).unwrap_or_default();
+        let mut preferred: Vec<_> = tags.into_iter().map(NodeRequirement::Tag).collect();
+        if are_required {
             strict.append(&mut preferred);
         }
         strict.extend(BuildRecord::of(action).and_then(|build| build.architecture).map(NodeRequirement::Architecture));
@@ -89,36 +72,13 @@ impl NodeRequirements {
 
 /// Whether `action` has the annotation, even with a value that its next update will refuse.
 pub fn names_tags(action: &Action) -> bool {
-    tags_of(action) != Ok(Vec::new())
+    StoredTags::of(&action.annotations).is_none_or(|stored| !stored.tags.is_empty())
 }
 
 /// Validates the annotations of an action that is being stored, and lets their strict policy apply.
 pub(crate) fn activate_tags(action: &mut Action) -> Result<(), String> {
-    let tags = tags_of(action)?;
-    if tags.is_empty() {
-        return Ok(());
-    }
-    if matches!(action.exec, Exec::Sequence { .. }) {
-        return Err(format!("The annotation '{TAGS}' does not apply to a sequence; set it on the components."));
-    }
-    is_strict(action)?;
-    action.annotations.set(TAGS, RawJson::checked(&serde_json::json!(tags).to_string().replacen('[', ACTIVATED, 1)));
-    Ok(())
-}
-
-fn tags_of(action: &Action) -> Result<Vec<String>, String> {
-    let Some(value) = action.annotations.get(TAGS) else { return Ok(Vec::new()) };
-    let is_valid = |tags: &Vec<String>| tags.len() <= MAX_TAGS && tags.iter().all(|tag| is_label(tag));
-    value.read().ok().filter(is_valid).ok_or_else(|| {
-        format!(
-            "The annotation '{TAGS}' must be an array such as [\"gpu\"], with at most {MAX_TAGS} tags of {LABEL_RULE}."
-        )
-    })
-}
-
-fn is_strict(action: &Action) -> Result<bool, String> {
-    let policy = action.annotations.get(STRICT_POLICY).map_or(Ok(true), RawJson::read);
-    policy.map_err(|_| format!("The annotation '{STRICT_POLICY}' must be true or false."))
+    let entity = if matches!(action.exec, Exec::Sequence { .. }) { Annotated::Sequence } else { Annotated::Function };
+    StoredTags::activate(entity, &mut action.annotations)
 }
 
 #[cfg(test)]
@@ -126,7 +86,12 @@ mod tests {
     use protocol::{FullyQualifiedName, built, entity::SemVer, limits::SystemLimits};
     use whisp_cluster::roster::{NodeLabels, NodeProfile};
 
+    use whisp_public_api::settings::tags::MAX_TAGS;
+
     use super::{NodeRequirement::*, *};
+
+    const TAGS: &str = "invoker-resources";
+    const STRICT_POLICY: &str = "invoker-resources-strict-policy";
 
     fn action(tags: &str, policy: &str) -> Action {
         let FullyQualifiedName { path, name } = FullyQualifiedName::parse("guest/f").unwrap();

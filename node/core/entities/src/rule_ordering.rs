@@ -6,6 +6,7 @@ use protocol::{
     level::FeatureLevel,
     ordering::rule::RuleOrdering,
 };
+use whisp_public_api::settings::{self, Annotated, Subject};
 
 use super::{Entities, EntityError, Source, cache::ReadCache};
 
@@ -49,9 +50,8 @@ impl Entities {
 
     /// Rejects the `annotations` of a request if `ordered` is invalid, or could not take effect.
     pub(super) fn check_rule_ordering(&self, annotations: &Parameters) -> Result<(), EntityError> {
-        let ordering =
-            RuleOrdering::checked(annotations).map_err(|error| EntityError::bad_request(error.to_string()))?;
-        if ordering.is_some() {
+        settings::check(&Subject::new(Annotated::Rule, annotations)).map_err(EntityError::bad_request)?;
+        if RuleOrdering::of(annotations).is_some() {
             self.0.groups.require_level(FeatureLevel::V4, "Ordered rules need")?;
         }
         Ok(())

@@ -26,7 +26,6 @@ pub use self::{
 };
 use crate::{DiskUse, Entities, EntityError, Source, holds, resolve::locate, versions::read_live};
 
-const MAX_NAME: usize = 128;
 pub const MAX_VALUE_BYTES: usize = 16 << 10;
 /// Per namespace. Concurrent creations can exceed it by their number.
 const MAX_SECRETS: usize = 256;
@@ -58,17 +57,7 @@ impl SecretName {
     /// # Errors
     /// The text does not quote `name`, which may be a value that was typed in its place.
     pub fn new(name: &str) -> Result<Self, String> {
-        let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-        if !is_word || name.len() > MAX_NAME || !name.starts_with(|first: char| !first.is_ascii_digit()) {
-            return Err(format!(
-                "A secret's name has 1 to {MAX_NAME} letters, digits and '_', and does not start with a digit."
-            ));
-        }
-        if name == "PORT" || name.starts_with("__") {
-            return Err(
-                "Whisp sets PORT and variables that start with '__', so no secret can have such a name.".to_owned()
-            );
-        }
+        whisp_public_api::settings::secrets::check_name(name)?;
         Ok(Self(name.to_owned()))
     }
 
@@ -255,10 +244,10 @@ mod tests {
     #[test]
     fn a_name_is_a_variable_and_a_dependency() {
         let namespace = EntityName::new("a b@c.d").unwrap();
-        for name in ["A", "_", "_a1", &"x".repeat(MAX_NAME)] {
+        for name in ["A", "_", "_a1", &"x".repeat(128)] {
             assert!(dependency(&SecretName::new(name).unwrap().key(&namespace)).is_some(), "{name}");
         }
-        for name in ["", "1A", "A-B", "A/B", "A=hunter2", "ä", "PORT", "__OW_API_KEY", &"x".repeat(MAX_NAME + 1)] {
+        for name in ["", "1A", "A-B", "A/B", "A=hunter2", "ä", "PORT", "__OW_API_KEY", &"x".repeat(129)] {
             assert!(!SecretName::new(name).unwrap_err().contains("hunter2"), "{name}");
         }
     }

@@ -2,13 +2,12 @@
 
 use protocol::{
     FullyQualifiedName, Revision,
-    annotations::FEED,
     command::{MetaKey, MetaOp, MetaTxn},
-    entity::{Entity, Parameters, SemVer, Trigger, trigger::TriggerBody},
+    entity::{Entity, SemVer, Trigger, trigger::TriggerBody},
     messages,
-    names::EntityName,
 };
 use whisp_base::clock;
+use whisp_public_api::settings::{self, Annotated, Subject};
 
 use super::{
     CachedSource, DiskUse, Entities, EntityError, Source,
@@ -50,8 +49,12 @@ impl Entities {
             let body = body.clone();
             let known = read(&entities.0.meta, &name)?;
             precondition::check(if_match, known.as_ref().map(|(_, it)| (it.version, it.updated_ms)))?;
+            if let Some(annotations) = body.annotations.as_ref().filter(|_| known.is_none() || overwrite) {
+                let subject = Subject { is_complete: known.is_none(), ..Subject::new(Annotated::Trigger, annotations) };
+                settings::check(&subject).map_err(EntityError::bad_request)?;
+            }
             let (revision, trigger) = match known {
-                None => (None, created(&name, body)?),
+                None => (None, created(&name, body)),
                 Some((revision, stored)) if overwrite => (Some(revision), updated(stored, body)),
                 Some(_) => return Err(EntityError::conflict(messages::ALREADY_EXISTS)),
             };
@@ -86,21 +89,17 @@ fn read(source: &impl Source, name: &FullyQualifiedName) -> Result<Option<(Revis
     }
 }
 
-fn created(name: &FullyQualifiedName, body: TriggerBody) -> Result<Trigger, EntityError> {
-    let annotations = body.annotations.unwrap_or_default();
-    if !has_valid_feed(&annotations) {
-        return Err(EntityError::bad_request(messages::FEED_NAME_INVALID));
-    }
-    Ok(Trigger {
+fn created(name: &FullyQualifiedName, body: TriggerBody) -> Trigger {
+    Trigger {
         namespace: name.path.namespace.clone(),
         name: name.name.clone(),
         version: body.version.unwrap_or(SemVer::FIRST),
         publish: body.publish.unwrap_or(false),
         parameters: body.parameters.unwrap_or_default(),
-        annotations,
+        annotations: body.annotations.unwrap_or_default(),
         rules: None,
         updated_ms: clock::unix_ms(),
-    })
+    }
 }
 
 fn updated(stored: Trigger, body: TriggerBody) -> Trigger {
@@ -112,12 +111,4 @@ fn updated(stored: Trigger, body: TriggerBody) -> Trigger {
         updated_ms: clock::unix_ms(),
         ..stored
     }
-}
-
-/// Whether the `feed` annotation, if any, is a path of entity names. The feed need not exist.
-fn has_valid_feed(annotations: &Parameters) -> bool {
-    let Some(feed) = annotations.get(FEED) else { return true };
-    let Ok(path) = feed.read::<String>() else { return false };
-    let mut segments = path.split('/').filter(|segment| !segment.is_empty()).peekable();
-    segments.peek().is_some() && segments.all(|segment| EntityName::new(segment).is_ok())
 }

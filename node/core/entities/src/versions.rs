@@ -35,7 +35,6 @@ pub use self::{
     assets::AssetSource,
     canary::Weight,
     lookup::{CANARY_ANNOTATION, PINNED_ANNOTATION},
-    retention::MAX_KEPT,
     rollback::Rollback,
     rollout::Verdict,
 };
@@ -43,9 +42,9 @@ pub(super) use self::{
     canary::{stable_version, visit_stable_versions},
     index::{HistoryEdit, archived, read_copy},
     lookup::{PinnedCache, Role, read_live},
-    retention::kept_by_annotation,
 };
 use super::{DiskUse, Entities, EntityError, resolve::stored_action, transactions::unchanged};
+pub use whisp_public_api::settings::MAX_KEPT_VERSIONS as MAX_KEPT;
 
 /// Completes an error about a missing version of an action that keeps none.
 const HISTORY_OFF: &str = "Its history is off. To keep versions from now on, set its annotation 'keep-versions', for \

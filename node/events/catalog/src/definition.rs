@@ -1,9 +1,10 @@
 //! How a built-in package is declared. `packages/utils.rs` is a complete example.
 //!
 //! A declaration becomes stored entities with the annotations that clients print. It binds no default parameters:
-//! functions and sources apply their own.
+//! functions and sources apply their own. The parameters of feeds and connections are declared in `whisp_public_api`.
 
 use futures_util::future::LocalBoxFuture;
+pub(crate) use whisp_public_api::packages::Parameter;
 
 pub(crate) use crate::call::{Call, Failure, Outcome};
 
@@ -39,34 +40,4 @@ pub(crate) enum Run {
     /// It runs in a sandboxed worker, on a single-threaded runtime with a blocking pool. A worker serves one action for
     /// one namespace, one call at a time, with 128 MB of memory, and is killed if a call takes more than 60 s.
     Function(fn(Call) -> LocalBoxFuture<'static, Outcome>),
-}
-
-/// An element of the `parameters` annotation. It enforces nothing, but a feed warns of inputs that have none.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Parameter {
-    pub name: &'static str,
-    pub description: &'static str,
-    pub required: bool,
-    pub bind_time: bool,
-    pub secret: bool,
-}
-
-impl Parameter {
-    pub(crate) const fn required(name: &'static str, description: &'static str) -> Self {
-        Self { required: true, ..Self::optional(name, description) }
-    }
-
-    pub(crate) const fn optional(name: &'static str, description: &'static str) -> Self {
-        Self { name, description, required: false, bind_time: false, secret: false }
-    }
-
-    /// Marks a parameter that is usually set in a package binding.
-    pub(crate) const fn bind_time(self) -> Self {
-        Self { bind_time: true, ..self }
-    }
-
-    /// Marks a credential. If the action or its package declares it, its value is removed from a [`Failure`].
-    pub(crate) const fn secret(self) -> Self {
-        Self { secret: true, ..self }
-    }
 }

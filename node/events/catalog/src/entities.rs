@@ -68,10 +68,10 @@ pub(crate) fn action(package: &Package, action: &Action) -> entity::Action {
 
 fn documentation(description: &str, parameters: &[Parameter]) -> Parameters {
     let describe = |parameter: &Parameter| {
-        let Parameter { name, description, required, bind_time, secret } = *parameter;
+        let Parameter { name, description, required, bind_time, .. } = *parameter;
         let mut shown =
             json!({ "name": name, "description": description, "required": required, "bindTime": bind_time });
-        if secret {
+        if parameter.is_hidden() {
             shown["type"] = json!("password");
         }
         shown
@@ -86,8 +86,8 @@ fn documentation(description: &str, parameters: &[Parameter]) -> Parameters {
 mod tests {
     use std::collections::BTreeSet;
 
-    use whisp_entities::credentials::ConnectionParameters;
     use whisp_feeds::{source::Source, sources};
+    use whisp_public_api::packages::BuiltinPackage;
 
     use super::*;
     use crate::packages;
@@ -112,23 +112,15 @@ mod tests {
     #[test]
     fn every_credential_and_destination_is_guarded() {
         let free = ["user", "username", "clientCertificate", "dbname", "repository", "channel"];
-        // A webhook sends nothing.
-        for package in packages::ALL.into_iter().filter(|package| package.name != "webhook") {
-            let of_actions = package.actions.iter().flat_map(|action| action.parameters);
-            let declared: Vec<_> = package.parameters.iter().chain(of_actions).collect();
-            let Some(connection) = ConnectionParameters::of(package.name) else {
-                assert!(declared.iter().all(|parameter| !parameter.secret), "{}", package.name);
-                continue;
-            };
-            for Parameter { name, secret, bind_time, .. } in declared {
-                let is_credential = connection.credentials.contains(name);
-                let is_destination = connection.destinations().any(|destination| destination == *name);
-                assert!(is_credential || !secret, "{name} of {}", package.name);
-                assert!(
-                    is_credential || is_destination || free.contains(name) || !bind_time,
-                    "{name} of {}",
-                    package.name
-                );
+        for package in packages::ALL {
+            let declared: Vec<_> =
+                BuiltinPackage::named(package.name).iter().flat_map(|it| it.all_parameters()).collect();
+            for parameter in package.actions.iter().flat_map(|action| action.parameters).chain(package.parameters) {
+                let guards = |it: &Parameter| (it.name, it.credential, it.destination);
+                let is_marked = parameter.credential.is_some() || parameter.destination.is_some();
+                let is_guarded = is_marked && declared.iter().any(|it| guards(it) == guards(parameter));
+                let is_free = !is_marked && (!parameter.bind_time || free.contains(&parameter.name));
+                assert!(is_guarded || is_free, "{} of {}", parameter.name, package.name);
             }
         }
     }
@@ -154,5 +146,10 @@ mod tests {
             feeds.map(|action| format!("{}/{}", package.name, action.name))
         });
         assert_eq!(declared.collect::<BTreeSet<_>>(), served);
+        for source in all {
+            let package = BuiltinPackage::of_source(source.name()).unwrap();
+            assert!(source.actions().iter().all(|path| path.starts_with(&format!("{}/", package.name))));
+            assert_eq!(package.source.as_ref().unwrap().feeds.len(), source.actions().len());
+        }
     }
 }

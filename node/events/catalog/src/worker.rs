@@ -36,7 +36,7 @@ async fn run(request: wire::Request<'_>) -> (Value, Vec<String>) {
         Ok(parameters) => parameters,
         Err(Failure(error)) => return (json!({ "error": error }), Vec::new()),
     };
-    let secrets = package.parameters.iter().chain(action.parameters).filter(|parameter| parameter.secret);
+    let secrets = package.parameters.iter().chain(action.parameters).filter(|parameter| parameter.is_hidden());
     let secrets = secrets.filter_map(|parameter| parameters.get(parameter.name)?.as_str());
     let secrets: Vec<String> = secrets.filter(|text| text.len() >= MIN_SECRET_LENGTH).map(str::to_owned).collect();
     let (namespace, public_url) = (request.namespace.into_owned(), request.public_url.into_owned());

@@ -1,48 +1,14 @@
-//! The `min-warm` annotation: its validation, and how many containers each node keeps for it. No I/O or clock.
+//! How many containers each node keeps for the annotation `min-warm`. No I/O or clock.
 
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BinaryHeap, VecDeque},
 };
 
-use protocol::{
-    ByteSize, EntityName, FullyQualifiedName, NodeId,
-    app::processes::{self, AppProcesses},
-    entity::{Action, Exec},
-};
+use protocol::{ByteSize, EntityName, FullyQualifiedName, NodeId};
 use whisp_base::stable_hash::StableHasher;
-
-/// The annotation's key. Its value is the number of initialized containers in the whole cluster.
-pub const ANNOTATION: &str = "min-warm";
-/// The largest value.
-pub const MAX: usize = 100;
-
-/// Why an action's annotation is invalid.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidMinWarm {
-    #[error("The annotation '{ANNOTATION}' must be an integer from 0 to {MAX}.")]
-    OutOfRange,
-    #[error("The annotation '{ANNOTATION}' does not apply to a sequence; set it on the components.")]
-    Sequence,
-    #[error("The annotation '{ANNOTATION}' must not exceed the action's limit of {0} instances.")]
-    AboveInstances(u32),
-}
-
-/// The minimum that `action` asks for. An app that is always on asks for at least 1.
-///
-/// # Errors
-/// [`InvalidMinWarm`]
-pub fn of(action: &Action) -> Result<usize, InvalidMinWarm> {
-    let processes = action.annotations.get(processes::ANNOTATION).and_then(|value| value.read::<AppProcesses>().ok());
-    let least = usize::from(processes.is_some_and(|processes| processes.always_on));
-    let Some(value) = action.annotations.get(ANNOTATION) else { return Ok(least) };
-    let count = value.read::<usize>().ok().filter(|count| *count <= MAX).ok_or(InvalidMinWarm::OutOfRange)?;
-    match action.limits.instances {
-        _ if count > 0 && matches!(action.exec, Exec::Sequence { .. }) => Err(InvalidMinWarm::Sequence),
-        Some(instances @ 1..) if count > instances as usize => Err(InvalidMinWarm::AboveInstances(instances)),
-        _ => Ok(count.max(least)),
-    }
-}
+#[doc(inline)]
+pub use whisp_public_api::settings::min_warm::{ANNOTATION, InvalidMinWarm, MAX, of};
 
 /// The part of the `count` containers of `action` that `node` keeps. The `nodes` get equal parts, and rendezvous
 /// hashing assigns the remainder, so few containers move when a node joins or leaves.

@@ -3,11 +3,12 @@
 use std::{path::Path, process::Stdio};
 
 use protocol::toolchain::Tool;
-use whisp_admin_api::{TOOLS, ToolchainEntry, ToolchainOrigin, ToolchainReport};
+use whisp_admin_api::{ToolchainEntry, ToolchainOrigin, ToolchainReport};
 use whisp_containers::backend::{
     Backend,
     toolchains::{has_system_program, installed_tools},
 };
+use whisp_public_api::languages::TOOLS;
 
 use super::report::Report;
 use crate::{config::NodeConfig, node::backends::toolchains_dir};
@@ -27,7 +28,7 @@ pub(super) async fn check(config: &NodeConfig, backend: &dyn Backend, report: &m
     let found = toolchains.report().await;
     let usable = usable_tools(&found, &directory).await;
     let names = |tools: Vec<Tool>| tools.into_iter().map(Tool::as_str).collect::<Vec<_>>().join(" ");
-    let (present, absent) = TOOLS.into_iter().partition::<Vec<_>, _>(|tool| usable.contains(tool));
+    let (present, absent) = TOOLS.iter().copied().partition::<Vec<_>, _>(|tool| usable.contains(tool));
     let missing = names(absent.into_iter().filter(|tool| ESSENTIAL.contains(tool)).collect());
     if !present.is_empty() {
         report.ok(CHECK, format!("these toolchains are installed: {}", names(present)));

@@ -2,6 +2,7 @@
 
 use protocol::annotations::FEED;
 use serde_json::{Value, json};
+use whisp_public_api::settings::Annotated;
 
 use super::{
     entity::{Definition, Entity, Target, Write},
@@ -11,7 +12,6 @@ use super::{
 };
 use crate::{
     Collection, Connection, Error, Method, Name, Reply, Scope,
-    annotations::Annotated,
     name::DEFAULT_NAMESPACE,
     output::{self, bold, clean},
 };
@@ -105,7 +105,7 @@ pub fn run(command: Command) -> Result<(), Error> {
             let (package, target) = (Name::parse(&package)?, target(&connection, &name)?);
             let binding = Some(json!({ "namespace": package.namespace, "name": package.relative() }));
             let route = target.name.route(Collection::Packages).query("overwrite", overwrite);
-            let definition = Definition { binding, ..contents.definition()? };
+            let definition = Definition { binding, ..contents.definition(Annotated::Binding)? };
             let reply = target.client.put(&route, &definition);
             let meant = || super::suggest::entity(&target.client, Collection::Packages, &package);
             let reply =
@@ -134,7 +134,9 @@ impl Put {
     fn run(self, write: Write) -> Result<(), Error> {
         let target = Target::new(&self.connection, Collection::Packages, &self.name)?;
         let publish = self.shared.map(|shared| shared == Shared::Yes);
-        let definition = Definition { publish, ..self.contents.definition()? };
+        // An update may be that of a binding.
+        let entity = if write == Write::Create { Annotated::Package } else { Annotated::Binding };
+        let definition = Definition { publish, ..self.contents.definition(entity)? };
         let reply = target.put(write, &definition)?;
         warn_of_feeds(&target, &definition, &reply);
         target.written(write, &reply)
@@ -166,9 +168,8 @@ fn warn_of_feeds(target: &Target, written: &Definition, stored: &Reply) {
 }
 
 impl Contents {
-    fn definition(&self) -> Result<Definition, Error> {
-        let (parameters, annotations) =
-            (pairs(self.parameters.read()?), pairs(self.annotations.read_for(Annotated::Package)?));
+    fn definition(&self, entity: Annotated) -> Result<Definition, Error> {
+        let (parameters, annotations) = (pairs(self.parameters.read()?), pairs(self.annotations.read_for(entity)?));
         Ok(Definition { parameters, annotations, ..Definition::default() })
     }
 }

@@ -3,6 +3,7 @@
 use protocol::{annotations::ORDERED, ordering::rule::KeyPointer};
 use serde::Serialize;
 use serde_json::{Value, json};
+use whisp_public_api::settings::Annotated;
 
 use super::{
     entity::{Entity, Target, Write},
@@ -11,7 +12,6 @@ use super::{
 };
 use crate::{
     Collection, Connection, Error, Name,
-    annotations::Annotated,
     output::{self, bold, clean},
 };
 

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal};
 
 use protocol::annotations::FEED;
 use serde_json::{Value, json, value::RawValue};
+use whisp_public_api::settings::Annotated;
 
 use super::{
     activation::fire::warn_of_refusals,
@@ -16,7 +17,6 @@ use super::{
 };
 use crate::{
     Collection, Connection, Error, Invocation, Lifecycle, Name,
-    annotations::Annotated,
     output::{self, bold},
 };
 

@@ -7,14 +7,12 @@ use std::{
 };
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
+use protocol::entity::Parameter;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use whisp_public_api::settings::{self, Annotated, Subject};
 
-use crate::{
-    Error,
-    annotations::{self, Annotated},
-    output, text,
-};
+use crate::{Error, output, text};
 
 /// Far above the 1 MB that hosts accept by default.
 const MAX_FILE_BYTES: u64 = 48 << 20;
@@ -97,12 +95,19 @@ impl Assignments<Annotations> {
     /// Like [`Self::read`], and warns of those that have no effect on `entity`.
     pub(crate) fn read_for(&self, entity: Annotated) -> Result<Values, Error> {
         let values = self.read()?;
-        for (key, value) in &values {
-            let value = serde_json::from_str(value.get()).unwrap_or_default();
-            annotations::warning(key, &value, entity).into_iter().for_each(output::warning);
-        }
+        let annotations = as_annotations(&values);
+        warn_of_settings(values.keys(), &Subject::new(entity, &annotations));
         Ok(values)
     }
+}
+
+pub(crate) fn as_annotations(values: &Values) -> protocol::entity::Parameters {
+    values.iter().map(|(key, value)| Parameter::new(key.clone(), &**value)).collect()
+}
+
+/// Warns of each of the annotations `keys` that has no effect on `subject`.
+pub(crate) fn warn_of_settings<'k>(keys: impl IntoIterator<Item = &'k String>, subject: &Subject<'_>) {
+    keys.into_iter().filter_map(|key| settings::warning(key, subject)).for_each(output::warning);
 }
 
 impl<F: Flags> FromArgMatches for Assignments<F> {

@@ -2,7 +2,9 @@
 
 use std::{fs, path::Path};
 
-use super::{ENTRY_POINTS, extension};
+use whisp_public_api::languages;
+
+use super::extension;
 use crate::Error;
 
 /// The files that a Python runtime starts from.
@@ -13,7 +15,8 @@ pub(crate) fn unknown_kind(path: &Path) -> Error {
     let advice = match python_entry(path) {
         Some(advice) => advice,
         None if path.is_dir() && !path.join("exec").exists() => {
-            format!("add --kind, or one of these files: {}", ENTRY_POINTS.map(|(file, _)| file).join(", "))
+            let files: Vec<&str> = languages::entry_points().map(|(file, _)| file).collect();
+            format!("add --kind, or one of these files: {}", files.join(", "))
         }
         None => {
             "add --kind, such as --kind nodejs:default. An executable needs --kind go:default if it loops over stdin \

@@ -17,12 +17,13 @@ use ignore::{
     gitignore::{Gitignore, GitignoreBuilder},
 };
 use whisp_plan::paths::{self, IGNORES_CASE};
+use whisp_public_api::languages;
 use zip::{System, ZipWriter, write::SimpleFileOptions};
 
 pub(crate) use self::large::read_chunks;
 use self::zipped::ZippedFile;
 use super::{
-    Code, ENTRY_POINTS, MAX_ARCHIVE_BYTES,
+    Code, MAX_ARCHIVE_BYTES,
     git_index::{self, GitMode, GitModes},
     native, script,
 };
@@ -209,7 +210,7 @@ impl Archive {
             return Err(Error::Usage(format!("The folder has no files; check the path and its {IGNORE_FILE}")));
         }
         let zip = self.undivided()?.map_or_else(|| self.divided(), Ok)?;
-        let kind = ENTRY_POINTS.iter().find(|(file, _)| self.entries.contains_key(*file)).map(|(_, kind)| *kind);
+        let kind = languages::entry_points().find(|(file, _)| self.entries.contains_key(*file)).map(|(_, kind)| kind);
         let outside = self.outside.iter().map(|path| platform::simplified(path).to_owned()).collect();
         Ok(Code { outside, ..Code::archive(&zip, kind) })
     }

@@ -2,11 +2,12 @@
 
 use protocol::app::Form;
 use serde_json::{Map, Value, json};
+use whisp_public_api::settings::{TAGS, tags::is_label};
 
 use super::bundle::Bundle;
 
-pub(crate) const ANNOTATION: &str = "invoker-resources";
-pub(crate) const EXPECTED: &str = "a tag such as `gpu`, without spaces or commas";
+pub(crate) const ANNOTATION: &str = TAGS.name;
+pub(crate) const EXPECTED: &str = "a tag such as `gpu`, of at most 63 letters, digits and characters of `._-:/=`";
 const HEADING: &str = "Placement (kept by later deployments)";
 
 #[derive(clap::Args)]
@@ -35,8 +36,7 @@ impl TagFlags {
 
 pub(crate) fn parse(text: &str) -> Result<String, String> {
     let tag = text.trim();
-    let is_valid = !tag.is_empty() && !tag.contains(|c: char| c == ',' || c.is_whitespace());
-    is_valid.then(|| tag.to_owned()).ok_or_else(|| format!("expected {EXPECTED}"))
+    is_label(tag).then(|| tag.to_owned()).ok_or_else(|| format!("expected {EXPECTED}"))
 }
 
 /// `None` unless the annotation is a list of valid tags.

@@ -2,11 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use protocol::{
-    annotations::{FAILURE_ALERT, KEEP_VERSIONS, MIN_WARM, SECRETS},
-    incident::threshold::FailureThreshold,
-    size::SizeText,
-};
+use protocol::{annotations::SECRETS, size::SizeText};
 use serde::Deserialize;
 use serde_json::Value;
 use whisp_client::{
@@ -14,19 +10,15 @@ use whisp_client::{
     build::{self, PLAN_ANNOTATION},
     secrets,
 };
+use whisp_public_api::packages::BuiltinPackage;
 
 use super::{plan::Planner, runtimes::Runtimes};
 use crate::{
     host::{Lookup, Stored},
     problem::suggestion,
     project::{Action, Entity, Id, Reference, Spec, split_package},
+    settings,
 };
-
-const MAX_WARM: u64 = 100;
-const MAX_KEPT_VERSIONS: u64 = 50;
-/// The inputs of built-in feeds that can be `{secret: NAME}`.
-const FEED_CREDENTIALS: [&str; 8] =
-    ["password", "clientKey", "iamApiKey", "accessToken", "secret", "accessKeyId", "secretAccessKey", "sessionToken"];
 
 /// Where a reference leads once the project is deployed.
 pub(super) enum Target<'a> {
@@ -57,7 +49,7 @@ impl<'a> Planner<'a> {
         let mut lengths = HashMap::new();
         for entity in &self.project.entities {
             self.check_size(entity, &limits);
-            self.check_counts(entity);
+            self.check_settings(entity, &limits);
             match &entity.spec {
                 Spec::Action(action) => self.check_limits(action, &limits),
                 Spec::Binding(provider) => self.check_provider(provider, removed)?,
@@ -99,10 +91,11 @@ impl<'a> Planner<'a> {
             }
             if let Spec::Trigger(Some(feed)) = &entity.spec
                 && let Some(action) = self.locate("actions", &feed.action, removed)?.stored()
+                && let Some(package) = action.system_package().and_then(BuiltinPackage::named)
                 && action.is_builtin_feed()
             {
                 let inputs =
-                    FEED_CREDENTIALS.iter().filter_map(|key| feed.inputs.get(*key).or(feed.inherited.get(*key)));
+                    package.feed_credentials().filter_map(|key| feed.inputs.get(key).or(feed.inherited.get(key)));
                 named.extend(inputs.filter_map(|input| input["secret"].as_str()).map(|name| (entity, name)));
             }
         }
@@ -114,28 +107,13 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// The annotations that Whisp validates when an action is written.
-    fn check_counts(&mut self, entity: &Entity) {
-        let max_warm = match &entity.spec {
-            Spec::Action(action) => {
-                let instances = action.limits.iter().find(|limit| limit.kind.key == "instances" && limit.value > 0);
-                instances.map_or(MAX_WARM, |limit| limit.value.min(MAX_WARM))
-            }
-            Spec::Sequence(_) => 0,
-            _ => return,
-        };
-        if let Some(Err(cause)) = entity.annotations.get(FAILURE_ALERT).map(FailureThreshold::parse) {
-            self.problems.push(entity.at.problem(format!("the annotation `{FAILURE_ALERT}` {cause}")));
-        }
-        for (key, max) in [(MIN_WARM, max_warm), (KEEP_VERSIONS, MAX_KEPT_VERSIONS)] {
-            if entity.annotations.get(key).is_some_and(|value| value.as_u64().is_none_or(|count| count > max)) {
-                self.problems.push(entity.at.problem(match entity.spec {
-                    Spec::Sequence(_) if key == MIN_WARM => {
-                        format!("the annotation `{key}` does not apply to a sequence; set it on its actions")
-                    }
-                    _ => format!("the annotation `{key}` must be a whole number from 0 to {max} here, without quotes"),
-                }));
-            }
+    fn check_settings(&mut self, entity: &Entity, limits: &Value) {
+        let refusals = settings::refusals(entity);
+        // OpenWhisk stores any annotation, and its limits lack this member.
+        if limits.is_object() && limits.get("enforced").is_none() {
+            self.warnings.extend(refusals.iter().map(ToString::to_string));
+        } else {
+            self.problems.extend(refusals);
         }
     }
 

@@ -52,7 +52,7 @@ impl Reader<'_> {
         let mut parameters = self.inputs(fields.get("inputs"), &target);
         self.add_variables(&fields, &mut parameters);
         self.add_schedule(&name, fields.entry("schedule"));
-        let mut annotations = self.annotations(fields.get("annotations"), &target);
+        let (mut annotations, annotation_lines) = self.annotations(fields.get("annotations"), &target);
         self.secrets(fields.get("secrets"), &mut annotations);
         self.retries(fields.get("retries"), &mut annotations);
         let build_secrets = self.build_secrets(fields.get("build-secrets"));
@@ -69,7 +69,13 @@ impl Reader<'_> {
         let version = self.version(fields.get("version"));
         self.fork(fields.get("fork"), &action, &mut annotations);
         self.forgive_since(problems);
-        self.add(Entity { parameters, annotations, version, ..Entity::new(name, &entry.at, Spec::Action(action)) });
+        self.add(Entity {
+            parameters,
+            annotations,
+            annotation_lines,
+            version,
+            ..Entity::new(name, &entry.at, Spec::Action(action))
+        });
     }
 
     /// Adds a function's `env` to its `parameters`. `--param` and an overriding input replace a value, as for any input.
@@ -125,7 +131,7 @@ impl Reader<'_> {
         let fields = self.fields(Some(&entry.value), "a sequence", SEQUENCE_KEYS);
         let name = in_package(package, &self.name(entry));
         let target = Target::Action(name.clone());
-        let mut annotations = self.annotations(fields.get("annotations"), &target);
+        let (mut annotations, annotation_lines) = self.annotations(fields.get("annotations"), &target);
         self.web(fields.get("web"), &mut annotations);
         if let Some(input) = self.overrides.inputs(&target).first() {
             self.error(&input.at, "a sequence has no inputs; set them on its actions or their package");
@@ -133,6 +139,7 @@ impl Reader<'_> {
         let components = self.required(&fields, "actions", entry).map(|node| self.components(package, node));
         self.add(Entity {
             annotations,
+            annotation_lines,
             ..Entity::new(name, &entry.at, Spec::Sequence(components.unwrap_or_default()))
         });
     }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use protocol::{
-    annotations::{CONDUCTOR, FEED, MIN_WARM, REQUIRE_WHISK_AUTH, RETRY, WEB_EXPORT},
+    annotations::MIN_WARM,
     app::{
         ANNOTATION, Form,
         ingress::{ACCESS_ANNOTATION, AppAccess, IngressChange},
@@ -46,18 +46,8 @@ impl Reader<'_> {
 
         let problems = self.reading.problems.len();
         let parameters = self.environment(fields.get("env"), &target);
-        let mut annotations = self.annotations(fields.get("annotations"), &target);
-        for key in [
-            ANNOTATION,
-            processes::ANNOTATION,
-            BUILD_ANNOTATION,
-            PLAN_ANNOTATION,
-            WEB_EXPORT,
-            REQUIRE_WHISK_AUTH,
-            CONDUCTOR,
-            FEED,
-            RETRY,
-        ] {
+        let (mut annotations, annotation_lines) = self.annotations(fields.get("annotations"), &target);
+        for key in [ANNOTATION, processes::ANNOTATION, BUILD_ANNOTATION, PLAN_ANNOTATION] {
             if annotations.remove(key).is_some() {
                 self.error(&entry.at, format!("an app cannot be given the annotation `{key}`; remove it"));
             }
@@ -123,7 +113,7 @@ impl Reader<'_> {
         }
         self.forgive_since(problems);
         let spec = Spec::Action(Action { app: Some(app), ..action });
-        let mut entity = Entity { parameters, annotations, ..Entity::new(name, &entry.at, spec) };
+        let mut entity = Entity { parameters, annotations, annotation_lines, ..Entity::new(name, &entry.at, spec) };
         if let Some(bundle) = bundle {
             self.report_bundle(entry, &bundle);
             self.reading.paths.extend(bundle.imported.iter().cloned());

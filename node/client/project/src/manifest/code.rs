@@ -9,15 +9,13 @@ use whisp_client::{
     source::{self, Code, NATIVE_IMAGE, project},
 };
 use whisp_imports::{FunctionSource, Resolution};
+use whisp_public_api::languages;
 
 use super::{FileUse, Purpose, Reader, fields::Fields};
 use crate::{
     project::Action,
     yaml::{Entry, Node},
 };
-
-/// Families that cannot run each other's source files.
-const LANGUAGES: [&str; 8] = ["nodejs", "python", "java", "swift", "php", "ruby", "rust", "go"];
 
 impl Reader<'_> {
     /// The action without its limits.
@@ -60,7 +58,10 @@ impl Reader<'_> {
         } else if runtime.is_some() {
             action.kind = self.string(runtime).map(|text| kind(&text)).unwrap_or_default();
             let (declared, language) = (family(&action.kind), detected.map(family).unwrap_or_default());
-            if !is_folder && declared != language && LANGUAGES.contains(&declared) && LANGUAGES.contains(&language) {
+            if !is_folder
+                && declared != language
+                && [declared, language].iter().all(|it| languages::of_kind(it).is_some())
+            {
                 let message = format!("the runtime `{declared}` cannot run a {language} file; correct or remove it");
                 self.error(&action.kind_at, message);
             }

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     marker::MARKER,
     problem::{Location, closest},
-    project::{Input, Inputs},
+    project::{Input, Inputs, Lines},
     yaml::{Content, Entry, Node, plain_value},
 };
 
@@ -232,12 +232,13 @@ impl Reader<'_> {
         }
     }
 
-    pub(super) fn annotations(&mut self, node: Option<&Node>, target: &Target) -> Map<String, Value> {
+    /// The annotations, and where each is written.
+    pub(super) fn annotations(&mut self, node: Option<&Node>, target: &Target) -> (Map<String, Value>, Lines) {
         let problems = self.reading.problems.len();
         let (entries, overrides) = (self.entries(node, "`annotations`"), self.overrides.annotations(target));
         let merged: BTreeMap<&str, &Entry> =
             entries.iter().chain(&overrides).map(|entry| (&*entry.key, entry)).collect();
-        let mut annotations = Map::new();
+        let (mut annotations, mut lines) = (Map::new(), Lines::new());
         for Entry { key, at, value } in merged.into_values() {
             let mut failures = Failures::new();
             let value = self.value(value, &mut failures);
@@ -256,15 +257,13 @@ impl Reader<'_> {
                     self.error(at, "`require-whisk-auth` must be a boolean, a number or a secret that is not empty");
                 }
                 _ => {
-                    if let Some(warning) = whisp_client::annotations::warning(key, &value, target.annotated()) {
-                        self.warn(at, warning);
-                    }
+                    lines.insert(key.clone(), at.clone());
                     annotations.insert(key.clone(), value);
                 }
             }
         }
         self.forgive_since(problems);
-        annotations
+        (annotations, lines)
     }
 
     /// Turns failures into warnings. Nested annotations often hold documentation, which wskdeploy does not expand.

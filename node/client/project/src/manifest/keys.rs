@@ -8,6 +8,7 @@ macro_rules! tables {
         #[cfg(test)]
         pub(super) const TABLES: &[super::reference::Table] = {
             use super::reference::{Key, Kind::*, Table};
+            use whisp_public_api::settings::Annotated;
             &[$(Table {
                 title: $title,
                 keys: &[$(Key { name: $name, kind: $kind, description: concat!($($description)?) }),*],
@@ -51,7 +52,7 @@ tables! {
              web action.";
         "dependencies": Named(&Keys("Dependencies")), "Bindings to other packages.";
         "inputs": Inputs, "Parameters that the package's actions inherit. They are variables too.";
-        "annotations": Named(&Any), "The package's annotations.";
+        "annotations": Annotations(Annotated::Package), "The package's annotations.";
         "public": Boolean, "Shares the package with other namespaces.";
         "version": Text, "A version such as `1.2.0`.";
         "namespace": Text, "Makes the deployment refuse a key of another namespace.";
@@ -85,7 +86,7 @@ tables! {
         "secrets": List, "† Names of secrets, which become environment variables.";
         "build-secrets": List, "† Names of secrets that only the build gets.";
         "programs": List, "† System programs from conda-forge, such as `[ffmpeg, tesseract=5]`.";
-        "annotations": Named(&Any), "The action's annotations.";
+        "annotations": Annotations(Annotated::Function), "The action's annotations.";
         "limits": Keys("Limits"), "The action's time, memory, log and concurrency limits.";
         "web": Either(&Boolean, &Choice(&["raw"])),
             "Serves the action over HTTP. To require a secret from callers, put it in the annotation \
@@ -150,7 +151,7 @@ tables! {
             "The tags that the app's nodes must have, or `[]` for none. Without the key, tags from an earlier \
              manifest are removed, and others stay.";
         "limits": Keys("Limits"), "The app's time, memory and concurrency limits.";
-        "annotations": Named(&Any), "The app's annotations, such as `min-warm`.";
+        "annotations": Annotations(Annotated::App), "The app's annotations, such as `min-warm`.";
         "description": Ignored;
     }
     SCHEDULE_KEYS "App schedules" {
@@ -171,14 +172,14 @@ tables! {
     }
     SEQUENCE_KEYS "Sequences" {
         "actions": Required(&List), "The steps, separated by commas or as a list†.";
-        "annotations": Named(&Any), "The sequence's annotations.";
+        "annotations": Annotations(Annotated::Sequence), "The sequence's annotations.";
         "web": Either(&Boolean, &Choice(&["raw"])), "Serves the sequence over HTTP.";
         "description": Ignored;
     }
     TRIGGER_KEYS "Triggers" {
         "feed": Text, "The feed that fires the trigger, such as `/whisk.system/alarms/alarm`.";
         "inputs": Inputs, "The feed's inputs or, without a feed, the trigger's parameters.";
-        "annotations": Named(&Any), "The trigger's annotations.";
+        "annotations": Annotations(Annotated::Trigger), "The trigger's annotations.";
         "parameters": Inputs, "† The trigger's own parameters, if it has a feed.";
         "source": Text, "Another name for `feed`.";
         "namespace": Text, "Makes the deployment refuse a key of another namespace.";
@@ -192,7 +193,7 @@ tables! {
         "ordered": Text,
             "† `true` orders events by their source's key, and a JSON pointer by a value in the event. The default \
              is `false`.";
-        "annotations": Named(&Any), "The rule's annotations.";
+        "annotations": Annotations(Annotated::Rule), "The rule's annotations.";
         "name": Ignored;
         "rule": Ignored;
         "description": Ignored;
@@ -200,7 +201,7 @@ tables! {
     DEPENDENCY_KEYS "Dependencies" {
         "location": Required(&Text), "The package to bind, as `/NAMESPACE/PACKAGE` or `/_/PACKAGE`.";
         "inputs": Inputs, "The binding's parameters.";
-        "annotations": Named(&Any), "The binding's annotations.";
+        "annotations": Annotations(Annotated::Binding), "The binding's annotations.";
         "version": Ignored;
     }
     ROUTE_KEYS "Routes" {
@@ -231,7 +232,7 @@ tables! {
     }
     PACKAGE_OVERRIDES "Package overrides" {
         "inputs": Inputs, "Overrides the package's inputs.";
-        "annotations": Named(&Any), "Overrides the package's annotations.";
+        "annotations": Annotations(Annotated::Package), "Overrides the package's annotations.";
         "actions": Named(&Subset("Actions", &[ENTITY_OVERRIDES, ACTION_SETTINGS])),
             "Overrides its actions, and the annotations of its sequences.";
         "apps": Named(&Subset("Apps", &[APP_OVERRIDES, APP_SETTINGS])), "Overrides its apps.";

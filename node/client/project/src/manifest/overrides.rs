@@ -7,7 +7,6 @@ use std::{
 
 use protocol::spelling::resembles;
 use serde_json::Value;
-use whisp_client::annotations::Annotated;
 
 use super::{
     Purpose, Reader,
@@ -66,17 +65,6 @@ pub(super) enum Target {
 }
 
 impl Target {
-    /// Rules are the only entities that have annotations and no section.
-    pub fn annotated(&self) -> Annotated {
-        match self {
-            Self::Project | Self::Package(_) => Annotated::Package,
-            Self::Action(_) => Annotated::Action,
-            Self::App(_) => Annotated::App,
-            Self::Trigger(_) => Annotated::Trigger,
-            Self::None => Annotated::Rule,
-        }
-    }
-
     fn settings(&self) -> &'static [&'static str] {
         match self {
             Self::Action(_) => ACTION_SETTINGS,

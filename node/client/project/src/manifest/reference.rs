@@ -3,6 +3,8 @@
 mod page;
 mod schema;
 
+use whisp_public_api::settings::Annotated;
+
 use super::keys::LIMIT_KEYS;
 use crate::project::LIMITS;
 
@@ -37,6 +39,8 @@ pub(super) enum Kind {
     Lists,
     /// A mapping of values or their declarations.
     Inputs,
+    /// A mapping of the settings of this entity, and of any other values.
+    Annotations(Annotated),
     /// A mapping with the keys of the table that has this title.
     Keys(&'static str),
     /// Like [`Kind::Keys`], with only the keys in these lists.

@@ -20,7 +20,7 @@ impl Reader<'_> {
         let target = Target::Trigger(name.clone());
         self.namespace(fields.get("namespace"));
         let inputs = self.inputs(fields.get("inputs"), &target);
-        let annotations = self.annotations(fields.get("annotations"), &target);
+        let (annotations, annotation_lines) = self.annotations(fields.get("annotations"), &target);
         let (parameters, feed) = match fields.get("feed").or(fields.get("source")) {
             Some(node) => {
                 let action = self.reference(Some(node), DEFAULT_PACKAGE);
@@ -34,13 +34,18 @@ impl Reader<'_> {
                 (inputs, None)
             }
         };
-        self.add(Entity { parameters, annotations, ..Entity::new(name, &entry.at, Spec::Trigger(feed)) });
+        self.add(Entity {
+            parameters,
+            annotations,
+            annotation_lines,
+            ..Entity::new(name, &entry.at, Spec::Trigger(feed))
+        });
     }
 
     pub(super) fn rule(&mut self, package: &str, entry: &Entry) {
         let fields = self.fields(Some(&entry.value), "a rule", RULE_KEYS);
         let name = self.name(entry);
-        let mut annotations = self.annotations(fields.get("annotations"), &Target::None);
+        let (mut annotations, annotation_lines) = self.annotations(fields.get("annotations"), &Target::None);
         if let Some(Entry { value: node, .. }) = fields.entry("ordered") {
             if annotations.contains_key(ORDERED) {
                 self.error(&node.at, "`ordered` is also among the rule's annotations; remove one of the two");
@@ -59,7 +64,7 @@ impl Reader<'_> {
             }
             (Some(trigger), Some(action)) => {
                 let rule = Spec::Rule { trigger, action, active: status.unwrap_or(true) };
-                self.add(Entity { annotations, ..Entity::new(name, &entry.at, rule) });
+                self.add(Entity { annotations, annotation_lines, ..Entity::new(name, &entry.at, rule) });
             }
             _ => {}
         }

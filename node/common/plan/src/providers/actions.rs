@@ -27,8 +27,7 @@ const EXECUTABLE: &str = "exec";
 
 /// Whether a build turns actions of `kind` into an executable.
 pub fn builds_executable(kind: &str) -> bool {
-    let languages = [go::GO, java::JAVA, php::PHP, ruby::RUBY, swift::SWIFT];
-    languages.iter().any(|language| kind.split(':').next() == Some(language.family()))
+    whisp_public_api::languages::compiler_of(kind).is_some()
 }
 
 /// The first error of a compiler, or of a check that the plan adds, in a build's output.

@@ -15,18 +15,20 @@ use protocol::{
         exec::CodeBody,
     },
     large_file,
+    level::FeatureLevel,
     limits::{EffectiveLimits, SystemLimits, check_instances},
     messages,
 };
 use whisp_base::clock;
-use whisp_cluster::{audit::Actor, blobs::files, roster::Roster};
+use whisp_cluster::{audit::Actor, blobs::files};
+use whisp_public_api::settings::{self, Annotated, Subject, min_warm, tags};
 
 use crate::{
     Entities, EntityError, ingress, requirements,
     rollouts::{self, Delivery, Operation, Provenance},
     transactions::unchanged,
     uploads::versions::plan_files,
-    versions::{self, HistoryEdit},
+    versions::HistoryEdit,
 };
 
 /// Bytes of a Raft entry available for an action and its code, after overhead.
@@ -170,11 +172,11 @@ impl Entities {
         if !matches!(action.exec, Exec::Sequence { .. }) {
             action.parameters = self.0.keyring.try_lock(action.parameters)?;
         }
-        if self.0.groups.has_level(Roster::LEVEL) {
+        if self.0.groups.has_level(tags::LEVEL) {
             requirements::activate_tags(&mut action).map_err(EntityError::bad_request)?;
         }
         check_instances(&action.limits, limits).map_err(EntityError::bad_request)?;
-        whisp_containers::min_warm::of(&action).map_err(|error| EntityError::bad_request(error.to_string()))?;
+        min_warm::of(&action).map_err(|error| EntityError::bad_request(error.to_string()))?;
 
         let code = match sent {
             Some((_, code)) => code,
@@ -273,6 +275,7 @@ pub(super) fn check_content(
     put: &PutAction,
     limits: &EffectiveLimits,
     system: &SystemLimits,
+    level: FeatureLevel,
 ) -> Result<(), EntityError> {
     if let Some(body) = &put.settings.limits {
         limits.check_body(body).map_err(|text| EntityError::bad_request(format!("requirement failed: {text}")))?;
@@ -281,7 +284,9 @@ pub(super) fn check_content(
         check_kind_allowed(exec.kind(), limits, system)?;
     }
     if let Some(annotations) = &put.content.annotations {
-        versions::kept_by_annotation(annotations)?;
+        // `plan_put` applies the rules that depend on the kind of action, which an update need not name.
+        let subject = Subject { level, ..Subject::new(Annotated::Function, annotations) };
+        settings::check(&subject).map_err(EntityError::bad_request)?;
     }
     Ok(())
 }

@@ -5,18 +5,13 @@ use protocol::{
     json::Members,
 };
 use serde_json::Value;
+use whisp_public_api::packages::{BuiltinPackage, Credential, Destination};
 
 use crate::encryption::Keyring;
 
 /// The parameters with which a built-in package connects to its server.
 #[derive(Debug, Clone, Copy)]
-pub struct ConnectionParameters {
-    pub credentials: &'static [&'static str],
-    /// These choose the server, or protect the way to it. One that is not bound is fixed at its default.
-    server: &'static [&'static str],
-    /// These choose a part of the server. The caller chooses one that is not bound.
-    scope: &'static [&'static str],
-}
+pub struct ConnectionParameters(&'static BuiltinPackage);
 
 /// A call that would send a bound credential to another destination than the bound one.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,36 +25,24 @@ pub struct CredentialRedirect {
 }
 
 impl ConnectionParameters {
-    /// Those of the built-in `package`. A test of the catalog checks that none of its parameters is overlooked.
+    /// Those of the built-in `package`, if it sends credentials to a server.
     pub fn of(package: &str) -> Option<Self> {
-        type Names = &'static [&'static str];
-        let new = |credentials: Names, server: Names| Self { credentials, server, scope: &[] };
-        Some(match package {
-            "cloudant" => {
-                new(&["password", "iamApiKey", "url"], &["url", "host", "port", "protocol", "iamUrl", "caCertificate"])
-            }
-            "github" => new(&["accessToken"], &["baseUrl"]),
-            "messaging" => new(
-                &["password", "clientKey"],
-                &["brokers", "kafka_brokers_sasl", "tls", "saslMechanism", "caCertificate"],
-            ),
-            "mqtt" => new(&["password", "clientKey"], &["url", "caCertificate"]),
-            "postgres" => new(&["password"], &["host", "port", "sslMode", "caCertificate"]),
-            "s3" => Self {
-                credentials: &["secretAccessKey", "accessKeyId", "sessionToken"],
-                server: &["endpoint", "region", "pathStyle", "caCertificate"],
-                scope: &["bucket"],
-            },
-            "slack" => new(&["token", "url"], &["url"]),
-            "weather" => new(&["apiKey"], &["baseUrl"]),
-            "websocket" => new(&["uri"], &["uri"]),
-            _ => return None,
-        })
+        BuiltinPackage::named(package).map(Self).filter(|connection| connection.destinations().next().is_some())
+    }
+
+    /// Secrets come first, because a refusal names the first credential.
+    pub(super) fn credentials(self) -> impl Iterator<Item = &'static str> {
+        let secrets = self.0.names(|parameter| parameter.credential == Some(Credential::Secret));
+        secrets.chain(self.0.names(|parameter| parameter.credential.is_some_and(|it| it != Credential::Secret)))
     }
 
     /// The parameters that decide where the credentials go.
-    pub fn destinations(self) -> impl Iterator<Item = &'static str> {
-        self.server.iter().chain(self.scope).copied()
+    pub(super) fn destinations(self) -> impl Iterator<Item = &'static str> {
+        self.0.names(|parameter| parameter.destination.is_some())
+    }
+
+    fn is_scope(self, name: &str) -> bool {
+        self.0.names(|parameter| parameter.destination == Some(Destination::Scope)).any(|scope| scope == name)
     }
 
     /// The credentials in `bound` that a call with the arguments `given` relies on.
@@ -68,7 +51,7 @@ impl ConnectionParameters {
         bound: &'a Parameters,
         given: &Members<'_>,
     ) -> Vec<(&'static str, &'a Parameter)> {
-        let omitted = self.credentials.iter().copied().filter(|name| given.get(name).is_none());
+        let omitted = self.credentials().filter(|name| given.get(name).is_none());
         omitted.filter_map(|name| Some((name, argument(bound, name)?))).collect()
     }
 
@@ -100,7 +83,7 @@ impl ConnectionParameters {
                 Some(parameter) => keyring.unlock(parameter).ok().and_then(|value| normalized(value.as_str())),
                 None => Some(Value::Null),
             };
-            if expected == Some(Value::Null) && self.scope.contains(&destination) {
+            if expected == Some(Value::Null) && self.is_scope(destination) {
                 continue;
             }
             if expected.is_none() || normalized(value.get()) != expected {

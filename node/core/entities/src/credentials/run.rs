@@ -56,7 +56,7 @@ impl Entities {
         // Work that was merged before an update of the binding lacks the parts of the destination that are new.
         for name in connection.destinations() {
             if given.get(name).is_none()
-                && !connection.credentials.contains(&name)
+                && connection.credentials().all(|credential| credential != name)
                 && let Some(parameter) = argument(bound, name)
             {
                 all.raw(name, keyring.unlock(parameter).map_err(refusal)?.as_str());
@@ -111,7 +111,7 @@ impl Entities {
             let Some((_, Entity::Package(package))) = self.0.meta.entity(&name)? else { continue };
             let connection =
                 package.binding.as_ref().and_then(|binding| ConnectionParameters::of(binding.name.as_str()));
-            let credentials = connection.iter().flat_map(|connection| connection.credentials);
+            let credentials = connection.iter().flat_map(|connection| connection.credentials());
             let mut values =
                 credentials.filter_map(|key| self.0.keyring.unlock(argument(&package.parameters, key)?).ok());
             if values.any(|value| named_secret(&value).as_deref() == Some(secret)) {

@@ -5,17 +5,16 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use protocol::{
     EntityName, FullyQualifiedName, Revision,
-    annotations::SECRETS,
     app::{App, Form},
     entity::{Action, Entity, Exec},
 };
 use raft_store::mistakes::{self, Regression};
 use whisp_containers::logs::{LogMask, SecretPatterns};
+use whisp_public_api::settings::secrets;
 
 use super::{ProposedVariables, SecretName, dependency};
 use crate::{Entities, EntityError, Source, environment_hash, resolved::ResolvedAction};
 
-const MAX_PER_ACTION: usize = 64;
 /// The environment reaches a sandbox in one message.
 const MAX_BYTES_PER_ACTION: usize = 64 << 10;
 
@@ -83,10 +82,7 @@ impl ResolvedAction {
 }
 
 pub(super) fn named_by(action: &Action) -> Result<BTreeSet<SecretName>, String> {
-    let Some(annotation) = action.annotations.get(SECRETS) else { return Ok(BTreeSet::new()) };
-    let names = annotation.read::<Vec<String>>().ok().filter(|names| names.len() <= MAX_PER_ACTION);
-    let names = names.ok_or_else(|| format!("The annotation '{SECRETS}' must list at most {MAX_PER_ACTION} names."))?;
-    names.iter().map(|name| SecretName::new(name)).collect()
+    Ok(secrets::named_in(&action.annotations)?.into_iter().map(SecretName).collect())
 }
 
 /// What an action's secrets are now.
@@ -135,9 +131,7 @@ impl Entities {
         self.check_secrets_level()?;
         let is_static = App::of(action).ok().flatten().is_some_and(|app| app.form == Form::Static);
         if is_static || matches!(action.exec, Exec::Sequence { .. }) {
-            return Err(EntityError::bad_request(
-                "A sequence or static site has no container, so it cannot have secrets.",
-            ));
+            return Err(EntityError::bad_request(secrets::NO_CONTAINER));
         }
         self.read_values(action).map(drop)
     }

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 
 use protocol::{
-    annotations::KEEP_VERSIONS,
     codec,
-    entity::{Action, Entity, Parameters, history::VersionId},
+    entity::{Action, Entity, history::VersionId},
 };
+use whisp_public_api::settings::KEEP_VERSIONS;
 
 use super::{HistoryEdit, archived, default_history};
 use crate::{
@@ -15,8 +15,6 @@ use crate::{
     rollouts::Operation,
 };
 
-#[doc(hidden)]
-pub const MAX_KEPT: u8 = 50;
 const DEFAULT_KEPT: u8 = 10;
 
 impl Entities {
@@ -26,8 +24,7 @@ impl Entities {
 
     /// The number that the action's owner or the operator has chosen.
     pub(super) fn requested_versions(&self, action: &Action) -> Option<u8> {
-        // An action that is older than the annotation may have any value under its name.
-        let own = kept_by_annotation(&action.annotations).ok().flatten();
+        let own = KEEP_VERSIONS.count(&action.annotations).map(|count| count as u8);
         own.or((*self.0.kept_versions > 0).then_some(*self.0.kept_versions))
     }
 
@@ -74,17 +71,6 @@ impl Entities {
             edit.delete(oldest);
         }
         Ok(())
-    }
-}
-
-/// The value of [`KEEP_VERSIONS`], if it is set.
-pub(crate) fn kept_by_annotation(annotations: &Parameters) -> Result<Option<u8>, EntityError> {
-    let Some(value) = annotations.get(KEEP_VERSIONS) else { return Ok(None) };
-    match value.read::<u8>() {
-        Ok(count @ ..=MAX_KEPT) => Ok(Some(count)),
-        _ => Err(EntityError::bad_request(format!(
-            "The annotation '{KEEP_VERSIONS}' must be a whole number from 0 to {MAX_KEPT}."
-        ))),
     }
 }
 

@@ -10,9 +10,10 @@ mod documents;
 mod queries;
 mod request;
 
+use whisp_public_api::packages::cloudant::{self as declared, DBNAME};
+
 use crate::definition::{Action, Package, Parameter, Run};
 
-const DBNAME: Parameter = Parameter::required("dbname", "The database");
 const DOC: Parameter = Parameter::required("doc", "The document, as an object or JSON text");
 const DOCID: Parameter = Parameter::required("docid", "The document's ID");
 const DOCREV: Parameter = Parameter::required("docrev", "The document's current revision");
@@ -37,31 +38,14 @@ const WRITTEN: &str = r#"{"ok": true, "id": "a", "rev": "2-7051"}"#;
 const ROWS: &str = r#"{"total_rows": 0, "rows": []}"#;
 
 pub(super) static PACKAGE: Package = Package {
-    name: "cloudant",
+    name: declared::PACKAGE.name,
     description: "CouchDB and Cloudant databases",
-    parameters: &[
-        Parameter::required("host", "The server's host name or IP address").bind_time(),
-        Parameter::optional("port", "The server's port").bind_time(),
-        Parameter::optional("protocol", "http or https; default https").bind_time(),
-        Parameter::optional("username", "The user name").bind_time(),
-        Parameter::optional("password", "The user's password").bind_time().secret(),
-        Parameter::optional("iamApiKey", "An IBM Cloud API key, instead of username and password").bind_time().secret(),
-        Parameter::optional("iamUrl", "The IAM token service").bind_time(),
-        Parameter::optional("caCertificate", "A private certificate authority, as PEM text").bind_time(),
-        Parameter::optional("url", "For actions: the server's URL, instead of host").bind_time().secret(),
-        Parameter::optional("dbname", "The database"),
-    ],
+    parameters: declared::PACKAGE.parameters,
     actions: &[
         Action {
             name: "changes",
             description: "Fire a trigger for each change to a database",
-            parameters: &[
-                DBNAME,
-                Parameter::optional("filter", "A filter function as design/name, or _selector, _doc_ids or _view"),
-                Parameter::optional("query_params", "The filter's parameters"),
-                Parameter::optional("since", "The sequence after which to start; default now"),
-                Parameter::optional("maxTriggers", "The number of fires after which the feed stops"),
-            ],
+            parameters: declared::CHANGES,
             sample_input: r#"{"dbname": "mail", "filter": "mailbox/by_status", "query_params": {"status": "new"}}"#,
             sample_output: r#"{"dbname": "mail", "id": "a", "seq": "1-g1AA", "changes": [{"rev": "1-967a"}]}"#,
             run: Run::Feed,

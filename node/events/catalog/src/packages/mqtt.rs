@@ -1,28 +1,19 @@
 //! `mqtt`: MQTT brokers.
 
-use super::messaging::{CA, CERTIFICATE, DECODE_VALUE, IS_BINARY_VALUE, IS_JSON, PRIVATE_KEY, VALUE};
+use whisp_public_api::packages::mqtt::{self as declared, PASSWORD, URL, USER};
+
+use super::messaging::{DECODE_VALUE, VALUE};
 use crate::definition::{Action, Call, Outcome, Package, Parameter, Run};
 
-const URL: Parameter = Parameter::required("url", "mqtt://HOST[:PORT], or mqtts://HOST[:PORT] for TLS").bind_time();
-const USER: Parameter = Parameter::optional("user", "The user name").bind_time();
-const PASSWORD: Parameter = Parameter::optional("password", "The password").bind_time().secret();
-
 pub(super) static PACKAGE: Package = Package {
-    name: "mqtt",
+    name: declared::PACKAGE.name,
     description: "Subscribes and publishes to MQTT topics",
-    parameters: &[URL, USER, PASSWORD, CA, CERTIFICATE, PRIVATE_KEY],
+    parameters: declared::PACKAGE.parameters,
     actions: &[
         Action {
             name: "feed",
             description: "Fires a trigger for each message on the matching topics",
-            parameters: &[
-                URL,
-                Parameter::required("topic", "A topic filter, which may contain + and #, or an array of filters"),
-                IS_JSON,
-                IS_BINARY_VALUE,
-                USER,
-                PASSWORD,
-            ],
+            parameters: declared::FEED,
             sample_input: r#"{"url": "mqtt://broker.example.com", "topic": "sensors/+/temperature"}"#,
             sample_output: r#"{"topic": "sensors/attic/temperature", "value": "21.5", "qos": 1, "duplicate": false}"#,
             run: Run::Feed,

@@ -1,37 +1,22 @@
 //! `s3`: buckets of Amazon S3 and compatible servers.
 
 use whisp_feeds::sources::s3::actions::{self, Operation};
+use whisp_public_api::packages::s3::{self as declared, PREFIX};
 
 use crate::definition::{Action, Call, Failure, Outcome, Package, Parameter, Run};
 
 const KEY: Parameter = Parameter::required("key", "The object's key");
-const PREFIX: Parameter = Parameter::optional("prefix", "Only keys that start with this");
 const ENCODING: Parameter = Parameter::optional("encoding", "Of the body: utf8 (default) or base64");
 
 pub(super) static PACKAGE: Package = Package {
-    name: "s3",
+    name: declared::PACKAGE.name,
     description: "Objects in S3-compatible buckets",
-    parameters: &[
-        Parameter::required("bucket", "The bucket's name").bind_time(),
-        Parameter::optional("endpoint", "The server's URL; default Amazon S3").bind_time(),
-        Parameter::optional("region", "The bucket's region; default us-east-1").bind_time(),
-        Parameter::optional("accessKeyId", "Omit it for a public bucket").bind_time(),
-        Parameter::optional("secretAccessKey", "The access key's secret").bind_time().secret(),
-        Parameter::optional("sessionToken", "For temporary credentials").bind_time().secret(),
-        Parameter::optional("pathStyle", "Name the bucket in the path; default true with an endpoint").bind_time(),
-        Parameter::optional("caCertificate", "A private certificate authority, as PEM text").bind_time(),
-    ],
+    parameters: declared::PACKAGE.parameters,
     actions: &[
         Action {
             name: "changes",
             description: "Fires a trigger for each created, changed or deleted object",
-            parameters: &[
-                PREFIX,
-                Parameter::optional("suffix", "Only keys that end with this"),
-                Parameter::optional("events", "Some of created, changed and deleted; default all"),
-                Parameter::optional("pollSeconds", "Seconds between listings; default 30"),
-                Parameter::optional("includeExisting", "Also fire for the objects that exist already"),
-            ],
+            parameters: declared::CHANGES,
             sample_input: r#"{"bucket": "photos", "prefix": "uploads/"}"#,
             sample_output: r#"{"event": "created", "bucket": "photos", "key": "uploads/cat.png", "size": 5120,
                 "etag": "49f68a5c8493ec2c0bf489821c21fc3b", "lastModified": "2026-01-02T03:04:05Z"}"#,

@@ -1,6 +1,7 @@
 //! `slack`: posts a message to an incoming webhook, or to `chat.postMessage` with a token.
 
 use serde_json::{Map, Value, json};
+use whisp_public_api::packages::slack as declared;
 
 use crate::{
     definition::{Action, Call, Failure, Outcome, Package, Parameter, Run},
@@ -8,16 +9,9 @@ use crate::{
 };
 
 pub(super) static PACKAGE: Package = Package {
-    name: "slack",
+    name: declared::PACKAGE.name,
     description: "Posts messages to Slack",
-    parameters: &[
-        Parameter::required("url", "An incoming webhook, or https://slack.com/api/chat.postMessage with a token")
-            .bind_time()
-            .secret(),
-        Parameter::optional("token", "An OAuth token").bind_time().secret(),
-        Parameter::optional("channel", "The channel; required with a token").bind_time(),
-        Parameter::optional("username", "The sender's name").bind_time(),
-    ],
+    parameters: declared::PACKAGE.parameters,
     actions: &[Action {
         name: "post",
         description: "Posts a message",

@@ -1,6 +1,7 @@
 //! `weather`: forecasts from Open-Meteo, with the parameters of OpenWhisk's action.
 
 use serde_json::Value;
+use whisp_public_api::packages::weather as declared;
 
 use crate::{
     definition::{Action, Call, Failure, Outcome, Package, Parameter, Run},
@@ -30,12 +31,9 @@ const UNITS: [(&str, Query); 3] = [
 ];
 
 pub(super) static PACKAGE: Package = Package {
-    name: "weather",
+    name: declared::PACKAGE.name,
     description: "Weather forecasts from Open-Meteo",
-    parameters: &[
-        Parameter::optional("baseUrl", "An Open-Meteo server; https://api.open-meteo.com by default").bind_time(),
-        Parameter::optional("apiKey", "The key of a commercial plan").bind_time().secret(),
-    ],
+    parameters: declared::PACKAGE.parameters,
     actions: &[Action {
         name: "forecast",
         description: "Returns Open-Meteo's forecast for a place",

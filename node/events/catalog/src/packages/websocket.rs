@@ -10,6 +10,7 @@ use tokio_tungstenite::tungstenite::{
     protocol::{WebSocketConfig, frame::coding::CloseCode},
 };
 use url::Url;
+use whisp_public_api::packages::websocket as declared;
 
 use crate::{
     definition::{Action, Call, Failure, Outcome, Package, Parameter, Run},
@@ -22,9 +23,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) static PACKAGE: Package = Package {
-    name: "websocket",
+    name: declared::PACKAGE.name,
     description: "Sends messages to WebSocket servers",
-    parameters: &[Parameter::required("uri", "The server's ws or wss URL").bind_time().secret()],
+    parameters: declared::PACKAGE.parameters,
     actions: &[Action {
         name: "send",
         description: "Connects, sends one text message and disconnects",

@@ -3,25 +3,13 @@
 
 use serde_json::{Value, json};
 use whisp_base::clock;
+use whisp_public_api::packages::BuiltinPackage;
 
 use super::{Call, Failure};
 use crate::{
     source::{Delivery, Feed},
     subscription::{Loaded, Spec},
 };
-
-/// By source, the members of READ's `config` that a position or a delivery ID belongs to. Other sources lose no event to
-/// a CREATE.
-const ORIGINS: [(&str, &[&str]); 8] = [
-    ("kafka", &["topic"]),
-    ("mqtt", &["url", "topic"]),
-    ("postgres", &["host", "port", "dbname", "username", "publication"]),
-    ("couchdb", &["host", "port", "dbname", "since"]),
-    ("s3", &["endpoint", "bucket", "prefix", "suffix"]),
-    ("state", &["prefix", "includeValue"]),
-    ("incidents", &[]),
-    ("webhook", &[]),
-];
 
 impl Call<'_> {
     pub(super) fn replaces(&self) -> bool {
@@ -70,15 +58,21 @@ impl Call<'_> {
         if self.is_schedule() {
             return None;
         }
-        let Some((_, origin)) = ORIGINS.iter().find(|(source, _)| *source == self.source.name()) else {
+        let Some(mut origin) = origin(self.source.name()) else {
             return Some("its source does not support `replace`".to_owned());
         };
         if current.subscription.disabled.is_some() {
             return Some("it is disabled".to_owned());
         }
         let [old, new] = [&current.feed, feed].map(|feed| self.source.describe(feed, &self.context.public_url));
-        origin.iter().find(|name| old.get(**name) != new.get(**name)).map(|name| format!("its {name} changes"))
+        origin.find(|name| old.get(*name) != new.get(*name)).map(|name| format!("its {name} changes"))
     }
+}
+
+/// The members of READ's `config` that a position belongs to. `None` if `source` does not support `replace`.
+fn origin(source: &str) -> Option<impl Iterator<Item = &'static str>> {
+    let package = BuiltinPackage::of_source(source)?;
+    package.source.as_ref()?.supports_replace.then(|| package.names(|parameter| parameter.is_origin))
 }
 
 #[cfg(test)]
@@ -98,7 +92,7 @@ mod tests {
             "endpoint": "http://h", "bucket": "b", "suffix": "s",
         });
         for source in sources::ALL.iter().filter(|source| matches!(source.delivery(), Delivery::Stream)) {
-            let (_, origin) = ORIGINS.iter().find(|(name, _)| *name == source.name()).expect("an origin");
+            let mut origin = origin(source.name()).expect("an origin");
             let request = Request {
                 action: source.actions()[0],
                 trigger: &trigger,
@@ -110,7 +104,7 @@ mod tests {
             };
             let feed = Feed { trigger: trigger.clone(), id: "0".into(), config: source.configure(&request).unwrap() };
             let shown = source.describe(&feed, "");
-            assert!(origin.iter().all(|name| shown.contains_key(*name)), "{}: {shown:?}", source.name());
+            assert!(origin.all(|name| shown.contains_key(name)), "{}: {shown:?}", source.name());
         }
     }
 }

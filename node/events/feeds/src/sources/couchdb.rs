@@ -29,8 +29,6 @@ use crate::source::{
     Connector, Delivery, Dialect, Event, Feed, Invalid, Parameters, Position, Request, Sink, Source, SourceError,
 };
 
-const SECRETS: [&str; 2] = ["password", "iamApiKey"];
-
 pub struct CouchDb;
 
 impl Source for CouchDb {
@@ -63,8 +61,7 @@ impl Source for CouchDb {
     }
 
     fn describe(&self, feed: &Feed, _public_url: &str) -> Parameters {
-        let mut shown = feed.config.as_object().cloned().unwrap_or_default();
-        shown.retain(|name, _| !SECRETS.contains(&name.as_str()));
+        let mut shown = super::credentials::without_hidden(self.name(), &feed.config);
         shown.insert("name".into(), feed.trigger.name.as_str().into());
         shown.insert("namespace".into(), feed.trigger.path.namespace.as_str().into());
         shown
@@ -75,7 +72,7 @@ impl Source for CouchDb {
     }
 
     fn secrets(&self, config: &Value) -> Vec<String> {
-        SECRETS.iter().filter_map(|name| config[name].as_str().map(str::to_owned)).collect()
+        super::credentials::values(self.name(), config)
     }
 
     fn max_fires(&self, config: &Value) -> Option<u64> {

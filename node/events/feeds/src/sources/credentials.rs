@@ -1,6 +1,9 @@
-//! The parameters of each source that can name a secret.
+//! Where the declared credentials of each source are in a feed's configuration.
+
+use std::{collections::HashMap, sync::LazyLock};
 
 use serde_json::Value;
+use whisp_public_api::packages::{self, BuiltinPackage, Parameter};
 
 use super::{broker, github, webhook};
 use crate::source::{Invalid, Parameters};
@@ -15,31 +18,6 @@ pub(crate) struct Credential {
     parse: Parse,
 }
 
-const BROKER: [Credential; 2] = [
-    Credential {
-        parameter: "password",
-        pointer: "/password",
-        parse: |given, _, _| broker::Credentials::password(given),
-    },
-    Credential {
-        parameter: "clientKey",
-        pointer: "/clientKey",
-        parse: |given, _, _| broker::Credentials::client_key(given),
-    },
-];
-const PASSWORD: Credential = Credential {
-    parameter: "password",
-    pointer: "/password",
-    parse: |given, name, _| whisp_egress::parameters::text(given, name),
-};
-const IAM_API_KEY: Credential = Credential { parameter: "iamApiKey", pointer: "/iamApiKey", ..PASSWORD };
-const S3: [Credential; 3] = [
-    Credential { parameter: "accessKeyId", pointer: "/accessKeyId", ..PASSWORD },
-    Credential { parameter: "secretAccessKey", pointer: "/secretAccessKey", ..PASSWORD },
-    Credential { parameter: "sessionToken", pointer: "/sessionToken", ..PASSWORD },
-];
-const ACCESS_TOKEN: Credential =
-    Credential { parameter: "accessToken", pointer: "/access_token", parse: |given, _, _| github::access_token(given) };
 pub(crate) const SIGNING_SECRET: Credential = Credential {
     parameter: "secret",
     pointer: "/endpoint/signature/secret",
@@ -57,17 +35,50 @@ pub(crate) const PREVIOUS_SECRET: Credential = Credential {
     },
 };
 
-/// By `Source::name`. A webhook's token is not among them, because results show it in the URL.
+/// The declared credentials of the source with this `Source::name`.
 pub(crate) fn of(source: &str) -> &'static [Credential] {
-    match source {
-        "kafka" | "mqtt" => &BROKER,
-        "postgres" => &[PASSWORD],
-        "couchdb" => &[PASSWORD, IAM_API_KEY],
-        "s3" => &S3,
-        "github" => &[ACCESS_TOKEN],
-        "webhook" => &[SIGNING_SECRET, PREVIOUS_SECRET],
-        _ => &[],
+    static BY_SOURCE: LazyLock<HashMap<&str, Vec<Credential>>> = LazyLock::new(|| {
+        let sources = packages::ALL.iter().filter_map(|package| Some((package.source.as_ref()?.name, package)));
+        let stored =
+            |source, package: &BuiltinPackage| package.feed_credentials().map(|it| stored(source, it)).collect();
+        sources.map(|(source, package)| (source, stored(source, package))).collect()
+    });
+    BY_SOURCE.get(source).map_or(&[], Vec::as_slice)
+}
+
+/// How `source` stores its credential `parameter`. Most are plain text under their own name.
+fn stored(source: &str, parameter: &'static str) -> Credential {
+    let text: Parse = |given, name, _| whisp_egress::parameters::text(given, name);
+    let plain = Credential { parameter, pointer: format!("/{parameter}").leak(), parse: text };
+    match (source, parameter) {
+        ("kafka" | "mqtt", "password") => {
+            Credential { parse: |given, _, _| broker::Credentials::password(given), ..plain }
+        }
+        ("kafka" | "mqtt", "clientKey") => {
+            Credential { parse: |given, _, _| broker::Credentials::client_key(given), ..plain }
+        }
+        ("github", "accessToken") => {
+            Credential { parameter, pointer: "/access_token", parse: |given, _, _| github::access_token(given) }
+        }
+        ("webhook", "secret") => SIGNING_SECRET,
+        ("webhook", webhook::PREVIOUS_SECRET) => PREVIOUS_SECRET,
+        _ => plain,
     }
+}
+
+/// The values of the credentials in `config`, which errors must not show.
+pub(crate) fn values(source: &str, config: &Value) -> Vec<String> {
+    let value = |credential: &Credential| config.pointer(credential.pointer)?.as_str().map(str::to_owned);
+    of(source).iter().filter_map(value).collect()
+}
+
+/// `config` without the declared parameters that results must not show.
+pub(crate) fn without_hidden(source: &str, config: &Value) -> Parameters {
+    let mut shown = config.as_object().cloned().unwrap_or_default();
+    for hidden in BuiltinPackage::of_source(source).iter().flat_map(|package| package.names(Parameter::is_hidden)) {
+        shown.remove(hidden);
+    }
+    shown
 }
 
 /// The names of the credentials that `config` has.

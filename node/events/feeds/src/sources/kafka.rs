@@ -78,7 +78,7 @@ impl Source for Kafka {
     }
 
     fn secrets(&self, config: &Value) -> Vec<String> {
-        stored(config).map(|config: Config| config.connection.credentials.secrets()).unwrap_or_default()
+        super::credentials::values(self.name(), config)
     }
 }
 

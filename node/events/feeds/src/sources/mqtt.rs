@@ -69,7 +69,7 @@ impl Source for Mqtt {
     }
 
     fn secrets(&self, config: &Value) -> Vec<String> {
-        stored(config).map(|config: Config| config.broker.credentials.secrets()).unwrap_or_default()
+        super::credentials::values(self.name(), config)
     }
 }
 

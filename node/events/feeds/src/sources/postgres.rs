@@ -99,7 +99,7 @@ impl Source for Postgres {
     }
 
     fn secrets(&self, config: &Value) -> Vec<String> {
-        config["password"].as_str().map(str::to_owned).into_iter().collect()
+        super::credentials::values(self.name(), config)
     }
 }
 

@@ -28,7 +28,7 @@ use std::convert::Infallible;
 use protocol::ordering::OrderingKeys;
 use serde_json::Value;
 use whisp_base::task::boxed;
-use whisp_s3::{CREDENTIALS, Client, ListRequest, MAX_KEYS, Page, RetrySchedule};
+use whisp_s3::{Client, ListRequest, MAX_KEYS, Page, RetrySchedule};
 
 use self::{
     config::Config,
@@ -66,8 +66,8 @@ impl Source for S3 {
     }
 
     fn describe(&self, feed: &Feed, _public_url: &str) -> Parameters {
-        let mut shown = feed.config.as_object().cloned().unwrap_or_default();
-        shown.retain(|name, _| !matches!(name.as_str(), "secretAccessKey" | "sessionToken" | "caCertificate"));
+        let mut shown = super::credentials::without_hidden(self.name(), &feed.config);
+        shown.remove("caCertificate");
         shown
     }
 
@@ -76,7 +76,7 @@ impl Source for S3 {
     }
 
     fn secrets(&self, config: &Value) -> Vec<String> {
-        CREDENTIALS.iter().filter_map(|name| config[name].as_str().map(str::to_owned)).collect()
+        super::credentials::values(self.name(), config)
     }
 
     fn needs_level_3(&self, _config: &Value) -> Option<&'static str> {

@@ -209,7 +209,11 @@ struct Launchers {
 
 /// The kinds whose actions can be executables.
 fn compiled_kinds() -> impl Iterator<Item = &'static str> {
-    crate::kinds::buildable::GO_KINDS.into_iter().chain(["rust:1.34", "swift:5.3", "swift:5.7"])
+    crate::kinds::buildable::kinds_of(protocol::toolchain::Tool::Go).iter().copied().chain([
+        "rust:1.34",
+        "swift:5.3",
+        "swift:5.7",
+    ])
 }
 
 /// What upstream's manifest has as the default.

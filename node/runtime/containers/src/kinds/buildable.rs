@@ -1,32 +1,21 @@
 //! The kinds that a node accepts because it builds, although no interpreter or image of the cluster runs them.
 
 use protocol::toolchain::Tool;
+use whisp_public_api::languages::{self, Preparation};
 
 use super::{Kind, Kinds, version};
 use crate::built::interpreter_of;
 
-/// They are accepted even without their toolchain, so that the build can say what to install.
-const COMPILED: [&[&str]; 5] = [
-    &GO_KINDS,
-    &["java:8", "java:11", "java:17", "java:21", "java:25"],
-    &PHP_KINDS,
-    &RUBY_KINDS,
-    &["swift:5.3", "swift:5.7"],
-];
-pub(crate) const GO_KINDS: [&str; 7] = ["go:1.20", "go:1.21", "go:1.22", "go:1.23", "go:1.24", "go:1.25", "go:1.26"];
-const PHP_KINDS: [&str; 4] = ["php:8.1", "php:8.2", "php:8.3", "php:8.4"];
-const RUBY_KINDS: [&str; 8] =
-    ["ruby:2.5", "ruby:2.6", "ruby:2.7", "ruby:3.0", "ruby:3.1", "ruby:3.2", "ruby:3.3", "ruby:3.4"];
-/// The first of a family is its default in a cluster without any interpreter for it.
-const DOWNLOADED: [(Tool, &[&str]); 2] = [
-    (Tool::NodeJs, &["nodejs:24", "nodejs:18", "nodejs:20", "nodejs:22", "nodejs:26"]),
-    (Tool::Python, &["python:3.13", "python:3.9", "python:3.10", "python:3.11", "python:3.12", "python:3.14"]),
-];
+/// The kinds of the language of `tool`.
+pub(crate) fn kinds_of(tool: Tool) -> &'static [&'static str] {
+    languages::facts(tool).language.as_ref().map_or(&[], |language| language.kinds)
+}
 
 impl Kinds {
     pub(crate) fn with_buildable(mut self, can_download: impl Fn(Tool) -> bool) -> Self {
-        let downloaded = DOWNLOADED.into_iter().filter(|(tool, _)| can_download(*tool)).flat_map(|(_, kinds)| kinds);
-        self.buildable = COMPILED.into_iter().flatten().chain(downloaded).copied().collect();
+        let buildable = languages::all()
+            .filter(|(tool, language)| language.preparation == Preparation::Compiled || can_download(*tool));
+        self.buildable = buildable.flat_map(|(_, language)| language.kinds).copied().collect();
         self.without_peers = Some(Box::new(self.plus_buildable()));
         self
     }
@@ -41,7 +30,16 @@ impl Kinds {
     /// Whether nodes below feature level 5 do not know that `kind` is built. They take a peer's offer of it for an image.
     #[doc(hidden)]
     pub fn is_built_since_level_5(kind: &str) -> bool {
-        [&GO_KINDS[1..], &PHP_KINDS[1..], &RUBY_KINDS[1..]].iter().any(|kinds| kinds.contains(&kind))
+        [Tool::Go, Tool::Php, Tool::Ruby].into_iter().any(|tool| kinds_of(tool)[1..].contains(&kind))
+    }
+
+    /// The default kind of each compiled language that only a build runs here.
+    #[doc(hidden)]
+    pub fn compiled_defaults(&self) -> Vec<String> {
+        let kinds = self.plus_buildable();
+        let compiled = languages::all().filter(|(_, language)| language.preparation == Preparation::Compiled);
+        let defaults = compiled.filter_map(|(_, language)| kinds.resolve(language.default_kind));
+        defaults.filter(|kind| self.buildable.contains(&kind.as_str()) && !self.offered.contains(kind)).collect()
     }
 
     /// Whether this node builds code, but runs no images.

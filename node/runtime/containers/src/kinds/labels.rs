@@ -4,12 +4,12 @@
 //! image of `java:8`, and not in that image. Their labels have no colon, so no release takes them for kinds.
 
 use protocol::{built::BuildRecord, entity::Action, toolchain::Tool};
+use whisp_public_api::languages::{TOOLS, facts};
 
 use crate::built::{has_own_runtime, interpreter_of};
 
 /// Alone, the label of a version that needs only the sandbox. What it needs of the host follows after a slash.
 const BUILT: &str = "built";
-const HOST_TOOLS: [Tool; 7] = [Tool::NodeJs, Tool::Python, Tool::Bun, Tool::Java, Tool::Php, Tool::Ruby, Tool::Swift];
 
 /// The label of `action`, if it differs from the kind.
 pub fn built_label(action: &Action) -> Option<String> {
@@ -19,7 +19,7 @@ pub fn built_label(action: &Action) -> Option<String> {
 fn label(record: &BuildRecord, kind: &str) -> Option<String> {
     let mut pins = record.toolchains.iter().filter(|pin| pin.at_runtime);
     if has_own_runtime(record, kind) {
-        let of_host = pins.find(|pin| pin.packages.is_empty() && HOST_TOOLS.contains(&pin.tool));
+        let of_host = pins.find(|pin| pin.packages.is_empty() && facts(pin.tool).binds_to_host);
         return Some(of_host.map_or_else(|| BUILT.to_owned(), |pin| with_host(pin.tool.as_str())));
     }
     // An image has neither a second toolchain nor the interpreter that a virtual environment links to.
@@ -30,7 +30,10 @@ fn label(record: &BuildRecord, kind: &str) -> Option<String> {
 
 /// The labels of a node that builds, and runs `kinds`.
 pub(crate) fn of_builder(kinds: &[String], is_on_host: impl Fn(Tool) -> bool) -> Vec<String> {
-    let tools = HOST_TOOLS.into_iter().filter(|tool| is_on_host(*tool)).map(|tool| with_host(tool.as_str()));
+    let tools = TOOLS
+        .iter()
+        .filter(|tool| facts(**tool).binds_to_host && is_on_host(**tool))
+        .map(|tool| with_host(tool.as_str()));
     let interpreters = kinds.iter().filter(|kind| interpreter_of(kind).is_some()).map(|kind| with_host(kind));
     kinds.iter().cloned().chain([BUILT.to_owned()]).chain(tools).chain(interpreters).collect()
 }

@@ -4,16 +4,16 @@ use std::path::Path;
 
 use protocol::annotations::{FINAL, RAW_HTTP, REQUIRE_WHISK_AUTH, SECRETS, WEB_EXPORT};
 use whisp_imports::{FunctionSource, Resolution, Resolver};
+use whisp_public_api::settings::{Annotated, Subject};
 
 use super::{build, check::CheckFlags, limits, parameters};
 use crate::{
     Collection, Connection, Error, Name,
-    annotations::Annotated,
     build::{BUILD_ANNOTATION, BuildFlags, BuildRequest},
     commands::{
         entity::{Definition, Entity, Exec, Target, Write},
         suggest,
-        values::{Annotations, Assignments, Pair, Parameters, Values, pairs, raw},
+        values::{Annotations, Assignments, Pair, Parameters, Values, as_annotations, pairs, raw, warn_of_settings},
     },
     image::{FILES_ANNOTATION, ImageFlags, ImageSource, UNBUILT_IMAGE},
     output, platform, secrets,
@@ -115,7 +115,8 @@ impl Put {
         }
         let own_image = self.take_own_image()?;
         let target = Target::new(&self.connection, Collection::Actions, &self.name)?;
-        let mut annotations = self.annotations.read_for(Annotated::Action)?;
+        let mut annotations = self.annotations.read()?;
+        let given_keys: Vec<String> = annotations.keys().cloned().collect();
         let asks_for_final = annotations.get(FINAL).is_some_and(|value| value.get() == "true");
         let mut definition = Definition {
             parameters: pairs(self.parameters.read()?),
@@ -148,6 +149,7 @@ impl Put {
             let flags = [(WEB_EXPORT, is_web), (RAW_HTTP, web == Web::Raw), (FINAL, is_web || asks_for_final)];
             annotations.extend(flags.map(|(key, value)| (key.to_owned(), raw(value))));
         }
+        warn_of_annotations(&given_keys, &annotations, definition.exec.as_ref(), write);
         let path = self.source.as_deref().filter(|_| !self.copy).map(Path::new);
         let names_source = !self.sequence && crate::commands::property::program() != "wsk";
         if let Some(name) = path.and_then(source::trace_name).filter(|_| names_source) {
@@ -287,6 +289,14 @@ impl Put {
         let code = code.map(|code| code.text);
         Ok(Exec { kind: kind.to_owned(), code, image, main: self.main.clone(), ..Exec::default() })
     }
+}
+
+/// `annotations` also has those that flags have set. Without a new `exec`, the action counts as a function.
+fn warn_of_annotations(given_keys: &[String], annotations: &Values, exec: Option<&Exec>, write: Write) {
+    let (annotations, kind) = (as_annotations(annotations), exec.map(|exec| exec.kind.as_str()));
+    let entity = if kind == Some("sequence") { Annotated::Sequence } else { Annotated::Function };
+    let subject = Subject { is_complete: write == Write::Create, kind, ..Subject::new(entity, &annotations) };
+    warn_of_settings(given_keys, &subject);
 }
 
 /// Without a new `exec`, the stored one decides.

@@ -35,6 +35,7 @@ fn type_name(kind: Kind) -> String {
         Kind::Choice(choices) => code_list(choices),
         Kind::List | Kind::Lists => "list".into(),
         Kind::Inputs => "[inputs](#inputs)".into(),
+        Kind::Annotations(_) => "[annotations](annotations.md)".into(),
         Kind::Keys(title) => format!("[{}](#{})", title.to_lowercase(), slug(title)),
         Kind::Subset(_, names) => format!("`{{{}}}`", names.concat().join(", ")),
         Kind::Named(inner @ Kind::Named(_)) => type_name(*inner),

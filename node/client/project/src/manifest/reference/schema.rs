@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
+use whisp_public_api::settings::{self, Setting, ValueType};
 use whisp_testkit::generated::check_schema;
 
 use super::{Key, Kind, slug};
@@ -39,6 +40,22 @@ fn property(key: &Key) -> Value {
     property
 }
 
+fn annotation(setting: &Setting) -> Value {
+    let mut property = match setting.value {
+        ValueType::Flag | ValueType::Truthy => schema(Kind::Boolean),
+        ValueType::Count { max } => json!({ "allOf": [schema(Kind::Integer)], "maximum": max }),
+        ValueType::Custom { json_types, .. } => {
+            json!({ "anyOf": [{ "type": json_types }, { "type": "string", "pattern": BOOLEAN_PATTERN }] })
+        }
+    };
+    // An editor cannot follow the manual's relative links.
+    let without_target = |part: &'static str| part.split_once(')').map_or(part, |(_, rest)| rest);
+    let mut parts = setting.description.split("](");
+    let text: String = parts.next().into_iter().chain(parts.map(without_target)).collect();
+    property["description"] = text.replace('[', "").into();
+    property
+}
+
 fn schema(kind: Kind) -> Value {
     match kind {
         Kind::Any => json!({}),
@@ -54,6 +71,11 @@ fn schema(kind: Kind) -> Value {
         Kind::List => json!({ "type": ["array", "string", "number", "null"], "items": schema(Kind::Text) }),
         Kind::Lists => json!({ "type": ["array", "string", "null"], "items": schema(Kind::List) }),
         Kind::Inputs => schema(Kind::Named(&Kind::Either(&Kind::Keys("Input declarations"), &Kind::Any))),
+        Kind::Annotations(entity) => {
+            let own = settings::ALL.iter().filter(|setting| setting.entities.contains(&entity));
+            let properties: Map<_, _> = own.map(|setting| (setting.name.to_owned(), annotation(setting))).collect();
+            json!({ "type": ["object", "null"], "properties": properties })
+        }
         // Draft 7 ignores a description beside `$ref`.
         Kind::Keys(title) => json!({ "allOf": [{ "$ref": format!("#/definitions/{}", slug(title)) }] }),
         Kind::Subset(title, names) => {

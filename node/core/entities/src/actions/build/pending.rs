@@ -79,7 +79,7 @@ impl Entities {
         self.check_disk_space()?;
         let name = candidate.name.clone();
         let limits = self.limits(&name.path.namespace).await?;
-        put::check_content(&put, &limits, &self.0.limits)?;
+        put::check_content(&put, &limits, &self.0.limits, self.0.groups.feature_level())?;
         self.up_to_date().await?;
         let replaced = self.replaced(&name).await?;
         replaced.check_no_rollout()?;

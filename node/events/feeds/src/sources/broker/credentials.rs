@@ -50,10 +50,6 @@ impl Credentials {
     pub(crate) fn has_certificates(&self) -> bool {
         self.ca_certificate.is_some() || self.client_certificate.is_some()
     }
-
-    pub(crate) fn secrets(self) -> Vec<String> {
-        self.password.into_iter().chain(self.client_key).collect()
-    }
 }
 
 /// PEM text from its first block on. The TLS library checks the contents when it connects.

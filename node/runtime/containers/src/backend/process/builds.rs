@@ -24,9 +24,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use protocol::{ByteSize, ErrorCode, toolchain::Tool};
+use protocol::{ByteSize, ErrorCode};
 use whisp_base::task;
 use whisp_jobs::JobRequest;
+use whisp_public_api::languages;
 use whisp_sandbox::Sandbox;
 
 pub use self::{
@@ -147,9 +148,7 @@ impl Builder {
 
     /// Why every build of source code in `kind` would fail.
     pub fn obstacle(&self, kind: &str) -> Option<String> {
-        let tools = [Tool::Go, Tool::Java, Tool::Php, Tool::Ruby, Tool::Swift];
-        let tool = tools.into_iter().find(|tool| kind.split(':').next() == Some(tool.as_str()))?;
-        self.jobs.toolchains.obstacle(tool)
+        self.jobs.toolchains.obstacle(languages::compiler_of(kind)?)
     }
 
     pub fn options(&self) -> BuildOptions {

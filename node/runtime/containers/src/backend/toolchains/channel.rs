@@ -13,12 +13,12 @@ use protocol::toolchain::{
     worker::{Solution, SolveRequest, WorkerRequest},
 };
 use sha2::{Digest, Sha256};
-use whisp_admin_api::TOOLS;
+use whisp_public_api::languages::TOOLS;
 
 use super::{
     Progress, on_disk,
     store::{Store, age},
-    tools::{extra_packages, facts, omitted_packages},
+    tools::facts,
     versions,
     worker::Worker,
 };
@@ -55,10 +55,10 @@ impl Channel {
         let key = Sha256::digest(format!("{} {url} {allowed_programs:?}", env!("CARGO_PKG_VERSION")));
         let stem = store.index_stem(&hex::encode(&key[..8]));
         let extract = |name: &str, mut packages: Vec<String>| {
-            packages.extend(TOOLS.into_iter().flat_map(extra_packages));
+            packages.extend(TOOLS.iter().flat_map(|tool| owned(facts(*tool).extra_packages)));
             IndexExtract { path: stem.with_extension(name), packages, refreshing: tokio::sync::Mutex::new(()) }
         };
-        let tools = TOOLS.into_iter().filter_map(|tool| facts(tool).package).map(str::to_owned);
+        let tools = TOOLS.iter().copied().filter_map(|tool| facts(tool).package).map(str::to_owned);
         let tools = extract("tools", tools.collect());
         let programs = extract("programs", allowed_programs.to_vec());
         Self { url, worker, store, tools, programs, last_failure: Mutex::default() }
@@ -92,7 +92,7 @@ impl Channel {
         let mut later = versions.split_off(versions.len().min(MAX_ATTEMPTS / 2));
         later.dedup_by_key(|version| versions::series(tool, version));
         versions.extend(later.into_iter().take(MAX_ATTEMPTS / 2));
-        let (with, without) = (extra_packages(tool), omitted_packages(tool));
+        let (with, without) = (owned(facts(tool).extra_packages), owned(facts(tool).omitted_packages));
         let request =
             SolveRequest { index: self.tools.path.clone(), package: package_of(tool), versions, with, without };
         let solved: Result<Solution, String> = self.worker.run(WorkerRequest::Solve(request)).await?;
@@ -140,6 +140,10 @@ impl Channel {
         *self.last_failure.lock() = outcome.is_err().then(Instant::now);
         outcome.inspect_err(|error| tracing::warn!(target: LOG_TARGET, error, "a request to the channel failed"))
     }
+}
+
+fn owned(names: &[&str]) -> Vec<String> {
+    names.iter().map(|name| (*name).to_owned()).collect()
 }
 
 fn package_of(tool: Tool) -> String {

@@ -18,8 +18,8 @@ use std::{
 };
 
 use protocol::toolchain::{PinnedToolchain, TOOLCHAINS_DIR, Tool};
-use whisp_admin_api::TOOLS;
 use whisp_base::task;
+use whisp_public_api::languages::TOOLS;
 
 use super::{
     held::HeldToolchain,
@@ -66,7 +66,7 @@ impl HostToolchains {
             host.all.push(HostToolchain::new(tool, found.interpreter.program.clone(), Some(found.clone())));
         }
         let directories = runtimes.directories(search_path);
-        for tool in TOOLS.into_iter().filter(|tool| !matches!(tool, Tool::NodeJs | Tool::Python)) {
+        for tool in TOOLS.iter().copied().filter(|tool| !matches!(tool, Tool::NodeJs | Tool::Python)) {
             for program in discovery::programs(tool, &directories) {
                 if let Some(problem) = sandbox_problem(facts(tool).title, &program).filter(|_| sandboxed) {
                     host.problems.push(problem);

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use protocol::toolchain::{PinnedToolchain, Tool};
-use whisp_admin_api::{TOOLS, ToolchainEntry, ToolchainOrigin, ToolchainReport};
+use whisp_admin_api::{ToolchainEntry, ToolchainOrigin, ToolchainReport};
 use whisp_base::task::boxed;
 use whisp_plan::VersionRange;
+use whisp_public_api::languages::TOOLS;
 
 use super::{
     ToolchainError::{self, Unavailable, Unmet},
@@ -19,7 +20,7 @@ impl Toolchains {
     #[boxed]
     pub async fn report(&self) -> ToolchainReport {
         let mut toolchains = Vec::new();
-        for tool in TOOLS {
+        for tool in TOOLS.iter().copied() {
             for found in self.host.candidates(tool, "").await {
                 let program = found.program.display().to_string();
                 let origin = ToolchainOrigin::Host { program, lacks: found.lacks.map(str::to_owned) };

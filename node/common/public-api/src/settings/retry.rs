@@ -11,7 +11,7 @@ const MAX_BYTES: usize = 256;
 
 #[derive(Debug, thiserror::Error)]
 #[error("The annotation 'retry' is invalid: {0}.")]
-pub struct InvalidPolicy(#[from] Cause);
+pub(super) struct InvalidPolicy(#[from] Cause);
 
 #[derive(Debug, thiserror::Error)]
 enum Cause {
@@ -37,15 +37,11 @@ pub fn of(annotations: &Parameters) -> Option<RetryPolicy> {
     annotations.get(ANNOTATION).and_then(|value| parse(value).ok())
 }
 
-/// Like [`of`], for the annotations of a request.
-///
-/// # Errors
-/// [`InvalidPolicy`], whose text is for the user.
-pub fn checked(annotations: &Parameters) -> Result<Option<RetryPolicy>, InvalidPolicy> {
-    Ok(annotations.get(ANNOTATION).map(parse).transpose()?)
+pub(super) fn parse(value: &RawJson) -> Result<RetryPolicy, InvalidPolicy> {
+    Ok(read(value)?)
 }
 
-fn parse(value: &RawJson) -> Result<RetryPolicy, Cause> {
+fn read(value: &RawJson) -> Result<RetryPolicy, Cause> {
     if value.as_str().len() > MAX_BYTES {
         return Err(Cause::TooLong);
     }
@@ -74,13 +70,13 @@ mod tests {
 
     #[test]
     fn valid_policies() {
-        assert_eq!(checked(&Parameters::default()).unwrap(), None);
+        assert_eq!(of(&Parameters::default()), None);
         for (json, max, backoff_ms) in [
             (r#"{"max":2,"backoff":"100ms"}"#, 2, 100),
             (r#"{"max":0}"#, 0, 1000),
             (r#"{"backoff":"1h","max":100}"#, 100, 3_600_000),
         ] {
-            assert_eq!(checked(&annotations(json)).unwrap(), Some(RetryPolicy { max, backoff_ms }), "{json}");
+            assert_eq!(of(&annotations(json)), Some(RetryPolicy { max, backoff_ms }), "{json}");
         }
     }
 
@@ -102,7 +98,7 @@ mod tests {
             (r#"{"max":1,"backoff":"61m"}"#, "at most 1h"),
             (format!(r#"{{"{}":1}}"#, "x".repeat(MAX_BYTES)).as_str(), "longer than 256 bytes"),
         ] {
-            let error = checked(&annotations(json)).unwrap_err().to_string();
+            let error = parse(&RawJson::checked(json)).unwrap_err().to_string();
             assert!(error.starts_with("The annotation 'retry' is invalid: ") && error.contains(cause), "{error}");
             assert_eq!(of(&annotations(json)), None);
         }

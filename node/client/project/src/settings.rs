@@ -1,0 +1,54 @@
+//! Checks the annotations of a project's entities against the declared settings.
+
+use protocol::{
+    app::Form,
+    entity::{Parameter, Parameters},
+};
+use whisp_public_api::settings::{self, Annotated, Subject};
+
+use crate::{
+    problem::Problem,
+    project::{Entity, Spec},
+};
+
+/// The annotations that the manifest gives `entity`, and that have no effect.
+pub(crate) fn warnings(entity: &Entity) -> Vec<Problem> {
+    let annotations = annotations_of(entity);
+    let Some(subject) = subject(entity, &annotations) else { return Vec::new() };
+    let written = entity.annotation_lines.iter();
+    written.filter_map(|(key, at)| Some(at.problem(settings::warning(key, &subject)?))).collect()
+}
+
+/// The annotations for which a node would refuse `entity`.
+pub(crate) fn refusals(entity: &Entity) -> Vec<Problem> {
+    let annotations = annotations_of(entity);
+    let Some(subject) = subject(entity, &annotations) else { return Vec::new() };
+    let locate = |(key, text): (&str, String)| entity.annotation_lines.get(key).unwrap_or(&entity.at).problem(text);
+    settings::refusals(&subject).map(locate).collect()
+}
+
+fn annotations_of(entity: &Entity) -> Parameters {
+    entity.annotations.iter().map(|(key, value)| Parameter::new(key.clone(), value.clone())).collect()
+}
+
+fn subject<'a>(entity: &'a Entity, annotations: &'a Parameters) -> Option<Subject<'a>> {
+    let annotated = match &entity.spec {
+        Spec::Action(_) if entity.app().is_some() => Annotated::App,
+        Spec::Action(_) => Annotated::Function,
+        Spec::Sequence(_) => Annotated::Sequence,
+        Spec::Package { .. } => Annotated::Package,
+        Spec::Binding(_) => Annotated::Binding,
+        Spec::Trigger(_) => Annotated::Trigger,
+        Spec::Rule { .. } => Annotated::Rule,
+        Spec::Route(_) | Spec::Api(_) => return None,
+    };
+    let mut subject = Subject { is_complete: true, ..Subject::new(annotated, annotations) };
+    if let Spec::Action(action) = &entity.spec {
+        let instances = action.limits.iter().find(|limit| limit.kind.member == "instances");
+        let bundle = action.app.as_ref().and_then(|app| app.bundle.as_ref());
+        subject.kind = Some(action.kind.as_str()).filter(|kind| !kind.is_empty());
+        subject.instances = instances.and_then(|limit| limit.value.try_into().ok());
+        subject.is_static_site = bundle.is_some_and(|bundle| bundle.app.form == Form::Static);
+    }
+    Some(subject)
+}

@@ -1,0 +1,18 @@
+//! Whisp's public contract. Each part of it is declared here once, and the node, the client, the manifest's schema and
+//! the manual read that declaration.
+//!
+//! | Module | Declares |
+//! | --- | --- |
+//! | `settings` | The annotations that configure an entity |
+//! | `packages` | The parameters of the built-in packages and their feeds |
+//! | `languages` | The languages, and the tools that build and run them |
+//!
+//! The client-only build includes this crate, so it does no I/O. Its items are internal: the contract is the JSON and
+//! the paths that they describe. `docs/internals/contributing.md` shows how to add to it.
+
+#[doc(hidden)]
+pub mod languages;
+#[doc(hidden)]
+pub mod packages;
+#[doc(hidden)]
+pub mod settings;

@@ -1,0 +1,90 @@
+//! Finds the annotations that look like a setting and have no effect. Users' own annotations get no warning.
+
+use protocol::{
+    RawJson,
+    spelling::{letters, resembles, shown},
+};
+
+use super::{
+    ALL,
+    Annotated::{self, App, Binding, Function, Package, Sequence},
+    Flaw, REQUIRE_WHISK_AUTH, Setting, Subject, refusals,
+};
+
+/// Why the annotation `key` of `subject` does not do what its author probably expects. One of the [`refusals`] gets no
+/// warning.
+pub fn warning(key: &str, subject: &Subject<'_>) -> Option<String> {
+    let (value, written) = (subject.annotations.get(key)?, shown(key));
+    if refusals(subject).any(|(refused, _)| refused == key) {
+        return None;
+    }
+    if let Some(consequence) = missing_protection(key, value, subject.entity) {
+        return Some(format!("Whisp does not enforce the annotation `{written}`, {consequence}"));
+    }
+    let setting = intended(key, subject.entity)?;
+    let name = setting.name;
+    let advice = if !setting.is_read_on(subject.entity) {
+        format!("`{name}` belongs on {}", home(setting))
+    } else if key != name {
+        format!("did you mean `{name}`?")
+    } else if !setting.entities.contains(&subject.entity) {
+        // Clients add some settings to every action, with the value that turns them off.
+        return is_on(value)
+            .then(|| format!("the annotation `{name}` has no effect on {}", with_article(subject.entity)));
+    } else if let Some(Flaw::Surprising(surprise)) = setting.flaw(subject) {
+        return Some(format!("the annotation `{name}` {surprise}"));
+    } else {
+        let is_missing = |flag: &&str| subject.annotations.get(flag).is_none_or(|it| it.as_str() != "true");
+        let missing = setting.requires.filter(|_| subject.is_complete && is_on(value)).filter(is_missing)?;
+        format!("it needs `{missing}`")
+    };
+    Some(format!("the annotation `{written}` has no effect; {advice}"))
+}
+
+/// The setting that `key` is or resembles.
+fn intended(key: &str, entity: Annotated) -> Option<&'static Setting> {
+    let singular = letters(key).replace("ies", "y");
+    ALL.iter().find(|setting| {
+        let is_synonym = setting.is_read_on(entity) && setting.synonyms.contains(&singular.as_str());
+        is_synonym || resembles(&singular, setting.name)
+    })
+}
+
+fn is_on(value: &RawJson) -> bool {
+    value.is_truthy() && value.as_str() != "[]"
+}
+
+/// Such as "an action or a binding".
+fn home(setting: &Setting) -> String {
+    let name = |entity: &Annotated| if entity.is_action() { "an action".to_owned() } else { with_article(*entity) };
+    let mut names: Vec<String> = setting.entities.iter().map(name).collect();
+    names.dedup();
+    names.join(" or ")
+}
+
+fn with_article(entity: Annotated) -> String {
+    format!("{} {}", if entity == App { "an" } else { "a" }, entity.noun())
+}
+
+/// The consequence of an annotation that asks for protection which Whisp does not give.
+fn missing_protection(key: &str, value: &RawJson, entity: Annotated) -> Option<&'static str> {
+    let name = letters(key);
+    let asks_for_authentication = name.starts_with("require") && name.contains("auth")
+        || name == "websecure"
+        || resembles(key, REQUIRE_WHISK_AUTH.name);
+    Some(match entity {
+        _ if value.as_str() == "false" => return None,
+        Function | Sequence if key == REQUIRE_WHISK_AUTH.name => return None,
+        Function | Sequence if asks_for_authentication => {
+            "so it keeps nobody from calling a web action; use `require-whisk-auth`, or check callers in the code"
+        }
+        App if asks_for_authentication => "so it keeps nobody from calling the app; check callers in the code",
+        Package | Binding if asks_for_authentication => {
+            "as it is on a package; set `require-whisk-auth` on each action"
+        }
+        Function | Sequence | Package | Binding if name == "disabledownload" => {
+            "so whoever may read an action gets its code; keep secrets out of the code"
+        }
+        _ => return None,
+    })
+}
