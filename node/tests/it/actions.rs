@@ -226,33 +226,28 @@ fn one_name_is_one_thing() {
 }
 
 #[test]
-fn writers_that_meet_are_told_so_and_none_is_lost() {
+fn unconditional_updates_of_all_entities_succeed_together_and_none_is_lost() {
     let user = user("it-races");
     user.action("a", &plain());
-    let written: usize = std::thread::scope(|scope| {
-        let writers: Vec<_> = (0..4)
-            .map(|writer| {
+    user.put("packages/p", &json!({})).ok();
+    user.put("triggers/t", &json!({})).ok();
+    user.put("rules/r", &json!({"trigger": "/_/t", "action": "/_/a"})).ok();
+    for entity in ["actions/a", "packages/p", "triggers/t", "rules/r"] {
+        std::thread::scope(|scope| {
+            for writer in 0..4 {
                 let user = &user;
                 scope.spawn(move || {
-                    let mut written = 0;
-                    for round in 0..25 {
+                    for round in 0..10 {
                         let body = json!({"annotations": [{"key": format!("w{writer}-{round}"), "value": 1}]});
-                        let answer = user.put("actions/a?overwrite=true", &body);
-                        match answer.status {
-                            200 => written += 1,
-                            _ => answer.refused(409, "Concurrent modification to resource detected."),
-                        }
+                        user.put(&format!("{entity}?overwrite=true"), &body).ok();
                     }
-                    written
-                })
-            })
-            .collect();
-        writers.into_iter().map(|writer| writer.join().unwrap()).sum()
-    });
-    let action = user.get("actions/a").ok();
-    // Annotations merge, so each successful write left one; two are the server's.
-    assert_eq!(action["annotations"].as_array().unwrap().len(), written + 2);
-    assert_eq!(action["version"], format!("0.0.{}", written + 1));
+                });
+            }
+        });
+        assert_eq!(user.get(entity).ok()["version"], "0.0.41", "{entity}");
+    }
+    // An action's annotations merge, so each write left one; two are the server's.
+    assert_eq!(user.get("actions/a").ok()["annotations"].as_array().unwrap().len(), 42);
 
     let created: Vec<u16> = std::thread::scope(|scope| {
         let creators: Vec<_> = (0..4).map(|_| scope.spawn(|| user.put("actions/new", &plain()).status)).collect();

@@ -1,7 +1,7 @@
 //! Action operations: create, update, get, delete, list. `actions/put.rs` plans a `PUT`.
 //!
-//! Writes use optimistic concurrency: each is conditional on the revision it read, and the loser of a race gets a
-//! conflict.
+//! Writes use optimistic concurrency: each is conditional on the revision it read, and the loser of a race plans
+//! again.
 
 mod apps;
 mod blobs;
@@ -13,6 +13,8 @@ pub mod candidate;
 pub mod large_files;
 mod put;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use protocol::{
     EntityName, FullyQualifiedName,
@@ -21,6 +23,7 @@ use protocol::{
     command::{Condition, MetaKey, MetaOp, MetaTxn},
     entity::{Action, Collection, Entity, Parameters},
     level::Feature,
+    limits::EffectiveLimits,
     messages,
 };
 use whisp_cluster::audit::current_actor;
@@ -37,6 +40,7 @@ use super::{
     reach::{Reached, reach},
     resolve::{entity_with_code, stored_action},
     rollouts::Delivery,
+    transactions::{lost_race, retry_lost_races},
     uploads::versions::split_layer,
     versions::HistoryEdit,
 };
@@ -60,7 +64,7 @@ pub struct ActionWithCode {
 }
 
 /// What a build adds to a `PUT`.
-#[derive(Default)]
+#[derive(Default, Clone)]
 struct BuildParts {
     /// Replaces the bytes of the request's code.
     code: Option<Bytes>,
@@ -136,7 +140,7 @@ impl Entities {
         mut put: PutAction,
         delivery: Delivery,
         if_match: Option<IfMatch>,
-        parts: BuildParts,
+        mut parts: BuildParts,
     ) -> Result<ActionWithCode, EntityError> {
         let canary = delivery.canary_weight();
         if canary.is_some() {
@@ -157,8 +161,24 @@ impl Entities {
             self.0.groups.require(Feature::Sequences)?;
             self.check_component_access(&name.path.namespace, components).await?;
         }
+        parts.code = parts.code.or_else(|| put.take_large_code());
+        let attempt = || self.try_put(name.clone(), put.clone(), &delivery, if_match, parts.clone(), limits.clone());
+        retry_lost_races(self, attempt).await
+    }
+
+    /// Plans the checked `put` on the stored action, and writes it unless that has changed meanwhile.
+    async fn try_put(
+        &self,
+        name: FullyQualifiedName,
+        put: PutAction,
+        delivery: &Delivery,
+        if_match: Option<IfMatch>,
+        parts: BuildParts,
+        limits: Arc<EffectiveLimits>,
+    ) -> Result<ActionWithCode, EntityError> {
+        let canary = delivery.canary_weight();
         // Read and plan small requests on this thread, which saves two thread wakeups.
-        let cached = if put.is_brief() && canary.is_none() {
+        let cached = if put.is_brief() && parts.code.is_none() && canary.is_none() {
             self.read_replaced(&CachedSource(&self.0.meta), &name).ok().filter(|replaced| !replaced.is_app())
         } else {
             None
@@ -212,7 +232,7 @@ impl Entities {
             let action = action.clone();
             self.reading_twice(move |entities| entities.check_named_secrets(&action)).await?;
         }
-        let mut blobs = self.new_blobs(&action, &delivery, replaced_build, parts.layer).await?;
+        let mut blobs = self.new_blobs(&action, delivery, replaced_build, parts.layer).await?;
         let code = match code {
             PlannedCode::None => None,
             PlannedCode::Inline(code) => Some(code),
@@ -242,7 +262,7 @@ impl Entities {
                 Err(_) => {}
             }
         }
-        Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION))
+        Err(lost_race())
     }
 
     /// [`Self::read_replaced`], from disk if necessary.
@@ -270,8 +290,12 @@ impl Entities {
     /// Deletes `name` with its history. [`Entities::check_home`] must have passed. Returns what it was.
     ///
     /// # Errors
-    /// Not there (404), no action or changed meanwhile (409).
+    /// Not there (404), or no action (409).
     pub async fn delete_action(&self, name: FullyQualifiedName) -> Result<ActionWithCode, EntityError> {
+        retry_lost_races(self, || self.try_delete(name.clone())).await
+    }
+
+    async fn try_delete(&self, name: FullyQualifiedName) -> Result<ActionWithCode, EntityError> {
         let read = name.clone();
         let (revision, action, code) =
             self.reading_twice(move |entities| stored_action(&entities.0.meta, &read)).await?;
@@ -298,7 +322,7 @@ impl Entities {
         };
         match self.write(txn, DiskUse::Shrinks).await? {
             Ok(_) => Ok(ActionWithCode { action, code, merged: None, binding: None }),
-            Err(_) => Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION)),
+            Err(_) => Err(lost_race()),
         }
     }
 

@@ -73,32 +73,25 @@ impl Entities {
         overwrite: bool,
         if_match: Option<IfMatch>,
     ) -> Result<Package, EntityError> {
-        let (package, txn) = self
-            .reading(move |entities| {
-                let source = &entities.0.meta;
-                let binding = body.binding.clone().map(|binding| resolved(binding, &name.path.namespace));
-                let to_binding = match &binding {
-                    None => false,
-                    Some(binding) => check_provider(source, &name, binding)?,
-                };
-                let known = match source.entity(&name)? {
-                    None => None,
-                    Some((revision, Entity::Package(package))) if overwrite => Some((revision, package)),
-                    Some((_, Entity::Package(_))) => return Err(EntityError::conflict(messages::ALREADY_EXISTS)),
-                    Some(_) => return Err(EntityError::conflict(messages::WRONG_COLLECTION)),
-                };
-                precondition::check(if_match, known.as_ref().map(|(_, it)| (it.version, it.updated_ms)))?;
-                let planned = plan_put(name, body, binding, known, &entities.0.keyring, clock::unix_ms())?;
-                // The error for converting a package into a binding takes precedence.
-                if to_binding { Err(EntityError::bad_request(messages::BINDING_TO_BINDING)) } else { Ok(planned) }
-            })
-            .await?;
-        match self.write(txn, DiskUse::Grows).await? {
-            Ok(_) => Ok(package),
-            // The first condition is on the package itself, the other on its provider.
-            Err(0) => Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION)),
-            Err(_) => Err(EntityError::bad_request(messages::BINDING_TO_MISSING)),
-        }
+        self.transact(DiskUse::Grows, move |entities| {
+            let (source, name, body) = (&entities.0.meta, name.clone(), body.clone());
+            let binding = body.binding.clone().map(|binding| resolved(binding, &name.path.namespace));
+            let to_binding = match &binding {
+                None => false,
+                Some(binding) => check_provider(source, &name, binding)?,
+            };
+            let known = match source.entity(&name)? {
+                None => None,
+                Some((revision, Entity::Package(package))) if overwrite => Some((revision, package)),
+                Some((_, Entity::Package(_))) => return Err(EntityError::conflict(messages::ALREADY_EXISTS)),
+                Some(_) => return Err(EntityError::conflict(messages::WRONG_COLLECTION)),
+            };
+            precondition::check(if_match, known.as_ref().map(|(_, it)| (it.version, it.updated_ms)))?;
+            let planned = plan_put(name, body, binding, known, &entities.0.keyring, clock::unix_ms())?;
+            // The error for converting a package into a binding takes precedence.
+            if to_binding { Err(EntityError::bad_request(messages::BINDING_TO_BINDING)) } else { Ok(planned) }
+        })
+        .await
     }
 
     /// The package or binding `name` as `caller` sees it, with what is in it.
@@ -128,38 +121,26 @@ impl Entities {
     /// Deletes the package or binding `name` of the caller's own namespace. `force`: with the actions in it.
     ///
     /// # Errors
-    /// Not there (404); not empty, no package, or changed meanwhile (409).
+    /// Not there (404); not empty, or no package (409).
     pub async fn delete_package(&self, name: FullyQualifiedName, force: bool) -> Result<Package, EntityError> {
-        let read = name.clone();
-        let (revision, package) = self
-            .reading(move |entities| match entities.0.meta.entity(&read)? {
-                Some((revision, Entity::Package(package))) => {
-                    entities.check_empty(&package, force)?;
-                    Ok((revision, package))
-                }
-                Some(_) => Err(EntityError::conflict(messages::WRONG_COLLECTION)),
-                None => Err(EntityError::missing()),
-            })
-            .await?;
-        let key = MetaKey::Entity(name.clone());
-        let mut conditions = vec![Condition::At(key.clone(), revision)];
-        let mut ops = Vec::new();
-        match (&package.binding, force) {
-            (Some(_), _) => {}
-            (None, true) => ops.push(MetaOp::DeletePackageContents(name.clone())),
-            (None, false) => conditions.push(Condition::PackageEmpty(name.clone())),
-        }
-        ops.push(MetaOp::Delete(key));
-        match self.write(MetaTxn { conditions, ops }, DiskUse::Shrinks).await? {
-            Ok(_) => Ok(package),
-            Err(0) => Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION)),
-            // An action came in meanwhile, and may be gone again by now.
-            Err(_) => {
-                let emptied = package.clone();
-                self.reading(move |entities| entities.check_empty(&emptied, force)).await?;
-                Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION))
+        self.transact(DiskUse::Shrinks, move |entities| {
+            let (revision, package) = match entities.0.meta.entity(&name)? {
+                Some((revision, Entity::Package(package))) => (revision, package),
+                Some(_) => return Err(EntityError::conflict(messages::WRONG_COLLECTION)),
+                None => return Err(EntityError::missing()),
+            };
+            entities.check_empty(&package, force)?;
+            let key = MetaKey::Entity(name.clone());
+            let mut txn = MetaTxn { conditions: vec![Condition::At(key.clone(), revision)], ops: Vec::new() };
+            match (&package.binding, force) {
+                (Some(_), _) => {}
+                (None, true) => txn.ops.push(MetaOp::DeletePackageContents(name.clone())),
+                (None, false) => txn.conditions.push(Condition::PackageEmpty(name.clone())),
             }
-        }
+            txn.ops.push(MetaOp::Delete(key));
+            Ok((package, txn))
+        })
+        .await
     }
 
     fn check_empty(&self, package: &Package, force: bool) -> Result<(), EntityError> {

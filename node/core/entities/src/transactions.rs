@@ -18,16 +18,21 @@ impl Entities {
     pub(super) async fn transact<T: Send + 'static>(
         &self,
         disk_use: DiskUse,
-        plan: impl Fn(&Self) -> Result<(T, MetaTxn), EntityError> + Clone + Send + 'static,
+        plan: impl Fn(&Self) -> Result<(T, MetaTxn), EntityError> + Clone + Send + Sync + 'static,
     ) -> Result<T, EntityError> {
-        for _ in 0..ATTEMPTS {
-            self.up_to_date().await?;
-            let (outcome, txn) = self.reading(plan.clone()).await?;
-            if txn.ops.is_empty() || self.write(txn, disk_use).await?.is_ok() {
-                return Ok(outcome);
+        self.up_to_date().await?;
+        let attempt = || {
+            let plan = plan.clone();
+            async move {
+                let (outcome, txn) = self.reading(plan).await?;
+                if txn.ops.is_empty() || self.write(txn, disk_use).await?.is_ok() {
+                    Ok(outcome)
+                } else {
+                    Err(lost_race())
+                }
             }
-        }
-        Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION))
+        };
+        retry_lost_races(self, attempt).await
     }
 
     /// Rejects an entity that a member of the cluster might not understand.
@@ -47,6 +52,27 @@ impl Entities {
         let list = Some(ListEntry { collection, updated_ms });
         Ok(MetaOp::Put { key: MetaKey::Entity(name), value: codec::encode(entity), list })
     }
+}
+
+/// The error of a write whose entity has changed since it was read.
+pub(super) fn lost_race() -> EntityError {
+    EntityError::conflict(messages::CONCURRENT_MODIFICATION)
+}
+
+/// Repeats a write on the latest state while it ends with [`lost_race`]. A client that wants a conflict instead sends a
+/// precondition, which the next attempt refuses.
+pub(super) async fn retry_lost_races<T, F>(entities: &Entities, attempt: impl Fn() -> F) -> Result<T, EntityError>
+where
+    F: Future<Output = Result<T, EntityError>>,
+{
+    for _ in 0..ATTEMPTS {
+        match attempt().await {
+            Err(EntityError::Refused(_, text)) if text == messages::CONCURRENT_MODIFICATION => {}
+            outcome => return outcome,
+        }
+        entities.up_to_date().await?;
+    }
+    Err(lost_race())
 }
 
 /// The condition that the entity `name` is still at `revision`, or still absent.

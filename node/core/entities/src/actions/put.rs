@@ -36,6 +36,8 @@ const ENTRY_FOR_DATA: usize = MAX_ENTRY - (16 << 10);
 
 /// A `PUT` up to this size is planned on the calling thread.
 const BRIEF: u64 = 64 << 10;
+/// A byte order mark and `#!`.
+const SCRIPT_MARK_BYTES: usize = 5;
 /// Extra bytes charged per parameter, for the cost of encryption.
 const PER_PARAMETER: u64 = 256;
 
@@ -109,6 +111,18 @@ impl PutAction {
         let sets = |key: &str| annotations.as_ref().is_some_and(|annotations| annotations.get(key).is_some());
         let reads_store = sets(app::ANNOTATION) || sets(large_file::ANNOTATION);
         size <= BRIEF && !reads_store && self.settings.del_annotations.is_empty()
+    }
+
+    /// Moves large code into a buffer that all attempts of the write can share. Only the beginning stays, which shows
+    /// whether the code is a script.
+    pub(super) fn take_large_code(&mut self) -> Option<Bytes> {
+        let (ExecBody::Managed { code, .. } | ExecBody::Blackbox { code: Some(code), .. }) =
+            self.content.exec.as_mut()?
+        else {
+            return None;
+        };
+        let beginning = code.bytes.get(..BRIEF as usize)?[..SCRIPT_MARK_BYTES].to_vec();
+        Some(std::mem::replace(&mut code.bytes, beginning).into())
     }
 
     /// The components, if the request defines a sequence.
