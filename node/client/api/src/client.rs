@@ -424,5 +424,7 @@ fn within_limit(raw: RawReply) -> Result<RawReply, Error> {
 }
 
 fn to_json(body: &impl Serialize) -> Result<Vec<u8>, Error> {
-    serde_json::to_vec(body).map_err(|error| Error::Failed(format!("Unable to encode the request: {error}")))
+    let json =
+        serde_json::to_string(body).map_err(|error| Error::Failed(format!("Unable to encode the request: {error}")))?;
+    Ok(crate::scalars::unwrap_numbers(json).into_bytes())
 }

@@ -60,6 +60,8 @@ pub mod problem;
 pub mod progress;
 mod properties;
 #[doc(hidden)]
+pub mod scalars;
+#[doc(hidden)]
 pub mod secrets;
 #[doc(hidden)]
 pub mod signals;

@@ -1,7 +1,7 @@
 //! Recovers the inputs that a running feed was created with from its answer to READ.
 
 use serde_json::{Map, Value, json};
-use whisp_client::{Error, Lifecycle, Name};
+use whisp_client::{Error, Lifecycle, Name, scalars};
 
 use crate::host::{Host, Stored};
 
@@ -24,7 +24,7 @@ impl RunningFeed {
     pub fn read(host: &Host, feed: &Name, action: &Stored, trigger: &str) -> Result<Option<Self>, Error> {
         let options = if action.is_builtin_feed() { json!({ "listCredentials": true }) } else { json!({}) };
         let invocation = host.client.feed(feed, &host.own(trigger), Lifecycle::Read, &options)?;
-        Ok(Self::parse(serde_json::from_str(invocation.result()).unwrap_or_default(), action))
+        Ok(Self::parse(scalars::parse(invocation.result()).unwrap_or_default(), action))
     }
 
     fn parse(result: Value, action: &Stored) -> Option<Self> {

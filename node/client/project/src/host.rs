@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use protocol::{RawJson, annotations::FEED};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use whisp_client::{Client, Connection, Error, Name, Properties, Route, host_messages};
+use whisp_client::{Client, Connection, Error, Name, Properties, Route, host_messages, scalars};
 
 use crate::project::{DEFAULT_PACKAGE, in_package, split_package};
 
@@ -62,7 +62,7 @@ pub(crate) struct Parameter {
 impl Parameter {
     /// Null if the value is nested too deeply to parse.
     pub fn json(&self) -> Value {
-        self.value.read().unwrap_or_default()
+        scalars::parse(self.value.as_str()).unwrap_or_default()
     }
 
     /// For a `PUT` that keeps it. A ciphertext is sent back as it is.

@@ -71,6 +71,6 @@ pub(crate) fn owner(annotations: &Map<String, Value>) -> Option<&str> {
 /// 128 bits of an HMAC of `value`, in hex.
 pub(crate) fn digest(key: &str, value: &impl Serialize) -> String {
     let mut mac = Hmac::<Sha256>::new_from_slice(key.as_bytes()).expect("HMAC takes a key of any length");
-    mac.update(serde_json::json!(value).to_string().as_bytes());
+    mac.update(whisp_client::scalars::to_string(&serde_json::json!(value)).as_bytes());
     mac.finalize().into_bytes().iter().take(16).map(|byte| format!("{byte:02x}")).collect()
 }

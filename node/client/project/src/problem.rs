@@ -15,10 +15,15 @@ pub(crate) fn suggestion<'a>(word: &str, candidates: impl IntoIterator<Item = &'
 
 /// Like [`suggestion`], with the host's entities and built-in feeds as the candidates.
 pub(crate) fn suggestion_of_host(client: &Client, collection: &str, reference: &Reference) -> String {
-    let meant = Name::parse(&reference.to_string()).ok().and_then(|name| match collection {
+    let Ok(name) = Name::parse(&reference.to_string()) else { return String::new() };
+    let broken = (collection == "actions").then(|| suggest::broken_binding(client, Collection::Actions, &name));
+    if let Some(broken) = broken.flatten() {
+        return format!("; {}", broken.cause);
+    }
+    let meant = match collection {
         "packages" => suggest::entity(client, Collection::Packages, &name),
         "triggers" => suggest::entity(client, Collection::Triggers, &name),
         _ => suggest::feed(client, &name),
-    });
+    };
     meant.map(|meant| format!("; {}", suggest::question(&meant))).unwrap_or_default()
 }

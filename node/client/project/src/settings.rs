@@ -1,9 +1,11 @@
 //! Checks the annotations of a project's entities against the declared settings.
 
 use protocol::{
+    RawJson,
     app::Form,
     entity::{Parameter, Parameters},
 };
+use whisp_client::scalars;
 use whisp_public_api::settings::{self, Annotated, Subject};
 
 use crate::{
@@ -28,7 +30,8 @@ pub(crate) fn refusals(entity: &Entity) -> Vec<Problem> {
 }
 
 fn annotations_of(entity: &Entity) -> Parameters {
-    entity.annotations.iter().map(|(key, value)| Parameter::new(key.clone(), value.clone())).collect()
+    let raw = |value| RawJson::checked(&scalars::to_string(value));
+    entity.annotations.iter().map(|(key, value)| Parameter::new(key.clone(), raw(value))).collect()
 }
 
 fn subject<'a>(entity: &'a Entity, annotations: &'a Parameters) -> Option<Subject<'a>> {

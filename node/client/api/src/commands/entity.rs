@@ -29,6 +29,8 @@ pub struct Entity {
     pub exec: Exec,
     pub parameters: Vec<Pair>,
     pub annotations: Vec<Pair>,
+    /// `false` or `{}` for a package that is no binding.
+    pub binding: serde_json::Value,
     pub actions: Vec<Entity>,
     pub feeds: Vec<Entity>,
 }

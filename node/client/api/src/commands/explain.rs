@@ -283,6 +283,9 @@ impl Refusal<'_> {
 
     /// For an entity that the request needs.
     fn missing(&self, collection: Collection, name: &Name) -> Option<Explanation> {
+        if let Some(broken) = suggest::broken_binding(self.client, collection, name) {
+            return say(broken.cause, broken.remedy);
+        }
         let noun = collection.singular();
         self.other_collection(noun, name).or_else(|| {
             let creation = format!("create it with `whisp {noun} create`, or see `whisp {noun} list`");

@@ -40,9 +40,50 @@ pub fn question(meant: &str) -> String {
 /// [`add_to`] for a request about the entity `name`.
 pub(super) fn explain(error: Error, client: &Client, collection: Collection, name: Option<&Name>) -> Error {
     match name.filter(|_| error.status() != Some(400)) {
-        Some(name) => add_to(error, || entity(client, collection, name)),
+        Some(name) => add_to(blame_binding(error, client, collection, name), || entity(client, collection, name)),
         None => error,
     }
+}
+
+/// The host refuses a binding whose package is gone as if the binding were missing, or the key were wrong.
+fn blame_binding(error: Error, client: &Client, collection: Collection, name: &Name) -> Error {
+    match error {
+        Error::Api(mut error) if matches!(error.status, 403 | 404) && program() != "wsk" => {
+            if let Some(BrokenBinding { cause, remedy }) = broken_binding(client, collection, name) {
+                (error.message, error.hint) = (cause, Some(remedy));
+            }
+            error.into()
+        }
+        other => other,
+    }
+}
+
+pub struct BrokenBinding {
+    pub cause: String,
+    pub remedy: String,
+}
+
+/// What has become of the bound package, if `name` is a binding without one, or an action in such a binding.
+pub fn broken_binding(client: &Client, collection: Collection, name: &Name) -> Option<BrokenBinding> {
+    let binding = match collection {
+        Collection::Actions => name.package.as_ref()?,
+        Collection::Packages => &name.entity,
+        _ => return None,
+    };
+    let listed = entities(client, Collection::Packages, &name.namespace).into_iter().find(|it| it.name == *binding)?;
+    let provider = listed.binding;
+    let provider = Name::parse(&format!("/{}/{}", provider["namespace"].as_str()?, provider["name"].as_str()?)).ok()?;
+    let fate = match client.get(&provider.route(Collection::Packages)).err()?.status()? {
+        404 | 409 => "has been deleted",
+        // The host does not tell other namespaces which of the two it is.
+        403 => "has been deleted or is no longer shared",
+        _ => return None,
+    };
+    let word = whisp_plan::shell::quote(binding);
+    Some(BrokenBinding {
+        cause: format!("'{binding}' is a binding of the package '{provider}', which {fate}"),
+        remedy: format!("bind another with `whisp package bind --overwrite PACKAGE {word}`, or delete the binding"),
+    })
 }
 
 /// [`add_to`] for a refused call of the feed action `name`. "Not authorized" alone would put the blame on the key.
@@ -52,12 +93,13 @@ pub(super) fn explain_feed(error: Error, client: &Client, name: &Name) -> Error 
         let advice = advice.unwrap_or_else(|| format!("see `whisp package list /{SYSTEM}`"));
         format!("this namespace has access to no such feed; {advice}")
     };
-    with_hint(error, || (!exists(client, Collection::Actions, name)).then(hint))
+    let error = blame_binding(error, client, Collection::Actions, name);
+    with_hint(error, || is_mistyped(client, Collection::Actions, name).then(hint))
 }
 
 /// The entity that `name` was meant for, unless it exists.
 pub fn entity(client: &Client, collection: Collection, name: &Name) -> Option<String> {
-    if exists(client, collection, name) {
+    if !is_mistyped(client, collection, name) {
         return None;
     }
     let in_namespace = |namespace: &str| {
@@ -88,7 +130,7 @@ pub fn explain_app(error: Error, client: &Client, name: &str) -> Error {
 
 /// Like [`entity`] for a feed action, for which the name of its package is hint enough.
 pub fn feed(client: &Client, name: &Name) -> Option<String> {
-    if exists(client, Collection::Actions, name) {
+    if !is_mistyped(client, Collection::Actions, name) {
         return None;
     }
     let package = name.package.as_ref().unwrap_or(&name.entity);
@@ -140,15 +182,24 @@ pub fn listed(client: &Client, listing: &str) -> Vec<String> {
 
 /// The names of entities, as `[package/]name`.
 pub fn names(client: &Client, collection: Collection, namespace: &str) -> Vec<String> {
-    let mut names = Vec::new();
+    entities(client, collection, namespace).iter().map(Entity::relative_name).collect()
+}
+
+fn entities(client: &Client, collection: Collection, namespace: &str) -> Vec<Entity> {
+    let mut entities = Vec::new();
     for _ in 0..MAX_PAGES {
-        let page: Vec<Entity> = client.list(&collection.route(namespace), names.len(), PAGE).unwrap_or_default();
-        names.extend(page.iter().map(Entity::relative_name));
-        if page.len() < PAGE {
+        let page: Vec<Entity> = client.list(&collection.route(namespace), entities.len(), PAGE).unwrap_or_default();
+        let is_last = page.len() < PAGE;
+        entities.extend(page);
+        if is_last {
             break;
         }
     }
-    names
+    entities
+}
+
+fn is_mistyped(client: &Client, collection: Collection, name: &Name) -> bool {
+    !exists(client, collection, name) && broken_binding(client, collection, name).is_none()
 }
 
 pub(super) fn exists(client: &Client, collection: Collection, name: &Name) -> bool {

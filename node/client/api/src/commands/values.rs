@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use whisp_public_api::settings::{self, Annotated, Subject};
 
-use crate::{Error, output, text};
+use crate::{Error, output, scalars, text};
 
 /// Far above the 1 MB that hosts accept by default.
 const MAX_FILE_BYTES: u64 = 48 << 20;
@@ -155,7 +155,7 @@ fn parse_pair(key: &str, text: &str) -> Result<(String, Box<RawValue>), Error> {
     // wsk puts quotes around text that is not JSON, so scripts rely on escapes such as `\n`. Text with which that
     // fails, such as `C:\dir`, is taken literally, unless it is evidently JSON with a mistake.
     let value = match (serde_json::from_str(text), serde_json::from_str::<String>(&format!("\"{text}\""))) {
-        (Ok(json), _) => compact(json),
+        (Ok(json), _) => read_json(key, json),
         (Err(_), Ok(unescaped)) => raw(unescaped),
         (Err(error), _) if text.trim_start().starts_with(['{', '[']) && text.contains('"') => {
             return Err(Error::Failed(format!("The value of '{key}' is not valid JSON: {error}")));
@@ -172,11 +172,12 @@ fn read_file(path: &Path) -> Result<Values, Error> {
         let problem = if error.is_data() { "it is another JSON value".to_owned() } else { error.to_string() };
         Error::Failed(format!("File '{}' must hold a JSON object: {problem}", path.display()))
     })?;
-    Ok(members.into_iter().map(|(key, value)| (key, compact(value))).collect())
+    Ok(members.into_iter().map(|(key, value)| (key.clone(), read_json(&key, value))).collect())
 }
 
-/// White space would count toward the host's size limits.
-fn compact(json: &RawValue) -> Box<RawValue> {
+fn read_json(key: &str, json: &RawValue) -> Box<RawValue> {
+    scalars::warning_for_json(key, json.get()).into_iter().for_each(output::warning);
+    // White space would count toward the host's size limits.
     RawValue::from_string(protocol::json::compact(json.get()).into_owned()).unwrap_or_else(|_| json.to_owned())
 }
 

@@ -8,7 +8,7 @@ use serde_json::Value;
 use whisp_client::{
     Error, Route,
     build::{self, PLAN_ANNOTATION},
-    secrets,
+    scalars, secrets,
 };
 use whisp_public_api::packages::BuiltinPackage;
 
@@ -134,7 +134,7 @@ impl<'a> Planner<'a> {
     fn check_size(&mut self, entity: &Entity, limits: &Value) {
         let max = limits["maxParameterSize"].as_str().and_then(|text| text.parse::<SizeText>().ok());
         let Some(max) = max.map(|text| text.size().0) else { return };
-        let size = |key: &String, value: &Value| (key.len() + value.to_string().len()) as u64;
+        let size = |key: &String, value: &Value| (key.len() + scalars::to_string(value).len()) as u64;
         let inputs: u64 = entity.parameters.iter().map(|(key, input)| size(key, &input.value)).sum();
         let annotations: u64 = entity.annotations.iter().map(|(key, value)| size(key, value)).sum();
         for (what, bytes) in [("inputs", inputs), ("annotations", annotations)] {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::annotations::BINDING;
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
+use whisp_client::scalars;
 
 use crate::{
     host::{Parameter, Stored},
@@ -15,12 +16,12 @@ use crate::{
 /// The `encryption` of a parameter whose value is the digest of its JSON text.
 const DIGEST: &str = "sha256";
 
-/// Whether `stored` is `declared` after a round trip through JSON, which may round floats or drop their `.0`.
+/// Whether `stored` is `declared` after a round trip through JSON, which may write a number in another way.
 pub(super) fn is_same(declared: &Value, stored: &Value) -> bool {
+    if let (Some(left), Some(right)) = (scalars::number_text(declared), scalars::number_text(stored)) {
+        return scalars::is_same_number(&left, &right);
+    }
     match (declared, stored) {
-        (Value::Number(left), Value::Number(right)) if left.is_f64() || right.is_f64() => {
-            [left.as_f64(), serde_json::from_str(&left.to_string()).ok()].contains(&right.as_f64())
-        }
         (Value::Array(left), Value::Array(right)) => {
             left.len() == right.len() && left.iter().zip(right).all(|(left, right)| is_same(left, right))
         }
@@ -70,7 +71,7 @@ pub(super) fn has_variable(details: &[String], declared: &Inputs, stored: &Store
 fn has_value(stored: &Parameter, declared: &Value) -> Option<bool> {
     match stored.encryption.as_deref() {
         None => Some(is_same(declared, &stored.json())),
-        Some(DIGEST) => Some(stored.json() == format!("{:x}", Sha256::digest(declared.to_string()))),
+        Some(DIGEST) => Some(stored.json() == format!("{:x}", Sha256::digest(scalars::to_string(declared)))),
         Some(_) => None,
     }
 }

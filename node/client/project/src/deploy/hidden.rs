@@ -31,7 +31,7 @@ fn replace<'a>(stored: &mut [Parameter], declared: impl Fn(&str) -> Option<&'a V
     let mut keys = Vec::new();
     for parameter in stored.iter_mut().filter(|parameter| parameter.json() == HIDDEN) {
         if let Some(value) = declared(&parameter.key) {
-            parameter.value = value.clone().into();
+            parameter.value = protocol::RawJson::checked(&whisp_client::scalars::to_string(value));
             keys.push(parameter.key.clone());
         }
     }

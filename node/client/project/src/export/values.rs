@@ -83,13 +83,12 @@ impl Exporter<'_> {
 
     fn value(&mut self, owner: &str, parameter: &Parameter) -> Option<Value> {
         let key = &parameter.key;
-        let Some(value) = parameter.value.read::<Value>().ok().filter(|value| depth(value) <= MAX_DEPTH) else {
+        let Some(value) =
+            whisp_client::scalars::parse(parameter.value.as_str()).ok().filter(|value| depth(value) <= MAX_DEPTH)
+        else {
             self.warnings.push(format!("{owner}: {key} was left out, because a manifest cannot hold its value"));
             return None;
         };
-        if has_inexact_number(parameter.value.as_str()) {
-            self.warnings.push(format!("{owner}: a number in {key} was rounded to 64 bits"));
-        }
         Some(escaped(value))
     }
 }
@@ -133,30 +132,5 @@ fn depth(value: &Value) -> usize {
         Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
         Value::Object(members) => 1 + members.values().map(depth).max().unwrap_or(0),
         _ => 0,
-    }
-}
-
-/// Whether a number in `json` loses digits by being parsed and printed.
-fn has_inexact_number(json: &str) -> bool {
-    let digits = |number: &str| {
-        let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
-        mantissa.replace(['-', '.'], "").trim_matches('0').to_owned()
-    };
-    let without_escapes = json.replace("\\\\", "").replace("\\\"", "");
-    let outside_strings = without_escapes.split('"').step_by(2);
-    let mut tokens = outside_strings.flat_map(|text| text.split([',', ':', '[', ']', '{', '}', ' ', '\n']));
-    tokens.any(|token| {
-        token.parse::<serde_json::Number>().is_ok_and(|number| digits(&number.to_string()) != digits(token))
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_numbers_that_lose_digits_are_inexact() {
-        assert!(!has_inexact_number(r#"{"a\"":[1.50,1e21,-0.1,18446744073709551615,"123456789012345678901234567"]}"#));
-        assert!(has_inexact_number(r#"{"a\\":[123456789012345678901234567]}"#));
     }
 }

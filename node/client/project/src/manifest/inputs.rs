@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use protocol::annotations::{BINDING, EXEC, FEED, REQUIRE_WHISK_AUTH};
 use serde_json::{Map, Value};
+use whisp_client::scalars;
 
 use super::{
     Purpose, Reader,
@@ -53,16 +54,17 @@ impl Type {
     /// `value` as this type, or what was expected.
     fn convert(self, value: Value) -> Result<Value, &'static str> {
         let parsed = match (self, value) {
-            (Self::String, Value::Array(_) | Value::Object(_)) => return Err("a string"),
+            (Self::String, value) if value.is_array() || is_mapping(&value) => return Err("a string"),
             (Self::String, value) => return Ok(as_text(value).into()),
-            (Self::Json, Value::String(text)) => return serde_json::from_str(&text).map_err(|_| "JSON"),
+            (Self::Json, Value::String(text)) => return scalars::parse(&text).map_err(|_| "JSON"),
             (Self::Boolean, Value::String(text)) => plain_value(text.trim()),
-            (_, Value::String(text)) => serde_json::from_str(&text).unwrap_or_default(),
+            (_, Value::String(text)) => scalars::parse(&text).unwrap_or_default(),
             (_, value) => value,
         };
+        let number = scalars::number_text(&parsed);
         match self {
-            Self::Integer if !parsed.is_i64() && !parsed.is_u64() => Err("an integer"),
-            Self::Float if !parsed.is_number() => Err("a number"),
+            Self::Integer if number.as_ref().is_none_or(|text| text.contains(['.', 'e', 'E'])) => Err("an integer"),
+            Self::Float if number.is_none() => Err("a number"),
             Self::Boolean if !parsed.is_boolean() => Err("`true` or `false`"),
             _ => Ok(parsed),
         }
@@ -71,7 +73,11 @@ impl Type {
 
 /// Whether `value` has another meaning in the short form, in Whisp or in wskdeploy.
 pub(crate) fn is_ambiguous(value: &Value) -> bool {
-    value.is_object() || value.as_str().is_some_and(|text| Type::named(text).is_some())
+    is_mapping(value) || value.as_str().is_some_and(|text| Type::named(text).is_some())
+}
+
+fn is_mapping(value: &Value) -> bool {
+    value.is_object() && scalars::long_number(value).is_none()
 }
 
 #[derive(Default)]
@@ -155,7 +161,7 @@ impl Reader<'_> {
                 let was_text = written.is_some_and(|node| node.to_json().is_string());
                 match param.take() {
                     Value::String(text) if !param.is_from_file && declaration.kind.is_none() && !was_text => {
-                        Some(serde_json::from_str(&text).unwrap_or(Value::String(text)))
+                        Some(self.argument(key, text))
                     }
                     value => Some(value),
                 }
@@ -183,6 +189,16 @@ impl Reader<'_> {
         }
     }
 
+    /// The value of `--param key text`, which is JSON if it parses as JSON.
+    fn argument(&mut self, key: &str, text: String) -> Value {
+        let Ok(value) = scalars::parse(&text) else { return Value::String(text) };
+        let warning = scalars::warning_for_json(key, &text).map(|warning| Location::whole("--param").problem(warning));
+        // One flag sets every input of its name.
+        let warnings = &mut self.reading.project.warnings;
+        warnings.extend(warning.filter(|warning| !warnings.contains(warning)));
+        value
+    }
+
     /// `value`, or `default` if that is missing or has an unset variable.
     fn written_value(&mut self, declaration: &Declaration<'_>) -> Result<Option<Value>, Failures> {
         let mut failures = Failures::new();
@@ -191,6 +207,10 @@ impl Reader<'_> {
             let value = match &node.content {
                 Content::Plain(text) if declaration.kind == Some(Type::String) => {
                     self.value(&Node { at: node.at.clone(), content: Content::Text(text.clone()) }, &mut failures)
+                }
+                // A declared type confirms that the value is no text.
+                Content::Plain(text) if declaration.kind.is_some() && !plain_value(text).is_string() => {
+                    scalars::parse_plain(text)
                 }
                 _ => self.value(node, &mut failures),
             };
@@ -208,12 +228,7 @@ impl Reader<'_> {
     fn value(&mut self, node: &Node, failures: &mut Failures) -> Value {
         match &node.content {
             Content::Plain(text) if !plain_value(text).is_string() => {
-                let value = plain_value(text);
-                if is_surprising(text, &value) {
-                    let kind = if value.is_boolean() { "a boolean" } else { "a number without its leading zero" };
-                    self.warn(&node.at, format!("this value is read as {kind}; quote it if it is text"));
-                }
-                value
+                scalars::parse_yaml(node, &mut self.reading.project.warnings)
             }
             Content::Plain(text) | Content::Text(text) => self.expand(text).unwrap_or_else(|error| {
                 failures.push((node.at.clone(), error));
@@ -295,13 +310,4 @@ fn is_long_form(entries: &[Entry]) -> bool {
     let is_typed = |entry: &Entry| entry.key == "type" && entry.value.text().and_then(Type::named).is_some();
     entries.iter().any(|entry| entry.key == "value" || is_typed(entry))
         && entries.iter().all(|entry| closest(&entry.key, INPUT_KEYS.iter().copied()).is_some())
-}
-
-/// YAML 1.1 reads the country `no` as false and the postal code `01234` as an octal number.
-fn is_surprising(text: &str, value: &Value) -> bool {
-    match (value, text.as_bytes()) {
-        (Value::Bool(_), _) => !text.eq_ignore_ascii_case("true") && !text.eq_ignore_ascii_case("false"),
-        (Value::Number(_), [b'0', second, ..]) => second.is_ascii_digit(),
-        _ => false,
-    }
 }

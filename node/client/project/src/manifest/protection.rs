@@ -12,7 +12,9 @@ use crate::{
 
 /// Whether a manifest may give `require-whisk-auth` this value.
 pub(crate) fn is_secret(value: &Value) -> bool {
-    value.is_boolean() || value.is_number() || value.as_str().is_some_and(|text| !text.is_empty())
+    value.is_boolean()
+        || whisp_client::scalars::number_text(value).is_some()
+        || value.as_str().is_some_and(|text| !text.is_empty())
 }
 
 /// Warns of each web sequence whose callers can replace inputs of its first step. The sequence's own `final` covers only

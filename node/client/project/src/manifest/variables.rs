@@ -73,7 +73,7 @@ pub(super) fn expand(text: &str, mut lookup: impl FnMut(&str) -> Option<Value>) 
 pub(crate) fn as_text(value: Value) -> String {
     match value {
         Value::String(text) => text,
-        other => other.to_string(),
+        other => whisp_client::scalars::to_string(&other),
     }
 }
 

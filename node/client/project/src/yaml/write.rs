@@ -70,6 +70,9 @@ fn key_text(key: &str, separator: &str) -> String {
 }
 
 fn flow(value: &Value) -> String {
+    if let Some(number) = whisp_client::scalars::long_number(value) {
+        return number.to_owned();
+    }
     match value {
         Value::String(text) => string(text),
         Value::Array(items) => format!("[{}]", items.iter().map(flow).collect::<Vec<_>>().join(", ")),

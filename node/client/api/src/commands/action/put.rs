@@ -131,11 +131,7 @@ impl Put {
             None if self.copy || self.sequence || write == Write::Create && self.docker.is_none() => {
                 return Err(Error::Usage("An action name and code artifact are required; see --help".to_owned()));
             }
-            None if self.docker.is_none() => {
-                if self.kind.is_some() || self.main.is_some() || self.native {
-                    output::warning("--kind, --main and --native have no effect without a source");
-                }
-            }
+            None if self.docker.is_none() => {}
             source => definition.exec = Some(self.exec(source.map(Path::new), &target, write, &annotations)?),
         }
         if self.fork {
@@ -205,6 +201,8 @@ impl Put {
         warnings.extend(removal.filter(|_| stored.is_ok()));
         warnings.iter().for_each(output::warning);
         let stored = stored.map_err(target.unable(write.verb()))?;
+        let is_sequence = stored.json::<Entity>().is_ok_and(|stored| stored.exec.components.is_some());
+        self.warn_of_ignored_flags(is_sequence);
         if write == Write::Update && !platform::is_wsk() {
             limits::warn_if_excluded(&target, &stored);
         }
@@ -224,6 +222,39 @@ impl Put {
         self.source.take_if(|_| image.build().is_some());
         self.docker = Some(UNBUILT_IMAGE.to_owned());
         Ok(Some(image))
+    }
+
+    /// Only the host's reply shows whether an update without a source was one of a sequence.
+    fn warn_of_ignored_flags(&self, is_sequence: bool) {
+        let of_code = [("--kind", self.kind.is_some()), ("--main", self.main.is_some()), ("--native", self.native)];
+        let of_image = [("--docker", self.docker.is_some())];
+        let of_containers = [
+            ("--param", !self.parameters.is_empty()),
+            ("--env", !self.env.is_empty()),
+            ("--timeout", self.timeout.is_some()),
+            ("--memory", self.memory.is_some()),
+            ("--logsize", self.logsize.is_some()),
+            ("--concurrency", self.concurrency.is_some()),
+            ("--instances", self.instances.is_some()),
+        ];
+        let (flags, reason) = if is_sequence {
+            ([&of_code[..], &of_image, &of_containers].concat(), "on a sequence, whose actions have their own settings")
+        } else if self.copy {
+            ([&of_code[..], &of_image].concat(), "with --copy")
+        } else if self.source.is_none() && self.docker.is_none() {
+            (of_code.to_vec(), "without a source")
+        } else if self.kind.is_some() {
+            (vec![("--native", self.native)], "with --kind")
+        } else if self.native {
+            (of_image.to_vec(), "with --native")
+        } else {
+            return;
+        };
+        let given: Vec<&str> = flags.into_iter().filter_map(|(flag, is_given)| is_given.then_some(flag)).collect();
+        if !given.is_empty() {
+            let verb = if given.len() == 1 { "has" } else { "have" };
+            output::warning(format_args!("{} {verb} no effect {reason}", given.join(" and ")));
+        }
     }
 
     fn limits(&self) -> Values {

@@ -25,6 +25,7 @@ pub(super) fn read(cursor: &mut Cursor, delimiter: Option<u8>, spool: &mut Spool
     let mut rows = Rows { cursor, delimiter, fields: Vec::new() };
     let Some(first) = rows.next_row()? else { return Ok(Vec::new()) };
     let header = Header::new(&first)?;
+    let other_delimiter = other_delimiter(&first);
 
     let mut first_gap = None;
     let mut json = String::new();
@@ -35,7 +36,20 @@ pub(super) fn read(cursor: &mut Cursor, delimiter: Option<u8>, spool: &mut Spool
         spool.push(row.line, &json)?;
     }
     let gap = first_gap.map(|line| format!("empty rows, such as line {line}, are no inputs and get no results"));
-    Ok(header.doubt().into_iter().chain(gap).collect())
+    Ok(header.doubt().into_iter().chain(other_delimiter).chain(gap).collect())
+}
+
+/// A warning if `header` has one column, and would have several with another delimiter.
+fn other_delimiter(header: &Row<'_>) -> Option<String> {
+    let [Field { is_quoted: false, .. }] = header.fields else { return None };
+    let delimiter = match delimiter_of(header.text)? {
+        b'\t' => "tab".to_owned(),
+        other => format!("'{}'", char::from(other)),
+    };
+    Some(format!(
+        "the header on line {} is read as one column; if it has several, pass --delimiter {delimiter}",
+        header.line
+    ))
 }
 
 pub(super) fn parse_delimiter(text: &str) -> Result<u8, &'static str> {
