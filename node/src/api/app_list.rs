@@ -11,6 +11,7 @@ use protocol::{
     level::FeatureLevel,
 };
 use serde_json::{Value, json};
+use whisp_entities::resolved::ResolvedAction;
 use whisp_gateway::Gateway;
 
 use super::{
@@ -26,14 +27,8 @@ const TASKS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most unfinished tasks of a namespace that are counted.
 const MAX_TASKS: usize = 1000;
 
-/// `?status=`; `path` follows `apps`. 200 · 400 · 403 not the caller's · 404 no such app · 503.
-pub async fn get(call: &Call, namespace: EntityName, path: &[&str]) -> Result<HttpResponse, ApiError> {
-    let name = match *path {
-        [] => return list(call, namespace).await,
-        [name] if !name.is_empty() => call.entity(namespace, None, name)?,
-        [package, name] if !name.is_empty() => call.entity(namespace, Some(package), name)?,
-        _ => return Err(ApiError::no_route()),
-    };
+/// `?status=`: 200 · 400 · 403 not the caller's · 404 no such app · 503.
+pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     call.must_own(&name.path.namespace, &name)?;
     let (found, _) = call.state.entities.first_of([name.clone()].into()).await?;
     let Some(Entity::Action(action)) = found.first() else { return Err(ApiError::missing()) };
@@ -46,7 +41,7 @@ pub async fn get(call: &Call, namespace: EntityName, path: &[&str]) -> Result<Ht
 }
 
 /// All apps, newest first.
-async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     let (entities, hosts) = (&call.state.entities, Hosts::of(call)?);
     let mut names = VecDeque::from(entities.list(namespace.clone(), Collection::Actions, 0, usize::MAX).await?);
@@ -60,6 +55,21 @@ async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiErr
         }));
     }
     collections::document(call, &complete(call, &namespace, apps).await?).await
+}
+
+/// `GET …/appstats/[{package}/]{name}`: 200 · 400 not an app · 403 not the caller's · 404 no such action.
+pub async fn stats(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
+    current_app(call, &name).await?;
+    Ok(respond::ok(&call.state.services()?.apps.apps.stats(&name).await))
+}
+
+pub(super) async fn current_app(call: &Call, name: &FullyQualifiedName) -> Result<Arc<ResolvedAction>, ApiError> {
+    let current = call.state.entities.resolve(&call.caller.namespace, name).await?;
+    if current.app.is_none() {
+        return Err(ApiError::bad_request(format!("The action '{name}' is not an app.")));
+    }
+    Ok(current)
 }
 
 /// Adds what is not stored in the apps' actions.

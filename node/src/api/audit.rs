@@ -1,19 +1,16 @@
 //! `GET …/audit`, and the attribution of the other routes' changes.
 
-use actix_web::{HttpResponse, http::Method};
+use actix_web::HttpResponse;
 use protocol::EntityName;
 use whisp_admin_api::{DEFAULT_AUDIT_PAGE, MAX_AUDIT_PAGE};
 use whisp_cluster::audit::{Actor, AuditError, Trails};
 
 use super::{error::ApiError, extract::Call, proxies::client_address, respond};
 
-/// `None` for requests that change nothing. `path` follows the namespace.
-pub(super) fn actor(call: &Call, path: &[&str]) -> Option<Actor> {
-    if matches!((call.method(), path), (&Method::GET, _) | (&Method::POST, ["triggers" | "maps", ..])) {
-        return None;
-    }
+/// The author of the changes that `call` makes. `path` follows the namespace.
+pub(super) fn actor(call: &Call, path: &[&str]) -> Actor {
     let request = format!("{} {}", call.method(), path.join("/"));
-    Some(call.state.keys.actor(&call.caller, client_address(call.request()).to_string(), request))
+    call.state.keys.actor(&call.caller, client_address(call.request()).to_string(), request)
 }
 
 /// `?limit=&before=`: 200 · 400 invalid, or below feature level 3 · 403 · 503.

@@ -123,7 +123,7 @@ pub async fn put(
     drop(body);
     let package = name.path.package.as_ref().map(EntityName::as_str);
     let path: Vec<&str> = ["actions"].into_iter().chain(package).chain([name.name.as_str()]).collect();
-    let actor = audit::actor(call, &path);
+    let actor = Some(audit::actor(call, &path));
     respond_with(call, |listener| acting(actor, deployment.run(build, listener))).await
 }
 

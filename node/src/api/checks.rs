@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use actix_web::{HttpResponse, web::Data};
 use protocol::{
-    EntityName,
+    FullyQualifiedName,
     entity::{Exec, Parameters},
     json::Members,
     level::FeatureLevel,
@@ -35,12 +35,7 @@ const PLACED_HEADER: &str = "x-whisp-check-placed";
 
 /// `?build=&noCache=&stream=&wait=`: 200 the outcome · 400 also for an app or sequence, or with `output` if the build fails ·
 /// 403 · 404 no such package · 409 · 413 · 429 too many builds.
-pub async fn put(call: &Call, namespace: EntityName, path: &[&str], body: &mut Body) -> Result<HttpResponse, ApiError> {
-    let name = match *path {
-        [name] if !name.is_empty() => call.entity(namespace, None, name)?,
-        [package, name] if !name.is_empty() => call.entity(namespace, Some(package), name)?,
-        _ => return Err(ApiError::no_route()),
-    };
+pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     call.must_own(&name.path.namespace, &name)?;
     let entities = &call.state.entities;
     let body = body.json(&call.caller.namespace, MAX_BODY).await?;

@@ -1,6 +1,8 @@
 //! `…/dead-letters`: work that has used up its retries. Not in OpenWhisk.
+//!
+//! Every route answers 403 for another namespace and 503 without a leader.
 
-use actix_web::{HttpResponse, http::Method, web::Bytes};
+use actix_web::{HttpResponse, web::Bytes};
 use futures_util::{Stream, StreamExt, stream};
 use protocol::{
     ActivationId, EntityName, ErrorCode, messages,
@@ -22,30 +24,11 @@ use super::{
 /// Lists leave out payloads whose stored size is larger.
 const LISTED_PAYLOAD_BYTES: u64 = 8 << 10;
 
-/// `path` follows `dead-letters`. Every route answers 403 for another namespace and 503 without a leader.
-pub async fn route(call: &Call, namespace: EntityName, path: &[&str]) -> Result<HttpResponse, ApiError> {
-    let own = || call.must_own(&namespace, &namespace);
-    let id = |text: &str| {
-        own()?;
-        text.parse::<ActivationId>().map_err(|error| ApiError::bad_request(error.to_string()))
-    };
-    match (call.method(), path) {
-        (&Method::GET, []) => {
-            own()?;
-            list(call, &namespace).await
-        }
-        (&Method::DELETE, []) => {
-            own()?;
-            let purged = letters(call).purge_all(&namespace, &call.caller.subject).await?;
-            Ok(respond::ok(&json!({ "purged": purged })))
-        }
-        // A trailing slash is an empty id, which must not purge everything.
-        (_, [""]) => Err(ApiError::no_route()),
-        (&Method::GET, [text]) => get(call, &namespace, id(text)?).await,
-        (&Method::DELETE, [text]) => purge(call, &namespace, id(text)?).await,
-        (&Method::POST, [text, "redrive"]) => redrive(call, id(text)?).await,
-        _ => Err(ApiError::no_route()),
-    }
+/// `DELETE`: 200.
+pub async fn purge_all(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError> {
+    call.must_own(namespace, namespace)?;
+    let purged = letters(call).purge_all(namespace, &call.caller.subject).await?;
+    Ok(respond::ok(&json!({ "purged": purged })))
 }
 
 fn letters(call: &Call) -> &DeadLetters {
@@ -53,7 +36,8 @@ fn letters(call: &Call) -> &DeadLetters {
 }
 
 /// `GET ?after=&limit=&count=&orderingKeys=`: 200 the list, oldest first and whole by default, or its size and limit · 400.
-async fn list(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError> {
+pub async fn list(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError> {
+    call.must_own(namespace, namespace)?;
     let start = match call.query.get("after") {
         Some(id) => PageStart::After(id.parse::<ActivationId>().map_err(|error| ApiError::query("after", error))?),
         None => PageStart::First,
@@ -105,7 +89,8 @@ fn documents(
 }
 
 /// `GET /{id}`: 200 with the payload, whatever its size · 400 · 404.
-async fn get(call: &Call, namespace: &EntityName, id: ActivationId) -> Result<HttpResponse, ApiError> {
+pub async fn get(call: &Call, namespace: &EntityName, id: &str) -> Result<HttpResponse, ApiError> {
+    let id = call.own_activation(namespace, id)?;
     large::whole(call, call.state.groups.shard_of(namespace), async || {
         let (letter, payload) = letters(call).get(namespace, id).await?.ok_or_else(ApiError::missing)?;
         serde_json::to_string(&DeadLetterDocument::new(&letter, Some(&payload))).map_err(json_error)
@@ -114,13 +99,15 @@ async fn get(call: &Call, namespace: &EntityName, id: ActivationId) -> Result<Ht
 }
 
 /// `DELETE /{id}`: 200 · 400 · 404.
-async fn purge(call: &Call, namespace: &EntityName, id: ActivationId) -> Result<HttpResponse, ApiError> {
+pub async fn purge(call: &Call, namespace: &EntityName, id: &str) -> Result<HttpResponse, ApiError> {
+    let id = call.own_activation(namespace, id)?;
     let existed = letters(call).purge(namespace, id, &call.caller.subject).await?;
     if existed { Ok(respond::ok(&json!({ "purged": 1 }))) } else { Err(ApiError::missing()) }
 }
 
 /// `POST /{id}/redrive`: 202 · 400 · 403 the action is no longer shared · 404 · 409 the action is gone · 429.
-async fn redrive(call: &Call, id: ActivationId) -> Result<HttpResponse, ApiError> {
+pub async fn redrive(call: &Call, namespace: &EntityName, id: &str) -> Result<HttpResponse, ApiError> {
+    let id = call.own_activation(namespace, id)?;
     if call.state.serving.is_draining() {
         return Err(ApiError::unavailable(messages::NODE_STOPS));
     }

@@ -12,7 +12,7 @@ use actix_web::{
 };
 use percent_encoding::percent_decode_str;
 use protocol::{
-    EntityName, EntityPath, ErrorCode, FullyQualifiedName, RawJson, TransactionId,
+    ActivationId, EntityName, EntityPath, ErrorCode, FullyQualifiedName, RawJson, TransactionId,
     identity::Identity,
     json::ObjectWriter,
     messages,
@@ -156,6 +156,23 @@ impl Call {
     /// 403
     pub fn must_own(&self, namespace: &EntityName, what: impl std::fmt::Display) -> Result<(), ApiError> {
         if *namespace == self.caller.namespace { Ok(()) } else { Err(ApiError::forbidden(what)) }
+    }
+
+    /// Reads the ID of an activation in the caller's own `namespace`.
+    ///
+    /// # Errors
+    /// 403, or 400 if `id` is none.
+    pub fn own_activation(&self, namespace: &EntityName, id: &str) -> Result<ActivationId, ApiError> {
+        self.must_own(namespace, namespace)?;
+        id.parse::<ActivationId>().map_err(|error| ApiError::bad_request(error.to_string()))
+    }
+
+    /// Rejects an action outside the caller's own namespace and packages.
+    ///
+    /// # Errors
+    /// Those of [`check_home`](whisp_entities::Entities::check_home).
+    pub async fn check_home(&self, action: &FullyQualifiedName) -> Result<(), ApiError> {
+        Ok(self.state.entities.check_home(&self.caller.namespace, action).await?)
     }
 
     /// Fails if `resolved`, the result of resolving `name`, shows that the caller lacks read access. Authorization

@@ -1,42 +1,16 @@
-//! The health routes. Load balancers check with GET, HEAD or OPTIONS, so all three get the same status.
+//! `/ready`: whether a load balancer should send requests to this node.
 
 use actix_web::{
     HttpRequest, HttpResponse,
-    http::{
-        Method, Version,
-        header::{ACCESS_CONTROL_REQUEST_METHOD, USER_AGENT},
-    },
+    http::{Version, header::USER_AGENT},
 };
 use whisp_base::stable_hash::StableHasher;
 use whisp_cluster::membership::tolerance;
 
-use super::{ApiState, error::ApiError, operations, pollers::PollerId, proxies::peer_address, respond};
-
-/// Answers `request` if it is a health check.
-pub fn route(request: &HttpRequest, state: &ApiState) -> Option<Result<HttpResponse, ApiError>> {
-    let is_options = match *request.method() {
-        Method::GET | Method::HEAD => false,
-        // A CORS preflight has to succeed, or the browser could not read a failing check.
-        Method::OPTIONS if !request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD) => true,
-        _ => return None,
-    };
-    let outcome = match request.uri().path() {
-        "/ping" => Ok(respond::text("pong")),
-        "/ready" => ready(request, state),
-        "/invokers" => operations::list(state),
-        "/invokers/healthy/count" => operations::count_healthy(state),
-        "/invokers/ready" => operations::all_healthy(state),
-        _ => return None,
-    };
-    // A successful OPTIONS has the same body on every path.
-    Some(
-        outcome
-            .map(|response| if is_options && response.status().is_success() { respond::text("OK") } else { response }),
-    )
-}
+use super::{ApiState, error::ApiError, pollers::PollerId, proxies::peer_address, respond};
 
 /// `/ready[?quorum]`: 200 · 400 · 503. This only advises load balancers: the node may still serve requests.
-fn ready(request: &HttpRequest, state: &ApiState) -> Result<HttpResponse, ApiError> {
+pub fn ready(request: &HttpRequest, state: &ApiState) -> Result<HttpResponse, ApiError> {
     let obstacle = obstacle(state, needs_quorum(request.query_string())?);
     // A client with several hosts asks before each command, which must not make it a load balancer.
     if !request.headers().get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"whisp/")) {

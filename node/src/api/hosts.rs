@@ -2,7 +2,7 @@
 
 pub(super) mod url;
 
-use actix_web::{HttpResponse, http::Method};
+use actix_web::HttpResponse;
 use protocol::{ByteSize, EntityName, ErrorCode, FullyQualifiedName};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -18,41 +18,30 @@ struct Binding {
     action: String,
 }
 
-/// `path` follows `hosts`. Every route answers 403 for another namespace and 503 without a leader.
-pub async fn route(
-    call: &Call,
-    namespace: EntityName,
-    path: &[&str],
-    body: &mut Body,
-) -> Result<HttpResponse, ApiError> {
+/// `GET`: 200. Every route answers 403 for another namespace and 503 without a leader.
+pub fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+    call.must_own(&namespace, &namespace)?;
     let gateway = &call.state.services()?.gateway;
-    match (call.method(), path) {
-        (&Method::GET, []) => {
-            call.must_own(&namespace, &namespace)?;
-            let hosts = gateway.hosts(&namespace);
-            Ok(respond::ok(&hosts.iter().map(|(host, action)| listed(call, gateway, host, action)).collect::<Vec<_>>()))
-        }
-        (&Method::GET, [host]) if !host.is_empty() => {
-            call.must_own(&namespace, format_args!("{namespace}/{host}"))?;
-            check(call, gateway, host).await
-        }
-        (method @ (&Method::PUT | &Method::DELETE), [host]) if !host.is_empty() => {
-            call.must_own(&namespace, format_args!("{namespace}/{host}"))?;
-            if method == Method::PUT { put(call, gateway, host, body).await } else { delete(call, gateway, host).await }
-        }
-        _ => Err(ApiError::no_route()),
-    }
+    let hosts = gateway.hosts(&namespace);
+    Ok(respond::ok(&hosts.iter().map(|(host, action)| listed(call, gateway, host, action)).collect::<Vec<_>>()))
+}
+
+fn gateway_for<'a>(call: &'a Call, namespace: &EntityName, host: &str) -> Result<&'a Gateway, ApiError> {
+    call.must_own(namespace, format_args!("{namespace}/{host}"))?;
+    Ok(&call.state.services()?.gateway)
 }
 
 /// `GET /{host}`: 200 the namespace has it or could claim it · 400 and 409 as for `PUT`.
-async fn check(call: &Call, gateway: &Gateway, host: &str) -> Result<HttpResponse, ApiError> {
+pub async fn check(call: &Call, namespace: EntityName, host: &str) -> Result<HttpResponse, ApiError> {
+    let gateway = gateway_for(call, &namespace, host)?;
     let host = gateway.check_host(call.caller.namespace.clone(), host).await?;
     Ok(respond::ok(&json!({ "url": url::of(call.request(), gateway, &host), "host": host })))
 }
 
 /// `PUT /{host} {"action"}`: 200 · 400 invalid, not granted, too many, or below feature level 3 · 403 another
 /// namespace's action · 409 taken.
-async fn put(call: &Call, gateway: &Gateway, host: &str, body: &mut Body) -> Result<HttpResponse, ApiError> {
+pub async fn put(call: &Call, namespace: EntityName, host: &str, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    let gateway = gateway_for(call, &namespace, host)?;
     let body = body.json(&call.caller.namespace, MAX_BODY).await?;
     let Binding { action } = serde_json::from_str(body.text()?)
         .map_err(|error| ApiError::malformed(format!(r#"{error}; send {{"action": "NAME"}}"#)))?;
@@ -77,7 +66,8 @@ async fn put(call: &Call, gateway: &Gateway, host: &str, body: &mut Body) -> Res
 }
 
 /// `DELETE /{host}`: 200 what it was · 400 invalid · 404 not the caller's.
-async fn delete(call: &Call, gateway: &Gateway, host: &str) -> Result<HttpResponse, ApiError> {
+pub async fn delete(call: &Call, namespace: EntityName, host: &str) -> Result<HttpResponse, ApiError> {
+    let gateway = gateway_for(call, &namespace, host)?;
     let turn = gateway.turn(&call.caller).await.map_err(HostError::from)?;
     let (host, action) = gateway.unbind_host(turn, host).await?;
     Ok(respond::ok(&shown(call, gateway, &host, &action)))

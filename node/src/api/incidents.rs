@@ -1,31 +1,42 @@
 //! `…/incidents` and `…/notifications`: what is failing, and who is told. Not in OpenWhisk.
 
-use actix_web::{HttpResponse, http::Method};
-use protocol::{ByteSize, EntityName, ErrorCode, incident::Finding};
+use actix_web::HttpResponse;
+use protocol::{
+    ByteSize, EntityName, ErrorCode,
+    incident::{Finding, Incident, IncidentKey},
+};
 use whisp_entities::{EntityError, auth::Role};
 use whisp_feeds::sources::incidents::incident_json;
 
 use super::{body::Body, collections, error::ApiError, extract::Call, respond};
-use crate::incidents;
+use crate::{incidents, notifications::Notifier};
 
 const MAX_BODY: ByteSize = ByteSize(16 << 10);
 
-/// `GET`, and `DELETE ?name=`, which dismisses: 200 · 400 below feature level 5 · 403 · 404 · 503.
-pub async fn incidents(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+/// `GET`: 200 · 400 below feature level 5 · 403 · 503.
+pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+    call.must_own(&namespace, &namespace)?;
+    show(call, incidents::list(&call.state.groups, &namespace).await?).await
+}
+
+/// `DELETE ?name=`: 200 the dismissed incidents · 400 · 403 · 404 · 503.
+pub async fn dismiss(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     let groups = &call.state.groups;
     let mut open = incidents::list(groups, &namespace).await?;
-    if call.method() == Method::DELETE {
-        let name = name(call)?;
-        open.retain(|(key, _)| key.name == name);
-        if open.is_empty() {
-            return Err(ApiError::new(ErrorCode::NotFound, "No open incident has this name."));
-        }
-        groups.audit(format!("dismissed the incidents of {name}")).await.map_err(EntityError::from)?;
-        for (key, _) in &open {
-            incidents::observe(groups, key, Finding::Dismissed).await?;
-        }
+    let name = name(call)?;
+    open.retain(|(key, _)| key.name == name);
+    if open.is_empty() {
+        return Err(ApiError::new(ErrorCode::NotFound, "No open incident has this name."));
     }
+    groups.audit(format!("dismissed the incidents of {name}")).await.map_err(EntityError::from)?;
+    for (key, _) in &open {
+        incidents::observe(groups, key, Finding::Dismissed).await?;
+    }
+    show(call, open).await
+}
+
+async fn show(call: &Call, mut open: Vec<(IncidentKey, Incident)>) -> Result<HttpResponse, ApiError> {
     // Viewers may not read results.
     for (_, incident) in
         open.iter_mut().filter(|(key, _)| key.kind.is_about_activations() && call.access.role < Role::Invoker)
@@ -36,24 +47,34 @@ pub async fn incidents(call: &Call, namespace: EntityName) -> Result<HttpRespons
     collections::document(call, &shown).await
 }
 
-/// `GET`, `PUT {"url"}`, `DELETE ?name=`, and `POST ?name=`, which sends a test: 200 · 400 invalid, or the test did not
-/// arrive · 403 · 404 · 429 · 503.
-pub async fn notifications(call: &Call, namespace: EntityName, body: &mut Body) -> Result<HttpResponse, ApiError> {
-    call.must_own(&namespace, &namespace)?;
-    let notifier = &call.state.services()?.notifier;
-    let target = match *call.method() {
-        Method::GET => return Ok(respond::ok(&notifier.list(&namespace).await?)),
-        Method::PUT => {
-            let body = body.json(&namespace, MAX_BODY).await?;
-            // The parser's own message may quote the URL.
-            let malformed = |_| ApiError::malformed(r#"send {"url": "URL"}, and optionally "name" and "format""#);
-            notifier.add(&namespace, serde_json::from_str(body.text()?).map_err(malformed)?).await?
-        }
-        Method::POST => notifier.test(&namespace, name(call)?).await?,
-        Method::DELETE => notifier.remove(&namespace, name(call)?).await?,
-        _ => return Err(ApiError::no_route()),
-    };
-    Ok(respond::ok(&target))
+/// `GET …/notifications`: 200.
+pub async fn targets(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+    Ok(respond::ok(&notifier(call, &namespace)?.list(&namespace).await?))
+}
+
+/// `PUT {"url"}`: 200 · 400.
+pub async fn add_target(call: &Call, namespace: EntityName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    let notifier = notifier(call, &namespace)?;
+    let body = body.json(&namespace, MAX_BODY).await?;
+    // The parser's own message may quote the URL.
+    let malformed = |_| ApiError::malformed(r#"send {"url": "URL"}, and optionally "name" and "format""#);
+    Ok(respond::ok(&notifier.add(&namespace, serde_json::from_str(body.text()?).map_err(malformed)?).await?))
+}
+
+/// `POST ?name=`: 200 · 400 the test did not arrive · 404 · 429.
+pub async fn test_target(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+    Ok(respond::ok(&notifier(call, &namespace)?.test(&namespace, name(call)?).await?))
+}
+
+/// `DELETE ?name=`: 200 · 404.
+pub async fn remove_target(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+    Ok(respond::ok(&notifier(call, &namespace)?.remove(&namespace, name(call)?).await?))
+}
+
+/// Every route of the targets answers 403 for another namespace, and 503.
+fn notifier<'a>(call: &'a Call, namespace: &EntityName) -> Result<&'a Notifier, ApiError> {
+    call.must_own(namespace, namespace)?;
+    Ok(&call.state.services()?.notifier)
 }
 
 fn name(call: &Call) -> Result<&str, ApiError> {

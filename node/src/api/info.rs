@@ -97,7 +97,7 @@ impl<'a> Capabilities<'a> {
 /// The OpenAPI document. It is not generated; a test compares it with the routes and responses.
 const OPENAPI: &str = include_str!("../../openapi.json");
 /// The document's path, both at the root and under the API prefix.
-pub const API_DOCS: &str = "/api-docs";
+const API_DOCS: &str = "/api-docs";
 
 /// `GET /api-docs` and `GET /api/v1/api-docs`: 200.
 pub fn api_docs() -> HttpResponse {

@@ -2,10 +2,7 @@
 
 use actix_web::{
     HttpResponse,
-    http::{
-        Method,
-        header::{CACHE_CONTROL, HeaderValue},
-    },
+    http::header::{CACHE_CONTROL, HeaderValue},
 };
 use protocol::{ByteSize, EntityName, ErrorCode};
 use serde_json::json;
@@ -17,40 +14,31 @@ const MAX_BODY: ByteSize = ByteSize::kib(4);
 const SHARING_BEGINS: &str = "From now on, actions of this namespace get no owner's key. Earlier results, logs and \
     parameters may hold one; if so, replace it with `whisp user rotate`.";
 
-/// `path` follows `keys`. Every route answers 403 for another namespace and 503 without a leader.
-pub async fn route(
-    call: &Call,
-    namespace: EntityName,
-    path: &[&str],
-    body: &mut Body,
-) -> Result<HttpResponse, ApiError> {
-    let keys = RoleKeys::new(call.state.groups.clone(), call.state.keys.clone());
-    match (call.method(), path) {
-        (&Method::GET, []) => {
-            call.must_own(&namespace, &namespace)?;
-            Ok(respond::ok(&keys.list(&namespace).await?))
-        }
-        (&Method::POST, []) => {
-            call.must_own(&namespace, &namespace)?;
-            create(call, &keys, body).await
-        }
-        (&Method::DELETE, [name]) if !name.is_empty() => {
-            call.must_own(&namespace, format_args!("{namespace}/{name}"))?;
-            let uuid = keys.revoke(&namespace, name).await?;
-            tracing::info!(%namespace, name, uuid, by = call.caller.uuid, "key revoked");
-            Ok(respond::ok(&json!({ "name": name, "uuid": uuid })))
-        }
-        _ => Err(ApiError::no_route()),
-    }
+/// `GET`: 200. Every route answers 403 for another namespace and 503 without a leader.
+pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+    call.must_own(&namespace, &namespace)?;
+    Ok(respond::ok(&keys(call).list(&namespace).await?))
+}
+
+/// `DELETE /{name}`: 200 · 404.
+pub async fn revoke(call: &Call, namespace: EntityName, name: &str) -> Result<HttpResponse, ApiError> {
+    call.must_own(&namespace, format_args!("{namespace}/{name}"))?;
+    let uuid = keys(call).revoke(&namespace, name).await?;
+    tracing::info!(%namespace, name, uuid, by = call.caller.uuid, "key revoked");
+    Ok(respond::ok(&json!({ "name": name, "uuid": uuid })))
+}
+
+fn keys(call: &Call) -> RoleKeys {
+    RoleKeys::new(call.state.groups.clone(), call.state.keys.clone())
 }
 
 /// 200 with the secret · 400 invalid, too many, or below feature level 3 · 409 the name is taken.
-async fn create(call: &Call, keys: &RoleKeys, body: &mut Body) -> Result<HttpResponse, ApiError> {
-    let namespace = &call.caller.namespace;
-    let body = body.json(namespace, MAX_BODY).await?;
+pub async fn create(call: &Call, namespace: EntityName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    call.must_own(&namespace, &namespace)?;
+    let body = body.json(&namespace, MAX_BODY).await?;
     let new: NewKey = serde_json::from_str(body.text()?)
         .map_err(|error| ApiError::malformed(format!(r#"{error}; send {{"name": "ci", "role": "deployer"}}"#)))?;
-    let CreatedKey { info, credentials, begins_sharing } = keys.create(&call.caller, &new).await?;
+    let CreatedKey { info, credentials, begins_sharing } = keys(call).create(&call.caller, &new).await?;
     tracing::info!(%namespace, name = info.name, role = %info.role, uuid = info.uuid, by = call.caller.uuid, "key created");
     let mut shown = json!(info);
     shown["key"] = credentials.to_string().into();

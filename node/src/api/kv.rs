@@ -20,8 +20,8 @@ use protocol::{
     level::FeatureLevel,
 };
 use serde_json::json;
-use whisp_entities::auth::Role;
 use whisp_invoke::lineage::Lineage;
+use whisp_public_api::routes::{PathArguments, RouteTable, StateRoute};
 use whisp_state::{Kv, KvError};
 
 use super::{
@@ -82,24 +82,25 @@ async fn route(
     if call.namespace(namespace)? != call.caller.namespace {
         return Err(ApiError::new(ErrorCode::Unauthenticated, "The key belongs to another namespace."));
     }
-    // The names of keys may be secrets, such as session ids.
-    let reads_size = matches!((call.method(), path), (&Method::GET | &Method::HEAD, []));
-    roles::require(&call.access, if reads_size { Role::Viewer } else { Role::Deployer })?;
+    // A client turns the keys `.` and `..` into a trailing slash, and would take 404 for success.
+    if matches!(path, [""] | ["data", ""]) {
+        return Err(ApiError::bad_request("The key is missing, or is '.' or '..'."));
+    }
+    let (route, PathArguments { name, .. }) =
+        StateRoute::find(call.method().as_str(), path).ok_or_else(ApiError::no_route)?;
+    roles::require_for(&call.access, route)?;
     call.state.groups.require_level(FeatureLevel::V3, "State needs")?;
     let kv = &call.state.services()?.kv;
-    match (call.method(), path) {
-        // A client turns the keys `.` and `..` into a trailing slash.
-        (_, [""] | ["data", ""]) => Err(ApiError::bad_request("The key is missing, or is '.' or '..'.")),
-        (&Method::GET | &Method::HEAD, []) => size(call, kv).await,
-        (&Method::DELETE, []) => delete_matching(call, kv, depth).await,
-        (&Method::GET, ["data"]) => list(call, kv).await,
-        (&Method::GET, ["data", key]) => get(call, kv, key).await,
-        (&Method::PUT, ["data", key]) => put(call, kv, key, depth, body).await,
-        (&Method::POST, ["data", key]) => increment(call, kv, key, depth, body).await,
-        (&Method::DELETE, ["data", key]) => delete(call, kv, key, depth).await,
-        (&Method::GET, ["maps", id, "results"]) => Box::pin(super::maps::results(call, id)).await,
-        (&Method::POST, ["batch"]) => batch(call, kv, depth, body).await,
-        _ => Err(ApiError::no_route()),
+    match route {
+        StateRoute::GetSize => size(call, kv).await,
+        StateRoute::DeleteMatching => delete_matching(call, kv, depth).await,
+        StateRoute::ListKeys => list(call, kv).await,
+        StateRoute::GetValue => get(call, kv, name).await,
+        StateRoute::PutValue => put(call, kv, name, depth, body).await,
+        StateRoute::Increment => increment(call, kv, name, depth, body).await,
+        StateRoute::DeleteValue => delete(call, kv, name, depth).await,
+        StateRoute::WriteBatch => batch(call, kv, depth, body).await,
+        StateRoute::GetMapResults => Box::pin(super::maps::results(call, &call.caller.namespace, name)).await,
     }
 }
 

@@ -5,10 +5,7 @@ use std::{
     time::Duration,
 };
 
-use actix_web::{
-    HttpResponse,
-    http::{Method, StatusCode},
-};
+use actix_web::{HttpResponse, http::StatusCode};
 use protocol::{
     ActivationId, EntityName, ErrorCode, FullyQualifiedName,
     level::FeatureLevel,
@@ -37,51 +34,28 @@ const MAX_WAIT_MS: u32 = 30_000;
 const NOT_THE_CREATOR: &str =
     "Another key has created this map, so uploading to it or starting it needs the role 'deployer'.";
 
-/// A request about the maps of the caller's namespace.
-struct MapCall<'a> {
+/// A request about the maps of the caller's namespace. Every route answers 400 below feature level 5, 403 for another
+/// namespace, 404 and 503.
+pub struct MapCall<'a> {
     call: &'a Call,
     maps: &'a Maps,
     namespace: &'a EntityName,
 }
 
-/// `path` follows `maps`. Every route answers 400 below feature level 5, 403 for another namespace, 404 and 503.
-pub async fn route(
-    call: &Call,
-    namespace: EntityName,
-    path: &[&str],
-    body: &mut Body,
-) -> Result<HttpResponse, ApiError> {
-    let own = || MapCall::new(call, &namespace);
-    match (call.method(), path) {
-        (&Method::GET, []) => own()?.list().await,
-        (&Method::POST, []) => own()?.create(body).await,
-        (&Method::GET, ["limits"] | ["limits", ""]) => Ok(respond::ok(&own()?.maps.limits(&namespace).await?)),
-        (_, ["" | "limits"]) => Err(ApiError::no_route()),
-        (&Method::GET, [id]) => Ok(respond::ok(&own()?.maps.describe(&namespace, parse_id(id)?).await?)),
-        (&Method::DELETE, [id]) => Ok(ok(own()?.maps.delete(&namespace, parse_id(id)?).await?)),
-        (&Method::GET, [id, "results"]) => own()?.results(parse_id(id)?).await,
-        (&Method::POST, [id, "inputs"]) => own()?.upload(parse_id(id)?, body).await,
-        (&Method::POST, [id, "start"]) => own()?.start(parse_id(id)?, body).await,
-        (&Method::POST, [id, "cancel"]) => Ok(ok(own()?.maps.cancel(&namespace, parse_id(id)?).await?)),
-        (&Method::POST, [id, "rerun"]) => own()?.rerun(parse_id(id)?, body).await,
-        _ => Err(ApiError::no_route()),
-    }
-}
-
-/// The results of the map `id`, for a container with its state token.
-pub async fn results(call: &Call, id: &str) -> Result<HttpResponse, ApiError> {
-    MapCall::new(call, &call.caller.namespace)?.results(parse_id(id)?).await
+/// The results of the map `id`, also for a container with its state token.
+pub async fn results(call: &Call, namespace: &EntityName, id: &str) -> Result<HttpResponse, ApiError> {
+    MapCall::new(call, namespace)?.results(parse_id(id)?).await
 }
 
 impl<'a> MapCall<'a> {
-    fn new(call: &'a Call, namespace: &'a EntityName) -> Result<Self, ApiError> {
+    pub fn new(call: &'a Call, namespace: &'a EntityName) -> Result<Self, ApiError> {
         call.must_own(namespace, namespace)?;
         call.state.groups.require_level(FeatureLevel::V5, "Maps need")?;
         Ok(Self { call, maps: &call.state.services()?.maps, namespace })
     }
 
     /// `?limit=&before=`: 200, the newest first.
-    async fn list(&self) -> Result<HttpResponse, ApiError> {
+    pub async fn list(&self) -> Result<HttpResponse, ApiError> {
         let limit = self.number("limit", 1..=MAX_LIST)?.unwrap_or(DEFAULT_LIST);
         let before = self.call.query.parsed("before", "the ID of a map")?;
         let maps = self.call.state.groups.map_reports(self.namespace, before, limit).await?;
@@ -89,8 +63,24 @@ impl<'a> MapCall<'a> {
         collections::document(self.call, &documents).await
     }
 
+    pub async fn limits(&self) -> Result<HttpResponse, ApiError> {
+        Ok(respond::ok(&self.maps.limits(self.namespace).await?))
+    }
+
+    pub async fn get(&self, id: &str) -> Result<HttpResponse, ApiError> {
+        Ok(respond::ok(&self.maps.describe(self.namespace, parse_id(id)?).await?))
+    }
+
+    pub async fn cancel(&self, id: &str) -> Result<HttpResponse, ApiError> {
+        Ok(ok(self.maps.cancel(self.namespace, parse_id(id)?).await?))
+    }
+
+    pub async fn delete(&self, id: &str) -> Result<HttpResponse, ApiError> {
+        Ok(ok(self.maps.delete(self.namespace, parse_id(id)?).await?))
+    }
+
     /// 202 · 413 · 422 the idempotency key had another body · 429 · 508.
-    async fn create(&self, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    pub async fn create(&self, body: &mut Body) -> Result<HttpResponse, ApiError> {
         let body = body.json(self.namespace, MAX_REQUEST).await?;
         let request = MapRequest::parse(body.text()?, self.namespace)?;
         let keyed = KeyedRequest::of(self.call, "maps", &request.action, body.text()?)?;
@@ -121,7 +111,8 @@ impl<'a> MapCall<'a> {
     }
 
     /// 200 · 403 · 409 a gap, or other content · 413.
-    async fn upload(&self, id: ActivationId, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    pub async fn upload(&self, id: &str, body: &mut Body) -> Result<HttpResponse, ApiError> {
+        let id = parse_id(id)?;
         let body = body.json(self.namespace, MAX_REQUEST).await?;
         let (upload, _permit) = body.decode(|body| Ok(request::upload(body.text()?)?)).await?;
         self.check_creator(id).await?;
@@ -129,14 +120,16 @@ impl<'a> MapCall<'a> {
     }
 
     /// 202 · 403 · 409 another total.
-    async fn start(&self, id: ActivationId, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    pub async fn start(&self, id: &str, body: &mut Body) -> Result<HttpResponse, ApiError> {
+        let id = parse_id(id)?;
         let total = request::start(body.json(self.namespace, MAX_REQUEST).await?.text()?)?;
         self.check_creator(id).await?;
         Ok(accepted(self.maps.start(self.namespace, id, total).await?))
     }
 
     /// 202 · 403 the stored parameters would go elsewhere · 409 running, or nothing left · 429 · 508.
-    async fn rerun(&self, id: ActivationId, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    pub async fn rerun(&self, id: &str, body: &mut Body) -> Result<HttpResponse, ApiError> {
+        let id = parse_id(id)?;
         let request = RerunRequest::parse(body.json(self.namespace, MAX_REQUEST).await?.text()?, self.namespace)?;
         if request.needs_level_6() {
             let what_needs = "A rerun with other parameters, batches or another reducer needs";

@@ -25,6 +25,7 @@ mod connection;
 mod container_tokens;
 mod dashboard;
 mod dead_letters;
+mod dispatch;
 mod encoding;
 mod error;
 mod error_page;
@@ -88,19 +89,17 @@ use std::time::Instant;
 
 use actix_web::{
     HttpRequest, HttpResponse,
-    http::{ConnectionType, Method},
+    http::{ConnectionType, Method, header::ACCESS_CONTROL_REQUEST_METHOD},
     web::{Data, Payload},
 };
-use protocol::{EntityName, FullyQualifiedName, TransactionId, messages};
+use protocol::{TransactionId, messages};
 use whisp_base::clock;
-use whisp_cluster::{
-    audit::acting,
-    raft::{Freshness, PROPOSE_TIMEOUT},
-};
+use whisp_cluster::raft::{Freshness, PROPOSE_TIMEOUT};
 use whisp_invoke::{
     lineage::Lineage,
     telemetry::{Transaction, in_transaction},
 };
+use whisp_public_api::routes::{ApiRoute, NodeRoute, RouteTable};
 
 pub(crate) use self::tls::{Handshakes, TlsListener};
 pub(crate) use self::web::responder_for_peer;
@@ -217,18 +216,22 @@ async fn answer_as(
     } else if let Some(path) = under_api.and_then(|path| path.strip_prefix(WEB)) {
         // Web actions have their own rules for authentication, OPTIONS and CORS.
         return Box::pin(web::answer(&request, path, body, &state, &transaction, received_ms)).await;
-    } else if let Some(outcome) = under_api.is_none().then(|| health::route(&request, &state)).flatten() {
-        outcome
+    } else if let Some(route) = under_api.is_none().then(|| node_route(&request)).flatten() {
+        describe_node(route, &request, &state)
     } else if request.method() == Method::OPTIONS {
         Ok(respond::text("OK"))
     } else if let Some(path) = request.uri().path().strip_prefix(sso::PATH) {
         Box::pin(sso::route(&request, path, body, &state, received_ms)).await
     } else {
-        match under_api {
-            Some("" | "/") if request.method() == Method::GET => Ok(info::api()),
-            Some(path) if request.method() == Method::GET && is_api_docs(path) => Ok(info::api_docs()),
-            Some(path) => authenticated(&request, path, body, state, bodies, &transaction, received_ms).await,
-            None => outside(&request, &state),
+        // Invocations skip the lookup, which allocates.
+        let described = under_api.filter(|_| request.method() == Method::GET).and_then(|path| route_at(&request, path));
+        match (described, under_api) {
+            (Some(ApiRoute::GetApiInfo), _) => Ok(info::api()),
+            (Some(ApiRoute::GetApiDocs), _) => Ok(info::api_docs()),
+            (Some(ApiRoute::ListNamespaces) | None, Some(path)) => {
+                authenticated(&request, path, body, state, bodies, &transaction, received_ms).await
+            }
+            (_, None) => Err(ApiError::no_route()),
         }
     };
     let mut response = outcome.unwrap_or_else(|error| error.respond(&transaction));
@@ -259,7 +262,7 @@ async fn authenticated(
     let freshness = up_to_date(request, &state).await?;
     let (call, path) = (Call::new(request, state, bodies, transaction.clone(), received_ms)?, segments(path)?);
     let path: Vec<&str> = path.iter().map(AsRef::as_ref).collect();
-    respond::with_freshness(route(&call, &path, body).await, freshness)
+    respond::with_freshness(dispatch::route(&call, &path, body).await, freshness)
 }
 
 /// The read barrier before any cluster state is read, including credentials. Invocations can proceed without a leader.
@@ -283,169 +286,37 @@ async fn caught_up(state: &ApiState) -> Result<(), ApiError> {
     }
 }
 
-fn is_api_docs(path: &str) -> bool {
-    path.strip_suffix('/').unwrap_or(path) == info::API_DOCS
-}
-
-/// Paths outside the API, except for the [`health`] routes. They need no credentials.
-fn outside(request: &HttpRequest, state: &ApiState) -> Result<HttpResponse, ApiError> {
-    match (request.method(), request.uri().path()) {
-        (&Method::GET, "/") => Ok(info::root(state)),
-        (&Method::GET, path) if is_api_docs(path) => Ok(info::api_docs()),
-        (&Method::GET, "/metrics") if state.services.as_ref().is_none_or(|services| services.serves_metrics) => {
-            exposition::get(request, &state.registry)
+/// Paths outside the API. They need no credentials.
+fn describe_node(route: NodeRoute, request: &HttpRequest, state: &ApiState) -> Result<HttpResponse, ApiError> {
+    let health = match route {
+        NodeRoute::GetRoot => return Ok(info::root(state)),
+        NodeRoute::GetApiDocs => return Ok(info::api_docs()),
+        NodeRoute::ScrapeMetrics if state.services.as_ref().is_none_or(|services| services.serves_metrics) => {
+            return exposition::get(request, &state.registry);
         }
-        _ => Err(ApiError::no_route()),
-    }
-}
-
-/// Finds the namespace, then invokes an action or continues in [`resource`]. An empty last segment is a trailing slash.
-async fn route(call: &Call, path: &[&str], body: &mut Body) -> Result<HttpResponse, ApiError> {
-    // Names are never empty, so only the last segment may be.
-    if path.split_last().is_some_and(|(_, before)| before.contains(&"")) {
-        return Err(ApiError::no_route());
-    }
-    let (namespace, path) = match *path {
-        ["namespaces"] | ["namespaces", ""] if call.method() == Method::GET => return Ok(namespaces::list(call)),
-        ["namespaces", namespace, ref rest @ ..] if !rest.is_empty() => (call.namespace(namespace)?, rest),
-        _ => return Err(ApiError::no_route()),
+        NodeRoute::ScrapeMetrics => return Err(ApiError::no_route()),
+        NodeRoute::Ping => respond::text("pong"),
+        NodeRoute::CheckReadiness => health::ready(request, state)?,
+        NodeRoute::ListInvokers => operations::list(state)?,
+        NodeRoute::CountHealthyInvokers => operations::count_healthy(state)?,
+        NodeRoute::CheckInvokers => operations::all_healthy(state)?,
     };
-    if let Err(refusal) = roles::require(&call.access, roles::needed(call.method(), path)) {
-        return Err(Box::pin(roles::feed_action_refusal(call, namespace, path)).await.unwrap_or(refusal));
-    }
-    let (package, name) = match (call.method(), path) {
-        (&Method::POST, &["actions", name]) if !name.is_empty() => (None, name),
-        (&Method::POST, &["actions", package, name]) if !name.is_empty() => (Some(package), name),
-        _ => return Box::pin(acting(audit::actor(call, path), resource(call, namespace, path, body))).await,
-    };
-    invoke::invoke(call, call.entity(namespace, package, name)?, body).await
+    // A successful OPTIONS has the same body on every path.
+    let is_options = request.method() == Method::OPTIONS && health.status().is_success();
+    Ok(if is_options { respond::text("OK") } else { health })
 }
 
-/// The route table below a namespace, except for invocations.
-async fn resource(
-    call: &Call,
-    namespace: EntityName,
-    path: &[&str],
-    body: &mut Body,
-) -> Result<HttpResponse, ApiError> {
-    ordered_calls::refuse_elsewhere(call, path)?;
-    if let Some(peers) = relay::targets(call, path) {
-        return relay::forward(call, &peers, body).await;
-    }
-    match (call.method(), path) {
-        (&Method::GET, ["actions"] | ["actions", ""]) => actions::list(call, namespace).await,
-        (_, ["actions", name]) if !name.is_empty() => {
-            let name = call.entity(namespace, None, name)?;
-            action(call, name, body).await
-        }
-        (&Method::GET, ["actions", package, ""]) => {
-            let package = call.entity(namespace, None, package)?;
-            actions::list_package(call, package).await
-        }
-        (_, ["actions", package, name]) if !name.is_empty() => {
-            let name = call.entity(namespace, Some(package), name)?;
-            action(call, name, body).await
-        }
-
-        (&Method::PUT, ["checks", rest @ ..]) => Box::pin(checks::put(call, namespace, rest, body)).await,
-        (&Method::GET, ["builds"]) => builds::get(call, &namespace),
-        (&Method::GET, ["buildlogs"]) => builds::history::get(call, namespace).await,
-
-        (&Method::GET, ["packages"] | ["packages", ""]) => packages::list(call, namespace).await,
-        (method, ["packages", name]) if !name.is_empty() => {
-            let name = call.entity(namespace, None, name)?;
-            match *method {
-                Method::GET => packages::get(call, name).await,
-                Method::PUT => packages::put(call, name, body).await,
-                Method::DELETE => packages::delete(call, name).await,
-                _ => Err(ApiError::no_route()),
-            }
-        }
-
-        (&Method::GET, ["triggers"] | ["triggers", ""]) => triggers::list(call, namespace).await,
-        (_, ["triggers", name]) if !name.is_empty() => trigger(call, call.entity(namespace, None, name)?, body).await,
-        (&Method::GET, ["feeds"] | ["feeds", ""]) => feeds::list(call, namespace).await,
-        (&Method::GET, ["rules"] | ["rules", ""]) => rules::list(call, namespace).await,
-        (_, ["rules", name]) if !name.is_empty() => rule(call, call.entity(namespace, None, name)?, body).await,
-        (&Method::GET, ["activations"] | ["activations", ""]) => activations::list(call, namespace).await,
-        (&Method::GET, ["activations", id] | ["activations", id, ""]) => {
-            activations::get(call, namespace, id, activations::Part::Record).await
-        }
-        (&Method::GET, ["activations", id, "logs"]) => {
-            activations::get(call, namespace, id, activations::Part::Logs).await
-        }
-        (&Method::GET, ["activations", id, "result"]) => {
-            activations::get(call, namespace, id, activations::Part::Result).await
-        }
-        (&Method::GET, ["activationsearch"]) => activation_search::get(call, namespace).await,
-        (&Method::GET, ["livelogs"]) => logs::follow(call, namespace).await,
-        (&Method::GET, ["logsearch"]) => logs::search::get(call, namespace).await,
-        (_, ["versions" | "canaries", ..]) => versions::route(call, namespace, path, body).await,
-        (&Method::POST, ["restarts", rest @ ..]) => Box::pin(restarts::post(call, namespace, rest)).await,
-        (&Method::GET, ["active-activations"]) => active::list(call, namespace).await,
-        (&Method::GET, ["ordering-keys"]) => ordering_keys::list(call, namespace).await,
-        (&Method::POST, ["activations", id, "cancel"]) => active::cancel(call, namespace, id).await,
-        (&Method::POST, ["activations", id, "retry"]) => active::retry(call, namespace, id).await,
-        (_, ["maps", rest @ ..]) => Box::pin(maps::route(call, namespace, rest, body)).await,
-        (_, ["dead-letters", rest @ ..]) => dead_letters::route(call, namespace, rest).await,
-        (&Method::GET, ["activationstats"]) => Box::pin(activation_stats::get(call, namespace)).await,
-        (&Method::GET, ["metrics"]) => Box::pin(activation_stats::scrape(call, namespace)).await,
-
-        (&Method::GET, ["apps", rest @ ..]) => app_list::get(call, namespace, rest).await,
-        (&Method::GET, ["appstats", rest @ ..]) => apps::stats(call, namespace, rest).await,
-        (_, ["rollouts", rest @ ..]) => apps::rollout::route(call, namespace, rest, body).await,
-        (_, ["ingress", rest @ ..]) => apps::ingress::route(call, namespace, rest, body).await,
-        (_, ["schedules", rest @ ..]) => schedules::route(call, namespace, rest, body).await,
-        (_, ["scales", rest @ ..]) => scales::route(call, namespace, rest, body).await,
-        (_, ["tasks", rest @ ..]) => tasks::route(call, namespace, rest, body).await,
-        (&Method::POST, ["app-trials"]) => app_trials::post(call, namespace, body).await,
-        (&Method::GET | &Method::DELETE, ["incidents"]) => Box::pin(incidents::incidents(call, namespace)).await,
-        (_, ["notifications"]) => Box::pin(incidents::notifications(call, namespace, body)).await,
-        (_, ["secrets", rest @ ..]) => secrets::route(call, namespace, rest, body).await,
-        (_, ["uploads", rest @ ..]) => Box::pin(uploads::route(call, namespace, rest, body)).await,
-        (_, ["hosts", rest @ ..]) => hosts::route(call, namespace, rest, body).await,
-
-        (&Method::GET, ["apis"]) => gateway::reports::apis(call, namespace),
-        (&Method::GET, ["apiusage"]) => gateway::reports::usage(call, namespace).await,
-        (&Method::GET, ["apilogs"]) => gateway::reports::logs(call, namespace).await,
-        (_, ["apikeys" | "apisharing" | "sharedapis", ..]) => gateway::keys::route(call, namespace, path, body).await,
-        (_, ["keys", rest @ ..]) => keys::route(call, namespace, rest, body).await,
-        (&Method::GET, ["audit"]) => audit::get(call, namespace).await,
-        (&Method::GET, ["usage"] | ["usage", ""]) => usage::get(call, namespace).await,
-        (&Method::GET, ["limits"] | ["limits", ""]) => namespaces::limits(call, namespace).await,
-        (&Method::GET, ["limits", _]) => Err(ApiError::bad_request(messages::NO_INNER_LIMITS)),
-
-        _ => Err(ApiError::no_route()),
-    }
+fn node_route(request: &HttpRequest) -> Option<NodeRoute> {
+    // A CORS preflight has to succeed, or the browser could not read a failing check.
+    let is_preflight =
+        request.method() == Method::OPTIONS && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
+    route_at(request, request.uri().path()).filter(|_| !is_preflight)
 }
 
-async fn action(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
-    match *call.method() {
-        Method::GET => actions::get(call, name).await,
-        Method::PUT => actions::put(call, name, body).await,
-        Method::DELETE => actions::delete(call, name).await,
-        _ => Err(ApiError::no_route()),
-    }
-}
-
-async fn trigger(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
-    match *call.method() {
-        Method::GET => triggers::get(call, name).await,
-        Method::PUT => triggers::put(call, name, body).await,
-        Method::POST => fire::fire(call, name, body).await,
-        Method::DELETE => triggers::delete(call, name).await,
-        _ => Err(ApiError::no_route()),
-    }
-}
-
-async fn rule(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
-    match *call.method() {
-        Method::GET => rules::get(call, name).await,
-        Method::PUT => rules::put(call, name, body).await,
-        Method::POST => rules::set_status(call, name, body).await,
-        Method::DELETE => rules::delete(call, name).await,
-        _ => Err(ApiError::no_route()),
-    }
+/// The route without parameters at `path`, which follows the prefix of `T`.
+fn route_at<T: RouteTable>(request: &HttpRequest, path: &str) -> Option<T> {
+    let segments: Vec<&str> = path.split('/').skip(1).collect();
+    T::find(request.method().as_str(), &segments).map(|(route, _)| route)
 }
 
 #[cfg(test)]

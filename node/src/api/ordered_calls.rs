@@ -4,10 +4,7 @@ use std::{net::SocketAddr, time::Duration};
 
 use actix_web::{
     HttpRequest,
-    http::{
-        Method,
-        header::{HeaderMap, HeaderName},
-    },
+    http::header::{HeaderMap, HeaderName},
 };
 use protocol::{
     ErrorCode, TransactionId,
@@ -16,6 +13,7 @@ use protocol::{
 };
 use whisp_entities::auth::AdmittedInput;
 use whisp_invoke::{Invocation, InvocationError, Invoker, lineage::Lineage};
+use whisp_public_api::routes::NamespaceRoute;
 
 use super::{
     error::ApiError,
@@ -90,16 +88,19 @@ pub(super) async fn with_call_chain(
     Ok(TransactionId(Lineage::decode(&id.0).with_chain(chain).encode().into()))
 }
 
-/// Refuses a key on the routes that start work, other than invocations. `path` follows the namespace.
-pub(super) fn refuse_elsewhere(call: &Call, path: &[&str]) -> Result<(), ApiError> {
-    if call.method() != Method::POST || !call.headers().contains_key(KEY) {
+/// Refuses a key on the routes that start work, other than invocations.
+pub(super) fn refuse_elsewhere(call: &Call, route: NamespaceRoute) -> Result<(), ApiError> {
+    use NamespaceRoute as R;
+    if !call.headers().contains_key(KEY) {
         return Ok(());
     }
-    let hint = match path {
-        ["triggers", ..] => "To order a trigger's events, give its rules the annotation 'ordered'.",
-        ["dead-letters", ..] => "A redrive keeps the key of its dead letter.",
-        ["maps", ..] => "To run one input at a time, set 'parallel' to 1.",
-        ["tasks" | "schedules", ..] => "Tasks cannot be ordered.",
+    let hint = match route {
+        R::FireTrigger => "To order a trigger's events, give its rules the annotation 'ordered'.",
+        R::RedriveDeadLetter => "A redrive keeps the key of its dead letter.",
+        R::CreateMap | R::UploadMapInputs | R::StartMap | R::RerunMap | R::CancelMap => {
+            "To run one input at a time, set 'parallel' to 1."
+        }
+        R::SubmitTask | R::ControlSchedule => "Tasks cannot be ordered.",
         _ => return Ok(()),
     };
     Err(ApiError::bad_request(format!("The {} header is only for invocations. {hint}", ordering::HEADER)))

@@ -7,7 +7,7 @@ use std::{io, net::IpAddr, time::Duration};
 
 use actix_web::{
     HttpMessage, HttpResponse,
-    http::{Method, StatusCode, header::HeaderMap},
+    http::{StatusCode, header::HeaderMap},
     web::Bytes,
 };
 use futures_util::stream;
@@ -78,15 +78,9 @@ impl PeerCall for ReadChunk {
 /// Marks a request that must not be relayed a second time.
 struct WasRelayed;
 
-/// The peers to try in turn, or `None` if this node answers. `path` follows the namespace.
-pub(super) fn targets(call: &Call, path: &[&str]) -> Option<Vec<NodeId>> {
-    let is_deployment = matches!(
-        (call.method(), path),
-        (&Method::PUT, ["actions" | "checks" | "packages" | "rollouts", ..])
-            | (&Method::PUT | &Method::POST, ["versions", ..])
-            | (&Method::GET, ["builds"])
-    );
-    let roster = is_deployment.then(|| call.state.groups.roster())?;
+/// The peers to try in turn, or `None` if this node answers.
+pub(super) fn targets(call: &Call) -> Option<Vec<NodeId>> {
+    let roster = call.state.groups.roster();
     let is_fit = |node: NodeId| roster.role(node).runs_code() && has_current_key(&roster, node);
     if is_fit(call.state.groups.node()) || call.request().extensions().contains::<WasRelayed>() {
         return None;

@@ -1,21 +1,16 @@
 //! `POST …/restarts/[{package}/]{name}`: replaces the containers of a function on all nodes. Not in OpenWhisk.
 
 use actix_web::HttpResponse;
-use protocol::{EntityName, entity::Exec};
+use protocol::{FullyQualifiedName, entity::Exec};
 use serde_json::json;
 use whisp_invoke::{ActionRestarts, Restarted};
 
 use super::{error::ApiError, extract::Call, respond};
 
 /// 200 · 400 no function · 403 not the caller's · 404 · 503 a node was not reached.
-pub(super) async fn post(call: &Call, namespace: EntityName, path: &[&str]) -> Result<HttpResponse, ApiError> {
-    let name = match *path {
-        [name] if !name.is_empty() => call.entity(namespace, None, name)?,
-        [package, name] if !name.is_empty() => call.entity(namespace, Some(package), name)?,
-        _ => return Err(ApiError::no_route()),
-    };
+pub(super) async fn post(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     let entities = &call.state.entities;
-    entities.check_home(&call.caller.namespace, &name).await?;
+    call.check_home(&name).await?;
     let action = entities.resolve(&call.caller.namespace, &name).await?;
     let stored = action.action.fqn();
     let refusal = match &action.action.exec {

@@ -1,12 +1,12 @@
 //! `…/schedules`: the commands that an app runs periodically, and all schedules of a namespace. Not in OpenWhisk.
 
-mod namespace;
+pub mod namespace;
 
-use actix_web::{HttpResponse, http::Method};
+use actix_web::HttpResponse;
 use futures_util::future::try_join_all;
-use protocol::{ByteSize, EntityName, FullyQualifiedName};
+use protocol::{ByteSize, FullyQualifiedName};
 use serde::Serialize;
-use whisp_cluster::audit::acting;
+use whisp_cluster::audit::{Actor, acting};
 use whisp_feeds::app_schedules::{AppSchedule, ScheduleStatus};
 use whisp_invoke::{schedule_runs::ScheduleRuns, tasks::TaskSummary};
 
@@ -22,47 +22,38 @@ struct Listed {
     last_run: Option<TaskSummary>,
 }
 
-/// `path` follows `schedules` and names an app. Every route answers 403 for another namespace, and 404 without the app.
-///
-/// `GET`: 200.
-/// `PUT ?name= {"command", "cron", …}`: 200 · 400 invalid, too many, or below feature level 4 · 413.
-/// `DELETE ?name=`: 200 · 404.
-pub async fn route(
-    call: &Call,
-    namespace: EntityName,
-    path: &[&str],
-    body: &mut Body,
-) -> Result<HttpResponse, ApiError> {
-    let app = match *path {
-        [] => return namespace::route(call, namespace).await,
-        [name] if !name.is_empty() => call.entity(namespace, None, name)?,
-        [package, name] if !name.is_empty() => call.entity(namespace, Some(package), name)?,
-        _ => return Err(ApiError::no_route()),
-    };
+/// `GET`: 200. Every route of an app answers 403 for another namespace, and 404 without the app.
+pub async fn list(call: &Call, app: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     call.must_own(&app.path.namespace, &app)?;
-    let feeds = &call.state.services()?.feeds;
-    let name = || call.query.get("name").ok_or_else(|| ApiError::query("name", "it must name the schedule"));
-    // The audit trail omits queries, and names a feed only by its id.
-    let actor = |name: &str| audit::actor(call, &["schedules", &format!("{}?name={name}", short_name(&app))]);
-    match *call.method() {
-        Method::GET => {
-            let schedules = feeds.app_schedules(&app).await?;
-            let listed = try_join_all(schedules.into_iter().map(|status| with_last_run(call, &app, status))).await?;
-            Ok(respond::ok(&listed))
-        }
-        Method::PUT => {
-            let body = body.json(&app.path.namespace, MAX_BODY).await?;
-            let settings = serde_json::from_str(body.text()?).map_err(ApiError::malformed)?;
-            let schedule = AppSchedule { name: name()?.to_owned(), settings };
-            let put = feeds.put_app_schedule(&app, schedule, &call.caller.subject);
-            Ok(respond::ok(&acting(actor(name()?), put).await?))
-        }
-        Method::DELETE => {
-            let delete = feeds.delete_app_schedule(&app, name()?);
-            Ok(respond::ok(&acting(actor(name()?), delete).await?))
-        }
-        _ => Err(ApiError::no_route()),
-    }
+    let schedules = call.state.services()?.feeds.app_schedules(&app).await?;
+    let listed = try_join_all(schedules.into_iter().map(|status| with_last_run(call, &app, status))).await?;
+    Ok(respond::ok(&listed))
+}
+
+/// `PUT ?name= {"command", "cron", …}`: 200 · 400 invalid, too many, or below feature level 4 · 413.
+pub async fn put(call: &Call, app: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    call.must_own(&app.path.namespace, &app)?;
+    let body = body.json(&app.path.namespace, MAX_BODY).await?;
+    let settings = serde_json::from_str(body.text()?).map_err(ApiError::malformed)?;
+    let schedule = AppSchedule { name: name(call)?.to_owned(), settings };
+    let put = call.state.services()?.feeds.put_app_schedule(&app, schedule, &call.caller.subject);
+    Ok(respond::ok(&acting(Some(actor(call, &app)?), put).await?))
+}
+
+/// `DELETE ?name=`: 200 · 404.
+pub async fn delete(call: &Call, app: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+    call.must_own(&app.path.namespace, &app)?;
+    let delete = call.state.services()?.feeds.delete_app_schedule(&app, name(call)?);
+    Ok(respond::ok(&acting(Some(actor(call, &app)?), delete).await?))
+}
+
+fn name(call: &Call) -> Result<&str, ApiError> {
+    call.query.get("name").ok_or_else(|| ApiError::query("name", "it must name the schedule"))
+}
+
+/// The audit trail omits queries, and names a feed only by its id.
+fn actor(call: &Call, app: &FullyQualifiedName) -> Result<Actor, ApiError> {
+    Ok(audit::actor(call, &["schedules", &format!("{}?name={}", short_name(app), name(call)?)]))
 }
 
 async fn with_last_run(call: &Call, app: &FullyQualifiedName, status: ScheduleStatus) -> Result<Listed, ApiError> {

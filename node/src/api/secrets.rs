@@ -1,6 +1,6 @@
 //! `…/secrets`: a namespace's secrets. No route returns a value. Not in OpenWhisk.
 
-use actix_web::{HttpResponse, http::Method};
+use actix_web::HttpResponse;
 use protocol::{ByteSize, EntityName};
 use serde::Deserialize;
 use whisp_entities::secrets::{MAX_VALUE_BYTES, SecretName};
@@ -16,38 +16,29 @@ struct Secret {
     value: String,
 }
 
-/// `path` follows `secrets`. Every route answers 403 for another namespace.
-///
-/// `PUT /{name} {"value"}`: 200 · 400 invalid, too many, or below feature level 3 · 413.
-/// `DELETE /{name}?force=`: 200 · 400 · 404 · 409 in use.
-pub async fn route(
-    call: &Call,
-    namespace: EntityName,
-    path: &[&str],
-    body: &mut Body,
-) -> Result<HttpResponse, ApiError> {
-    let entities = &call.state.entities;
-    let owned = |name: &str| {
-        call.must_own(&namespace, format_args!("{namespace}/{name}"))?;
-        SecretName::new(name).map_err(ApiError::bad_request)
-    };
-    match (call.method(), path) {
-        (&Method::GET, []) => {
-            call.must_own(&namespace, &namespace)?;
-            Ok(respond::ok(&entities.secrets(namespace).await?))
-        }
-        (&Method::PUT, &[name]) if !name.is_empty() => {
-            let name = owned(name)?;
-            let body = body.json(&namespace, MAX_BODY).await?;
-            // The parser's own message may quote the value.
-            let Secret { value } =
-                serde_json::from_str(body.text()?).map_err(|_| ApiError::malformed(r#"send {"value": "TEXT"}"#))?;
-            Ok(respond::ok(&entities.set_secret(namespace, name, &value).await?))
-        }
-        (&Method::DELETE, &[name]) if !name.is_empty() => {
-            let (name, force) = (owned(name)?, call.query.boolean("force", false)?);
-            Ok(respond::ok(&entities.delete_secret(namespace, name, force).await?))
-        }
-        _ => Err(ApiError::no_route()),
-    }
+/// `GET`: 200 · 403.
+pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+    call.must_own(&namespace, &namespace)?;
+    Ok(respond::ok(&call.state.entities.secrets(namespace).await?))
+}
+
+/// `PUT /{name} {"value"}`: 200 · 400 invalid, too many, or below feature level 3 · 403 · 413.
+pub async fn put(call: &Call, namespace: EntityName, name: &str, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    let name = own(call, &namespace, name)?;
+    let body = body.json(&namespace, MAX_BODY).await?;
+    // The parser's own message may quote the value.
+    let Secret { value } =
+        serde_json::from_str(body.text()?).map_err(|_| ApiError::malformed(r#"send {"value": "TEXT"}"#))?;
+    Ok(respond::ok(&call.state.entities.set_secret(namespace, name, &value).await?))
+}
+
+/// `DELETE /{name}?force=`: 200 · 400 · 403 · 404 · 409 in use.
+pub async fn delete(call: &Call, namespace: EntityName, name: &str) -> Result<HttpResponse, ApiError> {
+    let (name, force) = (own(call, &namespace, name)?, call.query.boolean("force", false)?);
+    Ok(respond::ok(&call.state.entities.delete_secret(namespace, name, force).await?))
+}
+
+fn own(call: &Call, namespace: &EntityName, name: &str) -> Result<SecretName, ApiError> {
+    call.must_own(namespace, format_args!("{namespace}/{name}"))?;
+    SecretName::new(name).map_err(ApiError::bad_request)
 }

@@ -12,6 +12,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::json;
 use whisp_cluster::audit::{Actor, acting};
 use whisp_entities::auth::RoleKeys;
+use whisp_public_api::routes::{RouteTable, SignInRoute};
 
 use super::{ApiState, body::Body, error::ApiError, proxies::client_address, respond};
 use crate::sso::{Code, Grant, Progress, Provider, Sso, SsoError};
@@ -53,22 +54,22 @@ pub(super) async fn route(
     now_ms: u64,
 ) -> Result<HttpResponse, ApiError> {
     let sso = &state.services()?.sso;
-    if request.method() == Method::POST && path != "logout" {
+    let route = SignInRoute::find(request.method().as_str(), &[path]).ok_or_else(ApiError::no_route)?.0;
+    if request.method() == Method::POST && route != SignInRoute::SignOut {
         sso.admit(client_address(request), now_ms)?;
     }
-    let mut response = match (request.method(), path) {
-        (&Method::GET, "providers") => respond::ok(&sso.providers.iter().map(Provider::summary).collect::<Vec<_>>()),
-        (&Method::POST, "authorize") => {
+    let mut response = match route {
+        SignInRoute::ListProviders => respond::ok(&sso.providers.iter().map(Provider::summary).collect::<Vec<_>>()),
+        SignInRoute::BeginCodeFlow => {
             let Authorize { provider, redirect_uri } = read(body).await?;
             respond::ok(&sso.provider(&provider)?.begin_code_flow(&redirect_uri).await?)
         }
-        (&Method::POST, "device") => {
+        SignInRoute::BeginDeviceFlow => {
             let Device { provider } = read(body).await?;
             respond::ok(&sso.provider(&provider)?.begin_device_flow().await?)
         }
-        (&Method::POST, "login") => login(request, read(body).await?, sso, state, now_ms).await?,
-        (&Method::POST, "logout") => logout(request, state, now_ms).await?,
-        _ => return Err(ApiError::no_route()),
+        SignInRoute::SignIn => login(request, read(body).await?, sso, state, now_ms).await?,
+        SignInRoute::SignOut => logout(request, state, now_ms).await?,
     };
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)

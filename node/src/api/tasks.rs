@@ -1,11 +1,10 @@
 //! `…/tasks`: commands that run in an app. Not in OpenWhisk. The routes of activations cancel and redrive them.
+//!
+//! Every route answers 403 for another namespace and 503 without a leader.
 
 use std::time::Duration;
 
-use actix_web::{
-    HttpResponse,
-    http::{Method, StatusCode},
-};
+use actix_web::{HttpResponse, http::StatusCode};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::FutureExt;
 use protocol::{
@@ -54,26 +53,9 @@ impl TaskRequest {
     }
 }
 
-/// `path` follows `tasks`. Every route answers 403 for another namespace and 503 without a leader.
-pub(super) async fn route(
-    call: &Call,
-    namespace: EntityName,
-    path: &[&str],
-    body: &mut Body,
-) -> Result<HttpResponse, ApiError> {
-    call.must_own(&namespace, &namespace)?;
-    let id = |text: &str| text.parse::<ActivationId>().map_err(|error| ApiError::bad_request(error.to_string()));
-    match (call.method(), path) {
-        (&Method::POST, []) => submit(call, body).await,
-        (&Method::GET, []) => list(call).await,
-        (&Method::GET, [text]) if !text.is_empty() => get(call, id(text)?).await,
-        (&Method::GET, [text, "output"]) => output(call, id(text)?).await,
-        _ => Err(ApiError::no_route()),
-    }
-}
-
 /// `POST ?interactive=`: 202 · 400 · 404 · 409 no version serves · 422 the idempotency key had another body · 429.
-async fn submit(call: &Call, body: &mut Body) -> Result<HttpResponse, ApiError> {
+pub async fn submit(call: &Call, namespace: EntityName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    call.must_own(&namespace, &namespace)?;
     let (invoker, namespace) = (&call.state.invoker, &call.caller.namespace);
     call.state.groups.require_level(FeatureLevel::V4, "Tasks need")?;
     if call.state.serving.is_draining() {
@@ -115,7 +97,8 @@ fn accepted(id: ActivationId) -> HttpResponse {
 }
 
 /// `GET ?app=&process=&limit=`: 200 · 400.
-async fn list(call: &Call) -> Result<HttpResponse, ApiError> {
+pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+    call.must_own(&namespace, &namespace)?;
     let (app, process) = (call.query.get("app"), call.query.get("process"));
     if let Some(app) = app {
         app_name(call, app)?;
@@ -130,13 +113,15 @@ async fn list(call: &Call) -> Result<HttpResponse, ApiError> {
 }
 
 /// `GET /{id}`: 200 · 400 · 404.
-async fn get(call: &Call, id: ActivationId) -> Result<HttpResponse, ApiError> {
+pub async fn get(call: &Call, namespace: EntityName, id: &str) -> Result<HttpResponse, ApiError> {
+    let id = call.own_activation(&namespace, id)?;
     let task = call.state.invoker.task(&call.caller.namespace, id).await?;
     Ok(respond::ok(&task.ok_or_else(ApiError::missing)?))
 }
 
 /// `GET /{id}/output?offset=`: 200, after a short wait if there is nothing new · 400 · 404.
-async fn output(call: &Call, id: ActivationId) -> Result<HttpResponse, ApiError> {
+pub async fn output(call: &Call, namespace: EntityName, id: &str) -> Result<HttpResponse, ApiError> {
+    let id = call.own_activation(&namespace, id)?;
     let offset = call.query.parsed("offset", "a number of bytes")?.unwrap_or(0);
     // Only those who may stop a task may slow it down.
     let read = OutputRead { offset, sets_pace: call.access.role >= Role::Deployer };

@@ -4,11 +4,8 @@
 //! Every route: 400 invalid request, a binding, or below feature level 2 · 403 not the caller's · 404 no such action,
 //! version or canary · 409 another kind of entity, or a concurrent change.
 
-use actix_web::{
-    HttpResponse,
-    http::{Method, StatusCode},
-};
-use protocol::{ByteSize, EntityName, FullyQualifiedName};
+use actix_web::{HttpResponse, http::StatusCode};
+use protocol::{ByteSize, FullyQualifiedName};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use whisp_entities::{
@@ -54,32 +51,15 @@ enum Decision {
     Abort,
 }
 
-/// `path` begins with the collection.
-pub async fn route(
-    call: &Call,
-    namespace: EntityName,
-    path: &[&str],
-    body: &mut Body,
-) -> Result<HttpResponse, ApiError> {
-    let (collection, name) = match *path {
-        [collection, name] if !name.is_empty() => (collection, call.entity(namespace, None, name)?),
-        [collection, package, name] if !name.is_empty() => (collection, call.entity(namespace, Some(package), name)?),
-        _ => return Err(ApiError::no_route()),
-    };
-    let entities = &call.state.entities;
-    let owned = async || entities.check_home(&call.caller.namespace, &name).await.map(|()| name.clone());
-    match (call.method(), collection) {
-        (&Method::GET, "versions") => list(call, owned().await?).await,
-        (&Method::POST, "versions") => rollback(call, owned().await?, body).await,
-        (&Method::DELETE, "versions") => {
-            let deleted = entities.delete_versions(owned().await?, pinned_version(call)?).await?;
-            Ok(respond::ok(&json!({ "deleted": deleted })))
-        }
-        (&Method::GET, "canaries") => Ok(respond::ok(&entities.canary(owned().await?).await?)),
-        (&Method::PUT, "canaries") => set_canary(call, owned().await?, body).await,
-        (&Method::POST, "canaries") => end_canary(call, owned().await?, body).await,
-        _ => Err(ApiError::no_route()),
-    }
+pub async fn delete(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
+    let deleted = call.state.entities.delete_versions(name, pinned_version(call)?).await?;
+    Ok(respond::ok(&json!({ "deleted": deleted })))
+}
+
+pub async fn canary(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
+    Ok(respond::ok(&call.state.entities.canary(name).await?))
 }
 
 /// The query parameter `version`.
@@ -98,7 +78,8 @@ pub fn delivery(call: &Call) -> Result<Delivery, ApiError> {
 }
 
 /// With `failed=true`, the failed versions of an app follow those that are kept.
-async fn list(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+pub async fn list(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
     let kept = call.state.entities.versions(name.clone()).await?;
     if !call.query.boolean("failed", false)? {
         return Ok(respond::ok(&kept));
@@ -109,7 +90,8 @@ async fn list(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, Api
 
 /// 200 the new version · 409 no earlier version, or one that allows more than the current one · 502 an app's version
 /// did not start.
-async fn rollback(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+pub async fn rollback(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
     let request = read::<RollbackBody>(call, body).await?.checked()?;
     let rolled_back = call.state.entities.rollback(name.clone(), request).await?;
     if let Some(started) = &rolled_back.rollout
@@ -121,14 +103,16 @@ async fn rollback(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Res
 }
 
 /// 200 the canary · 409 no earlier version.
-async fn set_canary(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+pub async fn set_canary(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
     let CanaryBody { weight, stable } = read(call, body).await?;
     let weight = weight.to_string().parse().map_err(|()| invalid("weight", Weight::EXPECTED))?;
     Ok(respond::ok(&call.state.entities.set_canary(name, weight, selector("stable", stable)?).await?))
 }
 
 /// 200 the promoted canary, or the new version after an abort.
-async fn end_canary(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+pub async fn end_canary(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
     Ok(match read::<DecisionBody>(call, body).await?.decision {
         Decision::Promote => respond::ok(&call.state.entities.promote_canary(name).await?),
         Decision::Abort => respond::ok(&call.state.entities.abort_canary(name).await?),

@@ -1,171 +1,40 @@
 //! What all requests have in common: credentials, headers, paths, content types.
 
 use serde_json::json;
+use whisp_public_api::routes::{NamespaceRoute, RouteTable};
 
 use super::{anonymous, golden, user};
 
-/// Every route: method and path below the namespace, and whether another namespace's owner is refused with 403.
-pub const ROUTES: &[(&str, &str, bool)] = &[
-    ("GET", "actions", true),
-    ("GET", "actions/", true),
-    ("GET", "actions/a", true),
-    ("PUT", "actions/a", true),
-    ("POST", "actions/a", true),
-    ("DELETE", "actions/a", true),
-    ("GET", "actions/p/", true),
-    ("GET", "actions/p/a", true),
-    ("PUT", "actions/p/a", true),
-    ("POST", "actions/p/a", true),
-    ("DELETE", "actions/p/a", true),
-    // Anybody may list what is published.
-    ("GET", "packages", false),
-    ("GET", "packages/", false),
-    ("GET", "packages/p", true),
-    ("PUT", "packages/p", true),
-    ("DELETE", "packages/p", true),
-    ("GET", "triggers", true),
-    ("GET", "triggers/", true),
-    ("GET", "triggers/t", true),
-    ("PUT", "triggers/t", true),
-    ("POST", "triggers/t", true),
-    ("DELETE", "triggers/t", true),
-    ("GET", "rules", true),
-    ("GET", "rules/", true),
-    ("GET", "rules/r", true),
-    ("PUT", "rules/r", true),
-    ("POST", "rules/r", true),
-    ("DELETE", "rules/r", true),
-    ("GET", "activations", true),
-    ("GET", "activations/", true),
-    ("GET", "activations/0123456789abcdef0123456789abcdef", true),
-    ("GET", "activations/0123456789abcdef0123456789abcdef/", true),
-    ("GET", "activations/0123456789abcdef0123456789abcdef/logs", true),
-    ("GET", "activations/0123456789abcdef0123456789abcdef/result", true),
-    ("POST", "activations/0123456789abcdef0123456789abcdef/cancel", true),
-    ("POST", "activations/0123456789abcdef0123456789abcdef/retry", true),
-    ("GET", "active-activations", true),
-    ("GET", "ordering-keys", true),
-    ("GET", "tasks", true),
-    ("POST", "tasks", true),
-    ("GET", "tasks/0123456789abcdef0123456789abcdef", true),
-    ("GET", "tasks/0123456789abcdef0123456789abcdef/output", true),
-    ("GET", "activationsearch", true),
-    ("GET", "livelogs", true),
-    ("GET", "logsearch", true),
-    ("GET", "activationstats", true),
-    ("GET", "metrics", true),
-    ("PUT", "checks/a", true),
-    ("PUT", "checks/p/a", true),
-    ("POST", "restarts/a", true),
-    ("POST", "restarts/p/a", true),
-    ("GET", "versions/a", true),
-    ("POST", "versions/a", true),
-    ("DELETE", "versions/a", true),
-    ("GET", "versions/p/a", true),
-    ("POST", "versions/p/a", true),
-    ("DELETE", "versions/p/a", true),
-    ("GET", "canaries/a", true),
-    ("PUT", "canaries/a", true),
-    ("POST", "canaries/a", true),
-    ("GET", "canaries/p/a", true),
-    ("PUT", "canaries/p/a", true),
-    ("POST", "canaries/p/a", true),
-    ("GET", "maps", true),
-    ("POST", "maps", true),
-    ("GET", "maps/limits", true),
-    ("GET", "maps/0123456789abcdef0123456789abcdef", true),
-    ("DELETE", "maps/0123456789abcdef0123456789abcdef", true),
-    ("GET", "maps/0123456789abcdef0123456789abcdef/results", true),
-    ("POST", "maps/0123456789abcdef0123456789abcdef/inputs", true),
-    ("POST", "maps/0123456789abcdef0123456789abcdef/start", true),
-    ("POST", "maps/0123456789abcdef0123456789abcdef/cancel", true),
-    ("POST", "maps/0123456789abcdef0123456789abcdef/rerun", true),
-    ("GET", "dead-letters", true),
-    ("DELETE", "dead-letters", true),
-    ("GET", "dead-letters/0123456789abcdef0123456789abcdef", true),
-    ("DELETE", "dead-letters/0123456789abcdef0123456789abcdef", true),
-    ("POST", "dead-letters/0123456789abcdef0123456789abcdef/redrive", true),
-    ("GET", "apps", true),
-    ("GET", "apps/a", true),
-    ("GET", "apps/p/a", true),
-    ("GET", "schedules", true),
-    ("POST", "schedules", true),
-    ("GET", "schedules/a", true),
-    ("GET", "schedules/p/a", true),
-    ("PUT", "schedules/a", true),
-    ("PUT", "schedules/p/a", true),
-    ("DELETE", "schedules/a", true),
-    ("DELETE", "schedules/p/a", true),
-    ("GET", "rollouts/a", true),
-    ("GET", "rollouts/p/a", true),
-    ("PUT", "rollouts/a", true),
-    ("PUT", "rollouts/p/a", true),
-    ("DELETE", "rollouts/a", true),
-    ("DELETE", "rollouts/p/a", true),
-    ("POST", "rollouts/a", true),
-    ("POST", "rollouts/p/a", true),
-    ("GET", "scales/a", true),
-    ("GET", "scales/p/a", true),
-    ("PUT", "scales/a", true),
-    ("PUT", "scales/p/a", true),
-    ("GET", "ingress/a", true),
-    ("GET", "ingress/p/a", true),
-    ("PUT", "ingress/a", true),
-    ("PUT", "ingress/p/a", true),
-    ("GET", "appstats/a", true),
-    ("GET", "appstats/p/a", true),
-    ("GET", "hosts", true),
-    ("GET", "hosts/h", true),
-    ("PUT", "hosts/h", true),
-    ("DELETE", "hosts/h", true),
-    ("GET", "incidents", true),
-    ("DELETE", "incidents", true),
-    ("GET", "notifications", true),
-    ("PUT", "notifications", true),
-    ("POST", "notifications", true),
-    ("DELETE", "notifications", true),
-    ("GET", "secrets", true),
-    ("POST", "app-trials", true),
-    ("PUT", "secrets/S", true),
-    ("DELETE", "secrets/S", true),
-    ("GET", "uploads", true),
-    ("POST", "uploads", true),
-    ("DELETE", "uploads", true),
-    ("PUT", "uploads/h", true),
-    ("GET", "uploads/h", true),
-    ("GET", "keys", true),
-    ("POST", "keys", true),
-    ("DELETE", "keys/k", true),
-    ("GET", "audit", true),
-    ("GET", "builds", true),
-    ("GET", "buildlogs", true),
-    ("GET", "apis", true),
-    ("GET", "apiusage", true),
-    ("GET", "apilogs", true),
-    ("GET", "apikeys", true),
-    ("POST", "apikeys", true),
-    ("DELETE", "apikeys/k", true),
-    ("GET", "apisharing", true),
-    ("PUT", "apisharing", true),
-    ("GET", "sharedapis", true),
-    ("GET", "feeds", true),
-    ("GET", "feeds/", true),
-    ("GET", "usage", true),
-    ("GET", "usage/", true),
-    ("GET", "limits", true),
-    ("GET", "limits/", true),
-];
+/// The method and an example path of every route below a namespace, in each of its forms.
+fn example_requests() -> Vec<(&'static str, String)> {
+    let mut requests = Vec::new();
+    for spec in NamespaceRoute::all().filter(|route| *route != NamespaceRoute::GetEntityLimits).map(RouteTable::spec) {
+        let example = |segment: &'_ str| match segment {
+            "{activationId}" | "{mapId}" => "0123456789abcdef0123456789abcdef".to_owned(),
+            "{sha256}" => "h".to_owned(),
+            _ => segment.strip_prefix('{').map_or(segment, |name| &name[..1]).to_owned(),
+        };
+        for path in spec.documented_paths() {
+            let path = path.split('/').skip(1).map(example).collect::<Vec<_>>().join("/");
+            requests.extend(spec.allows_trailing_slash().then(|| (spec.methods[0], format!("{path}/"))));
+            requests.push((spec.methods[0], path));
+        }
+    }
+    requests
+}
 
 #[test]
 fn every_route_wants_its_owner() {
     let (stranger, _owner) = (user("it-stranger"), user("it-owner"));
-    for (method, path, forbidden) in ROUTES {
+    for (method, path) in &example_requests() {
+        // Anybody may list what is published.
+        let forbidden = path.trim_end_matches('/') != "packages";
         let path = format!("/api/v1/namespaces/it-owner/{path}");
         anonymous()
             .send(method, &path, &[], None)
             .refused(401, "The resource requires authentication, which was not supplied with the request");
         let answer = stranger.send(method, &path, &[("Content-Type", "application/json")], Some(b"{}"));
-        if *forbidden {
+        if forbidden {
             let named = path.trim_start_matches("/api/v1/namespaces/it-owner").trim_end_matches('/');
             let named = named.trim_end_matches("/logs").trim_end_matches("/result").trim_end_matches("/cancel");
             let named = named.trim_end_matches("/retry");

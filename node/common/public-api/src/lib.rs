@@ -3,6 +3,7 @@
 //!
 //! | Module | Declares |
 //! | --- | --- |
+//! | `routes`, `role` | Each route's method, path, role, audit entry and relay |
 //! | `settings` | The annotations that configure an entity |
 //! | `packages` | The parameters of the built-in packages and their feeds |
 //! | `languages` | The languages, and the tools that build and run them |
@@ -14,5 +15,11 @@
 pub mod languages;
 #[doc(hidden)]
 pub mod packages;
+mod role;
+#[doc(hidden)]
+pub mod routes;
 #[doc(hidden)]
 pub mod settings;
+
+#[doc(hidden)]
+pub use self::role::Role;

@@ -1,39 +1,27 @@
 //! `…/ingress/[{package}/]{name}`: who may reach an app, and whether it requires HTTPS. Not in OpenWhisk.
 
-use actix_web::{HttpResponse, http::Method};
+use actix_web::HttpResponse;
 use protocol::{
-    ByteSize, EntityName, FullyQualifiedName,
+    ByteSize, FullyQualifiedName,
     app::ingress::{AppAccess, Ingress, IngressChange},
 };
 use serde_json::json;
 use whisp_cluster::audit::{Actor, acting};
 
-use super::app_name;
 use crate::api::{Services, audit, body::Body, error::ApiError, extract::Call, hosts::short_name, respond};
 
 const MAX_BODY: ByteSize = ByteSize::kib(1);
 
-/// `path` follows `ingress`. `GET` and `PUT`: 200 the settings · 403 not the caller's · 404 no such app.
-///
-/// `PUT`: 400 invalid, or below feature level 4.
-pub async fn route(
-    call: &Call,
-    namespace: EntityName,
-    path: &[&str],
-    body: &mut Body,
-) -> Result<HttpResponse, ApiError> {
-    if !matches!(*call.method(), Method::GET | Method::PUT) {
-        return Err(ApiError::no_route());
-    }
-    let (name, entities) = (app_name(call, namespace, path)?, &call.state.entities);
-    entities.check_home(&call.caller.namespace, &name).await?;
-    let ingress = match *call.method() {
-        Method::PUT => put(call, name.clone(), body).await?,
-        _ => entities.ingress(name.clone()).await?,
-    };
+/// `GET`: 200 the settings · 403 not the caller's · 404 no such app.
+pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
+    show(call, &name, call.state.entities.ingress(name.clone()).await?)
+}
+
+fn show(call: &Call, name: &FullyQualifiedName, ingress: Ingress) -> Result<HttpResponse, ApiError> {
     let mut document = json!(ingress);
     document["warnings"] = match ingress.access {
-        AppAccess::Team => json!(sign_in_obstacles(call.state.services()?, &name)),
+        AppAccess::Team => json!(sign_in_obstacles(call.state.services()?, name)),
         AppAccess::Public | AppAccess::Private => json!([]),
     };
     Ok(respond::ok(&document))
@@ -49,11 +37,13 @@ fn sign_in_obstacles(Services { sso, gateway, .. }: &Services, app: &FullyQualif
     hosts.filter_map(|(host, _)| sso.app_origin(namespace, &gateway.host_names().full_name(&host)).err()).collect()
 }
 
-async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<Ingress, ApiError> {
+/// `PUT`: as `GET`, and 400 if it is invalid, or below feature level 4.
+pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
     let body = body.json(&call.caller.namespace, MAX_BODY).await?;
     let change: IngressChange = serde_json::from_str(body.text()?).map_err(ApiError::malformed)?;
     // The trail otherwise holds no values, but it must show who opened an app.
     let actor = audit::actor(call, &["ingress", &short_name(&name)]);
-    let actor = actor.map(|actor| Actor { request: format!("{} {}", actor.request, json!(change)), ..actor });
-    Ok(acting(actor, call.state.entities.set_ingress(name, change)).await?)
+    let actor = Actor { request: format!("{} {}", actor.request, json!(change)), ..actor };
+    show(call, &name, acting(Some(actor), call.state.entities.set_ingress(name.clone(), change)).await?)
 }

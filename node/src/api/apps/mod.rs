@@ -36,12 +36,9 @@ pub(super) mod unclaimed;
 mod version;
 mod websocket;
 
-use std::sync::Arc;
-
 use actix_web::{HttpRequest, HttpResponse};
-use protocol::{ByteSize, EntityName, FullyQualifiedName, TransactionId, app::ingress::AppAccess, messages};
+use protocol::{ByteSize, FullyQualifiedName, TransactionId, app::ingress::AppAccess, messages};
 use whisp_base::live::LiveSetting;
-use whisp_entities::resolved::ResolvedAction;
 use whisp_gateway::AppHost;
 use whisp_invoke::{
     apps::{AppCaller, Apps},
@@ -50,7 +47,7 @@ use whisp_invoke::{
 
 use self::gate::Decision;
 pub(super) use self::gate::Entrance;
-use super::{ApiState, body::Body, error::ApiError, extract::Call, gateway, respond};
+use super::{ApiState, body::Body, error::ApiError, gateway, respond};
 
 /// What serves apps on a node. Cheap to clone.
 #[derive(Clone)]
@@ -159,29 +156,4 @@ pub(super) async fn serve(incoming: &Incoming<'_>, entrance: Entrance, body: &mu
         caching::make_private(response.headers_mut());
     }
     response
-}
-
-/// `GET …/appstats/[{package}/]{name}`: 200 · 400 not an app · 403 not the caller's · 404 no such action.
-pub(super) async fn stats(call: &Call, namespace: EntityName, path: &[&str]) -> Result<HttpResponse, ApiError> {
-    let (name, service) = (app_name(call, namespace, path)?, &call.state.services()?.apps);
-    call.state.entities.check_home(&call.caller.namespace, &name).await?;
-    current_app(call, &name).await?;
-    Ok(respond::ok(&service.apps.stats(&name).await))
-}
-
-/// Reads `[{package}/]{name}`.
-fn app_name(call: &Call, namespace: EntityName, path: &[&str]) -> Result<FullyQualifiedName, ApiError> {
-    match *path {
-        [name] if !name.is_empty() => call.entity(namespace, None, name),
-        [package, name] if !name.is_empty() => call.entity(namespace, Some(package), name),
-        _ => Err(ApiError::no_route()),
-    }
-}
-
-async fn current_app(call: &Call, name: &FullyQualifiedName) -> Result<Arc<ResolvedAction>, ApiError> {
-    let current = call.state.entities.resolve(&call.caller.namespace, name).await?;
-    if current.app.is_none() {
-        return Err(ApiError::bad_request(format!("The action '{name}' is not an app.")));
-    }
-    Ok(current)
 }

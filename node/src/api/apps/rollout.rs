@@ -4,11 +4,8 @@
 
 use std::time::Duration;
 
-use actix_web::{
-    HttpResponse,
-    http::{Method, StatusCode},
-};
-use protocol::{ByteSize, EntityName, ErrorCode, FullyQualifiedName, app::ingress::AppAccess, entity::SemVer};
+use actix_web::{HttpResponse, http::StatusCode};
+use protocol::{ByteSize, ErrorCode, FullyQualifiedName, app::ingress::AppAccess, entity::SemVer};
 use serde::Deserialize;
 use serde_json::json;
 use whisp_entities::{
@@ -39,23 +36,10 @@ enum ChangeBody {
     Env(EnvChange),
 }
 
-/// `path` follows `rollouts`.
-pub async fn route(
-    call: &Call,
-    namespace: EntityName,
-    path: &[&str],
-    body: &mut Body,
-) -> Result<HttpResponse, ApiError> {
-    let name = super::app_name(call, namespace, path)?;
-    let entities = &call.state.entities;
-    let owned = async || entities.check_home(&call.caller.namespace, &name).await.map(|()| name.clone());
-    match *call.method() {
-        Method::GET => get(call, owned().await?).await,
-        Method::PUT => change(call, owned().await?, body).await,
-        Method::POST => probe_current(call, owned().await?).await,
-        Method::DELETE => Ok(accepted(&entities.cancel_rollout(owned().await?).await?)),
-        _ => Err(ApiError::no_route()),
-    }
+/// 202 the rollout.
+pub async fn cancel(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
+    Ok(accepted(&call.state.entities.cancel_rollout(name).await?))
 }
 
 /// The query `rollout=true&id=&weight=&commit=` of an action's `PUT`.
@@ -86,7 +70,8 @@ fn weight(call: &Call) -> Result<Option<Weight>, ApiError> {
 }
 
 /// `?id=&version=`: 200 the newest rollout that matches.
-async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
     let version: Option<SemVer> = call.query.parsed_unless_absent("version", "a version such as 0.0.3")?;
     let id = id(call)?;
     let is_wanted = |it: &Rollout| (id.is_none() || it.id == id) && version.is_none_or(|version| it.version == version);
@@ -102,7 +87,8 @@ async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiE
 }
 
 /// `?id=`: 202 the new rollout · 409 another one is in progress, the app has a canary, or there is no earlier version.
-async fn change(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+pub async fn change(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
     if weight(call)?.is_some() {
         return Err(ApiError::query("weight", "only a deployment can become a canary"));
     }
@@ -123,9 +109,10 @@ fn accepted(rollout: &Rollout) -> HttpResponse {
 ///
 /// 200 it serves · 409 it is not the current version, or has a rollout · 502 it failed, and its canary was aborted ·
 /// 503 it could not be tried, and its canary was aborted.
-async fn probe_current(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+pub async fn probe_current(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
     let (entities, service) = (&call.state.entities, &call.state.services()?.apps);
-    let current = super::current_app(call, &name).await?;
+    let current = crate::api::app_list::current_app(call, &name).await?;
     let (revision, version) = (current.revision, current.action.version);
     let wanted = pinned_version(call)?.ok_or_else(|| ApiError::query("version", "it is required"))?;
     if ![Selector::Version(version), Selector::Revision(revision)].contains(&wanted) {

@@ -6,10 +6,7 @@ use std::collections::BTreeSet;
 
 use actix_web::{
     HttpResponse,
-    http::{
-        Method,
-        header::{CACHE_CONTROL, HeaderValue},
-    },
+    http::header::{CACHE_CONTROL, HeaderValue},
 };
 use protocol::{ByteSize, EntityName, ErrorCode, level::Feature};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -49,43 +46,29 @@ enum Mode {
     Public,
 }
 
-/// `…/apikeys`, `…/apisharing` and `…/sharedapis` of `namespace`.
+/// A request to `…/apikeys`, `…/apisharing` or `…/sharedapis`.
 ///
 /// 200 · 400 · 403 not the caller's namespace · 404 missing, or not shared with the caller · 409 no key policy, too
 /// many keys or a concurrent change.
-pub(in crate::api) async fn route(
-    call: &Call,
-    namespace: EntityName,
-    path: &[&str],
-    body: &mut Body,
-) -> Result<HttpResponse, ApiError> {
-    let gateway = &call.state.services()?.gateway;
-    call.must_own(&namespace, &namespace)?;
-    call.state.groups.require(Feature::Apis)?;
-    let keys = KeyCall { call, gateway };
-    match (call.method(), path) {
-        (&Method::GET, ["apikeys"]) => keys.list(),
-        (&Method::POST, ["apikeys"]) => keys.issue(body).await,
-        (&Method::DELETE, ["apikeys", id]) if !id.is_empty() => keys.revoke(id).await,
-        (&Method::GET, ["apisharing"]) => keys.sharing(),
-        (&Method::PUT, ["apisharing"]) => keys.share(body).await,
-        (&Method::GET, ["sharedapis"]) => keys.shared(),
-        _ => Err(ApiError::no_route()),
-    }
-}
-
-struct KeyCall<'a> {
+pub struct KeyCall<'a> {
     call: &'a Call,
     gateway: &'a Gateway,
 }
 
-impl KeyCall<'_> {
-    fn list(&self) -> Result<HttpResponse, ApiError> {
+impl<'a> KeyCall<'a> {
+    pub fn new(call: &'a Call, namespace: &EntityName) -> Result<Self, ApiError> {
+        let gateway = &call.state.services()?.gateway;
+        call.must_own(namespace, namespace)?;
+        call.state.groups.require(Feature::Apis)?;
+        Ok(Self { call, gateway })
+    }
+
+    pub fn list(&self) -> Result<HttpResponse, ApiError> {
         let keys = self.gateway.policies().list_keys(&self.target()?.id, &self.call.caller.namespace)?;
         self.page("apikeys", &keys, key_json)
     }
 
-    async fn issue(&self, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    pub async fn issue(&self, body: &mut Body) -> Result<HttpResponse, ApiError> {
         let NewKey { name } = self.read(body).await?;
         let (policies, caller) = (self.gateway.policies(), &self.call.caller.namespace);
         let issued = self.write(async |target| policies.issue_key(&target, caller, &name).await).await?;
@@ -96,19 +79,19 @@ impl KeyCall<'_> {
         Ok(response)
     }
 
-    async fn revoke(&self, id: &str) -> Result<HttpResponse, ApiError> {
+    pub async fn revoke(&self, id: &str) -> Result<HttpResponse, ApiError> {
         let id: KeyId = id.parse().map_err(|_| ApiError::bad_request("A key's id is 16 hexadecimal digits."))?;
         let (policies, caller) = (self.gateway.policies(), &self.call.caller.namespace);
         let revoked = self.write(async |target| policies.revoke_key(&target.id, caller, id).await).await?;
         Ok(respond::ok(&key_json(&revoked)))
     }
 
-    fn sharing(&self) -> Result<HttpResponse, ApiError> {
+    pub fn sharing(&self) -> Result<HttpResponse, ApiError> {
         self.must_own_api()?;
         Ok(respond::ok(&SharingBody::from(self.gateway.policies().sharing(&self.target()?.id))))
     }
 
-    async fn share(&self, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    pub async fn share(&self, body: &mut Body) -> Result<HttpResponse, ApiError> {
         self.must_own_api()?;
         let SharingBody { sharing, namespaces } = self.read(body).await?;
         let sharing = match (sharing, namespaces.is_empty()) {
@@ -121,7 +104,7 @@ impl KeyCall<'_> {
         Ok(respond::ok(&SharingBody::from(sharing)))
     }
 
-    fn shared(&self) -> Result<HttpResponse, ApiError> {
+    pub fn shared(&self) -> Result<HttpResponse, ApiError> {
         let shared = self.gateway.policies().shared_with(&self.call.caller.namespace);
         self.page("sharedapis", &shared, |api| {
             let url = self.gateway.policy_target(&api.owner, &api.base_path).map(|target| target.url);

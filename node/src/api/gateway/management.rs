@@ -12,8 +12,9 @@ use actix_web::{
 use protocol::{ByteSize, ErrorCode, identity::Identity, json::ObjectWriter};
 use serde_json::{Map, Value, json};
 use whisp_cluster::audit::acting;
-use whisp_entities::auth::{AuthError, Refusal, Role};
+use whisp_entities::auth::{AuthError, Refusal};
 use whisp_gateway::{Creation, Exported, Gateway, GatewayError, MAX_SWAGGER_BYTES, Removal, check_complexity};
+use whisp_public_api::routes::IngressRoute;
 
 use super::{call::GatewayCall, origin};
 use crate::api::{
@@ -46,6 +47,14 @@ impl Action {
             "getApi" => Some(Self::Get),
             "deleteApi" => Some(Self::Delete),
             _ => None,
+        }
+    }
+
+    fn route(self) -> IngressRoute {
+        match self {
+            Self::Create => IngressRoute::CreateApi,
+            Self::Get => IngressRoute::GetApi,
+            Self::Delete => IngressRoute::DeleteApi,
         }
     }
 
@@ -122,8 +131,7 @@ async fn run(call: &GatewayCall<'_>, action: Action, body: &mut Body) -> Result<
     state.groups.up_to_date(whisp_cluster::raft::PROPOSE_TIMEOUT).await.map_err(ApiError::from)?;
     let header = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes);
     let caller = match state.keys.admit(header, || client_address(request), call.received_ms) {
-        // Reading needs this role too: the documents hold secrets.
-        Ok(caller) => roles::require(&caller.access, Role::Deployer).map(|()| caller.identity)?,
+        Ok(caller) => roles::require_for(&caller.access, action.route()).map(|()| caller.identity)?,
         Err(
             error @ (Refusal::Expired(_)
             | Refusal::SignInExpired

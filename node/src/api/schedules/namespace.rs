@@ -1,9 +1,6 @@
 //! `…/schedules` without an app: the alarms of a namespace together with the schedules of its apps.
 
-use actix_web::{
-    HttpResponse,
-    http::{Method, StatusCode},
-};
+use actix_web::{HttpResponse, http::StatusCode};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::{ActivationId, EntityName};
 use serde::Serialize;
@@ -28,25 +25,15 @@ struct Listed {
 
 /// `GET`: 200 · 403.
 /// `GET ?name=&run=`: 200 · 400 · 404.
-/// `POST ?name=&operation=run`: 202 · 404 · 409 nothing would run · 429.
-/// `POST ?name=&operation=pause`, or `resume`: 200 · 400 below feature level 5 · 404 · 409 it has ended.
-pub(super) async fn route(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+pub async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     let schedules = Schedules::new(&call.state.services()?.feeds, namespace.clone());
     let runs = ScheduleRuns { invoker: call.state.invoker.clone(), namespace };
-    match (call.method(), call.query.get("name")) {
-        (&Method::GET, None) => list(call, &schedules, &runs).await,
-        (&Method::GET, Some(name)) => {
-            let id = call.query.get("run").and_then(|id| id.parse::<ActivationId>().ok());
-            let id = id.ok_or_else(|| ApiError::query("run", "it must be the id of a run"))?;
-            let schedule = schedules.get(name).await?;
-            let run = runs.get(&schedule, id).await?;
-            Ok(respond::ok(&visible(call, run)))
-        }
-        (&Method::POST, Some(name)) => operate(call, &schedules, name).await,
-        (&Method::POST, None) => Err(ApiError::query("name", "it must name the schedule")),
-        _ => Err(ApiError::no_route()),
-    }
+    let Some(name) = call.query.get("name") else { return list(call, &schedules, &runs).await };
+    let id = call.query.get("run").and_then(|id| id.parse::<ActivationId>().ok());
+    let id = id.ok_or_else(|| ApiError::query("run", "it must be the id of a run"))?;
+    let run = runs.get(&schedules.get(name).await?, id).await?;
+    Ok(respond::ok(&visible(call, run)))
 }
 
 async fn list(call: &Call, schedules: &Schedules, runs: &ScheduleRuns) -> Result<HttpResponse, ApiError> {
@@ -69,10 +56,15 @@ fn visible(call: &Call, mut run: Run) -> Run {
     run
 }
 
-async fn operate(call: &Call, schedules: &Schedules, name: &str) -> Result<HttpResponse, ApiError> {
+/// `POST ?name=&operation=run`: 202 · 404 · 409 nothing would run · 429.
+/// `POST ?name=&operation=pause`, or `resume`: 200 · 400 below feature level 5 · 404 · 409 it has ended.
+pub async fn operate(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+    call.must_own(&namespace, &namespace)?;
+    let schedules = Schedules::new(&call.state.services()?.feeds, namespace);
+    let name = super::name(call)?;
     let operation = call.query.get("operation").unwrap_or_default();
     // The audit trail omits queries.
-    let actor = audit::actor(call, &[&format!("schedules?name={name}&operation={operation}")]);
+    let actor = Some(audit::actor(call, &[&format!("schedules?name={name}&operation={operation}")]));
     match operation {
         "run" => {
             let id = acting(actor, schedules.run(name)).await?;

@@ -1,31 +1,10 @@
-//! Roles, and what a verified key may do.
+//! What a verified key may do.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
 use protocol::identity::Identity;
-use serde::{Deserialize, Serialize};
-
-/// Each role includes those before it. The order is stored.
 #[doc(hidden)]
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Role {
-    Viewer,
-    Invoker,
-    Deployer,
-    Owner,
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Viewer => "viewer",
-            Self::Invoker => "invoker",
-            Self::Deployer => "deployer",
-            Self::Owner => "owner",
-        })
-    }
-}
+pub use whisp_public_api::Role;
 
 /// The holder of a verified key.
 #[doc(hidden)]
