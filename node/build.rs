@@ -1,5 +1,5 @@
 //! Records the build date that `GET /api/v1` reports: `WHISP_BUILD_DATE` verbatim, else `SOURCE_DATE_EPOCH`, else the
-//! current time. `src/api/info.rs` formats it. Also links the binaries of development builds so that they start quickly.
+//! current time. `src/api/openwhisk/info.rs` formats it. Also links the binaries of development builds so that they start quickly.
 
 use std::{
     env,

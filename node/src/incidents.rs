@@ -28,7 +28,6 @@ use protocol::{
     EntityName,
     command::ShardOp,
     incident::{Finding, Incident, IncidentKey, IncidentOp},
-    level::FeatureLevel,
     peer::leader::{Found, Query},
 };
 use tokio::runtime::Handle;
@@ -38,15 +37,10 @@ use whisp_entities::EntityError;
 
 use self::survey::Survey;
 pub(crate) use self::{assessment::IncidentSources, signatures::SignatureReports};
+use crate::notifications::LEVEL;
 
-pub(crate) const LEVEL: FeatureLevel = FeatureLevel::V5;
 /// How many subjects a loop assesses at once.
 const CONCURRENT_CHECKS: usize = 16;
-
-/// The namespace that has the cluster's problems and the operators' notification targets.
-pub(crate) fn operators() -> EntityName {
-    EntityName::new("whisk.system").expect("a valid name")
-}
 
 pub(crate) fn start(sources: IncidentSources, runtime: &Handle) {
     let stopped = sources.groups.stopped().clone();

@@ -1,6 +1,27 @@
 //! The Whisp node: HTTP API, administration and CLI, on top of the invocation, cluster and container crates.
 //!
-//! Start reading at `docs/internals/architecture.md`.
+//! Start reading at `docs/internals/architecture.md`. A module uses only those above it in this table, and a test checks that.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `backup_encryption` | The keys of backups, and reading and writing age files |
+//! | `config` | The configuration file and its checks |
+//! | `metrics` | The node's registry and its text formats |
+//! | `shared_settings` | The settings that all nodes follow together |
+//! | `disk_meter` | Measures what uses the data directory's disk |
+//! | `backup` | Takes and restores backups |
+//! | `sso` | Sign-in providers and their rules |
+//! | `notifications` | Delivers the notices of incidents |
+//! | `rollouts` | Drives the rollouts of apps |
+//! | `app_schedules` | Follows the schedules that apps' versions declare |
+//! | `hold_release` | Ends the holds that are no longer needed |
+//! | `admin` | The admin API, and the diagnosis of the cluster |
+//! | `incidents` | Turns failures and the diagnosis into incidents |
+//! | `api` | The HTTP API |
+//! | `node` | Starts and stops all of the above |
+//! | `workers` | The subcommands that the node starts in sandboxes |
+//! | `cli` | The commands that need a local node |
+//! | `compat` | The released paths and types. Other modules only re-export them |
 
 // The client is only `main.rs` and `whisp-cli`.
 #![cfg(feature = "server")]
@@ -9,15 +30,19 @@
 
 pub mod admin;
 pub mod api;
+mod app_schedules;
 pub mod backup;
+mod backup_encryption;
 pub mod cli;
 // Deprecated in unit tests only, so that lint fails if other code in this crate uses a released form.
-mod app_schedules;
 #[cfg_attr(test, deprecated = "use the complete private type")]
 mod compat;
 pub mod config;
+mod disk_meter;
 mod hold_release;
 mod incidents;
+#[cfg(test)]
+mod layering;
 pub mod metrics;
 pub mod node;
 mod notifications;

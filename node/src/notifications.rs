@@ -33,8 +33,9 @@ use whisp_egress::{Egress, FetchError};
 use whisp_entities::EntityError;
 
 use self::message::{Message, MessageFormat};
-use crate::incidents::{LEVEL, operators};
 
+/// That of incidents and their targets.
+pub(crate) const LEVEL: FeatureLevel = FeatureLevel::V5;
 /// Per namespace. Concurrent additions can exceed it by their number.
 const MAX_TARGETS: usize = 10;
 const MAX_NAME_BYTES: usize = 64;
@@ -289,6 +290,11 @@ fn check_name(name: String) -> Result<String, EntityError> {
         return Ok(name);
     }
     Err(EntityError::bad_request(format!("A target's name has 1 to {MAX_NAME_BYTES} letters, digits, '-' and '_'.")))
+}
+
+/// The namespace that has the cluster's problems and the operators' notification targets.
+pub(crate) fn operators() -> EntityName {
+    EntityName::new("whisk.system").expect("a valid name")
 }
 
 #[cfg(test)]

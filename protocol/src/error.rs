@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::ids::TransactionId;
 
-/// The closed set of error kinds. Only `node/src/api/error.rs` maps them to HTTP statuses.
+/// The closed set of error kinds. Only `node/src/api/request/error.rs` maps them to HTTP statuses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ErrorCode {
     BadRequest,

@@ -9,7 +9,7 @@ use prometheus_client::{
 use tokio::runtime::Handle;
 use whisp_base::background::{self, loops};
 
-use crate::{metrics::list, node::reclaim::DiskMeter};
+use crate::{disk_meter::DiskMeter, metrics::list};
 
 const INTERVAL: Duration = Duration::from_secs(60);
 

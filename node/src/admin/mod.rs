@@ -100,6 +100,8 @@ pub(crate) struct AdminState {
     pub status: Arc<StatusCollector>,
     pub diagnosis: problems::Diagnosis,
     pub registry: Arc<Registry>,
+    /// Answers a scrape of the registry as the API does, errors included.
+    pub scrape: fn(&actix_web::HttpRequest, &Registry) -> HttpResponse,
     pub usage: Reports,
     pub tls: Option<tls::TlsSource>,
     pub dashboard_url: Option<String>,
@@ -107,7 +109,7 @@ pub(crate) struct AdminState {
     pub apps: Option<whisp_invoke::apps::Apps>,
     pub notifier: Option<crate::notifications::Notifier>,
     pub gateway: Option<whisp_gateway::Gateway>,
-    pub disk_meter: Option<crate::node::reclaim::DiskMeter>,
+    pub disk_meter: Option<crate::disk_meter::DiskMeter>,
 }
 
 impl AdminState {
@@ -270,7 +272,7 @@ async fn status(admin: Data<AdminState>) -> Answer<FullStatus> {
 }
 
 async fn exposition(request: actix_web::HttpRequest, admin: Data<AdminState>) -> HttpResponse {
-    crate::api::metrics_response(&request, &admin.registry)
+    (admin.scrape)(&request, &admin.registry)
 }
 
 async fn create(admin: Data<AdminState>, new: Json<NewUser>) -> Answer<CreatedUser> {

@@ -10,7 +10,7 @@ use actix_web::web::{Data, Json, ServiceConfig, get, post};
 use whisp_admin_api::{NewNotificationTarget, NotificationTarget, WhichNotificationTarget};
 
 use super::{AdminState, Answer, error::AdminError};
-use crate::{incidents::operators, notifications::Notifier};
+use crate::notifications::{Notifier, operators};
 
 pub(super) fn routes(config: &mut ServiceConfig) {
     config

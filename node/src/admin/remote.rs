@@ -1,4 +1,4 @@
-//! The admin API for holders of an admin token. `api/remote_admin.rs` connects it to the API listeners.
+//! The admin API for holders of an admin token. `api/whisp/remote_admin.rs` connects it to the API listeners.
 
 use std::net::IpAddr;
 

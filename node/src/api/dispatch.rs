@@ -6,21 +6,21 @@ use whisp_cluster::audit::acting;
 use whisp_public_api::routes::{ApiRoute, Audit, NamespaceRoute, PathArguments, Relay, RouteTable};
 
 use super::{
-    actions, activation_search, activation_stats,
-    activations::{self, Part},
-    active, app_list, app_trials,
-    apps::{ingress, rollout},
-    audit,
-    body::Body,
-    builds, checks, dead_letters,
-    error::ApiError,
-    extract::Call,
-    feeds, fire,
-    gateway::{keys::KeyCall, reports as api_reports},
-    hosts, incidents, invoke, keys, logs,
-    maps::{self, MapCall},
-    namespaces, ordered_calls, ordering_keys, packages, relay, restarts, roles, rules, scales, schedules, secrets,
-    tasks, triggers, uploads, usage, versions,
+    openwhisk::{
+        actions,
+        activations::{self, Part},
+        fire, invoke, namespaces, packages, rules, triggers,
+    },
+    request::{body::Body, error::ApiError, extract::Call, ordered_calls, roles},
+    transport::relay,
+    whisp::{
+        activation_search, activation_stats, active,
+        api_keys::KeyCall,
+        api_reports, app_ingress, app_list, app_trials, audit, builds, checks, dead_letters, feeds, hosts, incidents,
+        keys, logs,
+        maps::{self, MapCall},
+        ordering_keys, restarts, rollout, scales, schedules, secrets, tasks, uploads, usage, versions,
+    },
 };
 
 /// `path` follows `/api/v1`. An empty last segment is a trailing slash.
@@ -162,8 +162,8 @@ async fn manage(
         R::StartRollout => rollout::change(call, entity()?, body).await,
         R::ProbeVersion => rollout::probe_current(call, entity()?).await,
         R::CancelRollout => rollout::cancel(call, entity()?).await,
-        R::GetIngress => ingress::get(call, entity()?).await,
-        R::SetIngress => ingress::put(call, entity()?, body).await,
+        R::GetIngress => app_ingress::get(call, entity()?).await,
+        R::SetIngress => app_ingress::put(call, entity()?, body).await,
         R::GetScale => scales::get(call, entity()?).await,
         R::SetScale => scales::put(call, entity()?, body).await,
         R::ListTasks => tasks::list(call, namespace).await,

@@ -1,89 +1,25 @@
 //! The HTTP layer of OpenWhisk's API v1.
 //!
 //! [`answer`] is the entry point: it assigns a transaction id, authenticates the caller and dispatches through
-//! [`route`] to one file per collection. Routing bypasses actix-web to match OpenWhisk exactly: authentication precedes
+//! `dispatch`. Routing bypasses actix-web to match OpenWhisk exactly: authentication precedes
 //! 404, an unsupported method is 404, and trailing slashes are significant. `node/openapi.json` describes every route.
+//!
+//! | Folder | Contents |
+//! | --- | --- |
+//! | `transport` | How requests arrive |
+//! | `request` | What the handlers share |
+//! | `openwhisk`, `whisp` | OpenWhisk's routes and Whisp's own, with one file for each collection |
+//! | `ingress` | The requests of visitors |
 //!
 //! Source: apache/openwhisk `RestAPIs.scala`, `Controller.scala`.
 
-mod actions;
-mod activation_search;
-mod activation_stats;
-mod activations;
-mod active;
-mod app_list;
-mod app_trials;
-mod apps;
-mod audit;
-mod body;
-pub(crate) mod builds;
-mod checks;
-mod client;
-mod collections;
-mod compression;
-mod connection;
-mod container_tokens;
-mod dashboard;
-mod dead_letters;
 mod dispatch;
-mod encoding;
-mod error;
-mod error_page;
-mod exposition;
-mod extract;
-mod feeds;
-mod fire;
-pub mod framing;
-mod gateway;
-mod gzip;
-mod headers;
-mod health;
-mod hooks;
-mod hosts;
-mod http2;
-mod idempotency;
-mod incidents;
-mod info;
-mod invoke;
-mod keys;
-mod kv;
-mod large;
-mod large_code;
-mod large_results;
-mod listeners;
-mod logs;
-mod maps;
-mod metrics;
-mod namespaces;
-mod operations;
-mod ordered_calls;
-mod ordering_keys;
-mod packages;
-mod pollers;
-mod proxies;
-mod relay;
-mod remote_admin;
-mod request_log;
-mod respond;
-mod restarts;
-mod roles;
-mod rules;
-mod scales;
-mod schedules;
-mod secrets;
-mod server;
-mod serving;
-mod sso;
+mod ingress;
+mod openwhisk;
+mod request;
 mod state;
-mod tasks;
-mod tls;
-mod traces;
-mod triggers;
-mod uploads;
-mod usage;
-mod versions;
-mod visible;
-mod web;
+mod transport;
+mod whisp;
 
 use std::time::Instant;
 
@@ -101,28 +37,40 @@ use whisp_invoke::{
 };
 use whisp_public_api::routes::{ApiRoute, NodeRoute, RouteTable};
 
-pub(crate) use self::tls::{Handshakes, TlsListener};
-pub(crate) use self::web::responder_for_peer;
-pub(crate) use self::{
-    activation_stats::ActivationStats,
-    active::CancellationMetrics,
-    apps::AppService,
-    dashboard::{Dashboard, DashboardListener},
-    exposition::{metrics_response, serve_metrics},
-    hosts::url::probe_origins,
-    idempotency::Idempotency,
-    listeners::Listeners,
-    server::{descriptors, start_server},
-    state::{ApiState, Services},
-};
+pub use self::transport::{framing, metrics::HttpMetrics, serving::Serving};
 use self::{
-    body::{Body, BodyBudget},
-    client::ClientConnection,
-    connection::Answer,
-    error::ApiError,
-    extract::{Call, segments, transaction_id},
+    ingress::{apps, dashboard, error_page, gateway, hooks, request_log, web},
+    openwhisk::{info, operations},
+    request::{
+        body::{Body, BodyBudget},
+        error::ApiError,
+        extract::{self, Call, segments, transaction_id},
+        idempotency, respond, traces,
+    },
+    transport::{client::ClientConnection, connection::Answer, tls},
+    whisp::{exposition, health, kv, remote_admin, sso},
 };
-pub use self::{metrics::HttpMetrics, serving::Serving};
+pub(crate) use self::{
+    ingress::{
+        apps::AppService,
+        dashboard::{Dashboard, DashboardListener},
+        web::responder_for_peer,
+    },
+    request::idempotency::Idempotency,
+    state::{ApiState, Services},
+    transport::{
+        listeners::Listeners,
+        server::{descriptors, start_server},
+        tls::{Handshakes, TlsListener},
+    },
+    whisp::{
+        activation_stats::ActivationStats,
+        active::CancellationMetrics,
+        builds::Builds,
+        exposition::{metrics_response, serve_metrics},
+        hosts::url::probe_origins,
+    },
+};
 #[allow(deprecated)]
 pub use crate::compat::api::{AppState, serve};
 

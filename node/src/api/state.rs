@@ -7,7 +7,7 @@ use whisp_cluster::raft::Groups;
 use whisp_entities::{Entities, auth::Authenticator};
 use whisp_invoke::{Invoker, activations::query::Activations};
 
-use super::{HttpMetrics, Serving, error::ApiError};
+use super::{HttpMetrics, Serving, request::error::ApiError};
 
 /// State shared by the API's handlers. A new part belongs in [`Services`].
 pub(crate) struct ApiState {
@@ -30,7 +30,7 @@ pub(crate) struct Services {
     pub activation_stats: super::ActivationStats,
     pub admin: crate::admin::remote::Remote,
     pub apps: super::AppService,
-    pub builds: super::builds::Builds,
+    pub builds: super::whisp::builds::Builds,
     pub cancellations: super::CancellationMetrics,
     /// `None` without a TLS listener.
     pub certificates: Option<whisp_tls::Certificates>,

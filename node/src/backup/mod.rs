@@ -6,11 +6,9 @@
 //! | `take`, `offline` | reading a running cluster, or a stopped node |
 //! | `code` | the code, dependency layers and toolchain packages that both need |
 //! | `schedule` | periodic backups to a directory or a bucket |
-//! | `encryption` | keys, and reading and writing age files |
 //! | `restore` | verifying a file, and building a data directory from it |
 
 mod code;
-pub(crate) mod encryption;
 pub(crate) mod offline;
 mod restore;
 pub(crate) mod schedule;

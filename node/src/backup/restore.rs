@@ -19,7 +19,8 @@ use whisp_cluster::{
 };
 use whisp_entities::auth::{DataKey, DataKeyError};
 
-use super::{code::References, encryption::Identities};
+use super::code::References;
+use crate::backup_encryption::Identities;
 
 /// Name of the store directory until the restore completes. Other files of a partial restore are harmless.
 pub const UNFINISHED: &str = "store.part";

@@ -12,9 +12,9 @@ use whisp_cli::{
 };
 
 use super::offline_report;
-use crate::backup::{
-    self,
-    encryption::{self, Identities},
+use crate::{
+    backup,
+    backup_encryption::{self as encryption, Identities},
 };
 
 pub fn take_offline(command: Backup) -> Result<(), CliError> {

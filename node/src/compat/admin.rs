@@ -69,6 +69,7 @@ pub fn serve(data_dir: &Path, admin: Admin) -> std::io::Result<Server> {
         backup: admin.backup,
         status,
         registry: admin.registry,
+        scrape: crate::api::metrics_response,
         tls: None,
         dashboard_url: None,
         apps: None,

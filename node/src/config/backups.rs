@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use whisp_s3::storage::Location;
 
 use super::{ConfigError, HumanDuration, file::read_text};
-use crate::backup::encryption::{Encryptor, Recipient};
+use crate::backup_encryption::{Encryptor, Recipient};
 
 const DEFAULT_INTERVAL: Duration = Duration::from_hours(24);
 /// Names have a resolution of one second.

@@ -3,7 +3,7 @@
 use protocol::incident::{Finding, IncidentKey, IncidentKind};
 use whisp_admin_api::Problem;
 
-use super::operators;
+use crate::notifications::operators;
 
 const NODE_DOWN: &str = "node_down";
 

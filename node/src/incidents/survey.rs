@@ -18,7 +18,8 @@ use whisp_base::background::{self, Changes, PassError, WorkQueue, loops::INCIDEN
 use whisp_cluster::raft::Groups;
 use whisp_entities::{EntityError, scales::Scale};
 
-use super::{CONCURRENT_CHECKS, IncidentSources, LEVEL, observe, operators, problems, rules::RuleWatch};
+use super::{CONCURRENT_CHECKS, IncidentSources, LEVEL, observe, problems, rules::RuleWatch};
+use crate::notifications::operators;
 
 const INTERVAL: Duration = Duration::from_secs(3);
 /// An outage is reported again, so that its incident has the latest cause.

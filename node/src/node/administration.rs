@@ -46,6 +46,7 @@ pub(super) fn start(
         status: Arc::new(status),
         diagnosis: features.diagnosis.clone(),
         registry: Arc::new(registry),
+        scrape: crate::api::metrics_response,
         usage: features.usage.clone(),
         dashboard_url: dashboard.map(|dashboard| dashboard.url(tls_source.as_ref())),
         tls: tls_source,

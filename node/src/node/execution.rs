@@ -25,7 +25,7 @@ use whisp_invoke::{
 use super::{
     NodeError, STARTUP_LOG_TARGET, Shared, backends, catalog, joining::Joined, session, telemetry, toolchains,
 };
-use crate::{api::builds::Builds, config::ApiHost, metrics};
+use crate::{api::Builds, config::ApiHost, metrics};
 
 /// Why a data node does not build a deployment that it could not pass on.
 const DATA_NODE: &str = "it has the role data, and no other node is available";

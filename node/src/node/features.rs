@@ -12,17 +12,12 @@ use whisp_gateway::Gateway;
 use whisp_invoke::{CallCountReader, Prefetcher, maps::Maps, usage::Reports};
 use whisp_state::Kv;
 
-use super::{
-    NodeError, Shared, apps, catalog,
-    execution::Execution,
-    feeds, gateway, guest,
-    reclaim::{self, DiskMeter},
-    tls::Tls,
-};
+use super::{NodeError, Shared, apps, catalog, execution::Execution, feeds, gateway, guest, reclaim, tls::Tls};
 use crate::{
     admin::{disk_metric, problems::Diagnosis},
     api::{AppService, CancellationMetrics, HttpMetrics, Idempotency},
     backup,
+    disk_meter::DiskMeter,
     incidents::{self, IncidentSources},
     metrics::{self, functions::NodeFunctionMetrics},
     notifications::Notifier,

@@ -4,11 +4,9 @@
 //! | --- | --- |
 //! | `order.rs` | what goes first on a low disk, and when to stop |
 //! | `garbage.rs` | what replaced and deleted versions leave behind, which also expires while the disk has room |
-//! | `usage.rs` | what uses the disk |
 
 mod garbage;
 mod order;
-mod usage;
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,12 +22,12 @@ use whisp_containers::{
     disk_space::{DiskLevels, SpaceRequest, SpaceRequester},
 };
 
-pub(crate) use self::usage::DiskMeter;
 use self::{
     garbage::GarbageCollector,
     order::{Disk, Garbage, Reclaimer},
 };
 use super::execution::Execution;
+use crate::disk_meter::DiskMeter;
 
 const LOG_TARGET: &str = "node::reclaim";
 

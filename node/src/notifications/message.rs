@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use url::Url;
 use whisp_feeds::sources::incidents::{describe_missed, notice_json, summary};
 
-use crate::incidents::operators;
+use crate::notifications::operators;
 
 /// Discord's limit of 2,000 characters is the lowest.
 const MAX_TEXT_BYTES: usize = 1900;

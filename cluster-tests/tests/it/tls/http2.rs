@@ -1,4 +1,4 @@
-//! HTTP/2 for apps, the gateway and the API. The bounds and timeouts are tested in `node/src/api/http2/`.
+//! HTTP/2 for apps, the gateway and the API. The bounds and timeouts are tested in `node/src/api/transport/http2/`.
 
 mod slow;
 

@@ -14,11 +14,8 @@ use serde::{Deserialize, Serialize};
 pub use whisp_plan::settings::{ANNOTATION as PLAN_ANNOTATION, BUILD_ANNOTATION};
 use whisp_plan::{BuildNeed, FileTree, PlanSettings, programs::Programs};
 
+pub use self::flags::{BuildFlags, NOTHING_TO_BUILD, programs_in, secrets_in};
 use self::printer::{BuildPrinter, Echo};
-pub use self::{
-    flags::{BuildFlags, NOTHING_TO_BUILD, programs_in, secrets_in},
-    printer::BuildOutput,
-};
 use crate::{Client, Error, Method, Reply, Route, output};
 
 const NOT_BUILT: &str =

@@ -6,7 +6,6 @@ mod invocation;
 pub(crate) mod large_code;
 pub(crate) mod refusal;
 mod reply;
-mod route;
 pub(crate) mod transport;
 pub(crate) mod web;
 
@@ -33,9 +32,12 @@ use self::{
 pub use self::{
     invocation::{Invocation, Lifecycle, Outcome},
     reply::Reply,
-    route::{Collection, Route},
 };
-use crate::{Error, build::BuildOutput, output, progress::Progress};
+use crate::{
+    Error, Route,
+    output::{self, BuildOutput},
+    progress::Progress,
+};
 
 /// Longer than the minute for which a host holds a blocking invocation.
 const TIMEOUT: Duration = Duration::from_secs(120);

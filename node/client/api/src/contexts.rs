@@ -148,6 +148,22 @@ fn home() -> Result<PathBuf, Error> {
     platform::home_dir().ok_or_else(|| Error::Usage("Contexts need a home directory; set HOME".to_owned()))
 }
 
+impl Properties {
+    /// The file of the selected context, `WSK_CONFIG_FILE`, or `~/.wskprops`. An empty `WSK_CONFIG_FILE` means no file,
+    /// as it does for `wsk`.
+    pub fn default_path() -> Option<PathBuf> {
+        active_path().ok().flatten()
+    }
+
+    /// Reads the file at [`Self::default_path`].
+    ///
+    /// # Errors
+    /// If it exists but cannot be read, or the selected context is missing.
+    pub fn load() -> Result<Self, Error> {
+        active_path()?.map_or_else(|| Ok(Self::default()), Self::load_from)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,8 +2,6 @@
 
 use std::{fmt::Display, io, path::Path};
 
-use crate::output;
-
 /// A failure, displayed as one line with the cause and, where there is one, the next step.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -102,13 +100,6 @@ impl Error {
             Self::Context { cause, .. } => cause.exit_code(),
             Self::Reported(code) => *code,
             Self::OutputClosed => 0,
-        }
-    }
-
-    /// Prints `error: MESSAGE` on stderr, unless there is nothing left to say.
-    pub fn report(&self) {
-        if !matches!(self.root(), Self::Reported(_) | Self::OutputClosed) {
-            output::error(self);
         }
     }
 }

@@ -1,26 +1,36 @@
 //! A client for the OpenWhisk API, and the commands of `wsk`.
 //!
+//! A module uses only those above it in this table, and a test checks that.
+//!
 //! | module | job |
 //! | --- | --- |
-//! | [`commands`] | the commands: their flags, requests and output |
-//! | `connection` | [`Connection`]: flags, environment and `.wskprops` select a host and a key |
-//! | `properties` | [`Properties`]: the `.wskprops` file |
-//! | `contexts`, `destination` | named properties files, and comparing the hosts that they select |
-//! | `client` | [`Client`]: requests, failover, paged listings, invocations and feeds |
-//! | `name` | [`Name`] and [`Scope`]: qualified names |
-//! | [`source`] | a file, archive or folder becomes the code of an action |
-//! | `build` | asking the host to install and compile that code |
-//! | `image` | a Dockerfile or a saved image becomes an uploaded image |
-//! | `annotations` | warnings about annotations that have no effect |
-//! | `secrets` | the flags that name secrets |
+//! | `platform` | what differs between Linux, macOS and Windows |
+//! | `error` | [`Error`]: one line and an exit code |
+//! | `host_messages` | recognizing the error texts of hosts |
+//! | `launcher_output` | recognizing what runtimes print |
+//! | `tls_failure` | recognizing why a handshake failed |
+//! | `signals` | Ctrl-C and SIGTERM |
+//! | `confirm` | asking before a destructive step |
 //! | `units` | durations and sizes whose unit is optional |
 //! | [`text`] | reading the files that users write |
-//! | `yaml`, `problem`, `swagger` | YAML with locations, and API documents; shared with the project commands |
-//! | [`output`], [`progress`] | the terminal |
-//! | `signals` | Ctrl-C and SIGTERM |
-//! | `platform` | what differs between Linux, macOS and Windows |
-//! | `host_messages`, `launcher_output`, `tls_failure` | recognizing the error texts of other programs |
-//! | `error` | [`Error`]: one line and an exit code |
+//! | `problem` | a finding with its place in a file |
+//! | `yaml` | YAML with locations |
+//! | `scalars` | numbers with all their digits, and values that were probably meant as text |
+//! | `properties` | [`Properties`]: the `.wskprops` file |
+//! | `contexts` | named properties files |
+//! | [`output`] | the terminal |
+//! | [`progress`] | progress bars |
+//! | `route` | [`Route`]: paths and queries |
+//! | `name` | [`Name`] and [`Scope`]: qualified names |
+//! | `swagger` | API documents |
+//! | [`source`] | a file, archive or folder becomes the code of an action |
+//! | `client` | [`Client`]: requests, failover, paged listings, invocations and feeds |
+//! | `connection` | [`Connection`]: flags, environment and `.wskprops` select a host and a key |
+//! | `destination` | comparing the hosts that contexts select |
+//! | `secrets` | the flags that name secrets |
+//! | `build` | asking the host to install and compile code |
+//! | `image` | a Dockerfile or a saved image becomes an uploaded image |
+//! | [`commands`] | the commands: their flags, requests and output |
 //!
 //! The client works with any OpenWhisk host, so entities stay JSON instead of becoming the node's types.
 
@@ -51,6 +61,8 @@ pub mod host_messages;
 pub mod image;
 #[doc(hidden)]
 pub mod launcher_output;
+#[cfg(test)]
+mod layering;
 mod name;
 pub mod output;
 #[doc(hidden)]
@@ -59,6 +71,7 @@ pub mod platform;
 pub mod problem;
 pub mod progress;
 mod properties;
+mod route;
 #[doc(hidden)]
 pub mod scalars;
 #[doc(hidden)]
@@ -79,10 +92,11 @@ pub mod yaml;
 #[doc(hidden)]
 pub use self::client::{hosts::HostList, large_code::LargeCode};
 pub use self::{
-    client::{Client, Collection, Invocation, Lifecycle, Method, Outcome, Reply, Route},
+    client::{Client, Invocation, Lifecycle, Method, Outcome, Reply},
     commands::Command,
     connection::{Connection, DEFAULT_HOST, DEVELOPMENT_KEY},
     error::{ApiError, Error},
     name::{DEFAULT_NAMESPACE, Name, Scope},
     properties::Properties,
+    route::{Collection, Route},
 };

@@ -122,6 +122,26 @@ fn escape(text: &str, is_unsafe: fn(char) -> bool) -> Cow<'_, str> {
     escaped.into()
 }
 
+impl Error {
+    /// Prints `error: MESSAGE` on stderr, unless there is nothing left to say.
+    pub fn report(&self) {
+        if !matches!(self.root(), Self::Reported(_) | Self::OutputClosed) {
+            error(self);
+        }
+    }
+}
+
+/// How much of a build's output a client prints.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BuildOutput {
+    /// One line, and what the steps have printed if the build fails.
+    Summary,
+    /// All but the node's own commands.
+    Steps,
+    All,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{Error, HostList, contexts, platform, text};
+use crate::{Error, platform, text};
 
 const MAX_BYTES: u64 = 1 << 20;
 const HOST: &str = "APIHOST";
@@ -22,20 +22,6 @@ pub struct Properties {
 }
 
 impl Properties {
-    /// The file of the selected context, `WSK_CONFIG_FILE`, or `~/.wskprops`. An empty `WSK_CONFIG_FILE` means no file,
-    /// as it does for `wsk`.
-    pub fn default_path() -> Option<PathBuf> {
-        contexts::active_path().ok().flatten()
-    }
-
-    /// Reads the file at [`Self::default_path`].
-    ///
-    /// # Errors
-    /// If it exists but cannot be read, or the selected context is missing.
-    pub fn load() -> Result<Self, Error> {
-        contexts::active_path()?.map_or_else(|| Ok(Self::default()), Self::load_from)
-    }
-
     /// Reads `path`. A missing file is an empty one.
     ///
     /// # Errors
@@ -60,7 +46,7 @@ impl Properties {
     pub fn get(&self, name: &str) -> Option<&str> {
         let value = self.stored(name)?;
         // If another tool has changed the host, the list belongs to the previous cluster.
-        let extends_value = |list: &&str| name == HOST && HostList::entries(list).next() == Some(value);
+        let extends_value = |list: &&str| name == HOST && host_entries(list).next() == Some(value);
         self.stored(HOST_LIST).filter(extends_value).or(Some(value))
     }
 
@@ -78,7 +64,7 @@ impl Properties {
         }
         let position = self.lines.iter().position(|line| value_of(line, name).is_some());
         self.unset(name);
-        let hosts: Vec<&str> = HostList::entries(value).filter(|_| name == HOST).collect();
+        let hosts: Vec<&str> = host_entries(value).filter(|_| name == HOST).collect();
         if hosts.len() > 1 {
             self.lines.push(format!("{HOST_LIST}={}", hosts.join(",")));
         }
@@ -141,6 +127,11 @@ fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
         // tempfile's message names the temporary file, which means nothing to the user.
         other => other.map_err(|error| error.kind().into()),
     }
+}
+
+/// The entries of a comma-separated list of hosts.
+pub(crate) fn host_entries(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|entry| !entry.is_empty())
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! | `ui/` | the npm project with the pages |
 //! | `build.rs`, `build/` | bundles that project, adds licence notices and compresses the result |
 //!
-//! `node/src/api/dashboard/` serves the files.
+//! `node/src/api/ingress/dashboard/` serves the files.
 
 /// An embedded file.
 #[derive(Debug)]

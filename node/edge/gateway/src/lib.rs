@@ -11,7 +11,7 @@
 //! | [`policy`] | keys, tokens, rate limits and sharing |
 //! | `usage` | counting calls and storing the counts |
 //!
-//! `whisp-api-spec` validates and compiles the documents. HTTP stays in `node/src/api/gateway/`.
+//! `whisp-api-spec` validates and compiles the documents. HTTP stays in `node/src/api/ingress/gateway/`.
 //!
 //! Source: apache/openwhisk `core/routemgmt`, apache/openwhisk-apigateway.
 

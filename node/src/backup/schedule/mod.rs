@@ -23,8 +23,11 @@ use self::{
     names::Names,
     state::{Candidate, KEY, State, Taken},
 };
-use super::{Source, encryption::Encryptor, take::Stream};
-use crate::config::{NodeConfig, backups::Backups};
+use super::{Source, take::Stream};
+use crate::{
+    backup_encryption::Encryptor,
+    config::{NodeConfig, backups::Backups},
+};
 
 /// Bytes that are buffered and then written at once. S3 allows 10,000 such parts.
 const PART_BYTES: usize = 16 << 20;

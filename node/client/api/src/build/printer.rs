@@ -2,20 +2,11 @@
 
 use serde::Deserialize;
 
+use crate::output::BuildOutput;
 use crate::{Client, Reply, Route, output, platform};
 
 /// The commands that run a script of the node have this in their line.
 const OWN_COMMAND: &str = "$WHISP_LAUNCHERS/";
-
-/// How much of a build's output a client prints.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BuildOutput {
-    /// One line, and what the steps have printed if the build fails.
-    Summary,
-    /// All but the node's own commands.
-    Steps,
-    All,
-}
 
 /// When the output is printed.
 #[derive(Clone, Copy, PartialEq, Eq)]

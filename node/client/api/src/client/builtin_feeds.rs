@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use super::{Client, Route};
-use crate::{Error, Name, platform};
+use super::Client;
+use crate::{Error, Name, Route, platform};
 
 impl Client {
     /// An action of the built-in feed that fires `trigger`. `None` also if the host cannot tell.

@@ -59,7 +59,7 @@ enum Check {
 impl HostList {
     /// The entries of a comma-separated list.
     pub fn entries(text: &str) -> impl Iterator<Item = &str> {
-        text.split(',').map(str::trim).filter(|entry| !entry.is_empty())
+        crate::properties::host_entries(text)
     }
 
     /// # Errors

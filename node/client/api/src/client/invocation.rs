@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 use serde_json::value::RawValue;
 
-use super::{Client, Collection, Method, Reply, to_json};
-use crate::{ApiError, Error, Name};
+use super::{Client, Method, Reply, to_json};
+use crate::{ApiError, Collection, Error, Name};
 
 /// An invocation that the host accepted.
 #[derive(Debug, Clone)]
@@ -49,7 +49,7 @@ impl Client {
     /// [`Self::invoke`] for an action's route, which may have a query.
     pub(crate) fn invoke_at(
         &self,
-        route: super::Route,
+        route: crate::Route,
         parameters: &impl Serialize,
         blocking: bool,
     ) -> Result<Invocation, Error> {

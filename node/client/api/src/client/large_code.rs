@@ -16,11 +16,11 @@ use whisp_plan::large_code::{BULK_FILE, FileList, ZipJoiner};
 use zip::ZipArchive;
 
 use super::{
-    Client, MIN_UPLOAD_RATE, Method, OpenResponse, Reply, Route, TIMEOUT, hosts::Repeat, refusal::Request,
+    Client, MIN_UPLOAD_RATE, Method, OpenResponse, Reply, TIMEOUT, hosts::Repeat, refusal::Request,
     transport::NoResponse,
 };
 use crate::{
-    DEFAULT_NAMESPACE, Error,
+    DEFAULT_NAMESPACE, Error, Route,
     build::BuildSupport,
     output,
     progress::Progress,

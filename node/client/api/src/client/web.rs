@@ -7,8 +7,8 @@ use reqwest::{
     header::{CONTENT_TYPE, HeaderMap},
 };
 
-use super::{ApiHost, Client, NoResponse, Repeat, Route, transport};
-use crate::{Error, output};
+use super::{ApiHost, Client, NoResponse, Repeat, transport};
+use crate::{Error, Route, output};
 
 /// The host ends a stream at its action's timeout. This only covers a host that has vanished.
 const TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);

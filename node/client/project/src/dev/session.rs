@@ -9,9 +9,10 @@ use std::{
 use protocol::app::processes::RELEASE;
 use serde_json::json;
 use whisp_client::{
-    build::BuildOutput,
     commands::logs::{Activation, Follower, LiveLogs},
-    output, secrets,
+    output,
+    output::BuildOutput,
+    secrets,
 };
 
 use super::{arguments::Arguments, watch::Watch};

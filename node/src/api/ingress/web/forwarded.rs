@@ -1,0 +1,48 @@
+//! What the API gateway changes in a request before a web action gets it.
+
+use whisp_gateway::{Backend, ResponseType, policy::is_identity_header};
+use whisp_invoke::web::Extension;
+
+use super::{target::SECRET_HEADER, url::WebUrl};
+use crate::api::transport::headers::{folded_name, has_name};
+
+pub struct Forwarded<'a> {
+    pub backend: &'a Backend,
+    /// The value of `__ow_path`.
+    pub path: &'a str,
+    /// Headers that replace the caller's, by lower-case name. The first of a name counts.
+    pub headers: &'a [(&'a str, &'a str)],
+}
+
+impl<'a> Forwarded<'a> {
+    pub(super) fn url(&self) -> WebUrl<'a> {
+        let extension = match self.backend.response_type {
+            ResponseType::Http => Extension::Http,
+            ResponseType::Json => Extension::Json,
+            ResponseType::Html => Extension::Html,
+            ResponseType::Svg => Extension::Svg,
+            ResponseType::Text => Extension::Text,
+        };
+        WebUrl { action: self.backend.action.clone(), extension, rest: self.path }
+    }
+
+    pub(super) fn header(&self, name: &str) -> Option<&'a str> {
+        self.headers.iter().find(|(other, _)| *other == name).map(|(_, value)| *value)
+    }
+
+    /// Whether the caller's header `name` is withheld from the action.
+    pub(super) fn replaces(&self, name: &str) -> bool {
+        is_identity_header(&folded_name(name)) || has_name(self.headers, name)
+    }
+
+    /// The headers for `__ow_headers`. The secret is left out: an action that echoes its input would publish it.
+    pub(super) fn visible_headers(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let headers = self.headers;
+        let is_first = move |index: usize, name: &str| headers[..index].iter().all(|(earlier, _)| *earlier != name);
+        let visible = headers
+            .iter()
+            .enumerate()
+            .filter(move |(index, (name, _))| *name != SECRET_HEADER && is_first(*index, name));
+        visible.map(|(_, header)| *header)
+    }
+}

@@ -1,0 +1,35 @@
+//! The routes that OpenWhisk lacks.
+
+pub(super) mod activation_search;
+pub(super) mod activation_stats;
+pub(super) mod active;
+pub(super) mod api_keys;
+pub(super) mod api_reports;
+pub(super) mod app_ingress;
+pub(super) mod app_list;
+pub(super) mod app_trials;
+pub(super) mod audit;
+pub(super) mod builds;
+pub(super) mod checks;
+pub(super) mod dead_letters;
+pub(super) mod exposition;
+pub(super) mod feeds;
+pub(super) mod health;
+pub(super) mod hosts;
+pub(super) mod incidents;
+pub(super) mod keys;
+pub(super) mod kv;
+pub(super) mod logs;
+pub(super) mod maps;
+pub(super) mod ordering_keys;
+pub(super) mod remote_admin;
+pub(super) mod restarts;
+pub(super) mod rollout;
+pub(super) mod scales;
+pub(super) mod schedules;
+pub(super) mod secrets;
+pub(super) mod sso;
+pub(super) mod tasks;
+pub(super) mod uploads;
+pub(super) mod usage;
+pub(super) mod versions;

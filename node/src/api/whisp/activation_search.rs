@@ -1,0 +1,176 @@
+//! `GET …/activationsearch`: lists records with filters that have no index. Not in OpenWhisk.
+
+use std::{ops::RangeInclusive, str::FromStr};
+
+use actix_web::HttpResponse;
+use protocol::{
+    Activation, ActivationId, ActivationStatus, EntityName,
+    activation::ActivationSummary,
+    call_stats::{HTTP_STATUS, http_status, is_error},
+    retry::annotation::RETRY_OF,
+    rule_log,
+};
+use serde::Serialize;
+use whisp_invoke::activations::scan::{Cursor, PAGE_RECORDS, Scan};
+
+use crate::api::{
+    openwhisk::activations::activation_query,
+    request::{
+        error::ApiError,
+        extract::{Call, Query},
+        respond,
+    },
+};
+
+/// One request examines at most this many records.
+const MAX_SCANNED: usize = 10_000;
+/// The parameters of [`Filter`].
+const FILTERS: &[&str] = &["q", "status", "errors", "httpStatus", "cold", "minDuration", "cause"];
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Document<'a> {
+    activations: Vec<ActivationSummary<'a>>,
+    /// The `cursor` of the next request, if older records may match.
+    next: Option<String>,
+    scanned: usize,
+    /// The start of the oldest record examined.
+    scanned_since: Option<u64>,
+    /// Unknown parameters are ignored, so a client must be told which filters this release applies.
+    filters: &'static [&'static str],
+}
+
+struct Filter {
+    /// A part of the name, in lower case.
+    text: Option<String>,
+    statuses: Option<&'static [ActivationStatus]>,
+    errors: Option<bool>,
+    http_statuses: Option<HttpStatuses>,
+    cold: Option<bool>,
+    min_duration_ms: Option<u64>,
+    cause: Option<Cause>,
+}
+
+/// An activation, and those that it has caused without being their `cause`.
+struct Cause {
+    id: ActivationId,
+    /// If it is a fire, the activations of its rules. As in OpenWhisk, their records do not name the fire.
+    of_rules: Vec<ActivationId>,
+}
+
+/// One status such as `503`, or a class such as `5xx`.
+struct HttpStatuses(RangeInclusive<u16>);
+
+/// 200 newest start first · 400 · 403 not the caller's · 503.
+pub(crate) async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+    call.must_own(&namespace, &namespace)?;
+    let paging = call.query.paging(&call.state, "activations")?;
+    if paging.count || paging.skip > 0 {
+        return Err(ApiError::bad_request("A search supports neither `count` nor `skip`; page with `cursor`."));
+    }
+    let (mut filter, shard) = (Filter::parse(&call.query)?, call.state.groups.shard_of(&namespace));
+    let after = call.query.parsed("cursor", "the `next` of an earlier response")?;
+    if let Some(cause) = &mut filter.cause {
+        let record = call.bodies.limit_read(Some(shard), call.state.activations.get(&namespace, cause.id)).await?;
+        cause.of_rules = record.as_ref().map(activations_of_rules).unwrap_or_default();
+    }
+    let mut scan = Scan::new(namespace, activation_query(&call.query)?, after);
+
+    let (mut found, mut scanned, mut last) = (Vec::new(), 0, None);
+    // Without a selective filter, the first page is the only one.
+    let mut page_size = paging.limit + 1;
+    let has_more = 'scan: loop {
+        let page = scan.next_page(&call.state.activations, page_size);
+        for record in call.bodies.limit_read(Some(shard), page).await? {
+            if found.len() == paging.limit || scanned == MAX_SCANNED {
+                break 'scan true;
+            }
+            (scanned, last) = (scanned + 1, Some(Cursor::of(&record)));
+            if filter.matches(&record) {
+                found.push(with_http_status(record));
+            }
+        }
+        if scan.is_finished() {
+            break false;
+        }
+        page_size = PAGE_RECORDS.min(4 * page_size);
+    };
+    Ok(respond::ok(&Document {
+        activations: found.iter().map(ActivationSummary).collect(),
+        next: last.filter(|_| has_more).map(|cursor| cursor.to_string()),
+        scanned,
+        scanned_since: last.map(Cursor::start_ms),
+        filters: FILTERS,
+    }))
+}
+
+/// The records of apps from before 0.6.0 have their status only in another annotation.
+fn with_http_status(mut record: Activation) -> Activation {
+    if let Some(status) = http_status(&record).filter(|_| record.annotations.get(HTTP_STATUS).is_none()) {
+        record.annotations.set(HTTP_STATUS, u64::from(status));
+    }
+    record
+}
+
+/// Only the record of a trigger has no end. The log of any other can hold whatever its action has printed.
+fn activations_of_rules(record: &Activation) -> Vec<ActivationId> {
+    let logs = if record.end_ms.is_none() { &record.logs[..] } else { &[] };
+    rule_log::read(logs).filter_map(|line| line.activation_id).collect()
+}
+
+impl Cause {
+    fn has_caused(&self, record: &Activation) -> bool {
+        let first_attempt = record.annotations.get(RETRY_OF).and_then(|id| id.read().ok());
+        record.cause == Some(self.id) || self.of_rules.contains(&first_attempt.unwrap_or(record.activation_id))
+    }
+}
+
+impl FromStr for HttpStatuses {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let text = text.to_ascii_lowercase();
+        let bound = |digits| text.replace("xx", digits).parse().map_err(drop);
+        match text.as_bytes() {
+            [b'1'..=b'5', _, _] => Ok(Self(bound("00")?..=bound("99")?)),
+            _ => Err(()),
+        }
+    }
+}
+
+impl Filter {
+    fn parse(query: &Query) -> Result<Self, ApiError> {
+        use ActivationStatus::{ApplicationError, DeveloperError, Success, WhiskError};
+        const EXPECTED: &str = "it must be success, failure, application_error, developer_error or internal_error";
+        let statuses: Option<&'static [ActivationStatus]> = match query.get("status") {
+            None => None,
+            Some("success") => Some(&[Success]),
+            Some("failure") => Some(&[ApplicationError, DeveloperError, WhiskError]),
+            Some("application_error") => Some(&[ApplicationError]),
+            Some("developer_error") => Some(&[DeveloperError]),
+            Some("internal_error") => Some(&[WhiskError]),
+            Some(_) => return Err(ApiError::query("status", EXPECTED)),
+        };
+        let boolean = |name| query.get(name).map(|_| query.boolean(name, false)).transpose();
+        Ok(Self {
+            text: query.get("q").map(str::to_lowercase),
+            statuses,
+            errors: boolean("errors")?,
+            http_statuses: query.parsed("httpStatus", "a status such as 503, or a class such as 5xx")?,
+            cold: boolean("cold")?,
+            min_duration_ms: query.parsed("minDuration", "a number of milliseconds")?,
+            cause: query.parsed("cause", "an activation ID")?.map(|id| Cause { id, of_rules: Vec::new() }),
+        })
+    }
+
+    fn matches(&self, record: &Activation) -> bool {
+        let is_among = |wanted: &HttpStatuses| http_status(record).is_some_and(|status| wanted.0.contains(&status));
+        self.statuses.is_none_or(|statuses| statuses.contains(&record.response.status))
+            && self.errors.is_none_or(|errors| errors == is_error(record))
+            && self.http_statuses.as_ref().is_none_or(is_among)
+            && self.cold.is_none_or(|cold| cold == record.annotations.get("initTime").is_some())
+            && record.duration_ms >= self.min_duration_ms
+            && self.cause.as_ref().is_none_or(|cause| cause.has_caused(record))
+            && self.text.as_deref().is_none_or(|text| record.filter_name.to_lowercase().contains(text))
+    }
+}

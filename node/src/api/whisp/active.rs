@@ -1,0 +1,186 @@
+//! `…/active-activations` and `…/activations/{id}/cancel|retry`: the queued and running activations of the caller's own
+//! namespace.
+
+use std::sync::Arc;
+
+use actix_web::{HttpResponse, http::StatusCode};
+use prometheus_client::{
+    metrics::{counter::Counter, family::Family},
+    registry::Registry,
+};
+use protocol::{
+    ActivationId, EntityName, ErrorCode,
+    cancel::{Active, ActiveQuery, ActiveState},
+    command::{ShardOp, ShardReply},
+    level::{Feature, FeatureLevel},
+    map::has_accepted,
+    ordering::status::Predecessor,
+    retry::{RetryOp, RetryReply},
+};
+use serde::Serialize;
+use whisp_base::metrics;
+use whisp_invoke::Cancellation;
+
+use crate::api::{
+    openwhisk::activations::activation_query,
+    request::{error::ApiError, extract::Call, respond},
+};
+
+/// The end of the last page, which bounds the replies of nodes and shards.
+const MAX_LISTED: usize = 10_000;
+const ALREADY_ENDED: &str = "The activation has already ended.";
+const NOT_IN_BACKOFF: &str = "The activation is queued or running, so it does not wait for a retry.";
+const UNREACHABLE: &str = "The activation was not found, but may be on a node that did not answer. Try again later.";
+
+/// Counts requests to cancel.
+pub(crate) struct CancellationMetrics(Family<[(&'static str, &'static str); 1], Counter>);
+
+impl CancellationMetrics {
+    pub fn register(registry: &mut Registry) -> Self {
+        let this = Self(Family::default());
+        for outcome in ["cancelled", "requested", "too_late", "not_found"] {
+            this.counter(outcome);
+        }
+        metrics::list::CANCELLATIONS.register(registry, this.0.clone());
+        this
+    }
+
+    fn counter(&self, outcome: &'static str) -> Counter {
+        self.0.get_or_create(&[("outcome", outcome)]).clone()
+    }
+}
+
+/// An item of the list. Times are in milliseconds since the epoch.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ActiveDocument<'a> {
+    activation_id: ActivationId,
+    namespace: &'a EntityName,
+    name: &'a str,
+    state: &'static str,
+    created: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    start: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    due: Option<u64>,
+    /// The step or later attempt that `state` is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    current: Option<Current<'a>>,
+    /// Set if it is queued behind earlier work with its ordering key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waits_for: Option<&'a Predecessor>,
+    /// Set if it waits for admission.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    wait_reason: Option<&'a str>,
+    /// Set if it is an item of a map.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    map: Option<ActivationId>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Current<'a> {
+    activation_id: ActivationId,
+    name: &'a str,
+}
+
+impl<'a> ActiveDocument<'a> {
+    pub fn new(namespace: &'a EntityName, active: &'a Active, waits_for: Option<&'a Predecessor>) -> Self {
+        let Active { root, current, state } = active;
+        let (state, start, due) = match *state {
+            ActiveState::Queued => ("queued", None, None),
+            ActiveState::Backoff { due_ms } => ("backoff", None, Some(due_ms)),
+            ActiveState::Running { start_ms, .. } => ("running", start_ms, None),
+        };
+        let current = (current.id != root.id).then(|| Current { activation_id: current.id, name: &current.name });
+        Self {
+            activation_id: root.id,
+            namespace,
+            name: &root.name,
+            state,
+            created: root.id.unix_ms(),
+            start,
+            due,
+            current,
+            waits_for,
+            wait_reason: None,
+            map: None,
+        }
+    }
+}
+
+/// `GET …/active-activations?name=&limit=&skip=&count=`: 200 list or count, oldest first · 400 · 403 · 503.
+pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+    call.must_own(&namespace, &namespace)?;
+    let paging = call.query.paging(&call.state, "activations")?;
+    let name = activation_query(&call.query)?.name;
+    if paging.skip >= MAX_LISTED {
+        return Err(ApiError::query("skip", format!("only the oldest {MAX_LISTED} active activations can be listed")));
+    }
+    call.state.groups.require(Feature::Cancellation)?;
+    let limit = if paging.count { MAX_LISTED } else { MAX_LISTED.min(paging.skip + paging.limit) };
+    let query = ActiveQuery { namespace: namespace.clone(), id: None, name, limit: limit as u32 };
+    let active = call.state.invoker.active(query).await?;
+    if paging.count {
+        return Ok(respond::count("activations", paging.counted(active.len() as u64)));
+    }
+    let page: &[Active] = active.get(paging.skip..).unwrap_or_default();
+    let ids: Vec<ActivationId> = page.iter().map(|active| active.current.id).collect();
+    let predecessors = call.state.activations.predecessors(&namespace, ids).await?;
+    let reasons = call.state.invoker.wait_reasons(&namespace).await;
+    let maps = call.state.groups.running_maps(&namespace).await?;
+    let documents = page.iter().zip(&predecessors).map(|(active, ahead)| {
+        let awaits_admission = active.state == ActiveState::Queued && ahead.is_none();
+        let wait_reason = reasons.of_activation(&active.current.name).filter(|_| awaits_admission);
+        let map = maps.iter().copied().find(|map| has_accepted(*map, active.root.id));
+        ActiveDocument { wait_reason, map, ..ActiveDocument::new(&namespace, active, ahead.as_ref()) }
+    });
+    Ok(respond::ok(&documents.collect::<Vec<_>>()))
+}
+
+/// `POST …/activations/{id}/retry`: 202 its backoff has ended · 400 no id, or below feature level 5 · 403 · 404 · 409 it is
+/// not in backoff · 503.
+pub async fn retry(call: &Call, namespace: EntityName, id: &str) -> Result<HttpResponse, ApiError> {
+    let id: ActivationId = id.parse().map_err(|error| ApiError::bad_request(format!("{error}")))?;
+    call.must_own(&namespace, format_args!("{namespace}/{id}"))?;
+    let groups = &call.state.groups;
+    groups.require_level(FeatureLevel::V5, "Early retries need")?;
+    let attempt = match call.state.invoker.find_active(&namespace, id).await? {
+        Ok(active) => active.current.id,
+        Err(Cancellation::NotFound) => return Err(ApiError::missing()),
+        Err(Cancellation::Unreachable) => return Err(ApiError::unavailable(UNREACHABLE)),
+        Err(_) => return Err(ApiError::new(ErrorCode::Conflict, ALREADY_ENDED)),
+    };
+    let shard = groups.shard_of(&namespace);
+    match groups.propose_shard(shard, ShardOp::Retry(Arc::new(RetryOp::WakeEarly { namespace, id: attempt }))).await? {
+        ShardReply::Retry(RetryReply::Woken { count: 0 }) => Err(ApiError::new(ErrorCode::Conflict, NOT_IN_BACKOFF)),
+        ShardReply::Retry(RetryReply::Woken { .. }) => Ok(crate::api::openwhisk::invoke::accepted(&attempt)),
+        _ => Err(ApiError::unavailable("The cluster's upgrade has not reached this namespace yet. Try again.")),
+    }
+}
+
+/// `POST …/activations/{id}/cancel`: 200 its record says that it was cancelled · 202 it was told to stop · 400 no id ·
+/// 403 · 404 · 409 it has ended by itself · 503.
+pub async fn cancel(call: &Call, namespace: EntityName, id: &str) -> Result<HttpResponse, ApiError> {
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Cancelled {
+        activation_id: ActivationId,
+        confirmed: bool,
+    }
+    let id: ActivationId = id.parse().map_err(|error| ApiError::bad_request(format!("{error}")))?;
+    call.must_own(&namespace, format_args!("{namespace}/{id}"))?;
+    call.state.groups.require(Feature::Cancellation)?;
+    let answer = |status, activation_id, confirmed| Ok(respond::json(status, &Cancelled { activation_id, confirmed }));
+    let (outcome, response) = match call.state.invoker.cancel(&namespace, id).await? {
+        Cancellation::Confirmed(id) => ("cancelled", answer(StatusCode::OK, id, true)),
+        Cancellation::Requested(id) => ("requested", answer(StatusCode::ACCEPTED, id, false)),
+        Cancellation::TooLate => ("too_late", Err(ApiError::new(ErrorCode::Conflict, ALREADY_ENDED))),
+        Cancellation::NotFound => ("not_found", Err(ApiError::missing())),
+        Cancellation::Unreachable => ("not_found", Err(ApiError::unavailable(UNREACHABLE))),
+    };
+    if let Some(services) = &call.state.services {
+        services.cancellations.counter(outcome).inc();
+    }
+    response
+}

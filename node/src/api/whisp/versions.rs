@@ -1,0 +1,136 @@
+//! `…/versions/[{package}/]{name}` and `…/canaries/[{package}/]{name}`: an action's history and its canary. Not in
+//! OpenWhisk. They are collections of their own because `…/actions/a/versions` would name an action in the package `a`.
+//!
+//! Every route: 400 invalid request, a binding, or below feature level 2 · 403 not the caller's · 404 no such action,
+//! version or canary · 409 another kind of entity, or a concurrent change.
+
+use actix_web::{HttpResponse, http::StatusCode};
+use protocol::{ByteSize, FullyQualifiedName};
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+use whisp_entities::{
+    rollouts::{Delivery, machine::RolloutState},
+    versions::{Rollback, Selector, Weight},
+};
+
+use super::rollout;
+use crate::api::request::{body::Body, error::ApiError, extract::Call, respond};
+
+const MAX_BODY: ByteSize = ByteSize::kib(4);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RollbackBody {
+    version: Option<String>,
+    #[serde(default)]
+    force: bool,
+}
+
+impl RollbackBody {
+    pub(crate) fn checked(self) -> Result<Rollback, ApiError> {
+        Ok(Rollback { to: selector("version", self.version)?, force: self.force })
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CanaryBody {
+    weight: Value,
+    stable: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DecisionBody {
+    decision: Decision,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Decision {
+    Promote,
+    Abort,
+}
+
+pub async fn delete(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
+    let deleted = call.state.entities.delete_versions(name, pinned_version(call)?).await?;
+    Ok(respond::ok(&json!({ "deleted": deleted })))
+}
+
+pub async fn canary(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
+    Ok(respond::ok(&call.state.entities.canary(name).await?))
+}
+
+/// The query parameter `version`.
+pub fn pinned_version(call: &Call) -> Result<Option<Selector>, ApiError> {
+    call.query.parsed_unless_absent("version", Selector::EXPECTED)
+}
+
+/// The query parameters `canary` and `rollout` of an update.
+pub fn delivery(call: &Call) -> Result<Delivery, ApiError> {
+    match (call.query.parsed_unless_absent("canary", Weight::EXPECTED)?, rollout::requested(call)?) {
+        (None, None) => Ok(Delivery::Direct),
+        (Some(weight), None) => Ok(Delivery::Canary(weight)),
+        (None, Some(request)) => Ok(Delivery::Rollout(request)),
+        (Some(_), Some(_)) => Err(ApiError::query("canary", "a rollout takes 'weight' instead")),
+    }
+}
+
+/// With `failed=true`, the failed versions of an app follow those that are kept.
+pub async fn list(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
+    let kept = call.state.entities.versions(name.clone()).await?;
+    if !call.query.boolean("failed", false)? {
+        return Ok(respond::ok(&kept));
+    }
+    let failed = call.state.entities.failed_versions(name).await?;
+    Ok(respond::ok(&kept.iter().map(|version| json!(version)).chain(failed).collect::<Vec<_>>()))
+}
+
+/// 200 the new version · 409 no earlier version, or one that allows more than the current one · 502 an app's version
+/// did not start.
+pub async fn rollback(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
+    let request = read::<RollbackBody>(call, body).await?.checked()?;
+    let rolled_back = call.state.entities.rollback(name.clone(), request).await?;
+    if let Some(started) = &rolled_back.rollout
+        && let RolloutState::Failed { cause, output } = rollout::outcome(call, &name, started).await?
+    {
+        return Ok(rollout::failure(call, StatusCode::BAD_GATEWAY, &cause, &output));
+    }
+    Ok(respond::ok(&rolled_back))
+}
+
+/// 200 the canary · 409 no earlier version.
+pub async fn set_canary(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
+    let CanaryBody { weight, stable } = read(call, body).await?;
+    let weight = weight.to_string().parse().map_err(|()| invalid("weight", Weight::EXPECTED))?;
+    Ok(respond::ok(&call.state.entities.set_canary(name, weight, selector("stable", stable)?).await?))
+}
+
+/// 200 the promoted canary, or the new version after an abort.
+pub async fn end_canary(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
+    Ok(match read::<DecisionBody>(call, body).await?.decision {
+        Decision::Promote => respond::ok(&call.state.entities.promote_canary(name).await?),
+        Decision::Abort => respond::ok(&call.state.entities.abort_canary(name).await?),
+    })
+}
+
+/// An empty body counts as `{}`.
+async fn read<T: DeserializeOwned>(call: &Call, body: &mut Body) -> Result<T, ApiError> {
+    let body = body.json(&call.caller.namespace, MAX_BODY).await?;
+    let text = body.text()?.trim();
+    serde_json::from_str(if text.is_empty() { "{}" } else { text }).map_err(ApiError::malformed)
+}
+
+fn selector(member: &str, text: Option<String>) -> Result<Option<Selector>, ApiError> {
+    text.map(|text| text.parse().map_err(|()| invalid(member, Selector::EXPECTED))).transpose()
+}
+
+fn invalid(member: &str, expected: &str) -> ApiError {
+    ApiError::malformed(format!("'{member}' must be {expected}"))
+}
