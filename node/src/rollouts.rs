@@ -94,7 +94,7 @@ impl RolloutDriver {
     }
 
     async fn step(&self, app: &FullyQualifiedName, rollout: Rollout, revision: Revision) -> Result<(), EntityError> {
-        tracing::info!(%app, version = %rollout.version, state = rollout.state.name(), "driving rollout");
+        tracing::info!(%app, version = %rollout.version, state = ?rollout.state.phase(), "driving rollout");
         let is_restored = rollout.release.as_ref().is_some_and(|it| it.cluster_id != self.groups.settings().cluster_id);
         let event = match rollout.state.effect() {
             Effect::RunRelease { .. } if is_restored => Event::Cancelled(RESTORED.to_owned()),

@@ -11,10 +11,12 @@ mod maps;
 mod messages;
 mod other_hosts;
 mod packages;
+mod settings;
 mod shell;
 mod sources;
 mod stats;
 mod usability;
+mod values;
 
 use cluster_tests::{
     client_command::ClientCommand,

@@ -3,8 +3,9 @@
 use actix_web::web::{Data, Json, Query, ServiceConfig, get};
 use protocol::EntityName;
 use serde::Deserialize;
+use whisp_admin_api::AuditEntry;
 use whisp_admin_api::DEFAULT_AUDIT_PAGE;
-use whisp_cluster::audit::{AuditError, Listed, Trails};
+use whisp_cluster::audit::{AuditError, Trails};
 use whisp_entities::auth::UserError;
 
 use super::{AdminState, Answer, error::AdminError};
@@ -23,7 +24,7 @@ pub(super) fn routes(config: &mut ServiceConfig) {
     config.route("/audit", get().to(list));
 }
 
-async fn list(admin: Data<AdminState>, request: Query<Request>) -> Answer<Vec<Listed>> {
+async fn list(admin: Data<AdminState>, request: Query<Request>) -> Answer<Vec<AuditEntry>> {
     let trails = match (&request.namespace, request.operators) {
         (None, false) => Trails::All,
         (None, true) => Trails::Operators,

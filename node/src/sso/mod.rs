@@ -20,7 +20,7 @@ use tokio::{runtime::Handle, sync::Mutex};
 use whisp_entities::auth::AddressCounts;
 
 pub(crate) use self::{
-    provider::{Code, Progress, Provider, random_text},
+    provider::{Progress, Provider, random_text},
     rules::Grant,
 };
 use crate::config::sso::{CallbackUrl, SsoConfig};

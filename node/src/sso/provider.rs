@@ -6,12 +6,12 @@ use std::{sync::Arc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use protocol::EntityName;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 use url::{Url, form_urlencoded};
 use whisp_oidc::{Claims, TokenError, Verifier};
+use whisp_public_api::bodies::sign_in::{AuthorizationCode, DeviceFlow, ProviderSummary};
 
 use super::{
     Grant, SsoError,
@@ -35,16 +35,6 @@ pub(crate) struct Provider {
     verifier: Verifier,
 }
 
-/// What the browser has after the provider's redirect.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct Code {
-    pub code: String,
-    pub verifier: String,
-    pub redirect_uri: String,
-    pub iss: Option<String>,
-}
-
 pub(crate) enum Progress {
     Granted(Grant),
     /// The person has not confirmed the device's code yet.
@@ -64,9 +54,14 @@ impl Provider {
     }
 
     /// What anybody may know.
-    pub fn summary(&self) -> Value {
+    pub fn summary(&self) -> ProviderSummary {
         let Config { name, dashboard, cli, audience, .. } = &self.config;
-        json!({ "name": name, "dashboard": dashboard.is_some(), "cli": cli.is_some(), "token": audience.is_some() })
+        ProviderSummary {
+            name: name.clone(),
+            dashboard: dashboard.is_some(),
+            cli: cli.is_some(),
+            token: audience.is_some(),
+        }
     }
 
     pub(super) fn admits_browsers_to(&self, namespace: &EntityName) -> bool {
@@ -96,7 +91,7 @@ impl Provider {
         Ok(url)
     }
 
-    pub async fn redeem_code(&self, code: &Code) -> Result<Grant, SsoError> {
+    pub async fn redeem_code(&self, code: &AuthorizationCode) -> Result<Grant, SsoError> {
         let (client, metadata) = (self.enabled(&self.config.dashboard, "dashboard")?, self.discover().await?);
         let sends_issuer = metadata["authorization_response_iss_parameter_supported"] == true;
         if code.iss.as_ref().map_or(sends_issuer, |issuer| *issuer != self.config.issuer) {
@@ -116,7 +111,7 @@ impl Provider {
         self.grant_to_person(claims, &metadata, &tokens, client).await
     }
 
-    pub async fn begin_device_flow(&self) -> Result<Value, SsoError> {
+    pub async fn begin_device_flow(&self) -> Result<DeviceFlow, SsoError> {
         let (client, metadata) = (self.enabled(&self.config.cli, "cli")?, self.discover().await?);
         let scope = self.config.scope();
         let mut device = self.post(&metadata, DEVICE_ENDPOINT, client, &[("scope", &scope)]).await?;
@@ -133,13 +128,13 @@ impl Provider {
         self.check_accepted(&device)?;
         // The second spelling is Google's.
         let url = ["verification_uri_complete", "verification_url"].into_iter().find(|name| device[name].is_string());
-        Ok(json!({
-            "deviceCode": prefix + self.text(&device, "device_code")?,
-            "userCode": self.text(&device, "user_code")?,
-            "url": self.url(&device, url.unwrap_or("verification_uri"))?.as_str(),
-            "intervalSeconds": device["interval"].as_u64().unwrap_or(5),
-            "expiresInSeconds": device["expires_in"].as_u64().unwrap_or(600),
-        }))
+        Ok(DeviceFlow {
+            device_code: prefix + self.text(&device, "device_code")?,
+            user_code: self.text(&device, "user_code")?.to_owned(),
+            url: self.url(&device, url.unwrap_or("verification_uri"))?.into(),
+            interval_seconds: device["interval"].as_u64().unwrap_or(5),
+            expires_in_seconds: device["expires_in"].as_u64().unwrap_or(600),
+        })
     }
 
     pub async fn poll_device(&self, device_code: &str) -> Result<Progress, SsoError> {

@@ -119,7 +119,7 @@ fn misspelled_settings_get_a_suggestion_without_their_value() {
         ("deploy", "secret"),
         ("action create echo echo.js -a retries hush", "retry"),
         ("rule create run hook echo -a orderd hush", "ordered"),
-        ("package create shop -a provideState hush", "provide-state"),
+        ("action update echo -a provideState hush", "provide-state"),
     ] {
         let done = user.run(&words(line));
         assert!(done.code == 0 && done.stderr.contains(&format!("did you mean `{meant}`?")), "{done:#?}");

@@ -6,81 +6,42 @@ mod imports;
 mod printer;
 mod stream;
 
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 pub use protocol::built::ANNOTATION as BUILT_ANNOTATION;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 pub use whisp_plan::settings::{ANNOTATION as PLAN_ANNOTATION, BUILD_ANNOTATION};
 use whisp_plan::{BuildNeed, FileTree, PlanSettings, programs::Programs};
+pub use whisp_public_api::bodies::builds::BuildSupport;
 
 pub use self::flags::{BuildFlags, NOTHING_TO_BUILD, programs_in, secrets_in};
 use self::printer::{BuildPrinter, Echo};
-use crate::{Client, Error, Method, Reply, Route, output};
+use crate::{Client, Error, Reply, Route, output};
 
 const NOT_BUILT: &str =
     "the dependencies are not installed now, so they may be missing, or stock libraries of other versions may stand in";
 
-/// How a host builds. OpenWhisk does not, and release 0.3 reports only `obstacle`.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default)]
-pub struct BuildSupport {
-    /// Why it cannot build, as a sentence.
-    #[serde(rename = "reason")]
-    pub obstacle: Option<String>,
-    /// Whether it reads [`PLAN_ANNOTATION`] and `noCache`.
-    pub plans: bool,
-    /// Whether the cluster's feature level has layers and downloaded toolchains.
-    pub toolchains: bool,
-    /// Whether its builds install system programs.
-    pub programs: bool,
-    /// The node's processor, such as `x86_64`.
-    pub architecture: Option<String>,
-    /// Whether it can initialize a function without storing it.
-    pub checks: bool,
-    /// The limit of a version's large files, if it takes any.
-    #[serde(rename = "maxCodeBytes")]
-    pub max_code_bytes: Option<u64>,
-    /// `None` before release 0.5.
-    #[serde(rename = "uploadedImages")]
-    pub uploaded_images: Option<crate::image::ImageSupport>,
-    /// The kinds that it lists but has no compiler for, each with the reason.
-    pub unbuildable: BTreeMap<String, String>,
+/// The warning, if the host would not install `programs`.
+///
+/// # Errors
+/// If the deployment cannot do without them.
+pub fn check_programs(support: &BuildSupport, programs: &Programs) -> Result<Option<String>, String> {
+    match &support.obstacle {
+        Some(reason) => programs.do_without(&output::clean(reason)),
+        None if support.programs => Ok(None),
+        None => programs.do_without("Programs need Whisp 0.5 or later on the host."),
+    }
 }
 
-impl BuildSupport {
-    /// # Errors
-    /// If the host does not answer.
-    pub fn of(client: &Client) -> Result<Self, Error> {
-        let reply = client.send(Method::GET, &Route::new(["namespaces", crate::DEFAULT_NAMESPACE, "builds"]), None)?;
-        if matches!(reply.status, 400 | 404 | 405) {
-            let reason = "The host cannot build code. Upgrade it, or upload code that is already built.";
-            return Ok(Self { obstacle: Some(reason.to_owned()), ..Self::default() });
+/// Why the host would ignore a part of `request`, as a sentence.
+pub fn refusal(support: &BuildSupport, request: &BuildRequest) -> Option<String> {
+    match &support.obstacle {
+        Some(reason) if request.is_required() => Some(output::clean(reason).into_owned()),
+        None if !support.plans && (request.has_secrets || request.no_cache) => {
+            Some("Build secrets and --no-cache need Whisp 0.4 or later on the host.".to_owned())
         }
-        reply.success()?.json()
-    }
-
-    /// The warning, if the host would not install `programs`.
-    ///
-    /// # Errors
-    /// If the deployment cannot do without them.
-    pub fn check_programs(&self, programs: &Programs) -> Result<Option<String>, String> {
-        match &self.obstacle {
-            Some(reason) => programs.do_without(&output::clean(reason)),
-            None if self.programs => Ok(None),
-            None => programs.do_without("Programs need Whisp 0.5 or later on the host."),
-        }
-    }
-
-    /// Why the host would ignore a part of `request`, as a sentence.
-    pub fn refusal(&self, request: &BuildRequest) -> Option<String> {
-        match &self.obstacle {
-            Some(reason) if request.is_required() => Some(output::clean(reason).into_owned()),
-            None if !self.plans && (request.has_secrets || request.no_cache) => {
-                Some("Build secrets and --no-cache need Whisp 0.4 or later on the host.".to_owned())
-            }
-            _ => self.check_programs(&request.programs).err(),
-        }
+        _ => check_programs(support, &request.programs).err(),
     }
 }
 
@@ -174,11 +135,11 @@ impl BuildRequest {
         let mut is_asked = self.builds() && !self.host_decides;
         let mut new_warnings = self.file_warnings.clone();
         if is_asked || self.has_secrets || self.no_cache || !self.programs.is_empty() {
-            let support = BuildSupport::of(client)?;
-            if let Some(reason) = support.refusal(self) {
+            let support = client.build_support()?;
+            if let Some(reason) = refusal(&support, self) {
                 return Err(Error::Failed(reason));
             }
-            new_warnings.extend(support.check_programs(&self.programs).map_err(Error::Failed)?);
+            new_warnings.extend(check_programs(&support, &self.programs).map_err(Error::Failed)?);
             if let Some(reason) = support.obstacle.as_deref().filter(|_| is_asked) {
                 new_warnings.push(format!("{NOT_BUILT}. {}", output::clean(reason)));
                 is_asked = false;
@@ -263,9 +224,9 @@ mod tests {
     fn a_host_is_not_sent_what_it_would_ignore() {
         let without_builds = BuildSupport { obstacle: Some("No.".to_owned()), ..BuildSupport::default() };
         let with_secrets = BuildRequest { has_secrets: true, ..BuildRequest::new(Dependencies) };
-        assert!(BuildSupport::default().refusal(&with_secrets).unwrap().contains("Whisp 0.4"));
-        assert_eq!(without_builds.refusal(&with_secrets).as_deref(), Some("No."));
-        assert_eq!(without_builds.refusal(&BuildRequest::new(Dependencies)), None);
-        assert_eq!(without_builds.refusal(&BuildRequest::for_action("go:default", None, "package main", None)), None);
+        assert!(refusal(&BuildSupport::default(), &with_secrets).unwrap().contains("Whisp 0.4"));
+        assert_eq!(refusal(&without_builds, &with_secrets).as_deref(), Some("No."));
+        assert_eq!(refusal(&without_builds, &BuildRequest::new(Dependencies)), None);
+        assert_eq!(refusal(&without_builds, &BuildRequest::for_action("go:default", None, "package main", None)), None);
     }
 }

@@ -1,5 +1,6 @@
 //! Requests to the OpenWhisk API.
 
+mod build_support;
 mod builtin_feeds;
 pub(crate) mod hosts;
 mod invocation;

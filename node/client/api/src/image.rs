@@ -25,9 +25,9 @@ use std::{
 };
 
 pub use protocol::large_file::ANNOTATION as FILES_ANNOTATION;
-use serde::Deserialize;
 use serde_json::{Value, json};
 pub use whisp_plan::uploaded_image::is_uploaded;
+use whisp_public_api::bodies::builds::{BuildSupport, ImageSupport};
 
 use self::{builder::Builder, saved::SavedImage, tarball::Tarball};
 pub use self::{
@@ -35,7 +35,7 @@ pub use self::{
     flags::ImageFlags,
     transfer::download,
 };
-use crate::{Client, Error, build::BuildSupport, output};
+use crate::{Client, Error, output};
 
 /// Stands for the image in a plan until it has been built. It is never sent to a host.
 pub const UNBUILT_IMAGE: &str = "unbuilt.invalid/image";
@@ -58,16 +58,6 @@ pub struct Image {
     /// The value of [`FILES_ANNOTATION`].
     pub files: Value,
     pub volumes: Vec<String>,
-}
-
-/// Whether a host runs uploaded images.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default)]
-pub struct ImageSupport {
-    /// Why it does not, as a sentence.
-    reason: Option<String>,
-    /// Of its nodes, such as `amd64`, with the preferred one first.
-    architectures: Vec<String>,
 }
 
 impl ImageSource {
@@ -94,7 +84,7 @@ impl ImageSource {
     /// # Errors
     /// Before any build, if the host runs no uploaded images.
     pub fn upload(&self, client: &Client, previous: Option<&Value>, no_cache: bool) -> Result<Image, Error> {
-        let support = BuildSupport::of(client)?;
+        let support = client.build_support()?;
         let architectures = architectures(&support)?;
         let tarball = match self {
             Self::Dockerfile(build) => Tarball::of(Builder::find()?.build(build, &architectures[0], no_cache)?),
@@ -114,7 +104,7 @@ impl ImageSource {
     /// # Errors
     /// If the host runs no uploaded images, or the archive has none for it.
     pub fn preview(&self, client: &Client) -> Result<Image, Error> {
-        let support = BuildSupport::of(client)?;
+        let support = client.build_support()?;
         let architectures = architectures(&support)?;
         let Self::Archive(path) = self else {
             return Ok(Image { name: UNBUILT_IMAGE.to_owned(), files: Value::Null, volumes: Vec::new() });
@@ -143,8 +133,8 @@ fn architectures(support: &BuildSupport) -> Result<&[String], Error> {
     let reason = match &support.uploaded_images {
         None => "That needs Whisp 0.5 or later; upgrade the host, or deploy the image from a registry.",
         Some(ImageSupport { reason: Some(reason), .. }) => reason.as_str(),
-        Some(images) if images.architectures.is_empty() => "None of its nodes runs images.",
-        Some(images) => return Ok(&images.architectures),
+        Some(ImageSupport { architectures: Some(all), .. }) if !all.is_empty() => return Ok(all),
+        Some(_) => "None of its nodes runs images.",
     };
     Err(Error::Failed(format!("the host takes no uploaded images. {}", output::clean(reason))))
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, ffi::OsStr};
 
 use clap::{Arg, Command, builder::TypedValueParser, error::ErrorKind};
-use serde::Deserialize;
+use whisp_public_api::bodies::team::SecretInfo;
 
 use crate::{Client, DEFAULT_NAMESPACE, Error, Route, output};
 
@@ -102,11 +102,7 @@ pub fn route() -> Route {
 /// # Errors
 /// Also if the host has no secrets, because it would store the annotation and ignore it.
 pub fn names(client: &Client) -> Result<BTreeSet<String>, Error> {
-    #[derive(Deserialize)]
-    struct Named {
-        name: String,
-    }
-    match client.get_as::<Vec<Named>>(&route()) {
+    match client.get_as::<Vec<SecretInfo>>(&route()) {
         Err(error) if error.is_not_found() => {
             Err(Error::Failed("This host does not support secrets, which need Whisp 0.3 or later".to_owned()))
         }

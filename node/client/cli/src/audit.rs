@@ -1,12 +1,13 @@
 //! `whisp audit` for a namespace's owners, and `whisp cluster audit` for operators.
 
-use serde_json::Value;
+use whisp_admin_api::AuditEntry;
 use whisp_admin_api::{DEFAULT_AUDIT_PAGE, MAX_AUDIT_PAGE};
 use whisp_client::{
     Connection, DEFAULT_NAMESPACE, Error, Route,
     commands::table::{cell, time_cell},
     output,
 };
+use whisp_public_api::bodies::Received;
 
 use super::{CliError, Target, client, print, table};
 
@@ -45,7 +46,7 @@ impl OfNamespace {
     pub fn run(self) -> Result<(), Error> {
         let route = Route::new(["namespaces", DEFAULT_NAMESPACE, "audit"]);
         let route = self.page.query().fold(route, |route, (name, value)| route.query(name, value));
-        let entries: Vec<Value> = self.connection.client()?.get_as(&route).map_err(|error| {
+        let entries: Vec<Received<AuditEntry>> = self.connection.client()?.get_as(&route).map_err(|error| {
             let cause = if error.is_not_found() { ", because this server has none" } else { "" };
             error.context(format_args!("Unable to read the audit trail{cause}"))
         })?;
@@ -58,7 +59,7 @@ impl OfCluster {
         let mut query = url::form_urlencoded::Serializer::new(String::new());
         query.extend_pairs(self.page.query()).extend_pairs(self.namespace.map(|name| ("namespace", name)));
         query.extend_pairs(self.operators.then_some(("operators", "true")));
-        let entries: Vec<Value> = client::get(&self.target, &format!("/audit?{}", query.finish()))?;
+        let entries: Vec<Received<AuditEntry>> = client::get(&self.target, &format!("/audit?{}", query.finish()))?;
         print(&self.target, &self.page.render(&entries, true), &entries)
     }
 }
@@ -69,7 +70,7 @@ impl Page {
         pairs.into_iter().filter_map(|(name, value)| Some((name, value?.to_string())))
     }
 
-    fn render(&self, entries: &[Value], with_namespace: bool) -> String {
+    fn render(&self, entries: &[Received<AuditEntry>], with_namespace: bool) -> String {
         const NAMESPACE_COLUMN: usize = 2;
         let header = ["ID", "TIME", "NAMESPACE", "WHO", "KEY", "FROM", "REQUEST", "CHANGES"].map(str::to_owned);
         let rows = std::iter::once(header).chain(entries.iter().map(row)).map(|row| {
@@ -81,15 +82,22 @@ impl Page {
         });
         let table = table::render_rows(rows, &[0]);
         match entries.last().filter(|_| entries.len() as u64 == self.limit) {
-            Some(last) => format!("{table}For older entries, add --before {}", cell(&last["id"])),
+            Some(last) => format!("{table}For older entries, add --before {}", cell(&last.id)),
             None => table.trim_end().to_owned(),
         }
     }
 }
 
-fn row(entry: &Value) -> [String; 8] {
-    let [id, namespace, who, key, from, request] =
-        ["id", "namespace", "who", "key", "from", "request"].map(|name| cell(&entry[name]));
-    let changes: Vec<_> = entry["changes"].as_array().into_iter().flatten().map(cell).collect();
-    [id, time_cell(&entry["time"]), namespace, who, key, from, request, changes.join(", ")]
+fn row(entry: &Received<AuditEntry>) -> [String; 8] {
+    let AuditEntry { id, namespace, time, who, key, from, request, changes } = &entry.body;
+    [
+        cell(id),
+        time_cell(*time),
+        cell(namespace),
+        cell(who),
+        cell(key),
+        cell(from),
+        cell(request),
+        cell(&changes.join(", ")),
+    ]
 }

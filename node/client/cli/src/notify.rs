@@ -6,7 +6,6 @@ mod incidents;
 use std::io::{self, BufRead, Read};
 
 use clap::{Args, Subcommand};
-use serde_json::json;
 use whisp_admin_api::{NewNotificationTarget, NotificationTarget};
 use whisp_client::{
     Connection, Error,
@@ -164,8 +163,8 @@ fn print_list<Api: NotificationApi>(api: &Api, targets: &[NotificationTarget]) -
         return output::line(&output::advice(no_targets::<Api>()));
     }
     let row = |target: &NotificationTarget| {
-        let [name, format, host] = [&target.name, &target.format, &target.host].map(|text| cell(&json!(text)));
-        vec![name, format, host, time_cell(&json!(target.last_delivery)), cell(&json!(target.error))]
+        let [name, format, host] = [&target.name, &target.format, &target.host].map(cell);
+        vec![name, format, host, time_cell(target.last_delivery), cell(&target.error)]
     };
     print_table(&["NAME", "FORMAT", "HOST", "LAST DELIVERY", "ERROR"], targets.iter().map(row))
 }

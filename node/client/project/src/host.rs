@@ -6,6 +6,7 @@ use protocol::{RawJson, annotations::FEED};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use whisp_client::{Client, Connection, Error, Name, Properties, Route, host_messages, scalars};
+use whisp_public_api::bodies::versions::VersionSummary;
 
 use crate::project::{DEFAULT_PACKAGE, in_package, split_package};
 
@@ -166,23 +167,8 @@ impl Lookup {
 
 /// The two versions of an action that are in service during a canary.
 pub(crate) struct Canary {
-    pub candidate: Version,
-    pub stable: Version,
-}
-
-/// An entry of an action's history.
-#[derive(Deserialize)]
-pub(crate) struct Version {
-    pub version: String,
-    pub revision: u64,
-    /// The percentage of invocations that it receives.
-    pub weight: u8,
-    pub stable: bool,
-    #[serde(rename = "codeSha256")]
-    pub code_sha256: Option<String>,
-    /// Null for a function.
-    #[serde(default)]
-    pub rollout: Value,
+    pub candidate: VersionSummary,
+    pub stable: VersionSummary,
 }
 
 /// An API of the gateway.
@@ -264,7 +250,7 @@ impl Host {
     }
 
     /// The versions of `action`, beginning with the current one. Empty on a host without versions.
-    pub fn versions(&self, action: &Name) -> Result<Vec<Version>, Error> {
+    pub fn versions(&self, action: &Name) -> Result<Vec<VersionSummary>, Error> {
         match self.client.get_as(&route("versions", action)) {
             Err(error) if matches!(error.status(), Some(400 | 403..=405)) => Ok(Vec::new()),
             read => read.map_err(|error| error.context(format_args!("cannot read the versions of {action}"))),

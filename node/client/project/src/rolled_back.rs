@@ -2,8 +2,9 @@
 
 use serde_json::Value;
 use whisp_client::Error;
+use whisp_public_api::bodies::versions::VersionSummary;
 
-use crate::host::{self, Host, Version};
+use crate::host::{self, Host};
 
 /// Each is downloaded, because a built version's hash is not that of its source.
 const MAX_COMPARED: usize = 3;
@@ -18,7 +19,7 @@ pub(crate) fn warning(host: &Host, name: &str, exec: &Value) -> Option<String> {
 
 fn reinstated(host: &Host, name: &str, exec: &Value) -> Result<Option<String>, Error> {
     let name = host.own(name);
-    let has_same_code = |version: &Version| -> Result<bool, Error> {
+    let has_same_code = |version: &VersionSummary| -> Result<bool, Error> {
         let route = host::route("actions", &name).query("version", format!("r{}", version.revision));
         let stored = host.get(&route)?.found();
         Ok(stored.is_some_and(|stored| ["code", "image"].iter().all(|member| stored.exec[member] == exec[member])))
@@ -34,15 +35,18 @@ fn reinstated(host: &Host, name: &str, exec: &Value) -> Result<Option<String>, E
 }
 
 /// The versions that were skipped if the code in service came from a rollback. `versions` begins with the current one.
-fn abandoned(versions: &[Version]) -> Option<&[Version]> {
+fn abandoned(versions: &[VersionSummary]) -> Option<&[VersionSummary]> {
     let current = versions.first()?;
-    if current.rollout.is_null() {
+    if current.rollout.is_none() {
         // A function's history does not name rollbacks, but shows that its code has returned.
-        let is_current = |version: &Version| version.code_sha256 == current.code_sha256;
+        let is_current = |version: &VersionSummary| version.code_sha256 == current.code_sha256;
         let earlier = &versions[versions.iter().position(|version| !is_current(version))?..];
         return Some(&earlier[..earlier.iter().position(is_current)?]);
     }
-    let sets_code = |version: &Version| matches!(version.rollout["operation"].as_str(), Some("deploy" | "rollback"));
+    let sets_code = |version: &VersionSummary| {
+        version.rollout.as_ref().is_some_and(|it| matches!(it.operation.as_str(), "deploy" | "rollback"))
+    };
     let (latest, earlier) = versions[versions.iter().position(sets_code)?..].split_first()?;
-    Some(&earlier[..earlier.iter().position(|version| latest.rollout["source"] == version.version)?])
+    let source = latest.rollout.as_ref()?.source.as_ref()?;
+    Some(&earlier[..earlier.iter().position(|version| version.version == *source)?])
 }

@@ -2,11 +2,17 @@
 
 use std::{thread, time::Duration};
 
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
+use serde_json::json;
 use whisp_client::{
     Client, Connection, Error, Route,
     commands::table::{cell, print_table, time_cell},
     output::{self, bold},
+};
+use whisp_public_api::bodies::{
+    Received,
+    schedules::{ListedSchedule, RunState, ScheduleRun, ScheduleState, ScheduleSummary},
+    tasks::{AcceptedRun, TaskState},
 };
 
 use crate::{app::schedule::last_run, problem::suggestion};
@@ -64,7 +70,7 @@ impl ScheduleCommand {
 }
 
 fn list(connection: &Connection) -> Result<(), Error> {
-    let schedules = read(&connection.client()?)?;
+    let schedules: Vec<Received<ListedSchedule>> = read(&connection.client()?)?;
     if connection.json {
         return output::json(&schedules);
     }
@@ -73,19 +79,20 @@ fn list(connection: &Connection) -> Result<(), Error> {
             "There are no schedules. Give a function `schedule` in its manifest, or run `whisp app schedule set`.",
         );
     }
-    let row = |schedule: &Value| {
-        let runs = schedule["command"].as_str().map_or_else(|| targets(schedule).join(", "), str::to_owned);
-        let [name, when, state] = ["name", "when", "state"].map(|member| cell(&schedule[member]));
-        vec![name, when, state, time_cell(&schedule["nextRun"]), last_run(schedule), output::clean(&runs).into_owned()]
+    let row = |listed: &Received<ListedSchedule>| {
+        let ScheduleSummary { name, when, state, next_run, command, targets, .. } = &listed.schedule;
+        let runs = command.clone().unwrap_or_else(|| targets.join(", "));
+        let last = last_run(listed.last_run.as_ref().map(|run| (run.start, run.state)));
+        vec![cell(name), cell(when), cell(state), time_cell(*next_run), last, cell(&runs)]
     };
     print_table(&["NAME", "WHEN", "STATE", "NEXT RUN", "LAST RUN", "RUNS"], schedules.iter().map(row))?;
-    for schedule in &schedules {
-        let (name, run) = (cell(&schedule["name"]), &schedule["lastRun"]);
-        if schedule["problem"].is_string() && schedule["state"] != "ended" {
-            output::warning(format_args!("{name}: {}", cell(&schedule["problem"])));
+    for listed in &schedules {
+        let ScheduleSummary { name, problem, state, .. } = &listed.schedule;
+        if problem.is_some() && *state != ScheduleState::Ended {
+            output::warning(format_args!("{}: {}", cell(name), cell(problem)));
         }
-        if run["error"].is_string() {
-            output::warning(format_args!("{name}: {}", outcome(run)));
+        if let Some(run) = listed.last_run.as_ref().filter(|run| run.error.is_some()) {
+            output::warning(format_args!("{}: {}", cell(name), outcome(run)));
         }
     }
     Ok(())
@@ -94,7 +101,8 @@ fn list(connection: &Connection) -> Result<(), Error> {
 impl Selection {
     fn open(self) -> Result<Schedule, Error> {
         let client = self.connection.client()?;
-        let name = select(&read(&client)?, &self.name).map_err(Error::Failed)?;
+        let schedules: Vec<ScheduleSummary> = read(&client)?;
+        let name = select(&schedules, &self.name).map_err(Error::Failed)?;
         Ok(Schedule { client, name, connection: self.connection })
     }
 }
@@ -107,53 +115,51 @@ struct Schedule {
 
 impl Schedule {
     fn change(&self, operation: &str) -> Result<(), Error> {
-        let schedule = self.post(operation)?;
+        let schedule: Received<ScheduleSummary> = self.post(operation)?;
         if self.connection.json {
             return output::json(&schedule);
         }
-        let shared = targets(&schedule);
+        let shared = &schedule.targets;
         if shared.len() > 1 {
             output::warning(format_args!("this applies to all of its functions: {}", shared.join(", ")));
         }
-        let next = schedule["nextRun"]
-            .is_number()
-            .then(|| format!("; its next run is at {}", time_cell(&schedule["nextRun"])));
+        let next = schedule.next_run.map(|time| format!("; its next run is at {}", time_cell(time)));
         output::ok(format_args!("{operation}d the schedule {}{}", bold(&self.name), next.unwrap_or_default()))
     }
 
     fn start(&self) -> Result<(), Error> {
-        let started = self.post("run")?;
+        let started: AcceptedRun = self.post("run")?;
         if self.connection.json {
             return output::json(&started);
         }
-        output::ok(format_args!(
-            "submitted a run of the schedule {} with id {}",
-            bold(&self.name),
-            cell(&started["id"])
-        ))
+        output::ok(format_args!("submitted a run of the schedule {} with id {}", bold(&self.name), cell(&started.id)))
     }
 
     fn run(&self) -> Result<(), Error> {
-        let id = cell(&self.post("run")?["id"]);
+        let id = self.post::<AcceptedRun>("run")?.id.to_string();
         let run = self
             .wait(&id)
             .map_err(|error| error.context(format_args!("cannot follow the run {id}, which continues")))?;
         if self.connection.json {
             output::json(&run)?;
         }
-        match run["state"].as_str() {
-            Some("succeeded" | "unknown") if self.connection.json => Ok(()),
-            Some("succeeded" | "unknown") => output::ok(format_args!("{}: {}", bold(&self.name), outcome(&run))),
+        match run.state {
+            RunState::Attempt(TaskState::Succeeded) | RunState::Unknown if self.connection.json => Ok(()),
+            RunState::Attempt(TaskState::Succeeded) | RunState::Unknown => {
+                output::ok(format_args!("{}: {}", bold(&self.name), outcome(&run)))
+            }
             _ => Err(Error::Failed(format!("{}: {}", self.name, outcome(&run)))),
         }
     }
 
-    fn wait(&self, id: &str) -> Result<Value, Error> {
+    fn wait(&self, id: &str) -> Result<Received<ScheduleRun>, Error> {
         let route = route().query("name", &self.name).query("run", id);
         let mut failures = 0;
         loop {
-            match self.client.get_as::<Value>(&route) {
-                Ok(run) if run["state"] == "queued" || run["state"] == "running" => failures = 0,
+            match self.client.get_as::<Received<ScheduleRun>>(&route) {
+                Ok(run) if matches!(run.state, RunState::Attempt(TaskState::Queued | TaskState::Running)) => {
+                    failures = 0
+                }
                 Err(error) if matches!(error.status(), None | Some(503)) && failures < MAX_FAILED_POLLS => {
                     failures += 1
                 }
@@ -163,35 +169,36 @@ impl Schedule {
         }
     }
 
-    fn post(&self, operation: &str) -> Result<Value, Error> {
+    fn post<T: DeserializeOwned>(&self, operation: &str) -> Result<T, Error> {
         let reply = self.client.post(&route().query("name", &self.name).query("operation", operation), &json!({}));
         reply.map_err(|error| error.context(format_args!("cannot {operation} the schedule {}", self.name)))?.json()
     }
 }
 
 /// How `run` ended, with the first line of its error and the way to its log.
-fn outcome(run: &Value) -> String {
-    let error = run["error"].as_str().and_then(|error| error.lines().next());
+fn outcome(run: &ScheduleRun) -> String {
+    let error = run.error.as_ref().and_then(|error| error.lines().next());
     let error = error.map(|line| format!(": {}", output::clean(line.trim_end_matches('.')))).unwrap_or_default();
-    let verb = match run["state"].as_str().unwrap_or_default() {
-        "unknown" => return "the run was accepted, but the host keeps no record of its outcome".to_owned(),
-        "skipped" => return format!("the run was skipped{error}"),
-        "cancelled" => return "the run was cancelled".to_owned(),
-        "succeeded" => "succeeded",
-        "retrying" => "failed and is being retried",
-        _ => "failed",
+    let verb = match run.state {
+        RunState::Unknown => return "the run was accepted, but the host keeps no record of its outcome".to_owned(),
+        RunState::Attempt(TaskState::Skipped) => return format!("the run was skipped{error}"),
+        RunState::Attempt(TaskState::Cancelled) => return "the run was cancelled".to_owned(),
+        RunState::Attempt(TaskState::Succeeded) => "succeeded",
+        RunState::Retrying => "failed and is being retried",
+        RunState::Attempt(_) => "failed",
     };
-    format!("the run {verb}{error}; see `whisp activation logs {}`", cell(&run["id"]))
+    format!("the run {verb}{error}; see `whisp activation logs {}`", cell(&run.id))
 }
 
 /// The name of the one schedule that the user means by `wanted`.
-fn select(schedules: &[Value], wanted: &str) -> Result<String, String> {
-    let by_precedence: [&dyn Fn(&Value) -> bool; 3] =
-        [&|schedule| schedule["name"] == wanted, &|schedule| targets(schedule).contains(&wanted), &|schedule| {
-            names(schedule).any(|name| name == wanted)
-        }];
+fn select(schedules: &[ScheduleSummary], wanted: &str) -> Result<String, String> {
+    let by_precedence: [&dyn Fn(&ScheduleSummary) -> bool; 3] = [
+        &|schedule| schedule.name == wanted,
+        &|schedule| schedule.targets.iter().any(|target| target == wanted),
+        &|schedule| names(schedule).any(|name| name == wanted),
+    ];
     for matches in by_precedence {
-        let found: Vec<String> = schedules.iter().filter(|it| matches(it)).map(|it| cell(&it["name"])).collect();
+        let found: Vec<String> = schedules.iter().filter(|it| matches(it)).map(|it| cell(&it.name)).collect();
         match found.as_slice() {
             [] => {}
             [only] => return Ok(only.clone()),
@@ -208,16 +215,12 @@ fn select(schedules: &[Value], wanted: &str) -> Result<String, String> {
 }
 
 /// Its name and those of its targets, each also without its package or app.
-fn names(schedule: &Value) -> impl Iterator<Item = &str> {
-    let full = schedule["name"].as_str().into_iter().chain(targets(schedule));
+fn names(schedule: &ScheduleSummary) -> impl Iterator<Item = &str> {
+    let full = [&schedule.name].into_iter().chain(&schedule.targets).map(String::as_str);
     full.flat_map(|name| name.match_indices(['/', ':']).map(move |(at, _)| &name[at + 1..]).chain([name]))
 }
 
-fn targets(schedule: &Value) -> Vec<&str> {
-    schedule["targets"].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
-}
-
-fn read(client: &Client) -> Result<Vec<Value>, Error> {
+fn read<T: DeserializeOwned>(client: &Client) -> Result<Vec<T>, Error> {
     client.get_as(&route()).map_err(|error| match error.status() {
         Some(404 | 405) => {
             let others = "use `whisp trigger`, `whisp rule` and `whisp app schedule` there";
@@ -239,7 +242,8 @@ mod tests {
     fn a_name_selects_exactly_one_schedule() {
         let schedules =
             [("jobs.mail.schedule", "jobs/mail"), ("mail", "sync"), ("p/shop:a", "p/shop"), ("p/shop:sync", "p/shop")]
-                .map(|(name, target)| json!({ "name": name, "targets": [target] }));
+                .map(|(name, target)| json!({ "name": name, "targets": [target], "kind": "function", "when": "", "state": "active" }))
+.map(|schedule| serde_json::from_value(schedule).unwrap());
         for (wanted, name) in [
             ("jobs/mail", "jobs.mail.schedule"),
             ("mail", "mail"),

@@ -7,7 +7,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use serde_json::{Value, json};
 use whisp_client::{
     Client, Connection, Error,
     commands::table::{cell, print_table, time_cell},
@@ -15,6 +14,10 @@ use whisp_client::{
     platform::{self, HiddenInput},
     secrets::{self, parse_name},
     text,
+};
+use whisp_public_api::bodies::{
+    Received,
+    team::{SecretInfo, SecretValue},
 };
 
 use self::check::CheckFlags;
@@ -92,9 +95,9 @@ impl SecretCommand {
             }
             Self::Import { file, check, connection } => import(&file, &check, &connection),
             Self::List { connection } => {
-                let listed = connection.client()?.get_as::<Vec<Value>>(&secrets::route());
+                let listed = connection.client()?.get_as::<Vec<Received<SecretInfo>>>(&secrets::route());
                 let listed = listed.map_err(|error| error.context("Unable to list the secrets"))?;
-                let row = |secret: &Value| vec![cell(&secret["name"]), time_cell(&secret["updated"])];
+                let row = |secret: &Received<SecretInfo>| vec![cell(&secret.name), time_cell(secret.updated)];
                 if connection.json {
                     output::json(&listed)
                 } else {
@@ -112,12 +115,12 @@ impl SecretCommand {
     }
 }
 
-fn report(connection: &Connection, secret: &Value, verb: &str, name: &str) -> Result<(), Error> {
+fn report(connection: &Connection, secret: &Received<SecretInfo>, verb: &str, name: &str) -> Result<(), Error> {
     if connection.json { output::json(secret) } else { output::ok(format_args!("{verb} secret {}", bold(name))) }
 }
 
-fn set(client: &Client, name: &str, value: &str) -> Result<Value, Error> {
-    let stored = client.put(&secrets::route().join(name), &json!({ "value": value }));
+fn set(client: &Client, name: &str, value: &str) -> Result<Received<SecretInfo>, Error> {
+    let stored = client.put(&secrets::route().join(name), &SecretValue { value: value.to_owned() });
     stored.map_err(|error| error.context(format!("Unable to set secret {name}")))?.json()
 }
 

@@ -25,6 +25,7 @@ use protocol::{
 use raft_store::{MetaReader, StoreError};
 use serde::{Deserialize, Serialize};
 use tokio::task::futures::TaskLocalFuture;
+use whisp_admin_api::AuditEntry;
 use whisp_admin_api::MAX_AUDIT_PAGE;
 use whisp_base::{clock, task};
 
@@ -70,16 +71,6 @@ pub struct Entry {
 
 impl Document for Entry {
     const TABLE: Table = Table::AUDIT;
-}
-
-/// An entry as the APIs show it.
-#[derive(Debug, Serialize)]
-pub struct Listed {
-    /// Later entries have higher ids.
-    pub id: u64,
-    pub namespace: Option<String>,
-    #[serde(flatten)]
-    pub entry: Entry,
 }
 
 #[derive(Debug, Clone)]
@@ -188,7 +179,7 @@ impl Groups {
         trails: Trails,
         before: Option<u64>,
         limit: usize,
-    ) -> Result<Vec<Listed>, AuditError> {
+    ) -> Result<Vec<AuditEntry>, AuditError> {
         if !(1..=MAX_AUDIT_PAGE).contains(&limit) {
             return Err(AuditError::Limit);
         }
@@ -228,7 +219,7 @@ fn excess(meta: &MetaReader, prefix: &str) -> Result<Vec<MetaOp>, StoreError> {
     Ok(entries[..count].iter().map(|(_, key)| Entry::delete(key)).collect())
 }
 
-fn page(meta: &MetaReader, prefix: &str, before: Option<u64>, limit: usize) -> Result<Vec<Listed>, StoreError> {
+fn page(meta: &MetaReader, prefix: &str, before: Option<u64>, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
     let mut newest = BTreeMap::new();
     meta.visit_documents(Table::AUDIT, prefix, &mut |key, stored| {
         if before.is_none_or(|before| stored.revision.0 < before) {
@@ -242,7 +233,8 @@ fn page(meta: &MetaReader, prefix: &str, before: Option<u64>, limit: usize) -> R
     let listed = |(id, (key, value)): (u64, (String, Vec<u8>))| {
         let entry = codec::decode(&value).map_err(|error| StoreError::Failed(format!("entry {id}: {error}")))?;
         let namespace = key.split('/').next().filter(|name| !name.is_empty()).map(str::to_owned);
-        Ok(Listed { id, namespace, entry })
+        let Entry { time, who, key, from, request, changes } = entry;
+        Ok(AuditEntry { id, namespace, time, who, key, from, request, changes })
     };
     newest.into_iter().rev().map(listed).collect()
 }

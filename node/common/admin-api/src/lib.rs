@@ -35,7 +35,7 @@ pub use protocol::peer::timers::TimersMs;
 #[doc(hidden)]
 pub use self::{
     admin_tokens::{ADMIN_TOKEN_PREFIX, AdminTokenInfo, CreatedToken, NewToken, WhichToken},
-    audit::{DEFAULT_AUDIT_PAGE, MAX_AUDIT_PAGE},
+    audit::{AuditEntry, DEFAULT_AUDIT_PAGE, MAX_AUDIT_PAGE},
     backup::BackupSelection,
     backup_status::BackupStatus,
     cluster_token::{MAX_TOKEN_LENGTH, RotateToken, RotationProgress},

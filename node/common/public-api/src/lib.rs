@@ -4,6 +4,7 @@
 //! | Module | Declares |
 //! | --- | --- |
 //! | `routes`, `role` | Each route's method, path, role, audit entry and relay |
+//! | `bodies` | The requests and responses of Whisp's own routes |
 //! | `settings` | The annotations that configure an entity |
 //! | `packages` | The parameters of the built-in packages and their feeds |
 //! | `languages` | The languages, and the tools that build and run them |
@@ -11,6 +12,8 @@
 //! The client-only build includes this crate, so it does no I/O. Its items are internal: the contract is the JSON and
 //! the paths that they describe. `docs/internals/contributing.md` shows how to add to it.
 
+#[doc(hidden)]
+pub mod bodies;
 #[doc(hidden)]
 pub mod languages;
 #[doc(hidden)]

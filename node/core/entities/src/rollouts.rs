@@ -27,13 +27,12 @@ use protocol::{
     entity::{Action, SemVer},
     level::FeatureLevel,
 };
-use serde::Serialize;
-use serde_json::Value;
+use whisp_public_api::bodies::rollouts::RolloutStatus;
 
 pub(crate) use self::{begin::Provenance, log::RolloutLog};
 pub use self::{
     begin::{Delivery, RolloutRequest},
-    change::{AppChange, EnvChange},
+    change::AppChange,
     log::{Operation, ReleaseTask, Rollout},
 };
 use self::{log::StoredRollouts, machine::RolloutState};
@@ -49,7 +48,7 @@ pub fn is_aborted(cause: &str) -> bool {
 }
 
 /// What lists show of an app's versions.
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default)]
 pub struct RolloutSummary {
     /// `None` before the first promotion.
     pub serving: Option<SemVer>,
@@ -57,7 +56,7 @@ pub struct RolloutSummary {
     pub candidate: Option<SemVer>,
     pub weight: Option<u8>,
     /// The newest, in any state.
-    pub rollout: Option<Value>,
+    pub rollout: Option<RolloutStatus>,
 }
 
 impl Entities {
@@ -86,7 +85,7 @@ impl Entities {
                 },
                 candidate: is_candidate.then_some(versions.id.version),
                 weight: is_candidate.then(|| canary.map_or(0, |canary| canary.weight)),
-                rollout: log.rollouts.first().map(Rollout::to_json),
+                rollout: log.rollouts.first().map(Rollout::status),
             })
         });
         or_default_if_deleted(summary.await)

@@ -16,6 +16,7 @@ use protocol::{
 use raft_store::MetaReader;
 use serde::{Deserialize, Serialize};
 use whisp_base::task::boxed;
+use whisp_public_api::bodies::apps::ScaleReport;
 
 use crate::{DiskUse, Entities, EntityError, Source, transactions::unchanged};
 
@@ -33,21 +34,6 @@ pub struct Scale {
 
 impl Document for Scale {
     const TABLE: Table = Table::APP_SCALES;
-}
-
-/// An app's workers as the API shows them.
-#[derive(Debug, Clone, Default, Serialize)]
-pub struct ScaleReport {
-    pub workers: BTreeMap<String, WorkerType>,
-}
-
-#[derive(Debug, Clone, Default, Serialize)]
-pub struct WorkerType {
-    pub count: usize,
-    /// `None` if the serving version lacks this type.
-    pub command: Option<String>,
-    /// The name of each worker's node.
-    pub nodes: Vec<Option<String>>,
 }
 
 /// The commands of the serving version, by type.

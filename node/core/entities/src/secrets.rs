@@ -18,6 +18,7 @@ use protocol::{
 use serde::{Deserialize, Serialize};
 use whisp_base::clock;
 use whisp_cluster::data_key::DataKey;
+use whisp_public_api::bodies::team::SecretInfo;
 
 pub use self::{
     binding::ActionSecrets,
@@ -40,13 +41,6 @@ struct StoredSecret {
 
 impl Document for StoredSecret {
     const TABLE: Table = Table::SECRETS;
-}
-
-/// A secret without its value.
-#[derive(Debug, Serialize)]
-pub struct SecretInfo {
-    pub name: String,
-    updated: u64,
 }
 
 /// A name that is valid for an environment variable, and is none of Whisp's own.

@@ -44,10 +44,8 @@ pub use self::{
     place::Reuse,
     probe::Probed,
     report::Served,
-    stats::AppStats,
-    status::AppStatus,
     streams::{Activity, StreamPermit},
-    trial::{CheckedApp, Trials},
+    trial::Trials,
     upstream::{Location, Upstream},
 };
 use self::{place::FailedStarts, report::Metrics, stats::Stats, tunnel::Tunnels};

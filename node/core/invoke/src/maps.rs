@@ -37,10 +37,10 @@ use protocol::{
 use whisp_base::{backoff::Backoff, clock, live::LiveSetting, task::boxed};
 use whisp_cluster::raft::Groups;
 use whisp_entities::EntityError;
+use whisp_public_api::bodies::maps::{MapDocument, MapLimitsDocument};
 
 pub use self::plan::{MAX_DEPTH, Requester};
 use self::{
-    document::{LimitsDocument, MapDocument},
     limits::MapLimitSource,
     plan::Planner,
     request::{MapRequest, RerunRequest, Upload},
@@ -187,10 +187,10 @@ impl Maps {
         let found = self.context.groups.map_report(namespace, id).await?;
         let (report, oldest) = found.ok_or_else(|| refused(MapRefusal::Missing))?;
         if oldest.is_empty() {
-            return Ok(report.into());
+            return Ok(document::status_document(report));
         }
         let nodes = NodeView::collect(&self.context, &self.shortages, &report.map).await;
-        Ok(MapDocument::from(report).with_items(&oldest, &nodes))
+        Ok(document::with_items(document::status_document(report), &oldest, &nodes))
     }
 
     #[boxed]
@@ -220,11 +220,11 @@ impl Maps {
     }
 
     #[boxed]
-    pub async fn limits(&self, namespace: &EntityName) -> Result<LimitsDocument, EntityError> {
+    pub async fn limits(&self, namespace: &EntityName) -> Result<MapLimitsDocument, EntityError> {
         let groups = &self.context.groups;
         let limits = self.planner.limits.of_run(namespace).await?;
         let usage = groups.map_usage(namespace).await?;
-        Ok(LimitsDocument::new(&limits, &usage, groups.has_level(FeatureLevel::V6)))
+        Ok(document::limits_document(&limits, &usage, groups.has_level(FeatureLevel::V6)))
     }
 
     fn check_space(&self) -> Result<(), EntityError> {

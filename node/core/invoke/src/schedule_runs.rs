@@ -11,14 +11,12 @@ use protocol::{
     rule_log,
     task::Task,
 };
-use serde::Serialize;
 use whisp_base::task::boxed;
 use whisp_cluster::raft::ProposeError;
-use whisp_feeds::{
-    app_schedules::AppSchedule,
-    schedule_control::{ScheduleKind, ScheduleSummary},
-};
+use whisp_feeds::app_schedules::AppSchedule;
+use whisp_public_api::bodies::schedules::{RunState, ScheduleKind, ScheduleRun, ScheduleSummary};
 
+use crate::tasks::summary::state_of;
 use crate::{
     Invoker,
     tasks::{TaskState, TaskSummary, annotated},
@@ -29,30 +27,6 @@ const RECENT_TASKS: usize = 50;
 /// How many of an app's unfinished tasks are searched for outdated runs.
 const MAX_UNFINISHED: u32 = 1000;
 const MAX_ERROR_CHARACTERS: usize = 500;
-
-/// The last attempt of a run that has ended, or else its first. Times are in milliseconds since the epoch.
-#[derive(Debug, Serialize)]
-pub struct Run {
-    id: ActivationId,
-    state: RunState,
-    start: u64,
-    end: Option<u64>,
-    attempt: Option<u32>,
-    pub error: Option<String>,
-    /// The error without the parameters and arguments that it quotes.
-    #[serde(skip)]
-    pub masked_error: Option<String>,
-}
-
-#[derive(Debug, Clone, Copy, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum RunState {
-    Retrying,
-    /// No record was kept.
-    Unknown,
-    #[serde(untagged)]
-    Attempt(TaskState),
-}
 
 /// An unfinished run whose schedule has another command by now.
 pub struct OutdatedRun {
@@ -67,7 +41,7 @@ pub struct ScheduleRuns {
 
 impl ScheduleRuns {
     #[boxed]
-    pub async fn last(&self, schedule: &ScheduleSummary) -> Result<Option<Run>, ProposeError> {
+    pub async fn last(&self, schedule: &ScheduleSummary) -> Result<Option<ScheduleRun>, ProposeError> {
         let id = match &schedule.kind {
             ScheduleKind::App { app, process } => self.last_task(app, process).await?.map(|task| task.id),
             ScheduleKind::Function => {
@@ -82,7 +56,7 @@ impl ScheduleRuns {
 
     /// `id` is that of the task or of the fire.
     #[boxed]
-    pub async fn get(&self, schedule: &ScheduleSummary, id: ActivationId) -> Result<Run, ProposeError> {
+    pub async fn get(&self, schedule: &ScheduleSummary, id: ActivationId) -> Result<ScheduleRun, ProposeError> {
         match schedule.kind {
             ScheduleKind::App { .. } => self.of_activation(id).await,
             ScheduleKind::Function => self.of_fire(id).await,
@@ -97,9 +71,9 @@ impl ScheduleRuns {
     }
 
     /// The worst outcome among the fire's rules.
-    async fn of_fire(&self, id: ActivationId) -> Result<Run, ProposeError> {
+    async fn of_fire(&self, id: ActivationId) -> Result<ScheduleRun, ProposeError> {
         let Some(fire) = self.invoker.activations().get(&self.namespace, id).await? else {
-            return Ok(Run::without_record(id, RunState::Unknown));
+            return Ok(without_record(id, RunState::Unknown));
         };
         let mut runs = Vec::new();
         for line in rule_log::read(&fire.logs) {
@@ -109,15 +83,15 @@ impl ScheduleRuns {
                 let error =
                     Some(format!("The action /{} was not invoked. {}", line.action, line.error.unwrap_or_default()));
                 let state = RunState::Attempt(TaskState::Failed);
-                runs.push(Run { state, masked_error: error.clone(), error, ..Run::ended(&fire) });
+                runs.push(ScheduleRun { state, masked_error: error.clone(), error, ..ended(&fire) });
             }
         }
-        let worst = runs.into_iter().max_by_key(|run| run.state.severity());
-        Ok(worst.unwrap_or_else(|| Run { state: RunState::Attempt(TaskState::Skipped), ..Run::ended(&fire) }))
+        let worst = runs.into_iter().max_by_key(|run| severity(run.state));
+        Ok(worst.unwrap_or_else(|| ScheduleRun { state: RunState::Attempt(TaskState::Skipped), ..ended(&fire) }))
     }
 
     /// Follows the attempts of the work that `id` belongs to.
-    async fn of_activation(&self, id: ActivationId) -> Result<Run, ProposeError> {
+    async fn of_activation(&self, id: ActivationId) -> Result<ScheduleRun, ProposeError> {
         let activations = self.invoker.activations();
         // In this order, work that ends between the reads is found.
         let query = ActiveQuery { namespace: self.namespace.clone(), id: Some(id), name: None, limit: 1 };
@@ -125,16 +99,16 @@ impl ScheduleRuns {
         let mut id = active.as_ref().map_or(id, |active| active.root.id);
         let mut failed = None;
         while let Outcome::Ended(record) = activations.outcome(&self.namespace, id).await? {
-            let Some(next) = annotated(&record, NEXT_ATTEMPT) else { return Ok(Run::ended(&record)) };
-            failed = Some(Run::ended(&record));
+            let Some(next) = annotated(&record, NEXT_ATTEMPT) else { return Ok(ended(&record)) };
+            failed = Some(ended(&record));
             id = next;
         }
         Ok(match (active.map(|active| active.state), failed) {
-            (None, _) => Run::without_record(id, RunState::Unknown),
-            (Some(_), Some(failed)) => Run { state: RunState::Retrying, ..failed },
-            (Some(ActiveState::Running { .. }), None) => Run::without_record(id, RunState::Attempt(TaskState::Running)),
-            (Some(ActiveState::Queued), None) => Run::without_record(id, RunState::Attempt(TaskState::Queued)),
-            (Some(ActiveState::Backoff { .. }), None) => Run::without_record(id, RunState::Retrying),
+            (None, _) => without_record(id, RunState::Unknown),
+            (Some(_), Some(failed)) => ScheduleRun { state: RunState::Retrying, ..failed },
+            (Some(ActiveState::Running { .. }), None) => without_record(id, RunState::Attempt(TaskState::Running)),
+            (Some(ActiveState::Queued), None) => without_record(id, RunState::Attempt(TaskState::Queued)),
+            (Some(ActiveState::Backoff { .. }), None) => without_record(id, RunState::Retrying),
         })
     }
 
@@ -177,33 +151,29 @@ impl ScheduleRuns {
     }
 }
 
-impl Run {
-    fn without_record(id: ActivationId, state: RunState) -> Self {
-        Self { id, state, start: id.unix_ms(), end: None, attempt: None, error: None, masked_error: None }
-    }
+fn without_record(id: ActivationId, state: RunState) -> ScheduleRun {
+    ScheduleRun { id: id.to_string(), state, start: id.unix_ms(), ..ScheduleRun::default() }
+}
 
-    fn ended(record: &Activation) -> Self {
-        Self {
-            id: record.activation_id,
-            state: RunState::Attempt(TaskState::of(record)),
-            start: record.start_ms,
-            end: record.end_ms,
-            attempt: annotated(record, ATTEMPT),
-            error: error_of(record, error_text::unmasked),
-            masked_error: error_of(record, error_text::masked),
-        }
+fn ended(record: &Activation) -> ScheduleRun {
+    ScheduleRun {
+        id: record.activation_id.to_string(),
+        state: RunState::Attempt(state_of(record)),
+        start: record.start_ms,
+        end: record.end_ms,
+        attempt: annotated(record, ATTEMPT),
+        error: error_of(record, error_text::unmasked),
+        masked_error: error_of(record, error_text::masked),
     }
 }
 
-impl RunState {
-    fn severity(self) -> u8 {
-        match self {
-            Self::Attempt(TaskState::Succeeded) => 0,
-            Self::Unknown => 1,
-            Self::Attempt(TaskState::Queued | TaskState::Running) => 2,
-            Self::Retrying => 3,
-            Self::Attempt(_) => 4,
-        }
+fn severity(state: RunState) -> u8 {
+    match state {
+        RunState::Attempt(TaskState::Succeeded) => 0,
+        RunState::Unknown => 1,
+        RunState::Attempt(TaskState::Queued | TaskState::Running) => 2,
+        RunState::Retrying => 3,
+        RunState::Attempt(_) => 4,
     }
 }
 

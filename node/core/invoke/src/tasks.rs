@@ -11,7 +11,7 @@
 mod local;
 pub(crate) mod output;
 mod run;
-mod summary;
+pub(crate) mod summary;
 
 use std::time::Duration;
 

@@ -31,11 +31,11 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use protocol::level::FeatureLevel;
 use rustls::{ServerConfig, crypto::ring::Ticketer};
-use serde::Serialize;
 use tokio::runtime::Handle;
 pub use whisp_admin_api::{CertificateReport as Status, CertificateSource as Source, CertificateStatus};
 use whisp_base::{background::loops, task::boxed};
 use whisp_cluster::{data_key::DataKey, raft::Groups};
+use whisp_public_api::bodies::apps::HostCertificate;
 
 pub use self::{
     acme::challenge_response,
@@ -52,20 +52,6 @@ const LOG_TARGET: &str = "node::tls";
 pub struct Certificates {
     cluster: Cluster,
     server_config: Arc<ServerConfig>,
-}
-
-/// How far the host name of an app is from a certificate that browsers trust.
-#[doc(hidden)]
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[serde(tag = "state", rename_all = "lowercase")]
-pub enum HostCertificate {
-    Ready,
-    /// Its order is queued or in progress.
-    Pending,
-    /// Its order has failed or has to wait.
-    Delayed {
-        cause: String,
-    },
 }
 
 impl Certificates {

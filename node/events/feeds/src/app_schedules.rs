@@ -25,6 +25,7 @@ use whisp_base::{clock, task::boxed};
 use whisp_cluster::{audit::acting, entities::EntityError, raft::PROPOSE_TIMEOUT};
 use whisp_cron::MAX_SCHEDULES_PER_APP;
 pub use whisp_cron::{AppSchedule, DeclaredSchedules};
+use whisp_public_api::bodies::schedules::AppScheduleStatus;
 
 pub(crate) use self::settings::{ScheduleSource, schedule_of};
 pub use self::versions::VersionedSchedules;
@@ -41,18 +42,6 @@ use crate::{
 const SEPARATOR: char = '#';
 /// Maximum attempts of a write. Each concurrent change of the app or of its schedules can fail one.
 const ATTEMPTS: usize = 128;
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ScheduleStatus {
-    #[serde(flatten)]
-    pub schedule: AppSchedule,
-    /// In milliseconds since the epoch.
-    pub next_run: Option<u64>,
-    /// Why its ticks are waiting.
-    pub problem: Option<String>,
-    pub paused: bool,
-}
 
 /// The feeds of an app's schedules, by schedule name. Its key is the app's name.
 #[derive(Default, Serialize, Deserialize)]
@@ -79,7 +68,7 @@ impl Feeds {
     /// No such app (404).
     #[doc(hidden)]
     #[boxed]
-    pub async fn app_schedules(&self, app: &FullyQualifiedName) -> Result<Vec<ScheduleStatus>, EntityError> {
+    pub async fn app_schedules(&self, app: &FullyQualifiedName) -> Result<Vec<AppScheduleStatus>, EntityError> {
         // If this fails, the ticks wait too, and their `problem` says so.
         let _ = versions::await_current(&self.context, app).await;
         let feeds = Stored::read(&self.context, app).await?.feeds;
@@ -88,7 +77,7 @@ impl Feeds {
         let describe = |(loaded, status): (&Loaded, Value)| {
             let schedule = schedule_of(&loaded.feed)?;
             let next_run = next_fire(&self.context, &loaded.subscription, clock::unix_ms());
-            Ok(ScheduleStatus {
+            Ok(AppScheduleStatus {
                 schedule,
                 next_run,
                 problem: problem(&status),
@@ -109,7 +98,7 @@ impl Feeds {
         app: &FullyQualifiedName,
         schedule: AppSchedule,
         subject: &str,
-    ) -> Result<ScheduleStatus, EntityError> {
+    ) -> Result<AppScheduleStatus, EntityError> {
         let context = &self.context;
         context.groups.up_to_date(PROPOSE_TIMEOUT).await?;
         context.groups.require_level(FeatureLevel::V4, "Schedules need")?;
@@ -137,7 +126,7 @@ impl Feeds {
             };
             if written.is_some() {
                 let next_run = next_fire(context, &feed, feed.changed_ms);
-                return Ok(ScheduleStatus { schedule, next_run, problem: None, paused: feed.is_paused() });
+                return Ok(AppScheduleStatus { schedule, next_run, problem: None, paused: feed.is_paused() });
             }
         }
         Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION))

@@ -13,10 +13,10 @@ use protocol::{
     messages,
     spelling::shown,
 };
-use serde::Serialize;
 use serde_json::Value;
 use whisp_base::{clock, task::boxed};
 use whisp_cluster::{entities::EntityError, raft::PROPOSE_TIMEOUT};
+use whisp_public_api::bodies::schedules::{ScheduleKind, ScheduleState, ScheduleSummary};
 
 use crate::{
     Feeds,
@@ -40,41 +40,6 @@ const PAGE: usize = 100;
 const RUN_TIMEOUT: Duration = Duration::from_secs(10);
 const NO_RULE: &str = "The trigger has no active rule, so nothing runs.";
 pub const NOT_SERVING: &str = "No version of the app is in service.";
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ScheduleSummary {
-    pub name: String,
-    #[serde(flatten)]
-    pub kind: ScheduleKind,
-    /// The app, or the actions of the trigger's active rules.
-    pub targets: Vec<String>,
-    pub when: String,
-    pub cron: Option<String>,
-    pub timezone: Option<String>,
-    pub command: Option<String>,
-    pub state: ScheduleState,
-    pub problem: Option<String>,
-    /// In milliseconds since the epoch.
-    pub next_run: Option<u64>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(tag = "kind", rename_all = "lowercase")]
-pub enum ScheduleKind {
-    Function,
-    App { app: String, process: String },
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum ScheduleState {
-    Active,
-    Paused,
-    /// Its ticks cannot fire now.
-    Waiting,
-    Ended,
-}
 
 pub struct Schedules {
     context: Arc<Context>,

@@ -6,6 +6,7 @@ use futures_util::future::{join, join_all};
 use protocol::{EntityName, NodeId, document::Document, feed::FeedState};
 use serde_json::{Value, json};
 use whisp_base::{clock, task::boxed};
+use whisp_public_api::bodies::monitoring::FeedSummary;
 
 use crate::{
     Feeds,
@@ -67,7 +68,8 @@ impl Feeds {
         let entry = |(Subscription { spec, .. }, status): (Subscription, Value)| {
             let source = crate::sources::ALL.iter().find(|source| source.name() == spec.source);
             let action = source.map(|source| format!("/whisk.system/{}", source.actions()[0]));
-            json!({ "namespace": namespace, "name": spec.trigger.name, "source": spec.source, "action": action, "status": status })
+            let (namespace, name) = (namespace.to_string(), spec.trigger.name.to_string());
+            json!(FeedSummary { namespace, name, source: spec.source, action, status })
         };
         Ok(page.into_iter().zip(statuses).map(entry).collect())
     }

@@ -13,13 +13,13 @@ use actix_web::{
 use protocol::{
     Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson, activation::ActivationDocument, messages,
 };
-use serde::Serialize;
 use whisp_entities::{
     arguments::{Arguments, ArgumentsError},
     auth::Role,
     resolved::ResolvedAction,
 };
 use whisp_invoke::{Invocation, Invoked};
+use whisp_public_api::bodies::activations::AcceptedActivation;
 
 use crate::api::request::{
     body::Body, error::ApiError, extract::Call, idempotency::KeyedRequest, ordered_calls, respond,
@@ -175,12 +175,7 @@ fn accepted_because(id: &ActivationId, wait_reason: Option<String>) -> HttpRespo
 }
 
 pub fn accepted(id: &ActivationId) -> HttpResponse {
-    #[derive(Serialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Accepted<'a> {
-        activation_id: &'a ActivationId,
-    }
-    let mut response = respond::json(StatusCode::ACCEPTED, &Accepted { activation_id: id });
+    let mut response = respond::json(StatusCode::ACCEPTED, &AcceptedActivation { activation_id: *id });
     respond::name_activation(&mut response, id);
     response
 }

@@ -5,12 +5,12 @@ use protocol::{
     entity::{ExecBody, action::ActionContent},
     large_file::{ANNOTATION, CodeFile, CodeFiles},
 };
-use serde_json::{Value, json};
 use whisp_containers::backend::uploaded::NEEDS_SANDBOX;
 use whisp_entities::{
     actions::{ActionWithCode, large_files::FileList},
     uploads::images,
 };
+use whisp_public_api::bodies::builds::ImageSupport;
 
 use crate::api::request::{error::ApiError, extract::Call};
 
@@ -51,15 +51,16 @@ fn image_files(content: &ActionContent) -> Result<Vec<CodeFile>, ApiError> {
 }
 
 /// Tells a client, before it builds an image, whether the cluster takes it and for which architectures.
-pub fn image_support(call: &Call) -> Value {
+pub fn image_support(call: &Call) -> ImageSupport {
     let entities = &call.state.entities;
+    let unavailable = |reason: String| ImageSupport { available: false, reason: Some(reason), architectures: None };
     if let Err(error) = images::check_level(entities) {
-        return json!({ "available": false, "reason": error.text() });
+        return unavailable(error.text().to_string());
     }
     if call.state.services().is_ok_and(|services| !services.builds.takes_images) {
-        return json!({ "available": false, "reason": NEEDS_SANDBOX });
+        return unavailable(NEEDS_SANDBOX.to_owned());
     }
-    json!({ "available": true, "architectures": images::architectures(entities) })
+    ImageSupport { available: true, reason: None, architectures: Some(images::architectures(entities)) }
 }
 
 /// Refuses to return a part of the code to a client that would take it for the whole.

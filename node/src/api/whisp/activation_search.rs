@@ -10,8 +10,8 @@ use protocol::{
     retry::annotation::RETRY_OF,
     rule_log,
 };
-use serde::Serialize;
 use whisp_invoke::activations::scan::{Cursor, PAGE_RECORDS, Scan};
+use whisp_public_api::bodies::activations::ActivationPage;
 
 use crate::api::{
     openwhisk::activations::activation_query,
@@ -26,19 +26,6 @@ use crate::api::{
 const MAX_SCANNED: usize = 10_000;
 /// The parameters of [`Filter`].
 const FILTERS: &[&str] = &["q", "status", "errors", "httpStatus", "cold", "minDuration", "cause"];
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Document<'a> {
-    activations: Vec<ActivationSummary<'a>>,
-    /// The `cursor` of the next request, if older records may match.
-    next: Option<String>,
-    scanned: usize,
-    /// The start of the oldest record examined.
-    scanned_since: Option<u64>,
-    /// Unknown parameters are ignored, so a client must be told which filters this release applies.
-    filters: &'static [&'static str],
-}
 
 struct Filter {
     /// A part of the name, in lower case.
@@ -95,12 +82,12 @@ pub(crate) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
         }
         page_size = PAGE_RECORDS.min(4 * page_size);
     };
-    Ok(respond::ok(&Document {
+    Ok(respond::ok(&ActivationPage {
         activations: found.iter().map(ActivationSummary).collect(),
         next: last.filter(|_| has_more).map(|cursor| cursor.to_string()),
         scanned,
         scanned_since: last.map(Cursor::start_ms),
-        filters: FILTERS,
+        filters: Some(FILTERS.iter().map(|name| (*name).to_owned()).collect()),
     }))
 }
 

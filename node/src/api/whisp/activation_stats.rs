@@ -9,7 +9,6 @@ use protocol::{
     peer::leader::Which,
     rule_log,
 };
-use serde::Serialize;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::timeout,
@@ -20,9 +19,10 @@ use whisp_invoke::{
     CallCountReader,
     activations::{
         scan::{PAGE_RECORDS, Scan},
-        stats::{Aggregator, Range, Stats},
+        stats::{Aggregator, Range},
     },
 };
+use whisp_public_api::bodies::stats::CallStats;
 
 use super::exposition;
 use crate::{
@@ -70,15 +70,6 @@ impl ActivationStats {
     }
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Document<'a> {
-    #[serde(flatten)]
-    stats: Stats,
-    prices: &'a Prices,
-    stores_all_records: bool,
-}
-
 /// `GET …/activationstats?name=&type=&since=&upto=&step=&limit=`: 200 · 400 · 403 not the caller's · 429 too many at
 /// once · 503.
 pub(crate) async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
@@ -104,7 +95,7 @@ pub(crate) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
     let stats = blocking(move || aggregator.finish(&prices, max_actions)).await?;
     let keeps_records = call.state.entities.limits_in_effect(&namespace).store_activations.unwrap_or(true);
     let stores_all_records = *service.stores_all_records && keeps_records;
-    Ok(respond::ok(&Document { stats, prices: &service.prices, stores_all_records }))
+    Ok(respond::ok(&CallStats { stores_all_records, ..stats }))
 }
 
 /// `GET …/metrics?format=`: 200 · 400, also until finalize · 403 not the caller's · 429 too many at once · 503.

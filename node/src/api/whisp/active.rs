@@ -17,9 +17,9 @@ use protocol::{
     ordering::status::Predecessor,
     retry::{RetryOp, RetryReply},
 };
-use serde::Serialize;
 use whisp_base::metrics;
 use whisp_invoke::Cancellation;
+use whisp_public_api::bodies::activations::{ActiveActivation, CancelledActivation, CurrentActivation};
 
 use crate::api::{
     openwhisk::activations::activation_query,
@@ -50,62 +50,26 @@ impl CancellationMetrics {
     }
 }
 
-/// An item of the list. Times are in milliseconds since the epoch.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct ActiveDocument<'a> {
-    activation_id: ActivationId,
-    namespace: &'a EntityName,
-    name: &'a str,
-    state: &'static str,
-    created: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    start: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    due: Option<u64>,
-    /// The step or later attempt that `state` is about.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    current: Option<Current<'a>>,
-    /// Set if it is queued behind earlier work with its ordering key.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    waits_for: Option<&'a Predecessor>,
-    /// Set if it waits for admission.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    wait_reason: Option<&'a str>,
-    /// Set if it is an item of a map.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    map: Option<ActivationId>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Current<'a> {
-    activation_id: ActivationId,
-    name: &'a str,
-}
-
-impl<'a> ActiveDocument<'a> {
-    pub fn new(namespace: &'a EntityName, active: &'a Active, waits_for: Option<&'a Predecessor>) -> Self {
-        let Active { root, current, state } = active;
-        let (state, start, due) = match *state {
-            ActiveState::Queued => ("queued", None, None),
-            ActiveState::Backoff { due_ms } => ("backoff", None, Some(due_ms)),
-            ActiveState::Running { start_ms, .. } => ("running", start_ms, None),
-        };
-        let current = (current.id != root.id).then(|| Current { activation_id: current.id, name: &current.name });
-        Self {
-            activation_id: root.id,
-            namespace,
-            name: &root.name,
-            state,
-            created: root.id.unix_ms(),
-            start,
-            due,
-            current,
-            waits_for,
-            wait_reason: None,
-            map: None,
-        }
+pub(super) fn describe(namespace: &EntityName, active: &Active, waits_for: Option<&Predecessor>) -> ActiveActivation {
+    let Active { root, current, state } = active;
+    let (state, start, due) = match *state {
+        ActiveState::Queued => ("queued", None, None),
+        ActiveState::Backoff { due_ms } => ("backoff", None, Some(due_ms)),
+        ActiveState::Running { start_ms, .. } => ("running", start_ms, None),
+    };
+    let step = || CurrentActivation { activation_id: current.id.to_string(), name: current.name.to_string() };
+    ActiveActivation {
+        activation_id: root.id.to_string(),
+        namespace: namespace.to_string(),
+        name: root.name.to_string(),
+        state: state.to_owned(),
+        created: root.id.unix_ms(),
+        start,
+        due,
+        current: (current.id != root.id).then(step),
+        waits_for: waits_for.cloned(),
+        wait_reason: None,
+        map: None,
     }
 }
 
@@ -133,7 +97,11 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
         let awaits_admission = active.state == ActiveState::Queued && ahead.is_none();
         let wait_reason = reasons.of_activation(&active.current.name).filter(|_| awaits_admission);
         let map = maps.iter().copied().find(|map| has_accepted(*map, active.root.id));
-        ActiveDocument { wait_reason, map, ..ActiveDocument::new(&namespace, active, ahead.as_ref()) }
+        ActiveActivation {
+            wait_reason: wait_reason.map(str::to_owned),
+            map: map.map(|id| id.to_string()),
+            ..describe(&namespace, active, ahead.as_ref())
+        }
     });
     Ok(respond::ok(&documents.collect::<Vec<_>>()))
 }
@@ -162,16 +130,12 @@ pub async fn retry(call: &Call, namespace: EntityName, id: &str) -> Result<HttpR
 /// `POST …/activations/{id}/cancel`: 200 its record says that it was cancelled · 202 it was told to stop · 400 no id ·
 /// 403 · 404 · 409 it has ended by itself · 503.
 pub async fn cancel(call: &Call, namespace: EntityName, id: &str) -> Result<HttpResponse, ApiError> {
-    #[derive(Serialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Cancelled {
-        activation_id: ActivationId,
-        confirmed: bool,
-    }
     let id: ActivationId = id.parse().map_err(|error| ApiError::bad_request(format!("{error}")))?;
     call.must_own(&namespace, format_args!("{namespace}/{id}"))?;
     call.state.groups.require(Feature::Cancellation)?;
-    let answer = |status, activation_id, confirmed| Ok(respond::json(status, &Cancelled { activation_id, confirmed }));
+    let answer = |status, id: ActivationId, confirmed| {
+        Ok(respond::json(status, &CancelledActivation { activation_id: id.to_string(), confirmed }))
+    };
     let (outcome, response) = match call.state.invoker.cancel(&namespace, id).await? {
         Cancellation::Confirmed(id) => ("cancelled", answer(StatusCode::OK, id, true)),
         Cancellation::Requested(id) => ("requested", answer(StatusCode::ACCEPTED, id, false)),

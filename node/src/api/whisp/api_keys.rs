@@ -10,25 +10,19 @@ use actix_web::{
 };
 use protocol::{ByteSize, EntityName, ErrorCode, level::Feature};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use serde_json::{Value, json};
+use serde_json::json;
 use whisp_cluster::raft::PROPOSE_TIMEOUT;
 use whisp_gateway::{
     Gateway,
     policy::{KeyError, KeyId, KeyInfo, Sharing, Target},
 };
+use whisp_public_api::bodies::apis::{ApiKey, NewApiKey};
 
 use crate::api::request::{body::Body, error::ApiError, extract::Call, respond};
 
 const MAX_BODY: ByteSize = ByteSize(64 << 10);
 /// Attempts at a write that other nodes' writes to the same API keep invalidating.
 const ATTEMPTS: usize = 16;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewKey {
-    #[serde(default)]
-    name: String,
-}
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -65,15 +59,14 @@ impl<'a> KeyCall<'a> {
 
     pub fn list(&self) -> Result<HttpResponse, ApiError> {
         let keys = self.gateway.policies().list_keys(&self.target()?.id, &self.call.caller.namespace)?;
-        self.page("apikeys", &keys, key_json)
+        self.page("apikeys", &keys, shown_key)
     }
 
     pub async fn issue(&self, body: &mut Body) -> Result<HttpResponse, ApiError> {
-        let NewKey { name } = self.read(body).await?;
+        let NewApiKey { name } = self.read(body).await?;
         let (policies, caller) = (self.gateway.policies(), &self.call.caller.namespace);
         let issued = self.write(async |target| policies.issue_key(&target, caller, &name).await).await?;
-        let mut key = key_json(&issued.info);
-        key["key"] = issued.secret.into();
+        let key = ApiKey { key: Some(issued.secret), ..shown_key(&issued.info) };
         let mut response = respond::ok(&key);
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         Ok(response)
@@ -83,7 +76,7 @@ impl<'a> KeyCall<'a> {
         let id: KeyId = id.parse().map_err(|_| ApiError::bad_request("A key's id is 16 hexadecimal digits."))?;
         let (policies, caller) = (self.gateway.policies(), &self.call.caller.namespace);
         let revoked = self.write(async |target| policies.revoke_key(&target.id, caller, id).await).await?;
-        Ok(respond::ok(&key_json(&revoked)))
+        Ok(respond::ok(&shown_key(&revoked)))
     }
 
     pub fn sharing(&self) -> Result<HttpResponse, ApiError> {
@@ -146,7 +139,12 @@ impl<'a> KeyCall<'a> {
         serde_json::from_str(if text.is_empty() { "{}" } else { text }).map_err(ApiError::malformed)
     }
 
-    fn page<T>(&self, collection: &str, items: &[T], json: impl Fn(&T) -> Value) -> Result<HttpResponse, ApiError> {
+    fn page<T, B: Serialize>(
+        &self,
+        collection: &str,
+        items: &[T],
+        json: impl Fn(&T) -> B,
+    ) -> Result<HttpResponse, ApiError> {
         let paging = self.call.query.paging(&self.call.state, collection)?;
         if paging.count {
             return Ok(respond::count(collection, paging.counted(items.len() as u64)));
@@ -155,9 +153,15 @@ impl<'a> KeyCall<'a> {
     }
 }
 
-fn key_json(key: &KeyInfo) -> Value {
-    let KeyInfo { id, name, namespace, created_ms, enabled } = key;
-    json!({ "id": id.to_string(), "name": name, "namespace": namespace, "created": created_ms, "enabled": enabled })
+fn shown_key(key: &KeyInfo) -> ApiKey {
+    ApiKey {
+        id: key.id.to_string(),
+        name: key.name.clone(),
+        namespace: key.namespace.to_string(),
+        created: key.created_ms,
+        enabled: key.enabled,
+        key: None,
+    }
 }
 
 impl From<Sharing> for SharingBody {

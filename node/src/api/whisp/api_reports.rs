@@ -12,8 +12,9 @@ use protocol::{
     level::Feature,
     peer::leader::{Found, Query},
 };
-use serde_json::{Map, Value, json};
+use serde_json::json;
 use whisp_gateway::{Api, Gateway, Operation, policy::KeyId};
+use whisp_public_api::bodies::apis::{ApiCalls, ApiLatency, ApiResponse, ApiSeries, ApiUsage, ApiUsageRow};
 
 use crate::api::{
     ingress::gateway::origin,
@@ -79,20 +80,21 @@ pub async fn usage(call: &Call, namespace: EntityName) -> Result<HttpResponse, A
     let mut total = CallTotals::default();
     let row = |((minute, series), totals): (&(u32, Series), &CallTotals)| {
         total.add(totals);
-        let mut row = totals_json(totals);
-        row["start"] = (u64::from(*minute) * MINUTE_MS).into();
-        describe_series(&mut row, series, group_by);
-        row
+        ApiUsageRow {
+            start: u64::from(*minute) * MINUTE_MS,
+            series: shown_series(series, group_by),
+            totals: shown_calls(totals),
+        }
     };
     let rows: Vec<_> = rows.iter().map(row).collect();
     let start_ms = |minute| u64::from(interval.start_of(minute)) * MINUTE_MS;
-    Ok(respond::ok(&json!({
-        "interval": name,
-        "since": start_ms(first_minute),
-        "upto": start_ms(last_minute) + period_ms - 1,
-        "total": totals_json(&total),
-        "rows": rows,
-    })))
+    Ok(respond::ok(&ApiUsage {
+        interval: name.to_owned(),
+        since: start_ms(first_minute),
+        upto: start_ms(last_minute) + period_ms - 1,
+        total: shown_calls(&total),
+        rows,
+    }))
 }
 
 /// `?since=&status=&limit=&api=&operation=&key=`: 200 responses, the newest first · 400 · 403 · 503.
@@ -114,7 +116,7 @@ pub async fn logs(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
     let Found::ApiResponses(responses) = ask(call, &namespace, Query::ApiResponses(query)).await? else {
         return Err(unexpected());
     };
-    Ok(respond::ok(&responses.iter().map(response_json).collect::<Vec<_>>()))
+    Ok(respond::ok(&responses.iter().map(shown_response).collect::<Vec<_>>()))
 }
 
 const TIME: &str = "milliseconds since the epoch";
@@ -176,44 +178,38 @@ fn milliseconds(microseconds: u64) -> f64 {
     microseconds as f64 / 1000.0
 }
 
-fn totals_json(totals: &CallTotals) -> Value {
+fn shown_calls(totals: &CallTotals) -> ApiCalls {
     let name = |status: u16| if status == OTHER_STATUS { "other".to_owned() } else { status.to_string() };
-    let statuses: Map<_, _> = totals.statuses.iter().map(|(status, calls)| (name(*status), json!(calls))).collect();
-    json!({
-        "calls": totals.calls(),
-        "statuses": statuses,
-        "latencyMs": {
-            "mean": milliseconds(totals.latency_sum_us / totals.calls().max(1)),
-            "p50": milliseconds(totals.percentile_us(50)),
-            "p95": milliseconds(totals.percentile_us(95)),
-            "p99": milliseconds(totals.percentile_us(99)),
-            "max": milliseconds(totals.latency_max_us),
+    ApiCalls {
+        calls: totals.calls(),
+        statuses: totals.statuses.iter().map(|(status, calls)| (name(*status), *calls)).collect(),
+        latency_ms: ApiLatency {
+            mean: milliseconds(totals.latency_sum_us / totals.calls().max(1)),
+            p50: milliseconds(totals.percentile_us(50)),
+            p95: milliseconds(totals.percentile_us(95)),
+            p99: milliseconds(totals.percentile_us(99)),
+            max: milliseconds(totals.latency_max_us),
         },
-    })
-}
-
-fn describe_series(row: &mut Value, series: &Series, parts: GroupBy) {
-    if parts.api {
-        row["api"] = json!(series.api);
-    }
-    if parts.operation {
-        row["operation"] = json!(series.operation);
-    }
-    if parts.key {
-        row["key"] = json!(series.key.map(|key| KeyId(key).to_string()));
     }
 }
 
-fn response_json(response: &LoggedResponse) -> Value {
-    let mut row = json!({
-        "time": response.time_ms,
-        "request": response.request,
-        "requestId": response.request_id,
-        "status": response.status,
-        "latencyMs": milliseconds(response.latency_us),
-        "activationId": response.activation.map(|id| id.to_string()),
-        "error": response.error,
-    });
-    describe_series(&mut row, &response.series, GroupBy { api: true, operation: true, key: true });
-    row
+fn shown_series(series: &Series, parts: GroupBy) -> ApiSeries {
+    ApiSeries {
+        api: parts.api.then(|| series.api.to_string()),
+        operation: parts.operation.then(|| series.operation.to_string()),
+        key: parts.key.then(|| series.key.map(|key| KeyId(key).to_string())),
+    }
+}
+
+fn shown_response(response: &LoggedResponse) -> ApiResponse {
+    ApiResponse {
+        time: response.time_ms,
+        request: response.request.clone(),
+        request_id: response.request_id.clone(),
+        status: response.status,
+        latency_ms: milliseconds(response.latency_us),
+        activation_id: response.activation.map(|id| id.to_string()),
+        error: response.error.clone(),
+        series: shown_series(&response.series, GroupBy { api: true, operation: true, key: true }),
+    }
 }

@@ -7,6 +7,7 @@ use protocol::{
 };
 use serde_json::json;
 use whisp_cluster::audit::{Actor, acting};
+use whisp_public_api::bodies::apps::IngressReport;
 
 use crate::api::{
     Services,
@@ -23,12 +24,11 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
 }
 
 fn show(call: &Call, name: &FullyQualifiedName, ingress: Ingress) -> Result<HttpResponse, ApiError> {
-    let mut document = json!(ingress);
-    document["warnings"] = match ingress.access {
-        AppAccess::Team => json!(sign_in_obstacles(call.state.services()?, name)),
-        AppAccess::Public | AppAccess::Private => json!([]),
+    let warnings = match ingress.access {
+        AppAccess::Team => sign_in_obstacles(call.state.services()?, name),
+        AppAccess::Public | AppAccess::Private => Vec::new(),
     };
-    Ok(respond::ok(&document))
+    Ok(respond::ok(&IngressReport { settings: ingress, warnings }))
 }
 
 /// Why browsers cannot sign in to `app`, or at some of its host names.

@@ -10,9 +10,9 @@ use protocol::{
     entity::{Action, Collection, Entity},
     level::FeatureLevel,
 };
-use serde_json::{Value, json};
 use whisp_entities::resolved::ResolvedAction;
 use whisp_gateway::Gateway;
+use whisp_public_api::bodies::apps::{AppStatus, AppSummary, HostUrl};
 
 use super::hosts::{short_name, url};
 use crate::api::request::{collections, error::ApiError, extract::Call, respond};
@@ -71,26 +71,23 @@ pub(crate) async fn current_app(call: &Call, name: &FullyQualifiedName) -> Resul
 async fn complete(
     call: &Call,
     namespace: &EntityName,
-    apps: Vec<(FullyQualifiedName, Value)>,
-) -> Result<Vec<Value>, ApiError> {
+    apps: Vec<(FullyQualifiedName, AppSummary)>,
+) -> Result<Vec<AppSummary>, ApiError> {
     let (names, mut apps): (Vec<_>, Vec<_>) = apps.into_iter().unzip();
     for (name, app) in names.iter().zip(&mut apps) {
         let summary = call.state.entities.rollout_summary(name).await?;
-        app["serving"] = json!(summary.serving);
-        app["candidate"] = json!(summary.candidate);
-        app["weight"] = json!(summary.weight);
+        app.serving = Some(summary.serving.map(|version| version.to_string()));
+        app.candidate = summary.candidate.map(|version| version.to_string());
+        app.weight = summary.weight;
         match call.state.entities.ingress(name.clone()).await {
             Ok(ingress) => {
-                (app["access"], app["httpsRedirect"]) = (json!(ingress.access), json!(ingress.https_redirect))
+                (app.access, app.https_redirect) = (Some(ingress.access.to_string()), Some(ingress.https_redirect))
             }
             // The app was deleted just now.
             Err(error) if error.code() == ErrorCode::NotFound => {}
             Err(error) => return Err(error.into()),
         }
-        // The dashboard learns from this member that the cluster has rollouts.
-        if call.state.groups.has_level(FeatureLevel::V4) {
-            app["rollout"] = json!(summary.rollout);
-        }
+        app.rollout = call.state.groups.has_level(FeatureLevel::V4).then_some(summary.rollout);
     }
     if !call.query.boolean("status", false)? {
         return Ok(apps);
@@ -101,9 +98,8 @@ async fn complete(
     let (statuses, tasks) = Box::pin(join(statuses, tasks)).await;
     let tasks = tasks.ok().and_then(Result::ok);
     for (app, status) in apps.iter_mut().zip(statuses?) {
-        let unfinished = tasks.as_ref().map(|tasks| tasks.iter().filter(|task| app["name"] == task.app).count());
-        app["status"] = json!(status);
-        app["status"]["unfinishedTasks"] = json!(unfinished);
+        let unfinished = tasks.as_ref().map(|tasks| tasks.iter().filter(|task| app.name == task.app).count());
+        app.status = Some(AppStatus { unfinished_tasks: unfinished, ..status });
     }
     Ok(apps)
 }
@@ -125,20 +121,22 @@ impl<'a> Hosts<'a> {
     }
 
     /// `None` unless `action` is an app.
-    fn describe(&self, action: &Action) -> Option<Value> {
+    fn describe(&self, action: &Action) -> Option<AppSummary> {
         let (app, name) = (App::of(action).ok()??, action.fqn());
         let own = self.bound.iter().filter(|(_, bound)| **bound == name);
-        let host = |host| json!({ "host": host, "url": url::of(self.call.request(), self.gateway, host) });
-        let hosts: Vec<_> = own.map(|(name, _)| host(name.as_str())).collect();
-        Some(json!({
-            "name": short_name(&name),
-            "namespace": name.path.namespace,
-            "form": app.form,
-            "kind": action.exec.kind(),
-            "version": action.version.to_string(),
-            "updated": action.updated_ms,
-            "url": hosts.first().map(|host| &host["url"]),
-            "hosts": hosts,
-        }))
+        let host =
+            |host: &str| HostUrl { host: host.to_owned(), url: url::of(self.call.request(), self.gateway, host) };
+        let hosts: Vec<_> = own.map(|(name, _)| host(name)).collect();
+        Some(AppSummary {
+            name: short_name(&name),
+            namespace: name.path.namespace.to_string(),
+            form: app.form.as_str().to_owned(),
+            kind: action.exec.kind().to_owned(),
+            version: action.version.to_string(),
+            updated: action.updated_ms,
+            url: hosts.first().map(|host| host.url.clone()),
+            hosts,
+            ..AppSummary::default()
+        })
     }
 }

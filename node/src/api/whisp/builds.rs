@@ -10,7 +10,6 @@ use actix_web::{HttpResponse, web::Data};
 use protocol::{
     ByteSize, EntityName, FullyQualifiedName, TransactionId, app::server_files::is_server_file, level::FeatureLevel,
 };
-use serde_json::json;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use whisp_cluster::{audit::acting, data_key::DataKey};
 use whisp_containers::{
@@ -27,12 +26,13 @@ use whisp_entities::{
     rollouts::Delivery,
 };
 use whisp_invoke::sites::read_rules;
+use whisp_public_api::bodies::builds::{BuildSupport, FailureWithOutput};
 
 use self::checked::CheckedBuilds;
 use super::audit;
 use crate::api::{
     ApiState,
-    openwhisk::actions,
+    openwhisk::{actions, large_code},
     request::{
         body::{BodyBudget, BodyPermit, MAX_BODY, blocking},
         error::{self, ApiError},
@@ -67,31 +67,32 @@ pub(crate) type Listener = Option<mpsc::Sender<BuildEvent>>;
 /// `GET …/builds`: 200 whether this node builds · 403. Clients ask first, because other hosts ignore `build=true`.
 pub fn get(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(namespace, namespace)?;
-    let mut document = match builder(call).map(|builder| builder.options()) {
-        Ok(options) => json!({
-            "available": true,
-            "timeoutMs": options.timeout.as_millis() as u64,
-            "maxOutputBytes": options.max_output.bytes(),
-        }),
-        Err(error) => json!({ "available": false, "reason": error.into_text() }),
+    let mut support = BuildSupport {
+        architecture: Some(std::env::consts::ARCH.to_owned()),
+        max_code_bytes: Some(max_code_size(call).bytes()),
+        uploaded_images: Some(large_code::image_support(call)),
+        streams: true,
+        versioned_schedules: call.state.groups.has_level(FeatureLevel::V5),
+        forks: true,
+        plans: true,
+        programs: true,
+        toolchains: call.state.groups.has_level(FeatureLevel::V4),
+        checks: call.state.services().is_ok_and(|services| !services.builds.is_simulated),
+        ..BuildSupport::default()
     };
-    document["architecture"] = std::env::consts::ARCH.into();
-    document["maxCodeBytes"] = max_code_size(call).bytes().into();
-    document["uploadedImages"] = crate::api::openwhisk::large_code::image_support(call);
-    document["streams"] = true.into();
-    document["versionedSchedules"] = call.state.groups.has_level(FeatureLevel::V5).into();
-    document["forks"] = true.into();
-    document["plans"] = true.into();
-    document["programs"] = true.into();
-    document["toolchains"] = call.state.groups.has_level(FeatureLevel::V4).into();
-    document["checks"] = call.state.services().is_ok_and(|services| !services.builds.is_simulated).into();
-    if let Ok(builder) = builder(call) {
-        let kinds = call.state.entities.cluster_kinds();
-        let built =
-            kinds.families().values().flatten().map(|kind| kind.kind.as_str()).filter(|kind| kinds.is_built(kind));
-        document["unbuildable"] = built.filter_map(|kind| Some((kind, builder.obstacle(kind)?))).collect();
+    match builder(call) {
+        Ok(builder) => {
+            let (options, kinds) = (builder.options(), call.state.entities.cluster_kinds());
+            let built = kinds.families().values().flatten().filter(|kind| kinds.is_built(&kind.kind));
+            let unbuildable = built.filter_map(|kind| Some((kind.kind.clone(), builder.obstacle(&kind.kind)?)));
+            support.available = true;
+            support.timeout_ms = Some(options.timeout.as_millis() as u64);
+            support.max_output_bytes = Some(options.max_output.bytes());
+            support.unbuildable = Some(unbuildable.collect());
+        }
+        Err(error) => support.obstacle = Some(error.into_text()),
     }
-    Ok(respond::ok(&document))
+    Ok(respond::ok(&support))
 }
 
 pub(crate) fn max_code_size(call: &Call) -> ByteSize {
@@ -249,13 +250,13 @@ impl Deployment {
         let mut written = self.state.entities.store_build(built, self.delivery.clone(), self.if_match).await?;
         written.code = written.code.filter(|_| shows_code);
         self.state.prefetch(&written.action).await;
-        actions::shown(crate::api::openwhisk::large_code::without_partial_code(written), false, body).await
+        actions::shown(large_code::without_partial_code(written), false, body).await
     }
 }
 
 fn failure(error: &BuildError, transaction: &TransactionId) -> HttpResponse {
     let BuildError::Failed { output, .. } = error else { return refusal(error).respond(transaction) };
-    let body = json!({ "error": error.to_string(), "code": transaction, "output": output });
+    let body = FailureWithOutput { error: error.to_string(), code: transaction.to_string(), output: output.clone() };
     respond::json(error::status(error.code()), &body)
 }
 

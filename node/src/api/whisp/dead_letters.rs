@@ -8,11 +8,11 @@ use protocol::{
     ActivationId, EntityName, ErrorCode, messages,
     retry::{DeadLetterQuery, PageStart},
 };
-use serde_json::json;
 use whisp_invoke::{
     RedriveError,
-    activations::dead_letters::{DeadLetterDocument, DeadLetters, PAGE},
+    activations::dead_letters::{DeadLetters, PAGE, document},
 };
+use whisp_public_api::bodies::dead_letters::{DeadLetterCount, PurgedDeadLetters};
 
 use crate::api::{
     openwhisk::invoke,
@@ -31,7 +31,7 @@ const LISTED_PAYLOAD_BYTES: u64 = 8 << 10;
 pub async fn purge_all(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(namespace, namespace)?;
     let purged = letters(call).purge_all(namespace, &call.caller.subject).await?;
-    Ok(respond::ok(&json!({ "purged": purged })))
+    Ok(respond::ok(&PurgedDeadLetters { purged }))
 }
 
 fn letters(call: &Call) -> &DeadLetters {
@@ -52,13 +52,13 @@ pub async fn list(call: &Call, namespace: &EntityName) -> Result<HttpResponse, A
     };
     if call.query.boolean("count", false)? {
         let (size, limit) = (letters(call).size(namespace).await?, letters(call).limit());
-        return Ok(respond::ok(&json!({
-            "count": size.count,
-            "bytes": size.bytes,
-            "maxCount": limit.count,
-            "maxBytes": limit.bytes,
-            "full": size.reaches(&limit),
-        })));
+        return Ok(respond::ok(&DeadLetterCount {
+            count: size.count,
+            bytes: size.bytes,
+            max_count: limit.count,
+            max_bytes: limit.bytes,
+            full: size.reaches(&limit),
+        }));
     }
     let query = DeadLetterQuery { namespace: namespace.clone(), start, limit, max_payload_bytes: LISTED_PAYLOAD_BYTES };
     let shard = call.state.groups.shard_of(namespace);
@@ -80,8 +80,7 @@ fn documents(
         let mut text = String::new();
         for (letter, payload) in &page {
             text += std::mem::replace(&mut separator, ",");
-            let stored = payload.as_ref();
-            let document = DeadLetterDocument::new(letter, stored).with_ordering_keys(stored.filter(|_| with_keys));
+            let document = document(letter, payload.as_ref(), with_keys);
             text += &serde_json::to_string(&document).map_err(json_error)?;
             query.start = PageStart::After(letter.id);
         }
@@ -96,7 +95,7 @@ pub async fn get(call: &Call, namespace: &EntityName, id: &str) -> Result<HttpRe
     let id = call.own_activation(namespace, id)?;
     large::whole(call, call.state.groups.shard_of(namespace), async || {
         let (letter, payload) = letters(call).get(namespace, id).await?.ok_or_else(ApiError::missing)?;
-        serde_json::to_string(&DeadLetterDocument::new(&letter, Some(&payload))).map_err(json_error)
+        serde_json::to_string(&document(&letter, Some(&payload), false)).map_err(json_error)
     })
     .await
 }
@@ -105,7 +104,7 @@ pub async fn get(call: &Call, namespace: &EntityName, id: &str) -> Result<HttpRe
 pub async fn purge(call: &Call, namespace: &EntityName, id: &str) -> Result<HttpResponse, ApiError> {
     let id = call.own_activation(namespace, id)?;
     let existed = letters(call).purge(namespace, id, &call.caller.subject).await?;
-    if existed { Ok(respond::ok(&json!({ "purged": 1 }))) } else { Err(ApiError::missing()) }
+    if existed { Ok(respond::ok(&PurgedDeadLetters { purged: 1 })) } else { Err(ApiError::missing()) }
 }
 
 /// `POST /{id}/redrive`: 202 · 400 · 403 the action is no longer shared · 404 · 409 the action is gone · 429.

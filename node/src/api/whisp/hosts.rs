@@ -4,20 +4,13 @@ pub(crate) mod url;
 
 use actix_web::HttpResponse;
 use protocol::{ByteSize, EntityName, ErrorCode, FullyQualifiedName};
-use serde::Deserialize;
-use serde_json::{Value, json};
 use whisp_gateway::{Gateway, GatewayError, hosts::HostError};
+use whisp_public_api::bodies::apps::{HostBinding, HostClaim, HostUrl};
 
 use crate::api::request::{body::Body, error::ApiError, extract::Call, respond};
 
 const LOG_TARGET: &str = "node::api::hosts";
 const MAX_BODY: ByteSize = ByteSize::kib(4);
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Binding {
-    action: String,
-}
 
 /// `GET`: 200. Every route answers 403 for another namespace and 503 without a leader.
 pub fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
@@ -36,7 +29,7 @@ fn gateway_for<'a>(call: &'a Call, namespace: &EntityName, host: &str) -> Result
 pub async fn check(call: &Call, namespace: EntityName, host: &str) -> Result<HttpResponse, ApiError> {
     let gateway = gateway_for(call, &namespace, host)?;
     let host = gateway.check_host(call.caller.namespace.clone(), host).await?;
-    Ok(respond::ok(&json!({ "url": url::of(call.request(), gateway, &host), "host": host })))
+    Ok(respond::ok(&HostUrl { url: url::of(call.request(), gateway, &host), host }))
 }
 
 /// `PUT /{host} {"action"}`: 200 · 400 invalid, not granted, too many, or below feature level 3 · 403 another
@@ -44,13 +37,13 @@ pub async fn check(call: &Call, namespace: EntityName, host: &str) -> Result<Htt
 pub async fn put(call: &Call, namespace: EntityName, host: &str, body: &mut Body) -> Result<HttpResponse, ApiError> {
     let gateway = gateway_for(call, &namespace, host)?;
     let body = body.json(&call.caller.namespace, MAX_BODY).await?;
-    let Binding { action } = serde_json::from_str(body.text()?)
+    let HostBinding { action } = serde_json::from_str(body.text()?)
         .map_err(|error| ApiError::malformed(format!(r#"{error}; send {{"action": "NAME"}}"#)))?;
     let action = own_action(call, &action)?;
     let api_domains = gateway.api_domains(&call.caller.namespace);
     let turn = gateway.turn(&call.caller).await.map_err(HostError::from)?;
     let host = gateway.bind_host(turn, host, action.clone()).await?;
-    let (name, mut shown) = (gateway.host_names().full_name(&host), shown(call, gateway, &host, &action));
+    let (name, shown) = (gateway.host_names().full_name(&host), shown(call, gateway, &host, &action));
     let mut warnings = gateway.bypass_warnings(&call.caller.namespace, |other, _| other == host);
     if api_domains.contains(&name) && gateway.has_apis(call.caller.namespace.as_str()) {
         warnings.push(format!(
@@ -60,10 +53,7 @@ pub async fn put(call: &Call, namespace: EntityName, host: &str, body: &mut Body
             call.caller.namespace
         ));
     }
-    if !warnings.is_empty() {
-        shown["warnings"] = warnings.into();
-    }
-    Ok(respond::ok(&shown))
+    Ok(respond::ok(&HostClaim { warnings, ..shown }))
 }
 
 /// `DELETE /{host}`: 200 what it was · 400 invalid · 404 not the caller's.
@@ -92,22 +82,20 @@ pub(crate) fn short_name(action: &FullyQualifiedName) -> String {
 }
 
 /// [`shown`], with the state of the host's certificate.
-fn listed(call: &Call, gateway: &Gateway, host: &str, action: &FullyQualifiedName) -> Value {
-    let mut shown = shown(call, gateway, host, action);
+fn listed(call: &Call, gateway: &Gateway, host: &str, action: &FullyQualifiedName) -> HostClaim {
     let certificates = call.state.services.as_ref().and_then(|services| services.certificates.as_ref());
-    if let Some(certificate) = certificates.and_then(|it| it.of_host(&gateway.host_names().full_name(host))) {
-        shown["certificate"] = json!(certificate);
-    }
-    shown
+    let certificate = certificates.and_then(|it| it.of_host(&gateway.host_names().full_name(host)));
+    HostClaim { certificate, ..shown(call, gateway, host, action) }
 }
 
-fn shown(call: &Call, gateway: &Gateway, host: &str, action: &FullyQualifiedName) -> Value {
-    json!({
-        "host": host,
-        "action": short_name(action),
-        "url": url::of(call.request(), gateway, host),
-        "isLocal": url::is_local(gateway.host_names(), host),
-    })
+fn shown(call: &Call, gateway: &Gateway, host: &str, action: &FullyQualifiedName) -> HostClaim {
+    HostClaim {
+        host: host.to_owned(),
+        action: short_name(action),
+        url: url::of(call.request(), gateway, host),
+        is_local: url::is_local(gateway.host_names(), host),
+        ..HostClaim::default()
+    }
 }
 
 impl From<HostError> for ApiError {

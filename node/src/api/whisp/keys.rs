@@ -5,8 +5,8 @@ use actix_web::{
     http::header::{CACHE_CONTROL, HeaderValue},
 };
 use protocol::{ByteSize, EntityName, ErrorCode};
-use serde_json::json;
 use whisp_entities::auth::{CreatedKey, KeyError, NewKey, RoleKeys, UserError};
+use whisp_public_api::bodies::team::{IssuedKey, RevokedKey};
 
 use crate::api::request::{body::Body, error::ApiError, extract::Call, respond};
 
@@ -26,7 +26,7 @@ pub async fn revoke(call: &Call, namespace: EntityName, name: &str) -> Result<Ht
     call.must_own(&namespace, format_args!("{namespace}/{name}"))?;
     let uuid = keys(call).revoke(&namespace, name).await?;
     tracing::info!(target: LOG_TARGET, %namespace, name, uuid, by = call.caller.uuid, "key revoked");
-    Ok(respond::ok(&json!({ "name": name, "uuid": uuid })))
+    Ok(respond::ok(&RevokedKey { name: name.to_owned(), uuid }))
 }
 
 fn keys(call: &Call) -> RoleKeys {
@@ -41,11 +41,8 @@ pub async fn create(call: &Call, namespace: EntityName, body: &mut Body) -> Resu
         .map_err(|error| ApiError::malformed(format!(r#"{error}; send {{"name": "ci", "role": "deployer"}}"#)))?;
     let CreatedKey { info, credentials, begins_sharing } = keys(call).create(&call.caller, &new).await?;
     tracing::info!(target: LOG_TARGET, %namespace, name = info.name, role = %info.role, uuid = info.uuid, by = call.caller.uuid, "key created");
-    let mut shown = json!(info);
-    shown["key"] = credentials.to_string().into();
-    if begins_sharing {
-        shown["warnings"] = json!([SHARING_BEGINS]);
-    }
+    let warnings = Vec::from_iter(begins_sharing.then(|| SHARING_BEGINS.to_owned()));
+    let shown = IssuedKey { info, key: credentials.to_string(), namespace: None, warnings };
     let mut response = respond::ok(&shown);
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)

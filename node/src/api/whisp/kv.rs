@@ -21,6 +21,7 @@ use protocol::{
 };
 use serde_json::json;
 use whisp_invoke::lineage::Lineage;
+use whisp_public_api::bodies::state::{AppliedBatch, StateKeyPage};
 use whisp_public_api::routes::{PathArguments, RouteTable, StateRoute};
 use whisp_state::{Kv, KvError};
 
@@ -173,7 +174,7 @@ async fn batch(call: &Call, kv: &Kv, depth: u8, body: &mut Body) -> Result<HttpR
     let body = body.json(&call.caller.namespace, MAX_BATCH_BODY).await?;
     let (changes, _permit) = body.decode(|body| input::batch(body.text()?)).await?;
     let Applied { version, deleted, counters } = write(call, kv, depth, changes).await?;
-    Ok(respond::ok(&json!({ "etag": etag(version), "deleted": deleted, "values": counters })))
+    Ok(respond::ok(&AppliedBatch { etag: etag(version), deleted, values: counters }))
 }
 
 async fn write(call: &Call, kv: &Kv, depth: u8, mut changes: Vec<Change>) -> Result<Applied, ApiError> {
@@ -190,7 +191,8 @@ async fn list(call: &Call, kv: &Kv) -> Result<HttpResponse, ApiError> {
     let after = cursor.filter(|it| *it != "0").map(|it| it.strip_prefix('k').ok_or_else(invalid)).transpose()?;
     let pattern = input::pattern("match", pattern.unwrap_or("*"))?;
     let page = kv.list(&call.caller.namespace, pattern, after.map(str::to_owned)).await?;
-    Ok(respond::ok(&json!({ "keys": page.keys, "cursor": page.next.map_or(json!(0), |key| json!(format!("k{key}"))) })))
+    let cursor = page.next.map_or(json!(0), |key| json!(format!("k{key}")));
+    Ok(respond::ok(&StateKeyPage { keys: page.keys, cursor }))
 }
 
 /// Deletes page by page, so it is not atomic.

@@ -3,10 +3,11 @@
 pub(crate) mod search;
 
 use actix_web::HttpResponse;
-use protocol::{ActivationId, EntityName};
+use protocol::EntityName;
 use serde::Serialize;
 use whisp_base::clock;
-use whisp_invoke::logs::{Gathered, LiveCursor, MAX_LINES, Origin, ProcessFilter, ProcessLabel, Selection};
+use whisp_invoke::logs::{Gathered, Line, LiveCursor, MAX_LINES, Origin, ProcessFilter, ProcessLabel, Selection};
+use whisp_public_api::bodies::logs::{LiveLogPage, LogLine};
 
 use crate::api::{
     openwhisk::activations::activation_query,
@@ -22,67 +23,26 @@ const DEFAULT_LINES: usize = 100;
 /// Longer than the name of any process.
 const MAX_PROCESS: usize = 256;
 
-/// What both responses have.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Lines<'a> {
-    lines: Vec<LineDocument<'a>>,
-    missing_nodes: &'a [String],
-    warnings: &'a [String],
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct LineDocument<'a> {
-    time: &'a str,
-    stream: &'a str,
-    text: &'a str,
-    name: &'a str,
-    /// Empty for a line of a record.
-    #[serde(skip_serializing_if = "str::is_empty")]
-    node: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    version: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    process: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    task: Option<ActivationId>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    activation_id: Option<ActivationId>,
-}
-
-impl<'a> Lines<'a> {
-    fn new(gathered: &'a Gathered) -> Self {
-        let lines = gathered.lines.iter().map(|(node, line)| {
-            let (label, activation_id) = match &line.origin {
-                Origin::App { label, .. } => (Some(ProcessLabel::parse(label)), None),
-                Origin::Activation(id) => (None, Some(*id)),
-            };
-            LineDocument {
-                time: &line.time,
-                stream: &line.stream,
-                text: &line.text,
-                name: &line.name,
-                node,
-                version: label.map(|label| label.version),
-                process: label.filter(|_| !line.is_note()).map(|label| label.process),
-                task: label.and_then(|label| label.task),
-                activation_id,
-            }
-        });
-        Self { lines: lines.collect(), missing_nodes: &gathered.missing_nodes, warnings: &gathered.warnings }
+fn shown_line((node, line): (String, Line)) -> LogLine {
+    let (label, activation_id) = match &line.origin {
+        Origin::App { label, .. } => (Some(ProcessLabel::parse(label)), None),
+        Origin::Activation(id) => (None, Some(id.to_string())),
+    };
+    LogLine {
+        version: label.map(|label| label.version.to_owned()),
+        process: label.filter(|_| !line.is_note()).map(|label| label.process.to_owned()),
+        task: label.and_then(|label| label.task).map(|id| id.to_string()),
+        activation_id,
+        node: Some(node).filter(|node| !node.is_empty()),
+        time: line.time,
+        stream: line.stream,
+        text: line.text,
+        name: line.name,
     }
 }
 
 /// `GET …/livelogs?name=&source=&activation=&process=&task=&tail=&since=&cursor=`: 200 · 400 · 403 not the caller's.
 pub(crate) async fn follow(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
-    #[derive(Serialize)]
-    struct Document<'a> {
-        #[serde(flatten)]
-        lines: Lines<'a>,
-        cursor: String,
-        more: bool,
-    }
     call.must_own(&namespace, &namespace)?;
     let (query, which) = (&call.query, activation_query(&call.query)?);
     let processes = process_filter(query)?;
@@ -100,7 +60,9 @@ pub(crate) async fn follow(call: &Call, namespace: EntityName) -> Result<HttpRes
         _ => return Err(ApiError::bad_request("Give only one of `cursor`, `since` and `tail`.")),
     };
     let (gathered, more) = call.state.invoker.follow_logs(&namespace, &selection, &processes, &mut cursor, tail).await;
-    answer(call, &Document { lines: Lines::new(&gathered), cursor: cursor.to_string(), more }).await
+    let Gathered { lines, missing_nodes, warnings, .. } = gathered;
+    let lines = lines.into_iter().map(shown_line).collect();
+    answer(call, &LiveLogPage { lines, missing_nodes, warnings, cursor: cursor.to_string(), more }).await
 }
 
 /// Responds with `document`, which counts towards the memory for bodies while a slow client reads it.

@@ -16,10 +16,11 @@ use whisp_invoke::{
     InvocationError,
     maps::{
         MAX_DEPTH, Maps, Requester,
-        document::{MapDocument, ResultsDocument},
+        document::{results_document, status_document},
         request::{self, MAX_REQUEST, MapRequest, RerunRequest},
     },
 };
+use whisp_public_api::bodies::maps::MapDocument;
 
 use crate::api::{
     openwhisk::invoke,
@@ -62,7 +63,7 @@ impl<'a> MapCall<'a> {
         let limit = self.number("limit", 1..=MAX_LIST)?.unwrap_or(DEFAULT_LIST);
         let before = self.call.query.parsed("before", "the ID of a map")?;
         let maps = self.call.state.groups.map_reports(self.namespace, before, limit).await?;
-        let documents: Vec<MapDocument> = maps.into_iter().map(MapDocument::from).collect();
+        let documents: Vec<MapDocument> = maps.into_iter().map(status_document).collect();
         collections::document(self.call, &documents).await
     }
 
@@ -164,7 +165,7 @@ impl<'a> MapCall<'a> {
                     }
                 }
             }
-            serde_json::to_string(&ResultsDocument::from(page)).map_err(respond::json_error)
+            serde_json::to_string(&results_document(page)).map_err(respond::json_error)
         })
         .await
     }
@@ -245,9 +246,9 @@ fn parse_id(text: &str) -> Result<ActivationId, ApiError> {
 }
 
 fn ok(map: MapReport) -> HttpResponse {
-    respond::ok(&MapDocument::from(map))
+    respond::ok(&status_document(map))
 }
 
 fn accepted(map: MapReport) -> HttpResponse {
-    respond::json(StatusCode::ACCEPTED, &MapDocument::from(map))
+    respond::json(StatusCode::ACCEPTED, &status_document(map))
 }

@@ -7,9 +7,9 @@ use protocol::{
     level::FeatureLevel,
     ordering::{OrderingKeys, status::KeyQuery},
 };
-use serde::Serialize;
+use whisp_public_api::bodies::activations::OrderingKey;
 
-use super::active::ActiveDocument;
+use super::active;
 use crate::{
     admin::problems::node_name,
     api::request::{error::ApiError, extract::Call, respond},
@@ -17,21 +17,6 @@ use crate::{
 
 /// The end of the last page, which bounds the shard's reply.
 const MAX_LISTED: usize = 1000;
-
-#[derive(Serialize)]
-struct KeyDocument<'a> {
-    action: String,
-    key: &'a str,
-    count: u32,
-    limit: u32,
-    /// When the head was accepted or redriven, in milliseconds since the epoch.
-    since: u64,
-    attempt: u32,
-    /// The name of the node that runs the head.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    node: Option<String>,
-    head: ActiveDocument<'a>,
-}
 
 /// `GET ?name=&key=&limit=&skip=&count=`: 200 list or count, the key with the oldest work first · 400 · 403 · 503.
 pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
@@ -55,9 +40,9 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
     let limit = call.state.invoker.ordering_limit(&namespace).await?;
     // Without the table, a node is named by its id.
     let nodes = call.state.groups.node_table().map(|table| table.value).unwrap_or_default();
-    let documents = page.oldest.iter().skip(paging.skip).map(|status| KeyDocument {
+    let documents = page.oldest.iter().skip(paging.skip).map(|status| OrderingKey {
         action: format!("/{}", status.action),
-        key: &status.key,
+        key: status.key.clone(),
         count: status.count,
         limit,
         since: status.since_ms,
@@ -66,7 +51,7 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
             ActiveState::Running { node, .. } => Some(node_name(&nodes, node)),
             ActiveState::Queued | ActiveState::Backoff { .. } => None,
         },
-        head: ActiveDocument::new(&namespace, &status.head, status.waits_for.as_ref()),
+        head: active::describe(&namespace, &status.head, status.waits_for.as_ref()),
     });
     Ok(respond::ok(&documents.collect::<Vec<_>>()))
 }

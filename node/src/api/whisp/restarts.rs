@@ -2,8 +2,8 @@
 
 use actix_web::HttpResponse;
 use protocol::{FullyQualifiedName, entity::Exec};
-use serde_json::json;
 use whisp_invoke::{ActionRestarts, Restarted};
+use whisp_public_api::bodies::versions::RestartedFunction;
 
 use crate::api::request::{error::ApiError, extract::Call, respond};
 
@@ -31,5 +31,5 @@ pub(crate) async fn post(call: &Call, name: FullyQualifiedName) -> Result<HttpRe
         let text = format!("{nodes}. Only the other nodes have replaced their containers ({containers}).");
         return Err(ApiError::unavailable(text));
     }
-    Ok(respond::ok(&json!({ "containers": containers })))
+    Ok(respond::ok(&RestartedFunction { containers }))
 }

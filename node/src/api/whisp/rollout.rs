@@ -6,17 +6,19 @@ use std::time::Duration;
 
 use actix_web::{HttpResponse, http::StatusCode};
 use protocol::{ByteSize, ErrorCode, FullyQualifiedName, app::ingress::AppAccess, entity::SemVer};
-use serde::Deserialize;
-use serde_json::json;
 use whisp_entities::{
-    rollouts::{AppChange, EnvChange, Rollout, RolloutRequest, in_progress, machine::RolloutState},
+    rollouts::{AppChange, Rollout, RolloutRequest, in_progress, machine::RolloutState},
     versions::{Selector, Verdict, Weight},
 };
 use whisp_invoke::apps::{Failure, FailureKind};
+use whisp_public_api::bodies::{
+    builds::FailureWithOutput,
+    rollouts::{ProbedVersion, RolloutChange},
+};
 
 use crate::api::{
     request::{body::Body, error::ApiError, extract::Call, respond},
-    whisp::versions::{RollbackBody, pinned_version},
+    whisp::versions::{checked_rollback, pinned_version},
 };
 
 /// Enough for an app's whole environment, however it is escaped.
@@ -24,14 +26,6 @@ const MAX_BODY: ByteSize = ByteSize::kib(512);
 const MAX_ID: usize = 64;
 /// How often a request that waits for a rollout reads its state.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-#[derive(Deserialize)]
-#[serde(tag = "operation", rename_all = "lowercase", deny_unknown_fields)]
-enum ChangeBody {
-    Restart {},
-    Rollback(RollbackBody),
-    Env(EnvChange),
-}
 
 /// 202 the rollout.
 pub async fn cancel(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
@@ -74,11 +68,11 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
     let is_wanted = |it: &Rollout| (id.is_none() || it.id == id) && version.is_none_or(|version| it.version == version);
     let found = call.state.entities.rollouts(&name).await?.into_iter().find(is_wanted);
     let rollout = found.ok_or_else(|| ApiError::new(ErrorCode::NotFound, "There is no such app or rollout."))?;
-    let mut document = rollout.to_json();
+    let mut document = rollout.status();
     if !rollout.state.has_ended()
         && let Some(reason) = call.state.invoker.wait_reasons(&name.path.namespace).await.of_server(&name)
     {
-        document["waitReason"] = reason.into();
+        document.wait_reason = Some(reason.to_owned());
     }
     Ok(respond::ok(&document))
 }
@@ -91,15 +85,15 @@ pub async fn change(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
     }
     let body = body.json(&call.caller.namespace, MAX_BODY).await?;
     let change = match serde_json::from_str(body.text()?).map_err(ApiError::malformed)? {
-        ChangeBody::Restart {} => AppChange::Restart,
-        ChangeBody::Rollback(rollback) => AppChange::Rollback(rollback.checked()?),
-        ChangeBody::Env(env) => AppChange::Env(env),
+        RolloutChange::Restart {} => AppChange::Restart,
+        RolloutChange::Rollback(rollback) => AppChange::Rollback(checked_rollback(rollback)?),
+        RolloutChange::Env(env) => AppChange::Env(env),
     };
     Ok(accepted(&call.state.entities.change_app(name, change, id(call)?).await?))
 }
 
 fn accepted(rollout: &Rollout) -> HttpResponse {
-    respond::json(StatusCode::ACCEPTED, &rollout.to_json())
+    respond::json(StatusCode::ACCEPTED, &rollout.status())
 }
 
 /// `?version=&weight=`: probes a version that a plain `PUT` has stored, and lets the outcome decide its canary.
@@ -119,8 +113,8 @@ pub async fn probe_current(call: &Call, name: FullyQualifiedName) -> Result<Http
         return Err(in_progress(version).into());
     }
     let weight = weight(call)?;
-    let success = |start_ms: Option<u64>, status: Option<u16>| {
-        respond::ok(&json!({ "version": version, "startMs": start_ms, "probeStatus": status }))
+    let success = |start_ms: Option<u64>, probe_status: Option<u16>| {
+        respond::ok(&ProbedVersion { version: version.to_string(), start_ms, probe_status })
     };
     if current.processes.release.is_some()
         && let Some(started) = entities.release_candidate(name.clone(), revision, weight).await?
@@ -171,5 +165,6 @@ pub async fn outcome(call: &Call, name: &FullyQualifiedName, started: &Rollout) 
 }
 
 pub fn failure(call: &Call, status: StatusCode, cause: &str, output: &[String]) -> HttpResponse {
-    respond::json(status, &json!({ "error": cause, "code": call.transaction, "output": output }))
+    let (error, code) = (cause.to_owned(), call.transaction.to_string());
+    respond::json(status, &FailureWithOutput { error, code, output: output.to_vec() })
 }

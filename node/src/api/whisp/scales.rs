@@ -1,21 +1,13 @@
 //! `…/scales/[{package}/]{name}`: how many workers an app runs. Not in OpenWhisk.
 
-use std::collections::BTreeMap;
-
 use actix_web::HttpResponse;
 use protocol::{ByteSize, FullyQualifiedName, level::FeatureLevel};
-use serde::Deserialize;
 use whisp_entities::EntityError;
+use whisp_public_api::bodies::apps::ScaleRequest;
 
 use crate::api::request::{body::Body, error::ApiError, extract::Call, respond};
 
 const MAX_BODY: ByteSize = ByteSize::kib(16);
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Counts {
-    workers: BTreeMap<String, usize>,
-}
 
 /// `GET`: 200 the workers · 400 below feature level 4 · 403 not the caller's · 404 no such app.
 pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
@@ -28,7 +20,7 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
 pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     call.check_home(&name).await?;
     let body = body.json(&call.caller.namespace, MAX_BODY).await?;
-    let Counts { workers } = serde_json::from_str(body.text()?)
+    let ScaleRequest { workers } = serde_json::from_str(body.text()?)
         .map_err(|_| ApiError::malformed(r#"send whole numbers from 0, as in {"workers": {"worker": 2}}"#))?;
     Ok(respond::ok(&call.state.entities.set_scale(name, workers).await?))
 }

@@ -5,23 +5,15 @@ pub mod namespace;
 use actix_web::HttpResponse;
 use futures_util::future::try_join_all;
 use protocol::{ByteSize, FullyQualifiedName};
-use serde::Serialize;
 use whisp_cluster::audit::{Actor, acting};
-use whisp_feeds::app_schedules::{AppSchedule, ScheduleStatus};
-use whisp_invoke::{schedule_runs::ScheduleRuns, tasks::TaskSummary};
+use whisp_feeds::app_schedules::AppSchedule;
+use whisp_invoke::schedule_runs::ScheduleRuns;
+use whisp_public_api::bodies::schedules::{AppScheduleStatus, ListedAppSchedule};
 
 use super::{audit, hosts::short_name};
 use crate::api::request::{body::Body, error::ApiError, extract::Call, respond};
 
 const MAX_BODY: ByteSize = ByteSize(64 << 10);
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Listed {
-    #[serde(flatten)]
-    status: ScheduleStatus,
-    last_run: Option<TaskSummary>,
-}
 
 /// `GET`: 200. Every route of an app answers 403 for another namespace, and 404 without the app.
 pub async fn list(call: &Call, app: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
@@ -57,8 +49,12 @@ fn actor(call: &Call, app: &FullyQualifiedName) -> Result<Actor, ApiError> {
     Ok(audit::actor(call, &["schedules", &format!("{}?name={}", short_name(app), name(call)?)]))
 }
 
-async fn with_last_run(call: &Call, app: &FullyQualifiedName, status: ScheduleStatus) -> Result<Listed, ApiError> {
+async fn with_last_run(
+    call: &Call,
+    app: &FullyQualifiedName,
+    status: AppScheduleStatus,
+) -> Result<ListedAppSchedule, ApiError> {
     let runs = ScheduleRuns { invoker: call.state.invoker.clone(), namespace: app.path.namespace.clone() };
     let last_run = runs.last_task(&short_name(app), &status.schedule.process()).await?;
-    Ok(Listed { status, last_run })
+    Ok(ListedAppSchedule { schedule: status, last_run })
 }

@@ -2,19 +2,13 @@
 
 use actix_web::HttpResponse;
 use protocol::{ByteSize, EntityName};
-use serde::Deserialize;
 use whisp_entities::secrets::{MAX_VALUE_BYTES, SecretName};
+use whisp_public_api::bodies::team::SecretValue;
 
 use crate::api::request::{body::Body, error::ApiError, extract::Call, respond};
 
 /// JSON takes up to six bytes for one.
 const MAX_BODY: ByteSize = ByteSize(7 * MAX_VALUE_BYTES as u64);
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Secret {
-    value: String,
-}
 
 /// `GET`: 200 · 403.
 pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
@@ -27,7 +21,7 @@ pub async fn put(call: &Call, namespace: EntityName, name: &str, body: &mut Body
     let name = own(call, &namespace, name)?;
     let body = body.json(&namespace, MAX_BODY).await?;
     // The parser's own message may quote the value.
-    let Secret { value } =
+    let SecretValue { value } =
         serde_json::from_str(body.text()?).map_err(|_| ApiError::malformed(r#"send {"value": "TEXT"}"#))?;
     Ok(respond::ok(&call.state.entities.set_secret(namespace, name, &value).await?))
 }

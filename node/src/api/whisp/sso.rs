@@ -12,6 +12,10 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::json;
 use whisp_cluster::audit::{Actor, acting};
 use whisp_entities::auth::RoleKeys;
+use whisp_public_api::bodies::{
+    sign_in::{DeviceFlowRequest, SignInOutcome, SignInRequest},
+    team::IssuedKey,
+};
 use whisp_public_api::routes::{RouteTable, SignInRoute};
 
 use crate::{
@@ -20,7 +24,7 @@ use crate::{
         request::{body::Body, error::ApiError, respond},
         transport::proxies::client_address,
     },
-    sso::{Code, Grant, Progress, Provider, Sso, SsoError},
+    sso::{Grant, Progress, Provider, Sso, SsoError},
 };
 
 const LOG_TARGET: &str = "node::api::sso";
@@ -33,23 +37,6 @@ const MAX_BODY: ByteSize = ByteSize::kib(64);
 struct Authorize {
     provider: String,
     redirect_uri: String,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Device {
-    provider: String,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct Login {
-    provider: String,
-    namespace: Option<EntityName>,
-    authorization: Option<Code>,
-    device_code: Option<String>,
-    token: Option<String>,
-    ticket: Option<String>,
 }
 
 /// `path` follows [`PATH`]. 400 unknown provider or flow · 401 bad token or code · 403 no rule · 429 · 503 the provider
@@ -73,7 +60,7 @@ pub(crate) async fn route(
             respond::ok(&sso.provider(&provider)?.begin_code_flow(&redirect_uri).await?)
         }
         SignInRoute::BeginDeviceFlow => {
-            let Device { provider } = read(body).await?;
+            let DeviceFlowRequest { provider } = read(body).await?;
             respond::ok(&sso.provider(&provider)?.begin_device_flow().await?)
         }
         SignInRoute::SignIn => login(request, read(body).await?, sso, state, now_ms).await?,
@@ -86,19 +73,19 @@ pub(crate) async fn route(
 /// 200 with a key · 202 with the `status` of an unfinished flow.
 async fn login(
     request: &HttpRequest,
-    login: Login,
+    login: SignInRequest,
     sso: &Sso,
     state: &ApiState,
     now_ms: u64,
 ) -> Result<HttpResponse, ApiError> {
     let (provider, data_key) = (sso.provider(&login.provider)?, state.keys.data_key());
-    let unfinished = |body: serde_json::Value| Ok(respond::json(StatusCode::ACCEPTED, &body));
+    let unfinished = |body: SignInOutcome| Ok(respond::json(StatusCode::ACCEPTED, &body));
     let grant = match (&login.authorization, &login.device_code, &login.token, &login.ticket) {
         (Some(code), None, None, None) => provider.redeem_code(code).await?,
         (None, Some(device_code), None, None) => match provider.poll_device(device_code).await? {
             Progress::Granted(grant) => grant,
-            Progress::Pending => return unfinished(json!({ "status": "pending" })),
-            Progress::SlowDown => return unfinished(json!({ "status": "slow_down" })),
+            Progress::Pending => return unfinished(SignInOutcome::Pending),
+            Progress::SlowDown => return unfinished(SignInOutcome::SlowDown),
         },
         (None, None, Some(token), None) => provider.exchange_token(token).await?,
         // Without a namespace, one ticket would yield the next, without end.
@@ -107,7 +94,7 @@ async fn login(
     };
     let Some((namespace, &role)) = grant.select(login.namespace.as_ref())? else {
         let ticket = grant.to_ticket(data_key, now_ms);
-        return unfinished(json!({ "status": "choose", "namespaces": grant.roles, "ticket": ticket }));
+        return unfinished(SignInOutcome::Choose { namespaces: grant.roles.clone(), ticket });
     };
     let actor = Actor {
         namespace: Some(namespace.clone()),
@@ -120,12 +107,11 @@ async fn login(
     let issued = keys.sign_in(grant.person.clone(), namespace, role, grant.lifetime);
     let (info, credentials) = acting(Some(actor), issued).await?;
     tracing::info!(target: LOG_TARGET, %namespace, %role, person = ?grant.person, key = info.name, "signed in");
-    let mut shown = json!(info);
-    shown["key"] = credentials.to_string().into();
-    shown["namespace"] = namespace.as_str().into();
+    let mut shown =
+        IssuedKey { info, key: credentials.to_string(), namespace: Some(namespace.to_string()), warnings: Vec::new() };
     if let Some(cause) = &grant.warning {
         tracing::warn!(target: LOG_TARGET, person = ?grant.person, cause, "signed in with incomplete claims");
-        shown["warnings"] = json!([format!("You may have less access than intended. {cause}")]);
+        shown.warnings.push(format!("You may have less access than intended. {cause}"));
     }
     Ok(respond::ok(&shown))
 }

@@ -13,11 +13,10 @@ use protocol::{
     level::FeatureLevel,
     messages,
 };
-use serde::Deserialize;
-use serde_json::json;
 use whisp_base::clock;
 use whisp_entities::auth::Role;
-use whisp_invoke::tasks::{self, OutputChunk, OutputRead, TaskSpec};
+use whisp_invoke::tasks::{self, OutputChunk, OutputRead, OutputStream, TaskSpec};
+use whisp_public_api::bodies::tasks::{AcceptedRun, TaskOutput, TaskOutputChunk, TaskRequest};
 
 use crate::api::request::{body::Body, error::ApiError, extract::Call, idempotency::KeyedRequest, respond};
 
@@ -27,30 +26,17 @@ const MAX_LISTED: usize = 200;
 const NOT_AN_APP: &str = "Only an app of the namespace itself can run tasks.";
 const NOT_SERVING: &str = "No version of the app serves yet. Wait until its first rollout has ended.";
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct TaskRequest {
-    /// `[package/]name`.
-    app: String,
-    command: String,
-    timeout_ms: Option<u64>,
-    #[serde(default)]
-    retries: u32,
-}
-
-impl TaskRequest {
-    /// The error is a clause.
-    fn into_spec(self, is_interactive: bool) -> Result<TaskSpec, String> {
-        check_command(&self.command)?;
-        self.timeout_ms.map_or(Ok(()), check_task_timeout)?;
-        Ok(TaskSpec {
-            process: RUN.to_owned(),
-            command: self.command,
-            timeout: self.timeout_ms.map(Duration::from_millis),
-            retries: tasks::retry_policy(self.retries)?,
-            is_interactive,
-        })
-    }
+/// The error is a clause.
+fn task_spec(request: TaskRequest, is_interactive: bool) -> Result<TaskSpec, String> {
+    check_command(&request.command)?;
+    request.timeout_ms.map_or(Ok(()), check_task_timeout)?;
+    Ok(TaskSpec {
+        process: RUN.to_owned(),
+        command: request.command,
+        timeout: request.timeout_ms.map(Duration::from_millis),
+        retries: tasks::retry_policy(request.retries)?,
+        is_interactive,
+    })
 }
 
 /// `POST ?interactive=`: 202 · 400 · 404 · 409 no version serves · 422 the idempotency key had another body · 429.
@@ -65,8 +51,7 @@ pub async fn submit(call: &Call, namespace: EntityName, body: &mut Body) -> Resu
     let request: TaskRequest = serde_json::from_str(body.text()?).map_err(ApiError::malformed)?;
     let name = app_name(call, &request.app)?;
     let is_interactive = call.query.parsed("interactive", "true or false")?.unwrap_or(false);
-    let spec = request
-        .into_spec(is_interactive)
+    let spec = task_spec(request, is_interactive)
         .map_err(|cause| ApiError::bad_request(format!("The task is not valid: {cause}.")))?;
     let keyed = KeyedRequest::of(call, "tasks", &name, body.text()?)?;
     if let Some(keyed) = &keyed
@@ -93,7 +78,7 @@ pub async fn submit(call: &Call, namespace: EntityName, body: &mut Body) -> Resu
 }
 
 fn accepted(id: ActivationId) -> HttpResponse {
-    respond::json(StatusCode::ACCEPTED, &json!({ "id": id }))
+    respond::json(StatusCode::ACCEPTED, &AcceptedRun { id })
 }
 
 /// `GET ?app=&process=&limit=`: 200 · 400.
@@ -139,15 +124,13 @@ pub async fn output(call: &Call, namespace: EntityName, id: &str) -> Result<Http
 async fn output_document(call: &Call, id: ActivationId, read: OutputRead) -> Result<String, ApiError> {
     let found = call.state.invoker.task_output(&call.caller.namespace, id, read).await?;
     let (task, page) = found.ok_or_else(ApiError::missing)?;
-    let encode = |chunk: &OutputChunk| json!({ "stream": chunk.stream, "data": STANDARD.encode(&chunk.bytes) });
-    let document = json!({
-        "output": page.chunks.iter().map(encode).collect::<Vec<_>>(),
-        "offset": page.offset,
-        "gap": page.has_gap,
-        "done": task.ends_at(page.offset),
-        "task": task,
-    });
-    Ok(document.to_string())
+    let encode = |chunk: &OutputChunk| {
+        let stream = if chunk.stream == OutputStream::Stdout { "stdout" } else { "stderr" };
+        TaskOutputChunk { stream: stream.to_owned(), data: STANDARD.encode(&chunk.bytes) }
+    };
+    let (output, done) = (page.chunks.iter().map(encode).collect(), task.ends_at(page.offset));
+    let document = TaskOutput { task, output, offset: page.offset, gap: page.has_gap, done };
+    serde_json::to_string(&document).map_err(respond::json_error)
 }
 
 fn app_name(call: &Call, text: &str) -> Result<FullyQualifiedName, ApiError> {

@@ -5,8 +5,8 @@ use protocol::{
     ByteSize, EntityName,
     large_file::{CHUNK_SIZE, ChunkHash, ChunkList, MissingChunks},
 };
-use serde_json::json;
 use whisp_entities::uploads::Uploads;
+use whisp_public_api::bodies::builds::UnusedUploads;
 
 use crate::api::request::{body::Body, error::ApiError, extract::Call, respond};
 
@@ -17,7 +17,7 @@ const MAX_LIST: ByteSize = ByteSize::mib(1);
 pub async fn unused(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     let unused = own(call, &namespace)?.unused().await?.0;
     let bytes: u64 = unused.values().map(|chunk| chunk.size).sum();
-    Ok(respond::ok(&json!({ "chunkSize": CHUNK_SIZE, "chunks": unused.len(), "bytes": bytes })))
+    Ok(respond::ok(&UnusedUploads { chunk_size: CHUNK_SIZE, chunks: unused.len(), bytes }))
 }
 
 /// `POST {"chunks"}`: 200 the missing ones · 400 · 413.

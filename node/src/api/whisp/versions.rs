@@ -6,11 +6,13 @@
 
 use actix_web::{HttpResponse, http::StatusCode};
 use protocol::{ByteSize, FullyQualifiedName};
-use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
 use whisp_entities::{
     rollouts::{Delivery, machine::RolloutState},
     versions::{Rollback, Selector, Weight},
+};
+use whisp_public_api::bodies::versions::{
+    CanaryDecision, CanaryEnd, CanaryRequest, DeletedVersions, ListedVersion, RollbackRequest,
 };
 
 use super::rollout;
@@ -18,44 +20,14 @@ use crate::api::request::{body::Body, error::ApiError, extract::Call, respond};
 
 const MAX_BODY: ByteSize = ByteSize::kib(4);
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct RollbackBody {
-    version: Option<String>,
-    #[serde(default)]
-    force: bool,
-}
-
-impl RollbackBody {
-    pub(crate) fn checked(self) -> Result<Rollback, ApiError> {
-        Ok(Rollback { to: selector("version", self.version)?, force: self.force })
-    }
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct CanaryBody {
-    weight: Value,
-    stable: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct DecisionBody {
-    decision: Decision,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Decision {
-    Promote,
-    Abort,
+pub(super) fn checked_rollback(request: RollbackRequest) -> Result<Rollback, ApiError> {
+    Ok(Rollback { to: selector("version", request.version)?, force: request.force })
 }
 
 pub async fn delete(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     call.check_home(&name).await?;
     let deleted = call.state.entities.delete_versions(name, pinned_version(call)?).await?;
-    Ok(respond::ok(&json!({ "deleted": deleted })))
+    Ok(respond::ok(&DeletedVersions { deleted }))
 }
 
 pub async fn canary(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
@@ -86,27 +58,28 @@ pub async fn list(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse,
         return Ok(respond::ok(&kept));
     }
     let failed = call.state.entities.failed_versions(name).await?;
-    Ok(respond::ok(&kept.iter().map(|version| json!(version)).chain(failed).collect::<Vec<_>>()))
+    let listed = kept.into_iter().map(ListedVersion::Kept).chain(failed.into_iter().map(ListedVersion::Failed));
+    Ok(respond::ok(&listed.collect::<Vec<_>>()))
 }
 
 /// 200 the new version · 409 no earlier version, or one that allows more than the current one · 502 an app's version
 /// did not start.
 pub async fn rollback(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     call.check_home(&name).await?;
-    let request = read::<RollbackBody>(call, body).await?.checked()?;
+    let request = checked_rollback(read(call, body).await?)?;
     let rolled_back = call.state.entities.rollback(name.clone(), request).await?;
     if let Some(started) = &rolled_back.rollout
         && let RolloutState::Failed { cause, output } = rollout::outcome(call, &name, started).await?
     {
         return Ok(rollout::failure(call, StatusCode::BAD_GATEWAY, &cause, &output));
     }
-    Ok(respond::ok(&rolled_back))
+    Ok(respond::ok(&rolled_back.versions))
 }
 
 /// 200 the canary · 409 no earlier version.
 pub async fn set_canary(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     call.check_home(&name).await?;
-    let CanaryBody { weight, stable } = read(call, body).await?;
+    let CanaryRequest { weight, stable } = read(call, body).await?;
     let weight = weight.to_string().parse().map_err(|()| invalid("weight", Weight::EXPECTED))?;
     Ok(respond::ok(&call.state.entities.set_canary(name, weight, selector("stable", stable)?).await?))
 }
@@ -114,9 +87,9 @@ pub async fn set_canary(call: &Call, name: FullyQualifiedName, body: &mut Body) 
 /// 200 the promoted canary, or the new version after an abort.
 pub async fn end_canary(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     call.check_home(&name).await?;
-    Ok(match read::<DecisionBody>(call, body).await?.decision {
-        Decision::Promote => respond::ok(&call.state.entities.promote_canary(name).await?),
-        Decision::Abort => respond::ok(&call.state.entities.abort_canary(name).await?),
+    Ok(match read::<CanaryEnd>(call, body).await?.decision {
+        CanaryDecision::Promote => respond::ok(&call.state.entities.promote_canary(name).await?),
+        CanaryDecision::Abort => respond::ok(&call.state.entities.abort_canary(name).await?.versions),
     })
 }
 

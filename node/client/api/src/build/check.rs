@@ -1,9 +1,10 @@
 //! Has the host build and initialize a function before it is stored.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use whisp_plan::BuildNeed;
+use whisp_public_api::bodies::builds::{LoadFailure, LoadOutcome};
 
-use super::{BuildRequest, BuildSupport, imports, printer::Echo, put_unbuilt, zip_tree};
+use super::{BuildRequest, imports, printer::Echo, put_unbuilt, zip_tree};
 use crate::{
     Client, Error, Name, Reply, Route, host_messages,
     launcher_output::{has_stand_in, is_runtime_frame, is_source_error, without_error_prefix},
@@ -13,75 +14,46 @@ use crate::{
 const SHOWN_LINES: usize = 30;
 const NEEDS_PACKAGES: &str = "the code needs packages that cannot be installed";
 
-#[derive(Debug, Deserialize)]
-#[serde(tag = "outcome", rename_all = "lowercase")]
-pub enum Outcome {
-    Loaded { output: Vec<String> },
-    Failed(LoadFailure),
-    Busy,
-    Skipped { reason: String },
+/// What the developer of a function that has loaded should know, as sentences.
+pub fn warnings(outcome: &LoadOutcome) -> Vec<String> {
+    let LoadOutcome::Loaded { output } = outcome else { return Vec::new() };
+    output
+        .iter()
+        .filter_map(|line| host_messages::fork_warning(line))
+        .map(|line| output::clean(line).to_string())
+        .collect()
 }
 
-impl Outcome {
-    /// Why the host could not tell, as a sentence.
-    pub fn skip_reason(&self) -> Option<&str> {
-        match self {
-            Self::Busy => Some("The node has no room for another container."),
-            Self::Skipped { reason } => Some(reason),
-            Self::Loaded { .. } | Self::Failed(_) => None,
-        }
-    }
-
-    /// What the developer of a function that has loaded should know, as sentences.
-    #[doc(hidden)]
-    pub fn warnings(&self) -> Vec<String> {
-        let Self::Loaded { output } = self else { return Vec::new() };
-        output
-            .iter()
-            .filter_map(|line| host_messages::fork_warning(line))
-            .map(|line| output::clean(line).to_string())
-            .collect()
-    }
-
-    fn of(reply: Reply) -> Result<Self, Error> {
-        match reply.status {
-            // An older node behind the same address answers 403 or 404, and a proxy may give up. If the request itself
-            // is at fault, its `PUT` fails too.
-            403..=405 | 429 | 502..=504 => Ok(Self::Skipped { reason: reply.error().to_string() }),
-            _ => reply.success()?.json(),
-        }
+fn outcome_of(reply: Reply) -> Result<LoadOutcome, Error> {
+    match reply.status {
+        // An older node behind the same address answers 403 or 404, and a proxy may give up. If the request itself
+        // is at fault, its `PUT` fails too.
+        403..=405 | 429 | 502..=504 => Ok(LoadOutcome::Skipped { reason: reply.error().to_string() }),
+        _ => reply.success()?.json(),
     }
 }
 
-#[derive(Debug, Deserialize)]
-pub struct LoadFailure {
-    reason: String,
-    output: Vec<String>,
+/// The reason and the last output, indented and without control characters.
+pub fn failure_lines(failure: &LoadFailure) -> Vec<String> {
+    let is_repeated = |line: &str| failure.reason.contains(without_error_prefix(line));
+    let output: Vec<&str> = failure
+        .output
+        .iter()
+        .map(String::as_str)
+        .filter(|line| !is_repeated(line) && !is_runtime_frame(line))
+        .collect();
+    let lines = failure.reason.lines().chain(output[output.len().saturating_sub(SHOWN_LINES)..].iter().copied());
+    lines.map(|line| format!("  {}", output::clean(line))).collect()
 }
 
-impl LoadFailure {
-    /// The reason and the last output, indented and without control characters.
-    pub fn lines(&self) -> Vec<String> {
-        let is_repeated = |line: &str| self.reason.contains(without_error_prefix(line));
-        let output: Vec<&str> = self
-            .output
-            .iter()
-            .map(String::as_str)
-            .filter(|line| !is_repeated(line) && !is_runtime_frame(line))
-            .collect();
-        let lines = self.reason.lines().chain(output[output.len().saturating_sub(SHOWN_LINES)..].iter().copied());
-        lines.map(|line| format!("  {}", output::clean(line))).collect()
-    }
+/// The reason on one line.
+pub fn failure_summary(failure: &LoadFailure) -> String {
+    failure.reason.split_whitespace().collect::<Vec<_>>().join(" ")
+}
 
-    /// The reason on one line.
-    pub fn summary(&self) -> String {
-        self.reason.split_whitespace().collect::<Vec<_>>().join(" ")
-    }
-
-    /// Whether the code itself is known to be wrong, whatever its inputs and the services that it uses.
-    pub fn is_in_source(&self) -> bool {
-        self.output.iter().chain([&self.reason]).any(|line| is_source_error(line))
-    }
+/// Whether the code itself is known to be wrong, whatever its inputs and the services that it uses.
+pub fn is_in_source(failure: &LoadFailure) -> bool {
+    failure.output.iter().chain([&failure.reason]).any(|line| is_source_error(line))
 }
 
 /// What a check means for the `PUT` that follows it.
@@ -109,18 +81,18 @@ pub struct FunctionUpdate<'a, B> {
 }
 
 impl<B: Serialize> FunctionUpdate<'_, B> {
-    /// Builds and initializes the function on a host with [`BuildSupport::checks`].
+    /// Builds and initializes the function on a host with [`checks`](super::BuildSupport::checks).
     ///
     /// # Errors
     /// If the host refuses the body, or a build fails that the code needs.
-    pub fn check(&self) -> Result<(Outcome, Preparation), Error> {
+    pub fn check(&self) -> Result<(LoadOutcome, Preparation), Error> {
         let mut warnings = Vec::new();
         let sent = self.build.send(self.client, &self.check_route(), self.body, Echo::Always, &mut warnings)?;
         if sent.has_failed_installation && sent.reply.status == 400 {
             return Ok((self.check_unbuilt(&sent.reply)?, Preparation::Unbuilt(sent.reply.error())));
         }
         let preparation = if sent.reply.is_success() { Preparation::Built(warnings) } else { Preparation::None };
-        Ok((Outcome::of(sent.reply)?, preparation))
+        Ok((outcome_of(sent.reply)?, preparation))
     }
 
     /// Like [`BuildRequest::put`], but fails if the code needs packages that cannot be installed.
@@ -137,7 +109,7 @@ impl<B: Serialize> FunctionUpdate<'_, B> {
         if !sent.has_failed_installation {
             return sent.reply.success();
         }
-        if BuildSupport::of(client)?.checks {
+        if client.build_support()?.checks {
             self.check_unbuilt(&sent.reply)?;
         }
         put_unbuilt(client, route, body, &sent.reply.error(), warnings)
@@ -145,21 +117,21 @@ impl<B: Serialize> FunctionUpdate<'_, B> {
 
     /// Finds out whether the code does without the installation whose `failure` this is. A bundle may list packages
     /// that it contains, and the node may have others as stock libraries.
-    fn check_unbuilt(&self, failure: &Reply) -> Result<Outcome, Error> {
+    fn check_unbuilt(&self, failure: &Reply) -> Result<LoadOutcome, Error> {
         let as_it_is = BuildRequest::new(BuildNeed::Nothing);
         let sent = as_it_is.send(self.client, &self.check_route(), self.body, Echo::OnFailure, &mut Vec::new())?;
-        let outcome = Outcome::of(sent.reply)?;
+        let outcome = outcome_of(sent.reply)?;
         let imports = self.code.and_then(zip_tree).map(|tree| imports::of_listed_packages(&tree)).unwrap_or_default();
         let needed = match &outcome {
-            Outcome::Failed(load) => {
-                load.lines().iter().for_each(|line| output::stderr_line(line));
+            LoadOutcome::Failed(load) => {
+                failure_lines(load).iter().for_each(|line| output::stderr_line(line));
                 return Err(failure.error().context(NEEDS_PACKAGES));
             }
             // The initialization has not reached the imports inside functions.
-            Outcome::Loaded { output } if output.iter().any(|line| host_messages::is_failed_installation(line)) => {
+            LoadOutcome::Loaded { output } if output.iter().any(|line| host_messages::is_failed_installation(line)) => {
                 imports.iter().find(|import| import.is_nested && !has_stand_in(output, &import.package))
             }
-            Outcome::Busy | Outcome::Skipped { .. } if failure.status == 400 => imports.first(),
+            LoadOutcome::Busy | LoadOutcome::Skipped { .. } if failure.status == 400 => imports.first(),
             _ => None,
         };
         let Some(imports::Import { file, package, .. }) = needed else { return Ok(outcome) };

@@ -8,8 +8,7 @@ use std::{
 };
 
 use reqwest::header::{CONTENT_TYPE, HeaderMap};
-use serde::Deserialize;
-use serde_json::value::RawValue;
+use whisp_public_api::bodies::builds::{BuildLine, StreamedResponse};
 
 use super::printer::BuildPrinter;
 use crate::{
@@ -22,19 +21,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The last line has the action with its parameters.
 const MAX_LINE_BYTES: u64 = 64 << 20;
 const MAX_WARNINGS: usize = 1000;
-
-#[derive(Deserialize)]
-struct BuildEvent {
-    output: Option<String>,
-    warning: Option<String>,
-    result: Option<PutResult>,
-}
-
-#[derive(Debug, Deserialize)]
-struct PutResult {
-    status: u16,
-    body: Box<RawValue>,
-}
 
 /// Prints the build's output, and returns the outcome with the host's warnings.
 pub(super) fn receive(
@@ -68,14 +54,14 @@ fn follow(
     timeout: Duration,
     print: &mut dyn FnMut(&str),
     warnings: &mut Vec<String>,
-) -> Result<PutResult, String> {
+) -> Result<StreamedResponse, String> {
     let lines = lines(body).map_err(|error| error.to_string())?;
     loop {
         let line = lines.recv_timeout(timeout).map_err(|error| match error {
             RecvTimeoutError::Timeout => format!("the host sent nothing for {} s", timeout.as_secs()),
             RecvTimeoutError::Disconnected => "the connection ended during the build".to_owned(),
         })?;
-        let event: BuildEvent =
+        let event: BuildLine =
             serde_json::from_slice(&line).map_err(|_| "the build's output is malformed or cut off")?;
         event.output.as_deref().into_iter().for_each(&mut *print);
         if warnings.len() < MAX_WARNINGS {

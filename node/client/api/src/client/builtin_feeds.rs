@@ -1,6 +1,6 @@
 //! Finds the feed of a trigger that has no `feed` annotation, as when the npm client `openwhisk` has created it.
 
-use serde_json::Value;
+use whisp_public_api::bodies::monitoring::FeedSummary;
 
 use super::Client;
 use crate::{Error, Name, Route, platform};
@@ -16,11 +16,11 @@ impl Client {
             return Ok(None);
         }
         let route = Route::new(["namespaces", trigger.namespace.as_str(), "feeds"]).query("name", &trigger.entity);
-        let feeds: Vec<Value> = match self.get_as(&route.query("limit", 1)) {
+        let feeds: Vec<FeedSummary> = match self.get_as(&route.query("limit", 1)) {
             Err(error) if matches!(error.status(), Some(400 | 403..=405)) => return Ok(None),
             feeds => feeds?,
         };
-        let feed = feeds.iter().find(|feed| feed["name"] == trigger.entity.as_str());
-        feed.and_then(|feed| feed["action"].as_str()).map(Name::parse).transpose()
+        let feed = feeds.iter().find(|feed| feed.name == trigger.entity.as_str());
+        feed.and_then(|feed| feed.action.as_deref()).map(Name::parse).transpose()
     }
 }

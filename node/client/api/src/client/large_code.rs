@@ -20,9 +20,7 @@ use super::{
     transport::NoResponse,
 };
 use crate::{
-    DEFAULT_NAMESPACE, Error, Route,
-    build::BuildSupport,
-    output,
+    DEFAULT_NAMESPACE, Error, Route, output,
     progress::Progress,
     source::{self, IGNORE_FILE},
 };
@@ -98,7 +96,7 @@ impl LargeCode<'_> {
 
     fn check_size(&self, files: &[CodeFile]) -> Result<(), Error> {
         let size = files.iter().fold(0, |sum, file| file.content.size.saturating_add(sum));
-        let limit = match BuildSupport::of(self.0)?.max_code_bytes {
+        let limit = match self.0.build_support()?.max_code_bytes {
             Some(limit) if size <= limit => return Ok(()),
             Some(limit) => format!("{} MB, the host's setting containers.max_code_size", limit >> 20),
             None => "36 MB zipped, which only Whisp 0.5 or later on the host lifts".to_owned(),

@@ -4,11 +4,14 @@ mod redrive_all;
 
 use std::{thread, time::Duration};
 
-use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
+use whisp_public_api::bodies::{
+    activations::AcceptedActivation,
+    dead_letters::{DeadLetterCount, DeadLetterDocument, PurgedDeadLetters},
+};
 
-use self::redrive_all::{Letter, redrive_all};
-use super::api::reports::{cell, print_table, time_cell};
+use self::redrive_all::redrive_all;
+use super::table::{cell, print_table, time_cell};
 use crate::{Client, Connection, DEFAULT_NAMESPACE, Error, Route, output};
 
 /// The most characters of an error in a table.
@@ -53,12 +56,6 @@ pub struct Selection {
     connection: Connection,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Identified {
-    activation_id: String,
-}
-
 pub fn run(command: Command) -> Result<(), Error> {
     match command {
         Command::List { limit, after, connection } => list(&connection, limit, after.as_deref()),
@@ -77,26 +74,15 @@ fn list(connection: &Connection, limit: u32, after: Option<&str>) -> Result<(), 
     if connection.json {
         return output::json(&client.get_as::<Box<RawValue>>(&page).map_err(unable_to_list)?);
     }
-    // Without `payload`, which may be nested too deeply for a `Value`.
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Row {
-        activation_id: Value,
-        failed: Value,
-        action: Value,
-        attempts: Value,
-        error: String,
-    }
-    let row = |row: Row| {
+    let row = |row: DeadLetterDocument| {
         // A JavaScript exception is stored as an object.
         let exception: Value = serde_json::from_str(&row.error).unwrap_or_default();
         let error: String = exception["message"].as_str().unwrap_or(&row.error).chars().take(MAX_ERROR_CHARS).collect();
-        let cells = [row.action, row.attempts, error.into()].map(|value| cell(&value));
-        [cell(&row.activation_id), time_cell(&row.failed)].into_iter().chain(cells).collect()
+        vec![cell(&row.activation_id), time_cell(row.failed), cell(&row.action), cell(&row.attempts), cell(&error)]
     };
-    let rows: Vec<Row> = client.get_as(&page).map_err(unable_to_list)?;
+    let rows: Vec<DeadLetterDocument> = client.get_as(&page).map_err(unable_to_list)?;
     print_table(&["ID", "FAILED", "ACTION", "ATTEMPTS", "ERROR"], rows.into_iter().map(row))?;
-    if client.get(&route().query("count", true)).map_err(unable_to_list)?["full"] == true {
+    if client.get_as::<DeadLetterCount>(&route().query("count", true)).map_err(unable_to_list)?.full {
         output::warning("The list is full, so new retryable work is refused; redrive or purge dead letters");
     }
     Ok(())
@@ -106,7 +92,7 @@ impl Selection {
     fn redrive(self) -> Result<(), Error> {
         let client = self.connection.client()?;
         // Listed once, so that work that fails again is not redriven forever.
-        let letters: Vec<Letter> = if self.all {
+        let letters: Vec<DeadLetterDocument> = if self.all {
             client.get_as(&route().query("orderingKeys", true)).map_err(unable_to_list)?
         } else {
             Vec::new()
@@ -123,9 +109,9 @@ impl Selection {
         let mut outcome = Ok(());
         let mut redrive = |id: &str| {
             for_letter("redrive", id, &mut outcome, || {
-                let new: Identified = client.post(&route().join(id).join("redrive"), &json!({}))?.json()?;
+                let new: AcceptedActivation = client.post(&route().join(id).join("redrive"), &json!({}))?.json()?;
                 redriven.push(json!({ "deadLetter": id, "activationId": new.activation_id }));
-                self.say(&format!("redrove {id} with id {}", output::clean(&new.activation_id)))
+                self.say(&format!("redrove {id} with id {}", new.activation_id))
             })
         };
         let ended = if self.all {
@@ -153,7 +139,7 @@ impl Selection {
             })
         });
         if self.connection.json {
-            output::json(&json!({ "purged": purged }))?;
+            output::json(&PurgedDeadLetters { purged })?;
         } else if self.all {
             output::ok(format!("purged {purged} dead letter{}", if purged == 1 { "" } else { "s" }))?;
         }
@@ -184,7 +170,7 @@ fn for_letter(
 
 fn purge_all(client: &Client) -> Result<u64, Error> {
     let reply = client.delete(&route()).map_err(|error| error.context("Unable to purge the dead letters"))?;
-    Ok(reply.json::<Value>()?["purged"].as_u64().unwrap_or(0))
+    Ok(reply.json::<PurgedDeadLetters>()?.purged)
 }
 
 fn route() -> Route {

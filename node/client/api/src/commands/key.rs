@@ -1,11 +1,13 @@
 //! `whisp key`: the named keys of the key's namespace.
 
-use serde::Serialize;
-use serde_json::{Value, json};
+use whisp_public_api::bodies::{
+    Received,
+    team::{IssuedKey, KeyInfo, NewKey, RevokedKey},
+};
 
 use super::{
     activation::time::{ago, parse_duration},
-    api::reports::{cell, print_table, time_cell},
+    table::{cell, print_table, time_cell},
 };
 use crate::{ApiError, Connection, DEFAULT_NAMESPACE, Error, Route, output};
 
@@ -40,8 +42,7 @@ pub enum Command {
     },
 }
 
-#[derive(Debug, Clone, Copy, clap::ValueEnum, Serialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
 pub enum Role {
     /// Read entities and logs, without parameter values or results
     Viewer,
@@ -51,6 +52,17 @@ pub enum Role {
     Deployer,
     /// Manage keys
     Owner,
+}
+
+impl From<Role> for whisp_public_api::Role {
+    fn from(role: Role) -> Self {
+        match role {
+            Role::Viewer => Self::Viewer,
+            Role::Invoker => Self::Invoker,
+            Role::Deployer => Self::Deployer,
+            Role::Owner => Self::Owner,
+        }
+    }
 }
 
 /// Keeps `..` out of the request's path. The server checks the rest.
@@ -63,15 +75,16 @@ pub fn run(command: Command) -> Result<(), Error> {
     let route = keys_route();
     match command {
         Command::Create { name, role, expires_in, connection } => {
-            let new = json!({ "name": name, "role": role, "expiresInMs": expires_in });
+            let new = NewKey { name, role: role.into(), expires_in_ms: expires_in };
             let created = connection.client()?.post(&route, &new);
-            let key: Value = created.map_err(|error| failed("Unable to create the key", error))?.json()?;
-            key["warnings"].as_array().into_iter().flatten().for_each(|warning| output::warning(cell(warning)));
-            if connection.json { output::json(&key) } else { output::line(&cell(&key["key"])) }
+            let key: Received<IssuedKey> =
+                created.map_err(|error| failed("Unable to create the key", error))?.json()?;
+            key.warnings.iter().for_each(|warning| output::warning(cell(warning)));
+            if connection.json { output::json(&key) } else { output::line(&cell(&key.key)) }
         }
         Command::List(connection) => {
             let keys = connection.client()?.get_as(&route);
-            let keys: Vec<Value> = keys.map_err(|error| failed("Unable to list the keys", error))?;
+            let keys: Vec<Received<KeyInfo>> = keys.map_err(|error| failed("Unable to list the keys", error))?;
             if connection.json {
                 return output::json(&keys);
             }
@@ -85,7 +98,7 @@ pub fn run(command: Command) -> Result<(), Error> {
                 })),
                 other => other,
             };
-            let key: Value = key.map_err(|error| error.context("Unable to revoke the key"))?.json()?;
+            let key: Received<RevokedKey> = key.map_err(|error| error.context("Unable to revoke the key"))?.json()?;
             if connection.json { output::json(&key) } else { output::ok(format_args!("revoked key {name}")) }
         }
         Command::Revoke { name: None, person, connection } => revoke_sign_ins(&connection, &person.unwrap_or_default()),
@@ -98,20 +111,21 @@ fn keys_route() -> Route {
 
 fn revoke_sign_ins(connection: &Connection, person: &str) -> Result<(), Error> {
     let client = connection.client()?;
-    let keys: Vec<Value> = client.get_as(&keys_route()).map_err(|error| failed("Unable to list the keys", error))?;
-    if keys.iter().any(|key| key["name"] == person) {
+    let keys: Vec<Received<KeyInfo>> =
+        client.get_as(&keys_route()).map_err(|error| failed("Unable to list the keys", error))?;
+    if keys.iter().any(|key| key.name == person) {
         output::warning(format_args!("the key named {person} stays; revoke it with `whisp key revoke {person}`"));
     }
     // Providers vary the case of an address. Other names, such as ids, may differ only by case.
     let is_person = |name: &str| name == person || (person.contains('@') && name.eq_ignore_ascii_case(person));
-    let mut sign_ins: Vec<_> = keys.iter().filter(|key| key["person"].as_str().is_some_and(is_person)).collect();
+    let mut sign_ins: Vec<_> = keys.iter().filter(|key| key.person.as_deref().is_some_and(is_person)).collect();
     if sign_ins.is_empty() {
         return Err(Error::Failed(format!("'{person}' has no sign-in in this namespace; see `whisp key list`")));
     }
     // The caller's own key goes last, because the other requests need it.
-    sign_ins.sort_by_key(|key| key["uuid"].as_str() == client.key().split(':').next());
-    let mut revoked: Vec<Value> = Vec::new();
-    for name in sign_ins.iter().map(|key| cell(&key["name"])) {
+    sign_ins.sort_by_key(|key| Some(key.uuid.as_str()) == client.key().split(':').next());
+    let mut revoked: Vec<Received<RevokedKey>> = Vec::new();
+    for name in sign_ins.iter().map(|key| cell(&key.name)) {
         match client.delete(&keys_route().join(&name)) {
             Ok(response) => revoked.push(response.json()?),
             // It has ended meanwhile.
@@ -142,10 +156,10 @@ fn failed(context: &str, error: Error) -> Error {
     error.context(context)
 }
 
-fn row(key: &Value) -> Vec<String> {
-    let time = |name: &str| if key[name].is_null() { "never".to_owned() } else { time_cell(&key[name]) };
-    let has_expired = key["expires"].as_u64().is_some_and(|expires| expires <= ago(0));
-    let expires = if has_expired { "expired".to_owned() } else { time("expires") };
-    let user = cell(key.get("person").unwrap_or(&key["subject"]));
-    vec![cell(&key["name"]), cell(&key["role"]), user, time("created"), expires, time("lastUsed")]
+fn row(key: &Received<KeyInfo>) -> Vec<String> {
+    let time = |unix_ms: Option<u64>| unix_ms.map_or_else(|| "never".to_owned(), time_cell);
+    let has_expired = key.expires.is_some_and(|expires| expires <= ago(0));
+    let expires = if has_expired { "expired".to_owned() } else { time(key.expires) };
+    let user = cell(key.person.as_ref().unwrap_or(&key.subject));
+    vec![cell(&key.name), cell(&key.role), user, time_cell(key.created), expires, time(key.last_used)]
 }

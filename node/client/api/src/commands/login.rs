@@ -1,17 +1,25 @@
 //! `whisp login` and `whisp logout`: single sign-on.
 
 use std::{
+    collections::BTreeMap,
     io::{self, IsTerminal},
     path::{Path, PathBuf},
     thread,
     time::{Duration, Instant},
 };
 
+use protocol::EntityName;
+use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
+use whisp_public_api::Role;
+use whisp_public_api::bodies::{
+    Received,
+    sign_in::{DeviceFlow, DeviceFlowRequest, ProviderSummary, SignInOutcome, SignInRequest},
+};
 
 use super::{
-    api::reports::{cell, time_cell},
     property,
+    table::{cell, time_cell},
 };
 use crate::{Client, Connection, Error, Properties, Route, connection, output, text};
 
@@ -58,43 +66,50 @@ impl Login {
         let flags = Connection { apihost: Some(client.host_list()), ..self.connection.clone() };
         property::store(&mut file, &flags, None)?;
 
-        let mut issued = self.sign_in(&client).map_err(|error| error.context("Unable to sign in"))?;
-        let key = issued.as_object_mut().and_then(|members| members.remove("key"));
-        file.set("AUTH", &cell(&key.ok_or_else(|| Error::Failed("The host sent no key".to_owned()))?))?;
-        file.set(SIGN_IN, &cell(&issued["uuid"]))?;
+        let Received { body, mut json } = self.sign_in(&client).map_err(|error| error.context("Unable to sign in"))?;
+        let SignInOutcome::SignedIn(issued) = body else {
+            return Err(Error::Failed("The host sent no key".to_owned()));
+        };
+        file.set("AUTH", &cell(&issued.key))?;
+        file.set(SIGN_IN, &cell(&issued.info.uuid))?;
         // Other tools would go on to address the previous key's namespace.
         file.unset("NAMESPACE");
         file.save()?;
         for name in connection::KEY_VARIABLES.into_iter().filter(|name| connection::variable(name).is_some()) {
             output::warning(format_args!("{name} overrides the key in {path}; unset it"));
         }
-        issued["warnings"].as_array().into_iter().flatten().for_each(|warning| output::warning(cell(warning)));
+        issued.warnings.iter().for_each(|warning| output::warning(cell(warning)));
         if self.connection.json {
-            return output::json(&issued);
+            if let Some(members) = json.as_object_mut() {
+                members.retain(|_, value| *value != issued.key);
+            }
+            return output::json(&json);
         }
-        let [person, namespace, role] = ["person", "namespace", "role"].map(|name| cell(&issued[name]));
+        let (person, namespace, role) = (cell(&issued.info.person), cell(&issued.namespace), issued.info.role);
         output::ok(format_args!(
             "signed in to {namespace} as {person} ({role}) until {}",
-            time_cell(&issued["expires"])
+            time_cell(issued.info.expires)
         ))
     }
 
-    fn sign_in(&self, client: &Client) -> Result<Value, Error> {
+    fn sign_in(&self, client: &Client) -> Result<Received<SignInOutcome>, Error> {
         let provider = match &self.provider {
             Some(name) => name.clone(),
-            None => only_provider(client, if self.token_file.is_some() { "token" } else { "cli" })?,
+            None => only_provider(client, self.token_file.is_some())?,
         };
-        let mut request = json!({ "provider": provider, "namespace": self.namespace });
+        let namespace = self.namespace.as_deref().map(EntityName::new).transpose();
+        let namespace = namespace.map_err(|error| Error::Usage(format!("--namespace is invalid: {error}")))?;
+        let mut request = SignInRequest { provider: provider.clone(), namespace, ..SignInRequest::default() };
         let outcome = if let Some(path) = &self.token_file {
             let path = if path == Path::new("-") { Path::new("/dev/stdin") } else { path };
-            request["token"] = text::read(path, MAX_FILE_BYTES)?.trim().into();
+            request.token = Some(text::read(path, MAX_FILE_BYTES)?.trim().to_owned());
             post(client, "login", &request)?
         } else {
             device_flow(client, request)?
         };
-        let Some(roles) = outcome["namespaces"].as_object() else { return Ok(outcome) };
-        let namespace = choose(roles)?;
-        post(client, "login", &json!({ "provider": provider, "namespace": namespace, "ticket": outcome["ticket"] }))
+        let SignInOutcome::Choose { namespaces, ticket } = &outcome.body else { return Ok(outcome) };
+        let (namespace, ticket) = (Some(choose(namespaces)?), Some(ticket.clone()));
+        post(client, "login", &SignInRequest { provider, namespace, ticket, ..SignInRequest::default() })
     }
 }
 
@@ -105,7 +120,7 @@ pub fn logout(connection: &Connection) -> Result<(), Error> {
     }
     let (mut file, client) = (Properties::load()?, connection.client()?);
     let is_saved = signed_in_key(&file) == Some(client.key());
-    match post(&client, "logout", &json!({})) {
+    match post::<Value>(&client, "logout", &json!({})) {
         Ok(_) => {}
         // The sign-in has ended already.
         Err(error) if error.status() == Some(401) && is_saved && file.get("APIHOST") == Some(&client.host_list()) => {}
@@ -123,37 +138,39 @@ fn signed_in_key(file: &Properties) -> Option<&str> {
     file.get("AUTH").filter(|key| key.split(':').next() == file.get(SIGN_IN))
 }
 
-fn only_provider(client: &Client, flow: &str) -> Result<String, Error> {
-    let providers: Vec<Value> = match client.get_as(&Route::new(["sso", "providers"])) {
+fn only_provider(client: &Client, has_token: bool) -> Result<String, Error> {
+    let providers: Vec<ProviderSummary> = match client.get_as(&Route::new(["sso", "providers"])) {
         // OpenWhisk and earlier releases ask for a key before they look for the route.
         Err(error) if matches!(error.status(), Some(401 | 404)) => Vec::new(),
         other => other?,
     };
-    let names: Vec<_> = providers.iter().filter(|it| it[flow] == true).map(|it| cell(&it["name"])).collect();
+    let names: Vec<_> =
+        providers.iter().filter(|it| if has_token { it.token } else { it.cli }).map(|it| cell(&it.name)).collect();
     match &names[..] {
         [name] => Ok(name.clone()),
         [] => Err(Error::Failed(format!(
             "{} has no identity provider for {}; ask its operator for a key",
             client.host(),
-            if flow == "token" { "tokens" } else { "the command line" }
+            if has_token { "tokens" } else { "the command line" }
         ))),
         _ => Err(Error::Usage(format!("choose a provider with --provider: {}", names.join(", ")))),
     }
 }
 
-fn device_flow(client: &Client, mut request: Value) -> Result<Value, Error> {
-    let device = post(client, "device", &json!({ "provider": request["provider"] }))?;
-    let (url, code) = (cell(&device["url"]), cell(&device["userCode"]));
+fn device_flow(client: &Client, mut request: SignInRequest) -> Result<Received<SignInOutcome>, Error> {
+    let device: DeviceFlow = post(client, "device", &DeviceFlowRequest { provider: request.provider.clone() })?;
+    let (url, code) = (cell(&device.url), cell(&device.user_code));
     output::stderr_line(&format!("Open {url} in a browser, and confirm the code {code}"));
-    request["deviceCode"] = device["deviceCode"].clone();
-    let seconds = |name: &str| Duration::from_secs(device[name].as_u64().unwrap_or(0).clamp(1, 3600));
-    let (mut interval, deadline) = (seconds("intervalSeconds"), Instant::now() + seconds("expiresInSeconds"));
+    request.device_code = Some(device.device_code);
+    let seconds = |count: u64| Duration::from_secs(count.clamp(1, 3600));
+    let (mut interval, deadline) =
+        (seconds(device.interval_seconds), Instant::now() + seconds(device.expires_in_seconds));
     let mut delay = interval;
     while Instant::now() < deadline {
         thread::sleep(delay);
         match post(client, "login", &request) {
-            Ok(outcome) if outcome["status"] == "pending" => delay = interval,
-            Ok(outcome) if outcome["status"] == "slow_down" => {
+            Ok(Received { body: SignInOutcome::Pending, .. }) => delay = interval,
+            Ok(Received { body: SignInOutcome::SlowDown, .. }) => {
                 interval += BACKOFF;
                 delay = interval;
             }
@@ -173,22 +190,23 @@ fn is_transient(error: &Error) -> bool {
     matches!(error.root(), Error::Unreachable(_)) || matches!(error.status(), Some(502..=504))
 }
 
-fn choose(roles: &serde_json::Map<String, Value>) -> Result<String, Error> {
-    let choices = roles.iter().map(|(name, role)| format!("{} ({})", output::clean(name), cell(role)));
+fn choose(roles: &BTreeMap<EntityName, Role>) -> Result<EntityName, Error> {
+    let choices = roles.iter().map(|(name, role)| format!("{} ({})", cell(name), cell(role)));
     let (choices, stdin) = (choices.collect::<Vec<_>>().join(", "), io::stdin());
     while stdin.is_terminal() {
         output::stderr_line(&format!("Type the name of a namespace: {choices}"));
         let mut line = String::new();
-        match stdin.read_line(&mut line) {
-            Ok(0) | Err(_) => break,
-            Ok(_) if roles.contains_key(line.trim()) => return Ok(line.trim().to_owned()),
-            Ok(_) => {}
+        if !matches!(stdin.read_line(&mut line), Ok(1..)) {
+            break;
+        }
+        if let Some(name) = roles.keys().find(|name| name.as_str() == line.trim()) {
+            return Ok(name.clone());
         }
     }
     Err(Error::Usage(format!("choose a namespace with --namespace: {choices}")))
 }
 
-fn post(client: &Client, step: &str, body: &Value) -> Result<Value, Error> {
+fn post<T: DeserializeOwned>(client: &Client, step: &str, body: &impl Serialize) -> Result<T, Error> {
     match client.post(&Route::new(["sso", step]), body) {
         // The usual advice for 401 is about keys.
         Err(Error::Api(error)) if error.status == 401 => Err(crate::ApiError { hint: None, ..error }.into()),

@@ -25,12 +25,9 @@ mod start;
 mod status;
 
 pub(super) use self::start::Start;
-use self::{
-    api::Maps,
-    interrupt::Interrupt,
-    results::Line,
-    status::{State, Status},
-};
+use protocol::map::MapState;
+
+use self::{api::Maps, interrupt::Interrupt, results::Line, status::Status};
 use super::table::print_table;
 use crate::{Connection, Error, output};
 
@@ -124,7 +121,9 @@ fn cancel(Selected { id, connection }: &Selected) -> Result<(), Error> {
     let status = Maps::new(connection.client()?).cancel(id).map_err(unable("cancel", id))?;
     match status.state {
         _ if connection.json => output::json(&status),
-        State::Succeeded | State::Failed => output::ok(format_args!("map {id} had already ended: {}", status.counts())),
+        MapState::Succeeded | MapState::Failed => {
+            output::ok(format_args!("map {id} had already ended: {}", status.counts()))
+        }
         _ => output::ok(format_args!("cancelled map {id}")),
     }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use whisp_public_api::bodies::{Received, builds::UnusedUploads};
+
 use super::{
     listing::{self, Selection},
     table::is_interactive,
@@ -65,7 +67,7 @@ fn list(connection: &Connection) -> Result<(), Error> {
 impl Uploads {
     fn run(self) -> Result<(), Error> {
         let (client, route) = (self.connection.client()?, Route::new(["namespaces", DEFAULT_NAMESPACE, "uploads"]));
-        let unused: serde_json::Value =
+        let unused: Received<UnusedUploads> =
             client.get_as(&route).map_err(|error| error.context("Unable to get the uploads"))?;
         if self.discard {
             client.delete(&route).map_err(|error| error.context("Unable to discard the uploads"))?;
@@ -73,7 +75,7 @@ impl Uploads {
         if self.connection.json {
             return output::json(&unused);
         }
-        let megabytes = unused["bytes"].as_f64().unwrap_or_default() / f64::from(1 << 20);
+        let megabytes = unused.bytes as f64 / f64::from(1 << 20);
         let summary = format!("{megabytes:.1} MB of unused uploads");
         if self.discard { output::ok(format_args!("discarded {summary}")) } else { output::line(&summary) }
     }

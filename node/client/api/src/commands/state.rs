@@ -8,8 +8,9 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use protocol::kv::{MAX_VALUE_BYTES, check_key};
 use serde_json::{Value, json};
+use whisp_public_api::bodies::state::{AppliedBatch, StateKeyPage};
 
-use super::{activation::time::parse_duration, api::reports::cell};
+use super::{activation::time::parse_duration, table::cell};
 use crate::{Connection, DEFAULT_NAMESPACE, Error, Route, output};
 
 #[derive(Debug, clap::Subcommand)]
@@ -72,8 +73,8 @@ pub fn run(command: Command) -> Result<(), Error> {
                 put["ifNoneMatch"] = "*".into();
             }
             let reply = key.connection.client()?.post(&container().join("batch"), &json!({ "operations": [put] }));
-            let applied: Value = reply.map_err(|error| key.failed("set", error))?.json()?;
-            key.report("set", &json!({ "key": key.name, "etag": applied["etag"] }))
+            let applied: AppliedBatch = reply.map_err(|error| key.failed("set", error))?.json()?;
+            key.report("set", &json!({ "key": key.name, "etag": applied.etag }))
         }
         Command::Delete(key) => {
             key.connection.client()?.delete(&key.route()).map_err(|error| key.failed("delete", error))?;
@@ -134,15 +135,15 @@ fn list(prefix: &str, connection: &Connection) -> Result<(), Error> {
     let (client, route) = (connection.client()?, container().join("data").query("match", format!("{prefix}*")));
     let (mut cursor, mut all) = (Some("0".to_owned()), Vec::new());
     while let Some(current) = cursor {
-        let page = client.get(&route.clone().query("cursor", current));
+        let page = client.get_as::<StateKeyPage>(&route.clone().query("cursor", current));
         let page = page.map_err(|error| error.context("Unable to list the keys"))?;
-        let mut keys = page["keys"].as_array().into_iter().flatten().map(cell);
+        let mut keys = page.keys.iter().map(cell);
         if connection.json {
             all.extend(keys);
         } else {
             keys.try_for_each(|key| output::line(&key))?;
         }
-        cursor = page["cursor"].as_str().map(str::to_owned);
+        cursor = page.cursor.as_str().map(str::to_owned);
     }
     if connection.json { output::json(&all) } else { Ok(()) }
 }

@@ -7,8 +7,8 @@ mod overview;
 mod tests;
 
 use protocol::call_stats::CallType;
+use whisp_public_api::bodies::stats::CallStats;
 
-use self::document::Stats;
 use super::{activation::time, entity::Target};
 use crate::{Client, Collection, Connection, DEFAULT_NAMESPACE, Error, Method, Name, Reply, Route, output};
 
@@ -62,15 +62,20 @@ impl Arguments {
             None => overview::paragraphs(&stats, self.limit, &period),
         };
         paragraphs.extend(other_types);
-        paragraphs.extend(stats.caveats());
+        paragraphs.extend(document::caveats(&stats));
         output::line(&paragraphs.join("\n\n"))
     }
 
-    fn fetch(&self, client: &Client, name: Option<&Name>, call_type: Option<&str>) -> Result<(Reply, Stats), Error> {
+    fn fetch(
+        &self,
+        client: &Client,
+        name: Option<&Name>,
+        call_type: Option<&str>,
+    ) -> Result<(Reply, CallStats), Error> {
         let route = call_type.into_iter().fold(self.route(name), |route, it| route.query("type", it));
         let reply = client.send(Method::GET, &route, None).and_then(Reply::success);
         let reply = reply.map_err(|error| error.context("Unable to get the statistics"))?;
-        let stats: Stats = reply.json()?;
+        let stats: CallStats = reply.json()?;
         if call_type.is_some() && !stats.knows_http_statuses() {
             return Err(Error::Failed("--type needs a newer release of Whisp on the host".to_owned()));
         }
@@ -91,7 +96,7 @@ impl Arguments {
     }
 
     /// The flags with which a suggested command covers the same calls, even if it is run later.
-    fn period_flags(&self, stats: &Stats) -> String {
+    fn period_flags(&self, stats: &CallStats) -> String {
         let since = format!("--since {}", rfc_3339(stats.since));
         if self.upto.is_some() { format!("{since} --upto {}", rfc_3339(stats.end())) } else { since }
     }

@@ -1,12 +1,13 @@
-//! The client's tables, for the project commands.
+//! The client's tables.
 
 use std::io::{self, IsTerminal};
 
 use comfy_table::{Table, presets::NOTHING};
+use serde::Serialize;
 use serde_json::Value;
 
-use super::{api::reports, property::program};
-use crate::Error;
+use super::{activation::time, property::program};
+use crate::{Error, output};
 
 /// Whether a person reads stdout. Scripts, and the users of `wsk`, get the output of `wsk`.
 pub(super) fn is_interactive() -> bool {
@@ -14,16 +15,20 @@ pub(super) fn is_interactive() -> bool {
 }
 
 /// `value` as text that is safe for a terminal. An absent one is a dash.
-pub fn cell(value: &Value) -> String {
-    reports::cell(value)
+pub fn cell<T: Serialize + ?Sized>(value: &T) -> String {
+    match serde_json::to_value(value).unwrap_or_default() {
+        Value::Null => "-".to_owned(),
+        Value::String(text) => output::clean(&text).into_owned(),
+        other => output::clean(&other.to_string()).into_owned(),
+    }
 }
 
-pub fn time_cell(unix_ms: &Value) -> String {
-    reports::time_cell(unix_ms)
+pub fn time_cell(unix_ms: impl Into<Option<u64>>) -> String {
+    unix_ms.into().map_or_else(|| "-".to_owned(), time::local)
 }
 
 pub fn print_table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Result<(), Error> {
-    reports::print_table(header, rows)
+    output::line(&render(header, rows))
 }
 
 pub(super) fn render(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {

@@ -7,6 +7,7 @@ use whisp_client::{
     commands::table::{cell, print_table, time_cell},
     output,
 };
+use whisp_public_api::bodies::{Received, monitoring::IncidentSummary};
 
 use super::apis::explain;
 
@@ -15,7 +16,8 @@ const MAX_ERROR_BYTES: usize = 160;
 
 pub(super) fn list(connection: &Connection) -> Result<(), Error> {
     let incidents = connection.client()?.get_as(&route());
-    let incidents: Vec<Value> = incidents.map_err(|error| explain("Unable to list the incidents", error))?;
+    let incidents: Vec<Received<IncidentSummary>> =
+        incidents.map_err(|error| explain("Unable to list the incidents", error))?;
     if connection.json {
         return output::json(&incidents);
     }
@@ -39,8 +41,8 @@ fn route() -> Route {
     Route::new(["namespaces", DEFAULT_NAMESPACE, "incidents"])
 }
 
-fn row(incident: &Value) -> Vec<String> {
-    let kind = incident.get("process").filter(|_| incident["kind"] == "work").unwrap_or(&incident["kind"]);
-    let error = shorten(&cell(&incident["message"]), MAX_ERROR_BYTES);
-    vec![cell(&incident["name"]), cell(kind), cell(&incident["count"]), time_cell(&incident["since"]), error]
+fn row(incident: &Received<IncidentSummary>) -> Vec<String> {
+    let kind = incident.process.as_ref().filter(|_| incident.kind == "work").unwrap_or(&incident.kind);
+    let error = shorten(&cell(&incident.message), MAX_ERROR_BYTES);
+    vec![cell(&incident.name), cell(kind), cell(&incident.count), time_cell(incident.since), error]
 }

@@ -5,26 +5,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use serde::Deserialize;
 use whisp_client::{Error, output};
+use whisp_public_api::bodies::apps::{HostCertificate, HostClaim};
 
-use super::hosts::{Claim, Hosts};
+use super::hosts::Hosts;
 use crate::host::Host;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-#[derive(Deserialize)]
-#[serde(tag = "state", rename_all = "lowercase")]
-pub(crate) enum CertificateState {
-    Pending,
-    /// The next attempt is minutes away.
-    Delayed {
-        cause: String,
-    },
-    #[serde(other)]
-    Ready,
-}
 
 /// Waits up to [`TIMEOUT`] for the pending certificates of `apps`, and returns a warning for each that is missing. The
 /// apps are deployed, so nothing here is an error.
@@ -39,8 +27,8 @@ pub(crate) fn wait(host: &Host, apps: &[&str]) -> Vec<String> {
             Ok(hosts) => hosts,
             Err(error) => return vec![format!("cannot tell whether the certificates are ready: {error}")],
         };
-        let claims: Vec<&Claim> = apps.iter().flat_map(|app| hosts.of(app)).collect();
-        let pending = claims.iter().find(|claim| matches!(claim.certificate, Some(CertificateState::Pending)));
+        let claims: Vec<&HostClaim> = apps.iter().flat_map(|app| hosts.of(app)).collect();
+        let pending = claims.iter().find(|claim| matches!(claim.certificate, Some(HostCertificate::Pending)));
         let Some(pending) = pending.filter(|_| Instant::now() < deadline) else {
             return claims.into_iter().filter_map(warning).collect();
         };
@@ -55,13 +43,13 @@ pub(crate) fn wait(host: &Host, apps: &[&str]) -> Vec<String> {
     }
 }
 
-fn warning(claim: &Claim) -> Option<String> {
+fn warning(claim: &HostClaim) -> Option<String> {
     let cause = match claim.certificate.as_ref()? {
-        CertificateState::Ready => return None,
-        CertificateState::Pending => {
+        HostCertificate::Ready => return None,
+        HostCertificate::Pending => {
             "its order has not finished within a minute; `whisp app host list` shows the outcome"
         }
-        CertificateState::Delayed { cause } => cause,
+        HostCertificate::Delayed { cause } => cause,
     };
     Some(format!("{} has no trusted certificate yet: {cause}", claim.url))
 }

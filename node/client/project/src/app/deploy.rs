@@ -15,7 +15,7 @@ use protocol::{
 use serde_json::{Map, Value, json};
 use whisp_client::{
     Connection,
-    build::{BuildFlags, BuildSupport, PLAN_ANNOTATION},
+    build::{BuildFlags, PLAN_ANNOTATION},
     image::FILES_ANNOTATION,
     output::{self, bold},
     secrets,
@@ -165,7 +165,7 @@ impl Arguments {
         let wanted = (self.no_host || !wanted.is_empty()).then_some(wanted.as_slice());
         let default = (stored.is_none() && bundle.has_web()).then(|| hosts::default_label(&name));
         let claims = hosts.missing(&host, &name, wanted, default)?.map_err(failed)?;
-        let bundle = Arc::new(bundle).fit(&BuildSupport::of(&host.client)?).map_err(failed)?;
+        let bundle = Arc::new(bundle).fit(&host.client.build_support()?).map_err(failed)?;
         self.announce(&bundle, &variables)?;
         let notes = bundle.print_recipe_notes(&|name| all_variables.contains_key(name));
         let bundle = self.upload_image(&host, bundle, annotations.get(FILES_ANNOTATION))?;

@@ -7,6 +7,7 @@ use whisp_client::{
     commands::table::{cell, print_table},
     output, secrets,
 };
+use whisp_public_api::bodies::rollouts::{EnvChange, RolloutChange};
 
 use super::{environment, manage::Target, versions};
 use crate::{
@@ -61,17 +62,17 @@ impl Command {
                     return Err(Error::Failed("--env-file has no variables, so nothing was changed".to_owned()));
                 }
                 warn_if_in_manifest(&target, set.keys().chain(&secret))?;
-                (target, json!({ "operation": "env", "set": set, "secrets": secret }))
+                (target, EnvChange { set, secrets: secret.into_iter().collect(), ..EnvChange::default() })
             }
             Self::Unset { target, variables } => {
                 if variables.iter().any(|name| name.contains('=')) {
                     return Err(Error::Failed("name the variables without `=` and their values".to_owned()));
                 }
                 warn_if_in_manifest(&target, variables.iter())?;
-                (target, json!({ "operation": "env", "unset": variables }))
+                (target, EnvChange { unset: variables.into_iter().collect(), ..EnvChange::default() })
             }
         };
-        versions::roll_out(&target, &request, |_| "changed the variables and restarted".to_owned())
+        versions::roll_out(&target, &RolloutChange::Env(request), |_| "changed the variables and restarted".to_owned())
     }
 }
 

@@ -25,7 +25,7 @@ impl Bundle {
     /// The cause and the next step.
     pub fn fit(self: Arc<Self>, support: &BuildSupport) -> Result<Arc<Self>, String> {
         let mut bundle = self.fit_build(support)?;
-        let of_programs = support.check_programs(&bundle.plan.programs)?;
+        let of_programs = build::check_programs(support, &bundle.plan.programs)?;
         for warning in of_programs.into_iter().chain(bundle.architecture_warning(support)) {
             Arc::make_mut(&mut bundle).warnings.push(warning);
         }

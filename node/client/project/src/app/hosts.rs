@@ -1,18 +1,16 @@
 //! The host names of a namespace's apps, and `whisp app host`.
 
-use serde::Deserialize;
-use serde_json::{Value, json};
 use whisp_client::{
     Connection, Error, Route,
     commands::table::{cell, print_table},
     output::{self, bold},
 };
-
-use super::{
-    certificates::{self, CertificateState},
-    ingress, is_app, own_name,
-    rollout::RolloutError,
+use whisp_public_api::bodies::{
+    Received,
+    apps::{HostBinding, HostCertificate, HostClaim},
 };
+
+use super::{certificates, ingress, is_app, own_name, rollout::RolloutError};
 use crate::host::Host;
 
 const MAX_LABEL: usize = 63;
@@ -44,28 +42,7 @@ pub enum Command {
     },
 }
 
-/// A host name of the namespace.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Claim {
-    /// A label or a domain.
-    pub host: String,
-    /// `[package/]name`, which need not exist.
-    action: String,
-    pub url: String,
-    is_local: bool,
-    /// `None` if no public certificate is to be expected.
-    pub certificate: Option<CertificateState>,
-}
-
-impl Claim {
-    /// A label can also be written in full.
-    pub fn is(&self, name: &str) -> bool {
-        self.host == name || self.url.split(['/', ':']).nth(3) == Some(name)
-    }
-}
-
-pub(crate) struct Hosts(Vec<Claim>);
+pub(crate) struct Hosts(Vec<HostClaim>);
 
 impl Hosts {
     /// Returns those of `names` that `app` has claimed since to what they were.
@@ -75,7 +52,7 @@ impl Hosts {
         claimed.try_for_each(|name| self.undo_claim(host, name).map(drop))
     }
 
-    fn undo_claim(&self, host: &Host, name: &str) -> Result<Value, Error> {
+    fn undo_claim(&self, host: &Host, name: &str) -> Result<Received<HostClaim>, Error> {
         match self.0.iter().find(|claim| claim.is(name)) {
             Some(earlier) => claim(host, name, &earlier.action),
             None => release(host, name),
@@ -85,13 +62,13 @@ impl Hosts {
     /// # Errors
     /// Also if the host has no apps.
     pub fn read(host: &Host) -> Result<Self, Error> {
-        let mut claims: Vec<Claim> = super::list(host, "hosts")?;
+        let mut claims: Vec<HostClaim> = super::list(host, "hosts")?;
         // An app that has a domain is known by it.
         claims.sort_by_key(|claim| !claim.host.contains('.'));
         Ok(Self(claims))
     }
 
-    pub fn of<'a>(&'a self, app: &'a str) -> impl Iterator<Item = &'a Claim> {
+    pub fn of<'a>(&'a self, app: &'a str) -> impl Iterator<Item = &'a HostClaim> {
         self.0.iter().filter(move |claim| claim.action == app)
     }
 
@@ -210,15 +187,15 @@ fn claim_error(mut error: Error, name: &str, hint: &str) -> Error {
     error.context(format_args!("cannot claim the host name {name}"))
 }
 
-fn claim(host: &Host, name: &str, app: &str) -> Result<Value, Error> {
-    let claimed = host.client.put(&route(host, name), &json!({ "action": app }));
+fn claim(host: &Host, name: &str, app: &str) -> Result<Received<HostClaim>, Error> {
+    let claimed = host.client.put(&route(host, name), &HostBinding { action: app.to_owned() });
     let hint = "name it with --host, or with `hosts` in a manifest";
-    let claimed: Value = claimed.map_err(|error| claim_error(error, name, hint))?.json()?;
-    claimed["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).for_each(output::warning);
+    let claimed: Received<HostClaim> = claimed.map_err(|error| claim_error(error, name, hint))?.json()?;
+    claimed.warnings.iter().for_each(output::warning);
     Ok(claimed)
 }
 
-pub(super) fn release(host: &Host, name: &str) -> Result<Value, Error> {
+pub(super) fn release(host: &Host, name: &str) -> Result<Received<HostClaim>, Error> {
     let released = host.client.delete(&route(host, name));
     released.map_err(|error| error.context(format_args!("cannot release the host name {name}")))?.json()
 }
@@ -286,17 +263,28 @@ impl Command {
 }
 
 fn list(connection: &Connection) -> Result<(), crate::Error> {
-    let hosts: Vec<Value> = super::list(&Host::open(connection)?, "hosts")?;
+    let hosts: Vec<Received<HostClaim>> = super::list(&Host::open(connection)?, "hosts")?;
     if connection.json {
         return Ok(output::json(&hosts)?);
     }
-    let row = |host: &Value| [&host["host"], &host["action"], &host["url"], &host["certificate"]["state"]].map(cell);
-    let columns = if hosts.iter().any(|host| host["certificate"].is_object()) { 4 } else { 3 };
+    let row = |host: &HostClaim| {
+        let certificate = host.certificate.as_ref().map(|certificate| match certificate {
+            HostCertificate::Pending => "pending",
+            HostCertificate::Delayed { .. } => "delayed",
+            HostCertificate::Ready => "ready",
+        });
+        [cell(&host.host), cell(&host.action), cell(&host.url), cell(&certificate)]
+    };
+    let columns = if hosts.iter().any(|host| host.certificate.is_some()) { 4 } else { 3 };
     print_table(
         &["HOST", "APP", "URL", "CERTIFICATE"][..columns],
         hosts.iter().map(|host| row(host)[..columns].to_vec()),
     )?;
-    hosts.iter().filter_map(|host| host["certificate"]["cause"].as_str()).for_each(output::warning);
+    for host in &hosts {
+        if let Some(HostCertificate::Delayed { cause }) = &host.certificate {
+            output::warning(cause);
+        }
+    }
     Ok(())
 }
 
@@ -316,9 +304,9 @@ fn add(connection: &Connection, app: &str, name: &str, force: bool) -> Result<()
     if connection.json {
         return Ok(output::json(&claimed)?);
     }
-    output::ok(format_args!("app {} is at {}", bold(&app), cell(&claimed["url"])))?;
+    output::ok(format_args!("app {} is at {}", bold(&app), cell(&claimed.url)))?;
     output::stderr_line(&ingress::AccessNote::read(&host, &Hosts::read(&host)?, &app)?.text);
-    if claimed["isLocal"] == true {
+    if claimed.is_local {
         output::stderr_line(LOCAL);
     }
     Ok(())

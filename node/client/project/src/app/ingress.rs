@@ -3,12 +3,11 @@
 use std::io::{self, IsTerminal};
 
 use protocol::app::ingress::{AppAccess, Ingress, IngressChange};
-use serde::{Deserialize, Serialize};
-use serde_json::json;
 use whisp_client::{
     Error, Route,
     output::{self, bold},
 };
+use whisp_public_api::bodies::apps::IngressReport;
 
 use super::{certificates, hosts::Hosts, manage::Target, rollout};
 use crate::{
@@ -38,13 +37,6 @@ pub(super) struct RedirectFlags {
     /// Serve plain HTTP too
     #[arg(long, conflicts_with = "https_redirect", help_heading = HEADING)]
     no_https_redirect: bool,
-}
-
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct IngressReport {
-    #[serde(flatten)]
-    pub settings: Ingress,
-    pub warnings: Vec<String>,
 }
 
 impl RedirectFlags {
@@ -143,7 +135,7 @@ pub(crate) fn apply(host: &Host, app: &str, change: IngressChange) -> Result<Ing
     if !rollout::is_supported(host)? {
         return Ok(IngressReport::default());
     }
-    let reply = host.client.put(&route(host, app), &json!(change));
+    let reply = host.client.put(&route(host, app), &change);
     let reply = reply.map_err(|error| error.context(format_args!("cannot change the access to {app}")))?;
     let mut report: IngressReport = reply.json()?;
     if change.https_redirect == Some(true) {

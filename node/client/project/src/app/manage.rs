@@ -5,9 +5,9 @@ mod status;
 
 use protocol::{
     annotations::{MIN_WARM, SECRETS},
-    app::{ANNOTATION, ingress::Ingress, processes},
+    app::{ANNOTATION, processes},
 };
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use whisp_client::{
     Connection, Route,
@@ -18,8 +18,13 @@ use whisp_client::{
     },
     output::{self, bold},
 };
+use whisp_public_api::bodies::{
+    Received,
+    apps::{AppStats, AppSummary, AppVersionStats},
+    schedules::ListedAppSchedule,
+    tasks::TaskSummary,
+};
 
-use self::status::items;
 use super::{hosts::Hosts, ingress, is_app, own_name, schedule, tags};
 use crate::{
     Error,
@@ -63,8 +68,9 @@ impl Target {
 pub(super) fn list(connection: &Connection) -> Result<(), Error> {
     let host = Host::open(connection)?;
     let route = Route::new(["namespaces", &host.namespace, "apps"]).query("status", true);
-    let apps: Vec<Value> = host.client.get_as(&route).map_err(|error| super::list_error(&host, "apps", error))?;
-    status::warn_of_missing_nodes(apps.iter().map(|app| &app["status"]));
+    let apps: Vec<Received<AppSummary>> =
+        host.client.get_as(&route).map_err(|error| super::list_error(&host, "apps", error))?;
+    status::warn_of_missing_nodes(apps.iter().map(|app| app.status.as_ref().map(|status| &status.missing_nodes)));
     if connection.json {
         return Ok(output::json(&apps)?);
     }
@@ -77,8 +83,9 @@ pub(super) fn list(connection: &Connection) -> Result<(), Error> {
 pub(super) fn get(target: &Target) -> Result<(), Error> {
     let (host, name, stored) = target.open()?;
     let route = |collection| host::route(collection, &host.own(&name));
-    let app = host.client.get(&route("apps").query("status", true));
-    let mut app = app.map_err(|error| error.context(format_args!("cannot get app {name}")))?;
+    let found = host.client.get_as::<Received<AppSummary>>(&route("apps").query("status", true));
+    let Received { body: summary, json: mut app } =
+        found.map_err(|error| error.context(format_args!("cannot get app {name}")))?;
     let annotations = stored.annotation_map();
     app["settings"] = json!(annotations.get(ANNOTATION));
     app["processes"] = json!(annotations.get(processes::ANNOTATION));
@@ -92,51 +99,65 @@ pub(super) fn get(target: &Target) -> Result<(), Error> {
     app["toolchains"] = toolchains.into_iter().flatten().map(brief).collect();
     // Values may be secrets.
     app["environment"] = stored.parameters.iter().map(|parameter| parameter.key.as_str()).collect();
-    let read = |what: &str, route: Route| {
-        host.client.get(&route).unwrap_or_else(|error| {
-            output::warning(format_args!("cannot show the {what}: {error}"));
-            Value::Null
-        })
-    };
-    app["stats"] = read("requests", route("appstats"));
+    let stats: Option<AppStats> = read_into(&mut app["stats"], &host, "requests", &route("appstats"));
+    let (mut tasks, mut schedules) = (Vec::<TaskSummary>::new(), Vec::<ListedAppSchedule>::new());
     // A host that reports no status has no tasks or schedules either.
-    if !app["status"].is_null() {
-        let tasks = Route::new(["namespaces", &host.namespace, "tasks"]);
-        app["tasks"] = read("tasks", tasks.query("app", &name).query("limit", LATEST_TASKS));
-        app["schedules"] = read("schedules", route("schedules"));
+    if summary.status.is_some() {
+        let latest =
+            Route::new(["namespaces", &host.namespace, "tasks"]).query("app", &name).query("limit", LATEST_TASKS);
+        tasks = read_into(&mut app["tasks"], &host, "tasks", &latest).unwrap_or_default();
+        schedules = read_into(&mut app["schedules"], &host, "schedules", &route("schedules")).unwrap_or_default();
     }
-    status::warn_of_missing_nodes([&app["status"], &app["stats"], &app["stats"]["timeline"]]);
+    status::warn_of_missing_nodes([
+        summary.status.as_ref().map(|status| &status.missing_nodes),
+        stats.as_ref().map(|stats| &stats.missing_nodes),
+        stats.as_ref().and_then(|stats| stats.timeline.as_ref()).map(|timeline| &timeline.missing_nodes),
+    ]);
     if target.connection.json {
         return Ok(output::json(&app)?);
     }
     let image = stored.exec["image"].as_str().filter(|image| *image != protocol::app::NATIVE_IMAGE);
-    print_summary(&name, &app, image, Hosts::read(&host)?.has_certificate(&name))?;
-    status::print_details(&app)?;
-    let schedules = items(&app["schedules"]);
+    print_summary(&summary, &app, stats.as_ref(), image, Hosts::read(&host)?.has_certificate(&name))?;
+    summary.status.iter().try_for_each(|status| status::print_details(status, &tasks))?;
     if !schedules.is_empty() {
-        output::line(&format!("\nSchedules:\n{}", schedule::lines(schedules).join("\n")))?;
+        output::line(&format!("\nSchedules:\n{}", schedule::lines(&schedules).join("\n")))?;
     }
-    print_requests(&app["stats"])
+    stats.as_ref().map_or(Ok(()), print_requests)
 }
 
-fn print_summary(name: &str, app: &Value, image: Option<&str>, has_certificate: bool) -> Result<(), Error> {
-    let (settings, limits, stats) = (&app["settings"], &app["limits"], &app["stats"]);
+/// Reads an optional part of `app get`, and stores the host's JSON in `member`.
+fn read_into<T: DeserializeOwned>(member: &mut Value, host: &Host, what: &str, route: &Route) -> Option<T> {
+    let read = host.client.get_as::<Received<T>>(route);
+    let part = read.inspect_err(|error| output::warning(format_args!("cannot show the {what}: {error}"))).ok()?;
+    *member = part.json;
+    Some(part.body)
+}
+
+/// `app` has the members that `get` takes from the stored action.
+fn print_summary(
+    summary: &AppSummary,
+    app: &Value,
+    stats: Option<&AppStats>,
+    image: Option<&str>,
+    has_certificate: bool,
+) -> Result<(), Error> {
+    let (settings, limits) = (&app["settings"], &app["limits"]);
     let joined = |texts: Vec<String>| if texts.is_empty() { "none".to_owned() } else { texts.join(", ") };
-    let items = |member: &str| items(&app[member]).iter();
+    let items = |member: &str| app[member].as_array().into_iter().flatten();
     let mut rows = vec![
-        ("name", output::clean(name).into_owned()),
-        ("url", joined(items("hosts").map(|host| cell(&host["url"])).collect())),
-        ("version", format!("{}, of {}", status::versions(app), time_cell(&app["updated"]))),
+        ("name", cell(&summary.name)),
+        ("url", joined(summary.hosts.iter().map(|host| cell(&host.url)).collect())),
+        ("version", format!("{}, of {}", status::versions(summary), time_cell(summary.updated))),
     ];
-    rows.extend(status::rows(app));
-    let access = Ingress::deserialize(app).ok();
+    rows.extend(status::rows(summary));
+    let access = summary.ingress();
     rows.extend(access.map(|settings| ("access", ingress::describe_on_stdout(settings, has_certificate))));
-    rows.push(("form", cell(&app["form"])));
+    rows.push(("form", cell(&summary.form)));
     rows.extend(image.map(|image| ("image", output::clean(image).into_owned())));
-    let kind = Some(&app["kind"]).filter(|kind| *kind != "blackbox").unwrap_or(&Value::Null);
+    rows.extend((summary.kind != "blackbox").then(|| ("kind", cell(&summary.kind))));
     let given = ["command", "entry", "port", "probe", "sticky"].map(|key| (key, &settings[key]));
     let files = [("static", &settings["static"]["dir"]), ("spa", &settings["static"]["fallback"])];
-    let given = [("kind", kind)].into_iter().chain(given).chain(files).filter(|(_, value)| !value.is_null());
+    let given = given.into_iter().chain(files).filter(|(_, value)| !value.is_null());
     rows.extend(given.map(|(key, value)| (key, cell(value))));
     if settings["noWeb"] == true {
         rows.push(("command", "none; the app has no web process".to_owned()));
@@ -145,9 +166,10 @@ fn print_summary(name: &str, app: &Value, image: Option<&str>, has_certificate: 
     let toolchains = items("toolchains").map(|it| format!("{} {}", cell(&it["tool"]), cell(&it["version"])));
     let build: Vec<String> = toolchains.chain(items("buildSecrets").map(|it| format!("secret {}", cell(it)))).collect();
     rows.extend((!build.is_empty()).then(|| ("built with", joined(build))));
-    if app["form"] != "static" {
+    if summary.form != "static" {
         let [memory, timeout, concurrency] = ["memory", "timeout", "concurrency"].map(|limit| cell(&limits[limit]));
-        let (running, warm, streams) = (cell(&stats["containers"]), cell(&app["minWarm"]), cell(&stats["openStreams"]));
+        let (running, warm, streams) =
+            (cell(&stats.map(|it| it.containers)), cell(&app["minWarm"]), cell(&stats.map(|it| it.open_streams)));
         rows.extend([
             ("variables", joined(items("environment").map(cell).collect())),
             ("secrets", joined(items("secrets").map(cell).collect())),
@@ -187,21 +209,20 @@ fn process_rows(processes: &Value) -> Vec<(&'static str, String)> {
     rows
 }
 
-fn print_requests(stats: &Value) -> Result<(), Error> {
-    let Some(versions) = stats["versions"].as_array() else { return Ok(()) };
-    if versions.is_empty() {
+fn print_requests(stats: &AppStats) -> Result<(), Error> {
+    if stats.versions.is_empty() {
         return Ok(output::line("\nNo requests in the last hour.")?);
     }
-    let row = |version: &Value| {
-        let statuses = STATUS_CLASSES.map(|class| version["statuses"][class].as_u64().unwrap_or(0).to_string());
-        let [number, requests, cold, p50, p99] =
-            ["version", "requests", "coldStarts", "p50Ms", "p99Ms"].map(|member| cell(&version[member]));
-        [number, requests].into_iter().chain(statuses).chain([cold, p50, p99]).collect()
+    let row = |it: &AppVersionStats| {
+        let mut cells = vec![cell(&it.version), cell(&it.requests)];
+        cells.extend(STATUS_CLASSES.map(|class| cell(it.statuses.get(class).unwrap_or(&0))));
+        cells.extend([cell(&it.cold_starts), cell(&it.p50_ms), cell(&it.p99_ms)]);
+        cells
     };
     output::line("\nIn the last hour:")?;
     let header = ["VERSION", "REQUESTS", "2XX", "3XX", "4XX", "5XX", "COLD STARTS", "P50 MS", "P99 MS"];
-    print_table(&header, versions.iter().map(row))?;
-    stats["timeline"]["minutes"].as_array().map_or(Ok(()), |minutes| plots::print(minutes))
+    print_table(&header, stats.versions.iter().map(row))?;
+    stats.timeline.as_ref().map_or(Ok(()), |timeline| plots::print(&timeline.minutes))
 }
 
 impl Delete {

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use protocol::app::ingress::AppAccess;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use whisp_client::{
-    Error, Method, Reply, Route,
-    build::{BuildSupport, PLAN_ANNOTATION},
+use whisp_client::{Error, Method, Reply, Route, build::PLAN_ANNOTATION};
+use whisp_public_api::bodies::{
+    builds::FailureWithOutput,
+    rollouts::{ProbedVersion, RolloutStatus},
 };
 
 use super::{
     bundle::Bundle,
     commit,
-    rollout::{self, Rollout, RolloutError},
+    rollout::{self, RolloutError},
 };
 use crate::host::{self, Host};
 
@@ -41,12 +42,6 @@ struct StoredVersion {
     version: String,
 }
 
-/// The response for a version that was tried and given up.
-#[derive(Deserialize)]
-struct Failure {
-    output: Vec<String>,
-}
-
 /// Adds `keys` to the annotations that the `PUT` of `body` removes.
 pub(crate) fn remove_annotations(body: &mut Value, keys: &[&str]) {
     let removed = body["delAnnotations"].as_array().into_iter().flatten().cloned();
@@ -58,7 +53,7 @@ impl Release {
     ///
     /// # Errors
     /// After [`RolloutError::Failed`], the earlier version still serves, and a first one is deleted again.
-    pub fn run(&self, host: &Host, warnings: &mut Vec<String>) -> Result<Rollout, RolloutError> {
+    pub fn run(&self, host: &Host, warnings: &mut Vec<String>) -> Result<RolloutStatus, RolloutError> {
         // Without `overwrite`, an action that has appeared since the check is not replaced.
         let route = host::route("actions", &host.own(&self.name)).query("overwrite", self.is_update);
         let rollout = if rollout::is_supported(host).map_err(RolloutError::Failed)? {
@@ -72,7 +67,7 @@ impl Release {
                 self.store(host, &route, warnings).map_err(|error| RolloutError::of_request(error, &self.name))?;
             self.promote(host, &reply.json::<StoredVersion>().map_err(RolloutError::Unknown)?.version)?
         };
-        warnings.extend(rollout.probe_warning(&self.name));
+        warnings.extend(rollout::probe_warning(&rollout, &self.name));
         Ok(rollout)
     }
 
@@ -90,7 +85,7 @@ impl Release {
     }
 
     /// Below feature level 4, a version starts only on this second request.
-    fn promote(&self, host: &Host, version: &str) -> Result<Rollout, RolloutError> {
+    fn promote(&self, host: &Host, version: &str) -> Result<RolloutStatus, RolloutError> {
         let (client, name) = (&host.client, &self.name);
         let route = rollout::route(host, name).query("version", version);
         let route = self.weight.into_iter().fold(route, |route, weight| route.query("weight", weight));
@@ -100,13 +95,14 @@ impl Release {
         };
         let reply = client.send(Method::POST, &route, None).map_err(unknown)?;
         if reply.is_success() {
-            return reply.json().map_err(unknown);
+            let ProbedVersion { version, start_ms, probe_status } = reply.json().map_err(unknown)?;
+            return Ok(RolloutStatus { version, start_ms, probe_status, ..RolloutStatus::default() });
         }
         if reply.status == 409 {
             let outcome = format!("another deployment has replaced version {version}");
             return Err(RolloutError::Failed(reply.error().context(outcome)));
         }
-        let failure: Failure = reply.json().map_err(|_| unknown(reply.error()))?;
+        let failure: FailureWithOutput = reply.json().map_err(|_| unknown(reply.error()))?;
         rollout::print_last_output(name, version, &failure.output);
         let outcome = if self.is_update {
             format!("version {version} did not start, and the previous one keeps serving")
@@ -126,7 +122,7 @@ impl Release {
         match request.put(client, &route, &self.body, warnings) {
             // The local `go` may have modules, generated files or a version that the node cannot get.
             Err(error) if error.status() == Some(400) && bundle.can_compile_here() => {
-                let Ok(local) = bundle.compiled_here(&BuildSupport::of(client)?) else { return Err(error) };
+                let Ok(local) = bundle.compiled_here(&client.build_support()?) else { return Err(error) };
                 let reply = client.put(&route, &self.body_with(&local))?;
                 warnings
                     .push(format!("{} was compiled here, without cgo, because the host could not. {error}", self.name));

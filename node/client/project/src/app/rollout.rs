@@ -5,8 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use serde::Deserialize;
-use whisp_client::{ApiError, Error, Reply, Route, build::BuildSupport, output};
+use whisp_client::{ApiError, Error, Reply, Route, output};
+use whisp_public_api::bodies::rollouts::{RolloutPhase, RolloutStatus};
 
 use super::tasks::output::{Destination, Follower};
 use crate::{
@@ -21,35 +21,6 @@ const MAX_POLL: Duration = Duration::from_millis(500);
 const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) const UNSUPPORTED: &str = "needs Whisp 0.4 or later on every node, and `whisp cluster finalize`";
-
-/// The host's account of a rollout. Below feature level 4, it has only the version and the probe's results.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(crate) struct Rollout {
-    pub version: String,
-    state: RolloutState,
-    /// The version that serves meanwhile.
-    pub previous: Option<String>,
-    /// The version that this one is a copy of.
-    pub source: Option<String>,
-    release_task: Option<String>,
-    pub start_ms: Option<u64>,
-    probe_status: Option<u16>,
-    wait_reason: Option<String>,
-    error: Option<String>,
-    /// The last lines of a server that failed.
-    output: Vec<String>,
-}
-
-#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-enum RolloutState {
-    Succeeded,
-    Failed,
-    #[default]
-    #[serde(other)]
-    Active,
-}
 
 /// Why a command cannot report a new version as serving.
 pub(crate) enum RolloutError {
@@ -95,7 +66,7 @@ pub(super) fn route(host: &Host, app: &str) -> Route {
 
 /// Whether the cluster performs rollouts, which came with the same feature level as toolchains.
 pub(crate) fn is_supported(host: &Host) -> Result<bool, Error> {
-    Ok(BuildSupport::of(&host.client)?.toolchains)
+    Ok(host.client.build_support()?.toolchains)
 }
 
 /// Lets `start` request a rollout with a new ID, and returns when its version serves. The output of the release command,
@@ -104,7 +75,7 @@ pub(super) fn run(
     host: &Host,
     app: &str,
     mut start: impl FnMut(&str) -> Result<Reply, Error>,
-) -> Result<Rollout, RolloutError> {
+) -> Result<RolloutStatus, RolloutError> {
     let id = format!("{:032x}", rand::random::<u128>());
     let route = route(host, app).query("id", &id);
     while let Err(error) = start(&id) {
@@ -121,13 +92,13 @@ pub(super) fn run(
     let deleted = "the outcome is unknown, because the app or the version was deleted meanwhile";
     let ended = ended.ok_or_else(|| RolloutError::Unknown(Error::Failed(deleted.to_owned())))?;
     match ended.state {
-        RolloutState::Succeeded => Ok(ended),
-        _ => Err(RolloutError::Failed(ended.failure(app))),
+        RolloutPhase::Succeeded => Ok(ended),
+        _ => Err(RolloutError::Failed(failure(&ended, app))),
     }
 }
 
 /// `None` if the rollout is deleted.
-fn watch(host: &Host, app: &str, route: &Route) -> Result<Option<Rollout>, Error> {
+fn watch(host: &Host, app: &str, route: &Route) -> Result<Option<RolloutStatus>, Error> {
     let mut release = ReleaseOutput::NotBegun;
     let mut has_explained_wait = false;
     let ended = poll(host, || {
@@ -156,7 +127,7 @@ enum ReleaseOutput {
 
 impl ReleaseOutput {
     /// Returns whether more can be read. Output that is unavailable must not hide the rollout's outcome.
-    fn print_next(&mut self, host: &Host, app: &str, rollout: &Rollout) -> bool {
+    fn print_next(&mut self, host: &Host, app: &str, rollout: &RolloutStatus) -> bool {
         if let (Self::NotBegun, Some(task)) = (&self, &rollout.release_task) {
             note(&format!("Running the release command of {app} {}:", rollout.version));
             *self = Self::Following(Box::new(Follower::new(task, Destination::Log)));
@@ -170,7 +141,7 @@ impl ReleaseOutput {
     }
 }
 
-fn find(host: &Host, route: &Route) -> Result<Option<Rollout>, Error> {
+fn find(host: &Host, route: &Route) -> Result<Option<RolloutStatus>, Error> {
     match host.client.get_as(route) {
         Err(error) if error.is_not_found() => Ok(None),
         found => found.map(Some),
@@ -178,8 +149,8 @@ fn find(host: &Host, route: &Route) -> Result<Option<Rollout>, Error> {
 }
 
 /// Ends the rollout of `app`, and returns it once it is undone.
-pub(super) fn abort(host: &Host, app: &str) -> Result<Rollout, Error> {
-    let aborted: Rollout = host.client.delete(&route(host, app))?.json()?;
+pub(super) fn abort(host: &Host, app: &str) -> Result<RolloutStatus, Error> {
+    let aborted: RolloutStatus = host.client.delete(&route(host, app))?.json()?;
     let route = route(host, app).query("version", &aborted.version);
     poll(host, || Ok(find(host, &route)?.is_none_or(|current| current.has_ended()).then_some(())))?;
     Ok(aborted)
@@ -238,34 +209,28 @@ fn poll<T>(host: &Host, mut step: impl FnMut() -> Result<Option<T>, Error>) -> R
     }
 }
 
-impl Rollout {
-    fn has_ended(&self) -> bool {
-        matches!(self.state, RolloutState::Succeeded | RolloutState::Failed)
-    }
+fn failure(rollout: &RolloutStatus, app: &str) -> Error {
+    let version = &rollout.version;
+    print_last_output(app, version, &rollout.output);
+    let outcome = match rollout.previous {
+        Some(_) => format!("version {version} did not start, and the previous one keeps serving"),
+        None => "the app did not start, and was removed again".to_owned(),
+    };
+    let message = output::clean(rollout.error.as_deref().unwrap_or("The rollout failed.")).into_owned();
+    // Scripts know a failed deployment by the exit code of this status.
+    Error::from(ApiError { status: 502, message, code: None, hint: None }).context(outcome)
+}
 
-    fn failure(&self, app: &str) -> Error {
-        let version = &self.version;
-        print_last_output(app, version, &self.output);
-        let outcome = match self.previous {
-            Some(_) => format!("version {version} did not start, and the previous one keeps serving"),
-            None => "the app did not start, and was removed again".to_owned(),
-        };
-        let message = output::clean(self.error.as_deref().unwrap_or("The rollout failed.")).into_owned();
-        // Scripts know a failed deployment by the exit code of this status.
-        Error::from(ApiError { status: 502, message, code: None, hint: None }).context(outcome)
-    }
-
-    /// Only an app without a probe is promoted after such a response.
-    pub(super) fn probe_warning(&self, app: &str) -> Option<String> {
-        let status = self.probe_status?;
-        let advice = match status {
-            400 => "if it checks host names, as Django does with ALLOWED_HOSTS, allow the one in its URL".to_owned(),
-            508 => return Some("the app is deployed, but GET / leads to a redirect loop".to_owned()),
-            500.. => format!("see `whisp app logs {app}`, and name a probe to keep such a version out of service"),
-            _ => return None,
-        };
-        Some(format!("the app is deployed, but answered {status} to GET / or the page it redirects to; {advice}"))
-    }
+/// Only an app without a probe is promoted after such a response.
+pub(super) fn probe_warning(rollout: &RolloutStatus, app: &str) -> Option<String> {
+    let status = rollout.probe_status?;
+    let advice = match status {
+        400 => "if it checks host names, as Django does with ALLOWED_HOSTS, allow the one in its URL".to_owned(),
+        508 => return Some("the app is deployed, but GET / leads to a redirect loop".to_owned()),
+        500.. => format!("see `whisp app logs {app}`, and name a probe to keep such a version out of service"),
+        _ => return None,
+    };
+    Some(format!("the app is deployed, but answered {status} to GET / or the page it redirects to; {advice}"))
 }
 
 pub(super) fn print_last_output(app: &str, version: &str, lines: &[String]) {

@@ -6,10 +6,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use serde::{Deserialize, Serialize};
-use serde_json::json;
 use whisp_client::{Connection, Route, commands::table::print_table, output};
 use whisp_plan::shell;
+use whisp_public_api::bodies::apps::{ScaleReport, ScaleRequest, WorkerType};
 
 use super::own_name;
 use crate::{
@@ -32,18 +31,6 @@ pub struct Scale {
     connection: Connection,
 }
 
-#[derive(Serialize, Deserialize)]
-struct Report {
-    workers: BTreeMap<String, WorkerType>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct WorkerType {
-    count: u32,
-    command: Option<String>,
-    nodes: Vec<Option<String>>,
-}
-
 impl Scale {
     pub(super) fn run(self) -> Result<(), Error> {
         let mut counts = BTreeMap::new();
@@ -60,9 +47,9 @@ impl Scale {
         if self.connection.json {
             output::json(&report)?;
         } else {
-            report.print()?;
+            print(&report)?;
         }
-        let unplaced = report.unplaced();
+        let unplaced = unplaced(&report);
         if !unplaced.is_empty() {
             output::warning(format_args!(
                 "no node has taken {} yet: none has memory for it, or none can run it; a namespace's workers may use \
@@ -74,49 +61,54 @@ impl Scale {
     }
 }
 
-impl Report {
-    /// The names of the workers that wait for a node.
-    fn unplaced(&self) -> Vec<String> {
-        let mut names = Vec::new();
-        for (name, workers) in self.workers.iter().filter(|(_, workers)| workers.command.is_some()) {
-            let vacant = workers.nodes.iter().enumerate().filter(|(_, node)| node.is_none());
-            names.extend(vacant.map(|(index, _)| format!("{name}.{}", index + 1)));
-        }
-        names
+/// The names of the workers that wait for a node.
+fn unplaced(report: &ScaleReport) -> Vec<String> {
+    let mut names = Vec::new();
+    for (name, workers) in report.workers.iter().filter(|(_, workers)| workers.command.is_some()) {
+        let vacant = workers.nodes.iter().enumerate().filter(|(_, node)| node.is_none());
+        names.extend(vacant.map(|(index, _)| format!("{name}.{}", index + 1)));
     }
+    names
+}
 
-    fn print(&self) -> Result<(), whisp_client::Error> {
-        if self.workers.is_empty() {
-            return output::line(
-                "The app has no workers. Add a line `worker: COMMAND` to its Procfile, and deploy it.",
-            );
-        }
-        let row = |(name, workers): (&String, &WorkerType)| {
-            let mut nodes: Vec<&str> = workers.nodes.iter().flatten().map(String::as_str).collect();
-            nodes.sort_unstable();
-            nodes.dedup();
-            let nodes = if nodes.is_empty() { "-".to_owned() } else { nodes.join(", ") };
-            let command = workers.command.as_deref().unwrap_or("(not in this version)");
-            let count = workers.count.to_string();
-            [name.as_str(), &count, &nodes, command].map(|text| output::clean(text).into_owned()).to_vec()
-        };
-        print_table(&["TYPE", "COUNT", "NODES", "COMMAND"], self.workers.iter().map(row))
+fn print(report: &ScaleReport) -> Result<(), whisp_client::Error> {
+    if report.workers.is_empty() {
+        return output::line("The app has no workers. Add a line `worker: COMMAND` to its Procfile, and deploy it.");
     }
+    let row = |(name, workers): (&String, &WorkerType)| {
+        let mut nodes: Vec<&str> = workers.nodes.iter().flatten().map(String::as_str).collect();
+        nodes.sort_unstable();
+        nodes.dedup();
+        let nodes = if nodes.is_empty() { "-".to_owned() } else { nodes.join(", ") };
+        let command = workers.command.as_deref().unwrap_or("(not in this version)");
+        let count = workers.count.to_string();
+        [name.as_str(), &count, &nodes, command].map(|text| output::clean(text).into_owned()).to_vec()
+    };
+    print_table(&["TYPE", "COUNT", "NODES", "COMMAND"], report.workers.iter().map(row))
 }
 
 /// The command that gives a copy of `app` the workers that it runs now, if it runs any.
 pub(crate) fn command_for_copy(host: &Host, app: &str) -> Result<Option<String>, whisp_client::Error> {
-    let report: Report = host.client.get_as(&host::route("scales", &host.own(app)))?;
+    let report: ScaleReport = host.client.get_as(&host::route("scales", &host.own(app)))?;
     let running = report.workers.iter().filter(|(_, workers)| workers.count > 0 && workers.command.is_some());
     let counts: Vec<String> = running.map(|(name, workers)| format!("{name}={}", workers.count)).collect();
     Ok((!counts.is_empty()).then(|| format!("whisp app scale {} {}", shell::quote(app), counts.join(" "))))
 }
 
 /// Stores the counts, and waits briefly for nodes to take the workers.
-fn set(host: &Host, route: &Route, counts: &BTreeMap<&str, u32>) -> Result<Report, whisp_client::Error> {
-    let mut report: Report = host.client.put(route, &json!({ "workers": counts }))?.success()?.json()?;
+fn set(host: &Host, route: &Route, counts: &BTreeMap<&str, u32>) -> Result<ScaleReport, whisp_client::Error> {
+    let mut report: ScaleReport = host
+        .client
+        .put(
+            route,
+            &ScaleRequest {
+                workers: counts.iter().map(|(name, count)| ((*name).to_owned(), *count as usize)).collect(),
+            },
+        )?
+        .success()?
+        .json()?;
     let began = Instant::now();
-    while !report.unplaced().is_empty() && began.elapsed() < PLACEMENT_TIMEOUT {
+    while !unplaced(&report).is_empty() && began.elapsed() < PLACEMENT_TIMEOUT {
         thread::sleep(POLL_INTERVAL);
         // The counts are stored, so a failed read must not fail the command.
         let Ok(newer) = host.client.get_as(route) else { break };

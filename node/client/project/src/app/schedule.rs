@@ -1,6 +1,5 @@
 //! An app's schedules on the host, and `whisp app schedule`.
 
-use serde_json::Value;
 use whisp_client::{
     Connection, Route,
     commands::{
@@ -10,6 +9,10 @@ use whisp_client::{
     output::{self, bold},
 };
 use whisp_cron::{AppSchedule, ScheduleSettings};
+use whisp_public_api::bodies::{
+    Received,
+    schedules::{AppScheduleStatus, ListedAppSchedule, RunState},
+};
 
 use super::{manage::Target, rollout, tasks::shell_command};
 use crate::{
@@ -105,72 +108,84 @@ fn remove(target: &Target, name: &str) -> Result<(), Error> {
     report(&target.connection, "removed", &app, &removed.json()?)
 }
 
-fn report(connection: &Connection, verb: &str, app: &str, schedule: &Value) -> Result<(), Error> {
-    if schedule["managed"] == true {
+fn report(connection: &Connection, verb: &str, app: &str, status: &Received<AppScheduleStatus>) -> Result<(), Error> {
+    if status.schedule.settings.managed {
         output::warning("a manifest declares this schedule, so the next `whisp deploy` undoes the change");
     }
     if connection.json {
-        return Ok(output::json(schedule)?);
+        return Ok(output::json(status)?);
     }
-    let next = schedule.get("nextRun").map(|time| match schedule["paused"] == true {
-        true => "; it stays paused".to_owned(),
-        false => format!("; its next run is at {}", time_cell(time)),
-    });
-    let (name, app) = (bold(&cell(&schedule["name"])), bold(app));
-    Ok(output::ok(format_args!("{verb} the schedule {name} of app {app}{}", next.unwrap_or_default()))?)
+    let next = match status.next_run {
+        _ if status.paused => "; it stays paused".to_owned(),
+        Some(time) => format!("; its next run is at {}", time_cell(time)),
+        None => String::new(),
+    };
+    let (name, app) = (bold(&cell(&status.schedule.name)), bold(app));
+    Ok(output::ok(format_args!("{verb} the schedule {name} of app {app}{next}"))?)
 }
 
 fn list(target: &Target) -> Result<(), Error> {
     let (host, app) = open(target)?;
-    let schedules: Vec<Value> = host.client.get_as(&host::route("schedules", &host.own(&app)))?;
+    let schedules: Vec<Received<ListedAppSchedule>> = host.client.get_as(&host::route("schedules", &host.own(&app)))?;
     if target.connection.json {
         return Ok(output::json(&schedules)?);
     }
     if schedules.is_empty() {
         return Ok(output::line("The app has no schedules. `whisp app schedule set` adds one.")?);
     }
-    let row = |schedule: &Value| {
-        let [name, retries, command] = ["name", "retries", "command"].map(|member| cell(&schedule[member]));
-        let timeout = schedule["timeoutMs"].as_u64().map_or_else(|| "default".to_owned(), duration);
-        let next = if schedule["paused"] == true { "paused".to_owned() } else { time_cell(&schedule["nextRun"]) };
-        vec![name, pattern(schedule), next, last_run(schedule), timeout, retries, command]
+    let row = |listed: &Received<ListedAppSchedule>| {
+        let AppScheduleStatus { schedule: AppSchedule { name, settings }, next_run, paused, .. } = &listed.schedule;
+        let timeout = settings.timeout_ms.map_or_else(|| "default".to_owned(), duration);
+        let next = if *paused { "paused".to_owned() } else { time_cell(*next_run) };
+        vec![
+            cell(name),
+            pattern(settings),
+            next,
+            last_task(listed),
+            timeout,
+            cell(&settings.retries),
+            cell(&settings.command),
+        ]
     };
     print_table(&["NAME", "CRON", "NEXT RUN", "LAST RUN", "TIMEOUT", "RETRIES", "COMMAND"], schedules.iter().map(row))?;
-    for schedule in &schedules {
-        if let Some(reason) = wait_reason(schedule) {
-            output::warning(format_args!("{} is waiting: {}", cell(&schedule["name"]), cell(reason)));
+    for listed in &schedules {
+        if let Some(reason) = wait_reason(listed) {
+            output::warning(format_args!("{} is waiting: {}", cell(&listed.schedule.schedule.name), cell(reason)));
         }
     }
     Ok(())
 }
 
 /// One line for each of the listed `schedules`.
-pub(super) fn lines(schedules: &[Value]) -> Vec<String> {
-    let line = |schedule: &Value| {
-        let next = match wait_reason(schedule) {
-            None if schedule["paused"] == true => "paused".to_owned(),
-            None => format!("next {}", time_cell(&schedule["nextRun"])),
+pub(super) fn lines(schedules: &[ListedAppSchedule]) -> Vec<String> {
+    let line = |listed: &ListedAppSchedule| {
+        let AppScheduleStatus { schedule, next_run, paused, .. } = &listed.schedule;
+        let next = match wait_reason(listed) {
+            None if *paused => "paused".to_owned(),
+            None => format!("next {}", time_cell(*next_run)),
             Some(reason) => format!("waiting: {}", cell(reason)),
         };
-        format!("{} ({}), last run {}, {next}", cell(&schedule["name"]), pattern(schedule), last_run(schedule))
+        format!("{} ({}), last run {}, {next}", cell(&schedule.name), pattern(&schedule.settings), last_task(listed))
     };
     schedules.iter().map(line).collect()
 }
 
 /// What keeps the schedule from firing, or its queued run from starting.
-fn wait_reason(schedule: &Value) -> Option<&Value> {
-    [&schedule["problem"], &schedule["lastRun"]["waitReason"]].into_iter().find(|reason| !reason.is_null())
+fn wait_reason(listed: &ListedAppSchedule) -> Option<&String> {
+    listed.schedule.problem.as_ref().or_else(|| listed.last_run.as_ref()?.wait_reason.as_ref())
 }
 
-fn pattern(schedule: &Value) -> String {
-    format!("{} {}", cell(&schedule["cron"]), output::clean(schedule["timezone"].as_str().unwrap_or("UTC")))
+fn pattern(settings: &ScheduleSettings) -> String {
+    format!("{} {}", cell(&settings.cron), cell(settings.timezone.as_deref().unwrap_or("UTC")))
 }
 
-pub(crate) fn last_run(schedule: &Value) -> String {
-    match &schedule["lastRun"] {
-        Value::Null => "none".to_owned(),
-        task => format!("{} {}", time_cell(&task["start"]), cell(&task["state"])),
-    }
+fn last_task(listed: &ListedAppSchedule) -> String {
+    last_run(listed.last_run.as_ref().map(|task| (task.start, RunState::Attempt(task.state))))
+}
+
+/// The start and the state of a schedule's last run.
+pub(crate) fn last_run(run: Option<(u64, RunState)>) -> String {
+    run.map_or_else(|| "none".to_owned(), |(start, state)| format!("{} {}", time_cell(start), cell(&state)))
 }
 
 fn open(target: &Target) -> Result<(Host, String), Error> {
@@ -186,20 +201,12 @@ pub(crate) fn obstacle(host: &Host) -> Result<Option<String>, whisp_client::Erro
     Ok((!rollout::is_supported(host)?).then(|| format!("a schedule {}", rollout::UNSUPPORTED)))
 }
 
-#[derive(serde::Deserialize)]
-pub(crate) struct Listed {
-    #[serde(flatten)]
-    pub schedule: AppSchedule,
-    #[serde(default)]
-    pub paused: bool,
-}
-
 /// The schedules of `app`. There are none if the app is missing, or the host is too old to have any.
 pub(crate) fn read(host: &Host, app: &str) -> Result<Vec<AppSchedule>, whisp_client::Error> {
     Ok(read_with_pauses(host, app)?.into_iter().map(|listed| listed.schedule).collect())
 }
 
-pub(crate) fn read_with_pauses(host: &Host, app: &str) -> Result<Vec<Listed>, whisp_client::Error> {
+pub(crate) fn read_with_pauses(host: &Host, app: &str) -> Result<Vec<AppScheduleStatus>, whisp_client::Error> {
     match host.client.get_as(&host::route("schedules", &host.own(app))) {
         // Release 0.3 refuses unknown routes to roles below owner.
         Err(error) if matches!(error.status(), Some(403..=405)) => Ok(Vec::new()),

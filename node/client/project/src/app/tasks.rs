@@ -9,7 +9,7 @@ use std::{
 
 use protocol::ActivationId;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use whisp_client::{
     Route,
     commands::table::{cell, print_table, time_cell},
@@ -17,8 +17,13 @@ use whisp_client::{
     platform,
 };
 use whisp_plan::shell::quote;
+use whisp_public_api::bodies::{
+    Received,
+    activations::CancelledActivation,
+    tasks::{AcceptedRun, TaskRequest, TaskState, TaskSummary},
+};
 
-use self::output::{Destination, Follower, Summary};
+use self::output::{Destination, Follower};
 use super::{manage::Target, own_name, processes::parse_duration};
 use crate::{
     Error,
@@ -102,13 +107,8 @@ impl Run {
     }
 
     fn submit(&self, host: &Host, name: &str) -> Result<ActivationId, Error> {
-        #[derive(Deserialize)]
-        struct Accepted {
-            id: ActivationId,
-        }
-
         let command = shell_command(&self.command);
-        let body = json!({ "app": name, "command": command, "timeoutMs": self.timeout, "retries": self.retries });
+        let body = TaskRequest { app: name.to_owned(), command, timeout_ms: self.timeout, retries: self.retries };
         // Earlier releases refuse an unknown member of the body.
         let route = route(host).query("interactive", !self.detach);
         let reply = host.client.post(&route, &body).map_err(|error| match error {
@@ -117,7 +117,7 @@ impl Run {
             }
             error => request_error(host, error, "cannot start the task"),
         })?;
-        Ok(reply.json::<Accepted>()?.id)
+        Ok(reply.json::<AcceptedRun>()?.id)
     }
 }
 
@@ -136,7 +136,7 @@ impl List {
         if let Some(process) = &self.process {
             route = route.query("process", process);
         }
-        let listed = host.client.get_as::<Vec<Value>>(&route);
+        let listed = host.client.get_as::<Vec<Received<TaskSummary>>>(&route);
         let tasks = listed.map_err(|error| request_error(&host, error, "cannot list the tasks"))?;
         if tasks.is_empty() {
             // Tasks outlive their app, so only an empty list can mean a wrong name.
@@ -148,14 +148,20 @@ impl List {
         if tasks.is_empty() {
             return Ok(terminal::line("There are no such tasks. Start one with `whisp app run NAME -- COMMAND`.")?);
         }
-        let row = |task: &Value| {
-            let [id, process, state, code, version, command] =
-                ["id", "process", "state", "exitCode", "version", "command"].map(|member| cell(&task[member]));
-            let start = if task["state"] == "queued" { &Value::Null } else { &task["start"] };
-            vec![id, time_cell(start), process, state, code, version, command]
+        let row = |task: &Received<TaskSummary>| {
+            let start = (task.state != TaskState::Queued).then_some(task.start);
+            vec![
+                cell(&task.id),
+                time_cell(start),
+                cell(&task.process),
+                cell(&task.state),
+                cell(&task.exit_code),
+                cell(&task.version),
+                cell(&task.command),
+            ]
         };
         print_table(&["ID", "STARTED", "PROCESS", "STATE", "EXIT", "VERSION", "COMMAND"], tasks.iter().map(row))?;
-        if let Some(reason) = tasks.iter().find_map(|task| task["waitReason"].as_str()) {
+        if let Some(reason) = tasks.iter().find_map(|task| task.wait_reason.as_ref()) {
             terminal::warning(reason);
         }
         Ok(())
@@ -170,10 +176,11 @@ impl Cancel {
         let id = self.task.to_string();
         let route = Route::new(["namespaces", &host.namespace, "activations", &id, "cancel"]);
         let reply = host.client.post(&route, &json!({}));
-        let reply: Value = reply.map_err(|error| error.context(format_args!("cannot cancel task {id}")))?.json()?;
+        let reply: CancelledActivation =
+            reply.map_err(|error| error.context(format_args!("cannot cancel task {id}")))?.json()?;
         if is_json {
-            terminal::json(&json!({ "id": id, "confirmed": reply["confirmed"] }))?;
-        } else if reply["confirmed"] == true {
+            terminal::json(&json!({ "id": id, "confirmed": reply.confirmed }))?;
+        } else if reply.confirmed {
             terminal::ok(format_args!("cancelled task {}", bold(&id)))?;
         } else {
             terminal::ok(format_args!("sent SIGTERM to task {}; it is killed after its grace period", bold(&id)))?;
@@ -207,20 +214,20 @@ fn follow(host: &Host, name: &str, mut id: ActivationId, is_json: bool) -> Resul
             }
             return exit_like(&task, follower.has_gap());
         };
-        terminal::warning(format_args!("{} The task runs again as {next}.", task.error));
+        terminal::warning(format_args!("{} The task runs again as {next}.", task.error.as_deref().unwrap_or_default()));
         id = next;
     }
 }
 
-fn exit_like(task: &Summary, has_gap: bool) -> Result<(), Error> {
+fn exit_like(task: &TaskSummary, has_gap: bool) -> Result<(), Error> {
     let own_code = task.exit_code.and_then(|code| u8::try_from(code).ok()).filter(|code| *code != 0);
-    let code = match task.state.as_str() {
-        "succeeded" if has_gap => return Err(whisp_client::Error::Reported(NO_RESULT).into()),
-        "succeeded" => return Ok(()),
-        "timed-out" => TIMED_OUT,
+    let code = match task.state {
+        TaskState::Succeeded if has_gap => return Err(whisp_client::Error::Reported(NO_RESULT).into()),
+        TaskState::Succeeded => return Ok(()),
+        TaskState::TimedOut => TIMED_OUT,
         _ => own_code.unwrap_or(NO_RESULT),
     };
-    terminal::error(format_args!("task {}: {}", task.id, task.error));
+    terminal::error(format_args!("task {}: {}", task.id, task.error.as_deref().unwrap_or_default()));
     if code == COMMAND_NOT_FOUND {
         terminal::stderr_line("A compiled program needs its path, such as ./whisp-app; `whisp app get` shows it.");
     }
@@ -256,7 +263,7 @@ fn locate(target: &Target) -> Result<(Host, String), Error> {
 
 fn check_task(host: &Host, name: &str, id: ActivationId) -> Result<(), Error> {
     match host.client.find(&route(host).join(&id.to_string()))? {
-        Some(task) if task["app"] == name => Ok(()),
+        Some(task) if TaskSummary::deserialize(&task).is_ok_and(|task| task.app == name) => Ok(()),
         _ => Err(Error::Failed(format!("app {name} has no task {id}; see `whisp app tasks {}`", quote(name)))),
     }
 }

@@ -1,17 +1,18 @@
 //! `whisp app versions`, `rollback`, `restart` and `abort`.
 
+use serde::Serialize;
 use serde_json::{Value, json};
 use whisp_client::{
     commands::table::{cell, print_table, time_cell},
     output::{self, bold},
 };
-
-use super::{
-    commit, is_app,
-    manage::Target,
-    own_name,
-    rollout::{self, Rollout},
+use whisp_public_api::bodies::{
+    Received,
+    rollouts::{RolloutChange, RolloutPhase, RolloutStatus},
+    versions::{FailedVersion, ListedVersion, RollbackRequest},
 };
+
+use super::{commit, is_app, manage::Target, own_name, rollout};
 use crate::{
     Error,
     host::{self, Host},
@@ -32,13 +33,13 @@ pub struct Rollback {
 impl Rollback {
     pub(super) fn run(self) -> Result<(), Error> {
         let version = match self.to.as_deref().map(|text| (text, commit::parse(text))) {
-            None => Value::Null,
-            Some((_, Ok(hash))) => version_of_commit(&self.target, &hash)?,
+            None => None,
+            Some((_, Ok(hash))) => Some(version_of_commit(&self.target, &hash)?),
             // A revision, such as r1234, also selects a version.
-            Some((text, _)) if text.contains('.') || text.starts_with('r') => text.into(),
+            Some((text, _)) if text.contains('.') || text.starts_with('r') => Some(text.to_owned()),
             Some((_, Err(cause))) => return Err(Error::Failed(format!("{cause}, or a version such as 0.0.3"))),
         };
-        let request = json!({ "operation": "rollback", "version": version, "force": self.force });
+        let request = RolloutChange::Rollback(RollbackRequest { version, force: self.force });
         roll_out(&self.target, &request, |rollout| {
             format!("restored version {} of", bold(rollout.source.as_deref().unwrap_or_default()))
         })
@@ -46,13 +47,13 @@ impl Rollback {
 }
 
 /// The newest kept version that has served with the commit `hash`.
-fn version_of_commit(target: &Target, hash: &str) -> Result<Value, Error> {
+fn version_of_commit(target: &Target, hash: &str) -> Result<String, Error> {
     let (host, name) = open(target)?;
     let mut versions = read(&host, &name)?;
-    versions.retain(|version| version["rollout"]["state"] == "succeeded");
-    versions.retain(|version| version["rollout"]["commit"].as_str().is_some_and(|it| commit::matches(hash, it)));
-    match versions.iter().max_by_key(|version| version["updated"].as_u64()) {
-        Some(newest) => Ok(newest["version"].clone()),
+    versions.retain(|version| version.rollout.state == RolloutPhase::Succeeded);
+    versions.retain(|version| version.rollout.commit.as_deref().is_some_and(|it| commit::matches(hash, it)));
+    match versions.iter().max_by_key(|version| version.updated) {
+        Some(newest) => Ok(newest.version.clone()),
         None => Err(Error::Failed(format!(
             "no kept version has served with the commit {hash}; see `whisp app versions {name}`"
         ))),
@@ -60,20 +61,24 @@ fn version_of_commit(target: &Target, hash: &str) -> Result<Value, Error> {
 }
 
 pub(super) fn restart(target: &Target) -> Result<(), Error> {
-    roll_out(target, &json!({ "operation": "restart" }), |_| "restarted".to_owned())
+    roll_out(target, &RolloutChange::Restart {}, |_| "restarted".to_owned())
 }
 
 /// Starts the rollout in `request` and watches it. `describe` says what it did, in words that "app NAME" continues.
-pub(super) fn roll_out(target: &Target, request: &Value, describe: fn(&Rollout) -> String) -> Result<(), Error> {
+pub(super) fn roll_out(
+    target: &Target,
+    request: &RolloutChange,
+    describe: fn(&RolloutStatus) -> String,
+) -> Result<(), Error> {
     let (host, name) = open(target)?;
     rollout::wait_for_earlier(&host, &name)?;
     rollout::explain_interruption(&name);
     let start = |id: &str| host.client.put(&rollout::route(&host, &name).query("id", id), request);
     let rollout = rollout::run(&host, &name, start).map_err(whisp_client::Error::from)?;
-    let warnings = Vec::from_iter(rollout.probe_warning(&name));
+    let warnings = Vec::from_iter(rollout::probe_warning(&rollout, &name));
     warnings.iter().for_each(output::warning);
     if target.connection.json {
-        let Rollout { version, source, start_ms, .. } = rollout;
+        let RolloutStatus { version, source, start_ms, .. } = rollout;
         let document =
             json!({ "name": name, "version": version, "source": source, "startMs": start_ms, "warnings": warnings });
         return Ok(output::json(&document)?);
@@ -108,45 +113,87 @@ pub(super) fn list(target: &Target) -> Result<(), Error> {
         )));
     }
     let mut versions = read(&host, &name).map_err(|error| error.context(format_args!("cannot get app {name}")))?;
-    versions.sort_by_key(|version| std::cmp::Reverse(version["updated"].as_u64()));
+    versions.sort_by_key(|version| std::cmp::Reverse(version.updated));
     if target.connection.json {
         return Ok(output::json(&versions)?);
     }
     print_table(&["VERSION", "STATUS", "CHANGE", "DEPLOYED", "BY", "COMMIT"], versions.iter().map(row))?;
-    if let Some(newest) = versions.first().filter(|newest| newest["failed"] == true) {
-        output::line(&format!("\nVersion {} failed: {}", cell(&newest["version"]), cell(&newest["rollout"]["error"])))?;
+    if let Some(newest) = versions.first().filter(|newest| newest.has_failed) {
+        output::line(&format!("\nVersion {} failed: {}", cell(&newest.version), cell(&newest.rollout.error)))?;
     }
     Ok(())
 }
 
-fn read(host: &Host, app: &str) -> Result<Vec<Value>, whisp_client::Error> {
-    match host.client.get_as(&host::route("versions", &host.own(app)).query("failed", true)) {
-        // A first version that fails is deleted, but its rollout remains.
-        Err(missing) if missing.is_not_found() => {
-            let rollout = host.client.get(&rollout::route(host, app)).map_err(|_| missing)?;
-            let (version, updated, failed) = (&rollout["version"], &rollout["started"], rollout["state"] == "failed");
-            Ok(vec![json!({ "version": version, "updated": updated, "failed": failed, "rollout": rollout })])
+/// A kept or a failed version.
+#[derive(Serialize)]
+#[serde(transparent)]
+struct Entry {
+    #[serde(skip)]
+    version: String,
+    #[serde(skip)]
+    updated: u64,
+    #[serde(skip)]
+    weight: u8,
+    #[serde(skip)]
+    has_failed: bool,
+    /// The default for a version from below feature level 4.
+    #[serde(skip)]
+    rollout: RolloutStatus,
+    json: Value,
+}
+
+impl From<Received<ListedVersion>> for Entry {
+    fn from(Received { body, json }: Received<ListedVersion>) -> Self {
+        match body {
+            ListedVersion::Kept(it) => Self {
+                version: it.version,
+                updated: it.updated,
+                weight: it.weight,
+                has_failed: false,
+                rollout: it.rollout.unwrap_or_default(),
+                json,
+            },
+            ListedVersion::Failed(it) => Self {
+                version: it.version,
+                updated: it.updated,
+                weight: 0,
+                has_failed: it.failed,
+                rollout: it.rollout,
+                json,
+            },
         }
-        versions => versions,
     }
 }
 
-fn row(version: &Value) -> Vec<String> {
-    let rollout = &version["rollout"];
-    let status = match (rollout["state"].as_str(), version["weight"].as_u64().unwrap_or(0)) {
-        (None | Some("succeeded"), 0) => "-".to_owned(),
-        (None | Some("succeeded"), 100) => "serving".to_owned(),
-        (None | Some("succeeded"), weight) => format!("serving {weight}%"),
-        (Some(_), _) => cell(&rollout["state"]),
+fn read(host: &Host, app: &str) -> Result<Vec<Entry>, whisp_client::Error> {
+    let route = host::route("versions", &host.own(app)).query("failed", true);
+    match host.client.get_as::<Vec<Received<ListedVersion>>>(&route) {
+        // A first version that fails is deleted, but its rollout remains.
+        Err(missing) if missing.is_not_found() => {
+            let rollout: RolloutStatus = host.client.get_as(&rollout::route(host, app)).map_err(|_| missing)?;
+            let (version, failed) = (rollout.version.clone(), rollout.state == RolloutPhase::Failed);
+            let body = ListedVersion::Failed(FailedVersion { version, updated: rollout.started, failed, rollout });
+            Ok(vec![Received { json: json!(body), body }.into()])
+        }
+        versions => Ok(versions?.into_iter().map(Entry::from).collect()),
+    }
+}
+
+fn row(Entry { version, updated, weight, rollout, .. }: &Entry) -> Vec<String> {
+    let has_rollout = !rollout.operation.is_empty();
+    let status = match weight {
+        _ if has_rollout && rollout.state != RolloutPhase::Succeeded => cell(&rollout.state),
+        0 => "-".to_owned(),
+        100 => "serving".to_owned(),
+        _ => format!("serving {weight}%"),
     };
-    let change = match rollout["operation"].as_str() {
-        Some("rollback") => format!("rollback to {}", cell(&rollout["source"])),
-        _ => cell(&rollout["operation"]),
+    let change = match rollout.operation.as_str() {
+        "rollback" => format!("rollback to {}", cell(&rollout.source)),
+        operation => cell(&has_rollout.then_some(operation)),
     };
-    let deployer = match &rollout["key"] {
-        Value::Null => cell(&rollout["deployer"]),
-        key => format!("{} (key {})", cell(&rollout["deployer"]), cell(key)),
+    let deployer = match &rollout.key {
+        None => cell(&rollout.deployer),
+        Some(key) => format!("{} (key {})", cell(&rollout.deployer), cell(key)),
     };
-    let commit = commit::abbreviated(&cell(&rollout["commit"]));
-    vec![cell(&version["version"]), status, change, time_cell(&version["updated"]), deployer, commit]
+    vec![cell(version), status, change, time_cell(*updated), deployer, commit::abbreviated(&cell(&rollout.commit))]
 }

@@ -39,7 +39,7 @@ impl Planner<'_> {
         }
         let claims = self.host_names(entity, app, stored.is_some())?;
 
-        let support = BuildSupport::of(&host.client)?;
+        let support = host.client.build_support()?;
         let previous = stored.as_ref().map(|(action, _)| action);
         let image = self.image(entity, previous)?;
         let Some(bundle) = self.fitted(entity, &support, previous, image) else {

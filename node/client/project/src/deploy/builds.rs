@@ -32,7 +32,7 @@ impl Planner<'_> {
         let Some(mut step) = step else { return Ok(None) };
         step.change.details.extend(is_rebuilt.then(|| "build".to_owned()));
         if build.builds() || build.is_required() || !build.programs.is_empty() {
-            let support = BuildSupport::of(&self.host.client)?;
+            let support = self.host.client.build_support()?;
             self.check_build(entity, &build, &support);
             self.check_compiler(entity, &support);
         }
@@ -45,7 +45,7 @@ impl Planner<'_> {
     }
 
     pub(super) fn check_build(&mut self, entity: &Entity, build: &BuildRequest, support: &BuildSupport) {
-        if let Some(reason) = support.refusal(build) {
+        if let Some(reason) = build::refusal(support, build) {
             self.problems.push(entity.at.problem(format!("`{}` needs a build. {reason}", entity.name)));
         }
     }
@@ -53,7 +53,7 @@ impl Planner<'_> {
     fn check_compiler(&mut self, entity: &Entity, support: &BuildSupport) {
         let Spec::Action(action) = &entity.spec else { return };
         let kind = self.runtimes.resolve(&action.kind);
-        if let Some(reason) = support.unbuildable.get(kind) {
+        if let Some(reason) = support.unbuildable.as_ref().and_then(|kinds| kinds.get(kind)) {
             self.problems
                 .push(action.kind_at.problem(format!("the host cannot build source code for `{kind}`. {reason}")));
         }

@@ -2,18 +2,21 @@
 
 use std::{collections::BTreeSet, thread};
 
+use protocol::EntityName;
 use protocol::annotations::{EXEC, PROVIDE_API_KEY};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use whisp_client::{
     Route,
     build::{
-        BuildRequest, BuildSupport,
-        check::{FunctionUpdate, LoadFailure, Outcome, Preparation},
+        BuildRequest,
+        check::{self, FunctionUpdate, Preparation},
     },
     output,
 };
 use whisp_plan::BuildNeed;
+use whisp_public_api::bodies::apps::{AppTrialRequest, AppTrials, CheckedApp, TrialOutcome, TrialPackage};
+use whisp_public_api::bodies::builds::{LoadFailure, LoadOutcome};
 
 use super::{
     Operation, compare,
@@ -66,19 +69,6 @@ struct CheckBody<'a> {
     action: Option<&'a Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     package_parameters: Option<Value>,
-}
-
-#[derive(Deserialize)]
-struct AppTrials {
-    apps: Vec<AppTrial>,
-}
-
-#[derive(Deserialize)]
-struct AppTrial {
-    name: String,
-    outcome: String,
-    cause: Option<String>,
-    output: Vec<String>,
 }
 
 impl<'a> Function<'a> {
@@ -136,8 +126,9 @@ impl<'a> LoadChecks<'a> {
             match checked? {
                 Ok(preparation) => preparations.push((name, preparation)),
                 Err(failure) => {
-                    let may_need_new_entities = !failure.is_in_source() && self.can_call_new_entities(&name, steps);
-                    failures.push(Failure { name, lines: failure.lines(), may_need_new_entities });
+                    let may_need_new_entities =
+                        !check::is_in_source(&failure) && self.can_call_new_entities(&name, steps);
+                    failures.push(Failure { name, lines: check::failure_lines(&failure), may_need_new_entities });
                 }
             }
         }
@@ -160,7 +151,7 @@ impl<'a> LoadChecks<'a> {
         }
         let loads = |function: &Function<'_>| {
             let sent = self.send(function, self.package_inputs(&function.name), false);
-            matches!(sent, Ok((outcome @ Outcome::Loaded { .. }, _)) if outcome.warnings().is_empty())
+            matches!(sent, Ok((outcome @ LoadOutcome::Loaded { .. }, _)) if check::warnings(&outcome).is_empty())
         };
         let pass = |share: &[&Function<'_>]| -> Vec<String> {
             share.iter().take_while(|function| loads(function)).map(|function| function.name.clone()).collect()
@@ -179,30 +170,30 @@ impl<'a> LoadChecks<'a> {
         let (outcome, preparation) = match self.send(function, self.package_inputs(name), self.waits) {
             // The deployment does not write it, so it may well have a kind or a secret that is gone.
             Err(error) if function.body.is_none() && error.status().is_some() => {
-                (Outcome::Skipped { reason: error.to_string() }, Preparation::None)
+                (LoadOutcome::Skipped { reason: error.to_string() }, Preparation::None)
             }
             sent => sent?,
         };
-        self.waits &= !matches!(outcome, Outcome::Busy);
+        self.waits &= !matches!(outcome, LoadOutcome::Busy);
         if let Some(reason) = outcome.skip_reason() {
             self.warnings.push(format!("{name} is not checked. {reason}"));
         }
-        self.warnings.extend(outcome.warnings().iter().map(|warning| format!("{name}: {warning}")));
-        let Outcome::Failed(failure) = outcome else { return Ok(Ok(preparation)) };
+        self.warnings.extend(check::warnings(&outcome).iter().map(|warning| format!("{name}: {warning}")));
+        let LoadOutcome::Failed(failure) = outcome else { return Ok(Ok(preparation)) };
         let Some(excuse) = self.excuse(function, &failure) else { return Ok(Err(failure)) };
-        self.warnings.push(format!("{name} cannot load, {excuse}. {}", failure.summary()));
+        self.warnings.push(format!("{name} cannot load, {excuse}. {}", check::failure_summary(&failure)));
         Ok(Ok(preparation))
     }
 
     /// Why the deployment breaks nothing despite the `failure`. The function's callers may supply its variables, or a
     /// service that it connects to may be down.
     fn excuse(&self, function: &Function<'_>, failure: &LoadFailure) -> Option<String> {
-        if function.body.is_some() && failure.is_in_source() {
+        if function.body.is_some() && check::is_in_source(failure) {
             return None;
         }
         if !function.is_new {
             let (stored, _) = self.send(&Function::stored(&function.name), None, self.waits).ok()?;
-            return matches!(stored, Outcome::Failed(_))
+            return matches!(stored, LoadOutcome::Failed(_))
                 .then(|| "but neither can the version that is in service".to_owned());
         }
         let package = split_package(&function.name).0;
@@ -211,7 +202,7 @@ impl<'a> LoadChecks<'a> {
         let working = self.project.entities.iter().filter(binds_package).find(|binding| {
             let mut inputs = self.package_inputs(&function.name).cloned().unwrap_or_default();
             inputs.extend(binding.parameters.clone());
-            matches!(self.send(function, Some(&inputs), self.waits), Ok((Outcome::Loaded { .. }, _)))
+            matches!(self.send(function, Some(&inputs), self.waits), Ok((LoadOutcome::Loaded { .. }, _)))
         });
         working.map(|binding| format!("except through the binding {}", binding.name))
     }
@@ -222,7 +213,7 @@ impl<'a> LoadChecks<'a> {
         function: &Function<'_>,
         package_inputs: Option<&Inputs>,
         waits: bool,
-    ) -> Result<(Outcome, Preparation), whisp_client::Error> {
+    ) -> Result<(LoadOutcome, Preparation), whisp_client::Error> {
         let body = &CheckBody { action: function.body, package_parameters: package_inputs.map(parameters) };
         let code = function.body.and_then(|body| body["exec"]["code"].as_str());
         let name = &self.host.own(&function.name);
@@ -247,9 +238,14 @@ impl<'a> LoadChecks<'a> {
     /// Starts the apps of `package` with its new inputs, except those whose rollouts will.
     fn try_apps(&mut self, package: &str, steps: &[Step]) -> Result<Vec<Failure>, whisp_client::Error> {
         let replaced = steps.iter().filter(|step| step.is_app && step.replaces_entity());
-        let except: Vec<&String> = replaced.map(|step| &step.change.name).collect();
+        let except = replaced.map(|step| step.change.name.clone()).collect();
         let inputs = self.declared(EntityKind::Package, package).map(|package| parameters(&package.parameters));
-        let body = json!({ "package": { "name": package, "parameters": inputs }, "except": except });
+        let invalid =
+            |cause: String| whisp_client::Error::Failed(format!("cannot check the apps of {package}: {cause}"));
+        let name = EntityName::new(package).map_err(|error| invalid(error.to_string()))?;
+        let parameters = serde_json::value::to_raw_value(&inputs).map_err(|error| invalid(error.to_string()))?;
+        let body =
+            AppTrialRequest { package: Some(TrialPackage { name, parameters }), except, ..AppTrialRequest::default() };
         let trials: AppTrials = match self.host.client.post(&Route::new(["namespaces", "_", "app-trials"]), &body) {
             Err(error) if error.status().is_some() => {
                 self.warnings.push(format!("the apps of {package} are not checked with its new inputs. {error}"));
@@ -258,11 +254,11 @@ impl<'a> LoadChecks<'a> {
             reply => reply?.json()?,
         };
         let mut failures = Vec::new();
-        for AppTrial { name, outcome, cause, output: lines } in trials.apps {
-            if outcome == "failed" {
+        for CheckedApp { name, outcome, cause, output: lines } in trials.apps {
+            if outcome == TrialOutcome::Failed {
                 let lines = cause.iter().chain(&lines).map(|line| format!("  {}", output::clean(line))).collect();
                 failures.push(Failure { name, lines, may_need_new_entities: false });
-            } else if outcome != "passed" {
+            } else if outcome != TrialOutcome::Passed {
                 self.warnings.push(format!("{name} is not checked. {}", cause.unwrap_or_default()));
             }
         }
@@ -289,7 +285,7 @@ impl<'a> LoadChecks<'a> {
 }
 
 fn has_checks(host: &Host) -> Result<bool, whisp_client::Error> {
-    match BuildSupport::of(&host.client) {
+    match host.client.build_support() {
         // A proxy in front of OpenWhisk may forbid the routes that it does not know.
         Err(error) if error.status() == Some(403) => Ok(false),
         support => Ok(support?.checks),

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use protocol::app::Form;
-use serde_json::{Value, json};
-use whisp_client::{Error, Route};
+use serde_json::json;
+use whisp_client::Error;
 use whisp_cron::DeclaredSchedules;
 
 use super::{
@@ -83,8 +83,7 @@ pub(super) fn stays_paused(name: &str) -> String {
 
 /// For a host that has apps.
 fn has_level_5(host: &Host) -> Result<bool, Error> {
-    let support: Value = host.client.get_as(&Route::new(["namespaces", &host.namespace, "builds"]))?;
-    Ok(support["versionedSchedules"] == true)
+    Ok(host.client.build_support()?.versioned_schedules)
 }
 
 impl Planner<'_> {

@@ -4,11 +4,12 @@ use protocol::annotations::FEED;
 use serde_json::{Value, json};
 use whisp_client::commands::activation::time::duration;
 use whisp_cron::AppSchedule;
+use whisp_public_api::bodies::schedules::AppScheduleStatus;
 
 use super::Exporter;
 use crate::{
     EntityKind, Error,
-    app::schedule::{self, Listed},
+    app::schedule,
     feed::RunningFeed,
     function_schedule::{self, FunctionSchedule},
     host::{self, Host, Stored},
@@ -69,7 +70,9 @@ pub(super) fn pause_warning(owner: &str) -> String {
 
 pub(super) fn of_app(host: &Host, app: &str, warnings: &mut Vec<String>) -> Result<Mapping, Error> {
     let mut schedules = Mapping::default();
-    for Listed { schedule: AppSchedule { name, settings }, paused } in schedule::read_with_pauses(host, app)? {
+    for AppScheduleStatus { schedule: AppSchedule { name, settings }, paused, .. } in
+        schedule::read_with_pauses(host, app)?
+    {
         warnings.extend(paused.then(|| pause_warning(&format!("schedule {app}:{name}"))));
         let mut entry = Mapping::default();
         entry.set("cron", settings.cron);

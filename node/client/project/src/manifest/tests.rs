@@ -249,7 +249,10 @@ fn protection_that_is_not_enforced_gets_a_warning() {
     for key in ["require-adobe-auth", "require-gw-auth", "requre_whisk_auth", "webSecure", "disable-download"] {
         assert!(of_action(&format!("{key}: true"))[0].contains(&format!("does not enforce the annotation `{key}`")));
     }
-    assert_eq!(of_action("require-adobe-auth: false, require-whisk-auth: s, required: true, author: a"), [""; 0]);
+    assert_eq!(
+        of_action("require-adobe-auth: false, web-export: true, require-whisk-auth: s, required: true, author: a"),
+        [""; 0]
+    );
     assert!(warnings("packages: {p: {annotations: {require-whisk-auth: s}}}".into())[0].contains("on each action"));
 }
 

@@ -8,9 +8,8 @@ use std::{
     time::Duration,
 };
 
-use serde::Deserialize;
-use serde_json::json;
 use whisp_client::{Client, DEFAULT_NAMESPACE, Error, Route, confirm, output};
+use whisp_public_api::bodies::apps::{AppTrialRequest, AppTrials, CheckedApp, TrialOutcome};
 
 /// A check that takes longer says what it waits for.
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
@@ -25,20 +24,6 @@ pub struct CheckFlags {
     no_check: bool,
 }
 
-#[derive(Deserialize)]
-struct Report {
-    apps: Vec<CheckedApp>,
-}
-
-#[derive(Deserialize)]
-struct CheckedApp {
-    name: String,
-    outcome: String,
-    #[serde(default)]
-    cause: String,
-    output: Vec<String>,
-}
-
 impl CheckFlags {
     /// Fails if `values` must not be stored.
     pub(super) fn approve(&self, client: &Client, values: &BTreeMap<&str, &str>) -> Result<(), Error> {
@@ -46,12 +31,12 @@ impl CheckFlags {
             return Ok(());
         }
         match request(client, values) {
-            Ok(Report { mut apps }) => {
-                apps.retain(|app| app.outcome != "passed");
+            Ok(AppTrials { mut apps }) => {
+                apps.retain(|app| app.outcome != TrialOutcome::Passed);
                 if apps.is_empty() {
                     return Ok(());
                 }
-                apps.iter().for_each(CheckedApp::print);
+                apps.iter().for_each(warn_of);
             }
             Err(error) => match (error.status(), self.check) {
                 (Some(404 | 405), true) => {
@@ -70,15 +55,17 @@ impl CheckFlags {
     }
 }
 
-impl CheckedApp {
-    fn print(&self) {
-        let predicate = if self.outcome == "failed" { "does not start" } else { "could not be tried" };
-        output::warning(format_args!("app {} {predicate} with the new value: {}", self.name, self.cause));
-        self.output.iter().for_each(|line| output::stderr_line(&format!("  {}", output::stderr_log_text(line))));
-    }
+fn warn_of(app: &CheckedApp) {
+    let predicate = if app.outcome == TrialOutcome::Failed { "does not start" } else { "could not be tried" };
+    output::warning(format_args!(
+        "app {} {predicate} with the new value: {}",
+        app.name,
+        app.cause.as_deref().unwrap_or_default()
+    ));
+    app.output.iter().for_each(|line| output::stderr_line(&format!("  {}", output::stderr_log_text(line))));
 }
 
-fn request(client: &Client, values: &BTreeMap<&str, &str>) -> Result<Report, Error> {
+fn request(client: &Client, values: &BTreeMap<&str, &str>) -> Result<AppTrials, Error> {
     let (_in_progress, ended) = mpsc::channel::<()>();
     thread::spawn(move || {
         if io::stderr().is_terminal() && ended.recv_timeout(QUIET_PERIOD) == Err(RecvTimeoutError::Timeout) {
@@ -86,7 +73,8 @@ fn request(client: &Client, values: &BTreeMap<&str, &str>) -> Result<Report, Err
         }
     });
     let route = Route::new(["namespaces", DEFAULT_NAMESPACE, "app-trials"]);
-    client.post(&route, &json!({ "secrets": values }))?.json()
+    let secrets = values.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    client.post(&route, &AppTrialRequest { secrets, ..AppTrialRequest::default() })?.json()
 }
 
 /// Asks only on a terminal.

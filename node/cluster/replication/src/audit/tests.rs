@@ -68,8 +68,8 @@ async fn only_a_committed_write_of_an_actor_has_an_entry() {
     assert!(write(&groups, "a", vec![]).await && write(&groups, "", vec![]).await);
     let all = groups.audit_trail(Trails::All, None, MAX_AUDIT_PAGE).await.unwrap();
     assert_eq!(all.iter().map(|listed| listed.namespace.as_deref()).collect::<Vec<_>>(), [None, Some("a")]);
-    assert_eq!(all[0].entry.changes, ["set setting s"]);
-    assert_eq!(all[0].entry.request, "é".repeat(MAX_REQUEST / 2) + "…");
+    assert_eq!(all[0].changes, ["set setting s"]);
+    assert_eq!(all[0].request, "é".repeat(MAX_REQUEST / 2) + "…");
     groups.shutdown().await;
 }
 

@@ -17,9 +17,9 @@ use protocol::{
     identity::Identity,
     level::{FeatureLevel, LevelTooLow},
 };
-use serde::{Deserialize, Serialize};
 use whisp_base::clock;
 use whisp_cluster::raft::Groups;
+pub use whisp_public_api::bodies::team::{KeyInfo, NewKey};
 
 pub use self::sign_ins::Person;
 use self::stored::{KeyUse, Keys, RoleKey, Team, path};
@@ -35,32 +35,6 @@ const ATTEMPTS: u32 = 16;
 pub struct RoleKeys {
     users: Users,
     authenticator: Arc<Authenticator>,
-}
-
-#[doc(hidden)]
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub struct NewKey {
-    pub name: String,
-    pub role: Role,
-    pub expires_in_ms: Option<u64>,
-}
-
-/// A key without its secret. Times are milliseconds since the epoch.
-#[doc(hidden)]
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct KeyInfo {
-    pub name: String,
-    pub role: Role,
-    pub uuid: String,
-    pub subject: String,
-    pub created: u64,
-    pub expires: Option<u64>,
-    pub last_used: Option<u64>,
-    /// Who signed in, if the key is a sign-in.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub person: Option<String>,
 }
 
 #[doc(hidden)]

@@ -1,6 +1,6 @@
 //! Rollouts of a copy of a stored version. They need no source and no build, and run no release command.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use protocol::{
     FullyQualifiedName, RawJson,
@@ -8,9 +8,9 @@ use protocol::{
     app::{App, Form},
     entity::Action,
 };
-use serde::Deserialize;
 use serde_json::json;
 use whisp_cluster::audit::current_actor;
+use whisp_public_api::bodies::rollouts::EnvChange;
 
 use super::{Delivery, Operation, Provenance, Rollout, RolloutRequest};
 use crate::{DiskUse, Entities, EntityError, actions::check_app, resolve::stored_action, versions::Rollback};
@@ -20,16 +20,6 @@ pub enum AppChange {
     Restart,
     Rollback(Rollback),
     Env(EnvChange),
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct EnvChange {
-    pub set: BTreeMap<String, String>,
-    /// Secrets to bind, in place of any variables of their names.
-    pub secrets: BTreeSet<String>,
-    /// Variables and bound secrets.
-    pub unset: BTreeSet<String>,
 }
 
 impl Entities {
@@ -81,7 +71,7 @@ impl Entities {
                 "A static site reads variables only during its build. Deploy it again with --env.",
             ));
         }
-        change.apply(&mut action).map_err(EntityError::bad_request)?;
+        change_variables(change, &mut action).map_err(EntityError::bad_request)?;
         self.check_named_secrets(&action)?;
         // The limits apply to all variables together, including those that are stored encrypted.
         let mut plain = action.clone();
@@ -99,42 +89,38 @@ impl Entities {
     }
 }
 
-impl EnvChange {
-    /// Keeps the quadratic merge short.
-    const MAX_NAMES: usize = 2000;
+/// Keeps the quadratic merge short.
+const MAX_NAMES: usize = 2000;
 
-    fn apply(&self, action: &mut Action) -> Result<(), String> {
-        let mut names = BTreeSet::new();
-        if let Some(name) = self.set.keys().chain(&self.secrets).chain(&self.unset).find(|name| !names.insert(*name)) {
-            return Err(format!("The variable {name:?} is named twice."));
-        }
-        if !(1..=Self::MAX_NAMES).contains(&names.len()) {
-            return Err(format!("Name 1 to {} variables to set or unset.", Self::MAX_NAMES));
-        }
-        let mut bound: Vec<String> =
-            action.annotations.get(SECRETS).and_then(|names| names.read().ok()).unwrap_or_default();
-        if let Some(name) = self.set.keys().find(|name| bound.contains(name)) {
-            return Err(format!(
-                "{name} is a secret of the app. Change it with `whisp secret set`, or unset it first."
-            ));
-        }
-        if let Some(name) =
-            self.unset.iter().find(|name| !bound.contains(name) && action.parameters.get(name).is_none())
-        {
-            return Err(format!("The app has no variable or secret {name:?} of its own."));
-        }
-
-        names.iter().for_each(|name| action.parameters.remove(name));
-        for (name, value) in &self.set {
-            action.parameters.set(name.clone(), RawJson::string(value));
-        }
-        bound.retain(|name| !names.contains(name));
-        bound.extend(self.secrets.iter().cloned());
-        if bound.is_empty() {
-            action.annotations.remove(SECRETS);
-        } else {
-            action.annotations.set(SECRETS, json!(bound));
-        }
-        Ok(())
+fn change_variables(change: &EnvChange, action: &mut Action) -> Result<(), String> {
+    let mut names = BTreeSet::new();
+    if let Some(name) = change.set.keys().chain(&change.secrets).chain(&change.unset).find(|name| !names.insert(*name))
+    {
+        return Err(format!("The variable {name:?} is named twice."));
     }
+    if !(1..=MAX_NAMES).contains(&names.len()) {
+        return Err(format!("Name 1 to {} variables to set or unset.", MAX_NAMES));
+    }
+    let mut bound: Vec<String> =
+        action.annotations.get(SECRETS).and_then(|names| names.read().ok()).unwrap_or_default();
+    if let Some(name) = change.set.keys().find(|name| bound.contains(name)) {
+        return Err(format!("{name} is a secret of the app. Change it with `whisp secret set`, or unset it first."));
+    }
+    if let Some(name) = change.unset.iter().find(|name| !bound.contains(name) && action.parameters.get(name).is_none())
+    {
+        return Err(format!("The app has no variable or secret {name:?} of its own."));
+    }
+
+    names.iter().for_each(|name| action.parameters.remove(name));
+    for (name, value) in &change.set {
+        action.parameters.set(name.clone(), RawJson::string(value));
+    }
+    bound.retain(|name| !names.contains(name));
+    bound.extend(change.secrets.iter().cloned());
+    if bound.is_empty() {
+        action.annotations.remove(SECRETS);
+    } else {
+        action.annotations.set(SECRETS, json!(bound));
+    }
+    Ok(())
 }

@@ -7,7 +7,7 @@ use protocol::{
     entity::{Action, SemVer, history::History},
 };
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use whisp_public_api::bodies::rollouts::RolloutStatus;
 
 use super::machine::RolloutState;
 use crate::{EntityError, Source, versions::MAX_KEPT};
@@ -55,39 +55,52 @@ pub enum Operation {
     Update,
 }
 
+impl Operation {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Deploy => "deploy",
+            Self::Rollback => "rollback",
+            Self::Restart => "restart",
+            Self::Env => "env",
+            Self::Update => "update",
+        }
+    }
+}
+
 impl Rollout {
     pub(crate) fn is_of(&self, action: &Action) -> bool {
         (self.version, self.started_ms) == (action.version, action.updated_ms)
     }
 
     /// As the API shows it.
-    pub fn to_json(&self) -> Value {
+    pub fn status(&self) -> RolloutStatus {
         let (start_ms, probe_status) = match self.state {
             RolloutState::Succeeded { start_ms, probe_status } => (start_ms, probe_status),
             _ => (None, None),
         };
         let (error, output) = match &self.state {
-            RolloutState::Failed { cause, output } => (Some(cause), output.as_slice()),
-            _ => (None, [].as_slice()),
+            RolloutState::Failed { cause, output } => (Some(cause.clone()), output.clone()),
+            _ => (None, Vec::new()),
         };
-        json!({
-            "id": self.id,
-            "version": self.version,
-            "operation": self.operation,
-            "state": self.state.name(),
-            "started": self.started_ms,
-            "previous": self.previous,
-            "source": self.source,
-            "weight": self.weight,
-            "deployer": self.deployer,
-            "key": self.key,
-            "commit": self.commit,
-            "releaseTask": self.release.as_ref().map(|release| release.id),
-            "startMs": start_ms,
-            "probeStatus": probe_status,
-            "error": error,
-            "output": output,
-        })
+        RolloutStatus {
+            id: self.id.clone(),
+            version: self.version.to_string(),
+            operation: self.operation.name().to_owned(),
+            state: self.state.phase(),
+            started: self.started_ms,
+            previous: self.previous.map(|version| version.to_string()),
+            source: self.source.map(|version| version.to_string()),
+            weight: self.weight,
+            deployer: self.deployer.clone(),
+            key: self.key.clone(),
+            commit: self.commit.clone(),
+            release_task: self.release.as_ref().map(|release| release.id.to_string()),
+            start_ms,
+            probe_status,
+            error,
+            output,
+            wait_reason: None,
+        }
     }
 }
 

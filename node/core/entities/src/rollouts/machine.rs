@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use protocol::{ActivationId, app::processes::AppProcesses};
 use serde::{Deserialize, Serialize};
+use whisp_public_api::bodies::rollouts::RolloutPhase;
 
 /// How long a release command may wait for a container, in addition to its own time limit.
 pub const RELEASE_QUEUE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -153,13 +154,13 @@ impl RolloutState {
         matches!(self, Self::Failed { .. })
     }
 
-    pub fn name(&self) -> &'static str {
+    pub fn phase(&self) -> RolloutPhase {
         match self {
-            Self::Releasing { .. } => "releasing",
-            Self::Starting { .. } => "starting",
-            Self::Cancelling { .. } => "cancelling",
-            Self::Succeeded { .. } => "succeeded",
-            Self::Failed { .. } => "failed",
+            Self::Releasing { .. } => RolloutPhase::Releasing,
+            Self::Starting { .. } => RolloutPhase::Starting,
+            Self::Cancelling { .. } => RolloutPhase::Cancelling,
+            Self::Succeeded { .. } => RolloutPhase::Succeeded,
+            Self::Failed { .. } => RolloutPhase::Failed,
         }
     }
 }
@@ -222,7 +223,7 @@ mod tests {
                     Effect::RunRelease { .. } => prop_assert!(false, "the release runs again"),
                     Effect::StartAndProbe => prop_assert!(is_released && !is_rejected),
                     Effect::Promote => prop_assert!(is_released && !is_rejected && event == PROBE_PASSED),
-                    Effect::Undo if state.name() == "releasing" => {
+                    Effect::Undo if state.phase() == RolloutPhase::Releasing => {
                         prop_assert!(matches!(event, Event::ReleaseFailed(_)), "the release may still run");
                     }
                     Effect::Undo | Effect::StopRelease { .. } => {}

@@ -12,8 +12,8 @@ use protocol::{
     },
 };
 use raft_store::MetaReader;
-use serde::Serialize;
 use whisp_base::clock;
+use whisp_public_api::bodies::versions::CanaryStatus;
 
 use super::{
     HistoryEdit, Selector, Versions,
@@ -49,26 +49,16 @@ impl FromStr for Weight {
     }
 }
 
-/// A canary as the API shows it.
-#[derive(Debug, Serialize)]
-pub struct CanaryStatus {
-    candidate: SemVer,
-    stable: SemVer,
-    weight: u8,
-    started: u64,
-}
-
-impl CanaryStatus {
-    fn of(versions: &Versions) -> Result<Self, EntityError> {
-        let Canary { stable, weight, started_ms } = running(versions)?;
-        Ok(Self { candidate: versions.id.version, stable: stable.version, weight, started: started_ms })
-    }
+fn canary_status(versions: &Versions) -> Result<CanaryStatus, EntityError> {
+    let Canary { stable, weight, started_ms } = running(versions)?;
+    let (candidate, stable) = (versions.id.version.to_string(), stable.version.to_string());
+    Ok(CanaryStatus { candidate, stable, weight, started: started_ms })
 }
 
 impl Entities {
     #[doc(hidden)]
     pub async fn canary(&self, name: FullyQualifiedName) -> Result<CanaryStatus, EntityError> {
-        self.read_versions(name, |_, versions| CanaryStatus::of(&versions)).await
+        self.read_versions(name, |_, versions| canary_status(&versions)).await
     }
 
     /// Starts a canary or changes it. `stable` defaults to the version that was in service before the current one.
@@ -111,7 +101,7 @@ impl Entities {
             };
             entities.check_sequences(&versions.current, &earlier, weight)?;
             versions.edit.history.canary = Some(canary);
-            Ok((CanaryStatus::of(&versions)?, versions.into_txn()))
+            Ok((canary_status(&versions)?, versions.into_txn()))
         })
         .await
     }
@@ -120,7 +110,7 @@ impl Entities {
     #[doc(hidden)]
     pub async fn promote_canary(&self, name: FullyQualifiedName) -> Result<CanaryStatus, EntityError> {
         self.write_versions(name, DiskUse::Shrinks, |entities, mut versions| {
-            let status = CanaryStatus::of(&versions)?;
+            let status = canary_status(&versions)?;
             versions.check_released()?;
             entities.check_runnable(&versions.current, Missing::Refuse)?;
             versions.edit.end_canary();

@@ -1,14 +1,11 @@
 //! Lists and deletes the versions of an action.
 
-use std::collections::BTreeSet;
-
 use protocol::{
     FullyQualifiedName,
     deployment::DeploymentStamp,
-    entity::{Action, SemVer, history::VersionId},
+    entity::{Action, history::VersionId},
 };
-use serde::Serialize;
-use serde_json::{Value, json};
+use whisp_public_api::bodies::versions::{FailedVersion, VersionSummary};
 
 use super::{Selector, index::archived};
 use crate::{
@@ -16,52 +13,22 @@ use crate::{
     rollouts::{Rollout, RolloutLog},
 };
 
-/// One version as the API lists it. It has no parameters or annotations, so that a listing stays small.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct VersionSummary {
-    version: SemVer,
-    revision: u64,
-    updated: u64,
-    current: bool,
-    /// Whether it is the stable version of a canary.
-    stable: bool,
-    /// The percentage of invocations that it receives.
-    weight: u8,
-    kind: String,
-    code_size: Option<u64>,
-    code_sha256: Option<String>,
-    /// The IDs of the keys that its parameters are encrypted with.
-    encryption_keys: BTreeSet<String>,
-    /// How many earlier versions the action keeps. Only the current version has it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    keep_versions: Option<u8>,
-    /// Who made this version of an app, and how.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    rollout: Option<Value>,
-    /// Which `whisp deploy` has written this version of a function.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    deployment: Option<DeploymentStamp>,
-}
-
-impl VersionSummary {
-    fn new(id: VersionId, action: &Action, weight: u8, log: &RolloutLog) -> Self {
-        let code = action.exec.code();
-        Self {
-            version: id.version,
-            revision: id.revision.0,
-            updated: action.updated_ms,
-            current: false,
-            stable: false,
-            weight,
-            kind: action.exec.kind().to_owned(),
-            code_size: code.map(|code| code.size),
-            code_sha256: code.map(|code| hex::encode(code.sha256)),
-            encryption_keys: action.parameters.0.iter().filter_map(|parameter| parameter.encryption.clone()).collect(),
-            keep_versions: None,
-            rollout: log.of(action).map(Rollout::to_json),
-            deployment: DeploymentStamp::of(&action.annotations),
-        }
+fn summarize(id: VersionId, action: &Action, weight: u8, log: &RolloutLog) -> VersionSummary {
+    let code = action.exec.code();
+    VersionSummary {
+        version: id.version.to_string(),
+        revision: id.revision.0,
+        updated: action.updated_ms,
+        current: false,
+        stable: false,
+        weight,
+        kind: action.exec.kind().to_owned(),
+        code_size: code.map(|code| code.size),
+        code_sha256: code.map(|code| hex::encode(code.sha256)),
+        encryption_keys: action.parameters.0.iter().filter_map(|parameter| parameter.encryption.clone()).collect(),
+        keep_versions: None,
+        rollout: log.of(action).map(Rollout::status),
+        deployment: DeploymentStamp::of(&action.annotations),
     }
 }
 
@@ -74,13 +41,13 @@ impl Entities {
             let log = versions.edit.log.unwrap_or_default();
             let weight =
                 if log.withholds(&versions.current) { 0 } else { history.canary.map_or(100, |canary| canary.weight) };
-            let current = VersionSummary::new(versions.id, &versions.current, weight, &log);
+            let current = summarize(versions.id, &versions.current, weight, &log);
             let mut summaries = vec![VersionSummary { current: true, keep_versions: Some(versions.keep), ..current }];
             for &id in &history.versions {
                 let stable = history.canary.is_some_and(|canary| canary.stable == id);
                 let (action, _) = archived(&entities.0.meta, &name, id)?;
                 let weight = if stable { 100 - weight } else { 0 };
-                summaries.push(VersionSummary { stable, ..VersionSummary::new(id, &action, weight, &log) });
+                summaries.push(VersionSummary { stable, ..summarize(id, &action, weight, &log) });
             }
             Ok(summaries)
         })
@@ -89,8 +56,13 @@ impl Entities {
 
     /// The last versions of the app `name` that failed, newest first. Only their rollouts are kept.
     #[doc(hidden)]
-    pub async fn failed_versions(&self, name: FullyQualifiedName) -> Result<Vec<Value>, EntityError> {
-        let summary = |it: &Rollout| json!({ "version": it.version, "updated": it.started_ms, "failed": true, "rollout": it.to_json() });
+    pub async fn failed_versions(&self, name: FullyQualifiedName) -> Result<Vec<FailedVersion>, EntityError> {
+        let summary = |it: &Rollout| FailedVersion {
+            version: it.version.to_string(),
+            updated: it.started_ms,
+            failed: true,
+            rollout: it.status(),
+        };
         self.read_versions(name, move |_, versions| {
             Ok(versions.edit.log.unwrap_or_default().failed().map(summary).collect())
         })

@@ -9,9 +9,9 @@ use protocol::{
     command::MetaTxn,
     entity::{Action, Exec, SemVer},
 };
-use serde::Serialize;
 use whisp_base::clock;
 use whisp_cluster::audit::{Actor, current_actor};
+use whisp_public_api::bodies::versions::RestoredVersion;
 
 use super::{Selector, Versions, canary::running, checks::Access, index::archived};
 use crate::{
@@ -30,15 +30,17 @@ pub struct Rollback {
     pub force: bool,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub struct RolledBack {
-    /// The new current version.
-    version: SemVer,
-    /// The version that it is a copy of.
-    restored: SemVer,
+    pub versions: RestoredVersion,
     /// Set for an app, whose version is not in service before this has succeeded.
-    #[serde(skip)]
     pub rollout: Option<Rollout>,
+}
+
+impl RolledBack {
+    fn new(version: SemVer, restored: SemVer, rollout: Option<Rollout>) -> Self {
+        Self { versions: RestoredVersion { version: version.to_string(), restored: restored.to_string() }, rollout }
+    }
 }
 
 impl Entities {
@@ -67,7 +69,7 @@ impl Entities {
             self.rollback_target(&versions, Rollback { to: Some(Selector::Revision(stable.revision)), force })?;
         if versions.edit.is_unpromoted(&versions.current) {
             if versions.edit.log.is_some() {
-                let outcome = RolledBack { version: stable.version, restored: stable.version, rollout: None };
+                let outcome = RolledBack::new(stable.version, stable.version, None);
                 return Ok((outcome, self.plan_undo(versions, failure)?));
             }
             // Below feature level 4, a copy takes the place of the stable version.
@@ -115,7 +117,7 @@ impl Entities {
         let version = versions.edit.next_number(&versions.current);
         let provenance = Provenance { operation: Operation::Rollback, actor, source: Some(&earlier) };
         let (rollout, txn) = self.plan_copy(versions, earlier.clone(), code, delivery, provenance)?;
-        Ok((RolledBack { version, restored: earlier.version, rollout }, txn))
+        Ok((RolledBack::new(version, earlier.version, rollout), txn))
     }
 
     /// Stores `copy`, which has the inline `code` or the blob of a kept version, as the next version.

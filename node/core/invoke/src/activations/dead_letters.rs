@@ -18,7 +18,7 @@ use protocol::{
 use whisp_base::live::LiveSetting;
 use whisp_cluster::raft::{Groups, ProposeError};
 
-pub use self::document::DeadLetterDocument;
+pub use self::document::document;
 
 const LOG_TARGET: &str = "node::activations::dead_letters";
 

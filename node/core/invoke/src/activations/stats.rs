@@ -3,18 +3,18 @@
 mod figures;
 mod range;
 
-use std::{cmp::Reverse, sync::Arc};
+use std::cmp::Reverse;
 
 use protocol::{
     Activation,
-    call_stats::{CallCounts, CallKey, CallSummary, CallType, Callee, SummaryQuery, refused_rules},
+    call_stats::{CallCounts, CallKey, CallSummary, Callee, SummaryQuery, refused_rules},
     entity::SemVer,
     peer::leader::Which,
 };
-use serde::Serialize;
 use whisp_admin_api::Prices;
+use whisp_public_api::bodies::stats::{ActionFigures, BucketFigures, CallStats, StatsSource, VersionFigures};
 
-use self::figures::Figures;
+use self::figures::figures_of;
 pub use self::range::{Range, RangeError};
 
 /// Which calls the counts include.
@@ -46,59 +46,6 @@ pub struct Aggregator {
     records: usize,
     /// The start of the newest record that exceeded the limit.
     truncated_at: Option<u64>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Stats {
-    #[serde(flatten)]
-    range: Range,
-    source: Source,
-    counted_since: Option<u64>,
-    overflowed: bool,
-    records: usize,
-    truncated: bool,
-    /// No limit has cut off a call that started at this time or later.
-    complete_since: u64,
-    total: Figures,
-    /// Only those that begin at `complete_since` or later.
-    buckets: Vec<Bucket>,
-    actions: Vec<ActionFigures>,
-    sequences: Vec<ActionFigures>,
-    /// Highest version first.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    versions: Option<Vec<VersionFigures>>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Source {
-    Counts,
-    Records,
-    Mixed,
-}
-
-#[derive(Debug, Serialize)]
-struct Bucket {
-    start: u64,
-    #[serde(flatten)]
-    figures: Figures,
-}
-
-#[derive(Debug, Serialize)]
-struct VersionFigures {
-    version: SemVer,
-    #[serde(flatten)]
-    figures: Figures,
-}
-
-#[derive(Debug, Serialize)]
-struct ActionFigures {
-    name: Arc<str>,
-    #[serde(rename = "type")]
-    call_type: CallType,
-    #[serde(flatten)]
-    figures: Figures,
 }
 
 impl Aggregator {
@@ -155,13 +102,13 @@ impl Aggregator {
     }
 
     /// Lists the busiest `max_actions`.
-    pub fn finish(self, prices: &Prices, max_actions: usize) -> Stats {
+    pub fn finish(self, prices: &Prices, max_actions: usize) -> CallStats {
         let Self { range, query, summary, coverage, records, truncated_at, .. } = self;
         let counted_since = coverage.map(CountCoverage::since_ms).filter(|since| *since <= range.upto);
         let source = match counted_since {
-            None => Source::Records,
-            Some(since) if since > range.since => Source::Mixed,
-            Some(_) => Source::Counts,
+            None => StatsSource::Records,
+            Some(since) if since > range.since => StatsSource::Mixed,
+            Some(_) => StatsSource::Counts,
         };
         let complete_since = truncated_at.map_or(range.since, |start_ms| start_ms + 1);
 
@@ -169,26 +116,30 @@ impl Aggregator {
         summary.buckets.values().for_each(|counts| total.add(counts));
         let none = CallCounts::default();
         let bucket =
-            |start| Bucket { start, figures: Figures::of(summary.buckets.get(&start).unwrap_or(&none), prices) };
+            |start| BucketFigures { start, figures: figures_of(summary.buckets.get(&start).unwrap_or(&none), prices) };
         let version = |(version, counts): (&SemVer, _)| VersionFigures {
-            version: *version,
-            figures: Figures::of(counts, prices),
+            version: version.to_string(),
+            figures: figures_of(counts, prices),
         };
         let versions = summary.versions.iter().rev().filter(|(_, counts)| counts.calls() > 0).map(version);
         let (actions, sequences) = summary.callees.into_iter().partition(|(callee, _)| query.sums(callee.call_type));
-        Stats {
-            range,
+        CallStats {
+            since: range.since,
+            upto: range.upto,
+            step: range.step,
             source,
             counted_since,
             overflowed: summary.has_overflowed,
             records,
             truncated: truncated_at.is_some(),
             complete_since,
-            total: Figures::of(&total, prices),
+            total: figures_of(&total, prices),
             buckets: range.bucket_starts().filter(|start| *start >= complete_since).map(bucket).collect(),
             actions: busiest(actions, max_actions, prices),
-            sequences: busiest(sequences, max_actions, prices),
+            sequences: Some(busiest(sequences, max_actions, prices)),
             versions: query.name.map(|_| versions.collect()),
+            prices: prices.clone(),
+            stores_all_records: false,
         }
     }
 }
@@ -197,8 +148,11 @@ fn busiest(mut callees: Vec<(Callee, CallCounts)>, limit: usize, prices: &Prices
     // An idle app's server has samples, but no calls.
     callees.retain(|(_, counts)| counts.calls() > 0);
     callees.sort_by_key(|(_, counts)| Reverse(counts.calls()));
-    let figures =
-        |(Callee { name, call_type }, counts)| ActionFigures { name, call_type, figures: Figures::of(&counts, prices) };
+    let figures = |(Callee { name, call_type }, counts): (Callee, CallCounts)| ActionFigures {
+        name: name.to_string(),
+        r#type: Some(call_type.as_str().to_owned()),
+        figures: figures_of(&counts, prices),
+    };
     callees.into_iter().take(limit).map(figures).collect()
 }
 

@@ -12,8 +12,6 @@ use parking_lot::Mutex;
 use protocol::entity::SemVer;
 use serde::{Deserialize, Serialize};
 
-pub use self::cluster::AppStats;
-
 pub(super) const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 
 /// Counts are kept for [`PERIODS`] periods of this length.

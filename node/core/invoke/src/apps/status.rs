@@ -18,34 +18,16 @@ use std::collections::BTreeMap;
 
 use prometheus_client::registry::Registry;
 use protocol::{EntityName, ErrorCode, FullyQualifiedName, app::Form};
-use serde::Serialize;
 use whisp_base::clock;
 use whisp_entities::{EntityError, resolved::ResolvedAction};
+use whisp_public_api::bodies::apps::{AppHealth, AppStatus, LastAppError, WorkerPhase, WorkerStatus};
 
 use self::{
-    health::{AppHealth, Expectations},
+    health::Expectations,
     nodes::{AppReport, ClusterReports, GetAppReports, ServingVersion},
-    workers::WorkerStatus,
 };
 use super::Apps;
 use crate::launch::events::AppError;
-
-/// An app's status as the API shows it. Health, restarts and the error are those of the version that serves.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct AppStatus {
-    health: AppHealth,
-    /// Why it is down or degraded, as a clause.
-    reason: Option<&'static str>,
-    /// Servers, workers and tasks of all versions.
-    containers: usize,
-    /// The sum of their memory limits.
-    memory_mb: u64,
-    restarts: u64,
-    last_error: Option<AppError>,
-    workers: Vec<WorkerStatus>,
-    missing_nodes: Vec<String>,
-}
 
 impl Apps {
     /// Begins to answer peers and to keep the metrics.
@@ -77,7 +59,7 @@ impl Apps {
         for (name, serving) in names.iter().zip(versions) {
             let workers = self.worker_statuses(name, &reports).await?;
             let report = reports.apps.remove(name).unwrap_or_default();
-            statuses.push(AppStatus::new(serving.as_deref(), report, workers, reports.missing_nodes.clone()));
+            statuses.push(summarize(serving.as_deref(), report, workers, reports.missing_nodes.clone()));
         }
         Ok(statuses)
     }
@@ -93,29 +75,44 @@ impl Apps {
             scale => scale?,
         };
         let own: Vec<_> = reports.workers.iter().filter(|(_, worker)| worker.app == *name).collect();
-        Ok(WorkerStatus::all(scale, &own))
+        Ok(workers::statuses(scale, &own))
     }
 }
 
-impl AppStatus {
-    fn new(
-        serving: Option<&ResolvedAction>,
-        report: AppReport,
-        workers: Vec<WorkerStatus>,
-        missing_nodes: Vec<String>,
-    ) -> Self {
-        let AppReport { observed, containers, memory_mb } = report;
-        let expected = serving.and_then(|action| action.app.as_ref()).map(|app| Expectations {
-            is_static: app.form == Form::Static,
-            has_only_workers: app.no_web,
-            workers: workers.len(),
-            missing_workers: workers.iter().filter(|worker| !worker.is_running()).count(),
-        });
-        let (health, reason) = match expected {
-            Some(expected) => observed.health(expected, clock::unix_ms()),
-            None => (AppHealth::Deploying, None),
-        };
-        let (restarts, last_error) = (observed.events.restarts, observed.events.last_error);
-        Self { health, reason, containers, memory_mb, restarts, last_error, workers, missing_nodes }
+fn summarize(
+    serving: Option<&ResolvedAction>,
+    report: AppReport,
+    workers: Vec<WorkerStatus>,
+    missing_nodes: Vec<String>,
+) -> AppStatus {
+    let AppReport { observed, containers, memory_mb } = report;
+    let expected = serving.and_then(|action| action.app.as_ref()).map(|app| Expectations {
+        is_static: app.form == Form::Static,
+        has_only_workers: app.no_web,
+        workers: workers.len(),
+        missing_workers: workers.iter().filter(|worker| worker.state != WorkerPhase::Running).count(),
+    });
+    let (health, reason) = match expected {
+        Some(expected) => observed.health(expected, clock::unix_ms()),
+        None => (AppHealth::Deploying, None),
+    };
+    let shown = |AppError { time, version, process, node, message, output }| LastAppError {
+        time,
+        version,
+        process,
+        node,
+        message,
+        output,
+    };
+    AppStatus {
+        health,
+        reason: reason.map(str::to_owned),
+        containers,
+        memory_mb,
+        restarts: observed.events.restarts,
+        last_error: observed.events.last_error.map(shown),
+        workers,
+        missing_nodes,
+        unfinished_tasks: None,
     }
 }

@@ -16,7 +16,6 @@ use protocol::{
 use serde::{Deserialize, Serialize};
 use whisp_entities::{resolved::ResolvedAction, secrets::ProposedVariables, versions::Selector};
 
-pub use self::variables::CheckedApp;
 use super::{Apps, Failure, FailureKind, Target};
 use crate::context::Context;
 

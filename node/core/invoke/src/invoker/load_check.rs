@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use protocol::{ActivationStatus, ByteSize, NodeId, activation::Response, command::AcceptedWork};
-use serde::Serialize;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 use whisp_base::task::boxed;
@@ -12,6 +11,8 @@ use whisp_containers::{
     backend::{CreateError, LogRequest},
 };
 use whisp_entities::resolved::ResolvedAction;
+use whisp_public_api::bodies::builds::LoadFailure;
+pub use whisp_public_api::bodies::builds::LoadOutcome;
 
 use super::Invoker;
 use crate::run::{self, InitFailure};
@@ -26,31 +27,6 @@ const MAX_LINES: usize = 200;
 const MAX_CHARACTERS: usize = 2000;
 const NO_CONTAINER: &str = "The node could not prepare a container; its log has the cause.";
 const STOPPING: &str = "The node is shutting down.";
-
-#[derive(Debug, Serialize)]
-#[serde(tag = "outcome", rename_all = "lowercase")]
-pub enum LoadOutcome {
-    Loaded {
-        output: Vec<String>,
-    },
-    /// The code, its inputs or its limits are at fault.
-    Failed {
-        reason: String,
-        output: Vec<String>,
-    },
-    /// The node had no room for another container.
-    Busy,
-    /// The node cannot tell.
-    Skipped {
-        reason: String,
-    },
-}
-
-impl LoadOutcome {
-    pub fn skipped(reason: impl Into<String>) -> Self {
-        Self::Skipped { reason: reason.into() }
-    }
-}
 
 pub struct LoadCheck<'a> {
     pub invoker: &'a Invoker,
@@ -110,7 +86,7 @@ impl LoadCheck<'_> {
                 }
                 Err(InitFailure::Response(response, notes)) => {
                     let output = [last_output(lease).await, notes].concat();
-                    return LoadOutcome::Failed { reason: error_of(response), output };
+                    return LoadOutcome::Failed(LoadFailure { reason: error_of(response), output });
                 }
                 Err(InitFailure::NotStarted(reason)) => {
                     tracing::info!(target: LOG_TARGET, action = %work.action, %reason, "container did not accept the check");
@@ -148,7 +124,9 @@ impl LoadCheck<'_> {
             AcquireError::TooLarge { .. } => {
                 LoadOutcome::skipped("It needs more memory than the node has for containers.")
             }
-            AcquireError::Create(CreateError::Developer(reason)) => LoadOutcome::Failed { reason, output: Vec::new() },
+            AcquireError::Create(CreateError::Developer(reason)) => {
+                LoadOutcome::Failed(LoadFailure { reason, output: Vec::new() })
+            }
             AcquireError::Create(CreateError::Platform(error)) => {
                 tracing::error!(target: LOG_TARGET, action = %self.action.full_name, %error, "failed to start container");
                 LoadOutcome::skipped(NO_CONTAINER)

@@ -25,7 +25,7 @@ use crate::{
     context::DetachOnDrop,
     job::Job,
     lineage::interactive_id,
-    tasks::{TaskSpec, TaskSummary},
+    tasks::{TaskSpec, TaskSummary, summary},
 };
 
 const LOG_TARGET: &str = "node::invoke::tasks";
@@ -158,7 +158,7 @@ impl Invoker {
             return Ok(Some(task));
         }
         Ok(match self.activations().outcome(namespace, id).await? {
-            Outcome::Ended(record) => TaskSummary::ended(&record),
+            Outcome::Ended(record) => summary::ended(&record),
             Outcome::Pending | Outcome::Unrecorded => None,
         })
     }
@@ -204,7 +204,7 @@ impl Invoker {
             let which = Which { name: Some(task::filter_name(app, process).to_string()), ..Which::default() };
             let records = self.activations().summaries(namespace, which, 0, limit).await?;
             tasks.retain(|task| records.iter().all(|record| record.activation_id != task.id));
-            tasks.extend(records.iter().filter_map(TaskSummary::ended));
+            tasks.extend(records.iter().filter_map(summary::ended));
         }
         tasks.truncate(limit);
         Ok(tasks)
@@ -212,7 +212,7 @@ impl Invoker {
 
     pub(super) async fn unfinished_tasks(&self, query: ActiveQuery) -> Result<Vec<TaskSummary>, ProposeError> {
         let found = self.activations().unfinished_tasks(query).await?;
-        Ok(found.iter().filter_map(|(record, state)| TaskSummary::unfinished(record, *state)).collect())
+        Ok(found.iter().filter_map(|(record, state)| summary::unfinished(record, *state)).collect())
     }
 
     /// Below this level no task exists, and a peer may not understand a question about tasks.

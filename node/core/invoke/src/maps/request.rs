@@ -9,8 +9,9 @@ use protocol::{
     messages,
     retry::RetryPolicy,
 };
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 use whisp_entities::{EntityError, auth::Authenticator};
+use whisp_public_api::bodies::maps::{MapRerun, MapStart, MapUpload, NewMap};
 
 use crate::flow::action_name;
 
@@ -70,48 +71,10 @@ pub(super) struct RunSettings {
     batch: Option<u32>,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct RerunBody {
-    run: Option<u32>,
-    parameters: Option<RawJson>,
-    parallel: Option<u32>,
-    retries: Option<u32>,
-    max_failures: Option<u32>,
-    batch: Option<u32>,
-    then: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct CreateBody {
-    action: String,
-    inputs: Option<Vec<RawJson>>,
-    parameters: Option<RawJson>,
-    parallel: Option<u32>,
-    retries: Option<u32>,
-    max_failures: Option<u32>,
-    batch: Option<u32>,
-    then: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct UploadBody {
-    from: u32,
-    inputs: Vec<RawJson>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct StartBody {
-    total: u32,
-}
-
 impl MapRequest {
     /// Names are relative to `namespace`.
     pub fn parse(text: &str, namespace: &EntityName) -> Result<Self, EntityError> {
-        let CreateBody { action, inputs, parameters, parallel, retries, max_failures, batch, then } = parse(text)?;
+        let NewMap { action, inputs, parameters, parallel, retries, max_failures, batch, then } = parse(text)?;
         Ok(Self {
             action: parse_name("action", &action, namespace)?,
             then: then.map(|then| parse_name("then", &then, namespace)).transpose()?,
@@ -125,8 +88,8 @@ impl MapRequest {
 impl RerunRequest {
     /// A name is relative to `namespace`.
     pub fn parse(text: &str, namespace: &EntityName) -> Result<Self, EntityError> {
-        let body = if text.is_empty() { RerunBody::default() } else { parse(text)? };
-        let RerunBody { run, parameters, parallel, retries, max_failures, batch, then } = body;
+        let body = if text.is_empty() { MapRerun::default() } else { parse(text)? };
+        let MapRerun { run, parameters, parallel, retries, max_failures, batch, then } = body;
         Ok(Self {
             run,
             then: then.map(|then| parse_name("then", &then, namespace)).transpose()?,
@@ -161,13 +124,13 @@ impl RunSettings {
 }
 
 pub fn upload(text: &str) -> Result<Upload, EntityError> {
-    let UploadBody { from, inputs } = parse(text)?;
+    let MapUpload::<Vec<RawJson>> { from, inputs } = parse(text)?;
     Ok(Upload { from, inputs: as_objects(from, &inputs)? })
 }
 
 /// Returns the total of the inputs.
 pub fn start(text: &str) -> Result<u32, EntityError> {
-    parse(text).map(|StartBody { total }| total)
+    parse(text).map(|MapStart { total }| total)
 }
 
 /// Reads ranges of indexes, such as `3,10-19,50-`. `Err` says what is expected.

@@ -2,6 +2,7 @@
 
 use protocol::incident::{Incident, IncidentKey, IncidentKind, Notice, NoticeStatus, OVERFLOW};
 use serde_json::{Value, json};
+use whisp_public_api::bodies::monitoring::IncidentSummary;
 
 use crate::source::{Connector, Delivery, Dialect, Feed, Invalid, Parameters, Request, Source};
 
@@ -46,20 +47,21 @@ impl Source for IncidentSource {
 
 /// An incident as the API lists it.
 pub fn incident_json(key: &IncidentKey, incident: &Incident) -> Value {
-    let mut shown = json!({
-        "namespace": key.namespace,
-        "kind": key.kind,
-        "name": key.name,
-        "summary": summary(key, incident.count, NoticeStatus::Failing),
-        "count": incident.count,
-        "since": incident.since_ms,
-        "last": incident.last_ms,
-        "message": incident.message,
-    });
-    let member = if key.kind == IncidentKind::Cluster { "node" } else { "process" };
-    key.process.iter().for_each(|process| shown[member] = json!(process));
-    incident.activation.iter().for_each(|id| shown["activationId"] = json!(id));
-    shown
+    let (node, process) =
+        if key.kind == IncidentKind::Cluster { (key.process.clone(), None) } else { (None, key.process.clone()) };
+    json!(IncidentSummary {
+        namespace: key.namespace.to_string(),
+        kind: json!(key.kind).as_str().unwrap_or_default().to_owned(),
+        name: key.name.clone(),
+        summary: summary(key, incident.count, NoticeStatus::Failing),
+        count: incident.count,
+        since: incident.since_ms,
+        last: incident.last_ms,
+        message: incident.message.clone(),
+        process,
+        node,
+        activation_id: incident.activation.map(|id| id.to_string()),
+    })
 }
 
 /// A notice as triggers and webhooks get it.

@@ -4,10 +4,10 @@ use std::{io, time::Duration};
 
 use actix_web::{HttpResponse, body::to_bytes, http::header::CACHE_CONTROL, web::Bytes};
 use futures_util::stream;
-use serde_json::json;
 use tokio::{sync::mpsc, task::JoinHandle};
 use whisp_containers::backend::process::builds::BuildEvent;
 use whisp_invoke::telemetry::in_this_transaction;
+use whisp_public_api::bodies::builds::{BuildLine, StreamedResponse};
 
 /// Keeps proxies from closing a silent connection, and detects a client that is gone.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
@@ -38,12 +38,16 @@ where
 async fn next_lines(build: Option<RunningBuild>) -> io::Result<Option<(Bytes, Option<RunningBuild>)>> {
     let Some(mut build) = build else { return Ok(None) };
     let objects = match tokio::time::timeout(HEARTBEAT_INTERVAL, build.events.recv()).await {
-        Ok(Some(BuildEvent::Output(lines))) => lines.iter().map(|line| json!({ "output": line })).collect(),
-        Ok(Some(BuildEvent::Warnings(warnings))) => warnings.iter().map(|text| json!({ "warning": text })).collect(),
+        Ok(Some(BuildEvent::Output(lines))) => {
+            lines.into_iter().map(|line| BuildLine { output: Some(line), ..BuildLine::default() }).collect()
+        }
+        Ok(Some(BuildEvent::Warnings(warnings))) => {
+            warnings.into_iter().map(|text| BuildLine { warning: Some(text), ..BuildLine::default() }).collect()
+        }
         Ok(None) => return Ok(Some((result_line(build.response.await?).await?, None))),
-        Err(_) => vec![json!({ "heartbeat": true })],
+        Err(_) => vec![BuildLine { heartbeat: true, ..BuildLine::default() }],
     };
-    let text: String = objects.iter().map(|object| object.to_string() + "\n").collect();
+    let text = objects.iter().map(encode).collect::<io::Result<String>>()?;
     Ok(Some((text.into(), Some(build))))
 }
 
@@ -51,5 +55,10 @@ async fn result_line(response: HttpResponse) -> io::Result<Bytes> {
     let status = response.status().as_u16();
     let body = to_bytes(response.into_body()).await.map_err(|error| io::Error::other(error.to_string()))?;
     // Responses are compact JSON, which has no newline.
-    Ok(format!("{{\"result\":{{\"status\":{status},\"body\":{}}}}}\n", String::from_utf8_lossy(&body)).into())
+    let result = StreamedResponse { status, body: serde_json::from_slice(&body)? };
+    Ok(encode(&BuildLine { result: Some(result), ..BuildLine::default() })?.into())
+}
+
+fn encode(line: &BuildLine) -> io::Result<String> {
+    Ok(serde_json::to_string(line)? + "\n")
 }

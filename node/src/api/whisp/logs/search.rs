@@ -14,13 +14,13 @@ use std::{
 use actix_web::HttpResponse;
 use jiff::Timestamp;
 use protocol::{Activation, EntityName, rule_log, task::Task};
-use serde::Serialize;
 use whisp_invoke::{
     activations::scan::{Cursor, Scan},
     logs::{Gathered, Line, NANOS_PER_MS, PAGE_BYTES, contains},
 };
+use whisp_public_api::bodies::logs::LogSearchPage;
 
-use super::{DEFAULT_LINES, Lines, answer, line_count, process_filter, sources};
+use super::{DEFAULT_LINES, answer, line_count, process_filter, shown_line, sources};
 use crate::api::{
     openwhisk::activations::activation_query,
     request::{error::ApiError, extract::Call},
@@ -32,16 +32,6 @@ const MAX_RECORDS: usize = 1000;
 const MAX_RECORD_BYTES: usize = 16 << 20;
 const MAX_DURATION: Duration = Duration::from_secs(3);
 const PAGE_RECORDS: usize = 200;
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Document<'a> {
-    #[serde(flatten)]
-    lines: Lines<'a>,
-    next: Option<String>,
-    /// Where the search stopped, if it has a `next`.
-    searched_since: Option<u64>,
-}
 
 /// Where a search continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,9 +92,10 @@ pub(in crate::api) async fn get(call: &Call, namespace: EntityName) -> Result<Ht
     }
     let next = Position { apps: page.apps_left(), record: page.record };
     let searched_since = stopped_at.max((next.apps > 0).then_some(next.apps / NANOS_PER_MS));
-    gathered.lines = page.lines;
+    let lines = page.lines.into_iter().map(shown_line).collect();
     let next = searched_since.map(|_| next.to_string());
-    answer(call, &Document { lines: Lines::new(&gathered), next, searched_since }).await
+    let (missing_nodes, warnings) = (gathered.missing_nodes, gathered.warnings);
+    answer(call, &LogSearchPage { lines, missing_nodes, warnings, next, searched_since }).await
 }
 
 /// Fills `page`. Returns the start of the first record that is left, if any is.

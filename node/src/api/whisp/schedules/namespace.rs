@@ -3,12 +3,14 @@
 use actix_web::{HttpResponse, http::StatusCode};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::{ActivationId, EntityName};
-use serde::Serialize;
-use serde_json::json;
 use whisp_cluster::audit::acting;
 use whisp_entities::auth::Role;
-use whisp_feeds::schedule_control::{ScheduleSummary, Schedules};
-use whisp_invoke::schedule_runs::{Run, ScheduleRuns};
+use whisp_feeds::schedule_control::Schedules;
+use whisp_invoke::schedule_runs::ScheduleRuns;
+use whisp_public_api::bodies::{
+    schedules::{ListedSchedule, ScheduleRun, ScheduleSummary},
+    tasks::AcceptedRun,
+};
 
 use crate::api::{
     request::{error::ApiError, extract::Call, respond},
@@ -17,14 +19,6 @@ use crate::api::{
 
 /// How many last runs a list reads at once.
 const CONCURRENT_READS: usize = 8;
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Listed {
-    #[serde(flatten)]
-    schedule: ScheduleSummary,
-    last_run: Option<Run>,
-}
 
 /// `GET`: 200 · 403.
 /// `GET ?name=&run=`: 200 · 400 · 404.
@@ -42,15 +36,15 @@ pub async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, Api
 async fn list(call: &Call, schedules: &Schedules, runs: &ScheduleRuns) -> Result<HttpResponse, ApiError> {
     let with_last_run = |schedule: ScheduleSummary| async move {
         let last_run = runs.last(&schedule).await?.map(|run| visible(call, run));
-        Ok::<_, ApiError>(Listed { schedule, last_run })
+        Ok::<_, ApiError>(ListedSchedule { schedule, last_run })
     };
     let reads = stream::iter(schedules.list().await?).map(with_last_run);
-    let listed: Vec<Listed> = reads.buffered(CONCURRENT_READS).try_collect().await?;
+    let listed: Vec<ListedSchedule> = reads.buffered(CONCURRENT_READS).try_collect().await?;
     Ok(respond::ok(&listed))
 }
 
 /// An error is part of a result, which viewers may not read. It can quote parameters, which need a deployer.
-fn visible(call: &Call, mut run: Run) -> Run {
+fn visible(call: &Call, mut run: ScheduleRun) -> ScheduleRun {
     match call.access.role {
         Role::Viewer => run.error = None,
         Role::Invoker => run.error = run.masked_error.take(),
@@ -71,7 +65,7 @@ pub async fn operate(call: &Call, namespace: EntityName) -> Result<HttpResponse,
     match operation {
         "run" => {
             let id = acting(actor, schedules.run(name)).await?;
-            Ok(respond::json(StatusCode::ACCEPTED, &json!({ "id": id })))
+            Ok(respond::json(StatusCode::ACCEPTED, &AcceptedRun { id }))
         }
         "pause" => Ok(respond::ok(&acting(actor, schedules.pause(name)).await?)),
         "resume" => Ok(respond::ok(&acting(actor, schedules.resume(name)).await?)),

@@ -1,11 +1,16 @@
 //! `whisp action canary`.
 
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use whisp_public_api::bodies::{
+    Received,
+    versions::{CanaryDecision, CanaryEnd, CanaryRequest, CanaryStatus},
+};
 
 use super::history::{self, route};
 use crate::{
     Collection, Connection, Error,
-    commands::{api::reports::cell, entity::Target},
+    commands::{entity::Target, table::cell},
     output::{self, bold},
 };
 
@@ -53,51 +58,51 @@ pub(super) fn parse_weight(text: &str) -> Result<u8, &'static str> {
 pub fn run(command: Command) -> Result<(), Error> {
     match command {
         Command::Set { action, weight, stable } => {
-            let (target, body) = (action.target()?, json!({ "weight": weight, "stable": stable }));
+            let (target, body) = (action.target()?, CanaryRequest { weight: weight.into(), stable });
             let reply = target.client.put(&route(&target, "canaries"), &body);
-            let canary = reply.map_err(target.unable("set the canary of"))?.json()?;
+            let canary: Received<CanaryStatus> = reply.map_err(target.unable("set the canary of"))?.json()?;
             if target.json { output::json(&canary) } else { print_split(&target, &canary) }
         }
         Command::Show(action) => show(&action.target()?),
         Command::Promote(action) => {
             let target = action.target()?;
-            let canary = decide(&target, "promote")?;
+            let canary: Received<CanaryStatus> = decide(&target, CanaryDecision::Promote)?;
             if target.json {
                 return output::json(&canary);
             }
-            output::ok(format_args!("promoted version {} of {}", bold(&cell(&canary["candidate"])), target.label()))
+            output::ok(format_args!("promoted version {} of {}", bold(&cell(&canary.candidate)), target.label()))
         }
         Command::Abort(action) => {
             let target = action.target()?;
             let before = super::deployment::history_of(&target);
-            history::print_rollback(&target, &before, &decide(&target, "abort")?)
+            history::print_rollback(&target, &before, &decide(&target, CanaryDecision::Abort)?)
         }
     }
 }
 
-fn decide(target: &Target, decision: &str) -> Result<Value, Error> {
-    let reply = target.client.post(&route(target, "canaries"), &json!({ "decision": decision }));
-    reply.map_err(target.unable(&format!("{decision} the canary of")))?.json()
+fn decide<T: DeserializeOwned>(target: &Target, decision: CanaryDecision) -> Result<T, Error> {
+    let reply = target.client.post(&route(target, "canaries"), &CanaryEnd { decision });
+    reply.map_err(target.unable(&format!("{} the canary of", cell(&decision))))?.json()
 }
 
 fn show(target: &Target) -> Result<(), Error> {
-    let mut canary: serde_json::Map<String, Value> =
+    let mut canary: Received<CanaryStatus> =
         target.client.get_as(&route(target, "canaries")).map_err(target.unable("get the canary of"))?;
-    let mut versions = history::with_stats(target, canary.get("started").and_then(Value::as_u64).unwrap_or(0))?;
+    let mut versions = history::with_stats(target, canary.started)?;
     // The history lists the candidate and the stable version first.
     versions.truncate(2);
     if target.json {
-        canary.insert("versions".to_owned(), versions.into());
+        canary.json["versions"] = json!(versions);
         return output::json(&canary);
     }
-    print_split(target, &canary.into())?;
+    print_split(target, &canary)?;
     history::print(&versions)?;
     history::warn_if_off(target, &versions);
     Ok(())
 }
 
-fn print_split(target: &Target, canary: &Value) -> Result<(), Error> {
-    let [weight, candidate, stable] = ["weight", "candidate", "stable"].map(|member| cell(&canary[member]));
+fn print_split(target: &Target, canary: &CanaryStatus) -> Result<(), Error> {
+    let (weight, candidate, stable) = (canary.weight, cell(&canary.candidate), cell(&canary.stable));
     let (action, candidate, stable) = (target.label(), bold(&candidate), bold(&stable));
     output::ok(format_args!("{action} sends {weight}% to version {candidate} and the rest to {stable}"))
 }

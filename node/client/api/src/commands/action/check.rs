@@ -2,12 +2,13 @@
 
 use protocol::annotations::FORK;
 use whisp_plan::BuildNeed;
+use whisp_public_api::bodies::builds::LoadOutcome;
 
 use crate::{
     Error, Reply, Route,
     build::{
-        BuildRequest, BuildSupport,
-        check::{FunctionUpdate, Outcome, Preparation},
+        BuildRequest,
+        check::{self, FunctionUpdate, Preparation},
     },
     commands::entity::{Definition, Target},
     output, platform,
@@ -48,7 +49,7 @@ impl CheckFlags {
         let update = FunctionUpdate { client, name: &target.name, body, code, build: &build, waits: true };
         let preparation = if self.check {
             check(&update)?
-        } else if tries_fork && BuildSupport::of(client)?.checks {
+        } else if tries_fork && client.build_support()?.checks {
             try_fork(&FunctionUpdate { waits: false, ..update })?
         } else {
             Preparation::None
@@ -60,31 +61,31 @@ impl CheckFlags {
 /// Says why the function would start without a fork. Unlike `--check`, it lets one that cannot load be stored.
 fn try_fork(update: &FunctionUpdate<'_, Definition>) -> Result<Preparation, Error> {
     let (outcome, preparation) = update.check()?;
-    if let Outcome::Failed(failure) = &outcome {
-        output::warning(format_args!("the function cannot load: {}", output::clean(&failure.summary())));
+    if let LoadOutcome::Failed(failure) = &outcome {
+        output::warning(format_args!("the function cannot load: {}", output::clean(&check::failure_summary(failure))));
     }
     if let Some(reason) = outcome.skip_reason() {
         output::warning(format_args!("the function is not checked for obstacles to forks. {reason}"));
     }
-    outcome.warnings().iter().for_each(output::warning);
+    check::warnings(&outcome).iter().for_each(output::warning);
     Ok(preparation)
 }
 
 fn check(update: &FunctionUpdate<'_, Definition>) -> Result<Preparation, Error> {
-    if !BuildSupport::of(update.client)?.checks {
+    if !update.client.build_support()?.checks {
         output::warning(
             "the function is not checked, because the host is older than Whisp 0.5 or only simulates containers",
         );
         return Ok(Preparation::None);
     }
     let (outcome, preparation) = update.check()?;
-    if let Outcome::Failed(failure) = &outcome {
-        failure.lines().iter().for_each(|line| output::stderr_line(line));
+    if let LoadOutcome::Failed(failure) = &outcome {
+        check::failure_lines(failure).iter().for_each(|line| output::stderr_line(line));
         return Err(Error::Failed("the function cannot load, so nothing was stored".to_owned()));
     }
     if let Some(reason) = outcome.skip_reason() {
         output::warning(format_args!("the function is not checked. {reason}"));
     }
-    outcome.warnings().iter().for_each(output::warning);
+    check::warnings(&outcome).iter().for_each(output::warning);
     Ok(preparation)
 }

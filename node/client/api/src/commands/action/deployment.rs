@@ -1,8 +1,8 @@
 //! What a function's history says about the deployments that have written it.
 
 use protocol::deployment::{ANNOTATION, DeploymentStamp, OtherChange};
-use serde::Deserialize;
 use serde_json::Value;
+use whisp_public_api::bodies::versions::{RestoredVersion, VersionSummary};
 
 use super::history::route;
 use crate::{
@@ -11,31 +11,26 @@ use crate::{
     output,
 };
 
-/// `version` is an entry of a history.
-pub(super) fn stamp_of(version: &Value) -> Option<DeploymentStamp> {
-    DeploymentStamp::deserialize(version.get("deployment")?).ok()
-}
-
 /// The cells `COMMIT` and `AUTHOR`.
-pub(super) fn cells(version: &Value) -> [String; 2] {
-    let DeploymentStamp { commit, author, .. } = stamp_of(version).unwrap_or_default();
+pub(super) fn cells(version: &VersionSummary) -> [String; 2] {
+    let DeploymentStamp { commit, author, .. } = version.deployment.clone().unwrap_or_default();
     let short = |commit: String| format!("{commit:.7}{}", if commit.ends_with("-dirty") { "-dirty" } else { "" });
     [commit.map(short), author]
         .map(|text| text.map_or_else(|| "-".to_owned(), |text| output::clean(&text).into_owned()))
 }
 
 /// The history before a rollback. The rollback itself reports a host that does not answer.
-pub(super) fn history_of(target: &Target) -> Vec<Value> {
+pub(super) fn history_of(target: &Target) -> Vec<VersionSummary> {
     target.client.get_as(&route(target, "versions")).unwrap_or_default()
 }
 
 /// Names what the deployments of the versions that a rollback has undone changed besides the function.
-pub(super) fn warn_of_remaining_changes(target: &Target, history: &[Value], outcome: &Value) {
-    let Some(restored) = history.iter().position(|version| version["version"] == outcome["restored"]) else { return };
-    let kept = stamp_of(&history[restored]).map(|stamp| stamp.id);
+pub(super) fn warn_of_remaining_changes(target: &Target, history: &[VersionSummary], outcome: &RestoredVersion) {
+    let Some(restored) = history.iter().position(|version| version.version == outcome.restored) else { return };
+    let kept = history[restored].deployment.as_ref().map(|stamp| &stamp.id);
     let undone =
-        history[..restored].iter().filter_map(|version| Some((version["version"].as_str()?, stamp_of(version)?)));
-    for (version, stamp) in undone.filter(|(_, stamp)| Some(&stamp.id) != kept.as_ref()) {
+        history[..restored].iter().filter_map(|version| Some((&version.version, version.deployment.as_ref()?)));
+    for (version, stamp) in undone.filter(|(_, stamp)| Some(&stamp.id) != kept) {
         let unnamed = stamp.change_count.saturating_sub(1 + stamp.others.len());
         let remaining = stamp.others.iter().filter(|change| !is_replaced(target, change, &stamp.id));
         let mut texts: Vec<String> = remaining.map(|change| change.text.clone()).collect();

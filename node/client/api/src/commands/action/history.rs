@@ -1,15 +1,22 @@
 //! `whisp action history` and `rollback`.
 
 use protocol::app::ANNOTATION;
+use serde::Serialize;
 use serde_json::{Value, json};
+use whisp_public_api::bodies::{
+    Received,
+    apps::AppStats,
+    stats::{CallStats, StatsSource, VersionFigures},
+    versions::{DeletedVersions, RestoredVersion, RollbackRequest, VersionSummary},
+};
 
 use super::deployment;
 use crate::{
     Collection, Connection, Error, Route,
     commands::{
         activation::time,
-        api::reports::{cell, print_table, time_cell},
         entity::{Entity, Target},
+        table::{cell, print_table, time_cell},
     },
     output::{self, bold},
 };
@@ -68,7 +75,7 @@ impl History {
 impl Rollback {
     pub fn run(self) -> Result<(), Error> {
         let target = Target::new(&self.connection, Collection::Actions, &self.name)?;
-        let body = json!({ "version": self.to, "force": self.force });
+        let body = RollbackRequest { version: self.to, force: self.force };
         let history = deployment::history_of(&target);
         let reply = target.client.post(&route(&target, "versions"), &body).map_err(target.unable("roll back"))?;
         print_rollback(&target, &history, &reply.json()?)
@@ -87,81 +94,109 @@ pub(super) fn require_versions(target: &Target) -> Result<(), Error> {
     target.client.get(&route(target, "versions")).map(drop).map_err(target.unable("get the history of"))
 }
 
-/// The action's versions, each with the member `stats`: the figures of its activations from `since_ms` on, or null.
-pub(super) fn with_stats(target: &Target, since_ms: u64) -> Result<Vec<Value>, Error> {
-    let unable = || target.unable("get the history of");
-    let mut versions: Vec<Value> = target.client.get_as(&route(target, "versions")).map_err(unable())?;
-    // The history matters most during an outage, when the records may be out of reach.
-    let stats = stats(target, since_ms).unwrap_or_else(|error| {
-        output::warning(format_args!("activations are not counted: {error}"));
-        Value::Null
-    });
-    if stats.get("records").is_some() && stats["source"] != "counts" {
-        output::warning("figures of this period come from stored records, and miss the calls that have none");
-    }
-    if stats["truncated"] == true {
-        output::warning(format_args!("only activations since {} are counted", time_cell(&stats["completeSince"])));
-    }
-    for version in versions.iter_mut().filter_map(Value::as_object_mut) {
-        let mut all = stats["versions"].as_array().into_iter().flatten();
-        let figures = all.find(|figures| figures.get("version") == version.get("version")).cloned();
-        version.insert("stats".to_owned(), figures.unwrap_or_default());
-    }
-    Ok(versions)
+/// A version with the figures of its activations, if it has any.
+#[derive(Serialize)]
+pub(super) struct CountedVersion {
+    #[serde(flatten)]
+    summary: Received<VersionSummary>,
+    stats: Option<Figures>,
 }
 
-/// The response of `activationstats`. An app's `failures` include its 5xx responses.
-fn stats(target: &Target, since_ms: u64) -> Result<Value, Error> {
+#[derive(Clone, Serialize)]
+#[serde(transparent)]
+struct Figures {
+    #[serde(skip)]
+    version: String,
+    /// The runs, the errors, and two percentiles of the duration.
+    #[serde(skip)]
+    cells: [String; 4],
+    json: Value,
+}
+
+/// The action's versions, with the figures from `since_ms` on.
+pub(super) fn with_stats(target: &Target, since_ms: u64) -> Result<Vec<CountedVersion>, Error> {
+    let versions = target.client.get_as::<Vec<Received<VersionSummary>>>(&route(target, "versions"));
+    let versions = versions.map_err(target.unable("get the history of"))?;
+    // The history matters most during an outage, when the records may be out of reach.
+    let figures = figures(target, since_ms).unwrap_or_else(|error| {
+        output::warning(format_args!("activations are not counted: {error}"));
+        Vec::new()
+    });
+    let counted = |summary: Received<VersionSummary>| {
+        let stats = figures.iter().find(|figures| figures.version == summary.version).cloned();
+        CountedVersion { summary, stats }
+    };
+    Ok(versions.into_iter().map(counted).collect())
+}
+
+fn figures(target: &Target, since_ms: u64) -> Result<Vec<Figures>, Error> {
     let action: Entity = target.client.get_as(&target.name.route(Collection::Actions).query("code", false))?;
     let route = Route::new(["namespaces", target.name.namespace.as_str(), "activationstats"]);
     let route = route.query("name", target.name.relative()).query("since", since_ms);
     if !action.annotations.iter().any(|pair| pair.key == ANNOTATION) {
-        return target.client.get(&route);
+        return Ok(by_version(&target.client.get_as(&route)?, false));
     }
-    let counted = target.client.get(&route.query("type", "app")).ok().filter(|stats| stats["source"] == "counts");
-    let Some(mut stats) = counted else { return recent_requests(target, since_ms) };
-    for version in stats["versions"].as_array_mut().into_iter().flatten().filter(|version| version.is_object()) {
-        version["failures"] = version["errors"].clone();
+    match target.client.get_as::<Received<CallStats>>(&route.query("type", "app")) {
+        Ok(stats) if stats.source == StatsSource::Counts => Ok(by_version(&stats, true)),
+        _ => recent_requests(target, since_ms),
     }
-    Ok(stats)
+}
+
+/// An app's `failures` include its 5xx responses.
+fn by_version(stats: &Received<CallStats>, is_app: bool) -> Vec<Figures> {
+    if stats.source != StatsSource::Counts {
+        output::warning("figures of this period come from stored records, and miss the calls that have none");
+    }
+    if stats.truncated {
+        output::warning(format_args!("only activations since {} are counted", time_cell(stats.complete_since)));
+    }
+    let shown = |(index, VersionFigures { version, figures }): (usize, &VersionFigures)| {
+        let mut json = stats.json["versions"][index].clone();
+        if is_app {
+            json["failures"] = json!(figures.errors);
+        }
+        let (p50, p99) = figures.duration.map(|duration| (duration.p50, duration.p99)).unzip();
+        let cells = [cell(&figures.activations), cell(&figures.errors()), cell(&p50), cell(&p99)];
+        Figures { version: version.clone(), cells, json }
+    };
+    stats.versions.iter().flatten().enumerate().map(shown).collect()
 }
 
 /// For a period without counts. Only failures and a sample of an app's requests have records, so the counters in the
 /// nodes' memory take their place.
-fn recent_requests(target: &Target, since_ms: u64) -> Result<Value, Error> {
-    let stats = target.client.get(&route(target, "appstats"))?;
+fn recent_requests(target: &Target, since_ms: u64) -> Result<Vec<Figures>, Error> {
+    let stats: AppStats = target.client.get_as(&route(target, "appstats"))?;
     if since_ms.abs_diff(time::ago(APP_PERIOD_MS)) > 60_000 {
         output::warning("the host has no counts for this period, so the app's figures cover the last hour");
     }
-    if stats["missingNodes"].as_array().is_some_and(|nodes| !nodes.is_empty()) {
-        output::warning(format_args!("the figures lack the nodes {}", cell(&stats["missingNodes"])));
+    if !stats.missing_nodes.is_empty() {
+        output::warning(format_args!("the figures lack the nodes {}", cell(&stats.missing_nodes)));
     }
-    let versions = stats["versions"].as_array().into_iter().flatten().map(|version| {
-        json!({
-            "version": version["version"],
-            "activations": version["requests"],
-            "failures": version["statuses"]["5xx"].as_u64().unwrap_or(0),
-            "duration": { "p50": version["p50Ms"], "p99": version["p99Ms"] },
-        })
-    });
-    Ok(json!({ "versions": versions.collect::<Value>() }))
+    let versions = stats.versions.into_iter().map(|it| {
+let failures = it.statuses.get("5xx").copied().unwrap_or(0);
+let duration = json!({ "p50": it.p50_ms, "p99": it.p99_ms });
+Figures {
+cells: [cell(&it.requests), cell(&failures), cell(&it.p50_ms), cell(&it.p99_ms)],
+json: json!({ "version": it.version, "activations": it.requests, "failures": failures, "duration": duration }),
+version: it.version,
+}
+});
+    Ok(versions.collect())
 }
 
-pub(super) fn print(versions: &[Value]) -> Result<(), Error> {
-    let has_commits = versions.iter().filter_map(deployment::stamp_of).any(|stamp| stamp.commit.is_some());
-    let row = |version: &Value| {
-        let stats = &version["stats"];
+pub(super) fn print(versions: &[CountedVersion]) -> Result<(), Error> {
+    let has_commits =
+        versions.iter().filter_map(|it| it.summary.deployment.as_ref()).any(|stamp| stamp.commit.is_some());
+    let row = |CountedVersion { summary: version, stats }: &CountedVersion| {
         let mut cells = vec![
-            cell(&version["version"]),
-            format!("r{}", cell(&version["revision"])),
-            time_cell(&version["updated"]),
-            cell(&version["kind"]),
-            cell(&version["codeSha256"]).chars().take(8).collect(),
-            format!("{}%", cell(&version["weight"])),
+            cell(&version.version),
+            format!("r{}", version.revision),
+            time_cell(version.updated),
+            cell(&version.kind),
+            cell(&version.code_sha256).chars().take(8).collect(),
+            format!("{}%", version.weight),
         ];
-        let errors = stats.get("errors").unwrap_or(&stats["failures"]);
-        let figures = [&stats["activations"], errors, &stats["duration"]["p50"], &stats["duration"]["p99"]];
-        cells.extend(figures.map(cell));
+        cells.extend(stats.as_ref().map_or_else(|| ["-"; 4].map(str::to_owned), |stats| stats.cells.clone()));
         cells.extend(deployment::cells(version).into_iter().filter(|_| has_commits));
         cells
     };
@@ -171,35 +206,41 @@ pub(super) fn print(versions: &[Value]) -> Result<(), Error> {
 }
 
 /// Says how to turn history on, if the action with these `versions` keeps none.
-pub(super) fn warn_if_off(target: &Target, versions: &[Value]) {
-    let Some(current) = versions.first().filter(|current| current["keepVersions"] == 0) else { return };
+pub(super) fn warn_if_off(target: &Target, versions: &[CountedVersion]) {
+    let mut versions = versions.iter().map(|version| &version.summary);
+    let Some(current) = versions.next().filter(|current| current.keep_versions == Some(0)) else { return };
     let command = format!("whisp action update {} -a keep-versions 5", target.name.relative());
-    match versions.iter().find(|version| version["stable"] == true) {
+    match versions.find(|version| version.stable) {
         None => output::warning(format_args!("history is off, so updates keep no versions; `{command}` turns it on")),
         Some(stable) => output::warning(format_args!(
             "history is off, so a promotion deletes version {}; `{command} --canary {}` turns it on",
-            cell(&stable["version"]),
-            cell(&current["weight"])
+            cell(&stable.version),
+            cell(&current.weight)
         )),
     }
 }
 
 /// `history` is from before the rollback.
-pub(super) fn print_rollback(target: &Target, history: &[Value], outcome: &Value) -> Result<(), Error> {
+pub(super) fn print_rollback(
+    target: &Target,
+    history: &[VersionSummary],
+    outcome: &Received<RestoredVersion>,
+) -> Result<(), Error> {
     deployment::warn_of_remaining_changes(target, history, outcome);
     if target.json {
         return output::json(outcome);
     }
-    let (restored, version) = (cell(&outcome["restored"]), cell(&outcome["version"]));
+    let (restored, version) = (cell(&outcome.restored), cell(&outcome.version));
     output::ok(format_args!("restored version {} of {} as {}", bold(&restored), target.label(), bold(&version)))
 }
 
 fn delete(target: &Target, version: Option<String>) -> Result<(), Error> {
     let route = version.into_iter().fold(route(target, "versions"), |route, it| route.query("version", it));
-    let outcome: Value = target.client.delete(&route).map_err(target.unable("delete versions of"))?.json()?;
+    let outcome: Received<DeletedVersions> =
+        target.client.delete(&route).map_err(target.unable("delete versions of"))?.json()?;
     if target.json {
         return output::json(&outcome);
     }
-    let noun = if outcome["deleted"] == 1 { "version" } else { "versions" };
-    output::ok(format_args!("deleted {} earlier {noun} of {}", cell(&outcome["deleted"]), target.label()))
+    let noun = if outcome.deleted == 1 { "version" } else { "versions" };
+    output::ok(format_args!("deleted {} earlier {noun} of {}", cell(&outcome.deleted), target.label()))
 }

@@ -1,6 +1,7 @@
 //! `whisp action restart`.
 
-use serde_json::{Value, json};
+use serde_json::json;
+use whisp_public_api::bodies::{Received, versions::RestartedFunction};
 
 use super::history::route;
 use crate::{Collection, Connection, Error, commands::entity::Target, output};
@@ -26,11 +27,11 @@ impl Restart {
             }
             reply => reply.map_err(target.unable("restart"))?,
         };
-        let restarted: Value = reply.json()?;
+        let restarted: Received<RestartedFunction> = reply.json()?;
         if target.json {
             return output::json(&restarted);
         }
-        let containers = match restarted["containers"].as_u64().unwrap_or_default() {
+        let containers = match restarted.containers {
             0 => "no containers".to_owned(),
             1 => "1 container".to_owned(),
             count => format!("{count} containers"),

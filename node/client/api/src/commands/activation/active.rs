@@ -1,8 +1,7 @@
 //! `activation active`.
 
-use protocol::ordering::status::Predecessor;
-use serde::Deserialize;
 use serde_json::value::RawValue;
+use whisp_public_api::bodies::activations::{ActiveActivation, OrderingKey};
 
 use super::{name_filter, ordering_keys, time};
 use crate::{
@@ -27,32 +26,11 @@ pub struct Active {
     connection: Connection,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Item {
-    pub activation_id: String,
-    pub name: String,
-    state: String,
-    pub created: u64,
-    pub due: Option<u64>,
-    current: Option<Current>,
-    pub waits_for: Option<Predecessor>,
-    wait_reason: Option<String>,
-    map: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Current {
-    name: String,
-}
-
-impl Item {
-    /// `text`, followed by the current step if this is a flow.
-    pub fn with_step(&self, text: &str) -> String {
-        match self.current.as_ref().filter(|current| current.name != self.name) {
-            Some(step) => format!("{text} (at {})", step.name),
-            None => text.to_owned(),
-        }
+/// `text`, followed by the current step if this is a flow.
+pub(super) fn with_step(item: &ActiveActivation, text: &str) -> String {
+    match item.current.as_ref().filter(|current| current.name != item.name) {
+        Some(step) => format!("{text} (at {})", step.name),
+        None => text.to_owned(),
     }
 }
 
@@ -72,7 +50,7 @@ impl Active {
         if self.connection.json {
             return output::json(&client.list::<Box<RawValue>>(&route, self.skip, limit).map_err(unable)?);
         }
-        let keys: Vec<ordering_keys::OrderingKey> = client.list(&route, self.skip, limit).map_err(unable)?;
+        let keys: Vec<OrderingKey> = client.list(&route, self.skip, limit).map_err(unable)?;
         ordering_keys::print(&keys)
     }
 
@@ -86,14 +64,14 @@ impl Active {
         if self.connection.json {
             return output::json(&client.list::<Box<RawValue>>(&route, self.skip, limit).map_err(unable)?);
         }
-        let items: Vec<Item> = client.list(&route, self.skip, limit).map_err(unable)?;
+        let items: Vec<ActiveActivation> = client.list(&route, self.skip, limit).map_err(unable)?;
         let line = |[time, id, state, name]: [&str; 4]| format!("{time:19} {id:32} {state:7} {name}");
         output::line(&bold(&line(["Created", "Activation ID", "State", "Action"])))?;
         items.iter().try_for_each(|item| {
             let name = match (&item.waits_for, &item.map) {
                 (Some(ahead), _) => format!("{} (after {}, key '{}')", item.name, ahead.activation_id, ahead.key),
-                (None, Some(map)) => item.with_step(&format!("{} (map {map})", item.name)),
-                (None, None) => item.with_step(&item.name),
+                (None, Some(map)) => with_step(item, &format!("{} (map {map})", item.name)),
+                (None, None) => with_step(item, &item.name),
             };
             output::line(&clean(&line([&time::local(item.created), &item.activation_id, &item.state, &name])))
         })?;
@@ -102,7 +80,7 @@ impl Active {
                 "The list ends after {limit} activations; --limit or --skip shows any others."
             ));
         }
-        let waits = items.iter().filter_map(|item| Some((item.with_step(&item.name), item.wait_reason.as_ref()?)));
+        let waits = items.iter().filter_map(|item| Some((with_step(item, &item.name), item.wait_reason.as_ref()?)));
         for (name, reason) in std::collections::BTreeSet::from_iter(waits) {
             output::stderr_line(&clean(&format!("{name}: {reason}")));
         }

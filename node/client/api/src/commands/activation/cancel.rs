@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 
 use clap::builder::NonEmptyStringValueParser;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
+use whisp_public_api::bodies::activations::{ActiveActivation, CancelledActivation, OrderingKey};
 
-use super::{active::Item, ordering_keys::OrderingKey, record};
+use super::record;
 use crate::{
     ApiError, Client, Connection, DEFAULT_NAMESPACE, Error, Name, Route,
     commands::map::items,
@@ -32,13 +32,6 @@ pub struct Cancel {
     connection: Connection,
 }
 
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Cancelled {
-    activation_id: String,
-    confirmed: bool,
-}
-
 impl Cancel {
     pub fn run(self) -> Result<(), Error> {
         match (&self.id, &self.all) {
@@ -59,7 +52,7 @@ impl Cancel {
         if self.connection.json {
             return output::line(&output::pretty(&reply.text));
         }
-        let Cancelled { activation_id, confirmed } = reply.json()?;
+        let CancelledActivation { activation_id, confirmed } = reply.json()?;
         output::ok(format_args!("{} activation {}", verb(confirmed), bold(&activation_id)))?;
         if let Some(map) = items::map_of(&client, &activation_id) {
             let note = format!("Its map continues without this item's inputs; `whisp map cancel {map}` stops it.");
@@ -69,7 +62,7 @@ impl Cancel {
     }
 
     fn cancel_all(&self, action: &str) -> Result<(), Error> {
-        let mut cancelled: Vec<Cancelled> = Vec::new();
+        let mut cancelled: Vec<CancelledActivation> = Vec::new();
         let (client, name) = (self.connection.client()?, Name::parse(action)?);
         let list = || match &self.ordering_key {
             Some(key) => list_with_key(&client, &name, key),
@@ -109,13 +102,13 @@ impl Cancel {
 /// so a caller that keeps sending cannot make it run forever.
 fn cancel_listed(
     client: &Client,
-    list: impl Fn() -> Result<Vec<Item>, Error>,
-    cancelled: &mut Vec<Cancelled>,
+    list: impl Fn() -> Result<Vec<ActiveActivation>, Error>,
+    cancelled: &mut Vec<CancelledActivation>,
 ) -> Result<(), Error> {
     let mut seen: HashSet<String> = HashSet::new();
     let mut newest: Option<u64> = None;
     loop {
-        let mut items: Vec<Item> = list()?;
+        let mut items: Vec<ActiveActivation> = list()?;
         if newest.is_none() && items.len() < MAX_LISTED {
             newest = items.iter().map(|item| item.created).max();
         }
@@ -136,15 +129,15 @@ fn cancel_listed(
     }
 }
 
-pub(super) fn list_active(client: &Client, action: &Name) -> Result<Vec<Item>, Error> {
+pub(super) fn list_active(client: &Client, action: &Name) -> Result<Vec<ActiveActivation>, Error> {
     let route = Route::new(["namespaces", &action.namespace, "active-activations"]).query("name", action.relative());
     client.list(&route, 0, MAX_LISTED)
 }
 
 /// The activation that holds `key`, and then those that wait for it.
-fn list_with_key(client: &Client, action: &Name, key: &str) -> Result<Vec<Item>, Error> {
+fn list_with_key(client: &Client, action: &Name, key: &str) -> Result<Vec<ActiveActivation>, Error> {
     let own = Route::new(["namespaces", DEFAULT_NAMESPACE]);
-    let mut waiting: Vec<Item> = client.list(&own.clone().join("active-activations"), 0, MAX_LISTED)?;
+    let mut waiting: Vec<ActiveActivation> = client.list(&own.clone().join("active-activations"), 0, MAX_LISTED)?;
     let route = own.join("ordering-keys").query("name", action.to_string()).query("key", key);
     let Some(OrderingKey { key, head, .. }) = client.get_as::<Vec<OrderingKey>>(&route)?.pop() else {
         return Ok(Vec::new());
@@ -160,7 +153,7 @@ fn list_with_key(client: &Client, action: &Name, key: &str) -> Result<Vec<Item>,
     Ok(items)
 }
 
-fn follows(item: &Item, previous: &Item) -> bool {
+fn follows(item: &ActiveActivation, previous: &ActiveActivation) -> bool {
     item.waits_for.as_ref().is_some_and(|ahead| ahead.activation_id.to_string() == previous.activation_id)
 }
 

@@ -1,30 +1,18 @@
 //! `activation active --by-key`.
 
-use serde::Deserialize;
+use whisp_public_api::bodies::activations::OrderingKey;
 
-use super::{active::Item, time};
+use super::{active::with_step, time};
 use crate::{
     Error,
     commands::table::print_table,
     output::{self, clean},
 };
 
-#[derive(Deserialize)]
-pub(super) struct OrderingKey {
-    action: String,
-    pub key: String,
-    count: u32,
-    limit: u32,
-    since: u64,
-    attempt: u32,
-    node: Option<String>,
-    pub head: Item,
-}
-
 pub(super) fn print(keys: &[OrderingKey]) -> Result<(), Error> {
     let now_ms = time::ago(0);
     let header = ["ACTION", "KEY", "COUNT", "AGE", "WAITS FOR", "STATE"];
-    print_table(&header, keys.iter().map(|key| key.row(now_ms)))?;
+    print_table(&header, keys.iter().map(|key| row(key, now_ms)))?;
     if !keys.is_empty() {
         output::stderr_line("To let a key continue, cancel what it waits for: whisp activation cancel ID");
     }
@@ -34,32 +22,29 @@ pub(super) fn print(keys: &[OrderingKey]) -> Result<(), Error> {
     Ok(())
 }
 
-impl OrderingKey {
-    fn row(&self, now_ms: u64) -> Vec<String> {
-        let age_seconds = now_ms.saturating_sub(self.since) / 1000;
-        let full = if self.count >= self.limit { " full" } else { "" };
-        let cells: [String; 6] = [
-            self.action.clone(),
-            self.key.clone(),
-            format!("{}/{}{full}", self.count, self.limit),
-            time::duration(age_seconds * 1000),
-            self.head.activation_id.clone(),
-            self.head.with_step(&self.state()),
-        ];
-        cells.iter().map(|cell| clean(cell).into_owned()).collect()
-    }
+fn row(key: &OrderingKey, now_ms: u64) -> Vec<String> {
+    let age_seconds = now_ms.saturating_sub(key.since) / 1000;
+    let full = if key.count >= key.limit { " full" } else { "" };
+    let cells: [String; 6] = [
+        key.action.clone(),
+        key.key.clone(),
+        format!("{}/{}{full}", key.count, key.limit),
+        time::duration(age_seconds * 1000),
+        key.head.activation_id.clone(),
+        with_step(&key.head, &state(key)),
+    ];
+    cells.iter().map(|cell| clean(cell).into_owned()).collect()
+}
 
-    fn state(&self) -> String {
-        if let Some(ahead) = &self.head.waits_for {
-            return format!("waiting for the key {}", ahead.key);
-        }
-        if let Some(due) = self.head.due {
-            return format!("in backoff until {} after attempt {}", time::local(due), self.attempt.saturating_sub(1));
-        }
-        let state =
-            self.node.as_ref().map_or("waiting for a container".to_owned(), |node| format!("running on {node}"));
-        if self.attempt > 1 { format!("{state}, attempt {}", self.attempt) } else { state }
+fn state(key: &OrderingKey) -> String {
+    if let Some(ahead) = &key.head.waits_for {
+        return format!("waiting for the key {}", ahead.key);
     }
+    if let Some(due) = key.head.due {
+        return format!("in backoff until {} after attempt {}", time::local(due), key.attempt.saturating_sub(1));
+    }
+    let state = key.node.as_ref().map_or("waiting for a container".to_owned(), |node| format!("running on {node}"));
+    if key.attempt > 1 { format!("{state}, attempt {}", key.attempt) } else { state }
 }
 
 #[cfg(test)]
@@ -70,7 +55,7 @@ mod tests {
 
     #[test]
     fn a_row_says_what_the_key_waits_for_without_control_characters() {
-        let row = |key: &Value| serde_json::from_value::<OrderingKey>(key.clone()).unwrap().row(62_999);
+        let row = |key: &Value| row(&serde_json::from_value(key.clone()).unwrap(), 62_999);
         let id = "0".repeat(32);
         let head = json!({ "activationId": id, "name": "a", "state": "queued", "created": 0 });
         let mut key = json!({ "action": "/n/a", "key": "\u{1b}[2J", "count": 3, "limit": 3, "since": 1000 });

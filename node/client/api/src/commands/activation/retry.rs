@@ -1,7 +1,7 @@
 //! `activation retry`.
 
-use serde::{Deserialize, Serialize};
 use serde_json::json;
+use whisp_public_api::bodies::activations::AcceptedActivation;
 
 use super::{
     cancel::{list_active, parse_id},
@@ -27,12 +27,6 @@ pub struct Retry {
     connection: Connection,
 }
 
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Attempt {
-    activation_id: String,
-}
-
 impl Retry {
     pub fn run(self) -> Result<(), Error> {
         match (&self.id, &self.all) {
@@ -47,7 +41,7 @@ impl Retry {
         if self.connection.json {
             return output::json(&attempt);
         }
-        output::ok(format_args!("retrying activation {id} with id {}", bold(&attempt.activation_id)))
+        output::ok(format_args!("retrying activation {id} with id {}", bold(&attempt.activation_id.to_string())))
     }
 
     fn retry_all(&self, action: &str) -> Result<(), Error> {
@@ -73,7 +67,7 @@ impl Retry {
     }
 }
 
-fn retry(client: &Client, id: &str) -> Result<Attempt, Error> {
+fn retry(client: &Client, id: &str) -> Result<AcceptedActivation, Error> {
     let reply = client.post(&record::route().join(id).join("retry"), &json!({})).map_err(|mut error| {
         if let Error::Api(error @ ApiError { status: 404 | 409, .. }) = &mut error {
             error.hint = Some(HINT.to_owned());

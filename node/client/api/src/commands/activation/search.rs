@@ -2,8 +2,8 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use protocol::ActivationId;
-use serde::Deserialize;
 use serde_json::value::RawValue;
+use whisp_public_api::bodies::activations::ActivationPage;
 
 use super::record::{self, Activation};
 use crate::{Client, DEFAULT_NAMESPACE, Error, Route, units};
@@ -49,12 +49,7 @@ struct Filter {
     value: String,
 }
 
-#[derive(Deserialize)]
-struct Page {
-    activations: Vec<Box<RawValue>>,
-    next: Option<String>,
-    filters: Option<Vec<String>>,
-}
+type Page = ActivationPage<Box<RawValue>>;
 
 impl Filters {
     pub fn is_empty(&self) -> bool {

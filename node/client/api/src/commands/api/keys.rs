@@ -1,9 +1,12 @@
 //! `api key create|list|revoke`.
 
 use clap::Subcommand;
-use serde_json::{Value, json};
+use whisp_public_api::bodies::{
+    Received,
+    apis::{ApiKey, NewApiKey},
+};
 
-use super::reports::{cell, print_table, time_cell};
+use crate::commands::table::{cell, print_table, time_cell};
 use crate::{Connection, DEFAULT_NAMESPACE, Error, Route, output};
 
 #[derive(Debug, Subcommand)]
@@ -55,25 +58,24 @@ fn parse_id(text: &str) -> Result<String, &'static str> {
 pub(super) fn run(command: Command) -> Result<(), Error> {
     match command {
         Command::Create { of, name } => {
-            let issued = of.connection.client()?.post(&of.route(), &json!({ "name": name }));
-            let key: Value = issued.map_err(|error| error.context("Unable to create the key"))?.json()?;
-            if of.connection.json { output::json(&key) } else { output::line(&cell(&key["key"])) }
+            let issued = of.connection.client()?.post(&of.route(), &NewApiKey { name });
+            let key: Received<ApiKey> = issued.map_err(|error| error.context("Unable to create the key"))?.json()?;
+            if of.connection.json { output::json(&key) } else { output::line(&cell(&key.key)) }
         }
         Command::List(of) => {
-            let keys = of.connection.client()?.list_all(&of.route());
-            let keys = keys.map_err(|error| error.context("Unable to list the keys"))?;
+            let keys = of.connection.client()?.list(&of.route(), 0, 0);
+            let keys: Vec<Received<ApiKey>> = keys.map_err(|error| error.context("Unable to list the keys"))?;
             if of.connection.json {
                 return output::json(&keys);
             }
-            let row = |key: &Value| {
-                let [id, namespace, enabled, name] = ["id", "namespace", "enabled", "name"].map(|it| cell(&key[it]));
-                vec![id, time_cell(&key["created"]), namespace, enabled, name]
+            let row = |key: &Received<ApiKey>| {
+                vec![cell(&key.id), time_cell(key.created), cell(&key.namespace), cell(&key.enabled), cell(&key.name)]
             };
             print_table(&["ID", "CREATED", "NAMESPACE", "ENABLED", "NAME"], keys.iter().map(row))
         }
         Command::Revoke { of, id } => {
             let revoked = of.connection.client()?.delete(&of.route().join(&id));
-            let key: Value = revoked.map_err(|error| error.context("Unable to revoke the key"))?.json()?;
+            let key: Received<ApiKey> = revoked.map_err(|error| error.context("Unable to revoke the key"))?.json()?;
             if of.connection.json { output::json(&key) } else { output::ok(format_args!("revoked key {id}")) }
         }
     }

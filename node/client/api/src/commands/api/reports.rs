@@ -1,7 +1,12 @@
 //! `api usage` and `api logs`.
 
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use whisp_public_api::bodies::{
+    Received,
+    apis::{ApiResponse, ApiUsage, ApiUsageRow},
+};
 
+use crate::commands::table::{cell, print_table, time_cell};
 use crate::{Connection, DEFAULT_NAMESPACE, Error, Route, commands::activation::time, output};
 
 #[derive(Debug, clap::Args)]
@@ -46,7 +51,7 @@ struct Filter {
 }
 
 impl Filter {
-    fn get(&self, report: &str, query: [(&str, Option<String>); 2]) -> Result<Value, Error> {
+    fn get<T: DeserializeOwned>(&self, report: &str, query: [(&str, Option<String>); 2]) -> Result<Received<T>, Error> {
         let filters = [
             ("api", self.api.clone()),
             ("operation", self.operation.clone()),
@@ -56,7 +61,7 @@ impl Filter {
         let given = filters.into_iter().chain(query).filter_map(|(name, value)| Some((name, value?)));
         let route = Route::new(["namespaces", DEFAULT_NAMESPACE, report]);
         let route = given.fold(route, |route, (name, value)| route.query(name, value));
-        self.connection.client()?.get(&route).map_err(|error| error.context("Unable to get the report"))
+        self.connection.client()?.get_as(&route).map_err(|error| error.context("Unable to get the report"))
     }
 }
 
@@ -64,56 +69,49 @@ impl Usage {
     pub(super) fn run(self) -> Result<(), Error> {
         let group: Vec<_> = self.group.iter().map(|part| part.to_lowercase()).collect();
         let query = [("interval", Some(self.interval.to_lowercase())), ("group", Some(group.join(",")))];
-        let report = self.filter.get("apiusage", query)?;
+        let report: Received<ApiUsage> = self.filter.get("apiusage", query)?;
         if self.filter.connection.json {
             return output::json(&report);
         }
-        let row = |row: &Value| {
-            let statuses = row["statuses"].as_object().into_iter().flatten();
-            let statuses: Vec<_> = statuses.map(|(status, calls)| format!("{status}:{calls}")).collect();
-            let mut cells = vec![time_cell(&row["start"])];
-            cells.extend(group.iter().map(|part| cell(&row[part])));
-            cells.extend([&row["calls"], &row["latencyMs"]["p50"], &row["latencyMs"]["p99"]].map(cell));
-            cells.push(cell(&statuses.join(" ").into()));
+        let row = |ApiUsageRow { start, series, totals }: &ApiUsageRow| {
+            let statuses: Vec<_> = totals.statuses.iter().map(|(status, calls)| format!("{status}:{calls}")).collect();
+            let part = |part: &String| match part.as_str() {
+                "api" => cell(&series.api),
+                "operation" => cell(&series.operation),
+                _ => cell(&series.key),
+            };
+            let mut cells = vec![time_cell(*start)];
+            cells.extend(group.iter().map(part));
+            cells.extend([cell(&totals.calls), cell(&totals.latency_ms.p50), cell(&totals.latency_ms.p99)]);
+            cells.push(cell(&statuses.join(" ")));
             cells
         };
         let parts: Vec<_> = group.iter().map(|part| part.to_uppercase()).collect();
         let parts: Vec<_> = parts.iter().map(String::as_str).collect();
         let header = [&["PERIOD"][..], &parts, &["CALLS", "P50 MS", "P99 MS", "STATUSES"]].concat();
-        print_table(&header, report["rows"].as_array().into_iter().flatten().map(row))
+        print_table(&header, report.rows.iter().map(row))
     }
 }
 
 impl Logs {
     pub(super) fn run(self) -> Result<(), Error> {
-        let responses =
+        let responses: Received<Vec<ApiResponse>> =
             self.filter.get("apilogs", [("status", self.status), ("limit", Some(self.limit.to_string()))])?;
         if self.filter.connection.json {
             return output::json(&responses);
         }
-        let row = |response: &Value| {
-            let cells =
-                ["status", "latencyMs", "request", "key", "activationId", "error"].map(|it| cell(&response[it]));
-            [time_cell(&response["time"])].into_iter().chain(cells).collect()
+        let row = |it: &ApiResponse| {
+            vec![
+                time_cell(it.time),
+                cell(&it.status),
+                cell(&it.latency_ms),
+                cell(&it.request),
+                cell(&it.series.key),
+                cell(&it.activation_id),
+                cell(&it.error),
+            ]
         };
         let header = ["TIME", "STATUS", "MS", "REQUEST", "KEY", "ACTIVATION", "ERROR"];
-        print_table(&header, responses.as_array().into_iter().flatten().map(row))
+        print_table(&header, responses.iter().map(row))
     }
-}
-
-/// `value` as text that is safe for a terminal. An absent one is a dash.
-pub(in crate::commands) fn cell(value: &Value) -> String {
-    match value {
-        Value::Null => "-".to_owned(),
-        Value::String(text) => output::clean(text).into_owned(),
-        other => output::clean(&other.to_string()).into_owned(),
-    }
-}
-
-pub(in crate::commands) fn time_cell(unix_ms: &Value) -> String {
-    unix_ms.as_u64().map_or_else(|| cell(unix_ms), time::local)
-}
-
-pub(in crate::commands) fn print_table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Result<(), Error> {
-    output::line(&crate::commands::table::render(header, rows))
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use serde::Deserialize;
+use whisp_public_api::bodies::dead_letters::DeadLetterDocument;
 
 use crate::{Error, host_messages};
 
@@ -11,29 +11,15 @@ const MAX_THROTTLED_WAIT: Duration = Duration::from_secs(90);
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Letter {
-    activation_id: String,
-    /// Milliseconds since the epoch.
-    failed: u64,
-    action: String,
-    /// Set for a step, whose keys are those of its flow.
-    cause: Option<String>,
-    /// Unknown for a large letter, and on hosts up to release 0.4.0.
-    ordering_keys: Option<Vec<String>>,
-}
-
-impl Letter {
-    fn may_share_key_with(&self, other: &Self) -> bool {
-        let may_share_action = self.action == other.action || self.cause.is_some() || other.cause.is_some();
-        may_share_action
-            && match (&self.ordering_keys, &other.ordering_keys) {
-                (Some(own), Some(others)) => own.iter().any(|a| others.iter().any(|b| covers(a, b) || covers(b, a))),
-                (Some(known), None) | (None, Some(known)) => !known.is_empty(),
-                (None, None) => true,
-            }
-    }
+/// A step has the keys of its flow.
+fn may_share_key(letter: &DeadLetterDocument, other: &DeadLetterDocument) -> bool {
+    let may_share_action = letter.action == other.action || letter.cause.is_some() || other.cause.is_some();
+    may_share_action
+        && match (&letter.ordering_keys, &other.ordering_keys) {
+            (Some(own), Some(others)) => own.iter().any(|a| others.iter().any(|b| covers(a, b) || covers(b, a))),
+            (Some(known), None) | (None, Some(known)) => !known.is_empty(),
+            (None, None) => true,
+        }
 }
 
 /// A key covers itself, and that of a table covers its rows.
@@ -43,7 +29,7 @@ fn covers(key: &str, other: &str) -> bool {
 
 /// Repeats the letters that get 429 with exponential backoff, until none was accepted for [`MAX_THROTTLED_WAIT`].
 pub(super) fn redrive_all(
-    letters: &[Letter],
+    letters: &[DeadLetterDocument],
     mut redrive: impl FnMut(&str) -> Result<(), Error>,
     mut wait: impl FnMut(&Error, Duration),
 ) -> Result<(), Error> {
@@ -69,14 +55,14 @@ pub(super) fn redrive_all(
 
 /// Redrives what the host accepts now, and leaves the rest in `pending`. Returns the last refusal.
 fn pass(
-    pending: &mut Vec<&Letter>,
+    pending: &mut Vec<&DeadLetterDocument>,
     redrive: &mut impl FnMut(&str) -> Result<(), Error>,
 ) -> Result<Option<Error>, Error> {
     let mut refusal: Option<Error> = None;
     for letter in std::mem::take(pending) {
         let is_namespace_limited =
             refusal.as_ref().and_then(Error::api).is_some_and(|it| !host_messages::is_key_refusal(it));
-        if is_namespace_limited || pending.iter().any(|earlier| letter.may_share_key_with(earlier)) {
+        if is_namespace_limited || pending.iter().any(|earlier| may_share_key(letter, earlier)) {
             pending.push(letter);
             continue;
         }
@@ -96,9 +82,14 @@ mod tests {
     use super::*;
     use crate::ApiError;
 
-    fn letter(id: &str, action: &str, keys: Option<&[&str]>) -> Letter {
+    fn letter(id: &str, action: &str, keys: Option<&[&str]>) -> DeadLetterDocument {
         let ordering_keys = keys.map(|keys| keys.iter().map(ToString::to_string).collect());
-        Letter { activation_id: id.to_owned(), action: action.to_owned(), ordering_keys, ..Letter::default() }
+        DeadLetterDocument {
+            activation_id: id.to_owned(),
+            action: action.to_owned(),
+            ordering_keys,
+            ..DeadLetterDocument::default()
+        }
     }
 
     fn refusal(status: u16, message: &str) -> Error {
@@ -137,8 +128,11 @@ mod tests {
     fn only_a_429_is_retried_and_not_forever() {
         for (status, expected) in [(429, MAX_THROTTLED_WAIT), (503, Duration::ZERO)] {
             let mut waited = Duration::ZERO;
-            let outcome =
-                redrive_all(&[Letter::default()], |_| Err(refusal(status, "No.")), |_, delay| waited += delay);
+            let outcome = redrive_all(
+                &[DeadLetterDocument::default()],
+                |_| Err(refusal(status, "No.")),
+                |_, delay| waited += delay,
+            );
             assert_eq!((outcome.unwrap_err().status(), waited), (Some(status), expected));
         }
     }

@@ -3,7 +3,9 @@
 use std::{cell::OnceCell, collections::HashMap};
 
 use protocol::annotations::{FEED, REQUIRE_WHISK_AUTH, WEB_EXPORT};
+use serde::Deserialize;
 use serde_json::Value;
+use whisp_public_api::bodies::{apps::AppSummary, monitoring::FeedSummary, schedules::ScheduleSummary};
 
 use crate::{Client, Collection, DEFAULT_NAMESPACE, Error, Route, commands::entity::Entity, output};
 
@@ -11,15 +13,22 @@ pub(super) const PRIVATE: &str = "private";
 const UNKNOWN: &str = "unknown";
 
 /// Another listing by name, which is requested when an entry first needs it. `None` if that failed.
-type Lookup = OnceCell<Option<HashMap<String, Value>>>;
+type Lookup<T> = OnceCell<Option<HashMap<String, T>>>;
+
+#[derive(Deserialize)]
+struct Package {
+    name: String,
+    #[serde(default)]
+    publish: bool,
+}
 
 pub(super) struct Details<'a> {
     client: &'a Client,
     collection: Collection,
-    apps: Lookup,
-    feeds: Lookup,
-    packages: Lookup,
-    schedules: Lookup,
+    apps: Lookup<AppSummary>,
+    feeds: Lookup<FeedSummary>,
+    packages: Lookup<Package>,
+    schedules: Lookup<ScheduleSummary>,
 }
 
 impl<'a> Details<'a> {
@@ -39,7 +48,7 @@ impl<'a> Details<'a> {
         match self.collection {
             Collection::Actions if is_app(entity) => match self.app(entity) {
                 // A host without access rules serves every app to anyone.
-                Some(app) => app["access"].as_str().unwrap_or("public"),
+                Some(app) => app.access.as_deref().unwrap_or("public"),
                 None => UNKNOWN,
             },
             Collection::Actions if is_web(entity) => match entity.annotation::<Value>(REQUIRE_WHISK_AUTH) {
@@ -47,7 +56,7 @@ impl<'a> Details<'a> {
                 Some(Value::Bool(true)) => "web-key",
                 Some(_) => "web-secret",
             },
-            Collection::Triggers if self.feed(entity).is_some_and(|feed| feed["source"] == "webhook") => "webhook",
+            Collection::Triggers if self.feed(entity).is_some_and(|feed| feed.source == "webhook") => "webhook",
             _ => PRIVATE,
         }
     }
@@ -55,7 +64,7 @@ impl<'a> Details<'a> {
     /// The URL of an app or a web action.
     pub fn url(&self, action: &Entity) -> Option<String> {
         if is_app(action) {
-            return self.app(action)?["url"].as_str().map(str::to_owned);
+            return self.app(action)?.url.clone();
         }
         let (namespace, package) = action.namespace.split_once('/').unwrap_or((&action.namespace, "default"));
         is_web(action).then(|| self.client.url(&Route::new(["web", namespace, package, &action.name])))
@@ -64,26 +73,27 @@ impl<'a> Details<'a> {
     /// Whether other namespaces can invoke `action` through its package.
     pub fn is_shared(&self, action: &Entity) -> bool {
         let Some((namespace, package)) = action.namespace.split_once('/') else { return false };
-        let list = || self.client.list_all(&Collection::Packages.route(namespace));
-        find(&self.packages, "packages", list, package).is_some_and(|package| package["publish"] == true)
+        let list = || self.client.list(&Collection::Packages.route(namespace), 0, 0);
+        find(&self.packages, "packages", list, |it| &it.name, package).is_some_and(|package| package.publish)
     }
 
     /// The built-in feed of `trigger`.
-    pub fn feed(&self, trigger: &Entity) -> Option<&Value> {
+    pub fn feed(&self, trigger: &Entity) -> Option<&FeedSummary> {
         trigger.annotation::<String>(FEED)?;
-        find(&self.feeds, "feeds", || self.client.list_all(&route("feeds")), &trigger.name)
+        find(&self.feeds, "feeds", || self.client.list(&route("feeds"), 0, 0), |it| &it.name, &trigger.name)
     }
 
     /// The schedule of `trigger`, if its feed is an alarm.
-    pub fn schedule(&self, trigger: &Entity) -> Option<&Value> {
-        self.feed(trigger).filter(|feed| feed["source"] == "alarms")?;
-        find(&self.schedules, "schedules", || self.client.get_as(&route("schedules")), &trigger.name)
+    pub fn schedule(&self, trigger: &Entity) -> Option<&ScheduleSummary> {
+        self.feed(trigger).filter(|feed| feed.source == "alarms")?;
+        find(&self.schedules, "schedules", || self.client.get_as(&route("schedules")), |it| &it.name, &trigger.name)
     }
 
-    fn app(&self, action: &Entity) -> Option<&Value> {
-        let app = find(&self.apps, "apps", || self.client.get_as(&route("apps")), &action.relative_name())?;
+    fn app(&self, action: &Entity) -> Option<&AppSummary> {
+        let app =
+            find(&self.apps, "apps", || self.client.get_as(&route("apps")), |it| &it.name, &action.relative_name())?;
         // The listing may be that of another namespace's package.
-        (app["namespace"].as_str() == action.namespace.split('/').next()).then_some(app)
+        (Some(app.namespace.as_str()) == action.namespace.split('/').next()).then_some(app)
     }
 }
 
@@ -99,14 +109,15 @@ fn route(listing: &str) -> Route {
     Route::new(["namespaces", DEFAULT_NAMESPACE, listing])
 }
 
-fn find<'a>(
-    lookup: &'a Lookup,
+fn find<'a, T>(
+    lookup: &'a Lookup<T>,
     what: &str,
-    list: impl FnOnce() -> Result<Vec<Value>, Error>,
+    list: impl FnOnce() -> Result<Vec<T>, Error>,
+    name_of: fn(&T) -> &String,
     name: &str,
-) -> Option<&'a Value> {
+) -> Option<&'a T> {
     let by_name = lookup.get_or_init(|| match list() {
-        Ok(entries) => entries.into_iter().map(|entry| Some((entry["name"].as_str()?.to_owned(), entry))).collect(),
+        Ok(entries) => Some(entries.into_iter().map(|entry| (name_of(&entry).clone(), entry)).collect()),
         // OpenWhisk and earlier releases lack some of these listings.
         Err(error) if error.is_not_found() => None,
         Err(error) => {

@@ -72,18 +72,18 @@ fn action(details: &Details<'_>, action: &Entity, json: &Value) -> Vec<Value> {
 fn package(_: &Details<'_>, package: &Entity, json: &Value) -> Vec<Value> {
     let access = if package.publish { "shared" } else { PRIVATE };
     let provider = reference(package, &json["binding"]["namespace"], &json["binding"]["name"]);
-    vec![json!(access), json!(provider), json!(time_cell(&json["updated"]))]
+    vec![json!(access), json!(provider), json!(time_cell(json["updated"].as_u64()))]
 }
 
 fn trigger(details: &Details<'_>, trigger: &Entity, _: &Value) -> Vec<Value> {
-    let feed = details.feed(trigger).unwrap_or(&Value::Null);
-    let schedule = details.schedule(trigger).unwrap_or(&Value::Null);
+    let feed = details.feed(trigger);
+    let schedule = details.schedule(trigger);
     vec![
         json!(details.access(trigger)),
         trigger.annotation(FEED).unwrap_or_default(),
-        schedule.get("state").unwrap_or(&feed["status"]["state"]).clone(),
-        schedule["when"].clone(),
-        json!(time_cell(&schedule["nextRun"])),
+        schedule.map_or_else(|| json!(feed.map(|it| &it.status["state"])), |it| json!(it.state)),
+        json!(schedule.map(|it| &it.when)),
+        json!(time_cell(schedule.and_then(|it| it.next_run))),
     ]
 }
 

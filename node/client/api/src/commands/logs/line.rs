@@ -1,11 +1,8 @@
 //! A line of `livelogs` or `logsearch`, and the ways to print it.
 
-use serde::{Deserialize, Serialize};
+use whisp_public_api::bodies::logs::LogLine;
 
 use crate::{DEFAULT_NAMESPACE, Error, Route, commands::activation::time, output};
-
-/// The stream of the lines in which a node reports missing output.
-const NOTE_STREAM: &str = "whisp";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
@@ -47,7 +44,7 @@ impl Selection {
     }
 
     /// Fails if `lines` are from a host that has ignored the filter. Such a host names no processes.
-    pub fn check_filtered(&self, lines: &[Line]) -> Result<(), Error> {
+    pub fn check_filtered(&self, lines: &[LogLine]) -> Result<(), Error> {
         let is_filtered = self.process.is_some() || self.task.is_some();
         if is_filtered && lines.iter().any(|line| line.process.is_none() && !line.is_note()) {
             return Err(Error::Failed("--process and --task need a newer release of Whisp on the host".to_owned()));
@@ -56,56 +53,30 @@ impl Selection {
     }
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Line {
-    time: String,
-    stream: String,
-    pub text: String,
-    pub name: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    node: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    version: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub process: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    task: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub activation_id: Option<String>,
+pub(super) fn unix_ms(line: &LogLine) -> u64 {
+    let unix_ms = line.time.parse::<jiff::Timestamp>().map_or(0, |time| time.as_millisecond());
+    unix_ms.try_into().unwrap_or(0)
 }
 
-impl Line {
-    /// Whether a node wrote it, and not the action or app.
-    pub fn is_note(&self) -> bool {
-        self.stream == NOTE_STREAM
-    }
+pub(super) fn local_time(line: &LogLine) -> String {
+    time::local(unix_ms(line))
+}
 
-    pub fn unix_ms(&self) -> u64 {
-        let unix_ms = self.time.parse::<jiff::Timestamp>().map_or(0, |time| time.as_millisecond());
-        unix_ms.try_into().unwrap_or(0)
-    }
-
-    pub fn local_time(&self) -> String {
-        time::local(self.unix_ms())
-    }
-
-    /// Prints it on one line. As text, that begins with its time and its origin.
-    pub fn print(&self, format: Format) -> Result<(), Error> {
-        let text = output::stdout_log_text(&self.text).replace('\n', "\\n");
-        match format {
-            Format::Json => output::line(&super::one_line(&serde_json::to_string(self).expect("all keys are strings"))),
-            _ if self.is_note() => {
-                output::warning(format_args!("{}: {}", self.name, self.text));
-                Ok(())
-            }
-            Format::Stripped => output::line(&text),
-            Format::Text | Format::Development => {
-                let origin = self.activation_id.as_deref().or(self.node.as_deref()).unwrap_or_default();
-                let process = self.process.as_ref().map_or_else(String::new, |process| format!("[{process}]"));
-                let prefix = format!("{} {}{process} {origin} |", self.local_time(), self.name);
-                output::line(&format!("{} {text}", output::bold(&prefix)))
-            }
+/// Prints `line` on one line. As text, that begins with its time and its origin.
+pub(super) fn print(line: &LogLine, format: Format) -> Result<(), Error> {
+    let text = output::stdout_log_text(&line.text).replace('\n', "\\n");
+    match format {
+        Format::Json => output::line(&super::one_line(&serde_json::to_string(line).expect("all keys are strings"))),
+        _ if line.is_note() => {
+            output::warning(format_args!("{}: {}", line.name, line.text));
+            Ok(())
+        }
+        Format::Stripped => output::line(&text),
+        Format::Text | Format::Development => {
+            let origin = line.activation_id.as_deref().or(line.node.as_deref()).unwrap_or_default();
+            let process = line.process.as_ref().map_or_else(String::new, |process| format!("[{process}]"));
+            let prefix = format!("{} {}{process} {origin} |", local_time(line), line.name);
+            output::line(&format!("{} {text}", output::bold(&prefix)))
         }
     }
 }

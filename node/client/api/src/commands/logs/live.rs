@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
 use whisp_base::stable_hash::StableHasher;
+use whisp_public_api::bodies::logs::{LiveLogPage, LogLine};
 
 use super::{
     Activation,
-    line::{Format, Line, Selection, Source},
+    line::{self, Format, Selection, Source},
     print_record,
     search::Search,
     window::Range,
@@ -29,14 +29,6 @@ pub(super) enum Start {
     /// Milliseconds since the epoch.
     Since(u64),
     Cursor(String),
-}
-
-#[derive(Deserialize)]
-struct Page {
-    lines: Vec<Line>,
-    warnings: Vec<String>,
-    cursor: String,
-    more: bool,
 }
 
 /// The first lines of an activation, which were printed while it ran.
@@ -103,7 +95,7 @@ impl LiveLogs {
     pub fn poll(&mut self, client: &Client) -> Result<(), Error> {
         loop {
             let route = self.selection.route("livelogs");
-            let page: Page = client.get_as(&match &self.start {
+            let page: LiveLogPage = client.get_as(&match &self.start {
                 Start::Tail(count) => route.query("tail", count),
                 Start::Since(unix_ms) => route.query("since", unix_ms),
                 Start::Cursor(cursor) => route.query("cursor", cursor),
@@ -135,19 +127,21 @@ impl LiveLogs {
         self.poll(client)
     }
 
-    fn print_line(&mut self, line: &Line) -> Result<(), Error> {
-        if self.hides(line.process.as_deref()) || !self.period.contains(&line.unix_ms()) {
+    fn print_line(&mut self, line: &LogLine) -> Result<(), Error> {
+        if self.hides(line.process.as_deref()) || !self.period.contains(&line::unix_ms(line)) {
             return Ok(());
         }
         self.count += 1;
         let previous = self.heading.take();
-        let Some(id) = line.activation_id.as_ref().filter(|_| !line.is_note()) else { return line.print(self.format) };
+        let Some(id) = line.activation_id.as_ref().filter(|_| !line.is_note()) else {
+            return line::print(line, self.format);
+        };
         self.remember(id, &line.text);
         if !matches!(self.format, Format::Text | Format::Development) {
-            return line.print(self.format);
+            return line::print(line, self.format);
         }
         if previous.as_ref() != Some(id) {
-            output::line(&output::bold(&format!("{} {} {id} running", line.local_time(), line.name)))?;
+            output::line(&output::bold(&format!("{} {} {id} running", line::local_time(line), line.name)))?;
         }
         self.heading = Some(id.clone());
         super::print_indented(&line.text)

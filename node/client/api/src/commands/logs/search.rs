@@ -1,9 +1,9 @@
 //! `--search`: prints the newest lines that contain a text, and says where the search stopped.
 
-use serde::Deserialize;
+use whisp_public_api::bodies::logs::LogSearchPage;
 
 use super::{
-    line::{Format, Line, Selection, explain},
+    line::{self, Format, Selection, explain},
     window::Range,
 };
 use crate::{Client, Error, commands::activation::time, output};
@@ -22,26 +22,16 @@ pub(super) struct Search<'a> {
     pub cursor: Option<String>,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Page {
-    /// The newest first.
-    pub lines: Vec<Line>,
-    pub warnings: Vec<String>,
-    pub next: Option<String>,
-    searched_since: Option<u64>,
-}
-
 impl Search<'_> {
     /// Reads up to `max_pages` pages, and returns them as one.
-    pub fn fetch(&self, client: &Client, max_pages: usize) -> Result<Page, Error> {
+    pub fn fetch(&self, client: &Client, max_pages: usize) -> Result<LogSearchPage, Error> {
         let route = self.selection.route("logsearch").query("q", self.text).query("since", self.period.start());
         let route = i64::try_from(*self.period.end()).into_iter().fold(route, |route, ms| route.query("upto", ms));
-        let mut found = Page { next: self.cursor.clone(), ..Page::default() };
+        let mut found = LogSearchPage { next: self.cursor.clone(), ..LogSearchPage::default() };
         for _ in 0..max_pages {
             let route = route.clone().query("limit", MAX_PAGE.min(self.limit - found.lines.len()));
             let route = found.next.iter().fold(route, |route, cursor| route.query("cursor", cursor));
-            let page: Page = client.get_as(&route)?;
+            let page: LogSearchPage = client.get_as(&route)?;
             self.selection.check_filtered(&page.lines)?;
             found.lines.extend(page.lines);
             found.warnings.extend(page.warnings);
@@ -58,8 +48,8 @@ impl Search<'_> {
     /// Prints the matches, the oldest first.
     pub fn run(self, client: &Client, format: Format) -> Result<(), Error> {
         let found = self.fetch(client, MAX_REQUESTS).map_err(|error| explain(error, "search logs"))?;
-        let Page { lines, warnings, next, searched_since } = found;
-        lines.iter().rev().try_for_each(|line| line.print(format))?;
+        let LogSearchPage { lines, warnings, next, searched_since, .. } = found;
+        lines.iter().rev().try_for_each(|line| line::print(line, format))?;
         warnings.iter().for_each(output::warning);
         if let Some((cursor, unix_ms)) = next.zip(searched_since) {
             let (time, cursor) = (time::local(unix_ms), output::clean(&cursor).into_owned());

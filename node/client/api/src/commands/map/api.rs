@@ -6,9 +6,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
+use serde_json::value::RawValue;
 use whisp_base::backoff::Backoff;
+use whisp_public_api::bodies::{
+    activations::ActiveActivation,
+    maps::{MapLimitsDocument, MapRerun, MapStart, MapUpload, NewMap},
+};
 
 use super::status::Status;
 use crate::{
@@ -27,14 +32,12 @@ pub(super) struct Maps {
     has_answered: Cell<bool>,
 }
 
-#[derive(Debug, Clone, Copy, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
     pub max_inputs: u64,
     /// Of one input together with the shared parameters.
     pub max_input_bytes: usize,
     /// What the map's parameters take of that.
-    #[serde(skip)]
     pub parameter_bytes: usize,
     pub max_request_bytes: usize,
     pub max_request_inputs: u64,
@@ -69,22 +72,32 @@ impl Maps {
     }
 
     pub fn limits(&self) -> Result<Limits, Error> {
-        self.get(&route().join("limits"))?.json()
+        let limits: MapLimitsDocument = self.get(&route().join("limits"))?.json()?;
+        Ok(Limits {
+            max_inputs: limits.max_inputs.into(),
+            max_input_bytes: limits.max_input_bytes as usize,
+            parameter_bytes: 0,
+            max_request_bytes: limits.max_request_bytes as usize,
+            max_request_inputs: limits.max_request_inputs as u64,
+            max_bytes: limits.max_bytes,
+            bytes_per_input: limits.bytes_per_input,
+            max_ranges: limits.max_ranges,
+        })
     }
 
-    pub fn create(&self, definition: &impl Serialize) -> Result<Status, Error> {
+    pub fn create(&self, definition: &NewMap) -> Result<Status, Error> {
         self.post(&route(), definition)
     }
 
     /// `inputs` is a JSON array, whose first element has the index `from`.
     pub fn upload(&self, id: &str, from: u64, inputs: &str) -> Result<(), Error> {
         let route = route().join(id).join("inputs");
-        let body = || format!(r#"{{"from":{from},"inputs":{inputs}}}"#).into_bytes();
-        self.repeat(|| self.client.send(Method::POST, &route, Some(body()))?.success()).map(drop)
+        let inputs: &RawValue = serde_json::from_str(inputs).map_err(|error| Error::Failed(error.to_string()))?;
+        self.repeat(|| self.client.post(&route, &MapUpload { from: from as u32, inputs })).map(drop)
     }
 
     pub fn start(&self, id: &str, total: u64) -> Result<Status, Error> {
-        self.post(&route().join(id).join("start"), &json!({ "total": total }))
+        self.post(&route().join(id).join("start"), &MapStart { total: total as u32 })
     }
 
     pub fn status(&self, id: &str) -> Result<Status, Error> {
@@ -123,7 +136,7 @@ impl Maps {
         self.post(&route().join(id).join("cancel"), &json!({}))
     }
 
-    pub fn rerun(&self, id: &str, next_run: &impl Serialize) -> Result<Status, Error> {
+    pub fn rerun(&self, id: &str, next_run: &MapRerun) -> Result<Status, Error> {
         self.post(&route().join(id).join("rerun"), next_run)
     }
 
@@ -135,8 +148,8 @@ impl Maps {
     pub fn is_active(&self, action: &Name, id: &str) -> Result<bool, Error> {
         let route =
             Route::new(["namespaces", DEFAULT_NAMESPACE, "active-activations"]).query("name", action.relative());
-        let active: Vec<Value> = self.repeat(|| self.client.list_all(&route))?;
-        Ok(active.iter().any(|activation| activation["activationId"] == id))
+        let active: Vec<ActiveActivation> = self.repeat(|| self.client.list(&route, 0, 0))?;
+        Ok(active.iter().any(|activation| activation.activation_id == id))
     }
 
     pub fn record(&self, id: &str) -> Result<Option<Activation>, Error> {

@@ -2,7 +2,8 @@
 
 use protocol::incident::shorten;
 use serde::Deserialize;
-use serde_json::{Value, value::RawValue};
+use serde_json::Value;
+use whisp_public_api::bodies::maps::MapResult;
 
 use crate::{host_messages, output};
 
@@ -10,30 +11,24 @@ const MAX_SHOWN_BYTES: usize = 300;
 
 /// The API's entry for a failed input.
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Failure {
-    index: u64,
-    result: Value,
-    error_cause: Option<String>,
-    input: Option<Box<RawValue>>,
-    /// Only the first failed calls of a run have a record.
-    activation_id: Option<String>,
-}
+pub(super) struct Failure(MapResult);
 
 impl Failure {
     /// The error, and the next steps. The lines are safe for a terminal.
     pub fn lines(&self) -> Vec<String> {
+        let Self(entry) = self;
+        let result: Value = entry.result.read().unwrap_or_default();
         // A JavaScript exception is an object.
-        let error = &self.result["error"];
+        let error = &result["error"];
         let message = error["message"].as_str().or(error.as_str()).map_or_else(|| error.to_string(), str::to_owned);
         let shown = |text: &str| output::clean(&shorten(text, MAX_SHOWN_BYTES)).into_owned();
-        let cause = shown(self.error_cause.as_ref().unwrap_or(&message));
-        let mut lines = vec![format!("first failure, at index {}: {cause}", self.index)];
-        lines.extend(self.input.as_ref().map(|input| format!("its input: {}", shown(input.get()))));
+        let cause = shown(entry.error_cause.as_ref().unwrap_or(&message));
+        let mut lines = vec![format!("first failure, at index {}: {cause}", entry.index)];
+        lines.extend(entry.input.as_ref().map(|input| format!("its input: {}", shown(input.as_str()))));
         if host_messages::is_result_too_large(&message) {
             lines.push("store large output elsewhere and return its URL, or rerun with a lower --batch".to_owned());
         }
-        if let Some(id) = &self.activation_id {
+        if let Some(id) = &entry.activation_id {
             lines.push(output::advice(format_args!("its logs and stack trace: `whisp activation logs {id}`")));
         }
         lines

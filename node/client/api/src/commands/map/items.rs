@@ -1,10 +1,11 @@
 //! What the commands for activations need to know about maps.
 
+use protocol::map::MapState;
 use protocol::{ActivationId, map::has_accepted};
 
 use super::{
     api::{self, MAX_LIST_PAGE, Maps},
-    status::{State, Status},
+    status::Status,
     unable,
 };
 use crate::{Client, Error, Name, Route, commands::property::program};
@@ -17,7 +18,7 @@ pub fn map_of(client: &Client, id: &str) -> Option<String> {
         let is_reducer = map.reducer_activation() == Some(id.to_string());
         map.id.parse().is_ok_and(|map: ActivationId| map == id || has_accepted(map, id) && !is_reducer)
     };
-    recent.into_iter().find(has_item).map(|map| map.id)
+    recent.into_iter().find(has_item).map(|map| map.id.clone())
 }
 
 /// Cancels the running maps of `action`, and tells `cancelled` the ID of each.
@@ -28,8 +29,8 @@ pub fn cancel_maps(client: &Client, action: &Name, mut cancelled: impl FnMut(&st
         return Ok(());
     }
     let maps = Maps::new(client.clone());
-    for map in maps.list(usize::MAX)?.iter().filter(|map| map.state == State::Running && map.runs(action)) {
-        if maps.cancel(&map.id).map_err(unable("cancel", &map.id))?.state == State::Cancelled {
+    for map in maps.list(usize::MAX)?.iter().filter(|map| map.state == MapState::Running && map.runs(action)) {
+        if maps.cancel(&map.id).map_err(unable("cancel", &map.id))?.state == MapState::Cancelled {
             cancelled(&map.id);
         }
     }

@@ -2,9 +2,10 @@
 
 use std::{thread, time::Duration};
 
-use serde::Deserialize;
+use protocol::map::MapState;
 use serde_json::value::RawValue;
 use whisp_base::backoff::Backoff;
+use whisp_public_api::bodies::maps::{MapResult, MapResults};
 
 use super::{
     FAILED, UNFINISHED,
@@ -13,9 +14,10 @@ use super::{
     interrupt::Interrupt,
     reducer,
     stall::StallWatch,
-    status::{State, Status},
+    status::Status,
     unable,
 };
+use crate::commands::table::cell;
 use crate::{Connection, Error, Reply, output, progress::Progress};
 
 /// The progress is updated this often while one slow input holds back the results behind it.
@@ -65,22 +67,7 @@ impl Line {
     }
 }
 
-#[derive(Deserialize)]
-struct Page {
-    map: Status,
-    results: Vec<Box<RawValue>>,
-    #[serde(default)]
-    unfinished: Vec<IndexRange>,
-    next: Option<u64>,
-}
-
-#[derive(Deserialize)]
-struct Entry<'a> {
-    success: bool,
-    status: &'a str,
-    #[serde(borrow)]
-    result: &'a RawValue,
-}
+type Page = MapResults<Status, Box<RawValue>>;
 
 /// Writes the selected results, and then reports the map's outcome on stderr.
 pub(super) fn write(
@@ -123,7 +110,7 @@ struct Writer<'a> {
 impl<'a> Writer<'a> {
     fn new(maps: &'a Maps, id: &'a str, selection: Selection, line: Line) -> Result<Self, Error> {
         let first = maps.status(id)?;
-        let (progress, stall) = (Progress::items(&first.progress(), first.total, true), StallWatch::new(&first));
+        let (progress, stall) = (Progress::items(&first.progress(), first.total.into(), true), StallWatch::new(&first));
         Ok(Self { maps, id, selection, line, first, progress, stall, first_failure: None })
     }
 
@@ -154,11 +141,11 @@ impl<'a> Writer<'a> {
         let mut from = self.selection.from;
         loop {
             let page = self.write_page(self.maps.results(self.id, from, self.selection.failed, wait))?;
-            let Some(next) = page.next else { return Ok(Some(page.map)) };
+            let Some(next) = page.next.map(u64::from) else { return Ok(Some(page.map)) };
             if is_partial && (next == from || next >= self.first.finished()) {
                 return Ok(None);
             }
-            if self.selection.follow && page.has_caught_up() {
+            if self.selection.follow && has_caught_up(&page) {
                 thread::sleep(PAUSE);
             }
             from = next;
@@ -177,8 +164,8 @@ impl<'a> Writer<'a> {
                     if !page.results.is_empty() {
                         poll = POLL;
                     }
-                    unfinished.extend(page.unfinished);
-                    (next, last) = (page.next, Some(page.map));
+                    unfinished.extend(page.unfinished.unwrap_or_default());
+                    (next, last) = (page.next.map(u64::from), Some(page.map));
                 }
             }
             let ended = last.filter(|last| unfinished.is_empty() && last.state.has_ended());
@@ -208,7 +195,7 @@ impl<'a> Writer<'a> {
         if page.map.run != self.first.run {
             return Err(Error::Failed("a rerun has outdated those that were written; get them again".to_owned()));
         }
-        if from > page.map.total && page.map.state != State::Uploading {
+        if from > page.map.total.into() && page.map.state != MapState::Uploading {
             return Err(Error::Usage(format!("--from {from} exceeds the number of inputs, {}", page.map.total)));
         }
         Ok(page)
@@ -217,7 +204,7 @@ impl<'a> Writer<'a> {
     fn render(&mut self, page: &Page) -> Result<String, Error> {
         let mut text = String::new();
         for raw in &page.results {
-            let entry: Entry<'_> = serde_json::from_str(raw.get())
+            let entry: MapResult<&RawValue> = serde_json::from_str(raw.get())
                 .map_err(|error| Error::Failed(format!("the host sent an invalid result: {error}")))?;
             if !entry.success && entry.status != "skipped" && self.first_failure.is_none() {
                 self.first_failure = serde_json::from_str(raw.get()).ok();
@@ -238,18 +225,18 @@ impl<'a> Writer<'a> {
 fn report(maps: &Maps, status: &Status, selection: Selection, first_failure: Option<&Failure>) -> Result<(), Error> {
     let (id, counts) = (&*output::clean(&status.id), status.counts());
     let outcome = match status.state {
-        State::Uploading | State::Running => {
-            output::warning(format_args!("the map is still {}: {counts}; add --follow to wait", status.state.name()));
+        MapState::Uploading | MapState::Running => {
+            output::warning(format_args!("the map is still {}: {counts}; add --follow to wait", cell(&status.state)));
             status.wait_reason().into_iter().for_each(note);
             return Err(Error::Reported(UNFINISHED));
         }
-        State::Succeeded => {
+        MapState::Succeeded => {
             let duration = status.duration().map(|duration| format!(" in {duration}")).unwrap_or_default();
             output::stderr_line(&format!("ok: {counts}{duration}"));
             Ok(())
         }
-        State::Failed | State::Cancelled => {
-            let verb = if status.state == State::Failed { "failed" } else { "was cancelled" };
+        MapState::Failed | MapState::Cancelled => {
+            let verb = if status.state == MapState::Failed { "failed" } else { "was cancelled" };
             output::error(format_args!("the map {verb}: {counts}"));
             status.error().into_iter().for_each(note);
             for line in first_failure.into_iter().flat_map(Failure::lines) {
@@ -277,12 +264,10 @@ fn report(maps: &Maps, status: &Status, selection: Selection, first_failure: Opt
     outcome
 }
 
-impl Page {
-    /// Whether the next request would wait for the map.
-    fn has_caught_up(&self) -> bool {
-        let bytes: usize = self.results.iter().map(|entry| entry.get().len()).sum();
-        bytes < SHORT_PAGE_BYTES && !self.map.state.has_ended()
-    }
+/// Whether the next request would wait for the map.
+fn has_caught_up(page: &Page) -> bool {
+    let bytes: usize = page.results.iter().map(|entry| entry.get().len()).sum();
+    bytes < SHORT_PAGE_BYTES && !page.map.state.has_ended()
 }
 
 fn note(text: String) {

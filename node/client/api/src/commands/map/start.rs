@@ -1,6 +1,7 @@
 //! `whisp action map` and `whisp map rerun`: the commands that start a run, and then follow it.
 
-use serde::Serialize;
+use protocol::RawJson;
+use whisp_public_api::bodies::maps::{MapRerun, NewMap};
 
 use super::{
     Selected,
@@ -16,7 +17,7 @@ use crate::{
     ApiError, Collection, Connection, Error, Name,
     commands::{
         entity::Target,
-        values::{Assignments, Parameters, Values, parse_idempotency_key},
+        values::{Assignments, Parameters, parse_idempotency_key},
     },
     output,
     progress::Progress,
@@ -46,90 +47,60 @@ pub struct Rerun {
 }
 
 /// The flags that each run can set anew.
-#[derive(Debug, clap::Args, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, clap::Args)]
 struct RunOptions {
     #[command(flatten)]
-    #[serde(skip)]
     parameters: Assignments<Parameters>,
     /// Give each call up to N inputs as {"items": [...]}; it returns as many in {"results": [...]}
     #[arg(long, value_name = "N", value_parser = parse_positive)]
-    #[serde(skip_serializing_if = "Option::is_none")]
     batch: Option<u32>,
     /// Invoke this action once at the end, unless more inputs have failed than --max-failures allows
     #[arg(long, value_name = "ACTION")]
-    #[serde(skip)]
     then: Option<String>,
     /// Run at most N calls at once
     #[arg(long, value_name = "N", value_parser = parse_positive)]
-    #[serde(skip_serializing_if = "Option::is_none")]
     parallel: Option<u32>,
     /// Repeat a failed call up to N times
     #[arg(long, value_name = "N")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     retries: Option<u32>,
     /// Stop the map when more than N inputs have failed
     #[arg(long, value_name = "N")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     max_failures: Option<u32>,
     /// Print the map's ID instead of waiting for its results
     #[arg(long)]
-    #[serde(skip)]
     detach: bool,
     /// Print each result as soon as it exists, with its index and status
     #[arg(long, conflicts_with = "detach")]
-    #[serde(skip)]
     unordered: bool,
 }
 
-/// What the bodies of a creation and of a rerun share.
-#[derive(Serialize)]
-struct RunSettings<'a> {
-    #[serde(skip_serializing_if = "Values::is_empty")]
-    parameters: Values,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    then: Option<String>,
-    #[serde(flatten)]
-    options: &'a RunOptions,
-}
-
-/// The body of a creation.
-#[derive(Serialize)]
-struct Definition<'a> {
-    action: String,
-    #[serde(flatten)]
-    settings: RunSettings<'a>,
-}
-
-/// The body of a rerun. The run's number makes the request repeatable.
-#[derive(Serialize)]
-struct NextRun<'a> {
-    run: u32,
-    #[serde(flatten)]
-    settings: RunSettings<'a>,
-}
-
 impl RunOptions {
-    fn settings(&self) -> Result<RunSettings<'_>, Error> {
+    fn settings(&self) -> Result<MapRerun, Error> {
+        let Self { batch, parallel, retries, max_failures, .. } = *self;
         let then = self.then.as_deref().map(Name::parse).transpose()?.map(|name| name.to_string());
-        Ok(RunSettings { parameters: self.parameters.read()?, then, options: self })
+        let values = self.parameters.read()?;
+        let json = serde_json::value::to_raw_value(&values).map_err(|error| Error::Failed(error.to_string()))?;
+        let parameters = (!values.is_empty()).then(|| RawJson::from(&*json));
+        Ok(MapRerun { run: None, parameters, parallel, retries, max_failures, batch, then })
     }
 }
 
 impl Start {
     pub fn run(self) -> Result<(), Error> {
         let target = Target::new(&self.connection, Collection::Actions, &self.name)?;
-        let definition = Definition { action: target.name.to_string(), settings: self.options.settings()? };
+        let MapRerun { parameters, parallel, retries, max_failures, batch, then, .. } = self.options.settings()?;
+        let action = target.name.to_string();
+        let definition = NewMap { action, inputs: None, parameters, parallel, retries, max_failures, batch, then };
         let maps = Maps::with_idempotency_key(target.client.clone(), self.idempotency_key.clone());
         let limits = maps.limits().map_err(target.unable("map"))?;
         if self.options.unordered {
             limits.require_ranges()?;
         }
         let interrupt = Interrupt::listen()?;
-        let inputs = self.file.check(limits_beside(&definition.settings.parameters, limits)?)?;
+        let inputs = self.file.check(limits_beside(definition.parameters.as_ref(), limits)?)?;
         let total = inputs.count();
 
-        let id = maps.create(&definition).map_err(target.unable("map"))?.id;
+        let id = maps.create(&definition).map_err(target.unable("map"))?.id.clone();
         interrupt.advise(&format!("the upload is incomplete; `whisp map delete {id}` discards it"));
         if let Err(error) = upload(&maps, &id, inputs) {
             // With the user's key, the map may be that of an earlier command.
@@ -168,14 +139,14 @@ impl Rerun {
         let previous = maps.status(id).map_err(unable("rerun", id))?;
         let interrupt = Interrupt::listen()?;
         interrupt.advise(&may_have_started(id));
-        let next = NextRun { run: previous.run.saturating_add(1), settings };
+        let next = MapRerun { run: Some(previous.run.saturating_add(1)), ..settings };
         let status = maps.rerun(id, &next).map_err(unable("rerun", id))?;
         if self.options.detach {
             return print_detached(&status, connection);
         }
         let repeated = match previous.total.saturating_sub(previous.succeeded) {
             0 => "the reducer".to_owned(),
-            inputs => plural(inputs, "input"),
+            inputs => plural(inputs.into(), "input"),
         };
         output::stderr_line(&format!("rerunning {repeated} of map {id}"));
         results::write(&maps, id, Selection::all(self.options.unordered), Line::of(connection), &interrupt)
@@ -183,9 +154,8 @@ impl Rerun {
 }
 
 /// The limits for inputs that share their calls with `parameters`.
-fn limits_beside(parameters: &Values, limits: Limits) -> Result<Limits, Error> {
-    let json = serde_json::to_string(parameters).map_err(|error| Error::Failed(error.to_string()))?;
-    let (shared, max) = (if parameters.is_empty() { 0 } else { json.len() }, limits.max_input_bytes);
+fn limits_beside(parameters: Option<&RawJson>, limits: Limits) -> Result<Limits, Error> {
+    let (shared, max) = (parameters.map_or(0, |json| json.as_str().len()), limits.max_input_bytes);
     if shared > max {
         return Err(Error::Usage(format!("The parameters have {shared} bytes, and a call can have {max}")));
     }

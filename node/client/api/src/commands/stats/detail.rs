@@ -2,9 +2,12 @@
 
 use protocol::call_stats::CallType;
 use whisp_plan::shell::quote;
+use whisp_public_api::bodies::stats::{
+    ActionFigures, BucketFigures, CallFigures, CallStats, Percentiles, VersionFigures,
+};
 
 use super::{
-    document::{Bucket, Entry, Figures, Percentiles, Stats, Version, count, latency, share},
+    document::{COLUMNS, cells, count, latency, period, share},
     overview::calls_and_errors,
 };
 use crate::{
@@ -12,15 +15,16 @@ use crate::{
     output::{self, bold, clean},
 };
 
-pub fn paragraphs(stats: &Stats, name: &str, period_flags: &str) -> Vec<String> {
+pub fn paragraphs(stats: &CallStats, name: &str, period_flags: &str) -> Vec<String> {
     if stats.total.activations == 0 {
-        return vec![format!("{} had no calls {}. For a longer period, use --since.", bold(name), stats.period())];
+        return vec![format!("{} had no calls {}. For a longer period, use --since.", bold(name), period(stats))];
     }
-    let mut paragraphs = vec![format!("{} {}", bold(name), stats.period()), summary(&stats.total)];
-    if !stats.versions.is_empty() {
-        let row = |it: &Version| [clean(&it.version).into_owned()].into_iter().chain(it.figures.cells()).collect();
-        let header = [&["VERSION"][..], &Figures::COLUMNS].concat();
-        paragraphs.push(table::render(&header, stats.versions.iter().map(row)));
+    let mut paragraphs = vec![format!("{} {}", bold(name), period(stats)), summary(&stats.total)];
+    if let Some(versions) = stats.versions.as_ref().filter(|versions| !versions.is_empty()) {
+        let row =
+            |it: &VersionFigures| [clean(&it.version).into_owned()].into_iter().chain(cells(&it.figures)).collect();
+        let header = [&["VERSION"][..], &COLUMNS].concat();
+        paragraphs.push(table::render(&header, versions.iter().map(row)));
     }
     paragraphs.extend(error_periods(stats));
     if stats.total.errors() > 0 {
@@ -33,15 +37,15 @@ pub fn paragraphs(stats: &Stats, name: &str, period_flags: &str) -> Vec<String> 
 
 /// What the callers of a name see, if its `total` is not just that. An app's includes its tasks, and a composition's has
 /// only the runs of its conductor.
-pub fn main_type(stats: &Stats) -> Option<CallType> {
+pub fn main_type(stats: &CallStats) -> Option<CallType> {
     let has = |wanted: &CallType| stats.entries().any(|entry| entry.r#type.as_deref() == Some(wanted.as_str()));
     let is_mixed = |main: &CallType| *main == CallType::Composition || stats.entries().count() > 1;
     [CallType::Composition, CallType::App].into_iter().find(has).filter(is_mixed)
 }
 
 /// A line for each type of calls that the figures of `main` leave out.
-pub fn other_types(stats: &Stats, main: CallType, name: &str, period_flags: &str) -> Option<String> {
-    let line = |entry: &Entry| {
+pub fn other_types(stats: &CallStats, main: CallType, name: &str, period_flags: &str) -> Option<String> {
+    let line = |entry: &ActionFigures| {
         let call_type = clean(entry.r#type.as_deref().filter(|it| *it != main.as_str())?);
         let calls = calls_and_errors(entry.figures.activations, entry.figures.errors());
         let command = format!("whisp stats {} --type {call_type} {period_flags}", quote(name));
@@ -50,7 +54,7 @@ pub fn other_types(stats: &Stats, main: CallType, name: &str, period_flags: &str
     stats.entries().filter_map(line).reduce(|lines, line| format!("{lines}\n{line}"))
 }
 
-fn summary(total: &Figures) -> String {
+fn summary(total: &CallFigures) -> String {
     let outcomes = [
         ("success", total.activations.saturating_sub(total.failures)),
         ("application error", total.application_errors),
@@ -90,8 +94,8 @@ fn percentiles(Percentiles { p50, p95, p99, max }: Percentiles) -> String {
 }
 
 /// A table with a row for each run of steps that all have errors.
-fn error_periods(stats: &Stats) -> Option<String> {
-    let row = |run: &[Bucket]| {
+fn error_periods(stats: &CallStats) -> Option<String> {
+    let row = |run: &[BucketFigures]| {
         let start = run.first()?.start;
         let end = run.last()?.start.saturating_add(stats.step).min(stats.upto);
         let calls: u64 = run.iter().map(|bucket| bucket.figures.activations).sum();

@@ -4,23 +4,25 @@ use std::cmp::Reverse;
 
 use protocol::call_stats::OTHER;
 use whisp_plan::shell::quote;
+use whisp_public_api::bodies::stats::CallFigures;
+use whisp_public_api::bodies::stats::{ActionFigures, CallStats};
 
-use super::document::{Entry, Figures, Stats, count};
+use super::document::{COLUMNS, cells, count, period};
 use crate::{commands::table, output};
 
 /// Lists every entry with errors, and `limit` others.
-pub fn paragraphs(stats: &Stats, limit: usize, period_flags: &str) -> Vec<String> {
-    let mut entries: Vec<&Entry> = stats.entries().collect();
+pub fn paragraphs(stats: &CallStats, limit: usize, period_flags: &str) -> Vec<String> {
+    let mut entries: Vec<&ActionFigures> = stats.entries().collect();
     if entries.is_empty() {
-        return vec![format!("No calls {}. For a longer period, use --since.", stats.period())];
+        return vec![format!("No calls {}. For a longer period, use --since.", period(stats))];
     }
     entries.sort_by_key(|entry| (Reverse((entry.figures.errors(), entry.figures.activations)), &entry.name));
     let failing = entries.partition_point(|entry| entry.figures.errors() > 0);
     let shown = if limit == 0 { entries.len() } else { failing.saturating_add(limit).min(entries.len()) };
 
-    let header = [&["NAME", "TYPE"][..], &Figures::COLUMNS].concat();
+    let header = [&["NAME", "TYPE"][..], &COLUMNS].concat();
     let mut paragraphs = vec![
-        format!("{} {}", calls_and_errors(stats.total.activations, stats.total.errors()), stats.period()),
+        format!("{} {}", calls_and_errors(stats.total.activations, stats.total.errors()), period(stats)),
         table::render(&header, entries[..shown].iter().copied().map(row)),
     ];
     let mut notes = Vec::new();
@@ -44,18 +46,18 @@ pub fn paragraphs(stats: &Stats, limit: usize, period_flags: &str) -> Vec<String
     paragraphs
 }
 
-fn row(entry: &Entry) -> Vec<String> {
+fn row(entry: &ActionFigures) -> Vec<String> {
     let labels = [entry.name.as_str(), entry.r#type.as_deref().unwrap_or("-")];
-    labels.into_iter().map(|text| output::clean(text).into_owned()).chain(entry.figures.cells()).collect()
+    labels.into_iter().map(|text| output::clean(text).into_owned()).chain(cells(&entry.figures)).collect()
 }
 
 /// What is in the total, but in none of the host's entries.
-fn unlisted(stats: &Stats) -> Option<String> {
-    let rest = |figure: fn(&Figures) -> u64| {
+fn unlisted(stats: &CallStats) -> Option<String> {
+    let rest = |figure: fn(&CallFigures) -> u64| {
         stats.actions.iter().fold(figure(&stats.total), |rest, entry| rest.saturating_sub(figure(&entry.figures)))
     };
     let calls = rest(|figures| figures.activations);
-    let others = calls_and_errors(calls, rest(Figures::errors));
+    let others = calls_and_errors(calls, rest(CallFigures::errors));
     (calls > 0).then(|| format!("The host lists only the {} busiest. The others had {others}.", stats.actions.len()))
 }
 

@@ -1,8 +1,11 @@
 use serde_json::{Value, json};
 
-use super::{document::share, *};
+use super::{
+    document::{caveats, share},
+    *,
+};
 
-fn stats(members: &Value) -> Stats {
+fn stats(members: &Value) -> CallStats {
     let mut document = json!({
         "since": 0, "upto": 230_000, "step": 60_000, "truncated": false, "completeSince": 0,
         "total": { "activations": 100, "errors": 3, "failures": 1 }, "buckets": [], "actions": [],
@@ -43,15 +46,15 @@ fn adjacent_steps_with_errors_are_one_period() {
 
 #[test]
 fn figures_from_records_say_so() {
-    assert_eq!(stats(&json!({ "source": "counts", "countedSince": 0 })).caveats(), None);
+    assert_eq!(caveats(&stats(&json!({ "source": "counts", "countedSince": 0 }))), None);
     let mixed = stats(&json!({ "source": "mixed", "countedSince": 60_000, "overflowed": true }));
     assert_has(
-        mixed.caveats().as_slice(),
+        caveats(&mixed).as_slice(),
         &["(other)", &format!("before {} come from stored records", time::local(60_000))],
     );
 
     let old = stats(&json!({ "total": { "activations": 4, "failures": 1 }, "truncated": true }));
-    assert_has(old.caveats().as_slice(), &["These figures come from stored records", "5xx", "truncated"]);
+    assert_has(caveats(&old).as_slice(), &["These figures come from stored records", "5xx", "truncated"]);
     assert_has(&detail::paragraphs(&old, "f", ""), &["Errors 1 (25.0%)", "f --status failure"]);
 }
 

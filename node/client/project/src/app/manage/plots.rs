@@ -1,19 +1,20 @@
 //! Plots of an app's last hour, with one character per minute.
 
-use serde_json::Value;
 use whisp_client::output::{self, bold};
+use whisp_public_api::bodies::apps::AppMinuteStats;
 
 use crate::Error;
 
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-/// The label, the member of a minute, and its unit.
-const PLOTS: [(&str, &str, &str); 3] =
-    [("requests", "requests", "/min"), ("errors", "errors", "/min"), ("p99", "p99Ms", " ms")];
-
-pub(super) fn print(minutes: &[Value]) -> Result<(), Error> {
+pub(super) fn print(minutes: &[AppMinuteStats]) -> Result<(), Error> {
     output::line("")?;
-    for (label, member, unit) in PLOTS {
-        let values: Vec<f64> = minutes.iter().map(|minute| minute[member].as_f64().unwrap_or(0.0)).collect();
+    let series = |value: fn(&AppMinuteStats) -> f64| -> Vec<f64> { minutes.iter().map(value).collect() };
+    let plots = [
+        ("requests", series(|minute| minute.requests as f64), "/min"),
+        ("errors", series(|minute| minute.errors as f64), "/min"),
+        ("p99", series(|minute| minute.p99_ms.unwrap_or(0.0)), " ms"),
+    ];
+    for (label, values, unit) in plots {
         let peak = values.iter().copied().fold(0.0, f64::max);
         let bars: String = values.iter().map(|value| bar(*value, peak)).collect();
         output::line(&format!("{} {bars} peak {peak}{unit}", bold(&format!("{label:8}"))))?;

@@ -1,34 +1,35 @@
 //! An app's status, workers and tasks as text. A host of release 0.3.0 reports none of them.
 
-use serde_json::Value;
 use whisp_client::{
     commands::table::{cell, print_table, time_cell},
     output,
 };
+use whisp_public_api::bodies::{
+    Received,
+    apps::{AppStatus, AppSummary, WorkerPhase, WorkerStatus},
+    rollouts::RolloutPhase,
+    tasks::TaskSummary,
+};
 
 use crate::Error;
 
-pub(super) fn items(array: &Value) -> &[Value] {
-    array.as_array().map_or(&[], Vec::as_slice)
-}
-
 /// Prints a row for each app, and then what is wrong with those that are down or degraded.
-pub(super) fn print_list(apps: &[Value]) -> Result<(), Error> {
-    let row = |app: &Value| {
-        let status = &app["status"];
+pub(super) fn print_list(apps: &[Received<AppSummary>]) -> Result<(), Error> {
+    let row = |app: &Received<AppSummary>| {
+        let status = app.status.as_ref();
         vec![
-            cell(&app["name"]),
-            cell(&app["form"]),
+            cell(&app.name),
+            cell(&app.form),
             versions(app),
-            cell(&status["health"]),
-            cell(&status["containers"]),
-            status["memoryMb"].as_u64().map_or_else(|| cell(&Value::Null), |memory| format!("{memory} MB")),
-            cell(&status["restarts"]),
-            running_workers(status),
-            cell(&status["unfinishedTasks"]),
-            time_cell(&app["updated"]),
-            cell(&app["access"]),
-            cell(&app["url"]),
+            cell(&status.map(|it| it.health)),
+            cell(&status.map(|it| it.containers)),
+            cell(&status.map(|it| format!("{} MB", it.memory_mb))),
+            cell(&status.map(|it| it.restarts)),
+            cell(&status.and_then(running_workers)),
+            cell(&status.and_then(|it| it.unfinished_tasks)),
+            time_cell(app.updated),
+            cell(&app.access),
+            cell(&app.url),
         ]
     };
     let header = [
@@ -46,18 +47,19 @@ pub(super) fn print_list(apps: &[Value]) -> Result<(), Error> {
         "URL",
     ];
     print_table(&header, apps.iter().map(row))?;
-    for app in apps.iter().filter(|app| app["status"]["reason"].is_string()) {
-        output::line(&format!("\n{} is {}", cell(&app["name"]), health(&app["status"])))?;
-        if let Some(error) = last_error(&app["status"]) {
+    for app in apps {
+        let Some(status) = app.status.as_ref().filter(|status| status.reason.is_some()) else { continue };
+        output::line(&format!("\n{} is {}", cell(&app.name), health(status)))?;
+        if let Some(error) = last_error(status) {
             output::line(&format!("  {error}"))?;
         }
     }
     Ok(())
 }
 
-/// Warns of the nodes that are missing in any of `documents`.
-pub(super) fn warn_of_missing_nodes<'a>(documents: impl IntoIterator<Item = &'a Value>) {
-    let mut nodes: Vec<String> = documents.into_iter().flat_map(|it| items(&it["missingNodes"])).map(cell).collect();
+/// Warns of the nodes that are in any of `lists`.
+pub(super) fn warn_of_missing_nodes<'a>(lists: impl IntoIterator<Item = Option<&'a Vec<String>>>) {
+    let mut nodes: Vec<String> = lists.into_iter().flatten().flatten().map(cell).collect();
     nodes.sort();
     nodes.dedup();
     if !nodes.is_empty() {
@@ -66,93 +68,83 @@ pub(super) fn warn_of_missing_nodes<'a>(documents: impl IntoIterator<Item = &'a 
 }
 
 /// The version that serves, and the one on its way.
-pub(super) fn versions(app: &Value) -> String {
-    let serving = cell(app.get("serving").unwrap_or(&app["version"]));
-    let (candidate, state) = (&app["candidate"], &app["rollout"]["state"]);
-    if candidate.is_null() {
-        return serving;
-    }
-    match state.as_str() {
-        None | Some("succeeded" | "failed") => {
-            format!("{serving} ({} canary at {}%)", cell(candidate), cell(&app["weight"]))
-        }
-        Some(_) => format!("{serving} ({} {})", cell(candidate), cell(state)),
+pub(super) fn versions(app: &AppSummary) -> String {
+    let serving = app.serving.as_ref().map_or_else(|| cell(&app.version), cell);
+    let Some(candidate) = &app.candidate else { return serving };
+    match app.rollout().filter(|rollout| !rollout.has_ended()) {
+        None => format!("{serving} ({} canary at {}%)", cell(candidate), cell(&app.weight)),
+        Some(rollout) => format!("{serving} ({} {})", cell(candidate), cell(&rollout.state)),
     }
 }
 
 /// The labelled rows of `app get`.
-pub(super) fn rows(app: &Value) -> Vec<(&'static str, String)> {
-    let (status, rollout, mut rows) = (&app["status"], &app["rollout"], Vec::new());
-    if rollout["state"] == "failed" {
-        rows.push(("rollout", format!("{} failed: {}", cell(&rollout["version"]), cell(&rollout["error"]))));
+pub(super) fn rows(app: &AppSummary) -> Vec<(&'static str, String)> {
+    let mut rows = Vec::new();
+    if let Some(rollout) = app.rollout().filter(|rollout| rollout.state == RolloutPhase::Failed) {
+        rows.push(("rollout", format!("{} failed: {}", cell(&rollout.version), cell(&rollout.error))));
     }
-    if status.is_null() {
-        return rows;
-    }
+    let Some(status) = &app.status else { return rows };
     rows.push(("health", health(status)));
-    if app["form"] != "static" {
-        let [containers, memory, restarts] = ["containers", "memoryMb", "restarts"].map(|key| cell(&status[key]));
-        rows.push(("containers", format!("{containers}, whose memory limits add up to {memory} MB")));
-        rows.push(("restarts", restarts));
+    if app.form != "static" {
+        let AppStatus { containers, memory_mb, restarts, .. } = status;
+        rows.push(("containers", format!("{containers}, whose memory limits add up to {memory_mb} MB")));
+        rows.push(("restarts", restarts.to_string()));
     }
     rows
 }
 
 /// Prints the last error, the workers and the tasks, if there are any.
-pub(super) fn print_details(app: &Value) -> Result<(), Error> {
-    let status = &app["status"];
+pub(super) fn print_details(status: &AppStatus, tasks: &[TaskSummary]) -> Result<(), Error> {
     if let Some(error) = last_error(status) {
         output::line(&format!("\nLast error:\n{error}"))?;
-        for line in items(&status["lastError"]["output"]).iter().filter_map(Value::as_str) {
+        for line in status.last_error.iter().flat_map(|error| &error.output) {
             output::line(&format!("  {}", output::stdout_log_text(line)))?;
         }
     }
-    let worker = |worker: &Value| {
-        let [process, state, node, version, restarts, error] =
-            ["process", "state", "node", "version", "restarts", "error"].map(|key| cell(&worker[key]));
-        vec![process, state, time_cell(&worker["since"]), node, version, restarts, error]
+    let worker = |it: &WorkerStatus| {
+        vec![
+            cell(&it.process),
+            cell(&it.state),
+            time_cell(it.since),
+            cell(&it.node),
+            cell(&it.version),
+            cell(&it.restarts),
+            cell(&it.error),
+        ]
     };
     let header = ["PROCESS", "STATE", "SINCE", "NODE", "VERSION", "RESTARTS", "ERROR"];
-    print_section("Workers", &header, &status["workers"], worker)?;
-    let task = |task: &Value| {
-        let [id, process, state, command] = ["id", "process", "state", "command"].map(|key| cell(&task[key]));
-        vec![id, process, state, time_cell(&task["start"]), command]
+    print_section("Workers", &header, &status.workers, worker)?;
+    let task = |it: &TaskSummary| {
+        vec![cell(&it.id), cell(&it.process), cell(&it.state), time_cell(it.start), cell(&it.command)]
     };
-    print_section("Latest tasks", &["ID", "PROCESS", "STATE", "STARTED", "COMMAND"], &app["tasks"], task)
+    print_section("Latest tasks", &["ID", "PROCESS", "STATE", "STARTED", "COMMAND"], tasks, task)
 }
 
-fn print_section(
-    title: &str,
-    header: &[&str],
-    array: &Value,
-    row: impl Fn(&Value) -> Vec<String>,
-) -> Result<(), Error> {
-    if !items(array).is_empty() {
+fn print_section<T>(title: &str, header: &[&str], items: &[T], row: impl Fn(&T) -> Vec<String>) -> Result<(), Error> {
+    if !items.is_empty() {
         output::line(&format!("\n{title}:"))?;
-        print_table(header, items(array).iter().map(row))?;
+        print_table(header, items.iter().map(row))?;
     }
     Ok(())
 }
 
-fn health(status: &Value) -> String {
-    match &status["reason"] {
-        Value::Null => cell(&status["health"]),
-        reason => format!("{}: {}", cell(&status["health"]), cell(reason)),
+fn health(status: &AppStatus) -> String {
+    match &status.reason {
+        None => cell(&status.health),
+        Some(reason) => format!("{}: {}", cell(&status.health), cell(reason)),
     }
 }
 
-fn last_error(status: &Value) -> Option<String> {
-    let error = status.get("lastError").filter(|error| error.is_object())?;
-    let origin = output::clean(error["process"].as_str().unwrap_or("a request"));
-    Some(format!("{}, {origin} on {}: {}", time_cell(&error["time"]), cell(&error["node"]), cell(&error["message"])))
+fn last_error(status: &AppStatus) -> Option<String> {
+    let error = status.last_error.as_ref()?;
+    let origin = output::clean(error.process.as_deref().unwrap_or("a request"));
+    Some(format!("{}, {origin} on {}: {}", time_cell(error.time), cell(&error.node), cell(&error.message)))
 }
 
-fn running_workers(status: &Value) -> String {
-    let workers = items(&status["workers"]);
-    let running = workers.iter().filter(|worker| worker["state"] == "running").count();
-    if workers.is_empty() { cell(&Value::Null) } else { format!("{running}/{}", workers.len()) }
+fn running_workers(AppStatus { workers, .. }: &AppStatus) -> Option<String> {
+    let running = workers.iter().filter(|worker| worker.state == WorkerPhase::Running).count();
+    (!workers.is_empty()).then(|| format!("{running}/{}", workers.len()))
 }
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -168,10 +160,11 @@ mod tests {
             (Some("1"), Some("2"), Some("succeeded"), "1 (2 canary at 10%)"),
             (Some("1"), Some("2"), None, "1 (2 canary at 10%)"),
         ] {
-            let app =
-                json!({ "serving": serving, "candidate": candidate, "weight": 10, "rollout": { "state": state } });
-            assert_eq!(versions(&app), expected);
+            let rollout = state.map(|state| json!({ "state": state }));
+            let app = json!({ "serving": serving, "candidate": candidate, "weight": 10, "rollout": rollout });
+            assert_eq!(versions(&serde_json::from_value(app).unwrap()), expected);
         }
-        assert_eq!(versions(&json!({ "version": "3" })), "3", "a host of release 0.3.0");
+        let old = serde_json::from_value(json!({ "version": "3" })).unwrap();
+        assert_eq!(versions(&old), "3", "a host of release 0.3.0");
     }
 }

@@ -7,9 +7,8 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use protocol::ActivationId;
-use serde::Deserialize;
 use whisp_client::{Error, output};
+use whisp_public_api::bodies::tasks::{TaskOutput, TaskSummary};
 
 use crate::host::Host;
 
@@ -25,34 +24,6 @@ pub(crate) enum Destination {
     Streams,
     /// Both go to stderr, as text.
     Log,
-}
-
-/// What a follower needs to know of a task.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Summary {
-    pub id: ActivationId,
-    pub state: String,
-    pub exit_code: Option<i32>,
-    #[serde(default)]
-    pub error: String,
-    wait_reason: Option<String>,
-    pub next_attempt: Option<ActivationId>,
-}
-
-#[derive(Deserialize)]
-struct Page {
-    task: Summary,
-    output: Vec<Chunk>,
-    offset: u64,
-    gap: bool,
-    done: bool,
-}
-
-#[derive(Deserialize)]
-struct Chunk {
-    stream: String,
-    data: String,
 }
 
 /// A position in the output of one task.
@@ -83,9 +54,9 @@ impl Follower {
 
     /// Prints the next output, for which the host waits briefly. Returns the task once it has ended and all is printed.
     /// It can be repeated after a failed request.
-    pub fn poll(&mut self, host: &Host) -> Result<Option<Summary>, Error> {
+    pub fn poll(&mut self, host: &Host) -> Result<Option<TaskSummary>, Error> {
         let route = super::route(host).join(&self.id).join("output").query("offset", self.offset);
-        let page: Page = host.client.get_as(&route)?;
+        let page: TaskOutput = host.client.get_as(&route)?;
         self.offset = page.offset;
         if page.gap && !std::mem::replace(&mut self.has_gap, true) {
             output::warning("some of the task's output is no longer available, so what is shown is incomplete");
@@ -103,7 +74,7 @@ impl Follower {
     }
 
     /// Repeats [`Self::poll`], also through a short outage.
-    pub(super) fn until_end(&mut self, host: &Host) -> Result<Summary, Error> {
+    pub(super) fn until_end(&mut self, host: &Host) -> Result<TaskSummary, Error> {
         let mut failing_since = None;
         loop {
             let error = match self.poll(host) {
@@ -127,7 +98,7 @@ impl Follower {
         self.has_gap
     }
 
-    fn print(&mut self, page: &Page) -> io::Result<()> {
+    fn print(&mut self, page: &TaskOutput) -> io::Result<()> {
         for chunk in &page.output {
             let printer = if chunk.stream == "stdout" { &mut self.stdout } else { &mut self.stderr };
             printer.write(&STANDARD.decode(&chunk.data).map_err(io::Error::other)?)?;

@@ -1,16 +1,17 @@
 //! Restores an action with its canary, and takes the abandoned version out of its history.
 
-use serde_json::json;
 use whisp_client::{
     Error, Name,
     build::{BUILT_ANNOTATION, BuildRequest},
 };
 use whisp_plan::BuildNeed;
+use whisp_public_api::bodies::versions::VersionSummary;
+use whisp_public_api::bodies::versions::{CanaryRequest, RollbackRequest};
 
 use super::{Undone, entities};
 use crate::{
     deploy::step::Step,
-    host::{self, Host, Stored, Version},
+    host::{self, Host, Stored},
 };
 
 pub(super) struct ActionSnapshot {
@@ -18,7 +19,7 @@ pub(super) struct ActionSnapshot {
     /// An app has no code here.
     stored: Stored,
     /// The current one comes first. Empty on a host without versions.
-    versions: Vec<Version>,
+    versions: Vec<VersionSummary>,
 }
 
 impl ActionSnapshot {
@@ -60,8 +61,8 @@ impl ActionSnapshot {
         Ok(Undone::Restored)
     }
 
-    fn roll_back(&self, host: &Host, to: &Version) -> Result<(), Error> {
-        let body = json!({ "version": selector(to), "force": true });
+    fn roll_back(&self, host: &Host, to: &VersionSummary) -> Result<(), Error> {
+        let body = RollbackRequest { version: Some(selector(to)), force: true };
         host.client.post(&host::route("versions", &self.name), &body).map(drop)
     }
 
@@ -79,7 +80,7 @@ impl ActionSnapshot {
 
     fn restore_canary(&self, host: &Host) -> Result<(), Error> {
         let Some(stable) = self.versions.iter().find(|version| version.stable) else { return Ok(()) };
-        let body = json!({ "weight": self.versions[0].weight, "stable": selector(stable) });
+        let body = CanaryRequest { weight: self.versions[0].weight.into(), stable: Some(selector(stable)) };
         host.client.put(&host::route("canaries", &self.name), &body).map(drop)
     }
 
@@ -94,6 +95,6 @@ impl ActionSnapshot {
     }
 }
 
-fn selector(version: &Version) -> String {
+fn selector(version: &VersionSummary) -> String {
     format!("r{}", version.revision)
 }

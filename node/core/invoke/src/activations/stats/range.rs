@@ -4,7 +4,6 @@ use protocol::{
     call_stats::{Period, Resolution},
     usage::DAY_MS,
 };
-use serde::Serialize;
 
 const MAX_BUCKETS: u64 = 500;
 const DEFAULT_BUCKETS: u64 = 60;
@@ -12,7 +11,7 @@ const DEFAULT_BUCKETS: u64 = 60;
 const STEPS: [u64; 16] = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 10_800, 21_600, 43_200];
 
 /// A time range and its division into buckets, in milliseconds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Range {
     /// A multiple of `step`, so that repeated requests have the same buckets.
     pub since: u64,

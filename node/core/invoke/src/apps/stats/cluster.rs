@@ -13,6 +13,7 @@ use protocol::{
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::clock;
+use whisp_public_api::bodies::apps::{AppMinuteStats, AppStats, AppTimeline, AppVersionStats};
 
 use super::{CLASSES, Counts, PEER_TIMEOUT, PERIOD_MS, PERIODS};
 use crate::{MemberAnswer, apps::Apps};
@@ -42,55 +43,6 @@ impl PeerCall for GetTimeline {
     const ID: u16 = 225;
     const LANE: Lane = Lane::Invocations;
     type Answer = BTreeMap<u64, Counts>;
-}
-
-/// An app's statistics as the API shows them.
-#[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct AppStats {
-    /// Milliseconds since the epoch. A node that has restarted since has lost its counts.
-    since: u64,
-    /// How many nodes answered.
-    nodes: usize,
-    /// The names of those that did not.
-    missing_nodes: Vec<String>,
-    /// Newest first.
-    versions: Vec<VersionStats>,
-    /// Only servers.
-    containers: usize,
-    open_streams: usize,
-    timeline: Timeline,
-}
-
-#[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Timeline {
-    missing_nodes: Vec<String>,
-    /// Oldest first. The last one has not ended.
-    minutes: Vec<MinuteStats>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct MinuteStats {
-    /// Milliseconds since the epoch.
-    start: u64,
-    requests: u64,
-    errors: u64,
-    /// `None` without requests.
-    p50_ms: Option<f64>,
-    p99_ms: Option<f64>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct VersionStats {
-    version: SemVer,
-    requests: u64,
-    statuses: BTreeMap<&'static str, u64>,
-    cold_starts: u64,
-    p50_ms: f64,
-    p99_ms: f64,
 }
 
 impl Apps {
@@ -136,10 +88,10 @@ impl Apps {
     pub async fn stats(&self, name: &FullyQualifiedName) -> AppStats {
         let first_period = (clock::unix_ms() / PERIOD_MS + 1).saturating_sub(PERIODS);
         let (totals, timeline) = join(self.totals(name), self.timeline(name, first_period)).await;
-        AppStats { since: first_period * PERIOD_MS, timeline, ..totals }
+        AppStats { since: first_period * PERIOD_MS, timeline: Some(timeline), ..totals }
     }
 
-    async fn timeline(&self, name: &FullyQualifiedName, first_period: u64) -> Timeline {
+    async fn timeline(&self, name: &FullyQualifiedName, first_period: u64) -> AppTimeline {
         let here = |GetTimeline(name)| ready(self.own_timeline(&name));
         let answers = self.0.context.ask_members(PEER_TIMEOUT, |_| GetTimeline(name.clone()), here).await;
         let (mut missing_nodes, mut sums) = (Vec::new(), BTreeMap::<u64, Counts>::new());
@@ -151,7 +103,7 @@ impl Apps {
         }
         let minute = |period: u64| {
             let counts = sums.get(&period);
-            MinuteStats {
+            AppMinuteStats {
                 start: period * PERIOD_MS,
                 requests: counts.map_or(0, Counts::requests),
                 errors: counts.map_or(0, Counts::errors),
@@ -159,7 +111,7 @@ impl Apps {
                 p99_ms: counts.map(|counts| counts.quantile_ms(0.99)),
             }
         };
-        Timeline { missing_nodes, minutes: (first_period..first_period + PERIODS).map(minute).collect() }
+        AppTimeline { missing_nodes, minutes: (first_period..first_period + PERIODS).map(minute).collect() }
     }
 
     async fn totals(&self, name: &FullyQualifiedName) -> AppStats {
@@ -179,10 +131,10 @@ impl Apps {
                 }
             }
         }
-        let shown = |(version, counts): (SemVer, Counts)| VersionStats {
-            version,
+        let shown = |(version, counts): (SemVer, Counts)| AppVersionStats {
+            version: version.to_string(),
             requests: counts.requests(),
-            statuses: CLASSES.into_iter().zip(counts.statuses).collect(),
+            statuses: CLASSES.into_iter().map(str::to_owned).zip(counts.statuses).collect(),
             cold_starts: counts.cold_starts,
             p50_ms: counts.quantile_ms(0.5),
             p99_ms: counts.quantile_ms(0.99),

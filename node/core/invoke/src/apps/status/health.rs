@@ -1,6 +1,7 @@
 //! Decides an app's health. The API, the dashboard and the metric all show this one decision.
 
 use serde::{Deserialize, Serialize};
+use whisp_public_api::bodies::apps::AppHealth;
 
 use crate::{
     apps::stats::{RECENT_MS, RecentRequests},
@@ -12,18 +13,6 @@ use crate::{
 const DOWN_WINDOW_MS: u64 = 3 * 60_000;
 /// An app is degraded if one in this many recent requests has failed.
 const DEGRADED_RATIO: u64 = 10;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum AppHealth {
-    /// No version serves yet.
-    Deploying,
-    Down,
-    Degraded,
-    Up,
-    /// Nothing runs, and nothing has failed.
-    Idle,
-}
 
 /// What nodes have observed of the version that serves.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -4,10 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
 use protocol::{EntityName, app::Form};
-use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 use whisp_base::task::boxed;
 use whisp_entities::{EntityError, resolved::ResolvedAction, secrets::ProposedVariables};
+use whisp_public_api::bodies::apps::{CheckedApp, TrialOutcome};
 
 use super::{Process, Trials};
 use crate::apps::{Failure, FailureKind};
@@ -16,31 +16,10 @@ use crate::apps::{Failure, FailureKind};
 const TIMEOUT: Duration = Duration::from_secs(100);
 const CONCURRENT_APPS: usize = 4;
 
-#[doc(hidden)]
-#[derive(Debug, Serialize)]
-pub struct CheckedApp {
-    name: String,
-    outcome: Outcome,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cause: Option<String>,
-    output: Vec<String>,
-}
-
-#[derive(Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Outcome {
-    Passed,
-    Failed,
-    /// The platform could not try the app.
-    Unchecked,
-}
-
-impl Outcome {
-    fn of(failure: FailureKind) -> Self {
-        match failure {
-            FailureKind::Unavailable | FailureKind::NotFound => Self::Unchecked,
-            FailureKind::DidNotStart | FailureKind::Crashed | FailureKind::TimedOut => Self::Failed,
-        }
+fn outcome_of(failure: FailureKind) -> TrialOutcome {
+    match failure {
+        FailureKind::Unavailable | FailureKind::NotFound => TrialOutcome::Unchecked,
+        FailureKind::DidNotStart | FailureKind::Crashed | FailureKind::TimedOut => TrialOutcome::Failed,
     }
 }
 
@@ -75,15 +54,15 @@ impl Trials {
         let tried = timeout_at(deadline, self.try_app(&app, variables)).await;
         let overdue = |_| Err(Failure::unavailable(format!("The check did not end within {} s.", TIMEOUT.as_secs())));
         let Err(Failure { kind, cause, output }) = tried.unwrap_or_else(overdue) else {
-            return CheckedApp { name, outcome: Outcome::Passed, cause: None, output: Vec::new() };
+            return CheckedApp { name, outcome: TrialOutcome::Passed, cause: None, output: Vec::new() };
         };
-        let outcome = Outcome::of(kind);
+        let outcome = outcome_of(kind);
         // An app that is broken already must not block the deployment of its package.
-        if outcome == Outcome::Failed && variables.inherited_by(&app).is_some() {
+        if outcome == TrialOutcome::Failed && variables.inherited_by(&app).is_some() {
             let stored = timeout_at(deadline, self.try_app(&app, &ProposedVariables::default())).await;
-            if matches!(stored, Ok(Err(failure)) if Outcome::of(failure.kind) == Outcome::Failed) {
+            if matches!(stored, Ok(Err(failure)) if outcome_of(failure.kind) == TrialOutcome::Failed) {
                 let cause = Some(format!("It does not start with its current variables either. {cause}"));
-                return CheckedApp { name, outcome: Outcome::Unchecked, cause, output };
+                return CheckedApp { name, outcome: TrialOutcome::Unchecked, cause, output };
             }
         }
         CheckedApp { name, outcome, cause: Some(cause), output }

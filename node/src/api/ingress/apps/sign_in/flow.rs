@@ -13,6 +13,7 @@ use protocol::{EntityName, ErrorCode, TransactionId};
 use url::form_urlencoded;
 use whisp_cluster::audit::{Actor, acting};
 use whisp_entities::auth::{KeyError, Person, RoleKeys};
+use whisp_public_api::bodies::sign_in::AuthorizationCode;
 
 use super::{FINISH_PATH, SESSION_COOKIE, SIGN_OUT_PATH, pages, requests::return_target, session};
 use crate::{
@@ -27,7 +28,7 @@ use crate::{
     },
     config::sso::CallbackUrl,
     sso::{
-        Code, Grant, Sso, SsoError,
+        Grant, Sso, SsoError,
         apps::{ATTEMPT_LIFETIME_MS, Attempt, HostCode, Sealed, sign_cookie},
         random_text,
     },
@@ -132,7 +133,7 @@ impl<'a> Visit<'a> {
     async fn redeem(&self, code: &HostCode) -> Result<Grant, ApiError> {
         self.sso.admit(client_address(self.incoming.request), self.now_ms)?;
         let secrets = self.browser_cookies().map(|(_, secret)| secret);
-        let authorization = Code {
+        let authorization = AuthorizationCode {
             code: code.provider_code(&self.host, self.namespace, secrets, self.now_ms)?,
             verifier: code.attempt.verifier.clone(),
             redirect_uri: self.callback_url.as_str().to_owned(),
