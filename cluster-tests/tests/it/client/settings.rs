@@ -64,7 +64,7 @@ fn a_dry_run_refuses_exactly_the_annotations_that_the_node_refuses() {
         let (mut by_node, mut entries) = (BTreeSet::new(), Vec::new());
         for (index, (name, value)) in cases.iter().enumerate() {
             body["annotations"] = json!([{ "key": name, "value": value }]);
-            let path = format!("{collection}/tried");
+            let path = format!("/{collection}/tried");
             match api.put(&path, &body) {
                 reply if reply.status == 400 => drop(by_node.insert(index)),
                 reply => drop((reply.expect(200), api.delete(&path).expect(200))),

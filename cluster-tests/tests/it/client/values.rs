@@ -22,8 +22,8 @@ fn a_number_keeps_its_digits_and_a_surprise_warns_alike_from_every_source() {
     ] {
         manifest(&inputs);
         let run = user.run(&words(&line));
-        assert!(run.code == 0 && run.stderr.contains("is read as the number 1.1; quote it"), "{run:#?}");
-        let stored = node.api().get("actions/echo").text;
+        assert!(run.code == 0 && run.stderr.contains("without its trailing zero; quote it"), "{run:#?}");
+        let stored = node.api().get("/actions/echo").text;
         assert!(stored.contains(&format!(r#""value":{LONG}"#)), "{line}: {stored}");
         user.ok(&words("action delete echo"));
     }

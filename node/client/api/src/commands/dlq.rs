@@ -111,7 +111,7 @@ impl Selection {
             for_letter("redrive", id, &mut outcome, || {
                 let new: AcceptedActivation = client.post(&route().join(id).join("redrive"), &json!({}))?.json()?;
                 redriven.push(json!({ "deadLetter": id, "activationId": new.activation_id }));
-                self.say(&format!("redrove {id} with id {}", new.activation_id))
+                self.say(&format!("redrove {id} with id {}", cell(&new.activation_id)))
             })
         };
         let ended = if self.all {

@@ -1,6 +1,6 @@
 //! The activations that have not ended, and the search among those that have.
 
-use protocol::{ActivationId, ordering::status::Predecessor};
+use protocol::ordering::status::Predecessor;
 use serde::{Deserialize, Serialize};
 
 /// An entry of `active-activations`.
@@ -57,11 +57,11 @@ pub struct CancelledActivation {
     pub confirmed: bool,
 }
 
-/// The answer to a request that has started an activation.
+/// The answer to a request that has started an activation. The node writes its ID without allocating a string.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct AcceptedActivation {
-    pub activation_id: ActivationId,
+pub struct AcceptedActivation<I = String> {
+    pub activation_id: I,
 }
 
 /// A page of `activationsearch`. `A` is an entry of OpenWhisk's list of activations.

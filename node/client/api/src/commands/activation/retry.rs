@@ -41,7 +41,7 @@ impl Retry {
         if self.connection.json {
             return output::json(&attempt);
         }
-        output::ok(format_args!("retrying activation {id} with id {}", bold(&attempt.activation_id.to_string())))
+        output::ok(format_args!("retrying activation {id} with id {}", bold(&attempt.activation_id)))
     }
 
     fn retry_all(&self, action: &str) -> Result<(), Error> {

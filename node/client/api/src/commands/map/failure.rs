@@ -43,7 +43,10 @@ mod tests {
 
     #[test]
     fn a_failure_leads_to_its_logs_or_its_remedy() {
-        let lines = |entry: Value| serde_json::from_str::<Failure>(&entry.to_string()).unwrap().lines();
+        let lines = |mut entry: Value| {
+            (entry["success"], entry["status"]) = (json!(false), json!("application error"));
+            serde_json::from_str::<Failure>(&entry.to_string()).unwrap().lines()
+        };
         let thrown = lines(json!({"index": 3, "result": {"error": {"message": "a\nb"}}, "activationId": "abc"}));
         assert_eq!(
             thrown,
