@@ -73,7 +73,9 @@ fn a_dry_run_refuses_exactly_the_annotations_that_the_node_refuses() {
             entry["annotations"] = json!({ *name: value });
             entries.push(entry.to_string());
         }
-        let by_client = refused_by_dry_run(&user, &format!("packages: {{default: {{{section}: {{"), &entries);
+        let mut by_client = refused_by_dry_run(&user, &format!("packages: {{default: {{{section}: {{"), &entries);
+        // As in wskdeploy, a manifest also refuses a token that could admit nobody.
+        by_client.retain(|index| by_node.contains(index) || cases[*index].0 != settings::REQUIRE_WHISK_AUTH.name);
         let differences: Vec<_> =
             by_node.symmetric_difference(&by_client).map(|index| (&cases[*index], by_node.contains(index))).collect();
         assert!(differences.is_empty(), "{section}, with whether the node refuses: {differences:?}");

@@ -13,6 +13,7 @@ use whisp_client::{
 use whisp_public_api::packages::BuiltinPackage;
 
 use super::{plan::Planner, runtimes::Runtimes};
+use crate::EntityKind;
 use crate::{
     host::{Lookup, Stored},
     problem::suggestion,
@@ -81,7 +82,11 @@ impl<'a> Planner<'a> {
         let mut named = Vec::new();
         for entity in &self.project.entities {
             named.extend(build::secrets_in(entity.annotations.get(PLAN_ANNOTATION)).map(|name| (entity, name)));
-            let names = entity.annotations.get(SECRETS).and_then(Value::as_array).into_iter().flatten();
+            let names = entity
+                .annotations
+                .get(SECRETS)
+                .filter(|_| matches!(entity.kind(), EntityKind::Action | EntityKind::Sequence));
+            let names = names.and_then(Value::as_array).into_iter().flatten();
             for name in names.filter_map(Value::as_str) {
                 named.push((entity, name));
                 if entity.parameters.get(name).is_some_and(|input| input.init) {
