@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use protocol::{
-    Activation, ActivationId, SessionId,
+    Activation, ActivationId, EntityName, SessionId,
     cancel::{Active, ActiveQuery, ActiveState, Named},
     retry::annotation,
     task::Task,
@@ -13,22 +13,22 @@ use crate::{
     apply::activations::payloads,
     apply::{
         self, ReadState,
-        activations::{retries, tasks},
+        activations::{retries, short_summary, tasks},
         scan_prefix,
     },
     error::StoreError,
     key_spaces::{Backlog, Holders, KeySpace, Parent, Parents, UnfinishedSpace, UnfinishedValue},
 };
 
+/// The annotation `kind` of a sequence's or a composition's record, as JSON.
+const FLOW_KIND: &str = r#""sequence""#;
+
 /// The accepted work that `query` selects. Unfinished work has no index by namespace, which every acceptance would
-/// have to write, so this scans the shard's until it has seen the namespace's backlog. It reads no payloads.
+/// have to write, so a query without an ID scans the shard's until it has seen the namespace's backlog. It reads no
+/// payloads.
 pub(crate) fn list(state: &impl ReadState, query: &ActiveQuery) -> Result<Vec<Active>, StoreError> {
-    if let Some(id) = query.id
-        && let id = retries::current_attempt(state, &id)?
-        && let Some(unfinished) = apply::get::<UnfinishedSpace>(state, &id)?
-        && unfinished.namespace == query.namespace
-    {
-        return Ok(query.select(describe(state, id, &unfinished)?));
+    if let Some(id) = query.id {
+        return Ok(query.select(find(state, &query.namespace, id)?));
     }
     let backlog = apply::get::<Backlog>(state, &query.namespace)?.unwrap_or(0) as usize;
     let mut found = Vec::new();
@@ -42,6 +42,43 @@ pub(crate) fn list(state: &impl ReadState, query: &ActiveQuery) -> Result<Vec<Ac
         })?;
     }
     Ok(query.select(found))
+}
+
+/// The unfinished work that is `id`, a later attempt of it, or a step of the flow `id`.
+fn find(state: &impl ReadState, namespace: &EntityName, id: ActivationId) -> Result<Option<Active>, StoreError> {
+    let mut current = retries::current_attempt(state, &id)?;
+    let mut unfinished = apply::get::<UnfinishedSpace>(state, &current)?;
+    if unfinished.is_none()
+        && let Some(step) = current_step(state, id)?
+    {
+        current = step;
+        unfinished = apply::get::<UnfinishedSpace>(state, &step)?;
+    }
+    match unfinished.filter(|unfinished| unfinished.namespace == *namespace) {
+        Some(unfinished) => describe(state, current, &unfinished),
+        None => Ok(None),
+    }
+}
+
+/// The unfinished step whose outermost flow is `flow`. Steps have no index by flow, so this scans the work that has a
+/// parent, unless a record shows that `flow` is not one.
+fn current_step(state: &impl ReadState, flow: ActivationId) -> Result<Option<ActivationId>, StoreError> {
+    // A flow can have a record while its step still runs, if its node has lost contact with that step.
+    let is_flow = |record: Activation| record.annotations.get("kind").is_some_and(|kind| kind.as_str() == FLOW_KIND);
+    if !short_summary(state, flow)?.is_none_or(is_flow) {
+        return Ok(None);
+    }
+    let mut found = None;
+    scan_prefix(state, &[Parents::NUMBER], &mut |key, value| {
+        if let Parent::Flows(enclosing) = apply::value::<Parents>(value)?
+            && enclosing.last().is_some_and(|outermost| outermost.activation_id == flow)
+        {
+            let step = apply::key::<Parents>(key)?;
+            found = apply::get::<UnfinishedSpace>(state, &step)?.map(|_| step);
+        }
+        Ok(if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    Ok(found)
 }
 
 /// The unfinished tasks that `query` selects. An id selects only that attempt.

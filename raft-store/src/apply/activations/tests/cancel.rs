@@ -1,6 +1,6 @@
 //! Listing and cancelling accepted work.
 
-use std::sync::Arc;
+use std::{cell::Cell, sync::Arc};
 
 use protocol::{
     cancel::{ActiveQuery, ActiveState, Cancel},
@@ -9,7 +9,11 @@ use protocol::{
 };
 
 use super::*;
-use crate::query::active;
+use crate::{
+    apply::{ReadState, Visit},
+    error::StoreError,
+    query::active,
+};
 
 const ME: SessionId = SessionId { node: NodeId(1), incarnation: 1 };
 const FLOW: u64 = 1;
@@ -50,6 +54,44 @@ fn a_flow_is_listed_once_and_only_in_its_namespace() {
     assert_eq!(list("ns", Some(id(FLOW))), [flow]);
     assert_eq!(list("ns", Some(id(6))), [flow]);
     assert_eq!((list("other", None), list("other", Some(id(6)))), (vec![], vec![]));
+}
+
+/// Counts the keys that are read.
+struct CountedReads<'a>(&'a Shard, Cell<usize>);
+
+impl ReadState for CountedReads<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.1.update(|count| count + 1);
+        self.0.state.get(key)
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StoreError> {
+        self.0.state.scan(from, to, &mut |key, value| {
+            self.1.update(|count| count + 1);
+            visit(key, value)
+        })
+    }
+}
+
+#[test]
+fn a_lookup_by_id_does_not_read_the_queued_calls() {
+    const ENDED: u64 = 5;
+    const ABSENT: u64 = 9;
+    let reads = |queued: u64| {
+        let mut shard = busy();
+        shard.run(&cancel(ENDED, "ns", true));
+        for n in 0..queued {
+            assert_eq!(shard.run(&accept(id(10 + n), ME, false, 1000)), ShardReply::Accepted);
+        }
+        [(ENDED, 0), (ABSENT, 0), (FLOW, 1), (10, 1)].map(|(n, expected)| {
+            let query =
+                ActiveQuery { namespace: EntityName::new("ns").unwrap(), id: Some(id(n)), name: None, limit: 1 };
+            let counted = CountedReads(&shard, Cell::new(0));
+            assert_eq!(active::list(&counted, &query).unwrap().len(), expected, "{n}");
+            counted.1.get()
+        })
+    };
+    assert_eq!(reads(10), reads(100));
 }
 
 #[test]
