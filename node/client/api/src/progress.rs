@@ -27,6 +27,11 @@ impl Progress {
         Self::new(label, Some(total), ITEMS, enabled)
     }
 
+    /// For work whose amount is unknown.
+    pub(crate) fn spinner(label: &str) -> Self {
+        Self::new(label, None, "{spinner} {msg}", true)
+    }
+
     fn new(label: &str, total: Option<u64>, template: &str, enabled: bool) -> Self {
         // indicatif hides the bar if stderr is not a terminal, or if TERM is dumb.
         let target = if enabled { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };

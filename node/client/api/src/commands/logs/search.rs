@@ -7,10 +7,11 @@ use super::{
     window::Range,
 };
 use crate::{Client, Error, commands::activation::time, output};
+use crate::{commands::table::time_cell, progress::Progress};
 
 pub(super) const DEFAULT_MATCHES: u32 = 100;
 const MAX_PAGE: usize = 1000;
-/// A host bounds the work of each request, so this bounds that of the command.
+/// A host bounds the work of each request, so this bounds that of a search whose period has no start.
 const MAX_REQUESTS: usize = 10;
 
 pub(super) struct Search<'a> {
@@ -28,6 +29,7 @@ impl Search<'_> {
         let route = self.selection.route("logsearch").query("q", self.text).query("since", self.period.start());
         let route = i64::try_from(*self.period.end()).into_iter().fold(route, |route, ms| route.query("upto", ms));
         let mut found = LogSearchPage { next: self.cursor.clone(), ..LogSearchPage::default() };
+        let mut progress: Option<Progress> = None;
         for _ in 0..max_pages {
             let route = route.clone().query("limit", MAX_PAGE.min(self.limit - found.lines.len()));
             let route = found.next.iter().fold(route, |route, cursor| route.query("cursor", cursor));
@@ -39,6 +41,8 @@ impl Search<'_> {
             if found.next.is_none() || found.lines.len() >= self.limit {
                 break;
             }
+            let label = format!("searched back to {}", time_cell(found.searched_since));
+            progress.get_or_insert_with(|| Progress::spinner(&label)).set_label(&label);
         }
         found.warnings.sort();
         found.warnings.dedup();
@@ -47,7 +51,8 @@ impl Search<'_> {
 
     /// Prints the matches, the oldest first.
     pub fn run(self, client: &Client, format: Format) -> Result<(), Error> {
-        let found = self.fetch(client, MAX_REQUESTS).map_err(|error| explain(error, "search logs"))?;
+        let max_pages = if *self.period.start() == 0 { MAX_REQUESTS } else { usize::MAX };
+        let found = self.fetch(client, max_pages).map_err(|error| explain(error, "search logs"))?;
         let LogSearchPage { lines, warnings, next, searched_since, .. } = found;
         lines.iter().rev().try_for_each(|line| line::print(line, format))?;
         warnings.iter().for_each(output::warning);

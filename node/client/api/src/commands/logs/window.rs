@@ -73,7 +73,9 @@ impl Window {
         while let Some(range) = ranges.pop() {
             let (first, last) = (self.floor.max(*range.start()), *range.end());
             let range = first..=last;
-            if range.is_empty() || records.count(&range)? == self.stored_starts(&range).count() {
+            // A count costs the host more than a page, and cannot spare the page of a range in which nothing is known.
+            let known = self.stored_starts(&range).count();
+            if range.is_empty() || known > 0 && records.count(&range)? == known {
                 continue;
             }
             let mut page = records.page(&range, 0)?;
@@ -247,6 +249,15 @@ mod tests {
         let late = host.store(3);
         assert_eq!(poll(&mut window, &host), [late]);
         assert!(host.requests.get() < 40, "{} requests, where paging takes 200", host.requests.get());
+    }
+
+    #[test]
+    fn a_new_period_is_paged_without_counts() {
+        let mut host = Host::default();
+        (0..1000).for_each(|start| drop(host.store(start)));
+        assert_eq!(poll(&mut Window::since(0), &host).len(), 1000);
+        // Each page repeats the oldest millisecond of the previous one.
+        assert!(host.requests.get() <= 1000 / (PAGE - 1) + 3, "{} requests", host.requests.get());
     }
 
     #[test]
