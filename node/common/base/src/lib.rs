@@ -11,6 +11,8 @@ pub mod backoff;
 pub mod clock;
 #[doc(hidden)]
 pub mod eviction;
+#[doc(hidden)]
+pub mod fair_permits;
 pub mod http1;
 #[doc(hidden)]
 pub mod live;

@@ -9,11 +9,9 @@ use protocol::{
     peer::leader::Which,
     rule_log,
 };
-use tokio::{
-    sync::{Semaphore, SemaphorePermit},
-    time::timeout,
-};
+use tokio::time::timeout;
 use whisp_admin_api::Prices;
+use whisp_base::fair_permits::{FairPermit, FairPermits};
 use whisp_base::live::LiveSetting;
 use whisp_invoke::{
     CallCountReader,
@@ -47,7 +45,7 @@ pub(crate) struct ActivationStats {
     counts: CallCountReader,
     prices: LiveSetting<Prices>,
     stores_all_records: LiveSetting<bool>,
-    permits: Semaphore,
+    permits: FairPermits,
 }
 
 impl ActivationStats {
@@ -60,13 +58,13 @@ impl ActivationStats {
             counts,
             prices: settings.follow(|config| config.prices.clone()),
             stores_all_records: settings.follow(stores_all),
-            permits: Semaphore::new(MAX_CONCURRENT),
+            permits: FairPermits::new(MAX_CONCURRENT),
         }
     }
 
-    async fn acquire_permit(&self) -> Result<SemaphorePermit<'_>, ApiError> {
+    async fn acquire_permit(&self, namespace: &EntityName) -> Result<FairPermit<'_>, ApiError> {
         let busy = || ApiError::new(ErrorCode::TooManyRequests, "Too many requests for statistics; try again later.");
-        timeout(QUEUE_TIMEOUT, self.permits.acquire()).await.ok().and_then(Result::ok).ok_or_else(busy)
+        timeout(QUEUE_TIMEOUT, self.permits.acquire(namespace.as_str())).await.ok().ok_or_else(busy)
     }
 }
 
@@ -82,7 +80,7 @@ pub(crate) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
         service.counts.flush_cluster(&namespace).await;
     }
 
-    let _permit = service.acquire_permit().await?;
+    let _permit = service.acquire_permit(&namespace).await?;
     let mut aggregator = Aggregator::new(range, query.clone(), MAX_RECORDS);
     if let Some((first, last)) = periods {
         let (summary, coverage) = service.counts.summary(&namespace, first, last, &query).await?;
@@ -106,7 +104,7 @@ pub(crate) async fn scrape(call: &Call, namespace: EntityName) -> Result<HttpRes
     call.state.groups.require_level(LEVEL, "The metrics of functions need")?;
     service.counts.flush_cluster(&namespace).await;
 
-    let _permit = service.acquire_permit().await?;
+    let _permit = service.acquire_permit(&namespace).await?;
     let totals = service.counts.totals(&namespace).await?;
     let series = totals.into_iter().map(|(callee, counts)| ((Some(namespace.clone()), callee), counts));
     Ok(format.stream(functions::in_parts(series.collect())))

@@ -55,8 +55,7 @@ impl AppLogs {
     /// If a file cannot be read.
     pub(crate) async fn scan(&self, scan: Scan, processes: ProcessFilter) -> io::Result<Scanned> {
         let is_search = !scan.text.is_empty() || scan.newest_first && !processes.selects_all();
-        // The semaphore is never closed.
-        let _turn = if is_search { self.0.searches.acquire().await.ok() } else { None };
+        let _turn = if is_search { Some(self.0.searches.acquire(&scan.namespace).await) } else { None };
         let logs = self.clone();
         task::blocking(move || logs.0.scan(&scan, &processes, MAX_SCANNED)).await?
     }

@@ -21,7 +21,8 @@ use std::{
 
 use parking_lot::Mutex;
 use protocol::{ActivationId, ByteSize, EntityName, level::FeatureLevel};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
+use whisp_base::fair_permits::FairPermits;
 use whisp_base::{live::LiveSetting, task};
 use whisp_cluster::raft::Groups;
 use whisp_containers::{app::OutputSink, logs::Stream};
@@ -67,7 +68,7 @@ pub(super) struct Store {
     pub problem: Mutex<Option<String>>,
     has_output: Notify,
     flushing: Mutex<()>,
-    pub searches: Semaphore,
+    pub searches: FairPermits,
 }
 
 #[derive(Debug)]
@@ -121,7 +122,7 @@ impl AppLogs {
             problem: Mutex::default(),
             has_output: Notify::new(),
             flushing: Mutex::default(),
-            searches: Semaphore::new(CONCURRENT_SEARCHES),
+            searches: FairPermits::new(CONCURRENT_SEARCHES),
         };
         for found in Found::all(&store.dir)? {
             store.log(found.app.clone()).segments.lock().adopt(found);
