@@ -21,12 +21,15 @@ use crate::source::{Batch, Event, Feed, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, Sink}
 const IDLE_COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest pause that slow decoding causes.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// Servers before PostgreSQL 17 lack the second setting.
+const CLEAR_TIMEOUTS: &str = "SELECT set_config(name, '0', false) FROM pg_settings
+    WHERE name IN ('statement_timeout', 'transaction_timeout')";
 
 pub(super) async fn run(feed: &Feed, position: &str, sink: &mut dyn Sink) -> Result<Infallible, Error> {
     let session = Session::open(feed).await?;
     publication::upgrade(&session).await?;
     // A large transaction takes as long as it takes; a timeout would repeat it forever.
-    session.client.batch_execute("SET statement_timeout = 0").await?;
+    session.client.batch_execute(CLEAR_TIMEOUTS).await?;
     let progress = match Progress::parse(position) {
         Some(progress) => progress,
         None if position == NO_SLOT => replace_slot(&session, sink).await?,
