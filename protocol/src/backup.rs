@@ -8,10 +8,17 @@
 //! | Then, for each part: 4 | The length of the part's encoding |
 //! | 4 | CRC-32 of the encodings of all parts up to this one, which detects missing or reordered parts |
 //! | That length | An [`About`], then [`Part`]s, the last of which is [`Part::End`] |
+//!
+//! From version 7, the encoding of a [`Part`] follows one byte: 1 if it is compressed with raw DEFLATE, and otherwise 0.
+//! The length and the CRC-32 are those of the stored bytes.
 
 use std::io::{self, ErrorKind, Read};
 
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use flate2::{
+    Compression,
+    bufread::{DeflateDecoder, DeflateEncoder},
+};
+use serde::{Deserialize, Serialize};
 
 use crate::{
     codec::{self, DecodeError},
@@ -24,6 +31,10 @@ const NEWEST_VERSION: u32 = FeatureLevel::NEWEST.0;
 const MAGIC: &[u8; 12] = b"whisp-backup";
 /// Size of the header of each part, in bytes.
 const HEAD: usize = 8;
+/// The first version whose parts may be compressed.
+const FIRST_COMPRESSED: FeatureLevel = FeatureLevel::V7;
+const STORED: u8 = 0;
+const DEFLATED: u8 = 1;
 
 /// The metadata at the start of a backup.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,7 +86,11 @@ pub enum BackupError {
 }
 
 /// Encodes a backup.
-pub struct Writer(crc32fast::Hasher);
+#[derive(Clone)]
+pub struct Writer {
+    sum: crc32fast::Hasher,
+    level: FeatureLevel,
+}
 
 impl Writer {
     /// Begins the backup of a cluster at feature level 1. Returns the writer and the first bytes.
@@ -85,25 +100,47 @@ impl Writer {
 
     /// Begins the backup of a cluster at `level`. Binaries below that level refuse it.
     pub fn begin_at(level: FeatureLevel, about: &About) -> (Self, Vec<u8>) {
-        let mut writer = Self(crc32fast::Hasher::new());
-        let about = writer.framed(about);
+        let mut writer = Self { sum: crc32fast::Hasher::new(), level };
+        let about = writer.framed(codec::encode_behind(HEAD, about));
         (writer, [MAGIC.as_slice(), &level.0.to_le_bytes(), &about].concat())
     }
 
-    /// Encodes the next part.
+    /// Encodes the next part. Compressing one takes milliseconds.
     pub fn part(&mut self, part: &Part) -> Vec<u8> {
-        self.framed(part)
+        if self.level < FIRST_COMPRESSED {
+            return self.framed(codec::encode_behind(HEAD, part));
+        }
+        let mut stored = codec::encode_behind(HEAD + 1, part);
+        stored[HEAD] = STORED;
+        // Most code is an archive, which is compressed already.
+        let deflated = matches!(part, Part::State { .. }).then(|| deflate(&stored[HEAD + 1..])).flatten();
+        self.framed(deflated.filter(|deflated| deflated.len() < stored.len()).unwrap_or(stored))
     }
 
-    fn framed(&mut self, value: &impl Serialize) -> Vec<u8> {
-        let mut bytes = codec::encode_behind(HEAD, value);
+    /// Fills in the header, for which `bytes` begins with room.
+    fn framed(&mut self, mut bytes: Vec<u8>) -> Vec<u8> {
         let (head, body) = bytes.split_at_mut(HEAD);
-        self.0.update(body);
+        self.sum.update(body);
         // A part is one bounded chunk, far below 4 GiB.
         head[..4].copy_from_slice(&(body.len() as u32).to_le_bytes());
-        head[4..].copy_from_slice(&self.0.clone().finalize().to_le_bytes());
+        head[4..].copy_from_slice(&self.sum.clone().finalize().to_le_bytes());
         bytes
     }
+}
+
+/// Leaves room for a part's header.
+fn deflate(encoding: &[u8]) -> Option<Vec<u8>> {
+    let mut bytes = [[0; HEAD].as_slice(), &[DEFLATED]].concat();
+    // Level 1 of zlib-rs has only fixed Huffman codes, which make IDs and other binary data longer.
+    DeflateEncoder::new(encoding, Compression::new(2)).read_to_end(&mut bytes).ok()?;
+    Some(bytes)
+}
+
+/// `None` if `bytes` is invalid, or expands beyond the size of a part.
+fn inflate(bytes: &[u8]) -> Option<Vec<u8>> {
+    let mut encoding = Vec::new();
+    DeflateDecoder::new(bytes).take(MAX_MESSAGE as u64 + 1).read_to_end(&mut encoding).ok()?;
+    (encoding.len() <= MAX_MESSAGE).then_some(encoding)
 }
 
 /// Reads a backup, part by part.
@@ -131,7 +168,7 @@ impl<R: Read> Reader<R> {
         match u32::from_le_bytes(version) {
             version @ FIRST_VERSION..=NEWEST_VERSION => {
                 reader.level = FeatureLevel(version);
-                Ok((reader.framed()?, reader))
+                Ok((codec::decode(&reader.framed()?)?, reader))
             }
             other => Err(BackupError::Version(other)),
         }
@@ -142,7 +179,7 @@ impl<R: Read> Reader<R> {
     /// # Errors
     /// [`BackupError`]. The caller must then discard the parts that it has read.
     pub fn next_part(&mut self) -> Result<Option<Part>, BackupError> {
-        match self.framed()? {
+        match self.part()? {
             Part::End => match self.fill(&mut [0]) {
                 Err(BackupError::CutOff(_)) => Ok(None),
                 Ok(()) => Err(BackupError::Damaged(self.bytes)),
@@ -163,7 +200,19 @@ impl<R: Read> Reader<R> {
         self.bytes
     }
 
-    fn framed<T: DeserializeOwned>(&mut self) -> Result<T, BackupError> {
+    fn part(&mut self) -> Result<Part, BackupError> {
+        let body = self.framed()?;
+        let damaged = BackupError::Damaged(self.bytes);
+        let part = match body.split_first() {
+            _ if self.level < FIRST_COMPRESSED => codec::decode(&body),
+            Some((&STORED, encoding)) => codec::decode(encoding),
+            Some((&DEFLATED, deflated)) => codec::decode(&inflate(deflated).ok_or(damaged)?),
+            _ => return Err(damaged),
+        };
+        Ok(part?)
+    }
+
+    fn framed(&mut self) -> Result<Vec<u8>, BackupError> {
         let (mut length, mut sum) = ([0; 4], [0; 4]);
         self.fill(&mut length)?;
         self.fill(&mut sum)?;
@@ -178,7 +227,7 @@ impl<R: Read> Reader<R> {
         if self.sum.clone().finalize() != u32::from_le_bytes(sum) {
             return Err(BackupError::Damaged(self.bytes));
         }
-        Ok(codec::decode(&body)?)
+        Ok(body)
     }
 
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), BackupError> {
@@ -236,6 +285,44 @@ mod tests {
             "05000000b7d2ef740102000000",
         ];
         assert_eq!(hex, frozen.concat());
+    }
+
+    fn written_at(level: FeatureLevel, parts: &[Part]) -> Vec<u8> {
+        let (mut writer, mut bytes) = Writer::begin_at(level, &About { taken_ms: 6, data_key: [9; 32] });
+        parts.iter().chain([&Part::End]).for_each(|part| bytes.extend(writer.part(part)));
+        bytes
+    }
+
+    #[test]
+    fn state_is_compressed_from_version_7() {
+        let logs = Part::State { group: 1, index: 1, chunk: b"order 17 was paid\n".repeat(1000) };
+        let parts = [parts(), vec![logs]].concat();
+        let [plain, compressed] = [FeatureLevel::V6, FeatureLevel::V7].map(|level| written_at(level, &parts));
+        assert_eq!((read(&plain).unwrap(), read(&compressed).unwrap()), (parts.clone(), parts));
+        assert!(plain.len() > 18_000 && compressed.len() < 500, "{} and {}", plain.len(), compressed.len());
+        for at in 0..compressed.len() {
+            let mut damaged = compressed.clone();
+            damaged[at] ^= 0x10;
+            assert!(read(&damaged).is_err() && read(&compressed[..at]).is_err(), "byte {at}");
+        }
+    }
+
+    #[test]
+    fn the_frozen_bytes_of_a_compressed_backup_are_read() {
+        let frozen = [
+            "77686973702d6261636b757007000000",
+            "29000000f0e4e4c70106000000000000000909090909090909090909090909090909090909090909090909090909090909",
+            "12000000f23dd55401636400022620666580801428cd48070000",
+            "060000007a4b7f5d000102000000",
+        ];
+        let expected = Part::State { group: 2, index: 5, chunk: vec![1; 100] };
+        assert_eq!(read(&hex::decode(frozen.concat()).unwrap()).unwrap(), [expected]);
+    }
+
+    #[test]
+    fn a_part_that_expands_beyond_the_limit_is_refused() {
+        let bytes = written_at(FeatureLevel::V7, &[Part::State { group: 1, index: 1, chunk: vec![0; MAX_MESSAGE] }]);
+        assert!(matches!(read(&bytes), Err(BackupError::Damaged(_))));
     }
 
     #[test]

@@ -27,7 +27,7 @@ use super::code::{self, Blob, References, ToolchainPackage};
 
 /// Number of parts buffered for the client.
 const BUFFERED_PARTS: usize = 4;
-/// Rate limit in bytes per second, so that a backup does not saturate disk or network.
+/// Rate limit in bytes per second before compression, so that a backup does not saturate disk or network.
 const RATE: f64 = (64 << 20) as f64;
 /// Timeout for confirming the feature level. It outlasts an election, so that one does not waste a finished backup.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -111,7 +111,7 @@ impl Source {
                 }
             };
             // Both fail only if nobody listens.
-            let _ = task.part(&last).await;
+            let _ = task.part(last).await;
             let _ = report.send(outcome);
         });
         Ok(Stream { bytes, outcome })
@@ -153,7 +153,7 @@ impl BackupTask {
                 (action, Some(version)) => TakeError::EarlierCode { action, version, cause },
             })?;
             for part in code::parts(code.sha256, code.size, &bytes[..]) {
-                self.part(&part?).await?;
+                self.part(part?).await?;
             }
         }
         if selection.toolchains {
@@ -190,23 +190,30 @@ impl BackupTask {
         loop {
             let (part, rest) = task::blocking(move || (parts.next(), parts)).await.map_err(io::Error::other)?;
             let Some(part) = part else { return Ok(()) };
-            self.part(&part?).await?;
+            self.part(part?).await?;
             parts = rest;
         }
     }
 
     async fn state(&mut self, copy: &GroupCopy, chunk: Vec<u8>) -> Result<(), TakeError> {
         let (group, index) = copy.position();
-        self.part(&Part::State { group, index, chunk }).await
+        self.part(Part::State { group, index, chunk }).await
     }
 
-    async fn part(&mut self, part: &Part) -> Result<(), TakeError> {
-        let bytes = self.writer.part(part);
+    async fn part(&mut self, part: Part) -> Result<(), TakeError> {
+        self.bytes += match &part {
+            Part::State { chunk, .. } => chunk.len() as f64,
+            Part::Code(code) => code.chunk.len() as f64,
+            Part::End | Part::BrokenOff(_) => 0.0,
+        };
+        let mut writer = self.writer.clone();
+        let encode = move || (writer.part(&part), writer);
+        let (bytes, writer) = task::blocking(encode).await.map_err(io::Error::other)?;
+        self.writer = writer;
         self.send(bytes).await
     }
 
     async fn send(&mut self, bytes: Vec<u8>) -> Result<(), TakeError> {
-        self.bytes += bytes.len() as f64;
         self.out.send(bytes.into()).await.map_err(|_| TakeError::Disconnected)?;
         let ahead = Duration::from_secs_f64(self.bytes / RATE).saturating_sub(self.began.elapsed());
         tokio::time::sleep(ahead).await;
