@@ -108,7 +108,7 @@ fn the_header_is_validated_and_combines_with_an_idempotency_key() {
     for wrong in [with_key(&api, ""), with_key(&api, &"k".repeat(257)), with_key(&keyed, "k")] {
         assert!(wrong.post("/actions/held", &json!({})).expect(400).to_string().contains("1 to 256 bytes"));
     }
-    for path in ["/triggers/event", "/tasks/app", &format!("/dead-letters/{}/redrive", "0".repeat(32))] {
+    for path in ["/triggers/event", "/tasks", &format!("/dead-letters/{}/redrive", "0".repeat(32))] {
         assert!(keyed.post(path, &json!({})).expect(400).to_string().contains("only for invocations"), "{path}");
     }
     let preflight = api.with_header("Access-Control-Request-Headers", "X-Whisp-Ordering-Key, idempotency-key");

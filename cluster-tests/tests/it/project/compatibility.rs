@@ -76,7 +76,7 @@ fn a_dry_run_finds_the_actions_that_the_host_would_refuse() {
     };
     user.write("manifest.yaml", manifest("function: a.rs", 101, 51));
     let refused = problems(&user, &["deploy", "--dry-run"]);
-    for cause in ["cannot compile source code for `rust:1.34`", "`min-warm` must be", "`keep-versions` must be"] {
+    for cause in ["cannot compile source code for `rust:1.34`", "'min-warm' must be", "'keep-versions' must be"] {
         assert!(refused.contains(cause), "{refused}");
     }
     assert_eq!(problems(&user, &["deploy"]), refused);
