@@ -128,7 +128,7 @@ impl Schedule {
     }
 
     fn start(&self) -> Result<(), Error> {
-        let started: AcceptedRun = self.post("run")?;
+        let started: Received<AcceptedRun> = self.post("run")?;
         if self.connection.json {
             return output::json(&started);
         }

@@ -170,10 +170,13 @@ fn read(host: &Host, app: &str) -> Result<Vec<Entry>, whisp_client::Error> {
     match host.client.get_as::<Vec<Received<ListedVersion>>>(&route) {
         // A first version that fails is deleted, but its rollout remains.
         Err(missing) if missing.is_not_found() => {
-            let rollout: RolloutStatus = host.client.get_as(&rollout::route(host, app)).map_err(|_| missing)?;
+            let found = host.client.get_as::<Received<RolloutStatus>>(&rollout::route(host, app));
+            let Received { body: rollout, json: sent } = found.map_err(|_| missing)?;
             let (version, failed) = (rollout.version.clone(), rollout.state == RolloutPhase::Failed);
             let body = ListedVersion::Failed(FailedVersion { version, updated: rollout.started, failed, rollout });
-            Ok(vec![Received { json: json!(body), body }.into()])
+            let mut json = json!(body);
+            json["rollout"] = sent;
+            Ok(vec![Received { body, json }.into()])
         }
         versions => Ok(versions?.into_iter().map(Entry::from).collect()),
     }
