@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    io::Read,
     path::{Path, PathBuf},
     sync::LazyLock,
 };
@@ -12,17 +13,24 @@ use crate::gauges::Level;
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     memory: Option<Controller>,
-    /// The groups that may have the pids controller.
-    folders: Vec<PathBuf>,
+    /// The group that has the pids controller.
+    pids: Option<PathBuf>,
+    /// A group that lists the container's processes.
+    members: Option<PathBuf>,
 }
 
 impl Cgroup {
     pub(crate) fn counters(&self) -> Counters {
-        Counters { memory: self.memory.clone(), folders: self.folders.clone() }
+        Counters::new(self.memory.clone(), &self.folders)
     }
 }
 
 impl Counters {
+    fn new(memory: Option<Controller>, folders: &[PathBuf]) -> Self {
+        let pids = folders.iter().find(|folder| folder.join("pids.current").exists());
+        Self { memory, pids: pids.cloned(), members: folders.first().cloned() }
+    }
+
     /// Those of the groups that `pid` is in.
     pub fn of_process(pid: i32) -> Self {
         static HIERARCHIES: LazyLock<Vec<Hierarchy>> = LazyLock::new(Hierarchy::mounted);
@@ -32,7 +40,7 @@ impl Counters {
             let hierarchy = HIERARCHIES.iter().find(|hierarchy| hierarchy.has_v1(controller)).or_else(unified)?;
             Some(Controller { version: hierarchy.version, folder: hierarchy.own_group(&memberships)? })
         };
-        Self { memory: group("memory"), folders: Vec::from_iter(group("pids").map(|pids| pids.folder)) }
+        Self::new(group("memory"), group("pids").map(|pids| pids.folder).as_slice())
     }
 
     /// The memory that the kernel cannot reclaim without swap: anonymous pages, and files in memory.
@@ -46,7 +54,7 @@ impl Counters {
     }
 
     fn sum_of_statistics(&self, names: &[&str]) -> Option<u64> {
-        let stat = fs::read_to_string(self.memory.as_ref()?.folder.join("memory.stat")).ok()?;
+        let stat = read_once(&self.memory.as_ref()?.folder.join("memory.stat"))?;
         let fields = stat.lines().filter_map(|line| line.split_once(' '));
         let wanted = fields.filter(|(name, _)| names.contains(name));
         wanted.map(|(_, bytes)| bytes.parse::<u64>().ok()).sum()
@@ -62,17 +70,23 @@ impl Counters {
     }
 
     pub fn tasks(&self) -> Option<Level> {
-        let level = |folder: &PathBuf| {
-            Some(Level { used: number(folder, "pids.current")?, limit: number(folder, "pids.max")? })
-        };
-        self.folders.iter().find_map(level)
+        let folder = self.pids.as_ref()?;
+        Some(Level { used: number(folder, "pids.current")?, limit: number(folder, "pids.max")? })
     }
 
     pub fn processes(&self) -> Option<Vec<i32>> {
-        self.folders.first().map(|folder| members(folder))
+        self.members.as_deref().map(members)
     }
 }
 
 fn number(folder: &Path, file: &str) -> Option<u64> {
-    fs::read_to_string(folder.join(file)).ok()?.trim().parse().ok()
+    read_once(&folder.join(file))?.trim().parse().ok()
+}
+
+/// Reads a counter file with one `read`, in which the kernel returns all of it. `fs::read_to_string` needs up to eight
+/// calls, because these files report no size.
+fn read_once(path: &Path) -> Option<String> {
+    let mut buffer = [0; 16 << 10];
+    let length = fs::File::open(path).ok()?.read(&mut buffer).ok()?;
+    str::from_utf8(&buffer[..length]).ok().map(str::to_owned)
 }
