@@ -165,3 +165,10 @@ mod slow {
         Api::new(restored.address(), &key).put("/packages/p", &json!({})).expect(403);
     }
 }
+
+#[test]
+fn an_invalid_namespace_ends_a_login_with_the_exit_code_of_a_bad_request() {
+    let whisp = cluster_tests::client_command::ClientCommand::unconfigured(cluster_tests::node::program());
+    let login = ["login", "--apihost", "http://127.0.0.1:1", "--provider", "company", "--namespace", "a/b"];
+    assert!(whisp.fails(144, &login).contains("--namespace is invalid"));
+}

@@ -11,17 +11,19 @@ use std::{
 use protocol::EntityName;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use whisp_public_api::Role;
-use whisp_public_api::bodies::{
-    Received,
-    sign_in::{DeviceFlow, DeviceFlowRequest, ProviderSummary, SignInOutcome, SignInRequest},
+use whisp_public_api::{
+    Role,
+    bodies::{
+        Received,
+        sign_in::{DeviceFlow, DeviceFlowRequest, ProviderSummary, SignInOutcome, SignInRequest},
+    },
 };
 
 use super::{
     property,
     table::{cell, time_cell},
 };
-use crate::{Client, Connection, Error, Properties, Route, connection, output, text};
+use crate::{ApiError, Client, Connection, Error, Properties, Route, connection, output, text};
 
 /// The property that holds the uuid of the key that `whisp login` saved. Any other key may be irreplaceable.
 const SIGN_IN: &str = "SIGN_IN";
@@ -98,7 +100,9 @@ impl Login {
             None => only_provider(client, self.token_file.is_some())?,
         };
         let namespace = self.namespace.as_deref().map(EntityName::new).transpose();
-        let namespace = namespace.map_err(|error| Error::Usage(format!("--namespace is invalid: {error}")))?;
+        // The host would refuse it, so the exit code is that of its 400.
+        let refusal = |message: String| ApiError { status: 400, message, code: None, hint: None };
+        let namespace = namespace.map_err(|error| Error::Api(refusal(format!("--namespace is invalid: {error}"))))?;
         let mut request = SignInRequest { provider: provider.clone(), namespace, ..SignInRequest::default() };
         let outcome = if let Some(path) = &self.token_file {
             let path = if path == Path::new("-") { Path::new("/dev/stdin") } else { path };
