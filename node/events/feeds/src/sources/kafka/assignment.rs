@@ -25,7 +25,7 @@ use crate::source::SourceError;
 /// After this time, a partition whose leader has never answered is an error.
 const FIRST_FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 
-const CONSUMER_PROPERTIES: [(&str, &str); 11] = [
+const CONSUMER_PROPERTIES: [(&str, &str); 12] = [
     ("enable.auto.commit", "false"),
     ("enable.auto.offset.store", "false"),
     ("auto.offset.reset", "error"),
@@ -37,6 +37,8 @@ const CONSUMER_PROPERTIES: [(&str, &str); 11] = [
     ("fetch.max.bytes", "524288"),
     ("message.max.bytes", "524288"),
     ("max.partition.fetch.bytes", "524288"),
+    // librdkafka triples its buffer for a zstd batch until the batch fits, and gives up when the buffer exceeds this.
+    ("receive.message.max.bytes", "315000000"),
     // With the default of a second, so small a queue would be empty most of the time.
     ("fetch.queue.backoff.ms", "10"),
     // Bounds how long closing waits for a commit that has not found its coordinator.
