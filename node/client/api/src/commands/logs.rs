@@ -126,6 +126,7 @@ pub fn run(arguments: Arguments) -> Result<(), Error> {
     };
     match &mut follower {
         Some(follower) => follower.poll(&client, &mut print)?,
+        None if options.since.is_some() => follower::visit_all(&client, name, &period, &mut print)?,
         None => follower::visit_newest(&client, name, &period, limit, &mut print)?,
     }
 

@@ -52,14 +52,27 @@ impl Follower {
     ///
     /// # Errors
     /// Those of requests and of `visit`. The next call delivers what this one did not.
-    pub fn poll(&mut self, client: &Client, visit: impl FnMut(&Activation) -> Result<(), Error>) -> Result<(), Error> {
-        self.window.refresh(&Listing { client, name: self.name.as_deref() })?;
-        if self.window.take_overflow() {
-            output::warning(format_args!(
-                "more than {CAPACITY} activations are waiting, so the oldest are skipped; select one action"
-            ));
+    pub fn poll(
+        &mut self,
+        client: &Client,
+        mut visit: impl FnMut(&Activation) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let listing = Listing { client, name: self.name.as_deref() };
+        loop {
+            let has_more = self.window.catch_up(&listing)?;
+            if !has_more {
+                self.window.refresh(&listing)?;
+            }
+            if self.window.take_overflow() {
+                output::warning(format_args!(
+                    "more than {CAPACITY} activations are waiting, so the oldest are skipped; select one action"
+                ));
+            }
+            fetch_each(client, &self.window.pending(), &mut visit, |key| self.window.mark_delivered(key))?;
+            if !has_more {
+                return Ok(());
+            }
         }
-        fetch_each(client, &self.window.pending(), visit, |key| self.window.mark_delivered(key))
     }
 
     /// Polls until `limit` has passed, or forever. It outlasts an outage of a host that has answered before.
@@ -111,6 +124,22 @@ pub(super) fn visit_newest(
         output::warning(format_args!("only the newest {CAPACITY} activations are shown; choose a shorter period"));
     }
     fetch_each(client, &keys, visit, |_| {})
+}
+
+/// Calls `visit` for all activations that started in `range`, the oldest first.
+pub(super) fn visit_all(
+    client: &Client,
+    name: Option<&str>,
+    range: &Range,
+    mut visit: impl FnMut(&Activation) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let mut next = Some(*range.start());
+    while let Some(first) = next.filter(|first| range.contains(first)) {
+        let slice = window::first_slice(&Listing { client, name }, &(first..=*range.end()))?;
+        visit_newest(client, name, &slice, CAPACITY, &mut visit)?;
+        next = slice.end().checked_add(1);
+    }
+    Ok(())
 }
 
 /// Visits the records of `keys` in order, and calls `done` after each.

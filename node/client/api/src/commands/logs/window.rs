@@ -12,6 +12,9 @@ use std::{
 /// Maximum number of remembered activations, about 10 MB.
 pub(super) const CAPACITY: usize = 100_000;
 
+/// A long period is read in slices of at most this many activations, so that its first ones appear at once.
+const SLICE: usize = 1000;
+
 /// Start times, in milliseconds since the epoch.
 pub(super) type Range = RangeInclusive<u64>;
 
@@ -43,19 +46,21 @@ pub(super) struct Window {
     capacity: usize,
     entries: BTreeMap<Key, Entry>,
     overflowed: bool,
+    /// The start from which the host's activations have never been listed. `None` once all have been.
+    unlisted_from: Option<u64>,
 }
 
 impl Window {
     /// A window in which every activation that started at `floor` or later is new.
     pub fn since(floor: u64) -> Self {
-        Self { floor, capacity: CAPACITY, entries: BTreeMap::new(), overflowed: false }
+        Self { floor, capacity: CAPACITY, entries: BTreeMap::new(), overflowed: false, unlisted_from: Some(floor) }
     }
 
     /// A window in which the stored activations are old, except for the newest `keep`. It reaches back over `lookback`
     /// more, to notice the activations that started among them and are still running.
     pub fn after<R: Records>(records: &R, keep: usize, lookback: usize) -> Result<Self, R::Error> {
         let keys = newest(records, &(0..=u64::MAX), keep + lookback)?;
-        let mut window = Self::since(0);
+        let mut window = Self { unlisted_from: None, ..Self::since(0) };
         let old = keys.len().saturating_sub(keep);
         for (index, key) in keys.iter().enumerate() {
             window.entries.insert(key.clone(), Entry { is_stored: true, is_delivered: index < old });
@@ -65,6 +70,17 @@ impl Window {
             window.raise_floor(oldest.saturating_add(1));
         }
         Ok(window)
+    }
+
+    /// Adds the next slice of a long period that has never been listed. Returns false if [`Self::refresh`] can add the rest.
+    pub fn catch_up<R: Records>(&mut self, records: &R) -> Result<bool, R::Error> {
+        let Some(first) = self.unlisted_from else { return Ok(false) };
+        let slice = first_slice(records, &(first..=u64::MAX))?;
+        if *slice.end() < u64::MAX {
+            self.replace(&slice, newest(records, &slice, self.capacity)?);
+        }
+        self.unlisted_from = slice.end().checked_add(1);
+        Ok(self.unlisted_from.is_some())
     }
 
     /// Adds the records that are new on the host. After an error, the next call continues the work.
@@ -149,6 +165,18 @@ impl Window {
     }
 }
 
+/// A beginning of `range` that has at most [`SLICE`] records, or only one millisecond. The host lists the newest first, so
+/// this halves the range until no record is left after skipping that many.
+pub(super) fn first_slice<R: Records>(records: &R, range: &Range) -> Result<Range, R::Error> {
+    let (first, mut last) = (*range.start(), *range.end());
+    while first < last
+        && let Some(&(start, _)) = records.page(&(first..=last), SLICE)?.first()
+    {
+        last = first.midpoint(start.clamp(first, last));
+    }
+    Ok(first..=last)
+}
+
 /// The newest `limit` records of `range`, or all if there are fewer. A record that is stored meanwhile shifts later
 /// pages, which repeats records but skips none.
 pub(super) fn newest<R: Records>(records: &R, range: &Range, limit: usize) -> Result<BTreeSet<Key>, R::Error> {
@@ -220,6 +248,26 @@ mod tests {
         let pending = window.pending();
         pending.iter().for_each(|key| window.mark_delivered(key));
         pending
+    }
+
+    #[test]
+    fn the_first_records_of_a_long_period_come_before_the_rest_is_listed() {
+        let requests_until_first = |count: u64| {
+            let (mut host, mut window) = (Host::default(), Window::since(0));
+            let stored: BTreeSet<Key> = (0..count).map(|n| host.store(1_000_000 + n / 3)).collect();
+            let (mut delivered, mut requests) = (Vec::new(), None);
+            while window.catch_up(&host).unwrap() {
+                for key in window.pending() {
+                    requests.get_or_insert(host.requests.get());
+                    window.mark_delivered(&key);
+                    delivered.push(key);
+                }
+            }
+            delivered.extend(poll(&mut window, &host));
+            assert_eq!(delivered, Vec::from_iter(stored));
+            requests.unwrap()
+        };
+        assert!([1500, 6000].map(requests_until_first).iter().all(|requests| *requests < SLICE / PAGE + 50));
     }
 
     proptest! {
