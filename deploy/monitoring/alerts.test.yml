@@ -210,6 +210,8 @@ tests:
         values: 0 1x10
       - series: whisp_problems{job="whisp", instance="a", kind="state_limited"}
         values: 0 1x10
+      - series: whisp_problems{job="whisp", instance="a", kind="records_over_share"}
+        values: 0 1x10
       - series: whisp_problems{job="whisp", instance="a", kind="scratch_in_memory"}
         values: 0 1x10
       - series: whisp_problems{job="whisp", instance="a", kind="limits_unenforced"}
@@ -260,6 +262,14 @@ tests:
             exp_annotations:
               summary: Node a refuses new state because its disk is low
               description: Free some space. `whisp status` on that node shows what uses the disk.
+      - { alertname: WhispRecordsOverShare, eval_time: 5m }
+      - alertname: WhispRecordsOverShare
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp, instance: a, kind: records_over_share }
+            exp_annotations:
+              summary: A namespace loses its logs because the disk of a is low
+              description: '`whisp status` names the namespace. Free some space, or run `whisp user delete-records`.'
       - { alertname: WhispScratchInMemory, eval_time: 5m }
       - alertname: WhispScratchInMemory
         eval_time: 6m

@@ -312,6 +312,15 @@ groups:
           summary: Node {{ $labels.instance }} refuses new state because its disk is low
           description: Free some space. `whisp status` on that node shows what uses the disk.
 
+      - alert: WhispRecordsOverShare
+        expr: whisp_problems{kind="records_over_share"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A namespace loses its logs because the disk of {{ $labels.instance }} is low
+          description: '`whisp status` names the namespace. Free some space, or run `whisp user delete-records`.'
+
       - alert: WhispScratchInMemory
         expr: whisp_problems{kind="scratch_in_memory"} > 0
         for: 5m

@@ -15,6 +15,7 @@
 //! | `rollouts` | Drives the rollouts of apps |
 //! | `app_schedules` | Follows the schedules that apps' versions declare |
 //! | `hold_release` | Ends the holds that are no longer needed |
+//! | `record_deletion` | Deletes records on the request of an owner or an operator |
 //! | `admin` | The admin API, and the diagnosis of the cluster |
 //! | `incidents` | Turns failures and the diagnosis into incidents |
 //! | `api` | The HTTP API |
@@ -46,6 +47,7 @@ mod layering;
 pub mod metrics;
 pub mod node;
 mod notifications;
+mod record_deletion;
 mod rollouts;
 mod shared_settings;
 mod sso;

@@ -12,6 +12,7 @@ use prometheus_client::{
     metrics::{counter::ConstCounter, gauge::ConstGauge, info::Info},
     registry::Registry,
 };
+use raft_store::AccessCounts;
 use raft_store::Store;
 pub use whisp_base::metrics::{list, render};
 use whisp_base::{background::LoopMetrics, metrics::list::Metric};
@@ -89,6 +90,15 @@ impl Collector for Stored {
         let stats = self.0.flush_stats();
         for (metric, value) in [(list::FLUSHES, stats.flushes), (list::FLUSHED, stats.entries)] {
             ConstCounter::new(value).encode(metric.encode(&mut encoder)?)?;
+        }
+        let (read, written) = (AccessCounts::read(), AccessCounts::written());
+        for (metric, values) in
+            [(list::STORE_KEYS, [read.keys, written.keys]), (list::STORE_BYTES, [read.bytes, written.bytes])]
+        {
+            let mut samples = metric.encode(&mut encoder)?;
+            for (operation, value) in ["read", "write"].into_iter().zip(values) {
+                ConstCounter::new(value).encode(samples.encode_family(&[("operation", operation)])?)?;
+            }
         }
         let space = self.0.space();
         gauge(&mut encoder, &list::DISK_FREE, space.free_bytes() as f64)?;

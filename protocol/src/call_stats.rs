@@ -30,6 +30,8 @@ use crate::{
 pub const LEVEL: FeatureLevel = FeatureLevel::V6;
 /// A namespace has this many rows in a period, and as many totals. Further functions count as [`OTHER`].
 pub const MAX_SERIES: u64 = 5000;
+/// In a full table of totals, a new function may replace one that has had no call for this long.
+pub const IDLE_SERIES_MS: u64 = 60 * MINUTE_MS;
 /// No action can have this name.
 pub const OTHER: &str = "(other)";
 /// The annotation with the status that a web request got.
@@ -174,6 +176,13 @@ pub struct AddCalls {
     /// By minute.
     pub rows: Vec<(CallKey, CallCounts)>,
     pub direct: Vec<DirectCalls>,
+}
+
+/// Makes the totals of deleted functions count as idle, so that new functions may replace them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetireSeries {
+    pub namespace: EntityName,
+    pub callees: Vec<Callee>,
 }
 
 /// One error for each active rule that has dropped the event in the trigger's `record`, if any has. They have no times

@@ -293,6 +293,9 @@ pub enum ShardOp {
     /// Answered with [`ShardReply::Accepted`] or [`ShardReply::Duplicate`].
     #[doc(hidden)]
     AddCalls(Arc<crate::call_stats::AddCalls>),
+    /// Answered with [`ShardReply::Accepted`].
+    #[doc(hidden)]
+    RetireSeries(Arc<crate::call_stats::RetireSeries>),
 }
 
 /// Logs above this many bytes go into the shard as parts, so that no entry exceeds [`MAX_ENTRY`].

@@ -252,6 +252,7 @@ impl ShardOp {
             Self::Keyed(_) | Self::Withdraw { .. } | Self::ExpireKeys => Feature::IdempotencyKeys.required_level(),
             Self::Cancel(_) => Feature::Cancellation.required_level(),
             Self::ForgetSessions(_) | Self::AddCalls(_) => FeatureLevel::V6,
+            Self::RetireSeries(_) => FeatureLevel::V7,
             Self::Incident(op) => op.required_level(),
             Self::Map(op) => op.change.required_level(),
             Self::Purge(_) | Self::Kv(_) => FeatureLevel::V3,

@@ -26,6 +26,8 @@ pub mod command;
 #[doc(hidden)]
 pub mod deployment;
 pub mod document;
+#[doc(hidden)]
+pub mod dropped_output;
 pub mod entity;
 #[doc(hidden)]
 pub mod envelope;

@@ -116,6 +116,11 @@ pub const DISK_FULL: &str =
 // Not from OpenWhisk, which has no Raft cluster of its own that could reject a write.
 pub const NO_LEADER: &str = "The cluster has no leader: too few nodes are reachable, or an election is in progress.";
 pub const NOT_CONFIRMED: &str = "The write was not confirmed in time. It may still take place.";
+#[doc(hidden)]
+pub const READ_TIMEOUT: &str = "The read was not answered in time. Try again later.";
+#[doc(hidden)]
+pub const OVER_DISK_SHARE: &str = "The records of the namespace exceed their share of a disk that is almost full, so \
+    its non-blocking invocations are refused. An owner can free space with `whisp activation delete`.";
 pub const WRITES_QUEUE: &str = "The write queue is full because the disk cannot keep up. Try again later.";
 pub const NOT_RECORDED: &str =
     "The activation could not be recorded in time. It will not run, unless this node fails right now.";

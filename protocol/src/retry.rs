@@ -52,6 +52,20 @@ pub fn is_later_attempt(earlier: ActivationId, later: ActivationId) -> bool {
     earlier & KEPT == later & KEPT && (1..=RetryPolicy::MAX_RETRIES).any(reaches)
 }
 
+/// The part of `id` that is not its time, from which that of each later attempt follows.
+#[doc(hidden)]
+pub fn random_bits(id: ActivationId) -> u128 {
+    u128::from_be_bytes(*id.as_bytes()) & (KEPT | RANDOM)
+}
+
+/// The [`random_bits`] that the attempts before `id` would have, the nearest first.
+#[doc(hidden)]
+pub fn earlier_random_bits(id: ActivationId) -> impl Iterator<Item = u128> {
+    let bits = random_bits(id);
+    let before = move |steps: u32| (bits & KEPT) | ((bits & RANDOM).wrapping_sub(STEP * u128::from(steps)) & RANDOM);
+    (1..=RetryPolicy::MAX_RETRIES).map(before)
+}
+
 impl RetryPolicy {
     /// The largest [`Self::max`].
     pub const MAX_RETRIES: u32 = 100;

@@ -30,10 +30,12 @@
 //! Call [`check_size`] before `client_write`. If a group's disk or state fails, its `Raft` stops with a fatal error.
 //! After a failed fsync, every group of the process stops ([`StoreError::Failed`]).
 
+mod access_counts;
 pub mod apply;
 mod blocking;
 mod change_signals;
 mod checksum;
+mod compaction;
 mod config;
 mod data_version;
 mod error;
@@ -64,6 +66,8 @@ mod view;
 mod wal;
 pub mod wire;
 
+#[doc(hidden)]
+pub use access_counts::AccessCounts;
 #[doc(hidden)]
 pub use apply::activations::UnblockedWork;
 pub use apply::{activations::ShardChange, meta::MetaChange};

@@ -79,6 +79,9 @@ const STATE_BASE_LEVEL_BYTES: u64 = 32 << 20;
 /// each level, which keeps the number of files low.
 const STATE_BASE_FILE_BYTES: u64 = 8 << 20;
 
+/// A compaction reads about this much at most, which bounds the free space that it needs.
+pub(crate) const MAX_COMPACTION_BYTES: u64 = 160 << 20;
+
 /// Options of the database as a whole.
 pub(crate) fn database(options: &Options, background_jobs: u16) -> DbOptions {
     let mut db = DbOptions::default();
@@ -147,6 +150,7 @@ pub(crate) fn families(options: &Options) -> Vec<ColumnFamilyDescriptor> {
         family.set_block_based_table_factory(&table);
         family.set_write_buffer_size(write_buffer);
         family.set_max_write_buffer_number(3);
+        family.set_max_compaction_bytes(MAX_COMPACTION_BYTES);
         family.set_compression_type(compression);
         family.set_level_compaction_dynamic_level_bytes(true);
         family

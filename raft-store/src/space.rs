@@ -3,7 +3,8 @@
 //! If the disk fills up during a write, RocksDB no longer knows what is durable, and the node stops. The node therefore
 //! applies backpressure early: with less than `min_free` available the disk is *short*, and the callers of
 //! [`Space::is_short`] reject new writes and work. Work that is already accepted finishes in the remaining space, after
-//! which writes cease.
+//! which writes cease. The store's own flushes and compactions continue, so the margin is never less than what they need,
+//! however small `min_free` is.
 //!
 //! Other processes can still fill the disk completely. For that case a file holds a reserve, which is released when
 //! they do and reallocated when space returns. A node that starts on a full disk needs the reserve to recover its
@@ -11,11 +12,12 @@
 
 use std::{
     convert::Infallible,
+    fmt,
     fs::{self, File},
     io,
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
         mpsc::{self, RecvTimeoutError},
     },
@@ -32,6 +34,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const LOOK_COUNTS: Duration = Duration::from_millis(5);
 /// Size of the reserve in bytes: 1.5 times the write-ahead log, which recovery flushes at startup.
 const RESERVE: u64 = 96 << 20;
+/// With more free bytes, the working space of the store cannot matter, so it is not measured.
+const PLENTY: u64 = 1 << 30;
 /// The name of the reserve file.
 const RESERVE_FILE: &str = "reserve";
 
@@ -51,6 +55,10 @@ struct Disk {
     min_free: u64,
     /// Size of the reserve in bytes.
     reserve: u64,
+    /// Measures `working_space`.
+    meter: OnceLock<WorkingSpaceMeter>,
+    /// What the store needs for its flushes and compactions.
+    working_space: AtomicU64,
     free: AtomicU64,
     began: Instant,
     /// When the last check began, in microseconds after `began`; 0 before the first.
@@ -58,6 +66,14 @@ struct Disk {
     /// The part of `free` that belongs to the released reserve.
     owed: AtomicU64,
     short: watch::Sender<bool>,
+}
+
+struct WorkingSpaceMeter(Box<dyn Fn() -> u64 + Send + Sync>);
+
+impl fmt::Debug for WorkingSpaceMeter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("WorkingSpaceMeter")
+    }
 }
 
 /// The state of the reserve file.
@@ -91,6 +107,7 @@ impl Space {
             let disk = Arc::clone(&disk);
             move || {
                 while ends.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
+                    disk.measure_working_space();
                     if disk.look().is_ok() {
                         reserve = disk.keep(reserve);
                     }
@@ -98,6 +115,17 @@ impl Space {
             }
         })?;
         Ok(Self { disk, running: Some(running), watcher: Some(watcher) })
+    }
+
+    /// From now on, the margin is at least the bytes that `working_space` returns.
+    pub(crate) fn keep_room_for(&self, working_space: impl Fn() -> u64 + Send + Sync + 'static) {
+        self.disk.meter.get_or_init(|| WorkingSpaceMeter(Box::new(working_space)));
+    }
+
+    /// The free bytes below which the disk is short now.
+    #[doc(hidden)]
+    pub fn margin_bytes(&self) -> u64 {
+        self.disk.margin()
     }
 
     /// Whether there is too little free space to accept new writes or work.
@@ -118,7 +146,7 @@ impl Space {
     /// node then accepts no data from other nodes.
     pub fn is_full(&self) -> bool {
         let left = self.disk.free.load(Ordering::Relaxed).saturating_sub(self.disk.owed.load(Ordering::Relaxed));
-        left < self.disk.min_free / 2
+        left < (self.disk.min_free / 2).max(self.disk.working_space().saturating_sub(self.disk.reserve))
     }
 
     /// Waits until the disk is not short.
@@ -170,7 +198,24 @@ impl Disk {
     fn new(dir: &Path, min_free: u64, reserve: u64) -> Self {
         let (free, owed, short) = (AtomicU64::new(0), AtomicU64::new(0), watch::Sender::new(false));
         let (began, looked) = (Instant::now(), AtomicU64::new(0));
-        Self { dir: dir.to_owned(), min_free, reserve, free, began, looked, owed, short }
+        let (meter, working_space) = (OnceLock::new(), AtomicU64::new(0));
+        Self { dir: dir.to_owned(), min_free, reserve, meter, working_space, free, began, looked, owed, short }
+    }
+
+    fn measure_working_space(&self) {
+        if let Some(meter) = self.meter.get()
+            && self.free.load(Ordering::Relaxed) < PLENTY
+        {
+            self.working_space.store(meter.0(), Ordering::Relaxed);
+        }
+    }
+
+    fn working_space(&self) -> u64 {
+        self.working_space.load(Ordering::Relaxed)
+    }
+
+    fn margin(&self) -> u64 {
+        self.min_free.max(self.working_space())
     }
 
     fn looked_within(&self, time: Duration) -> bool {
@@ -185,7 +230,7 @@ impl Disk {
         let free = stat.f_bavail.saturating_mul(stat.f_frsize);
         self.free.store(free, Ordering::Relaxed);
         self.short.send_if_modified(|short| {
-            let needed = if *short { self.enough() } else { self.min_free };
+            let needed = if *short { self.enough() } else { self.margin() };
             let is_short = free.saturating_sub(self.owed.load(Ordering::Relaxed)) < needed;
             let changed = *short != is_short;
             *short = is_short;
@@ -206,7 +251,7 @@ impl Disk {
 
     /// The free bytes needed to leave the short state. The margin above `min_free` prevents flapping.
     fn enough(&self) -> u64 {
-        self.min_free + self.min_free / 8
+        self.margin() + self.margin() / 8
     }
 
     fn reserve_file(&self) -> PathBuf {
@@ -226,7 +271,9 @@ impl Disk {
     fn keep(&self, reserve: Reserve) -> Reserve {
         let free = self.free.load(Ordering::Relaxed);
         match reserve {
-            Reserve::Held if free < self.reserve.min(self.min_free) / 2 => self.give(reserve),
+            Reserve::Held if free < (self.reserve.min(self.min_free) / 2).max(self.working_space() / 2) => {
+                self.give(reserve)
+            }
             Reserve::Given if free >= self.reserve + self.enough() => self.take(),
             _ => reserve,
         }
@@ -296,6 +343,16 @@ mod tests {
         fs::write(disk.reserve_file(), b"a part").expect("a file");
         assert_eq!(disk.found(), Reserve::Given);
         assert!(!disk.reserve_file().exists());
+    }
+
+    #[test]
+    fn the_margin_is_at_least_the_working_space_of_the_store() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let space = Space { disk: Arc::new(Disk::new(dir.path(), 1, 0)), running: None, watcher: None };
+        space.keep_room_for(|| u64::MAX / 4);
+        space.disk.measure_working_space();
+        assert!(space.is_short() && space.is_full());
+        assert_eq!(space.margin_bytes(), u64::MAX / 4);
     }
 
     #[test]

@@ -12,8 +12,10 @@ use openraft::{
     storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine},
 };
 use protocol::command::{Command, CommandBody, MetaCommand, MetaOp, Reply, ShardOp};
+use protocol::{command::MetaKey, level::FeatureLevel};
 use rocksdb::WriteBatch;
 
+use crate::access_counts;
 use crate::{
     apply::{
         self, State,
@@ -51,6 +53,7 @@ pub struct StateMachine {
 }
 
 /// The changes that the observer is notified of.
+#[allow(clippy::large_enum_variant)] // There is one for each batch, on the stack.
 enum Changes {
     Meta(Vec<MetaChange>),
     Shard(activations::Batch),
@@ -90,6 +93,9 @@ impl StateMachine {
         apply::put::<Applied>(&mut state, &(), &LogIdRecord::from(&last.log_id));
 
         self.write(prefix, state.into_writes())?;
+        if let Changes::Shard(batch) = &changes {
+            self.inner.deleted_ranges.add(prefix, &batch.deleted_records);
+        }
         if is_checksum(last) {
             checksum::begin(&self.inner, self.id, last.log_id.index, prefix);
         }
@@ -117,6 +123,7 @@ impl StateMachine {
                 None => batch.delete_cf(family, &full),
             }
         }
+        access_counts::written(batch.len(), batch.size_in_bytes());
         self.inner.flusher.write(&self.inner.db, batch)
     }
 
@@ -212,7 +219,12 @@ fn weight(entry: &Entry) -> usize {
     let EntryPayload::Normal(command) = &entry.payload else { return 0 };
     match &command.body {
         CommandBody::Meta { command: MetaCommand::Write(txn), .. } => {
-            let values = txn.ops.iter().map(|op| if let MetaOp::Put { value, .. } = op { value.len() } else { 0 });
+            let values = txn.ops.iter().map(|op| match op {
+                // A new level may build indexes.
+                MetaOp::Put { key: MetaKey::Setting(name), .. } if name == FeatureLevel::SETTING => BRIEF_BYTES + 1,
+                MetaOp::Put { value, .. } => value.len(),
+                _ => 0,
+            });
             values.sum()
         }
         CommandBody::Meta { .. } => 0,
@@ -229,6 +241,7 @@ fn weight(entry: &Entry) -> usize {
                 // It reads much more than it holds, so it must not run on the Raft runtime.
                 ShardOp::Purge(_) | ShardOp::Map(_) | ShardOp::ForgetSessions(_) => BRIEF_BYTES + 1,
                 ShardOp::AddCalls(_) | ShardOp::DropBefore { .. } => BRIEF_BYTES + 1,
+                ShardOp::RetireSeries(_) | ShardOp::RaiseLevel(_) => BRIEF_BYTES + 1,
                 _ => 0,
             });
             sizes.sum()

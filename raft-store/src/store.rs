@@ -19,9 +19,11 @@ use rocksdb::{ColumnFamily, DB, ErrorKind, Range, ReadOptions, ReadTier, WriteBa
 use tokio::sync::Notify;
 
 use crate::{
+    access_counts,
     apply::{self, activations::ShardChange, meta::MetaChange},
     change_signals::ChangeSignals,
     checksum::{Checksums, Sum},
+    compaction::{self, DeletedRanges},
     data_version::{self, DataVersion},
     error::{OpenError, StoreError},
     flusher::{FlushStats, Flusher},
@@ -92,6 +94,7 @@ pub(crate) struct Inner {
     pub space: Space,
     pub checksums: Checksums,
     pub change_signals: ChangeSignals,
+    pub deleted_ranges: DeletedRanges,
     pub data_version: DataVersion,
     _lock: File,
 }
@@ -162,8 +165,22 @@ impl Store {
         let flusher = Flusher::start(db.clone(), options.faults.clone()).map_err(io)?;
         let (groups, outbox, checksums) = (Mutex::default(), Waiting::default(), Checksums::default());
         let change_signals = ChangeSignals::new();
-        let inner =
-            Inner { flusher, db, groups, options, outbox, space, checksums, change_signals, data_version, _lock: lock };
+        let deleted_ranges = DeletedRanges::default();
+        let database = Arc::downgrade(&db);
+        space.keep_room_for(move || database.upgrade().map_or(0, |db| compaction::working_space(&db)));
+        let inner = Inner {
+            flusher,
+            db,
+            groups,
+            options,
+            outbox,
+            space,
+            checksums,
+            change_signals,
+            deleted_ranges,
+            data_version,
+            _lock: lock,
+        };
         let unreadable = |source| OpenError::Store { dir: dir.to_owned(), source };
         inner.load_groups().map_err(unreadable)?;
         let store = Self { inner: Arc::new(inner) };
@@ -205,6 +222,7 @@ impl Store {
         let deadline = Instant::now() + within;
         let mut inner = self.inner;
         inner.checksums.stop();
+        inner.deleted_ranges.stop(&inner.db);
         loop {
             inner = match Arc::try_unwrap(inner) {
                 // Dropping performs the final flush and releases the lock.
@@ -311,7 +329,9 @@ impl Inner {
         options.set_read_tier(ReadTier::BlockCache);
         let generation = group.generation.try_read().ok_or(StoreError::NotAtHand)?;
         let view = View { reads: self.live(), prefix: generation_prefix(id, *generation) };
-        match self.db.get_pinned_cf_opt(self.state(), view.full_key(key), &options) {
+        let value = self.db.get_pinned_cf_opt(self.state(), view.full_key(key), &options);
+        access_counts::read(1, key.len() + value.iter().flatten().map(|bytes| bytes.len()).sum::<usize>());
+        match value {
             Ok(None) => Ok(None),
             Ok(Some(bytes)) if bytes.len() <= MAX_CACHED_READ => decode(&bytes).map(Some),
             // The caller falls back to a blocking read, which reports any real failure.

@@ -3,6 +3,7 @@
 use rocksdb::{ColumnFamily, DB, DBRawIterator, ReadOptions, Snapshot};
 
 use crate::{
+    access_counts,
     apply::{ReadState, Visit},
     error::StoreError,
 };
@@ -110,13 +111,16 @@ impl<R: Reads> View<R> {
 
 impl<R: Reads> ReadState for View<R> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.reads.get(&self.full_key(key))
+        let value = self.reads.get(&self.full_key(key))?;
+        access_counts::read(1, key.len() + value.as_ref().map_or(0, Vec::len));
+        Ok(value)
     }
 
     fn contains(&self, mut keys: Vec<Vec<u8>>) -> Result<Vec<bool>, StoreError> {
         for key in &mut keys {
             key.splice(..0, self.prefix);
         }
+        access_counts::read(keys.len(), keys.iter().map(Vec::len).sum());
         self.reads.contains(&keys)
     }
 
@@ -126,6 +130,7 @@ impl<R: Reads> ReadState for View<R> {
         }
         let mut iterator = self.range(from, to);
         while let Some((key, value)) = iterator.item() {
+            access_counts::read(1, key.len() + value.len());
             if visit(self.tail(key), value)?.is_break() {
                 return Ok(());
             }

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The names that records have: most the first, one in [`RARE`] the last, the others the rest.
-const ACTIONS: [&str; 6] = ["often", "other1", "other2", "other3", "other4", "rare"];
+pub(super) const ACTIONS: [&str; 6] = ["often", "other1", "other2", "other3", "other4", "rare"];
 const RARE: u64 = 500;
 const WRITERS: u32 = 32;
 /// Storing may be so much slower than it is, and then the section fails rather than last for ever.
@@ -175,7 +175,7 @@ async fn beside(
 }
 
 /// Stores at least `count` records, as fast as the node runs activations. Returns how many there are, and the time.
-async fn store(node: &Whisp, count: u64) -> anyhow::Result<(u64, Duration)> {
+pub(super) async fn store(node: &Whisp, count: u64) -> anyhow::Result<(u64, Duration)> {
     let requests = ACTIONS.map(|action| node.blocking_invoke(action));
     let next = Rc::new(Cell::new(0));
     let request = move |_client: u32, _turn: u64, out: &mut Vec<u8>| out.extend_from_slice(pick(&requests, &next));

@@ -23,6 +23,7 @@ mod first_call;
 mod forks;
 mod full_node;
 mod gateway;
+mod growth;
 mod history;
 mod idle;
 mod image;
@@ -168,6 +169,8 @@ pub enum Question {
     Libraries,
     /// Goodput and cold starts with too little memory, and a call beside a recursion; also against --baseline; runs only if named
     FullNode,
+    /// Cancelling 10,000 calls, and `logs --since` and a backup with a million records; runs only if named
+    Growth,
 }
 
 impl Question {
@@ -290,6 +293,7 @@ impl Question {
             Question::Forks => forks::measure(bench).await,
             Question::Libraries => libraries::measure(bench, options).await,
             Question::FullNode => full_node::measure(bench, options).await,
+            Question::Growth => growth::measure(bench).await,
             Question::Retries => retries::measure(bench).await,
             Question::AfterWrite => after_write::measure(bench).await,
             Question::Soak => soak::measure(bench, options).await,

@@ -1,13 +1,15 @@
 //! Who may call what: every operation of `node/openapi.json` and every admin route, over HTTPS, as four callers
 //! and with every role.
 
+mod growth;
+
 use std::{collections::BTreeSet, fs, path::Path};
 
 use cluster_tests::{
     client::Api,
     feeds::{TestFeed, dev_options},
     https,
-    node::{TestNode, program},
+    node::{Options, TestNode, program},
 };
 use reqwest::{Method, blocking::Client};
 use serde_json::{Value, json};
@@ -120,6 +122,7 @@ fn api_table() -> Vec<Row> {
         ("GET", "~/livelogs", none(), OWNER),
         ("GET", "~/logsearch", none(), OWNER),
         ("GET", "~/buildlogs", none(), OWNER),
+        ("DELETE", "~/records?upto=1", none(), OWNER),
         ("GET", "~/activationstats", none(), OWNER),
         ("GET", "~/metrics", none(), OWNER),
         ("GET", "~/maps", none(), OWNER),
@@ -219,6 +222,7 @@ fn admin_table(key: &str) -> Vec<Row> {
         ("POST", "/quotas/set", json!({ "namespace": "third", "entities": 1 }), ADMIN),
         ("GET", "/quotas?namespace=third", none(), ADMIN),
         ("POST", "/quotas/delete", namespace(), ADMIN),
+        ("POST", "/records/delete", json!({ "namespace": "tester", "upto": 1 }), ADMIN),
         ("POST", "/limits/get", namespace(), ADMIN),
         ("POST", "/limits/delete", namespace(), ADMIN),
         ("GET POST", "/throttling", json!({ "on": false }), ADMIN),
@@ -310,7 +314,10 @@ struct Callers {
 
 impl Callers {
     fn start() -> (TestNode, Self) {
-        let mut options = dev_options();
+        Self::start_with(dev_options())
+    }
+
+    fn start_with(mut options: Options) -> (TestNode, Self) {
         options.config.push_str(https::LISTENER);
         let node = TestNode::start(program(), options);
         let callers = Self {
@@ -353,7 +360,7 @@ impl Callers {
 fn lowest_role(method: &str, path: &str) -> (&'static str, u16) {
     let under = |prefixes: &[&str]| prefixes.iter().any(|prefix| path.starts_with(prefix));
     match method {
-        _ if under(&["~/audit", "~/keys"]) => ("owner", 403),
+        _ if under(&["~/audit", "~/keys", "~/records"]) => ("owner", 403),
         _ if under(&["/api/v1/state/"]) && !path.ends_with("{namespace}") => ("deployer", 403),
         _ if under(&["~/dead-letters", "~/buildlogs", "/api/v1/web/whisk.system/apimgmt/"]) => ("deployer", 403),
         _ if under(&["/api/v1/web/"]) && method != "OPTIONS" => ("invoker", 401),

@@ -2,6 +2,7 @@
 //! that nobody watches ends the node, with the cause, and without loss.
 
 mod reclaim;
+mod shares;
 
 use std::{
     collections::HashMap,

@@ -5,6 +5,7 @@ use std::{fs, thread, time::Duration};
 use cluster_tests::{
     client::{ActionOptions, Api, Reply},
     cluster::Cluster,
+    feeds::{TestFeed, dev_options},
     node::{TestNode, program},
     wait,
 };
@@ -184,5 +185,38 @@ mod cluster {
         let cluster = start();
         assert_rates_are_summed(&cluster);
         assert_concurrency_sums_blocking_calls_and_the_backlog(&cluster);
+    }
+
+    /// Feeds are placed by their names, so these run on several nodes.
+    #[test]
+    fn busy_feeds_leave_room_for_callers_a_schedule_and_their_own_deletion() {
+        let cluster = Cluster::start_like(program(), 3, dev_options());
+        let (node, api) = (&cluster.nodes[0], cluster.nodes[0].api());
+        let slow = json!({ "run": { "after_ms": 700 } }).to_string();
+        api.put_action(cluster_tests::feeds::HANDLER, "nodejs:20", &slow, ActionOptions::default());
+        api.put_action("echo", "nodejs:20", "echo", ActionOptions::default());
+        let streams =
+            ["a", "b", "c"].map(|name| TestFeed::create(node, name, "state/changes", &json!({ "prefix": "k" })));
+        node.command(&["limits", "set", "tester", "--concurrentInvocations", "2"]);
+        let operations: Vec<_> =
+            (0..32).map(|n| json!({ "op": "put", "key": format!("k{n}"), "value": "v" })).collect();
+        api.post("//api/v1/state/containers/_/batch", &json!({ "operations": operations })).expect(200);
+        let schedule = TestFeed::create(node, "tick", "alarms/alarm", &json!({ "cron": "* * * * * *" }));
+
+        let mut statuses = Vec::new();
+        wait::until(TIMEOUT, "three turns of each feed", || {
+            statuses.push(api.invoke("echo", &json!({})).status);
+            streams.iter().chain([&schedule]).all(|feed| feed.records().len() >= 3)
+        });
+        let fires = streams.each_ref().map(|feed| feed.records().len());
+        assert!(fires.iter().all(|fires| *fires <= 8), "{fires:?}");
+        // A call can count twice while it is being accepted, so a few are refused.
+        assert!(statuses.iter().filter(|status| **status == 200).count() * 4 > statuses.len() * 3, "{statuses:?}");
+
+        node.command(&["limits", "set", "tester", "--concurrentInvocations", "0", "--invocationsPerMinute", "0"]);
+        api.invoke("echo", &json!({})).expect(429);
+        streams[0].wait_for_state("paused");
+        schedule.succeeds("UPDATE", &json!({ "cron": "0 0 1 jul *" }));
+        streams[0].delete();
     }
 }

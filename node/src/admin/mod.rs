@@ -46,6 +46,7 @@ mod overview;
 pub(crate) mod problems;
 pub(crate) mod purge;
 mod quotas;
+mod records;
 pub(crate) mod remote;
 mod socket;
 mod status;
@@ -174,6 +175,7 @@ fn app(
         .configure(notifications::routes)
         .configure(purge::routes)
         .configure(quotas::routes)
+        .configure(records::routes)
         .configure(throttling::routes)
         .configure(trail::routes)
         .configure(upgrade::routes)

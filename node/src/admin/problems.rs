@@ -1,6 +1,7 @@
 //! What is wrong with the cluster and what to do about it, for `whisp status`, `whisp doctor`, the dashboard and metrics.
 
 mod disagreements;
+mod disk_shares;
 mod health;
 mod lost_shards;
 mod resources;
@@ -49,6 +50,7 @@ const FOREIGN_CLUSTER: &str = "foreign_cluster";
 const REMOVAL_PENDING: &str = "removal_pending";
 const MEMORY_SHORT: &str = "memory_short";
 const STATE_LIMITED: &str = "state_limited";
+const RECORDS_OVER_SHARE: &str = "records_over_share";
 const SCRATCH_IN_MEMORY: &str = "scratch_in_memory";
 const LIMITS_UNENFORCED: &str = "limits_unenforced";
 const LOOP_PANICKED: &str = "loop_panicked";
@@ -57,7 +59,7 @@ const SETTINGS_DIFFER: &str = "settings_differ";
 const UNPLACEABLE: &str = "unplaceable";
 const ZONES: &str = "zones";
 /// The kinds of a node that serves, and so has metrics.
-const KINDS: [&str; 24] = [
+const KINDS: [&str; 25] = [
     NO_QUORUM,
     NO_LEADER,
     NODE_DOWN,
@@ -75,6 +77,7 @@ const KINDS: [&str; 24] = [
     REMOVAL_PENDING,
     MEMORY_SHORT,
     STATE_LIMITED,
+    RECORDS_OVER_SHARE,
     SCRATCH_IN_MEMORY,
     LIMITS_UNENFORCED,
     LOOP_PANICKED,
@@ -126,6 +129,7 @@ impl Diagnosis {
         view.causes = resources::Causes::of(self);
         let mut problems = view.problems();
         problems.extend(disagreements::find(self)?);
+        problems.extend(disk_shares::find(self)?);
         problems.extend(stopped_group(&self.groups));
         problems.extend(foreign_cluster(&self.groups));
         let code = self.blobs.missing().map(|missing| super::code::describe(&missing));

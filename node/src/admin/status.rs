@@ -63,7 +63,7 @@ impl StatusCollector {
             data_dir: self.config.data_dir.clone(),
             disk: DiskStatus {
                 free_bytes: space.free_bytes(),
-                min_free_bytes: space.min_free_bytes(),
+                min_free_bytes: space.margin_bytes(),
                 is_short: space.was_short(),
             },
             api_addr: self.api_addr.to_string(),

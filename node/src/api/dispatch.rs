@@ -19,7 +19,7 @@ use super::{
         api_reports, app_ingress, app_list, app_trials, audit, builds, checks, dead_letters, feeds, hosts, incidents,
         keys, logs,
         maps::{self, MapCall},
-        ordering_keys, restarts, rollout, scales, schedules, secrets, tasks, uploads, usage, versions,
+        ordering_keys, records, restarts, rollout, scales, schedules, secrets, tasks, uploads, usage, versions,
     },
 };
 
@@ -117,6 +117,7 @@ async fn manage(
         R::ListActive => active::list(call, namespace).await,
         R::CancelActivation => active::cancel(call, namespace, name).await,
         R::RetryActivation => active::retry(call, namespace, name).await,
+        R::DeleteRecords => records::delete(call, namespace).await,
         R::ListOrderingKeys => ordering_keys::list(call, namespace).await,
         R::ListDeadLetters => dead_letters::list(call, &namespace).await,
         R::PurgeDeadLetters => dead_letters::purge_all(call, &namespace).await,

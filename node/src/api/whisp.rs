@@ -22,6 +22,7 @@ pub(super) mod kv;
 pub(super) mod logs;
 pub(super) mod maps;
 pub(super) mod ordering_keys;
+pub(super) mod records;
 pub(super) mod remote_admin;
 pub(super) mod restarts;
 pub(super) mod rollout;

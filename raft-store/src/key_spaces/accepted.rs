@@ -86,3 +86,6 @@ key_space!(
     UnfinishedTasks = 0x37: (EntityName, String, String, ActivationId) => (),
     |key, out| { out.text(key.0.as_str()).text(&key.1).text(&key.2).id(&key.3); },
     |from| Some((from.name()?, from.text()?.to_owned(), from.text()?.to_owned(), from.id()?)));
+key_space!(
+    /// The unfinished step of each outermost flow. From level 7.
+    CurrentSteps = 0x7a: ActivationId => ActivationId, |key, out| { out.id(key); }, |from| from.id());

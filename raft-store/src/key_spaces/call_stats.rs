@@ -38,6 +38,9 @@ key_space!(
 key_space!(
     /// When the shard began to count. It is absent if the shard had no calls before.
     CountedSince = 0x75: () => u64, |_key, _out| {}, |_from| Some(()));
+key_space!(
+    /// A time before which none of a namespace's [`CalleeTotals`] is idle. It is set once they are full. From level 7.
+    FirstIdleTimes = 0x76: EntityName => u64, |key, out| { out.text(key.as_str()); }, |from| from.name());
 
 /// The prefix of a period in `space`, followed by a namespace and a callee's name as far as `names` has them.
 pub fn period_prefix(space: u8, period: Period, names: &[&str]) -> Vec<u8> {

@@ -145,6 +145,24 @@ key_space!(
     HighestSequence = 0x16: SessionId => u64,
     |key, out| { out.session(*key); }, |from| from.session());
 
+key_space!(
+/// The entries of [`List`] that are apps. From level 7.
+AppList = 0x17: ListKey => (), |key, out| List::write(key, out), |from| List::read(from));
+
+key_space!(
+    /// The key of each audit entry by its trail and revision, the newest first. Each entry is also in the trail `""`.
+    /// From level 7.
+    AuditOrder = 0x18: (String, Revision) => String,
+    |key, out| { out.text(&key.0).newest_first(key.1.0); },
+    |from| Some((from.text()?.to_owned(), Revision(from.newest_first()?))));
+
+/// Prefix of the keys of `space` that begin with `text`.
+pub fn text_prefix(space: u8, text: &str) -> Vec<u8> {
+    let mut out = KeyWriter::new(space);
+    out.text(text);
+    out.finish()
+}
+
 /// Prefix of the entities in `package`.
 pub fn package_contents_prefix(package: &FullyQualifiedName) -> Vec<u8> {
     contents_prefix(ENTITY, package)

@@ -16,20 +16,20 @@
 //! | File | Spaces | Spaces inside [`DAYS`] (0x20) |
 //! | --- | --- | --- |
 //! | `state.rs` | 0x00–0x02, 0x27, 0x38 | |
-//! | `records.rs` | 0x70 | 1–7 |
+//! | `records.rs` | 0x70 | 1–9 |
 //! | `api_usage.rs` | | 0x30–0x34 |
-//! | `accepted.rs` | 0x21–0x26, 0x28–0x2a, 0x37 | |
+//! | `accepted.rs` | 0x21–0x26, 0x28–0x2a, 0x37, 0x7a | |
 //! | `feeds.rs` | 0x2b–0x2f | |
-//! | `retries.rs` | 0x30–0x33, 0x36 | |
+//! | `retries.rs` | 0x30–0x33, 0x36, 0x7b | |
 //! | `usage.rs` | 0x34, 0x35, 0x39 | |
-//! | `call_stats.rs` | 0x71–0x75 | |
+//! | `call_stats.rs` | 0x71–0x76 | |
 //! | `idempotency.rs` | 0x3a–0x3d | |
 //! | `kv.rs` | 0x40–0x47 | |
 //! | `ordering.rs` | 0x50–0x52 | |
 //! | `incidents.rs` | 0x58–0x5a, 0x78 | |
 //! | `maps.rs` | 0x60–0x6f | |
 //!
-//! `meta.rs` has the spaces of the `meta` group (0x10–0x16), and `log.rs` those of the `log` family.
+//! `meta.rs` has the spaces of the `meta` group (0x10–0x18), and `log.rs` those of the `log` family.
 
 mod accepted;
 mod api_usage;

@@ -53,3 +53,20 @@ day_space!(
 day_space!(
     /// Activations that ended without a stored record, so that none is accepted or finished twice.
     Ended = 7: (id: ActivationId) => (), |out| out.id(id), |from, day| (day, from.id()?));
+day_space!(
+    /// The bytes of the result and the logs of each record that is not short. From level 7.
+    OutputSizes = 8: (id: ActivationId) => u64, |out| out.id(id), |from, day| (day, from.id()?));
+day_space!(
+    /// The sum of [`OutputSizes`] per namespace and name.
+    OutputByName = 9: (namespace: EntityName, name: Arc<str>) => u64,
+    |out| out.text(namespace.as_str()).text(name), |from, day| (day, from.name()?, from.text()?.into()));
+
+/// The prefix of the day's space `S`, followed by `names`.
+pub fn day_space_prefix<S: DaySpace>(day: u32, names: &[&str]) -> Vec<u8> {
+    let mut out = KeyWriter::new(DAYS);
+    out.u32(day).u8(S::SUB);
+    for name in names {
+        out.text(name);
+    }
+    out.finish()
+}

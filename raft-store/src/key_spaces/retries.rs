@@ -40,3 +40,6 @@ key_space!(
 key_space!(
     /// The unfinished attempt of retried work, by the id of its first attempt.
     CurrentAttempts = 0x36: ActivationId => ActivationId, |key, out| { out.id(key); }, |from| from.id());
+key_space!(
+    /// The keys of [`CurrentAttempts`], by their [random bits](protocol::retry::random_bits). From level 7.
+    FirstAttempts = 0x7b: u128 => ActivationId, |key, out| { out.u128(*key); }, |from| from.u128());

@@ -10,6 +10,10 @@ use protocol::{
 };
 
 use crate::{
+    apply::activations::lookups,
+    key_spaces::{CurrentAttempts, CurrentSteps, Ended},
+};
+use crate::{
     apply::activations::payloads,
     apply::{
         self, ReadState,
@@ -23,36 +27,80 @@ use crate::{
 /// The annotation `kind` of a sequence's or a composition's record, as JSON.
 const FLOW_KIND: &str = r#""sequence""#;
 
-/// The accepted work that `query` selects. Unfinished work has no index by namespace, which every acceptance would
-/// have to write, so a query without an ID scans the shard's until it has seen the namespace's backlog. It reads no
-/// payloads.
+/// The accepted work that `query` selects. It reads no payloads.
+///
+/// Unfinished work has no index by namespace, which every acceptance would have to write. A list therefore passes over
+/// the older work of the shard's other namespaces, and ends at its limit.
 pub(crate) fn list(state: &impl ReadState, query: &ActiveQuery) -> Result<Vec<Active>, StoreError> {
     if let Some(id) = query.id {
-        return Ok(query.select(find(state, &query.namespace, id)?));
+        let found = find(state, &query.namespace, id)?;
+        return Ok(ActiveQuery { id: None, ..query.clone() }.select(found));
     }
     let backlog = apply::get::<Backlog>(state, &query.namespace)?.unwrap_or(0) as usize;
-    let mut found = Vec::new();
-    if backlog > 0 {
-        scan_prefix(state, &[UnfinishedSpace::NUMBER], &mut |key, value| {
-            let unfinished = apply::value::<UnfinishedSpace>(value)?;
-            if unfinished.namespace == query.namespace {
-                found.extend(describe(state, apply::key::<UnfinishedSpace>(key)?, &unfinished)?);
-            }
-            Ok(if found.len() < backlog { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
-        })?;
+    let limit = if lookups::exist(state)? { backlog.min(query.limit as usize) } else { backlog };
+    let mut found: Vec<Active> = Vec::new();
+    if limit == 0 {
+        return Ok(found);
+    }
+    let mut oldest = OldestWork { query, limit, unseen: backlog, found: &mut found };
+    oldest.scan(state, UnfinishedSpace::NUMBER, |key, value| {
+        Ok(Some((apply::key::<UnfinishedSpace>(key)?, apply::value::<UnfinishedSpace>(value)?)))
+    })?;
+    // The list is in the order of the roots, and a step or a later attempt is younger than its root.
+    if oldest.unseen > 0 {
+        for space in [CurrentSteps::NUMBER, CurrentAttempts::NUMBER] {
+            oldest.unseen = backlog;
+            oldest.scan(state, space, |_, value| {
+                let current = apply::value::<CurrentAttempts>(value)?;
+                Ok(apply::get::<UnfinishedSpace>(state, &current)?.map(|unfinished| (current, unfinished)))
+            })?;
+        }
     }
     Ok(query.select(found))
 }
 
-/// The unfinished work that is `id`, a later attempt of it, or a step of the flow `id`.
+/// Collects the first matches of key spaces that are in the order of time.
+struct OldestWork<'a> {
+    query: &'a ActiveQuery,
+    limit: usize,
+    /// How much of the namespace's backlog the scan has not reached.
+    unseen: usize,
+    found: &'a mut Vec<Active>,
+}
+
+impl OldestWork<'_> {
+    /// `work` reads the work that an entry of `space` stands for.
+    fn scan(
+        &mut self,
+        state: &impl ReadState,
+        space: u8,
+        work: impl Fn(&[u8], &[u8]) -> Result<Option<(ActivationId, UnfinishedValue)>, StoreError>,
+    ) -> Result<(), StoreError> {
+        let (query, end) = (self.query, self.found.len() + self.limit);
+        let has_name = |active: &Active| query.name.as_deref().is_none_or(|name| name == &*active.root.name);
+        scan_prefix(state, &[space], &mut |key, value| {
+            if let Some((id, unfinished)) = work(key, value)?
+                && unfinished.namespace == query.namespace
+            {
+                self.unseen -= 1;
+                self.found.extend(describe(state, id, &unfinished)?.filter(has_name));
+            }
+            let is_done = self.found.len() == end || self.unseen == 0;
+            Ok(if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })
+    }
+}
+
+/// The unfinished work that is `id`, a later attempt of it, or a step of the flow `id`. An attempt that has a record
+/// names the next one there, so only the first attempt and those without a record lead to the current one.
 fn find(state: &impl ReadState, namespace: &EntityName, id: ActivationId) -> Result<Option<Active>, StoreError> {
     let mut current = retries::current_attempt(state, &id)?;
     let mut unfinished = apply::get::<UnfinishedSpace>(state, &current)?;
     if unfinished.is_none()
-        && let Some(step) = current_step(state, id)?
+        && let Some(successor) = successor(state, id)?
     {
-        current = step;
-        unfinished = apply::get::<UnfinishedSpace>(state, &step)?;
+        current = successor;
+        unfinished = apply::get::<UnfinishedSpace>(state, &successor)?;
     }
     match unfinished.filter(|unfinished| unfinished.namespace == *namespace) {
         Some(unfinished) => describe(state, current, &unfinished),
@@ -60,25 +108,16 @@ fn find(state: &impl ReadState, namespace: &EntityName, id: ActivationId) -> Res
     }
 }
 
-/// The unfinished step whose outermost flow is `flow`. Steps have no index by flow, so this scans the work that has a
-/// parent, unless a record shows that `flow` is not one.
-fn current_step(state: &impl ReadState, flow: ActivationId) -> Result<Option<ActivationId>, StoreError> {
-    // A flow can have a record while its step still runs, if its node has lost contact with that step.
-    let is_flow = |record: Activation| record.annotations.get("kind").is_some_and(|kind| kind.as_str() == FLOW_KIND);
-    if !short_summary(state, flow)?.is_none_or(is_flow) {
-        return Ok(None);
+fn successor(state: &impl ReadState, id: ActivationId) -> Result<Option<ActivationId>, StoreError> {
+    if !lookups::exist(state)? {
+        // This saves a scan. A flow can have a record while its step still runs, if its node has lost contact with it.
+        let is_flow = |record: Activation| record.annotations.get("kind").is_some_and(|it| it.as_str() == FLOW_KIND);
+        return if short_summary(state, id)?.is_none_or(is_flow) { lookups::current_step(state, id) } else { Ok(None) };
     }
-    let mut found = None;
-    scan_prefix(state, &[Parents::NUMBER], &mut |key, value| {
-        if let Parent::Flows(enclosing) = apply::value::<Parents>(value)?
-            && enclosing.last().is_some_and(|outermost| outermost.activation_id == flow)
-        {
-            let step = apply::key::<Parents>(key)?;
-            found = apply::get::<UnfinishedSpace>(state, &step)?.map(|_| step);
-        }
-        Ok(if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-    })?;
-    Ok(found)
+    match lookups::current_step(state, id)? {
+        None if apply::get::<Ended>(state, &(id.day(), id))?.is_some() => lookups::later_attempt(state, id),
+        step => Ok(step),
+    }
 }
 
 /// The unfinished tasks that `query` selects. An id selects only that attempt.

@@ -12,6 +12,10 @@ use protocol::{
 };
 
 use crate::{
+    apply::meta::indexes,
+    key_spaces::{AppList, text_prefix},
+};
+use crate::{
     apply::{self, ReadState, scan_prefix},
     error::StoreError,
     key_spaces::{
@@ -89,6 +93,35 @@ impl MetaReader {
             let place = if package.is_some() { apply::key::<PackageList>(key)? } else { apply::key::<List>(key)? };
             Ok(visit(FullyQualifiedName::from(place)))
         })
+    }
+
+    /// The apps of `namespace`, most recently updated first. Below level 7, it returns all its actions.
+    #[doc(hidden)]
+    pub fn app_candidates(&self, namespace: &EntityName) -> Result<Vec<FullyQualifiedName>, StoreError> {
+        let (view, mut names) = (self.frozen(), Vec::new());
+        let is_indexed = indexes::exist(&view)?;
+        let prefix = match is_indexed {
+            true => text_prefix(AppList::NUMBER, namespace.as_str()),
+            false => list_prefix(namespace, Collection::Actions, None),
+        };
+        scan_prefix(&view, &prefix, &mut |key, _| {
+            let place = if is_indexed { apply::key::<AppList>(key)? } else { apply::key::<List>(key)? };
+            names.push(FullyQualifiedName::from(place));
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(names)
+    }
+
+    /// The newest `limit` audit entries with a revision below `before`, the newest first. `trail` is the beginning of
+    /// their keys up to the slash, or empty for all trails.
+    #[doc(hidden)]
+    pub fn audit_entries(
+        &self,
+        trail: &str,
+        before: Option<Revision>,
+        limit: usize,
+    ) -> Result<Vec<(String, Stored)>, StoreError> {
+        super::audit::page(&self.frozen(), trail, before, limit)
     }
 
     /// How many names [`MetaReader::visit_names`] would visit. Reads one counter.
@@ -209,7 +242,7 @@ impl MetaReader {
     }
 }
 
-fn stored(view: &impl ReadState, key: &MetaKey) -> Result<Option<Stored>, StoreError> {
+pub(super) fn stored(view: &impl ReadState, key: &MetaKey) -> Result<Option<Stored>, StoreError> {
     let stored = apply::get::<Values>(view, key)?;
     Ok(stored.map(|stored| Stored { revision: stored.revision, value: stored.value }))
 }

@@ -3,6 +3,7 @@
 
 pub(crate) mod active;
 pub(crate) mod api_usage;
+pub(crate) mod audit;
 pub(crate) mod call_stats;
 pub(crate) mod kv;
 pub(crate) mod maps;
@@ -10,6 +11,7 @@ mod meta;
 pub(crate) mod ordering;
 pub(crate) mod outcome;
 mod record_index;
+pub(crate) mod record_sizes;
 pub(crate) mod retries;
 mod shard;
 pub(crate) mod usage;

@@ -11,6 +11,7 @@ use rocksdb::DBRawIterator;
 
 use super::shard::ActivationQuery;
 use crate::{
+    access_counts,
     apply::{
         self,
         activations::{self, buckets},
@@ -135,6 +136,7 @@ impl<'v> IndexReader<'v> {
             }
             let Some((start_ms, Reverse(id))) = current else { return Ok(None) };
             let value = self.iterator.value().unwrap_or_default();
+            access_counts::read(1, value.len());
             if buckets::is_bucket(value) {
                 self.bucket.extend(buckets::entries(start_ms, value).map(|(start_ms, id)| (start_ms, Reverse(id))));
                 self.bucket.sort_unstable();

@@ -1,6 +1,7 @@
 //! Reads of a shard: records, lists merged across days, counts from counters, and unfinished work.
 
 use std::{
+    collections::BTreeMap,
     ops::ControlFlow,
     sync::{Arc, atomic::Ordering},
 };
@@ -30,6 +31,7 @@ use protocol::{
 };
 
 use super::record_index::{IndexReader, merge_days};
+use crate::access_counts;
 use crate::{
     apply::activations::payloads,
     apply::{
@@ -39,11 +41,11 @@ use crate::{
     },
     error::StoreError,
     key_spaces::{
-        Backlog, CallWindows, CountByHour, CountByName, DAYS, DaySpace, DeferredEvents, FeedStates, Fences, FireInputs,
+        Backlog, CallWindows, CountByHour, CountByName, DAYS, DeferredEvents, FeedStates, Fences, FireInputs,
         Forgotten, IdempotencyKeys, KeyCounts, KeySpace, KvHeads, LogParts, OrderEntries, RecordValue, Records,
-        UnfinishedSpace, UnfinishedValue, Work, day_prefix,
+        UnfinishedSpace, UnfinishedValue, Work, day_prefix, day_space_prefix,
     },
-    keys::{KeyReader, KeyWriter},
+    keys::KeyReader,
     store::{Group, Inner},
     types::GroupId,
     view::{Frozen, View},
@@ -177,6 +179,20 @@ impl ShardReader {
             })?;
         }
         Ok(count)
+    }
+
+    /// The estimated bytes of each namespace's records, before compression.
+    #[doc(hidden)]
+    pub fn record_sizes(&self) -> Result<BTreeMap<EntityName, u64>, StoreError> {
+        let view = self.frozen();
+        super::record_sizes::by_namespace(&view, &days(&view)?)
+    }
+
+    /// The size of `namespace` in [`Self::record_sizes`], by name.
+    #[doc(hidden)]
+    pub fn record_sizes_by_name(&self, namespace: &EntityName) -> Result<BTreeMap<Arc<str>, u64>, StoreError> {
+        let view = self.frozen();
+        super::record_sizes::by_name(&view, &days(&view)?, namespace)
     }
 
     /// Visits all unfinished work in the order of acceptance.
@@ -543,6 +559,7 @@ fn days(view: &StateView<'_>) -> Result<Vec<u32>, StoreError> {
                 cause: "too short".to_owned(),
             });
         };
+        access_counts::read(1, key.len());
         days.push(day);
         iterator.seek(view.full_key(&apply::after_prefix(&day_prefix(day))));
     }
@@ -552,10 +569,8 @@ fn days(view: &StateView<'_>) -> Result<Vec<u32>, StoreError> {
 
 /// Prefix of a day's counts of a namespace, or of a name in it.
 fn hours_prefix(day: u32, namespace: &EntityName, name: Option<&str>) -> Vec<u8> {
-    let mut out = KeyWriter::new(DAYS);
-    out.u32(day).u8(if name.is_some() { CountByName::SUB } else { CountByHour::SUB }).text(namespace.as_str());
-    if let Some(name) = name {
-        out.text(name);
+    match name {
+        Some(name) => day_space_prefix::<CountByName>(day, &[namespace.as_str(), name]),
+        None => day_space_prefix::<CountByHour>(day, &[namespace.as_str()]),
     }
-    out.finish()
 }

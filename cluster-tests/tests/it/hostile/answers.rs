@@ -72,7 +72,7 @@ fn chunks(bytes: &[u8]) -> Option<(Vec<u8>, usize)> {
 }
 
 /// Why the node may be unable to serve a request that it would serve at another time.
-const REASONS: [&str; 9] = [
+const REASONS: [&str; 10] = [
     messages::default_text(ErrorCode::Unavailable),
     "System is overloaded, try again later.",
     "raise the node's --memory.",
@@ -82,6 +82,7 @@ const REASONS: [&str; 9] = [
     "is still running, not yet recorded.",
     messages::NOT_RECORDED,
     messages::NOT_CONFIRMED,
+    messages::READ_TIMEOUT,
     messages::WRITES_QUEUE,
 ];
 

@@ -1,5 +1,6 @@
 //! `whisp user`: mirrors the commands and output of OpenWhisk's `wskadmin user`.
 
+mod delete_records;
 mod purge;
 
 use std::time::Duration;
@@ -99,6 +100,8 @@ pub enum Command {
     /// Lists what it will remove and asks for confirmation. That includes activation records, logs and usage totals.
     /// If the command is interrupted or a node is down, run it again.
     Purge(purge::Purge),
+    /// Delete activation records of a namespace before they expire, which frees their disk space
+    DeleteRecords(delete_records::Arguments),
     /// Block subjects: their keys are rejected until they are unblocked
     Block {
         /// The subjects
@@ -176,6 +179,7 @@ pub fn run(command: Command) -> Result<(), CliError> {
             print(&target, line, &json)
         }
         Command::Purge(purge) => purge.run(),
+        Command::DeleteRecords(arguments) => arguments.run(),
         Command::Block { subjects, target } => block(&target, &subjects, true),
         Command::Unblock { subjects, target } => block(&target, &subjects, false),
     }

@@ -8,25 +8,20 @@ mod changes;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    ops::ControlFlow,
-    sync::Arc,
-};
+use std::{collections::HashMap, ops::ControlFlow, sync::Arc};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use protocol::{
-    EntityName, codec,
+    EntityName, Revision, codec,
     command::{MetaCommand, MetaOp, MetaTxn},
     document::{Document, Table},
     level::{FeatureLevel, LevelTooLow},
 };
-use raft_store::{MetaReader, StoreError};
+use raft_store::{MetaReader, StoreError, Stored};
 use serde::{Deserialize, Serialize};
 use tokio::task::futures::TaskLocalFuture;
-use whisp_admin_api::AuditEntry;
-use whisp_admin_api::MAX_AUDIT_PAGE;
+use whisp_admin_api::{AuditEntry, MAX_AUDIT_PAGE};
 use whisp_base::{clock, task};
 
 use crate::raft::{Groups, PROPOSE_TIMEOUT, ProposeError, auditor::Auditor};
@@ -220,23 +215,13 @@ fn excess(meta: &MetaReader, prefix: &str) -> Result<Vec<MetaOp>, StoreError> {
 }
 
 fn page(meta: &MetaReader, prefix: &str, before: Option<u64>, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
-    let mut newest = BTreeMap::new();
-    meta.visit_documents(Table::AUDIT, prefix, &mut |key, stored| {
-        if before.is_none_or(|before| stored.revision.0 < before) {
-            newest.insert(stored.revision.0, (key, stored.value));
-        }
-        if newest.len() > limit {
-            newest.pop_first();
-        }
-        ControlFlow::Continue(())
-    })?;
-    let listed = |(id, (key, value)): (u64, (String, Vec<u8>))| {
+    let listed = |(key, Stored { revision: Revision(id), value }): (String, Stored)| {
         let entry = codec::decode(&value).map_err(|error| StoreError::Failed(format!("entry {id}: {error}")))?;
         let namespace = key.split('/').next().filter(|name| !name.is_empty()).map(str::to_owned);
         let Entry { time, who, key, from, request, changes } = entry;
         Ok(AuditEntry { id, namespace, time, who, key, from, request, changes })
     };
-    newest.into_iter().rev().map(listed).collect()
+    meta.audit_entries(prefix, before.map(Revision), limit)?.into_iter().map(listed).collect()
 }
 
 /// At most `max` bytes of `text`, and an ellipsis if there are more.

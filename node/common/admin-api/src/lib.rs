@@ -21,6 +21,7 @@ mod notifications;
 mod pools;
 mod problems;
 mod quotas;
+mod records;
 mod status;
 mod tls;
 mod tolerance;
@@ -32,6 +33,8 @@ mod verify;
 
 pub use protocol::peer::timers::TimersMs;
 
+#[doc(hidden)]
+pub use self::records::{DeleteRecords, DeletedRecords};
 #[doc(hidden)]
 pub use self::{
     admin_tokens::{ADMIN_TOKEN_PREFIX, AdminTokenInfo, CreatedToken, NewToken, WhichToken},

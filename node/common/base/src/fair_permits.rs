@@ -1,8 +1,12 @@
-//! A concurrency limit that serves namespaces in turn.
+//! Concurrency limits that no namespace can take from the others.
 //!
 //! A plain semaphore serves requests in the order of their arrival, so a burst from one namespace delays all others.
-//! Here a request first waits behind those of its own namespace, and only then for a permit. A namespace therefore
-//! holds or awaits at most one permit, and a request waits for at most one request of each other namespace.
+//!
+//! | Type | A namespace | Use it for |
+//! | --- | --- | --- |
+//! | [`FairPermits`] | holds or awaits one permit at a time | a few permits that are held for long |
+//! | [`FairSemaphore`] | awaits one permit at a time | requests that can wait for their turn |
+//! | [`SharedBudget`] | holds at most three quarters | requests that are refused instead |
 
 use std::{
     collections::HashMap,
@@ -10,13 +14,38 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, Semaphore, SemaphorePermit};
+use tokio::sync::{
+    AcquireError, Mutex as AsyncMutex, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, SemaphorePermit,
+};
 
+/// A value for each namespace, which lasts while somebody uses it.
+#[derive(Debug)]
+pub struct PerNamespace<T>(Mutex<HashMap<String, Weak<T>>>);
+
+impl<T> Default for PerNamespace<T> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<T> PerNamespace<T> {
+    pub fn get_or_create(&self, namespace: &str, create: impl FnOnce() -> T) -> Arc<T> {
+        let mut values = self.0.lock();
+        if let Some(value) = values.get(namespace).and_then(Weak::upgrade) {
+            return value;
+        }
+        values.retain(|_, value| value.strong_count() > 0);
+        let value = Arc::new(create());
+        values.insert(namespace.to_owned(), Arc::downgrade(&value));
+        value
+    }
+}
+
+/// A request first waits behind those of its own namespace, and then for at most one request of each other namespace.
 #[derive(Debug)]
 pub struct FairPermits {
     permits: Semaphore,
-    /// The queue of each namespace that holds or awaits a permit.
-    queues: Mutex<HashMap<String, Weak<AsyncMutex<()>>>>,
+    queues: PerNamespace<AsyncMutex<()>>,
 }
 
 #[derive(Debug)]
@@ -27,25 +56,84 @@ pub struct FairPermit<'a> {
 
 impl FairPermits {
     pub fn new(permits: usize) -> Self {
-        Self { permits: Semaphore::new(permits), queues: Mutex::default() }
+        Self { permits: Semaphore::new(permits), queues: PerNamespace::default() }
     }
 
     /// Cancel safe.
     pub async fn acquire(&self, namespace: &str) -> FairPermit<'_> {
-        let turn = self.queue_of(namespace).lock_owned().await;
+        let turn = self.queues.get_or_create(namespace, AsyncMutex::default).lock_owned().await;
         // The semaphore is never closed.
         FairPermit { _permit: self.permits.acquire().await.ok(), _turn: turn }
     }
+}
 
-    fn queue_of(&self, namespace: &str) -> Arc<AsyncMutex<()>> {
-        let mut queues = self.queues.lock();
-        if let Some(queue) = queues.get(namespace).and_then(Weak::upgrade) {
-            return queue;
+/// One namespace may hold all permits. Those that wait get the returned permits in turn.
+#[derive(Debug)]
+pub struct FairSemaphore {
+    permits: Arc<Semaphore>,
+    queues: PerNamespace<AsyncMutex<()>>,
+}
+
+impl FairSemaphore {
+    pub fn new(permits: usize) -> Self {
+        Self { permits: Arc::new(Semaphore::new(permits)), queues: PerNamespace::default() }
+    }
+
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// If the semaphore is closed.
+    pub async fn acquire(&self, namespace: &str) -> Result<OwnedSemaphorePermit, AcquireError> {
+        if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
+            return Ok(permit);
         }
-        queues.retain(|_, queue| queue.strong_count() > 0);
-        let queue = Arc::default();
-        queues.insert(namespace.to_owned(), Arc::downgrade(&queue));
-        queue
+        let _turn = self.queues.get_or_create(namespace, AsyncMutex::default).lock_owned().await;
+        Arc::clone(&self.permits).acquire_owned().await
+    }
+
+    pub fn available_permits(&self) -> usize {
+        self.permits.available_permits()
+    }
+
+    pub fn close(&self) {
+        self.permits.close();
+    }
+}
+
+/// The first quarter is open to all, so that light use costs no lookup. Of the rest, a namespace gets two thirds.
+#[derive(Debug)]
+pub struct SharedBudget {
+    all: Arc<Semaphore>,
+    total: usize,
+    shares: PerNamespace<Semaphore>,
+}
+
+#[derive(Debug)]
+pub struct BudgetPermit {
+    _all: OwnedSemaphorePermit,
+    _share: Option<OwnedSemaphorePermit>,
+}
+
+impl SharedBudget {
+    pub fn new(total: usize) -> Self {
+        Self { all: Arc::new(Semaphore::new(total)), total, shares: PerNamespace::default() }
+    }
+
+    /// `None` if the budget or the namespace's share lacks `amount`. An amount above the share takes all of that.
+    pub fn try_reserve(&self, namespace: &str, amount: usize) -> Option<BudgetPermit> {
+        let take =
+            |from: Arc<Semaphore>, most: usize| from.try_acquire_many_owned(amount.min(most).try_into().ok()?).ok();
+        let all = take(Arc::clone(&self.all), self.total)?;
+        if self.total - self.available() <= self.total / 4 {
+            return Some(BudgetPermit { _all: all, _share: None });
+        }
+        let most = self.total.div_ceil(2);
+        let share = take(self.shares.get_or_create(namespace, || Semaphore::new(most)), most)?;
+        Some(BudgetPermit { _all: all, _share: Some(share) })
+    }
+
+    pub fn available(&self) -> usize {
+        self.all.available_permits()
     }
 }
 
@@ -74,6 +162,28 @@ mod tests {
         assert!(permits.acquire("c").now_or_never().is_none());
         drop(held);
         let _permit = permits.acquire("d").await;
-        assert_eq!(Vec::from_iter(permits.queues.lock().keys()), ["d"]);
+        assert_eq!(Vec::from_iter(permits.queues.0.lock().keys()), ["d"]);
+    }
+
+    #[tokio::test]
+    async fn a_namespace_that_holds_all_permits_then_takes_turns() {
+        let (permits, order) = (FairSemaphore::new(2), Mutex::new(String::new()));
+        let run = async |namespace: char| {
+            let _permit = permits.acquire(&namespace.to_string()).await.unwrap();
+            order.lock().push(namespace);
+            tokio::task::yield_now().await;
+        };
+        join_all("aaaaaaaabb".chars().map(run)).await;
+        assert!(order.lock().starts_with("aaab") && order.lock().ends_with("aaa"), "{order:?}");
+    }
+
+    #[test]
+    fn a_namespace_leaves_a_quarter_of_a_budget() {
+        let budget = SharedBudget::new(100);
+        let take = |namespace| Vec::from_iter(std::iter::from_fn(|| budget.try_reserve(namespace, 1)));
+        let (first, second) = (take("a"), take("b"));
+        assert_eq!((first.len(), second.len()), (75, 25));
+        drop((first, second));
+        assert_eq!(take("b").len(), 75);
     }
 }

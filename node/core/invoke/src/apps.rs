@@ -35,6 +35,7 @@ use protocol::{
     ActivationId, ErrorCode, FullyQualifiedName, app::App, command::AcceptedWork, identity::Identity, messages,
 };
 use tokio::sync::Semaphore;
+use whisp_base::fair_permits::SharedBudget;
 use whisp_base::{clock, thread_safe::ThreadSafe};
 use whisp_entities::{EntityError, resolved::ResolvedAction, versions::Selector};
 
@@ -91,7 +92,7 @@ struct Inner {
     warming_candidates: Arc<WarmingCandidates>,
     limits: AppLimits,
     /// One permit for each connection to an app that is in use.
-    connections: Arc<Semaphore>,
+    connections: SharedBudget,
     failed_starts: FailedStarts,
     tunnels: Tunnels,
     stats: Stats,
@@ -157,7 +158,7 @@ impl Apps {
             streams,
             warming_candidates,
             limits,
-            connections: Arc::new(Semaphore::new(max_connections.min(Semaphore::MAX_PERMITS))),
+            connections: SharedBudget::new(max_connections.min(Semaphore::MAX_PERMITS)),
             failed_starts: FailedStarts::default(),
             tunnels: Tunnels::default(),
             stats: Stats::default(),

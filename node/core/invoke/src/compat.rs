@@ -66,7 +66,7 @@ impl From<InvocationError> for InvokeError {
             InvocationError::SentBack => Self::SentBack,
             InvocationError::BacklogFull { count, allowed } => Self::BacklogFull { count, allowed },
             InvocationError::TooLarge => Self::TooLarge,
-            InvocationError::NoSpace => Self::NoSpace,
+            InvocationError::NoSpace | InvocationError::OverDiskShare => Self::NoSpace,
             InvocationError::RecordsWait => Self::RecordsWait,
             InvocationError::NotRecorded(reason) => Self::NotRecorded(reason),
             InvocationError::StillRunning(id) => Self::StillRunning(id),

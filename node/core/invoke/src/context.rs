@@ -14,6 +14,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
+use protocol::EntityName;
 use protocol::{
     Activation, ActivationStatus, NodeId, RawJson,
     activation::Response,
@@ -23,14 +24,12 @@ use protocol::{
     task::Task,
 };
 use raft_store::Space;
-use tokio::{
-    runtime::Handle,
-    sync::{OwnedSemaphorePermit, Semaphore},
-};
+use tokio::runtime::Handle;
 use tokio_util::{
     sync::CancellationToken,
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
+use whisp_base::fair_permits::{BudgetPermit, SharedBudget};
 use whisp_base::{background::WorkQueue, live::LiveSetting, task};
 use whisp_cluster::raft::Groups;
 use whisp_containers::{
@@ -105,7 +104,7 @@ pub(crate) struct Context {
     /// Every invocation under way; a drain waits for it.
     pub tasks: TaskTracker,
     /// Has [`ARGUMENT_BYTES`] permits.
-    pub arguments: Arc<Semaphore>,
+    pub arguments: SharedBudget,
     /// Set while this node is to take no new work.
     pub draining: Arc<AtomicBool>,
     /// Cancelled when scheduling stops.
@@ -164,22 +163,29 @@ impl Context {
         self.groups.store().space()
     }
 
+    /// Checks that the disks have room for new accepted work of `namespace`.
+    pub fn check_space(&self, namespace: &EntityName) -> Result<(), InvocationError> {
+        if self.space().is_short() {
+            return Err(InvocationError::NoSpace);
+        }
+        if self.records.disk_shares().refuses_work(namespace) { Err(InvocationError::OverDiskShare) } else { Ok(()) }
+    }
+
     /// Reserves memory for the arguments of `work`.
-    pub fn reserve_arguments(&self, work: &AcceptedWork) -> Result<Option<OwnedSemaphorePermit>, InvocationError> {
+    pub fn reserve_arguments(&self, work: &AcceptedWork) -> Result<Option<BudgetPermit>, InvocationError> {
         let environment: usize = work.init_env.iter().map(|(name, text)| name.len() + text.len()).sum();
-        self.reserve_bytes(work.arguments.len() + environment)
+        self.reserve_bytes(&work.namespace, work.arguments.len() + environment)
     }
 
     /// Reserves `bytes` of the budget for arguments. Small arguments need no permit.
-    pub fn reserve_bytes(&self, bytes: usize) -> Result<Option<OwnedSemaphorePermit>, InvocationError> {
+    pub fn reserve_bytes(&self, namespace: &EntityName, bytes: usize) -> Result<Option<BudgetPermit>, InvocationError> {
         if bytes <= UNCOUNTED {
             return Ok(None);
         }
-        if is_large(bytes) && self.arguments.available_permits() < bytes + SMALL_ARGUMENT_BYTES {
+        if is_large(bytes) && self.arguments.available() < bytes + SMALL_ARGUMENT_BYTES {
             return Err(InvocationError::Overloaded);
         }
-        let permit = Arc::clone(&self.arguments).try_acquire_many_owned(bytes.min(ARGUMENT_BYTES) as u32);
-        permit.map(Some).map_err(|_| InvocationError::Overloaded)
+        self.arguments.try_reserve(namespace.as_str(), bytes).map(Some).ok_or(InvocationError::Overloaded)
     }
 
     /// A container of this node for `work`, whose start is committed. No other node may run it, so this outlasts a full queue, and

@@ -38,6 +38,9 @@ pub enum InvocationError {
     /// Nothing ran.
     #[error("{}", messages::DISK_FULL)]
     NoSpace,
+    /// Nothing ran.
+    #[error("{}", messages::OVER_DISK_SHARE)]
+    OverDiskShare,
     /// Nothing ran: the outbox might have no space for its record.
     #[error("{}", messages::RECORDS_WAIT)]
     RecordsWait,
@@ -80,7 +83,9 @@ impl InvocationError {
     /// The text for the action's owner, if the call got 503 because the cluster lacked something to run it.
     pub(crate) fn shortage(&self) -> Option<String> {
         match self {
-            Self::Overloaded | Self::NoMemory(_) | Self::NoSpace | Self::RecordsWait => Some(self.to_string()),
+            Self::Overloaded | Self::NoMemory(_) | Self::NoSpace | Self::OverDiskShare | Self::RecordsWait => {
+                Some(self.to_string())
+            }
             Self::NotRecorded(_) => Some(messages::NOT_RECORDED.to_owned()),
             _ => None,
         }

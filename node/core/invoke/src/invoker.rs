@@ -57,8 +57,9 @@ use futures_util::TryFutureExt;
 use prometheus_client::registry::Registry;
 use protocol::{ActivationId, EntityName, command::AcceptedWork, identity::Identity, level::FeatureLevel};
 use raft_store::mistakes::{self, Regression};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use whisp_base::fair_permits::BudgetPermit;
+use whisp_base::fair_permits::SharedBudget;
 use whisp_base::{background::loops, clock, live::LiveSetting, thread_safe::ThreadSafe};
 use whisp_cluster::{raft::Groups, sessions::recovery::Inbox};
 use whisp_containers::Pools;
@@ -83,6 +84,7 @@ pub use self::{
     restart::{ActionRestarts, Restarted},
     rules::{RuleOutcome, has_active_rule, parameters_json},
 };
+use crate::activations::disk_shares;
 use crate::{
     FULL_PAUSE, Invocation, InvocationError, InvokeConfig, Invoked,
     activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, store::Records},
@@ -192,6 +194,7 @@ impl Invoker {
         let Parts { groups, entities, keys, pools, remote, records, metrics, background, .. } = parts;
         let Remote { members, draining } = remote;
         let throttle = Throttle::start(groups.clone(), entities.clone(), members.clone(), &background);
+        disk_shares::start(groups.clone(), members.clone(), records.disk_shares().clone(), &background);
         if let Some(logs) = &app_logs {
             loops::APP_LOGS.spawn(&background, (logs.clone(), groups.clone()), |(logs, groups)| logs.run(groups));
         }
@@ -207,7 +210,7 @@ impl Invoker {
             node_name: std::sync::OnceLock::new(),
             grants,
             tasks: TaskTracker::new(),
-            arguments: Arc::new(Semaphore::new(ARGUMENT_BYTES)),
+            arguments: SharedBudget::new(ARGUMENT_BYTES),
             stopping: CancellationToken::new(),
             config,
             groups,
@@ -242,6 +245,11 @@ impl Invoker {
             running_logs: RunningLogs::default(),
             new_responder,
         })))
+    }
+
+    #[doc(hidden)]
+    pub fn disk_shares(&self) -> &disk_shares::DiskShares {
+        self.0.context.records.disk_shares()
     }
 
     /// Runs or accepts an invocation, and holds the throttle's `permit` until its outcome. The work continues if this
@@ -374,7 +382,7 @@ impl Invoker {
         &self,
         mut job: Job,
         action: Arc<ResolvedAction>,
-        permit: Option<OwnedSemaphorePermit>,
+        permit: Option<BudgetPermit>,
     ) -> impl Future<Output = Result<Invoked, InvocationError>> + use<> {
         let late = job.responder.take().map(|_| {
             let id = job.work.activation_id;

@@ -94,7 +94,7 @@ impl Maps {
         request: MapRequest,
         key: Option<KeyClaim>,
     ) -> Result<Result<ActivationId, KeyRefusal>, EntityError> {
-        self.check_space()?;
+        self.check_space(&requester.identity.namespace)?;
         let (groups, namespace) = (&self.context.groups, &requester.identity.namespace);
         let id = map::new_id(clock::unix_ms());
         let first = Box::new(self.planner.first_run(requester, id, &request).await?);
@@ -133,7 +133,7 @@ impl Maps {
         id: ActivationId,
         change: MapChange,
     ) -> Result<MapReport, EntityError> {
-        self.check_space()?;
+        self.check_space(namespace)?;
         commit(&self.context.groups, namespace, id, change).await?;
         self.get(namespace, id).await
     }
@@ -227,8 +227,11 @@ impl Maps {
         Ok(document::limits_document(&limits, &usage, groups.has_level(FeatureLevel::V6)))
     }
 
-    fn check_space(&self) -> Result<(), EntityError> {
-        if self.context.space().is_short() { Err(EntityError::NoSpace) } else { Ok(()) }
+    fn check_space(&self, namespace: &EntityName) -> Result<(), EntityError> {
+        self.context.check_space(namespace).map_err(|error| match error {
+            crate::InvocationError::NoSpace => EntityError::NoSpace,
+            error => EntityError::refused(protocol::ErrorCode::Unavailable, error.to_string()),
+        })
     }
 }
 

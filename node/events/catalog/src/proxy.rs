@@ -124,7 +124,7 @@ impl Proxy {
     async fn run_function(&mut self, path: &str, body: &RunBody<'_>) -> Response {
         let mut worker = match self.worker.take() {
             Some(worker) => worker,
-            None => match self.workers.start(self.memory).await {
+            None => match self.workers.start(&body.namespace, self.memory).await {
                 Ok(worker) => worker,
                 Err(error) => {
                     tracing::error!(target: LOG_TARGET, action = path, %error, "failed to start built-in action");

@@ -1,12 +1,10 @@
 //! The node's side of the sandboxed workers that run built-in functions.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, time::Duration};
 
 use protocol::ByteSize;
-use tokio::{
-    net::UnixStream,
-    sync::{OwnedSemaphorePermit, Semaphore},
-};
+use tokio::{net::UnixStream, sync::OwnedSemaphorePermit};
+use whisp_base::fair_permits::FairSemaphore;
 use whisp_egress::{EgressError, Worker, WorkerSpec};
 
 use crate::{CatalogConfig, WORKER_COMMAND, wire};
@@ -18,7 +16,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Workers {
     config: CatalogConfig,
-    permits: Arc<Semaphore>,
+    permits: FairSemaphore,
 }
 
 /// Dropping it kills the process.
@@ -30,7 +28,7 @@ pub(crate) struct ActionWorker {
 
 impl Workers {
     pub(crate) fn new(config: CatalogConfig) -> Self {
-        Self { permits: Arc::new(Semaphore::new(config.max_workers)), config }
+        Self { permits: FairSemaphore::new(config.max_workers), config }
     }
 
     pub(crate) fn public_url(&self) -> &str {
@@ -38,8 +36,8 @@ impl Workers {
     }
 
     /// Starts a worker, and waits first if the maximum number is running. Cancel safe.
-    pub(crate) async fn start(&self, memory: ByteSize) -> Result<ActionWorker, EgressError> {
-        let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(|_| EgressError::Stopping)?;
+    pub(crate) async fn start(&self, namespace: &str, memory: ByteSize) -> Result<ActionWorker, EgressError> {
+        let permit = self.permits.acquire(namespace).await.map_err(|_| EgressError::Stopping)?;
         let spec = WorkerSpec { name: "catalog".to_owned(), command: WORKER_COMMAND, memory };
         let (process, connection) = self.config.egress.spawn(spec).await?;
         Ok(ActionWorker { process, connection: UnixStream::from_std(connection)?, _permit: permit })

@@ -10,7 +10,8 @@ use protocol::{
     command::{Condition, MetaOp},
 };
 use raft_store::StoreError;
-use tokio::{runtime::Handle, sync::Semaphore};
+use tokio::runtime::Handle;
+use whisp_base::fair_permits::SharedBudget;
 use whisp_base::live::LiveSetting;
 use whisp_cluster::{
     data_key::DataKey,
@@ -42,7 +43,7 @@ pub(crate) struct Context {
     pub monitors: Monitors,
     pub metrics: Metrics,
     /// Permits for pushed events that await their commit.
-    pub pushes: Arc<Semaphore>,
+    pub pushes: SharedBudget,
 }
 
 /// Why the cluster's state cannot be read or written now, as a user may read it.

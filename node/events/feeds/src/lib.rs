@@ -54,8 +54,9 @@ use std::sync::{Arc, atomic::AtomicBool};
 
 use prometheus_client::registry::Registry;
 use protocol::ByteSize;
-use tokio::{runtime::Handle, sync::Semaphore};
+use tokio::runtime::Handle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use whisp_base::fair_permits::SharedBudget;
 use whisp_base::{background::loops, clock, live::LiveSetting};
 use whisp_cluster::{data_key::DataKey, raft::Groups};
 use whisp_egress::Egress;
@@ -128,7 +129,7 @@ impl Feeds {
             connectors: Connectors::new(egress, limits.connector_memory, runtime.clone()),
             monitors: Monitors::serve(&groups, &runtime),
             metrics: Metrics::register(registry),
-            pushes: Arc::new(Semaphore::new(push::MAX_IN_FLIGHT)),
+            pushes: SharedBudget::new(push::MAX_IN_FLIGHT),
             started_ms: clock::unix_ms(),
             limits,
             groups,

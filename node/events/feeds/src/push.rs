@@ -134,8 +134,8 @@ impl Feeds {
             Event::Failed(text) => return Err(PushError::Invalid(text)),
             event => event,
         };
-        let overloaded = |_| PushError::Unavailable(messages::WRITES_QUEUE.to_owned());
-        let permit = Arc::clone(&self.context.pushes).try_acquire_owned().map_err(overloaded)?;
+        let overloaded = || PushError::Unavailable(messages::WRITES_QUEUE.to_owned());
+        let permit = self.context.pushes.try_reserve(feed.0.spec().namespace().as_str(), 1).ok_or_else(overloaded)?;
         let (context, loaded, delivery) = (Arc::clone(&self.context), Arc::clone(&feed.0), delivery_id.map(hash));
         // The task holds the permit until the outcome is known, however soon the sender gives up.
         let task = self.context.runtime.spawn(async move {

@@ -32,11 +32,9 @@ use std::{
 
 use parking_lot::Mutex;
 use protocol::{ByteSize, NodeId, peer::gossip::NodeLoad};
-use tokio::{
-    runtime::Handle,
-    sync::{Notify, Semaphore},
-};
+use tokio::{runtime::Handle, sync::Notify};
 use whisp_admin_api::PoolReport;
+use whisp_base::fair_permits::FairSemaphore;
 use whisp_base::{background::loops, task::boxed, thread_safe::ThreadSafe};
 
 #[doc(hidden)]
@@ -120,7 +118,7 @@ pub(crate) struct Inner {
     /// `None` if paused containers keep their limits.
     pub capacity: Option<Capacity>,
     /// One permit per unpooled container.
-    pub unpooled: Arc<Semaphore>,
+    pub unpooled: FairSemaphore,
     /// Accepted work holds this while it waits for such a permit, so that no caller waits behind a backlog.
     unpooled_backlog: tokio::sync::Mutex<()>,
     /// Notified on every state change once draining has begun.
@@ -175,7 +173,7 @@ impl Pools {
             actors: Actors::start_on(arbiters)?,
             creation: CreationHealth::default(),
             destructions: Destructions::default(),
-            unpooled: Arc::new(Semaphore::new(unpooled::MAX_CONTAINERS)),
+            unpooled: FairSemaphore::new(unpooled::MAX_CONTAINERS),
             unpooled_backlog: tokio::sync::Mutex::default(),
             changed: Notify::new(),
             config,

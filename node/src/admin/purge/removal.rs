@@ -21,7 +21,7 @@ use protocol::{
 use raft_store::MetaReader;
 use whisp_entities::EntityError;
 use whisp_gateway::hosts::{self, HostError};
-use whisp_invoke::activations::query::Activations;
+use whisp_invoke::activations::deletion::delete_records;
 
 use super::{
     containers, markers,
@@ -37,7 +37,6 @@ const WORK_TIME: Duration = Duration::from_secs(10);
 const BATCH_KEYS: usize = 100;
 /// A batch ends once it is larger. Deleting a feed writes its configuration, of up to 1 MiB.
 const BATCH_BYTES: u64 = 256 << 10;
-const BATCH_RECORDS: usize = 256;
 const CONCURRENT_CANCELLATIONS: usize = 64;
 
 /// Returns when all is removed or [`WORK_TIME`] is over. `who` is for the log.
@@ -110,17 +109,8 @@ async fn remove_maps(admin: &AdminState, namespace: &EntityName) -> Result<bool,
 
 /// Removes records, state, usage, idempotency keys and apps' logs. The next survey finds what is left.
 async fn remove_activity(admin: &AdminState, namespace: &EntityName, deadline: Instant) -> Result<(), AdminError> {
-    let (activations, mut which) = (Activations::new(admin.nodes.groups.clone()), Which::default());
-    loop {
-        let batch = activations.summaries(namespace, which.clone(), 0, BATCH_RECORDS).await?;
-        let Some(oldest) = batch.last() else { break };
-        // The next read then skips the tombstones of this batch.
-        which.upto_ms = Some(oldest.start_ms);
-        let records = batch.iter().map(|record| (record.start_ms, record.activation_id)).collect();
-        propose(admin, namespace, PurgeOp::Records { namespace: namespace.clone(), records }).await?;
-        if Instant::now() >= deadline {
-            return Ok(());
-        }
+    if delete_records(&admin.nodes.groups, namespace, Which::default(), deadline).await?.next_upto_ms.is_some() {
+        return Ok(());
     }
     let version = survey::remainder(admin, namespace).await?.kv_version;
     propose(admin, namespace, PurgeOp::Kv { namespace: namespace.clone(), version }).await?;

@@ -86,7 +86,7 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
     // Reserve memory before loading the code: many clients may request large code at once.
     let size = code.map_or(0, |code| code.size) + resolved.parameters.size() + resolved.action.annotations.size();
     let permit = call.bodies.reserve(&call.caller.namespace, size).await?;
-    let _reading = builds::admit_read(code.map_or(0, |code| code.size)).await;
+    let _reading = builds::admit_read(call, code.map_or(0, |code| code.size)).await;
     let code = if with_code { entities.code(&resolved).await? } else { None };
     let mut found = ActionWithCode {
         action: resolved.action.clone(),
@@ -144,7 +144,7 @@ pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Resu
         drop(permit);
         let size = entities.code_size(&name).await?;
         permit = call.bodies.reserve(&call.caller.namespace, size).await?;
-        _reading = builds::admit_read(size).await;
+        _reading = builds::admit_read(call, size).await;
     }
     let written = entities.put_version(name, put, delivery, if_match).await?;
     call.state.prefetch(&written.action).await;
@@ -158,7 +158,7 @@ pub async fn delete(call: &Call, name: FullyQualifiedName) -> Result<HttpRespons
     // Reserve memory first: the request must not fail after the deletion.
     let size = entities.code_size(&name).await?;
     let permit = call.bodies.reserve(&call.caller.namespace, size).await?;
-    let _reading = builds::admit_read(size).await;
+    let _reading = builds::admit_read(call, size).await;
     shown(without_partial_code(entities.delete_action(name).await?), false, permit).await
 }
 

@@ -1,6 +1,6 @@
 //! `POST …/actions/[{package}/]{name}`: validates an invocation and renders its outcome.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use actix_web::{
     HttpResponse,
@@ -11,8 +11,10 @@ use actix_web::{
     web::Bytes,
 };
 use protocol::{
-    Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson, activation::ActivationDocument, messages,
+    Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson, activation::ActivationDocument,
+    annotations::is_feed, dropped_output, messages,
 };
+use whisp_containers::kinds::BUILTIN;
 use whisp_entities::{
     arguments::{Arguments, ArgumentsError},
     auth::Role,
@@ -36,7 +38,10 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
         return Err(ApiError::unavailable(messages::NODE_STOPS));
     }
     // Throttling precedes authorization and existence.
-    let permit = call.state.invoker.throttle().admit_invocation(call.account()).await?;
+    let permit = match call.state.invoker.throttle().admit_invocation(call.account()).await {
+        Err(_) if Box::pin(manages_feed(call, &name)).await => None,
+        admitted => admitted?,
+    };
     let entities = &call.state.entities;
     let pin = crate::api::whisp::versions::pinned_version(call)?;
     let resolved = entities.resolve_version(&call.caller.namespace, &name, pin).await.map(ResolvedAction::routed);
@@ -107,6 +112,17 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
     Ok(bound.mark(Box::pin(wanted.await_result(call, bound.id)).await))
 }
 
+/// Whether `call` waits for a built-in feed action. Its limits must not keep a namespace from stopping the feed that uses
+/// them up.
+async fn manages_feed(call: &Call, name: &FullyQualifiedName) -> bool {
+    let is_direct = !KeyedRequest::has_key(call) && ordered_calls::key_of(call).is_ok_and(|key| key.is_none());
+    let is_builtin_feed =
+        |resolved: Arc<ResolvedAction>| resolved.action.exec.kind() == BUILTIN && is_feed(&resolved.action.annotations);
+    is_direct
+        && call.query.boolean("blocking", false).unwrap_or(false)
+        && call.state.entities.resolve(&call.caller.namespace, name).await.is_ok_and(is_builtin_feed)
+}
+
 fn merge(call: &Call, action: &ResolvedAction, payload: &str) -> Result<Arguments, ArgumentsError> {
     if call.access.role < Role::Deployer {
         return action.arguments(payload);
@@ -139,6 +155,14 @@ impl Wanted {
                 accepted_because(&id, call.state.invoker.explain_timeout(&call.caller.namespace, id))
             }
             Invoked::Accepted(id) => accepted(&id),
+            // The caller has waited for accepted work, whose record was the only copy of its result.
+            Invoked::Done(record) if dropped_output::lacks_result(&record) => {
+                let text =
+                    format!("The action has run, but its result was not stored, because {}.", dropped_output::REASON);
+                let mut response = ApiError::unavailable(text).respond(&call.transaction);
+                respond::name_activation(&mut response, &record.activation_id);
+                response
+            }
             Invoked::Done(record) => done(&record, self.result_only),
         }
     }

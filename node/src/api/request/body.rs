@@ -2,9 +2,8 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::HashMap,
     rc::Rc,
-    sync::{Arc, Weak},
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -17,12 +16,12 @@ use actix_web::{
     web::{self, Bytes, BytesMut, Data},
 };
 use futures_util::{FutureExt, StreamExt};
-use parking_lot::Mutex;
 use protocol::{ByteSize, EntityName, ErrorCode, ShardId, messages};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
 };
+use whisp_base::fair_permits::{FairSemaphore, PerNamespace};
 
 use super::{
     encoding::{self, ContentEncoding},
@@ -51,10 +50,10 @@ const SHARD_GROUPS: usize = 8;
 pub struct BodyBudget {
     all: Arc<Semaphore>,
     /// The shares of namespaces that hold or await permits.
-    shares: Mutex<HashMap<EntityName, Weak<Semaphore>>>,
+    shares: PerNamespace<Semaphore>,
     share: ByteSize,
     /// Read limits: one for entities, then one per shard group.
-    reads: [Semaphore; 1 + SHARD_GROUPS],
+    reads: [FairSemaphore; 1 + SHARD_GROUPS],
     /// A separate budget, four times as large because nothing can wait for it.
     pub(crate) results: ResultBudget,
     /// Timeout for acquiring memory, and for receiving a body.
@@ -84,19 +83,24 @@ impl BodyBudget {
         Self {
             all,
             results: ResultBudget::new(ByteSize(4 * total.max(MAX_BODY).bytes())),
-            shares: Mutex::default(),
+            shares: PerNamespace::default(),
             share,
-            reads: std::array::from_fn(|_| Semaphore::new(CONCURRENT_READS)),
+            reads: std::array::from_fn(|_| FairSemaphore::new(CONCURRENT_READS)),
             wait_timeout,
         }
     }
 
     /// Runs `read`, whose result may be large, under a concurrency limit. It must not wait for a client. `shard` is the
     /// shard of the records read, or `None` for entities.
-    pub async fn limit_read<T>(&self, shard: Option<ShardId>, read: impl Future<Output = T>) -> T {
+    pub async fn limit_read<T>(
+        &self,
+        namespace: &EntityName,
+        shard: Option<ShardId>,
+        read: impl Future<Output = T>,
+    ) -> T {
         let share = shard.map_or(0, |shard| 1 + usize::from(shard.0) % SHARD_GROUPS);
         // The semaphore is never closed.
-        let _turn = self.reads[share].acquire().await;
+        let _permit = self.reads[share].acquire(namespace.as_str()).await;
         read.await
     }
 
@@ -126,14 +130,7 @@ impl BodyBudget {
     }
 
     fn share_of(&self, namespace: &EntityName) -> Arc<Semaphore> {
-        let mut shares = self.shares.lock();
-        if let Some(share) = shares.get(namespace).and_then(Weak::upgrade) {
-            return share;
-        }
-        shares.retain(|_, share| share.strong_count() > 0);
-        let share = Arc::new(Semaphore::new(permits(self.share) as usize));
-        shares.insert(namespace.clone(), Arc::downgrade(&share));
-        share
+        self.shares.get_or_create(namespace.as_str(), || Semaphore::new(permits(self.share) as usize))
     }
 }
 

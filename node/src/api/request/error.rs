@@ -252,6 +252,7 @@ impl From<InvocationError> for ApiError {
             | InvocationError::NoMemory(_)
             | InvocationError::SentBack
             | InvocationError::NoSpace
+            | InvocationError::OverDiskShare
             | InvocationError::RecordsWait
             | InvocationError::NotRecorded(_)
             | InvocationError::StillRunning(_)

@@ -74,6 +74,11 @@ pub fn header_members(headers: &HeaderMap) -> impl Iterator<Item = (&str, Cow<'_
 }
 
 impl Call {
+    /// Runs `read` once it is the turn of the caller's namespace. See [`BodyBudget::limit_read`].
+    pub async fn limit_read<T>(&self, shard: Option<protocol::ShardId>, read: impl Future<Output = T>) -> T {
+        self.bodies.limit_read(&self.caller.namespace, shard, read).await
+    }
+
     /// # Errors
     /// Authentication failed (401), or the client does not accept JSON (406).
     pub fn new(
@@ -337,6 +342,14 @@ impl Query {
     pub fn paging(&self, state: &ApiState, collection: &str) -> Result<Paging, ApiError> {
         let limits = state.entities.system_limits();
         self.paging_within(limits.list_default, limits.list_max, collection)
+    }
+
+    /// Like [`Self::paging`], for a list that is read from its beginning for every page. A `limit` may go up to `max`.
+    pub fn long_paging(&self, state: &ApiState, max: u32, collection: &str) -> Result<Paging, ApiError> {
+        match self.get("limit") {
+            None | Some("0") => self.paging(state, collection),
+            Some(_) => self.paging_within(max, max, collection),
+        }
     }
 
     fn paging_within(&self, default: u32, max: u32, collection: &str) -> Result<Paging, ApiError> {

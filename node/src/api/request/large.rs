@@ -38,7 +38,7 @@ pub async fn whole(
         let text = read().await?;
         Ok::<_, ApiError>(if text.len() <= LARGE { Ok(text) } else { Err(text.len() as u64) })
     };
-    let size = match call.bodies.limit_read(Some(shard), first).await? {
+    let size = match call.limit_read(Some(shard), first).await? {
         Ok(text) => return Ok(respond::json_text(StatusCode::OK, text)),
         Err(size) => size,
     };
@@ -55,7 +55,7 @@ pub async fn in_pieces<S>(call: &Call, shard: Option<ShardId>, make: impl Fn() -
 where
     S: Stream<Item = Result<Bytes, ApiError>> + 'static,
 {
-    if let Some(text) = call.bodies.limit_read(shard, short(make())).await? {
+    if let Some(text) = call.limit_read(shard, short(make())).await? {
         return Ok(respond::json_text(StatusCode::OK, text));
     }
     let permit = call.bodies.reserve(&call.caller.namespace, PIECE.bytes()).await?;

@@ -10,6 +10,7 @@ use protocol::{
     retry::annotation::RETRY_OF,
     rule_log,
 };
+use whisp_base::clock::MAX_OFFSET_MS;
 use whisp_invoke::activations::scan::{Cursor, PAGE_RECORDS, Scan};
 use whisp_public_api::bodies::activations::ActivationPage;
 
@@ -57,18 +58,22 @@ pub(crate) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
     }
     let (mut filter, shard) = (Filter::parse(&call.query)?, call.state.groups.shard_of(&namespace));
     let after = call.query.parsed("cursor", "the `next` of an earlier response")?;
+    let mut which = activation_query(&call.query)?;
     if let Some(cause) = &mut filter.cause {
-        let record = call.bodies.limit_read(Some(shard), call.state.activations.get(&namespace, cause.id)).await?;
+        let record = call.limit_read(Some(shard), call.state.activations.get(&namespace, cause.id)).await?;
         cause.of_rules = record.as_ref().map(activations_of_rules).unwrap_or_default();
+        let starts = cause.period(record.as_ref());
+        which.since_ms = which.since_ms.max(Some(*starts.start()));
+        which.upto_ms = Some(which.upto_ms.unwrap_or(u64::MAX).min(*starts.end()));
     }
-    let mut scan = Scan::new(namespace, activation_query(&call.query)?, after);
+    let mut scan = Scan::new(namespace, which, after);
 
     let (mut found, mut scanned, mut last) = (Vec::new(), 0, None);
     // Without a selective filter, the first page is the only one.
     let mut page_size = paging.limit + 1;
     let has_more = 'scan: loop {
         let page = scan.next_page(&call.state.activations, page_size);
-        for record in call.bodies.limit_read(Some(shard), page).await? {
+        for record in call.limit_read(Some(shard), page).await? {
             if found.len() == paging.limit || scanned == MAX_SCANNED {
                 break 'scan true;
             }
@@ -106,6 +111,21 @@ fn activations_of_rules(record: &Activation) -> Vec<ActivationId> {
 }
 
 impl Cause {
+    /// When what this has caused can have started, by the clock of any node. `record` is the cause's own.
+    fn period(&self, record: Option<&Activation>) -> RangeInclusive<u64> {
+        let is_flow =
+            |record: &&Activation| record.annotations.get("kind").is_some_and(|it| it.as_str() == r#""sequence""#);
+        let flow = record.filter(is_flow);
+        // The log of a flow has the IDs of its steps, which other nodes may have created.
+        let steps = flow.into_iter().flat_map(|flow| &flow.logs).filter_map(|line| line.parse::<ActivationId>().ok());
+        let times: Vec<u64> = steps.chain([self.id]).map(|id| id.unix_ms()).collect();
+        let first_ms = times.iter().copied().chain(record.map(|record| record.start_ms)).min().unwrap_or(0);
+        // The activations of a trigger's rules can wait in the queue for any time.
+        let end_ms = flow.and_then(|flow| flow.end_ms).unwrap_or(u64::MAX);
+        let last_ms = times.into_iter().fold(end_ms, u64::max);
+        first_ms.saturating_sub(MAX_OFFSET_MS)..=last_ms.saturating_add(MAX_OFFSET_MS)
+    }
+
     fn has_caused(&self, record: &Activation) -> bool {
         let first_attempt = record.annotations.get(RETRY_OF).and_then(|id| id.read().ok());
         record.cause == Some(self.id) || self.of_rules.contains(&first_attempt.unwrap_or(record.activation_id))

@@ -106,6 +106,7 @@ pub(crate) async fn scrape(call: &Call, namespace: EntityName) -> Result<HttpRes
 
     let _permit = service.acquire_permit(&namespace).await?;
     let totals = service.counts.totals(&namespace).await?;
+    service.counts.retire_deleted(&namespace, &totals).await;
     let series = totals.into_iter().map(|(callee, counts)| ((Some(namespace.clone()), callee), counts));
     Ok(format.stream(functions::in_parts(series.collect())))
 }

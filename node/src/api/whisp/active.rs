@@ -76,7 +76,7 @@ pub(super) fn describe(namespace: &EntityName, active: &Active, waits_for: Optio
 /// `GET …/active-activations?name=&limit=&skip=&count=`: 200 list or count, oldest first · 400 · 403 · 503.
 pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
-    let paging = call.query.paging(&call.state, "activations")?;
+    let paging = call.query.long_paging(&call.state, MAX_LISTED as u32, "activations")?;
     let name = activation_query(&call.query)?.name;
     if paging.skip >= MAX_LISTED {
         return Err(ApiError::query("skip", format!("only the oldest {MAX_LISTED} active activations can be listed")));

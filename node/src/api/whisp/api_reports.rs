@@ -166,7 +166,7 @@ async fn ask(call: &Call, namespace: &EntityName, query: Query) -> Result<Found,
     // A leader of the previous release could not decode the query.
     groups.require(Feature::Apis)?;
     let shard = groups.shard_of(namespace);
-    Ok(call.bodies.limit_read(Some(shard), groups.query(shard, query)).await?)
+    Ok(call.limit_read(Some(shard), groups.query(shard, query)).await?)
 }
 
 fn unexpected() -> ApiError {

@@ -7,15 +7,16 @@ use futures_util::future::join;
 use protocol::{
     EntityName, ErrorCode, FullyQualifiedName,
     app::App,
-    entity::{Action, Collection, Entity},
+    entity::{Action, Entity},
     level::FeatureLevel,
 };
-use whisp_entities::resolved::ResolvedAction;
+use whisp_cluster::raft::PROPOSE_TIMEOUT;
+use whisp_entities::{EntityError, resolved::ResolvedAction};
 use whisp_gateway::Gateway;
 use whisp_public_api::bodies::apps::{AppStatus, AppSummary, HostUrl};
 
 use super::hosts::{short_name, url};
-use crate::api::request::{collections, error::ApiError, extract::Call, respond};
+use crate::api::request::{body::blocking, collections, error::ApiError, extract::Call, respond};
 
 /// The status is shown without tasks if their shard takes longer to answer.
 const TASKS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,7 +40,10 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
 pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     let (entities, hosts) = (&call.state.entities, Hosts::of(call)?);
-    let mut names = VecDeque::from(entities.list(namespace.clone(), Collection::Actions, 0, usize::MAX).await?);
+    call.state.groups.up_to_date(PROPOSE_TIMEOUT).await?;
+    let (meta, owner) = (call.state.groups.store().meta(), namespace.clone());
+    let candidates = blocking(move || meta.app_candidates(&owner)).await?;
+    let mut names = VecDeque::from(candidates.map_err(EntityError::from)?);
     let mut apps = Vec::new();
     while !names.is_empty() {
         let (found, rest) = entities.first_of(names).await?;

@@ -4,13 +4,15 @@ mod checked;
 pub(crate) mod history;
 mod stream;
 
+use std::sync::LazyLock;
 use std::{future::pending, sync::Arc, time::Duration};
 
 use actix_web::{HttpResponse, web::Data};
 use protocol::{
     ByteSize, EntityName, FullyQualifiedName, TransactionId, app::server_files::is_server_file, level::FeatureLevel,
 };
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use tokio::sync::mpsc;
+use whisp_base::fair_permits::{FairPermit, FairPermits};
 use whisp_cluster::{audit::acting, data_key::DataKey};
 use whisp_containers::{
     backend::process::builds::{BuildError, BuildEvent, BuildOptions, Builder, QueuedBuild},
@@ -45,7 +47,7 @@ const LOG_TARGET: &str = "node::api::builds";
 const WARNING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serializes the reads of outputs that are larger than what the budget for bodies counts.
-static LARGE_READS: Semaphore = Semaphore::const_new(1);
+static LARGE_READS: LazyLock<FairPermits> = LazyLock::new(|| FairPermits::new(1));
 
 #[derive(Clone)]
 pub(crate) struct Builds {
@@ -282,9 +284,8 @@ fn refuse_server_files(files: &[ListedFile<'_>], dir: &str) -> Result<(), ApiErr
 }
 
 /// Waits until code of `size` bytes may be read. Only a build's output can be large enough to wait.
-pub async fn admit_read(size: u64) -> Option<SemaphorePermit<'static>> {
-    // The semaphore is never closed.
-    if size > MAX_BODY.bytes() { LARGE_READS.acquire().await.ok() } else { None }
+pub async fn admit_read(call: &Call, size: u64) -> Option<FairPermit<'static>> {
+    if size > MAX_BODY.bytes() { Some(LARGE_READS.acquire(call.caller.namespace.as_str()).await) } else { None }
 }
 
 fn builder(call: &Call) -> Result<&Arc<Builder>, ApiError> {

@@ -11,6 +11,7 @@ use protocol::{
     ordering::OrderingTerms,
 };
 
+use super::lookups;
 use super::{
     Batch, ID_RANGE_MS, ShardChange, UnblockedWork, dead_letters, fires,
     incidents::FinalOutcome,
@@ -307,7 +308,7 @@ pub fn discard_payload(state: &mut impl State, id: &ActivationId) -> Result<Vec<
     apply::delete::<Parents>(state, id);
     match parent {
         Parent::Fire(fire) => fires::release_input(state, &fire).map(|()| Vec::new()),
-        Parent::Flows(enclosing) => Ok(enclosing),
+        Parent::Flows(enclosing) => lookups::remove_step(state, &enclosing, *id).map(|()| enclosing),
     }
 }
 

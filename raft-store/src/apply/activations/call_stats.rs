@@ -9,7 +9,7 @@ use protocol::{
     level::FeatureLevel,
 };
 
-use super::{call_windows, level, usage};
+use super::{call_windows, idle_series, level, usage};
 use crate::{
     apply::{self, State, after_prefix, has_prefix, scan_prefix},
     error::StoreError,
@@ -32,7 +32,10 @@ pub fn add(state: &mut impl State, now_ms: u64, add: &AddCalls) -> Result<ShardR
     if !usage::admit_batch(state, add.session.node, add.batch)? {
         return Ok(ShardReply::Duplicate);
     }
-    add.rows.iter().try_for_each(|(key, counts)| increase(state, key, counts))?;
+    for (key, counts) in &add.rows {
+        idle_series::make_room(state, now_ms, &(key.namespace.clone(), key.callee.clone()))?;
+        increase(state, key, counts)?;
+    }
     add.direct.iter().try_for_each(|calls| call_windows::add(state, now_ms, calls))?;
     Ok(ShardReply::Accepted)
 }
@@ -71,6 +74,7 @@ pub fn expire(state: &mut impl State, now_ms: u64) -> Result<(), StoreError> {
     for key in idle {
         apply::delete::<CalleeTotals>(state, &key);
         apply::count_down::<CalleeCounts>(state, &key.0)?;
+        idle_series::forget(state, &key.0)?;
     }
     Ok(())
 }
@@ -81,7 +85,7 @@ pub fn purge_totals(state: &mut impl State, namespace: &EntityName) -> Result<()
         let prefix = callee_totals_prefix(namespace);
         state.delete_range(prefix.clone(), after_prefix(&prefix));
     }
-    Ok(())
+    idle_series::forget(state, namespace)
 }
 
 pub(super) fn increase(state: &mut impl State, minute: &CallKey, counts: &CallCounts) -> Result<(), StoreError> {

@@ -9,6 +9,7 @@ use protocol::{
     work::Fire,
 };
 
+use super::lookups;
 use super::{Batch, accepted, ordering, payloads, retries, schedules::Schedule};
 use crate::{
     apply::{self, ReadState, State},
@@ -50,6 +51,7 @@ pub fn insert(
         Some(Parent::Fire(fire)) => (Some(fire), Vec::new()),
         Some(Parent::Flows(enclosing)) => {
             apply::delete::<Parents>(state, &id);
+            lookups::remove_step(state, &enclosing, id)?;
             (None, enclosing)
         }
         None => (None, Vec::new()),

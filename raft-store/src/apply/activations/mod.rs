@@ -12,10 +12,13 @@ mod disputed;
 pub(crate) mod feeds;
 mod fires;
 mod idempotency;
+mod idle_series;
 pub(crate) mod incidents;
 mod kv;
+pub(crate) mod lookups;
 pub(crate) mod maps;
 pub(crate) mod ordering;
+mod output_sizes;
 pub(crate) mod payloads;
 pub(crate) mod purge;
 mod records;
@@ -91,6 +94,8 @@ pub struct Batch {
     pub(crate) unblocked: Vec<UnblockedWork>,
     /// Whether a map has begun to wait for a time.
     pub(crate) has_new_timer: bool,
+    /// The records that were deleted before their expiry.
+    pub(crate) deleted_records: Vec<ActivationId>,
     /// The accepted work that the current op has ended, and whose ordering keys it has yet to release.
     ended: Vec<(ActivationId, UnfinishedValue)>,
     /// The items that the current op has ended, and whose maps it has yet to tell.
@@ -191,6 +196,7 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &ShardOp, batch: &mut Batc
             return Ok(ShardReply::LevelTooLow);
         }
         call_stats::begin(state, now_ms, required)?;
+        lookups::begin(state, required)?;
         apply::put::<Level>(state, &(), &required);
     }
     let reply = apply_checked(state, now_ms, op, batch)?;
@@ -220,7 +226,7 @@ fn apply_checked(
             retention::drop_before(state, day)
         }
         ShardOp::LogPart { session, namespace: _, id, part, lines } => {
-            Ok(records::log_part(state, *session, id, *part, lines))
+            records::log_part(state, *session, id, *part, lines)
         }
         // `checksum.rs` computes the checksum; the state does not change.
         ShardOp::Checksum => Ok(ShardReply::ChecksumBegun),
@@ -230,6 +236,7 @@ fn apply_checked(
         ShardOp::Feed(op) => feeds::apply(state, now_ms, op, batch),
         ShardOp::AddUsage(add) => usage::add(state, add),
         ShardOp::AddCalls(add) => call_stats::add(state, now_ms, add),
+        ShardOp::RetireSeries(op) => idle_series::retire(state, now_ms, op),
         ShardOp::Advance(advance) => steps::advance(state, now_ms, advance, batch),
         ShardOp::Retry(op) => retries::apply(state, now_ms, op, batch),
         ShardOp::AddApiCalls(calls) => api_usage::add(state, calls),
@@ -239,7 +246,7 @@ fn apply_checked(
         ShardOp::Cancel(op) => cancel::cancel(state, now_ms, op, batch),
         ShardOp::Incident(op) => incidents::apply(state, now_ms, op),
         ShardOp::Map(op) => maps::apply(state, now_ms, op, batch),
-        ShardOp::Purge(op) => purge::apply(state, op),
+        ShardOp::Purge(op) => purge::apply(state, op, batch),
         ShardOp::ForgetSessions(forgotten) => departed::forget(state, now_ms, forgotten, batch),
         // Without the session's outcomes, a repeated proposal would look new.
         ShardOp::Kv(write) if batch.forgotten(state)?.contains(write.origin.session) => {
@@ -277,7 +284,7 @@ fn session_of(op: &ShardOp) -> Option<SessionId> {
         ShardOp::Keyed(keyed) => session_of(&keyed.op),
         ShardOp::Withdraw { session, .. } => Some(*session),
         ShardOp::ExpireKeys | ShardOp::Cancel(_) | ShardOp::Purge(_) | ShardOp::Kv(_) => None,
-        ShardOp::ForgetSessions(_) => None,
+        ShardOp::ForgetSessions(_) | ShardOp::RetireSeries(_) => None,
         ShardOp::AddApiCalls(_) | ShardOp::Incident(_) | ShardOp::Map(_) | ShardOp::Retry(_) => None,
         ShardOp::Start { session, .. }
         | ShardOp::Assign { session, .. }

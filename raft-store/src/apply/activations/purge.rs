@@ -7,7 +7,7 @@ use protocol::{
     purge::{PurgeOp, Remainder},
 };
 
-use super::{buckets, call_stats, find_summary, hour_of, idempotency, incidents, kv, tasks};
+use super::{Batch, buckets, call_stats, find_summary, hour_of, idempotency, incidents, kv, output_sizes, tasks};
 use crate::{
     apply::{self, ReadState, State, after_prefix, count_down, first_key, has_prefix},
     error::StoreError,
@@ -23,10 +23,11 @@ use crate::{
 const BATCH_DAYS: usize = 64;
 const API_SPACES: [u8; 4] = [ApiTotals::SUB, ApiSeriesCounts::SUB, ApiResponses::SUB, ApiResponseCounts::SUB];
 
-pub fn apply(state: &mut impl State, op: &PurgeOp) -> Result<ShardReply, StoreError> {
+pub fn apply(state: &mut impl State, op: &PurgeOp, batch: &mut Batch) -> Result<ShardReply, StoreError> {
     let more = match op {
         PurgeOp::Records { namespace, records } => {
             records.iter().try_for_each(|(start_ms, id)| delete_record(state, namespace, *start_ms, *id))?;
+            batch.deleted_records.extend(records.iter().map(|(_, id)| *id));
             false
         }
         PurgeOp::Remainder { namespace } => delete_remainder(state, namespace)?,
@@ -63,6 +64,7 @@ fn delete_record(
         let by_name = |start_ms, id| (day, namespace.clone(), name.clone(), start_ms, id);
         buckets::remove::<ByName>(state, by_name, start_ms, id)?;
     }
+    output_sizes::remove(state, &summary)?;
     count_down::<CountByHour>(state, &(day, namespace.clone(), hour))?;
     count_down::<CountByName>(state, &(day, namespace.clone(), summary.filter_name, hour))?;
     apply::delete::<Records>(state, &(day, id));

@@ -7,12 +7,13 @@ use protocol::{
     activation::Response,
     codec,
     command::{Finish, ShardReply},
+    dropped_output,
     entity::{Parameters, SemVer},
     level::FeatureLevel,
 };
 use serde::Serialize;
 
-use super::{Batch, ShardChange, accepted, buckets, call_stats, level, steps, tasks, usage};
+use super::{Batch, ShardChange, accepted, buckets, call_stats, level, output_sizes, steps, tasks, usage};
 use crate::{
     apply::{self, ReadState, State},
     error::StoreError,
@@ -69,9 +70,13 @@ pub fn log_part(
     id: &ActivationId,
     part: u32,
     lines: &[String],
-) -> ShardReply {
-    apply::put_as::<LogParts>(state, &(id.day(), *id, session, part), lines);
-    ShardReply::LogPartStored
+) -> Result<ShardReply, StoreError> {
+    let key = (id.day(), *id, session, part);
+    if state.get(&LogParts::key(&key))?.is_none() {
+        output_sizes::add_part(state, *id, lines)?;
+    }
+    apply::put_as::<LogParts>(state, &key, lines);
+    Ok(ShardReply::LogPartStored)
 }
 
 /// Whether the activation has a record, or ended without one.
@@ -83,7 +88,7 @@ pub fn has_ended(state: &impl State, id: &ActivationId) -> Result<bool, StoreErr
 /// Without a `session`, the shard has made the record itself.
 pub fn store(
     state: &mut impl State,
-    record: Arc<Activation>,
+    mut record: Arc<Activation>,
     log_parts: u32,
     session: Option<SessionId>,
 ) -> Result<(), StoreError> {
@@ -97,7 +102,13 @@ pub fn store(
     if session.is_none() {
         call_stats::count(state, &record)?;
     }
+    if level >= FeatureLevel::V7 && dropped_output::has_excess_result(&record) {
+        dropped_output::drop_result(Arc::make_mut(&mut record));
+    }
     let is_short = level >= FeatureLevel::V3 && has_short_output(&record);
+    if level >= FeatureLevel::V7 && (!is_short || log_parts > 0) {
+        output_sizes::add(state, &record)?;
+    }
     let is_compact = level >= FeatureLevel::V6;
     let by_start = |start_ms, id| (day, namespace.clone(), start_ms, id);
     if !is_short {
@@ -120,8 +131,7 @@ pub fn store(
 }
 
 fn has_short_output(record: &Activation) -> bool {
-    let result = record.response.result.as_ref().map_or(0, |result| result.as_str().len());
-    result + record.logs.iter().map(|line| size_of::<u64>() + line.len()).sum::<usize>() <= SHORT_OUTPUT
+    dropped_output::result_len(record) + output_sizes::lines_len(&record.logs) <= SHORT_OUTPUT
 }
 
 /// The record `id` without its logs and result. `indexed` is its value in [`ByStart`].

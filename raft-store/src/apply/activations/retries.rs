@@ -11,6 +11,7 @@ use protocol::{
     retry::{RetryOp, RetryPolicy, RetryReply, RetryTerms, WhenFull, annotation},
 };
 
+use super::lookups;
 use super::{
     Batch, ShardChange, accepted, dead_letters, incidents::FinalOutcome, maps, ordering, payloads, records, steps,
     tasks,
@@ -157,6 +158,7 @@ pub fn schedule(
             flow.logs.pop();
             flow.logs.push(id.to_string());
             maps::track_step(state, enclosing, id)?;
+            lookups::add_step(state, enclosing, id)?;
         }
         apply::put::<Parents>(state, &id, &parent);
     }
@@ -166,7 +168,7 @@ pub fn schedule(
     tasks::begin(state, &if_lost);
     apply::put::<Retries>(state, &id, retry);
     if id != retry.first {
-        apply::put::<CurrentAttempts>(state, &retry.first, &id);
+        lookups::add_attempt(state, retry.first, id)?;
     }
     if let Some(due_ms) = retry.due_ms {
         apply::put::<Backoffs>(state, &(due_ms, id), &());
@@ -179,7 +181,7 @@ pub fn schedule(
 pub fn forget(state: &mut impl State, id: &ActivationId) -> Result<(), StoreError> {
     let Some(retry) = take::<Retries>(state, id)? else { return Ok(()) };
     if *id != retry.first {
-        apply::delete::<CurrentAttempts>(state, &retry.first);
+        lookups::remove_attempt(state, retry.first)?;
     }
     if let Some(due_ms) = retry.due_ms {
         apply::delete::<Backoffs>(state, &(due_ms, *id));

@@ -11,6 +11,7 @@ use protocol::{
     work::{AcceptStep, Advance, Step},
 };
 
+use super::lookups;
 use super::{
     Batch, accepted, dead_letters,
     incidents::FinalOutcome,
@@ -141,5 +142,6 @@ fn insert(state: &mut impl State, owner: SessionId, step: &Step, batch: &mut Bat
     let new = &step.work;
     accepted::insert(state, owner, &new.work, &new.if_lost, new.started, batch)?;
     apply::put::<Parents>(state, &new.if_lost.activation_id, &Parent::Flows(step.enclosing.clone()));
+    lookups::add_step(state, &step.enclosing, new.if_lost.activation_id)?;
     maps::track_step(state, &step.enclosing, new.if_lost.activation_id)
 }

@@ -14,6 +14,7 @@ mod layout;
 mod maps;
 mod ordering;
 mod ordering_status;
+mod output_sizes;
 mod purge;
 mod refused_rules;
 mod retries;

@@ -14,7 +14,7 @@ use protocol::{
     names::FullyQualifiedName,
 };
 
-use super::MetaChange;
+use super::{MetaChange, indexes};
 use crate::{
     apply::{self, State, scan_prefix},
     error::StoreError,
@@ -103,11 +103,16 @@ fn put(
 ) -> Result<(), StoreError> {
     // Only entities are listed, so the list entry of any other key is ignored.
     let list = list.filter(|_| matches!(key, MetaKey::Entity(_)));
-    unlist(state, key)?;
+    let new = StoredValue { revision, list, value: value.to_vec() };
+    // Other values can be large, and have no entry in a list or an index.
+    let is_indexed = matches!(key, MetaKey::Entity(_) | MetaKey::Document(Table::AUDIT, _));
+    let old = if is_indexed { apply::get::<Values>(state, key)? } else { None };
+    indexes::update(state, key, old.as_ref(), Some(&new))?;
+    unlist(state, key, old.and_then(|old| old.list))?;
     if let (MetaKey::Entity(name), Some(entry)) = (key, list) {
         enlist(state, name, entry)?;
     }
-    apply::put::<Values>(state, key, &StoredValue { revision, list, value: value.to_vec() });
+    apply::put::<Values>(state, key, &new);
     changes.push(MetaChange::Put { key: key.clone(), revision, value: value.into() });
     Ok(())
 }
@@ -131,8 +136,9 @@ fn reinstate(
 }
 
 fn delete(state: &mut impl State, key: &MetaKey, changes: &mut Vec<MetaChange>) -> Result<(), StoreError> {
-    if apply::get::<Values>(state, key)?.is_some() {
-        unlist(state, key)?;
+    if let Some(old) = apply::get::<Values>(state, key)? {
+        indexes::update(state, key, Some(&old), None)?;
+        unlist(state, key, old.list)?;
         apply::delete::<Values>(state, key);
         changes.push(MetaChange::Deleted(key.clone()));
         if let MetaKey::Entity(name) = key {
@@ -173,9 +179,8 @@ fn delete_prefixes(
 }
 
 /// Removes the current value of `key` from its lists and counts.
-fn unlist(state: &mut impl State, key: &MetaKey) -> Result<(), StoreError> {
-    let MetaKey::Entity(name) = key else { return Ok(()) };
-    let Some(entry) = apply::get::<Values>(state, key)?.and_then(|stored| stored.list) else { return Ok(()) };
+fn unlist(state: &mut impl State, key: &MetaKey, entry: Option<ListEntry>) -> Result<(), StoreError> {
+    let (MetaKey::Entity(name), Some(entry)) = (key, entry) else { return Ok(()) };
     let place = list_key(name, entry);
     apply::delete::<List>(state, &place);
     if place.package.is_some() {
@@ -203,7 +208,7 @@ fn enlist(state: &mut impl State, name: &FullyQualifiedName, entry: ListEntry) -
     Ok(())
 }
 
-fn list_key(name: &FullyQualifiedName, entry: ListEntry) -> ListKey {
+pub(super) fn list_key(name: &FullyQualifiedName, entry: ListEntry) -> ListKey {
     ListKey {
         namespace: name.path.namespace.clone(),
         collection: entry.collection,

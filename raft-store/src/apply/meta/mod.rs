@@ -2,6 +2,7 @@
 
 mod dedup;
 mod entities;
+pub(crate) mod indexes;
 mod sessions;
 #[cfg(test)]
 mod tests;

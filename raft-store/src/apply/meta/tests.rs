@@ -351,3 +351,70 @@ fn a_forgotten_node_returns_with_a_higher_incarnation() {
     assert_eq!(meta.open(2), MetaReply::SessionOpened { session: session(2, 3), closed: None });
     assert_eq!(meta.run(None, &forget(2)), MetaReply::SessionExpired(false), "a delayed duplicate");
 }
+
+mod indexes {
+    use protocol::{
+        app, codec,
+        entity::{Action, ActionLimits, Entity, Exec, Parameter, Parameters, SemVer},
+        level::FeatureLevel,
+    };
+
+    use super::*;
+    use crate::{key_spaces::AppList, query::audit};
+
+    fn action(entity: &str, is_app: bool, updated_ms: u64) -> MetaOp {
+        let FullyQualifiedName { path, name } = fqn(None, entity);
+        let action = Action {
+            path,
+            name,
+            version: SemVer::FIRST,
+            publish: false,
+            exec: Exec::Sequence { components: Vec::new() },
+            parameters: Parameters::default(),
+            annotations: Parameters(Vec::from_iter(is_app.then(|| Parameter::new(app::ANNOTATION, true)))),
+            limits: ActionLimits::default(),
+            updated_ms,
+        };
+        put(key(None, entity), &codec::encode(&Entity::Action(action)), updated_ms)
+    }
+
+    fn entry(key: &str) -> MetaKey {
+        MetaKey::Document(Table::AUDIT, key.to_owned())
+    }
+
+    /// The same writes, with level 7 from the one at `raised_at`.
+    fn history(raised_at: usize) -> Meta {
+        let audit = |key: &str| MetaOp::Put { key: entry(key), value: vec![1], list: None };
+        let mut writes = vec![
+            vec![action("shop", true, 1), audit("ns/3")],
+            vec![action("function", false, 2), audit("ns2/1")],
+            vec![action("gone", true, 3), audit("/9")],
+            vec![action("blog", true, 4), audit("ns/2")],
+            vec![action("shop", true, 5), audit("ns/1")],
+            vec![MetaOp::Delete(key(None, "gone")), MetaOp::Delete(entry("ns/2"))],
+        ];
+        if let Some(ops) = writes.get_mut(raised_at) {
+            let key = MetaKey::Setting(FeatureLevel::SETTING.to_owned());
+            ops.insert(0, MetaOp::Put { key, value: codec::encode(&FeatureLevel::V7), list: None });
+        }
+        let mut meta = Meta::default();
+        writes.into_iter().for_each(|ops| _ = meta.write(Vec::new(), ops));
+        meta
+    }
+
+    #[test]
+    fn apps_and_audit_entries_are_listed_alike_whenever_the_level_is_raised() {
+        for raised_at in 0..=6 {
+            let meta = history(raised_at);
+            let page = |trail: &str, before: Option<u64>, limit: usize| {
+                let page = audit::page(&meta.state, trail, before.map(Revision), limit).unwrap();
+                page.into_iter().map(|(key, _)| key).collect::<Vec<_>>().join(" ")
+            };
+            assert_eq!([page("", None, 9), page("", Some(5), 2)], ["ns/1 /9 ns2/1 ns/3", "/9 ns2/1"]);
+            assert_eq!([page("ns/", None, 9), page("ns/", Some(1), 9), page("/", None, 9)], ["ns/1 ns/3", "", "/9"]);
+            let apps = common::entries::<AppList>(&meta.state).unwrap();
+            let apps: Vec<String> = apps.into_iter().map(|(place, ())| place.name.to_string()).collect();
+            assert_eq!(apps, if raised_at < 6 { &["shop", "blog"][..] } else { &[] });
+        }
+    }
+}

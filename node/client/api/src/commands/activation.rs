@@ -1,7 +1,9 @@
-//! `activation list|get|logs|result|poll|active|cancel|retry`.
+//! `activation list|get|logs|result|poll|active|cancel|retry|delete`.
 
 mod active;
 mod cancel;
+#[doc(hidden)]
+pub mod delete;
 pub(crate) mod exception;
 pub(crate) mod fire;
 mod ordering_keys;
@@ -62,6 +64,8 @@ pub enum Command {
     Cancel(cancel::Cancel),
     /// Start the next attempt of a failed activation now, instead of after its backoff
     Retry(retry::Retry),
+    /// Delete records with their logs before they expire, which frees their disk space
+    Delete(delete::Delete),
 }
 
 #[derive(Debug, clap::Args)]
@@ -148,6 +152,7 @@ pub fn run(command: Command) -> Result<(), Error> {
         Command::Active(active) => active.run(),
         Command::Cancel(cancel) => cancel.run(),
         Command::Retry(retry) => retry.run(),
+        Command::Delete(delete) => delete.run(),
     }
 }
 

@@ -158,6 +158,8 @@ pub(crate) async fn place(
 impl LeaderCall for MembersOf {
     type Done = (Vec<NodeId>, u64);
 
+    const WRITES: bool = false;
+
     fn group(&self) -> GroupId {
         GroupId::Shard(self.shard)
     }

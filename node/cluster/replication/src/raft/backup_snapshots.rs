@@ -136,6 +136,8 @@ impl BackupSnapshots {
 impl LeaderCall for OpenCopy {
     type Done = CopyPlace;
 
+    const WRITES: bool = false;
+
     fn group(&self) -> GroupId {
         self.shard.map_or(GroupId::Meta, GroupId::Shard)
     }

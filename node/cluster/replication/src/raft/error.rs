@@ -3,10 +3,14 @@
 use protocol::{ErrorCode, messages};
 use raft_store::GroupId;
 
+/// Marks the timeout of a read. The released [`ProposeError`] cannot gain a variant for it.
+const READ_TIMED_OUT: &str = "timeout";
+
 /// Why a proposal has no reply.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ProposeError {
-    #[error("{what} ({0})", what = messages::NO_LEADER)]
+    /// Nothing was written. It is also the error of a read that has timed out.
+    #[error("{what} ({0})", what = self.text())]
     NotLeader(String),
     #[error("not committed in time; the outcome is unknown")]
     Timeout,
@@ -27,9 +31,15 @@ impl ProposeError {
         matches!(self, Self::Timeout | Self::Busy | Self::NotLeader(_))
     }
 
+    /// The timeout of a read, which leaves no write in doubt.
+    pub(crate) fn read_timeout() -> Self {
+        Self::NotLeader(READ_TIMED_OUT.to_owned())
+    }
+
     /// The message for the client of a management request.
     pub fn text(&self) -> &'static str {
         match self {
+            Self::NotLeader(detail) if detail == READ_TIMED_OUT => messages::READ_TIMEOUT,
             Self::NotLeader(_) => messages::NO_LEADER,
             Self::Timeout => messages::NOT_CONFIRMED,
             Self::Busy => messages::WRITES_QUEUE,

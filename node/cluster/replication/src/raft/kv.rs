@@ -29,6 +29,8 @@ impl PeerCall for GetKvSizes {
 impl LeaderCall for GetKvSizes {
     type Done = Vec<(EntityName, Size)>;
 
+    const WRITES: bool = false;
+
     fn group(&self) -> GroupId {
         GroupId::Shard(self.0)
     }
@@ -56,6 +58,8 @@ impl PeerCall for ReadKvBatch {
 
 impl LeaderCall for ReadKvBatch {
     type Done = Vec<Answer>;
+
+    const WRITES: bool = false;
 
     fn group(&self) -> GroupId {
         GroupId::Shard(self.shard)

@@ -43,6 +43,8 @@ pub(crate) enum Leader {
 pub(crate) trait LeaderCall: PeerCall<Answer = Result<Self::Done, NotDone>> {
     type Done: Send;
 
+    /// Whether it can change anything, so that a timeout leaves its outcome unknown.
+    const WRITES: bool = true;
     /// Whether an attempt outlasts the request's timeout while the link to its leader works.
     const AWAITS_SLOW_LEADER: bool = false;
 
@@ -58,18 +60,32 @@ pub(crate) trait LeaderCall: PeerCall<Answer = Result<Self::Done, NotDone>> {
 }
 
 impl Groups {
+    /// The node that leads `shard`, as far as this node knows.
+    #[doc(hidden)]
+    pub fn presumed_leader(&self, shard: protocol::ShardId) -> Option<NodeId> {
+        match self.leader(GroupId::Shard(shard)) {
+            Leader::Here(_) => Some(self.node()),
+            Leader::There(node) => Some(node),
+            Leader::Unknown => None,
+        }
+    }
+
     /// Sends `call` to the group's leader, retrying across leader changes. The call may execute more than once.
     /// `within` is extended on slow disks and links.
     ///
     /// # Errors
-    /// [`ProposeError::Timeout`] if it may have been done, [`ProposeError::NotLeader`] if certainly not.
+    /// [`ProposeError::Timeout`] if a write may have been done, [`ProposeError::NotLeader`] if certainly not.
     pub(crate) async fn ask<C: LeaderCall>(&self, call: &C, within: Duration) -> Result<C::Done, ProposeError> {
         let (group, deadline) = (call.group(), Instant::now() + self.timers().latency.extend(within));
         let mut unsure = false;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Err(if unsure { ProposeError::Timeout } else { ProposeError::NotLeader(group.to_string()) });
+                return Err(match unsure {
+                    true if C::WRITES => ProposeError::Timeout,
+                    true => ProposeError::read_timeout(),
+                    false => ProposeError::NotLeader(group.to_string()),
+                });
             }
             let answer = match self.leader(group) {
                 Leader::Unknown => Err(NotDone::NotLeader(None)),
@@ -217,6 +233,8 @@ impl LeaderCall for ProposeMeta {
 
 impl LeaderCall for ReadIndex {
     type Done = u64;
+
+    const WRITES: bool = false;
 
     fn group(&self) -> GroupId {
         GroupId::Meta

@@ -59,6 +59,8 @@ impl Groups {
 impl LeaderCall for QueryShard {
     type Done = Found;
 
+    const WRITES: bool = false;
+
     fn group(&self) -> GroupId {
         GroupId::Shard(self.shard)
     }

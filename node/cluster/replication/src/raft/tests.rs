@@ -373,3 +373,52 @@ async fn records_wait_for_company_and_nothing_else_does() {
     assert!(together, "a record never travelled with a start");
     groups.shutdown().await;
 }
+
+mod timeouts {
+    use protocol::{
+        messages,
+        peer::{
+            Lane, PeerCall,
+            leader::{NotDone, ProposeOps, QueryShard},
+        },
+    };
+    use raft_store::{GroupId, Raft};
+
+    use super::*;
+    use crate::raft::leader::LeaderCall;
+
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Unanswered<const WRITES: bool>;
+
+    impl<const WRITES: bool> PeerCall for Unanswered<WRITES> {
+        const ID: u16 = 60;
+        const LANE: Lane = Lane::Control;
+        type Answer = Result<(), NotDone>;
+    }
+
+    impl<const WRITES: bool> LeaderCall for Unanswered<WRITES> {
+        type Done = ();
+
+        const WRITES: bool = WRITES;
+
+        fn group(&self) -> GroupId {
+            GroupId::Meta
+        }
+
+        async fn lead(&self, _: &Groups, _: Raft) -> Self::Answer {
+            std::future::pending().await
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn only_the_timeout_of_a_write_speaks_of_a_write() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let groups = start(dir.path()).await;
+        let within = Duration::from_millis(200);
+        let read = groups.ask(&Unanswered::<{ QueryShard::WRITES }>, within).await.unwrap_err();
+        let write = groups.ask(&Unanswered::<{ ProposeOps::WRITES }>, within).await.unwrap_err();
+        assert_eq!([read.text(), write.text()], [messages::READ_TIMEOUT, messages::NOT_CONFIRMED]);
+        assert!(read.may_pass() && !read.to_string().contains("leader"), "{read}");
+        groups.shutdown().await;
+    }
+}

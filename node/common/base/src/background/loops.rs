@@ -68,6 +68,7 @@ loops! {
     REFERENCE_INDEX: Node "reference-index";
     GARBAGE: Node "garbage";
     DISK_RECLAIM: Node "disk-reclaim";
+    DISK_SHARES: Node "disk-shares";
     DISK_METRIC: Node "disk-metric";
     CACHE_EVICTION: Node "cache-eviction";
     BLOB_REPAIR: Node "blob-repair";

@@ -52,6 +52,9 @@ metrics! {
     THREADS: Gauge "process_threads" [] "Threads of the process";
     FLUSHES: Counter "raft_log_flushes_total" [] "Syncs of the write-ahead log";
     FLUSHED: Counter "raft_log_flushed_entries_total" [] "Log entries made durable by write-ahead log syncs";
+    STORE_KEYS: Counter "whisp_store_keys_total" ["operation"]
+        "Keys of the replicated state that this node has read or written, including lookups of absent keys";
+    STORE_BYTES: Counter "whisp_store_bytes_total" ["operation"] "Bytes of those keys and their values, before compression";
     HTTP_REQUESTS: Counter "whisp_http_requests_total" ["method", "status"] "HTTP requests served by the API";
     HTTP_DURATION: Histogram "whisp_http_request_seconds" ["method"]
         "Time from request headers to the start of the response, including the run of a blocking invocation";

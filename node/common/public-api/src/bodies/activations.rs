@@ -2,6 +2,7 @@
 
 use protocol::ordering::status::Predecessor;
 use serde::{Deserialize, Serialize};
+pub use whisp_admin_api::DeletedRecords;
 
 /// An entry of `active-activations`.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -151,6 +151,7 @@ routes! {
 
     // Monitoring.
     "/activationsearch" { GET SearchActivations: Viewer, Unaudited, Local; }
+    "/records" { DELETE DeleteRecords: Owner, Audited, Local; }
     "/activationstats" { GET GetStatistics: Viewer, Unaudited, Local; }
     "/metrics" { GET ScrapeMetrics: Viewer, Unaudited, Local; }
     "/livelogs" { GET FollowLogs: Viewer, Unaudited, Local; }

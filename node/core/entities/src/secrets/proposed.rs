@@ -1,11 +1,8 @@
 //! New values of secrets or of a package's parameters, with which apps are tried before the values are stored.
 
-use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
-use protocol::{
-    EntityName,
-    entity::{Collection, Parameters},
-};
+use protocol::{EntityName, entity::Parameters};
 use serde::{Deserialize, Serialize};
 use whisp_base::task::boxed;
 
@@ -53,12 +50,7 @@ impl ProposedVariables {
         let read = entities.reading(move |entities| {
             let key = |name: &str| SecretName(name.to_owned()).key(&namespace);
             changed.retain(|name, value| entities.secret_with_value(&key(name), value).is_none());
-            let mut actions = Vec::new();
-            entities.0.meta.visit_names(&namespace, Collection::Actions, None, &mut |name| {
-                actions.push(name);
-                ControlFlow::Continue(())
-            })?;
-            Ok((changed, actions))
+            Ok((changed, entities.0.meta.app_candidates(&namespace)?))
         });
         let (changed, actions) = read.await?;
         let mut apps = Vec::new();

@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use protocol::{Activation, ActivationStatus, RawJson, command::LONGEST_RESULT};
+use protocol::{Activation, ActivationStatus, command::LONGEST_RESULT, dropped_output::replace_result};
 
-/// The annotation of a record that holds only the beginning of its result.
-const TRUNCATED: &str = "resultTruncated";
 const KEPT_CHARACTERS: usize = 4096;
 
 /// For accepted work, whose record is the only copy of its result. A success would hide the loss from the next step, a
@@ -37,10 +35,4 @@ fn summary(record: &Activation) -> Option<String> {
          directly can return up to limits.payload_size. The truncated result was: {beginning}",
         result.len()
     ))
-}
-
-fn replace_result(record: &mut Activation, text: &str) {
-    let key = if record.response.status == ActivationStatus::Success { "truncated" } else { "error" };
-    record.response.result = Some(RawJson::object([(key, &RawJson::string(text))]));
-    record.annotations.set(TRUNCATED, true);
 }

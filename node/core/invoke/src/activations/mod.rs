@@ -2,6 +2,10 @@
 
 #[doc(hidden)]
 pub mod dead_letters;
+#[doc(hidden)]
+pub mod deletion;
+#[doc(hidden)]
+pub mod disk_shares;
 pub(crate) mod large_result;
 pub mod metrics;
 #[doc(hidden)]

@@ -21,6 +21,7 @@ use prometheus_client::metrics::counter::Counter;
 use protocol::{
     Activation, ActivationId, EntityName, SessionId, ShardId,
     command::{Finish, INLINE_LOGS, LONGEST_RESULT, ShardOp, ShardReply},
+    dropped_output::{self, result_len},
 };
 use raft_store::{Space, StoreError};
 use tokio::{
@@ -31,6 +32,8 @@ use tokio_util::sync::CancellationToken;
 use whisp_base::{background::loops, task};
 use whisp_cluster::raft::{Groups, ProposeError};
 use whisp_entities::auth::Generations;
+
+use super::disk_shares::DiskShares;
 
 const LOG_TARGET: &str = "node::activations::store";
 
@@ -70,6 +73,7 @@ pub struct Records {
     until: Arc<Mutex<HashMap<ActivationId, Box<dyn Send>>>>,
     dropped: Counter,
     generations: Option<Generations>,
+    disk_shares: DiskShares,
 }
 
 /// The state of one shard's on-disk outbox.
@@ -105,6 +109,7 @@ impl Records {
         let held = HELD_BYTES.min(groups.store().space().min_free_bytes() / 4) as usize;
         let kept = groups.shards().map(|_| Outbox::default()).collect();
         Self {
+            disk_shares: DiskShares::new(groups.node()),
             groups,
             waiting: Arc::new(Semaphore::new(WAITING_BYTES)),
             held: Arc::new(Semaphore::new(held)),
@@ -134,6 +139,10 @@ impl Records {
         is_purged
     }
 
+    pub(crate) fn disk_shares(&self) -> &DiskShares {
+        &self.disk_shares
+    }
+
     /// Counts records dropped for lack of space.
     pub fn dropped(&self) -> &Counter {
         &self.dropped
@@ -152,6 +161,10 @@ impl Records {
     pub async fn place(&self, record: &Activation, accepted: bool) -> Option<RecordPlace> {
         if accepted {
             return Some(RecordPlace::Promised(self.wait(permits(record)).await));
+        }
+        if self.disk_shares.refuses_work(&record.namespace) {
+            self.dropped.inc();
+            return None;
         }
         if !self.space().was_short() {
             return Some(RecordPlace::Waiting(self.wait(permits(record)).await));
@@ -199,6 +212,11 @@ impl Records {
             Arc::make_mut(&mut record).logs = Vec::new();
         }
         let promised = matches!(place, RecordPlace::Promised(_));
+        self.disk_shares.restrict(&mut record);
+        if !promised && dropped_output::has_excess_result(&record) {
+            // The shard would drop it too, but only after it has passed through the log.
+            dropped_output::drop_result(Arc::make_mut(&mut record));
+        }
         let place = match place {
             RecordPlace::Promised(permit) | RecordPlace::Waiting(permit) => permit,
             RecordPlace::Held(_held) => {
@@ -371,6 +389,7 @@ impl Records {
     /// # Errors
     /// [`ProposeError`] for permanent failures, including the end of the session.
     pub(crate) async fn send_logs_ahead(&self, mut finish: Finish) -> Result<Finish, ProposeError> {
+        self.disk_shares.restrict(&mut finish.record);
         if lines_len(&finish.record.logs) <= INLINE_STEP_LOGS {
             return Ok(finish);
         }
@@ -539,12 +558,8 @@ fn has_long_logs(finish: &Finish) -> bool {
     finish.store && lines_len(&finish.record.logs) > INLINE_LOGS
 }
 
-fn result_len(record: &Activation) -> usize {
-    record.response.result.as_ref().map_or(0, |result| result.as_str().len())
-}
-
 /// Every line costs its length prefix too.
-fn line_len(line: &str) -> usize {
+pub(super) fn line_len(line: &str) -> usize {
     line.len() + 8
 }
 

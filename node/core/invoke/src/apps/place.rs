@@ -11,6 +11,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use protocol::EntityName;
 use protocol::{NodeId, app::Form, command::AcceptedWork, messages};
 use tokio_util::sync::CancellationToken;
 use whisp_admin_api::Audience;
@@ -103,7 +104,7 @@ impl Apps {
         let context = &self.0.context;
         check_action_limits(&target.action.action, &context.entities.limits_in_effect(&target.owner.namespace))
             .map_err(|cause| Failure::new(FailureKind::DidNotStart, cause))?;
-        let permits = self.permits()?;
+        let permits = self.permits(&target.owner.namespace)?;
         let mut warm = None;
         if !context.is_draining() && !target.app.sticky {
             warm = context.hosts(&target.action).lease_warm(&target.pool_id()).map(Slot::new);
@@ -118,11 +119,11 @@ impl Apps {
         Box::pin(self.connect_anywhere(target, warm, reuse, permits)).await
     }
 
-    pub(super) fn permits(&self) -> Result<Permits, Failure> {
-        let connection = Arc::clone(&self.0.connections).try_acquire_owned();
+    pub(super) fn permits(&self, namespace: &EntityName) -> Result<Permits, Failure> {
+        let connection = self.0.connections.try_reserve(namespace.as_str(), 1);
         Ok(Permits {
             _connection: connection
-                .map_err(|_| Failure::unavailable("The node has no file descriptors left for apps."))?,
+                .ok_or_else(|| Failure::unavailable("The node has no file descriptors left for apps."))?,
             _under_way: self.0.context.enter().map_err(Failure::unavailable)?,
         })
     }

@@ -262,7 +262,7 @@ impl Apps {
     async fn connect_for_peer(&self, open: &Open) -> Option<Result<Upstream, Failure>> {
         let context = &self.0.context;
         let deadline = Instant::now() + Duration::from_millis(open.wait_ms);
-        let permits = self.permits().ok().filter(|_| !context.is_stopping())?;
+        let permits = self.permits(&open.work.namespace).ok().filter(|_| !context.is_stopping())?;
         context.groups.applied(open.applied, CATCH_UP).await.ok()?;
         let target = self.current_target(&open.work, open.form).await?;
         let slot = Slot::new(self.acquire_here(&target, deadline).await.ok()?);

@@ -12,9 +12,9 @@ use protocol::NodeId;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
-    sync::OwnedSemaphorePermit,
 };
 use tokio_util::task::task_tracker::TaskTrackerToken;
+use whisp_base::fair_permits::BudgetPermit;
 use whisp_containers::{Lease, app::AppServer};
 
 use super::{tunnel::Tunnel, watchdog::Watchdog};
@@ -86,7 +86,7 @@ impl Drop for Slot {
 
 /// What a connection holds of its node.
 pub(super) struct Permits {
-    pub _connection: OwnedSemaphorePermit,
+    pub _connection: BudgetPermit,
     /// A drain waits for it.
     pub _under_way: TaskTrackerToken,
 }

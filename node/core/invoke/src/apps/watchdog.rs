@@ -176,7 +176,8 @@ impl Watchdog {
 /// sending half of `stream` is closed, which the server cannot tell from a disconnect until it writes.
 async fn await_late_response(apps: Apps, server: Arc<AppServer>, mut stream: TcpStream) {
     let Some(_abandoned) = server.silence().permit_abandoned() else { return };
-    let Ok(_connection) = apps.0.connections.try_acquire() else { return };
+    // These connections serve nobody, so they share the part of one namespace.
+    let Some(_connection) = apps.0.connections.try_reserve("", 1) else { return };
     if stream.shutdown().await.is_ok() && matches!(timeout(LATE_RESPONSE_TIMEOUT, stream.read_u8()).await, Ok(Ok(_))) {
         server.silence().end();
     }

@@ -11,7 +11,7 @@ use protocol::{
     work::{AcceptStep, NewWork},
 };
 use raft_store::mistakes::{self, Regression};
-use tokio::sync::OwnedSemaphorePermit;
+use whisp_base::fair_permits::BudgetPermit;
 use whisp_cluster::{
     raft::{PROPOSE_TIMEOUT, ProposeError},
     sessions::lifecycle::Waiting,
@@ -68,7 +68,7 @@ impl Backlog {
         self: Arc<Self>,
         job: Job,
         action: Option<Arc<ResolvedAction>>,
-        _permit: Option<OwnedSemaphorePermit>,
+        _permit: Option<BudgetPermit>,
         key: Option<KeyClaim>,
     ) -> Result<Invoked, InvocationError> {
         let terms = self.terms_of(&job, action.as_deref()).await;
@@ -83,9 +83,7 @@ impl Backlog {
         terms: Option<RetryTerms>,
         key: Option<KeyClaim>,
     ) -> Result<Invoked, InvocationError> {
-        if self.context.space().is_short() {
-            return Err(InvocationError::NoSpace);
-        }
+        self.context.check_space(&job.work.namespace)?;
         let id = job.work.activation_id;
         let limit = self.backlog_limit(terms, job.flow.as_ref().is_some_and(|flow| flow.steps > 1));
         let mut candidate = self.candidate(job, action);

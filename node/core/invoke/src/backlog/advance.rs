@@ -78,9 +78,7 @@ impl Backlog {
         finished: &[Activation],
         key: Option<KeyClaim>,
     ) -> Result<Invoked, InvocationError> {
-        if self.context.space().is_short() {
-            return Err(InvocationError::NoSpace);
-        }
+        self.context.check_space(&work.namespace)?;
         let current =
             Current { work, step: None, is_retryable: false, blocking: false, visibility: Visibility::Normal };
         let op =
@@ -241,7 +239,9 @@ impl Backlog {
                 Visibility::Normal if is_in_map => items::stores(context, caller, record),
                 Visibility::Normal => context.stores(level, caller, record),
             };
-            Finish { session, record: Arc::new(record.clone()), log_parts: 0, store }
+            let mut record = Arc::new(record.clone());
+            context.records.disk_shares().restrict(&mut record);
+            Finish { session, record, log_parts: 0, store }
         });
         let mut finished: Vec<Finish> = current.step.iter().cloned().chain(flows).collect();
         // Leave out each result that repeats the previous record's.

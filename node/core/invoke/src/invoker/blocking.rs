@@ -7,12 +7,10 @@ use std::{
 };
 
 use protocol::{Activation, ActivationStatus, activation::Response, command::AcceptedWork, messages};
-use tokio::{
-    sync::{OwnedSemaphorePermit, oneshot},
-    time::sleep_until,
-};
+use tokio::{sync::oneshot, time::sleep_until};
 use whisp_admin_api::Audience;
 use whisp_base::clock;
+use whisp_base::fair_permits::BudgetPermit;
 use whisp_cluster::raft::PROPOSE_TIMEOUT;
 use whisp_containers::{
     AcquireError, Lease, StartKind,
@@ -84,7 +82,7 @@ impl Invoker {
         &self,
         job: Box<Job>,
         action: Arc<ResolvedAction>,
-        permit: Option<OwnedSemaphorePermit>,
+        permit: Option<BudgetPermit>,
         deadline: Instant,
         anywhere: bool,
     ) -> Outcome {
@@ -103,7 +101,7 @@ impl Invoker {
         &self,
         job: Box<Job>,
         action: Arc<ResolvedAction>,
-        permit: Option<OwnedSemaphorePermit>,
+        permit: Option<BudgetPermit>,
         deadline: Instant,
     ) -> Outcome {
         let invoker = self.clone();
@@ -145,7 +143,7 @@ impl Invoker {
         self,
         mut job: Box<Job>,
         action: Arc<ResolvedAction>,
-        permit: Option<OwnedSemaphorePermit>,
+        permit: Option<BudgetPermit>,
         deadline: Instant,
         early: oneshot::Sender<Outcome>,
         anywhere: bool,

@@ -4,7 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use protocol::{
     EntityName, ShardId,
-    call_stats::{CallAnswer, CallCounts, CallQuery, CallSummary, Callee, Period, SummaryQuery},
+    call_stats::{
+        CallAnswer, CallCounts, CallQuery, CallSummary, Callee, MAX_SERIES, Period, RetireSeries, SummaryQuery,
+    },
+    command::ShardOp,
+    level::FeatureLevel,
     peer::{
         Lane, PeerCall,
         leader::{Found, Query},
@@ -16,10 +20,17 @@ use whisp_base::{background::blocking, task::boxed};
 use whisp_cluster::raft::ProposeError;
 
 use super::Invoker;
-use crate::{activations::stats::CountCoverage, context::Context, usage::NodeSeries};
+use crate::{
+    activations::stats::CountCoverage,
+    context::Context,
+    usage::{NodeSeries, deleted_callees::is_deleted},
+};
 
 /// The latest calls of a slower node appear in a later read.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// One scrape makes room for this many new functions.
+const MAX_RETIRED: usize = 1000;
 
 /// Asks a node to commit its counts for a shard now.
 #[derive(Serialize, Deserialize)]
@@ -93,6 +104,26 @@ impl CallCountReader {
                 CallAnswer::Totals(page) => all.extend(page),
                 _ => return Err(unexpected()),
             }
+        }
+    }
+
+    /// Lets new functions replace the deleted ones among `totals`, which a scrape has just read, if the table is nearly full.
+    #[boxed]
+    pub async fn retire_deleted(&self, namespace: &EntityName, totals: &[(Callee, CallCounts)]) {
+        let groups = &self.0.groups;
+        if totals.len() + MAX_RETIRED < MAX_SERIES as usize || !groups.has_level(FeatureLevel::V7) {
+            return;
+        }
+        let mut callees: Vec<Callee> = totals.iter().map(|(callee, _)| callee.clone()).collect();
+        let (meta, owner) = (groups.store().meta(), namespace.clone());
+        callees = blocking(move || {
+            callees.into_iter().filter(|callee| is_deleted(&meta, &owner, callee)).take(MAX_RETIRED).collect()
+        })
+        .await;
+        if !callees.is_empty() {
+            let op = ShardOp::RetireSeries(Arc::new(RetireSeries { namespace: namespace.clone(), callees }));
+            // The next scrape repeats it.
+            drop(groups.propose_shard(groups.shard_of(namespace), op).await);
         }
     }
 

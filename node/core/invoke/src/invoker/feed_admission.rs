@@ -9,7 +9,6 @@ use protocol::{
     identity::Identity,
     json::{Members, ObjectWriter},
     kv::watch,
-    messages,
 };
 use whisp_base::{clock, task::boxed};
 use whisp_entities::auth::{Authenticator, Role};
@@ -18,19 +17,19 @@ use whisp_feeds::{
     Unavailable,
     app_schedules::AppSchedule,
     host::{Admitted, Counts, Host, Refusal, Rules},
-    source::{Event, Source},
+    source::{Delivery, Event, Source},
     sources::{state, webhook::is_standard_header},
 };
 
 use super::{
     Firing, Invoker, RuleOutcome,
-    feed_commit::{FeedBatch, FeedRecord},
+    feed_commit::{FeedBatch, FeedRecord, unavailable},
     has_active_rule, parameters_json,
     rules::ResolvedRule,
 };
 use crate::{
     job::{HEADERS, members_with_headers},
-    throttle::Throttled,
+    throttle::{FeedTurn, ShareUsed, Throttled},
 };
 
 const LOG_TARGET: &str = "node::feeds";
@@ -147,15 +146,16 @@ impl Invoker {
         backlog: u32,
         source: Option<&'static dyn Source>,
     ) -> Result<FeedBatch, Refusal> {
-        if self.0.context.space().is_short() {
-            return Err(Refusal::Unavailable(messages::DISK_FULL.to_owned()));
-        }
+        self.0.context.check_space(&owner.namespace).map_err(unavailable)?;
         let entities = &self.0.context.entities;
         let trigger = entities.trigger(name).await.map_err(refusal)?;
         let max_payload = self.max_event_bytes(owner).await?;
         let (template, resolved) = self.template(owner, &trigger).await?;
         let invocations = template.rules.iter().filter(|(_, rule)| matches!(rule, RuleOutcome::Invoke(_))).count();
         let (allowed, is_active) = (self.0.context.config.backlog_limit, has_active_rule(&trigger));
+        let delivery = source.map(Source::delivery);
+        // A stream leaves the last quarter of the backlog to callers and schedules.
+        let allowed = if matches!(delivery, Some(Delivery::Stream)) { allowed - allowed / 4 } else { allowed };
         let room = allowed.saturating_sub(backlog) as usize;
         // A failed event has a log line for each rule too, so it takes the room of a fire.
         let events = &events[..events.len().min(self.fires_per_entry(&template, events))];
@@ -167,7 +167,17 @@ impl Invoker {
             Some(ordered) => (ordered.source_keys.len(), ordered.source_keys, ordered.refusal),
             None => (max_fires, Vec::new(), None),
         };
-        let no_room = key_refusal.unwrap_or(Refusal::BacklogFull { count: backlog, allowed });
+        let mut no_room = key_refusal.unwrap_or(Refusal::BacklogFull { count: backlog, allowed });
+        let turn = match delivery {
+            // The sender of a webhook is a caller, who cannot wait for a turn.
+            Some(Delivery::Push) => Ok(FeedTurn::unshared(max_fires)),
+            _ if !is_active => Ok(FeedTurn::unshared(max_fires)),
+            _ => self.throttle().feed_turn(owner, || name.to_string(), max_fires.min(fires.len()), invocations).await,
+        };
+        let turn = turn.unwrap_or_else(|used| {
+            no_room = share_used(&used);
+            FeedTurn::unshared(0)
+        });
         let mut source_keys = source_keys.into_iter();
 
         let (mut counts, mut records, mut permits) = (Counts::default(), Vec::new(), Vec::new());
@@ -189,7 +199,7 @@ impl Invoker {
                     records.push(FeedRecord::Failure(text));
                 }
                 Event::Fire(payload) | Event::KeyedFire(payload, _) => {
-                    let admitted = if (counts.fired as usize) < max_fires {
+                    let admitted = if (counts.fired as usize) < turn.events {
                         self.throttle().admit_event(owner, invocations).await.map_err(throttled)
                     } else {
                         Err(no_room.clone())
@@ -212,7 +222,7 @@ impl Invoker {
                 }
             }
         }
-        Ok(FeedBatch { invoker: self.clone(), template, records, counts, _permits: permits })
+        Ok(FeedBatch { invoker: self.clone(), template, records, counts, turn, _permits: permits })
     }
 
     /// A fire of `trigger` with an empty payload and the worst case of each rule, and those rules in the same order.
@@ -309,11 +319,18 @@ fn new_transaction_id() -> TransactionId {
 }
 
 pub(super) fn throttled(throttled: Throttled) -> Refusal {
-    let retry_after = match throttled {
+    Refusal::Throttled { reason: throttled.to_string(), retry_after: retry_delay(throttled) }
+}
+
+pub(super) fn share_used(used: &ShareUsed) -> Refusal {
+    Refusal::Throttled { reason: used.reason(), retry_after: retry_delay(used.0) }
+}
+
+fn retry_delay(throttled: Throttled) -> Duration {
+    match throttled {
         Throttled::Rate { .. } => Duration::from_millis(60_000 - clock::unix_ms() % 60_000).min(MAX_RATE_RETRY),
         Throttled::Concurrency { .. } => CONCURRENCY_RETRY,
-    };
-    Refusal::Throttled { reason: throttled.to_string(), retry_after }
+    }
 }
 
 pub(super) fn refusal(error: EntityError) -> Refusal {

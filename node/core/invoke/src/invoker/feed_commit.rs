@@ -22,6 +22,7 @@ use super::{
     feed_ordering::paused_by,
     fire::{invocation, trigger_record},
 };
+use crate::throttle::FeedTurn;
 use crate::{
     InvocationError,
     backlog::Settled,
@@ -41,6 +42,7 @@ pub(super) struct FeedBatch {
     pub template: Firing,
     pub records: Vec<FeedRecord>,
     pub counts: Counts,
+    pub turn: FeedTurn,
     pub _permits: Vec<Permit>,
 }
 
@@ -73,7 +75,8 @@ impl Admitted for FeedBatch {
         };
         let bytes = self.records.iter().map(payload_bytes).sum();
         let (invoker, namespace) = (self.invoker.clone(), self.template.identity.namespace.clone());
-        invoker.commit_feed(namespace, change, bytes, Box::new(move |session| self.draft(session))).await
+        let turn = self.turn.clone();
+        invoker.commit_feed(namespace, change, bytes, turn, Box::new(move |session| self.draft(session))).await
     }
 }
 
@@ -120,11 +123,12 @@ impl Invoker {
         namespace: EntityName,
         change: FeedChange,
         bytes: usize,
+        turn: FeedTurn,
         drafter: Drafter,
     ) -> Result<Committed, Refusal> {
         let context = Arc::clone(&self.0.context);
         let _under_way = context.enter().map_err(unavailable)?;
-        let accept = self.accept_feed(namespace, change, bytes, drafter);
+        let accept = self.accept_feed(namespace, change, bytes, turn, drafter);
         context.tasks.spawn_on(accept, &context.background).await.map_err(|_| unavailable(InvocationError::Stopping))?
     }
 
@@ -133,10 +137,11 @@ impl Invoker {
         namespace: EntityName,
         change: FeedChange,
         bytes: usize,
+        turn: FeedTurn,
         drafter: Drafter,
     ) -> Result<Committed, Refusal> {
         let (context, backlog) = (&self.0.context, &self.0.backlog);
-        let _memory = context.reserve_bytes(bytes).map_err(unavailable)?;
+        let _memory = context.reserve_bytes(&namespace, bytes).map_err(unavailable)?;
         let session = backlog.session().ok_or_else(|| unavailable(messages::NO_LEADER))?;
         let shard = context.groups.shard_of(&namespace);
 
@@ -145,6 +150,9 @@ impl Invoker {
         let records = || fires.iter().map(|fire| &fire.trigger).chain(&failures);
         let first = records().map(|finish| finish.record.activation_id).min();
         let first_record = records().next().cloned();
+        let activations =
+            fires.iter().flat_map(|fire| &fire.activations).map(|new| new.if_lost.activation_id).collect();
+        let fire_count = fires.len();
         let commit = FeedCommit { session: session.id, namespace, change, fires, failures };
         let settle = backlog.settle_feed(shard, ShardOp::Feed(Arc::new(FeedOp::Commit(commit))), first_record);
         let Some(Settled { reply, may_have_work }) = backlog.while_in(&session, Box::pin(settle)).await else {
@@ -153,6 +161,7 @@ impl Invoker {
         if may_have_work {
             // Work that is not in the shard after all is dropped when its payload is read.
             backlog.enqueue_all(claimed);
+            turn.end(fire_count, activations).await;
         }
         match reply {
             Ok(ShardReply::Feed(FeedReply::Committed { backlog })) => Ok(Committed { first, backlog }),
@@ -178,6 +187,6 @@ impl Invoker {
     }
 }
 
-fn unavailable(reason: impl ToString) -> Refusal {
+pub(super) fn unavailable(reason: impl ToString) -> Refusal {
     Refusal::Unavailable(reason.to_string())
 }

@@ -99,9 +99,7 @@ impl Invoker {
     #[doc(hidden)]
     pub async fn fire(&self, firing: Firing, input: RawJson, key: Option<KeyClaim>) -> Result<ActivationId, FireError> {
         let _under_way = self.0.context.enter()?;
-        if self.0.context.space().is_short() {
-            return Err(InvocationError::NoSpace.into());
-        }
+        self.0.context.check_space(&firing.identity.namespace)?;
         DetachOnDrop::new(self.clone().accept_fire(firing, input, key), &self.0.context.tasks).await
     }
 
@@ -111,7 +109,8 @@ impl Invoker {
         input: RawJson,
         key: Option<KeyClaim>,
     ) -> Result<ActivationId, FireError> {
-        let _permit = self.0.context.reserve_bytes(input.as_str().len() + firing.payload.as_str().len())?;
+        let bytes = input.as_str().len() + firing.payload.as_str().len();
+        let _permit = self.0.context.reserve_bytes(&firing.identity.namespace, bytes)?;
         let id = ActivationId::new(clock::unix_ms());
         let mut candidates = Vec::new();
         let draft = self.draft(id, &firing, |work, action| {
@@ -169,9 +168,11 @@ impl Invoker {
             let started = !outcome.is_ordered() && claim(work, action);
             activations.push(NewWork { work: stored, if_lost, started });
         }
+        let mut record = Arc::new(trigger_record(id, firing, &lines));
+        self.0.context.records.disk_shares().restrict(&mut record);
         Draft {
             fire,
-            record: Arc::new(trigger_record(id, firing, &lines)),
+            record,
             parameters: firing.parameters.clone(),
             sealed_headers: self.0.backlog.seal(id, firing.headers.as_str()),
             activations,

@@ -109,7 +109,8 @@ impl Invoker {
             return self.run_for_caller(job, action, deadline).await;
         }
         // Later steps run even during shutdown, as the flow is already under way.
-        let mut outcome = match self.0.context.reserve_bytes(job.work.arguments.len() + flow::state_bytes(position)) {
+        let bytes = job.work.arguments.len() + flow::state_bytes(position);
+        let mut outcome = match self.0.context.reserve_bytes(&job.work.namespace, bytes) {
             Ok(permit) => self.run_blocking(job.clone(), Arc::clone(&action), permit, deadline, true).await,
             Err(error) => Err(error),
         };

@@ -53,11 +53,9 @@ impl Invoker {
     #[doc(hidden)]
     pub async fn redrive(&self, caller: &Identity, id: ActivationId) -> Result<ActivationId, RedriveError> {
         let (namespace, context) = (&caller.namespace, &self.0.context);
-        if context.space().is_short() {
-            return Err(InvocationError::NoSpace.into());
-        }
+        context.check_space(namespace)?;
         let (letter, payload) = self.dead_letters().get(namespace, id).await?.ok_or(RedriveError::Missing)?;
-        let _permit = context.reserve_bytes(payload.work.len())?;
+        let _permit = context.reserve_bytes(namespace, payload.work.len())?;
         let Ok(Envelope { ordering, terms: terms @ Some(_), work: Some(mut work) }) = Envelope::decode(&payload.work)
         else {
             return Err(ProposeError::Fatal(format!("the payload of dead letter {id} is unreadable")).into());

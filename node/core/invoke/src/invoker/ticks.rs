@@ -9,7 +9,7 @@ use protocol::{
     entity::Parameters,
     feed::FeedChange,
     identity::Identity,
-    messages, task,
+    task,
     work::{Fire, NewWork},
 };
 use whisp_base::{clock, task::boxed};
@@ -24,9 +24,10 @@ use whisp_feeds::{
 
 use super::{
     Invoker,
-    feed_admission::{refusal, throttled},
-    feed_commit::{FeedDraft, ordered_ids},
+    feed_admission::{refusal, share_used, throttled},
+    feed_commit::{FeedDraft, ordered_ids, unavailable},
 };
+use crate::throttle::FeedTurn;
 use crate::{
     lineage,
     tasks::{TaskSpec, retry_policy},
@@ -44,6 +45,7 @@ pub(super) struct TickBatch {
     task: TaskSpec,
     ticks: Vec<Tick>,
     counts: Counts,
+    turn: FeedTurn,
     _permits: Vec<Permit>,
 }
 
@@ -63,9 +65,7 @@ impl Invoker {
         backlog: u32,
     ) -> Result<TickBatch, Refusal> {
         let context = &self.0.context;
-        if context.space().is_short() {
-            return Err(Refusal::Unavailable(messages::DISK_FULL.to_owned()));
-        }
+        context.check_space(&owner.namespace).map_err(unavailable)?;
         let serving = context.entities.serving_app(name).await.map_err(refusal)?;
         let is_serving = serving.is_some();
         let app = match serving {
@@ -82,6 +82,13 @@ impl Invoker {
         };
 
         let allowed = context.config.backlog_limit;
+        let room = allowed.saturating_sub(backlog) as usize;
+        let wanted = if is_serving { events.len().min(MAX_TICKS_PER_COMMIT).min(room) } else { 0 };
+        let feed = || format!("{name} {}", task.process);
+        let (turn, no_room) = match self.throttle().feed_turn(owner, feed, wanted, 1).await {
+            Ok(turn) => (turn, Refusal::BacklogFull { count: backlog, allowed }),
+            Err(used) => (FeedTurn::unshared(0), share_used(&used)),
+        };
         let (mut counts, mut ticks, mut permits) = (Counts::default(), Vec::new(), Vec::new());
         for event in events.iter().take(MAX_TICKS_PER_COMMIT) {
             match event {
@@ -94,10 +101,10 @@ impl Invoker {
                     ticks.push(Tick::Skip { reason: NOT_SERVING.to_owned() });
                 }
                 Event::Fire(payload) | Event::KeyedFire(payload, _) => {
-                    let admitted = if counts.fired < allowed.saturating_sub(backlog) {
+                    let admitted = if (counts.fired as usize) < turn.events {
                         self.throttle().admit_event(owner, 1).await.map_err(throttled)
                     } else {
-                        Err(Refusal::BacklogFull { count: backlog, allowed })
+                        Err(no_room.clone())
                     };
                     match admitted {
                         Ok(admitted) => permits.extend(admitted),
@@ -110,7 +117,7 @@ impl Invoker {
             }
         }
         let caller = self.namespace_caller(owner);
-        Ok(TickBatch { invoker: self.clone(), caller, app, incarnation, task, ticks, counts, _permits: permits })
+        Ok(TickBatch { invoker: self.clone(), caller, app, incarnation, task, ticks, counts, turn, _permits: permits })
     }
 }
 
@@ -125,8 +132,9 @@ impl Admitted for TickBatch {
         let bytes = self.ticks.len() * self.task.command.len();
         let ids = ordered_ids(self.ticks.len());
         let first = ids.first().copied();
+        let turn = self.turn.clone();
         let committed =
-            invoker.commit_feed(namespace, change, bytes, Box::new(move |session| self.draft(session, &ids)));
+            invoker.commit_feed(namespace, change, bytes, turn, Box::new(move |session| self.draft(session, &ids)));
         // The records are those of the tasks, not of their fires.
         Ok(Committed { first, ..committed.await? })
     }

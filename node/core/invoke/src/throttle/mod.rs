@@ -6,12 +6,15 @@
 //! - `tally`: the arithmetic of one counter, without I/O or a clock.
 //! - `counters`: the counters of this node, and the queue of those that need a sample.
 //! - `events`: admission of the fires of feeds.
+//! - `feed_shares`, `feed_turns`: the part of the limits that each feed gets, and the node that decides it.
 //! - `sampler`: the background task that takes samples, and the answers to other nodes.
 //!
 //! Source: apache/openwhisk `RateThrottler.scala`, `ActivationThrottler.scala`.
 
 mod counters;
 mod events;
+mod feed_shares;
+mod feed_turns;
 mod sampler;
 mod tally;
 
@@ -29,8 +32,10 @@ use whisp_cluster::raft::Groups;
 use whisp_entities::Entities;
 use whisp_transport::liveness::Members;
 
+pub(crate) use self::feed_turns::{FeedTurn, ShareUsed};
 use self::{
     counters::{Counters, Entry},
+    feed_turns::FeedTurns,
     tally::Tally,
 };
 
@@ -84,6 +89,7 @@ pub struct Throttle {
     groups: Groups,
     entities: Entities,
     counters: Arc<Counters>,
+    feed_turns: FeedTurns,
 }
 
 impl Throttle {
@@ -91,7 +97,7 @@ impl Throttle {
     pub fn start(groups: Groups, entities: Entities, members: Members, runtime: &Handle) -> Self {
         let counters = Arc::new(Counters::default());
         sampler::start(groups.clone(), members, Arc::clone(&counters), runtime);
-        Self { groups, entities, counters }
+        Self { feed_turns: FeedTurns::start(groups.clone(), runtime), groups, entities, counters }
     }
 
     /// Counts an invocation attempt by `caller`. Returns a permit if the namespace's concurrency is limited.

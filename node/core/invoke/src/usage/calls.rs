@@ -17,6 +17,7 @@ use whisp_entities::{
     resolved::{ActionType, ResolvedAction},
 };
 
+use super::deleted_callees::is_deleted;
 use super::{
     batches::BatchSender,
     direct_calls::{CalledAction, PendingDirectCalls},
@@ -200,11 +201,23 @@ impl PendingCalls {
         rows.iter().filter_map(kept).collect()
     }
 
+    async fn add_to_series(&self, rows: Vec<(CallKey, CallCounts)>) {
+        if !self.series.lacks_room(&rows) {
+            return self.series.add(&rows);
+        }
+        let (series, meta) = (self.series.clone(), self.groups.store().meta());
+        whisp_base::background::blocking(move || {
+            series.make_room(&rows, |namespace, callee| is_deleted(&meta, namespace, callee));
+            series.add(&rows);
+        })
+        .await;
+    }
+
     async fn flush(&self, sender: &mut BatchSender) {
         let taken = std::mem::take(&mut *self.rows.lock());
         let mut rows = Vec::from_iter(taken);
         rows.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-        self.series.add(&self.unpurged(&rows));
+        self.add_to_series(self.unpurged(&rows)).await;
         let direct = std::mem::take(&mut *self.direct.lock());
         let direct = direct.into_rows(&self.entities).await;
         let (mut rows, mut direct) = (rows.chunks(BATCH_ROWS), direct.chunks(BATCH_ROWS));

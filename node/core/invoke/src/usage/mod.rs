@@ -14,6 +14,7 @@
 
 mod batches;
 mod calls;
+pub(crate) mod deleted_callees;
 mod direct_calls;
 mod failed_call;
 mod meter;

@@ -13,7 +13,8 @@ impl Pools {
     /// Creates a container that ends with its lease.
     pub(super) async fn lease_unpooled(&self, spec: &PoolSpec, lane: Lane) -> Result<Lease, AcquireError> {
         let turn = if lane == Lane::Callers { None } else { Some(self.inner.unpooled_backlog.lock().await) };
-        let permit = Arc::clone(&self.inner.unpooled).acquire_owned().await.map_err(|_| AcquireError::ShuttingDown)?;
+        let permit = self.inner.unpooled.acquire(spec.id.namespace.as_str()).await;
+        let permit = permit.map_err(|_| AcquireError::ShuttingDown)?;
         drop(turn);
         // The name identifies nothing outside the node, so it need not be unique.
         let creation = Live::start(Arc::clone(&self.inner.backend), self.container_request(ContainerId(0), spec));

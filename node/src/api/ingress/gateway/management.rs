@@ -204,7 +204,7 @@ async fn get(
         let render = move || format!(r#"{{"apis":[{}]}}"#, apis.into_iter().map(row).collect::<Vec<_>>().join(","));
         Ok::<_, Failure>(blocking(render).await?)
     };
-    let json = body.budget().limit_read(None, read).await?;
+    let json = body.budget().limit_read(&caller.namespace, None, read).await?;
     let permit = body.budget().reserve(&caller.namespace, json.len() as u64).await?;
     Ok(respond::large_json(json, permit))
 }

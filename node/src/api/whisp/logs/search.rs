@@ -112,7 +112,7 @@ async fn search_records(
     let mut pending: VecDeque<_> = page.record.into_iter().collect();
     loop {
         while pending.is_empty() && !scan.is_finished() {
-            let summaries = call.bodies.limit_read(shard, scan.next_page(records, PAGE_RECORDS)).await?;
+            let summaries = call.limit_read(shard, scan.next_page(records, PAGE_RECORDS)).await?;
             let is_searched =
                 |record: &Activation| has_output(record) && !(page.has_apps && Task::of(record).is_some());
             pending.extend(summaries.iter().map(|it| (Cursor::of(it), if is_searched(it) { usize::MAX } else { 0 })));
@@ -136,7 +136,7 @@ async fn search_records(
             let record = if left > 0 { records.get(namespace, cursor.id()).await? } else { None };
             Ok::<_, ApiError>(record.map_or(0, |record| page.add_record(&record, left)))
         };
-        bytes += call.bodies.limit_read(shard, search).await?;
+        bytes += call.limit_read(shard, search).await?;
         if page.record.is_some_and(|(_, left)| left > 0) {
             return Ok(Some(cursor.start_ms()));
         }

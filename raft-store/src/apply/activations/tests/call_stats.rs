@@ -3,7 +3,7 @@ use std::sync::Arc;
 use protocol::{
     call_stats::{
         AddCalls, CallAnswer, CallCounts, CallKey, CallQuery, CallSummary, LEVEL, MAX_SERIES, OTHER, Resolution,
-        SummaryQuery,
+        RetireSeries, SummaryQuery,
     },
     cancel::Cancel,
     codec,
@@ -161,4 +161,23 @@ fn a_row_has_its_frozen_bytes() {
         codec::encode(&counts),
         [vec![1], numbers(&[1]), numbers(&[0; 12]), duration, numbers(&[0; 7])].concat()
     );
+}
+
+#[test]
+fn from_level_7_a_new_function_replaces_an_idle_or_retired_one() {
+    let key = |name: &str| (namespace(), CallKey::of(&call(name, NOW)).unwrap().callee);
+    let kept = |level, minutes_later: u64, retired: &[&str]| {
+        let mut shard = Shard::default();
+        shard.run(&ShardOp::RaiseLevel(level));
+        shard.run(&batch(1, (0..MAX_SERIES).map(|n| call(&format!("f{n}"), NOW))));
+        shard.run(&batch(2, [call("early", NOW)]));
+        let (now_ms, callees) = (NOW + minutes_later * 60_000, retired.iter().map(|name| key(name).1).collect());
+        shard.run(&ShardOp::RetireSeries(Arc::new(RetireSeries { namespace: namespace(), callees })));
+        shard.at(now_ms, &batch(3, [call("f0", now_ms), call("new", now_ms)]));
+        ["new", "f0", "f1", "f2"].map(|name| common::get::<CalleeTotals>(&shard.state, &key(name)).unwrap().is_some())
+    };
+    assert_eq!(kept(FeatureLevel::V7, 59, &[]), [false, true, true, true]);
+    assert_eq!(kept(FeatureLevel::V7, 61, &[]), [true, true, false, true]);
+    assert_eq!(kept(FeatureLevel::V7, 1, &["f0", "f1", "f2"]), [true, true, false, false]);
+    assert_eq!(kept(FeatureLevel::V6, 61, &[]), [false, true, true, true]);
 }

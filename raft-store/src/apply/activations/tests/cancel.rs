@@ -5,6 +5,7 @@ use std::{cell::Cell, sync::Arc};
 use protocol::{
     cancel::{ActiveQuery, ActiveState, Cancel},
     level::FeatureLevel,
+    retry::{DeadLetterSize, RetryPolicy, RetryTerms, WhenFull},
     work::{AcceptStep, Advance, NewWork, Step},
 };
 
@@ -12,6 +13,7 @@ use super::*;
 use crate::{
     apply::{ReadState, Visit},
     error::StoreError,
+    key_spaces::{CurrentSteps, FirstAttempts},
     query::active,
 };
 
@@ -119,4 +121,68 @@ fn cancelling_a_step_ends_its_flows_before_their_next_step() {
             assert!(if store { is_cancelled(&shard, n) } else { shard.record(id(n)).is_none() }, "{n}");
         }
     }
+}
+
+/// A shard at `level` with `count` each of flows, attempts in backoff and queued calls. The attempt `middle` has no record.
+fn backlog_of(count: u64, level: FeatureLevel) -> (Shard, ActivationId) {
+    let mut shard = Shard::default();
+    shard.run(&ShardOp::RaiseLevel(level));
+    let policy = RetryPolicy { max: 5, backoff_ms: 100 };
+    let terms =
+        RetryTerms { policy: Some(policy), limit: DeadLetterSize { count: 9, bytes: 9 }, when_full: WhenFull::Refuse };
+    let fail = |shard: &mut Shard, id: ActivationId, number: u32| {
+        let record = Activation { response: Response::failure(ActivationStatus::ApplicationError, "no"), ..record(id) };
+        shard.run(&ShardOp::Finish(Arc::new(Finish {
+            session: ME,
+            record: record.into(),
+            log_parts: 0,
+            store: false,
+        })));
+        policy.next_attempt(id, number, NOW)
+    };
+    let mut middle = id(0);
+    for n in (0..count).rev() {
+        let work = NewWork { work: vec![1], if_lost: record(id(9000 + n)), started: false };
+        let step = Step { work, enclosing: vec![record(id(3 * n))] };
+        shard.run(&ShardOp::AcceptStep(Arc::new(AcceptStep { owner: ME, step, backlog_limit: 999 })));
+        let (work, if_lost) = (terms.attach(b"payload"), record(id(3 * n + 1)));
+        shard.run(&ShardOp::Accept(Arc::new(Accept { owner: ME, work, if_lost, started: true, backlog_limit: 999 })));
+        middle = fail(&mut shard, id(3 * n + 1), 1);
+        fail(&mut shard, middle, 2);
+        shard.run(&accept(id(3 * n + 2), ME, false, 999));
+    }
+    (shard, middle)
+}
+
+#[test]
+fn from_level_7_lookups_and_pages_cost_the_same_in_any_backlog() {
+    let reads = |count: u64| {
+        let (shard, middle) = backlog_of(count, FeatureLevel::V7);
+        let page: Vec<u64> = (0..5).collect();
+        let cases =
+            [(Some(id(3)), &[3][..]), (Some(id(4)), &[4]), (Some(middle), &[1]), (Some(id(8000)), &[]), (None, &page)];
+        cases.map(|(wanted, roots)| {
+            let query = ActiveQuery { namespace: namespace(), id: wanted, name: None, limit: 5 };
+            let counted = CountedReads(&shard, Cell::new(0));
+            let found = active::list(&counted, &query).unwrap();
+            assert_eq!(Vec::from_iter(found.iter().map(|it| it.root.id)), Vec::from_iter(roots.iter().map(|n| id(*n))));
+            counted.1.get()
+        })
+    };
+    assert_eq!(reads(10), reads(100));
+}
+
+#[test]
+fn raising_the_level_indexes_unfinished_work_and_its_end_leaves_no_entry() {
+    let (mut raised, _) = backlog_of(5, FeatureLevel::V6);
+    raised.run(&ShardOp::RaiseLevel(FeatureLevel::V7));
+    assert_eq!(raised.state, backlog_of(5, FeatureLevel::V7).0.state);
+
+    let is_index = |key: &&Vec<u8>| [CurrentSteps::NUMBER, FirstAttempts::NUMBER].contains(&key[0]);
+    assert_eq!(raised.state.0.keys().filter(is_index).count(), 10);
+    let all = ActiveQuery { namespace: namespace(), id: None, name: None, limit: 99 };
+    for active in active::list(&raised.state, &all).unwrap() {
+        raised.run(&ShardOp::Cancel(Cancel { namespace: namespace(), id: active.current.id, store: true }));
+    }
+    assert_eq!((raised.backlog(), raised.state.0.keys().filter(is_index).count()), (0, 0));
 }

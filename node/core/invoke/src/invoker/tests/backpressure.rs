@@ -74,7 +74,7 @@ async fn arguments_in_memory_are_bounded_by_their_bytes() {
         call.arguments = RawJson::from(json!({ "text": "x".repeat(bytes) }));
         rig.invoker.invoke(call)
     };
-    let others = Arc::clone(&rig.context().arguments).try_acquire_many_owned((ARGUMENT_BYTES - (64 << 10)) as u32);
+    let others = rig.context().arguments.try_reserve("other", ARGUMENT_BYTES - (64 << 10));
     for blocking in [None, Some(WAIT_TIMEOUT)] {
         let refused = with(100 << 10, blocking).await;
         assert!(matches!(refused, Err(InvokeError::Overloaded)), "{refused:?}");

@@ -98,7 +98,7 @@ async fn visitors_who_get_no_result_are_errors_in_the_counts_and_open_an_inciden
         assert!(matches!(visit(&rig, &action, Duration::from_millis(100)).await, Invoked::Accepted(_)));
     }
     let room = &rig.context().arguments;
-    let taken = Arc::clone(room).try_acquire_many_owned(room.available_permits() as u32).unwrap();
+    let taken = room.try_reserve("other", room.available()).unwrap();
     for _ in 0..2 {
         let mut call = rig.invocation(&action, Some(WAIT_TIMEOUT));
         call.arguments = RawJson::from(json!({ "text": "x".repeat(100 << 10) }));

@@ -3,10 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::Instant,
-};
+use tokio::{sync::OwnedSemaphorePermit, time::Instant};
+use whisp_base::fair_permits::FairSemaphore;
 
 use super::BuildError;
 
@@ -15,7 +13,7 @@ const MAX_WAITING: usize = 8;
 const MAX_PER_NAMESPACE: usize = 4;
 
 pub(super) struct Queue {
-    running: Arc<Semaphore>,
+    running: FairSemaphore,
     capacity: usize,
     /// For the wait, and again for the build.
     timeout: Duration,
@@ -38,7 +36,7 @@ pub struct BuildPermit {
 
 impl Queue {
     pub fn new(concurrency: usize, timeout: Duration) -> Arc<Self> {
-        let running = Arc::new(Semaphore::new(concurrency));
+        let running = FairSemaphore::new(concurrency);
         Arc::new(Self { running, capacity: concurrency + MAX_WAITING, timeout, admitted: Mutex::default() })
     }
 
@@ -64,7 +62,7 @@ impl QueuedBuild {
     /// [`BuildError::Busy`] after the timeout.
     pub async fn wait(self) -> Result<BuildPermit, BuildError> {
         let timeout = self.queue.timeout;
-        let running = tokio::time::timeout(timeout, Arc::clone(&self.queue.running).acquire_owned()).await;
+        let running = tokio::time::timeout(timeout, self.queue.running.acquire(&self.namespace)).await;
         let running = running.map_err(|_| BuildError::Busy(format!("this one waited {} s", timeout.as_secs())))?;
         Ok(BuildPermit {
             deadline: Instant::now() + timeout,
