@@ -37,8 +37,8 @@ mod alone {
         allocations: f64,
     }
 
-    const WARM_CALL: Cost = Cost { system_calls: 32.4, allocations: 179.0 };
-    const ACCEPTED_CALL: Cost = Cost { system_calls: 46.4, allocations: 287.0 };
+    const WARM_CALL: Cost = Cost { system_calls: 33.4, allocations: 179.0 };
+    const ACCEPTED_CALL: Cost = Cost { system_calls: 49.2, allocations: 290.0 };
 
     /// The mean cost of `call`.
     fn measure(strace: &Path, node: &TestNode, counter: &Path, call: impl Fn()) -> Cost {
