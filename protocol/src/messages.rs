@@ -119,8 +119,9 @@ pub const NOT_CONFIRMED: &str = "The write was not confirmed in time. It may sti
 #[doc(hidden)]
 pub const READ_TIMEOUT: &str = "The read was not answered in time. Try again later.";
 #[doc(hidden)]
-pub const OVER_DISK_SHARE: &str = "The records of the namespace exceed their share of a disk that is almost full, so \
-    its non-blocking invocations are refused. An owner can free space with `whisp activation delete`.";
+pub const OVER_DISK_SHARE: &str = "The records and queued calls of the namespace exceed their share of a low disk, so \
+    calls that are non-blocking or have a key are refused. `whisp activation delete` and `whisp activation cancel` \
+    free space.";
 pub const WRITES_QUEUE: &str = "The write queue is full because the disk cannot keep up. Try again later.";
 pub const NOT_RECORDED: &str =
     "The activation could not be recorded in time. It will not run, unless this node fails right now.";

@@ -1,4 +1,4 @@
-//! The space that compactions need, and the compactions that return the space of deleted records.
+//! The space that compactions need, and the compactions that return the space of deleted records and payloads.
 //!
 //! RocksDB frees a deleted value only when a compaction happens to rewrite its file, which may be never for an old day.
 
@@ -13,13 +13,13 @@ use rocksdb::DB;
 
 use crate::{
     apply::after_prefix,
-    key_spaces::{CF_DEFAULT, CF_LOG, CF_STATE, LogParts, Records, day_space_prefix},
+    key_spaces::{CF_DEFAULT, CF_LOG, CF_STATE, FireInputs, KeySpace, LogParts, Records, Work, day_space_prefix},
     options::MAX_COMPACTION_BYTES,
     store::Store,
 };
 
-/// The first and the last deleted record, by the prefix of their shard's generation and their day.
-type Ranges = BTreeMap<([u8; 8], u32), (ActivationId, ActivationId)>;
+/// The first and the last deleted ID, by the full prefix that precedes it in the keys.
+type Ranges = BTreeMap<Vec<u8>, (ActivationId, ActivationId)>;
 
 #[derive(Debug, Default)]
 pub(crate) struct DeletedRanges {
@@ -28,12 +28,26 @@ pub(crate) struct DeletedRanges {
 }
 
 impl DeletedRanges {
-    pub fn add(&self, prefix: [u8; 8], ids: &[ActivationId]) {
+    pub fn add_records(&self, prefix: [u8; 8], ids: &[ActivationId]) {
         for id in ids {
-            let mut pending = self.pending.lock();
-            let (first, last) = pending.entry((prefix, id.day())).or_insert((*id, *id));
-            (*first, *last) = (*id.min(first), *id.max(last));
+            for space in [day_space_prefix::<Records>(id.day(), &[]), day_space_prefix::<LogParts>(id.day(), &[])] {
+                self.add([&prefix, &space[..]].concat(), *id);
+            }
         }
+    }
+
+    pub fn add_payloads(&self, prefix: [u8; 8]) {
+        for space in [Work::NUMBER, FireInputs::NUMBER] {
+            for byte in [0, u8::MAX] {
+                self.add([&prefix[..], &[space]].concat(), ActivationId::from_bytes([byte; 16]));
+            }
+        }
+    }
+
+    fn add(&self, prefix: Vec<u8>, id: ActivationId) {
+        let mut pending = self.pending.lock();
+        let (first, last) = pending.entry(prefix).or_insert((id, id));
+        (*first, *last) = (id.min(*first), id.max(*last));
     }
 
     /// Aborts a running compaction, because the store is about to close.
@@ -46,23 +60,21 @@ impl DeletedRanges {
 }
 
 impl Store {
-    /// Whether [`Self::compact_deleted_records`] has something to do.
+    /// Whether [`Self::compact_deleted`] has something to do.
     #[doc(hidden)]
-    pub fn has_deleted_records(&self) -> bool {
+    pub fn has_deleted(&self) -> bool {
         !self.inner.deleted_ranges.pending.lock().is_empty() && !self.inner.space.is_full()
     }
 
-    /// Rewrites the files that hold deleted records. It leaves them while the disk is full. Blocks.
+    /// Rewrites the files that hold deleted records and payloads. It leaves them while the disk is full. Blocks.
     #[doc(hidden)]
-    pub fn compact_deleted_records(&self) {
+    pub fn compact_deleted(&self) {
         let (inner, ranges) = (&self.inner, &self.inner.deleted_ranges);
         ranges.is_compacting.store(true, Ordering::SeqCst);
         let next = || if inner.space.is_full() { None } else { ranges.pending.lock().pop_first() };
-        while let Some(((prefix, day), (first, last))) = next() {
-            for space in [day_space_prefix::<Records>(day, &[]), day_space_prefix::<LogParts>(day, &[])] {
-                let [from, last] = [first, last].map(|id| [&prefix, &space[..], id.as_bytes()].concat());
-                inner.db.compact_range_cf(inner.state(), Some(from), Some(after_prefix(&last)));
-            }
+        while let Some((prefix, (first, last))) = next() {
+            let [from, last] = [first, last].map(|id| [&prefix[..], id.as_bytes()].concat());
+            inner.db.compact_range_cf(inner.state(), Some(from), Some(after_prefix(&last)));
         }
         ranges.is_compacting.store(false, Ordering::SeqCst);
     }

@@ -94,7 +94,7 @@ impl StateMachine {
 
         self.write(prefix, state.into_writes())?;
         if let Changes::Shard(batch) = &changes {
-            self.inner.deleted_ranges.add(prefix, &batch.deleted_records);
+            self.inner.deleted_ranges.add_records(prefix, &batch.deleted_records);
         }
         if is_checksum(last) {
             checksum::begin(&self.inner, self.id, last.log_id.index, prefix);

@@ -1,5 +1,7 @@
 //! The accepted work of a shard: payloads, owners, fences and parents.
 
+use std::sync::Arc;
+
 use protocol::{Activation, ActivationId, SessionId, ids::NodeId, names::EntityName, work::FireInput};
 use serde::{Deserialize, Serialize};
 
@@ -89,3 +91,10 @@ key_space!(
 key_space!(
     /// The unfinished step of each outermost flow. From level 7.
     CurrentSteps = 0x7a: ActivationId => ActivationId, |key, out| { out.id(key); }, |from| from.id());
+key_space!(
+    /// The owner and the bytes of each large value of [`Work`] and [`FireInputs`]. From level 7.
+    PayloadSizes = 0x7c: ActivationId => (EntityName, Arc<str>, u64), |key, out| { out.id(key); }, |from| from.id());
+key_space!(
+    /// The sum of [`PayloadSizes`] per namespace and name.
+    PayloadsByName = 0x7d: (EntityName, Arc<str>) => u64,
+    |key, out| { out.text(key.0.as_str()).text(&key.1); }, |from| Some((from.name()?, from.text()?.into())));

@@ -42,8 +42,8 @@ use crate::{
     error::StoreError,
     key_spaces::{
         Backlog, CallWindows, CountByHour, CountByName, DAYS, DeferredEvents, FeedStates, Fences, FireInputs,
-        Forgotten, IdempotencyKeys, KeyCounts, KeySpace, KvHeads, LogParts, OrderEntries, RecordValue, Records,
-        UnfinishedSpace, UnfinishedValue, Work, day_prefix, day_space_prefix,
+        Forgotten, IdempotencyKeys, KeyCounts, KeySpace, KvHeads, LogParts, OrderEntries, PayloadsByName, RecordValue,
+        Records, UnfinishedSpace, UnfinishedValue, Work, day_prefix, day_space_prefix,
     },
     keys::KeyReader,
     store::{Group, Inner},
@@ -193,6 +193,19 @@ impl ShardReader {
     pub fn record_sizes_by_name(&self, namespace: &EntityName) -> Result<BTreeMap<Arc<str>, u64>, StoreError> {
         let view = self.frozen();
         super::record_sizes::by_name(&view, &days(&view)?, namespace)
+    }
+
+    /// The bytes of the large payloads of unfinished work and dead letters, by namespace and name.
+    #[doc(hidden)]
+    pub fn payload_sizes(&self) -> Result<Vec<(EntityName, Arc<str>, u64)>, StoreError> {
+        let sizes = apply::entries::<PayloadsByName>(&self.frozen())?;
+        Ok(sizes.into_iter().map(|((namespace, name), bytes)| (namespace, name, bytes)).collect())
+    }
+
+    /// Makes the next [`Store::compact_deleted`](crate::Store::compact_deleted) free the payloads of work that has ended.
+    #[doc(hidden)]
+    pub fn release_payloads(&self) {
+        self.inner.deleted_ranges.add_payloads(self.frozen().prefix);
     }
 
     /// Visits all unfinished work in the order of acceptance.

@@ -2,7 +2,7 @@
 //!
 //! It walks the tables of the parent module, which have every route. It counts, and measures no time.
 
-use std::{collections::BTreeMap, thread};
+use std::{collections::BTreeMap, thread, time::Duration};
 
 use cluster_tests::{
     client::{ActionOptions, Api},
@@ -93,6 +93,8 @@ fn lookups() -> Vec<Row> {
         ("POST", "~/activations/{flowId}/cancel", Value::Null, owner(200)),
         ("POST", "~/activations/{retriedId}/retry", Value::Null, owner(202)),
         ("GET", "~/activationsearch?cause={absentId}", Value::Null, owner(200)),
+        ("GET", "~/activationsearch?cause={oldFire}", Value::Null, owner(200)),
+        ("GET", "~/activationsearch?cause={oldFlow}", Value::Null, owner(200)),
         ("GET", "~/active-activations?limit=1", Value::Null, owner(200)),
         ("GET", "~/dead-letters?limit=1", Value::Null, owner(200)),
         ("POST", "~/schedules?name=t0&operation=pause", Value::Null, owner(200)),
@@ -100,13 +102,29 @@ fn lookups() -> Vec<Row> {
     ]
 }
 
+/// A fire and a flow that have ended before all other records begin.
+fn run_old_causes(api: &Api) -> [(&'static str, String); 2] {
+    api.put_action("old", "nodejs:20", "echo", ActionOptions::default());
+    api.put_sequence("old-flow", &["old"]);
+    api.put("/triggers/old-event", &json!({})).expect(200);
+    api.put_rule("old-rule", "old-event", "old");
+    let causes =
+        [("{oldFire}", api.fire_trigger("old-event", &json!({}))), ("{oldFlow}", api.fire("old-flow", &json!({})))];
+    wait::until(TIMEOUT, "their records", || api.all_activations().len() == 4);
+    // A search allows for this difference between the clocks of nodes.
+    thread::sleep(Duration::from_millis(clock::MAX_OFFSET_MS));
+    causes
+}
+
 fn costs(count: usize) -> BTreeMap<String, Cost> {
     let config = "dev = true\ndrain_timeout = '1s'\nraft.shards = 1\n".to_owned();
     let (node, callers) = Callers::start_with(Options { config, ..dev_options() });
+    let old_causes = run_old_causes(&node.api());
     for key in [&callers.owner, &callers.other] {
         fill(&node, key, count);
     }
     let mut parameters = prepare(&node, &callers.other);
+    parameters.extend(old_causes);
     let retried = node.api().fire("retried", &json!({}));
     node.api().record(&retried, TIMEOUT);
     // An ID begins with its time. This one is later than all records.

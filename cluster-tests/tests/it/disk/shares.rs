@@ -3,8 +3,14 @@
 use cluster_tests::{
     client::{ActionOptions, Api, annotation, logs},
     client_command::ClientCommand,
+    maps,
     node::TestNode,
     wait,
+};
+use rand::{
+    SeedableRng,
+    distr::{Alphanumeric, SampleString},
+    rngs::StdRng,
 };
 use serde_json::{Value, json};
 
@@ -18,6 +24,32 @@ const REASON: &str = "exceed their share of a low disk";
 #[test]
 fn a_namespace_above_its_share_loses_only_its_own_output_until_it_deletes_records() {
     on_a_small_disk("min_free_disk = '64MB'\ncontainers.prewarm = []\n", "1GB", exceed_and_delete);
+}
+
+#[test]
+fn queued_calls_above_the_share_are_refused_and_cancelling_them_returns_the_space() {
+    on_a_small_disk("min_free_disk = '64MB'\ncontainers.prewarm = []\n", "1GB", queue_and_cancel);
+}
+
+fn queue_and_cancel(node: &mut TestNode) {
+    resize(&node.data_dir(), 800 << 20);
+    node.start_again();
+    let (api, neighbour) = (node.api(), Api::new(node.address(), &node.create_user("neighbour")));
+    let exec = json!({ "kind": "nodejs:default", "code": "const main = () => new Promise(() => {})" });
+    api.put("/actions/stuck", &json!({ "exec": exec, "limits": { "timeout": 300_000, "instances": 1 } })).expect(200);
+    let page: String = Alphanumeric.sample_string(&mut StdRng::seed_from_u64(1), 900_000);
+    let mut replies = (0..700).map(|_| api.post("/actions/stuck", &json!({ "page": page })));
+    let refusal = replies.find(|reply| reply.status != 202).expect("a refusal");
+    assert!(refusal.status == 503 && refusal.text.contains("exceed their share"), "{}", refusal.text);
+    neighbour.put_action("fix", "nodejs:default", "function main() {}", ActionOptions::default());
+    neighbour.record(&neighbour.fire("fix", &json!({})), SOON);
+    assert!(problem(node).expect("a problem").contains("cancel --all stuck"));
+
+    let before_mb = free_mb(node);
+    let cancelled = ClientCommand::new(node).json(&["activation", "cancel", "--all", "stuck"]);
+    let freed_mb = cancelled.as_array().unwrap().len() as u64 / 2;
+    wait::until(SOON, "the space to return", || free_mb(node) > before_mb + freed_mb && problem(node).is_none());
+    node.stop();
 }
 
 fn problem(node: &TestNode) -> Option<String> {
@@ -75,7 +107,15 @@ fn exceed_and_delete(node: &mut TestNode) {
         assert_eq!(effect["response"]["result"], json!({ "n": 200_000 }));
     }
     let awaited = api.with_header("Idempotency-Key", "awaited").invoke("chatty", &json!({}));
-    assert!(awaited.status == 503 && awaited.text.contains("has run"), "{}", awaited.text);
+    assert!(awaited.status == 502 && awaited.text.contains(REASON), "{}", awaited.text);
+    // A reducer's record is the only copy of a map's result.
+    let map = maps::start(&api, &json!({ "action": "measure", "inputs": [{ "page": "x" }], "then": "chatty" }));
+    let reducer = wait::eventually(SOON, "the reducer", || {
+        let map = api.get(&format!("/maps/{map}")).expect(200);
+        map["thenActivationId"].as_str().map(str::to_owned).ok_or(map.to_string())
+    });
+    assert!(api.record(&reducer, SOON)["response"]["result"]["page"].is_string());
+    neighbour.put("//api/v1/state/containers/_/data/key", &json!(1)).expect(200);
     assert!(has_output(&api.record(&first, SOON)), "a stored record has changed");
     assert!(has_output(&neighbour.invoke_to_record("chatty", &json!({}))));
     let named = problem(node).expect("a problem");
@@ -97,6 +137,8 @@ fn exceed_and_delete(node: &mut TestNode) {
     wait::until(SOON, "the space to return", || free_mb(node) > before_mb + deleted / 2 && problem(node).is_none());
     assert!(has_output(&api.record(&call(), SOON)));
     assert_eq!(keyed.fire("chatty", &json!({})), first, "the key has outlived the record");
+    let repeat = keyed.invoke("chatty", &json!({}));
+    assert!(repeat.status == 502 && repeat.text.contains("its record was deleted"), "{}", repeat.text);
     assert_eq!(count(&api, "chatty"), 1);
 
     let done = node.command(&["user", "delete-records", "neighbour", "--all", "--older-than", "0s"]);
@@ -104,6 +146,10 @@ fn exceed_and_delete(node: &mut TestNode) {
     for query in ["", "?name=chatty", "?upto=9999999999999&name=", "?upto=9999999999999&since=5"] {
         api.delete(&format!("/records{query}")).expect(400);
     }
+    assert!(whisp.run(&["activation", "delete", "--all", "--older-than", "7"]).stderr.contains("needs a unit"));
+    assert!(!node.try_command(&["user", "delete-records", "nobody", "--all", "--older-than", "0s"]).status.success());
+    whisp.ok(&["logs", "--since", "1h", "--search", "a", "--tail", "1"]);
+    assert!(whisp.fails(1, &["logs", "--since", "1h", "--tail", "1"]).contains("only with --search"));
     assert!(api.get("/audit").text.contains("delete the records of chatty"));
     node.stop();
 }

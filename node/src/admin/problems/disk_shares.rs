@@ -1,7 +1,7 @@
 //! The namespaces whose records exceed their share of a low disk.
 
 use whisp_admin_api::{Problem, Severity};
-use whisp_invoke::activations::disk_shares::Excess;
+use whisp_invoke::activations::disk_shares::{DiskShares, Excess};
 
 use super::{Diagnosis, NodesError, RECORDS_OVER_SHARE};
 
@@ -15,7 +15,7 @@ pub(super) fn find(diagnosis: &Diagnosis) -> Result<Vec<Problem>, NodesError> {
         let members = diagnosis.groups.node_table()?.value.0;
         let name =
             members.into_iter().find(|member| member.node == *node).map_or_else(|| node.to_string(), |it| it.name);
-        let problem = describe(excess, &name, shares.refuses_work(&excess.namespace));
+        let problem = describe(excess, &name, shares);
         problems.push(Problem { is_relayed: *node != diagnosis.groups.node(), ..problem });
     }
     if let Some(last) = problems.last_mut().filter(|_| excesses.len() > MAX_LISTED) {
@@ -24,14 +24,19 @@ pub(super) fn find(diagnosis: &Diagnosis) -> Result<Vec<Problem>, NodesError> {
     Ok(problems)
 }
 
-fn describe(excess: &Excess, node_name: &str, refuses_work: bool) -> Problem {
-    let Excess { namespace, bytes, share_bytes, functions, .. } = excess;
-    let effect = match refuses_work {
-        true => "its non-blocking invocations are refused, and its blocking ones get no record",
-        false => "its new records lose their logs and large results",
+fn describe(excess: &Excess, node_name: &str, shares: &DiskShares) -> Problem {
+    let Excess { namespace, bytes, queued_bytes, share_bytes, functions, .. } = excess;
+    let is_mostly_queued = queued_bytes * 2 > *bytes;
+    let subject = if is_mostly_queued { "queued calls and records" } else { "records" };
+    let effect = match (shares.drops_records(namespace), shares.refuses_work(namespace)) {
+        (true, _) => "its non-blocking invocations are refused, and its blocking ones get no record",
+        (false, true) => {
+            "its non-blocking invocations are refused, and its new records lose their logs and large results"
+        }
+        (false, false) => "its new records lose their logs and large results",
     };
     let mut message = format!(
-        "the records of the namespace {namespace} take {} MB of the low disk of {node_name}, where their share is {} MB, \
+        "the {subject} of the namespace {namespace} take {} MB of the low disk of {node_name}, where their share is {} MB, \
          so {effect}",
         bytes >> 20,
         share_bytes >> 20
@@ -41,9 +46,16 @@ fn describe(excess: &Excess, node_name: &str, refuses_work: bool) -> Problem {
             functions.iter().map(|(name, bytes)| format!("{name} ({} MB)", bytes >> 20)).collect();
         message += &format!("; the largest are those of {}", largest.join(", "));
     }
-    let function = functions.first().map_or("--all", |(name, _)| name);
-    let fix = format!(
-        "free some space, or delete records with `whisp user delete-records {namespace} {function} --older-than 1h`"
-    );
+    let function = functions.first().map_or("FUNCTION", |(name, _)| name);
+    let fix = match is_mostly_queued {
+        true => format!(
+            "free some space, or let its calls end; its users can run `whisp activation cancel --all {function}`, and \
+             `whisp dlq purge` for dead letters"
+        ),
+        false => format!(
+            "free some space, or delete records with `whisp user delete-records {namespace} {function} --older-than 1h`; \
+             `0s` deletes all"
+        ),
+    };
     Problem::new(RECORDS_OVER_SHARE, Severity::Warning, message, fix)
 }

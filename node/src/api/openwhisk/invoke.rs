@@ -113,7 +113,7 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
 }
 
 /// Whether `call` waits for a built-in feed action. Its limits must not keep a namespace from stopping the feed that uses
-/// them up.
+/// them up. That includes a creation, because clients replace a feed by deleting it first.
 async fn manages_feed(call: &Call, name: &FullyQualifiedName) -> bool {
     let is_direct = !KeyedRequest::has_key(call) && ordered_calls::key_of(call).is_ok_and(|key| key.is_none());
     let is_builtin_feed =
@@ -155,14 +155,6 @@ impl Wanted {
                 accepted_because(&id, call.state.invoker.explain_timeout(&call.caller.namespace, id))
             }
             Invoked::Accepted(id) => accepted(&id),
-            // The caller has waited for accepted work, whose record was the only copy of its result.
-            Invoked::Done(record) if dropped_output::lacks_result(&record) => {
-                let text =
-                    format!("The action has run, but its result was not stored, because {}.", dropped_output::REASON);
-                let mut response = ApiError::unavailable(text).respond(&call.transaction);
-                respond::name_activation(&mut response, &record.activation_id);
-                response
-            }
             Invoked::Done(record) => done(&record, self.result_only),
         }
     }
@@ -215,6 +207,8 @@ impl AsRef<[u8]> for SharedResult {
 
 fn done(record: &Activation, result_only: bool) -> HttpResponse {
     let status = match record.response.status {
+        // The caller has waited for accepted work, whose record was the only copy of its result. A repeat cannot help.
+        ActivationStatus::Success if dropped_output::lacks_result(record) => StatusCode::BAD_GATEWAY,
         ActivationStatus::Success => StatusCode::OK,
         ActivationStatus::ApplicationError | ActivationStatus::DeveloperError => StatusCode::BAD_GATEWAY,
         ActivationStatus::WhiskError => StatusCode::INTERNAL_SERVER_ERROR,

@@ -7,7 +7,8 @@ use protocol::{
     Activation, ActivationId, ActivationStatus, EntityName,
     activation::ActivationSummary,
     call_stats::{HTTP_STATUS, http_status, is_error},
-    retry::annotation::RETRY_OF,
+    idempotency::Outcome,
+    retry::annotation::{NEXT_ATTEMPT, RETRY_OF},
     rule_log,
 };
 use whisp_base::clock::MAX_OFFSET_MS;
@@ -62,7 +63,8 @@ pub(crate) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
     if let Some(cause) = &mut filter.cause {
         let record = call.limit_read(Some(shard), call.state.activations.get(&namespace, cause.id)).await?;
         cause.of_rules = record.as_ref().map(activations_of_rules).unwrap_or_default();
-        let starts = cause.period(record.as_ref());
+        let of_rules_ms = call.limit_read(Some(shard), last_start(call, &namespace, &cause.of_rules)).await?;
+        let starts = cause.period(record.as_ref(), of_rules_ms);
         which.since_ms = which.since_ms.max(Some(*starts.start()));
         which.upto_ms = Some(which.upto_ms.unwrap_or(u64::MAX).min(*starts.end()));
     }
@@ -110,9 +112,27 @@ fn activations_of_rules(record: &Activation) -> Vec<ActivationId> {
     rule_log::read(logs).filter_map(|line| line.activation_id).collect()
 }
 
+/// The latest start among the records of `ids` and of their later attempts, which can wait for any time. It is unbounded if
+/// a missing record hides the next attempt.
+async fn last_start(call: &Call, namespace: &EntityName, ids: &[ActivationId]) -> Result<u64, ApiError> {
+    let (mut unread, mut last_ms) = (ids.to_vec(), 0);
+    while let Some(id) = unread.pop() {
+        match call.state.activations.outcome(namespace, id).await? {
+            Outcome::Ended(record) => {
+                last_ms = record.start_ms.max(last_ms);
+                unread.extend(record.annotations.get(NEXT_ATTEMPT).and_then(|next| next.read::<ActivationId>().ok()));
+            }
+            Outcome::Pending => {}
+            Outcome::Unrecorded => return Ok(u64::MAX),
+        }
+    }
+    Ok(last_ms)
+}
+
 impl Cause {
-    /// When what this has caused can have started, by the clock of any node. `record` is the cause's own.
-    fn period(&self, record: Option<&Activation>) -> RangeInclusive<u64> {
+    /// When what this has caused can have started, by the clock of any node. `record` is the cause's own, and
+    /// `of_rules_ms` is the [`last_start`] of its rules' activations.
+    fn period(&self, record: Option<&Activation>, of_rules_ms: u64) -> RangeInclusive<u64> {
         let is_flow =
             |record: &&Activation| record.annotations.get("kind").is_some_and(|it| it.as_str() == r#""sequence""#);
         let flow = record.filter(is_flow);
@@ -120,8 +140,7 @@ impl Cause {
         let steps = flow.into_iter().flat_map(|flow| &flow.logs).filter_map(|line| line.parse::<ActivationId>().ok());
         let times: Vec<u64> = steps.chain([self.id]).map(|id| id.unix_ms()).collect();
         let first_ms = times.iter().copied().chain(record.map(|record| record.start_ms)).min().unwrap_or(0);
-        // The activations of a trigger's rules can wait in the queue for any time.
-        let end_ms = flow.and_then(|flow| flow.end_ms).unwrap_or(u64::MAX);
+        let end_ms = record.map_or(u64::MAX, |record| record.end_ms.unwrap_or(of_rules_ms));
         let last_ms = times.into_iter().fold(end_ms, u64::max);
         first_ms.saturating_sub(MAX_OFFSET_MS)..=last_ms.saturating_add(MAX_OFFSET_MS)
     }

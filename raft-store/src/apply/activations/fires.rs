@@ -6,6 +6,7 @@ use protocol::{
     work::{Fire, FireInput},
 };
 
+use super::payload_sizes;
 use super::{Batch, accepted, dead_letters, ordering, records, refused_rules};
 use crate::{
     apply::{self, State},
@@ -54,7 +55,7 @@ pub fn accept(state: &mut impl State, fire: &Fire, batch: &mut Batch) -> Result<
     };
     apply::put::<FireInputs>(state, &id, &input);
     apply::put::<FireReferences>(state, &id, &references);
-    Ok(())
+    payload_sizes::add(state, &id, record, input.parameters.as_str().len() + input.payload.as_str().len())
 }
 
 /// Releases one reference to the input of the fire `id`. Releasing the last one deletes the input.
@@ -63,6 +64,7 @@ pub fn release_input(state: &mut impl State, id: &ActivationId) -> Result<(), St
         0 | 1 => {
             apply::delete::<FireReferences>(state, id);
             apply::delete::<FireInputs>(state, id);
+            payload_sizes::remove(state, id)?;
         }
         references => apply::put::<FireReferences>(state, id, &(references - 1)),
     }

@@ -34,7 +34,7 @@ use protocol::{
 
 pub(crate) use self::ending::end_held_after;
 pub(super) use self::{
-    ending::track_reducer,
+    ending::{is_reducer, track_reducer},
     items::{ItemEnd, is_step_of_item, note_record, settle_ended, track_step},
     window::wake,
 };

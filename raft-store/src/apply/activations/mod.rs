@@ -19,6 +19,7 @@ pub(crate) mod lookups;
 pub(crate) mod maps;
 pub(crate) mod ordering;
 mod output_sizes;
+mod payload_sizes;
 pub(crate) mod payloads;
 pub(crate) mod purge;
 mod records;

@@ -6,6 +6,7 @@
 use protocol::{Activation, ActivationId, codec, level::FeatureLevel};
 use serde::Serialize;
 
+use super::payload_sizes;
 use crate::{
     apply::{self, ReadState, State},
     error::StoreError,
@@ -13,7 +14,7 @@ use crate::{
 };
 
 /// The largest payload that shares its value. Replicas must agree on it.
-const SMALL_PAYLOAD: usize = 4 << 10;
+pub(super) const SMALL_PAYLOAD: usize = 4 << 10;
 
 /// A [`WorkValue`] that borrows its bytes.
 #[derive(Serialize)]
@@ -29,6 +30,7 @@ pub fn store(state: &mut impl State, id: &ActivationId, work: &[u8], if_lost: &A
     } else {
         apply::put_as::<Work>(state, id, &WorkOf { work });
         apply::put::<IfLost>(state, id, if_lost);
+        payload_sizes::add(state, id, if_lost, work.len())?;
     }
     Ok(())
 }
@@ -45,6 +47,7 @@ pub fn delete(state: &mut impl State, id: &ActivationId) -> Result<(), StoreErro
     // A deletion costs as much as a write, even of a key that does not exist.
     if state.get(&if_lost)?.is_some() {
         state.delete(if_lost);
+        payload_sizes::remove(state, id)?;
     }
     Ok(())
 }

@@ -65,6 +65,7 @@ fn delete_record(
         buckets::remove::<ByName>(state, by_name, start_ms, id)?;
     }
     output_sizes::remove(state, &summary)?;
+    idempotency::keep_deleted(state, &summary)?;
     count_down::<CountByHour>(state, &(day, namespace.clone(), hour))?;
     count_down::<CountByName>(state, &(day, namespace.clone(), summary.filter_name, hour))?;
     apply::delete::<Records>(state, &(day, id));

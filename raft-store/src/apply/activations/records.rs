@@ -13,7 +13,7 @@ use protocol::{
 };
 use serde::Serialize;
 
-use super::{Batch, ShardChange, accepted, buckets, call_stats, level, output_sizes, steps, tasks, usage};
+use super::{Batch, ShardChange, accepted, buckets, call_stats, level, maps, output_sizes, steps, tasks, usage};
 use crate::{
     apply::{self, ReadState, State},
     error::StoreError,
@@ -102,7 +102,7 @@ pub fn store(
     if session.is_none() {
         call_stats::count(state, &record)?;
     }
-    if level >= FeatureLevel::V7 && dropped_output::has_excess_result(&record) {
+    if level >= FeatureLevel::V7 && dropped_output::has_excess_result(&record) && !maps::is_reducer(state, &record)? {
         dropped_output::drop_result(Arc::make_mut(&mut record));
     }
     let is_short = level >= FeatureLevel::V3 && has_short_output(&record);

@@ -78,7 +78,7 @@ struct Options {
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u32).range(..=MAX_TAIL))]
     tail: Option<u32>,
     /// Begin at this time: an age such as 10m, a local time such as "2030-01-31 12:00", or a time in RFC 3339
-    #[arg(long, value_name = "TIME", value_parser = parse_since, conflicts_with = "tail")]
+    #[arg(long, value_name = "TIME", value_parser = parse_since)]
     since: Option<u64>,
     /// End at this time, written as for --since
     #[arg(long, visible_alias = "upto", value_name = "TIME", value_parser = parse_until, conflicts_with = "follow")]
@@ -190,6 +190,11 @@ impl Options {
     }
 
     fn period(&self) -> Result<Range, Error> {
+        if self.since.is_some() && self.tail.is_some() && self.search.is_none() {
+            return Err(Error::Usage(
+                "--since prints its whole period, so it takes --tail only with --search".to_owned(),
+            ));
+        }
         let (since, until) = (self.since.unwrap_or(0), self.until.unwrap_or(u64::MAX));
         if until < since {
             let (since, until) = (time::local(since), time::local(until));
@@ -258,7 +263,7 @@ fn parse_since(text: &str) -> Result<u64, &'static str> {
     require_unit(text).and_then(time::parse_time)
 }
 
-fn parse_until(text: &str) -> Result<u64, &'static str> {
+pub(super) fn parse_until(text: &str) -> Result<u64, &'static str> {
     require_unit(text).and_then(time::parse_end)
 }
 

@@ -1,12 +1,13 @@
 //! Keeps the records of one namespace from filling a disk that all share.
 //!
 //! While its disk is low, a node compares the records of each namespace that it replicates with a *share*: half of the
-//! space that is left before writes are refused. The share shrinks as the disk fills, so the largest namespaces reach it
-//! first, and none can take the last space. The node reports each [`Excess`] to all nodes, because any of them may
-//! produce records. A report expires unless it is repeated, so nothing is stored.
+//! space that is left before any namespace is refused anything. The share shrinks as the disk fills, so the largest
+//! namespaces reach it first, and none can take the last space. The node reports each [`Excess`] to all nodes, because any
+//! of them may produce records. A report expires unless it is repeated, so nothing is stored.
 //!
 //! The new records of such a namespace lose their logs and large results. If the disk keeps filling, the namespace is
-//! treated as all are on a short disk: its accepted work is refused, and its blocking calls get no record.
+//! treated as all are on a short disk: its accepted work is refused, and its blocking calls get no record. The arguments of
+//! queued calls count too. They cannot be dropped, so accepted work is refused as soon as they alone exceed the share.
 
 mod monitor;
 
@@ -37,6 +38,8 @@ const REPORT_TTL: Duration = Duration::from_secs(5);
 pub struct Excess {
     pub namespace: EntityName,
     pub bytes: u64,
+    /// The part of `bytes` that is arguments of unfinished work and dead letters.
+    pub queued_bytes: u64,
     pub share_bytes: u64,
     /// Whether the disk is about to refuse the writes of all namespaces.
     pub is_critical: bool,
@@ -76,12 +79,21 @@ impl DiskShares {
         excesses
     }
 
-    /// Whether the accepted work of `namespace` is refused. The disk of one peer is not enough, because a shard works
-    /// without one replica.
+    /// Whether the accepted work of `namespace` is refused.
     pub fn refuses_work(&self, namespace: &EntityName) -> bool {
+        self.is_confirmed(namespace, |excess| excess.is_critical || excess.queued_bytes > excess.share_bytes)
+    }
+
+    /// Whether the blocking calls of `namespace` get no record.
+    pub fn drops_records(&self, namespace: &EntityName) -> bool {
+        self.is_confirmed(namespace, |excess| excess.is_critical)
+    }
+
+    /// Whether `holds` on this node or on two. One peer is not enough, because a shard works without one replica.
+    fn is_confirmed(&self, namespace: &EntityName, holds: impl Fn(&Excess) -> bool) -> bool {
         self.judge(namespace, |reports| {
-            let critical = || reports.iter().filter(|report| report.excess.is_critical);
-            critical().count() > 1 || critical().any(|report| report.node == self.0.own_node)
+            let confirming = || reports.iter().filter(|report| holds(&report.excess));
+            confirming().count() > 1 || confirming().any(|report| report.node == self.0.own_node)
         })
     }
 
@@ -144,7 +156,7 @@ mod tests {
 
     fn excess(namespace: &str, is_critical: bool) -> Vec<Excess> {
         let namespace = EntityName::new(namespace).unwrap();
-        vec![Excess { namespace, bytes: 2, share_bytes: 1, is_critical, functions: Vec::new() }]
+        vec![Excess { namespace, bytes: 2, queued_bytes: 0, share_bytes: 1, is_critical, functions: Vec::new() }]
     }
 
     #[tokio::test(start_paused = true)]

@@ -162,7 +162,7 @@ impl Records {
         if accepted {
             return Some(RecordPlace::Promised(self.wait(permits(record)).await));
         }
-        if self.disk_shares.refuses_work(&record.namespace) {
+        if self.disk_shares.drops_records(&record.namespace) {
             self.dropped.inc();
             return None;
         }

@@ -159,6 +159,8 @@ impl FeedShares {
         match left.saturating_sub(self.sum(claim)) {
             // The claims can exceed the share, so the first in the order gets one event anyway.
             0 if left > self.sum(|feed| if is_ahead(feed) { claim(feed) } else { 0 }) => Ok(1),
+            // A schedule that is due rarely has no claim, so a feed's first event of a minute may exceed the half.
+            0 if own.count(rate) == 0 && count.saturating_add(of_maps) < allowed - allowed.div_ceil(4) => Ok(1),
             0 => Err(Throttled::Rate { count, allowed: share }),
             room => Ok(room),
         }
@@ -261,7 +263,7 @@ mod tests {
         {
             let outcome = simulate(limits, 100, 0);
             assert_fair(&outcome);
-            assert!((250..=300).contains(&outcome.fires.values().sum::<u32>()), "{:?}", outcome.fires);
+            assert!((250..=310).contains(&outcome.fires.values().sum::<u32>()), "{:?}", outcome.fires);
         }
     }
 
@@ -269,6 +271,16 @@ mod tests {
     fn more_feeds_than_the_rate_allows_still_get_a_turn_each() {
         let outcome = simulate(Demand { fires_per_minute: Some(1), ..Demand::default() }, 100, 0);
         assert!(outcome.fires.len() == 3 && outcome.fires.values().all(|fires| *fires >= 2), "{:?}", outcome.fires);
+    }
+
+    #[test]
+    fn a_rare_schedule_fires_at_once_after_a_stream_has_used_the_half() {
+        let (mut shares, shard) = (FeedShares::default(), ShardUse::default());
+        let demand = Demand { events: 100, invocations: 1, invocations_per_minute: Some(60), ..Demand::default() };
+        assert_eq!(shares.grant("stream", demand, shard, 0), Ok(30));
+        shares.commit("stream", [30; 2], Vec::new(), 0);
+        assert!(shares.grant("stream", demand, shard, 1).is_err());
+        assert_eq!(shares.grant("nightly", demand, shard, 2), Ok(1));
     }
 
     #[test]

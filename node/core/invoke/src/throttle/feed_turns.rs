@@ -133,7 +133,7 @@ impl FeedTurn {
 
 impl ShareUsed {
     pub fn reason(&self) -> String {
-        const SHARED: &str = "Feeds take turns, and leave half of the namespace's limit to callers.";
+        const SHARED: &str = "Feeds share half of the namespace's limit, and a part may be kept for another feed.";
         match self.0 {
             Throttled::Rate { count, allowed } => {
                 format!("Too many requests in the last minute (feeds: {count}, allowed: {allowed}). {SHARED}")

@@ -39,6 +39,13 @@ pub fn track_reducer(state: &mut impl State, outcome: &FinalOutcome<'_>) -> Resu
     Ok(())
 }
 
+/// Whether `record` is an attempt of a map's reducer, whose record is the only copy of the map's result.
+pub fn is_reducer(state: &impl State, record: &Activation) -> Result<bool, StoreError> {
+    let link = |name: &str| record.annotations.get(name)?.read::<ActivationId>().ok();
+    let first = link(REDRIVE_OF).or_else(|| link(RETRY_OF)).unwrap_or(record.activation_id);
+    Ok(apply::get::<MapReducers>(state, &first)?.is_some())
+}
+
 /// Stops the maps that took their version after `meta_index`, which a cluster that is restored to that index lacks.
 pub fn end_held_after(
     state: &mut impl State,

@@ -2,10 +2,18 @@
 
 use std::sync::Arc;
 
-use protocol::{dropped_output, level::FeatureLevel, purge::PurgeOp};
+use protocol::{
+    dropped_output,
+    level::FeatureLevel,
+    purge::PurgeOp,
+    work::{Fire, NewWork},
+};
 
 use super::*;
-use crate::query::record_sizes;
+use crate::{
+    key_spaces::{PayloadSizes, PayloadsByName},
+    query::record_sizes,
+};
 
 const ME: SessionId = SessionId { node: NodeId(1), incarnation: 1 };
 
@@ -74,4 +82,30 @@ fn only_a_marked_large_result_is_dropped_and_only_from_level_7() {
     assert!(!is_dropped(FeatureLevel::V7, true, 1024));
     assert!(!is_dropped(FeatureLevel::V7, false, 5000));
     assert!(!is_dropped(FeatureLevel::V6, true, 5000));
+}
+
+#[test]
+fn large_payloads_of_calls_and_fires_count_until_their_work_ends() {
+    let mut shard = at_level(FeatureLevel::V7);
+    let queued = |shard: &Shard| {
+        let sizes = common::entries::<PayloadsByName>(&shard.state).unwrap();
+        sizes.into_iter().map(|((_, name), bytes)| format!("{name} {bytes}")).collect::<Vec<_>>()
+    };
+    for (n, bytes) in [(1, 5000), (2, 6000), (3, 4096)] {
+        let accept =
+            Accept { owner: ME, work: vec![1; bytes], if_lost: record(id(n)), started: false, backlog_limit: 9 };
+        shard.run(&ShardOp::Accept(Arc::new(accept)));
+    }
+    shard.run(&ShardOp::Fire(Arc::new(Fire {
+        trigger: Finish { session: ME, record: with_result(4, "event", 7000).into(), log_parts: 0, store: true },
+        parameters: RawJson::empty_object(),
+        sealed_headers: Vec::new(),
+        activations: vec![NewWork { work: vec![1], if_lost: record(id(5)), started: false }],
+        backlog_limit: 9,
+    })));
+    assert_eq!(queued(&shard), ["act 11000", "event 7002"]);
+    for n in [1, 2, 3, 5] {
+        shard.run(&finish(id(n), ME, true));
+    }
+    assert!(queued(&shard).is_empty() && common::entries::<PayloadSizes>(&shard.state).unwrap().is_empty());
 }

@@ -4,7 +4,7 @@ use clap::builder::NonEmptyStringValueParser;
 use whisp_public_api::bodies::activations::DeletedRecords;
 
 use super::time;
-use crate::{Connection, DEFAULT_NAMESPACE, Error, Name, Route, output};
+use crate::{Connection, DEFAULT_NAMESPACE, Error, Name, Route, commands::logs::parse_until, output};
 
 #[derive(Debug, clap::Args)]
 pub struct Delete {
@@ -15,15 +15,16 @@ pub struct Delete {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("which").args(["name", "all"]).required(true))]
 pub struct RecordSelection {
     /// Only the records of this action or trigger, even if it has been deleted
-    #[arg(value_parser = NonEmptyStringValueParser::new(), required_unless_present = "all")]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub name: Option<String>,
     /// The records of all actions and triggers
-    #[arg(long, conflicts_with = "name")]
+    #[arg(long)]
     all: bool,
     /// Delete those that started at this time or earlier: an age such as 2h or 0s, or a time as in `activation list`
-    #[arg(long, visible_alias = "older-than", value_name = "TIME", value_parser = time::parse_end)]
+    #[arg(long, visible_alias = "older-than", value_name = "TIME", value_parser = parse_until)]
     upto: u64,
 }
 
@@ -48,7 +49,8 @@ impl RecordSelection {
     pub fn describe(&self, done: DeletedRecords) -> String {
         let noun = if done.deleted == 1 { "record" } else { "records" };
         let scope = self.name.as_ref().map(|name| format!(" of {}", output::clean(name))).unwrap_or_default();
-        format!("deleted {} {noun}{scope} that started up to {}", done.deleted, time::local(self.upto))
+        let hint = if done.deleted == 0 { "; newer records stay, and `--older-than 0s` deletes all" } else { "" };
+        format!("deleted {} {noun}{scope} that started up to {}{hint}", done.deleted, time::local(self.upto))
     }
 }
 
