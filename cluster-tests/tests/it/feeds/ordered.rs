@@ -40,17 +40,17 @@ fn twenty_changes_to_each_of_ten_state_keys_run_in_order() {
 fn a_feed_waits_at_a_full_key_without_commits_or_throttles_and_drops_nothing() {
     let fixture = Fixture::start();
     let (node, api) = (&fixture.node, fixture.node.api());
-    // A key may have 3 activations. The rate leaves one fire for the end, unless waiting uses it up.
-    node.command(&["limits", "set", "tester", "--concurrentInvocations", "7", "--firesPerMinute", "11"]);
+    // A key may have 3 activations. Feeds get half of the rate, which is enough unless waiting uses it up.
+    node.command(&["limits", "set", "tester", "--concurrentInvocations", "7", "--firesPerMinute", "18"]);
     let feed = state_feed(&fixture);
-    for (value, key) in ["before"].iter().chain(&["stuck"; 8]).chain(&["after"]).enumerate() {
+    for (value, key) in ["stuck"; 8].iter().chain(&["after"]).enumerate() {
         api.put(&at(key), &json!(value)).expect(200);
     }
-    fixture.wait_for_keys(&["before=1", "stuck=3"]);
+    fixture.wait_for_keys(&["stuck=3"]);
     Fixture::wait_for_pause(&feed, r#"key "stuck" of the action 'tester/feed-handler' has too many"#);
 
     fixture.release();
-    fixture.assert_ran_in_order(10, state_change);
+    fixture.assert_ran_in_order(9, state_change);
     feed.wait_for_state("active");
     assert_eq!(node.metric("whisp_ordering_refusals_total"), 0.0);
     api.fire_trigger("t", &json!({}));

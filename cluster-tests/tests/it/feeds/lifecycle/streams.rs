@@ -69,7 +69,7 @@ fn a_stream_waits_for_throttles_and_the_backlog_and_survives_crashes() {
     let refused = second.fails("CREATE", &postgres.feed_parameters());
     assert_eq!(refused, "the namespace has reached its limit of 1 feeds that connect to a server or watch state");
 
-    // Each limit in turn holds back the rest of one batch.
+    // Each limit in turn holds back the rest of one batch. Feeds get a part of each.
     let set_limit = |node: &TestNode, flag, value| node.command(&["limits", "set", "tester", flag, value]);
     let status = || node.api().get("/feeds").json()[0]["status"].take();
     let wait_for = |reason: &str, events: u64| {
@@ -78,11 +78,11 @@ fn a_stream_waits_for_throttles_and_the_backlog_and_survives_crashes() {
             status => Err(status),
         });
     };
-    set_limit(&node, "--concurrentInvocations", "3");
+    set_limit(&node, "--concurrentInvocations", "6");
     postgres.write_numbers(0..40);
     wait_for("Too many concurrent requests", 3);
     set_limit(&node, "--concurrentInvocations", "1000");
-    wait_for("Too many accepted activations", 8);
+    wait_for("Too many accepted activations", 6);
     set_limit(&node, "--firesPerMinute", "0");
     std::fs::write(&gate, "").unwrap();
     wait_for_pause(&feed, "Too many requests in the last minute");

@@ -191,7 +191,7 @@ impl Options {
 
     fn period(&self) -> Result<Range, Error> {
         if self.since.is_some() && self.tail.is_some() && self.search.is_none() {
-            return Err(Error::Usage(
+            return Err(Error::Failed(
                 "--since prints its whole period, so it takes --tail only with --search".to_owned(),
             ));
         }

@@ -25,9 +25,11 @@ use whisp_base::{background::blocking, clock};
 use whisp_cluster::raft::Groups;
 
 use super::{
-    LOG_TARGET, Throttle, Throttled,
+    Throttle, Throttled,
     feed_shares::{Demand, FeedShares, ShardUse},
 };
+
+const LOG_TARGET: &str = "node::throttle::feed_turns";
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The leader looks up which activations have ended at most this often, and at most a tenth of the time.
