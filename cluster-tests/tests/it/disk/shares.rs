@@ -121,9 +121,14 @@ fn exceed_and_delete(node: &mut TestNode) {
     let named = problem(node).expect("a problem");
     assert!(named.contains("namespace tester") && named.contains("those of chatty"), "{named}");
 
-    // Other files take more space. The namespace is refused before its neighbour is.
-    leave(&node.data_dir(), node.status()["disk"]["min_free_bytes"].as_u64().unwrap() / 10 * 14);
-    wait::until(SOON, "a refusal", || api.post("/actions/measure", &json!({})).text.contains("exceed their share"));
+    // Other files take more space. The namespace is refused before its neighbour is. A compaction that ends changes the
+    // free space and the margin, so each poll sets the level again.
+    wait::eventually(SOON, "a refusal", || {
+        let disk = node.status()["disk"].take();
+        leave(&node.data_dir(), disk["min_free_bytes"].as_u64().unwrap() / 10 * 14);
+        let reply = api.post("/actions/measure", &json!({ "page": "" }));
+        reply.text.contains("exceed their share").then_some(()).ok_or(format!("{} with {disk}", reply.text))
+    });
     call();
     neighbour.put_action("fix", "nodejs:default", "function main() {}", ActionOptions::default());
     neighbour.record(&neighbour.fire("fix", &json!({})), SOON);
