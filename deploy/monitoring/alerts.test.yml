@@ -218,6 +218,10 @@ tests:
         values: 0 1x10
       - series: whisp_problems{job="whisp", instance="a", kind="loop_panicked"}
         values: 0 1x10
+      - series: whisp_problems{job="whisp", instance="a", kind="disk_slow"}
+        values: 0 1x10
+      - series: whisp_log_dropped_lines_total{job="whisp", instance="a"}
+        values: 0 0 7x20
       - series: whisp_problems{job="whisp", instance="b", kind="packet_loss"}
         values: 0 1 1 0x10
     alert_rule_test:
@@ -294,6 +298,25 @@ tests:
             exp_annotations:
               summary: A background loop of node a has panicked
               description: The node keeps retrying. `whisp status` on that node names the loop. Please report the bug.
+      - { alertname: WhispDiskSlow, eval_time: 5m }
+      - alertname: WhispDiskSlow
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp, instance: a, kind: disk_slow }
+            exp_annotations:
+              summary: Node a reports a disk that is too slow for elections
+              description: >-
+                The cluster may not survive another failure. Replace the disk that `whisp status` names, or, if most
+                disks are that slow, set the timers that it names.
+      - { alertname: WhispLogDropped, eval_time: 1m }
+      - alertname: WhispLogDropped
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp, instance: a }
+            exp_annotations:
+              summary: Node a has dropped lines of its log
+              description: Repair what reads or stores its standard error, such as the journal, or log less with `WHISP_LOG`.
+      - { alertname: WhispLogDropped, eval_time: 20m }
       - { alertname: WhispCodeMissing, eval_time: 5m }
       - alertname: WhispCodeMissing
         eval_time: 6m

@@ -123,6 +123,17 @@ groups:
           summary: Node {{ $labels.instance }} runs, but has the problem {{ $labels.kind }}
           description: The cluster may not survive another failure. `whisp status` names the link or the cause.
 
+      - alert: WhispDiskSlow
+        expr: whisp_problems{kind="disk_slow"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} reports a disk that is too slow for elections
+          description: >-
+            The cluster may not survive another failure. Replace the disk that `whisp status` names, or, if most disks
+            are that slow, set the timers that it names.
+
       - alert: WhispPacketLoss
         expr: whisp_problems{kind="packet_loss"} > 0
         for: 5m
@@ -347,6 +358,14 @@ groups:
         annotations:
           summary: A background loop of node {{ $labels.instance }} has panicked
           description: The node keeps retrying. `whisp status` on that node names the loop. Please report the bug.
+
+      - alert: WhispLogDropped
+        expr: increase(whisp_log_dropped_lines_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} has dropped lines of its log
+          description: Repair what reads or stores its standard error, such as the journal, or log less with `WHISP_LOG`.
 
       - alert: WhispBacklog
         expr: sum by (job) (node_accepted_waiting) > 1000

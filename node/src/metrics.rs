@@ -17,7 +17,7 @@ use raft_store::Store;
 pub use whisp_base::metrics::{list, render};
 use whisp_base::{background::LoopMetrics, metrics::list::Metric};
 use whisp_containers::Pools;
-use whisp_invoke::{Invoker, NodeDemand};
+use whisp_invoke::{Invoker, NodeDemand, telemetry::stderr};
 
 /// Media type of [`render`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -60,6 +60,7 @@ impl Collector for Process {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let encoder = &mut encoder;
         gauge(encoder, &list::START_TIME, self.started_ms as f64 / 1e3)?;
+        ConstCounter::new(stderr::dropped_lines()).encode(list::LOG_DROPPED.encode(encoder)?)?;
         // What the kernel does not tell is left out rather than shown as 0.
         if let Some(bytes) = resident_bytes() {
             gauge(encoder, &list::RESIDENT, bytes as f64)?;

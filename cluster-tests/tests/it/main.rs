@@ -82,6 +82,7 @@ mod roles;
 mod secrets;
 mod sizing;
 mod sso;
+mod stalled_log;
 mod startup;
 mod state;
 mod state_imports;

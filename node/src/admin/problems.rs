@@ -59,7 +59,7 @@ const SETTINGS_DIFFER: &str = "settings_differ";
 const UNPLACEABLE: &str = "unplaceable";
 const ZONES: &str = "zones";
 /// The kinds of a node that serves, and so has metrics.
-const KINDS: [&str; 25] = [
+const KINDS: [&str; 27] = [
     NO_QUORUM,
     NO_LEADER,
     NODE_DOWN,
@@ -85,6 +85,8 @@ const KINDS: [&str; 25] = [
     SETTINGS_DIFFER,
     UNPLACEABLE,
     ZONES,
+    whisp_admin_api::LOG_DROPPED,
+    whisp_admin_api::DISK_SLOW,
 ];
 
 /// Where the problems come from.

@@ -24,6 +24,7 @@ use whisp_cli::{
     CliError,
     server::{self, NodeFlags, Server, ServerCommand},
 };
+use whisp_invoke::telemetry::stderr;
 use whisp_project::LocalNode;
 
 use crate::admin::problems::startup;
@@ -78,7 +79,11 @@ fn start_arguments(flags: &NodeFlags) -> Result<start::Arguments, CliError> {
 /// threads use them, which aborts the process. All durable state is already on disk.
 fn exit_immediately(outcome: Result<(), CliError>) -> ! {
     use std::io::Write;
-    let code = outcome.map_or_else(|error| error.report(), |()| 0);
+    if let Err(error) = &outcome {
+        stderr::write_line(format!("{}\n", error.line()).into_bytes());
+    }
+    stderr::flush();
+    let code = outcome.map_or_else(|error| error.exit_code(), |()| 0);
     // There is nowhere left to report a failure.
     let _ = std::io::stdout().flush();
     // SAFETY: `_exit` terminates the process without accessing its memory.

@@ -142,7 +142,7 @@ impl Arguments {
 /// Runs a node until it is told to stop.
 pub fn run(arguments: Arguments) -> Result<(), CliError> {
     let config = arguments.load()?;
-    telemetry::init(config.log_format).map_err(|error| CliError::Usage(error.to_string()))?;
+    telemetry::init_queued(config.log_format).map_err(|error| CliError::Usage(error.to_string()))?;
     whisp_base::allocations::count_if_wanted().map_err(|error| CliError::Failed(error.into()))?;
     Node::serve(config).map_err(|error| match error {
         NodeError::Removed(_) => CliError::Removed(error.to_string()),

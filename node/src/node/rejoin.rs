@@ -10,6 +10,7 @@ use whisp_cluster::membership::{
     bootstrap::{self, EnterError},
     removal::standing::{self, GetStanding, Standing},
 };
+use whisp_invoke::telemetry::stderr;
 use whisp_transport::{
     keyring::Keyring,
     peers::{PeerError, Peers, Runtimes},
@@ -47,6 +48,7 @@ pub(super) async fn prepare(config: &mut NodeConfig) -> Result<(), NodeError> {
 pub(super) fn restart(data_dir: &Path) -> NodeError {
     tracing::warn!("finished the handover of the previous stop; restarting to join as a new member");
     let program = LeaveFiles(data_dir).mark(Marker::HandedOver).and_then(|()| std::env::current_exe());
+    stderr::flush();
     let source = match program {
         Ok(program) => Command::new(program).args(std::env::args_os().skip(1)).exec(),
         Err(error) => error,

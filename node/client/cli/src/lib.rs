@@ -228,11 +228,18 @@ fn error_chain(error: &anyhow::Error) -> String {
 impl CliError {
     /// Prints the error and returns its exit code.
     pub fn report(&self) -> u8 {
-        eprintln!("whisp: {self}");
+        eprintln!("{}", self.line());
         self.exit_code()
     }
 
-    fn exit_code(&self) -> u8 {
+    /// The text that [`Self::report`] prints.
+    #[doc(hidden)]
+    pub fn line(&self) -> String {
+        format!("whisp: {self}")
+    }
+
+    #[doc(hidden)]
+    pub fn exit_code(&self) -> u8 {
         match self {
             Self::Refused(_) | Self::Failed(_) => 1,
             Self::Usage(_) => 2,

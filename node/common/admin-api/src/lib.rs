@@ -51,7 +51,7 @@ pub use self::{
     memory::{Audience, MemoryHolder, MemoryUsage},
     nodes::{ListedNode, NodeLabels, NodeRole, RemovalAccepted, RemoveNode, RunningTask},
     notifications::{NewNotificationTarget, NotificationTarget, WhichNotificationTarget},
-    problems::{DISK_FULL, Problem, Severity, enumerate},
+    problems::{DISK_FULL, DISK_SLOW, LOG_DROPPED, Problem, Severity, enumerate},
     quotas::{Quota, QuotaReport, SetQuota, Used, WorkerMemory},
     status::{DiskUsage, FullStatus},
     tls::{Authority, Renew, TlsStatus},

@@ -1,12 +1,16 @@
 //! Logging: output, format, and the transaction ID that correlates the lines of a request.
 //!
-//! Messages are constant text with fields. Parameters, results and keys are never logged.
+//! Messages are constant text with fields. Parameters, results and keys are never logged. A node writes its lines
+//! through the queue in `stderr`, so that logging never blocks.
 //!
 //! Traces are separate from logs: `protocol::trace` carries a trace with its work, `tracer` builds spans, and `export`
 //! sends them.
 
 #[doc(hidden)]
 pub mod export;
+mod log_queue;
+#[doc(hidden)]
+pub mod stderr;
 #[doc(hidden)]
 pub mod tracer;
 
@@ -68,13 +72,28 @@ pub struct FilterError {
 /// # Errors
 /// [`FilterError`].
 pub fn init(format: LogFormat) -> Result<(), FilterError> {
+    install(format, std::io::stderr)
+}
+
+/// Like [`init`], but a thread that logs never waits for the reader. Call [`stderr::flush`] before the process ends.
+#[doc(hidden)]
+pub fn init_queued(format: LogFormat) -> Result<(), FilterError> {
+    install(format, || stderr::QueuedStderr)
+}
+
+fn install<W>(format: LogFormat, writer: W) -> Result<(), FilterError>
+where
+    W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
+{
     let filter = filter(std::env::var(FILTER_VARIABLE).ok())?;
-    let lines = lines(format, std::io::stderr, std::io::stderr().is_terminal());
+    let lines = lines(format, writer, std::io::stderr().is_terminal());
     let done = tracing_subscriber::registry().with(WithExtra(filter)).with(lines).try_init();
     if done.is_ok() {
         std::panic::set_hook(Box::new(|panic| {
             let backtrace = std::backtrace::Backtrace::capture();
             tracing::error!(target: LOG_TARGET, %panic, %backtrace, "a thread panicked: please report this");
+            // The hook cannot tell whether the panic will end the process.
+            stderr::flush();
         }));
     }
     Ok(())

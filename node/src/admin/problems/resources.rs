@@ -1,11 +1,11 @@
 //! The problems of a node that still serves, but lacks memory, disk space, limits for its containers, the right time or a
-//! place for its work, or has had a panic.
+//! place for its work, or has had a panic or dropped lines of its log.
 
-use whisp_admin_api::{Audience, Problem, Severity};
+use whisp_admin_api::{Audience, LOG_DROPPED, Problem, Severity};
 use whisp_base::background;
 use whisp_cluster::peer_clocks::ClockVerdict;
 use whisp_containers::disk_space::DiskLevels;
-use whisp_invoke::NodeDemand;
+use whisp_invoke::{NodeDemand, telemetry::stderr};
 use whisp_transport::liveness::Conditions;
 
 use super::{
@@ -23,6 +23,7 @@ pub(super) struct Causes {
     panics: Option<String>,
     clock: Option<String>,
     placement: Option<String>,
+    log: Option<String>,
 }
 
 impl Causes {
@@ -45,6 +46,7 @@ impl Causes {
                 _ => None,
             },
             placement: NodeDemand(&node.invoker).obstacle(),
+            log: stderr::has_recent_drops().then(|| format!("{} since it started", stderr::dropped_lines())),
         }
     }
 
@@ -85,6 +87,10 @@ impl Causes {
             let fix =
                 "the node keeps retrying; this is a bug in Whisp, so please report it with the panic from its log";
             add(LOOP_PANICKED, "has had a panic in a background loop", self.panics.as_deref(), fix);
+        }
+        if self.log.is_some() {
+            let fix = "repair what reads or stores its standard error, such as the journal, or log less with WHISP_LOG";
+            add(LOG_DROPPED, "has dropped lines of its log", self.log.as_deref(), fix);
         }
         problems
     }

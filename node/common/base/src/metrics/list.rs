@@ -208,6 +208,8 @@ metrics! {
         "Time of the last such error in seconds since the Unix epoch";
     SPANS: Counter "whisp_trace_spans_total" ["outcome"]
         "Sampled spans: exported, failed (the collector did not accept them) or dropped (the queue was full)";
+    LOG_DROPPED: Counter "whisp_log_dropped_lines_total" []
+        "Lines of the node's log that were dropped because standard error was too slow or failed";
     CANARY_STATUS: Counter "whisp_canary_activations_total" ["role", "status"]
         "Activations of actions with a canary, by the role of their version (candidate or stable) and by outcome";
     CANARY_DURATION: Histogram "whisp_canary_duration_seconds" ["role"]
