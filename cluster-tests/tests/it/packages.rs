@@ -1,6 +1,7 @@
 //! `./dev dist`, and its tarball and Debian package in a fresh Debian root.
 
 pub mod debian;
+mod restart;
 mod slow;
 
 use std::{

@@ -53,6 +53,7 @@ fn the_chart_installs_and_upgrades_and_keeps_its_token() {
     let token = kubernetes.secret("whisp-token", "token");
     assert_eq!(token.len(), 64);
     assert_selects_the_pods(&kubernetes);
+    assert_only_starting_voters_wait_to_catch_up(&kubernetes);
     assert_eq!(kubernetes.find("apis/networking.k8s.io/v1", "ingresses/whisp"), None);
 
     // Kubernetes restarts the pods if, and only if, their template changes.
@@ -93,6 +94,18 @@ fn assert_selects_the_pods(kubernetes: &Kubernetes) {
     assert_eq!(compute["replicas"], 0);
     let name = "app.kubernetes.io/name";
     assert_ne!(compute["template"]["metadata"]["labels"][name], set["selector"]["matchLabels"][name]);
+}
+
+fn assert_only_starting_voters_wait_to_catch_up(kubernetes: &Kubernetes) {
+    let container = |mut workload: Value| workload["spec"]["template"]["spec"]["containers"][0].take();
+    let paths = |container: &Value| {
+        ["startupProbe", "readinessProbe", "livenessProbe"].map(|probe| container[probe]["httpGet"]["path"].clone())
+    };
+    let voter = container(kubernetes.stateful_set());
+    assert_eq!(paths(&voter), ["/ready?caught-up", "/ready", "/ping"]);
+    assert_eq!(voter["startupProbe"]["failureThreshold"], i32::MAX, "a long catch-up must not restart the pod");
+    let compute = container(kubernetes.find("apis/apps/v1", "deployments/whisp-compute").unwrap());
+    assert_eq!(paths(&compute), ["/ping", "/ready", "/ping"]);
 }
 
 /// Upgrades with the values below `heading` in the documentation, and further `flags`.

@@ -113,12 +113,20 @@ spec:
         - { name: metrics, containerPort: 9233 }
         - { name: peers, containerPort: 7233 }
         - { name: gossip, containerPort: 7233, protocol: UDP }
-      # The API opens once the node has a quorum, so wait an hour for the other pods before a restart.
       startupProbe:
+        {{- if .IsCompute }}
+        # The API opens once the node has a quorum, so wait an hour for the other pods before a restart.
         httpGet: { path: /ping, port: api }
+        failureThreshold: 1800
+        {{- else }}
+        # A rolling update stops the next pod once this one is ready, so this one must first catch up. The readiness probe
+        # does not check that, because a burst of writes could then take every pod out of the Service.
+        httpGet: { path: "/ready?caught-up", port: api }
+        # A restart would not help a node that catches up, waits for a quorum or is drained, so the probe never gives up.
+        failureThreshold: 2147483647
+        {{- end }}
         periodSeconds: 2
         timeoutSeconds: 2
-        failureThreshold: 1800
       # From this period the node derives how long it keeps serving after SIGTERM.
       readinessProbe:
         httpGet: { path: /ready, port: api }
