@@ -101,7 +101,15 @@ impl Accepted {
     }
 
     /// How long records took whose owner or runner had a fault. `within`: how long each may take beside its run.
-    pub fn check(self, api: &Api, hits: &[Hit], within: Duration, wrong: &mut Findings) -> Times {
+    /// `lossy_leaders` are those `hits` whose victim led `meta` or the work's shard when it began to lose packets.
+    pub fn check(
+        self,
+        api: &Api,
+        hits: &[Hit],
+        lossy_leaders: &[Hit],
+        within: Duration,
+        wrong: &mut Findings,
+    ) -> Times {
         let mut times = Times::default();
         for (id, work) in self.0.into_inner().unwrap_or_else(PoisonError::into_inner) {
             let Some((seen, record)) = &work.record else {
@@ -119,7 +127,7 @@ impl Accepted {
                 wrong.misses.push(format!("{id} was accepted and failed: {error}"));
             }
             let run = Duration::from_millis(if is_lost { 0 } else { record["duration"].as_u64().unwrap_or(0) });
-            let from = counted_from(work.accepted..*seen, hits, within + run);
+            let from = counted_from(work.accepted..*seen, hits, lossy_leaders, within + run);
             let took = seen.saturating_duration_since(from).saturating_sub(run);
             let is_hit = |hit: &Hit| hit.victim == work.by && hit.time.start < *seen && work.accepted < hit.time.end;
             if is_lost || hits.iter().any(is_hit) {
@@ -140,19 +148,20 @@ impl Accepted {
 
 /// From when the time of work counts that was `under_way`. Any fault may cost a leader, and the next one waits for silent nodes
 /// afresh; but none excuses what had had its `time` before.
-fn counted_from(under_way: Range<Instant>, hits: &[Hit], time: Duration) -> Instant {
+fn counted_from(under_way: Range<Instant>, hits: &[Hit], lossy_leaders: &[Hit], time: Duration) -> Instant {
     hits.iter().fold(under_way.start, |from, hit| {
         let excuses = hit.time.start < under_way.end.min(from + time);
-        if excuses { from.max(bad_from(hit, hits)) } else { from }
+        if excuses { from.max(bad_from(hit, hits, lossy_leaders)) } else { from }
     })
 }
 
 /// When it was as bad as `hit` made it. Two nodes at once may be two of the three that hold a shard, which then waits for one of them.
-/// A node that loses packets has not failed, and delays the commits of the groups that it leads for as long as that lasts.
-fn bad_from(hit: &Hit, hits: &[Hit]) -> Instant {
+/// A leader that loses packets delays the commits of its group for as long as that lasts. A lossy follower excuses nothing.
+fn bad_from(hit: &Hit, hits: &[Hit], lossy_leaders: &[Hit]) -> Instant {
     let is_beside = |other: &Hit| other.time.start < hit.time.end && hit.time.start < other.time.end;
     let has_company = hits.iter().any(|other| other.victim != hit.victim && is_beside(other));
-    if has_company || hit.fault == Fault::Loss { hit.time.end } else { hit.time.start }
+    let is_lossy_leader = lossy_leaders.iter().any(|leader| leader.victim == hit.victim && leader.time == hit.time);
+    if has_company || is_lossy_leader { hit.time.end } else { hit.time.start }
 }
 
 /// Only that excuses a failure: the node that ran it was in trouble while it was `under_way`, and did not just stop in order.
@@ -173,18 +182,17 @@ mod tests {
         let began = Instant::now();
         let at = |second| began + Duration::from_secs(second);
         let hits = [3, 7, 20].map(|second| Hit { victim: 0, fault: Fault::Kill, time: at(second)..at(second + 1) });
-        let from = |seen| counted_from(at(0)..at(seen), &hits, Duration::from_secs(5));
+        let from = |seen| counted_from(at(0)..at(seen), &hits, &[], Duration::from_secs(5));
         assert_eq!([2, 6, 9, 21].map(from), [0, 3, 7, 7].map(at));
     }
 
     #[test]
-    fn the_time_counts_from_the_start_of_a_failure_and_from_the_end_of_packet_loss() {
+    fn the_time_counts_from_the_end_of_packet_loss_only_if_its_node_led() {
         let began = Instant::now();
         let at = |second| began + Duration::from_secs(second);
-        let from = |fault| {
-            let hits = [Hit { victim: 0, fault, time: at(1)..at(6) }];
-            counted_from(at(0)..at(7), &hits, Duration::from_secs(5))
-        };
-        assert_eq!([Fault::Mute, Fault::Loss].map(from), [1, 6].map(at));
+        let hits = [Hit { victim: 0, fault: Fault::Loss, time: at(1)..at(6) }];
+        let from = |lossy_leaders| counted_from(at(0)..at(7), &hits, lossy_leaders, Duration::from_secs(5));
+        assert_eq!(from(&[]), at(1));
+        assert_eq!(from(&hits), at(6));
     }
 }

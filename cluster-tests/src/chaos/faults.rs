@@ -137,6 +137,8 @@ struct Trouble {
 
 /// Injects faults into a minority of the nodes until the time of `clients` is over and all required faults have happened.
 /// Returns with all nodes running and all links healed.
+///
+/// The second result has the packet losses of nodes that led `meta` or the shard of `tester` when the loss began.
 pub(super) fn trouble(
     cluster: &mut Cluster,
     network: &Network,
@@ -145,10 +147,11 @@ pub(super) fn trouble(
     faults: &[Fault],
     effects: &mut Effects,
     rng: &mut StdRng,
-) -> Done {
+) -> (Done, Vec<Hit>) {
     let nodes = cluster.nodes.len();
     let links = Links { network, of_nodes: Mutex::new(vec![None; nodes]) };
     let mut done = Done::default();
+    let mut lossy_leaders = Vec::new();
     let mut first = FIRST.iter().filter(|(fault, _)| faults.contains(fault));
     // With those the first turn is whole.
     let mut left: Vec<Fault> = faults.iter().copied().filter(|fault| !is_first(*fault)).collect();
@@ -163,12 +166,14 @@ pub(super) fn trouble(
             }
         };
         fill_side(&mut troubles, nodes, rng);
+        let has_loss = troubles.iter().any(|trouble| trouble.fault == Fault::Loss);
+        let shard_leader = has_loss.then(|| cluster.leader_of(&cluster.shard_of("tester"))).flatten();
         clients.say(&troubles.iter().map(Trouble::to_string).collect::<Vec<_>>().join(", "));
         clients.faults.begin();
         if troubles.iter().any(|trouble| trouble.fault.is_partition()) {
             clients.partitions.begin();
         }
-        done.0.extend(thread::scope(|scope| {
+        let hits = thread::scope(|scope| {
             let nodes = cluster.with_disks().enumerate();
             let hits = nodes.filter_map(|(place, (node, disk))| {
                 let trouble = troubles.iter().find(|trouble| trouble.victim == place)?;
@@ -177,7 +182,10 @@ pub(super) fn trouble(
             });
             let hits: Vec<_> = hits.collect();
             hits.into_iter().map(|hit| hit.join().expect("the node comes back")).collect::<Vec<_>>()
-        }));
+        });
+        let has_led = |hit: &&Hit| [leader, shard_leader].contains(&Some(hit.victim));
+        lossy_leaders.extend(hits.iter().filter(|hit| hit.fault == Fault::Loss).filter(has_led).cloned());
+        done.0.extend(hits);
         let healed = Instant::now();
         let peace = Duration::from_millis(rng.random_range(PEACE));
         sleep(peace.min(MENDING));
@@ -190,7 +198,7 @@ pub(super) fn trouble(
     sleep(MENDING);
     clients.faults.end();
     clients.partitions.end();
-    done
+    (done, lossy_leaders)
 }
 
 /// Gives a node that is split off the company of all others that a majority can do without.

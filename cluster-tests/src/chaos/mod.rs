@@ -21,7 +21,7 @@
 //! | [`latency`] | all disks and links are slow, and the cluster must stay stable |
 //! | [`quorum`] | a majority is killed, and the remaining node must refuse writes |
 //! | [`operator`] | an operator removes, clones, empties and rolls back nodes, also at the wrong moment |
-//! | [`partial`] | one link or disk fails for a minute, while all work must progress and the status must be true |
+//! | [`partial`] | links, disks or a log half work for a minute, while all work must progress and the status must be true |
 //! | [`overload`] | a single node is offered ten times its capacity |
 //! | [`backlog`] | a single node is killed with a backlog of accepted work |
 //! | [`etcd`] | the same kills, for comparison |
@@ -285,7 +285,7 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     let maps = (mix == Mix::WithFlows).then(|| Maps::create(&cluster.nodes, HURRY));
     let mut effects = Effects::default();
     let mut rng = StdRng::seed_from_u64(plan.seed);
-    let done = thread::scope(|scope| {
+    let (done, lossy_leaders) = thread::scope(|scope| {
         let (clients, registers, invocations) = (&clients, &registers, &invocations);
         let mut callers = Vec::new();
         let mut another = || StdRng::from_rng(&mut rng);
@@ -348,7 +348,7 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     violations.extend(found);
     violations.extend(cluster.nodes[0].different_copies().iter().map(|group| format!("copies differ: {group}")));
     let mut wrong = Findings { violations, ..Findings::default() };
-    let recorded = invocations.accepted.check(&api, &done.0, plan.recorded_within, &mut wrong);
+    let recorded = invocations.accepted.check(&api, &done.0, &lossy_leaders, plan.recorded_within, &mut wrong);
     if let Some(flows) = flows {
         wrong.extend(flows.check(&api, &done.0));
     }

@@ -24,6 +24,8 @@ const PIECES: usize = 10;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Timeout for what is late.
 const EVER: Duration = Duration::from_secs(60);
+/// The limit for each recovery under a leader that loses packets. Detecting the loss takes 3 s.
+const UNDER_LOSSY_LEADER: Duration = Duration::from_secs(8);
 
 /// What a node leads when it is lost.
 #[derive(Debug, Clone, Copy)]
@@ -89,8 +91,8 @@ pub fn lose_nodes(cluster: &mut Cluster, times: usize, within: Duration) -> Take
 }
 
 /// Like [`lose_nodes`] on five nodes, of which one is lost just as the leader of `meta` begins to lose 10 to 30% of its
-/// packets. The other three must keep their sessions. Only the median must be `within`: the guarantee excludes this second
-/// failure, and TCP's backoff gives single cases a long tail.
+/// packets. The other three must keep their sessions. The median recovery must be `within`, and each must
+/// take at most 8 s.
 ///
 /// # Panics
 /// As [`lose_nodes`].
@@ -115,7 +117,7 @@ pub fn lose_nodes_under_lossy_leader(
         };
         let before = sessions(cluster);
         let loss = Loss { network, node: leader, share: [0.3, 0.2, 0.1][number % 3] };
-        seen.lose(cluster, Case { role: Role::Neither, ..Case::of(number) }, &[victim], Some(loss), EVER);
+        seen.lose(cluster, Case { role: Role::Neither, ..Case::of(number) }, &[victim], Some(loss), UNDER_LOSSY_LEADER);
         if sessions(cluster) != before {
             seen.wrong.timing.push(format!("the session of a healthy node expired at {} packet loss", loss.share));
         }
