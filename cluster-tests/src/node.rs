@@ -1,5 +1,7 @@
 //! A node as a process of its own.
 
+mod log_pipe;
+
 use std::{
     fs,
     net::SocketAddr,
@@ -15,6 +17,8 @@ use tempfile::TempDir;
 pub use whisp_testkit::free_address;
 use whisp_testkit::node_process::{self, NodeProcess, tail};
 
+use self::log_pipe::LogPipe;
+pub(crate) use self::log_pipe::StalledLog;
 use crate::{
     client::Api,
     network::Host,
@@ -112,6 +116,8 @@ pub struct TestNode {
     key: String,
     /// Processes that a killed node left; they must end by themselves or be ended by the next start.
     orphans: Vec<Process>,
+    /// Without it, standard error goes straight to the log file.
+    log_pipe: Option<LogPipe>,
 }
 
 impl TestNode {
@@ -152,7 +158,16 @@ impl TestNode {
         become_subreaper();
         let folder = tempfile::Builder::new().prefix("whisp-test-").tempdir().expect("a folder in the temporary one");
         let address = options.host.as_ref().map_or_else(free_address, |host| (host.address, API_PORT).into());
-        let mut node = Self { program, options, folder, address, child: None, key: String::new(), orphans: vec![] };
+        let mut node = Self {
+            program,
+            options,
+            folder,
+            address,
+            child: None,
+            key: String::new(),
+            orphans: vec![],
+            log_pipe: None,
+        };
         node.prepare_folder().expect("the data directory can be made");
         node
     }
@@ -279,6 +294,9 @@ impl TestNode {
         }
         if let Some(user) = self.options.user {
             command.uid(user).gid(user).env("HOME", self.folder.path());
+        }
+        if let Some(pipe) = &self.log_pipe {
+            pipe.attach(&mut command);
         }
         let process = NodeProcess::spawn(&mut command, &self.log_file());
         self.child = Some(process.unwrap_or_else(|error| panic!("{}: {error}", self.program.display())));
@@ -416,6 +434,16 @@ impl TestNode {
     /// Everything the node has written to stdout and stderr.
     pub fn log(&self) -> String {
         fs::read_to_string(self.log_file()).unwrap_or_default()
+    }
+
+    /// Passes standard error through a pipe, from the next start on.
+    pub(crate) fn pipe_log(&mut self) {
+        self.log_pipe = Some(LogPipe::to_file(&self.log_file()).expect("a pipe can be made"));
+    }
+
+    /// Blocks every write to standard error until the returned value is dropped. It needs [`Self::pipe_log`].
+    pub(crate) fn stall_log(&self) -> StalledLog {
+        self.log_pipe.as_ref().expect("the log has a pipe").stall().expect("the pipe can be filled")
     }
 
     /// Was it started, and not seen to end since?

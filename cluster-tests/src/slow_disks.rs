@@ -45,6 +45,11 @@ impl SlowDisks {
         self.write(&node.pid().to_string(), latency);
     }
 
+    /// Undoes [`Self::set`] for the process `pid`, which may have ended.
+    pub(crate) fn unset(&self, pid: i32) {
+        fs::remove_file(self.folder.path().join(pid.to_string())).expect("the process has a latency of its own");
+    }
+
     /// Blocks every fsync of the running process of `node` until the returned value is dropped.
     pub(crate) fn hang(&self, node: &TestNode) -> TempPath {
         let name = format!("{}.hangs", node.pid());

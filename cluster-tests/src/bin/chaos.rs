@@ -54,7 +54,7 @@ struct Arguments {
     /// Run only the loss of each of three zones of nine nodes
     #[arg(long, conflicts_with_all = ["operator", "nodes", "seconds", "kills", "losses", "slow_kills", "requests", "rate", "without_flows", "without_operator"])]
     zones: bool,
-    /// Run only the partial faults: those of one link or disk, with --nodes voters and further compute nodes
+    /// Run only the partial faults: those of links, disks and logs, with --nodes voters and further compute nodes
     #[arg(long, conflicts_with_all = ["operator", "zones", "kills", "losses", "slow_kills", "requests", "rate", "without_flows"])]
     partial: bool,
     /// Skip the partial faults

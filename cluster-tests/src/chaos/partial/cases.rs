@@ -31,6 +31,20 @@ pub enum Kind {
     FullDisk,
     /// No fsync of a node returns
     HangingDisk,
+    /// Each fsync of a node takes 1 s
+    SlowDisk,
+    /// Each fsync of every node takes 1 s
+    SlowDisks,
+    /// A node with queued work loses 20 to 35% of its packets
+    PacketLoss,
+    /// Every node is limited to 10 Mbit/s while one namespace writes 12 MB of records
+    NarrowLinks,
+    /// No IP fragment passes, and a node restarts among many warm functions
+    Fragments,
+    /// Nobody reads a node's standard error
+    StalledLog,
+    /// A compute node reaches only one other node, which is a voter
+    LastLink,
 }
 
 impl Kind {
@@ -43,8 +57,24 @@ impl Kind {
         matches!(self, Self::Bandwidth | Self::Congestion)
     }
 
-    pub(super) fn is_of_disk(self) -> bool {
-        matches!(self, Self::FullDisk | Self::HangingDisk)
+    /// Whether the fault is the same on all nodes, so that it has no victim and another leader would not help.
+    pub(super) fn is_uniform(self) -> bool {
+        matches!(self, Self::SlowDisks | Self::NarrowLinks)
+    }
+
+    /// Whether the cluster must stay fully healthy, including the victim.
+    pub(super) fn is_harmless(self) -> bool {
+        matches!(self, Self::Fragments | Self::StalledLog)
+    }
+
+    /// Whether no quorum may rely on the victim.
+    pub(super) fn disables_voter(self) -> bool {
+        matches!(self, Self::FullDisk | Self::HangingDisk | Self::SlowDisk | Self::PacketLoss)
+    }
+
+    /// Whether the victim must serve its clients while it is ready. It can if it has a sound link to some peer.
+    pub(super) fn victim_must_serve(self) -> bool {
+        self.has_peer() || self.is_harmless() || matches!(self, Self::GossipPort | Self::LastLink)
     }
 }
 
@@ -61,10 +91,14 @@ pub enum Target {
 /// What the operator does during a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Sends SIGTERM to a witness that `can-stop` approves.
+    /// Sends SIGTERM to a node that `can-stop` approves, if possible to a healthy voter.
     Stop,
-    /// Kills a node that `can-stop` approves.
+    /// Kills such a node.
     Kill,
+    /// Sends SIGTERM to a victim that `can-stop` approves.
+    StopVictim,
+    /// Kills such a victim.
+    KillVictim,
     /// Kills a zone whose loss the status tolerates.
     LoseZone,
     /// Drains a witness.
@@ -82,6 +116,7 @@ pub struct Case {
 
 /// Each of `kinds` once in a random order, and so on until `time` has passed since the first case.
 pub fn random_cases(seed: u64, kinds: &[Kind], time: Duration) -> impl Iterator<Item = Case> {
+    use Step::{Drain, Kill, KillVictim, LoseZone, Stop, StopVictim};
     use Target::{Compute, MetaLeader, ShardLeader, WorkerHolder};
     let mut rng = StdRng::seed_from_u64(seed);
     let mut left = Vec::new();
@@ -98,7 +133,7 @@ pub fn random_cases(seed: u64, kinds: &[Kind], time: Duration) -> impl Iterator<
             kind: left.pop()?,
             victim: *[MetaLeader, ShardLeader, WorkerHolder, Compute].choose(&mut rng)?,
             peer: *[MetaLeader, ShardLeader, ShardLeader, Compute].choose(&mut rng)?,
-            step: *[None, Some(Step::Stop), Some(Step::Kill), Some(Step::LoseZone), Some(Step::Drain)]
+            step: *[None, Some(Stop), Some(Kill), Some(StopVictim), Some(KillVictim), Some(LoseZone), Some(Drain)]
                 .choose(&mut rng)?,
         })
     })

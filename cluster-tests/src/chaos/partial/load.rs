@@ -1,7 +1,8 @@
-//! One probe for each workload and shard.
+//! One probe for each workload and shard, and one for each node and shard.
 
 use std::{
     collections::BTreeMap,
+    ops::Range,
     sync::atomic::Ordering,
     thread::{self, Scope, sleep},
     time::{Duration, Instant},
@@ -41,7 +42,7 @@ impl Load {
         });
         tenants[0].deploy_worker();
         let mut probes = vec![(Workload::Workers, 0, Probe::default())];
-        for workload in Workload::OF_SHARDS {
+        for workload in Workload::OF_SHARDS.into_iter().chain((0..cluster.nodes.len()).map(Workload::Through)) {
             probes.extend(shards.clone().map(|shard| (workload, shard, Probe::default())));
         }
         let load = Self { control: Control::default(), tenants, probes, nodes: cluster.nodes.len() };
@@ -53,7 +54,7 @@ impl Load {
         for (index, (workload, shard, probe)) in self.probes.iter().enumerate() {
             let tenant = &self.tenants[*shard];
             scope.spawn(move || {
-                probe.run(&self.control, &tenant.apis, index, || workload.pause(), |job| tenant.run(*workload, job))
+                probe.run(&self.control, &tenant.entries, index, || workload.pause(), |job| tenant.run(*workload, job))
             });
         }
     }
@@ -64,20 +65,35 @@ impl Load {
         *lock(&self.control.entries) = (0..self.nodes).filter(|node| !touched.contains(node)).collect();
     }
 
-    /// Starts jobs through `nodes`, so that these have unfinished work when they fail.
+    pub fn tenant(&self, shard: usize) -> &Tenant {
+        &self.tenants[shard]
+    }
+
+    /// From now on, the clients of `nodes` need not progress.
+    pub fn excuse(&self, nodes: &[usize]) {
+        *lock(&self.control.excused) = nodes.to_vec();
+    }
+
+    /// Starts jobs through `nodes`, so that these have unfinished work when they fail. No nodes mean all.
     pub fn occupy(&self, nodes: &[usize]) {
-        *lock(&self.control.entries) = nodes.to_vec();
+        *lock(&self.control.entries) = if nodes.is_empty() { (0..self.nodes).collect() } else { nodes.to_vec() };
         self.control.wakeups.fetch_add(1, Ordering::SeqCst);
         sleep(HEAD_START);
     }
 
     /// Waits until every probe has ended its current job and a new one.
     pub fn await_progress(&self, within: Duration) -> Result<()> {
+        self.await_progress_of(|_| true, within)
+    }
+
+    /// The same for the probes of some workloads.
+    pub fn await_progress_of(&self, is_awaited: impl Fn(Workload) -> bool, within: Duration) -> Result<()> {
         let since = Instant::now();
         self.control.wakeups.fetch_add(1, Ordering::SeqCst);
         poll(within, || {
-            let blocked = self.probes.iter().filter_map(|(workload, shard, probe)| {
-                Some((workload, format!("{workload:?} in shard {shard} ({})", probe.blocker(since)?)))
+            let awaited = self.probes.iter().filter(|(workload, ..)| is_awaited(*workload));
+            let blocked = awaited.filter_map(|(workload, shard, probe)| {
+                Some((workload, format!("{workload} in shard {shard} ({})", probe.blocker(since)?)))
             });
             let one_per_workload = Vec::from_iter(BTreeMap::from_iter(blocked).into_values());
             ensure!(one_per_workload.is_empty(), "no progress of {}", one_per_workload.join(", "));
@@ -100,18 +116,30 @@ impl Load {
         std::mem::take(&mut lock(&self.control.wrong))
     }
 
-    /// Writes about `bytes` of random records, spread over all shards.
-    pub fn write_records(&self, bytes: usize, rng: &mut StdRng) -> Result<()> {
+    /// Writes about `bytes` of random records, spread over `shards`.
+    pub fn write_records(&self, bytes: usize, shards: Range<usize>, rng: &mut StdRng) -> Result<()> {
         let node = lock(&self.control.entries)[0];
         let mut random = vec![0; RECORD_BYTES / 4 * 3];
         rng.fill_bytes(&mut random);
         let arguments = json!({ "text": STANDARD.encode(random) });
         let path = format!("/actions/{ITEM}?blocking=true");
-        for tenant in self.tenants.iter().cycle().take(bytes / RECORD_BYTES) {
-            poll(DEADLINE, || send(&tenant.apis[node], "POST", &path, Some(&arguments), 200))
+        for tenant in self.tenants[shards].iter().cycle().take(bytes / RECORD_BYTES) {
+            poll(DEADLINE, || send(&tenant.entries[node].hurried, "POST", &path, Some(&arguments), 200))
                 .context("a large call")?;
         }
         Ok(())
+    }
+
+    /// Starts `count` new functions through each of `nodes`. Their containers stay warm.
+    pub fn start_functions(&self, nodes: &[usize], count: usize) -> Result<()> {
+        let start = |node: usize| {
+            let tenant = &self.tenants[node % self.tenants.len()];
+            (0..count).try_for_each(|number| tenant.start_function(node, &format!("warm{node}-{number}")))
+        };
+        thread::scope(|scope| {
+            let threads = Vec::from_iter(nodes.iter().map(|node| scope.spawn(move || start(*node))));
+            threads.into_iter().try_for_each(|thread| thread.join().expect("the client ends")).context("a cold call")
+        })
     }
 
     /// Checks all records and starts, once the probes have ended.

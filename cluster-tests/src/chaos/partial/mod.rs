@@ -1,4 +1,4 @@
-//! One link or one disk fails for a long time. Meanwhile all work must progress, and the status must be true.
+//! Links, disks or a log half work for a long time. Meanwhile all work must progress, and the status must be true.
 //!
 //! | module | what it does |
 //! | --- | --- |
@@ -7,6 +7,7 @@
 //! | `fault` | picks the victims of a case, injects its fault and repairs it |
 //! | `steps` | stops what the cluster says that it can spare |
 //! | `load`, `probe`, `tenant` | run jobs of every workload in every shard, and measure their stalls |
+//! | `queue` | gives a node unstarted work, and measures how soon that starts |
 //! | `truth` | compares the status, the tolerance and `can-stop` with the fault |
 //! | `round` | one case, from its injection to the recovery |
 //!
@@ -16,6 +17,7 @@ mod cases;
 mod fault;
 mod load;
 mod probe;
+mod queue;
 mod round;
 mod steps;
 mod tenant;
@@ -89,7 +91,7 @@ pub fn run(plan: &Plan, cases: impl IntoIterator<Item = Case>) -> Findings {
     wrong
 }
 
-/// The probes of `load` use only witnesses, whereas the clients that check safety also use the victims.
+/// The probes of `load` use a victim only if it must serve, whereas the clients that check safety use all nodes.
 fn run_under_load(
     plan: &Plan,
     cases: impl IntoIterator<Item = Case>,

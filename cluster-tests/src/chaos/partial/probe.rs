@@ -24,6 +24,13 @@ pub(super) enum Pause {
     AtMost(Duration),
 }
 
+/// The clients of one node.
+pub(super) struct Entry {
+    pub hurried: Api,
+    /// It waits for requests that take several slow fsyncs.
+    pub patient: Api,
+}
+
 /// What a round shares with all probes.
 #[derive(Default)]
 pub(super) struct Control {
@@ -34,6 +41,10 @@ pub(super) struct Control {
     pub entries: Mutex<Vec<usize>>,
     /// The nodes that may lose the work that they run.
     pub touched: Mutex<Vec<usize>>,
+    /// The nodes that need not serve their clients, even if they are ready.
+    pub excused: Mutex<Vec<usize>>,
+    /// Whether the probes use their clients with the long timeout.
+    pub is_patient: AtomicBool,
     pub wrong: Mutex<Findings>,
 }
 
@@ -90,7 +101,7 @@ impl Probe {
     pub fn run(
         &self,
         control: &Control,
-        apis: &[Api],
+        entries: &[Entry],
         first: usize,
         pause: impl Fn() -> Pause,
         work: impl Fn(&Job<'_>) -> Result<()>,
@@ -98,7 +109,7 @@ impl Probe {
         for number in first.. {
             let wakeups = control.wakeups.load(Ordering::SeqCst);
             self.begin_job();
-            let outcome = work(&Job { number, control, apis, probe: self });
+            let outcome = work(&Job { number, control, entries, probe: self });
             if control.is_over() {
                 return;
             }
@@ -137,8 +148,8 @@ impl Probe {
 pub(super) struct Job<'j> {
     pub number: usize,
     pub control: &'j Control,
-    /// One client for each node.
-    apis: &'j [Api],
+    /// By node.
+    entries: &'j [Entry],
     probe: &'j Probe,
 }
 
@@ -146,10 +157,27 @@ impl Job<'_> {
     /// Repeats `attempt` until it succeeds, and fails only when the run is over. It does not fail over to another
     /// entry node, because each of them must serve.
     pub fn until<T>(&self, attempt: impl Fn(&Api) -> Result<T>) -> Result<T> {
+        let entry = || {
+            let entries = lock(&self.control.entries);
+            entries[self.number % entries.len()]
+        };
+        self.repeat(entry, attempt)
+    }
+
+    /// Repeats `attempt` through `node`, as a load balancer would. Returns `None` once the node is not ready or is excused.
+    pub fn while_ready<T>(&self, node: usize, attempt: impl Fn(&Api) -> Result<T>) -> Result<Option<T>> {
+        let must_serve = |api: &Api| {
+            let is_excused = lock(&self.control.excused).contains(&node);
+            !is_excused && send(api, "GET", "//ready", None, 200).is_ok()
+        };
+        self.repeat(|| node, |api| must_serve(api).then(|| attempt(api)).transpose())
+    }
+
+    fn repeat<T>(&self, entry: impl Fn() -> usize, attempt: impl Fn(&Api) -> Result<T>) -> Result<T> {
         while !self.control.is_over() {
-            let entries = lock(&self.control.entries).clone();
-            let node = entries[self.number % entries.len()];
-            match attempt(&self.apis[node]) {
+            let node = entry();
+            let Entry { hurried, patient } = &self.entries[node];
+            match attempt(if self.control.is_patient.load(Ordering::SeqCst) { patient } else { hurried }) {
                 Ok(value) => return Ok(value),
                 Err(error) => lock(&self.probe.0).cause = format!("through {}: {error:#}", name(node)),
             }

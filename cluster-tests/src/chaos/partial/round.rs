@@ -1,6 +1,7 @@
 //! One case: the fault, the checks during it, the operator's step, the repair, and the checks after that.
 
 use std::{
+    sync::atomic::Ordering,
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -13,7 +14,9 @@ use super::{
     fault::Fault,
     load::Load,
     poll,
+    queue::Queue,
     steps::Maintenance,
+    tenant::Workload,
     testbed::{Group, Testbed},
     truth::Truth,
 };
@@ -23,6 +26,12 @@ use crate::chaos::Findings;
 const LIMIT: Duration = Duration::from_secs(15);
 /// A link that has flapped is trusted again only after a longer time.
 const LIMIT_AFTER_FLAPPING: Duration = Duration::from_secs(30);
+/// Three attempts of a call take about 50 s, because their commits follow each other and each takes several fsyncs.
+const LIMIT_ON_SLOW_DISKS: Duration = Duration::from_secs(90);
+/// The time in which a lossy node's queued work must start.
+const QUEUE_LIMIT: Duration = Duration::from_secs(8);
+/// Each start of a container is logged.
+const COLD_CALLS: usize = 8;
 /// Each check of the status starts two processes per node.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// More elections of one group, once the cluster has had [`LIMIT`] to adapt to a fault, are churn.
@@ -69,27 +78,50 @@ impl<'r> Round<'r> {
 
     /// From the injection to the repair. The operator's step takes the last third of a timed fault.
     fn endure(&mut self) -> Result<()> {
+        let kind = self.fault.kind;
+        self.fault.prepare(self.testbed, self.load)?;
+        let queue = (kind == Kind::PacketLoss)
+            .then(|| Queue::fill(self.fault.nodes[0], self.testbed, self.load))
+            .transpose()?;
+        let leaders = kind.is_uniform().then(|| self.groups()).transpose()?;
         self.load.occupy(&self.fault.nodes);
         self.load.avoid(&self.fault.nodes);
+        self.load.excuse(if kind.victim_must_serve() { &[] } else { &self.fault.nodes });
+        self.load.control.is_patient.store(kind == Kind::SlowDisks, Ordering::SeqCst);
         let injection = self.fault.inject(self.testbed, self.load, &mut self.rng)?;
         let began = Instant::now();
+        self.load.avoid(self.fault.impaired());
         let truth = Truth::during(&self.fault, self.testbed);
-        if self.fault.kind.is_narrow() {
+        if kind.is_narrow() {
             self.check(Self::await_catch_up);
+        }
+        if let Some(queue) = queue {
+            self.check(|round| round.await_starts(&queue));
+        }
+        if kind == Kind::StalledLog {
+            self.check(|round| round.load.start_functions(&round.fault.nodes, COLD_CALLS));
         }
         let maintenance = match self.pace {
             Pace::Timed(length) => {
                 let undisturbed = if self.step.is_some() { length * 2 / 3 } else { length };
                 self.watch_status(&truth, began, began + undisturbed);
+                self.check(|round| round.judge_leaders(leaders));
                 let maintenance = self.check(Self::take_step).flatten();
                 sleep(length.saturating_sub(began.elapsed()));
-                self.check(|round| round.load.await_progress(LIMIT));
+                self.check(|round| round.await_progress(LIMIT));
                 maintenance
             }
             Pace::UntilSeen => {
+                if kind == Kind::Fragments {
+                    // A restarted node gets its peers' values over TCP at first, which hides the fault.
+                    sleep(LIMIT);
+                }
                 self.check(|round| round.await_status(&truth, "named", LIMIT));
                 let maintenance = self.check(Self::take_step).flatten();
-                self.check(|round| round.load.await_progress(DEADLINE));
+                self.check(|round| round.await_progress(DEADLINE));
+                if maintenance.is_none() {
+                    self.check(|round| round.judge_leaders(leaders));
+                }
                 maintenance
             }
         };
@@ -105,7 +137,24 @@ impl<'r> Round<'r> {
         let limit = if self.fault.kind == Kind::Flapping { LIMIT_AFTER_FLAPPING } else { LIMIT };
         self.await_status(&Truth::default(), "cleared", limit).context("after the repair")?;
         self.load.avoid(&[]);
+        self.load.excuse(&[]);
         self.load.await_progress(DEADLINE).context("after the repair")
+    }
+
+    /// On slow disks, the long jobs are not awaited. Their stalls still count, and they must end after the repair.
+    fn await_progress(&self, within: Duration) -> Result<()> {
+        match self.fault.kind {
+            Kind::SlowDisks => self.load.await_progress_of(Workload::is_short, LIMIT_ON_SLOW_DISKS),
+            _ => self.load.await_progress(within),
+        }
+    }
+
+    fn stall_limit(&self) -> Duration {
+        if self.fault.kind == Kind::SlowDisks { LIMIT_ON_SLOW_DISKS } else { LIMIT }
+    }
+
+    fn groups(&self) -> Result<Vec<Group>> {
+        Ok(self.testbed.groups(&self.testbed.statuses(&self.testbed.nodes_except(self.fault.impaired()))?))
     }
 
     /// Records a failure of `check`, after which the round continues.
@@ -177,15 +226,32 @@ impl<'r> Round<'r> {
         Ok(())
     }
 
+    fn await_starts(&mut self, queue: &Queue<'_>) -> Result<()> {
+        let took = queue.release()?;
+        self.events.push(format!("queued work started in {:.1} s", took.as_secs_f64()));
+        if took > QUEUE_LIMIT {
+            self.wrong.timing.push(format!("the victim's queued work started after {took:.1?}"));
+        }
+        Ok(())
+    }
+
+    /// The groups must have kept the leaders that they had `before` a uniform fault.
+    fn judge_leaders(&mut self, before: Option<Vec<Group>>) -> Result<()> {
+        let Some(before) = before else { return Ok(()) };
+        let after = self.groups()?;
+        self.wrong.timing.extend(moved_leaders(&before, &after));
+        Ok(())
+    }
+
     fn take_step(&mut self) -> Result<Option<Maintenance>> {
         let Some(step) = self.step else { return Ok(None) };
-        let witnesses = self.testbed.nodes_except(&self.fault.nodes);
-        let Some(maintenance) = Maintenance::choose(step, self.testbed, &witnesses, &mut self.rng)? else {
+        let witnesses = self.testbed.nodes_except(self.fault.impaired());
+        let Some(maintenance) = Maintenance::choose(step, self.testbed, &self.fault, &mut self.rng)? else {
             self.events.push(format!("{step:?} was not approved"));
             return Ok(None);
         };
         self.load.occupy(&witnesses);
-        self.load.avoid(&[self.fault.nodes.as_slice(), &maintenance.nodes].concat());
+        self.load.avoid(&[self.fault.impaired(), &maintenance.nodes].concat());
         self.events.push(format!("{maintenance} at {}", time_of_day()));
         self.check(|round| maintenance.begin(round.testbed));
         Ok(Some(maintenance))
@@ -194,11 +260,11 @@ impl<'r> Round<'r> {
     fn judge_stalls(&mut self) {
         let mut times = Vec::new();
         for (workload, (stall, shard)) in self.load.take_stalls() {
-            times.push(format!("{workload:?} {:.1}", stall.time.as_secs_f64()));
-            if stall.time > LIMIT {
+            times.push(format!("{workload} {:.1}", stall.time.as_secs_f64()));
+            if stall.time > self.stall_limit() {
                 self.wrong
                     .timing
-                    .push(format!("{workload:?} in shard {shard} stalled for {:.1?} ({})", stall.time, stall.cause));
+                    .push(format!("{workload} in shard {shard} stalled for {:.1?} ({})", stall.time, stall.cause));
             }
         }
         self.events.push(format!("longest stalls in s: {}", times.join(", ")));
@@ -212,7 +278,34 @@ fn churn(before: &[Group], after: &[Group]) -> impl Iterator<Item = String> {
     })
 }
 
+/// A shard may still return to its preferred leader after the previous fault.
+fn moved_leaders(before: &[Group], after: &[Group]) -> impl Iterator<Item = String> {
+    before.iter().filter_map(move |before| {
+        let after = after.iter().find(|after| after.name == before.name)?;
+        let has_returned = after.leader != before.leader && after.leader.is_some() && after.leader == after.preferred;
+        let elections = after.term.saturating_sub(before.term);
+        (elections > u64::from(has_returned))
+            .then(|| format!("{} had {elections} elections, although all nodes were equally slow", before.name))
+    })
+}
+
 /// In UTC, as in the nodes' logs.
 fn time_of_day() -> String {
     jiff::Timestamp::now().strftime("%T").to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_return_to_the_preferred_leader_is_no_move() {
+        let group = |(leader, term)| [Group { leader: Some(leader), preferred: Some(0), term, ..Group::default() }];
+        let has_moved = |before, after| moved_leaders(&group(before), &group(after)).count() == 1;
+        assert!(!has_moved((1, 5), (1, 5)));
+        assert!(!has_moved((1, 5), (0, 6)));
+        assert!(has_moved((0, 5), (1, 6)));
+        assert!(has_moved((0, 5), (0, 6)));
+        assert!(has_moved((1, 5), (0, 7)));
+    }
 }

@@ -6,7 +6,8 @@ use anyhow::Result;
 use rand::{rngs::StdRng, seq::SliceRandom};
 
 use super::{
-    Step,
+    Kind, Step,
+    fault::Fault,
     testbed::{Testbed, name, names},
 };
 use crate::chaos::items;
@@ -18,16 +19,20 @@ pub(super) struct Maintenance {
 }
 
 impl Maintenance {
-    /// `None` if the cluster approves nothing that would leave one of the `witnesses`.
-    pub fn choose(step: Step, testbed: &Testbed, witnesses: &[usize], rng: &mut StdRng) -> Result<Option<Self>> {
+    /// `None` if the cluster approves nothing that would leave a witness of `fault`.
+    pub fn choose(step: Step, testbed: &Testbed, fault: &Fault, rng: &mut StdRng) -> Result<Option<Self>> {
+        let witnesses = testbed.nodes_except(fault.impaired());
         let console = witnesses[0];
+        let can_exit = |node: &usize| fault.kind != Kind::HangingDisk || !fault.nodes.contains(node);
+        // A compute node that the fault touches may have left the cluster.
+        let members = testbed.nodes().filter(|node| testbed.stores_data(*node) || witnesses.contains(node));
+        let victims = members.clone().filter(|node| fault.nodes.contains(node));
         let mut choices: Vec<Vec<usize>> = match step {
-            Step::Stop | Step::Drain => witnesses.iter().map(|node| vec![*node]).collect(),
-            // A compute node that the fault touches may have left the cluster.
-            Step::Kill => {
-                let members = testbed.nodes().filter(|node| testbed.stores_data(*node) || witnesses.contains(node));
-                members.map(|node| vec![node]).collect()
-            }
+            Step::Stop => members.filter(can_exit).map(|node| vec![node]).collect(),
+            Step::Kill => members.map(|node| vec![node]).collect(),
+            Step::StopVictim => victims.filter(can_exit).map(|node| vec![node]).collect(),
+            Step::KillVictim => victims.map(|node| vec![node]).collect(),
+            Step::Drain => witnesses.iter().map(|node| vec![*node]).collect(),
             Step::LoseZone => {
                 let status = testbed.status(console)?;
                 let zones = items(&status["tolerated_zones"]).iter().filter_map(|zone| zone.as_str());
@@ -36,8 +41,9 @@ impl Maintenance {
         };
         choices.retain(|nodes| witnesses.iter().any(|witness| !nodes.contains(witness)));
         choices.shuffle(rng);
-        // The loss of a healthy voter is the hardest test of an approval.
-        choices.sort_by_key(|nodes| !nodes.iter().any(|node| testbed.stores_data(*node) && witnesses.contains(node)));
+        // The loss of a healthy voter is the hardest test of an approval, and that of a compute node the easiest.
+        let ease = |node: &usize| (!testbed.stores_data(*node), fault.nodes.contains(node));
+        choices.sort_by_key(|nodes| nodes.iter().map(ease).min());
         for nodes in choices {
             if matches!(step, Step::LoseZone | Step::Drain) || testbed.can_stop(console, nodes[0])? {
                 return Ok(Some(Self { step, nodes }));
@@ -49,8 +55,8 @@ impl Maintenance {
     pub fn begin(&self, testbed: &mut Testbed) -> Result<()> {
         for &node in &self.nodes {
             match self.step {
-                Step::Stop => testbed.cluster.nodes[node].stop(),
-                Step::Kill | Step::LoseZone => testbed.cluster.nodes[node].kill(),
+                Step::Stop | Step::StopVictim => testbed.cluster.nodes[node].stop(),
+                Step::Kill | Step::KillVictim | Step::LoseZone => testbed.cluster.nodes[node].kill(),
                 Step::Drain => drop(testbed.command(node, &["node", "drain", &name(node)])?),
             }
         }
@@ -61,7 +67,9 @@ impl Maintenance {
     pub fn end(&self, testbed: &mut Testbed) -> Result<()> {
         for &node in &self.nodes {
             match self.step {
-                Step::Stop | Step::Kill | Step::LoseZone => testbed.cluster.nodes[node].launch(),
+                Step::Stop | Step::Kill | Step::StopVictim | Step::KillVictim | Step::LoseZone => {
+                    testbed.cluster.nodes[node].launch()
+                }
                 Step::Drain => drop(testbed.command(node, &["node", "undrain", &name(node)])?),
             }
         }

@@ -1,14 +1,14 @@
 //! A namespace in one shard, and the job of each workload in it.
 
-use std::{collections::HashMap, fs, sync::Mutex, time::Duration};
+use std::{collections::HashMap, fmt, fs, path::Path, sync::Mutex, time::Duration};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, json};
 use whisp_base::clock;
 
 use super::{
-    DEADLINE,
-    probe::{Job, Pause, lock, send},
+    DEADLINE, poll,
+    probe::{Entry, Job, Pause, lock, send},
     testbed::name,
 };
 use crate::{
@@ -25,9 +25,15 @@ use crate::{
 const ACTION: &str = "work";
 /// For the items of maps, which may start twice, and for bulk data.
 pub(super) const ITEM: &str = "item";
+/// Only four of its containers fit on a node, so that its calls queue while the other workloads have room.
+const BULKY: &str = "bulky";
+const BULKY_MB: u64 = 3584;
 const APP: &str = "shop";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+const PATIENT_TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_secs(6);
+const WRITE_PAUSE: Duration = Duration::from_secs(1);
+const WRITTEN_KEY: &str = "//api/v1/state/containers/_/data/written";
 /// Makes each call need a packet that is too large for [`super::Kind::LargePackets`].
 const PADDING_BYTES: usize = 2000;
 /// Accepted work runs long enough for a fault to interrupt it.
@@ -39,6 +45,7 @@ const TICK_SECONDS: u64 = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Workload {
+    Writes,
     Calls,
     Accepted,
     Retries,
@@ -47,12 +54,27 @@ pub(super) enum Workload {
     Feeds,
     Schedules,
     Workers,
+    /// The client of one node, which may be a victim.
+    Through(usize),
 }
 
 impl Workload {
     /// Workers depend only on `meta`.
-    pub const OF_SHARDS: [Self; 7] =
-        [Self::Calls, Self::Accepted, Self::Retries, Self::Ordered, Self::Maps, Self::Feeds, Self::Schedules];
+    pub const OF_SHARDS: [Self; 8] = [
+        Self::Writes,
+        Self::Calls,
+        Self::Accepted,
+        Self::Retries,
+        Self::Ordered,
+        Self::Maps,
+        Self::Feeds,
+        Self::Schedules,
+    ];
+
+    /// Whether a job has only one request that starts work or writes.
+    pub fn is_short(self) -> bool {
+        matches!(self, Self::Writes | Self::Calls | Self::Accepted)
+    }
 
     /// A job of the schedules begins just before a tick, so that it measures the delay.
     pub fn pause(self) -> Pause {
@@ -60,14 +82,24 @@ impl Workload {
         let tick_ms = TICK_SECONDS * 1000;
         match self {
             Self::Schedules => Pause::Exactly(Duration::from_millis(tick_ms - (clock::unix_ms() + LEAD_MS) % tick_ms)),
+            Self::Writes => Pause::AtMost(WRITE_PAUSE),
             _ => Pause::AtMost(PAUSE),
         }
     }
 }
 
+impl fmt::Display for Workload {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Through(node) => write!(formatter, "Client of {}", name(*node)),
+            _ => write!(formatter, "{self:?}"),
+        }
+    }
+}
+
 pub(super) struct Tenant {
-    /// One client for each node.
-    pub apis: Vec<Api>,
+    /// By node.
+    pub entries: Vec<Entry>,
     /// A client without a short timeout, for a healthy cluster.
     reader: Api,
     starts: Starts,
@@ -113,14 +145,24 @@ impl Tenant {
         let retry = json!([{ "key": "retry", "value": { "max": 2, "backoff": "100ms" } }]);
         reader.put_action(ACTION, "nodejs:20", "x", small.clone());
         reader.put_action(HANDLER, "nodejs:20", "x", ActionOptions { annotations: Some(retry), ..small });
+        reader.put_action(
+            BULKY,
+            "nodejs:20",
+            "x",
+            ActionOptions { memory_mb: Some(BULKY_MB), ..ActionOptions::default() },
+        );
         maps::deploy(&reader, ITEM, 0);
+        let entry = |node: &TestNode| Entry {
+            hurried: Api::with_timeout(node.address(), &key, REQUEST_TIMEOUT),
+            patient: Api::with_timeout(node.address(), &key, PATIENT_TIMEOUT),
+        };
         let feeds = |prefix: &str, source, parameters: Value| {
             (0..FEEDS)
                 .map(|number| Feed::create(node, &key, format!("{prefix}{number}"), source, &parameters))
                 .collect()
         };
         Self {
-            apis: cluster.nodes.iter().map(|node| Api::with_timeout(node.address(), &key, REQUEST_TIMEOUT)).collect(),
+            entries: cluster.nodes.iter().map(entry).collect(),
             reader,
             starts: Starts::default(),
             accepted: Mutex::default(),
@@ -149,7 +191,8 @@ impl Tenant {
     /// Returns when the job has ended, with an error if its outcome is wrong.
     pub fn run(&self, workload: Workload, job: &Job<'_>) -> Result<()> {
         match workload {
-            Workload::Calls => self.call(job),
+            Workload::Writes => job.until(write_state),
+            Workload::Calls => job.until(|api| self.call(api)),
             Workload::Accepted => self.run_accepted(job),
             Workload::Retries => self.exhaust_retries(job),
             Workload::Ordered => self.run_in_order(job),
@@ -157,6 +200,7 @@ impl Tenant {
             Workload::Feeds => await_fires(job, &self.watches, || write_watched_key(job)),
             Workload::Schedules => await_fires(job, &self.alarms, || Ok(())),
             Workload::Workers => self.replace_worker(job),
+            Workload::Through(node) => self.run_through(job, node),
         }
     }
 
@@ -164,9 +208,41 @@ impl Tenant {
         json!({ "padding": "x".repeat(PADDING_BYTES), "simulate": { "after_ms": run_ms, "noted_in": self.starts.path() } })
     }
 
-    fn call(&self, job: &Job<'_>) -> Result<()> {
+    fn call(&self, api: &Api) -> Result<()> {
         let path = format!("/actions/{ACTION}?blocking=true");
-        job.until(|api| send(api, "POST", &path, Some(&self.arguments(0)), 200).map(drop))
+        send(api, "POST", &path, Some(&self.arguments(0)), 200).map(drop)
+    }
+
+    /// Writes state, makes a blocking call, and has a call accepted and reads its record, all through `node`.
+    fn run_through(&self, job: &Job<'_>, node: usize) -> Result<()> {
+        job.while_ready(node, write_state)?;
+        job.while_ready(node, |api| self.call(api))?;
+        let Some(id) = job.while_ready(node, |api| self.accept(api, ACTION, &self.arguments(0)))? else {
+            return Ok(());
+        };
+        let path = format!("/activations/{}", text(&id)?);
+        job.while_ready(node, |api| send(api, "GET", &path, None, 200)).map(drop)
+    }
+
+    /// Has `node` accept a call that cannot end until the file `gate` exists. Returns the activation's ID.
+    pub fn accept_gated(&self, node: usize, gate: &Path) -> Result<String> {
+        let arguments = json!({ "simulate": { "until": gate, "noted_in": self.starts.path() } });
+        let id = self.accept(&self.entries[node].patient, BULKY, &arguments)?;
+        text(&id).map(str::to_owned)
+    }
+
+    /// How many of the activations `ids` have not started.
+    pub fn count_unstarted(&self, ids: &[String]) -> usize {
+        let starts = self.starts.times();
+        ids.iter().filter(|id| !starts.contains_key(*id)).count()
+    }
+
+    /// Stores a new version of the function `name` and calls it through `node`, which takes a new container.
+    pub fn start_function(&self, node: usize, name: &str) -> Result<()> {
+        let api = &self.entries[node].patient;
+        let function = json!({ "exec": { "kind": "nodejs:20", "code": "x" }, "limits": { "memory": 128 } });
+        poll(DEADLINE, || send(api, "PUT", &format!("/actions/{name}?overwrite=true"), Some(&function), 200))?;
+        poll(DEADLINE, || send(api, "POST", &format!("/actions/{name}?blocking=true"), Some(&json!({})), 200)).map(drop)
     }
 
     /// Returns the activation's ID.
@@ -188,7 +264,7 @@ impl Tenant {
         if response["success"] == true {
             return Ok(Some(record));
         }
-        let lost = (0..self.apis.len()).find(|node| response["result"]["error"] == lost_with(*node));
+        let lost = (0..self.entries.len()).find(|node| response["result"]["error"] == lost_with(*node));
         let lost = lost.with_context(|| format!("{id} was accepted and failed: {response}"))?;
         if !lock(&job.control.touched).contains(&lost) {
             // A node that waits too long for a processor loses its session too.
@@ -223,7 +299,7 @@ impl Tenant {
 
     fn run_map(&self, job: &Job<'_>) -> Result<()> {
         // Enough for every node to get an item.
-        let count = self.apis.len() as u64;
+        let count = self.entries.len() as u64;
         let inputs = Vec::from_iter((0..count).map(|n| json!({ "n": n, "simulate": { "after_ms": RUN_MS } })));
         let request = json!({ "action": ITEM, "inputs": inputs });
         let map = job.submit("map", |api| send(api, "POST", "/maps", Some(&request), 202))?;
@@ -251,7 +327,7 @@ impl Tenant {
     pub fn check(&self) -> Vec<String> {
         self.alarms.iter().for_each(|alarm| alarm.feed.delete());
         let (mut records, mut violations) = records::check(&self.reader, &lock(&self.accepted), DEADLINE);
-        records.retain(|record| record["name"] == ACTION);
+        records.retain(|record| record["name"] == ACTION || record["name"] == BULKY);
         violations.extend(self.starts.violations(&records));
         violations.extend(self.watches.iter().chain(&self.alarms).flat_map(|feed| feed.starts.violations(&[])));
         violations
@@ -265,6 +341,10 @@ fn text(id: &Value) -> Result<&str> {
 fn await_record(job: &Job<'_>, id: &Value) -> Result<Value> {
     let path = format!("/activations/{}", text(id)?);
     job.until(|api| send(api, "GET", &path, None, 200))
+}
+
+fn write_state(api: &Api) -> Result<()> {
+    send(api, "PUT", WRITTEN_KEY, Some(&json!(1)), 200).map(drop)
 }
 
 fn write_watched_key(job: &Job<'_>) -> Result<()> {

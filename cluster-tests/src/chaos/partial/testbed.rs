@@ -2,12 +2,14 @@
 
 use std::{
     ops::Range,
+    path::PathBuf,
     process::{Command, Output},
     sync::Arc,
 };
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use tempfile::TempDir;
 
 use super::{DEADLINE, Plan};
 use crate::{
@@ -27,6 +29,7 @@ pub(super) struct Testbed {
     pub slow_disks: SlowDisks,
     /// The IDs of the nodes that store data, which come before the compute nodes.
     storage_ids: Vec<Value>,
+    gates: TempDir,
 }
 
 /// A Raft group, as its most advanced replica reports it.
@@ -34,6 +37,8 @@ pub(super) struct Testbed {
 pub(super) struct Group {
     pub name: String,
     pub leader: Option<usize>,
+    /// The node to which the leadership of a shard returns in a healthy cluster.
+    pub preferred: Option<usize>,
     pub voters: Vec<usize>,
     pub term: u64,
     pub applied: u64,
@@ -61,7 +66,8 @@ impl Testbed {
         let like = slow_disks.preload(Options { config, memory: "16GB", ..plan.like.clone() });
         let cluster = Cluster::start_in_zones(&network, plan.program.clone(), plan.voters, like, DISK, &zones);
         let storage_ids = cluster.nodes[..plan.voters].iter().map(|node| node.status()["node"].take()).collect();
-        Self { cluster, network, slow_disks, storage_ids }
+        let gates = tempfile::tempdir().expect("a temporary folder");
+        Self { cluster, network, slow_disks, storage_ids, gates }
     }
 
     pub fn nodes(&self) -> Range<usize> {
@@ -82,6 +88,11 @@ impl Testbed {
 
     pub fn disk(&mut self, node: usize) -> &Disk {
         self.cluster.with_disks().nth(node).expect("the node exists").1
+    }
+
+    /// The path of a file that does not exist yet. Once created, it lasts for the run, because a call may start late.
+    pub fn new_gate(&self) -> PathBuf {
+        self.gates.path().join(rand::random::<u64>().to_string())
     }
 
     /// Runs `whisp ARGUMENTS` on `node`. A command that hangs ends with the exit code 124.
@@ -109,6 +120,15 @@ impl Testbed {
         nodes.iter().map(|node| self.status(*node)).collect()
     }
 
+    /// The names of the nodes that `console` does not list as live.
+    pub fn silent_nodes(&self, console: usize) -> Result<Vec<String>> {
+        let list: Vec<Value> = serde_json::from_slice(&self.command(console, &["node", "list", "--json"])?)?;
+        let is_live = |name: &String| {
+            list.iter().any(|node| node["name"] == *name && (node["state"] == "live" || node["state"] == "here"))
+        };
+        Ok(self.nodes().map(name).filter(|name| !is_live(name)).collect())
+    }
+
     /// Asks `console` whether `node` can stop.
     pub fn can_stop(&self, console: usize, node: usize) -> Result<bool> {
         match self.command(console, &["node", "can-stop", &name(node)]) {
@@ -121,10 +141,11 @@ impl Testbed {
     /// The groups that have a replica in `statuses`. `meta` comes first.
     pub fn groups(&self, statuses: &[Value]) -> Vec<Group> {
         let index = |id: &Value| self.storage_ids.iter().position(|known| known == id);
-        let replicas = statuses.iter().flat_map(|status| items(&status["groups"]));
-        let mut groups = Vec::from_iter(replicas.map(|replica| Group {
+        let replicas = statuses.iter().flat_map(|status| items(&status["groups"]).iter().map(move |it| (status, it)));
+        let mut groups = Vec::from_iter(replicas.map(|(status, replica)| Group {
             name: replica["group"].as_str().expect("a group has a name").to_owned(),
             leader: index(&replica["leader"]),
+            preferred: replica["group"].as_str().and_then(|group| index(&status["preferred_leaders"][group])),
             voters: items(&replica["voters"]).iter().filter_map(index).collect(),
             term: replica["term"].as_u64().expect("a group has a term"),
             applied: replica["applied"].as_u64().expect("a group has an applied index"),

@@ -12,7 +12,8 @@ use super::{
 use crate::chaos::items;
 
 /// The kinds of problems that blame a node or a link.
-const BLAMING: [&str; 5] = ["link_down", "node_down", "node_stalled", "node_behind", "disk_full"];
+const BLAMING: [&str; 7] =
+    ["link_down", "node_down", "node_stalled", "node_behind", "disk_full", "disk_slow", "packet_loss"];
 
 /// The actual state of the cluster. The default is a healthy one.
 #[derive(Default)]
@@ -27,9 +28,14 @@ pub(super) struct Truth {
 impl Truth {
     pub fn during(fault: &Fault, testbed: &Testbed) -> Self {
         // A link to a compute node matters to no quorum.
-        let affects_voters = fault.nodes.iter().all(|node| testbed.stores_data(*node));
-        let doubtful = if affects_voters { fault.nodes.clone() } else { Vec::new() };
-        Self { kind: Some(fault.kind), victims: fault.nodes.clone(), doubtful }
+        let victims = fault.impaired().to_vec();
+        let affects_voters = victims.iter().all(|node| testbed.stores_data(*node));
+        let doubtful = match fault.kind {
+            Kind::NarrowLinks => testbed.nodes().collect(),
+            _ if affects_voters => victims.clone(),
+            _ => Vec::new(),
+        };
+        Self { kind: Some(fault.kind), victims, doubtful }
     }
 
     /// Asks every witness for its status, and the one whose `turn` it is for `can-stop`. Returns the groups.
@@ -41,6 +47,10 @@ impl Truth {
             let problems = items(&status["problems"]);
             self.check_blame(problems).with_context(|| name(witness))?;
             ensure!(self.is_named(problems), "{} does not name the fault: {}", name(witness), status["problems"]);
+            if self.kind == Some(Kind::Fragments) {
+                let silent = testbed.silent_nodes(witness)?;
+                ensure!(silent.is_empty(), "{} does not list {} as live", name(witness), silent.join(", "));
+            }
             statuses.push(status);
         }
         let groups = testbed.groups(&statuses);
@@ -66,7 +76,13 @@ impl Truth {
     /// No problem may blame a healthy node, or claim an outage.
     fn check_blame(&self, problems: &[Value]) -> Result<()> {
         for problem in problems {
-            let is_unfounded = is_blaming(problem) && !self.victims.iter().any(|victim| mentions(problem, *victim));
+            let is_founded = match self.kind {
+                Some(Kind::SlowDisks) => problem["kind"] == "disk_slow",
+                // The full queue of a narrow link drops packets.
+                Some(Kind::NarrowLinks) => problem["kind"] == "node_behind" || problem["kind"] == "packet_loss",
+                _ => self.victims.iter().any(|victim| mentions(problem, *victim)),
+            };
+            let is_unfounded = is_blaming(problem) && !is_founded;
             ensure!(
                 !is_unfounded && problem["kind"] != "no_quorum",
                 "false {}: {}",
@@ -79,11 +95,21 @@ impl Truth {
 
     /// A narrow link need not be named, because its node may keep up.
     fn is_named(&self, problems: &[Value]) -> bool {
-        let names_fault = |problem: &Value| match problem["kind"] == "link_down" {
-            true => self.victims.iter().all(|victim| mentions(problem, *victim)),
-            false => is_blaming(problem) && self.victims.iter().any(|victim| mentions(problem, *victim)),
-        };
-        self.kind.is_none_or(Kind::is_narrow) || problems.iter().any(names_fault)
+        let needs_name = |kind: &Kind| !kind.is_narrow() && !kind.is_harmless() && *kind != Kind::NarrowLinks;
+        self.kind.filter(needs_name).is_none_or(|kind| problems.iter().any(|problem| self.names(kind, problem)))
+    }
+
+    fn names(&self, fault: Kind, problem: &Value) -> bool {
+        let names_victim = self.victims.iter().any(|victim| mentions(problem, *victim));
+        let names_timers = ["message", "fix"].iter().any(|text| problem[text].to_string().contains("election_min"));
+        match (fault, problem["kind"].as_str().unwrap_or_default()) {
+            (Kind::SlowDisks, "disk_slow") => names_timers,
+            // Heavy loss may silence a node's gossip altogether.
+            (Kind::SlowDisk, "disk_slow") | (Kind::PacketLoss, "packet_loss" | "node_down") => names_victim,
+            (Kind::SlowDisks | Kind::SlowDisk | Kind::PacketLoss, _) | (_, "disk_slow" | "packet_loss") => false,
+            (_, "link_down") => self.victims.iter().all(|victim| mentions(problem, *victim)),
+            _ => is_blaming(problem) && names_victim,
+        }
     }
 
     fn check_tolerance(&self, testbed: &Testbed, groups: &[Group], status: &Value) -> Result<()> {
@@ -104,12 +130,16 @@ impl Truth {
 
     /// Whether every group keeps a working quorum without the `lost` nodes. `None` if that depends on a doubtful voter.
     fn survives(&self, groups: &[Group], lost: &[usize]) -> Option<bool> {
-        let is_broken = self.kind.is_some_and(|kind| kind.has_peer() || kind.is_of_disk());
+        let is_broken = self.kind.is_some_and(|kind| kind.has_peer() || kind.disables_voter());
         let mut is_certain = true;
         for group in groups.iter().filter(|group| lost.iter().any(|node| group.voters.contains(node))) {
+            // The lost node may be the leader, and no voter is fast enough to elect another.
+            if self.kind == Some(Kind::SlowDisks) {
+                return Some(false);
+            }
             let quorum = group.voters.len() / 2 + 1;
             let left = Vec::from_iter(group.voters.iter().filter(|voter| !lost.contains(voter)));
-            // A quorum cannot include a broken disk, or both ends of a broken link.
+            // A quorum cannot include a broken disk, a lossy node, or both ends of a broken link.
             let unusable = usize::from(is_broken && self.victims.iter().all(|victim| left.contains(&victim)));
             if left.len() - unusable < quorum {
                 return Some(false);
@@ -156,6 +186,20 @@ mod tests {
         assert_eq!(verdicts(truth(Kind::FullDisk, &[0]), 5), [Some(true); 3]);
         assert_eq!(verdicts(truth(Kind::Link, &[0, 1]), 3), [None, None, Some(false)]);
         assert_eq!(verdicts(truth(Kind::GossipPort, &[0]), 3), [Some(true), None, None]);
+        assert_eq!(verdicts(truth(Kind::SlowDisk, &[0]), 3), [Some(true), Some(false), Some(false)]);
+        assert_eq!(verdicts(truth(Kind::PacketLoss, &[0]), 3), [Some(true), Some(false), Some(false)]);
+        assert_eq!(verdicts(truth(Kind::SlowDisks, &[]), 5), [Some(false); 3]);
+    }
+
+    #[test]
+    fn one_slow_disk_is_named_and_many_name_the_timers() {
+        let problem = |kind: &str, fix: &str| [json!({ "kind": kind, "message": "n1 is slow", "fix": fix })];
+        assert!(truth(Kind::SlowDisk, &[0]).is_named(&problem("disk_slow", "")));
+        assert!(!truth(Kind::SlowDisk, &[0]).is_named(&problem("node_behind", "")));
+        assert!(truth(Kind::SlowDisk, &[1]).check_blame(&problem("disk_slow", "")).is_err());
+        assert!(truth(Kind::SlowDisks, &[]).is_named(&problem("disk_slow", "set election_min")));
+        assert!(!truth(Kind::SlowDisks, &[]).is_named(&problem("disk_slow", "")));
+        assert!(truth(Kind::SlowDisks, &[]).check_blame(&problem("node_stalled", "")).is_err());
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! One short case of each partial fault. It ends once the status has named the fault and all work has progressed.
 
+use std::time::Duration;
+
 use cluster_tests::{
     chaos::partial::{
         self, Case, Kind, Pace, Plan, Step,
@@ -16,14 +18,12 @@ fn case(kind: Kind, victim: Target) -> Case {
 }
 
 fn endure<const N: usize>(cases: [Case; N]) {
+    endure_on(3, Pace::UntilSeen, cases);
+}
+
+fn endure_on<const N: usize>(voters: usize, pace: Pace, cases: [Case; N]) {
     machine::own(move || {
-        let plan = Plan {
-            program: program(),
-            voters: 3,
-            like: with_config(USUAL),
-            pace: Pace::UntilSeen,
-            seed: whisp_testkit::seed(),
-        };
+        let plan = Plan { program: program(), voters, like: with_config(USUAL), pace, seed: whisp_testkit::seed() };
         partial::run(&plan, cases).assert_correct();
     });
 }
@@ -53,4 +53,72 @@ fn work_continues_while_a_leader_is_congested() {
 #[test]
 fn a_node_catches_up_over_a_narrow_link_and_another_can_then_stop() {
     endure([Case { step: Some(Step::Stop), ..case(Kind::Bandwidth, ShardLeader) }]);
+}
+
+/// Of the voters, `can-stop` may approve only the victim, so a wrong approval stops a healthy one.
+#[test]
+fn a_slow_disk_counts_for_no_quorum_and_its_node_can_stop() {
+    endure([Case { step: Some(Step::Stop), ..case(Kind::SlowDisk, ShardLeader) }]);
+}
+
+#[test]
+fn a_cluster_of_slow_disks_works_and_tolerates_nothing() {
+    endure([case(Kind::SlowDisks, MetaLeader)]);
+}
+
+#[test]
+fn a_lossy_voter_loses_its_queued_work_and_counts_for_no_quorum() {
+    endure([Case { step: Some(Step::Kill), ..case(Kind::PacketLoss, ShardLeader) }]);
+}
+
+#[test]
+fn writes_continue_during_a_burst_on_narrow_links() {
+    endure([case(Kind::NarrowLinks, MetaLeader)]);
+}
+
+#[test]
+fn a_node_rejoins_without_ip_fragments() {
+    endure([case(Kind::Fragments, ShardLeader)]);
+}
+
+#[test]
+fn a_node_whose_log_nobody_reads_serves_and_can_stop() {
+    endure([Case { step: Some(Step::StopVictim), ..case(Kind::StalledLog, ShardLeader) }]);
+}
+
+/// With three voters, every group could move its leadership to the one that the victim reaches.
+#[test]
+fn a_ready_node_serves_through_its_last_link() {
+    endure_on(5, Pace::UntilSeen, [case(Kind::LastLink, Compute)]);
+}
+
+/// In these cases the status must stay true for as long as the fault lasts.
+mod slow {
+    use super::*;
+
+    const PACE: Pace = Pace::Timed(Duration::from_secs(45));
+
+    fn with_step(kind: Kind, victim: Target, step: Step) -> Case {
+        Case { step: Some(step), ..case(kind, victim) }
+    }
+
+    #[test]
+    fn lasting_slow_disks_hide_no_outage() {
+        endure_on(
+            3,
+            PACE,
+            [with_step(Kind::SlowDisks, MetaLeader, Step::Kill), with_step(Kind::SlowDisk, MetaLeader, Step::Kill)],
+        );
+    }
+
+    #[test]
+    fn lasting_packet_loss_hides_no_outage() {
+        endure_on(3, PACE, [Compute, ShardLeader].map(|victim| with_step(Kind::PacketLoss, victim, Step::Stop)));
+    }
+
+    #[test]
+    fn narrow_links_lost_fragments_and_a_stalled_log_stop_no_work() {
+        let kinds = [Kind::NarrowLinks, Kind::Fragments, Kind::StalledLog];
+        endure_on(3, PACE, kinds.map(|kind| with_step(kind, MetaLeader, Step::Stop)));
+    }
 }
