@@ -4,6 +4,7 @@
 //! - [`comparison`]: interleaved rounds of several systems; [`profile`]: where their CPU time goes
 //! - [`whisp`], [`cluster`]: the nodes under test, as real processes
 //! - `slow_link`: a relay with a delay between two nodes; `shaped_link`: a link that the kernel limits
+//! - `shaped_lan`: several hosts on a switch, each with such a link
 //! - [`floor`]: bare interpreters that answer the same call without a platform (`floors/bare.{js,py}`, `floors/app.mjs`)
 //! - [`peers`]: nginx, Caddy, workerd and etcd; [`docker`]: a container without a platform; [`kafka`]: a broker and kcat
 //! - [`load`]: closed and open loops of clients, which call an [`endpoint`] through [`http`] or [`chunked`]
@@ -39,6 +40,7 @@ pub mod profile;
 pub mod report;
 pub mod saved;
 pub mod sections;
+mod shaped_lan;
 mod shaped_link;
 #[doc(hidden)]
 pub mod sign_in;

@@ -11,7 +11,7 @@ use anyhow::{Context, ensure};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 use serde_json::Value;
 
-const THIS_NAMESPACE: &str = "/proc/thread-self/ns/net";
+pub(crate) const THIS_NAMESPACE: &str = "/proc/thread-self/ns/net";
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Side {
@@ -81,7 +81,7 @@ impl Drop for ShapedLink {
     }
 }
 
-fn new_namespace() -> anyhow::Result<File> {
+pub(crate) fn new_namespace() -> anyhow::Result<File> {
     let created = std::thread::spawn(|| {
         // SAFETY: the flag changes only which network later calls of this thread refer to.
         unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.context("a network namespace needs root")?;
@@ -90,11 +90,11 @@ fn new_namespace() -> anyhow::Result<File> {
     created.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-fn enter(namespace: &File) -> anyhow::Result<()> {
+pub(crate) fn enter(namespace: &File) -> anyhow::Result<()> {
     Ok(move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?)
 }
 
-fn run(line: &str) -> anyhow::Result<Vec<u8>> {
+pub(crate) fn run(line: &str) -> anyhow::Result<Vec<u8>> {
     let words: Vec<&str> = line.split(' ').collect();
     let output = Command::new(words[0]).args(&words[1..]).output().context("iproute2 is not installed")?;
     ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));

@@ -8,6 +8,7 @@ mod apps;
 mod baseline;
 mod batch;
 mod build_memory;
+mod burst;
 mod catch_up;
 mod checked_deploy;
 pub(crate) mod cluster;
@@ -171,6 +172,8 @@ pub enum Question {
     FullNode,
     /// Cancelling 10,000 calls, and `logs --since` and a backup with a million records; runs only if named
     Growth,
+    /// State writes during 12 MB of records, with three nodes on 10 Mbit/s; runs only if named, as root
+    Burst,
 }
 
 impl Question {
@@ -289,6 +292,7 @@ impl Question {
             Question::Map => map::measure(bench).await,
             Question::Queueing => queueing::measure(bench, options).await,
             Question::CatchUp => catch_up::measure(bench, options).await,
+            Question::Burst => burst::measure(bench).await,
             Question::RoundTrip => round_trip::measure(bench, options).await,
             Question::Forks => forks::measure(bench).await,
             Question::Libraries => libraries::measure(bench, options).await,
