@@ -173,7 +173,17 @@ impl Cluster {
     /// # Panics
     /// If it does not start.
     pub fn begin_like(program: PathBuf, like: Options, key: &str, fill: impl FnOnce(&Path)) -> Self {
-        let places = vec![Place::on_loopback()];
+        Self::begin_at(Place::on_loopback(), program, like, key, fill)
+    }
+
+    /// The same on `host`.
+    #[doc(hidden)]
+    pub fn begin_on(host: &Host, program: PathBuf, like: Options, key: &str, fill: impl FnOnce(&Path)) -> Self {
+        Self::begin_at(Place::on(host), program, like, key, fill)
+    }
+
+    fn begin_at(place: Place, program: PathBuf, like: Options, key: &str, fill: impl FnOnce(&Path)) -> Self {
+        let places = vec![place];
         let mut node = TestNode::start_on(program.clone(), options(&like, 0, &places, 1), fill);
         node.use_key(key);
         Self { nodes: vec![node], shards: SHARDS, program, like, places }

@@ -43,7 +43,7 @@ use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
 use whisp_base::background::loops;
 use whisp_cluster::{
-    membership::{identity_check::IdentityCheck, reconciler},
+    membership::{identity_check::IdentityCheck, reconciler, stop_wait},
     raft::Groups,
     sessions::lifecycle,
 };
@@ -253,15 +253,16 @@ impl Node {
     /// Fails `/ready` and keeps serving for `http.shutdown_delay`. Then stops starting work and waits up to
     /// `drain_timeout` for running activations. Accepted activations that have not started move to other nodes, or stay
     /// in their shard until the restart. With live peers, the node keeps accepting and forwarding invocations for as
-    /// long as any activation runs locally, and then refuses connections.
+    /// long as any activation runs locally, and then refuses connections. A voter spends what is left of `drain_timeout`
+    /// on waiting for any voter that must replace it and is catching up.
     pub async fn drain(&self) {
         self.serving.leave();
+        self.members.publish_stop();
         let has_peers = !self.members.live().is_empty();
         if has_peers {
             // Transfer leadership first, then give traffic time to move to the peers.
             self.draining.store(true, Ordering::SeqCst);
-            let (groups, members) = (self.groups.clone(), self.members.clone());
-            on(&self.raft, async move { reconciler::step_down(&groups, |node| members.takes_work(node)).await }).await;
+            self.step_down().await;
         }
         let minimum = if has_peers { MIN_CLUSTER_DELAY } else { Duration::ZERO };
         self.serving.shutdown_delay(self.config.proxy.shutdown_delay, minimum).await;
@@ -289,15 +290,28 @@ impl Node {
                 never = self.invoker.release_waiting(), if has_peers => match never {},
             }
         };
+        let began = tokio::time::Instant::now();
         if tokio::time::timeout(self.config.drain_timeout, ended).await.is_err() {
             self.serving.drain();
             tracing::warn!(running = self.invoker.running(), "drain timed out; interrupting running activations");
             self.invoker.interrupt().await;
         }
+        if has_peers && self.config.labels.role.stores_data() {
+            let remaining = self.config.drain_timeout.saturating_sub(began.elapsed());
+            if stop_wait::await_replacements(&self.groups, remaining).await {
+                // The voter that has caught up may be the first that can take over.
+                self.step_down().await;
+            }
+        }
         let groups = self.groups.clone();
         // The session is about to be closed on purpose, so stop renewing it.
         self.session_renewal.cancel();
         on(&self.raft, async move { lifecycle::close(&groups).await }).await;
+    }
+
+    async fn step_down(&self) {
+        let (groups, members) = (self.groups.clone(), self.members.clone());
+        on(&self.raft, async move { reconciler::step_down(&groups, |node| members.takes_work(node)).await }).await;
     }
 
     /// Stops all components in reverse order without waiting for activations. Call [`Node::drain`] first to let them

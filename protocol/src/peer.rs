@@ -63,5 +63,8 @@ pub trait PeerCall: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// | 170 to 179 | streamed responses, in the node |
     const ID: u16;
     const LANE: Lane;
+    /// Whether the call measures a link or carries a token, and so never passes through a third node.
+    #[doc(hidden)]
+    const IS_DIRECT: bool = false;
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 }

@@ -5,7 +5,7 @@ use protocol::NodeId;
 use serde::Deserialize;
 use whisp_admin_api::{WhichNode, enumerate};
 use whisp_cluster::{
-    health::{ClusterHealth, LinkState, ReplicaState},
+    health::{ClusterHealth, LinkState, MemberFault, ReplicaState},
     membership::tolerance::{self, StopAssessment},
 };
 
@@ -42,8 +42,10 @@ pub(super) async fn get(admin: Data<AdminState>, query: Query<StopQuery>) -> Ans
 /// What makes the voter `node` count for a quorum again.
 pub(super) fn remedy(node: NodeId, name: &str, is_running: bool, health: &ClusterHealth) -> String {
     let has_faulty_link = health.faulty_links(LinkState::Unstable).iter().any(|link| link.0 == node || link.1 == node);
+    let has_slow_disk = health.faults_of(node).any(|fault| fault == MemberFault::SlowDisk);
     match health.progress(node) {
-        _ if has_faulty_link => format!("repair the links of {name}"),
+        _ if has_slow_disk => format!("repair the slow disk of {name}"),
+        _ if has_faulty_link || health.faults_of(node).next().is_some() => format!("repair the links of {name}"),
         _ if !is_running => format!("start {name}"),
         ReplicaState::Stalled => format!("repair {name}"),
         _ => format!("let {name} catch up"),

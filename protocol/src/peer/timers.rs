@@ -39,6 +39,7 @@ pub struct Timing {
 impl PeerCall for GetTiming {
     const ID: u16 = 62;
     const LANE: Lane = Lane::Control;
+    const IS_DIRECT: bool = true;
     type Answer = Timing;
 }
 

@@ -42,6 +42,7 @@ pub struct SyncToken {
 impl PeerCall for SyncToken {
     const ID: u16 = 33;
     const LANE: Lane = Lane::Control;
+    const IS_DIRECT: bool = true;
     /// The number of calls that the receiver made with the old token and still awaits. `Err`: the cause, for operators.
     type Answer = Result<u64, String>;
 }

@@ -144,14 +144,37 @@ pub(crate) fn list_tasks(
 }
 
 pub(super) fn is_holder(state: &impl ReadState, session: SessionId) -> Result<bool, StoreError> {
-    let first_key = |session| Holders::key(&(session, ActivationId::from_bytes([0; 16])));
-    let next = SessionId { incarnation: session.incarnation + 1, ..session };
     let mut is_found = false;
-    state.scan(&first_key(session), &first_key(next), &mut |_, _| {
+    visit_held(state, session, |_| {
         is_found = true;
         Ok(ControlFlow::Break(()))
     })?;
     Ok(is_found)
+}
+
+pub(super) fn unstarted_of(
+    state: &impl ReadState,
+    session: SessionId,
+    limit: usize,
+) -> Result<Vec<(ActivationId, u32)>, StoreError> {
+    let mut found: Vec<(ActivationId, u32)> = Vec::new();
+    visit_held(state, session, |id| {
+        let unstarted = apply::get::<UnfinishedSpace>(state, &id)?.filter(|work| work.started.is_none());
+        found.extend(unstarted.map(|work| (id, work.attempt)));
+        Ok(if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    })?;
+    Ok(found)
+}
+
+/// Visits the work that `session` owns or runs.
+fn visit_held(
+    state: &impl ReadState,
+    session: SessionId,
+    mut visit: impl FnMut(ActivationId) -> Result<ControlFlow<()>, StoreError>,
+) -> Result<(), StoreError> {
+    let first_key = |session| Holders::key(&(session, ActivationId::from_bytes([0; 16])));
+    let next = SessionId { incarnation: session.incarnation + 1, ..session };
+    state.scan(&first_key(session), &first_key(next), &mut |key, _| visit(apply::key::<Holders>(key)?.1))
 }
 
 pub(super) fn describe(

@@ -278,6 +278,12 @@ impl ShardReader {
         super::active::is_holder(&self.frozen(), session)
     }
 
+    /// The IDs and attempts of at most `limit` activations that `session` owns and that have not started.
+    #[doc(hidden)]
+    pub fn unstarted_work_of(&self, session: SessionId, limit: usize) -> Result<Vec<(ActivationId, u32)>, StoreError> {
+        super::active::unstarted_of(&self.frozen(), session, limit)
+    }
+
     /// The unfinished activation `id`.
     pub fn unfinished_one(&self, id: &ActivationId) -> Result<Option<Unfinished>, StoreError> {
         let view = self.frozen();

@@ -11,10 +11,23 @@ use cluster_tests::{
 use serde_json::json;
 
 use super::fixture::*;
+use crate::{state, upgrade::fixture::Fixture};
 
 /// Three voters, and a compute node on each further host. Only the first of those has the tag of the action `tagged`.
 fn start(network: &Network) -> Cluster {
-    let mut cluster = Cluster::start_on(network, program(), 3, with_config(RELAXED));
+    add_compute_nodes(Cluster::start_on(network, program(), 3, with_config(RELAXED)), network)
+}
+
+/// The same, before the upgrade from level 6 is finalized.
+fn start_unfinalized(network: &Network) -> Cluster {
+    let mut cluster = Fixture::of_level(6).opened_with(with_config(RELAXED)).start_cluster_on(&network.hosts()[0]);
+    cluster.shards = cluster.nodes[0].status()["preferred_leaders"].as_object().unwrap().len();
+    network.hosts()[1..3].iter().for_each(|host| cluster.launch_on(host).wait_ready());
+    cluster.settle();
+    add_compute_nodes(cluster, network)
+}
+
+fn add_compute_nodes(mut cluster: Cluster, network: &Network) -> Cluster {
     for (host, tag) in network.hosts()[3..].iter().zip(["gpu", "other"]) {
         let node = cluster.add_stopped_on(host);
         set_variables(node, &[COMPUTE, ("WHISP_TAGS", tag)]);
@@ -57,11 +70,36 @@ fn work_reaches_its_only_host_around_a_broken_link() {
     });
 }
 
+/// Each compute node reaches one voter, and not the same, so no leader reaches both.
 #[test]
-fn a_shard_takes_ordered_work_back_if_no_leader_would_reach_every_node() {
+fn a_ready_node_serves_writes_through_a_peer_that_reaches_the_leaders() {
     machine::own(|| {
         let network = Network::new(5);
         let cluster = start(&network);
+        [(3, 1), (3, 2), (4, 0), (4, 2), (3, 4)].into_iter().for_each(|(one, other)| cut(&network, one, other));
+        await_problem(&cluster.nodes[3], "link_down", "between n3 and n4");
+        await_problem(&cluster.nodes[4], "link_down", "between n3 and n5");
+        for node in &cluster.nodes[3..] {
+            let api = node.api();
+            wait::until(TIMEOUT, "a write to meta", || api.put("/packages/p?overwrite=true", &json!({})).status == 200);
+            wait::until(TIMEOUT, "a write to a shard", || api.put(&state::at("k"), &json!(1)).status == 200);
+            let echo = "//api/v1/namespaces/whisk.system/actions/utils/echo";
+            let accepted = wait::eventually(TIMEOUT, "a 202", || {
+                let response = api.post(echo, &json!({ "text": "x".repeat(200_000) }));
+                if response.status == 202 { Ok(response.expect(202)) } else { Err(response.text) }
+            });
+            assert_eq!(api.record(accepted["activationId"].as_str().unwrap(), TIMEOUT)["response"]["success"], true);
+            assert_eq!(readiness(node)[0], 200);
+        }
+    });
+}
+
+/// A holder of the previous release would send no write on a detour.
+#[test]
+fn an_unfinalized_shard_takes_ordered_work_back_if_no_leader_would_reach_every_node() {
+    machine::own(|| {
+        let network = Network::new(5);
+        let cluster = start_unfinalized(&network);
         // The holder must keep its link to the leader of `meta`, or its session would expire for lack of heartbeats.
         let meta = cluster.leader_of("meta").unwrap();
         let leader_for = |user: &str| cluster.leader_of(&cluster.shard_of(user)).unwrap();

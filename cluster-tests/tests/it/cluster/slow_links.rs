@@ -10,9 +10,11 @@ use cluster_tests::{
     wait,
 };
 use rand::RngCore;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::fixture::{COMPUTE, set_variables};
+use crate::state;
 
 const RECORD_BYTES: usize = 500_000;
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -66,6 +68,30 @@ fn a_node_catches_up_although_one_append_outlasts_the_timeout() {
         network.limit_bandwidth(3, 5_000_000);
         cluster.nodes[2].start_again();
         assert_catches_up(&cluster, MISSED);
+    });
+}
+
+#[test]
+fn a_stopping_voter_waits_for_the_one_that_must_replace_it() {
+    machine::own(|| {
+        let network = Network::new(3);
+        let mut cluster = start(&network);
+        write_records(&cluster.nodes[0], 20_000_000);
+        // At this rate the node needs over 30 s, so it does not catch up until the limit is lifted.
+        network.limit_bandwidth(3, 5_000_000);
+        cluster.nodes[2].start_again();
+        let [staying, stopping, behind] = &mut cluster.nodes[..] else { panic!("three nodes") };
+        let caught_up = || behind.api().get("//ready?caught-up").status;
+        assert_eq!(caught_up(), 503);
+
+        stopping.signal(Signal::TERM);
+        wait::until(DEADLINE, "the wait", || stopping.log().contains("waiting for n3 to catch up"));
+        staying.api().put(&state::at("k"), &json!(1)).expect(200);
+        assert!(stopping.runs());
+        network.heal();
+        assert!(stopping.ended(DEADLINE).success());
+        staying.api().put(&state::at("k"), &json!(2)).expect(200);
+        wait::until(DEADLINE, "the node to say that it has caught up", || caught_up() == 200);
     });
 }
 

@@ -127,6 +127,11 @@ impl Fixture {
         Cluster::begin_like(self.program.clone(), self.options.clone(), self.text("key"), fill)
     }
 
+    pub fn start_cluster_on(&self, host: &cluster_tests::network::Host) -> Cluster {
+        let fill = |data_dir: &Path| self.restore_into(data_dir);
+        Cluster::begin_on(host, self.program.clone(), self.options.clone(), self.text("key"), fill)
+    }
+
     pub fn start_on_backup(&self) -> TestNode {
         self.start(|data_dir| self.restore_into(data_dir))
     }

@@ -29,6 +29,19 @@ pub struct ClusterHealth {
     pub(crate) unreporting: BTreeSet<NodeId>,
     /// See [`irreplaceable`].
     pub(crate) irreplaceable: BTreeSet<NodeId>,
+    /// The members that store data, and so may vote.
+    pub(crate) storage_nodes: BTreeSet<NodeId>,
+    pub(crate) faults: BTreeSet<(NodeId, MemberFault)>,
+    /// Whether all members replicate and write through [detours](Self::detours).
+    pub(crate) replicates_on_detours: bool,
+}
+
+/// Why an election cannot rely on a member, although it answers and keeps up with its leaders.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MemberFault {
+    LosesPackets,
+    SlowDisk,
+    SlowLinks,
 }
 
 /// What speaks against a node as a leader, most important first.
@@ -49,6 +62,9 @@ impl ClusterHealth {
             down: BTreeSet::new(),
             unreporting: BTreeSet::new(),
             irreplaceable: BTreeSet::new(),
+            storage_nodes: BTreeSet::new(),
+            faults: BTreeSet::new(),
+            replicates_on_detours: false,
         }
     }
 
@@ -83,13 +99,53 @@ impl ClusterHealth {
         self.down.contains(&node) || self.link(self.here, node) == LinkState::Broken
     }
 
+    /// Whether this node cannot write to the groups that `node` leads, nor `node` to those of this one.
+    pub(crate) fn is_cut_off(&self, node: NodeId) -> bool {
+        self.is_unreachable(node) && !(self.replicates_on_detours && self.detours().contains_key(&node))
+    }
+
+    pub fn faults_of(&self, node: NodeId) -> impl Iterator<Item = MemberFault> {
+        self.faults.iter().filter(move |(member, _)| *member == node).map(|(_, fault)| *fault)
+    }
+
+    /// Whether an election can count on the vote of `node`.
+    pub(crate) fn is_reliable(&self, node: NodeId) -> bool {
+        self.faults_of(node).next().is_none()
+    }
+
+    /// Whether `node` has a fault that most running storage nodes lack. If they share it, moving work or leadership gains
+    /// nothing. A disk counts as slow at the first sign, because nodes notice shared storage at different times.
+    pub fn is_outlier(&self, node: NodeId) -> bool {
+        let running = self.storage_nodes.difference(&self.down);
+        let sound = running.clone().filter(|it| self.is_reliable(**it) && self.disk(**it) == DiskState::Working);
+        !self.is_reliable(node) && 2 * sound.count() > running.count()
+    }
+
+    /// Whether `candidate` can be expected to win an election among `voters`.
+    pub(crate) fn can_elect(&self, candidate: NodeId, voters: &[NodeId]) -> bool {
+        let reliable = voters.iter().filter(|voter| self.is_reliable(**voter));
+        self.is_reliable(candidate) && 2 * reliable.count() > voters.len()
+    }
+
+    /// Whether this node and every other that could lead have recently been too slow as leaders.
+    fn are_all_uplinks_slow(&self) -> bool {
+        self.storage_nodes.difference(&self.down).all(|node| self.uplink(*node) > LinkState::Working)
+    }
+
+    /// Whether every running peer has reported, and none as a leader finds this node lagging.
+    pub fn has_caught_up(&self) -> bool {
+        let has_all_reports = self.reports.contains_key(&self.here) && self.unreporting.is_empty();
+        has_all_reports && self.progress(self.here) == ReplicaState::Current
+    }
+
     /// For each peer behind a faulty link, a node that has links to both ends.
     pub(crate) fn detours(&self) -> HashMap<NodeId, NodeId> {
         let far_end = |(one, other)| if one == self.here { Some(other) } else { (other == self.here).then_some(one) };
         let detour = |peer: NodeId| {
             let worse_hop = |via: &NodeId| self.link(self.here, *via).max(self.link(*via, peer));
             let candidates = self.reports.keys().copied().filter(|via| !self.unreporting.contains(via));
-            let best = candidates.min_by_key(worse_hop).filter(|via| worse_hop(via) < LinkState::Unstable)?;
+            let linked = candidates.filter(|via| worse_hop(via) < LinkState::Unstable);
+            let best = linked.min_by_key(|via| (!self.is_reliable(*via), worse_hop(via)))?;
             Some((peer, best))
         };
         let peers = self.faulty_links(LinkState::Unstable).into_iter().filter_map(far_end);
@@ -124,10 +180,11 @@ impl ClusterHealth {
         states.map(|(.., state)| *state).max().unwrap_or(ReplicaState::Current)
     }
 
-    /// Whether this node keeps up with its groups, and has a working link to each of the `leaders`.
+    /// Whether this node keeps up with its groups, is no outlier, and has a working link to each of the `leaders`.
     pub(crate) fn is_healthy(&self, mut leaders: impl Iterator<Item = NodeId>) -> bool {
         self.progress(self.here) < ReplicaState::Behind
-            && self.uplink(self.here) < LinkState::Broken
+            && (self.uplink(self.here) < LinkState::Broken || self.are_all_uplinks_slow())
+            && !self.is_outlier(self.here)
             && leaders.all(|leader| self.link(self.here, leader) < LinkState::Unstable)
     }
 
@@ -141,11 +198,11 @@ impl ClusterHealth {
         would_keep && is_able && self.penalty(node, LinkState::Suspect) < own
     }
 
-    /// Whether a group that this node passed to `node` might have to move again.
+    /// Whether a group that this node passed to `node` might have to move again. A node that has been too slow as a leader
+    /// is worse than one that is too slow now, or leadership would circle among equals.
     pub(crate) fn is_worse_leader(&self, node: NodeId) -> bool {
-        let has_slow_uplink = self.uplink(node) == LinkState::Broken;
-        let penalty = LeaderPenalty { has_slow_uplink, ..self.penalty(node, LinkState::Unstable) };
-        !self.is_linked(node) || penalty > self.penalty(self.here, LinkState::Unstable)
+        let own = LeaderPenalty { has_slow_uplink: false, ..self.penalty(self.here, LinkState::Unstable) };
+        !self.is_linked(node) || self.penalty(node, LinkState::Unstable) > own
     }
 
     /// If most nodes get no lease, the fault is with the leader of `meta`, and one of them has to replace it.

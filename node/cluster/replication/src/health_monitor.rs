@@ -3,6 +3,7 @@
 mod detectors;
 mod followers;
 pub(crate) mod probe;
+mod slowness;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,10 +14,13 @@ use std::{
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
-use protocol::NodeId;
+use protocol::{NodeId, level::FeatureLevel};
 use tokio::{runtime::Handle, time::MissedTickBehavior};
 use whisp_base::task::boxed;
-use whisp_transport::{liveness::Members, peers::PeerError};
+use whisp_transport::{
+    liveness::Members,
+    peers::{Detours, PeerError},
+};
 
 use self::{
     detectors::{DiskDetector, LinkDetector, STALL_AFTER, Tick},
@@ -24,7 +28,7 @@ use self::{
     probe::{JUMBO_PADDING_BYTES, PADDING_BYTES, Probe, ProbeAnswer},
 };
 use crate::{
-    health::{self, ClusterHealth, DiskState, HealthReport, LinkState, ReplicaState},
+    health::{self, ClusterHealth, DiskState, HealthReport, LinkState, MemberFault, ReplicaState},
     raft::{Groups, reads::SESSION_TIMEOUT},
 };
 
@@ -46,6 +50,7 @@ struct HealthMonitor {
     now: Tick,
     peers: BTreeMap<NodeId, ProbedPeer>,
     irreplaceable: BTreeSet<NodeId>,
+    storage_nodes: BTreeSet<NodeId>,
     followers: Followers,
     disk: DiskDetector,
     last_healthy: Tick,
@@ -73,6 +78,7 @@ pub(crate) async fn run(groups: Groups, members: Members) {
 async fn probe_forever(groups: &Groups, monitor: &Mutex<HealthMonitor>) {
     let mut registry = groups.notifications().of_cluster();
     registry.mark_changed();
+    let mut lossy_nodes = monitor.lock().members.watch_lossy_nodes();
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut probes, mut fsyncs) = (FuturesUnordered::new(), FuturesUnordered::new());
@@ -91,6 +97,7 @@ async fn probe_forever(groups: &Groups, monitor: &Mutex<HealthMonitor>) {
                 fsyncs.extend(monitor.begin_fsync().then(|| groups.store().sync_async()));
             }
             _ = registry.changed() => monitor.lock().follow_registry(),
+            Ok(()) = lossy_nodes.changed() => monitor.lock().publish(),
             () = groups.shared_health().refresh.notified() => monitor.lock().publish(),
         }
     }
@@ -112,6 +119,7 @@ impl HealthMonitor {
             now: 0,
             peers,
             irreplaceable,
+            storage_nodes: BTreeSet::new(),
             followers,
             disk,
             last_healthy: 0,
@@ -121,7 +129,10 @@ impl HealthMonitor {
     fn follow_registry(&mut self) {
         // A node that has just joined has no registry yet.
         let table = self.groups.node_table().map(|table| table.value).unwrap_or_default();
-        self.irreplaceable = health::irreplaceable(&self.groups.roster());
+        let roster = self.groups.roster();
+        self.irreplaceable = health::irreplaceable(&roster);
+        let members = table.members().map(|entry| entry.node);
+        self.storage_nodes = members.filter(|node| roster.role(*node).stores_data()).collect();
         let mut departed = std::mem::take(&mut self.peers);
         for entry in table.members().filter(|entry| entry.node != self.groups.node()) {
             self.peers.insert(entry.node, departed.remove(&entry.node).unwrap_or_default());
@@ -140,14 +151,16 @@ impl HealthMonitor {
             peer.is_probing = true;
             let is_doubted = peer.link.state() > LinkState::Working || health.progress(*node) > ReplicaState::Current;
             let padding = vec![0; if is_doubted { JUMBO_PADDING_BYTES } else { PADDING_BYTES }];
-            probes.push((*node, Probe { padding, wants_gossip: !self.members.is_gossiping(*node) }));
+            probes.push((*node, Probe { padding, wants_gossip: !self.members.has_gossiped_values(*node) }));
         }
         probes
     }
 
     /// Returns whether a probe of the disk is due. A write to a full disk would stop the node.
     fn begin_fsync(&mut self) -> bool {
-        let is_due = self.now.is_multiple_of(DISK_PROBE_INTERVAL)
+        // The median of the last fsyncs needs several samples to follow a change.
+        let is_doubted = self.own_report().disk == DiskState::Slow || self.members.own_conditions().has_slow_disk;
+        let is_due = (is_doubted || self.now.is_multiple_of(DISK_PROBE_INTERVAL))
             && self.disk.pending_since.is_none()
             && !self.groups.store().space().is_full();
         if is_due {
@@ -174,6 +187,14 @@ impl HealthMonitor {
         let before = (peer.link.state(), peer.link.is_failing, peer.report.clone());
         peer.is_probing = false;
         peer.link.record(matches!(answer, Ok(_) | Err(PeerError::Unserved(_))), self.now);
+        // A quick restart ends before the follower would count as late, although it may have missed much.
+        let may_have_restarted: bool = match &answer {
+            Ok(answer) => peer.process.is_some_and(|process| process != answer.process),
+            Err(error) => peer.process.is_some() && matches!(error, PeerError::Unreachable(_) | PeerError::Unserved(_)),
+        };
+        if may_have_restarted {
+            self.followers.forget(node);
+        }
         let mut gossip = None;
         match answer {
             Ok(answer) => {
@@ -189,7 +210,7 @@ impl HealthMonitor {
         }
         peer.answers_without_gossip = if gossip.is_some() { peer.answers_without_gossip + 1 } else { 0 };
         self.members.relay_gossip(node, gossip);
-        if before != (peer.link.state(), peer.link.is_failing, peer.report.clone()) {
+        if may_have_restarted || before != (peer.link.state(), peer.link.is_failing, peer.report.clone()) {
             self.publish();
         }
     }
@@ -218,7 +239,9 @@ impl HealthMonitor {
         let valid_for = if self.peers.is_empty() { Duration::MAX } else { STALL_AFTER as u32 * TICK };
         if let Some(before) = self.groups.shared_health().replace(health, valid_for) {
             let after = self.groups.health();
-            self.groups.peers().set_detours(after.detours());
+            self.groups
+                .peers()
+                .set_detours(Detours { via: after.detours(), carry_replication: after.replicates_on_detours });
             self.log_changes(&before, &after);
         }
     }
@@ -257,6 +280,12 @@ impl HealthMonitor {
             health.reports.insert(*node, HealthReport { disk: DiskState::Full, ..HealthReport::default() });
         }
         health.reports.insert(health.here, own);
+        health.replicates_on_detours = self.groups.has_level(FeatureLevel::V7);
+        health.storage_nodes.clone_from(&self.storage_nodes);
+        let running = self.storage_nodes.difference(&health.down).copied();
+        health.faults.extend(slowness::observe(&self.groups, &self.members, running));
+        let lossy_nodes = self.members.watch_lossy_nodes();
+        health.faults.extend(lossy_nodes.borrow().iter().map(|node| (*node, MemberFault::LosesPackets)));
         health
     }
 
@@ -268,6 +297,11 @@ impl HealthMonitor {
                 [true, false] => tracing::info!(target: LOG_TARGET, %node, "the link to a peer works again"),
                 _ => {}
             }
+        }
+        match [before, after].map(|health| health.faults.contains(&(here, MemberFault::SlowDisk))) {
+            [false, true] => tracing::warn!(target: LOG_TARGET, "this node's disk is too slow for the Raft timers"),
+            [true, false] => tracing::info!(target: LOG_TARGET, "this node's disk is fast enough again"),
+            _ => {}
         }
         match [before, after].map(|health| health.disk(here) == DiskState::Hanging) {
             [false, true] => tracing::error!(target: LOG_TARGET, "this node's disk hangs"),

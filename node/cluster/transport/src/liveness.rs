@@ -12,7 +12,7 @@ mod tests;
 mod warm;
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     io,
     net::SocketAddr,
     sync::{Arc, OnceLock},
@@ -129,6 +129,7 @@ struct Inner {
     conditions: watch::Sender<Conditions>,
     peer_conditions: Mutex<BTreeMap<NodeId, Conditions>>,
     is_lossy_outlier: watch::Sender<bool>,
+    lossy_nodes: watch::Sender<BTreeSet<NodeId>>,
     peer_warm: Mutex<BTreeMap<NodeId, WarmActions>>,
     addresses: watch::Sender<Addresses>,
     relay: GossipRelay,
@@ -199,12 +200,18 @@ impl Members {
         self.0.kinds.send_if_modified(|shown| std::mem::replace(shown, kinds) != *shown);
     }
 
-    /// Publishes this node's conditions. It leaves those of its links, clock and Raft groups as they are.
+    /// Publishes this node's conditions. It leaves those of its links, clock, Raft groups and shutdown as they are.
     #[doc(hidden)]
     pub fn publish_conditions(&self, conditions: Conditions) {
-        self.0.change_conditions(|shown| {
-            let Conditions { loses_packets, has_wrong_clock, is_unhealthy, leads, .. } = shown;
-            Conditions { loses_packets, has_wrong_clock, is_unhealthy, leads, ..conditions }
+        self.0.change_conditions(|shown| Conditions {
+            loses_packets: shown.loses_packets,
+            has_wrong_clock: shown.has_wrong_clock,
+            is_unhealthy: shown.is_unhealthy,
+            leads: shown.leads,
+            has_slow_disk: shown.has_slow_disk,
+            has_slow_links: shown.has_slow_links,
+            is_stopping: shown.is_stopping,
+            ..conditions
         });
     }
 
@@ -216,6 +223,22 @@ impl Members {
     #[doc(hidden)]
     pub fn publish_health(&self, is_unhealthy: bool, leads: bool) {
         self.0.change_conditions(|shown| Conditions { is_unhealthy, leads, ..shown });
+    }
+
+    #[doc(hidden)]
+    pub fn publish_slowness(&self, has_slow_disk: bool, has_slow_links: bool) {
+        self.0.change_conditions(|shown| Conditions { has_slow_disk, has_slow_links, ..shown });
+    }
+
+    #[doc(hidden)]
+    pub fn publish_stop(&self) {
+        self.0.change_conditions(|shown| Conditions { is_stopping: true, ..shown });
+    }
+
+    /// The nodes that lose packets, which may include this one.
+    #[doc(hidden)]
+    pub fn watch_lossy_nodes(&self) -> watch::Receiver<BTreeSet<NodeId>> {
+        self.0.lossy_nodes.subscribe()
     }
 
     /// This node's conditions as last published.
@@ -420,8 +443,11 @@ impl Inner {
     }
 
     /// Compares this node's packet loss with that of its live `peers`.
-    fn update_conditions(&self, loses_packets: bool, peers: BTreeMap<NodeId, Conditions>) {
-        let lossy_peers = peers.values().filter(|peer| peer.loses_packets).count();
+    fn update_conditions(&self, me: NodeId, loses_packets: bool, peers: BTreeMap<NodeId, Conditions>) {
+        let mut lossy: BTreeSet<NodeId> =
+            peers.iter().filter(|(_, peer)| peer.loses_packets).map(|(node, _)| *node).collect();
+        let lossy_peers = lossy.len();
+        lossy.extend(loses_packets.then_some(me));
         let is_outlier = loses_packets && (lossy_peers == 0 || 2 * (lossy_peers + 1) <= peers.len());
         *self.peer_conditions.lock() = peers;
         match (self.conditions.borrow().loses_packets, loses_packets) {
@@ -431,6 +457,7 @@ impl Inner {
         }
         self.change_conditions(|shown| Conditions { loses_packets, ..shown });
         self.is_lossy_outlier.send_if_modified(|shown| std::mem::replace(shown, is_outlier) != is_outlier);
+        self.lossy_nodes.send_if_modified(|shown| std::mem::replace(shown, lossy) != *shown);
     }
 
     /// Updates the table from chitchat's live nodes and their state.
@@ -442,7 +469,7 @@ impl Inner {
             let PeerStates { news, kinds, conditions, warm } =
                 read(me, &living.borrow_and_update(), &relayed.borrow_and_update());
             *self.peer_warm.lock() = warm;
-            self.update_conditions(*is_lossy.borrow_and_update(), conditions);
+            self.update_conditions(me, *is_lossy.borrow_and_update(), conditions);
             let kinds = self.peer_kinds.lock().updated(kinds, now());
             *self.peer_kinds.lock() = Arc::new(kinds);
             if self.table.lock().apply_gossip(news, now()) {

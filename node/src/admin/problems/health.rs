@@ -1,12 +1,12 @@
-//! The problems of members that run but cannot work: broken links, and replicas that make too little progress.
+//! The problems of members that run but cannot work: broken, lossy or slow links, slow disks, and replicas that make too little progress.
 
 use std::collections::BTreeSet;
 
 use protocol::NodeId;
-use whisp_admin_api::{Problem, Severity};
-use whisp_cluster::health::{ClusterHealth, DiskState, LinkState, ReplicaState};
+use whisp_admin_api::{DISK_SLOW, Problem, Severity};
+use whisp_cluster::health::{ClusterHealth, DiskState, LinkState, MemberFault, ReplicaState};
 
-use super::{LINK_DOWN, NODE_BEHIND, NODE_STALLED};
+use super::{LINK_DOWN, NODE_BEHIND, NODE_STALLED, PACKET_LOSS};
 
 /// The problem of the member `node`, as that member would state it.
 pub(super) fn of_member(health: &ClusterHealth, node: NodeId, name: &str) -> Option<Problem> {
@@ -36,6 +36,36 @@ pub(super) fn of_member(health: &ClusterHealth, node: NodeId, name: &str) -> Opt
         ),
     };
     Some(Problem::new(kind, severity, format!("{name} {state}"), fix))
+}
+
+/// Why the member `node` counts for no tolerance. `timer_advice` is the remedy for slowness that most members share.
+pub(super) fn of_faults(health: &ClusterHealth, node: NodeId, name: &str, timer_advice: &str) -> Vec<Problem> {
+    let or_timers = |repair: &str| match health.is_outlier(node) {
+        true => format!("{repair}, and stop no other node meanwhile"),
+        false => format!("{repair}; if most nodes are this slow, {timer_advice} on all nodes"),
+    };
+    let describe = |fault: MemberFault| {
+        let (kind, state, fix) = match fault {
+            MemberFault::LosesPackets => (
+                PACKET_LOSS,
+                "loses packets on its links to other nodes",
+                "check its network interface and switch port, or the whole network if most nodes lose packets"
+                    .to_owned(),
+            ),
+            MemberFault::SlowDisk => (
+                DISK_SLOW,
+                "has a disk that is too slow to vote within the Raft timers",
+                or_timers("repair or replace its disk"),
+            ),
+            MemberFault::SlowLinks => (
+                LINK_DOWN,
+                "has links that are too slow for the Raft timers",
+                or_timers("shorten its round trips to other nodes"),
+            ),
+        };
+        Problem::new(kind, Severity::Warning, format!("{name} {state}"), fix)
+    };
+    health.faults_of(node).map(describe).collect()
 }
 
 /// One problem for each faulty link. `is_unhealthy` says whether the node `here` has given up its work.

@@ -88,7 +88,7 @@ impl Causes {
                 "the node keeps retrying; this is a bug in Whisp, so please report it with the panic from its log";
             add(LOOP_PANICKED, "has had a panic in a background loop", self.panics.as_deref(), fix);
         }
-        if self.log.is_some() {
+        if conditions.has_dropped_log {
             let fix = "repair what reads or stores its standard error, such as the journal, or log less with WHISP_LOG";
             add(LOG_DROPPED, "has dropped lines of its log", self.log.as_deref(), fix);
         }

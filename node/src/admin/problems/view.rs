@@ -15,9 +15,7 @@ use whisp_cluster::{
 };
 use whisp_transport::liveness::Conditions;
 
-use super::{
-    CANNOT_CREATE_CONTAINERS, NO_LEADER, NO_QUORUM, NODE_DOWN, PACKET_LOSS, REMOVAL_PENDING, health, resources::Causes,
-};
+use super::{CANNOT_CREATE_CONTAINERS, NO_LEADER, NO_QUORUM, NODE_DOWN, REMOVAL_PENDING, health, resources::Causes};
 
 /// The cluster as this node sees it.
 pub(super) struct View {
@@ -26,6 +24,7 @@ pub(super) struct View {
     quorums: Vec<Quorum>,
     health: Arc<ClusterHealth>,
     is_unhealthy: bool,
+    timer_advice: String,
     /// Local groups without a leader.
     leaderless: Vec<String>,
     pub creation_error: Option<String>,
@@ -75,6 +74,7 @@ impl View {
             quorums,
             health: Arc::clone(&layout.health),
             is_unhealthy: groups.is_unhealthy(),
+            timer_advice: groups.timer_advice(),
             leaderless,
             creation_error: None,
             causes: Causes::default(),
@@ -177,11 +177,7 @@ impl View {
             problems.push(Problem::disk_full(name));
         }
         problems.extend(health::of_member(&self.health, *node, name));
-        if conditions.loses_packets {
-            let message = format!("{name} loses packets on its links to other nodes");
-            let fix = "check its network interface and switch port, or the whole network if most nodes lose packets";
-            problems.push(Problem::new(PACKET_LOSS, Severity::Warning, message, fix));
-        }
+        problems.extend(health::of_faults(&self.health, *node, name, &self.timer_advice));
         let causes = if is_here { &self.causes } else { &Causes::default() };
         problems.extend(causes.problems(name, conditions));
         for problem in problems.iter_mut().filter(|_| !is_here) {
@@ -235,6 +231,7 @@ mod tests {
             quorums,
             health: ClusterHealth::new(NodeId(1)).into(),
             is_unhealthy: false,
+            timer_advice: String::new(),
             leaderless: vec![],
             creation_error: None,
             causes: Causes::default(),

@@ -13,9 +13,10 @@ use crate::api::{
     transport::{pollers::PollerId, proxies::peer_address},
 };
 
-/// `/ready[?quorum]`: 200 · 400 · 503. This only advises load balancers: the node may still serve requests.
+/// `/ready[?quorum][&caught-up]`: 200 · 400 · 503. This only advises load balancers: the node may still serve requests.
 pub fn ready(request: &HttpRequest, state: &ApiState) -> Result<HttpResponse, ApiError> {
-    let obstacle = obstacle(state, needs_quorum(request.query_string())?);
+    let query = request.query_string();
+    let obstacle = obstacle(state, flag(query, "quorum")?, flag(query, "caught-up")?);
     // A client with several hosts asks before each command, which must not make it a load balancer.
     if !request.headers().get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"whisp/")) {
         state.serving.record_poll(poller(request), obstacle.is_none());
@@ -24,7 +25,7 @@ pub fn ready(request: &HttpRequest, state: &ApiState) -> Result<HttpResponse, Ap
 }
 
 /// Why the node is not ready.
-fn obstacle(state: &ApiState, needs_quorum: bool) -> Option<&'static str> {
+fn obstacle(state: &ApiState, needs_quorum: bool, must_be_current: bool) -> Option<&'static str> {
     if state.groups.displaced_cluster().is_some() {
         Some("node is empty, and another cluster expects a member here; see `whisp status`")
     } else if state.serving.is_stopping() || state.invoker.is_draining() {
@@ -35,17 +36,19 @@ fn obstacle(state: &ApiState, needs_quorum: bool) -> Option<&'static str> {
         Some("node does not reach a quorum; see `whisp status`")
     } else if needs_quorum && state.groups.is_unhealthy() {
         Some("node does not keep up with its cluster, or lacks a link to a leader; see `whisp status`")
+    } else if must_be_current && !state.groups.health().has_caught_up() {
+        Some("node is still catching up with its leaders; see `whisp status`")
     } else {
         None
     }
 }
 
-fn needs_quorum(query: &str) -> Result<bool, ApiError> {
+fn flag(query: &str, flag: &'static str) -> Result<bool, ApiError> {
     let mut parameters = query.split('&').map(|parameter| parameter.split_once('=').unwrap_or((parameter, "")));
-    match parameters.find(|(name, _)| *name == "quorum") {
+    match parameters.find(|(name, _)| *name == flag) {
         None | Some((_, "false")) => Ok(false),
         Some((_, "" | "true")) => Ok(true),
-        Some(_) => Err(ApiError::query("quorum", "expected true or false")),
+        Some(_) => Err(ApiError::query(flag, "expected true or false")),
     }
 }
 

@@ -98,3 +98,48 @@ fn of_equally_connected_voters_one_leads_that_reaches_the_only_large_node() {
     health.irreplaceable = irreplaceable(&roster);
     assert_eq!(better_leaders(&health), [2, 3]);
 }
+
+fn with_slow_disks(slow: &[u64]) -> ClusterHealth {
+    let mut health = ClusterHealth::with_links(&[]);
+    health.storage_nodes = (1..=3).map(NodeId).collect();
+    health.faults = slow.iter().map(|node| (NodeId(*node), MemberFault::SlowDisk)).collect();
+    health
+}
+
+#[test]
+fn one_slow_disk_is_unhealthy_but_slow_storage_moves_nothing() {
+    let voters = [1, 2, 3].map(NodeId);
+    let verdict = |health: ClusterHealth| {
+        (health.is_healthy([].into_iter()), [2, 3].map(|node| health.can_elect(NodeId(node), &voters)))
+    };
+    assert_eq!(verdict(with_slow_disks(&[1])), (false, [true, true]));
+    assert_eq!(verdict(with_slow_disks(&[2])), (true, [false, true]));
+    assert_eq!(verdict(with_slow_disks(&[1, 2])), (true, [false, false]));
+    assert_eq!(verdict(with_slow_disks(&[1, 2, 3])), (true, [false, false]));
+    let mut noticed_first = with_slow_disks(&[1]);
+    noticed_first.report_of(2).disk = DiskState::Slow;
+    assert!(noticed_first.is_healthy([].into_iter()));
+}
+
+#[test]
+fn leadership_does_not_circle_among_slow_uplinks() {
+    let mut health = with_slow_disks(&[]);
+    health.report_of(1).uplink = LinkState::Broken;
+    health.report_of(2).uplink = LinkState::Unstable;
+    assert_eq!([2, 3].map(|node| health.is_worse_leader(NodeId(node))), [true, false]);
+    assert!(!health.is_healthy([].into_iter()));
+    health.report_of(3).uplink = LinkState::Broken;
+    assert!(health.is_worse_leader(NodeId(3)) && better_leaders(&health).is_empty());
+    assert!(health.is_healthy([].into_iter()));
+}
+
+#[test]
+fn a_node_is_cut_off_only_without_a_detour_that_both_ends_use() {
+    let mut health = ClusterHealth::with_links(&[(1, 2, LinkState::Broken)]);
+    health.report_of(3);
+    assert!(health.is_cut_off(NodeId(2)));
+    health.replicates_on_detours = true;
+    assert!(!health.is_cut_off(NodeId(2)));
+    health.report_of(3).links.insert(NodeId(2), LinkState::Broken);
+    assert!(health.is_cut_off(NodeId(2)));
+}

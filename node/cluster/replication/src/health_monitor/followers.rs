@@ -33,6 +33,11 @@ impl Followers {
         !self.detectors.is_empty()
     }
 
+    /// Makes `node` lag until it has stored all that its leaders have now.
+    pub fn forget(&mut self, node: NodeId) {
+        self.detectors.retain(|(.., follower), _| *follower != node);
+    }
+
     pub fn uplink(&self, now: Tick) -> LinkState {
         match self.was_bottleneck.map(|then| now - then) {
             Some(..HOLD_DOWN) => LinkState::Broken,

@@ -31,6 +31,7 @@ pub(crate) struct ProbeAnswer {
 impl PeerCall for Probe {
     const ID: u16 = 260;
     const LANE: Lane = Lane::Control;
+    const IS_DIRECT: bool = true;
     type Answer = ProbeAnswer;
 }
 

@@ -7,7 +7,8 @@
 //!
 //! Three modules guard against an operator's mistakes: `removal` checks `whisp node remove`, `identity_check` stops
 //! clones and rolled-back members, and `displaced` recognizes a founder that has lost its disk. `reachability` and
-//! `survey` tell operators about quorums, and `tolerance` which failures they survive.
+//! `survey` tell operators about quorums, and `tolerance` which failures they survive. `stop_wait` delays a stop that
+//! would cost one.
 //! `tokens` has the checks of the cluster token at start and admission.
 
 mod admission;
@@ -30,6 +31,8 @@ pub mod removal;
 pub mod shard_placement;
 #[cfg(test)]
 mod simulation;
+#[doc(hidden)]
+pub mod stop_wait;
 mod survey;
 pub(crate) mod tokens;
 #[doc(hidden)]

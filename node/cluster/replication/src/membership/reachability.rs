@@ -82,12 +82,24 @@ impl VoterLayout {
         })
     }
 
-    /// The quorums that an operator can rely on: without a voter that lags, or a link that may be flapping. All of their
-    /// voters have links to each other, because any of them may have the longest log, and must then win the election.
+    /// The quorums that an operator can rely on: without a voter that lags or has a fault, or a link that may be
+    /// flapping. All of their voters have links to each other, because any of them may have the longest log, and must then
+    /// win the election.
     pub(super) fn stable_quorums(&self, running: &Reachable) -> Vec<Quorum> {
         self.best_quorums(running, ReplicaState::Lagging, |voter, chosen| {
-            chosen.iter().all(|other| self.health.link(voter, *other) < LinkState::Unstable)
+            self.health.is_reliable(voter)
+                && chosen.iter().all(|other| self.health.link(voter, *other) < LinkState::Unstable)
         })
+    }
+
+    /// The quorums of the voters whose progress is better than `limit`, whatever their links are like.
+    pub(super) fn quorums_by_progress(&self, running: &Reachable, limit: ReplicaState) -> Vec<Quorum> {
+        self.best_quorums(running, limit, |_, _| true)
+    }
+
+    /// Drops the groups in which `node` has no vote.
+    pub(super) fn retain_groups_of(&mut self, node: NodeId) {
+        self.groups.retain(|(_, configs)| configs.iter().any(|voters| voters.contains(&node)));
     }
 
     /// Tries each voter that is better than `limit` as a leader, and adds the others that `fit` the chosen ones.

@@ -29,7 +29,6 @@ use super::{
     voters::{keep_code, keeps_quorum, meta_voters, next_voters},
 };
 use crate::{
-    health::LinkState,
     raft::{Groups, leader::is_alone},
     roster::NodeRegistry,
 };
@@ -134,6 +133,14 @@ async fn reconcile<'a>(mut reconciler: Reconciler, prepare: &'a Prepare<'a>) {
     stopped.run_until_cancelled(forever).await;
 }
 
+/// Whether a leader can keep its group if no successor is sure to do better.
+#[derive(Clone, Copy)]
+enum Handover {
+    Optional,
+    /// The leader is about to lose its vote.
+    Required,
+}
+
 struct Reconciler {
     groups: Groups,
     absences: Absences,
@@ -175,8 +182,13 @@ impl Reconciler {
         self.startup.yields_at_once(group, node, Instant::now()) && self.is_forming()
     }
 
-    fn may_succeed(&self, node: NodeId) -> bool {
-        (self.may_lead)(node) && !self.groups.health().is_worse_leader(node)
+    fn may_succeed(&self, node: NodeId, voters: &[NodeId], handover: Handover) -> bool {
+        let health = self.groups.health();
+        let is_fit = match handover {
+            Handover::Optional => health.can_elect(node, voters) && !health.is_worse_leader(node),
+            Handover::Required => health.is_linked(node),
+        };
+        is_fit && (self.may_lead)(node)
     }
 
     /// One step in each group. True: there is more to do.
@@ -259,7 +271,9 @@ impl Reconciler {
 
         let mut goal: BTreeSet<u64> = wanted.voters.iter().copied().collect();
         // Transfer leadership first: new members may take long to catch up.
-        if !(self.may_lead)(NodeId(progress.here)) && self.hand_over(group, raft, progress, &goal).await? {
+        if !(self.may_lead)(NodeId(progress.here))
+            && self.hand_over(group, raft, progress, &goal, Handover::Optional).await?
+        {
             return Ok(true);
         }
 
@@ -289,7 +303,7 @@ impl Reconciler {
             }
             if !goal.contains(&progress.here) {
                 if !goal.is_disjoint(&voters) {
-                    return self.hand_over(group, raft, progress, &goal).await;
+                    return self.hand_over(group, raft, progress, &goal, Handover::Required).await;
                 }
                 // No target node can lead yet, so this node stays a voter for one more step.
                 goal.insert(progress.here);
@@ -328,10 +342,9 @@ impl Reconciler {
             && best != progress.here
             && (progress.led_for > SETTLED || self.yields_at_once(group, best))
             && progress.has_caught_up(best)
-            && self.groups.health().uplink(NodeId(best)) == LinkState::Working
-            && self.may_succeed(NodeId(best));
+            && self.may_succeed(NodeId(best), &Vec::from_iter(raft.voter_ids().map(NodeId)), Handover::Optional);
         if belongs_elsewhere {
-            return self.hand_over(group, raft, progress, &BTreeSet::from([best])).await;
+            return self.hand_over(group, raft, progress, &BTreeSet::from([best]), Handover::Optional).await;
         }
         Ok(false)
     }
@@ -362,9 +375,11 @@ impl Reconciler {
         raft: &Raft,
         progress: &Progress,
         successors: &BTreeSet<u64>,
+        handover: Handover,
     ) -> Result<bool, String> {
-        let others =
-            raft.voter_ids().filter(|node| *node != progress.here && self.may_succeed(NodeId(*node))).collect();
+        let voters: Vec<NodeId> = raft.voter_ids().map(NodeId).collect();
+        let may_succeed = |node: &u64| *node != progress.here && self.may_succeed(NodeId(*node), &voters, handover);
+        let others = raft.voter_ids().filter(may_succeed).collect();
         let fit = progress.confirm(raft, others).await;
         let Some(successor) = successors.intersection(&fit).next().or(fit.first()) else { return Ok(false) };
         transfer(&self.groups, group, raft, NodeId(*successor)).await?;

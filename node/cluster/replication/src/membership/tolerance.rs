@@ -60,7 +60,7 @@ pub async fn assess_stop(groups: &Groups, node: NodeId) -> Result<StopAssessment
 }
 
 fn lost_without(mut layout: VoterLayout, live: &Reachable, node: NodeId) -> Vec<Quorum> {
-    layout.groups.retain(|(_, configs)| configs.iter().any(|voters| voters.contains(&node)));
+    layout.retain_groups_of(node);
     let mut quorums = layout.stable_quorums(&live.without(|other| other == node));
     quorums.retain(Quorum::is_lost);
     quorums
@@ -97,7 +97,7 @@ fn has_voters(known: &[Voters], group: GroupId, count: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::{DiskState, LinkState, ReplicaState};
+    use crate::health::{DiskState, LinkState, MemberFault, ReplicaState};
 
     /// The nodes that cannot stop, after checking that the tolerance agrees.
     fn needed(sets: &[&[u64]], health: &ClusterHealth) -> Vec<u64> {
@@ -114,10 +114,12 @@ mod tests {
     fn only_healthy_voters_count_in_both_halves_of_a_change() {
         let healthy = ClusterHealth::with_links(&[]);
         assert_eq!(needed(&[&[1, 2, 3], &[1, 2, 4]], &healthy), [0; 0]);
+        let [lossy, slow, far] = [MemberFault::LosesPackets, MemberFault::SlowDisk, MemberFault::SlowLinks]
+            .map(|fault| ClusterHealth { faults: [(NodeId(2), fault)].into(), ..healthy.clone() });
         let (mut full, mut lagging) = (healthy.clone(), healthy);
         full.report_of(2).disk = DiskState::Full;
         lagging.report_of(1).followers.push((GroupId::Meta.number(), NodeId(2), ReplicaState::Lagging));
-        for health in [full, lagging] {
+        for health in [full, lagging, lossy, slow, far] {
             assert_eq!(needed(&[&[1, 2, 3]], &health), [1, 3]);
             assert_eq!(needed(&[&[1, 2, 3], &[1, 2, 4]], &health), [1, 3, 4]);
             assert_eq!(needed(&[&[1, 2, 3], &[1, 3, 4]], &health), [1, 3]);

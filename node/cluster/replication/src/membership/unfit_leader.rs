@@ -30,7 +30,7 @@ pub(crate) async fn run(groups: Groups, members: Members) {
     let while_lossy = async {
         loop {
             members.becomes_lossy_outlier().await;
-            transfer_all(groups, |_, raft| lossless_voter(raft, members)).await;
+            transfer_all(groups, |_, raft| lossless_voter(raft, &groups.health(), members)).await;
         }
     };
     let while_faulty = async {
@@ -71,20 +71,27 @@ fn has_better_peer(health: &ClusterHealth, members: &Members) -> bool {
 /// The best voter that is healthier than this node. Even a drained one is better than a leader that others cannot reach.
 fn healthier_voter(group: GroupId, raft: &Raft, health: &ClusterHealth, members: &Members) -> Option<NodeId> {
     let progress = Progress::of(group, raft, health, Duration::ZERO);
-    let candidates = raft.voter_ids().map(NodeId).filter(|node| {
-        health.is_better_leader(*node) && progress.has_caught_up(node.0) && !members.conditions(*node).loses_packets
-    });
+    let voters: Vec<NodeId> = raft.voter_ids().map(NodeId).collect();
+    // A leader that cannot write has nothing to lose by an election that may fail.
+    let cannot_write = !health.disk(health.here).takes_writes();
+    let may_win = |node: NodeId| health.can_elect(node, &voters) || cannot_write && health.is_reliable(node);
+    let candidates = voters
+        .iter()
+        .copied()
+        .filter(|node| health.is_better_leader(*node) && progress.has_caught_up(node.0) && may_win(*node));
     candidates.min_by_key(|node| (health.penalty(*node, LinkState::Suspect), Reverse(members.takes_work(*node))))
 }
 
-/// The best voter to take over, if the voters with sound links are a quorum.
-fn lossless_voter(raft: &Raft, members: &Members) -> Option<NodeId> {
+/// The best voter to take over, if the reliable voters are a quorum.
+fn lossless_voter(raft: &Raft, health: &ClusterHealth, members: &Members) -> Option<NodeId> {
     let metrics = raft.metrics().borrow_watched().clone();
     let (live, voters) = (members.live(), metrics.membership_config.voter_ids().map(NodeId).collect::<Vec<_>>());
-    let sound = live.iter().filter(|peer| voters.contains(&peer.node) && !members.conditions(peer.node).loses_packets);
+    let sound = live.iter().filter(|peer| voters.contains(&peer.node) && health.is_reliable(peer.node));
     if 2 * sound.clone().count() <= voters.len() {
         return None;
     }
     let matched = |node: NodeId| metrics.replication.as_ref().and_then(|all| *all.get(&node.0)?);
-    sound.max_by_key(|peer| (peer.load.takes_work(), matched(peer.node))).map(|peer| peer.node)
+    sound
+        .max_by_key(|peer| (peer.load.takes_work(), Reverse(health.uplink(peer.node)), matched(peer.node)))
+        .map(|peer| peer.node)
 }

@@ -4,7 +4,11 @@
 //! that arrive while an entry is written form the next batch. Activation records, whose callers already have their
 //! responses, linger briefly; any other op flushes the batch. If the leader is remote, the batch is forwarded in one
 //! call.
+//!
+//! The records of blocking calls have a queue of their own, so that a burst of them does not delay other writes.
 
+mod queues;
+mod record_window;
 pub(super) mod stamp;
 
 use std::{pin::pin, sync::Arc, time::Duration};
@@ -19,7 +23,7 @@ use raft_store::{GroupId, TypeConfig};
 use tokio::{
     runtime::Handle,
     sync::{
-        Mutex, Notify, OwnedSemaphorePermit, Semaphore,
+        Mutex, Notify, Semaphore,
         mpsc::{self, error::TrySendError},
         oneshot,
     },
@@ -28,16 +32,13 @@ use tokio::{
 };
 use whisp_base::{background::loops, clock, task};
 
+use self::queues::{EntryBatch, FULL_ENTRY, Proposal, ProposalQueues, Responder};
 use super::{
     Groups, MAX_COMMAND, PROPOSE_TIMEOUT, ProposeError,
     leader::{ATTEMPT_TIMEOUT, Leader, is_alone, not_written},
     timers::NodeTimers,
 };
 
-/// Most ops in one entry.
-const MAX_OPS: usize = 512;
-/// An entry is closed once its ops take this many bytes, so that large ones do not delay the small.
-const FULL_ENTRY: usize = 512 << 10;
 /// Concurrent entries per shard: enough to hide the fsync latency, few enough to let batches fill.
 const ENTRIES_IN_FLIGHT: usize = 4;
 /// A batch of this size indicates load, so the next batch keeps filling until this one is written. Sending it earlier
@@ -50,9 +51,11 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of timed-out entries that may release their in-flight permit. A leader without a quorum soon rejects writes,
 /// so it has few; a stalled disk may cause more.
 const LATE_ENTRIES: usize = 16;
+/// An entry waits for the append in progress and for its own, however small it is.
+const APPENDS_PER_COMMIT: u32 = 2;
 /// How long a record waits for others. A record must be proposed within 10 ms of its logs.
 const BATCH_LINGER: Duration = Duration::from_millis(4);
-/// Bytes of pending ops at which backpressure starts.
+/// Bytes of pending ops in one queue at which backpressure starts.
 const QUEUE_BYTES: usize = 32 << 20;
 /// What an op takes in memory beside its encoded bytes, so that small ones are bounded too.
 const OP_BYTES: usize = 1 << 10;
@@ -63,43 +66,35 @@ const CALLBACK_SLOTS: usize = 8192;
 pub type Outcome = Result<ShardReply, ProposeError>;
 type Written = openraft::raft::ClientWriteResult<TypeConfig>;
 
-struct Proposal {
-    op: ShardOp,
-    /// When it is to be proposed at the latest.
-    due: Instant,
-    /// Encoded size.
-    bytes: usize,
-    responder: Responder,
+/// Which of a proposer's queues an op joins.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Priority {
+    /// A client or other work waits for the op.
+    Awaited,
+    /// The op belongs to the record of a blocking call, whose client has its response, or must follow all such records.
+    Record,
 }
 
-/// Receives the outcome of an op.
-enum Responder {
-    /// A waiting caller, which may time out, and the permit for its op's queue capacity.
-    Caller(oneshot::Sender<Outcome>, #[allow(dead_code, reason = "held for its drop")] OwnedSemaphorePermit),
-    /// A callback, which avoids waking another thread.
-    Callback(Box<dyn FnOnce(Outcome) + Send>),
+#[derive(Clone)]
+struct QueueSender {
+    proposals: mpsc::Sender<Proposal>,
+    /// Byte budget for the ops of waiting callers. Ops with a callback are bounded by their submitters.
+    capacity: Arc<Semaphore>,
 }
 
-impl Responder {
-    fn is_cancelled(&self) -> bool {
-        matches!(self, Self::Caller(reply, _) if reply.is_closed())
-    }
-
-    fn respond(self, outcome: Outcome) {
-        match self {
-            // The caller may have stopped waiting.
-            Self::Caller(reply, _) => drop(reply.send(outcome)),
-            Self::Callback(tell) => tell(outcome),
-        }
+impl QueueSender {
+    fn new() -> (Self, mpsc::Receiver<Proposal>) {
+        let (proposals, receiver) = mpsc::channel(QUEUE_BYTES / OP_BYTES + CALLBACK_SLOTS);
+        (Self { proposals, capacity: Arc::new(Semaphore::new(QUEUE_BYTES)) }, receiver)
     }
 }
 
 /// Handle to the proposer of one shard.
 #[derive(Clone)]
 pub struct Proposer {
-    queue: mpsc::Sender<Proposal>,
-    /// Byte budget for the ops of waiting callers. Ops with a callback are bounded by their submitters.
-    capacity: Arc<Semaphore>,
+    /// By [`Priority`].
+    queues: [QueueSender; 2],
     /// Ends the batch linger when an op cannot wait. Records alone cause no wake-up before they are due.
     urgent: Arc<Notify>,
     timers: Arc<NodeTimers>,
@@ -108,19 +103,16 @@ pub struct Proposer {
 impl Proposer {
     /// Starts the proposer of `shard` on the current runtime; it ends with the groups.
     pub fn start(groups: &Groups, shard: ShardId) -> Self {
-        let (sender, receiver) = mpsc::channel(QUEUE_BYTES / OP_BYTES + CALLBACK_SLOTS);
+        let (awaited, awaited_receiver) = QueueSender::new();
+        let (records, record_receiver) = QueueSender::new();
+        let queues = ProposalQueues::new(awaited_receiver, record_receiver);
         let urgent = Arc::new(Notify::new());
-        let state = (groups.clone(), Arc::new(Mutex::new(receiver)), Arc::clone(&urgent));
+        let state = (groups.clone(), Arc::new(Mutex::new(queues)), Arc::clone(&urgent));
         loops::PROPOSER.spawn(&Handle::current(), state, move |(groups, queue, urgent)| async move {
             let mut queue = queue.lock().await;
             groups.stopped().run_until_cancelled(run(groups, shard, &mut queue, urgent)).await;
         });
-        Self {
-            queue: sender,
-            capacity: Arc::new(Semaphore::new(QUEUE_BYTES)),
-            urgent,
-            timers: Arc::clone(groups.timers()),
-        }
+        Self { queues: [awaited, records], urgent, timers: Arc::clone(groups.timers()) }
     }
 
     /// Proposes `op` and waits until it is applied, at most [`PROPOSE_TIMEOUT`] on fast disks and links. Every op may be
@@ -130,22 +122,28 @@ impl Proposer {
     /// [`ProposeError`]; after [`ProposeError::Timeout`] the outcome is unknown, after [`ProposeError::Busy`] nothing was
     /// proposed.
     pub async fn propose(&self, op: ShardOp) -> Result<ShardReply, ProposeError> {
-        self.propose_within(op, PROPOSE_TIMEOUT).await
+        self.propose_within(op, Priority::Awaited, PROPOSE_TIMEOUT).await
     }
 
     /// Like [`Self::propose`], with another timeout. A shard without a leader fails the op sooner.
-    pub(super) async fn propose_within(&self, op: ShardOp, within: Duration) -> Result<ShardReply, ProposeError> {
+    pub(super) async fn propose_within(
+        &self,
+        op: ShardOp,
+        priority: Priority,
+        within: Duration,
+    ) -> Result<ShardReply, ProposeError> {
         let bytes = codec::encoded_len(&op) as usize;
         if bytes > MAX_COMMAND {
             return Err(ProposeError::TooLarge { bytes });
         }
         let deadline = Instant::now() + self.timers.latency.extend(within);
         // An op is far below 4 GiB.
-        let capacity = Arc::clone(&self.capacity).acquire_many_owned((bytes + OP_BYTES) as u32);
+        let capacity =
+            Arc::clone(&self.queues[priority as usize].capacity).acquire_many_owned((bytes + OP_BYTES) as u32);
         let capacity = timeout_at(deadline, capacity).await.map_err(|_| ProposeError::Busy)?;
         let capacity = capacity.map_err(|_| ProposeError::Stopped)?;
         let (reply, answer) = oneshot::channel();
-        self.enqueue(op, bytes, Responder::Caller(reply, capacity));
+        self.enqueue(op, priority, bytes, Responder::Caller(reply, capacity));
         match timeout_at(deadline, answer).await {
             Ok(answered) => answered.map_err(|_| ProposeError::Stopped)?,
             Err(_elapsed) => Err(ProposeError::Timeout),
@@ -155,11 +153,15 @@ impl Proposer {
     /// Queues `op` without waiting. `tell` is called with the outcome on the proposer's runtime. The caller must bound
     /// its pending ops, or it gets [`ProposeError::Busy`].
     pub fn submit(&self, op: ShardOp, tell: impl FnOnce(Outcome) + Send + 'static) {
+        self.submit_as(op, Priority::Awaited, tell);
+    }
+
+    pub(super) fn submit_as(&self, op: ShardOp, priority: Priority, tell: impl FnOnce(Outcome) + Send + 'static) {
         let bytes = codec::encoded_len(&op) as usize;
         if bytes > MAX_COMMAND {
             return tell(Err(ProposeError::TooLarge { bytes }));
         }
-        self.enqueue(op, bytes, Responder::Callback(Box::new(tell)));
+        self.enqueue(op, priority, bytes, Responder::Callback(Box::new(tell)));
     }
 
     /// Ends the linger of the queued records.
@@ -167,10 +169,10 @@ impl Proposer {
         self.urgent.notify_one();
     }
 
-    fn enqueue(&self, op: ShardOp, bytes: usize, responder: Responder) {
+    fn enqueue(&self, op: ShardOp, priority: Priority, bytes: usize, responder: Responder) {
         let linger = if can_wait(&op) { BATCH_LINGER } else { Duration::ZERO };
         let proposal = Proposal { op, due: Instant::now() + linger, bytes, responder };
-        match self.queue.try_send(proposal) {
+        match self.queues[priority as usize].proposals.try_send(proposal) {
             Ok(()) if linger.is_zero() => self.urgent.notify_one(),
             Ok(()) => {}
             Err(TrySendError::Full(refused)) => refused.responder.respond(Err(ProposeError::Busy)),
@@ -184,48 +186,28 @@ fn can_wait(op: &ShardOp) -> bool {
     matches!(op, ShardOp::Finish(_))
 }
 
-async fn run(groups: Groups, shard: ShardId, queue: &mut mpsc::Receiver<Proposal>, urgent: Arc<Notify>) {
+async fn run(groups: Groups, shard: ShardId, queues: &mut ProposalQueues, urgent: Arc<Notify>) {
     let in_flight = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT));
     let late = Arc::new(Semaphore::new(LATE_ENTRIES));
-    let mut held: Option<Proposal> = None;
     let mut before: Option<JoinHandle<()>> = None;
     loop {
         // Acquire the permit first, so that ops arriving in the meantime fill the next entry.
         let Ok(permit) = Arc::clone(&in_flight).acquire_owned().await else { return };
-        let first = match held.take() {
-            Some(proposal) => proposal,
-            None => match queue.recv().await {
-                Some(proposal) => proposal,
-                None => return,
-            },
-        };
-        // Skip an op whose caller has stopped waiting: it would only delay the others.
-        if first.responder.is_cancelled() {
-            continue;
-        }
-        if first.due > Instant::now() {
+        let Some(due) = queues.next_due().await else { return };
+        if due > Instant::now() {
             // An old permit of `urgent` only ends this early.
             tokio::select! {
-                () = sleep_until(first.due) => {}
+                () = sleep_until(due) => {}
                 () = urgent.notified() => {}
             }
         }
         if let Some(before) = before.take() {
             // Proceed whether the previous entry was written or the wait timed out.
-            let _ = timeout_at(first.due + PREVIOUS_ENTRY_WAIT, before).await;
+            let _ = timeout_at(due + PREVIOUS_ENTRY_WAIT, before).await;
         }
-        let mut bytes = first.bytes;
-        let mut ops = vec![first.op];
-        let mut responders = vec![first.responder];
-        while ops.len() < MAX_OPS && bytes < FULL_ENTRY {
-            let Ok(next) = queue.try_recv() else { break };
-            if bytes + next.bytes > MAX_COMMAND {
-                held = Some(next);
-                break;
-            }
-            bytes += next.bytes;
-            ops.push(next.op);
-            responders.push(next.responder);
+        let EntryBatch { ops, responders, bytes, records } = queues.take_entry();
+        if ops.is_empty() {
+            continue;
         }
 
         let begun = match groups.leader(GroupId::Shard(shard)) {
@@ -260,6 +242,9 @@ async fn run(groups: Groups, shard: ShardId, queue: &mut mpsc::Receiver<Proposal
                     finishing.await
                 }
             };
+            if let Some(records) = records.filter(|_| outcome.is_ok()) {
+                records.committed(groups.timers().latency.appends(APPENDS_PER_COMMIT));
+            }
             respond_all(responders, outcome);
             drop(permit);
         });

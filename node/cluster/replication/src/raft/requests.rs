@@ -23,7 +23,7 @@ use super::{Freshness, Groups, MAX_COMMAND, PROPOSE_TIMEOUT, ProposeError, Setti
 use crate::raft::{
     group,
     leader::{IN_FLIGHT_TIMEOUT, has_applied, is_alone},
-    proposer::{Outcome, Proposer},
+    proposer::{Outcome, Priority, Proposer},
     query,
 };
 
@@ -136,32 +136,45 @@ impl Groups {
     /// proposed. The op may be proposed again.
     #[boxed]
     pub async fn propose_shard(&self, shard: ShardId, op: ShardOp) -> Result<ShardReply, ProposeError> {
-        self.propose_shard_within(shard, op, PROPOSE_TIMEOUT).await
+        self.propose_shard_within(shard, op, Priority::Awaited, PROPOSE_TIMEOUT).await
     }
 
     /// Like [`Self::propose_shard`], but waits for a slow leader. For a caller that would otherwise send `op` again.
     #[doc(hidden)]
     #[boxed]
     pub async fn deliver_shard(&self, shard: ShardId, op: ShardOp) -> Result<ShardReply, ProposeError> {
-        self.propose_shard_within(shard, op, IN_FLIGHT_TIMEOUT).await
+        self.deliver_shard_as(shard, op, Priority::Awaited).await
+    }
+
+    /// Like [`Self::deliver_shard`], in the queue of `priority`.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn deliver_shard_as(
+        &self,
+        shard: ShardId,
+        op: ShardOp,
+        priority: Priority,
+    ) -> Result<ShardReply, ProposeError> {
+        self.propose_shard_within(shard, op, priority, IN_FLIGHT_TIMEOUT).await
     }
 
     async fn propose_shard_within(
         &self,
         shard: ShardId,
         op: ShardOp,
+        priority: Priority,
         within: Duration,
     ) -> Result<ShardReply, ProposeError> {
         let (proposer, required) = (self.proposer(shard)?, op.required_level());
         if required == FeatureLevel::V1 {
-            return proposer.propose_within(op, within).await;
+            return proposer.propose_within(op, priority, within).await;
         }
         self.check_level(required)?;
-        match proposer.propose_within(op.clone(), within).await? {
+        match proposer.propose_within(op.clone(), priority, within).await? {
             // The shard is new, was left out of a backup, or finalization was interrupted before it.
             ShardReply::LevelTooLow => {
-                proposer.propose_within(ShardOp::RaiseLevel(required), within).await?;
-                proposer.propose_within(op, within).await
+                proposer.propose_within(ShardOp::RaiseLevel(required), priority, within).await?;
+                proposer.propose_within(op, priority, within).await
             }
             reply => Ok(reply),
         }
@@ -188,8 +201,20 @@ impl Groups {
     /// Writes to a shard without waiting. `tell` is called with the outcome on the Raft runtime, or inline if the op is
     /// rejected immediately.
     pub fn submit_shard(&self, shard: ShardId, op: ShardOp, tell: impl FnOnce(Outcome) + Send + 'static) {
+        self.submit_shard_as(shard, op, Priority::Awaited, tell);
+    }
+
+    /// Like [`Self::submit_shard`], in the queue of `priority`.
+    #[doc(hidden)]
+    pub fn submit_shard_as(
+        &self,
+        shard: ShardId,
+        op: ShardOp,
+        priority: Priority,
+        tell: impl FnOnce(Outcome) + Send + 'static,
+    ) {
         match self.check_level(op.required_level()).and_then(|()| self.proposer(shard)) {
-            Ok(proposer) => proposer.submit(op, tell),
+            Ok(proposer) => proposer.submit_as(op, priority, tell),
             Err(error) => tell(Err(error)),
         }
     }

@@ -16,11 +16,12 @@ impl Groups {
         matches!(self.leader(GroupId::Shard(shard)), Leader::Here(_))
     }
 
-    /// Whether the leader of `shard` would take back any work that this node took on, because their link is down.
+    /// Whether the leader of `shard` would take back any work that this node took on, because their link is down
+    /// and they have no detour.
     #[doc(hidden)]
     pub fn is_cut_off_from(&self, shard: ShardId) -> bool {
         self.is_unhealthy()
-            && matches!(self.leader(GroupId::Shard(shard)), Leader::There(leader) if self.health().is_unreachable(leader))
+            && matches!(self.leader(GroupId::Shard(shard)), Leader::There(leader) if self.health().is_cut_off(leader))
     }
 
     /// Who leads `group`, as far as this node knows.
@@ -73,11 +74,12 @@ impl Groups {
         self.ended_sessions().iter().map(|session| session.node).collect()
     }
 
-    /// Clears leader hints that point to lost nodes.
+    /// Clears leader hints that point to lost nodes, or to those that this node could not ask whether they still lead.
     pub(crate) fn forget_lost_leaders(&self) {
-        let lost = self.lost();
+        let (lost, health) = (self.lost(), self.health());
         for leader in &self.0.leaders {
-            if lost.contains(&NodeId(leader.load(Ordering::Relaxed))) {
+            let hint = NodeId(leader.load(Ordering::Relaxed));
+            if lost.contains(&hint) || health.is_cut_off(hint) {
                 leader.store(0, Ordering::Relaxed);
             }
         }

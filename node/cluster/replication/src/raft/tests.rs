@@ -235,6 +235,31 @@ async fn a_lost_node_is_not_taken_for_a_leader() {
     groups.shutdown().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn unstarted_work_leaves_an_owner_that_does_not_confirm_it_and_starts_only_once() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let groups = start(dir.path()).await;
+    let (here, shard) = (lifecycle::open(&groups, "one").await.expect("a session"), groups.shard_of(&name()));
+    let opened = groups.propose_meta(MetaCommand::OpenSession { node: NodeId(2), node_name: "two".to_owned() }).await;
+    let Ok(MetaReply::SessionOpened { session: owner, .. }) = opened else { panic!("{opened:?}") };
+    let [unstarted, started] = [record(), record()];
+    let id = unstarted.activation_id;
+    for (if_lost, started) in [(unstarted, false), (started, true)] {
+        let accept = Accept { owner, work: b"work".to_vec(), if_lost, started, backlog_limit: 100 };
+        groups.propose_shard(shard, ShardOp::Accept(Arc::new(accept))).await.expect("it is accepted");
+    }
+    assert_eq!(groups.store().shard(shard).unstarted_work_of(owner, 10).expect("a read"), [(id, 0)]);
+
+    let inbox = Inbox::default();
+    tokio::spawn(recovery::run(groups.clone(), inbox.clone(), |_| true));
+    let taken = tokio::time::timeout(Duration::from_secs(30), inbox.next()).await.expect("the work moves");
+    assert_eq!(taken, [lifecycle::Waiting { id, shard, attempt: 1 }]);
+    assert!(!lifecycle::may_start(&groups, shard, id, owner, 0).await);
+    assert!(lifecycle::may_start(&groups, shard, id, here, 1).await);
+    assert!(groups.store().shard(shard).has_work_of(owner).expect("a read"), "started work stays");
+    groups.shutdown().await;
+}
+
 /// From the first session on, its disk takes longer than any proposal waits.
 struct StallsOnSession(Arc<AtomicBool>);
 

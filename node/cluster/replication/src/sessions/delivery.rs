@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use protocol::{ActivationId, SessionId, ShardId, peer::leader::Assigned};
 use tokio::sync::Notify;
+use whisp_transport::peers::PeerError;
 
 use super::lifecycle::Waiting;
 use crate::raft::Groups;
@@ -53,31 +54,48 @@ pub(super) struct OwnerNotifier {
     pub shard: ShardId,
 }
 
+/// The owners that have not taken their work.
+#[derive(Default)]
+pub(super) struct Undelivered {
+    /// The work of those that did not answer.
+    pub unconfirmed: WorkByOwner,
+    /// Whether one has answered that it is still opening its session.
+    pub is_opening: bool,
+}
+
 impl OwnerNotifier {
-    /// Notifies the owners; false if any did not accept. A lost owner's work is reassigned when its session expires.
-    pub async fn notify_owners(&self, owned: WorkByOwner) -> bool {
-        let notified = owned.into_iter().map(|(owner, work)| async move {
-            for work in work.chunks(NOTIFY_BATCH) {
-                let assigned = Assigned { shard: self.shard, incarnation: owner.incarnation, work: work.to_vec() };
-                let taken = if owner.node == self.groups.node() {
-                    take(&self.groups, &self.inbox, &assigned)
-                } else {
-                    let answer = self.groups.peers().call(owner.node, &assigned, NOTIFY_TIMEOUT).await;
-                    answer.is_ok_and(|taken| taken)
-                };
-                if !taken {
-                    tracing::debug!(
-                        target: LOG_TARGET,
-                        shard = %self.shard,
-                        %owner,
-                        "failed to notify owner of assigned work"
-                    );
-                    return false;
+    pub async fn notify_owners(&self, owned: WorkByOwner) -> Undelivered {
+        let answers = join_all(owned.iter().map(|(owner, work)| self.notify(*owner, work))).await;
+        let mut undelivered = Undelivered::default();
+        for ((owner, work), answer) in owned.into_iter().zip(answers) {
+            match answer {
+                Ok(is_taken) => undelivered.is_opening |= !is_taken,
+                // A process that is starting answers like this.
+                Err(PeerError::Unserved(_)) => undelivered.is_opening = true,
+                Err(error) => {
+                    let shard = self.shard;
+                    tracing::debug!(target: LOG_TARGET, %shard, %owner, %error, "failed to notify owner of assigned work");
+                    undelivered.unconfirmed.insert(owner, work);
                 }
             }
-            true
-        });
-        join_all(notified).await.into_iter().all(|taken| taken)
+        }
+        undelivered
+    }
+
+    /// Returns whether `owner` has taken all of `work`.
+    async fn notify(&self, owner: SessionId, work: &[(ActivationId, u32)]) -> Result<bool, PeerError> {
+        let timeout = NOTIFY_TIMEOUT + 2 * self.groups.timers().latency.round_trip();
+        for work in work.chunks(NOTIFY_BATCH) {
+            let assigned = Assigned { shard: self.shard, incarnation: owner.incarnation, work: work.to_vec() };
+            let is_taken = match owner.node == self.groups.node() {
+                true => take(&self.groups, &self.inbox, &assigned),
+                false => self.groups.peers().call(owner.node, &assigned, timeout).await?,
+            };
+            if !is_taken {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 

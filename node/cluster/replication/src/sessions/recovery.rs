@@ -13,11 +13,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{
-    StreamExt,
-    future::{join, join3},
-    stream,
-};
+use futures_util::{StreamExt, future::join3, stream};
 use protocol::{
     ActivationId, NodeId, SessionId, ShardId,
     command::{ShardOp, ShardReply},
@@ -34,7 +30,9 @@ pub use super::delivery::Inbox;
 use super::{
     backoff,
     delivery::{NOTIFY_TIMEOUT, OwnerNotifier, WorkByOwner, take},
-    lifecycle, unreachable,
+    lifecycle, reclaim,
+    takers::{TakesWork, WorkTakers},
+    unreachable,
 };
 use crate::raft::{
     Groups,
@@ -52,7 +50,6 @@ const MAX_CACHED_READS: usize = 64;
 /// Interval between checks of the leader hints while no session changes.
 const HINT_INTERVAL: Duration = Duration::from_secs(5);
 
-type TakesWork = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 /// An id with its owner and attempt.
 type WaitingWork = (ActivationId, Option<SessionId>, u32);
 
@@ -74,12 +71,13 @@ async fn recover(groups: Groups, inbox: Inbox, takes_work: TakesWork) {
         let recovery = ShardRecovery {
             groups: groups.clone(),
             notifier: OwnerNotifier { groups: groups.clone(), inbox: inbox.clone(), shard },
-            takes_work: Arc::clone(takes_work),
+            takers: WorkTakers::new(groups.clone(), Arc::clone(takes_work)),
             shard,
             turn: AtomicUsize::new(0),
         };
         let signals = groups.notifications().of_shard(shard);
-        join(loops::RECOVERY.control(&recovery, &signals.recovery), unreachable::run(groups, shard)).await;
+        let control = loops::RECOVERY.control(&recovery, &signals.recovery);
+        join3(control, unreachable::run(groups, shard), reclaim::run(groups, shard, &recovery.takers)).await;
     });
     let retries = on_shard_leaders(groups, &loops::RETRY_TIMER, |shard| backoff::run(groups, shard));
     let hints = loops::LEADER_HINTS.supervise(|| forget_lost_leaders(groups));
@@ -98,7 +96,7 @@ async fn forget_lost_leaders(groups: &Groups) {
 struct ShardRecovery {
     groups: Groups,
     notifier: OwnerNotifier,
-    takes_work: TakesWork,
+    takers: WorkTakers,
     shard: ShardId,
     /// Counts assignments, which go to the sessions round robin.
     turn: AtomicUsize,
@@ -132,7 +130,9 @@ impl Controller for ShardRecovery {
         }
         let waiting = self.read(ids).await?;
         let (owned, is_complete) = self.give_owners(waiting).await?;
-        if !self.notifier.notify_owners(owned).await {
+        let undelivered = self.notifier.notify_owners(owned).await;
+        let is_reclaimed = self.reclaim(undelivered.unconfirmed).await?;
+        if !is_reclaimed || undelivered.is_opening {
             return Err("failed to notify some owners of their assigned work".into());
         }
         if !is_complete {
@@ -191,24 +191,27 @@ impl ShardRecovery {
         background::blocking(move || reader.waiting(&ids)).await
     }
 
-    /// The sessions that may be given work. Never empty.
-    fn takers(&self) -> Result<Vec<SessionId>, PassError> {
-        let sessions = self.groups.store().meta().sessions()?;
-        let health = self.groups.health();
-        let mut open: Vec<SessionId> = sessions.iter().filter(|it| it.open).map(|open| open.session).collect();
-        open.retain(|session| !health.is_unreachable(session.node));
-        // A busy owner is better than none.
-        let rank = |session: &SessionId| (health.is_linked(session.node), (self.takes_work)(session.node));
-        let ranked: Vec<_> = open.into_iter().map(|session| (rank(&session), session)).collect();
-        let best = ranked.iter().map(|(rank, _)| *rank).max().ok_or("no reachable node has a session")?;
-        Ok(ranked.into_iter().filter(|(rank, _)| *rank == best).map(|(_, session)| session).collect())
+    /// Takes work from the owners that have failed to confirm twice. Returns whether none keeps any.
+    async fn reclaim(&self, unconfirmed: WorkByOwner) -> Result<bool, PassError> {
+        let mut is_complete = true;
+        for (owner, work) in unconfirmed {
+            if self.takers.record_unconfirmed(owner) && self.takers.has_healthy()? {
+                reclaim::release(&self.groups, self.shard, owner, work, "does not confirm it").await?;
+            } else {
+                is_complete = false;
+            }
+        }
+        Ok(is_complete)
     }
 
     /// Groups `waiting` by owner, and assigns the work that has none. The flag is false if the shard refused an assignment:
     /// an earlier leader may have made another, and may die before it notifies the owner.
     async fn give_owners(&self, waiting: Vec<WaitingWork>) -> Result<(WorkByOwner, bool), PassError> {
         let has_unowned = waiting.iter().any(|(_, owner, _)| owner.is_none());
-        let takers = &if has_unowned { self.takers()? } else { Vec::new() };
+        let takers = &if has_unowned { self.takers.best()? } else { Vec::new() };
+        if has_unowned && takers.is_empty() {
+            return Err("no reachable node has a session".into());
+        }
         let (mut owned, mut all) = (WorkByOwner::new(), true);
         let assign = |(id, owner, attempt): WaitingWork| async move {
             if let Some(owner) = owner {

@@ -1,4 +1,4 @@
-//! Takes a shard's work back from a node that its leader cannot reach, by ending that node's session.
+//! Takes a shard's work back from a node that its leader cannot reach even on a detour, by ending that node's session.
 //!
 //! Only a fence keeps such a node from finishing work that another has taken over, and only a new session lets it work
 //! again. The node opens one at once, and [`recovery`](super::recovery) gives it nothing until the link works.
@@ -56,7 +56,7 @@ fn unreachable_sessions(groups: &Groups) -> Result<Vec<SessionId>, PassError> {
     let health = groups.health();
     let sessions = groups.store().meta().sessions()?;
     let open = sessions.iter().filter(|newest| newest.open).map(|newest| newest.session);
-    Ok(open.filter(|session| health.is_unreachable(session.node)).collect())
+    Ok(open.filter(|session| health.is_cut_off(session.node)).collect())
 }
 
 async fn take_back(groups: &Groups, shard: ShardId, session: SessionId) -> Result<(), PassError> {

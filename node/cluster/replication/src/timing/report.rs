@@ -6,6 +6,7 @@ use protocol::{NodeId, peer::timers::ClusterTimers};
 use raft_store::Timers;
 use whisp_admin_api::TimerReport;
 
+use crate::health::MemberFault;
 use crate::raft::{
     GroupTimers, Groups, PROPOSE_TIMEOUT,
     latency::{Peer, append_time},
@@ -21,7 +22,20 @@ impl Groups {
             entry.map_or_else(|| node.to_string(), |entry| entry.name.clone())
         };
         let confirmed = self.setting::<ClusterTimers>(ClusterTimers::SETTING).ok().flatten();
-        let view = View { me: self.node(), timers, fsync, peers: &peers, may_differ: self.timers_may_differ() };
+        // One failing disk is a problem of its node, and no reason to slow down every election.
+        let health = self.health();
+        let has_failing_disk =
+            |node: NodeId| health.faults.contains(&(node, MemberFault::SlowDisk)) && health.is_outlier(node);
+        let usual_fsync = |node: NodeId, fsync: Duration| if has_failing_disk(node) { Duration::ZERO } else { fsync };
+        let usual: Vec<Peer> =
+            peers.iter().map(|peer| Peer { fsync: usual_fsync(peer.node, peer.fsync), ..*peer }).collect();
+        let view = View {
+            me: self.node(),
+            timers,
+            fsync: usual_fsync(self.node(), fsync),
+            peers: &usual,
+            may_differ: self.timers_may_differ(),
+        };
         TimerReport {
             profile: profile(timers.into()).unwrap_or("custom").to_owned(),
             meta: timers.meta.into(),
@@ -32,6 +46,15 @@ impl Groups {
             request_timeout_ms: ms(latency.extend(PROPOSE_TIMEOUT)),
             warnings: [view.latency_warning(&name), view.difference_warning(&name)].into_iter().flatten().collect(),
         }
+    }
+
+    /// Says which timers tolerate the slowest disk and link that this node has measured.
+    #[doc(hidden)]
+    pub fn timer_advice(&self) -> String {
+        let latency = &self.timers().latency;
+        let fsyncs = latency.peers().into_iter().map(|peer| peer.fsync);
+        let fsync = fsyncs.fold(self.store().fsync_latency(), Duration::max);
+        advice(latency.round_trip(), append_time(latency.round_trip(), fsync))
     }
 }
 

@@ -1,12 +1,14 @@
 //! Gossip: chitchat over encrypted, authenticated datagrams (decision 0012).
 //!
-//! [`socket`] adapts chitchat to a [`wire`], [`digest_filter`] removes dead nodes from its messages, and [`sealed`]
-//! encrypts them in the format of [`seal`]. [`addresses`] tracks where to look for missing nodes.
-//! [`loss`] detects packet loss. [`crate::liveness`] defines the gossiped state.
+//! [`socket`] adapts chitchat to a [`wire`], [`digest_filter`] removes dead nodes from its messages, `parts` splits
+//! large ones, and [`sealed`] encrypts them in the format of [`seal`].
+//! [`addresses`] tracks where to look for missing nodes. [`loss`] detects packet loss.
+//! [`crate::liveness`] defines the gossiped state.
 
 pub mod addresses;
 pub mod digest_filter;
 pub(crate) mod loss;
+mod parts;
 pub mod seal;
 pub mod sealed;
 #[cfg(test)]

@@ -11,7 +11,7 @@ use chitchat::{
 };
 use tokio::{sync::watch, time::Instant};
 
-use super::{digest_filter::Living, loss::LossDetector, wire::Wire};
+use super::{digest_filter::Living, loss::LossDetector, parts::MessageParts, wire::Wire};
 
 const LOG_TARGET: &str = "node::cluster::gossip::socket";
 
@@ -40,6 +40,7 @@ impl Transport for Messages {
             wire: self.wire.clone(),
             living: Living::default(),
             loss: LossDetector::default(),
+            parts: MessageParts::default(),
             is_lossy: self.is_lossy.clone(),
             datagram: Vec::new(),
         }))
@@ -50,6 +51,7 @@ struct MessageSocket {
     wire: Arc<dyn Wire>,
     living: Living,
     loss: LossDetector,
+    parts: MessageParts,
     is_lossy: watch::Sender<bool>,
     /// Reused receive buffer.
     datagram: Vec<u8>,
@@ -64,8 +66,10 @@ impl Socket for MessageSocket {
         }
         let message = message.serialize_to_vec();
         let message = self.living.tell(&message, Instant::now()).unwrap_or(message);
-        if let Err(error) = self.wire.send(&message, to).await {
-            tracing::debug!(target: LOG_TARGET, %to, %error, "failed to send gossip message");
+        for datagram in self.parts.split(message, to) {
+            if let Err(error) = self.wire.send(&datagram, to).await {
+                tracing::debug!(target: LOG_TARGET, %to, %error, "failed to send gossip message");
+            }
         }
         Ok(())
     }
@@ -73,7 +77,8 @@ impl Socket for MessageSocket {
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
         loop {
             match self.wire.recv(&mut self.datagram).await {
-                Ok(from) => match self.read() {
+                Ok(from) if !self.parts.join(&mut self.datagram, from) => {}
+                Ok(from) => match self.read(from) {
                     Some(message) => {
                         self.detect_loss(from, &message);
                         return Ok((from, message));
@@ -98,8 +103,11 @@ impl MessageSocket {
         }
     }
 
-    fn read(&self) -> Option<ChitchatMessage> {
-        let message = self.living.hear(&self.datagram);
-        ChitchatMessage::deserialize(&mut message.as_deref().unwrap_or(&self.datagram)).ok()
+    fn read(&mut self, from: SocketAddr) -> Option<ChitchatMessage> {
+        let completed = self.living.hear(&self.datagram);
+        let mut bytes: &[u8] = completed.as_deref().unwrap_or(&self.datagram);
+        let message = ChitchatMessage::deserialize(&mut bytes).ok()?;
+        self.parts.note_trailer(bytes, from);
+        Some(message)
     }
 }

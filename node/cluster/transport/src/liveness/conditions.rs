@@ -23,10 +23,17 @@ pub struct Conditions {
     pub has_unenforced_limits: bool,
     /// It leads a Raft group, so a peer without a link to it is unhealthy.
     pub leads: bool,
+    /// Its fsyncs take too long for the Raft timers.
+    pub has_slow_disk: bool,
+    /// Even the round trip to its nearest peer takes too long for the Raft timers.
+    pub has_slow_links: bool,
+    /// Its process is shutting down.
+    pub is_stopping: bool,
+    pub has_dropped_log: bool,
 }
 
 impl Conditions {
-    fn by_name(&mut self) -> [(&'static str, &mut bool); 13] {
+    fn by_name(&mut self) -> [(&'static str, &mut bool); 17] {
         [
             ("drained", &mut self.is_drained),
             ("disk", &mut self.is_disk_short),
@@ -41,6 +48,10 @@ impl Conditions {
             ("unhealthy", &mut self.is_unhealthy),
             ("leader", &mut self.leads),
             ("limits", &mut self.has_unenforced_limits),
+            ("slow-disk", &mut self.has_slow_disk),
+            ("slow-links", &mut self.has_slow_links),
+            ("stopping", &mut self.is_stopping),
+            ("log-drops", &mut self.has_dropped_log),
         ]
     }
 
@@ -78,13 +89,17 @@ mod tests {
             is_unhealthy: true,
             leads: true,
             has_unenforced_limits: true,
+            has_slow_disk: true,
+            has_slow_links: true,
+            is_stopping: true,
+            has_dropped_log: true,
         };
         assert_eq!(
             (KEY, all.encode().as_str()),
             (
                 "conditions.1",
                 "drained\ndisk\ncontainers\npacket-loss\nmemory\nstate\nscratch\nloop-panic\nclock\nunplaceable\n\
-                 unhealthy\nleader\nlimits"
+                 unhealthy\nleader\nlimits\nslow-disk\nslow-links\nstopping\nlog-drops"
             )
         );
         assert_eq!(Conditions::decode(&all.encode()), all);

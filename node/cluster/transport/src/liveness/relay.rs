@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use protocol::NodeId;
 use tokio::sync::watch;
 
-use super::Members;
+use super::{Members, STATE_KEY};
 
 /// The values that one node gossips, by key.
 pub type GossipValues = BTreeMap<String, String>;
@@ -28,6 +28,14 @@ impl Members {
     pub fn is_gossiping(&self, node: NodeId) -> bool {
         let source = self.0.relay.source.lock();
         source.as_ref().is_some_and(|(_, living)| living.borrow().keys().any(|id| id.node_id.parse() == Ok(node.0)))
+    }
+
+    /// Whether datagrams also deliver its values. Those of an older release may need IP fragments.
+    pub fn has_gossiped_values(&self, node: NodeId) -> bool {
+        let has_values =
+            |(id, state): (&ChitchatId, &NodeState)| id.node_id.parse() == Ok(node.0) && state.contains_key(STATE_KEY);
+        let source = self.0.relay.source.lock();
+        source.as_ref().is_some_and(|(_, living)| living.borrow().iter().any(has_values))
     }
 
     /// `None` unless this node gossips.

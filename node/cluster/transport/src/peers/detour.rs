@@ -1,5 +1,5 @@
-//! Sends calls through a third node while the link to their peer is down, so that a request still reaches the only node
-//! that can run it. Control calls and transfers never take a detour: Raft and the probes must see the real links.
+//! Sends calls through a third node while the link to their peer is down, so that both ends keep serving. The probes
+//! of the links take no detour, so the fault is still reported, and leadership still moves away from it.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -19,6 +19,27 @@ use super::{
 
 /// The second hop, which is answered by the handler of the call inside. Binaries before level 6 serve neither hop.
 const DELIVERY_ID: u16 = 262;
+
+/// The sender cannot see the progress of a transfer's second hop, so the whole transfer gets this much more time.
+const TRANSFER_ALLOWANCE: Duration = Duration::from_secs(30);
+
+/// The ways around broken links.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+pub struct Detours {
+    /// Maps each peer to the node through which it is called.
+    pub via: HashMap<NodeId, NodeId>,
+    /// Whether control calls and transfers take them too.
+    pub carry_replication: bool,
+}
+
+impl Detours {
+    fn find<C: PeerCall>(&self, node: NodeId, mode: Mode<'_>) -> Option<NodeId> {
+        let is_replication = C::LANE == Lane::Control || matches!(mode, Mode::Transfer(_));
+        let is_carried = !C::IS_DIRECT && (self.carry_replication || !is_replication);
+        self.via.get(&node).copied().filter(|_| is_carried)
+    }
+}
 
 /// Another call, on its way to `to`.
 #[derive(Serialize, Deserialize)]
@@ -49,9 +70,9 @@ impl PeerCall for DetouredCall {
 }
 
 impl Peers {
-    /// Replaces the detours. Each maps a peer to the node through which it is called.
+    /// Replaces the detours.
     #[doc(hidden)]
-    pub fn set_detours(&self, detours: HashMap<NodeId, NodeId>) {
+    pub fn set_detours(&self, detours: Detours) {
         *self.0.detours.write() = detours;
     }
 
@@ -63,13 +84,17 @@ impl Peers {
         within: Duration,
         mode: Mode<'_>,
     ) -> Result<C::Answer, PeerError> {
-        let detour = if C::LANE == Lane::Control { None } else { self.0.detours.read().get(&node).copied() };
+        let detour = self.0.detours.read().find::<C>(node, mode);
         let Some(via) = detour else {
             let route = self.0.directory.read().route(node)?;
             return self.ask(route, call, within, mode).await;
         };
         let body = codec::encode(call);
-        let call = DetouredCall { caller: Default::default(), to: node, call: C::ID, lane: C::LANE, within, body };
+        let (lane, within, mode) = match mode {
+            Mode::Transfer(_) => (Lane::Bulk, within + TRANSFER_ALLOWANCE, Mode::Plain),
+            _ => (super::lane(C::LANE, body.len()), within, mode),
+        };
+        let call = DetouredCall { caller: Default::default(), to: node, call: C::ID, lane, within, body };
         match decode(&self.send_hop(via, DetouredCall::ID, call, mode).await?)? {
             DetourAnswer::Answered(answer) => decode(&answer),
             DetourAnswer::Unserved => Err(PeerError::Unserved(C::ID)),

@@ -63,6 +63,7 @@ use self::{
 };
 #[doc(hidden)]
 pub use self::{
+    detour::Detours,
     foreign::ForeignCaller,
     transfer::{Stage, Transfer},
 };
@@ -199,7 +200,7 @@ struct Inner {
     /// Outbound connections with a former primary token, which close after their last response.
     draining: Mutex<Vec<Arc<Calls>>>,
     directory: RwLock<Directory>,
-    detours: RwLock<HashMap<NodeId, NodeId>>,
+    detours: RwLock<Detours>,
     handlers: RwLock<HashMap<u16, (Lane, Handler)>>,
     /// All open connections, inbound and outbound.
     connections: Mutex<Vec<Arc<Connection>>>,
@@ -379,8 +380,7 @@ impl Peers {
         call: &C,
         transfer: Transfer<'_>,
     ) -> Result<C::Answer, PeerError> {
-        let route = self.0.directory.read().route(node)?;
-        self.ask(route, call, transfer.stall_timeout, Mode::Transfer(transfer)).await
+        self.ask_node(node, call, transfer.stall_timeout, Mode::Transfer(transfer)).await
     }
 
     /// Like [`Self::call`], for a peer whose node id is not known yet.

@@ -30,7 +30,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use whisp_base::{background::loops, task};
-use whisp_cluster::raft::{Groups, ProposeError};
+use whisp_cluster::raft::{Groups, ProposeError, proposer::Priority};
 use whisp_entities::auth::Generations;
 
 use super::disk_shares::DiskShares;
@@ -240,12 +240,13 @@ impl Records {
         }
         if has_long_logs(&finish) {
             // The container waits for this attempt.
-            let outcome = Box::pin(timeout(LONG_LOGS_TIMEOUT, self.write(shard, &finish))).await;
+            let outcome = Box::pin(timeout(LONG_LOGS_TIMEOUT, self.write(shard, &finish, promised))).await;
             let outcome = outcome.unwrap_or(Err(ProposeError::Timeout));
             this.ended(shard, finish, promised, place, outcome);
         } else {
             let op = ShardOp::Finish(Arc::clone(&finish));
-            self.groups.submit_shard(shard, op, move |outcome| this.ended(shard, finish, promised, place, outcome));
+            let tell = move |outcome| this.ended(shard, finish, promised, place, outcome);
+            self.groups.submit_shard_as(shard, op, priority(promised), tell);
         }
     }
 
@@ -309,7 +310,7 @@ impl Records {
     async fn write_until_answered(&self, shard: ShardId, finish: &Finish, accepted: bool) {
         let id = &finish.record.activation_id;
         while !self.is_purged(&finish.record, accepted) {
-            match self.write(shard, finish).await {
+            match self.write(shard, finish, accepted).await {
                 Err(error) if error.may_pass() => {}
                 // The next session sends it.
                 Ok(ShardReply::SessionFenced) if finish.store && !self.stopping.is_cancelled() => {}
@@ -345,7 +346,7 @@ impl Records {
             for finish in kept {
                 let id = finish.record.activation_id;
                 loop {
-                    match self.write_in(finish.session, shard, &finish).await {
+                    match self.write_in(finish.session, shard, &finish, Priority::Awaited).await {
                         Err(error) if error.may_pass() => tokio::time::sleep(RETRY_DELAY).await,
                         // It stays on the disk.
                         Err(error) => {
@@ -363,25 +364,31 @@ impl Records {
     /// Writes `finish`, sending long logs ahead in parts. A stored record uses the newest session and has no effect if
     /// an earlier session or fencing already wrote one. An unstored one uses its original session, because another node
     /// may own the work after that session ends.
-    async fn write(&self, shard: ShardId, finish: &Finish) -> Result<ShardReply, ProposeError> {
+    async fn write(&self, shard: ShardId, finish: &Finish, accepted: bool) -> Result<ShardReply, ProposeError> {
         let session = if finish.store { self.groups.session().ok_or(ProposeError::Stopped)? } else { finish.session };
-        self.write_in(session, shard, finish).await
+        self.write_in(session, shard, finish, priority(accepted)).await
     }
 
-    async fn write_in(&self, session: SessionId, shard: ShardId, finish: &Finish) -> Result<ShardReply, ProposeError> {
+    async fn write_in(
+        &self,
+        session: SessionId,
+        shard: ShardId,
+        finish: &Finish,
+        priority: Priority,
+    ) -> Result<ShardReply, ProposeError> {
         let mut finish = Finish { session, ..finish.clone() };
         if has_long_logs(&finish) {
             let (namespace, id) = (finish.record.namespace.clone(), finish.record.activation_id);
             for lines in long_logs(&mut Arc::make_mut(&mut finish.record).logs) {
                 let (namespace, part) = (namespace.clone(), finish.log_parts);
                 let op = ShardOp::LogPart { session, namespace, id, part, lines };
-                match self.groups.deliver_shard(shard, op).await? {
+                match self.groups.deliver_shard_as(shard, op, priority).await? {
                     ShardReply::LogPartStored => finish.log_parts += 1,
                     refused => return Ok(refused),
                 }
             }
         }
-        self.groups.deliver_shard(shard, ShardOp::Finish(Arc::new(finish))).await
+        self.groups.deliver_shard_as(shard, ShardOp::Finish(Arc::new(finish)), priority).await
     }
 
     /// Prepares `finish` to be part of an `Advance`, by committing long logs as parts. Waits while there is no leader.
@@ -481,7 +488,7 @@ impl Records {
         let sent = kept.into_iter().map(|(finish, accepted)| async move {
             let id = finish.record.activation_id;
             if !self.is_purged(&finish.record, accepted) {
-                match self.write(shard, &finish).await? {
+                match self.write(shard, &finish, accepted).await? {
                     // The next session sends it.
                     ShardReply::SessionFenced if finish.store => return Err(ProposeError::Stopped.into()),
                     reply => note(&id, &reply),
@@ -547,6 +554,11 @@ fn lost(id: &ActivationId, error: &ProposeError) {
         %error,
         "failed to write activation record; this process will not retry"
     );
+}
+
+/// The record of accepted work ends that work, which callers and ordered successors await.
+fn priority(is_accepted: bool) -> Priority {
+    if is_accepted { Priority::Awaited } else { Priority::Record }
 }
 
 fn permits(record: &Activation) -> u32 {

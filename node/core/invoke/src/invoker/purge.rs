@@ -4,7 +4,7 @@ use std::{collections::HashMap, io, sync::Arc, time::Duration};
 
 use protocol::{EntityName, command::ShardOp, purge::PurgeOp};
 use whisp_base::task::{self, boxed};
-use whisp_cluster::raft::ProposeError;
+use whisp_cluster::raft::{ProposeError, proposer::Priority};
 use whisp_containers::PoolId;
 use whisp_entities::auth::{Generation, Generations};
 
@@ -81,9 +81,10 @@ impl Invoker {
             self.0.workers.ended(|worker| worker.namespace() == namespace).await;
         }
         let shard = context.groups.shard_of(namespace);
-        // This changes nothing, and follows the records that are queued in the proposer.
-        let barrier = PurgeOp::Records { namespace: namespace.clone(), records: Vec::new() };
-        context.groups.propose_shard(shard, ShardOp::Purge(Arc::new(barrier))).await?;
+        // This changes nothing, and follows the records in each queue of the proposer.
+        let barrier = ShardOp::Purge(Arc::new(PurgeOp::Records { namespace: namespace.clone(), records: Vec::new() }));
+        context.groups.propose_shard(shard, barrier.clone()).await?;
+        context.groups.deliver_shard_as(shard, barrier, Priority::Record).await?;
         context.meter.flush_shard(shard, &context.background).await;
         context.records.buffers_sent(shard).await
     }

@@ -150,6 +150,7 @@ impl Invoker {
             has_unenforced_limits: context.pools.unenforced_limits().is_some(),
             has_unplaceable_work: context.pools.stored_backlogs().iter().any(|backlog| backlog.obstacle.is_some()),
             has_loop_panicked: background::recent_panics().is_some(),
+            has_dropped_log: crate::telemetry::stderr::has_recent_drops(),
             ..context.members.own_conditions()
         }
     }
