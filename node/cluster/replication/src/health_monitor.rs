@@ -23,7 +23,7 @@ use whisp_transport::{
 };
 
 use self::{
-    detectors::{DiskDetector, LinkDetector, STALL_AFTER, Tick},
+    detectors::{DiskDetector, LinkDetector, STALL_AFTER, Tick, TrafficDetector},
     followers::Followers,
     probe::{JUMBO_PADDING_BYTES, PADDING_BYTES, Probe, ProbeAnswer},
 };
@@ -53,6 +53,7 @@ struct HealthMonitor {
     storage_nodes: BTreeSet<NodeId>,
     followers: Followers,
     disk: DiskDetector,
+    traffic: TrafficDetector,
     last_healthy: Tick,
 }
 
@@ -92,6 +93,7 @@ async fn probe_forever(groups: &Groups, monitor: &Mutex<HealthMonitor>) {
             _ = ticks.tick(), if has_peers => {
                 let mut monitor = monitor.lock();
                 monitor.now += 1;
+                monitor.observe_traffic();
                 monitor.publish();
                 probes.extend(monitor.begin_probes().into_iter().map(|(node, probe)| send(groups, node, probe)));
                 fsyncs.extend(monitor.begin_fsync().then(|| groups.store().sync_async()));
@@ -122,6 +124,7 @@ impl HealthMonitor {
             storage_nodes: BTreeSet::new(),
             followers,
             disk,
+            traffic: TrafficDetector::default(),
             last_healthy: 0,
         }
     }
@@ -142,6 +145,12 @@ impl HealthMonitor {
         }
         departed.into_keys().for_each(|node| self.members.relay_gossip(node, None));
         self.publish();
+    }
+
+    fn observe_traffic(&mut self) {
+        let totals = self.groups.peers().totals();
+        let has_bulk_traffic = self.traffic.has_bulk_traffic(totals.sent_bytes + totals.received_bytes, self.now);
+        self.members.set_bulk_traffic(has_bulk_traffic);
     }
 
     fn begin_probes(&mut self) -> Vec<(NodeId, Probe)> {

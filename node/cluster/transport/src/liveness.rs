@@ -15,7 +15,10 @@ use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
     io,
     net::SocketAddr,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -129,6 +132,7 @@ struct Inner {
     conditions: watch::Sender<Conditions>,
     peer_conditions: Mutex<BTreeMap<NodeId, Conditions>>,
     is_lossy_outlier: watch::Sender<bool>,
+    has_bulk_traffic: Arc<AtomicBool>,
     lossy_nodes: watch::Sender<BTreeSet<NodeId>>,
     peer_warm: Mutex<BTreeMap<NodeId, WarmActions>>,
     addresses: watch::Sender<Addresses>,
@@ -175,7 +179,7 @@ impl Members {
     }
 
     fn gossip(&self, identity: Identity, me: Myself, wire: impl Wire, on: &Handle) {
-        let (inner, messages) = (self.0.clone(), Messages::over(wire));
+        let (inner, messages) = (self.0.clone(), Messages::over(wire).beside(self.0.has_bulk_traffic.clone()));
         self.0.running.spawn_on(async move { inner.run(identity, me, messages).await }, on);
     }
 
@@ -233,6 +237,12 @@ impl Members {
     #[doc(hidden)]
     pub fn publish_stop(&self) {
         self.0.change_conditions(|shown| Conditions { is_stopping: true, ..shown });
+    }
+
+    /// Says whether this node's connections carry enough data to fill a narrow link, which then drops datagrams.
+    #[doc(hidden)]
+    pub fn set_bulk_traffic(&self, has_bulk_traffic: bool) {
+        self.0.has_bulk_traffic.store(has_bulk_traffic, Ordering::Relaxed);
     }
 
     /// The nodes that lose packets, which may include this one.

@@ -136,6 +136,29 @@ impl DiskDetector {
     }
 }
 
+/// Tells bulk data from the heartbeats and small writes that even a lossy link carries.
+#[derive(Debug, Default)]
+pub(super) struct TrafficDetector {
+    total_bytes: u64,
+    bulk_until: Tick,
+}
+
+impl TrafficDetector {
+    /// About a sixth of what the narrowest supported link carries in one tick.
+    const BULK_BYTES: u64 = 200_000;
+    /// A burst of large records has gaps.
+    const LASTS: Tick = 2;
+
+    /// Takes the bytes that the node has sent and received so far, once per tick.
+    pub fn has_bulk_traffic(&mut self, total_bytes: u64, now: Tick) -> bool {
+        let before: u64 = std::mem::replace(&mut self.total_bytes, total_bytes);
+        if total_bytes.saturating_sub(before) >= Self::BULK_BYTES {
+            self.bulk_until = now + Self::LASTS;
+        }
+        now < self.bulk_until
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

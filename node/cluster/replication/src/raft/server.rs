@@ -7,6 +7,7 @@ use std::{
 };
 
 use openraft::{
+    Instant as _, ServerState,
     async_runtime::WatchReceiver,
     raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest},
 };
@@ -37,6 +38,10 @@ const LOG_TARGET: &str = "node::cluster::raft_network";
 
 /// How long a follower waits for disk space before it rejects a request. This paces the leader's retries.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
+
+/// A voter that is too slow for an election helps to depose no leader that it has heard from within this time. One late
+/// heartbeat would otherwise leave the group without a leader for as long as the disks stay slow.
+const SLOW_VOTER_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The refusal of a snapshot part after the follower has restarted. All releases use this text.
 pub(super) const PARTS_MISSING: &str = "earlier snapshot parts are missing";
@@ -145,6 +150,11 @@ impl Server {
         self.timers.promised(GroupId::of_number(number).unwrap_or(GroupId::Meta)).into()
     }
 
+    /// A vote needs an fsync, and the candidate waits for it only until `election_min`.
+    fn would_vote_too_late(&self, group: GroupId) -> bool {
+        self.store.fsync_latency() >= self.timers.groups().of(group).election_min
+    }
+
     /// A leader that gets an acknowledgement without timers assumes its own, which is safe only at level 1.
     fn check_untimed(&self) -> Result<(), String> {
         if self.timers.may_differ() { Err("call refused: it does not ask for the timers".to_owned()) } else { Ok(()) }
@@ -179,6 +189,9 @@ impl Server {
                 Ok(raft.vote(call).await.map_err(|error| text(&error))?.to_bytes())
             }
             RaftRpc::PreVote => {
+                if self.would_vote_too_late(group) && has_recent_leader(&raft).await {
+                    return Err("pre-vote refused: this node's disk is too slow for the election".to_owned());
+                }
                 let call = VoteRequest::from_bytes(body).map_err(|error| text(&error))?;
                 Ok(raft.pre_vote(call).await.map_err(|error| text(&error))?.to_bytes())
             }
@@ -191,6 +204,14 @@ impl Server {
         self.votes.check(&call, &raft, store)?;
         answer
     }
+}
+
+async fn has_recent_leader(raft: &Raft) -> bool {
+    let is_led = raft.with_raft_state(|state| {
+        let is_recent = state.vote_last_modified().is_some_and(|heard| heard.elapsed() < SLOW_VOTER_PATIENCE);
+        state.server_state == ServerState::Leader || state.vote_ref().is_committed() && is_recent
+    });
+    is_led.await.unwrap_or(false)
 }
 
 async fn wait_for_disk_space(store: &Store) {

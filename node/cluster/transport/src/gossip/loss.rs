@@ -2,6 +2,9 @@
 //!
 //! Gossip sends at a steady rate whatever is lost, whereas TCP backs off and yields few samples. A request counts as
 //! lost only after its peer has answered a later one, so a peer that is dead, paused or short of CPU causes no loss.
+//!
+//! A link that is merely full drops datagrams too, but TCP adapts to that, and another leader would fill its own link.
+//! So losses do not count while the node moves bulk data and responses wait in a queue.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -21,9 +24,16 @@ const OUTAGE: usize = 7;
 const MIN_LOSSES: usize = 4;
 /// Links stay lossy for this long after the last evidence, so that leadership does not flap.
 const HOLD_DOWN: Duration = Duration::from_secs(10);
+/// A response that takes this long has waited in a queue.
+const QUEUE_DELAY: Duration = Duration::from_millis(40);
+/// Links count as congested for this long after such a response.
+const CONGESTED_FOR: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub struct LossDetector {
+    /// Whether the node's connections carry much more than heartbeats.
+    pub has_bulk_traffic: bool,
+    last_delayed: Option<Instant>,
     links: HashMap<SocketAddr, Link>,
     last_event: Option<Instant>,
     lossy_until: Option<Instant>,
@@ -32,6 +42,7 @@ pub struct LossDetector {
 #[derive(Debug)]
 struct Link {
     last_used: Instant,
+    last_request: Instant,
     /// Requests sent since the last response.
     pending: usize,
     /// For each unanswered request, when the response to another one arrived.
@@ -42,12 +53,22 @@ struct Link {
 
 impl LossDetector {
     pub fn request_sent(&mut self, to: SocketAddr, now: Instant) {
-        self.link(to, now).pending += 1;
+        let link = self.link(to, now);
+        link.pending += 1;
+        link.last_request = now;
     }
 
     /// Returns whether this node's links are lossy.
     pub fn response_received(&mut self, from: SocketAddr, now: Instant) -> bool {
-        self.link(from, now).match_response(now);
+        let link = self.link(from, now);
+        let is_delayed = now >= link.last_request + QUEUE_DELAY;
+        link.match_response(now);
+        if is_delayed {
+            self.last_delayed = Some(now);
+        }
+        if self.has_bulk_traffic && self.last_delayed.is_some_and(|delayed| now < delayed + CONGESTED_FOR) {
+            self.links.values_mut().for_each(Link::forget_losses);
+        }
         if self.exceeds_threshold() {
             self.lossy_until = Some(now + HOLD_DOWN);
         }
@@ -69,6 +90,7 @@ impl LossDetector {
         });
         let link = self.links.entry(peer).or_insert_with(|| Link {
             last_used: now,
+            last_request: now,
             pending: 0,
             overtaken: VecDeque::new(),
             losses: VecDeque::new(),
@@ -92,6 +114,11 @@ impl LossDetector {
 }
 
 impl Link {
+    fn forget_losses(&mut self) {
+        self.losses.clear();
+        self.overtaken.clear();
+    }
+
     /// Consecutive requests are counted as lost at the same instant, so different instants mean separate gaps.
     fn has_recurring_losses(&self) -> bool {
         self.losses.front() != self.losses.back()
@@ -118,14 +145,22 @@ mod tests {
 
     /// Sends ten requests a second to each of `peers` for a minute. `delay` gives the round trip of a request to a peer
     /// at a time, or `None` if it is lost. Returns the times at which the links were lossy. All are milliseconds.
-    fn lossy_times(peers: u16, mut delay: impl FnMut(u16, u64) -> Option<u64>) -> Vec<u64> {
+    fn lossy_times(peers: u16, delay: impl FnMut(u16, u64) -> Option<u64>) -> Vec<u64> {
+        lossy_times_of(LossDetector::default(), peers, delay)
+    }
+
+    fn lossy_times_of(
+        mut detector: LossDetector,
+        peers: u16,
+        mut delay: impl FnMut(u16, u64) -> Option<u64>,
+    ) -> Vec<u64> {
         let mut events = Vec::new();
         for (at, peer) in (0..60_000).step_by(100).flat_map(|at| (0..peers).map(move |peer| (at, peer))) {
             events.push((at, false, peer));
             events.extend(delay(peer, at).map(|delay| (at + delay, true, peer)));
         }
         events.sort_unstable();
-        let (mut detector, start, mut lossy) = (LossDetector::default(), Instant::now(), Vec::new());
+        let (start, mut lossy) = (Instant::now(), Vec::new());
         for (at, is_response, peer) in events {
             let (peer, now) = (([127, 0, 0, 1], peer).into(), start + Duration::from_millis(at));
             if !is_response {
@@ -147,6 +182,16 @@ mod tests {
             let (first, last) = (lossy[0], lossy[lossy.len() - 1]);
             assert!((10_000..13_000).contains(&first) && (27_000..34_000).contains(&last), "{first} to {last}");
         }
+    }
+
+    #[test]
+    fn losses_are_congestion_only_with_both_bulk_traffic_and_a_queue() {
+        let mut rng = StdRng::seed_from_u64(1);
+        let mut is_lossy = |has_bulk_traffic, delay| {
+            let detector = LossDetector { has_bulk_traffic, ..LossDetector::default() };
+            !lossy_times_of(detector, 2, |_, _| rng.random_bool(0.6).then_some(delay)).is_empty()
+        };
+        assert_eq!([is_lossy(true, 80), is_lossy(true, 1), is_lossy(false, 80)], [false, true, true]);
     }
 
     #[test]

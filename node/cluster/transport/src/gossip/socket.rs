@@ -2,7 +2,14 @@
 //!
 //! `send` and `recv` never return an error, because chitchat would exit its loop or log it on every tick.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use chitchat::{
@@ -19,11 +26,17 @@ const LOG_TARGET: &str = "node::cluster::gossip::socket";
 pub struct Messages {
     wire: Arc<dyn Wire>,
     is_lossy: watch::Sender<bool>,
+    has_bulk_traffic: Arc<AtomicBool>,
 }
 
 impl Messages {
     pub fn over(wire: impl Wire) -> Self {
-        Self { wire: Arc::new(wire), is_lossy: watch::Sender::default() }
+        Self { wire: Arc::new(wire), is_lossy: watch::Sender::default(), has_bulk_traffic: Arc::default() }
+    }
+
+    /// Lets the detection of packet loss know when the node's connections carry bulk data.
+    pub(crate) fn beside(self, has_bulk_traffic: Arc<AtomicBool>) -> Self {
+        Self { has_bulk_traffic, ..self }
     }
 
     /// Whether this node's links lose packets.
@@ -42,6 +55,7 @@ impl Transport for Messages {
             loss: LossDetector::default(),
             parts: MessageParts::default(),
             is_lossy: self.is_lossy.clone(),
+            has_bulk_traffic: Arc::clone(&self.has_bulk_traffic),
             datagram: Vec::new(),
         }))
     }
@@ -53,6 +67,7 @@ struct MessageSocket {
     loss: LossDetector,
     parts: MessageParts,
     is_lossy: watch::Sender<bool>,
+    has_bulk_traffic: Arc<AtomicBool>,
     /// Reused receive buffer.
     datagram: Vec<u8>,
 }
@@ -98,6 +113,7 @@ impl Socket for MessageSocket {
 impl MessageSocket {
     fn detect_loss(&mut self, from: SocketAddr, message: &ChitchatMessage) {
         if matches!(message, ChitchatMessage::SynAck { .. } | ChitchatMessage::Ack { .. }) {
+            self.loss.has_bulk_traffic = self.has_bulk_traffic.load(Ordering::Relaxed);
             let is_lossy = self.loss.response_received(from, Instant::now().into_std());
             self.is_lossy.send_if_modified(|shown| std::mem::replace(shown, is_lossy) != is_lossy);
         }
