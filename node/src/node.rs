@@ -43,6 +43,7 @@ use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
 use whisp_base::background::loops;
 use whisp_cluster::{
+    health::DiskState,
     membership::{identity_check::IdentityCheck, reconciler, stop_wait},
     raft::Groups,
     sessions::lifecycle,
@@ -71,6 +72,8 @@ use crate::{
 const LEASE_GRACE: Duration = Duration::from_secs(2);
 /// Timeout for closing the store. Tasks normally release it within milliseconds of shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// After its drain, a node whose disk hangs has this long to end its containers and close its store.
+const HANGING_DISK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest shutdown delay of a node with peers, which learn through gossip that it is draining.
 const MIN_CLUSTER_DELAY: Duration = Duration::from_secs(2);
 /// Time for the runtime to deliver a signal that has already arrived.
@@ -197,6 +200,9 @@ impl Node {
                     (false, if is_leaving { Err(departure::incomplete("it got a second signal")) } else { Ok(()) })
                 }
             };
+            if node.groups.health().disk(node.groups.node()) == DiskState::Hanging {
+                system::exit_despite_hanging_disk(HANGING_DISK_TIMEOUT);
+            }
             node.stop(drained).await;
             if will_rejoin {
                 if drained && tokio::time::timeout(SIGNAL_DELIVERY, next_signal).await.is_err() {
@@ -298,7 +304,12 @@ impl Node {
         }
         if has_peers && self.config.labels.role.stores_data() {
             let remaining = self.config.drain_timeout.saturating_sub(began.elapsed());
-            if stop_wait::await_replacements(&self.groups, remaining).await {
+            // The session is still open, so a shard may still assign work to it.
+            let has_waited = tokio::select! {
+                has_waited = stop_wait::await_replacements(&self.groups, remaining) => has_waited,
+                never = self.invoker.release_waiting() => match never {},
+            };
+            if has_waited {
                 // The voter that has caught up may be the first that can take over.
                 self.step_down().await;
             }

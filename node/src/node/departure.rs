@@ -43,8 +43,14 @@ pub(super) async fn leave_cluster(node: &Node) -> Result<(), NodeError> {
         // An operator's removal came first.
         return Err(NodeError::Removed(node.groups.node()));
     }
+    files.mark(Marker::HandedOver).map_err(NodeError::io("cannot mark the store as handed over"))?;
+    if has_unsent_records(node)? {
+        // No shard accepts them from a node that has left.
+        let source = io::Error::other("their shard had no leader, or was too slow");
+        return Err(NodeError::Io { what: "the node has left the cluster, but activation records were lost", source });
+    }
     tracing::info!("left the cluster; the data directory is no longer needed");
-    files.mark(Marker::HandedOver).map_err(NodeError::io("cannot mark the store as handed over"))
+    Ok(())
 }
 
 async fn remove_itself(node: &Node, settings: &SettingsReview) -> Result<(), NodeError> {
@@ -87,14 +93,22 @@ pub(super) async fn leave_as_compute(node: &Node) -> Result<(), NodeError> {
         }
         Ok(Err(_)) | Err(_) => tracing::warn!("failed to reach a leader; the cluster drops this node once it has one"),
     }
+    if has_unsent_records(node)? {
+        return Err(incomplete("it holds activation records that no shard leader has confirmed"));
+    }
+    Ok(())
+}
+
+/// The outbox has the only copy of such records.
+fn has_unsent_records(node: &Node) -> Result<bool, NodeError> {
     for shard in node.groups.shards() {
         for is_accepted in [true, false] {
             if !node.groups.store().kept_for_later(shard, is_accepted, 1)?.is_empty() {
-                return Err(incomplete("it holds activation records that no shard leader has confirmed"));
+                return Ok(true);
             }
         }
     }
-    Ok(())
+    Ok(false)
 }
 
 /// Waits until no group needs `node`, which was removed.

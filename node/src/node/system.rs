@@ -1,4 +1,23 @@
-//! Process-level setup: huge pages, the open file limit and signals.
+//! Process-level setup: huge pages, the open file limit, signals, and an exit that cannot hang.
+
+use std::{thread, time::Duration};
+
+use whisp_invoke::telemetry::stderr;
+
+/// Ends the process with 1 unless it has ended within `timeout`. A disk that hangs would block the closing of the store.
+pub(super) fn exit_despite_hanging_disk(timeout: Duration) {
+    tracing::warn!("the disk hangs; exiting without closing the store unless it recovers within {timeout:?}");
+    let watchdog = thread::Builder::new().name("exit-watchdog".to_owned()).spawn(move || {
+        thread::sleep(timeout);
+        tracing::error!("exiting without closing the store, because the disk hangs");
+        stderr::flush();
+        // SAFETY: `_exit` terminates the process without accessing its memory.
+        unsafe { libc::_exit(1) }
+    });
+    if let Err(error) = watchdog {
+        tracing::warn!(%error, "failed to start a thread; the node may not exit until its disk recovers");
+    }
+}
 
 /// Disables transparent huge pages. With them each allocator arena takes at least 2 MB, which triples the memory of an
 /// idle node. Containers, whose limits are small, inherit the setting.

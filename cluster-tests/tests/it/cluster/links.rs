@@ -135,6 +135,32 @@ mod slow {
     use super::*;
 
     #[test]
+    fn a_leader_that_receives_nothing_leaves_the_other_nodes_ready() {
+        machine::own(|| {
+            let network = Network::new(3);
+            let cluster = start(&network);
+            let deaf = cluster.leader_of("meta").unwrap();
+            let others = [1, 2].map(|offset| (deaf + offset) % 3);
+            others.iter().for_each(|from| network.set(from + 1, deaf + 1, Link { is_cut: true, ..Link::default() }));
+            await_problem(&cluster.nodes[others[0]], "link_down", &format!("n{}", deaf + 1));
+            // A node declares itself unhealthy after 5 s.
+            std::thread::sleep(Duration::from_secs(12));
+            assert_eq!(others.map(|at| readiness(&cluster.nodes[at])), [[200, 200]; 2]);
+        });
+    }
+
+    #[test]
+    fn a_node_whose_disk_hangs_exits_after_its_drain() {
+        let disks = SlowDisks::build();
+        let mut cluster = Cluster::start_like(program(), 3, disks.preload(with_config(RELAXED)));
+        disks.set(&cluster.nodes[2], Duration::from_secs(600));
+        await_problem(&cluster.nodes[0], "node_stalled", "n3 has a disk that hangs");
+        cluster.nodes[2].signal(rustix::process::Signal::TERM);
+        assert_eq!(cluster.nodes[2].ended(TIMEOUT).code(), Some(1));
+        assert!(cluster.nodes[2].log().contains("exiting without closing the store, because the disk hangs"));
+    }
+
+    #[test]
     fn disks_that_are_all_slow_cause_no_election() {
         let disks = SlowDisks::build();
         let cluster = Cluster::start_like(program(), 3, disks.preload(with_config(RELAXED)));

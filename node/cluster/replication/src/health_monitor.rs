@@ -233,13 +233,19 @@ impl HealthMonitor {
         own.followers = followers;
         own.uplink = self.followers.uplink(self.now);
 
-        let leaders = self.peers.keys().copied().filter(|node| self.members.conditions(*node).leads);
+        // A node that receives nothing sends no new values, so it claims to lead long after its session has ended.
+        let is_deposed = |node: NodeId| {
+            own.links.get(&node).is_some_and(|link| *link >= LinkState::Unstable) && self.groups.lost().contains(&node)
+        };
+        let leaders =
+            self.peers.keys().copied().filter(|node| self.members.conditions(*node).leads && !is_deposed(*node));
         // A node that has lost its peers altogether knows no leader, but has not recovered.
         let is_flapping = own.links.values().any(|link| *link >= LinkState::Unstable);
         // Its lease ends before gossip gives the peers up, whereas `is_isolated` follows later.
         let lacks_lease = self.groups.isolated_for() >= TICK / 2;
         let stays_unhealthy = lacks_lease && (is_flapping || self.members.own_conditions().is_unhealthy);
-        if health.is_healthy(leaders.chain(self.followed_leaders())) && !stays_unhealthy {
+        let leaders: Vec<NodeId> = leaders.chain(self.followed_leaders()).collect();
+        if health.is_healthy(leaders.into_iter()) && !stays_unhealthy {
             self.last_healthy = self.now;
         }
         let is_unhealthy = self.now >= self.last_healthy + UNHEALTHY_AFTER || !health.disk(here).takes_writes();
@@ -291,8 +297,8 @@ impl HealthMonitor {
         health.reports.insert(health.here, own);
         health.replicates_on_detours = self.groups.has_level(FeatureLevel::V7);
         health.storage_nodes.clone_from(&self.storage_nodes);
-        let running = self.storage_nodes.difference(&health.down).copied();
-        health.faults.extend(slowness::observe(&self.groups, &self.members, running));
+        let running: BTreeSet<NodeId> = &self.storage_nodes - &health.down;
+        health.faults.extend(slowness::observe(&self.groups, &self.members, &running));
         let lossy_nodes = self.members.watch_lossy_nodes();
         health.faults.extend(lossy_nodes.borrow().iter().map(|node| (*node, MemberFault::LosesPackets)));
         health

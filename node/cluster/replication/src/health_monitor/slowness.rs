@@ -1,6 +1,6 @@
 //! Finds the members whose disk or links are too slow for the Raft timers.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use protocol::NodeId;
 use whisp_transport::liveness::Members;
@@ -10,23 +10,23 @@ use crate::{
     raft::{GroupTimers, Groups, latency::append_time},
 };
 
-/// Judges this node, publishes the result, and returns the faults of `storage_nodes`.
+/// Judges this node, publishes the result, and returns the faults of the running `storage_nodes`.
 pub(super) fn observe(
     groups: &Groups,
     members: &Members,
-    storage_nodes: impl Iterator<Item = NodeId>,
+    storage_nodes: &BTreeSet<NodeId>,
 ) -> Vec<(NodeId, MemberFault)> {
     let (timers, latency) = (groups.timers().groups(), &groups.timers().latency);
     let measured = latency.peers();
-    // A far peer is that peer's fault, so the nearest one counts.
-    let settled = measured.iter().filter(|peer| peer.is_settled);
+    // A far peer is that peer's fault, so the nearest one that may vote counts.
+    let settled = measured.iter().filter(|peer| peer.is_settled && storage_nodes.contains(&peer.node));
     let round_trip: Duration = settled.map(|peer| latency.shortest_round_trip(peer.node)).min().unwrap_or_default();
     let has_slow_links = are_links_slow(timers, round_trip);
     let round_trip = if has_slow_links { Duration::ZERO } else { round_trip };
     members.publish_slowness(is_disk_slow(timers, round_trip, groups.store().fsync_latency()), has_slow_links);
 
     let mut faults: Vec<(NodeId, MemberFault)> = Vec::new();
-    for node in storage_nodes {
+    for node in storage_nodes.iter().copied() {
         let conditions = if node == groups.node() { members.own_conditions() } else { members.conditions(node) };
         // An older release does not judge itself, but reports the time of its fsyncs.
         let reported = measured.iter().find(|peer| peer.node == node);

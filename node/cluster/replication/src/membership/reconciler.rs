@@ -191,6 +191,15 @@ impl Reconciler {
         is_fit && (self.may_lead)(node)
     }
 
+    /// Whether an fsync is quick enough for an election right now. Health needs seconds to notice shared storage that has
+    /// become slow, and a transfer in that time would leave its group without a leader.
+    async fn syncs_in_time(&self, group: GroupId) -> bool {
+        let (store, election_min) = (self.groups.store(), self.groups.timers().groups().of(group).election_min);
+        // A write to a full disk would stop the node.
+        !store.space().is_full()
+            && matches!(tokio::time::timeout(election_min * 2 / 3, store.sync_async()).await, Ok(Ok(())))
+    }
+
     /// One step in each group. True: there is more to do.
     async fn round(&mut self, prepare: &Prepare<'_>) -> bool {
         let here = self.groups.node().0;
@@ -343,7 +352,7 @@ impl Reconciler {
             && (progress.led_for > SETTLED || self.yields_at_once(group, best))
             && progress.has_caught_up(best)
             && self.may_succeed(NodeId(best), &Vec::from_iter(raft.voter_ids().map(NodeId)), Handover::Optional);
-        if belongs_elsewhere {
+        if belongs_elsewhere && self.syncs_in_time(group).await {
             return self.hand_over(group, raft, progress, &BTreeSet::from([best]), Handover::Optional).await;
         }
         Ok(false)

@@ -1,9 +1,9 @@
-//! Gives up leadership while this node's links lose packets or are down, or its disk takes no writes. Raft keeps any
-//! leader whose heartbeats reach a quorum, even one that stalls its commits or leaves other nodes without a leader.
+//! Gives up leadership while this node's links lose packets or are down, or its disk is slow or takes no writes. Raft keeps
+//! any leader whose heartbeats reach a quorum, even one that stalls its commits or leaves other nodes without a leader.
 
 use std::{cmp::Reverse, time::Duration};
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use openraft::async_runtime::WatchReceiver;
 use protocol::NodeId;
 use raft_store::{GroupId, Raft};
@@ -30,7 +30,7 @@ pub(crate) async fn run(groups: Groups, members: Members) {
     let while_lossy = async {
         loop {
             members.becomes_lossy_outlier().await;
-            transfer_all(groups, |_, raft| lossless_voter(raft, &groups.health(), members)).await;
+            transfer_all(groups, |_, raft| reliable_voter(raft, &groups.health(), members)).await;
         }
     };
     let while_faulty = async {
@@ -44,7 +44,20 @@ pub(crate) async fn run(groups: Groups, members: Members) {
             }
         }
     };
-    groups.stopped().run_until_cancelled(join(while_lossy, while_faulty)).await;
+    let while_slow = async {
+        let mut health = groups.shared_health().watch();
+        loop {
+            // The sender lives as long as the groups.
+            let _ = health.wait_for(|health| health.is_outlier(health.here)).await;
+            // The seconds until the node is unhealthy let its peers notice storage that they share with it.
+            let successor = |_, raft: &Raft| {
+                reliable_voter(raft, &groups.health(), members)
+                    .filter(|_| groups.is_unhealthy() && !members.is_lossy_outlier())
+            };
+            transfer_all(groups, successor).await;
+        }
+    };
+    groups.stopped().run_until_cancelled(join3(while_lossy, while_faulty, while_slow)).await;
 }
 
 /// Passes each group that this node leads to its `successor`, and then pauses.
@@ -83,7 +96,7 @@ fn healthier_voter(group: GroupId, raft: &Raft, health: &ClusterHealth, members:
 }
 
 /// The best voter to take over, if the reliable voters are a quorum.
-fn lossless_voter(raft: &Raft, health: &ClusterHealth, members: &Members) -> Option<NodeId> {
+fn reliable_voter(raft: &Raft, health: &ClusterHealth, members: &Members) -> Option<NodeId> {
     let metrics = raft.metrics().borrow_watched().clone();
     let (live, voters) = (members.live(), metrics.membership_config.voter_ids().map(NodeId).collect::<Vec<_>>());
     let sound = live.iter().filter(|peer| voters.contains(&peer.node) && health.is_reliable(peer.node));

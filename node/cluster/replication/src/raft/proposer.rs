@@ -5,10 +5,11 @@
 //! responses, linger briefly; any other op flushes the batch. If the leader is remote, the batch is forwarded in one
 //! call.
 //!
-//! The records of blocking calls have a queue of their own, so that a burst of them does not delay other writes.
+//! Large requests and the records of blocking calls have queues of their own, so that a burst of them does not delay other
+//! writes.
 
+mod bulk_window;
 mod queues;
-mod record_window;
 pub(super) mod stamp;
 
 use std::{pin::pin, sync::Arc, time::Duration};
@@ -32,6 +33,7 @@ use tokio::{
 };
 use whisp_base::{background::loops, clock, task};
 
+pub(super) use self::queues::LARGE_OP;
 use self::queues::{EntryBatch, FULL_ENTRY, Proposal, ProposalQueues, Responder};
 use super::{
     Groups, MAX_COMMAND, PROPOSE_TIMEOUT, ProposeError,
@@ -72,6 +74,8 @@ type Written = openraft::raft::ClientWriteResult<TypeConfig>;
 pub enum Priority {
     /// A client or other work waits for the op.
     Awaited,
+    /// A client waits for the op, which is large. No other op relies on following it.
+    Large,
     /// The op belongs to the record of a blocking call, whose client has its response, or must follow all such records.
     Record,
 }
@@ -94,7 +98,7 @@ impl QueueSender {
 #[derive(Clone)]
 pub struct Proposer {
     /// By [`Priority`].
-    queues: [QueueSender; 2],
+    queues: [QueueSender; 3],
     /// Ends the batch linger when an op cannot wait. Records alone cause no wake-up before they are due.
     urgent: Arc<Notify>,
     timers: Arc<NodeTimers>,
@@ -104,15 +108,16 @@ impl Proposer {
     /// Starts the proposer of `shard` on the current runtime; it ends with the groups.
     pub fn start(groups: &Groups, shard: ShardId) -> Self {
         let (awaited, awaited_receiver) = QueueSender::new();
+        let (large, large_receiver) = QueueSender::new();
         let (records, record_receiver) = QueueSender::new();
-        let queues = ProposalQueues::new(awaited_receiver, record_receiver);
+        let queues = ProposalQueues::new([awaited_receiver, large_receiver, record_receiver]);
         let urgent = Arc::new(Notify::new());
         let state = (groups.clone(), Arc::new(Mutex::new(queues)), Arc::clone(&urgent));
         loops::PROPOSER.spawn(&Handle::current(), state, move |(groups, queue, urgent)| async move {
             let mut queue = queue.lock().await;
             groups.stopped().run_until_cancelled(run(groups, shard, &mut queue, urgent)).await;
         });
-        Self { queues: [awaited, records], urgent, timers: Arc::clone(groups.timers()) }
+        Self { queues: [awaited, large, records], urgent, timers: Arc::clone(groups.timers()) }
     }
 
     /// Proposes `op` and waits until it is applied, at most [`PROPOSE_TIMEOUT`] on fast disks and links. Every op may be
@@ -205,7 +210,7 @@ async fn run(groups: Groups, shard: ShardId, queues: &mut ProposalQueues, urgent
             // Proceed whether the previous entry was written or the wait timed out.
             let _ = timeout_at(due + PREVIOUS_ENTRY_WAIT, before).await;
         }
-        let EntryBatch { ops, responders, bytes, records } = queues.take_entry();
+        let EntryBatch { ops, responders, bytes, bulk } = queues.take_entry();
         if ops.is_empty() {
             continue;
         }
@@ -242,8 +247,8 @@ async fn run(groups: Groups, shard: ShardId, queues: &mut ProposalQueues, urgent
                     finishing.await
                 }
             };
-            if let Some(records) = records.filter(|_| outcome.is_ok()) {
-                records.committed(groups.timers().latency.appends(APPENDS_PER_COMMIT));
+            if let Some(bulk) = bulk.filter(|_| outcome.is_ok()) {
+                bulk.committed(groups.timers().latency.appends(APPENDS_PER_COMMIT));
             }
             respond_all(responders, outcome);
             drop(permit);

@@ -23,7 +23,7 @@ use super::{Freshness, Groups, MAX_COMMAND, PROPOSE_TIMEOUT, ProposeError, Setti
 use crate::raft::{
     group,
     leader::{IN_FLIGHT_TIMEOUT, has_applied, is_alone},
-    proposer::{Outcome, Priority, Proposer},
+    proposer::{LARGE_OP, Outcome, Priority, Proposer},
     query,
 };
 
@@ -136,7 +136,10 @@ impl Groups {
     /// proposed. The op may be proposed again.
     #[boxed]
     pub async fn propose_shard(&self, shard: ShardId, op: ShardOp) -> Result<ShardReply, ProposeError> {
-        self.propose_shard_within(shard, op, Priority::Awaited, PROPOSE_TIMEOUT).await
+        // A single node has no link that a large op could fill.
+        let is_large = codec::encoded_len(&op) as usize >= LARGE_OP && !self.are_alone();
+        let priority = if is_large { Priority::Large } else { Priority::Awaited };
+        self.propose_shard_within(shard, op, priority, PROPOSE_TIMEOUT).await
     }
 
     /// Like [`Self::propose_shard`], but waits for a slow leader. For a caller that would otherwise send `op` again.

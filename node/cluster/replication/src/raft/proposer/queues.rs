@@ -1,7 +1,7 @@
-//! The two queues of a proposer, and the choice of the ops for its next entry.
+//! The queues of a proposer, and the choice of the ops for its next entry.
 //!
-//! Each queue keeps its order. Awaited ops overtake records, which leave only as fast as their
-//! [window](super::record_window) allows.
+//! Each queue keeps its order. Awaited ops go first. Large requests and then records follow as fast as their shared
+//! [window](super::bulk_window) allows.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use tokio::{
 
 use super::{
     Outcome,
-    record_window::{RecordWindow, RecordsInFlight},
+    bulk_window::{BulkInFlight, BulkWindow},
 };
 use crate::raft::{MAX_COMMAND, ProposeError};
 
@@ -21,8 +21,8 @@ use crate::raft::{MAX_COMMAND, ProposeError};
 const MAX_OPS: usize = 512;
 /// An entry takes no more ops of a queue beyond this many bytes, so that large ones do not delay the small.
 pub(super) const FULL_ENTRY: usize = 512 << 10;
-/// A larger record lets awaited ops go ahead in an entry of their own.
-const LARGE_RECORD: usize = 32 << 10;
+/// Smaller ops overtake a request or record of this size, and get an entry of their own.
+pub(in crate::raft) const LARGE_OP: usize = 32 << 10;
 /// A record with a callback is refused after waiting this long for the window. Its submitter then keeps it on disk, so that
 /// one slow shard does not use up the memory for the records of all.
 const RECORD_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,7 +64,7 @@ pub(super) struct EntryBatch {
     pub ops: Vec<ShardOp>,
     pub responders: Vec<Responder>,
     pub bytes: usize,
-    pub records: Option<RecordsInFlight>,
+    pub bulk: Option<BulkInFlight>,
 }
 
 impl EntryBatch {
@@ -118,33 +118,49 @@ impl PeekableQueue {
 
 pub(super) struct ProposalQueues {
     awaited: PeekableQueue,
+    large: PeekableQueue,
     records: PeekableQueue,
-    window: Arc<RecordWindow>,
-    /// The first record has let one entry go ahead, and joins the next, so that it cannot starve.
+    window: Arc<BulkWindow>,
+    /// A large op has let one entry go ahead, and joins the next, so that it cannot starve.
     has_yielded: bool,
 }
 
 impl ProposalQueues {
-    pub fn new(awaited: mpsc::Receiver<Proposal>, records: mpsc::Receiver<Proposal>) -> Self {
-        let [awaited, records] = [awaited, records].map(|rest| PeekableQueue { first: None, rest });
-        Self { awaited, records, window: Arc::default(), has_yielded: false }
+    /// Takes the receivers in the order of [`Priority`](super::Priority).
+    pub fn new(receivers: [mpsc::Receiver<Proposal>; 3]) -> Self {
+        let [awaited, large, records] = receivers.map(|rest| PeekableQueue { first: None, rest });
+        Self { awaited, large, records, window: Arc::default(), has_yielded: false }
     }
 
     /// Waits until an op may be proposed, and returns when it is due. Returns `None` once the queues are closed.
     pub async fn next_due(&mut self) -> Option<Instant> {
         loop {
-            let blocked_until: Option<Instant> = self.refuse_overdue_records();
-            let record = self.records.peek().filter(|record| self.window.admits(0, record.bytes));
-            if let Some(due) = self.awaited.peek().into_iter().chain(record).map(|first| first.due).min() {
+            let record_deadline: Option<Instant> = self.refuse_overdue_records();
+            if let Some(due) = self.first_due() {
                 return Some(due);
             }
+            let is_blocked: bool = self.large.first.is_some() || self.records.first.is_some();
+            let records_overdue = async {
+                match record_deadline {
+                    Some(deadline) => sleep_until(deadline).await,
+                    None => pending().await,
+                }
+            };
             tokio::select! {
                 arrival = self.awaited.arrival() => arrival?,
+                arrival = self.large.arrival() => arrival?,
                 arrival = self.records.arrival() => arrival?,
-                () = self.window.freed.notified(), if blocked_until.is_some() => {}
-                () = async { sleep_until(blocked_until.unwrap_or_else(Instant::now)).await }, if blocked_until.is_some() => {}
+                () = self.window.freed.notified(), if is_blocked => {}
+                () = records_overdue => {}
             }
         }
+    }
+
+    /// When the first op is due that may be proposed now.
+    fn first_due(&mut self) -> Option<Instant> {
+        let bulk: Option<&Proposal> = self.large.peek().or_else(|| self.records.peek());
+        let admitted = bulk.filter(|first| self.window.admits(0, first.bytes));
+        self.awaited.peek().into_iter().chain(admitted).map(|first| first.due).min()
     }
 
     /// Returns when to look again, if any record remains.
@@ -169,13 +185,17 @@ impl ProposalQueues {
         entry.fill(&mut self.awaited, |_, _| true);
         let yields: bool = !entry.ops.is_empty() && !self.has_yielded;
         let mut has_yielded = false;
-        let record_bytes: usize = entry.fill(&mut self.records, |taken, size| {
+        let mut admits = |taken: usize, size: usize| {
             let is_admitted = self.window.admits(taken, size);
-            has_yielded = is_admitted && yields && size > LARGE_RECORD;
+            has_yielded = is_admitted && yields && size >= LARGE_OP;
             is_admitted && !has_yielded
-        });
+        };
+        let mut bulk_bytes: usize = entry.fill(&mut self.large, &mut admits);
+        if self.large.peek().is_none() {
+            bulk_bytes += entry.fill(&mut self.records, |taken, size| admits(bulk_bytes + taken, size));
+        }
         self.has_yielded = has_yielded;
-        entry.records = (record_bytes > 0).then(|| self.window.send(record_bytes));
+        entry.bulk = (bulk_bytes > 0).then(|| self.window.send(bulk_bytes));
         entry
     }
 }
@@ -190,23 +210,27 @@ mod tests {
     const LARGE: usize = 500_000;
 
     struct Fixture {
-        senders: [mpsc::Sender<Proposal>; 2],
+        senders: [mpsc::Sender<Proposal>; 3],
         queues: ProposalQueues,
         refused: Arc<Mutex<Vec<u32>>>,
     }
 
     impl Fixture {
         fn new() -> Self {
-            let [(awaited, first), (records, second)] = [(); 2].map(|()| mpsc::channel(16));
-            Self { senders: [awaited, records], queues: ProposalQueues::new(first, second), refused: Arc::default() }
+            let [(awaited, first), (large, second), (records, third)] = [(); 3].map(|()| mpsc::channel(16));
+            Self {
+                senders: [awaited, large, records],
+                queues: ProposalQueues::new([first, second, third]),
+                refused: Arc::default(),
+            }
         }
 
-        /// The ops from 100 on are records.
+        /// The ops from 50 on are large requests, and those from 100 on are records.
         fn queue(&self, number: u32, bytes: usize) {
             let refused = Arc::clone(&self.refused);
             let responder = Responder::Callback(Box::new(move |_| refused.lock().push(number)));
             let proposal = Proposal { op: ShardOp::DropBefore { day: number }, due: Instant::now(), bytes, responder };
-            assert!(self.senders[usize::from(number >= 100)].try_send(proposal).is_ok());
+            assert!(self.senders[number as usize / 50].try_send(proposal).is_ok());
         }
 
         fn expect(&mut self, numbers: &[u32]) -> EntryBatch {
@@ -229,6 +253,18 @@ mod tests {
         fixture.expect(&[3]);
         drop(in_flight);
         fixture.expect(&[101]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_requests_go_after_small_ones_and_before_records() {
+        let mut fixture = Fixture::new();
+        [(100, 10), (50, LARGE), (51, LARGE)].into_iter().for_each(|(number, bytes)| fixture.queue(number, bytes));
+        let in_flight = fixture.expect(&[50]);
+        fixture.queue(1, 10);
+        fixture.expect(&[1]);
+        drop(in_flight);
+        fixture.expect(&[51]);
+        fixture.expect(&[100]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,11 +1,12 @@
-//! Limits the bytes of records that one proposer has in flight, so that a write behind them waits only briefly.
+//! Limits the bytes of records and large requests that one proposer has in flight, so that a write behind them waits only
+//! briefly.
 
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
-/// Records may add this much to the time of a commit.
+/// These bytes may add this much to the time of a commit.
 const TARGET_DELAY: Duration = Duration::from_millis(250);
 /// A leader with 10 Mbit/s sends this to two followers within the target. A smaller window would starve small records
 /// while commits are slow for another reason.
@@ -15,7 +16,7 @@ const MAX_BYTES: usize = 32 << 20;
 const VALID_FOR: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(super) struct RecordWindow {
+pub(super) struct BulkWindow {
     usage: Mutex<WindowUsage>,
     /// Notified when bytes leave the window.
     pub freed: Notify,
@@ -28,9 +29,9 @@ struct WindowUsage {
     measured: Option<(usize, Instant)>,
 }
 
-/// The records of one entry. Dropping it frees their bytes.
-pub(super) struct RecordsInFlight {
-    window: Arc<RecordWindow>,
+/// One entry's part of the window. Dropping it frees those bytes.
+pub(super) struct BulkInFlight {
+    window: Arc<BulkWindow>,
     bytes: usize,
     /// All bytes in flight when the entry was sent, including its own.
     queued_bytes: usize,
@@ -43,22 +44,22 @@ impl WindowUsage {
     }
 }
 
-impl RecordWindow {
-    /// Whether a record of `size` may join an entry that has `taken` bytes of records. A single one always fits.
+impl BulkWindow {
+    /// Whether an op of `size` may join an entry that has `taken` bytes of the window. A single op always fits.
     pub fn admits(&self, taken: usize, size: usize) -> bool {
         let usage = self.usage.lock();
         let before: usize = usage.in_flight + taken;
         before == 0 || before + size <= usage.limit(Instant::now())
     }
 
-    pub fn send(self: &Arc<Self>, bytes: usize) -> RecordsInFlight {
+    pub fn send(self: &Arc<Self>, bytes: usize) -> BulkInFlight {
         let mut usage = self.usage.lock();
         usage.in_flight += bytes;
-        RecordsInFlight { window: Arc::clone(self), bytes, queued_bytes: usage.in_flight, sent: Instant::now() }
+        BulkInFlight { window: Arc::clone(self), bytes, queued_bytes: usage.in_flight, sent: Instant::now() }
     }
 }
 
-impl RecordsInFlight {
+impl BulkInFlight {
     /// Adapts the window to this commit. An empty entry would have taken `base_latency`.
     pub fn committed(self, base_latency: Duration) {
         let now = Instant::now();
@@ -72,7 +73,7 @@ impl RecordsInFlight {
     }
 }
 
-impl Drop for RecordsInFlight {
+impl Drop for BulkInFlight {
     fn drop(&mut self) {
         self.window.usage.lock().in_flight -= self.bytes;
         self.window.freed.notify_one();
@@ -87,7 +88,7 @@ mod tests {
 
     const MB: usize = 1 << 20;
 
-    async fn limit_after(window: &Arc<RecordWindow>, bytes: usize, took_ms: u64, base_ms: u64) -> usize {
+    async fn limit_after(window: &Arc<BulkWindow>, bytes: usize, took_ms: u64, base_ms: u64) -> usize {
         let records = window.send(bytes);
         advance(Duration::from_millis(took_ms)).await;
         records.committed(Duration::from_millis(base_ms));
@@ -108,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_record_that_exceeds_the_window_goes_alone() {
-        let window: Arc<RecordWindow> = Arc::default();
+        let window: Arc<BulkWindow> = Arc::default();
         assert!(window.admits(0, MB) && !window.admits(1, MB));
         let records = window.send(MB);
         assert!(!window.admits(0, 1));
