@@ -11,10 +11,9 @@ use std::{
     time::Duration,
 };
 
-use super::{
-    LOG_TARGET,
-    log_queue::{Drops, LogQueue},
-};
+use super::log_queue::{Drops, LogQueue};
+
+const LOG_TARGET: &str = "node::telemetry";
 
 /// About 20,000 lines.
 const MAX_QUEUED_BYTES: usize = 4 << 20;
