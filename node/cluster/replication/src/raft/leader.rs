@@ -20,7 +20,7 @@ use raft_store::{GroupId, Raft};
 use whisp_base::{clock, task::boxed};
 use whisp_transport::peers::PeerError;
 
-use super::{Groups, PROPOSE_TIMEOUT, ProposeError, reads::Reads};
+use super::{Groups, PROPOSE_TIMEOUT, ProposeError, proposer::BulkInFlight, reads::Reads};
 
 /// Delay before looking up the leader again.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
@@ -57,6 +57,11 @@ pub(crate) trait LeaderCall: PeerCall<Answer = Result<Self::Done, NotDone>> {
 
     /// Handles the request on the presumed leader. May run more than once.
     fn lead(&self, groups: &Groups, raft: Raft) -> impl Future<Output = Self::Answer> + Send;
+
+    /// Like [`Self::lead`], for a request of another node.
+    fn lead_forwarded(&self, groups: &Groups, raft: Raft) -> impl Future<Output = Self::Answer> + Send {
+        self.lead(groups, raft)
+    }
 }
 
 impl Groups {
@@ -158,7 +163,7 @@ impl Groups {
                 match groups.leader(call.group()) {
                     // The local replica has failed and this node exits soon; the others elect a new leader.
                     Leader::Here(raft) if has_failed(&raft) => Err(NotDone::NotLeader(None)),
-                    Leader::Here(raft) => match call.lead(&groups, raft.clone()).await {
+                    Leader::Here(raft) => match call.lead_forwarded(&groups, raft.clone()).await {
                         Err(NotDone::Failed(_)) if has_failed(&raft) => Err(NotDone::Unknown),
                         answer => answer,
                     },
@@ -288,6 +293,23 @@ impl LeaderCall for ProposeOps {
 
     fn group(&self) -> GroupId {
         GroupId::Shard(self.shard)
+    }
+
+    /// Each node limits only its own bytes in flight, and the leader's link must carry those of all.
+    async fn lead_forwarded(&self, groups: &Groups, raft: Raft) -> Self::Answer {
+        let bulk: Option<BulkInFlight> = match groups.proposer(self.shard) {
+            Ok(proposer) => proposer.admit_forwarded(&self.ops).await,
+            Err(_not_started) => None,
+        };
+        let Some(bulk) = bulk else { return self.lead(groups, raft).await };
+        // A deposed leader may never learn the outcome, and needs the window for its own entries.
+        let replies = tokio::select! {
+            biased;
+            written = self.lead(groups, raft) => written?,
+            () = super::proposer::deposed(groups, self.shard) => return Err(NotDone::Unknown),
+        };
+        bulk.committed(&groups.timers().latency);
+        Ok(replies)
     }
 
     async fn lead(&self, groups: &Groups, raft: Raft) -> Result<Vec<ShardReply>, NotDone> {

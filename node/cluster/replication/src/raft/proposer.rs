@@ -33,8 +33,9 @@ use tokio::{
 };
 use whisp_base::{background::loops, clock, task};
 
-pub(super) use self::queues::LARGE_OP;
+use self::bulk_window::BulkWindow;
 use self::queues::{EntryBatch, FULL_ENTRY, Proposal, ProposalQueues, Responder};
+pub(super) use self::{bulk_window::BulkInFlight, queues::LARGE_OP};
 use super::{
     Groups, MAX_COMMAND, PROPOSE_TIMEOUT, ProposeError,
     leader::{ATTEMPT_TIMEOUT, Leader, is_alone, not_written},
@@ -53,8 +54,6 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of timed-out entries that may release their in-flight permit. A leader without a quorum soon rejects writes,
 /// so it has few; a stalled disk may cause more.
 const LATE_ENTRIES: usize = 16;
-/// An entry waits for the append in progress and for its own, however small it is.
-const APPENDS_PER_COMMIT: u32 = 2;
 /// How long a record waits for others. A record must be proposed within 10 ms of its logs.
 const BATCH_LINGER: Duration = Duration::from_millis(4);
 /// Bytes of pending ops in one queue at which backpressure starts.
@@ -99,6 +98,7 @@ impl QueueSender {
 pub struct Proposer {
     /// By [`Priority`].
     queues: [QueueSender; 3],
+    window: Arc<BulkWindow>,
     /// Ends the batch linger when an op cannot wait. Records alone cause no wake-up before they are due.
     urgent: Arc<Notify>,
     timers: Arc<NodeTimers>,
@@ -110,14 +110,15 @@ impl Proposer {
         let (awaited, awaited_receiver) = QueueSender::new();
         let (large, large_receiver) = QueueSender::new();
         let (records, record_receiver) = QueueSender::new();
-        let queues = ProposalQueues::new([awaited_receiver, large_receiver, record_receiver]);
+        let window: Arc<BulkWindow> = Arc::default();
+        let queues = ProposalQueues::new([awaited_receiver, large_receiver, record_receiver], Arc::clone(&window));
         let urgent = Arc::new(Notify::new());
         let state = (groups.clone(), Arc::new(Mutex::new(queues)), Arc::clone(&urgent));
         loops::PROPOSER.spawn(&Handle::current(), state, move |(groups, queue, urgent)| async move {
             let mut queue = queue.lock().await;
             groups.stopped().run_until_cancelled(run(groups, shard, &mut queue, urgent)).await;
         });
-        Self { queues: [awaited, large, records], urgent, timers: Arc::clone(groups.timers()) }
+        Self { queues: [awaited, large, records], window, urgent, timers: Arc::clone(groups.timers()) }
     }
 
     /// Proposes `op` and waits until it is applied, at most [`PROPOSE_TIMEOUT`] on fast disks and links. Every op may be
@@ -167,6 +168,16 @@ impl Proposer {
             return tell(Err(ProposeError::TooLarge { bytes }));
         }
         self.enqueue(op, priority, bytes, Responder::Callback(Box::new(tell)));
+    }
+
+    /// Waits for the turn of `ops`, which another node has forwarded to this leader, if any of them is large.
+    pub(super) async fn admit_forwarded(&self, ops: &[ShardOp]) -> Option<BulkInFlight> {
+        let sizes = ops.iter().map(|op| codec::encoded_len(op) as usize);
+        let bytes: usize = sizes.filter(|size| *size >= LARGE_OP).sum();
+        if bytes == 0 {
+            return None;
+        }
+        Some(self.window.admit_forwarded(bytes).await)
     }
 
     /// Ends the linger of the queued records.
@@ -248,7 +259,7 @@ async fn run(groups: Groups, shard: ShardId, queues: &mut ProposalQueues, urgent
                 }
             };
             if let Some(bulk) = bulk.filter(|_| outcome.is_ok()) {
-                bulk.committed(groups.timers().latency.appends(APPENDS_PER_COMMIT));
+                bulk.committed(&groups.timers().latency);
             }
             respond_all(responders, outcome);
             drop(permit);
@@ -315,15 +326,17 @@ async fn await_own_entry(
     shard: ShardId,
     written: OneshotReceiverOf<TypeConfig, Written>,
 ) -> Result<Written, ProposeError> {
-    let deposed = async {
-        sleep(COMMIT_TIMEOUT).await;
-        while groups.leads(shard) {
-            sleep(ATTEMPT_TIMEOUT).await;
-        }
-    };
     tokio::select! {
         biased;
         written = written => written.map_err(|_| ProposeError::Stopped),
-        () = deposed => Err(ProposeError::Timeout),
+        () = deposed(groups, shard) => Err(ProposeError::Timeout),
+    }
+}
+
+/// Completes once an entry is late, and this node no longer leads `shard`.
+pub(super) async fn deposed(groups: &Groups, shard: ShardId) {
+    sleep(COMMIT_TIMEOUT).await;
+    while groups.leads(shard) {
+        sleep(ATTEMPT_TIMEOUT).await;
     }
 }

@@ -360,7 +360,7 @@ impl Groups {
         }
     }
 
-    fn proposer(&self, shard: ShardId) -> Result<&Proposer, ProposeError> {
+    pub(super) fn proposer(&self, shard: ShardId) -> Result<&Proposer, ProposeError> {
         let proposers = self.0.proposers.get().ok_or(ProposeError::Stopped)?;
         proposers.get(usize::from(shard.0)).ok_or_else(|| ProposeError::Fatal(format!("there is no shard {shard}")))
     }

@@ -1,10 +1,15 @@
 //! Limits the bytes of records and large requests that one proposer has in flight, so that a write behind them waits only
-//! briefly.
+//! briefly. On the leader, the large ops that other nodes forward take turns in the same window.
 
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::{sync::Notify, time::Instant};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
+
+use crate::raft::latency::Latency;
 
 /// These bytes may add this much to the time of a commit.
 const TARGET_DELAY: Duration = Duration::from_millis(250);
@@ -14,12 +19,19 @@ const MIN_BYTES: usize = 128 << 10;
 const MAX_BYTES: usize = 32 << 20;
 /// The window returns to its minimum after this long without a measurement that supports it, because links change.
 const VALID_FOR: Duration = Duration::from_secs(2);
+/// An entry waits for the append in progress and for its own, however small it is.
+const APPENDS_PER_COMMIT: u32 = 2;
+/// Between two forwarded entries that had to wait, the leader's own proposer gets this long to take a turn.
+const OWN_TURN: Duration = Duration::from_millis(2);
 
 #[derive(Default)]
 pub(super) struct BulkWindow {
     usage: Mutex<WindowUsage>,
     /// Notified when bytes leave the window.
     pub freed: Notify,
+    /// Keeps forwarded entries in the order of their arrival. Only its holder waits for `freed_for_peer`.
+    peer_turn: tokio::sync::Mutex<()>,
+    freed_for_peer: Notify,
 }
 
 #[derive(Default)]
@@ -27,10 +39,12 @@ struct WindowUsage {
     in_flight: usize,
     /// The bytes that a commit has shown to fit the target, and when.
     measured: Option<(usize, Instant)>,
+    is_peer_waiting: bool,
+    was_last_forwarded: bool,
 }
 
 /// One entry's part of the window. Dropping it frees those bytes.
-pub(super) struct BulkInFlight {
+pub(in crate::raft) struct BulkInFlight {
     window: Arc<BulkWindow>,
     bytes: usize,
     /// All bytes in flight when the entry was sent, including its own.
@@ -39,29 +53,61 @@ pub(super) struct BulkInFlight {
 }
 
 impl WindowUsage {
+    /// A single op always fits.
+    fn fits(&self, taken: usize, size: usize) -> bool {
+        let before: usize = self.in_flight + taken;
+        before == 0 || before + size <= self.limit(Instant::now())
+    }
+
     fn limit(&self, now: Instant) -> usize {
         self.measured.filter(|(_, at)| now < *at + VALID_FOR).map_or(MIN_BYTES, |(bytes, _)| bytes)
     }
 }
 
 impl BulkWindow {
-    /// Whether an op of `size` may join an entry that has `taken` bytes of the window. A single op always fits.
+    /// Whether an op of `size` may join an entry of this node that has `taken` bytes of the window.
     pub fn admits(&self, taken: usize, size: usize) -> bool {
         let usage = self.usage.lock();
-        let before: usize = usage.in_flight + taken;
-        before == 0 || before + size <= usage.limit(Instant::now())
+        usage.fits(taken, size) && (!usage.is_peer_waiting || usage.was_last_forwarded)
     }
 
     pub fn send(self: &Arc<Self>, bytes: usize) -> BulkInFlight {
-        let mut usage = self.usage.lock();
+        self.occupy(&mut self.usage.lock(), bytes, false)
+    }
+
+    /// Waits until a forwarded entry may enter the log. The caller must not cancel this while the proposer runs.
+    pub async fn admit_forwarded(self: &Arc<Self>, bytes: usize) -> BulkInFlight {
+        let _turn = self.peer_turn.lock().await;
+        loop {
+            {
+                let mut usage = self.usage.lock();
+                usage.is_peer_waiting = !usage.fits(0, bytes);
+                if !usage.is_peer_waiting {
+                    return self.occupy(&mut usage, bytes, true);
+                }
+            }
+            self.freed_for_peer.notified().await;
+            if self.usage.lock().was_last_forwarded {
+                sleep(OWN_TURN).await;
+            }
+        }
+    }
+
+    fn occupy(self: &Arc<Self>, usage: &mut WindowUsage, bytes: usize, is_forwarded: bool) -> BulkInFlight {
         usage.in_flight += bytes;
+        usage.was_last_forwarded = is_forwarded;
         BulkInFlight { window: Arc::clone(self), bytes, queued_bytes: usage.in_flight, sent: Instant::now() }
     }
 }
 
 impl BulkInFlight {
-    /// Adapts the window to this commit. An empty entry would have taken `base_latency`.
-    pub fn committed(self, base_latency: Duration) {
+    /// Adapts the window to this commit.
+    pub fn committed(self, latency: &Latency) {
+        self.committed_after(latency.appends(APPENDS_PER_COMMIT));
+    }
+
+    /// An empty entry would have taken `base_latency`.
+    fn committed_after(self, base_latency: Duration) {
         let now = Instant::now();
         let delay: Duration = (now - self.sent).saturating_sub(base_latency).max(TARGET_DELAY / 4);
         let fitting = (self.queued_bytes as f64 * TARGET_DELAY.div_duration_f64(delay)) as usize;
@@ -77,11 +123,13 @@ impl Drop for BulkInFlight {
     fn drop(&mut self) {
         self.window.usage.lock().in_flight -= self.bytes;
         self.window.freed.notify_one();
+        self.window.freed_for_peer.notify_one();
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
     use tokio::time::advance;
 
     use super::*;
@@ -91,7 +139,7 @@ mod tests {
     async fn limit_after(window: &Arc<BulkWindow>, bytes: usize, took_ms: u64, base_ms: u64) -> usize {
         let records = window.send(bytes);
         advance(Duration::from_millis(took_ms)).await;
-        records.committed(Duration::from_millis(base_ms));
+        records.committed_after(Duration::from_millis(base_ms));
         window.usage.lock().limit(Instant::now())
     }
 
@@ -105,6 +153,22 @@ mod tests {
         assert_eq!(limit_after(&window, MB, 8000, 0).await, MIN_BYTES);
         assert_eq!(limit_after(&window, 16 * MB, 5, 0).await, MAX_BYTES);
         assert_eq!(limit_after(&window, 100, 2000, 2000).await, MIN_BYTES, "the measurement is too old");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn forwarded_entries_take_turns_with_those_of_the_leader() {
+        let window: Arc<BulkWindow> = Arc::default();
+        let own = window.send(MB);
+        let mut first = Box::pin(window.admit_forwarded(MB));
+        let mut second = Box::pin(window.admit_forwarded(MB));
+        assert!((&mut first).now_or_never().is_none() && (&mut second).now_or_never().is_none());
+        drop(own);
+        assert!(!window.admits(0, MB));
+        let first = first.await;
+        assert!((&mut second).now_or_never().is_none());
+        drop(first);
+        assert!((&mut second).now_or_never().is_none() && window.admits(0, MB));
+        second.await;
     }
 
     #[test]

@@ -121,15 +121,15 @@ pub(super) struct ProposalQueues {
     large: PeekableQueue,
     records: PeekableQueue,
     window: Arc<BulkWindow>,
-    /// A large op has let one entry go ahead, and joins the next, so that it cannot starve.
+    /// A large op has let one entry go ahead, and has the next to itself, so that it cannot starve.
     has_yielded: bool,
 }
 
 impl ProposalQueues {
     /// Takes the receivers in the order of [`Priority`](super::Priority).
-    pub fn new(receivers: [mpsc::Receiver<Proposal>; 3]) -> Self {
+    pub fn new(receivers: [mpsc::Receiver<Proposal>; 3], window: Arc<BulkWindow>) -> Self {
         let [awaited, large, records] = receivers.map(|rest| PeekableQueue { first: None, rest });
-        Self { awaited, large, records, window: Arc::default(), has_yielded: false }
+        Self { awaited, large, records, window, has_yielded: false }
     }
 
     /// Waits until an op may be proposed, and returns when it is due. Returns `None` once the queues are closed.
@@ -179,11 +179,14 @@ impl ProposalQueues {
         }
     }
 
-    /// The result is empty if all callers have stopped waiting.
+    /// The result can be empty, as when all callers have stopped waiting.
     pub fn take_entry(&mut self) -> EntryBatch {
         let mut entry = EntryBatch::default();
-        entry.fill(&mut self.awaited, |_, _| true);
-        let yields: bool = !entry.ops.is_empty() && !self.has_yielded;
+        // Small ops stay out of a large op's entry, which may have to wait at the leader.
+        if !self.has_yielded {
+            entry.fill(&mut self.awaited, |_, _| true);
+        }
+        let yields: bool = !entry.ops.is_empty();
         let mut has_yielded = false;
         let mut admits = |taken: usize, size: usize| {
             let is_admitted = self.window.admits(taken, size);
@@ -220,7 +223,7 @@ mod tests {
             let [(awaited, first), (large, second), (records, third)] = [(); 3].map(|()| mpsc::channel(16));
             Self {
                 senders: [awaited, large, records],
-                queues: ProposalQueues::new([first, second, third]),
+                queues: ProposalQueues::new([first, second, third], Arc::default()),
                 refused: Arc::default(),
             }
         }
@@ -247,7 +250,8 @@ mod tests {
         [(100, LARGE), (101, LARGE), (1, 10)].into_iter().for_each(|(number, bytes)| fixture.queue(number, bytes));
         fixture.expect(&[1]);
         fixture.queue(2, 10);
-        let in_flight = fixture.expect(&[2, 100]);
+        let in_flight = fixture.expect(&[100]);
+        fixture.expect(&[2]);
         assert!(fixture.queues.next_due().now_or_never().is_none());
         fixture.queue(3, 10);
         fixture.expect(&[3]);
