@@ -207,6 +207,11 @@ pub struct IdleWatch {
     pub runtime: tokio::runtime::Handle,
 }
 
+/// Timeout and poll interval of [`Container::why_lost`]. A process closes its connections before it has exited, which takes
+/// a while on a busy node, and Docker reports an exit late.
+const EXIT_REASON_TIMEOUT: Duration = Duration::from_secs(2);
+const REASON_POLL: Duration = Duration::from_millis(5);
+
 /// The [`Container::exit_cause`] after an OOM kill.
 const OUT_OF_MEMORY: &str = "The process exceeded its memory limit";
 

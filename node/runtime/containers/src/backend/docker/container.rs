@@ -29,8 +29,8 @@ use super::{
 };
 use crate::{
     backend::{
-        CONNECT_RETRY, CollectedLogs, Connection, Container, CreateError, Footprint, IdleWatch, LogRequest, Loss,
-        OUT_OF_MEMORY, ResourceGauges, process::large_files::LinkDirectory,
+        CONNECT_RETRY, CollectedLogs, Connection, Container, CreateError, EXIT_REASON_TIMEOUT, Footprint, IdleWatch,
+        LogRequest, Loss, OUT_OF_MEMORY, REASON_POLL, ResourceGauges, process::large_files::LinkDirectory,
     },
     built::{BuildOffer, PreparedBuild},
     cpu_meter::CpuMeter,
@@ -52,10 +52,7 @@ const CONNECT_POLL: Duration = Duration::from_millis(2);
 /// How long to wait for a prewarmed container to listen. After that it is left unpaused.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Timeout and interval for polling the exit reason, which the engine reports with a delay.
-const EXIT_REASON_TIMEOUT: Duration = Duration::from_secs(2);
-const REASON_POLL: Duration = Duration::from_millis(5);
-/// Shorter timeout used when the exit code does not indicate a kill.
+/// Replaces [`EXIT_REASON_TIMEOUT`] when the exit code does not indicate a kill.
 const NORMAL_EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often a container that has got its stop signal is inspected.
 const STOP_POLL: Duration = Duration::from_millis(50);

@@ -34,10 +34,12 @@ use super::{
     built::{LoadedBuild, Stores, VIRTUAL_ENV},
     cache::Layer,
     code::{CodeError, Launcher, unless_full},
-    container::{footprint, killed_for_memory},
+    container::footprint,
     images::MountedImage,
     kind_runtime::KindRuntime,
-    platform, sandbox_spec, text,
+    platform, sandbox_spec,
+    supervision::killed_for_memory,
+    text,
 };
 use crate::{
     app::{AppProcess, KILLED, Launch, OutputSink, ProcessExit, without_shell},

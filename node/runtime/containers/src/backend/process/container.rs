@@ -1,9 +1,8 @@
 //! One container: a sandbox, a socket and two pipes.
 
-use std::{convert::Infallible, io, sync::Arc, time::Duration};
+use std::{convert::Infallible, io, sync::Arc};
 
 use protocol::{ActivationId, ActivationStatus, messages};
-use tokio::time::Instant;
 use whisp_base::task::boxed;
 use whisp_sandbox::{CODE_DIR, Payload, Sandbox};
 
@@ -18,7 +17,7 @@ use super::{
     launcher_socket::LauncherSocket,
     output::Output,
     platform,
-    supervision::{self, Processes, Supervision},
+    supervision::{self, Processes, Supervision, killed_for_memory},
     zygotes::Fork,
 };
 use crate::{
@@ -31,11 +30,6 @@ use crate::{
     logs::{self, ConcurrentLogs, LogMask, LogWatcher, Stream},
     runtime::{Endpoint, archive::Format},
 };
-
-/// Timeout and interval for polling the exit reason. The kernel counts an OOM kill before delivering it, so a short
-/// wait suffices. OpenWhisk waits two seconds because Docker reports late.
-const EXIT_REASON_TIMEOUT: Duration = Duration::from_millis(100);
-const REASON_POLL: Duration = Duration::from_millis(5);
 
 /// Dropping it kills its processes.
 pub(super) struct ProcessContainer {
@@ -108,22 +102,6 @@ impl ProcessContainer {
                 "The action failed to generate or locate a binary. See logs for details.".to_owned()
             }
         }
-    }
-}
-
-/// Waits briefly for a container to exit, and tells whether it exceeded its memory limit.
-pub(super) async fn killed_for_memory(processes: &dyn Processes) -> bool {
-    let until = Instant::now() + EXIT_REASON_TIMEOUT;
-    loop {
-        // Check liveness first: an OOM kill is recorded before the processes exit.
-        let alive = !processes.has_exited();
-        if processes.killed_for_memory() {
-            return true;
-        }
-        if !alive || Instant::now() >= until {
-            return false;
-        }
-        tokio::time::sleep(REASON_POLL).await;
     }
 }
 

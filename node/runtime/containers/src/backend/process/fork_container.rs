@@ -14,9 +14,9 @@ use whisp_base::task::boxed;
 use whisp_sandbox::{Fork, ForkSockets};
 
 use super::{
-    container::{killed_for_memory, note_memory_kill, python_exit},
+    container::{note_memory_kill, python_exit},
     output::Output,
-    supervision::{self, Supervision},
+    supervision::{self, Supervision, killed_for_memory},
 };
 use crate::{
     backend::{CollectedLogs, Connection, Container, Footprint, IdleWatch, LogRequest, Loss, ResourceGauges},

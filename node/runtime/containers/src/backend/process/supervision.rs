@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use protocol::{error_cause, incident::shorten};
-use tokio::task::AbortHandle;
+use tokio::{task::AbortHandle, time::Instant};
 use whisp_sandbox::{Fork, PayloadExit, Sandbox};
 
 use super::output::Output;
-use crate::{backend::IdleWatch, logs::error_heading};
+use crate::{
+    backend::{EXIT_REASON_TIMEOUT, IdleWatch, REASON_POLL},
+    logs::error_heading,
+};
 
 const LOG_TARGET: &str = "node::containers::backend::process::container";
 
@@ -77,6 +80,22 @@ impl Drop for Supervision {
     }
 }
 
+/// Waits for a container to exit, and tells whether it exceeded its memory limit.
+pub(super) async fn killed_for_memory(processes: &dyn Processes) -> bool {
+    let until = Instant::now() + EXIT_REASON_TIMEOUT;
+    loop {
+        // Check liveness first: an OOM kill is recorded before the processes exit.
+        let alive = !processes.has_exited();
+        if processes.killed_for_memory() {
+            return true;
+        }
+        if !alive || Instant::now() >= until {
+            return false;
+        }
+        tokio::time::sleep(REASON_POLL).await;
+    }
+}
+
 /// Why the payload has ended, if it has. `exit_code` is its code, if that is known.
 pub(super) fn exit_cause(processes: &dyn Processes, output: &mut Output, exit_code: Option<i32>) -> Option<String> {
     if !processes.has_exited() {
@@ -104,5 +123,35 @@ pub(super) async fn terminate(sandbox: &Sandbox, signal: i32) {
     match sandbox.thaw_to_stop().await {
         Ok(()) => sandbox.terminate(signal).await,
         Err(error) => tracing::warn!(target: LOG_TARGET, %error, "failed to resume container before stopping it"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct ExitingAt(Instant);
+
+    impl Processes for ExitingAt {
+        fn exit(&self) -> Option<PayloadExit> {
+            None
+        }
+
+        fn has_exited(&self) -> bool {
+            Instant::now() >= self.0
+        }
+
+        fn killed_for_memory(&self) -> bool {
+            false
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lost_connection_waits_for_a_slow_exit_but_not_for_a_process_that_lives_on() {
+        for (exits_after_ms, has_exited) in [(0, true), (1500, true), (60_000, false)] {
+            let processes = ExitingAt(Instant::now() + Duration::from_millis(exits_after_ms));
+            assert!(!killed_for_memory(&processes).await);
+            assert_eq!(processes.has_exited(), has_exited, "{exits_after_ms} ms");
+        }
     }
 }

@@ -28,10 +28,10 @@ use crate::{
         ResourceGauges,
         docker::images::Image,
         process::{
-            container::{killed_for_memory, note_memory_kill},
+            container::note_memory_kill,
             output::Output,
             platform, sandbox_spec,
-            supervision::{self, Supervision},
+            supervision::{self, Supervision, killed_for_memory},
         },
     },
     cpu_meter::CpuMeter,
