@@ -308,7 +308,7 @@ impl LeaderCall for ProposeOps {
             written = self.lead(groups, raft) => written?,
             () = super::proposer::deposed(groups, self.shard) => return Err(NotDone::Unknown),
         };
-        bulk.committed(&groups.timers().latency);
+        bulk.committed(&groups.timers().latency, super::proposer::replicated(groups.clone(), self.shard));
         Ok(replies)
     }
 

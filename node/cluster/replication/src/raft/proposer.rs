@@ -14,9 +14,11 @@ pub(super) mod stamp;
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use openraft::{impls::ProgressResponder, type_config::alias::OneshotReceiverOf};
+use openraft::{
+    RaftMetrics, async_runtime::WatchReceiver, impls::ProgressResponder, type_config::alias::OneshotReceiverOf,
+};
 use protocol::{
-    ShardId, codec,
+    NodeId, ShardId, codec,
     command::{Reply, ShardOp, ShardReply},
     peer::leader::{NotDone, ProposeOps},
 };
@@ -259,7 +261,7 @@ async fn run(groups: Groups, shard: ShardId, queues: &mut ProposalQueues, urgent
                 }
             };
             if let Some(bulk) = bulk.filter(|_| outcome.is_ok()) {
-                bulk.committed(&groups.timers().latency);
+                bulk.committed(&groups.timers().latency, replicated(groups.clone(), shard));
             }
             respond_all(responders, outcome);
             drop(permit);
@@ -331,6 +333,20 @@ async fn await_own_entry(
         written = written => written.map_err(|_| ProposeError::Stopped),
         () = deposed(groups, shard) => Err(ProposeError::Timeout),
     }
+}
+
+/// Completes once every voter of `shard` that this node reaches has what is committed now, or at once if another node leads.
+pub(super) async fn replicated(groups: Groups, shard: ShardId) {
+    let Leader::Here(raft) = groups.leader(GroupId::Shard(shard)) else { return };
+    let health = groups.health();
+    let applied = raft.metrics().borrow_watched().last_applied;
+    let is_replicated = |metrics: &RaftMetrics<TypeConfig>| {
+        let matched = |voter: u64| metrics.replication.as_ref().and_then(|all| all.get(&voter).copied());
+        let reached = metrics.membership_config.voter_ids().filter(|voter| !health.is_unreachable(NodeId(*voter)));
+        reached.filter_map(matched).all(|matched| matched >= applied)
+    };
+    // An error means that the group has stopped.
+    let _ = raft.wait(None).metrics(is_replicated, "replication to all voters").await;
 }
 
 /// Completes once an entry is late, and this node no longer leads `shard`.

@@ -6,13 +6,16 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
+use whisp_base::task;
 
 use crate::raft::latency::Latency;
 
 /// These bytes may add this much to the time of a commit.
 const TARGET_DELAY: Duration = Duration::from_millis(250);
+/// A shorter delay says nothing about the link. This also limits the window's growth to four times per commit.
+const NEGLIGIBLE_DELAY: Duration = Duration::from_micros(62_500);
 /// A leader with 10 Mbit/s sends this to two followers within the target. A smaller window would starve small records
 /// while commits are slow for another reason.
 const MIN_BYTES: usize = 128 << 10;
@@ -101,21 +104,33 @@ impl BulkWindow {
 }
 
 impl BulkInFlight {
-    /// Adapts the window to this commit.
-    pub fn committed(self, latency: &Latency) {
-        self.committed_after(latency.appends(APPENDS_PER_COMMIT));
+    /// Adapts the window to this commit, and frees the entry's bytes. `replicated` completes when the followers outside
+    /// the quorum have the entry too.
+    ///
+    /// Followers share the leader's link unevenly, so a window that followed only the quorum would leave one of them
+    /// further behind with each entry. The bytes therefore stay in the window until `replicated`, but for no longer than
+    /// they have delayed the commit, because a follower may be slow for a reason of its own.
+    pub fn committed(self, latency: &Latency, replicated: impl Future<Output = ()> + Send + 'static) {
+        let delay: Duration = self.adapt_window(latency.appends(APPENDS_PER_COMMIT));
+        if delay > NEGLIGIBLE_DELAY {
+            task::spawn(async move {
+                let _ = timeout(delay, replicated).await;
+                drop(self);
+            });
+        }
     }
 
-    /// An empty entry would have taken `base_latency`.
-    fn committed_after(self, base_latency: Duration) {
+    /// Returns the time that the bytes in flight have added to the commit. An empty entry would have taken `base_latency`.
+    fn adapt_window(&self, base_latency: Duration) -> Duration {
         let now = Instant::now();
-        let delay: Duration = (now - self.sent).saturating_sub(base_latency).max(TARGET_DELAY / 4);
+        let delay: Duration = (now - self.sent).saturating_sub(base_latency).max(NEGLIGIBLE_DELAY);
         let fitting = (self.queued_bytes as f64 * TARGET_DELAY.div_duration_f64(delay)) as usize;
         let mut usage = self.window.usage.lock();
         // A quick commit of a few bytes says nothing about a larger window.
         if delay > TARGET_DELAY || fitting >= usage.limit(now) {
             usage.measured = Some((fitting.clamp(MIN_BYTES, MAX_BYTES), now));
         }
+        delay
     }
 }
 
@@ -139,7 +154,7 @@ mod tests {
     async fn limit_after(window: &Arc<BulkWindow>, bytes: usize, took_ms: u64, base_ms: u64) -> usize {
         let records = window.send(bytes);
         advance(Duration::from_millis(took_ms)).await;
-        records.committed_after(Duration::from_millis(base_ms));
+        records.adapt_window(Duration::from_millis(base_ms));
         window.usage.lock().limit(Instant::now())
     }
 
@@ -153,6 +168,20 @@ mod tests {
         assert_eq!(limit_after(&window, MB, 8000, 0).await, MIN_BYTES);
         assert_eq!(limit_after(&window, 16 * MB, 5, 0).await, MAX_BYTES);
         assert_eq!(limit_after(&window, 100, 2000, 2000).await, MIN_BYTES, "the measurement is too old");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_commit_waits_for_the_last_follower_at_most_as_long_again() {
+        let ms = Duration::from_millis;
+        for (commit, follower, expected) in [(5, 900, 0), (400, 100, 100), (400, 60_000, 400)] {
+            let window: Arc<BulkWindow> = Arc::default();
+            let entry = window.send(MB);
+            advance(ms(commit)).await;
+            let committed = Instant::now();
+            entry.committed(&Latency::default(), sleep(ms(follower)));
+            window.freed.notified().await;
+            assert_eq!(committed.elapsed(), ms(expected), "{commit} ms, {follower} ms");
+        }
     }
 
     #[tokio::test(start_paused = true)]
