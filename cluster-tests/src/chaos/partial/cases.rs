@@ -45,12 +45,17 @@ pub enum Kind {
     StalledLog,
     /// A compute node reaches only one other node, which is a voter
     LastLink,
+    /// A link loses 20% of its packets in each direction
+    LossyLink,
 }
 
 impl Kind {
     /// Whether the fault lies between two nodes.
     pub(super) fn has_peer(self) -> bool {
-        matches!(self, Self::Link | Self::OneWay | Self::PeerPort | Self::LargePackets | Self::Flapping)
+        matches!(
+            self,
+            Self::Link | Self::OneWay | Self::PeerPort | Self::LargePackets | Self::Flapping | Self::LossyLink
+        )
     }
 
     pub(super) fn is_narrow(self) -> bool {

@@ -35,6 +35,8 @@ const UP_MS: Range<u64> = 1000..3000;
 /// A vote needs an fsync, and the default timers wait 800 ms for it.
 const SLOW_FSYNC: Duration = Duration::from_secs(1);
 const LOSS_PERCENT: [u32; 3] = [20, 30, 35];
+/// Most probes still succeed at this share.
+const LINK_LOSS: f64 = 0.2;
 /// With this many warm functions on each node, the gossip that a restarted node lacks exceeds one Ethernet frame.
 const WARM_FUNCTIONS: usize = 110;
 
@@ -173,6 +175,11 @@ impl Fault {
                 return Ok(Injection::SlowDisks);
             }
             Kind::PacketLoss => network.set_all(hosts[0], Link { loss: self.loss, ..Link::default() }),
+            Kind::LossyLink => {
+                let link = Link { loss: LINK_LOSS, ..Link::default() };
+                network.set(hosts[0], hosts[1], link);
+                network.set(hosts[1], hosts[0], link);
+            }
             Kind::NarrowLinks => {
                 testbed.nodes().for_each(|node| network.limit_bandwidth(node + 1, NARROW_BITS_PER_SECOND));
                 let shard = rng.random_range(0..testbed.cluster.shards);

@@ -71,6 +71,12 @@ fn a_lossy_voter_loses_its_queued_work_and_counts_for_no_quorum() {
     endure([Case { step: Some(Step::Kill), ..case(Kind::PacketLoss, ShardLeader) }]);
 }
 
+/// `can-stop` may approve only an end of the link, so a wrong approval leaves a quorum that needs the link.
+#[test]
+fn no_quorum_relies_on_a_lossy_link() {
+    endure([Case { step: Some(Step::Kill), ..case(Kind::LossyLink, ShardLeader) }]);
+}
+
 #[test]
 fn writes_continue_during_a_burst_on_narrow_links() {
     endure([case(Kind::NarrowLinks, MetaLeader)]);

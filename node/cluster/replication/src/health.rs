@@ -32,6 +32,8 @@ pub struct ClusterHealth {
     /// The members that store data, and so may vote.
     pub(crate) storage_nodes: BTreeSet<NodeId>,
     pub(crate) faults: BTreeSet<(NodeId, MemberFault)>,
+    /// The single links that lose packets, each with its lower ID first. They count as unstable.
+    pub(crate) lossy_links: BTreeSet<(NodeId, NodeId)>,
     /// Whether all members replicate and write through [detours](Self::detours).
     pub(crate) replicates_on_detours: bool,
 }
@@ -64,6 +66,7 @@ impl ClusterHealth {
             irreplaceable: BTreeSet::new(),
             storage_nodes: BTreeSet::new(),
             faults: BTreeSet::new(),
+            lossy_links: BTreeSet::new(),
             replicates_on_detours: false,
         }
     }
@@ -74,13 +77,21 @@ impl ClusterHealth {
             return LinkState::Working;
         }
         let reported = |from: NodeId, to: NodeId| self.reports.get(&from)?.links.get(&to).copied();
-        reported(one, other).max(reported(other, one)).unwrap_or(LinkState::Working)
+        let lossy = self.is_lossy_link(one, other).then_some(LinkState::Unstable);
+        reported(one, other).max(reported(other, one)).max(lossy).unwrap_or(LinkState::Working)
     }
 
     /// The links whose state is `least` or worse, each with its lower ID first.
     pub fn faulty_links(&self, least: LinkState) -> BTreeSet<(NodeId, NodeId)> {
         let reported = self.reports.iter().flat_map(|(from, report)| report.links.keys().map(|to| ends(*from, *to)));
-        reported.filter(|(one, other)| self.link(*one, *other) >= least).collect()
+        let candidates = reported.chain(self.lossy_links.iter().copied());
+        candidates.filter(|(one, other)| self.link(*one, *other) >= least).collect()
+    }
+
+    /// Whether the link between two nodes loses packets, although their other links work.
+    #[doc(hidden)]
+    pub fn is_lossy_link(&self, one: NodeId, other: NodeId) -> bool {
+        self.lossy_links.contains(&ends(one, other))
     }
 
     /// The pairs of nodes that can call each other, although gossip does not get from one to the other.

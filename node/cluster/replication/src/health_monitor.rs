@@ -299,6 +299,7 @@ impl HealthMonitor {
         health.storage_nodes.clone_from(&self.storage_nodes);
         let running: BTreeSet<NodeId> = &self.storage_nodes - &health.down;
         health.faults.extend(slowness::observe(&self.groups, &self.members, &running));
+        health.lossy_links = self.members.lossy_links();
         let lossy_nodes = self.members.watch_lossy_nodes();
         health.faults.extend(lossy_nodes.borrow().iter().map(|node| (*node, MemberFault::LosesPackets)));
         health

@@ -5,6 +5,7 @@
 
 mod conditions;
 mod kinds;
+mod lossy_links;
 mod relay;
 mod table;
 #[cfg(test)]
@@ -41,6 +42,7 @@ pub use self::kinds::PeerKinds;
 pub use self::{conditions::Conditions, relay::GossipValues};
 use self::{
     kinds::KindList,
+    lossy_links::LossyLinks,
     relay::GossipRelay,
     table::{GOSSIP_DELAY, Table},
     warm::WarmActions,
@@ -50,6 +52,7 @@ use crate::{
     gossip::{
         Identity, TICK, addresses,
         addresses::Addresses,
+        loss::PacketLoss,
         sealed::{Datagrams, Sealed},
         socket::Messages,
         wire::{Udp, Wire},
@@ -134,6 +137,7 @@ struct Inner {
     is_lossy_outlier: watch::Sender<bool>,
     has_bulk_traffic: Arc<AtomicBool>,
     lossy_nodes: watch::Sender<BTreeSet<NodeId>>,
+    lossy_links: Mutex<LossyLinks>,
     peer_warm: Mutex<BTreeMap<NodeId, WarmActions>>,
     addresses: watch::Sender<Addresses>,
     relay: GossipRelay,
@@ -363,26 +367,27 @@ impl Inner {
             let error = match gossip::open(&identity, news, &messages).await {
                 Err(error) => error,
                 Ok(gossip) => tokio::select! {
-                    () = self.stopping.cancelled() => {
-                        let _ = gossip.shutdown().await;
-                        return;
-                    }
-                    ended = gossip.termination_watcher() => {
-                        ended.err().unwrap_or_else(|| anyhow::anyhow!("gossip server stopped"))
-                    }
-                    () = loops::GOSSIP.supervise(|| async {
-                        tokio::join!(
-                            self.publish_load(&me, &gossip),
-                            self.publish_kinds(&gossip),
-                            self.publish_conditions(&gossip),
-                            self.publish_warm(&gossip),
-                            self.follow(me.node, &gossip, messages.watch_loss()),
-                            self.search(&gossip),
-                        );
-                    }) => {
-                        anyhow::anyhow!("gossip state channels closed")
-                    }
-                },
+                                    () = self.stopping.cancelled() => {
+                                        let _ = gossip.shutdown().await;
+                                        return;
+                                    }
+                                    ended = gossip.termination_watcher() => {
+                                        ended.err().unwrap_or_else(|| anyhow::anyhow!("gossip server stopped"))
+                                    }
+                                    () = loops::GOSSIP.supervise(|| async {
+                                        tokio::join!(
+                                            self.publish_load(&me, &gossip),
+                                            self.publish_kinds(&gossip),
+                                            self.publish_conditions(&gossip),
+                                            self.publish_warm(&gossip),
+                lossy_links::publish(&gossip, messages.watch_loss()),
+                                            self.follow(me.node, &gossip, messages.watch_loss()),
+                                            self.search(&gossip),
+                                        );
+                                    }) => {
+                                        anyhow::anyhow!("gossip state channels closed")
+                                    }
+                                },
             };
             // Only a bug in chitchat leads here. Restart, or this node would stay isolated.
             tracing::error!(target: LOG_TARGET, %error, "gossip stopped unexpectedly; restarting");
@@ -471,7 +476,7 @@ impl Inner {
     }
 
     /// Updates the table from chitchat's live nodes and their state.
-    async fn follow(&self, me: NodeId, gossip: &ChitchatHandle, mut is_lossy: watch::Receiver<bool>) {
+    async fn follow(&self, me: NodeId, gossip: &ChitchatHandle, mut loss: watch::Receiver<PacketLoss>) {
         let mut living = gossip.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
         *self.relay.source.lock() = Some((gossip.chitchat_id().clone(), living.clone()));
         let mut relayed = self.relay.relayed.subscribe();
@@ -479,7 +484,9 @@ impl Inner {
             let PeerStates { news, kinds, conditions, warm } =
                 read(me, &living.borrow_and_update(), &relayed.borrow_and_update());
             *self.peer_warm.lock() = warm;
-            self.update_conditions(me, *is_lossy.borrow_and_update(), conditions);
+            *self.lossy_links.lock() = lossy_links::read(&living.borrow());
+            let loses_packets: bool = loss.borrow_and_update().is_on_most_links;
+            self.update_conditions(me, loses_packets, conditions);
             let kinds = self.peer_kinds.lock().updated(kinds, now());
             *self.peer_kinds.lock() = Arc::new(kinds);
             if self.table.lock().apply_gossip(news, now()) {
@@ -490,7 +497,7 @@ impl Inner {
                 tokio::select! {
                     changed = living.changed() => changed,
                     changed = relayed.changed() => changed,
-                    changed = is_lossy.changed() => changed,
+                    changed = loss.changed() => changed,
                 }
             };
             if let Ok(Err(_)) = timeout(GOSSIP_DELAY, changed).await {

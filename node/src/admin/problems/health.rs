@@ -79,6 +79,7 @@ pub(super) fn of_links(
     let links = &broken | &health.links_without_gossip();
     let describe = |link @ (one, other): (NodeId, NodeId)| {
         let (state, fix) = match broken.contains(&link) {
+            true if health.is_lossy_link(one, other) => ("loses packets", "check the cables and switches between them"),
             true => ("is down or unstable", "check routes, the MTU, and TCP on the cluster port in both directions"),
             false => ("carries no gossip", "allow UDP on the cluster port in both directions"),
         };

@@ -7,7 +7,7 @@
 //! So losses do not count while the node moves bulk data and responses wait in a queue.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeSet, HashMap, VecDeque},
     net::SocketAddr,
     time::{Duration, Instant},
 };
@@ -28,6 +28,20 @@ const HOLD_DOWN: Duration = Duration::from_secs(10);
 const QUEUE_DELAY: Duration = Duration::from_millis(40);
 /// Links count as congested for this long after such a response.
 const CONGESTED_FOR: Duration = Duration::from_secs(2);
+/// One link yields few samples, so they count for longer.
+const SINGLE_LINK_WINDOW: Duration = Duration::from_secs(8);
+/// The losses of a single link must span this long. By then, an end that loses packets on all its links has noticed that.
+const SINGLE_LINK_SPAN: Duration = Duration::from_secs(4);
+/// A single link is lossy from this many losses in its window, if they are also a seventh of the requests.
+const SINGLE_LINK_LOSSES: usize = 6;
+
+/// Where this node's gossip is lost.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PacketLoss {
+    pub is_on_most_links: bool,
+    /// The peers behind lossy links, while this node's other links work.
+    pub peers: BTreeSet<SocketAddr>,
+}
 
 #[derive(Debug, Default)]
 pub struct LossDetector {
@@ -49,6 +63,7 @@ struct Link {
     overtaken: VecDeque<Instant>,
     losses: VecDeque<Instant>,
     responses: VecDeque<Instant>,
+    lossy_until: Option<Instant>,
 }
 
 impl LossDetector {
@@ -58,8 +73,7 @@ impl LossDetector {
         link.last_request = now;
     }
 
-    /// Returns whether this node's links are lossy.
-    pub fn response_received(&mut self, from: SocketAddr, now: Instant) -> bool {
+    pub fn response_received(&mut self, from: SocketAddr, now: Instant) -> PacketLoss {
         let link = self.link(from, now);
         let is_delayed = now >= link.last_request + QUEUE_DELAY;
         link.match_response(now);
@@ -69,10 +83,26 @@ impl LossDetector {
         if self.has_bulk_traffic && self.last_delayed.is_some_and(|delayed| now < delayed + CONGESTED_FOR) {
             self.links.values_mut().for_each(Link::forget_losses);
         }
-        if self.exceeds_threshold() {
+        if self.exceeds_threshold(now) {
             self.lossy_until = Some(now + HOLD_DOWN);
         }
-        self.lossy_until.is_some_and(|until| now < until)
+        let is_on_most_links = self.lossy_until.is_some_and(|until| now < until);
+        // With a single peer, the node cannot tell a lossy link from a lossy end, and has no other way to that peer.
+        let has_single_peer = self.links.values().filter(|link| link.recent(now).responses > 0).count() < 2;
+        let peers =
+            if is_on_most_links || has_single_peer { self.forget_single_links() } else { self.lossy_peers(now) };
+        PacketLoss { is_on_most_links, peers }
+    }
+
+    fn lossy_peers(&mut self, now: Instant) -> BTreeSet<SocketAddr> {
+        self.links.iter_mut().filter_map(|(peer, link)| link.judge(now).then_some(*peer)).collect()
+    }
+
+    fn forget_single_links(&mut self) -> BTreeSet<SocketAddr> {
+        for link in self.links.values_mut() {
+            link.lossy_until = None;
+        }
+        BTreeSet::new()
     }
 
     /// Expires old samples and returns the link to `peer`.
@@ -84,7 +114,7 @@ impl LossDetector {
                 link.overtaken.clear();
             }
             for samples in [&mut link.losses, &mut link.responses] {
-                samples.drain(..samples.partition_point(|at| *at + WINDOW <= now));
+                samples.drain(..samples.partition_point(|at| *at + SINGLE_LINK_WINDOW <= now));
             }
             now < link.last_used + WINDOW
         });
@@ -95,33 +125,62 @@ impl LossDetector {
             overtaken: VecDeque::new(),
             losses: VecDeque::new(),
             responses: VecDeque::new(),
+            lossy_until: None,
         });
         link.last_used = now;
         link
     }
 
     /// Ignores the worst links, which may be the fault of the peer: as many as a cluster of this size tolerates.
-    fn exceeds_threshold(&self) -> bool {
-        let mut links: Vec<&Link> = self.links.values().filter(|link| !link.responses.is_empty()).collect();
-        links.sort_unstable_by_key(|link| (link.losses.len(), link.responses.len(), link.has_recurring_losses()));
+    fn exceeds_threshold(&self, now: Instant) -> bool {
+        let mut links: Vec<RecentSamples> = self.links.values().map(|link| link.recent(now)).collect();
+        links.retain(|link| link.responses > 0);
+        links.sort_unstable();
         links.truncate(links.len().saturating_sub(if links.len() < 4 { 1 } else { 2 }));
-        let losses: usize = links.iter().map(|link| link.losses.len()).sum();
-        let responses: usize = links.iter().map(|link| link.responses.len()).sum();
+        let losses: usize = links.iter().map(|link| link.losses).sum();
+        let responses: usize = links.iter().map(|link| link.responses).sum();
         // A single short outage also loses several requests, but says nothing about the links after it.
-        let is_recurring = links.iter().any(|link| link.has_recurring_losses());
+        let is_recurring = links.iter().any(|link| link.has_recurring_losses);
         is_recurring && losses >= MIN_LOSSES && 10 * losses >= losses + responses
     }
 }
 
+/// The samples of one link within [`WINDOW`]. A worse link sorts later.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RecentSamples {
+    losses: usize,
+    responses: usize,
+    has_recurring_losses: bool,
+}
+
 impl Link {
+    /// Returns whether this link is lossy.
+    fn judge(&mut self, now: Instant) -> bool {
+        let losses: usize = self.losses.len();
+        if let (Some(first), Some(last)) = (self.losses.front(), self.losses.back())
+            && *last >= *first + SINGLE_LINK_SPAN
+            && losses >= SINGLE_LINK_LOSSES
+            && 7 * losses >= losses + self.responses.len()
+        {
+            self.lossy_until = Some(*last + HOLD_DOWN);
+        }
+        self.lossy_until.is_some_and(|until| now < until)
+    }
+
     fn forget_losses(&mut self) {
         self.losses.clear();
         self.overtaken.clear();
     }
 
-    /// Consecutive requests are counted as lost at the same instant, so different instants mean separate gaps.
-    fn has_recurring_losses(&self) -> bool {
-        self.losses.front() != self.losses.back()
+    fn recent(&self, now: Instant) -> RecentSamples {
+        let first_recent = |samples: &VecDeque<Instant>| samples.partition_point(|at| *at + WINDOW <= now);
+        let first_loss: usize = first_recent(&self.losses);
+        RecentSamples {
+            losses: self.losses.len() - first_loss,
+            responses: self.responses.len() - first_recent(&self.responses),
+            // Consecutive requests are counted as lost at the same instant, so different instants mean separate gaps.
+            has_recurring_losses: self.losses.get(first_loss).is_some_and(|first| Some(first) != self.losses.back()),
+        }
     }
 
     /// Messages carry no sequence numbers, so a response is matched with the newest request that lacks one.
@@ -149,11 +208,16 @@ mod tests {
         lossy_times_of(LossDetector::default(), peers, delay)
     }
 
-    fn lossy_times_of(
+    fn lossy_times_of(detector: LossDetector, peers: u16, delay: impl FnMut(u16, u64) -> Option<u64>) -> Vec<u64> {
+        let verdicts = verdicts(detector, peers, delay).into_iter();
+        verdicts.filter(|(_, loss)| loss.is_on_most_links).map(|(at, _)| at).collect()
+    }
+
+    fn verdicts(
         mut detector: LossDetector,
         peers: u16,
         mut delay: impl FnMut(u16, u64) -> Option<u64>,
-    ) -> Vec<u64> {
+    ) -> Vec<(u64, PacketLoss)> {
         let mut events = Vec::new();
         for (at, peer) in (0..60_000).step_by(100).flat_map(|at| (0..peers).map(move |peer| (at, peer))) {
             events.push((at, false, peer));
@@ -165,8 +229,8 @@ mod tests {
             let (peer, now) = (([127, 0, 0, 1], peer).into(), start + Duration::from_millis(at));
             if !is_response {
                 detector.request_sent(peer, now);
-            } else if detector.response_received(peer, now) {
-                lossy.push(at);
+            } else {
+                lossy.push((at, detector.response_received(peer, now)));
             }
         }
         lossy
@@ -199,6 +263,26 @@ mod tests {
         let mut rng = StdRng::seed_from_u64(1);
         for (peers, faulty) in [(1, 1), (2, 1), (3, 1), (4, 2)] {
             assert_eq!(lossy_times(peers, |peer, _| (peer >= faulty || rng.random_bool(0.4)).then_some(1)), [0_u64; 0]);
+        }
+    }
+
+    #[test]
+    fn a_single_lossy_link_is_named_unless_the_other_links_lose_packets_too() {
+        for seed in 0..20 {
+            let mut rng = StdRng::seed_from_u64(seed);
+            let mut named = |peers, faulty, lossy: std::ops::Range<u64>| {
+                // 20% in each direction.
+                let delay = |peer, at| (peer >= faulty || !lossy.contains(&at) || rng.random_bool(0.64)).then_some(1);
+                let verdicts = verdicts(LossDetector::default(), peers, delay).into_iter();
+                Vec::from_iter(verdicts.flat_map(|(at, loss)| loss.peers.into_iter().map(move |it| (at, it.port()))))
+            };
+            let single = named(2, 1, 10_000..30_000);
+            let (first, last) = (single[0].0, single[single.len() - 1].0);
+            assert!((14_000..17_000).contains(&first) && (38_000..42_000).contains(&last), "{first} to {last}");
+            assert!(single.iter().all(|(_, peer)| *peer == 0));
+            assert_eq!(named(2, 2, 10_000..30_000), [], "all links");
+            assert_eq!(named(1, 1, 10_000..30_000), [], "the only link");
+            assert_eq!(named(2, 1, 10_000..11_000), [], "a moment");
         }
     }
 

@@ -18,20 +18,25 @@ use chitchat::{
 };
 use tokio::{sync::watch, time::Instant};
 
-use super::{digest_filter::Living, loss::LossDetector, parts::MessageParts, wire::Wire};
+use super::{
+    digest_filter::Living,
+    loss::{LossDetector, PacketLoss},
+    parts::MessageParts,
+    wire::Wire,
+};
 
 const LOG_TARGET: &str = "node::cluster::gossip::socket";
 
 /// Opens sockets on one wire, one after the other.
 pub struct Messages {
     wire: Arc<dyn Wire>,
-    is_lossy: watch::Sender<bool>,
+    packet_loss: watch::Sender<PacketLoss>,
     has_bulk_traffic: Arc<AtomicBool>,
 }
 
 impl Messages {
     pub fn over(wire: impl Wire) -> Self {
-        Self { wire: Arc::new(wire), is_lossy: watch::Sender::default(), has_bulk_traffic: Arc::default() }
+        Self { wire: Arc::new(wire), packet_loss: watch::Sender::default(), has_bulk_traffic: Arc::default() }
     }
 
     /// Lets the detection of packet loss know when the node's connections carry bulk data.
@@ -39,9 +44,8 @@ impl Messages {
         Self { has_bulk_traffic, ..self }
     }
 
-    /// Whether this node's links lose packets.
-    pub(crate) fn watch_loss(&self) -> watch::Receiver<bool> {
-        self.is_lossy.subscribe()
+    pub(crate) fn watch_loss(&self) -> watch::Receiver<PacketLoss> {
+        self.packet_loss.subscribe()
     }
 }
 
@@ -54,7 +58,7 @@ impl Transport for Messages {
             living: Living::default(),
             loss: LossDetector::default(),
             parts: MessageParts::default(),
-            is_lossy: self.is_lossy.clone(),
+            packet_loss: self.packet_loss.clone(),
             has_bulk_traffic: Arc::clone(&self.has_bulk_traffic),
             datagram: Vec::new(),
         }))
@@ -66,7 +70,7 @@ struct MessageSocket {
     living: Living,
     loss: LossDetector,
     parts: MessageParts,
-    is_lossy: watch::Sender<bool>,
+    packet_loss: watch::Sender<PacketLoss>,
     has_bulk_traffic: Arc<AtomicBool>,
     /// Reused receive buffer.
     datagram: Vec<u8>,
@@ -114,8 +118,8 @@ impl MessageSocket {
     fn detect_loss(&mut self, from: SocketAddr, message: &ChitchatMessage) {
         if matches!(message, ChitchatMessage::SynAck { .. } | ChitchatMessage::Ack { .. }) {
             self.loss.has_bulk_traffic = self.has_bulk_traffic.load(Ordering::Relaxed);
-            let is_lossy = self.loss.response_received(from, Instant::now().into_std());
-            self.is_lossy.send_if_modified(|shown| std::mem::replace(shown, is_lossy) != is_lossy);
+            let loss: PacketLoss = self.loss.response_received(from, Instant::now().into_std());
+            self.packet_loss.send_if_modified(|shown| std::mem::replace(shown, loss) != *shown);
         }
     }
 
